@@ -1,21 +1,21 @@
 //! The ground truth, in true time: the cluster's log, and the deadline by which each revocation
 //! must be known everywhere.
 
-use crate::machine::TrueTime;
-use curfew_model::domain::{LogIndex, NodeId, Policy, PolicyInForce, Timestamp};
+use crate::clocks::TrueTime;
+use curfew_model::domain::{ActivePolicy, LogIndex, NodeId, Policy, Timestamp};
 use std::collections::BTreeSet;
 
 pub(crate) struct CommittedEntry {
-    pub(crate) committed: TrueTime,
-    pub(crate) what: EntryEffect,
+    pub(crate) committed_at: TrueTime,
+    pub(crate) effect: EntryEffect,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum EntryEffect {
     /// Revokes the session whose ID is this entry's index.
     Revocation {
-        acknowledged: Option<TrueTime>,
-        confirmed: Option<TrueTime>,
+        acknowledged_at: Option<TrueTime>,
+        confirmed_at: Option<TrueTime>,
         bound_us: TrueTime,
     },
     /// Sets the policy's `max_staleness_ms` from this entry on.
@@ -30,17 +30,17 @@ pub(crate) struct History(Vec<CommittedEntry>);
 impl History {
     pub(crate) fn new(now: TrueTime, max_staleness_ms: u64) -> Self {
         Self(vec![CommittedEntry {
-            committed: now,
-            what: EntryEffect::Policy(max_staleness_ms),
+            committed_at: now,
+            effect: EntryEffect::Policy(max_staleness_ms),
         }])
     }
 
-    pub(crate) fn last(&self) -> LogIndex {
+    pub(crate) fn last_index(&self) -> LogIndex {
         self.0.len() as LogIndex
     }
 
-    pub(crate) fn what(&self, index: LogIndex) -> EntryEffect {
-        self.0[index as usize - 1].what
+    pub(crate) fn effect(&self, index: LogIndex) -> EntryEffect {
+        self.0[index as usize - 1].effect
     }
 
     /// Commits a revocation. Its bound is the largest `max_staleness`, current or earlier, under
@@ -50,94 +50,99 @@ impl History {
         self.commit(
             now,
             EntryEffect::Revocation {
-                acknowledged: None,
-                confirmed: None,
+                acknowledged_at: None,
+                confirmed_at: None,
                 bound_us,
             },
         )
     }
 
-    pub(crate) fn commit(&mut self, now: TrueTime, what: EntryEffect) -> LogIndex {
+    pub(crate) fn commit(&mut self, now: TrueTime, effect: EntryEffect) -> LogIndex {
         self.0.push(CommittedEntry {
-            committed: now,
-            what,
+            committed_at: now,
+            effect,
         });
-        self.last()
+        self.last_index()
     }
 
     fn bound_us(&self, now: TrueTime) -> TrueTime {
-        let mut policies = self.0.iter().filter_map(|it| {
-            if let EntryEffect::Policy(ms) = it.what {
-                Some((it.committed, ms * 1000))
+        let mut policies = self.0.iter().filter_map(|entry| {
+            if let EntryEffect::Policy(ms) = entry.effect {
+                Some((entry.committed_at, ms * 1000))
             } else {
                 None
             }
         });
-        let mut present = policies.next().expect("the first entry is a policy").1;
-        let mut widest = 0;
-        for (replaced, next) in policies {
-            widest = if now <= replaced + present {
-                present.max(widest)
+        let mut current = policies.next().expect("the first entry is a policy").1;
+        let mut largest = 0;
+        for (replaced_at, next) in policies {
+            largest = if now <= replaced_at + current {
+                current.max(largest)
             } else {
-                widest
+                largest
             };
-            present = next;
+            current = next;
         }
-        widest.max(present)
+        largest.max(current)
     }
 
     /// Returns the bound in effect at log index `applied`.
-    pub(crate) fn policy_ms(&self, applied: LogIndex) -> u64 {
-        let upto = self.0[..applied as usize].iter().rev();
-        upto.filter_map(|it| {
-            if let EntryEffect::Policy(ms) = it.what {
-                Some(ms)
-            } else {
-                None
-            }
-        })
-        .next()
-        .expect("the first entry is a policy")
+    pub(crate) fn max_staleness_ms(&self, applied: LogIndex) -> u64 {
+        let entries = self.0[..applied as usize].iter().rev();
+        entries
+            .filter_map(|entry| {
+                if let EntryEffect::Policy(ms) = entry.effect {
+                    Some(ms)
+                } else {
+                    None
+                }
+            })
+            .next()
+            .expect("the first entry is a policy")
     }
 
     pub(crate) fn acknowledge(&mut self, index: LogIndex, now: TrueTime) {
-        if let EntryEffect::Revocation { acknowledged, .. } = &mut self.0[index as usize - 1].what {
-            *acknowledged = Some(now);
+        if let EntryEffect::Revocation {
+            acknowledged_at, ..
+        } = &mut self.0[index as usize - 1].effect
+        {
+            *acknowledged_at = Some(now);
         }
     }
 
     /// Records a confirmation, after which no node or verifier may accept the session.
     pub(crate) fn confirm(&mut self, index: LogIndex, now: TrueTime) {
-        if let EntryEffect::Revocation { confirmed, .. } = &mut self.0[index as usize - 1].what {
-            *confirmed = Some(now);
+        if let EntryEffect::Revocation { confirmed_at, .. } = &mut self.0[index as usize - 1].effect
+        {
+            *confirmed_at = Some(now);
         }
     }
 
     /// Returns the stored policy at log index `applied`, treating true time as cluster time.
-    pub(crate) fn policy_row(&self, applied: LogIndex) -> PolicyInForce {
+    pub(crate) fn active_policy(&self, applied: LogIndex) -> ActivePolicy {
         let policy = |ms| Policy {
             max_staleness_ms: ms,
             ..Policy::default()
         };
-        let mut policies = self.0[..applied as usize].iter().filter_map(|it| {
-            if let EntryEffect::Policy(ms) = it.what {
-                Some((it.committed, ms))
+        let mut policies = self.0[..applied as usize].iter().filter_map(|entry| {
+            if let EntryEffect::Policy(ms) = entry.effect {
+                Some((entry.committed_at, ms))
             } else {
                 None
             }
         });
         let first = policies.next().expect("the first entry is a policy");
         policies.fold(
-            PolicyInForce::first(policy(first.1), moment(first.0)),
-            |row, (at, ms)| row.replaced_by(policy(ms), moment(at), 300),
+            ActivePolicy::initial(policy(first.1), to_timestamp(first.0)),
+            |active, (at, ms)| active.next_version(policy(ms), to_timestamp(at), 300),
         )
     }
 
     /// Returns the members at log index `applied`.
-    pub(crate) fn members(&self, applied: LogIndex, nodes: usize) -> BTreeSet<NodeId> {
-        let mut members: BTreeSet<NodeId> = (0..nodes as NodeId).collect();
+    pub(crate) fn members(&self, applied: LogIndex, initial_count: usize) -> BTreeSet<NodeId> {
+        let mut members: BTreeSet<NodeId> = (0..initial_count as NodeId).collect();
         for entry in &self.0[..applied as usize] {
-            if let EntryEffect::Removal(node) = entry.what {
+            if let EntryEffect::Removal(node) = entry.effect {
                 members.remove(&(node as NodeId));
             }
         }
@@ -146,37 +151,41 @@ impl History {
 
     /// Describes the violation, if any, of accepting the session revoked at `index` in a request
     /// started at `started_at`.
-    pub(crate) fn forbids(&self, index: LogIndex, began: TrueTime) -> Option<String> {
+    pub(crate) fn violation_if_accepted(
+        &self,
+        index: LogIndex,
+        started_at: TrueTime,
+    ) -> Option<String> {
         let EntryEffect::Revocation {
-            acknowledged,
-            confirmed,
+            acknowledged_at,
+            confirmed_at,
             bound_us,
-        } = self.what(index)
+        } = self.effect(index)
         else {
             return None;
         };
-        if let Some(at) = confirmed.filter(|at| began > *at) {
-            return Some(format!("{} us after its confirmation", began - at));
+        if let Some(at) = confirmed_at.filter(|at| started_at > *at) {
+            return Some(format!("{} us after its confirmation", started_at - at));
         }
-        let at = acknowledged.filter(|at| began > *at + bound_us)?;
+        let at = acknowledged_at.filter(|at| started_at > *at + bound_us)?;
         Some(format!(
             "{} us after its acknowledgement, where the bound is {bound_us}",
-            began - at
+            started_at - at
         ))
     }
 
     /// Returns the revocations after index `after`, newest first.
-    pub(crate) fn revocations(&self, known: LogIndex) -> impl Iterator<Item = LogIndex> + '_ {
-        (known + 1..=self.last())
+    pub(crate) fn revocations_after(&self, after: LogIndex) -> impl Iterator<Item = LogIndex> + '_ {
+        (after + 1..=self.last_index())
             .rev()
             .filter(|index| self.is_revocation(*index))
     }
 
     pub(crate) fn is_revocation(&self, index: LogIndex) -> bool {
-        matches!(self.what(index), EntryEffect::Revocation { .. })
+        matches!(self.effect(index), EntryEffect::Revocation { .. })
     }
 }
 
-pub(crate) fn moment(now: TrueTime) -> Timestamp {
+pub(crate) fn to_timestamp(now: TrueTime) -> Timestamp {
     Timestamp(now / 1000)
 }

@@ -18,32 +18,32 @@
 //! `CURFEW_LEASE_FROM=…` sets the first seed, and `CURFEW_LEASE_SEED=…` prints the events of one
 //! schedule.
 
-mod confirm;
-mod disks;
+mod clocks;
+mod confirmation;
+mod disk_rollback;
+mod event_queue;
 mod history;
-mod machine;
-mod mistakes;
+mod injected_bugs;
 mod node;
-mod pair;
-mod queue;
+mod pair_reads;
 mod random;
 #[path = "../../verifier/tests/support/signer.rs"]
 mod signer;
+mod simulation;
 mod stream;
 mod verifier;
-mod world;
 
-use mistakes::Mistake;
+use injected_bugs::InjectedBug;
+use simulation::{LeaseSimulation, RunCounts, SimulationConfig};
 use std::ops::Range;
 use std::sync::atomic::{AtomicU64, Ordering};
-use world::{LeaseSimulation, Nature, RunCounts};
 
 const SCHEDULES: u64 = 20_000;
 /// An injected bug must be detected within this many schedules.
-const FOUND_WITHIN: u64 = 5_000;
+const SEARCH_SCHEDULES_MAX: u64 = 5_000;
 const THREADS: u64 = 2;
 
-fn number(variable: &str) -> Option<u64> {
+fn env_number(variable: &str) -> Option<u64> {
     std::env::var(variable).ok().map(|text| {
         text.parse()
             .unwrap_or_else(|_| panic!("{variable} must be a number"))
@@ -53,79 +53,79 @@ fn number(variable: &str) -> Option<u64> {
 /// Returns and prints `count` consecutive seeds for a safety check. Searches for injected bugs
 /// always start at 0 instead, because another range might not contain a failing schedule.
 fn seeds(count: u64) -> Range<u64> {
-    let first = number("CURFEW_LEASE_FROM")
-        .or_else(|| number("CURFEW_TEST_SEED"))
+    let first = env_number("CURFEW_LEASE_FROM")
+        .or_else(|| env_number("CURFEW_TEST_SEED"))
         // Clear the top bit so that the range cannot overflow.
         .map_or(0, |seed| seed & (u64::MAX >> 1));
     println!("{count} schedules, starting at CURFEW_TEST_SEED={first}");
     first..first + count
 }
 
-fn scenario(seed: u64, nature: Nature) -> String {
-    let mut world = LeaseSimulation::new(seed, nature, true);
+fn trace_schedule(seed: u64, config: SimulationConfig) -> String {
+    let mut world = LeaseSimulation::new(seed, config, true);
     world.run();
-    world.reported.unwrap_or_default().join("\n")
+    world.trace.unwrap_or_default().join("\n")
 }
 
-fn run(seed: u64, nature: Nature) -> (RunCounts, Option<String>) {
-    let mut world = LeaseSimulation::new(seed, nature, false);
+fn run(seed: u64, config: SimulationConfig) -> (RunCounts, Option<String>) {
+    let mut world = LeaseSimulation::new(seed, config, false);
     world.run();
     (world.counts, world.violation)
 }
 
 #[test]
-fn no_schedule_breaks_the_bound() {
-    let nature = Nature {
-        mistake: None,
-        faults: true,
+fn staleness_bound_holds_under_faults() {
+    let config = SimulationConfig {
+        bug: None,
+        inject_faults: true,
     };
-    if let Some(seed) = number("CURFEW_LEASE_SEED") {
-        println!("{}", scenario(seed, nature));
-        assert_eq!(run(seed, nature).1, None);
+    if let Some(seed) = env_number("CURFEW_LEASE_SEED") {
+        println!("{}", trace_schedule(seed, config));
+        assert_eq!(run(seed, config).1, None);
         return;
     }
-    let schedules = number("CURFEW_LEASE_SCHEDULES").unwrap_or(SCHEDULES);
+    let schedules = env_number("CURFEW_LEASE_SCHEDULES").unwrap_or(SCHEDULES);
     let seeds = seeds(schedules);
     let next = AtomicU64::new(seeds.start);
     let work = || {
-        let mut sum = RunCounts::default();
+        let mut totals = RunCounts::default();
         loop {
             let seed = next.fetch_add(1, Ordering::Relaxed);
             if seed >= seeds.end {
-                return sum;
+                return totals;
             }
-            let (counts, violation) = run(seed, nature);
+            let (counts, violation) = run(seed, config);
             if let Some(violation) = violation {
-                panic!("seed {seed}: {violation}\n{}", scenario(seed, nature));
+                panic!("seed {seed}: {violation}\n{}", trace_schedule(seed, config));
             }
-            sum.add(&counts);
+            totals.add(&counts);
         }
     };
-    let mut sum = RunCounts::default();
+    let mut totals = RunCounts::default();
     std::thread::scope(|scope| {
         let workers: Vec<_> = (0..THREADS).map(|_| scope.spawn(work)).collect();
         for worker in workers {
-            sum.add(
+            totals.add(
                 &worker
                     .join()
                     .unwrap_or_else(|panic| std::panic::resume_unwind(panic)),
             );
         }
     });
-    println!("{schedules} schedules: {sum:?}");
+    println!("{schedules} schedules: {totals:?}");
     // Guard against a vacuous pass.
-    assert!(sum.revocations > 3 * schedules && sum.faults > 3 * schedules);
+    assert!(totals.revocations > 3 * schedules && totals.faults > 3 * schedules);
     assert!(
-        sum.confirmed_early > schedules / 10 && sum.confirmed_late > schedules / 100,
-        "both paths confirm: {sum:?}"
+        totals.confirmed_early > schedules / 10 && totals.confirmed_late > schedules / 100,
+        "both paths confirm: {totals:?}"
     );
     assert!(
-        2 * sum.local_accepts > sum.local_reads,
-        "nodes are fresh half of the time: {sum:?}"
+        2 * totals.local_accepts > totals.local_reads,
+        "nodes are fresh half of the time: {totals:?}"
     );
     assert!(
-        2 * sum.verifier_accepts > sum.verifications,
-        "verifiers are fresh half of the time: {sum:?}"
+        2 * totals.verifier_accepts > totals.verifications,
+        "verifiers are fresh half of the time: {totals:?}"
     );
 }
 
@@ -134,9 +134,9 @@ fn without_faults_nodes_and_verifiers_stay_fresh() {
     for seed in 0..500 {
         let (counts, violation) = run(
             seed,
-            Nature {
-                mistake: None,
-                faults: false,
+            SimulationConfig {
+                bug: None,
+                inject_faults: false,
             },
         );
         assert_eq!(violation, None, "seed {seed}");
@@ -153,52 +153,52 @@ fn without_faults_nodes_and_verifiers_stay_fresh() {
 }
 
 /// Asserts that the simulation detects `bug` and that the trace shows the violation.
-fn is_found(mistake: Mistake) {
-    let nature = Nature {
-        mistake: Some(mistake),
-        faults: true,
+fn assert_detected(bug: InjectedBug) {
+    let config = SimulationConfig {
+        bug: Some(bug),
+        inject_faults: true,
     };
-    let found = (0..FOUND_WITHIN).find(|seed| run(*seed, nature).1.is_some());
-    let seed = found
-        .unwrap_or_else(|| panic!("{mistake:?} was not found within {FOUND_WITHIN} schedules"));
-    let scenario = scenario(seed, nature);
+    let failing_seed = (0..SEARCH_SCHEDULES_MAX).find(|seed| run(*seed, config).1.is_some());
+    let seed = failing_seed
+        .unwrap_or_else(|| panic!("{bug:?} was not found within {SEARCH_SCHEDULES_MAX} schedules"));
+    let trace = trace_schedule(seed, config);
     println!(
-        "{mistake:?}: seed {seed}: {}",
-        scenario.lines().last().unwrap_or_default()
+        "{bug:?}: seed {seed}: {}",
+        trace.lines().last().unwrap_or_default()
     );
     assert!(
-        scenario.contains("accepts what entry"),
+        trace.contains("accepted the session revoked by entry"),
         "seed {seed} produced a different scenario"
     );
 }
 
-macro_rules! mistakes {
-    ($($name:ident: $mistake:ident),* $(,)?) => {
+macro_rules! bug_tests {
+    ($($name:ident: $bug:ident),* $(,)?) => {
         $(#[test]
         fn $name() {
-            is_found(Mistake::$mistake);
+            assert_detected(InjectedBug::$bug);
         })*
     };
 }
 
-mistakes! {
-    a_verifier_that_counts_from_arrival: VerifierCountsFromArrival,
-    a_node_that_counts_from_arrival: NodeCountsFromArrival,
-    verifier_reads_state_before_lease: VerifierLooksFirst,
-    node_reads_state_before_lease: NodeLooksFirst,
-    a_verifier_that_renews_before_revocations_are_visible: VerifierRenewsBeforeVisible,
-    a_node_that_renews_before_revocations_are_visible: NodeRenewsBeforeVisible,
-    node_counts_unpublished_entries: CountsBeforeTold,
-    a_heartbeat_whose_clock_is_read_last: HeartbeatReadsLate,
-    an_anchor_on_a_cached_answer: AnchorsOnCachedAnswer,
-    anchor_is_used_for_earlier_heartbeat: AnchorsAfterTheBeat,
-    an_acknowledgement_that_renews: RenewsByAcknowledgement,
-    a_vanished_subscriber_that_is_forgotten: ForgetsVanished,
-    a_young_process_that_vouches: YoungVouches,
-    a_removed_node_that_is_forgotten: ForgetsRemoved,
-    a_removed_node_that_is_answered: RemovedIsAnswered,
-    a_lowered_bound_that_is_forgotten: ForgetsLoweredBound,
-    an_acknowledgement_before_the_revocation_is_visible: AcknowledgesBeforeVisible,
-    jumps_of_the_wall_that_nobody_looks_for: IgnoresJumps,
-    clocks_that_run_wilder_than_assumed: ClocksRunWild,
+bug_tests! {
+    detects_verifier_lease_starting_on_arrival: VerifierLeaseStartsOnArrival,
+    detects_node_lease_starting_on_arrival: NodeLeaseStartsOnArrival,
+    detects_verifier_reading_state_before_lease: VerifierChecksLeaseLast,
+    detects_node_reading_state_before_lease: NodeChecksLeaseLast,
+    detects_premature_verifier_renewal: VerifierRenewsBeforeVisible,
+    detects_premature_node_renewal: NodeRenewsBeforeVisible,
+    detects_entry_marked_applied_before_publishing: AppliesBeforePublishing,
+    detects_late_heartbeat_clock_read: LateHeartbeatTimestamp,
+    detects_anchor_from_cached_response: AnchorsOnCachedResponse,
+    detects_anchor_used_for_earlier_heartbeat: AnchorsEarlierHeartbeat,
+    detects_renewal_from_ack_response: RenewsOnAckResponse,
+    detects_ignored_lease_of_disconnected_verifier: IgnoresDisconnectedVerifiers,
+    detects_leases_ignored_after_restart: IgnoresLeasesAfterRestart,
+    detects_ignored_lease_of_removed_node: IgnoresRemovedMembers,
+    detects_read_index_served_to_removed_node: ServesRemovedNode,
+    detects_ignored_previous_staleness_bound: IgnoresPreviousBound,
+    detects_premature_ack: AcknowledgesBeforeVisible,
+    detects_ignored_clock_jumps: IgnoresClockJumps,
+    detects_excessive_clock_drift: ExcessiveDrift,
 }

@@ -2,43 +2,43 @@
 //! streams, sends heartbeats, and serves local reads. The production code makes the decisions; this
 //! file only wires it up.
 
-use crate::confirm::Confirms;
+use crate::clocks::TrueTime;
+use crate::confirmation::ConfirmationState;
 use crate::history::EntryEffect;
-use crate::machine::TrueTime;
-use crate::mistakes::Mistake;
-use crate::stream::{AckAnswer, ListAnswer, NodeMessage};
+use crate::injected_bugs::InjectedBug;
+use crate::simulation::{ClientProposal, LeaseSimulation, ScheduledEvent, log_step};
+use crate::stream::{AckResponse, ListResponse, NodeMessage};
 use crate::verifier::VerifierEvent;
-use crate::world::{ClientProposal, LeaseSimulation, PlannedEvent, say};
-use curfew_consensus::feed::{FreshnessFields, HeartbeatFacts};
-use curfew_consensus::raft::{Lease, Question};
+use curfew_consensus::feed::{FreshnessFields, FreshnessSample};
+use curfew_consensus::raft::{Lease, LeaseRequest};
 use curfew_model::domain::{LogIndex, Timestamp};
 use curfew_platform::clock::{BootTime, Clock, ClockReading, ManualClock};
 use std::sync::Arc;
 
 /// In microseconds, matching the production timeout.
-const ROUND: TrueTime = 700_000;
+const ROUND_TIMEOUT: TrueTime = 700_000;
 
 /// A step of a node's process.
 pub(crate) enum NodeEvent {
     /// The leader receives a proposal.
     Commit(ClientProposal),
     /// The node starts a read index round.
-    Round,
+    StartRound,
     /// The leader receives a read index request.
     ReadIndex {
-        asker: usize,
+        requester: usize,
         process: u32,
         round: u32,
     },
     /// A quorum confirms the round. Ignored if the leader has since lost leadership.
-    Quorum {
-        asker: usize,
+    QuorumReached {
+        requester: usize,
         process: u32,
         round: u32,
         index: LogIndex,
         term: u32,
     },
-    Answer {
+    ReadIndexResponse {
         round: u32,
         index: LogIndex,
     },
@@ -46,22 +46,22 @@ pub(crate) enum NodeEvent {
     Delivered(LogIndex),
     /// Applying takes three steps: entries become visible, are published to streams, and are marked
     /// as applied.
-    Show,
-    Tell(LogIndex),
-    Count(LogIndex),
+    MakeVisible,
+    Publish(LogIndex),
+    MarkApplied(LogIndex),
     /// A heartbeat takes two steps: reading the clock, then building and sending the message.
-    Beat,
-    FreshnessFields(ClockReading),
+    StartHeartbeat,
+    SendHeartbeat(ClockReading),
     /// A local read takes two steps: checking the lease, then looking up the session.
-    Read,
-    Look {
-        began: TrueTime,
-        seen: LogIndex,
+    StartRead,
+    FinishRead {
+        started_at: TrueTime,
+        index_at_start: LogIndex,
     },
     /// The leader responds to the node that proposed a revocation.
-    Reply {
+    RespondToProposer {
         index: LogIndex,
-        asked_by: usize,
+        requester: usize,
         process: u32,
     },
     /// The node starts confirming a revocation. `bound_ms` is the leader's lease bound.
@@ -70,18 +70,18 @@ pub(crate) enum NodeEvent {
         bound_ms: u64,
     },
     /// Asks a member to send a `MemberReport` once none of its verifiers can accept the session.
-    AskConfirm {
+    ReportRequest {
         index: LogIndex,
-        by: usize,
+        requester: usize,
         process: u32,
     },
-    Vouched {
+    MemberReport {
         index: LogIndex,
         member: usize,
     },
     /// The node rechecks its pending confirmations and report requests.
-    LookAtConfirms,
-    Lost(usize),
+    CheckConfirmations,
+    StreamLost(usize),
     /// A verifier requests the revocation list.
     List {
         verifier: usize,
@@ -103,98 +103,109 @@ pub(crate) struct SimulatedNode {
     pub(crate) process: u32,
     pub(crate) boot: Arc<str>,
     clock: Clock,
-    hands: ManualClock,
-    pub(crate) cut_until: TrueTime,
+    manual_clock: ManualClock,
+    pub(crate) partitioned_until: TrueTime,
     /// The last local entry known to be committed. Survives restarts.
-    pub(crate) delivered: LogIndex,
+    pub(crate) committed_index: LogIndex,
     /// The last entry visible to reads.
-    pub(crate) shown: LogIndex,
-    pub(crate) reported: LogIndex,
-    pub(crate) counted: LogIndex,
-    applying: bool,
+    pub(crate) visible_index: LogIndex,
+    pub(crate) published_index: LogIndex,
+    pub(crate) applied_index: LogIndex,
+    is_applying: bool,
     round: u32,
-    question: Option<(Question, TrueTime)>,
-    answer: Option<LogIndex>,
+    lease_request: Option<(LeaseRequest, TrueTime)>,
+    read_index: Option<LogIndex>,
     pub(crate) lease: Option<Lease>,
-    facts: HeartbeatFacts,
+    sample: FreshnessSample,
     pub(crate) streams: Vec<usize>,
-    pub(crate) confirms: Confirms,
+    pub(crate) confirmations: ConfirmationState,
 }
 
 impl SimulatedNode {
     pub(crate) fn new() -> Self {
-        let (clock, hands) = Clock::manual();
-        let facts = HeartbeatFacts::unknown(clock.reading(), 0, Timestamp(0));
+        let (clock, manual_clock) = Clock::manual();
+        let sample = FreshnessSample::initial(clock.read(), 0, Timestamp(0));
         Self {
             process: 0,
             boot: "".into(),
             clock,
-            hands,
-            cut_until: 0,
-            delivered: 1,
-            shown: 1,
-            reported: 1,
-            counted: 1,
-            applying: false,
+            manual_clock,
+            partitioned_until: 0,
+            committed_index: 1,
+            visible_index: 1,
+            published_index: 1,
+            applied_index: 1,
+            is_applying: false,
             round: 0,
-            question: None,
-            answer: None,
+            lease_request: None,
+            read_index: None,
             lease: None,
-            facts,
+            sample,
             streams: Vec::new(),
-            confirms: Confirms::default(),
+            confirmations: ConfirmationState::default(),
         }
     }
 }
 
 impl LeaseSimulation {
-    pub(crate) fn start_node(&mut self, it: usize) {
-        let (after_round, after_beat) = (
-            self.random.between(0, self.timing.refresh),
-            self.random.between(0, self.timing.heartbeat),
+    pub(crate) fn start_node(&mut self, node_id: usize) {
+        let (round_delay, heartbeat_delay) = (
+            self.rng.between(0, self.timing.refresh),
+            self.rng.between(0, self.timing.heartbeat),
         );
-        let node = &mut self.nodes[it];
+        let node = &mut self.nodes[node_id];
         node.process += 1;
-        node.boot = format!("{it}.{}", node.process).into();
-        let (clock, hands) = Clock::manual();
-        (node.clock, node.hands) = (clock, hands);
-        (node.reported, node.counted, node.applying) = (node.shown, node.shown, false);
-        (node.question, node.answer, node.lease) = (None, None, None);
+        node.boot = format!("{node_id}.{}", node.process).into();
+        let (clock, manual_clock) = Clock::manual();
+        (node.clock, node.manual_clock) = (clock, manual_clock);
+        (node.published_index, node.applied_index, node.is_applying) =
+            (node.visible_index, node.visible_index, false);
+        (node.lease_request, node.read_index, node.lease) = (None, None, None);
         let (reading, bound_ms) = (
-            self.node_reading(it),
-            self.history.policy_ms(self.nodes[it].shown),
+            self.read_node_clock(node_id),
+            self.history
+                .max_staleness_ms(self.nodes[node_id].visible_index),
         );
-        self.nodes[it].facts = HeartbeatFacts::unknown(reading, bound_ms, Timestamp(0));
-        self.start_confirms(it, reading);
-        self.plan_node(after_round, it, NodeEvent::Round);
-        self.plan_node(after_beat, it, NodeEvent::Beat);
-        if self.members[it] {
-            let after = self.a_hop() + self.nodes[it].cut_until.saturating_sub(self.now);
-            self.plan_node(after, it, NodeEvent::Delivered(self.history.last()));
+        self.nodes[node_id].sample = FreshnessSample::initial(reading, bound_ms, Timestamp(0));
+        self.init_confirmations(node_id, reading);
+        self.schedule_node(round_delay, node_id, NodeEvent::StartRound);
+        self.schedule_node(heartbeat_delay, node_id, NodeEvent::StartHeartbeat);
+        if self.members[node_id] {
+            let delay = self.network_delay()
+                + self.nodes[node_id]
+                    .partitioned_until
+                    .saturating_sub(self.now);
+            self.schedule_node(
+                delay,
+                node_id,
+                NodeEvent::Delivered(self.history.last_index()),
+            );
         }
-        self.apply(it);
+        self.apply(node_id);
     }
 
     /// Restarts the process, whose state may then lag behind its log.
-    pub(crate) fn restart_node(&mut self, it: usize) {
-        if self.leader == Some(it) {
-            self.lead_no_more();
+    pub(crate) fn restart_node(&mut self, node_id: usize) {
+        if self.leader == Some(node_id) {
+            self.step_down();
         }
-        for stream in std::mem::take(&mut self.nodes[it].streams) {
-            self.streams[stream].served = false;
+        for stream in std::mem::take(&mut self.nodes[node_id].streams) {
+            self.streams[stream].is_node_connected = false;
         }
-        self.nodes[it].shown -= self.random.between(0, self.nodes[it].shown.min(3));
-        self.start_node(it);
+        self.nodes[node_id].visible_index -= self
+            .rng
+            .between(0, self.nodes[node_id].visible_index.min(3));
+        self.start_node(node_id);
     }
 
-    pub(crate) fn node_reading(&mut self, it: usize) -> ClockReading {
-        let (machine, node) = (&self.machines[it], &self.nodes[it]);
-        node.hands.show(
+    pub(crate) fn read_node_clock(&mut self, node_id: usize) -> ClockReading {
+        let (machine, node) = (&self.machines[node_id], &self.nodes[node_id]);
+        node.manual_clock.set(
             BootTime(machine.boot_us(self.now)),
             machine.wall_ms(self.now),
         );
-        let reading = node.clock.reading();
-        let jumps = if self.nature.mistake == Some(Mistake::IgnoresJumps) {
+        let reading = node.clock.read();
+        let jumps = if self.config.bug == Some(InjectedBug::IgnoresClockJumps) {
             0
         } else {
             reading.jumps
@@ -202,143 +213,175 @@ impl LeaseSimulation {
         ClockReading { jumps, ..reading }
     }
 
-    pub(crate) fn node(&mut self, it: usize, event: NodeEvent) {
+    pub(crate) fn handle_node_event(&mut self, node_id: usize, event: NodeEvent) {
         match event {
-            NodeEvent::Commit(change) => self.commit(it, change),
-            NodeEvent::Round => self.round(it),
+            NodeEvent::Commit(proposal) => self.commit(node_id, proposal),
+            NodeEvent::StartRound => self.start_round(node_id),
             NodeEvent::ReadIndex {
-                asker,
+                requester,
                 process,
                 round,
-            } => self.read_index(it, asker, process, round),
-            NodeEvent::Quorum {
-                asker,
+            } => self.on_read_index_request(node_id, requester, process, round),
+            NodeEvent::QuorumReached {
+                requester,
                 process,
                 round,
                 index,
                 term,
-            } => self.quorum(it, (asker, process, round), index, term),
-            NodeEvent::Answer { round, index } => self.answered(it, round, index),
+            } => self.on_quorum_reached(node_id, (requester, process, round), index, term),
+            NodeEvent::ReadIndexResponse { round, index } => {
+                self.on_read_index_response(node_id, round, index)
+            }
             NodeEvent::Delivered(index) => {
-                self.nodes[it].delivered = self.nodes[it].delivered.max(index);
-                self.apply(it);
+                self.nodes[node_id].committed_index =
+                    self.nodes[node_id].committed_index.max(index);
+                self.apply(node_id);
             }
-            NodeEvent::Show => self.show(it),
-            NodeEvent::Tell(index) => self.tell(it, index),
-            NodeEvent::Count(index) => self.count(it, index),
-            NodeEvent::Beat => self.beat(it),
-            NodeEvent::FreshnessFields(reading) => self.freshness_fields(it, reading),
-            NodeEvent::Read => self.read(it),
-            NodeEvent::Look { began, seen } => self.look(it, began, seen),
-            NodeEvent::Reply {
+            NodeEvent::MakeVisible => self.make_visible(node_id),
+            NodeEvent::Publish(index) => self.publish(node_id, index),
+            NodeEvent::MarkApplied(index) => self.mark_applied(node_id, index),
+            NodeEvent::StartHeartbeat => self.start_heartbeat(node_id),
+            NodeEvent::SendHeartbeat(reading) => self.send_heartbeat(node_id, reading),
+            NodeEvent::StartRead => self.start_read(node_id),
+            NodeEvent::FinishRead {
+                started_at,
+                index_at_start,
+            } => self.finish_read(node_id, started_at, index_at_start),
+            NodeEvent::RespondToProposer {
                 index,
-                asked_by,
+                requester,
                 process,
-            } => self.reply(it, index, asked_by, process),
-            NodeEvent::Confirm { index, bound_ms } => self.confirm(it, index, bound_ms),
-            NodeEvent::AskConfirm { index, by, process } => {
-                self.ask_confirm(it, index, by, process)
+            } => self.respond_to_proposer(node_id, index, requester, process),
+            NodeEvent::Confirm { index, bound_ms } => {
+                self.start_confirmation(node_id, index, bound_ms)
             }
-            NodeEvent::Vouched { index, member } => self.vouched(it, index, member),
-            NodeEvent::LookAtConfirms => self.look_at_confirms(it),
-            NodeEvent::Lost(stream) => self.stream_lost(it, stream),
+            NodeEvent::ReportRequest {
+                index,
+                requester,
+                process,
+            } => self.on_report_request(node_id, index, requester, process),
+            NodeEvent::MemberReport { index, member } => {
+                self.on_member_report(node_id, index, member)
+            }
+            NodeEvent::CheckConfirmations => self.check_confirmations(node_id),
+            NodeEvent::StreamLost(stream) => self.on_stream_lost(node_id, stream),
             NodeEvent::List {
                 verifier,
                 process,
                 nonce,
-            } => self.list(it, verifier, process, nonce),
-            NodeEvent::Subscribe { stream, nonce } => self.subscribe(it, stream, nonce),
+            } => self.on_list_request(node_id, verifier, process, nonce),
+            NodeEvent::Subscribe { stream, nonce } => self.on_subscribe(node_id, stream, nonce),
             NodeEvent::Ack {
                 stream,
                 nonce,
                 index,
-            } => self.acked(it, stream, nonce, index),
+            } => self.on_ack(node_id, stream, nonce, index),
         }
     }
 
-    fn commit(&mut self, it: usize, change: ClientProposal) {
-        if self.leader != Some(it) {
-            return self.plan(20_000, PlannedEvent::Propose(change));
+    fn commit(&mut self, node_id: usize, proposal: ClientProposal) {
+        if self.leader != Some(node_id) {
+            return self.schedule(20_000, ScheduledEvent::Propose(proposal));
         }
         let receivers = self.members.clone();
-        let index = match change {
+        let index = match proposal {
             ClientProposal::Revocation => {
-                let (index, after) = (self.history.revoke(self.now), self.random.between(0, 2_000));
-                let asked_by = self.random.below(self.nodes.len());
-                if self.random.chance(50) && self.members[asked_by] {
-                    let process = self.nodes[asked_by].process;
-                    self.plan_node(
-                        after,
-                        it,
-                        NodeEvent::Reply {
+                let (index, delay) = (self.history.revoke(self.now), self.rng.between(0, 2_000));
+                let requester = self.rng.below(self.nodes.len());
+                if self.rng.chance(50) && self.members[requester] {
+                    let process = self.nodes[requester].process;
+                    self.schedule_node(
+                        delay,
+                        node_id,
+                        NodeEvent::RespondToProposer {
                             index,
-                            asked_by,
+                            requester,
                             process,
                         },
                     );
                 } else {
-                    self.plan(after, PlannedEvent::Acknowledge { index, by: None });
+                    self.schedule(
+                        delay,
+                        ScheduledEvent::Acknowledge {
+                            index,
+                            confirmer: None,
+                        },
+                    );
                 }
                 index
             }
             ClientProposal::Policy(ms) => self.history.commit(self.now, EntryEffect::Policy(ms)),
-            ClientProposal::Removal(node) if node == it => return,
+            ClientProposal::Removal(node) if node == node_id => return,
             ClientProposal::Removal(node) => {
                 self.members[node] = false;
                 self.history.commit(self.now, EntryEffect::Removal(node))
             }
         };
-        say!(self, "node {it} commits {change:?} at {index}");
-        self.nodes[it].delivered = index;
-        self.apply(it);
-        for node in (0..self.nodes.len()).filter(|node| *node != it && receivers[*node]) {
-            let after = self.a_hop() + self.nodes[node].cut_until.saturating_sub(self.now);
-            self.plan_node(after, node, NodeEvent::Delivered(index));
+        log_step!(self, "node {node_id} commits {proposal:?} at {index}");
+        self.nodes[node_id].committed_index = index;
+        self.apply(node_id);
+        for node in (0..self.nodes.len()).filter(|node| *node != node_id && receivers[*node]) {
+            let delay =
+                self.network_delay() + self.nodes[node].partitioned_until.saturating_sub(self.now);
+            self.schedule_node(delay, node, NodeEvent::Delivered(index));
         }
     }
 
-    fn round(&mut self, it: usize) {
-        self.plan_node(self.timing.refresh, it, NodeEvent::Round);
-        if self.nodes[it]
-            .question
-            .is_some_and(|(_, asked)| self.now < asked + ROUND)
+    fn start_round(&mut self, node_id: usize) {
+        self.schedule_node(self.timing.refresh, node_id, NodeEvent::StartRound);
+        if self.nodes[node_id]
+            .lease_request
+            .is_some_and(|(_, requested_at)| self.now < requested_at + ROUND_TIMEOUT)
         {
             return;
         }
         let (reading, bound_ms) = (
-            self.node_reading(it),
-            self.history.policy_ms(self.nodes[it].shown),
+            self.read_node_clock(node_id),
+            self.history
+                .max_staleness_ms(self.nodes[node_id].visible_index),
         );
-        let node = &mut self.nodes[it];
+        let node = &mut self.nodes[node_id];
         node.round += 1;
-        (node.question, node.answer) = (Some((Question::new(reading, bound_ms), self.now)), None);
+        (node.lease_request, node.read_index) =
+            (Some((LeaseRequest::new(reading, bound_ms), self.now)), None);
         let (process, round) = (node.process, node.round);
         let Some(leader) = self.leader else { return };
-        if leader != it
-            && (self.nodes[it].cut_until > self.now || self.nodes[leader].cut_until > self.now)
+        if leader != node_id
+            && (self.nodes[node_id].partitioned_until > self.now
+                || self.nodes[leader].partitioned_until > self.now)
         {
             return;
         }
-        let after = if leader == it { 0 } else { self.a_hop() };
-        self.plan_node(
-            after,
+        let delay = if leader == node_id {
+            0
+        } else {
+            self.network_delay()
+        };
+        self.schedule_node(
+            delay,
             leader,
             NodeEvent::ReadIndex {
-                asker: it,
+                requester: node_id,
                 process,
                 round,
             },
         );
     }
 
-    fn read_index(&mut self, it: usize, asker: usize, process: u32, round: u32) {
-        if self.leader == Some(it) {
-            let (index, term, after) = (self.history.last(), self.term, self.a_hop());
-            self.plan_node(
-                after,
-                it,
-                NodeEvent::Quorum {
-                    asker,
+    fn on_read_index_request(
+        &mut self,
+        node_id: usize,
+        requester: usize,
+        process: u32,
+        round: u32,
+    ) {
+        if self.leader == Some(node_id) {
+            let (index, term, delay) = (self.history.last_index(), self.term, self.network_delay());
+            self.schedule_node(
+                delay,
+                node_id,
+                NodeEvent::QuorumReached {
+                    requester,
                     process,
                     round,
                     index,
@@ -346,122 +389,138 @@ impl LeaseSimulation {
                 },
             );
             // Occasionally commit a revocation right after the read index is chosen.
-            if self.nature.faults && self.random.chance(2) {
-                self.plan_node(1, it, NodeEvent::Commit(ClientProposal::Revocation));
+            if self.config.inject_faults && self.rng.chance(2) {
+                self.schedule_node(1, node_id, NodeEvent::Commit(ClientProposal::Revocation));
             }
         }
     }
 
     /// Returns the read index if the requester is still a member and the term is unchanged, which
     /// proves leadership at the time of the request.
-    fn quorum(
+    fn on_quorum_reached(
         &mut self,
-        it: usize,
-        (asker, process, round): (usize, u32, u32),
+        node_id: usize,
+        (requester, process, round): (usize, u32, u32),
         index: LogIndex,
         term: u32,
     ) {
-        let may_ask =
-            self.members[asker] || self.nature.mistake == Some(Mistake::RemovedIsAnswered);
-        if self.leader == Some(it) && self.term == term && may_ask {
-            let after = if asker == it {
+        let is_allowed =
+            self.members[requester] || self.config.bug == Some(InjectedBug::ServesRemovedNode);
+        if self.leader == Some(node_id) && self.term == term && is_allowed {
+            let delay = if requester == node_id {
                 0
             } else {
-                self.a_hop() + self.nodes[asker].cut_until.saturating_sub(self.now)
+                self.network_delay()
+                    + self.nodes[requester]
+                        .partitioned_until
+                        .saturating_sub(self.now)
             };
-            self.plan(
-                after,
-                PlannedEvent::Node(asker, process, NodeEvent::Answer { round, index }),
+            self.schedule(
+                delay,
+                ScheduledEvent::Node(
+                    requester,
+                    process,
+                    NodeEvent::ReadIndexResponse { round, index },
+                ),
             );
         }
     }
 
-    fn answered(&mut self, it: usize, round: u32, index: LogIndex) {
-        if self.nodes[it].round != round {
+    fn on_read_index_response(&mut self, node_id: usize, round: u32, index: LogIndex) {
+        if self.nodes[node_id].round != round {
             return;
         }
-        if self.nature.mistake == Some(Mistake::NodeCountsFromArrival)
-            && let Some((_, asked)) = self.nodes[it].question
+        if self.config.bug == Some(InjectedBug::NodeLeaseStartsOnArrival)
+            && let Some((_, requested_at)) = self.nodes[node_id].lease_request
         {
             let (reading, bound_ms) = (
-                self.node_reading(it),
-                self.history.policy_ms(self.nodes[it].shown),
+                self.read_node_clock(node_id),
+                self.history
+                    .max_staleness_ms(self.nodes[node_id].visible_index),
             );
-            self.nodes[it].question = Some((Question::new(reading, bound_ms), asked));
+            self.nodes[node_id].lease_request =
+                Some((LeaseRequest::new(reading, bound_ms), requested_at));
         }
-        self.nodes[it].answer = Some(index);
-        self.gain(it);
+        self.nodes[node_id].read_index = Some(index);
+        self.try_renew_lease(node_id);
     }
 
     /// Renews the lease if the node has applied the log up to the read index.
-    fn gain(&mut self, it: usize) {
-        let renews_early = self.nature.mistake == Some(Mistake::NodeRenewsBeforeVisible);
-        let node = &mut self.nodes[it];
-        let Some(((question, _), index)) = node.question.zip(node.answer) else {
+    fn try_renew_lease(&mut self, node_id: usize) {
+        let renews_early = self.config.bug == Some(InjectedBug::NodeRenewsBeforeVisible);
+        let node = &mut self.nodes[node_id];
+        let Some(((request, _), index)) = node.lease_request.zip(node.read_index) else {
             return;
         };
         let applied = if renews_early {
-            node.delivered
+            node.committed_index
         } else {
-            node.counted
+            node.applied_index
         };
-        if let Some(lease) = question.answered(index, applied) {
-            (node.lease, node.question, node.answer) = (Some(lease), None, None);
-            say!(self, "node {it} is fresh by index {index}");
+        if let Some(lease) = request.into_lease(index, applied) {
+            (node.lease, node.lease_request, node.read_index) = (Some(lease), None, None);
+            log_step!(self, "node {node_id} is fresh as of index {index}");
         }
     }
 
-    pub(crate) fn apply(&mut self, it: usize) {
-        if !self.nodes[it].applying && self.nodes[it].shown < self.nodes[it].delivered {
-            self.nodes[it].applying = true;
-            let after = self.a_step();
-            self.plan_node(after, it, NodeEvent::Show);
+    pub(crate) fn apply(&mut self, node_id: usize) {
+        if !self.nodes[node_id].is_applying
+            && self.nodes[node_id].visible_index < self.nodes[node_id].committed_index
+        {
+            self.nodes[node_id].is_applying = true;
+            let delay = self.scheduler_delay();
+            self.schedule_node(delay, node_id, NodeEvent::MakeVisible);
         }
     }
 
-    fn show(&mut self, it: usize) {
-        let (before, index) = (self.nodes[it].shown, self.nodes[it].delivered);
-        self.nodes[it].shown = index;
-        self.note_removals(it, before, index);
-        if self.nature.mistake == Some(Mistake::CountsBeforeTold) {
-            self.nodes[it].counted = index;
-            self.gain(it);
+    fn make_visible(&mut self, node_id: usize) {
+        let (previous_index, index) = (
+            self.nodes[node_id].visible_index,
+            self.nodes[node_id].committed_index,
+        );
+        self.nodes[node_id].visible_index = index;
+        self.record_removals(node_id, previous_index, index);
+        if self.config.bug == Some(InjectedBug::AppliesBeforePublishing) {
+            self.nodes[node_id].applied_index = index;
+            self.try_renew_lease(node_id);
         }
-        let after = self.a_step();
-        self.plan_node(after, it, NodeEvent::Tell(index));
+        let delay = self.scheduler_delay();
+        self.schedule_node(delay, node_id, NodeEvent::Publish(index));
     }
 
-    fn tell(&mut self, it: usize, index: LogIndex) {
-        self.nodes[it].reported = index;
-        self.note_bound(it);
-        say!(self, "node {it} has told up to {index}");
-        for at in 0..self.nodes[it].streams.len() {
-            let stream = self.nodes[it].streams[at];
+    fn publish(&mut self, node_id: usize, index: LogIndex) {
+        self.nodes[node_id].published_index = index;
+        self.record_bound(node_id);
+        log_step!(self, "node {node_id} has published up to {index}");
+        for position in 0..self.nodes[node_id].streams.len() {
+            let stream = self.nodes[node_id].streams[position];
             self.send_revocations(stream, index);
         }
-        let after = self.a_step();
-        self.plan_node(after, it, NodeEvent::Count(index));
+        let delay = self.scheduler_delay();
+        self.schedule_node(delay, node_id, NodeEvent::MarkApplied(index));
     }
 
-    fn count(&mut self, it: usize, index: LogIndex) {
-        let node = &mut self.nodes[it];
-        (node.counted, node.applying) = (index, false);
-        self.gain(it);
-        self.look_at_confirms(it);
-        self.apply(it);
+    fn mark_applied(&mut self, node_id: usize, index: LogIndex) {
+        let node = &mut self.nodes[node_id];
+        (node.applied_index, node.is_applying) = (index, false);
+        self.try_renew_lease(node_id);
+        self.check_confirmations(node_id);
+        self.apply(node_id);
     }
 
-    fn beat(&mut self, it: usize) {
-        self.plan_node(self.timing.heartbeat, it, NodeEvent::Beat);
-        let (reading, after) = (self.node_reading(it), self.a_step());
-        self.plan_node(after, it, NodeEvent::FreshnessFields(reading));
+    fn start_heartbeat(&mut self, node_id: usize) {
+        self.schedule_node(self.timing.heartbeat, node_id, NodeEvent::StartHeartbeat);
+        let (reading, delay) = (self.read_node_clock(node_id), self.scheduler_delay());
+        self.schedule_node(delay, node_id, NodeEvent::SendHeartbeat(reading));
     }
 
-    fn freshness_fields(&mut self, it: usize, reading: ClockReading) {
-        let bound_ms = self.history.policy_ms(self.nodes[it].shown);
-        let freshness = Lease::evaluate(self.nodes[it].lease.as_ref(), reading, bound_ms);
-        let reading = if self.nature.mistake == Some(Mistake::HeartbeatReadsLate) {
-            self.node_reading(it)
+    fn send_heartbeat(&mut self, node_id: usize, reading: ClockReading) {
+        let bound_ms = self
+            .history
+            .max_staleness_ms(self.nodes[node_id].visible_index);
+        let freshness = Lease::evaluate(self.nodes[node_id].lease.as_ref(), reading, bound_ms);
+        let reading = if self.config.bug == Some(InjectedBug::LateHeartbeatTimestamp) {
+            self.read_node_clock(node_id)
         } else {
             reading
         };
@@ -470,135 +529,163 @@ impl LeaseSimulation {
             freshness.staleness_ms,
             freshness.max_staleness_ms,
         );
-        let node = &mut self.nodes[it];
-        let facts = HeartbeatFacts {
+        let node = &mut self.nodes[node_id];
+        let sample = FreshnessSample {
             reading,
             fresh,
             staleness_ms,
             max_staleness_ms,
             now: Timestamp(0),
         };
-        node.facts = facts;
-        let freshness_fields = facts.heartbeat(node.reported, &node.boot);
-        for at in 0..self.nodes[it].streams.len() {
-            let stream = self.nodes[it].streams[at];
+        node.sample = sample;
+        let freshness_fields = sample.heartbeat_fields(node.published_index, &node.boot);
+        for position in 0..self.nodes[node_id].streams.len() {
+            let stream = self.nodes[node_id].streams[position];
             self.send(stream, NodeMessage::Heartbeat(freshness_fields.clone()));
         }
     }
 
     /// Returns the heartbeat fields for the current time.
-    fn current_freshness(&mut self, it: usize, index: LogIndex) -> FreshnessFields {
-        let reading = self.node_reading(it);
-        let node = &self.nodes[it];
-        node.facts.at(reading, index, &node.boot)
+    fn current_freshness(&mut self, node_id: usize, index: LogIndex) -> FreshnessFields {
+        let reading = self.read_node_clock(node_id);
+        let node = &self.nodes[node_id];
+        node.sample.fields_at(reading, index, &node.boot)
     }
 
-    fn read(&mut self, it: usize) {
+    fn start_read(&mut self, node_id: usize) {
         self.counts.local_reads += 1;
-        let (began, seen) = (self.now, self.nodes[it].shown);
-        if self.nature.mistake == Some(Mistake::NodeLooksFirst) || self.is_fresh(it) {
-            let after = self.a_step();
-            self.plan_node(after, it, NodeEvent::Look { began, seen });
+        let (started_at, index_at_start) = (self.now, self.nodes[node_id].visible_index);
+        if self.config.bug == Some(InjectedBug::NodeChecksLeaseLast) || self.is_fresh(node_id) {
+            let delay = self.scheduler_delay();
+            self.schedule_node(
+                delay,
+                node_id,
+                NodeEvent::FinishRead {
+                    started_at,
+                    index_at_start,
+                },
+            );
         }
     }
 
-    fn is_fresh(&mut self, it: usize) -> bool {
+    fn is_fresh(&mut self, node_id: usize) -> bool {
         let (reading, bound_ms) = (
-            self.node_reading(it),
-            self.history.policy_ms(self.nodes[it].shown),
+            self.read_node_clock(node_id),
+            self.history
+                .max_staleness_ms(self.nodes[node_id].visible_index),
         );
-        Lease::evaluate(self.nodes[it].lease.as_ref(), reading, bound_ms).fresh
+        Lease::evaluate(self.nodes[node_id].lease.as_ref(), reading, bound_ms).fresh
     }
 
-    fn look(&mut self, it: usize, began: TrueTime, seen: LogIndex) {
-        let looks_first = self.nature.mistake == Some(Mistake::NodeLooksFirst);
-        if looks_first && !self.is_fresh(it) {
+    fn finish_read(&mut self, node_id: usize, started_at: TrueTime, index_at_start: LogIndex) {
+        let checks_lease_last = self.config.bug == Some(InjectedBug::NodeChecksLeaseLast);
+        if checks_lease_last && !self.is_fresh(node_id) {
             return;
         }
         self.counts.local_accepts += 1;
-        let known = if looks_first {
-            seen
+        let known_index = if checks_lease_last {
+            index_at_start
         } else {
-            self.nodes[it].shown
+            self.nodes[node_id].visible_index
         };
-        let broken = self
+        let violation = self
             .history
-            .revocations(known)
-            .find_map(|index| Some((index, self.history.forbids(index, began)?)));
-        if let Some((index, why)) = broken {
-            self.violated(&format!("node {it}"), index, &why);
+            .revocations_after(known_index)
+            .find_map(|index| {
+                Some((
+                    index,
+                    self.history.violation_if_accepted(index, started_at)?,
+                ))
+            });
+        if let Some((index, reason)) = violation {
+            self.record_violation(&format!("node {node_id}"), index, &reason);
         }
     }
 
-    fn list(&mut self, it: usize, verifier: usize, process: u32, nonce: u32) {
-        let reported = self.nodes[it].reported;
-        let freshness_fields = self.current_freshness(it, reported);
-        let after = self.a_hop();
-        self.plan(
-            after,
-            PlannedEvent::Verifier(
+    fn on_list_request(&mut self, node_id: usize, verifier: usize, process: u32, nonce: u32) {
+        let published_index = self.nodes[node_id].published_index;
+        let freshness_fields = self.current_freshness(node_id, published_index);
+        let delay = self.network_delay();
+        self.schedule(
+            delay,
+            ScheduledEvent::Verifier(
                 verifier,
                 process,
-                VerifierEvent::Listed(Box::new(ListAnswer {
+                VerifierEvent::ListReceived(Box::new(ListResponse {
                     nonce,
                     freshness_fields,
-                    position: reported,
+                    position: published_index,
                 })),
             ),
         );
     }
 
-    fn subscribe(&mut self, it: usize, stream: usize, nonce: u32) {
-        let (reported, position) = (self.nodes[it].reported, self.streams[stream].position);
-        let mut freshness_fields = self.current_freshness(it, position.min(reported));
-        let lost = self.nature.faults && self.random.chance(2);
-        freshness_fields.fresh &= position >= reported && !lost;
-        self.streams[stream].served = true;
-        self.nodes[it].streams.push(stream);
-        if !self.streams[stream].read {
-            self.leave(stream);
+    fn on_subscribe(&mut self, node_id: usize, stream: usize, nonce: u32) {
+        let (published_index, position) = (
+            self.nodes[node_id].published_index,
+            self.streams[stream].position,
+        );
+        let mut freshness_fields = self.current_freshness(node_id, position.min(published_index));
+        let needs_resync = self.config.inject_faults && self.rng.chance(2);
+        freshness_fields.fresh &= position >= published_index && !needs_resync;
+        self.streams[stream].is_node_connected = true;
+        self.nodes[node_id].streams.push(stream);
+        if !self.streams[stream].is_verifier_connected {
+            self.disconnect(stream);
         }
-        self.open_lease(it, stream, if lost { 0 } else { position.min(reported) });
+        self.open_lease(
+            node_id,
+            stream,
+            if needs_resync {
+                0
+            } else {
+                position.min(published_index)
+            },
+        );
         self.send(
             stream,
             NodeMessage::Hello {
-                id: (!lost).then_some(position),
+                id: (!needs_resync).then_some(position),
                 nonce,
                 freshness_fields,
             },
         );
-        if lost {
-            self.streams[stream].position = reported;
-            self.send(stream, NodeMessage::Resync(reported));
+        if needs_resync {
+            self.streams[stream].position = published_index;
+            self.send(stream, NodeMessage::Resync(published_index));
         } else {
-            self.send_revocations(stream, reported);
+            self.send_revocations(stream, published_index);
         }
-        if self.nodes[it].confirms.is_asked() {
-            self.send(stream, NodeMessage::Confirm(reported));
+        if self.nodes[node_id].confirmations.has_report_requests() {
+            self.send(stream, NodeMessage::Confirm(published_index));
         }
     }
 
-    fn acked(&mut self, it: usize, stream: usize, nonce: u32, index: LogIndex) {
-        let reported = self.nodes[it].reported;
-        if !self.streams[stream].served || index > reported {
+    fn on_ack(&mut self, node_id: usize, stream: usize, nonce: u32, index: LogIndex) {
+        let published_index = self.nodes[node_id].published_index;
+        if !self.streams[stream].is_node_connected || index > published_index {
             return;
         }
-        self.nodes[it].confirms.acked(stream, index);
-        self.look_at_confirms(it);
-        let freshness_fields = self.current_freshness(it, reported);
-        let (after, verifier, process) = (
-            self.a_hop(),
+        self.nodes[node_id].confirmations.record_ack(stream, index);
+        self.check_confirmations(node_id);
+        let freshness_fields = self.current_freshness(node_id, published_index);
+        let (delay, verifier, process) = (
+            self.network_delay(),
             self.streams[stream].verifier,
             self.streams[stream].process,
         );
-        let answer = Box::new(AckAnswer {
+        let response = Box::new(AckResponse {
             stream,
             nonce,
             freshness_fields,
         });
-        self.plan(
-            after,
-            PlannedEvent::Verifier(verifier, process, VerifierEvent::Acknowledged(answer)),
+        self.schedule(
+            delay,
+            ScheduledEvent::Verifier(
+                verifier,
+                process,
+                VerifierEvent::AckResponseReceived(response),
+            ),
         );
     }
 }

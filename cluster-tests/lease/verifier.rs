@@ -1,15 +1,15 @@
 //! A simulated verifier. It runs the production [`Tracker`] and [`Core`], and replaces only their
 //! sockets.
 
-use crate::machine::{TrueTime, WALL_MS};
-use crate::mistakes::Mistake;
+use crate::clocks::{TrueTime, WALL_MS};
+use crate::injected_bugs::InjectedBug;
 use crate::node::NodeEvent;
 use crate::signer::{Signer, jwks};
+use crate::simulation::{LeaseSimulation, log_step};
 use crate::stream::{
-    AckAnswer, CLUSTER_ID, ListAnswer, NodeMessage, SimulatedStream, event, position,
-    with_freshness,
+    AckResponse, CLUSTER_ID, ListResponse, NodeMessage, SimulatedStream, format_event,
+    freshness_json, position,
 };
-use crate::world::{LeaseSimulation, say};
 use curfew_consensus::feed::FreshnessFields;
 use curfew_model::domain::LogIndex;
 use curfew_verifier::clock::{Clock, Reading};
@@ -25,21 +25,21 @@ use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 
 /// Longer than any simulation.
-const KEEP_MS: u64 = 600_000;
+const RETENTION_MS: u64 = 600_000;
 /// The number of log indexes that have a session.
-const SESSIONS: u64 = 256;
+const SESSION_COUNT: u64 = 256;
 /// The `iat` of all JWTs, which is earlier than any simulated wall clock.
-const ISSUED: u64 = 1_767_261_000;
+const ISSUED_AT: u64 = 1_767_261_000;
 /// Long enough that no JWT expires during a simulation.
-const JWT_LIFE: Duration = Duration::from_secs(100_000);
+const JWT_LIFETIME: Duration = Duration::from_secs(100_000);
 const ISSUER: &str = "https://sessions.example.com";
 
 /// The cluster's JWKS and one session per log index. Session 0 is never revoked.
-static CLUSTER: LazyLock<(String, Vec<IssuedSession>)> = LazyLock::new(|| {
+static FIXTURES: LazyLock<(String, Vec<IssuedSession>)> = LazyLock::new(|| {
     let signer = Signer::new("EdDSA", "k1");
     (
         jwks(&[&signer]),
-        (0..SESSIONS)
+        (0..SESSION_COUNT)
             .map(|index| IssuedSession::new(index, &signer))
             .collect(),
     )
@@ -54,10 +54,10 @@ struct IssuedSession {
 
 impl IssuedSession {
     fn new(index: LogIndex, signer: &Signer) -> Self {
-        let (session_id, expires_at) = (session_id(index), ISSUED + JWT_LIFE.as_secs());
+        let (session_id, expires_at) = (session_id(index), ISSUED_AT + JWT_LIFETIME.as_secs());
         let jwt = signer.jwt(&json!({
             "iss": ISSUER, "sub": "ada", "aud": "curfew", "client_id": "web", "jti": "A", "sid": session_id.to_string(), "rev": 1,
-            "iat": ISSUED, "exp": expires_at,
+            "iat": ISSUED_AT, "exp": expires_at,
         }));
         let revocation = json!({
             "index": index, "scope": "session", "session_id": session_id.to_string(), "user_id": "ada",
@@ -68,7 +68,7 @@ impl IssuedSession {
             user_id: "ada".into(),
             rev: 1,
             kid: "k1".into(),
-            issued_at: ISSUED,
+            issued_at: ISSUED_AT,
             not_before: None,
             expires_at,
             jwt_id: "A".into(),
@@ -82,8 +82,8 @@ impl IssuedSession {
         }
     }
 
-    fn started_at(index: LogIndex) -> &'static Self {
-        &CLUSTER.1[index as usize]
+    fn for_index(index: LogIndex) -> &'static Self {
+        &FIXTURES.1[index as usize]
     }
 }
 
@@ -94,27 +94,27 @@ fn session_id(index: LogIndex) -> SessionId {
 /// A step of a verifier's process.
 pub(crate) enum VerifierEvent {
     /// The verifier starts by requesting the revocation list.
-    List,
-    Listed(Box<ListAnswer>),
-    Arrived(usize),
-    Cut(usize),
+    RequestList,
+    ListReceived(Box<ListResponse>),
+    MessageReceived(usize),
+    StreamBroken(usize),
     /// Stores a revocation that an injected bug delayed.
-    Remember(LogIndex),
-    Ack,
-    Acknowledged(Box<AckAnswer>),
-    Watch,
+    StoreRevocation(LogIndex),
+    SendAck,
+    AckResponseReceived(Box<AckResponse>),
+    CheckIdleTimeout,
     /// Verification takes two steps: checking the lease, then looking up revocations.
     Verify,
-    Look {
-        began: TrueTime,
+    LookUpRevocations {
+        started_at: TrueTime,
         fresh: Fresh,
     },
     /// The second step if an injected bug did the lookup first. Bit `n` of `missing_mask` is set if
     /// the lookup missed entry `last_index - n`.
-    LookedFirst {
-        began: TrueTime,
-        last: LogIndex,
-        unknown: u64,
+    LateLeaseCheck {
+        started_at: TrueTime,
+        last_index: LogIndex,
+        missing_mask: u64,
     },
 }
 
@@ -136,277 +136,304 @@ impl Clock for SimulatedClock {
 
 pub(crate) struct SimulatedVerifier {
     pub(crate) process: u32,
-    face: Arc<SimulatedClock>,
+    clock: Arc<SimulatedClock>,
     core: Arc<Core>,
     tracker: Tracker,
     pub(crate) stream: Option<usize>,
-    nonces: u32,
+    last_nonce: u32,
     /// An ack response cached by a proxy.
-    cached: Option<Box<AckAnswer>>,
-    heard: TrueTime,
+    cached_response: Option<Box<AckResponse>>,
+    last_activity: TrueTime,
     /// Revocations that an injected bug has kept from being stored so far.
-    late: u32,
+    delayed_revocations: u32,
 }
 
 impl SimulatedVerifier {
     pub(crate) fn new() -> Self {
-        let face = Arc::new(SimulatedClock::default());
+        let clock = Arc::new(SimulatedClock::default());
         let settings = Settings {
             issuer: Some(ISSUER.to_owned()),
-            jwt_life_max: JWT_LIFE,
+            jwt_life_max: JWT_LIFETIME,
             seen_max: 16,
             ..Settings::default()
         };
-        let core = Arc::new(Core::new(settings, face.clone()));
-        core.set_keys(Keys::from_jwks(CLUSTER.0.as_bytes()).expect("a key set"));
+        let core = Arc::new(Core::new(settings, clock.clone()));
+        core.set_keys(Keys::from_jwks(FIXTURES.0.as_bytes()).expect("a key set"));
         Self {
             process: 0,
-            face,
+            clock,
             tracker: Tracker::new(core.clone()),
             core,
             stream: None,
-            nonces: 0,
-            cached: None,
-            heard: 0,
-            late: 0,
+            last_nonce: 0,
+            cached_response: None,
+            last_activity: 0,
+            delayed_revocations: 0,
         }
     }
 }
 
 impl LeaseSimulation {
     /// Starts a new process with empty state.
-    pub(crate) fn start_verifier(&mut self, it: usize) {
-        if let Some(stream) = self.verifiers[it].stream {
-            self.leave(stream);
+    pub(crate) fn start_verifier(&mut self, verifier_id: usize) {
+        if let Some(stream) = self.verifiers[verifier_id].stream {
+            self.disconnect(stream);
         }
-        let process = self.verifiers[it].process + 1;
+        let process = self.verifiers[verifier_id].process + 1;
         if process > 1 {
-            self.verifiers[it] = SimulatedVerifier::new();
+            self.verifiers[verifier_id] = SimulatedVerifier::new();
         }
-        self.verifiers[it].process = process;
-        self.verifier_reading(it);
-        let after = self.random.between(0, 20_000);
-        self.plan_verifier(after, it, VerifierEvent::List);
+        self.verifiers[verifier_id].process = process;
+        self.read_verifier_clock(verifier_id);
+        let delay = self.rng.between(0, 20_000);
+        self.schedule_verifier(delay, verifier_id, VerifierEvent::RequestList);
         // Delay the first verification until a fault-free verifier would be fresh.
-        for (from, event) in [
-            (50_000, VerifierEvent::Watch),
-            (50_000, VerifierEvent::Ack),
+        for (min_delay, event) in [
+            (50_000, VerifierEvent::CheckIdleTimeout),
+            (50_000, VerifierEvent::SendAck),
             (600_000, VerifierEvent::Verify),
         ] {
-            let after = self.random.between(from, from + 200_000);
-            self.plan_verifier(after, it, event);
+            let delay = self.rng.between(min_delay, min_delay + 200_000);
+            self.schedule_verifier(delay, verifier_id, event);
         }
     }
 
-    pub(crate) fn verifier_reading(&mut self, it: usize) -> Reading {
-        let (machine, verifier) = (&self.machines[self.nodes.len() + it], &self.verifiers[it]);
+    pub(crate) fn read_verifier_clock(&mut self, verifier_id: usize) -> Reading {
+        let (machine, verifier) = (
+            &self.machines[self.nodes.len() + verifier_id],
+            &self.verifiers[verifier_id],
+        );
         let boot_us = machine.boot_us(self.now);
         // Deriving the wall clock from the boot clock hides all jumps.
-        let wall_ms = if self.nature.mistake == Some(Mistake::IgnoresJumps) {
+        let wall_ms = if self.config.bug == Some(InjectedBug::IgnoresClockJumps) {
             WALL_MS + boot_us / 1000
         } else {
             machine.wall_ms(self.now)
         };
-        verifier.face.boot_us.store(boot_us, Ordering::Relaxed);
-        verifier.face.wall_ms.store(wall_ms, Ordering::Relaxed);
+        verifier.clock.boot_us.store(boot_us, Ordering::Relaxed);
+        verifier.clock.wall_ms.store(wall_ms, Ordering::Relaxed);
         verifier.core.reading()
     }
 
-    pub(crate) fn verifier(&mut self, it: usize, event: VerifierEvent) {
+    pub(crate) fn handle_verifier_event(&mut self, verifier_id: usize, event: VerifierEvent) {
         match event {
-            VerifierEvent::List => self.ask_for_list(it),
-            VerifierEvent::Listed(answer) => self.listed(it, &answer),
-            VerifierEvent::Arrived(stream) => self.arrived(it, stream),
-            VerifierEvent::Cut(stream) if self.verifiers[it].stream == Some(stream) => {
-                self.connect(it)
+            VerifierEvent::RequestList => self.request_list(verifier_id),
+            VerifierEvent::ListReceived(response) => self.on_list_response(verifier_id, &response),
+            VerifierEvent::MessageReceived(stream) => self.on_message(verifier_id, stream),
+            VerifierEvent::StreamBroken(stream)
+                if self.verifiers[verifier_id].stream == Some(stream) =>
+            {
+                self.connect(verifier_id)
             }
-            VerifierEvent::Cut(_) => {}
-            VerifierEvent::Remember(index) => {
-                self.verifiers[it].late -= 1;
-                self.remember_late(it, index);
+            VerifierEvent::StreamBroken(_) => {}
+            VerifierEvent::StoreRevocation(index) => {
+                self.verifiers[verifier_id].delayed_revocations -= 1;
+                self.store_delayed_revocation(verifier_id, index);
             }
-            VerifierEvent::Ack => {
-                let after = self.random.between(200_000, 500_000);
-                self.plan_verifier(after, it, VerifierEvent::Ack);
-                self.ack(it);
+            VerifierEvent::SendAck => {
+                let delay = self.rng.between(200_000, 500_000);
+                self.schedule_verifier(delay, verifier_id, VerifierEvent::SendAck);
+                self.send_ack(verifier_id);
             }
-            VerifierEvent::Acknowledged(answer) => self.acknowledged(it, answer),
-            VerifierEvent::Watch => self.watch(it),
-            VerifierEvent::Verify => self.verify(it),
-            VerifierEvent::Look { began, fresh } => {
+            VerifierEvent::AckResponseReceived(response) => {
+                self.on_ack_response(verifier_id, response)
+            }
+            VerifierEvent::CheckIdleTimeout => self.check_idle_timeout(verifier_id),
+            VerifierEvent::Verify => self.verify(verifier_id),
+            VerifierEvent::LookUpRevocations { started_at, fresh } => {
                 self.counts.verifier_accepts += 1;
-                self.evaluate(it, began, |core, session| {
+                self.check_revocations_enforced(verifier_id, started_at, |core, session| {
                     core.memory().ends(&fresh, &session.claims).is_none()
                 });
             }
-            VerifierEvent::LookedFirst {
-                began,
-                last,
-                unknown,
-            } => self.evaluate_by_old_read(it, began, last, unknown),
+            VerifierEvent::LateLeaseCheck {
+                started_at,
+                last_index,
+                missing_mask,
+            } => self.check_lease_after_lookup(verifier_id, started_at, last_index, missing_mask),
         }
     }
 
     /// Registers an outgoing request and returns its nonce.
-    fn ask(&mut self, it: usize) -> u32 {
-        self.verifier_reading(it);
-        let verifier = &mut self.verifiers[it];
-        verifier.nonces += 1;
-        verifier.tracker.asked(&verifier.nonces.to_string());
-        verifier.nonces
+    fn register_request(&mut self, verifier_id: usize) -> u32 {
+        self.read_verifier_clock(verifier_id);
+        let verifier = &mut self.verifiers[verifier_id];
+        verifier.last_nonce += 1;
+        verifier.tracker.asked(&verifier.last_nonce.to_string());
+        verifier.last_nonce
     }
 
-    fn ask_for_list(&mut self, it: usize) {
+    fn request_list(&mut self, verifier_id: usize) {
         let (node, nonce, process) = (
-            self.random.below(self.nodes.len()),
-            self.ask(it),
-            self.verifiers[it].process,
+            self.rng.below(self.nodes.len()),
+            self.register_request(verifier_id),
+            self.verifiers[verifier_id].process,
         );
-        let after = self.a_hop();
-        self.plan_node(
-            after,
+        let delay = self.network_delay();
+        self.schedule_node(
+            delay,
             node,
             NodeEvent::List {
-                verifier: it,
+                verifier: verifier_id,
                 process,
                 nonce,
             },
         );
-        self.verifiers[it].heard = self.now;
+        self.verifiers[verifier_id].last_activity = self.now;
     }
 
-    fn listed(
+    fn on_list_response(
         &mut self,
-        it: usize,
-        ListAnswer {
+        verifier_id: usize,
+        ListResponse {
             nonce,
             freshness_fields,
-            position: upto,
-        }: &ListAnswer,
+            position: last_index,
+        }: &ListResponse,
     ) {
-        if !self.verifiers[it].tracker.owes_list() {
+        if !self.verifiers[verifier_id].tracker.owes_list() {
             return;
         }
-        self.verifier_reading(it);
-        let ended: Vec<&str> = (1..=*upto)
+        self.read_verifier_clock(verifier_id);
+        let revocations: Vec<&str> = (1..=*last_index)
             .filter(|index| self.history.is_revocation(*index))
-            .map(|index| &*IssuedSession::started_at(index).revocation)
+            .map(|index| &*IssuedSession::for_index(index).revocation)
             .collect();
-        let more = format!(
+        let extra_fields = format!(
             r#""nonce":"{nonce}","position":"{}","next_cursor":null,"revocations":[{}]"#,
-            position(*upto),
-            ended.join(",")
+            position(*last_index),
+            revocations.join(",")
         );
-        match self.verifiers[it]
+        match self.verifiers[verifier_id]
             .tracker
-            .list(with_freshness(freshness_fields, &more).as_bytes())
+            .list(freshness_json(freshness_fields, &extra_fields).as_bytes())
         {
             Ok(_) => {
-                say!(self, "verifier {it} has the list up to {upto}");
-                self.connect(it);
+                log_step!(
+                    self,
+                    "verifier {verifier_id} has the list up to {last_index}"
+                );
+                self.connect(verifier_id);
             }
-            Err(FeedError::Behind { .. }) => self.ask_for_list(it),
+            Err(FeedError::Behind { .. }) => self.request_list(verifier_id),
             Err(_) => {}
         }
     }
 
     /// Opens a stream to a random node, resuming from the verifier's position.
-    pub(crate) fn connect(&mut self, it: usize) {
+    pub(crate) fn connect(&mut self, verifier_id: usize) {
         let (node, process) = (
-            self.random.below(self.nodes.len()),
-            self.verifiers[it].process,
+            self.rng.below(self.nodes.len()),
+            self.verifiers[verifier_id].process,
         );
-        let Some(position) = self.verifiers[it]
+        let Some(position) = self.verifiers[verifier_id]
             .tracker
             .position()
             .map(|position| position.index)
         else {
             return;
         };
-        let (stream, nonce) = (self.streams.len(), self.ask(it));
+        let (stream, nonce) = (self.streams.len(), self.register_request(verifier_id));
         self.streams
-            .push(SimulatedStream::new(node, it, process, position));
-        let verifier = &mut self.verifiers[it];
+            .push(SimulatedStream::new(node, verifier_id, process, position));
+        let verifier = &mut self.verifiers[verifier_id];
         verifier.tracker.opened();
-        (verifier.stream, verifier.heard, verifier.cached) = (Some(stream), self.now, None);
-        let after = self.a_hop();
-        self.plan_node(after, node, NodeEvent::Subscribe { stream, nonce });
+        (
+            verifier.stream,
+            verifier.last_activity,
+            verifier.cached_response,
+        ) = (Some(stream), self.now, None);
+        let delay = self.network_delay();
+        self.schedule_node(delay, node, NodeEvent::Subscribe { stream, nonce });
     }
 
-    fn watch(&mut self, it: usize) {
-        self.plan_verifier(250_000, it, VerifierEvent::Watch);
-        if self.now < self.verifiers[it].heard + 1_000_000 {
+    fn check_idle_timeout(&mut self, verifier_id: usize) {
+        self.schedule_verifier(250_000, verifier_id, VerifierEvent::CheckIdleTimeout);
+        if self.now < self.verifiers[verifier_id].last_activity + 1_000_000 {
             return;
         }
-        match self.verifiers[it].stream {
+        match self.verifiers[verifier_id].stream {
             Some(stream) => {
-                say!(
+                log_step!(
                     self,
-                    "verifier {it} leaves stream {stream}, which is silent"
+                    "verifier {verifier_id} leaves stream {stream}, which is silent"
                 );
-                self.leave(stream);
-                self.connect(it);
+                self.disconnect(stream);
+                self.connect(verifier_id);
             }
-            None => self.ask_for_list(it),
+            None => self.request_list(verifier_id),
         }
     }
 
-    fn arrived(&mut self, it: usize, stream: usize) {
-        let Some(reported) = self.streams[stream].next() else {
+    fn on_message(&mut self, verifier_id: usize, stream: usize) {
+        let Some(message) = self.streams[stream].receive() else {
             return;
         };
-        self.verifiers[it].heard = self.now;
-        let due = match reported {
+        self.verifiers[verifier_id].last_activity = self.now;
+        let due = match message {
             NodeMessage::Hello {
                 id,
                 nonce,
                 freshness_fields,
             } => {
-                self.count_from_arrival(it, &freshness_fields);
+                self.inject_arrival_anchor(verifier_id, &freshness_fields);
                 let freshness_fields = FreshnessFields {
-                    fresh: freshness_fields.fresh && self.may_renew(it),
+                    fresh: freshness_fields.fresh && self.may_renew(verifier_id),
                     ..freshness_fields
                 };
-                let more = format!(
+                let extra_fields = format!(
                     r#""subscriber":"{stream}","cluster":"{CLUSTER_ID}","nonce":"{nonce}","heartbeat_ms":250"#
                 );
-                self.hear(
-                    it,
-                    &event(id, "hello", &with_freshness(&freshness_fields, &more)),
-                )
-            }
-            NodeMessage::Revocation(index) => {
-                let late = matches!(
-                    self.nature.mistake,
-                    Some(Mistake::VerifierRenewsBeforeVisible | Mistake::AcknowledgesBeforeVisible)
-                );
-                if late {
-                    let after = self.random.between(0, 300_000);
-                    self.verifiers[it].late += 1;
-                    self.plan_verifier(after, it, VerifierEvent::Remember(index));
-                }
-                let ended = if late {
-                    ""
-                } else {
-                    &IssuedSession::started_at(index).revocation
-                };
-                self.hear(
-                    it,
-                    &event(
-                        Some(index),
-                        "revocation",
-                        &format!(r#"{{"index":{index},"revocations":[{ended}]}}"#),
+                self.feed_tracker(
+                    verifier_id,
+                    &format_event(
+                        id,
+                        "hello",
+                        &freshness_json(&freshness_fields, &extra_fields),
                     ),
                 )
             }
-            NodeMessage::Heartbeat(freshness_fields) => self.heartbeat(it, freshness_fields),
-            NodeMessage::Confirm(index) => self.hear(
-                it,
-                &event(None, "confirm", &format!(r#"{{"index":{index}}}"#)),
+            NodeMessage::Revocation(index) => {
+                let is_delayed = matches!(
+                    self.config.bug,
+                    Some(
+                        InjectedBug::VerifierRenewsBeforeVisible
+                            | InjectedBug::AcknowledgesBeforeVisible
+                    )
+                );
+                if is_delayed {
+                    let delay = self.rng.between(0, 300_000);
+                    self.verifiers[verifier_id].delayed_revocations += 1;
+                    self.schedule_verifier(
+                        delay,
+                        verifier_id,
+                        VerifierEvent::StoreRevocation(index),
+                    );
+                }
+                let revocations = if is_delayed {
+                    ""
+                } else {
+                    &IssuedSession::for_index(index).revocation
+                };
+                self.feed_tracker(
+                    verifier_id,
+                    &format_event(
+                        Some(index),
+                        "revocation",
+                        &format!(r#"{{"index":{index},"revocations":[{revocations}]}}"#),
+                    ),
+                )
+            }
+            NodeMessage::Heartbeat(freshness_fields) => {
+                self.on_heartbeat(verifier_id, freshness_fields)
+            }
+            NodeMessage::Confirm(index) => self.feed_tracker(
+                verifier_id,
+                &format_event(None, "confirm", &format!(r#"{{"index":{index}}}"#)),
             ),
-            NodeMessage::Resync(index) => self.hear(
-                it,
-                &event(
+            NodeMessage::Resync(index) => self.feed_tracker(
+                verifier_id,
+                &format_event(
                     None,
                     "resync",
                     &format!(r#"{{"position":"{}"}}"#, position(index)),
@@ -414,213 +441,234 @@ impl LeaseSimulation {
             ),
         };
         if due.list {
-            say!(self, "verifier {it} has to begin anew");
-            self.leave(stream);
-            self.verifiers[it].tracker.closed();
-            self.verifiers[it].stream = None;
-            self.ask_for_list(it);
+            log_step!(self, "verifier {verifier_id} must resync");
+            self.disconnect(stream);
+            self.verifiers[verifier_id].tracker.closed();
+            self.verifiers[verifier_id].stream = None;
+            self.request_list(verifier_id);
         } else if due.ack == AckDue::Now {
-            self.ack(it);
+            self.send_ack(verifier_id);
         }
     }
 
     /// Passes stream data to the tracker.
-    fn hear(&mut self, it: usize, text: &str) -> Due {
-        self.verifier_reading(it);
-        let due = self.verifiers[it]
+    fn feed_tracker(&mut self, verifier_id: usize, text: &str) -> Due {
+        self.read_verifier_clock(verifier_id);
+        let due = self.verifiers[verifier_id]
             .tracker
             .stream(text.as_bytes())
-            .expect("what a node writes can be read");
-        say!(
+            .expect("node messages are well-formed");
+        log_step!(
             self,
-            "verifier {it} has read {} and holds {:?}",
+            "verifier {verifier_id} has read {} and holds {:?}",
             text.trim_end(),
-            self.verifiers[it].core.lease()
+            self.verifiers[verifier_id].core.lease()
         );
         due
     }
 
-    fn heartbeat(&mut self, it: usize, freshness_fields: FreshnessFields) -> Due {
-        if !self.may_renew(it) {
+    fn on_heartbeat(&mut self, verifier_id: usize, freshness_fields: FreshnessFields) -> Due {
+        if !self.may_renew(verifier_id) {
             return Due::default();
         }
-        self.count_from_arrival(it, &freshness_fields);
-        let later_ms = if self.nature.mistake == Some(Mistake::AnchorsAfterTheBeat) {
+        self.inject_arrival_anchor(verifier_id, &freshness_fields);
+        let shift_ms = if self.config.bug == Some(InjectedBug::AnchorsEarlierHeartbeat) {
             60_000
         } else {
             0
         };
         let freshness_fields = FreshnessFields {
-            t_ms: freshness_fields.t_ms + later_ms,
-            staleness_ms: freshness_fields.staleness_ms + later_ms,
+            t_ms: freshness_fields.t_ms + shift_ms,
+            staleness_ms: freshness_fields.staleness_ms + shift_ms,
             ..freshness_fields
         };
         // A node that is behind the verifier sends no id.
-        let id = self.verifiers[it]
+        let id = self.verifiers[verifier_id]
             .tracker
             .position()
             .is_none_or(|position| position.index <= freshness_fields.index)
             .then_some(freshness_fields.index);
-        self.hear(
-            it,
-            &event(id, "heartbeat", &with_freshness(&freshness_fields, "")),
+        self.feed_tracker(
+            verifier_id,
+            &format_event(id, "heartbeat", &freshness_json(&freshness_fields, "")),
         )
     }
 
     /// With `AcknowledgesBeforeVisible`, renewal waits for delayed revocations so that only the
     /// acknowledgments are premature.
-    fn may_renew(&self, it: usize) -> bool {
-        self.nature.mistake != Some(Mistake::AcknowledgesBeforeVisible)
-            || self.verifiers[it].late == 0
+    fn may_renew(&self, verifier_id: usize) -> bool {
+        self.config.bug != Some(InjectedBug::AcknowledgesBeforeVisible)
+            || self.verifiers[verifier_id].delayed_revocations == 0
     }
 
     /// Injects `VerifierLeaseStartsOnArrival` by anchoring on a message's arrival time.
-    fn count_from_arrival(&mut self, it: usize, freshness_fields: &FreshnessFields) {
-        if self.nature.mistake == Some(Mistake::VerifierCountsFromArrival) {
-            let nonce = self.ask(it);
+    fn inject_arrival_anchor(&mut self, verifier_id: usize, freshness_fields: &FreshnessFields) {
+        if self.config.bug == Some(InjectedBug::VerifierLeaseStartsOnArrival) {
+            let nonce = self.register_request(verifier_id);
             // A fake ack response creates the anchor.
-            let _ = self.verifiers[it].tracker.acknowledged(
-                with_freshness(freshness_fields, &format!(r#""nonce":"{nonce}""#)).as_bytes(),
+            let _ = self.verifiers[verifier_id].tracker.acknowledged(
+                freshness_json(freshness_fields, &format!(r#""nonce":"{nonce}""#)).as_bytes(),
             );
         }
     }
 
-    fn remember_late(&mut self, it: usize, index: LogIndex) {
+    fn store_delayed_revocation(&mut self, verifier_id: usize, index: LogIndex) {
         let revocation = Revocation {
             scope: Scope::Session(session_id(index)),
             reason: None,
-            keep_ms: KEEP_MS,
+            keep_ms: RETENTION_MS,
         };
-        let reading = self.verifier_reading(it);
-        self.verifiers[it]
+        let reading = self.read_verifier_clock(verifier_id);
+        self.verifiers[verifier_id]
             .core
             .remember(&[revocation], reading)
-            .expect("there is room");
-        say!(self, "verifier {it} knows entry {index} at last");
+            .expect("memory is not full");
+        log_step!(self, "verifier {verifier_id} stored delayed entry {index}");
     }
 
-    fn ack(&mut self, it: usize) {
-        self.verifier_reading(it);
-        let verifier = &mut self.verifiers[it];
+    fn send_ack(&mut self, verifier_id: usize) {
+        self.read_verifier_clock(verifier_id);
+        let verifier = &mut self.verifiers[verifier_id];
         // Abandon any acknowledgment still in flight.
         verifier.tracker.not_acknowledged();
-        let Some((stream, given)) = verifier.stream.zip(verifier.tracker.acknowledge()) else {
+        let Some((stream, ack)) = verifier.stream.zip(verifier.tracker.acknowledge()) else {
             return;
         };
-        let nonce = self.ask(it);
+        let nonce = self.register_request(verifier_id);
         // Sometimes a proxy returns a cached response instead.
-        if self.nature.faults
-            && self.random.chance(20)
-            && let Some(cached) = self.verifiers[it].cached.clone()
+        if self.config.inject_faults
+            && self.rng.chance(20)
+            && let Some(cached) = self.verifiers[verifier_id].cached_response.clone()
         {
-            return self.plan_verifier(1, it, VerifierEvent::Acknowledged(cached));
+            return self.schedule_verifier(
+                1,
+                verifier_id,
+                VerifierEvent::AckResponseReceived(cached),
+            );
         }
-        let after = self.a_hop();
-        self.plan_node(
-            after,
+        let delay = self.network_delay();
+        self.schedule_node(
+            delay,
             self.streams[stream].node,
             NodeEvent::Ack {
                 stream,
                 nonce,
-                index: given.index,
+                index: ack.index,
             },
         );
     }
 
-    fn acknowledged(&mut self, it: usize, answer: Box<AckAnswer>) {
-        self.verifier_reading(it);
-        let verifier = &mut self.verifiers[it];
-        let nonce = if self.nature.mistake == Some(Mistake::AnchorsOnCachedAnswer) {
-            verifier.nonces
+    fn on_ack_response(&mut self, verifier_id: usize, response: Box<AckResponse>) {
+        self.read_verifier_clock(verifier_id);
+        let verifier = &mut self.verifiers[verifier_id];
+        let nonce = if self.config.bug == Some(InjectedBug::AnchorsOnCachedResponse) {
+            verifier.last_nonce
         } else {
-            answer.nonce
+            response.nonce
         };
         // The tracker rejects late and cached responses.
         let _ = verifier.tracker.acknowledged(
-            with_freshness(&answer.freshness_fields, &format!(r#""nonce":"{nonce}""#)).as_bytes(),
+            freshness_json(&response.freshness_fields, &format!(r#""nonce":"{nonce}""#)).as_bytes(),
         );
-        if self.nature.mistake == Some(Mistake::RenewsByAcknowledgement)
+        if self.config.bug == Some(InjectedBug::RenewsOnAckResponse)
             && verifier.tracker.subscriber().is_some()
         {
-            self.heartbeat(it, answer.freshness_fields.clone());
+            self.on_heartbeat(verifier_id, response.freshness_fields.clone());
         }
-        if self.verifiers[it].stream == Some(answer.stream) {
-            self.verifiers[it].cached.get_or_insert(answer);
+        if self.verifiers[verifier_id].stream == Some(response.stream) {
+            self.verifiers[verifier_id]
+                .cached_response
+                .get_or_insert(response);
         }
     }
 
-    fn verify(&mut self, it: usize) {
-        let again = self.random.between(100_000, 400_000);
-        if self.random.chance(60) {
-            self.plan_verifier(again, it, VerifierEvent::Verify);
+    fn verify(&mut self, verifier_id: usize) {
+        let next_delay = self.rng.between(100_000, 400_000);
+        if self.rng.chance(60) {
+            self.schedule_verifier(next_delay, verifier_id, VerifierEvent::Verify);
         }
         self.counts.verifications += 1;
-        let (began, after) = (self.now, self.a_step());
-        if self.nature.mistake == Some(Mistake::VerifierLooksFirst) {
-            let (last, memory) = (self.history.last(), self.verifiers[it].core.memory());
-            let unknown = |index: &LogIndex| {
-                last - index < 64
+        let (started_at, delay) = (self.now, self.scheduler_delay());
+        if self.config.bug == Some(InjectedBug::VerifierChecksLeaseLast) {
+            let (last_index, memory) = (
+                self.history.last_index(),
+                self.verifiers[verifier_id].core.memory(),
+            );
+            let is_missing = |index: &LogIndex| {
+                last_index - index < 64
                     && memory
-                        .knows(&IssuedSession::started_at(*index).claims)
+                        .knows(&IssuedSession::for_index(*index).claims)
                         .is_none()
             };
-            let unknown = self
+            let missing_mask = self
                 .history
-                .revocations(0)
-                .filter(unknown)
-                .fold(0, |bits, index| bits | 1 << (last - index));
-            return self.plan_verifier(
-                after,
-                it,
-                VerifierEvent::LookedFirst {
-                    began,
-                    last,
-                    unknown,
+                .revocations_after(0)
+                .filter(is_missing)
+                .fold(0, |bits, index| bits | 1 << (last_index - index));
+            return self.schedule_verifier(
+                delay,
+                verifier_id,
+                VerifierEvent::LateLeaseCheck {
+                    started_at,
+                    last_index,
+                    missing_mask,
                 },
             );
         }
-        let reading = self.verifier_reading(it);
-        let fresh = self.verifiers[it]
+        let reading = self.read_verifier_clock(verifier_id);
+        let fresh = self.verifiers[verifier_id]
             .core
             .lease()
             .and_then(|lease| lease.check(reading));
         // Signature checks are slow, so only a few requests call `verify`. The rest run its steps
         // separately, which also allows pauses between them.
-        if self.random.chance(5) {
+        if self.rng.chance(5) {
             assert_eq!(
-                self.verifiers[it]
+                self.verifiers[verifier_id]
                     .core
-                    .verify(&IssuedSession::started_at(0).jwt)
+                    .verify(&IssuedSession::for_index(0).jwt)
                     .is_ok(),
                 fresh.is_some(),
                 "only a fresh verifier accepts a good JWT"
             );
-            self.evaluate(it, began, |core, session| core.verify(&session.jwt).is_ok());
+            self.check_revocations_enforced(verifier_id, started_at, |core, session| {
+                core.verify(&session.jwt).is_ok()
+            });
         }
         if let Some(fresh) = fresh {
-            self.plan_verifier(after, it, VerifierEvent::Look { began, fresh });
+            self.schedule_verifier(
+                delay,
+                verifier_id,
+                VerifierEvent::LookUpRevocations { started_at, fresh },
+            );
         }
     }
 
-    fn evaluate(
+    fn check_revocations_enforced(
         &mut self,
-        it: usize,
-        began: TrueTime,
+        verifier_id: usize,
+        started_at: TrueTime,
         accepts: impl Fn(&Core, &IssuedSession) -> bool,
     ) {
-        let core = &self.verifiers[it].core;
-        let broken = self.history.revocations(0).take(4).find_map(|index| {
-            let why = self.history.forbids(index, began)?;
-            accepts(core, IssuedSession::started_at(index)).then_some((index, why))
+        let core = &self.verifiers[verifier_id].core;
+        let violation = self.history.revocations_after(0).take(4).find_map(|index| {
+            let reason = self.history.violation_if_accepted(index, started_at)?;
+            accepts(core, IssuedSession::for_index(index)).then_some((index, reason))
         });
-        if let Some((index, why)) = broken {
-            self.violated(&format!("verifier {it}"), index, &why);
+        if let Some((index, reason)) = violation {
+            self.record_violation(&format!("verifier {verifier_id}"), index, &reason);
         }
     }
 
-    fn evaluate_by_old_read(&mut self, it: usize, began: TrueTime, last: LogIndex, unknown: u64) {
-        let reading = self.verifier_reading(it);
-        if self.verifiers[it]
+    fn check_lease_after_lookup(
+        &mut self,
+        verifier_id: usize,
+        started_at: TrueTime,
+        last_index: LogIndex,
+        missing_mask: u64,
+    ) {
+        let reading = self.read_verifier_clock(verifier_id);
+        if self.verifiers[verifier_id]
             .core
             .lease()
             .and_then(|lease| lease.check(reading))
@@ -629,15 +677,18 @@ impl LeaseSimulation {
             return;
         }
         self.counts.verifier_accepts += 1;
-        let unknown = self
+        let missing_indexes = self
             .history
-            .revocations(0)
-            .filter(|index| *index <= last && unknown >> (last - index) & 1 == 1);
-        let broken = unknown
-            .into_iter()
-            .find_map(|index| Some((index, self.history.forbids(index, began)?)));
-        if let Some((index, why)) = broken {
-            self.violated(&format!("verifier {it}"), index, &why);
+            .revocations_after(0)
+            .filter(|index| *index <= last_index && missing_mask >> (last_index - index) & 1 == 1);
+        let violation = missing_indexes.into_iter().find_map(|index| {
+            Some((
+                index,
+                self.history.violation_if_accepted(index, started_at)?,
+            ))
+        });
+        if let Some((index, reason)) = violation {
+            self.record_violation(&format!("verifier {verifier_id}"), index, &reason);
         }
     }
 }

@@ -11,14 +11,14 @@ use std::sync::{Mutex, MutexGuard, OnceLock, PoisonError};
 /// Spawns a child process. Between fork and exec, the child holds a copy of every socket in this
 /// process, which could prevent a node from binding its port. To avoid that, no process is spawned
 /// while another thread holds [`spawn_lock`].
-pub fn start(command: &mut Command) -> io::Result<Child> {
-    let _turn = no_start();
+pub fn spawn(command: &mut Command) -> io::Result<Child> {
+    let _guard = spawn_lock();
     command.spawn()
 }
 
 /// Removes environment variables that start with `CURFEW`, so that the child process does not
 /// inherit the test's settings.
-pub fn without_settings(command: &mut Command) -> &mut Command {
+pub fn clear_curfew_env(command: &mut Command) -> &mut Command {
     for (name, _) in
         std::env::vars_os().filter(|(name, _)| name.to_string_lossy().starts_with("CURFEW"))
     {
@@ -28,9 +28,9 @@ pub fn without_settings(command: &mut Command) -> &mut Command {
 }
 
 /// Prevents other threads from spawning processes until the guard is dropped.
-pub fn no_start() -> MutexGuard<'static, ()> {
-    static TURN: Mutex<()> = Mutex::new(());
-    TURN.lock().unwrap_or_else(PoisonError::into_inner)
+pub fn spawn_lock() -> MutexGuard<'static, ()> {
+    static LOCK: Mutex<()> = Mutex::new(());
+    LOCK.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 /// Returns the path of the fault-injecting node binary, unless `CURFEW_TEST_BIN` overrides it.
@@ -38,39 +38,40 @@ pub fn no_start() -> MutexGuard<'static, ()> {
 pub fn with_faults() -> &'static Path {
     static PATH: OnceLock<PathBuf> = OnceLock::new();
     PATH.get_or_init(|| {
-        std::env::var_os("CURFEW_TEST_BIN").map_or_else(|| built("faulty"), PathBuf::from)
+        std::env::var_os("CURFEW_TEST_BIN").map_or_else(|| find_binary("faulty"), PathBuf::from)
     })
 }
 
 /// Returns the path of the regular `curfew` binary, built with the test profile.
 #[must_use]
-pub fn plain() -> PathBuf {
-    built("curfew")
+pub fn without_faults() -> PathBuf {
+    find_binary("curfew")
 }
 
 #[must_use]
 pub fn example(name: &str) -> PathBuf {
-    built(&format!("examples/{name}"))
+    find_binary(&format!("examples/{name}"))
 }
 
 #[must_use]
 pub fn target_dir() -> PathBuf {
     // <target>/<profile>/deps/<test>
-    let test = std::env::current_exe().expect("the test knows its own path");
-    test.ancestors()
+    let test_exe = std::env::current_exe().expect("the test knows its own path");
+    test_exe
+        .ancestors()
         .nth(3)
-        .expect("a test lies three folders below the target directory")
+        .expect("the test binary is in <target>/<profile>/deps")
         .to_owned()
 }
 
 /// Locates a binary that was built with the same profile as the running test.
-fn built(name: &str) -> PathBuf {
-    let test = std::env::current_exe().expect("the test knows its own path");
-    let profile = test
+fn find_binary(name: &str) -> PathBuf {
+    let test_exe = std::env::current_exe().expect("the test knows its own path");
+    let profile_dir = test_exe
         .ancestors()
         .nth(2)
         .expect("a test is in <profile>/deps");
-    let binary = profile.join(name);
+    let binary = profile_dir.join(name);
     assert!(
         binary.exists(),
         "{} does not exist; run `cargo build --workspace --bins --examples`",

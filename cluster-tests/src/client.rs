@@ -5,8 +5,8 @@
 //! Each attempt is recorded separately.
 
 use crate::clock::now_us;
-use crate::history::{HistoryLine, Operation, OperationOutcome, Recorder};
-use crate::http::{HttpAnswer, answer_of, http_client};
+use crate::history::{HistoryEntry, Operation, OperationOutcome, Recorder};
+use crate::http::{HttpResponse, http_client, read_response};
 use serde_json::{Value, json};
 use std::io::Write as _;
 use std::net::{SocketAddr, TcpStream};
@@ -14,7 +14,7 @@ use std::time::Duration;
 use test_support::DEADLINE;
 
 /// The error code recorded when the TCP connection is refused.
-const NOTHING_LISTENS: &str = "nothing_listens";
+const CONNECTION_REFUSED: &str = "nothing_listens";
 
 #[derive(Debug, Clone)]
 pub struct NodeAddresses {
@@ -25,24 +25,24 @@ pub struct NodeAddresses {
 
 /// Parses the log index from a position of the form `<cluster>.<index>`.
 #[must_use]
-pub fn index_of(position: &str) -> Option<u64> {
+pub fn parse_index(position: &str) -> Option<u64> {
     position.rsplit_once('.')?.1.parse().ok()
 }
 
 /// The reason that a request received no response.
 #[derive(Debug)]
-pub enum NoAnswer {
+pub enum TransportError {
     /// The connection was refused, so the request was definitely not applied.
     Refused(String),
     /// The connection broke or timed out, so the request may have been applied.
-    Lost(String),
+    Interrupted(String),
 }
 
-impl std::fmt::Display for NoAnswer {
+impl std::fmt::Display for TransportError {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match self {
-            Self::Refused(why) => write!(f, "refused: {why}"),
-            Self::Lost(why) => write!(f, "lost: {why}"),
+            Self::Refused(reason) => write!(f, "refused: {reason}"),
+            Self::Interrupted(reason) => write!(f, "lost: {reason}"),
         }
     }
 }
@@ -50,9 +50,9 @@ impl std::fmt::Display for NoAnswer {
 /// The three possible outcomes of a write (G7).
 #[derive(Debug, Clone)]
 pub enum WriteOutcome<T> {
-    Done(T),
+    Applied(T),
     /// Definitely not applied. Contains the error code from the problem document.
-    Refused(String),
+    Rejected(String),
     /// The write may or may not have been applied. Contains the error message.
     Unknown(String),
 }
@@ -61,18 +61,18 @@ impl<T> WriteOutcome<T> {
     /// Returns the result if the write was acknowledged.
     pub fn ok(self) -> Option<T> {
         match self {
-            Self::Done(it) => Some(it),
-            Self::Refused(_) | Self::Unknown(_) => None,
+            Self::Applied(value) => Some(value),
+            Self::Rejected(_) | Self::Unknown(_) => None,
         }
     }
 
     /// Returns the result, or panics if the write was not acknowledged.
     #[track_caller]
-    pub fn done(self, what: &str) -> T {
+    pub fn expect_applied(self, context: &str) -> T {
         match self {
-            Self::Done(it) => it,
-            Self::Refused(code) => panic!("{what}: refused with {code}"),
-            Self::Unknown(why) => panic!("{what}: unknown ending: {why}"),
+            Self::Applied(value) => value,
+            Self::Rejected(code) => panic!("{context}: rejected with {code}"),
+            Self::Unknown(reason) => panic!("{context}: unknown outcome: {reason}"),
         }
     }
 }
@@ -83,11 +83,11 @@ pub enum ReadOutcome {
     /// The session is active. Contains the response body.
     Active(Value),
     /// The session was rejected. Contains the error code, such as `session_revoked`.
-    No(String),
+    Rejected(String),
     /// The node is temporarily unavailable or refused the connection. Contains the error code.
-    NotNow(String),
+    Unavailable(String),
     /// The connection broke or timed out. Contains the error message.
-    Silence(String),
+    NoResponse(String),
 }
 
 impl ReadOutcome {
@@ -97,8 +97,8 @@ impl ReadOutcome {
     }
 
     #[must_use]
-    pub fn is_no(&self, code: &str) -> bool {
-        matches!(self, Self::No(it) if it == code)
+    pub fn is_rejected_with(&self, code: &str) -> bool {
+        matches!(self, Self::Rejected(actual) if actual == code)
     }
 }
 
@@ -114,7 +114,7 @@ pub enum ReadLevel {
 impl ReadLevel {
     /// Returns the value for the API's `consistency` parameter.
     #[must_use]
-    pub fn word(self) -> &'static str {
+    pub fn as_str(self) -> &'static str {
         match self {
             Self::Local => "local",
             Self::Strict => "strict",
@@ -124,7 +124,7 @@ impl ReadLevel {
 
 #[derive(Debug, Clone)]
 pub struct StartedSession {
-    pub session: String,
+    pub id: String,
     pub user: String,
     pub token: String,
     /// The initial JWT, or an empty string if the session ended before the node responded.
@@ -154,8 +154,8 @@ pub struct RecordingClient {
     name: String,
     nodes: Vec<NodeAddresses>,
     key: String,
-    everywhere: bool,
-    retries: bool,
+    confirm_everywhere: bool,
+    should_retry: bool,
     agent: ureq::Agent,
     recorder: Recorder,
 }
@@ -171,8 +171,8 @@ impl RecordingClient {
             name: name.to_owned(),
             nodes,
             key: key.to_owned(),
-            everywhere: false,
-            retries: true,
+            confirm_everywhere: false,
+            should_retry: true,
             agent: http_client(DEADLINE),
             recorder,
         }
@@ -180,29 +180,29 @@ impl RecordingClient {
 
     #[must_use]
     pub fn with_key(mut self, key: &str) -> Self {
-        self.recorder.secrets.learn(key);
+        self.recorder.secrets.add(key);
         key.clone_into(&mut self.key);
         self
     }
 
     /// Adds `confirm=everywhere` to all revocation requests.
     #[must_use]
-    pub fn everywhere(mut self) -> Self {
-        self.everywhere = true;
+    pub fn confirm_everywhere(mut self) -> Self {
+        self.confirm_everywhere = true;
         self
     }
 
     /// Disables retries, so that a test can observe an unavailable node.
     #[must_use]
     pub fn without_retries(mut self) -> Self {
-        self.retries = false;
+        self.should_retry = false;
         self
     }
 
     /// Sets the per-request timeout.
     #[must_use]
-    pub fn time_limit(mut self, time_limit: Duration) -> Self {
-        self.agent = http_client(time_limit);
+    pub fn with_timeout(mut self, timeout: Duration) -> Self {
+        self.agent = http_client(timeout);
         self
     }
 
@@ -229,28 +229,28 @@ impl RecordingClient {
         let t0 = now_us();
         let write = self
             .write(node, "/v1/sessions", body)
-            .map(|answer| StartedSession {
-                session: text(&answer.body["session"]["session_id"]),
+            .map(|response| StartedSession {
+                id: expect_string(&response.body["session"]["session_id"]),
                 user: user.to_owned(),
-                token: text(&answer.body["session_token"]),
-                jwt: first_jwt(&answer.body),
-                index: answer.index().unwrap_or_else(|| {
-                    panic!("a start was acknowledged without a position: {answer:?}")
+                token: expect_string(&response.body["session_token"]),
+                jwt: extract_jwt(&response.body),
+                index: response.index().unwrap_or_else(|| {
+                    panic!("a start was acknowledged without a position: {response:?}")
                 }),
-                position: answer.position.unwrap_or_default(),
+                position: response.position.unwrap_or_default(),
             });
         let session = match &write {
-            WriteOutcome::Done(it) => Some(it.session.clone()),
-            WriteOutcome::Refused(_) | WriteOutcome::Unknown(_) => None,
+            WriteOutcome::Applied(started) => Some(started.id.clone()),
+            WriteOutcome::Rejected(_) | WriteOutcome::Unknown(_) => None,
         };
-        self.note(
+        self.record(
             node,
             Operation::Start {
                 user: user.to_owned(),
                 session,
             },
             t0,
-            ending(&write, |it| it.index),
+            to_operation_outcome(&write, |started| started.index),
         );
         write
     }
@@ -258,13 +258,12 @@ impl RecordingClient {
     /// Starts a session, retrying until the request is acknowledged.
     #[track_caller]
     pub fn start_with_retry(&self, node: u64, user: &str) -> StartedSession {
-        crate::facts::wait_until(
-            &format!("an acknowledged start at node {node}"),
-            || match self.start(node, user) {
-                WriteOutcome::Done(it) => Ok(it),
+        crate::conditions::wait_until(&format!("an acknowledged start at node {node}"), || {
+            match self.start(node, user) {
+                WriteOutcome::Applied(started) => Ok(started),
                 other => Err(format!("{other:?}")),
-            },
-        )
+            }
+        })
     }
 
     /// Authenticates with the session token.
@@ -274,11 +273,11 @@ impl RecordingClient {
         session: &StartedSession,
         level: ReadLevel,
     ) -> ReadOutcome {
-        self.authenticate_by(
+        self.authenticate_with(
             node,
             session,
             level,
-            &json!({"session_token": session.token, "consistency": level.word()}),
+            &json!({"session_token": session.token, "consistency": level.as_str()}),
         )
     }
 
@@ -289,15 +288,15 @@ impl RecordingClient {
         session: &StartedSession,
         level: ReadLevel,
     ) -> ReadOutcome {
-        self.authenticate_by(
+        self.authenticate_with(
             node,
             session,
             level,
-            &json!({"session_jwt": session.jwt, "consistency": level.word()}),
+            &json!({"session_jwt": session.jwt, "consistency": level.as_str()}),
         )
     }
 
-    fn authenticate_by(
+    fn authenticate_with(
         &self,
         node: u64,
         session: &StartedSession,
@@ -306,7 +305,7 @@ impl RecordingClient {
     ) -> ReadOutcome {
         self.read(
             node,
-            &session.session,
+            &session.id,
             level,
             "POST",
             "/v1/sessions/authenticate",
@@ -317,37 +316,37 @@ impl RecordingClient {
     /// Sends a token authentication request without waiting for the response. On return, the
     /// request is in the node's socket buffer.
     #[must_use]
-    pub fn authenticate_held(
+    pub fn begin_authenticate(
         &self,
         node: u64,
         session: &StartedSession,
         level: ReadLevel,
     ) -> PendingRead {
-        self.held(
+        self.begin_read(
             node,
             session,
             level,
-            &json!({"session_token": session.token, "consistency": level.word()}),
+            &json!({"session_token": session.token, "consistency": level.as_str()}),
         )
     }
 
     /// Like [`Self::begin_authenticate`], but uses the session's initial JWT.
     #[must_use]
-    pub fn authenticate_jwt_held(
+    pub fn begin_authenticate_jwt(
         &self,
         node: u64,
         session: &StartedSession,
         level: ReadLevel,
     ) -> PendingRead {
-        self.held(
+        self.begin_read(
             node,
             session,
             level,
-            &json!({"session_jwt": session.jwt, "consistency": level.word()}),
+            &json!({"session_jwt": session.jwt, "consistency": level.as_str()}),
         )
     }
 
-    fn held(
+    fn begin_read(
         &self,
         node: u64,
         session: &StartedSession,
@@ -355,11 +354,11 @@ impl RecordingClient {
         credential: &Value,
     ) -> PendingRead {
         let body = credential.to_string();
-        let (t0, to) = (now_us(), self.address(node).api);
-        let mut socket = TcpStream::connect_timeout(&to, DEADLINE)
-            .expect("the kernel of a paused node still takes connections");
+        let (t0, address) = (now_us(), self.address(node).api);
+        let mut socket = TcpStream::connect_timeout(&address, DEADLINE)
+            .expect("the kernel of a paused node still accepts connections");
         let head = format!(
-            "POST /v1/sessions/authenticate HTTP/1.1\r\nHost: {to}\r\nAuthorization: Bearer {}\r\nConnection: close",
+            "POST /v1/sessions/authenticate HTTP/1.1\r\nHost: {address}\r\nAuthorization: Bearer {}\r\nConnection: close",
             self.key
         );
         write!(
@@ -367,11 +366,11 @@ impl RecordingClient {
             "{head}\r\nContent-Type: application/json\r\nContent-Length: {}\r\n\r\n{body}",
             body.len()
         )
-        .expect("a request fits its buffer");
+        .expect("the request fits in the socket buffer");
         PendingRead {
             client: self.clone(),
             node,
-            session: session.session.clone(),
+            session: session.id.clone(),
             level,
             t0,
             socket,
@@ -379,46 +378,55 @@ impl RecordingClient {
     }
 
     /// Looks up a session by ID. Fails if the node is unavailable.
-    pub fn look(&self, node: u64, session: &str, level: ReadLevel) -> Result<bool, String> {
+    pub fn is_session_active(
+        &self,
+        node: u64,
+        session: &str,
+        level: ReadLevel,
+    ) -> Result<bool, String> {
         let t0 = now_us();
-        let path = format!("/v1/sessions/{session}?consistency={}", level.word());
-        let answer = self
-            .ask(node, "GET", &path, None)
+        let path = format!("/v1/sessions/{session}?consistency={}", level.as_str());
+        let response = self
+            .request(node, "GET", &path, None)
             .map_err(|e| e.to_string())?;
-        let ending = match (answer.status, answer.body["session"]["status"].as_str()) {
+        let outcome = match (response.status, response.body["session"]["status"].as_str()) {
             (200, Some("active")) => OperationOutcome::Accepted,
-            (200, Some(ended)) => OperationOutcome::Refused {
-                code: format!("session_{ended}"),
+            (200, Some(status)) => OperationOutcome::Refused {
+                code: format!("session_{status}"),
             },
             (404, _) => OperationOutcome::Refused {
-                code: answer.code(),
+                code: response.code(),
             },
-            _ => return Err(format!("{answer:?}")),
+            _ => return Err(format!("{response:?}")),
         };
-        let active = ending == OperationOutcome::Accepted;
-        self.note(
+        let is_active = outcome == OperationOutcome::Accepted;
+        self.record(
             node,
             Operation::Read {
                 session: session.to_owned(),
                 strict: level == ReadLevel::Strict,
             },
             t0,
-            ending,
+            outcome,
         );
-        Ok(active)
+        Ok(is_active)
     }
 
     /// Lists a user's sessions with a strict read and records their IDs in the history.
-    pub fn list(&self, node: u64, user: &str) -> Result<(), String> {
+    pub fn list_sessions(&self, node: u64, user: &str) -> Result<(), String> {
         let (t0, mut sessions, mut cursor) = (now_us(), Vec::new(), String::new());
         loop {
             let path = format!("/v1/users/{user}/sessions?status=all&consistency=strict{cursor}");
-            let page = self.ask(node, "GET", &path, None);
+            let page = self.request(node, "GET", &path, None);
             let page = page.map_err(|error| error.to_string())?;
-            let Some(listed) = page.body["sessions"].as_array() else {
+            let Some(items) = page.body["sessions"].as_array() else {
                 return Err(format!("{page:?}"));
             };
-            sessions.extend(listed.iter().map(|it| text(&it["session_id"])));
+            sessions.extend(
+                items
+                    .iter()
+                    .map(|session| expect_string(&session["session_id"])),
+            );
             match page.body["next_cursor"].as_str() {
                 Some(next) => cursor = format!("&cursor={next}"),
                 None => break,
@@ -426,17 +434,17 @@ impl RecordingClient {
         }
         let user = user.to_owned();
         let list = Operation::List { user, sessions };
-        self.note(node, list, t0, OperationOutcome::Accepted);
+        self.record(node, list, t0, OperationOutcome::Accepted);
         Ok(())
     }
 
     pub fn revoke(&self, node: u64, session: &StartedSession) -> WriteOutcome<AckedRevocation> {
         let operation = Operation::RevokeSession {
-            session: session.session.clone(),
+            session: session.id.clone(),
         };
-        self.revoke_by(
+        self.send_revocation(
             node,
-            &json!({"session_id": session.session, "reason": "test"}),
+            &json!({"session_id": session.id, "reason": "test"}),
             operation,
         )
     }
@@ -450,14 +458,14 @@ impl RecordingClient {
     ) -> WriteOutcome<AckedRevocation> {
         let mut body = json!({"user_id": user, "reason": "test"});
         if let Some(except) = except {
-            body["except_session_id"] = json!(except.session);
+            body["except_session_id"] = json!(except.id);
         }
-        self.revoke_by(
+        self.send_revocation(
             node,
             &body,
             Operation::RevokeUser {
                 user: user.to_owned(),
-                except: except.map(|it| it.session.clone()),
+                except: except.map(|session| session.id.clone()),
             },
         )
     }
@@ -467,14 +475,14 @@ impl RecordingClient {
     pub fn revoke_before(
         &self,
         node: u64,
-        moment: &str,
-        spared: &StartedSession,
+        cutoff: &str,
+        first_retained: &StartedSession,
     ) -> WriteOutcome<AckedRevocation> {
-        self.revoke_by(
+        self.send_revocation(
             node,
-            &json!({"issued_before": moment, "reason": "test"}),
+            &json!({"issued_before": cutoff, "reason": "test"}),
             Operation::RevokeBefore {
-                below: spared.index,
+                below: first_retained.index,
             },
         )
     }
@@ -482,10 +490,10 @@ impl RecordingClient {
     /// Revokes a session, retrying until the request is acknowledged.
     #[track_caller]
     pub fn revoke_with_retry(&self, node: u64, session: &StartedSession) -> AckedRevocation {
-        crate::facts::wait_until(
+        crate::conditions::wait_until(
             &format!("an acknowledged revocation at node {node}"),
             || match self.revoke(node, session) {
-                WriteOutcome::Done(it) => Ok(it),
+                WriteOutcome::Applied(revocation) => Ok(revocation),
                 other => Err(format!("{other:?}")),
             },
         )
@@ -493,61 +501,61 @@ impl RecordingClient {
 
     /// Sends an authenticated request to a node's `api` listener without recording it in the
     /// history.
-    pub fn ask(
+    pub fn request(
         &self,
         node: u64,
         method: &str,
         path: &str,
         body: Option<&Value>,
-    ) -> Result<HttpAnswer, NoAnswer> {
+    ) -> Result<HttpResponse, TransportError> {
         self.send(self.address(node).api, method, path, body, &[])
     }
 
     /// Like [`Self::request`], with extra headers.
-    pub fn ask_with(
+    pub fn request_with(
         &self,
         node: u64,
         method: &str,
         path: &str,
         body: Option<&Value>,
         headers: &[(&str, &str)],
-    ) -> Result<HttpAnswer, NoAnswer> {
+    ) -> Result<HttpResponse, TransportError> {
         self.send(self.address(node).api, method, path, body, headers)
     }
 
     /// Sends an authenticated request to a node's `admin` listener.
-    pub fn ask_admin(
+    pub fn admin_request(
         &self,
         node: u64,
         method: &str,
         path: &str,
         body: Option<&Value>,
-    ) -> Result<HttpAnswer, NoAnswer> {
+    ) -> Result<HttpResponse, TransportError> {
         self.send(self.address(node).admin, method, path, body, &[])
     }
 
     /// Like [`Self::admin_request`], with extra headers.
-    pub fn ask_admin_with(
+    pub fn admin_request_with(
         &self,
         node: u64,
         method: &str,
         path: &str,
         body: Option<&Value>,
         headers: &[(&str, &str)],
-    ) -> Result<HttpAnswer, NoAnswer> {
+    ) -> Result<HttpResponse, TransportError> {
         self.send(self.address(node).admin, method, path, body, headers)
     }
 
     /// Sends a write to the `admin` listener with the given `Idempotency-Key`.
-    pub fn admin_under(
+    pub fn idempotent_admin_write(
         &self,
         key: &str,
         node: u64,
         method: &str,
         path: &str,
         body: Option<&Value>,
-    ) -> WriteOutcome<HttpAnswer> {
-        write_ending(self.send(
+    ) -> WriteOutcome<HttpResponse> {
+        classify_write(self.send(
             self.address(node).admin,
             method,
             path,
@@ -556,24 +564,24 @@ impl RecordingClient {
         ))
     }
 
-    pub fn admin(
+    pub fn admin_write(
         &self,
         node: u64,
         method: &str,
         path: &str,
         body: Option<&Value>,
-    ) -> WriteOutcome<HttpAnswer> {
-        write_ending(self.ask_admin(node, method, path, body))
+    ) -> WriteOutcome<HttpResponse> {
+        classify_write(self.admin_request(node, method, path, body))
     }
 
-    fn revoke_by(
+    fn send_revocation(
         &self,
         node: u64,
         body: &Value,
         operation: Operation,
     ) -> WriteOutcome<AckedRevocation> {
         let mut body = body.clone();
-        if self.everywhere {
+        if self.confirm_everywhere {
             body["confirm"] = json!("everywhere");
         }
         self.retry(
@@ -591,39 +599,41 @@ impl RecordingClient {
         let t0 = now_us();
         let write = self
             .write(node, "/v1/sessions/revoke", body)
-            .map(|answer| AckedRevocation {
-                count: answer.body["revoked"]
-                    .as_u64()
-                    .unwrap_or_else(|| panic!("a revocation without its count: {answer:?}")),
-                index: answer.index().unwrap_or_else(|| {
-                    panic!("a revocation was acknowledged without a position: {answer:?}")
+            .map(|response| AckedRevocation {
+                count: response.body["revoked"].as_u64().unwrap_or_else(|| {
+                    panic!("the response has no revocation count: {response:?}")
+                }),
+                index: response.index().unwrap_or_else(|| {
+                    panic!("a revocation was acknowledged without a position: {response:?}")
                 }),
                 t0,
                 t1: now_us(),
-                confirmed: answer.body["confirmed"].clone(),
+                confirmed: response.body["confirmed"].clone(),
             });
-        let ending = match &write {
-            WriteOutcome::Done(it) if self.everywhere => {
+        let outcome = match &write {
+            WriteOutcome::Applied(revocation) if self.confirm_everywhere => {
                 assert!(
-                    it.confirmed.is_object(),
-                    "nobody confirmed what was to be confirmed everywhere: {it:?}"
+                    revocation.confirmed.is_object(),
+                    "the revocation was not confirmed: {revocation:?}"
                 );
-                OperationOutcome::Everywhere { index: it.index }
+                OperationOutcome::Everywhere {
+                    index: revocation.index,
+                }
             }
-            _ => ending(&write, |it| it.index),
+            _ => to_operation_outcome(&write, |revocation| revocation.index),
         };
-        self.note(node, operation, t0, ending);
+        self.record(node, operation, t0, outcome);
         write
     }
 
-    fn write(&self, node: u64, path: &str, body: &Value) -> WriteOutcome<HttpAnswer> {
-        write_ending(self.send_once(self.address(node).api, "POST", path, Some(body), &[]))
+    fn write(&self, node: u64, path: &str, body: &Value) -> WriteOutcome<HttpResponse> {
+        classify_write(self.send_once(self.address(node).api, "POST", path, Some(body), &[]))
     }
 
     /// Repeats `attempt` while its result is retryable, and returns the last result.
     fn retry<T>(&self, attempt: impl Fn() -> T, is_retryable: impl Fn(&T) -> bool) -> T {
-        let result = test_support::try_until(|| match attempt() {
-            result if self.retries && is_retryable(&result) => Err(result),
+        let result = test_support::retry_until_ok(|| match attempt() {
+            result if self.should_retry && is_retryable(&result) => Err(result),
             result => Ok(result),
         });
         result.unwrap_or_else(|last| last)
@@ -640,87 +650,100 @@ impl RecordingClient {
     ) -> ReadOutcome {
         let attempt = || {
             let t0 = now_us();
-            let seen = seen(self.send_once(self.address(node).api, method, path, Some(body), &[]));
-            self.note_read(node, session, level, t0, &seen);
-            seen
+            let outcome = classify_read(self.send_once(
+                self.address(node).api,
+                method,
+                path,
+                Some(body),
+                &[],
+            ));
+            self.record_read(node, session, level, t0, &outcome);
+            outcome
         };
         self.retry(
             attempt,
-            |seen| matches!(seen, ReadOutcome::NotNow(code) if is_retryable(code)),
+            |outcome| matches!(outcome, ReadOutcome::Unavailable(code) if is_retryable(code)),
         )
     }
 
-    fn note_read(&self, node: u64, session: &str, level: ReadLevel, t0: u64, seen: &ReadOutcome) {
-        let ending = match seen {
+    fn record_read(
+        &self,
+        node: u64,
+        session: &str,
+        level: ReadLevel,
+        t0: u64,
+        outcome: &ReadOutcome,
+    ) {
+        let outcome = match outcome {
             ReadOutcome::Active(_) => OperationOutcome::Accepted,
-            ReadOutcome::No(code) | ReadOutcome::NotNow(code) => {
+            ReadOutcome::Rejected(code) | ReadOutcome::Unavailable(code) => {
                 OperationOutcome::Refused { code: code.clone() }
             }
-            ReadOutcome::Silence(_) => OperationOutcome::Unknown,
+            ReadOutcome::NoResponse(_) => OperationOutcome::Unknown,
         };
-        self.note(
+        self.record(
             node,
             Operation::Read {
                 session: session.to_owned(),
                 strict: level == ReadLevel::Strict,
             },
             t0,
-            ending,
+            outcome,
         );
     }
 
     /// Records an operation that started at `t0` and has just finished.
-    pub fn note(&self, node: u64, operation: Operation, t0: u64, ending: OperationOutcome) {
-        self.recorder.add(HistoryLine {
+    pub fn record(&self, node: u64, operation: Operation, t0: u64, outcome: OperationOutcome) {
+        self.recorder.add(HistoryEntry {
             client: self.name.clone(),
             node,
             operation,
             t0,
             t1: now_us(),
-            ending,
+            ending: outcome,
         });
     }
 
     fn address(&self, node: u64) -> &NodeAddresses {
         self.nodes
             .iter()
-            .find(|it| it.id == node)
+            .find(|addresses| addresses.id == node)
             .unwrap_or_else(|| panic!("there is no node {node}"))
     }
 
     fn send(
         &self,
-        to: SocketAddr,
+        address: SocketAddr,
         method: &str,
         path: &str,
         body: Option<&Value>,
         headers: &[(&str, &str)],
-    ) -> Result<HttpAnswer, NoAnswer> {
+    ) -> Result<HttpResponse, TransportError> {
         self.retry(
-            || self.send_once(to, method, path, body, headers),
-            |answer| {
-                answer
+            || self.send_once(address, method, path, body, headers),
+            |response| {
+                response
                     .as_ref()
-                    .is_ok_and(|answer| is_retryable(&answer.code()))
+                    .is_ok_and(|response| is_retryable(&response.code()))
             },
         )
     }
 
     fn send_once(
         &self,
-        to: SocketAddr,
+        address: SocketAddr,
         method: &str,
         path: &str,
         body: Option<&Value>,
         headers: &[(&str, &str)],
-    ) -> Result<HttpAnswer, NoAnswer> {
+    ) -> Result<HttpResponse, TransportError> {
         let mut request = ureq::http::Request::builder()
             .method(method)
-            .uri(format!("http://{to}{path}"));
+            .uri(format!("http://{address}{path}"));
         request = request.header("authorization", format!("Bearer {}", self.key));
         for (name, value) in headers {
             if name.eq_ignore_ascii_case("idempotency-key") {
-                self.recorder.secrets.learn(value);
+                self.recorder.secrets.add(value);
             }
             request = request.header(*name, *value);
         }
@@ -728,7 +751,7 @@ impl RecordingClient {
         if body.is_some() {
             request = request.header("content-type", "application/json");
         }
-        let sent = match body {
+        let result = match body {
             Some(_) => self
                 .agent
                 .run(request.body(text).expect("a well-formed request")),
@@ -736,28 +759,28 @@ impl RecordingClient {
                 .agent
                 .run(request.body(()).expect("a well-formed request")),
         };
-        let answer = answer_of(sent).map_err(no_answer)?;
-        self.recorder.secrets.learn_from(&answer.body);
-        Ok(answer)
+        let response = read_response(result).map_err(classify_error)?;
+        self.recorder.secrets.add_from_response(&response.body);
+        Ok(response)
     }
 }
 
 /// Returns whether the error is transient and guarantees that the request was not applied.
 fn is_retryable(code: &str) -> bool {
-    test_support::http::NOT_APPLIED.contains(&code)
+    test_support::http::NOT_APPLIED_CODES.contains(&code)
         || matches!(code, "request_timeout" | "status_408")
 }
 
 impl<T> WriteOutcome<T> {
     fn is_retryable(&self) -> bool {
-        matches!(self, Self::Refused(code) if is_retryable(code))
+        matches!(self, Self::Rejected(code) if is_retryable(code))
     }
 
     fn map<U>(self, f: impl FnOnce(T) -> U) -> WriteOutcome<U> {
         match self {
-            Self::Done(it) => WriteOutcome::Done(f(it)),
-            Self::Refused(code) => WriteOutcome::Refused(code),
-            Self::Unknown(why) => WriteOutcome::Unknown(why),
+            Self::Applied(value) => WriteOutcome::Applied(f(value)),
+            Self::Rejected(code) => WriteOutcome::Rejected(code),
+            Self::Unknown(reason) => WriteOutcome::Unknown(reason),
         }
     }
 }
@@ -776,89 +799,100 @@ pub struct PendingRead {
 impl PendingRead {
     /// Waits for the response, and records it in the history.
     #[must_use]
-    pub fn answer(mut self) -> ReadOutcome {
+    pub fn finish(mut self) -> ReadOutcome {
         let response = self
             .socket
             .set_read_timeout(Some(DEADLINE))
             .and_then(|()| test_support::http::HttpConnection::new(&mut self.socket).receive());
-        let seen = seen(
+        let outcome = classify_read(
             response
-                .inspect(|response| self.client.recorder.secrets.learn_from(&response.body))
-                .map_err(|error| NoAnswer::Lost(error.to_string())),
+                .inspect(|response| {
+                    self.client
+                        .recorder
+                        .secrets
+                        .add_from_response(&response.body)
+                })
+                .map_err(|error| TransportError::Interrupted(error.to_string())),
         );
         self.client
-            .note_read(self.node, &self.session, self.level, self.t0, &seen);
-        seen
+            .record_read(self.node, &self.session, self.level, self.t0, &outcome);
+        outcome
     }
 }
 
 #[track_caller]
-fn seen(answer: Result<HttpAnswer, NoAnswer>) -> ReadOutcome {
-    match answer {
-        Ok(answer) if answer.status == 200 => ReadOutcome::Active(answer.body),
-        Ok(answer) if answer.status == 401 => ReadOutcome::No(answer.code()),
-        Ok(answer) if matches!(answer.status, 503 | 429) => ReadOutcome::NotNow(answer.code()),
+fn classify_read(response: Result<HttpResponse, TransportError>) -> ReadOutcome {
+    match response {
+        Ok(response) if response.status == 200 => ReadOutcome::Active(response.body),
+        Ok(response) if response.status == 401 => ReadOutcome::Rejected(response.code()),
+        Ok(response) if matches!(response.status, 503 | 429) => {
+            ReadOutcome::Unavailable(response.code())
+        }
         // A bare 408 means that the request headers timed out, which can happen while the node is
         // paused.
-        Ok(answer) if answer.status == 408 => ReadOutcome::NotNow("request_timeout".to_owned()),
-        Ok(answer) => {
-            panic!("a read was answered with what the contract does not know: {answer:?}")
+        Ok(response) if response.status == 408 => {
+            ReadOutcome::Unavailable("request_timeout".to_owned())
         }
-        Err(NoAnswer::Refused(_)) => ReadOutcome::NotNow(NOTHING_LISTENS.to_owned()),
-        Err(why @ NoAnswer::Lost(_)) => ReadOutcome::Silence(why.to_string()),
+        Ok(response) => {
+            panic!("unexpected response to a read: {response:?}")
+        }
+        Err(TransportError::Refused(_)) => ReadOutcome::Unavailable(CONNECTION_REFUSED.to_owned()),
+        Err(error @ TransportError::Interrupted(_)) => ReadOutcome::NoResponse(error.to_string()),
     }
 }
 
 /// Classifies the outcome of a write. A 503 or any 4xx means that the write was not applied. After
 /// a 504 or no response, the outcome is unknown.
-fn write_ending(answer: Result<HttpAnswer, NoAnswer>) -> WriteOutcome<HttpAnswer> {
-    match answer {
-        Ok(answer) if (200..300).contains(&answer.status) => WriteOutcome::Done(answer),
-        Ok(answer) if answer.status == 503 || (400..500).contains(&answer.status) => {
-            WriteOutcome::Refused(answer.code())
+fn classify_write(response: Result<HttpResponse, TransportError>) -> WriteOutcome<HttpResponse> {
+    match response {
+        Ok(response) if (200..300).contains(&response.status) => WriteOutcome::Applied(response),
+        Ok(response) if response.status == 503 || (400..500).contains(&response.status) => {
+            WriteOutcome::Rejected(response.code())
         }
-        Ok(answer) if answer.status == 504 => WriteOutcome::Unknown(answer.code()),
-        Ok(answer) => {
-            panic!("a write was answered with what the contract does not know: {answer:?}")
+        Ok(response) if response.status == 504 => WriteOutcome::Unknown(response.code()),
+        Ok(response) => {
+            panic!("unexpected response to a write: {response:?}")
         }
-        Err(NoAnswer::Refused(_)) => WriteOutcome::Refused(NOTHING_LISTENS.to_owned()),
-        Err(NoAnswer::Lost(why)) => WriteOutcome::Unknown(why),
+        Err(TransportError::Refused(_)) => WriteOutcome::Rejected(CONNECTION_REFUSED.to_owned()),
+        Err(TransportError::Interrupted(reason)) => WriteOutcome::Unknown(reason),
     }
 }
 
-fn no_answer(error: ureq::Error) -> NoAnswer {
+fn classify_error(error: ureq::Error) -> TransportError {
     match error {
         ureq::Error::Io(e) if e.kind() == std::io::ErrorKind::ConnectionRefused => {
-            NoAnswer::Refused(e.to_string())
+            TransportError::Refused(e.to_string())
         }
-        ureq::Error::ConnectionFailed => NoAnswer::Refused("connection failed".to_owned()),
-        other => NoAnswer::Lost(other.to_string()),
+        ureq::Error::ConnectionFailed => TransportError::Refused("connection failed".to_owned()),
+        other => TransportError::Interrupted(other.to_string()),
     }
 }
 
-fn ending<T>(write: &WriteOutcome<T>, index: impl Fn(&T) -> u64) -> OperationOutcome {
+fn to_operation_outcome<T>(write: &WriteOutcome<T>, index: impl Fn(&T) -> u64) -> OperationOutcome {
     match write {
-        WriteOutcome::Done(it) => OperationOutcome::Done { index: index(it) },
-        WriteOutcome::Refused(code) => OperationOutcome::Refused { code: code.clone() },
+        WriteOutcome::Applied(value) => OperationOutcome::Done {
+            index: index(value),
+        },
+        WriteOutcome::Rejected(code) => OperationOutcome::Refused { code: code.clone() },
         WriteOutcome::Unknown(_) => OperationOutcome::Unknown,
     }
 }
 
 /// Extracts the JWT, which may be missing only if the session has already ended.
 #[track_caller]
-fn first_jwt(started: &Value) -> String {
-    let jwt = &started["session_jwt"];
-    if jwt.is_null() && started["session"]["status"] != "active" {
+fn extract_jwt(body: &Value) -> String {
+    let jwt = &body["session_jwt"];
+    if jwt.is_null() && body["session"]["status"] != "active" {
         String::new()
     } else {
-        text(jwt)
+        expect_string(jwt)
     }
 }
 
 #[track_caller]
-fn text(value: &Value) -> String {
+fn expect_string(value: &Value) -> String {
     value
         .as_str()
-        .unwrap_or_else(|| panic!("a text was expected, not {value}"))
+        .unwrap_or_else(|| panic!("expected a string, got {value}"))
         .to_owned()
 }

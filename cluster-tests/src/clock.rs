@@ -13,13 +13,14 @@ pub fn now_us() -> u64 {
 }
 
 /// Blocks the current thread. To wait for a condition, use [`crate::conditions`] instead.
-pub fn park(time: Duration) {
-    let until = now_us() + u64::try_from(time.as_micros()).expect("parks are short");
+pub fn sleep(duration: Duration) {
+    let deadline =
+        now_us() + u64::try_from(duration.as_micros()).expect("the duration fits in a u64");
     loop {
         let now = now_us();
-        if now >= until {
+        if now >= deadline {
             return;
         }
-        std::thread::park_timeout(Duration::from_micros(until - now));
+        std::thread::park_timeout(Duration::from_micros(deadline - now));
     }
 }

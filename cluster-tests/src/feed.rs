@@ -2,7 +2,7 @@
 //! records every event.
 
 use crate::client::NodeAddresses;
-use crate::clock::{now_us, park};
+use crate::clock::{now_us, sleep};
 use crate::sse::{EventStream, SseEvent};
 use socket2::{Domain, Socket, Type};
 use std::net::{Shutdown, TcpStream};
@@ -18,7 +18,7 @@ pub struct ReceivedEvent {
     /// The node that sent the event.
     pub node: u64,
     /// When the subscriber read the event, in microseconds.
-    pub at: u64,
+    pub received_us: u64,
     /// The event ID, which is a log position.
     pub id: Option<String>,
     /// `hello`, `revocation`, `heartbeat`, `keys` or `resync`.
@@ -31,7 +31,7 @@ impl ReceivedEvent {
     /// Returns the log index from the event ID.
     #[must_use]
     pub fn index(&self) -> Option<u64> {
-        self.id.as_deref().and_then(crate::client::index_of)
+        self.id.as_deref().and_then(crate::client::parse_index)
     }
 
     /// Parses the payload, or returns null if it is not valid JSON.
@@ -47,8 +47,8 @@ struct SubscriberState {
     /// The open socket, so that another thread can break the connection.
     socket: Mutex<Option<TcpStream>>,
     /// The number of connection attempts so far, used to pick nodes round-robin.
-    turn: std::sync::atomic::AtomicUsize,
-    over: AtomicBool,
+    attempts: std::sync::atomic::AtomicUsize,
+    stop: AtomicBool,
 }
 
 /// A subscriber that runs until it is dropped.
@@ -67,12 +67,12 @@ impl FeedSubscriber {
         let shared = Arc::new(SubscriberState {
             received: Mutex::default(),
             socket: Mutex::default(),
-            turn: std::sync::atomic::AtomicUsize::new(0),
-            over: AtomicBool::new(false),
+            attempts: std::sync::atomic::AtomicUsize::new(0),
+            stop: AtomicBool::new(false),
         });
-        let theirs = Arc::clone(&shared);
+        let state = Arc::clone(&shared);
         let (key, after, query) = (key.to_owned(), after.map(str::to_owned), query.to_owned());
-        std::thread::spawn(move || follow(&theirs, &nodes, &key, after, &query));
+        std::thread::spawn(move || run_subscriber(&state, &nodes, &key, after, &query));
         Self { shared }
     }
 
@@ -85,15 +85,15 @@ impl FeedSubscriber {
     pub fn revocations(&self) -> Vec<ReceivedEvent> {
         self.received()
             .into_iter()
-            .filter(|it| it.event == "revocation")
+            .filter(|event| event.event == "revocation")
             .collect()
     }
 
     /// Waits until `find` returns `Some` for the events received so far.
     #[track_caller]
-    pub fn wait<T>(&self, what: &str, wanted: impl Fn(&[ReceivedEvent]) -> Option<T>) -> T {
-        crate::facts::wait_for(&format!("the feed tells {what}"), || {
-            wanted(&lock(&self.shared.received))
+    pub fn wait<T>(&self, description: &str, find: impl Fn(&[ReceivedEvent]) -> Option<T>) -> T {
+        crate::conditions::wait_for(&format!("the feed delivers {description}"), || {
+            find(&lock(&self.shared.received))
         })
     }
 
@@ -103,13 +103,13 @@ impl FeedSubscriber {
         self.wait(&format!("index {index}"), |received| {
             received
                 .iter()
-                .any(|it| it.index() >= Some(index))
+                .any(|event| event.index() >= Some(index))
                 .then_some(())
         });
     }
 
     /// Closes the connection, which makes the subscriber resume on the next node.
-    pub fn break_off(&self) {
+    pub fn disconnect(&self) {
         if let Some(socket) = lock(&self.shared.socket).take() {
             // The connection may be closed already.
             let _ = socket.shutdown(Shutdown::Both);
@@ -119,83 +119,86 @@ impl FeedSubscriber {
 
 impl Drop for FeedSubscriber {
     fn drop(&mut self) {
-        self.shared.over.store(true, Ordering::SeqCst);
-        self.break_off();
+        self.shared.stop.store(true, Ordering::SeqCst);
+        self.disconnect();
     }
 }
 
 /// Connects with a small segment size. The kernel scales the node's send buffer with it, and the
 /// loopback default would buffer megabytes.
-fn connect_with_small_buffers(to: std::net::SocketAddr) -> std::io::Result<TcpStream> {
+fn connect_with_small_buffers(address: std::net::SocketAddr) -> std::io::Result<TcpStream> {
     let socket = Socket::new(Domain::IPV4, Type::STREAM, None)?;
     socket.set_tcp_mss(536)?;
     socket.set_recv_buffer_size(16 << 10)?;
-    socket.connect(&to.into())?;
+    socket.connect(&address.into())?;
     Ok(socket.into())
 }
 
 /// The longest that the kernel waits before retransmitting dropped data.
-const SENT_AGAIN_WITHIN: Duration = Duration::from_secs(70);
+const RETRANSMIT_TIMEOUT: Duration = Duration::from_secs(70);
 /// How often a stalled subscriber reads a batch of events to stay connected.
-const READ_EVERY_US: u64 = 10_000_000;
-const READ_AT_ONCE: usize = 400;
+const READ_INTERVAL_US: u64 = 10_000_000;
+const READ_BATCH_SIZE: usize = 400;
 
 /// A subscriber that keeps its connection open but stops reading, so that its socket fills up.
 #[derive(Debug)]
-pub struct Stalled {
+pub struct StalledSubscriber {
     node: u64,
     stream: EventStream,
     socket: TcpStream,
     received: Vec<ReceivedEvent>,
 }
 
-impl Stalled {
+impl StalledSubscriber {
     /// Opens a stream, and reads only the first event.
     #[track_caller]
     pub fn open(node: &NodeAddresses, key: &str, after: Option<&str>) -> Self {
         let target = format!(
             "/v1/revocations/stream{}",
-            after.map_or_else(String::new, |it| format!("?after={it}"))
+            after.map_or_else(String::new, |position| format!("?after={position}"))
         );
         let (stream, socket) = connect_with_small_buffers(node.api)
-            .and_then(|socket| EventStream::open_on(socket, &target, key, None))
-            .unwrap_or_else(|e| panic!("node {} opens no stream: {e}", node.id));
-        let mut stalled = Self {
+            .and_then(|socket| EventStream::from_socket(socket, &target, key, None))
+            .unwrap_or_else(|e| panic!("node {} failed to open a stream: {e}", node.id));
+        let mut subscriber = Self {
             node: node.id,
             stream,
             socket,
             received: Vec::new(),
         };
-        assert_eq!(stalled.read_one().event, "hello");
-        stalled
+        assert_eq!(subscriber.read_event().event, "hello");
+        subscriber
     }
 
     /// Reads a batch of events if none were read recently, because the kernel drops a client that
     /// reads nothing for a minute.
     #[track_caller]
     pub fn stay_connected(&mut self) {
-        let last = self.received.last().map_or(0, |received| received.at);
-        if now_us() - last > READ_EVERY_US {
-            for _ in 0..READ_AT_ONCE {
-                self.read_one();
+        let last_read_us = self
+            .received
+            .last()
+            .map_or(0, |received| received.received_us);
+        if now_us() - last_read_us > READ_INTERVAL_US {
+            for _ in 0..READ_BATCH_SIZE {
+                self.read_event();
             }
         }
     }
 
     /// Reads until the stream reaches `index`, and returns all events received.
     #[track_caller]
-    pub fn read_on(mut self, index: u64) -> Vec<ReceivedEvent> {
+    pub fn read_until(mut self, index: u64) -> Vec<ReceivedEvent> {
         // Data was dropped while the socket buffer was full, and the kernel retransmits it with
         // backoff.
         self.socket
-            .set_read_timeout(Some(SENT_AGAIN_WITHIN))
-            .expect("a socket has a time-out");
-        while self.read_one().index() < Some(index) {}
+            .set_read_timeout(Some(RETRANSMIT_TIMEOUT))
+            .expect("the timeout can be set");
+        while self.read_event().index() < Some(index) {}
         self.received
     }
 
     #[track_caller]
-    fn read_one(&mut self) -> &ReceivedEvent {
+    fn read_event(&mut self) -> &ReceivedEvent {
         let event = self
             .stream
             .next()
@@ -205,12 +208,12 @@ impl Stalled {
         self.received.push(ReceivedEvent {
             connection: 1,
             node: self.node,
-            at: now_us(),
+            received_us: now_us(),
             id,
             event: name,
             data,
         });
-        self.received.last().expect("one was just added")
+        self.received.last().expect("an event was just pushed")
     }
 }
 
@@ -218,53 +221,56 @@ fn lock<T>(mutex: &Mutex<T>) -> std::sync::MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-fn follow(
+fn run_subscriber(
     shared: &SubscriberState,
     nodes: &[NodeAddresses],
     key: &str,
     after: Option<String>,
     query: &str,
 ) {
-    let mut last = None;
+    let mut last_event_id = None;
     for connection in 1.. {
-        let turn = shared.turn.fetch_add(1, Ordering::SeqCst);
-        let node = &nodes[turn % nodes.len()];
+        let attempt = shared.attempts.fetch_add(1, Ordering::SeqCst);
+        let node = &nodes[attempt % nodes.len()];
         // Pass the start position in the query only until there is a `Last-Event-ID` to resume
         // from.
         let after = after
             .as_deref()
-            .filter(|_| last.is_none())
-            .map(|it| format!("after={it}"));
+            .filter(|_| last_event_id.is_none())
+            .map(|position| format!("after={position}"));
         let query: Vec<&str> = [after.as_deref(), Some(query)]
             .into_iter()
             .flatten()
-            .filter(|it| !it.is_empty())
+            .filter(|param| !param.is_empty())
             .collect();
         let target = format!("/v1/revocations/stream?{}", query.join("&"));
-        if let Ok((mut stream, socket)) =
-            EventStream::open(node.api, target.trim_end_matches('?'), key, last.as_deref())
-        {
+        if let Ok((mut stream, socket)) = EventStream::open(
+            node.api,
+            target.trim_end_matches('?'),
+            key,
+            last_event_id.as_deref(),
+        ) {
             *lock(&shared.socket) = Some(socket);
-            while !shared.over.load(Ordering::SeqCst)
+            while !shared.stop.load(Ordering::SeqCst)
                 && let Ok(Some(event)) = stream.next()
             {
-                last = event.id.clone().or(last);
-                note(shared, connection, node.id, event);
+                last_event_id = event.id.clone().or(last_event_id);
+                record_event(shared, connection, node.id, event);
             }
         }
-        if shared.over.load(Ordering::SeqCst) {
+        if shared.stop.load(Ordering::SeqCst) {
             return;
         }
-        park(Duration::from_millis(50));
+        sleep(Duration::from_millis(50));
     }
 }
 
-fn note(shared: &SubscriberState, connection: u64, node: u64, event: SseEvent) {
+fn record_event(shared: &SubscriberState, connection: u64, node: u64, event: SseEvent) {
     let SseEvent { id, name, data } = event;
     lock(&shared.received).push(ReceivedEvent {
         connection,
         node,
-        at: now_us(),
+        received_us: now_us(),
         id,
         event: name,
         data,

@@ -1,7 +1,7 @@
 //! Records every client operation with timestamps from a single clock. [`crate::check`] validates
 //! the resulting history.
 
-use crate::secrets::SeenSecrets;
+use crate::secrets::SecretTracker;
 use serde::Serialize;
 use std::fmt;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -74,7 +74,7 @@ pub enum Operation {
 
 /// A recorded operation and its outcome.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
-pub struct HistoryLine {
+pub struct HistoryEntry {
     pub client: String,
     /// The target node. IDs above [`crate::load::readers::VERIFIER_ID_BASE`] identify verifiers.
     pub node: u64,
@@ -86,7 +86,7 @@ pub struct HistoryLine {
     pub ending: OperationOutcome,
 }
 
-impl HistoryLine {
+impl HistoryEntry {
     #[must_use]
     pub fn is_acknowledged(&self) -> bool {
         matches!(
@@ -98,7 +98,7 @@ impl HistoryLine {
     }
 }
 
-impl fmt::Display for HistoryLine {
+impl fmt::Display for HistoryEntry {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(
             f,
@@ -111,36 +111,36 @@ impl fmt::Display for HistoryLine {
 /// Collects the history of all clients of a cluster.
 #[derive(Debug, Clone, Default)]
 pub struct Recorder {
-    lines: Arc<Mutex<Vec<HistoryLine>>>,
+    entries: Arc<Mutex<Vec<HistoryEntry>>>,
     /// The secrets that clients sent or received, which must not appear in any log or data
     /// directory.
-    pub secrets: SeenSecrets,
+    pub secrets: SecretTracker,
 }
 
 impl Recorder {
-    pub fn add(&self, line: HistoryLine) {
-        self.lines
+    pub fn add(&self, entry: HistoryEntry) {
+        self.entries
             .lock()
             .unwrap_or_else(PoisonError::into_inner)
-            .push(line);
+            .push(entry);
     }
 
     /// Returns all entries so far, sorted by start time.
     #[must_use]
-    pub fn lines(&self) -> Vec<HistoryLine> {
-        let mut lines = self
-            .lines
+    pub fn entries(&self) -> Vec<HistoryEntry> {
+        let mut entries = self
+            .entries
             .lock()
             .unwrap_or_else(PoisonError::into_inner)
             .clone();
-        lines.sort_by_key(|it| it.t0);
-        lines
+        entries.sort_by_key(|entry| entry.t0);
+        entries
     }
 
     /// Returns the start time of the client's most recent operation.
     #[must_use]
-    pub fn last_began_us(&self, client: &str) -> Option<u64> {
-        let lines = self.lines.lock().unwrap_or_else(PoisonError::into_inner);
-        Some(lines.iter().rfind(|it| it.client == client)?.t0)
+    pub fn last_start_us(&self, client: &str) -> Option<u64> {
+        let entries = self.entries.lock().unwrap_or_else(PoisonError::into_inner);
+        Some(entries.iter().rfind(|entry| entry.client == client)?.t0)
     }
 }

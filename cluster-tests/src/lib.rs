@@ -18,26 +18,26 @@
 
 #![forbid(unsafe_code)]
 
-pub mod acking;
+pub mod acking_subscriber;
 pub mod binary;
 pub mod browser;
 pub mod check;
 pub mod client;
 pub mod clock;
 pub mod cluster;
-pub mod facts;
+pub mod conditions;
 pub mod feed;
 pub mod history;
 pub mod http;
-pub mod lateness;
 pub mod load;
 pub mod machines;
 pub mod mock;
 pub mod proxy;
 pub mod redis_client;
 pub mod rng;
+pub mod scheduling_latency;
 pub mod secrets;
 pub mod service;
 mod sse;
-pub mod stored;
+pub mod stored_sessions;
 pub mod verifier;

@@ -4,7 +4,7 @@
 //! Requires root, `ip`, and `python3` (for packet capture).
 
 use crate::binary;
-use crate::facts::wait_until;
+use crate::conditions::wait_until;
 use serde_json::Value;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Output, Stdio};
@@ -14,75 +14,75 @@ use tempfile::TempDir;
 /// A network of machines numbered 1 to `count`. Dropping it kills their processes and deletes their
 /// namespaces.
 #[derive(Debug)]
-pub struct NetworkMachines {
-    name: String,
+pub struct VirtualNetwork {
+    namespace_prefix: String,
     count: u64,
-    running: Vec<(u64, Child)>,
-    capture: Option<Capture>,
+    processes: Vec<(u64, Child)>,
+    capture: Option<PacketCapture>,
     home: TempDir,
     environment: Vec<(String, String)>,
 }
 
 /// A process that captures all packets on a machine's link.
 #[derive(Debug)]
-struct Capture {
+struct PacketCapture {
     process: Child,
     machine: u64,
     file: PathBuf,
 }
 
 /// Sent unencrypted during every capture to prove that the capture works.
-const IN_THE_CLEAR: &str = "a text in the clear";
+const PLAINTEXT_MARKER: &str = "a text in the clear";
 
-impl NetworkMachines {
+impl VirtualNetwork {
     /// Creates and connects the machines.
     ///
     /// # Errors
     /// If the host lacks the required privileges or tools.
     pub fn start(count: u64) -> Result<Self, String> {
         // Tests in one process run concurrently, so each needs a unique prefix.
-        static STARTED: AtomicU64 = AtomicU64::new(0);
-        let name = format!(
+        static NEXT_ID: AtomicU64 = AtomicU64::new(0);
+        let namespace_prefix = format!(
             "curfew-{}-{}",
             std::process::id(),
-            STARTED.fetch_add(1, Ordering::Relaxed)
+            NEXT_ID.fetch_add(1, Ordering::Relaxed)
         );
-        let machines = Self {
-            name,
+        let network = Self {
+            namespace_prefix,
             count,
-            running: Vec::new(),
+            processes: Vec::new(),
             capture: None,
             environment: Vec::new(),
             home: tempfile::tempdir().map_err(|error| error.to_string())?,
         };
-        let switch = machines.switch();
-        ip(&["netns", "add", &switch])?;
-        ip(&["-n", &switch, "link", "add", "switch", "type", "bridge"])?;
-        ip(&["-n", &switch, "link", "set", "switch", "up"])?;
+        let switch = network.switch_namespace();
+        run_ip(&["netns", "add", &switch])?;
+        run_ip(&["-n", &switch, "link", "add", "switch", "type", "bridge"])?;
+        run_ip(&["-n", &switch, "link", "set", "switch", "up"])?;
         for machine in 1..=count {
-            let (space, port) = (machines.namespace(machine), port(machine));
-            ip(&["netns", "add", &space])?;
-            ip(&[
+            let (namespace, port) = (network.namespace(machine), port_name(machine));
+            run_ip(&["netns", "add", &namespace])?;
+            run_ip(&[
                 "-n", &switch, "link", "add", &port, "type", "veth", "peer", "name", "eth0",
-                "netns", &space,
+                "netns", &namespace,
             ])?;
-            ip(&[
+            run_ip(&[
                 "-n", &switch, "link", "set", &port, "master", "switch", "up",
             ])?;
-            ip(&[
+            run_ip(&[
                 "-n",
-                &space,
+                &namespace,
                 "addr",
                 "add",
                 &format!("{}/24", Self::address(machine)),
                 "dev",
                 "eth0",
             ])?;
-            ip(&["-n", &space, "link", "set", "eth0", "up"])?;
-            ip(&["-n", &space, "link", "set", "lo", "up"])?;
+            run_ip(&["-n", &namespace, "link", "set", "eth0", "up"])?;
+            run_ip(&["-n", &namespace, "link", "set", "lo", "up"])?;
         }
-        machines.check_capture()?;
-        Ok(machines)
+        network.check_capture_support()?;
+        Ok(network)
     }
 
     /// Runs the nodes on relaxed timers instead of their defaults.
@@ -108,7 +108,7 @@ impl NetworkMachines {
     /// Builds a command that runs in a machine's namespace and working directory.
     #[must_use]
     pub fn command(&self, machine: u64, program: &Path, arguments: &[&str]) -> Command {
-        let mut command = self.inside(&self.namespace(machine), program, arguments);
+        let mut command = self.namespace_command(&self.namespace(machine), program, arguments);
         command.current_dir(self.home(machine));
         command
     }
@@ -117,19 +117,19 @@ impl NetworkMachines {
     #[must_use]
     pub fn run(&self, machine: u64, program: &Path, arguments: &[&str]) -> Output {
         let mut command = self.command(machine, program, arguments);
-        let running = binary::start(
+        let child = binary::spawn(
             command
                 .stdin(Stdio::null())
                 .stdout(Stdio::piped())
                 .stderr(Stdio::piped()),
         );
-        running
+        child
             .and_then(Child::wait_with_output)
             .unwrap_or_else(|error| panic!("{program:?} on machine {machine}: {error}"))
     }
 
     /// Spawns a background process whose output goes to `log` in the machine's directory.
-    pub fn serve(&mut self, machine: u64, program: &Path, arguments: &[&str]) {
+    pub fn spawn(&mut self, machine: u64, program: &Path, arguments: &[&str]) {
         let log =
             std::fs::File::create(self.home(machine).join("log")).expect("the log can be written");
         let mut command = self.command(machine, program, arguments);
@@ -137,56 +137,60 @@ impl NetworkMachines {
             .stdin(Stdio::null())
             .stderr(log.try_clone().expect("a descriptor"))
             .stdout(log);
-        let child = binary::start(&mut command)
+        let child = binary::spawn(&mut command)
             .unwrap_or_else(|error| panic!("{program:?} on machine {machine}: {error}"));
-        self.running.push((machine, child));
+        self.processes.push((machine, child));
     }
 
-    fn check_capture(&self) -> Result<(), String> {
-        let open = "import socket; socket.socket(socket.AF_PACKET, socket.SOCK_RAW)";
-        let mut command = self.inside(&self.switch(), Path::new("python3"), &["-c", open]);
-        let running = binary::start(command.stdin(Stdio::null()).stderr(Stdio::piped()));
-        let ended = running
+    fn check_capture_support(&self) -> Result<(), String> {
+        let script = "import socket; socket.socket(socket.AF_PACKET, socket.SOCK_RAW)";
+        let mut command = self.namespace_command(
+            &self.switch_namespace(),
+            Path::new("python3"),
+            &["-c", script],
+        );
+        let child = binary::spawn(command.stdin(Stdio::null()).stderr(Stdio::piped()));
+        let output = child
             .and_then(Child::wait_with_output)
             .map_err(|error| error.to_string())?;
-        let why = || {
+        let describe_error = || {
             format!(
-                "python3 cannot watch a cable: {}",
-                String::from_utf8_lossy(&ended.stderr).trim()
+                "python3 cannot capture packets: {}",
+                String::from_utf8_lossy(&output.stderr).trim()
             )
         };
-        if ended.status.success() {
+        if output.status.success() {
             Ok(())
         } else {
-            Err(why())
+            Err(describe_error())
         }
     }
 
     /// Starts capturing a machine's packets, and returns once the capture is running.
-    pub fn capture(&mut self, machine: u64) {
-        let into = self.home(machine).join("cable");
-        let listen = "import socket, sys\n\
+    pub fn start_capture(&mut self, machine: u64) {
+        let path = self.home(machine).join("cable");
+        let script = "import socket, sys\n\
             cable = socket.socket(socket.AF_PACKET, socket.SOCK_RAW, socket.htons(3))\n\
             cable.bind((sys.argv[1], 0))\n\
             with open(sys.argv[2], 'wb', buffering=0) as file:\n    while True:\n        file.write(cable.recv(65536))\n";
-        let file = into.to_str().expect("a path of ASCII");
-        let mut command = self.inside(
-            &self.switch(),
+        let file = path.to_str().expect("a UTF-8 path");
+        let mut command = self.namespace_command(
+            &self.switch_namespace(),
             Path::new("python3"),
-            &["-c", listen, &port(machine), file],
+            &["-c", script, &port_name(machine), file],
         );
-        let process = binary::start(command.stdin(Stdio::null())).expect("python3 runs");
-        wait_until("the cable is watched", || {
-            if into.exists() {
+        let process = binary::spawn(command.stdin(Stdio::null())).expect("python3 runs");
+        wait_until("the capture starts", || {
+            if path.exists() {
                 Ok(())
             } else {
                 Err("there is no file".to_owned())
             }
         });
-        self.capture = Some(Capture {
+        self.capture = Some(PacketCapture {
             process,
             machine,
-            file: into,
+            file: path,
         });
     }
 
@@ -195,34 +199,34 @@ impl NetworkMachines {
     ///
     /// # Panics
     /// If no capture is running, or the node responds to the plaintext.
-    pub fn captured(&mut self, from: u64) -> Vec<u8> {
+    pub fn finish_capture(&mut self, from: u64) -> Vec<u8> {
         let (machine, file) = self
             .capture
             .as_ref()
             .map(|capture| (capture.machine, capture.file.clone()))
-            .expect("a cable is watched");
-        let send = format!(
-            "exec 3<>/dev/tcp/{}/7402; printf '{IN_THE_CLEAR}' >&3; cat <&3",
+            .expect("a capture is running");
+        let script = format!(
+            "exec 3<>/dev/tcp/{}/7402; printf '{PLAINTEXT_MARKER}' >&3; cat <&3",
             Self::address(machine)
         );
-        let answer = self.run(from, Path::new("bash"), &["-c", &send]);
+        let output = self.run(from, Path::new("bash"), &["-c", &script]);
         assert!(
-            answer.stdout.is_empty(),
-            "a node answers a peer that speaks no TLS"
+            output.stdout.is_empty(),
+            "the node responded to a peer without TLS"
         );
-        let bytes = wait_until("the text in the clear is seen", || {
+        let bytes = wait_until("the marker is captured", || {
             let bytes = std::fs::read(&file).map_err(|error| error.to_string())?;
-            if holds(&bytes, IN_THE_CLEAR) {
+            if contains_text(&bytes, PLAINTEXT_MARKER) {
                 Ok(bytes)
             } else {
                 Err(format!("{} bytes without it", bytes.len()))
             }
         });
-        self.end_capture();
+        self.kill_capture();
         bytes
     }
 
-    fn end_capture(&mut self) {
+    fn kill_capture(&mut self) {
         if let Some(mut capture) = self.capture.take() {
             let _ = capture.process.kill();
             let _ = capture.process.wait();
@@ -239,8 +243,8 @@ impl NetworkMachines {
     pub fn join(&mut self, machine: u64, invitation: &str, flags: &str) {
         std::fs::write(self.home(machine).join("invitation"), invitation)
             .expect("the invitation is written");
-        let node = binary::with_faults().to_str().expect("a path of ASCII");
-        self.serve(
+        let node = binary::with_faults().to_str().expect("a UTF-8 path");
+        self.spawn(
             machine,
             Path::new("sh"),
             &[
@@ -254,8 +258,8 @@ impl NetworkMachines {
     /// Returns the cluster members, as reported by the node on `machine`.
     pub fn members(&self, machine: u64) -> Result<Vec<Value>, String> {
         let status = self.curfew(machine, &["cluster", "status", "--json"]);
-        let said = said_by(&status);
-        let status: Value = serde_json::from_slice(&status.stdout).map_err(|_| said)?;
+        let text = combined_output(&status);
+        let status: Value = serde_json::from_slice(&status.stdout).map_err(|_| text)?;
         Ok(status["members"].as_array().cloned().unwrap_or_default())
     }
 
@@ -266,52 +270,56 @@ impl NetworkMachines {
     }
 
     /// Copies the root API key from machine 1 to another machine.
-    pub fn share_root_key(&self, machine: u64) {
-        let key = |machine| self.home(machine).join("curfew-data/root.key");
-        std::fs::copy(key(1), key(machine)).expect("machine 1 has made the key");
+    pub fn copy_root_key(&self, machine: u64) {
+        let key_path = |machine| self.home(machine).join("curfew-data/root.key");
+        std::fs::copy(key_path(1), key_path(machine)).expect("machine 1 has a root key");
     }
 
     /// Kills all processes spawned on a machine.
     pub fn stop(&mut self, machine: u64) {
-        for (_, child) in self.running.iter_mut().filter(|(on, _)| *on == machine) {
+        for (_, child) in self
+            .processes
+            .iter_mut()
+            .filter(|(host, _)| *host == machine)
+        {
             let _ = child.kill();
             let _ = child.wait();
         }
-        self.running.retain(|(on, _)| *on != machine);
+        self.processes.retain(|(host, _)| *host != machine);
     }
 
     /// Brings a machine's network link up or down.
-    pub fn plug(&self, machine: u64, is_in: bool) {
-        ip(&[
+    pub fn set_link_up(&self, machine: u64, is_up: bool) {
+        run_ip(&[
             "-n",
-            &self.switch(),
+            &self.switch_namespace(),
             "link",
             "set",
-            &port(machine),
-            if is_in { "up" } else { "down" },
+            &port_name(machine),
+            if is_up { "up" } else { "down" },
         ])
-        .expect("a cable can be moved");
+        .expect("the link state can be set");
     }
 
     /// Blocks or unblocks traffic from `machine` to `target`. The reverse direction is unaffected.
-    pub fn mute(&self, machine: u64, towards: u64, is_mute: bool) {
-        let verb = if is_mute { "add" } else { "del" };
-        ip(&[
+    pub fn set_blackhole(&self, machine: u64, target: u64, is_blocked: bool) {
+        let verb = if is_blocked { "add" } else { "del" };
+        run_ip(&[
             "-n",
             &self.namespace(machine),
             "route",
             verb,
             "blackhole",
-            &Self::address(towards),
+            &Self::address(target),
         ])
         .expect("a route can be changed");
     }
 
-    pub fn renumber(&self, machine: u64, address: &str) {
-        let space = self.namespace(machine);
-        ip(&[
+    pub fn change_address(&self, machine: u64, address: &str) {
+        let namespace = self.namespace(machine);
+        run_ip(&[
             "-n",
-            &space,
+            &namespace,
             "addr",
             "del",
             &format!("{}/24", Self::address(machine)),
@@ -319,9 +327,9 @@ impl NetworkMachines {
             "eth0",
         ])
         .expect("an address can be removed");
-        ip(&[
+        run_ip(&[
             "-n",
-            &space,
+            &namespace,
             "addr",
             "add",
             &format!("{address}/24"),
@@ -331,47 +339,49 @@ impl NetworkMachines {
         .expect("an address can be added");
     }
 
-    fn inside(&self, namespace: &str, program: &Path, arguments: &[&str]) -> Command {
+    fn namespace_command(&self, namespace: &str, program: &Path, arguments: &[&str]) -> Command {
         let mut command = Command::new("ip");
         command
             .args(["netns", "exec", namespace])
             .arg(program)
             .args(arguments);
-        binary::without_settings(&mut command).envs(self.environment.iter().cloned());
+        binary::clear_curfew_env(&mut command).envs(self.environment.iter().cloned());
         command
     }
 
-    fn switch(&self) -> String {
-        format!("{}-switch", self.name)
+    fn switch_namespace(&self) -> String {
+        format!("{}-switch", self.namespace_prefix)
     }
 
     fn namespace(&self, machine: u64) -> String {
-        format!("{}-{machine}", self.name)
+        format!("{}-{machine}", self.namespace_prefix)
     }
 }
 
-impl Drop for NetworkMachines {
+impl Drop for VirtualNetwork {
     fn drop(&mut self) {
-        self.end_capture();
+        self.kill_capture();
         (1..=self.count).for_each(|machine| self.stop(machine));
         // Deleting a namespace also deletes its veth devices.
         for namespace in (1..=self.count)
             .map(|machine| self.namespace(machine))
-            .chain([self.switch()])
+            .chain([self.switch_namespace()])
         {
-            let _ = ip(&["netns", "del", &namespace]);
+            let _ = run_ip(&["netns", "del", &namespace]);
         }
     }
 }
 
 #[must_use]
-pub fn holds(bytes: &[u8], text: &str) -> bool {
-    bytes.windows(text.len()).any(|at| at == text.as_bytes())
+pub fn contains_text(bytes: &[u8], text: &str) -> bool {
+    bytes
+        .windows(text.len())
+        .any(|window| window == text.as_bytes())
 }
 
 /// Returns stdout followed by stderr.
 #[must_use]
-pub fn said_by(output: &Output) -> String {
+pub fn combined_output(output: &Output) -> String {
     format!(
         "{}{}",
         String::from_utf8_lossy(&output.stdout),
@@ -379,48 +389,48 @@ pub fn said_by(output: &Output) -> String {
     )
 }
 
-fn port(machine: u64) -> String {
+fn port_name(machine: u64) -> String {
     format!("port{machine}")
 }
 
-fn ip(arguments: &[&str]) -> Result<(), String> {
+fn run_ip(arguments: &[&str]) -> Result<(), String> {
     let mut command = Command::new("ip");
-    let running = binary::start(
+    let child = binary::spawn(
         command
             .args(arguments)
             .stdin(Stdio::null())
             .stdout(Stdio::null())
             .stderr(Stdio::piped()),
     );
-    let ended = running
+    let output = child
         .and_then(Child::wait_with_output)
-        .map_err(|error| format!("the command ip cannot be run: {error}"))?;
-    if ended.status.success() {
+        .map_err(|error| format!("cannot run ip: {error}"))?;
+    if output.status.success() {
         Ok(())
     } else {
         Err(format!(
             "ip {}: {}",
             arguments.join(" "),
-            String::from_utf8_lossy(&ended.stderr).trim()
+            String::from_utf8_lossy(&output.stderr).trim()
         ))
     }
 }
 
 /// Creates an invitation on machine 1 that admits up to `uses` nodes.
-pub fn invitation(machines: &NetworkMachines, uses: u64) -> String {
-    wait_until("machine 1 invites", || {
-        let invited = machines.curfew(1, &["cluster", "invite", "--uses", &uses.to_string()]);
-        if invited.status.success() {
-            Ok(String::from_utf8_lossy(&invited.stdout).trim().to_owned())
+pub fn create_invitation(network: &VirtualNetwork, uses: u64) -> String {
+    wait_until("an invitation from machine 1", || {
+        let output = network.curfew(1, &["cluster", "invite", "--uses", &uses.to_string()]);
+        if output.status.success() {
+            Ok(String::from_utf8_lossy(&output.stdout).trim().to_owned())
         } else {
-            Err(said_by(&invited))
+            Err(combined_output(&output))
         }
     })
 }
 
 /// Returns the voter IDs, as reported by the node on `machine`.
-pub fn voters(machines: &NetworkMachines, machine: u64) -> Result<Vec<u64>, String> {
-    Ok(machines
+pub fn voters(network: &VirtualNetwork, machine: u64) -> Result<Vec<u64>, String> {
+    Ok(network
         .members(machine)?
         .iter()
         .filter(|member| member["voter"] == true)
@@ -429,23 +439,23 @@ pub fn voters(machines: &NetworkMachines, machine: u64) -> Result<Vec<u64>, Stri
 }
 
 /// Waits until the leader can reach `node`.
-pub fn reachable(machines: &NetworkMachines, machine: u64, node: u64) {
+pub fn wait_reachable(network: &VirtualNetwork, machine: u64, node: u64) {
     wait_until(&format!("node {node} is reachable"), || {
-        let members = machines.members(machine)?;
-        let is_there = members.iter().any(|member| {
+        let members = network.members(machine)?;
+        let is_reachable = members.iter().any(|member| {
             member["node_id"] == node && member["reachable"] == true && member["lag_ms"].is_u64()
         });
-        if is_there {
+        if is_reachable {
             Ok(())
         } else {
-            Err(format!("{members:?}\n{}", machines.log(node)))
+            Err(format!("{members:?}\n{}", network.log(node)))
         }
     });
 }
 
-pub fn said(machines: &NetworkMachines, machine: u64, what: &str) {
-    wait_until(&format!("machine {machine} says {what:?}"), || {
-        let log = machines.log(machine);
-        if log.contains(what) { Ok(()) } else { Err(log) }
+pub fn wait_for_log(network: &VirtualNetwork, machine: u64, text: &str) {
+    wait_until(&format!("machine {machine} logs {text:?}"), || {
+        let log = network.log(machine);
+        if log.contains(text) { Ok(()) } else { Err(log) }
     });
 }

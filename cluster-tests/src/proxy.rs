@@ -39,7 +39,7 @@ pub enum LinkState {
     ThrottleUp(u32),
     /// Delays downstream traffic by this percentage of the time since the state was set. Data keeps
     /// arriving but is increasingly stale.
-    StretchDown(u64),
+    GrowingDelayDown(u64),
     /// Buffers downstream traffic for this many milliseconds and then flushes it, like a buffering
     /// reverse proxy.
     BufferDown(u64),
@@ -54,110 +54,117 @@ const STREAM_REQUEST: &[u8] = b"GET /v1/revocations/stream";
 struct ProxyState {
     state: LinkState,
     /// Overrides `state` for feed connections.
-    of_streams: Option<LinkState>,
-    since: u64,
-    open: Vec<ProxiedConnection>,
+    feed_state: Option<LinkState>,
+    changed_at_us: u64,
+    connections: Vec<ProxiedConnection>,
     closed: bool,
 }
 
 impl ProxyState {
-    fn state_of(&self, connection: &ProxiedConnection) -> LinkState {
-        self.of_streams
-            .filter(|_| connection.carries_a_stream)
-            .or(connection.own_state)
+    fn effective_state(&self, connection: &ProxiedConnection) -> LinkState {
+        self.feed_state
+            .filter(|_| connection.is_feed)
+            .or(connection.state_override)
             .unwrap_or(self.state)
     }
 }
 
 #[derive(Debug)]
 struct ProxiedConnection {
-    near: TcpStream,
-    far: TcpStream,
-    tainted: bool,
+    client: TcpStream,
+    server: TcpStream,
+    has_lost_bytes: bool,
     /// Bytes sent upstream while in [`LinkState::CutFirstAbove`].
     up_bytes: usize,
-    carries_a_stream: bool,
+    is_feed: bool,
     /// Overrides the link's state for this connection only.
-    own_state: Option<LinkState>,
-    number: u64,
+    state_override: Option<LinkState>,
+    id: u64,
 }
 
 /// A proxy for the traffic from one node or service to one node.
 #[derive(Debug)]
 pub struct ProxyLink {
-    listens: SocketAddr,
+    address: SocketAddr,
     shared: Arc<(Mutex<ProxyState>, Condvar)>,
 }
 
 impl ProxyLink {
     /// Listens on `bind_address` and forwards to `target`, which does not have to be running yet.
     #[must_use]
-    pub fn open(on: SocketAddr, target: SocketAddr) -> Self {
-        let listener = TcpListener::bind(on)
-            .unwrap_or_else(|e| panic!("the proxy cannot listen on {on}: {e}"));
-        let listens = listener
+    pub fn open(bind_address: SocketAddr, target: SocketAddr) -> Self {
+        let listener = TcpListener::bind(bind_address)
+            .unwrap_or_else(|e| panic!("the proxy cannot listen on {bind_address}: {e}"));
+        let address = listener
             .local_addr()
             .expect("a bound listener has an address");
         let shared = Arc::new((
             Mutex::new(ProxyState {
                 state: LinkState::Pass,
-                of_streams: None,
-                since: crate::clock::now_us(),
-                open: Vec::new(),
+                feed_state: None,
+                changed_at_us: crate::clock::now_us(),
+                connections: Vec::new(),
                 closed: false,
             }),
             Condvar::new(),
         ));
-        let theirs = Arc::clone(&shared);
-        std::thread::spawn(move || accept(&listener, target, &theirs));
-        Self { listens, shared }
+        let thread_state = Arc::clone(&shared);
+        std::thread::spawn(move || accept_loop(&listener, target, &thread_state));
+        Self { address, shared }
     }
 
     #[must_use]
     pub fn address(&self) -> SocketAddr {
-        self.listens
+        self.address
     }
 
     /// Sets the state of all current and future connections.
     pub fn set(&self, state: LinkState) {
-        self.change(|shared| {
-            (shared.state, shared.of_streams) = (state, None);
-            shared.open.iter_mut().for_each(|it| it.own_state = None);
+        self.update(|shared| {
+            (shared.state, shared.feed_state) = (state, None);
+            shared
+                .connections
+                .iter_mut()
+                .for_each(|connection| connection.state_override = None);
         });
     }
 
     /// Sets the state of existing connections only.
-    pub fn set_open(&self, state: LinkState) {
-        self.change(|shared| {
+    pub fn set_existing(&self, state: LinkState) {
+        self.update(|shared| {
             shared
-                .open
+                .connections
                 .iter_mut()
-                .for_each(|it| it.own_state = Some(state))
+                .for_each(|connection| connection.state_override = Some(state))
         });
     }
 
     /// Sets the state of feed connections only.
-    pub fn set_streams(&self, state: LinkState) {
-        self.change(|shared| shared.of_streams = Some(state));
+    pub fn set_feed_state(&self, state: LinkState) {
+        self.update(|shared| shared.feed_state = Some(state));
     }
 
-    fn change(&self, change: impl FnOnce(&mut ProxyState)) {
+    fn update(&self, change: impl FnOnce(&mut ProxyState)) {
         let mut guard = lock(&self.shared);
         let shared = &mut *guard;
         change(shared);
-        shared.since = crate::clock::now_us();
-        let open = std::mem::take(&mut shared.open);
-        let (keep, gone): (Vec<_>, Vec<_>) = open.into_iter().partition(|it| {
-            let state = shared.state_of(it);
-            state != LinkState::Reset
-                && (!it.tainted
-                    || matches!(
-                        state,
-                        LinkState::DropUp | LinkState::DropDown | LinkState::Cut | LinkState::Hold
-                    ))
-        });
-        gone.iter().for_each(ProxiedConnection::break_off);
-        shared.open = keep;
+        shared.changed_at_us = crate::clock::now_us();
+        let connections = std::mem::take(&mut shared.connections);
+        let (retained, broken): (Vec<_>, Vec<_>) =
+            connections.into_iter().partition(|connection| {
+                let state = shared.effective_state(connection);
+                state != LinkState::Reset
+                    && (!connection.has_lost_bytes
+                        || matches!(
+                            state,
+                            LinkState::DropUp
+                                | LinkState::DropDown
+                                | LinkState::Cut
+                                | LinkState::Hold
+                        ))
+            });
+        broken.iter().for_each(ProxiedConnection::close);
+        shared.connections = retained;
         self.shared.1.notify_all();
     }
 }
@@ -166,35 +173,35 @@ impl Drop for ProxyLink {
     fn drop(&mut self) {
         let mut shared = lock(&self.shared);
         shared.closed = true;
-        shared.open.iter().for_each(ProxiedConnection::break_off);
-        shared.open.clear();
+        shared.connections.iter().for_each(ProxiedConnection::close);
+        shared.connections.clear();
         self.shared.1.notify_all();
         drop(shared);
         // Wake the accepting thread, which then sees that the link is closed.
         drop(TcpStream::connect_timeout(
-            &self.listens,
+            &self.address,
             Duration::from_millis(200),
         ));
     }
 }
 
 impl ProxiedConnection {
-    fn break_off(&self) {
+    fn close(&self) {
         // Either side may be closed already.
-        let _ = self.near.shutdown(Shutdown::Both);
-        let _ = self.far.shutdown(Shutdown::Both);
+        let _ = self.client.shutdown(Shutdown::Both);
+        let _ = self.server.shutdown(Shutdown::Both);
     }
 }
 
-type WatchedState = (Mutex<ProxyState>, Condvar);
+type SharedState = (Mutex<ProxyState>, Condvar);
 
-fn lock(shared: &WatchedState) -> MutexGuard<'_, ProxyState> {
+fn lock(shared: &SharedState) -> MutexGuard<'_, ProxyState> {
     shared.0.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-fn accept(listener: &TcpListener, target: SocketAddr, shared: &Arc<WatchedState>) {
-    for number in 0.. {
-        let Ok((near, _)) = listener.accept() else {
+fn accept_loop(listener: &TcpListener, target: SocketAddr, shared: &Arc<SharedState>) {
+    for id in 0.. {
+        let Ok((client, _)) = listener.accept() else {
             return;
         };
         let state = {
@@ -206,39 +213,39 @@ fn accept(listener: &TcpListener, target: SocketAddr, shared: &Arc<WatchedState>
         };
         if state != LinkState::Reset {
             let shared = Arc::clone(shared);
-            std::thread::spawn(move || connect(number, near, target, &shared));
+            std::thread::spawn(move || connect(id, client, target, &shared));
         }
     }
 }
 
 /// Connects to the target as soon as the state of the link allows new connections.
-fn connect(number: u64, near: TcpStream, target: SocketAddr, shared: &Arc<WatchedState>) {
+fn connect(id: u64, client: TcpStream, target: SocketAddr, shared: &Arc<SharedState>) {
     {
-        let blocked = |it: &mut ProxyState| {
-            !it.closed
+        let is_blocked = |proxy: &mut ProxyState| {
+            !proxy.closed
                 && matches!(
-                    it.state,
+                    proxy.state,
                     LinkState::Hold | LinkState::Cut | LinkState::DropUp | LinkState::DropDown
                 )
         };
         let shared = shared
             .1
-            .wait_while(lock(shared), blocked)
+            .wait_while(lock(shared), is_blocked)
             .unwrap_or_else(PoisonError::into_inner);
         if shared.closed || shared.state == LinkState::Reset {
             return;
         }
     }
     // If the target refuses the connection, close the client's connection too.
-    let Ok(far) = TcpStream::connect_timeout(&target, Duration::from_secs(2)) else {
+    let Ok(server) = TcpStream::connect_timeout(&target, Duration::from_secs(2)) else {
         return;
     };
-    let _ = near.set_nodelay(true);
-    let _ = far.set_nodelay(true);
-    let (Ok(near_too), Ok(far_too)) = (near.try_clone(), far.try_clone()) else {
+    let _ = client.set_nodelay(true);
+    let _ = server.set_nodelay(true);
+    let (Ok(client_writer), Ok(server_writer)) = (client.try_clone(), server.try_clone()) else {
         return;
     };
-    let (Ok(near_in), Ok(far_in)) = (near.try_clone(), far.try_clone()) else {
+    let (Ok(client_reader), Ok(server_reader)) = (client.try_clone(), server.try_clone()) else {
         return;
     };
     {
@@ -246,106 +253,123 @@ fn connect(number: u64, near: TcpStream, target: SocketAddr, shared: &Arc<Watche
         if shared.closed || shared.state == LinkState::Reset {
             return;
         }
-        shared.open.push(ProxiedConnection {
-            near,
-            far,
-            tainted: false,
+        shared.connections.push(ProxiedConnection {
+            client,
+            server,
+            has_lost_bytes: false,
             up_bytes: 0,
-            carries_a_stream: false,
-            own_state: None,
-            number,
+            is_feed: false,
+            state_override: None,
+            id,
         });
     }
-    let theirs = Arc::clone(shared);
-    std::thread::spawn(move || pump(number, Way::Down, far_in, near_too, &theirs));
-    pump(number, Way::Up, near_in, far_too, shared);
+    let thread_state = Arc::clone(shared);
+    std::thread::spawn(move || {
+        forward(
+            id,
+            Direction::Down,
+            server_reader,
+            client_writer,
+            &thread_state,
+        )
+    });
+    forward(id, Direction::Up, client_reader, server_writer, shared);
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Way {
+enum Direction {
     Up,
     Down,
 }
 
 /// Forwards bytes in one direction until either end closes or the link breaks the connection.
-fn pump(number: u64, way: Way, mut from: TcpStream, mut to: TcpStream, shared: &Arc<WatchedState>) {
+fn forward(
+    id: u64,
+    direction: Direction,
+    mut reader: TcpStream,
+    mut writer: TcpStream,
+    shared: &Arc<SharedState>,
+) {
     let mut buffer = vec![0; 64 * 1024];
-    let mut waiting = DelayedBytes::default();
+    let mut queue = ChunkQueue::default();
     loop {
-        let Some((came, bytes)) = waiting.came.front() else {
-            match waiting.read(None, &mut from, &mut buffer) {
+        let Some((arrived_us, bytes)) = queue.chunks.front() else {
+            match queue.read(None, &mut reader, &mut buffer) {
                 true => continue,
                 false => break,
             }
         };
-        if way == Way::Up
+        if direction == Direction::Up
             && bytes
                 .windows(STREAM_REQUEST.len())
-                .any(|it| it == STREAM_REQUEST)
+                .any(|window| window == STREAM_REQUEST)
         {
             lock(shared)
-                .open
+                .connections
                 .iter_mut()
-                .filter(|it| it.number == number)
-                .for_each(|it| it.carries_a_stream = true);
+                .filter(|connection| connection.id == id)
+                .for_each(|connection| connection.is_feed = true);
         }
-        let handed_on = match fate(number, way, *came, bytes.len(), shared) {
+        let result = match next_action(id, direction, *arrived_us, bytes.len(), shared) {
             None => break,
-            Some(Fate::NotYet(time)) => {
+            Some(Action::Wait(duration)) => {
                 // Keep reading so that new data gets an accurate arrival time. Queued data is still
                 // forwarded after EOF.
-                if !waiting.read(Some(time), &mut from, &mut buffer) {
-                    crate::clock::park(time);
+                if !queue.read(Some(duration), &mut reader, &mut buffer) {
+                    crate::clock::sleep(duration);
                 }
                 continue;
             }
-            Some(Fate::Swallow) => Ok(()),
-            Some(Fate::HandOn) => to.write_all(bytes),
-            Some(Fate::Throttle(rate)) => bytes.chunks(1_500).try_for_each(|packet| {
-                crate::clock::park(Duration::from_millis(packet.len() as u64) / rate);
-                to.write_all(packet)
+            Some(Action::Discard) => Ok(()),
+            Some(Action::Forward) => writer.write_all(bytes),
+            Some(Action::Throttle(rate)) => bytes.chunks(1_500).try_for_each(|packet| {
+                crate::clock::sleep(Duration::from_millis(packet.len() as u64) / rate);
+                writer.write_all(packet)
             }),
-            Some(Fate::HandOnWithTheRest) => {
-                to.write_all(&with_what_waits(bytes, &from, &mut buffer))
-            }
+            Some(Action::Flush) => writer.write_all(&drain_socket(bytes, &reader, &mut buffer)),
         };
-        waiting.came.pop_front();
-        if handed_on.is_err() {
+        queue.chunks.pop_front();
+        if result.is_err() {
             break;
         }
     }
     let mut shared = lock(shared);
-    shared.open.retain(|it| {
-        if it.number == number {
-            it.break_off();
+    shared.connections.retain(|connection| {
+        if connection.id == id {
+            connection.close();
         }
-        it.number != number
+        connection.id != id
     });
 }
 
 /// Chunks waiting to be forwarded, each with its arrival time.
 #[derive(Default)]
-struct DelayedBytes {
-    came: VecDeque<(u64, Vec<u8>)>,
+struct ChunkQueue {
+    chunks: VecDeque<(u64, Vec<u8>)>,
 }
 
-impl DelayedBytes {
+impl ChunkQueue {
     /// Reads one chunk, waiting up to `timeout` if given. Returns `false` if the connection has
     /// closed.
-    fn read(&mut self, within: Option<Duration>, from: &mut TcpStream, buffer: &mut [u8]) -> bool {
+    fn read(
+        &mut self,
+        timeout: Option<Duration>,
+        reader: &mut TcpStream,
+        buffer: &mut [u8],
+    ) -> bool {
         // Socket timeouts can be off by several milliseconds, which is too coarse for a delay.
-        let within = within.and_then(|time| Timespec::try_from(time).ok());
-        let mut readable = [PollFd::new(from, PollFlags::IN)];
+        let timeout = timeout.and_then(|duration| Timespec::try_from(duration).ok());
+        let mut readable = [PollFd::new(reader, PollFlags::IN)];
         if matches!(
-            poll(&mut readable, within.as_ref()),
+            poll(&mut readable, timeout.as_ref()),
             Ok(0) | Err(Errno::INTR)
         ) {
             return true;
         }
-        match from.read(buffer) {
+        match reader.read(buffer) {
             Ok(0) | Err(_) => false,
             Ok(length) => {
-                self.came
+                self.chunks
                     .push_back((crate::clock::now_us(), buffer[..length].to_vec()));
                 true
             }
@@ -355,14 +379,14 @@ impl DelayedBytes {
 
 /// Returns `bytes` followed by all data in the socket buffer. Draining before forwarding ensures
 /// that replies triggered by this batch are delayed separately.
-fn with_what_waits(bytes: &[u8], from: &TcpStream, buffer: &mut [u8]) -> Vec<u8> {
+fn drain_socket(bytes: &[u8], reader: &TcpStream, buffer: &mut [u8]) -> Vec<u8> {
     use rustix::net::{RecvFlags, recv};
-    let mut all = bytes.to_vec();
+    let mut data = bytes.to_vec();
     // Errors and EOF can be ignored here because the next regular read reports them.
-    while let Ok((length @ 1.., _)) = recv(from, &mut *buffer, RecvFlags::DONTWAIT) {
-        all.extend_from_slice(&buffer[..length]);
+    while let Ok((length @ 1.., _)) = recv(reader, &mut *buffer, RecvFlags::DONTWAIT) {
+        data.extend_from_slice(&buffer[..length]);
     }
-    all
+    data
 }
 
 /// How often a delayed connection rechecks the link state.
@@ -370,63 +394,66 @@ const CHECK_INTERVAL: Duration = Duration::from_millis(10);
 
 /// How to handle a received chunk.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Fate {
+enum Action {
     /// Wait this long, then check again.
-    NotYet(Duration),
-    HandOn,
+    Wait(Duration),
+    Forward,
     /// Forward at this many bytes per millisecond.
     Throttle(u32),
-    HandOnWithTheRest,
-    Swallow,
+    Flush,
+    Discard,
 }
 
 /// Decides how to handle a chunk, blocking while the link holds traffic. Flags the connection if
 /// the chunk is dropped. Returns `None` if the connection is closed.
-fn fate(
-    number: u64,
-    way: Way,
-    came: u64,
-    bytes: usize,
-    shared: &Arc<WatchedState>,
-) -> Option<Fate> {
+fn next_action(
+    id: u64,
+    direction: Direction,
+    arrived_us: u64,
+    length: usize,
+    shared: &Arc<SharedState>,
+) -> Option<Action> {
     let mut guard = lock(shared);
     loop {
-        let shared_now = &mut *guard;
-        let at = shared_now.open.iter().position(|it| it.number == number)?;
-        let state = shared_now.state_of(&shared_now.open[at]);
-        if shared_now.closed || state == LinkState::Reset {
+        let proxy = &mut *guard;
+        let index = proxy
+            .connections
+            .iter()
+            .position(|connection| connection.id == id)?;
+        let state = proxy.effective_state(&proxy.connections[index]);
+        if proxy.closed || state == LinkState::Reset {
             return None;
         }
-        if let (LinkState::CutFirstAbove(max), Way::Up) = (state, way) {
-            let connection = &mut shared_now.open[at];
-            connection.up_bytes += bytes;
+        if let (LinkState::CutFirstAbove(max), Direction::Up) = (state, direction) {
+            let connection = &mut proxy.connections[index];
+            connection.up_bytes += length;
             if connection.up_bytes > max {
-                (connection.own_state, shared_now.state) = (Some(LinkState::Cut), LinkState::Pass);
+                (connection.state_override, proxy.state) = (Some(LinkState::Cut), LinkState::Pass);
                 continue;
             }
         }
-        let kept_us = match (state, way) {
+        let delay_us = match (state, direction) {
             (LinkState::Hold, _)
-            | (LinkState::HoldUp, Way::Up)
-            | (LinkState::HoldDown, Way::Down) => u64::MAX,
-            (LinkState::Delay(ms), _) | (LinkState::BufferDown(ms), Way::Down) => ms * 1_000,
-            (LinkState::StretchDown(hundredths), Way::Down) => {
-                came.saturating_sub(shared_now.since) * hundredths / 100
+            | (LinkState::HoldUp, Direction::Up)
+            | (LinkState::HoldDown, Direction::Down) => u64::MAX,
+            (LinkState::Delay(ms), _) | (LinkState::BufferDown(ms), Direction::Down) => ms * 1_000,
+            (LinkState::GrowingDelayDown(percent), Direction::Down) => {
+                arrived_us.saturating_sub(proxy.changed_at_us) * percent / 100
             }
             _ => 0,
         };
-        let left_us = came
-            .saturating_add(kept_us)
+        let remaining_us = arrived_us
+            .saturating_add(delay_us)
             .saturating_sub(crate::clock::now_us());
-        if kept_us > 0 && left_us > 0 {
-            if matches!(state, LinkState::Delay(_) | LinkState::StretchDown(_)) {
-                return Some(Fate::NotYet(
-                    Duration::from_micros(left_us).min(CHECK_INTERVAL),
+        if delay_us > 0 && remaining_us > 0 {
+            if matches!(state, LinkState::Delay(_) | LinkState::GrowingDelayDown(_)) {
+                return Some(Action::Wait(
+                    Duration::from_micros(remaining_us).min(CHECK_INTERVAL),
                 ));
             }
             // Cap the wait at a minute, because held traffic has a delay of `u64::MAX`. A state
             // change wakes this thread early.
-            let wait = Duration::from_micros(left_us.min(60_000_000));
+            let wait = Duration::from_micros(remaining_us.min(60_000_000));
             guard = shared
                 .1
                 .wait_timeout(guard, wait)
@@ -434,16 +461,16 @@ fn fate(
                 .0;
             continue;
         }
-        return Some(match (state, way) {
-            (LinkState::ThrottleUp(rate), Way::Up) => Fate::Throttle(rate),
+        return Some(match (state, direction) {
+            (LinkState::ThrottleUp(rate), Direction::Up) => Action::Throttle(rate),
             (LinkState::Cut, _)
-            | (LinkState::DropUp, Way::Up)
-            | (LinkState::DropDown, Way::Down) => {
-                shared_now.open[at].tainted = true;
-                Fate::Swallow
+            | (LinkState::DropUp, Direction::Up)
+            | (LinkState::DropDown, Direction::Down) => {
+                proxy.connections[index].has_lost_bytes = true;
+                Action::Discard
             }
-            (LinkState::BufferDown(_), Way::Down) => Fate::HandOnWithTheRest,
-            _ => Fate::HandOn,
+            (LinkState::BufferDown(_), Direction::Down) => Action::Flush,
+            _ => Action::Forward,
         });
     }
 }
@@ -452,13 +479,13 @@ fn fate(
 mod tests {
     use super::*;
 
-    fn any() -> SocketAddr {
+    fn any_port() -> SocketAddr {
         "127.0.0.1:0".parse().expect("an address")
     }
 
     /// Starts a proxy in front of a server that replies to each byte with that byte plus one.
-    fn echo() -> ProxyLink {
-        let server = TcpListener::bind(any()).expect("a port");
+    fn start_proxied_server() -> ProxyLink {
+        let server = TcpListener::bind(any_port()).expect("a port");
         let target = server.local_addr().expect("an address");
         std::thread::spawn(move || {
             while let Ok((mut peer, _)) = server.accept() {
@@ -470,168 +497,172 @@ mod tests {
                 });
             }
         });
-        ProxyLink::open(any(), target)
+        ProxyLink::open(any_port(), target)
     }
 
     fn dial(link: &ProxyLink) -> TcpStream {
         let stream = TcpStream::connect(link.address()).expect("the link listens");
         stream
             .set_read_timeout(Some(Duration::from_millis(150)))
-            .expect("a time-out");
+            .expect("a timeout");
         stream
     }
 
-    fn ask(stream: &mut TcpStream, byte: u8) -> Option<u8> {
+    fn round_trip(stream: &mut TcpStream, byte: u8) -> Option<u8> {
         stream.write_all(&[byte]).ok()?;
-        let mut answer = [0];
-        stream.read_exact(&mut answer).ok().map(|()| answer[0])
+        let mut response = [0];
+        stream.read_exact(&mut response).ok().map(|()| response[0])
     }
 
     #[test]
-    fn a_link_passes_and_delays() {
-        let link = echo();
+    fn delay_applies_in_both_directions() {
+        let link = start_proxied_server();
         let mut stream = dial(&link);
-        assert_eq!(ask(&mut stream, 1), Some(2));
+        assert_eq!(round_trip(&mut stream, 1), Some(2));
         link.set(LinkState::Delay(20));
-        let before = crate::clock::now_us();
-        assert_eq!(ask(&mut stream, 2), Some(3));
+        let start_us = crate::clock::now_us();
+        assert_eq!(round_trip(&mut stream, 2), Some(3));
         assert!(
-            crate::clock::now_us() - before >= 40_000,
-            "late in both directions"
+            crate::clock::now_us() - start_us >= 40_000,
+            "delayed in both directions"
         );
     }
 
     #[test]
-    fn held_bytes_arrive_when_the_link_passes() {
-        let link = echo();
+    fn held_bytes_arrive_after_link_heals() {
+        let link = start_proxied_server();
         let mut stream = dial(&link);
-        assert_eq!(ask(&mut stream, 1), Some(2));
+        assert_eq!(round_trip(&mut stream, 1), Some(2));
         link.set(LinkState::Hold);
-        assert_eq!(ask(&mut stream, 7), None);
+        assert_eq!(round_trip(&mut stream, 7), None);
         link.set(LinkState::Pass);
-        let mut answer = [0];
+        let mut response = [0];
         stream
-            .read_exact(&mut answer)
-            .expect("the held byte is answered");
-        assert_eq!(answer, [8]);
+            .read_exact(&mut response)
+            .expect("a response to the held byte");
+        assert_eq!(response, [8]);
     }
 
     #[test]
-    fn healed_link_breaks_connections_that_lost_bytes() {
+    fn healing_closes_connections_that_lost_bytes() {
         for state in [LinkState::DropUp, LinkState::DropDown, LinkState::Cut] {
-            let link = echo();
+            let link = start_proxied_server();
             let mut stream = dial(&link);
-            assert_eq!(ask(&mut stream, 1), Some(2));
+            assert_eq!(round_trip(&mut stream, 1), Some(2));
             link.set(state);
-            assert_eq!(ask(&mut stream, 5), None, "{state:?}");
+            assert_eq!(round_trip(&mut stream, 5), None, "{state:?}");
             link.set(LinkState::Pass);
             assert_eq!(
-                stream.read(&mut [0]).expect("an end, not a time-out"),
+                stream.read(&mut [0]).expect("EOF, not a timeout"),
                 0,
                 "{state:?}"
             );
-            assert_eq!(ask(&mut dial(&link), 1), Some(2), "{state:?}");
+            assert_eq!(round_trip(&mut dial(&link), 1), Some(2), "{state:?}");
         }
     }
 
     #[test]
-    fn reset_breaks_off_and_refuses() {
-        let link = echo();
+    fn reset_closes_existing_and_new_connections() {
+        let link = start_proxied_server();
         let mut stream = dial(&link);
-        assert_eq!(ask(&mut stream, 1), Some(2));
+        assert_eq!(round_trip(&mut stream, 1), Some(2));
         link.set(LinkState::Reset);
-        assert_eq!(ask(&mut stream, 1), None);
-        assert_eq!(ask(&mut dial(&link), 1), None);
+        assert_eq!(round_trip(&mut stream, 1), None);
+        assert_eq!(round_trip(&mut dial(&link), 1), None);
     }
 
     #[test]
-    fn one_direction_is_held_while_the_other_passes() {
-        let link = echo();
+    fn holding_downstream_does_not_block_upstream() {
+        let link = start_proxied_server();
         let mut stream = dial(&link);
-        assert_eq!(ask(&mut stream, 1), Some(2));
+        assert_eq!(round_trip(&mut stream, 1), Some(2));
         link.set(LinkState::HoldDown);
-        assert_eq!(ask(&mut stream, 7), None);
-        assert_eq!(ask(&mut stream, 9), None);
+        assert_eq!(round_trip(&mut stream, 7), None);
+        assert_eq!(round_trip(&mut stream, 9), None);
         link.set(LinkState::Pass);
-        let mut answers = [0; 2];
+        let mut responses = [0; 2];
         stream
-            .read_exact(&mut answers)
-            .expect("what was held comes");
-        assert_eq!(answers, [8, 10], "what was asked meanwhile was heard");
+            .read_exact(&mut responses)
+            .expect("the held bytes arrive");
+        assert_eq!(responses, [8, 10], "both requests reached the server");
     }
 
     #[test]
     fn buffered_bytes_arrive_together() {
-        let link = echo();
+        let link = start_proxied_server();
         let mut stream = dial(&link);
-        assert_eq!(ask(&mut stream, 1), Some(2));
+        assert_eq!(round_trip(&mut stream, 1), Some(2));
         link.set(LinkState::BufferDown(60));
-        let before = crate::clock::now_us();
+        let start_us = crate::clock::now_us();
         for byte in 10..20 {
-            stream.write_all(&[byte]).expect("the way up passes");
-            crate::clock::park(Duration::from_millis(2));
+            stream.write_all(&[byte]).expect("the write succeeds");
+            crate::clock::sleep(Duration::from_millis(2));
         }
-        let mut answers = [0; 10];
+        let mut responses = [0; 10];
         stream
-            .read_exact(&mut answers)
-            .expect("what was gathered comes");
+            .read_exact(&mut responses)
+            .expect("the buffered bytes arrive");
         assert!(
-            crate::clock::now_us() - before >= 60_000,
-            "not before its time"
+            crate::clock::now_us() - start_us >= 60_000,
+            "the buffer was flushed early"
         );
         assert_eq!(
-            answers,
-            std::array::from_fn(|at| 11 + u8::try_from(at).expect("small"))
+            responses,
+            std::array::from_fn(|index| 11 + u8::try_from(index).expect("small"))
         );
         link.set(LinkState::BufferDown(60_000));
-        stream.write_all(&[30]).expect("the way up passes");
-        assert_eq!(ask(&mut stream, 40), None);
+        stream.write_all(&[30]).expect("the write succeeds");
+        assert_eq!(round_trip(&mut stream, 40), None);
         link.set(LinkState::Pass);
-        let mut answers = [0; 2];
+        let mut responses = [0; 2];
         stream
-            .read_exact(&mut answers)
-            .expect("a change of the link ends the wait");
-        assert_eq!(answers, [31, 41]);
+            .read_exact(&mut responses)
+            .expect("a state change flushes the buffer");
+        assert_eq!(responses, [31, 41]);
     }
 
     #[test]
-    fn stretched_link_delays_answers_more_and_more() {
-        let link = echo();
+    fn downstream_delay_grows_over_time() {
+        let link = start_proxied_server();
         let mut stream = dial(&link);
         stream
             .set_read_timeout(Some(Duration::from_secs(10)))
-            .expect("a time-out");
-        link.set(LinkState::StretchDown(100));
-        let began = crate::clock::now_us();
-        let mut asked = Vec::new();
+            .expect("a timeout");
+        link.set(LinkState::GrowingDelayDown(100));
+        let start_us = crate::clock::now_us();
+        let mut send_times = Vec::new();
         for byte in 0..10 {
-            crate::clock::park(Duration::from_millis(20));
-            asked.push(crate::clock::now_us() - began);
-            stream.write_all(&[byte]).expect("the way up passes");
+            crate::clock::sleep(Duration::from_millis(20));
+            send_times.push(crate::clock::now_us() - start_us);
+            stream.write_all(&[byte]).expect("the write succeeds");
         }
-        for (byte, asked) in asked.into_iter().enumerate() {
-            let mut answer = [0];
-            stream.read_exact(&mut answer).expect("it comes");
-            assert_eq!(usize::from(answer[0]), byte + 1);
+        for (byte, sent_us) in send_times.into_iter().enumerate() {
+            let mut response = [0];
+            stream.read_exact(&mut response).expect("a response");
+            assert_eq!(usize::from(response[0]), byte + 1);
             assert!(
-                crate::clock::now_us() - began >= asked * 2,
-                "what was asked after {asked} us comes no sooner than after twice that"
+                crate::clock::now_us() - start_us >= sent_us * 2,
+                "a request sent at {sent_us} us must be delayed by at least as long"
             );
         }
     }
 
     #[test]
-    fn feed_streams_can_have_their_own_state() {
-        let link = echo();
+    fn feed_fault_does_not_affect_other_connections() {
+        let link = start_proxied_server();
         let (mut feed, mut other) = (dial(&link), dial(&link));
         feed.write_all(STREAM_REQUEST).expect("sent");
         feed.read_exact(&mut [0; STREAM_REQUEST.len()])
-            .expect("answered byte by byte");
-        link.set_streams(LinkState::HoldDown);
-        assert_eq!((ask(&mut feed, 1), ask(&mut other, 1)), (None, Some(2)));
+            .expect("a response to each byte");
+        link.set_feed_state(LinkState::HoldDown);
+        assert_eq!(
+            (round_trip(&mut feed, 1), round_trip(&mut other, 1)),
+            (None, Some(2))
+        );
         link.set(LinkState::Pass);
-        let mut answer = [0];
-        feed.read_exact(&mut answer).expect("what was held comes");
-        assert_eq!((answer, ask(&mut feed, 2)), ([2], Some(3)));
+        let mut response = [0];
+        feed.read_exact(&mut response)
+            .expect("the held byte arrives");
+        assert_eq!((response, round_trip(&mut feed, 2)), ([2], Some(3)));
     }
 }

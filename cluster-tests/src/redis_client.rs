@@ -1,3 +1,3 @@
 //! The client for the `redis` listener.
 
-pub use test_support::redis::{RedisClient, RedisReply as RedisAnswer};
+pub use test_support::redis::{RedisClient, RedisReply};

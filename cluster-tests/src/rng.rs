@@ -8,7 +8,7 @@ impl Rng {
     /// Uses the seed in `CURFEW_TEST_SEED`, or a fixed seed by default. Prints the seed with the
     /// name of the test.
     #[must_use]
-    pub fn of_this_run(scenario: &str) -> Self {
+    pub fn from_env(scenario: &str) -> Self {
         let seed = std::env::var("CURFEW_TEST_SEED").map_or(1, |seed| {
             seed.parse().expect("CURFEW_TEST_SEED must be a number")
         });
@@ -23,11 +23,11 @@ impl Rng {
 
     /// Derives an independent generator without advancing this one.
     #[must_use]
-    pub fn branch(&self, number: u64) -> Self {
-        Self(Self(self.0 ^ (number + 1).wrapping_mul(0xd134_2543_de82_ef95)).bits())
+    pub fn fork(&self, stream: u64) -> Self {
+        Self(Self(self.0 ^ (stream + 1).wrapping_mul(0xd134_2543_de82_ef95)).next_u64())
     }
 
-    pub fn bits(&mut self) -> u64 {
+    pub fn next_u64(&mut self) -> u64 {
         self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
         let mut z = self.0;
         z = (z ^ (z >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
@@ -37,7 +37,7 @@ impl Rng {
 
     /// Returns a number in `0..n`. `n` must not be zero.
     pub fn below(&mut self, n: u64) -> u64 {
-        self.bits() % n
+        self.next_u64() % n
     }
 
     /// Returns `true` with the given probability, in percent.
@@ -45,15 +45,15 @@ impl Rng {
         self.below(100) < percent
     }
 
-    pub fn shuffle<T>(&mut self, these: &mut [T]) {
-        for at in (1..these.len()).rev() {
-            let other = self.below(at as u64 + 1);
-            these.swap(at, usize::try_from(other).expect("an index of a slice"));
+    pub fn shuffle<T>(&mut self, items: &mut [T]) {
+        for i in (1..items.len()).rev() {
+            let j = self.below(i as u64 + 1);
+            items.swap(i, usize::try_from(j).expect("a valid index"));
         }
     }
 
-    pub fn pick<'a, T>(&mut self, from: &'a [T]) -> &'a T {
-        let at = self.below(from.len() as u64);
-        &from[usize::try_from(at).expect("an index of a slice")]
+    pub fn pick<'a, T>(&mut self, items: &'a [T]) -> &'a T {
+        let index = self.below(items.len() as u64);
+        &items[usize::try_from(index).expect("a valid index")]
     }
 }

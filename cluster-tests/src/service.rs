@@ -3,9 +3,9 @@
 //! scanned for secrets.
 
 use crate::cluster::TestCluster;
-use crate::facts::wait_for;
-use crate::http::{HttpAnswer, answer_of, http_client};
-use crate::secrets::SeenSecrets;
+use crate::conditions::wait_for;
+use crate::http::{HttpResponse, http_client, read_response};
+use crate::secrets::SecretTracker;
 use rustix::process::Signal;
 use serde_json::Value;
 use std::net::SocketAddr;
@@ -20,9 +20,9 @@ use test_support::{Process, clean_command};
 pub struct ServiceProcess {
     name: String,
     process: Process,
-    folder: TempDir,
+    dir: TempDir,
     address: SocketAddr,
-    secrets: SeenSecrets,
+    secrets: SecretTracker,
     agent: ureq::Agent,
 }
 
@@ -38,26 +38,26 @@ impl ServiceProcess {
         arguments: &[String],
         environment: &[(&str, &str)],
     ) -> Self {
-        let folder = tempfile::tempdir().expect("a temporary directory");
-        let log = folder.path().join("log");
+        let dir = tempfile::tempdir().expect("a temporary directory");
+        let log = dir.path().join("log");
         let mut command = clean_command(program);
         command
             .args(arguments)
             .env("CURFEW_API_KEY", cluster.root_key())
             .envs(environment.iter().copied());
-        let turn = crate::binary::no_start();
+        let guard = crate::binary::spawn_lock();
         let process = Process::spawn_with_log(&mut command, &log)
             .unwrap_or_else(|error| panic!("{name} cannot be started: {error}"));
-        drop(turn);
-        let address = wait_for(&format!("{name} says where it listens"), || {
-            address_in(&std::fs::read_to_string(&log).ok()?)
+        drop(guard);
+        let address = wait_for(&format!("{name} prints its address"), || {
+            parse_listen_address(&std::fs::read_to_string(&log).ok()?)
         });
         let secrets = cluster.recorder().secrets.clone();
-        secrets.learn(cluster.root_key());
+        secrets.add(cluster.root_key());
         Self {
             name: name.to_owned(),
             process,
-            folder,
+            dir,
             address,
             secrets,
             agent: http_client(DEADLINE),
@@ -71,18 +71,18 @@ impl ServiceProcess {
 
     #[track_caller]
     #[must_use]
-    pub fn get(&self, path: &str, headers: &[(&str, &str)]) -> HttpAnswer {
+    pub fn get(&self, path: &str, headers: &[(&str, &str)]) -> HttpResponse {
         let request = headers.iter().fold(
             self.agent.get(format!("http://{}{path}", self.address)),
             |request, (name, value)| request.header(*name, *value),
         );
-        self.reply(request.call())
+        self.expect_response(request.call())
     }
 
     #[track_caller]
     #[must_use]
-    pub fn post(&self, path: &str, body: &Value) -> HttpAnswer {
-        self.reply(
+    pub fn post(&self, path: &str, body: &Value) -> HttpResponse {
+        self.expect_response(
             self.agent
                 .post(format!("http://{}{path}", self.address))
                 .send_json(body),
@@ -90,21 +90,28 @@ impl ServiceProcess {
     }
 
     #[track_caller]
-    fn reply(&self, answer: Result<ureq::http::Response<ureq::Body>, ureq::Error>) -> HttpAnswer {
-        answer_of(answer).unwrap_or_else(|error| {
-            panic!("{} does not answer: {error}\n{}", self.name, self.log())
+    fn expect_response(
+        &self,
+        result: Result<ureq::http::Response<ureq::Body>, ureq::Error>,
+    ) -> HttpResponse {
+        read_response(result).unwrap_or_else(|error| {
+            panic!("{} did not respond: {error}\n{}", self.name, self.log())
         })
     }
 
     /// Repeats `request` until the response matches `verdict`, such as `401 session_revoked`.
     #[track_caller]
-    pub fn wait(&self, verdict: &str, mut ask: impl FnMut(&Self) -> HttpAnswer) -> HttpAnswer {
-        crate::facts::wait_until(&format!("{} answers {verdict}", self.name), || {
-            let reply = ask(self);
-            if reply.verdict() == verdict {
-                Ok(reply)
+    pub fn wait_for_verdict(
+        &self,
+        verdict: &str,
+        mut request: impl FnMut(&Self) -> HttpResponse,
+    ) -> HttpResponse {
+        crate::conditions::wait_until(&format!("{} returns {verdict}", self.name), || {
+            let response = request(self);
+            if response.verdict() == verdict {
+                Ok(response)
             } else {
-                Err(format!("{reply:?}"))
+                Err(format!("{response:?}"))
             }
         })
     }
@@ -128,7 +135,7 @@ impl ServiceProcess {
     /// Returns the output of the process so far.
     #[must_use]
     pub fn log(&self) -> String {
-        std::fs::read_to_string(self.folder.path().join("log")).unwrap_or_default()
+        std::fs::read_to_string(self.dir.path().join("log")).unwrap_or_default()
     }
 }
 
@@ -136,12 +143,8 @@ impl Drop for ServiceProcess {
     fn drop(&mut self) {
         self.process.kill();
         if !std::thread::panicking() {
-            let leaks = self.secrets.leaks(&[self.folder.path().join("log")]);
-            assert!(
-                leaks.is_empty(),
-                "{} has written down what must not be: {leaks:?}",
-                self.name
-            );
+            let leaks = self.secrets.find_leaks(&[self.dir.path().join("log")]);
+            assert!(leaks.is_empty(), "{} leaked secrets: {leaks:?}", self.name);
         } else {
             eprintln!("== {}:\n{}", self.name, self.log());
         }
@@ -149,7 +152,7 @@ impl Drop for ServiceProcess {
 }
 
 /// Finds the address in a line such as `listening on http://127.0.0.1:8080`.
-fn address_in(log: &str) -> Option<SocketAddr> {
+fn parse_listen_address(log: &str) -> Option<SocketAddr> {
     let lines = log
         .split_inclusive('\n')
         .filter(|line| line.ends_with('\n') && line.trim_start().starts_with("listen"));
@@ -163,18 +166,21 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_address_is_read_from_a_whole_line() {
+    fn listen_address_is_parsed_only_from_complete_lines() {
         assert_eq!(
-            address_in("curfew 0.1.0 verifier\n  listen http://127.0.0.1:74"),
+            parse_listen_address("curfew 0.1.0 verifier\n  listen http://127.0.0.1:74"),
             None
         );
         let address = Some("127.0.0.1:7404".parse().expect("an address"));
         assert_eq!(
-            address_in(
+            parse_listen_address(
                 "info following http://127.0.0.1:1\n  listen http://127.0.0.1:7404\n  nodes  http://127.0.0.1:2\n"
             ),
             address
         );
-        assert_eq!(address_in("listening on http://127.0.0.1:7404\n"), address);
+        assert_eq!(
+            parse_listen_address("listening on http://127.0.0.1:7404\n"),
+            address
+        );
     }
 }

@@ -21,39 +21,39 @@ impl EventStream {
     /// Requests `target` and reads the response headers. Also returns the socket, so that another
     /// thread can close it.
     pub(crate) fn open(
-        to: SocketAddr,
+        address: SocketAddr,
         target: &str,
         key: &str,
         last_event_id: Option<&str>,
     ) -> Result<(Self, TcpStream)> {
-        let socket = TcpStream::connect_timeout(&to, DEADLINE)?;
-        Self::open_on(socket, target, key, last_event_id)
+        let socket = TcpStream::connect_timeout(&address, DEADLINE)?;
+        Self::from_socket(socket, target, key, last_event_id)
     }
 
     /// Like `open`, but uses an already connected socket.
-    pub(crate) fn open_on(
+    pub(crate) fn from_socket(
         mut socket: TcpStream,
         target: &str,
         key: &str,
         last_event_id: Option<&str>,
     ) -> Result<(Self, TcpStream)> {
-        let to = socket.peer_addr()?;
+        let address = socket.peer_addr()?;
         // Longer than any pause in a test. The node sends a heartbeat every 250 ms.
         socket.set_read_timeout(Some(Duration::from_secs(15)))?;
-        let resume =
-            last_event_id.map_or_else(String::new, |it| format!("Last-Event-ID: {it}\r\n"));
+        let resume_header =
+            last_event_id.map_or_else(String::new, |id| format!("Last-Event-ID: {id}\r\n"));
         write!(
             socket,
-            "GET {target} HTTP/1.1\r\nHost: {to}\r\nAuthorization: Bearer {key}\r\nAccept: text/event-stream\r\n{resume}\r\n"
+            "GET {target} HTTP/1.1\r\nHost: {address}\r\nAuthorization: Bearer {key}\r\nAccept: text/event-stream\r\n{resume_header}\r\n"
         )?;
         let mut reader = BufReader::new(socket.try_clone()?);
         let chunked = read_head(&mut reader)?;
         Ok((
             Self {
                 lines: BufReader::new(ChunkedBody {
-                    from: reader,
+                    reader: reader,
                     chunked,
-                    left: 0,
+                    remaining: 0,
                 }),
             },
             socket,
@@ -93,14 +93,14 @@ fn next_event(lines: &mut impl BufRead) -> Result<Option<SseEvent>> {
 
 /// Reads the response headers. Returns whether the body is chunked, or an error if the status is
 /// not 200.
-fn read_head(from: &mut impl BufRead) -> Result<bool> {
+fn read_head(reader: &mut impl BufRead) -> Result<bool> {
     let mut status = String::new();
-    from.read_line(&mut status)?;
+    reader.read_line(&mut status)?;
     let mut chunked = false;
     loop {
         let mut line = String::new();
-        if from.read_line(&mut line)? == 0 {
-            return Err(Error::other("the answer ended within its head"));
+        if reader.read_line(&mut line)? == 0 {
+            return Err(Error::other("unexpected EOF in the headers"));
         }
         let line = line.trim_end().to_ascii_lowercase();
         chunked |= line == "transfer-encoding: chunked";
@@ -112,7 +112,7 @@ fn read_head(from: &mut impl BufRead) -> Result<bool> {
         Ok(chunked)
     } else {
         Err(Error::other(format!(
-            "the feed answered {}",
+            "the feed returned {}",
             status.trim_end()
         )))
     }
@@ -121,35 +121,35 @@ fn read_head(from: &mut impl BufRead) -> Result<bool> {
 /// A body reader that decodes chunked transfer encoding.
 #[derive(Debug)]
 struct ChunkedBody {
-    from: BufReader<TcpStream>,
+    reader: BufReader<TcpStream>,
     chunked: bool,
-    left: u64,
+    remaining: u64,
 }
 
 impl Read for ChunkedBody {
     fn read(&mut self, buffer: &mut [u8]) -> Result<usize> {
         if !self.chunked {
-            return self.from.read(buffer);
+            return self.reader.read(buffer);
         }
-        if self.left == 0 {
-            self.left = self.next_chunk()?;
+        if self.remaining == 0 {
+            self.remaining = self.read_chunk_size()?;
         }
-        let length = self.from.by_ref().take(self.left).read(buffer)?;
-        self.left -= length as u64;
-        if self.left == 0 && length > 0 {
-            self.from.read_line(&mut String::new())?;
+        let length = self.reader.by_ref().take(self.remaining).read(buffer)?;
+        self.remaining -= length as u64;
+        if self.remaining == 0 && length > 0 {
+            self.reader.read_line(&mut String::new())?;
         }
         Ok(length)
     }
 }
 
 impl ChunkedBody {
-    fn next_chunk(&mut self) -> Result<u64> {
+    fn read_chunk_size(&mut self) -> Result<u64> {
         let mut line = String::new();
-        self.from.read_line(&mut line)?;
+        self.reader.read_line(&mut line)?;
         let digits = line.trim_end().split(';').next().unwrap_or_default();
         if digits.is_empty() {
-            return Err(Error::other("the connection ended within the body"));
+            return Err(Error::other("unexpected EOF in the body"));
         }
         u64::from_str_radix(digits, 16).map_err(Error::other)
     }
@@ -160,7 +160,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn events_are_read_as_the_standard_says() {
+    fn parses_events_according_to_spec() {
         let text = ": hello\nretry: 1000\n\nid: a.1\nevent: revocation\ndata: {\"index\":1}\n\nevent:heartbeat\ndata:x\ndata: y\n\nid: cut";
         let mut lines = BufReader::new(text.as_bytes());
         let first = next_event(&mut lines).expect("readable").expect("an event");
@@ -184,7 +184,7 @@ mod tests {
         assert_eq!(
             next_event(&mut lines).expect("readable"),
             None,
-            "an event that was cut is no event"
+            "a truncated event is discarded"
         );
     }
 }

@@ -17,20 +17,20 @@ impl JwksVerifier {
     /// Parses a JWKS, which must contain only ES256 keys.
     #[must_use]
     pub fn from_jwks(jwks: &Value) -> Self {
-        let member = |key: &Value, name: &str| {
+        let coordinate = |key: &Value, name: &str| {
             URL_SAFE_NO_PAD
                 .decode(key[name].as_str().unwrap_or_default())
                 .expect("a coordinate is base64url")
         };
         let keys = jwks["keys"]
             .as_array()
-            .unwrap_or_else(|| panic!("no JWKS: {jwks}"))
+            .unwrap_or_else(|| panic!("invalid JWKS: {jwks}"))
             .iter();
         let keys = keys.map(|key| {
             assert_eq!(key["alg"], "ES256", "{key}");
             (
                 key["kid"].as_str().expect("a key has a kid").to_owned(),
-                [vec![4], member(key, "x"), member(key, "y")].concat(),
+                [vec![4], coordinate(key, "x"), coordinate(key, "y")].concat(),
             )
         });
         Self {
@@ -39,39 +39,39 @@ impl JwksVerifier {
     }
 
     #[must_use]
-    pub fn kids(&self) -> Vec<&str> {
+    pub fn key_ids(&self) -> Vec<&str> {
         self.keys.keys().map(String::as_str).collect()
     }
 
     /// Verifies a JWT's signature without validating its claims.
-    pub fn check(&self, jwt: &str) -> Result<(), String> {
-        let kid = kid_of(jwt);
+    pub fn verify_signature(&self, jwt: &str) -> Result<(), String> {
+        let kid = jwt_key_id(jwt);
         let key = self
             .keys
             .get(&kid)
-            .ok_or_else(|| format!("the kid {kid} is not among {:?}", self.kids()))?;
+            .ok_or_else(|| format!("the kid {kid} is not among {:?}", self.key_ids()))?;
         let (message, signature) = jwt.rsplit_once('.').ok_or("no signature")?;
         let signature = URL_SAFE_NO_PAD
             .decode(signature)
             .map_err(|error| error.to_string())?;
         UnparsedPublicKey::new(&ECDSA_P256_SHA256_FIXED, key)
             .verify(message.as_bytes(), &signature)
-            .map_err(|_| "a wrong signature".to_owned())
+            .map_err(|_| "invalid signature".to_owned())
     }
 }
 
 /// Returns the `kid` from a JWT's header.
 #[must_use]
-pub fn kid_of(jwt: &str) -> String {
+pub fn jwt_key_id(jwt: &str) -> String {
     let header = jwt
         .split('.')
         .next()
-        .and_then(|it| URL_SAFE_NO_PAD.decode(it).ok())
+        .and_then(|header| URL_SAFE_NO_PAD.decode(header).ok())
         .unwrap_or_default();
-    let header: Value =
-        serde_json::from_slice(&header).unwrap_or_else(|error| panic!("{jwt} is no JWT: {error}"));
+    let header: Value = serde_json::from_slice(&header)
+        .unwrap_or_else(|error| panic!("{jwt} is not a JWT: {error}"));
     header["kid"]
         .as_str()
-        .expect("a JWT names its key")
+        .expect("the header has a kid")
         .to_owned()
 }

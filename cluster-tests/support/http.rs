@@ -6,7 +6,7 @@ use std::io::{self, BufRead, BufReader, Read, Write};
 use std::net::{SocketAddr, TcpStream};
 
 /// The error codes with which a busy node reports that it did not apply a request.
-pub const NOT_APPLIED: [&str; 3] = ["no_leader", "node_stale", "overloaded"];
+pub const NOT_APPLIED_CODES: [&str; 3] = ["no_leader", "node_stale", "overloaded"];
 
 /// Header names and values.
 pub type Headers<'a> = &'a [(&'a str, &'a str)];
@@ -40,13 +40,13 @@ impl HttpResponse {
     /// Returns a header value. `name` must be lowercase.
     #[must_use]
     pub fn header(&self, name: &str) -> Option<&str> {
-        let header = self.headers.iter().find(|(known, _)| known == name);
+        let header = self.headers.iter().find(|(key, _)| key == name);
         header.map(|(_, value)| value.as_str())
     }
 
     /// Returns the problem document's `code`, or an empty string.
     #[must_use]
-    pub fn problem(&self) -> &str {
+    pub fn problem_code(&self) -> &str {
         self.body["code"].as_str().unwrap_or_default()
     }
 
@@ -59,7 +59,7 @@ impl HttpResponse {
     /// Returns the problem document's `code`, falling back to `status_<status>`.
     #[must_use]
     pub fn code(&self) -> String {
-        match self.problem() {
+        match self.problem_code() {
             "" => format!("status_{}", self.status),
             code => code.to_owned(),
         }
@@ -68,7 +68,7 @@ impl HttpResponse {
     /// Formats the status and any problem code, such as `401 session_revoked` or `200`.
     #[must_use]
     pub fn verdict(&self) -> String {
-        let verdict = format!("{} {}", self.status, self.problem());
+        let verdict = format!("{} {}", self.status, self.problem_code());
         verdict.trim_end().to_owned()
     }
 
@@ -83,7 +83,7 @@ impl HttpResponse {
     /// Returns the string at a JSON pointer in the body. Panics if there is none.
     #[must_use]
     #[track_caller]
-    pub fn text_of(&self, pointer: &str) -> String {
+    pub fn json_string(&self, pointer: &str) -> String {
         match self.body.pointer(pointer).and_then(Value::as_str) {
             Some(text) => text.to_owned(),
             None => panic!("no {pointer} in {self:?}"),
@@ -93,7 +93,11 @@ impl HttpResponse {
     /// Asserts the status and the problem code, which is empty for a success.
     #[track_caller]
     pub fn expect(self, status: u16, code: &str) -> Self {
-        assert_eq!((self.status, self.problem()), (status, code), "{self:?}");
+        assert_eq!(
+            (self.status, self.problem_code()),
+            (status, code),
+            "{self:?}"
+        );
         self
     }
 }
@@ -101,20 +105,20 @@ impl HttpResponse {
 /// Sends a request on a new connection, retrying on [`NOT_APPLIED_CODES`].
 #[track_caller]
 pub fn send(
-    to: SocketAddr,
+    address: SocketAddr,
     method: &str,
     target: &str,
     headers: Headers<'_>,
     body: &[u8],
 ) -> HttpResponse {
-    retry_not_applied(|| send_once(to, method, target, headers, body))
+    retry_while_unavailable(|| send_once(address, method, target, headers, body))
 }
 
 /// Retries a request while it fails with one of [`NOT_APPLIED_CODES`].
 #[track_caller]
-pub fn retry_not_applied(mut request: impl FnMut() -> HttpResponse) -> HttpResponse {
+pub fn retry_while_unavailable(mut request: impl FnMut() -> HttpResponse) -> HttpResponse {
     wait_until("the node accepts the request", || match request() {
-        response if NOT_APPLIED.contains(&response.problem()) => Err(response.text),
+        response if NOT_APPLIED_CODES.contains(&response.problem_code()) => Err(response.text),
         response => Ok(response),
     })
 }
@@ -122,25 +126,25 @@ pub fn retry_not_applied(mut request: impl FnMut() -> HttpResponse) -> HttpRespo
 /// Like [`send`], but does not retry.
 #[track_caller]
 pub fn send_once(
-    to: SocketAddr,
+    address: SocketAddr,
     method: &str,
     target: &str,
     headers: Headers<'_>,
     body: &[u8],
 ) -> HttpResponse {
-    let host = to.to_string();
-    let mut all = vec![("Connection", "close")];
+    let host = address.to_string();
+    let mut all_headers = vec![("Connection", "close")];
     if !headers.iter().any(|(name, _)| *name == "Host") {
-        all.push(("Host", &host));
+        all_headers.push(("Host", &host));
     }
-    all.extend(headers);
-    send_raw(to, &encode(method, target, &all, body))
+    all_headers.extend(headers);
+    send_raw(address, &encode(method, target, &all_headers, body))
 }
 
 /// Sends raw bytes on a new connection, and reads the response body until EOF.
 #[track_caller]
-pub fn send_raw(to: SocketAddr, bytes: &[u8]) -> HttpResponse {
-    let mut socket = connect(to).expect("the server listens");
+pub fn send_raw(address: SocketAddr, bytes: &[u8]) -> HttpResponse {
+    let mut socket = connect(address).expect("the server listens");
     // The server may respond and reset the connection before it has read the whole request.
     let _ = socket.write_all(bytes);
     let mut reader = BufReader::new(socket);
@@ -148,7 +152,7 @@ pub fn send_raw(to: SocketAddr, bytes: &[u8]) -> HttpResponse {
     let mut body = Vec::new();
     let _ = reader.read_to_end(&mut body);
     if head.header("transfer-encoding") == Some("chunked") {
-        body = unchunk(&body);
+        body = decode_chunked(&body);
     }
     HttpResponse::new(head.status, head.headers, &body)
 }
@@ -174,7 +178,7 @@ pub fn read_head(reader: &mut impl BufRead) -> io::Result<HttpResponse> {
             return Err(io::Error::new(io::ErrorKind::UnexpectedEof, head));
         }
     }
-    let status = head.split(' ').nth(1).and_then(|word| word.parse().ok());
+    let status = head.split(' ').nth(1).and_then(|code| code.parse().ok());
     let status = status.ok_or(io::ErrorKind::InvalidData)?;
     let headers = head.lines().skip(1).filter_map(|line| line.split_once(':'));
     let headers = headers.map(|(name, value)| (name.to_lowercase(), value.trim().to_owned()));
@@ -188,8 +192,8 @@ pub struct HttpConnection<S = TcpStream>(BufReader<S>);
 impl HttpConnection {
     /// Connects as soon as the server listens.
     #[track_caller]
-    pub fn open(to: SocketAddr) -> Self {
-        Self::new(wait_until("the server listens", || connect(to)))
+    pub fn open(address: SocketAddr) -> Self {
+        Self::new(wait_until("the server listens", || connect(address)))
     }
 }
 
@@ -232,13 +236,14 @@ impl<S: Read + Write> HttpConnection<S> {
     }
 }
 
-fn unchunk(mut rest: &[u8]) -> Vec<u8> {
+fn decode_chunked(mut rest: &[u8]) -> Vec<u8> {
     let mut body = Vec::new();
-    while let Some(line) = rest.windows(2).position(|window| window == b"\r\n") {
-        let size = usize::from_str_radix(&String::from_utf8_lossy(&rest[..line]), 16).unwrap_or(0);
-        let (from, to) = (line + 2, (line + 2 + size).min(rest.len()));
-        body.extend_from_slice(&rest[from.min(to)..to]);
-        rest = rest.get(to + 2..).unwrap_or(&[]);
+    while let Some(line_end) = rest.windows(2).position(|window| window == b"\r\n") {
+        let size =
+            usize::from_str_radix(&String::from_utf8_lossy(&rest[..line_end]), 16).unwrap_or(0);
+        let (start, end) = (line_end + 2, (line_end + 2 + size).min(rest.len()));
+        body.extend_from_slice(&rest[start.min(end)..end]);
+        rest = rest.get(end + 2..).unwrap_or(&[]);
         if size == 0 {
             break;
         }

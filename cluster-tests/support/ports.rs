@@ -11,7 +11,7 @@ use std::sync::Mutex;
 
 /// Stays below the ephemeral port range, even after Redis Cluster adds 10,000 for its bus port.
 const PORTS: Range<u16> = 12_000..22_000;
-const BLOCK: u16 = 100;
+const BLOCK_SIZE: u16 = 100;
 
 /// Returns an unused loopback address that no other test will receive.
 #[must_use]
@@ -23,7 +23,7 @@ pub fn free_address() -> SocketAddr {
 #[must_use]
 pub fn free_ports(count: u16) -> u16 {
     static UNUSED: Mutex<Range<u16>> = Mutex::new(0..0);
-    let mut unused = UNUSED.lock().expect("ports are left");
+    let mut unused = UNUSED.lock().expect("the lock is not poisoned");
     loop {
         if unused.len() < usize::from(count) {
             *unused = reserve_block();
@@ -37,8 +37,8 @@ pub fn free_ports(count: u16) -> u16 {
 }
 
 /// Opens a connection whose reads and writes time out after [`DEADLINE`].
-pub fn connect(to: SocketAddr) -> io::Result<TcpStream> {
-    let stream = TcpStream::connect(to)?;
+pub fn connect(address: SocketAddr) -> io::Result<TcpStream> {
+    let stream = TcpStream::connect(address)?;
     stream.set_read_timeout(Some(DEADLINE))?;
     stream.set_write_timeout(Some(DEADLINE))?;
     stream.set_nodelay(true)?;
@@ -48,13 +48,15 @@ pub fn connect(to: SocketAddr) -> io::Result<TcpStream> {
 /// Reserves a block of ports. A UDP socket bound to its first port acts as a lock across test
 /// processes.
 fn reserve_block() -> Range<u16> {
-    let mut blocks = PORTS.step_by(BLOCK.into());
+    let mut blocks = PORTS.step_by(BLOCK_SIZE.into());
     let first = blocks.find(|port| {
         UdpSocket::bind(loopback(*port))
             .map(std::mem::forget)
             .is_ok()
     });
-    first.map(|it| it..it + BLOCK).expect("ports are left")
+    first
+        .map(|port| port..port + BLOCK_SIZE)
+        .expect("a free block")
 }
 
 fn loopback(port: u16) -> SocketAddr {

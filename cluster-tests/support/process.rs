@@ -1,6 +1,6 @@
 //! Spawns child processes, captures their output, signals them, and kills them when a test ends.
 
-use crate::{try_until, wait_until};
+use crate::{retry_until_ok, wait_until};
 use rustix::process::{Pid, Signal, WaitId, WaitIdOptions, kill_process, waitid};
 use std::ffi::OsStr;
 use std::fs::File;
@@ -37,7 +37,7 @@ impl Process {
     #[track_caller]
     pub fn spawn(command: &mut Command) -> Self {
         let [stdout, stderr] = [(); 2].map(|()| tempfile::tempfile().expect("a temporary file"));
-        match Self::spawn_into(command, stdout, stderr) {
+        match Self::spawn_with_output(command, stdout, stderr) {
             Ok(process) => process,
             Err(error) => panic!("cannot start {:?}: {error}", command.get_program()),
         }
@@ -47,7 +47,7 @@ impl Process {
     pub fn spawn_with_log(command: &mut Command, log: &Path) -> io::Result<Self> {
         let mut options = File::options();
         let log = options.create(true).read(true).append(true).open(log)?;
-        Self::spawn_into(command, log.try_clone()?, log)
+        Self::spawn_with_output(command, log.try_clone()?, log)
     }
 
     pub fn id(&self) -> u32 {
@@ -63,9 +63,9 @@ impl Process {
         let pid = Pid::from_child(&self.child());
         kill_process(pid, signal).expect("a child can be signaled");
         if signal == Signal::STOP {
-            let until = WaitIdOptions::STOPPED | WaitIdOptions::EXITED | WaitIdOptions::NOWAIT;
-            let stopped = rustix::io::retry_on_intr(|| waitid(WaitId::Pid(pid), until));
-            stopped.expect("a child can be waited for");
+            let options = WaitIdOptions::STOPPED | WaitIdOptions::EXITED | WaitIdOptions::NOWAIT;
+            let result = rustix::io::retry_on_intr(|| waitid(WaitId::Pid(pid), options));
+            result.expect("a child can be waited for");
         }
     }
 
@@ -119,7 +119,7 @@ impl Process {
     fn wait_for_text(&self, stream: &File, text: &str) -> String {
         // Check for an exit first, so that the output of a process that has exited is complete.
         let (Ok(output) | Err(output)) =
-            try_until(|| match (self.exit_status(), read_lines(stream)) {
+            retry_until_ok(|| match (self.exit_status(), read_lines(stream)) {
                 (None, output) if !output.contains(text) => Err(output),
                 (_, output) => Ok(output),
             });
@@ -133,7 +133,7 @@ impl Process {
         output
     }
 
-    fn spawn_into(command: &mut Command, stdout: File, stderr: File) -> io::Result<Self> {
+    fn spawn_with_output(command: &mut Command, stdout: File, stderr: File) -> io::Result<Self> {
         command.stdin(Stdio::null());
         command.stdout(stdout.try_clone()?);
         command.stderr(stderr.try_clone()?);

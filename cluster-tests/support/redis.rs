@@ -18,14 +18,14 @@ const FAULT_TIMEOUT: Duration = Duration::from_secs(10);
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum RedisReply {
     /// A simple string, such as `OK`.
-    Word(String),
+    Simple(String),
     /// An error, without the minus sign.
     Error(String),
-    Number(i64),
+    Integer(i64),
     /// A bulk string, or `None` for nil.
-    Value(Option<Vec<u8>>),
+    Bulk(Option<Vec<u8>>),
     /// An array or a flattened map, or `None` for a transaction that did not run.
-    List(Option<Vec<RedisReply>>),
+    Array(Option<Vec<RedisReply>>),
 }
 
 impl RedisReply {
@@ -33,10 +33,10 @@ impl RedisReply {
     #[must_use]
     pub fn text(&self) -> String {
         match self {
-            Self::Word(text) | Self::Error(text) => text.clone(),
-            Self::Number(number) => number.to_string(),
-            Self::Value(value) => String::from_utf8_lossy(value.as_deref().unwrap_or(b"")).into(),
-            Self::List(items) => {
+            Self::Simple(text) | Self::Error(text) => text.clone(),
+            Self::Integer(number) => number.to_string(),
+            Self::Bulk(value) => String::from_utf8_lossy(value.as_deref().unwrap_or(b"")).into(),
+            Self::Array(items) => {
                 let items: Vec<_> = items.iter().flatten().map(Self::text).collect();
                 items.join(" ")
             }
@@ -51,83 +51,85 @@ impl RedisClient {
     /// Connects without logging in.
     #[must_use]
     #[track_caller]
-    pub fn open(at: SocketAddr) -> Self {
-        Self(BufReader::new(connect(at).expect("the server listens")))
+    pub fn open(address: SocketAddr) -> Self {
+        Self(BufReader::new(
+            connect(address).expect("the server listens"),
+        ))
     }
 
     /// Connects and logs in with an API key, which must be accepted.
     #[must_use]
     #[track_caller]
-    pub fn log_in(at: SocketAddr, key: &str) -> Self {
-        let mut client = Self::open(at);
+    pub fn log_in(address: SocketAddr, key: &str) -> Self {
+        let mut client = Self::open(address);
         assert_eq!(client.call(&["AUTH", key]), "+OK\r\n");
         client
     }
 
     /// Connects and logs in to a node that may be down. Each read times out after ten seconds.
-    pub fn connect(at: SocketAddr, key: &str) -> io::Result<Self> {
-        let stream = TcpStream::connect_timeout(&at, FAULT_TIMEOUT)?;
+    pub fn connect(address: SocketAddr, key: &str) -> io::Result<Self> {
+        let stream = TcpStream::connect_timeout(&address, FAULT_TIMEOUT)?;
         stream.set_read_timeout(Some(FAULT_TIMEOUT))?;
         stream.set_nodelay(true)?;
         let mut client = Self(BufReader::new(stream));
-        match client.ask(&["AUTH", key])? {
-            RedisReply::Word(word) if word == "OK" => Ok(client),
+        match client.request(&["AUTH", key])? {
+            RedisReply::Simple(status) if status == "OK" => Ok(client),
             other => Err(io::Error::other(format!("AUTH: {other:?}"))),
         }
     }
 
     /// Sends a command and reads its reply.
-    pub fn ask(&mut self, words: &[&str]) -> io::Result<RedisReply> {
-        self.send(words)?;
-        self.answer()
+    pub fn request(&mut self, args: &[&str]) -> io::Result<RedisReply> {
+        self.send(args)?;
+        self.receive()
     }
 
     /// Like [`Self::request`], but retries while the node reports that the command was not applied.
     #[track_caller]
-    pub fn ask_until_applied(&mut self, words: &[&str]) -> RedisReply {
-        self.ask_with_retry(words).0
+    pub fn request_with_retry(&mut self, args: &[&str]) -> RedisReply {
+        self.retry_while_loading(args).0
     }
 
     /// Sends a command without waiting for its reply.
-    pub fn send(&mut self, words: &[&str]) -> io::Result<()> {
-        self.0.get_mut().write_all(&encode(words))
+    pub fn send(&mut self, args: &[&str]) -> io::Result<()> {
+        self.0.get_mut().write_all(&encode(args))
     }
 
-    pub fn answer(&mut self) -> io::Result<RedisReply> {
+    pub fn receive(&mut self) -> io::Result<RedisReply> {
         self.read_reply(&mut Vec::new())
     }
 
     /// Returns the value of a key. An error reply becomes an `Err`.
     pub fn get(&mut self, key: &str) -> io::Result<Option<String>> {
-        match self.ask(&["GET", key])? {
-            RedisReply::Value(None) => Ok(None),
-            value @ RedisReply::Value(_) => Ok(Some(value.text())),
+        match self.request(&["GET", key])? {
+            RedisReply::Bulk(None) => Ok(None),
+            value @ RedisReply::Bulk(_) => Ok(Some(value.text())),
             other => Err(io::Error::other(format!("GET: {other:?}"))),
         }
     }
 
     /// Like [`Self::request_with_retry`], but returns the raw reply.
     #[track_caller]
-    pub fn call(&mut self, words: &[&str]) -> String {
-        self.ask_with_retry(words).1
+    pub fn call(&mut self, args: &[&str]) -> String {
+        self.retry_while_loading(args).1
     }
 
     /// Like [`Self::call`], but splits `command` into arguments at spaces.
     #[track_caller]
-    pub fn say(&mut self, command: &str) -> String {
+    pub fn run(&mut self, command: &str) -> String {
         self.call(&command.split(' ').collect::<Vec<_>>())
     }
 
     #[track_caller]
     pub fn send_raw(&mut self, bytes: &[u8]) {
-        let sent = self.0.get_mut().write_all(bytes);
-        sent.expect("the connection is open");
+        let result = self.0.get_mut().write_all(bytes);
+        result.expect("the connection is open");
     }
 
     /// Reads the next reply in wire format.
     #[track_caller]
     pub fn read_raw(&mut self) -> String {
-        self.read_both().1
+        self.read_parsed_and_raw().1
     }
 
     /// Reads until the server closes the connection.
@@ -137,7 +139,7 @@ impl RedisClient {
     }
 
     /// Closes the sending side of the connection. Replies can still be read.
-    pub fn stop_sending(&self) -> io::Result<()> {
+    pub fn shutdown_write(&self) -> io::Result<()> {
         self.0.get_ref().shutdown(Shutdown::Write)
     }
 
@@ -150,19 +152,19 @@ impl RedisClient {
     }
 
     #[track_caller]
-    fn ask_with_retry(&mut self, words: &[&str]) -> (RedisReply, String) {
-        wait_until(&format!("the node accepts {}", words[0]), || {
-            self.send_raw(&encode(words));
-            match self.read_both() {
+    fn retry_while_loading(&mut self, args: &[&str]) -> (RedisReply, String) {
+        wait_until(&format!("the node accepts {}", args[0]), || {
+            self.send_raw(&encode(args));
+            match self.read_parsed_and_raw() {
                 // A failed `EXEC` discards the transaction, so it cannot be retried on its own.
-                (_, raw) if raw.starts_with("-LOADING") && words[0] != "EXEC" => Err(raw),
+                (_, raw) if raw.starts_with("-LOADING") && args[0] != "EXEC" => Err(raw),
                 reply => Ok(reply),
             }
         })
     }
 
     #[track_caller]
-    fn read_both(&mut self) -> (RedisReply, String) {
+    fn read_parsed_and_raw(&mut self) -> (RedisReply, String) {
         let mut raw = Vec::new();
         let reply = self.read_reply(&mut raw).expect("a reply");
         (reply, String::from_utf8_lossy(&raw).into_owned())
@@ -177,24 +179,24 @@ impl RedisClient {
         raw.extend_from_slice(line.as_bytes());
         let (kind, rest) = line.trim_end().split_at_checked(1).unwrap_or_default();
         Ok(match (kind, rest.parse::<usize>()) {
-            ("+", _) => RedisReply::Word(rest.to_owned()),
+            ("+", _) => RedisReply::Simple(rest.to_owned()),
             ("-", _) => RedisReply::Error(rest.to_owned()),
-            (":", _) => RedisReply::Number(rest.parse().map_err(io::Error::other)?),
+            (":", _) => RedisReply::Integer(rest.parse().map_err(io::Error::other)?),
             ("$", Ok(length)) => {
                 let mut value = vec![0; length + 2];
                 self.0.read_exact(&mut value)?;
                 raw.extend_from_slice(&value);
                 value.truncate(length);
-                RedisReply::Value(Some(value))
+                RedisReply::Bulk(Some(value))
             }
             ("*" | "%", Ok(length)) => {
                 let count = if kind == "%" { 2 * length } else { length };
                 let items: io::Result<_> = (0..count).map(|_| self.read_reply(raw)).collect();
-                RedisReply::List(Some(items?))
+                RedisReply::Array(Some(items?))
             }
-            ("_", _) => RedisReply::Value(None),
-            ("$", _) if rest == "-1" => RedisReply::Value(None),
-            ("*", _) if rest == "-1" => RedisReply::List(None),
+            ("_", _) => RedisReply::Bulk(None),
+            ("$", _) if rest == "-1" => RedisReply::Bulk(None),
+            ("*", _) if rest == "-1" => RedisReply::Array(None),
             _ => return Err(io::Error::other(format!("unknown reply {line:?}"))),
         })
     }
@@ -202,9 +204,9 @@ impl RedisClient {
 
 /// Encodes a command.
 #[must_use]
-pub fn encode(words: &[&str]) -> Vec<u8> {
-    let items: String = words.iter().map(|word| bulk(word)).collect();
-    format!("*{}\r\n{items}", words.len()).into_bytes()
+pub fn encode(args: &[&str]) -> Vec<u8> {
+    let items: String = args.iter().map(|arg| bulk(arg)).collect();
+    format!("*{}\r\n{items}", args.len()).into_bytes()
 }
 
 /// Encodes a bulk string.

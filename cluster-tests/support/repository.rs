@@ -3,7 +3,7 @@
 use std::path::{Path, PathBuf};
 
 /// Directories that contain build output or downloads.
-const GENERATED: &[&str] = &["target", "node_modules", "dist", "build", "venv"];
+const GENERATED_DIRS: &[&str] = &["target", "node_modules", "dist", "build", "venv"];
 
 #[must_use]
 pub fn root() -> PathBuf {
@@ -13,15 +13,15 @@ pub fn root() -> PathBuf {
 /// Returns all file paths relative to [`root`], except hidden and generated ones.
 #[must_use]
 pub fn files() -> Vec<String> {
-    let (mut files, mut folders) = (Vec::new(), vec![String::new()]);
-    while let Some(folder) = folders.pop() {
-        for entry in std::fs::read_dir(root().join(&folder)).expect("the directory exists") {
+    let (mut files, mut dirs) = (Vec::new(), vec![String::new()]);
+    while let Some(dir) = dirs.pop() {
+        for entry in std::fs::read_dir(root().join(&dir)).expect("the directory exists") {
             let entry = entry.expect("an entry");
             let name = entry.file_name().to_string_lossy().into_owned();
-            let is_source = !name.starts_with('.') && !GENERATED.contains(&&*name);
+            let is_source = !name.starts_with('.') && !GENERATED_DIRS.contains(&&*name);
             match entry.file_type().expect("a type") {
-                kind if is_source && kind.is_dir() => folders.push(format!("{folder}{name}/")),
-                kind if is_source && kind.is_file() => files.push(format!("{folder}{name}")),
+                kind if is_source && kind.is_dir() => dirs.push(format!("{dir}{name}/")),
+                kind if is_source && kind.is_file() => files.push(format!("{dir}{name}")),
                 _ => {}
             }
         }

@@ -9,19 +9,19 @@ use std::panic::Location;
 use std::path::PathBuf;
 use std::process::Command;
 
-const FORBID: &str = "CURFEW_FORBID_SKIPS";
+const FORBID_SKIPS_VAR: &str = "CURFEW_FORBID_SKIPS";
 
 /// Reports that all or part of the current test is skipped.
 ///
 /// # Panics
 /// If skips are forbidden.
 #[track_caller]
-pub fn skip(why: &str) {
+pub fn skip(reason: &str) {
     assert!(
-        !is_forbidden(),
-        "this test cannot run, and {FORBID} forbids a skip: {why}"
+        !is_skip_forbidden(),
+        "this test cannot run, and {FORBID_SKIPS_VAR} forbids a skip: {reason}"
     );
-    announce(why);
+    print_skip(reason);
 }
 
 /// Calls [`skip`] and returns `true` if one of these programs is not installed.
@@ -37,8 +37,8 @@ pub fn skip_unless_installed(programs: &[&str]) -> bool {
 }
 
 #[must_use]
-pub fn is_forbidden() -> bool {
-    std::env::var_os(FORBID).is_some_and(|value| !value.is_empty())
+pub fn is_skip_forbidden() -> bool {
+    std::env::var_os(FORBID_SKIPS_VAR).is_some_and(|value| !value.is_empty())
 }
 
 /// Reads a Wycheproof test vector file from `wycheproof/` in `CURFEW_VECTORS`, which defaults to
@@ -49,17 +49,20 @@ pub fn is_forbidden() -> bool {
 /// If the file cannot be read even though the directory exists or the variable is set.
 #[must_use]
 #[track_caller]
-pub fn wycheproof(file: &str) -> Option<Vec<u8>> {
-    let named = std::env::var_os("CURFEW_VECTORS").map(PathBuf::from);
-    let beside = PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("../../../shared/vectors");
-    let folder = named.as_ref().unwrap_or(&beside).join("wycheproof");
-    let path = folder.join(file);
+pub fn read_wycheproof_vectors(file: &str) -> Option<Vec<u8>> {
+    let custom_dir = std::env::var_os("CURFEW_VECTORS").map(PathBuf::from);
+    let default_dir = PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("../../../shared/vectors");
+    let dir = custom_dir
+        .as_ref()
+        .unwrap_or(&default_dir)
+        .join("wycheproof");
+    let path = dir.join(file);
     match std::fs::read(&path) {
         Ok(vectors) => Some(vectors),
         Err(error)
-            if error.kind() == ErrorKind::NotFound && named.is_none() && !folder.exists() =>
+            if error.kind() == ErrorKind::NotFound && custom_dir.is_none() && !dir.exists() =>
         {
-            announce(&format!(
+            print_skip(&format!(
                 "CURFEW_VECTORS names no folder with wycheproof/{file}"
             ));
             None
@@ -69,14 +72,14 @@ pub fn wycheproof(file: &str) -> Option<Vec<u8>> {
 }
 
 #[track_caller]
-fn announce(why: &str) {
-    let (thread, place) = (std::thread::current(), Location::caller());
+fn print_skip(reason: &str) {
+    let (thread, location) = (std::thread::current(), Location::caller());
     let test = thread.name().unwrap_or("a test");
-    let line = format!("SKIPPED {test} ({}): {why}\n", place.file());
+    let line = format!("SKIPPED {test} ({}): {reason}\n", location.file());
     // Avoid `eprintln!`, whose output the test runner hides when the test passes.
     std::io::stderr()
         .write_all(line.as_bytes())
-        .expect("a skip can be announced");
+        .expect("stderr is writable");
 }
 
 #[cfg(test)]
@@ -86,20 +89,23 @@ mod tests {
     /// Reruns the test binary as a child process, which performs the skip.
     #[test]
     fn skip_is_visible_and_can_be_forbidden() {
-        const SKIPS: &str = "CURFEW_TEST_SKIPS";
-        if std::env::var_os(SKIPS).is_some() {
+        const CHILD_VAR: &str = "CURFEW_TEST_SKIPS";
+        if std::env::var_os(CHILD_VAR).is_some() {
             return skip("the moon is missing");
         }
         let run = |forbid| {
             let mut test = Command::new(std::env::current_exe().unwrap());
-            test.env(SKIPS, "1").env(FORBID, forbid).output().unwrap()
+            test.env(CHILD_VAR, "1")
+                .env(FORBID_SKIPS_VAR, forbid)
+                .output()
+                .unwrap()
         };
-        let allowed = run("");
-        let said = String::from_utf8_lossy(&allowed.stderr);
-        assert!(allowed.status.success(), "{allowed:?}");
+        let output = run("");
+        let stderr = String::from_utf8_lossy(&output.stderr);
+        assert!(output.status.success(), "{output:?}");
         assert!(
-            said.starts_with("SKIPPED ") && said.ends_with(": the moon is missing\n"),
-            "{said}"
+            stderr.starts_with("SKIPPED ") && stderr.ends_with(": the moon is missing\n"),
+            "{stderr}"
         );
         assert!(!run("1").status.success());
     }

@@ -9,8 +9,8 @@ use std::time::{Duration, Instant};
 /// something takes belongs in a `timing` target.
 pub const DEADLINE: Duration = Duration::from_secs(120);
 
-const PAUSE_MIN: Duration = Duration::from_millis(1);
-const PAUSE_MAX: Duration = Duration::from_millis(250);
+const POLL_INTERVAL_MIN: Duration = Duration::from_millis(1);
+const POLL_INTERVAL_MAX: Duration = Duration::from_millis(250);
 
 /// The result of one check: `true`, `Some`, or `Ok` ends the wait.
 pub trait Condition {
@@ -50,10 +50,12 @@ impl<T, E: Debug> Condition for Result<T, E> {
 /// # Panics
 /// If the condition is not met within [`DEADLINE`].
 #[track_caller]
-pub fn wait_until<C: Condition>(what: &str, mut check: impl FnMut() -> C) -> C::Value {
-    match try_until(|| check().into_result()) {
+pub fn wait_until<C: Condition>(description: &str, mut check: impl FnMut() -> C) -> C::Value {
+    match retry_until_ok(|| check().into_result()) {
         Ok(value) => value,
-        Err(last) => panic!("timed out waiting until {what}; the last check returned {last}"),
+        Err(last) => {
+            panic!("timed out waiting until {description}; the last check returned {last}")
+        }
     }
 }
 
@@ -62,21 +64,21 @@ pub fn wait_until<C: Condition>(what: &str, mut check: impl FnMut() -> C) -> C::
 ///
 /// # Errors
 /// Returns the last error once [`DEADLINE`] has elapsed.
-pub fn try_until<T, E>(attempt: impl FnMut() -> Result<T, E>) -> Result<T, E> {
-    try_within(DEADLINE, attempt)
+pub fn retry_until_ok<T, E>(attempt: impl FnMut() -> Result<T, E>) -> Result<T, E> {
+    retry_with_timeout(DEADLINE, attempt)
 }
 
 /// Like [`retry_until_ok`], with a custom timeout.
-pub fn try_within<T, E>(
-    limit: Duration,
+pub fn retry_with_timeout<T, E>(
+    timeout: Duration,
     mut attempt: impl FnMut() -> Result<T, E>,
 ) -> Result<T, E> {
     let start = Instant::now();
     loop {
         let result = attempt();
-        if result.is_ok() || start.elapsed() >= limit {
+        if result.is_ok() || start.elapsed() >= timeout {
             return result;
         }
-        std::thread::sleep((start.elapsed() / 8).clamp(PAUSE_MIN, PAUSE_MAX));
+        std::thread::sleep((start.elapsed() / 8).clamp(POLL_INTERVAL_MIN, POLL_INTERVAL_MAX));
     }
 }

@@ -38,28 +38,28 @@ struct Options {
 }
 
 fn main() {
-    let options = match options(std::env::args().skip(1)) {
+    let options = match parse_options(std::env::args().skip(1)) {
         Ok(Some(options)) => options,
         Ok(None) => return println!("{HELP}"),
-        Err(word) => {
-            eprintln!("verify: not understood: {word}\n{HELP}");
+        Err(arg) => {
+            eprintln!("verify: not understood: {arg}\n{HELP}");
             std::process::exit(2);
         }
     };
     let mut rows = Vec::new();
     for threads in &options.threads {
-        rows.extend(seen(&options, *threads));
-        rows.extend(["ES256", "EdDSA"].map(|alg| new(&options, *threads, alg)));
+        rows.extend(bench_cached(&options, *threads));
+        rows.extend(["ES256", "EdDSA"].map(|alg| bench_uncached(&options, *threads, alg)));
     }
-    rows.push(bytes(1_000_000));
+    rows.push(bench_memory(1_000_000));
     if options.json {
         println!("{}", json!({ "rows": rows }))
     } else {
-        rows.iter().for_each(print)
+        rows.iter().for_each(print_row)
     }
 }
 
-fn options(mut words: impl Iterator<Item = String>) -> Result<Option<Options>, String> {
+fn parse_options(mut args: impl Iterator<Item = String>) -> Result<Option<Options>, String> {
     let mut options = Options {
         rounds: 5,
         millis: 200,
@@ -67,126 +67,133 @@ fn options(mut words: impl Iterator<Item = String>) -> Result<Option<Options>, S
         threads: vec![1, 2],
         json: false,
     };
-    while let Some(word) = words.next() {
-        let mut number = || {
-            words
-                .next()
-                .and_then(|it| it.parse::<u64>().ok())
-                .ok_or(word.clone())
+    while let Some(arg) = args.next() {
+        let mut next_number = || {
+            args.next()
+                .and_then(|value| value.parse::<u64>().ok())
+                .ok_or(arg.clone())
         };
-        match word.as_str() {
+        match arg.as_str() {
             "--rounds" => {
-                options.rounds = usize::try_from(number()?.max(1)).map_err(|_| word.clone())?
+                options.rounds = usize::try_from(next_number()?.max(1)).map_err(|_| arg.clone())?
             }
-            "--millis" => options.millis = number()?,
-            "--revocations" => options.revocations = number()?,
+            "--millis" => options.millis = next_number()?,
+            "--revocations" => options.revocations = next_number()?,
             "--threads" => {
-                options.threads = numbers(&words.next().unwrap_or_default()).ok_or(word)?
+                options.threads =
+                    parse_thread_counts(&args.next().unwrap_or_default()).ok_or(arg)?
             }
             "--json" => options.json = true,
             // Cargo passes this to every bench.
             "--bench" => {}
             "--help" => return Ok(None),
-            _ => return Err(word),
+            _ => return Err(arg),
         }
     }
     Ok(Some(options))
 }
 
-fn numbers(list: &str) -> Option<Vec<usize>> {
+fn parse_thread_counts(list: &str) -> Option<Vec<usize>> {
     list.split(',')
-        .map(|it| it.parse().ok().filter(|it| *it > 0))
+        .map(|item| item.parse().ok().filter(|count| *count > 0))
         .collect()
 }
 
-fn print(row: &Value) {
-    let members = row.as_object().expect("a row is an object");
-    let text: Vec<String> = members
+fn print_row(row: &Value) {
+    let fields = row.as_object().expect("a row is an object");
+    let pairs: Vec<String> = fields
         .iter()
         .map(|(name, value)| format!("{name}={value}"))
         .collect();
-    println!("{}", text.join("  "));
+    println!("{}", pairs.join("  "));
 }
 
-fn median(mut figures: Vec<f64>) -> f64 {
-    figures.sort_by(f64::total_cmp);
-    figures[figures.len() / 2]
+fn median(mut samples: Vec<f64>) -> f64 {
+    samples.sort_by(f64::total_cmp);
+    samples[samples.len() / 2]
 }
 
 /// Runs `work` on `threads` threads and returns the slowest thread's iterations per CPU second.
 /// `work` receives the thread index and the iteration count.
-fn rate(threads: usize, times: u64, work: impl Fn(usize, u64) + Sync) -> f64 {
+fn measure_rate(threads: usize, iterations: u64, work: impl Fn(usize, u64) + Sync) -> f64 {
     let start = Barrier::new(threads);
-    let took_us: Vec<u64> = std::thread::scope(|scope| {
-        let each = |thread| {
+    let elapsed_us: Vec<u64> = std::thread::scope(|scope| {
+        let spawn_worker = |thread| {
             let (start, work) = (&start, &work);
             scope.spawn(move || {
                 start.wait();
-                let began = cpu_us();
-                work(thread, times);
-                cpu_us() - began
+                let start_us = thread_cpu_time_us();
+                work(thread, iterations);
+                thread_cpu_time_us() - start_us
             })
         };
-        let running: Vec<_> = (0..threads).map(each).collect();
-        running
+        let handles: Vec<_> = (0..threads).map(spawn_worker).collect();
+        handles
             .into_iter()
-            .map(|it| it.join().expect("the work does not panic"))
+            .map(|handle| handle.join().expect("worker panicked"))
             .collect()
     });
-    let slowest_us = took_us.into_iter().max().unwrap_or(1).max(1);
-    times as f64 * 1e6 / slowest_us as f64
+    let slowest_us = elapsed_us.into_iter().max().unwrap_or(1).max(1);
+    iterations as f64 * 1e6 / slowest_us as f64
 }
 
 /// Returns this thread's CPU time, which, unlike wall time, excludes other load on the machine.
-fn cpu_us() -> u64 {
+fn thread_cpu_time_us() -> u64 {
     let time = rustix::time::clock_gettime(rustix::time::ClockId::ThreadCPUTime);
     time.tv_sec.unsigned_abs() * 1_000_000 + time.tv_nsec.unsigned_abs() / 1_000
 }
 
 /// Measures cached JWTs in three cases: with no revocations, with many, and with many plus a
 /// revocation before each pass, which forces every JWT to be looked up again.
-fn seen(options: &Options, threads: usize) -> Vec<Value> {
-    const EACH: usize = 1_000;
+fn bench_cached(options: &Options, threads: usize) -> Vec<Value> {
+    const JWTS_PER_THREAD: usize = 1_000;
     let signer = Signer::new("ES256", "k1");
-    let jwts: Vec<String> = (0..(threads * EACH) as u64)
+    let jwts: Vec<String> = (0..(threads * JWTS_PER_THREAD) as u64)
         .map(|n| signer.jwt(&claims(n)))
         .collect();
     let [empty, full] = [0, options.revocations].map(|count| {
         let core = core(&signer, 16_384);
         let revocations: Vec<Revocation> = (0..count).map(|n| revocation(1_000_000 + n)).collect();
         core.remember(&revocations, core.reading())
-            .expect("there is room");
+            .expect("revocation memory is full");
         assert!(
             jwts.iter().all(|jwt| core.verify(jwt).is_ok()),
-            "all are good"
+            "all JWTs should be valid"
         );
         core
     });
-    let work = |core: &Arc<Core>, news: bool| {
+    let work = |core: &Arc<Core>, revoke_each_pass: bool| {
         let (core, jwts) = (core.clone(), &jwts);
-        move |thread: usize, times: u64| {
-            for _ in 0..times / EACH as u64 {
-                if news {
+        move |thread: usize, iterations: u64| {
+            for _ in 0..iterations / JWTS_PER_THREAD as u64 {
+                if revoke_each_pass {
                     core.remember(&[revocation(1_000_000)], core.reading())
-                        .expect("it is known");
+                        .expect("revocation memory is full");
                 }
-                for jwt in &jwts[thread * EACH..(thread + 1) * EACH] {
-                    black_box(core.verify(black_box(jwt))).expect("a JWT that is good");
+                for jwt in &jwts[thread * JWTS_PER_THREAD..(thread + 1) * JWTS_PER_THREAD] {
+                    black_box(core.verify(black_box(jwt))).expect("valid JWT");
                 }
             }
         }
     };
-    let times = (rate(1, 20_000, work(&empty, false)) * options.millis as f64 / 1e3) as u64;
-    let turn = || {
-        [(&empty, false), (&full, false), (&full, true)]
-            .map(|(core, news)| rate(threads, times.max(EACH as u64), work(core, news)))
+    let iterations =
+        (measure_rate(1, 20_000, work(&empty, false)) * options.millis as f64 / 1e3) as u64;
+    let run_round = || {
+        [(&empty, false), (&full, false), (&full, true)].map(|(core, revoke_each_pass)| {
+            measure_rate(
+                threads,
+                iterations.max(JWTS_PER_THREAD as u64),
+                work(core, revoke_each_pass),
+            )
+        })
     };
-    let turns: Vec<[f64; 3]> = (0..options.rounds).map(|_| turn()).collect();
-    let row = |(at, case): (usize, &str)| {
-        let rate = median(turns.iter().map(|it| it[at]).collect()).round();
-        let ratio =
-            (median(turns.iter().map(|it| it[at] / it[0]).collect()) * 1000.0).round() / 1000.0;
-        let revocations = if at == 0 { 0 } else { options.revocations };
+    let rounds: Vec<[f64; 3]> = (0..options.rounds).map(|_| run_round()).collect();
+    let row = |(index, case): (usize, &str)| {
+        let rate = median(rounds.iter().map(|round| round[index]).collect()).round();
+        let ratio = (median(rounds.iter().map(|round| round[index] / round[0]).collect()) * 1000.0)
+            .round()
+            / 1000.0;
+        let revocations = if index == 0 { 0 } else { options.revocations };
         json!({"case": case, "threads": threads, "revocations": revocations, "per_second_of_core": rate, "ratio_to_none": ratio})
     };
     ["seen", "seen", "seen, news each time"]
@@ -198,84 +205,84 @@ fn seen(options: &Options, threads: usize) -> Vec<Value> {
 
 /// Compares verifying uncached JWTs with a bare signature check, whose key and signature are
 /// decoded in advance. The cache starts full, as in a long-running service.
-fn new(options: &Options, threads: usize, alg: &str) -> Value {
-    const SEEN_MAX: usize = 16_384;
-    let (signer, times) = (Signer::new(alg, "k1"), (options.millis * 15).max(10));
-    let (key, core) = (public_key(&signer), core(&signer, SEEN_MAX));
-    for n in 0..2 * SEEN_MAX as u64 {
-        core.verify(&signer.jwt(&claims(n)))
-            .expect("a JWT that is good");
+fn bench_uncached(options: &Options, threads: usize, alg: &str) -> Value {
+    const CACHE_CAPACITY: usize = 16_384;
+    let (signer, iterations) = (Signer::new(alg, "k1"), (options.millis * 15).max(10));
+    let (key, core) = (public_key(&signer), core(&signer, CACHE_CAPACITY));
+    for n in 0..2 * CACHE_CAPACITY as u64 {
+        core.verify(&signer.jwt(&claims(n))).expect("valid JWT");
     }
-    let turn = |round: usize| {
-        let first = |thread: usize| 1_000_000 + (round * threads + thread) as u64 * times;
+    let run_round = |round: usize| {
+        let first_id = |thread: usize| 1_000_000 + (round * threads + thread) as u64 * iterations;
         let jwts: Vec<Vec<String>> = (0..threads)
             .map(|thread| {
-                (0..times)
-                    .map(|n| signer.jwt(&claims(first(thread) + n)))
+                (0..iterations)
+                    .map(|n| signer.jwt(&claims(first_id(thread) + n)))
                     .collect()
             })
             .collect();
-        let cut: Vec<Vec<(&str, Vec<u8>)>> = jwts
+        let signed_messages: Vec<Vec<(&str, Vec<u8>)>> = jwts
             .iter()
-            .map(|jwts| jwts.iter().map(|jwt| cut(jwt)).collect())
+            .map(|jwts| jwts.iter().map(|jwt| split_signature(jwt)).collect())
             .collect();
-        let bare = rate(threads, times, |thread, _| {
-            for (message, signature) in &cut[thread] {
+        let signature_rate = measure_rate(threads, iterations, |thread, _| {
+            for (message, signature) in &signed_messages[thread] {
                 black_box(key.verify_sig(black_box(message.as_bytes()), signature))
-                    .expect("a good signature");
+                    .expect("valid signature");
             }
         });
-        let whole = rate(threads, times, |thread, _| {
+        let verify_rate = measure_rate(threads, iterations, |thread, _| {
             for jwt in &jwts[thread] {
-                black_box(core.verify(black_box(jwt))).expect("a JWT that is good");
+                black_box(core.verify(black_box(jwt))).expect("valid JWT");
             }
         });
-        (bare, whole)
+        (signature_rate, verify_rate)
     };
-    let turns: Vec<(f64, f64)> = (0..options.rounds).map(turn).collect();
-    let ratio = (median(turns.iter().map(|it| it.1 / it.0).collect()) * 1000.0).round() / 1000.0;
-    let [bare, whole] = [
-        turns.iter().map(|it| it.0).collect(),
-        turns.iter().map(|it| it.1).collect(),
+    let rounds: Vec<(f64, f64)> = (0..options.rounds).map(run_round).collect();
+    let ratio =
+        (median(rounds.iter().map(|round| round.1 / round.0).collect()) * 1000.0).round() / 1000.0;
+    let [signature_rate, verify_rate] = [
+        rounds.iter().map(|round| round.0).collect(),
+        rounds.iter().map(|round| round.1).collect(),
     ]
-    .map(|it| median(it).round());
-    json!({"case": "new", "alg": alg, "threads": threads, "per_second_of_core": whole, "bare_per_second_of_core": bare, "ratio_to_bare": ratio})
+    .map(|rates| median(rates).round());
+    json!({"case": "new", "alg": alg, "threads": threads, "per_second_of_core": verify_rate, "bare_per_second_of_core": signature_rate, "ratio_to_bare": ratio})
 }
 
-fn cut(jwt: &str) -> (&str, Vec<u8>) {
-    let (message, signature) = jwt.rsplit_once('.').expect("a JWT has parts");
+fn split_signature(jwt: &str) -> (&str, Vec<u8>) {
+    let (message, signature) = jwt.rsplit_once('.').expect("JWT has a signature");
     (
         message,
-        URL_SAFE_NO_PAD.decode(signature).expect("a signature"),
+        URL_SAFE_NO_PAD.decode(signature).expect("valid base64url"),
     )
 }
 
 fn public_key(signer: &Signer) -> ParsedPublicKey {
-    let bytes = |name: &str| {
+    let coordinate = |name: &str| {
         URL_SAFE_NO_PAD
             .decode(signer.jwk[name].as_str().unwrap_or_default())
-            .expect("a coordinate")
+            .expect("valid base64url")
     };
     let (alg, key): (&'static dyn VerificationAlgorithm, Vec<u8>) = match signer.alg() {
         "ES256" => (
             &ECDSA_P256_SHA256_FIXED,
-            [vec![4], bytes("x"), bytes("y")].concat(),
+            [vec![4], coordinate("x"), coordinate("y")].concat(),
         ),
-        _ => (&ED25519, bytes("x")),
+        _ => (&ED25519, coordinate("x")),
     };
-    ParsedPublicKey::new(alg, key).expect("a key")
+    ParsedPublicKey::new(alg, key).expect("valid public key")
 }
 
 /// Measures the resident memory used per stored revocation.
-fn bytes(count: u64) -> Value {
+fn bench_memory(count: u64) -> Value {
     let core = core(&Signer::new("ES256", "k1"), 0);
     let before = resident_bytes();
     for n in 0..count {
         core.remember(&[revocation(n)], core.reading())
-            .expect("there is room");
+            .expect("revocation memory is full");
     }
-    let each = resident_bytes().saturating_sub(before) as f64 / count as f64;
-    json!({"case": "memory", "revocations": count, "resident_bytes_each": (each * 10.0).round() / 10.0})
+    let bytes_per_revocation = resident_bytes().saturating_sub(before) as f64 / count as f64;
+    json!({"case": "memory", "revocations": count, "resident_bytes_each": (bytes_per_revocation * 10.0).round() / 10.0})
 }
 
 /// Returns the resident set size, or 0 if `/proc` is unavailable.

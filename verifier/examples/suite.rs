@@ -10,7 +10,7 @@ use std::error::Error;
 use std::fs;
 
 const JSON: (&str, &str) = ("content-type", "application/json");
-const OWN_VARY: (&str, &str) = ("vary", "Accept-Language");
+const APP_VARY_HEADER: (&str, &str) = ("vary", "Accept-Language");
 
 fn me(verified: &Verified) -> String {
     let claims = verified.claims();
@@ -19,18 +19,22 @@ fn me(verified: &Verified) -> String {
 }
 
 fn hello(verified: Option<&Verified>) -> String {
-    verified.map_or_else(|| "nobody".to_owned(), |it| it.claims().user_id.to_string())
+    verified.map_or_else(
+        || "nobody".to_owned(),
+        |verified| verified.claims().user_id.to_string(),
+    )
 }
 
-async fn on_actix(address: &str, verifier: Verifier) -> std::io::Result<()> {
+async fn serve_actix(address: &str, verifier: Verifier) -> std::io::Result<()> {
     use actix_web::{App, HttpResponse, HttpServer, web};
     let app = move || {
         let verify = Verify::new(verifier.clone());
-        let me = async |it: Verified| HttpResponse::Ok().insert_header(JSON).body(me(&it));
-        let hello = async |it: Option<Verified>| {
+        let me =
+            async |verified: Verified| HttpResponse::Ok().insert_header(JSON).body(me(&verified));
+        let hello = async |verified: Option<Verified>| {
             HttpResponse::Ok()
-                .insert_header(OWN_VARY)
-                .body(hello(it.as_ref()))
+                .insert_header(APP_VARY_HEADER)
+                .body(hello(verified.as_ref()))
         };
         App::new()
             .service(web::resource("/public").get(async || "public"))
@@ -40,11 +44,13 @@ async fn on_actix(address: &str, verifier: Verifier) -> std::io::Result<()> {
     HttpServer::new(app).workers(1).bind(address)?.run().await
 }
 
-async fn on_axum(address: &str, verifier: Verifier) -> std::io::Result<()> {
+async fn serve_axum(address: &str, verifier: Verifier) -> std::io::Result<()> {
     use axum::{Extension, Router, routing::get};
     let verify = VerifyLayer::new(verifier);
-    let me = async |Extension(it): Extension<Verified>| ([JSON], me(&it));
-    let hello = async |it: Option<Extension<Verified>>| ([OWN_VARY], hello(it.as_deref()));
+    let me = async |Extension(verified): Extension<Verified>| ([JSON], me(&verified));
+    let hello = async |verified: Option<Extension<Verified>>| {
+        ([APP_VARY_HEADER], hello(verified.as_deref()))
+    };
     let app = Router::new()
         .route("/public", get(async || "public"))
         .route("/me", get(me).layer(verify.clone()))
@@ -63,8 +69,8 @@ async fn main() -> Result<(), Box<dyn Error>> {
         .start()?;
     let address = format!("127.0.0.1:{}", env::var("PORT")?);
     match env::args().nth(1).as_deref() {
-        Some("actix") => Ok(on_actix(&address, verifier).await?),
-        Some("axum") => Ok(on_axum(&address, verifier).await?),
+        Some("actix") => Ok(serve_actix(&address, verifier).await?),
+        Some("axum") => Ok(serve_axum(&address, verifier).await?),
         _ => Err("specify the framework: actix or axum".into()),
     }
 }

@@ -31,37 +31,37 @@ use std::time::{Duration, SystemTime};
 /// The close code that corresponds to HTTP 401.
 const SESSION_ENDED: u16 = 4401;
 /// The close code that corresponds to HTTP 400.
-const NO_GOOD_JWT: u16 = 4400;
+const INVALID_JWT: u16 = 4400;
 /// The standard close code, sent when the service cannot watch for revocations.
 const TRY_AGAIN_LATER: u16 = 1013;
 
-async fn open(
+async fn handle_upgrade(
     Extension(verifier): Extension<Verifier>,
     Extension(verified): Extension<Verified>,
     upgrade: WebSocketUpgrade,
 ) -> Response {
-    upgrade.on_upgrade(|socket| talk(socket, verifier, verified))
+    upgrade.on_upgrade(|socket| handle_socket(socket, verifier, verified))
 }
 
-async fn talk(mut socket: WebSocket, verifier: Verifier, mut verified: Verified) {
+async fn handle_socket(mut socket: WebSocket, verifier: Verifier, mut verified: Verified) {
     let mut watch = verifier.watch(&verified);
     let (code, reason) = loop {
         // The echo is also sent inside `select!`, so a client cannot keep its connection open by
         // not reading.
-        let turn = tokio::select! {
-            ended = watch.ended() => break received(ended.reason),
-            () = life_of(&verified) => break (SESSION_ENDED, "token_expired".to_owned()),
-            turn = turn(&mut socket, &verifier, &verified) => turn,
+        let outcome = tokio::select! {
+            ended = watch.ended() => break close_code_and_reason(ended.reason),
+            () = sleep_until_expiry(&verified) => break (SESSION_ENDED, "token_expired".to_owned()),
+            outcome = handle_message(&mut socket, &verifier, &verified) => outcome,
         };
-        match turn {
-            Turn::Same => {}
-            Turn::Renewed(fresh) => {
+        match outcome {
+            MessageOutcome::Continue => {}
+            MessageOutcome::Renewed(renewed) => {
                 // Watch the new JWT, because another key may have signed it.
-                watch = verifier.watch(&fresh);
-                verified = fresh;
+                watch = verifier.watch(&renewed);
+                verified = renewed;
             }
-            Turn::Bad(code) => break (NO_GOOD_JWT, code),
-            Turn::Gone => return,
+            MessageOutcome::InvalidJwt(code) => break (INVALID_JWT, code),
+            MessageOutcome::Disconnected => return,
         }
     };
     // The close frame is best effort, because the client may have stopped reading.
@@ -75,25 +75,29 @@ async fn talk(mut socket: WebSocket, verifier: Verifier, mut verified: Verified)
     .await;
 }
 
-enum Turn {
-    Same,
+enum MessageOutcome {
+    Continue,
     Renewed(Verified),
-    Bad(String),
-    Gone,
+    InvalidJwt(String),
+    Disconnected,
 }
 
-async fn turn(socket: &mut WebSocket, verifier: &Verifier, verified: &Verified) -> Turn {
+async fn handle_message(
+    socket: &mut WebSocket,
+    verifier: &Verifier,
+    verified: &Verified,
+) -> MessageOutcome {
     match socket.recv().await {
-        Some(Ok(Message::Text(jwt))) => match renewed(verifier, verified, &jwt).await {
-            Ok(fresh) => fresh.map_or(Turn::Same, Turn::Renewed),
-            Err(code) => Turn::Bad(code),
+        Some(Ok(Message::Text(jwt))) => match verify_renewal(verifier, verified, &jwt).await {
+            Ok(renewed) => renewed.map_or(MessageOutcome::Continue, MessageOutcome::Renewed),
+            Err(code) => MessageOutcome::InvalidJwt(code),
         },
         Some(Ok(message @ Message::Binary(_))) => socket
             .send(message)
             .await
-            .map_or(Turn::Gone, |()| Turn::Same),
-        Some(Ok(_)) => Turn::Same,
-        None | Some(Err(_)) => Turn::Gone,
+            .map_or(MessageOutcome::Disconnected, |()| MessageOutcome::Continue),
+        Some(Ok(_)) => MessageOutcome::Continue,
+        None | Some(Err(_)) => MessageOutcome::Disconnected,
     }
 }
 
@@ -109,7 +113,7 @@ async fn close(mut socket: WebSocket, frame: CloseFrame) {
     .await;
 }
 
-fn received(reason: Reason) -> (u16, String) {
+fn close_code_and_reason(reason: Reason) -> (u16, String) {
     let (code, reason) = match reason {
         Reason::Session | Reason::User | Reason::All | Reason::AnotherCluster => {
             (SESSION_ENDED, "session_revoked")
@@ -124,16 +128,18 @@ fn received(reason: Reason) -> (u16, String) {
 
 /// Verifies a new JWT for the same session. Returns `None` if the verifier is stale, in which case
 /// the client may resend the JWT.
-async fn renewed(
+async fn verify_renewal(
     verifier: &Verifier,
-    present: &Verified,
+    current: &Verified,
     jwt: &str,
 ) -> Result<Option<Verified>, String> {
     match verifier.verify_async(jwt).await {
-        Ok(fresh) if fresh.claims().session_id == present.claims().session_id => Ok(Some(fresh)),
+        Ok(renewed) if renewed.claims().session_id == current.claims().session_id => {
+            Ok(Some(renewed))
+        }
         Ok(_) => Err("another_session".to_owned()),
         Err(Refused::Stale { .. }) => Ok(None),
-        Err(refused) => Err(refused.code().to_owned()),
+        Err(rejection) => Err(rejection.code().to_owned()),
     }
 }
 
@@ -141,7 +147,7 @@ async fn renewed(
     clippy::disallowed_methods,
     reason = "a standalone example does not use Curfew's clock module"
 )]
-async fn life_of(verified: &Verified) {
+async fn sleep_until_expiry(verified: &Verified) {
     let now = SystemTime::now()
         .duration_since(SystemTime::UNIX_EPOCH)
         .unwrap_or_default();
@@ -152,7 +158,7 @@ async fn life_of(verified: &Verified) {
 async fn main() -> Result<(), Box<dyn std::error::Error>> {
     let (listener, verifier) = setting::from_arguments()?;
     let app = Router::new()
-        .route("/ws", get(open))
+        .route("/ws", get(handle_upgrade))
         .layer(Extension(verifier.clone()))
         .layer(VerifyLayer::new(verifier));
     listener.set_nonblocking(true)?;

@@ -1,12 +1,12 @@
 //! Builds a verifier from its settings.
 
 use crate::build_error::{ACCEPT_MAX, BuildError, NODES_MAX};
-use crate::client::{AddressError, ApiKeyHeader, Follower, Trust, address};
+use crate::client::{AddressError, ApiKeyHeader, Follower, Trust, parse_address};
 use crate::clock::{Clock, SystemClock};
-use crate::common::Common;
 use crate::core::Core;
-use crate::fact::Observer;
+use crate::events::Observer;
 use crate::settings::LEEWAY_MAX;
+use crate::state::VerifierState;
 use crate::{Fact, Settings, StaleMode, Verifier};
 use std::fmt;
 use std::sync::Arc;
@@ -68,7 +68,7 @@ impl Builder {
     #[cfg(feature = "tls")]
     #[must_use]
     pub fn ca_pem(mut self, pem: impl Into<Vec<u8>>) -> Self {
-        self.trust = Trust::only(pem.into());
+        self.trust = Trust::from_pem(pem.into());
         self
     }
 
@@ -162,11 +162,11 @@ impl Builder {
     /// # Errors
     /// See [`BuildError`].
     pub fn build(self) -> Result<(Verifier, Follower), BuildError> {
-        let nodes = self.addresses()?;
+        let nodes = self.parse_addresses()?;
         let api_key = self
             .api_key
             .as_deref()
-            .and_then(ApiKeyHeader::read)
+            .and_then(ApiKeyHeader::parse)
             .ok_or(BuildError::ApiKey)?;
         let Self {
             trust,
@@ -194,27 +194,27 @@ impl Builder {
         }
         let stale = settings.stale;
         let core = Arc::new(Core::new(settings, clock).with_other_issuers(other_issuers));
-        let common = Arc::new(Common::new(core, observer));
-        let (link, follower) = Follower::new(common.clone(), nodes, api_key, &trust, stale)?;
-        Ok((Verifier::new(common, link), follower))
+        let state = Arc::new(VerifierState::new(core, observer));
+        let (handle, follower) = Follower::new(state.clone(), nodes, api_key, &trust, stale)?;
+        Ok((Verifier::new(state, handle), follower))
     }
 
-    fn addresses(&self) -> Result<Vec<Arc<str>>, BuildError> {
+    fn parse_addresses(&self) -> Result<Vec<Arc<str>>, BuildError> {
         if self.nodes.is_empty() || self.nodes.len() > NODES_MAX {
             return Err(BuildError::Nodes);
         }
-        let read = |text: &String| {
-            address(text).map_err(|error| match error {
+        let parse = |text: &String| {
+            parse_address(text).map_err(|error| match error {
                 AddressError::NoTls => BuildError::NoTls {
                     address: text.clone(),
                 },
-                AddressError::Wrong(why) => BuildError::Node {
-                    address: without_user(text),
-                    why,
+                AddressError::Invalid(reason) => BuildError::Node {
+                    address: redact_credentials(text),
+                    why: reason,
                 },
             })
         };
-        self.nodes.iter().map(read).collect()
+        self.nodes.iter().map(parse).collect()
     }
 }
 
@@ -226,7 +226,7 @@ impl fmt::Debug for Builder {
                 &self
                     .nodes
                     .iter()
-                    .map(|node| without_user(node))
+                    .map(|node| redact_credentials(node))
                     .collect::<Vec<_>>(),
             )
             .field("settings", &self.settings)
@@ -235,7 +235,7 @@ impl fmt::Debug for Builder {
 }
 
 /// Removes the part of the address before `@`, which may contain a password.
-fn without_user(address: &str) -> String {
+fn redact_credentials(address: &str) -> String {
     address
         .rsplit_once('@')
         .map_or_else(|| address.to_owned(), |(_, host)| format!("...@{host}"))
@@ -245,47 +245,48 @@ fn without_user(address: &str) -> String {
 mod tests {
     use super::*;
 
-    fn complete() -> Builder {
+    fn valid_builder() -> Builder {
         Verifier::builder()
             .nodes(["http://127.0.0.1:7410/", "http://[::1]:7420"])
             .api_key("cfk_secret")
             .issuer("http://127.0.0.1:7400")
     }
 
-    fn refused(builder: Builder) -> String {
-        builder.build().expect_err("it is refused").to_string()
+    fn build_error(builder: Builder) -> String {
+        builder.build().expect_err("build should fail").to_string()
     }
 
     #[test]
-    fn complete_builder_builds_and_hides_the_key() {
-        assert!(complete().build().is_ok());
-        assert!(!format!("{:?}", complete()).contains("cfk_secret"));
+    fn valid_settings_build_and_debug_hides_secrets() {
+        assert!(valid_builder().build().is_ok());
+        assert!(!format!("{:?}", valid_builder()).contains("cfk_secret"));
         assert!(
-            !format!("{:?}", complete().nodes(["http://user:hunter2@host"])).contains("hunter2")
+            !format!("{:?}", valid_builder().nodes(["http://user:hunter2@host"]))
+                .contains("hunter2")
         );
         assert_eq!(
-            *complete().addresses().unwrap()[0],
+            *valid_builder().parse_addresses().unwrap()[0],
             *"http://127.0.0.1:7410"
         );
     }
 
     #[test]
-    fn error_names_the_wrong_setting() {
-        assert!(refused(complete().nodes(Vec::<String>::new())).contains("nodes"));
-        assert!(refused(complete().nodes(["127.0.0.1:7410"])).contains("127.0.0.1:7410"));
-        assert!(refused(complete().nodes(["ftp://host"])).contains("http://"));
-        let received = refused(complete().nodes(["http://user:hunter2@host"]));
+    fn error_identifies_invalid_setting() {
+        assert!(build_error(valid_builder().nodes(Vec::<String>::new())).contains("nodes"));
+        assert!(build_error(valid_builder().nodes(["127.0.0.1:7410"])).contains("127.0.0.1:7410"));
+        assert!(build_error(valid_builder().nodes(["ftp://host"])).contains("http://"));
+        let message = build_error(valid_builder().nodes(["http://user:hunter2@host"]));
         assert!(
-            received.contains("host") && !received.contains("hunter2"),
-            "{received}"
+            message.contains("host") && !message.contains("hunter2"),
+            "{message}"
         );
-        assert!(refused(complete().api_key("a b")).contains("API key"));
-        assert!(refused(complete().api_key("")).contains("API key"));
+        assert!(build_error(valid_builder().api_key("a b")).contains("API key"));
+        assert!(build_error(valid_builder().api_key("")).contains("API key"));
         assert!(
-            refused(Verifier::builder().nodes(["http://host"]).api_key("k")).contains("issuer")
+            build_error(Verifier::builder().nodes(["http://host"]).api_key("k")).contains("issuer")
         );
         assert!(
-            refused(
+            build_error(
                 Verifier::builder()
                     .nodes(["http://host"])
                     .api_key("k")
@@ -294,7 +295,7 @@ mod tests {
             .contains("issuer")
         );
         assert!(
-            refused(
+            build_error(
                 Verifier::builder()
                     .nodes(["http://host"])
                     .api_key("k")
@@ -304,19 +305,22 @@ mod tests {
             .contains("audience")
         );
         assert!(
-            refused(complete().stale(StaleMode::AcceptUntil(Duration::ZERO))).contains("86400")
+            build_error(valid_builder().stale(StaleMode::AcceptUntil(Duration::ZERO)))
+                .contains("86400")
         );
-        assert!(complete().leeway(LEEWAY_MAX).build().is_ok());
+        assert!(valid_builder().leeway(LEEWAY_MAX).build().is_ok());
         assert!(
-            refused(complete().leeway(LEEWAY_MAX + Duration::from_secs(1))).contains("10 seconds")
+            build_error(valid_builder().leeway(LEEWAY_MAX + Duration::from_secs(1)))
+                .contains("10 seconds")
         );
     }
 
     #[test]
     #[cfg(not(feature = "tls"))]
-    fn https_without_tls_names_the_feature() {
+    fn https_requires_tls_feature() {
         assert!(
-            refused(complete().nodes(["https://curfew.example.com"])).contains("feature \"tls\"")
+            build_error(valid_builder().nodes(["https://curfew.example.com"]))
+                .contains("feature \"tls\"")
         );
     }
 
@@ -324,14 +328,18 @@ mod tests {
     #[cfg(feature = "tls")]
     fn https_address_is_accepted() {
         assert!(
-            complete()
+            valid_builder()
                 .nodes(["https://curfew.example.com"])
                 .build()
                 .is_ok()
         );
         assert!(
-            refused(complete().nodes(["https://curfew.example.com"]).ca_pem(""))
-                .contains("no usable CA certificate")
+            build_error(
+                valid_builder()
+                    .nodes(["https://curfew.example.com"])
+                    .ca_pem("")
+            )
+            .contains("no usable CA certificate")
         );
     }
 }

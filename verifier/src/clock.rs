@@ -12,10 +12,10 @@ pub const JUMP_MS: u64 = 100;
 /// Smaller changes in the offset between the two clocks are not stored. The wall clock has a
 /// resolution of only 1 ms, and a normal reading should not write to shared memory. The jump
 /// threshold is lowered by this amount to compensate.
-const IN_STEP_US: u64 = 5_000;
+const OFFSET_TOLERANCE_US: u64 = 5_000;
 /// If reading the wall clock takes longer than this, the thread was preempted.
-const TOGETHER_US: u64 = 1_000;
-const READING_TRIES: usize = 4;
+const READ_DURATION_MAX_US: u64 = 1_000;
+const READ_ATTEMPTS: usize = 4;
 const NEVER_READ: i64 = i64::MAX;
 
 /// A source of time. Implement this trait to test a service with virtual time.
@@ -38,7 +38,7 @@ impl Clock for SystemClock {
         const BOOT: rustix::time::ClockId = rustix::time::ClockId::Boottime;
         #[cfg(not(target_os = "linux"))]
         const BOOT: rustix::time::ClockId = rustix::time::ClockId::Monotonic;
-        micros(rustix::time::clock_gettime(BOOT))
+        timespec_to_micros(rustix::time::clock_gettime(BOOT))
     }
 
     // Call libc, which rustix bypasses, so that libfaketime can change this clock.
@@ -52,7 +52,7 @@ impl Clock for SystemClock {
 }
 
 /// Converts to microseconds, clamping negative values to zero.
-fn micros(time: rustix::time::Timespec) -> u64 {
+fn timespec_to_micros(time: rustix::time::Timespec) -> u64 {
     let seconds = u64::try_from(time.tv_sec).unwrap_or(0);
     let nanos = u64::try_from(time.tv_nsec).unwrap_or(0);
     seconds
@@ -74,15 +74,15 @@ pub struct Reading {
 /// A clock that counts wall clock jumps. Clones share the count.
 #[derive(Clone)]
 #[doc(hidden)]
-pub struct Watched(Arc<WatchedClock>);
+pub struct Watched(Arc<JumpDetector>);
 
-struct WatchedClock {
+struct JumpDetector {
     clock: Arc<dyn Clock>,
     /// The last stored value of the wall clock minus the boot clock.
-    ahead_us: AtomicI64,
+    wall_offset_us: AtomicI64,
     /// Cluster time minus the boot clock. Until a node reports a time, the wall clock is assumed to
     /// be ahead of cluster time.
-    cluster_ahead_us: AtomicI64,
+    cluster_offset_us: AtomicI64,
     jumps: AtomicU64,
 }
 
@@ -90,49 +90,52 @@ impl Watched {
     /// Watches a clock for jumps.
     #[must_use]
     pub fn new(clock: Arc<dyn Clock>) -> Self {
-        Self(Arc::new(WatchedClock {
+        Self(Arc::new(JumpDetector {
             clock,
-            ahead_us: AtomicI64::new(NEVER_READ),
-            cluster_ahead_us: AtomicI64::new(i64::MIN),
+            wall_offset_us: AtomicI64::new(NEVER_READ),
+            cluster_offset_us: AtomicI64::new(i64::MIN),
             jumps: AtomicU64::new(0),
         }))
     }
 
     /// Records that cluster time was `now_ms` at `reading`.
-    pub(crate) fn set_cluster_time(&self, now_ms: u64, at: Reading) {
-        let ahead_us = ahead_us(at.boot_us, now_ms);
-        self.0.cluster_ahead_us.store(ahead_us, Ordering::SeqCst);
+    pub(crate) fn set_cluster_time(&self, now_ms: u64, reading: Reading) {
+        let offset_us = clock_offset_us(reading.boot_us, now_ms);
+        self.0.cluster_offset_us.store(offset_us, Ordering::SeqCst);
     }
 
     /// Reads both clocks.
     #[must_use]
     pub fn reading(&self) -> Reading {
         let (boot_us, wall_ms) = (self.0.clock.boot_us(), self.0.clock.wall_ms());
-        let in_step = ahead_us(boot_us, wall_ms).abs_diff(self.0.ahead_us.load(Ordering::SeqCst))
-            <= IN_STEP_US;
-        if in_step {
+        let is_offset_unchanged = clock_offset_us(boot_us, wall_ms)
+            .abs_diff(self.0.wall_offset_us.load(Ordering::SeqCst))
+            <= OFFSET_TOLERANCE_US;
+        if is_offset_unchanged {
             self.with_jumps(boot_us, wall_ms)
         } else {
-            self.careful_reading()
+            self.read_and_detect_jump()
         }
     }
 
     /// Handles a change in the clock offset, which means that either the wall clock jumped or the
     /// thread was preempted between the two reads.
     #[cold]
-    fn careful_reading(&self) -> Reading {
-        let (boot_us, wall_ms) = self.both();
-        let ahead_us = ahead_us(boot_us, wall_ms);
+    fn read_and_detect_jump(&self) -> Reading {
+        let (boot_us, wall_ms) = self.read_both_clocks();
+        let offset_us = clock_offset_us(boot_us, wall_ms);
         // Count the jump before storing the new offset, so that a concurrent reader either detects
         // the jump itself or sees the incremented count.
-        let before = self.0.ahead_us.load(Ordering::SeqCst);
-        let cluster = self.0.cluster_ahead_us.load(Ordering::SeqCst);
-        let exceeds = |a: i64, b: i64| a.saturating_sub(b) > signed(JUMP_MS * 1000 - IN_STEP_US);
-        let is_corrected = exceeds(before, ahead_us) && exceeds(before, cluster);
-        if before != NEVER_READ && (exceeds(ahead_us, before) || is_corrected) {
+        let previous_offset = self.0.wall_offset_us.load(Ordering::SeqCst);
+        let cluster_offset = self.0.cluster_offset_us.load(Ordering::SeqCst);
+        let exceeds =
+            |a: i64, b: i64| a.saturating_sub(b) > to_signed(JUMP_MS * 1000 - OFFSET_TOLERANCE_US);
+        let is_corrected =
+            exceeds(previous_offset, offset_us) && exceeds(previous_offset, cluster_offset);
+        if previous_offset != NEVER_READ && (exceeds(offset_us, previous_offset) || is_corrected) {
             self.0.jumps.fetch_add(1, Ordering::SeqCst);
         }
-        self.0.ahead_us.store(ahead_us, Ordering::SeqCst);
+        self.0.wall_offset_us.store(offset_us, Ordering::SeqCst);
         self.with_jumps(boot_us, wall_ms)
     }
 
@@ -144,13 +147,13 @@ impl Watched {
         }
     }
 
-    fn both(&self) -> (u64, u64) {
+    fn read_both_clocks(&self) -> (u64, u64) {
         let clock = &self.0.clock;
         let mut before = clock.boot_us();
-        for _ in 1..READING_TRIES {
+        for _ in 1..READ_ATTEMPTS {
             let wall_ms = clock.wall_ms();
             let after = clock.boot_us();
-            if after.saturating_sub(before) <= TOGETHER_US {
+            if after.saturating_sub(before) <= READ_DURATION_MAX_US {
                 return (after, wall_ms);
             }
             before = after;
@@ -166,137 +169,141 @@ impl fmt::Debug for Watched {
     }
 }
 
-fn ahead_us(boot_us: u64, wall_ms: u64) -> i64 {
-    signed(wall_ms.saturating_mul(1000)).saturating_sub(signed(boot_us))
+fn clock_offset_us(boot_us: u64, wall_ms: u64) -> i64 {
+    to_signed(wall_ms.saturating_mul(1000)).saturating_sub(to_signed(boot_us))
 }
 
-fn signed(us: u64) -> i64 {
+fn to_signed(us: u64) -> i64 {
     i64::try_from(us).unwrap_or(i64::MAX - 1)
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::fixtures::{NOW_SECONDS, SetClock};
+    use crate::fixtures::{ManualClock, NOW_SECONDS};
     use proptest::prelude::*;
     use std::sync::atomic::AtomicU64;
 
     const WALL_MS: u64 = NOW_SECONDS * 1000;
 
     #[test]
-    fn wall_clock_ahead_of_boot_clock_has_jumped() {
-        for (set_to, jumps) in [
+    fn forward_wall_clock_step_is_a_jump() {
+        for (wall_ms, jumps) in [
             (WALL_MS + 101, 1),
             (WALL_MS + 3_600_000, 1),
             (WALL_MS + 90, 0),
             (WALL_MS - 3_600_000, 0),
         ] {
-            let (clock, before) = (SetClock::new(), 0);
-            let watched = Watched::new(clock.clone());
+            let (clock, initial_jumps) = (ManualClock::new(), 0);
+            let monitor = Watched::new(clock.clone());
             assert_eq!(
-                watched.reading().jumps,
-                before,
-                "the first reading is no jump"
+                monitor.reading().jumps,
+                initial_jumps,
+                "the first reading is not a jump"
             );
-            watched.set_cluster_time(WALL_MS, watched.reading());
-            clock.set_wall_ms(set_to);
+            monitor.set_cluster_time(WALL_MS, monitor.reading());
+            clock.set_wall_ms(wall_ms);
             assert_eq!(
-                (watched.reading().jumps, watched.reading().jumps),
+                (monitor.reading().jumps, monitor.reading().jumps),
                 (jumps, jumps),
-                "{set_to}"
+                "{wall_ms}"
             );
         }
     }
 
     #[test]
     fn corrected_wall_clock_counts_as_a_jump() {
-        let clock = SetClock::new();
-        let watched = Watched::new(clock.clone());
-        watched.set_cluster_time(WALL_MS, watched.reading());
-        let jumps = [-600_000, 0, 0, 600_000, 599_910, 3_000, 0, -3_000].map(|off_ms| {
-            clock.set_wall_ms(WALL_MS.saturating_add_signed(off_ms));
-            watched.reading().jumps
+        let clock = ManualClock::new();
+        let monitor = Watched::new(clock.clone());
+        monitor.set_cluster_time(WALL_MS, monitor.reading());
+        let jumps = [-600_000, 0, 0, 600_000, 599_910, 3_000, 0, -3_000].map(|offset_ms| {
+            clock.set_wall_ms(WALL_MS.saturating_add_signed(offset_ms));
+            monitor.reading().jumps
         });
         assert_eq!(jumps, [0, 1, 1, 2, 2, 3, 4, 4]);
     }
 
     #[test]
     fn step_back_without_cluster_time_is_a_jump() {
-        let clock = SetClock::new();
-        let watched = Watched::new(clock.clone());
-        let _ = watched.reading();
+        let clock = ManualClock::new();
+        let monitor = Watched::new(clock.clone());
+        let _ = monitor.reading();
         clock.set_wall_ms(WALL_MS - 101);
-        assert_eq!(watched.reading().jumps, 1);
+        assert_eq!(monitor.reading().jumps, 1);
     }
 
     #[test]
     fn clones_see_the_same_jumps() {
-        let clock = SetClock::new();
-        let watched = Watched::new(clock.clone());
-        let clone = watched.clone();
-        let _ = watched.reading();
+        let clock = ManualClock::new();
+        let monitor = Watched::new(clock.clone());
+        let clone = monitor.clone();
+        let _ = monitor.reading();
         clock.set_wall_ms(WALL_MS + 1_000);
-        assert_eq!((clone.reading().jumps, watched.reading().jumps), (1, 1));
+        assert_eq!((clone.reading().jumps, monitor.reading().jumps), (1, 1));
     }
 
     /// Simulates a thread that is preempted just before it reads the wall clock.
-    struct Slow {
+    struct DelayedClock {
         boot_us: AtomicU64,
-        late: AtomicU64,
+        delay_us: AtomicU64,
     }
 
-    impl Clock for Slow {
+    impl Clock for DelayedClock {
         fn boot_us(&self) -> u64 {
             self.boot_us.load(Ordering::SeqCst)
         }
 
         fn wall_ms(&self) -> u64 {
-            let late = self.late.swap(0, Ordering::SeqCst);
-            (self.boot_us.fetch_add(late, Ordering::SeqCst) + late) / 1000
+            let delay_us = self.delay_us.swap(0, Ordering::SeqCst);
+            (self.boot_us.fetch_add(delay_us, Ordering::SeqCst) + delay_us) / 1000
         }
     }
 
     #[test]
-    fn suspended_thread_sees_no_jump() {
-        let clock = Arc::new(Slow {
+    fn thread_preemption_is_not_a_jump() {
+        let clock = Arc::new(DelayedClock {
             boot_us: AtomicU64::new(1_000_000),
-            late: AtomicU64::new(0),
+            delay_us: AtomicU64::new(0),
         });
-        let watched = Watched::new(clock.clone());
-        let _ = watched.reading();
-        for late_us in [150_000, 10_000_000] {
-            clock.late.store(late_us, Ordering::SeqCst);
-            let reading = watched.reading();
+        let monitor = Watched::new(clock.clone());
+        let _ = monitor.reading();
+        for delay_us in [150_000, 10_000_000] {
+            clock.delay_us.store(delay_us, Ordering::SeqCst);
+            let reading = monitor.reading();
             assert_eq!(
                 (reading.jumps, reading.wall_ms),
                 (0, reading.boot_us / 1000),
-                "{late_us}"
+                "{delay_us}"
             );
         }
     }
 
     #[test]
     fn system_clocks_advance() {
-        let watched = Watched::new(Arc::new(SystemClock));
-        let (one, two) = (watched.reading(), watched.reading());
-        assert!(one.boot_us > 0 && two.boot_us >= one.boot_us && one.wall_ms > 1_700_000_000_000);
+        let monitor = Watched::new(Arc::new(SystemClock));
+        let (first, second) = (monitor.reading(), monitor.reading());
+        assert!(
+            first.boot_us > 0
+                && second.boot_us >= first.boot_us
+                && first.wall_ms > 1_700_000_000_000
+        );
     }
 
     proptest! {
         /// Earlier small steps must not mask a jump.
         #[test]
-        fn no_jump_over_100_ms_is_missed(steps in prop::collection::vec((0u64..100, 0u64..104), 0..40), jump_ms in 101u64..10_000) {
-            let clock = SetClock::new();
-            let watched = Watched::new(clock.clone());
-            let _ = watched.reading();
+        fn every_jump_over_100_ms_is_detected(steps in prop::collection::vec((0u64..100, 0u64..104), 0..40), jump_ms in 101u64..10_000) {
+            let clock = ManualClock::new();
+            let monitor = Watched::new(clock.clone());
+            let _ = monitor.reading();
             for (boot_ms, wall_ms) in steps {
-                clock.pass_ms(boot_ms);
+                clock.advance_ms(boot_ms);
                 clock.set_wall_ms(clock.wall_ms() - boot_ms + wall_ms);
-                let _ = watched.reading();
+                let _ = monitor.reading();
             }
-            let before = watched.reading().jumps;
+            let before = monitor.reading().jumps;
             clock.set_wall_ms(clock.wall_ms() + jump_ms);
-            prop_assert_eq!(watched.reading().jumps, before + 1);
+            prop_assert_eq!(monitor.reading().jumps, before + 1);
         }
     }
 }

@@ -11,11 +11,11 @@
 use crate::clock::{Clock, Reading, Watched};
 use crate::freshness::{DRIFT_DIVISOR, Fresh, Lease};
 use crate::jwt::{Claims, Expect, Jws, JwsError, JwtError};
+use crate::key_refresh::KeyRefresh;
 use crate::keys::Keys;
-use crate::memory::{Change, Ending, Found, Full, Memory, Revocation, SWEEPS};
-use crate::seen::{Known, Seen};
+use crate::memory::{Change, Ending, Full, Invalidation, Memory, Revocation, SHARD_COUNT};
+use crate::seen::{CachedJwt, Seen};
 use crate::settings::Settings;
-use crate::wanted::Wanted;
 use crate::{Refused, StaleMode, Verified};
 use arc_swap::{ArcSwap, ArcSwapOption};
 use std::fmt;
@@ -27,14 +27,14 @@ const RETRY_SOON_SECONDS: u64 = 1;
 /// The `Retry-After` value after a longer period of staleness.
 const RETRY_LATER_SECONDS: u64 = 5;
 /// How long the verifier must be stale before the longer `Retry-After` applies.
-const LATER_AFTER_US: u64 = 10_000_000;
+const LONG_STALENESS_US: u64 = 10_000_000;
 /// How far cluster time can move backward without invalidating the lease. Nodes retain each
 /// revocation this much longer than the lifetime of its JWTs, so a step of this size cannot revive
 /// a JWT whose revocation has been deleted.
-const FORGOTTEN_LATE_MS: u64 = 10_000;
+const RETENTION_MARGIN_MS: u64 = 10_000;
 /// How far a reported cluster time can lag behind earlier reports because of a delayed message. A
 /// larger lag means that cluster time was set back.
-const SET_BACK_MS: u64 = 60_000;
+const TIME_LAG_MAX_MS: u64 = 60_000;
 
 /// Holds a verifier's keys, revocations, and lease, and verifies JWTs against them. It is shared by
 /// the verifying threads and the feed client.
@@ -49,35 +49,35 @@ pub struct Core {
     /// Incremented whenever the keys or the issuer change. A JWT that was cached in an earlier
     /// epoch is verified again.
     epoch: AtomicU64,
-    wanted: Wanted,
+    key_refresh: KeyRefresh,
     memory: Memory,
-    seen: Seen<Known>,
-    sweeps: AtomicUsize,
+    cache: Seen<CachedJwt>,
+    sweep_count: AtomicUsize,
     /// Serializes updates to `feed_time` and `keys`.
-    writing: Mutex<()>,
+    write_lock: Mutex<()>,
 }
 
 /// The lease and the cluster time, which are published together atomically.
 #[derive(Clone, Copy, Default, Debug)]
 struct FeedTime {
     lease: Option<Lease>,
-    time: Option<Time>,
+    time: Option<ClusterTimeSample>,
     /// Set when cluster time may have been set back. The next reported time is then accepted
     /// unconditionally.
-    time_in_doubt: bool,
+    may_be_set_back: bool,
 }
 
 /// A cluster time reported by a node, paired with the local boot clock when it was received.
 #[derive(Clone, Copy, Debug)]
-struct Time {
+struct ClusterTimeSample {
     now_ms: u64,
     boot_us: u64,
 }
 
-impl Time {
+impl ClusterTimeSample {
     /// Returns a lower bound on the current cluster time. The maximum drift is subtracted from the
     /// elapsed time because the local clock may run fast.
-    fn at_least_ms(self, now: Reading) -> u64 {
+    fn lower_bound_ms(self, now: Reading) -> u64 {
         let elapsed_us = now.boot_us.saturating_sub(self.boot_us);
         self.now_ms
             .saturating_add((elapsed_us - elapsed_us.div_ceil(DRIFT_DIVISOR)) / 1000)
@@ -88,7 +88,7 @@ impl FeedTime {
     /// Returns the later of the wall clock and the estimated cluster time.
     fn now_ms(&self, now: Reading) -> u64 {
         self.time
-            .map_or(0, |time| time.at_least_ms(now))
+            .map_or(0, |time| time.lower_bound_ms(now))
             .max(now.wall_ms)
     }
 }
@@ -112,11 +112,11 @@ impl Core {
             feed_time: ArcSwap::default(),
             keys: ArcSwap::default(),
             epoch: AtomicU64::new(0),
-            wanted: Wanted::default(),
+            key_refresh: KeyRefresh::default(),
             memory,
-            seen: Seen::new(settings.seen_max),
-            sweeps: AtomicUsize::new(0),
-            writing: Mutex::default(),
+            cache: Seen::new(settings.seen_max),
+            sweep_count: AtomicUsize::new(0),
+            write_lock: Mutex::default(),
             settings,
         }
     }
@@ -143,52 +143,53 @@ impl Core {
     /// # Errors
     /// See [`Refused`].
     pub fn verify(&self, jwt: &str) -> Result<Verified, Refused> {
-        let (now, clears) = (self.clock.reading(), self.memory.clears());
+        let (now, clear_count) = (self.clock.reading(), self.memory.clear_count());
         // Load the epoch before the keys and the issuer. Otherwise a result based on old keys could
         // be cached under the new epoch.
         let epoch = self.epoch.load(Ordering::Acquire);
         let feed_time = self.feed_time.load();
-        let fresh = self.fresh(&feed_time, now)?;
+        let fresh = self.check_freshness(&feed_time, now)?;
         let issuer = self.issuer.load();
         let issuer = issuer.as_deref().ok_or(Refused::Stale {
             retry_after_seconds: RETRY_SOON_SECONDS,
         })?;
-        let expect = self.expect(issuer, feed_time.now_ms(now));
-        if let Some(known) = self
-            .seen
+        let expected = self.expected_claims(issuer, feed_time.now_ms(now));
+        if let Some(entry) = self
+            .cache
             .find(jwt)
             .as_deref()
             .and_then(Option::as_ref)
-            .filter(|known| known.epoch == epoch)
+            .filter(|entry| entry.epoch == epoch)
         {
-            if let Err(over) = expect.check_times(&known.claims) {
+            if let Err(error) = expected.check_times(&entry.claims) {
                 // As with an uncached JWT, a withdrawn key takes precedence, because nothing it
                 // signed can be trusted, including the expiration time.
-                return Err(if self.memory.is_withdrawn(&fresh, &known.claims.kid) {
+                return Err(if self.memory.is_withdrawn(&fresh, &entry.claims.kid) {
                     Refused::KeyWithdrawn
                 } else {
-                    refused(over)
+                    to_rejection(error)
                 });
             }
-            must_live(
-                self.memory
-                    .refuses_again(&fresh, &known.claims, &known.alive),
-            )?;
-            self.must_have_kept(&fresh, clears)?;
-            return Ok(Verified(known.clone()));
+            ensure_not_revoked(self.memory.lookup_cached(
+                &fresh,
+                &entry.claims,
+                &entry.last_lookup,
+            ))?;
+            self.ensure_lookup_complete(&fresh, clear_count)?;
+            return Ok(Verified(entry.clone()));
         }
-        let known = self.by_any_issuer(expect, |expect| {
-            self.verify_new(jwt, &fresh, expect, (epoch, clears))
+        let entry = self.try_each_issuer(expected, |expected| {
+            self.verify_uncached(jwt, &fresh, expected, (epoch, clear_count))
         })?;
-        self.must_have_kept(&fresh, clears)?;
-        self.seen.put(known.clone());
-        Ok(Verified(known))
+        self.ensure_lookup_complete(&fresh, clear_count)?;
+        self.cache.put(entry.clone());
+        Ok(Verified(entry))
     }
 
     /// Rejects the JWT as stale if the memory was swept or cleared during the lookup, because the
     /// lookup may have missed a revocation.
-    fn must_have_kept(&self, fresh: &Fresh, clears: u64) -> Result<(), Refused> {
-        if self.memory.has_kept(fresh, clears) {
+    fn ensure_lookup_complete(&self, fresh: &Fresh, clear_count: u64) -> Result<(), Refused> {
+        if self.memory.was_lookup_complete(fresh, clear_count) {
             Ok(())
         } else {
             Err(Refused::Stale {
@@ -198,7 +199,7 @@ impl Core {
     }
 
     /// Returns a proof of freshness, or [`Refused::Stale`] if the lease is not valid.
-    fn fresh(&self, feed_time: &FeedTime, now: Reading) -> Result<Fresh, Refused> {
+    fn check_freshness(&self, feed_time: &FeedTime, now: Reading) -> Result<Fresh, Refused> {
         let proof = feed_time.lease.and_then(|lease| match self.settings.stale {
             StaleMode::AcceptUntil(grace) => {
                 lease.check_within(now, u64::try_from(grace.as_micros()).unwrap_or(u64::MAX))
@@ -206,11 +207,11 @@ impl Core {
             StaleMode::FailClosed | StaleMode::AskANode => lease.check(now),
         });
         proof.ok_or_else(|| {
-            let lasting = feed_time
+            let is_long_outage = feed_time
                 .lease
-                .is_some_and(|lease| lease.ended_for_us(now) >= LATER_AFTER_US);
+                .is_some_and(|lease| lease.ended_for_us(now) >= LONG_STALENESS_US);
             Refused::Stale {
-                retry_after_seconds: if lasting {
+                retry_after_seconds: if is_long_outage {
                     RETRY_LATER_SECONDS
                 } else {
                     RETRY_SOON_SECONDS
@@ -219,7 +220,7 @@ impl Core {
         })
     }
 
-    fn expect<'a>(&'a self, issuer: &'a str, now_ms: u64) -> Expect<'a> {
+    fn expected_claims<'a>(&'a self, issuer: &'a str, now_ms: u64) -> Expect<'a> {
         let Settings {
             audience,
             leeway,
@@ -239,48 +240,50 @@ impl Core {
 
     /// Checks a JWT against the current issuer, and tries the additional issuers only after an
     /// issuer mismatch.
-    fn by_any_issuer<T>(
+    fn try_each_issuer<T>(
         &self,
-        expect: Expect<'_>,
-        evaluate: impl Fn(Expect<'_>) -> Result<T, Refused>,
+        expected: Expect<'_>,
+        check: impl Fn(Expect<'_>) -> Result<T, Refused>,
     ) -> Result<T, Refused> {
-        let mut evaluated = evaluate(expect);
+        let mut result = check(expected);
         for issuer in &self.other_issuers {
-            if !matches!(evaluated, Err(Refused::Invalid(JwtError::Issuer))) {
+            if !matches!(result, Err(Refused::Invalid(JwtError::Issuer))) {
                 break;
             }
-            evaluated = evaluate(Expect { issuer, ..expect });
+            result = check(Expect { issuer, ..expected });
         }
-        evaluated
+        result
     }
 
-    fn verify_new(
+    fn verify_uncached(
         &self,
         jwt: &str,
         fresh: &Fresh,
-        expect: Expect<'_>,
-        (epoch, clears): (u64, u64),
-    ) -> Result<Arc<Known>, Refused> {
+        expected: Expect<'_>,
+        (epoch, clear_count): (u64, u64),
+    ) -> Result<Arc<CachedJwt>, Refused> {
         let keys = self.keys.load();
         let jws = parse(jwt, &keys)?;
         if self.memory.is_withdrawn(fresh, jws.kid()) {
             return Err(Refused::KeyWithdrawn);
         }
         let Some(key) = keys.get(jws.kid()) else {
-            return Err(self.unknown_key(fresh));
+            return Err(self.unknown_key_error(fresh));
         };
-        key.check(&jws).map_err(JwtError::Jws).map_err(refused)?;
-        keys.learn(&jws);
-        let known = Arc::new(Known::new(
+        key.check(&jws)
+            .map_err(JwtError::Jws)
+            .map_err(to_rejection)?;
+        keys.cache_header(&jws);
+        let entry = Arc::new(CachedJwt::new(
             epoch,
-            clears,
-            expect.check_keeping(jws).map_err(refused)?,
+            clear_count,
+            expected.check_and_retain_jwt(jws).map_err(to_rejection)?,
         ));
-        must_live(
+        ensure_not_revoked(
             self.memory
-                .refuses_again(fresh, &known.claims, &known.alive),
+                .lookup_cached(fresh, &entry.claims, &entry.last_lookup),
         )?;
-        Ok(known)
+        Ok(entry)
     }
 
     /// Checks a JWT's signature, claims, and known revocations without requiring a lease. Success
@@ -289,38 +292,46 @@ impl Core {
     /// # Errors
     /// See [`Refused`]. An unknown key results in [`Refused::Stale`], because a stale verifier may
     /// have missed a key rotation.
-    pub(crate) fn authentic(&self, jwt: &str) -> Result<Verified, Refused> {
-        let (now, clears, stale) = (
+    pub(crate) fn verify_without_lease(&self, jwt: &str) -> Result<Verified, Refused> {
+        let (now, clear_count, stale) = (
             self.clock.reading(),
-            self.memory.clears(),
+            self.memory.clear_count(),
             Refused::Stale {
                 retry_after_seconds: RETRY_SOON_SECONDS,
             },
         );
         let issuer = self.issuer.load();
-        let expect = self.expect(
+        let expected = self.expected_claims(
             issuer.as_deref().ok_or_else(|| stale.clone())?,
             self.feed_time.load().now_ms(now),
         );
         let keys = self.keys.load();
         let jws = parse(jwt, &keys)?;
         let Some(key) = keys.get(jws.kid()) else {
-            self.wanted.may_come(now);
+            self.key_refresh.request_fetch(now);
             return Err(stale);
         };
-        key.check(&jws).map_err(JwtError::Jws).map_err(refused)?;
-        let claims = self.by_any_issuer(expect, |expect| {
-            expect.check(jws.payload(), jws.kid()).map_err(refused)
+        key.check(&jws)
+            .map_err(JwtError::Jws)
+            .map_err(to_rejection)?;
+        let claims = self.try_each_issuer(expected, |expected| {
+            expected
+                .check(jws.payload(), jws.kid())
+                .map_err(to_rejection)
         })?;
-        let found = self.memory.knows(&claims).map(Found::Ending);
-        must_live(found.or_else(|| self.memory.has_changed(&claims).then_some(Found::Change)))?;
-        Ok(Verified(Arc::new(Known::new(0, clears, claims))))
+        let revocation = self.memory.knows(&claims).map(Invalidation::Revoked);
+        ensure_not_revoked(revocation.or_else(|| {
+            self.memory
+                .has_changed(&claims)
+                .then_some(Invalidation::SessionChanged)
+        }))?;
+        Ok(Verified(Arc::new(CachedJwt::new(0, clear_count, claims))))
     }
 
     /// Returns the error for a JWT with an unknown key: stale while a fetch may still deliver the
     /// key, and invalid afterward.
-    fn unknown_key(&self, fresh: &Fresh) -> Refused {
-        if self.wanted.may_come(fresh.at()) {
+    fn unknown_key_error(&self, fresh: &Fresh) -> Refused {
+        if self.key_refresh.request_fetch(fresh.at()) {
             Refused::Stale {
                 retry_after_seconds: RETRY_SOON_SECONDS,
             }
@@ -333,7 +344,7 @@ impl Core {
     /// unknown key is reported as stale rather than invalid.
     #[doc(hidden)]
     pub fn keys_changed(&self) {
-        self.wanted.changed();
+        self.key_refresh.record_change();
     }
 
     /// Whether the caller must fetch the key set now, because the keys have changed or a JWT
@@ -342,17 +353,17 @@ impl Core {
     #[must_use]
     #[doc(hidden)]
     pub fn keys_wanted(&self) -> bool {
-        self.wanted.take()
+        self.key_refresh.take_request()
     }
 
     /// Returns whether a key set fetch is requested or in progress.
-    pub(crate) fn keys_are_to_come(&self) -> bool {
-        self.wanted.are_to_come()
+    pub(crate) fn is_awaiting_keys(&self) -> bool {
+        self.key_refresh.is_pending()
     }
 
     /// Returns whether a key set fetch is requested but has not started.
-    pub(crate) fn keys_are_to_be_fetched(&self) -> bool {
-        self.wanted.are_to_be_fetched()
+    pub(crate) fn is_key_fetch_requested(&self) -> bool {
+        self.key_refresh.is_requested()
     }
 
     /// Returns the number of times the cluster's keys have changed. If it changes during a request,
@@ -360,22 +371,22 @@ impl Core {
     #[must_use]
     #[doc(hidden)]
     pub fn key_changes(&self) -> u64 {
-        self.wanted.changes()
+        self.key_refresh.change_count()
     }
 
     /// Stores the key set received from a node.
     #[doc(hidden)]
     pub fn set_keys(&self, keys: Keys) {
-        let _writing = self.writing();
+        let _guard = self.lock_for_write();
         self.memory
-            .published(keys.kids().map(str::to_owned).collect());
+            .set_published_kids(keys.kids().map(str::to_owned).collect());
         if **self.keys.load() != keys {
             self.keys.store(Arc::new(keys));
             // Increment the epoch after storing the keys, so that a thread that sees the new epoch
             // also sees the new keys.
             self.epoch.fetch_add(1, Ordering::Release);
         }
-        self.wanted.came();
+        self.key_refresh.complete_fetch();
     }
 
     /// Returns the current key set.
@@ -404,7 +415,7 @@ impl Core {
     pub fn remember(&self, revocations: &[Revocation], received: Reading) -> Result<(), Full> {
         for revocation in revocations {
             self.memory.remember(revocation, received).or_else(|Full| {
-                self.memory.sweep(received, self.kept_beyond_us());
+                self.memory.sweep(received, self.extra_retention_us());
                 self.memory.remember(revocation, received)
             })?;
         }
@@ -421,7 +432,7 @@ impl Core {
             self.memory
                 .remember_change(change, received)
                 .or_else(|Full| {
-                    self.memory.sweep(received, self.kept_beyond_us());
+                    self.memory.sweep(received, self.extra_retention_us());
                     self.memory.remember_change(change, received)
                 })?;
         }
@@ -432,10 +443,14 @@ impl Core {
     /// revocation that the new lease covers.
     #[doc(hidden)]
     pub fn renew(&self, lease: Lease) {
-        self.change(|feed_time| {
-            feed_time.lease = Some(feed_time.lease.map_or(lease, |held| held.longer(lease)))
+        self.update_feed_time(|feed_time| {
+            feed_time.lease = Some(
+                feed_time
+                    .lease
+                    .map_or(lease, |current| current.longer(lease)),
+            )
         });
-        self.sweep_some();
+        self.sweep_next_shard();
     }
 
     /// Returns the time used to validate JWTs, in milliseconds since the Unix epoch.
@@ -449,7 +464,7 @@ impl Core {
     /// Whether a JWT has expired, allowing for the leeway. A revocation may be deleted only after
     /// all of its JWTs have expired.
     pub(crate) fn has_expired(&self, claims: &Claims) -> bool {
-        self.expect("", self.now_ms()).has_expired(claims)
+        self.expected_claims("", self.now_ms()).has_expired(claims)
     }
 
     /// Returns the most recent lease, even if it has expired.
@@ -463,19 +478,21 @@ impl Core {
     /// same message.
     #[doc(hidden)]
     pub fn tell_time(&self, now_ms: u64, received: Reading) {
-        self.change(|feed_time| {
-            let known_ms = feed_time.time.map_or(0, |time| time.at_least_ms(received));
-            let in_doubt = std::mem::take(&mut feed_time.time_in_doubt);
-            let back_ms = known_ms.saturating_sub(now_ms);
-            if now_ms <= known_ms && back_ms <= SET_BACK_MS && !in_doubt {
+        self.update_feed_time(|feed_time| {
+            let estimated_ms = feed_time
+                .time
+                .map_or(0, |time| time.lower_bound_ms(received));
+            let may_be_set_back = std::mem::take(&mut feed_time.may_be_set_back);
+            let lag_ms = estimated_ms.saturating_sub(now_ms);
+            if now_ms <= estimated_ms && lag_ms <= TIME_LAG_MAX_MS && !may_be_set_back {
                 return;
             }
-            feed_time.time = Some(Time {
+            feed_time.time = Some(ClusterTimeSample {
                 now_ms,
                 boot_us: received.boot_us,
             });
             self.clock.set_cluster_time(now_ms, received);
-            if back_ms > FORGOTTEN_LATE_MS {
+            if lag_ms > RETENTION_MARGIN_MS {
                 // Moving time back this far can revive expired JWTs whose revocations were already
                 // deleted. Drop the lease so that nothing is accepted until a node that knows those
                 // revocations renews it.
@@ -489,17 +506,17 @@ impl Core {
     /// expired by that time may have been deleted.
     #[doc(hidden)]
     pub fn forget_time(&self) {
-        self.change(|feed_time| feed_time.time_in_doubt = true);
+        self.update_feed_time(|feed_time| feed_time.may_be_set_back = true);
     }
 
     /// Discards the lease, keys, revocations, and cache because they belong to a different cluster.
     #[doc(hidden)]
     pub fn clear(&self) {
-        self.change(|feed_time| *feed_time = FeedTime::default());
+        self.update_feed_time(|feed_time| *feed_time = FeedTime::default());
         self.set_keys(Keys::default());
         self.keys_changed();
         self.memory.clear();
-        self.seen.clear();
+        self.cache.clear();
     }
 
     /// Returns the stored revocations.
@@ -513,40 +530,44 @@ impl Core {
     #[must_use]
     #[doc(hidden)]
     pub fn seen_len(&self) -> usize {
-        self.seen.len()
+        self.cache.len()
     }
 
-    fn change(&self, change: impl FnOnce(&mut FeedTime)) {
-        let _writing = self.writing();
+    fn update_feed_time(&self, update: impl FnOnce(&mut FeedTime)) {
+        let _guard = self.lock_for_write();
         let mut feed_time = **self.feed_time.load();
-        change(&mut feed_time);
+        update(&mut feed_time);
         self.feed_time.store(Arc::new(feed_time));
     }
 
-    fn writing(&self) -> std::sync::MutexGuard<'_, ()> {
-        self.writing.lock().unwrap_or_else(PoisonError::into_inner)
+    fn lock_for_write(&self) -> std::sync::MutexGuard<'_, ()> {
+        self.write_lock
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Deletes expired entries from one shard of the memory and the cache. Each lease renewal
     /// sweeps the next shard, which spreads out the cost of a full sweep.
-    fn sweep_some(&self) {
-        let (part, now) = (
-            self.sweeps.fetch_add(1, Ordering::Relaxed),
+    fn sweep_next_shard(&self) {
+        let (shard, now) = (
+            self.sweep_count.fetch_add(1, Ordering::Relaxed),
             self.clock.reading(),
         );
-        self.memory.sweep_shard(part, now, self.kept_beyond_us());
-        let over_ms = self
+        self.memory
+            .sweep_shard(shard, now, self.extra_retention_us());
+        let expired_before_ms = self
             .feed_time
             .load()
             .now_ms(now)
             .saturating_sub(self.leeway_ms());
-        self.seen.sweep_part(part, SWEEPS, over_ms / 1000);
+        self.cache
+            .sweep_part(shard, SHARD_COUNT, expired_before_ms / 1000);
     }
 
     /// Returns how long a revocation is retained beyond its stated expiration. A JWT is accepted
     /// for the leeway after it expires, and the time used for that check can be as old as the
     /// lease.
-    fn kept_beyond_us(&self) -> u64 {
+    fn extra_retention_us(&self) -> u64 {
         let max_staleness_ms = self.lease().map_or(0, |lease| lease.max_staleness_ms());
         self.leeway_ms()
             .saturating_add(max_staleness_ms)
@@ -561,33 +582,35 @@ impl Core {
 impl fmt::Debug for Core {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Core")
-            .field("told", &self.feed_time.load())
+            .field("feed_time", &self.feed_time.load())
             .field("keys", &self.keys.load())
             .field("memory", &self.memory)
             .finish_non_exhaustive()
     }
 }
 
-fn must_live(found: Option<Found>) -> Result<(), Refused> {
-    match found {
+fn ensure_not_revoked(revocation: Option<Invalidation>) -> Result<(), Refused> {
+    match revocation {
         None => Ok(()),
-        Some(Found::Ending(Ending::Key)) => Err(Refused::KeyWithdrawn),
-        Some(Found::Ending(Ending::Session | Ending::User | Ending::All)) => Err(Refused::Revoked),
-        Some(Found::Change) => Err(Refused::changed()),
+        Some(Invalidation::Revoked(Ending::Key)) => Err(Refused::KeyWithdrawn),
+        Some(Invalidation::Revoked(Ending::Session | Ending::User | Ending::All)) => {
+            Err(Refused::Revoked)
+        }
+        Some(Invalidation::SessionChanged) => Err(Refused::session_changed()),
     }
 }
 
 /// Validates the structure of a JWT. This happens before the key lookup so that a malformed JWT
 /// cannot trigger a key set fetch.
 fn parse<'a>(jwt: &'a str, keys: &'a Keys) -> Result<Jws<'a>, Refused> {
-    let jws = Jws::parse_jwt_knowing(jwt, |text| keys.header(text)).map_err(refused)?;
+    let jws = Jws::parse_jwt_knowing(jwt, |text| keys.cached_header(text)).map_err(to_rejection)?;
     if jws.payload().is_empty() {
-        return Err(refused(JwsError::NotCompact.into()));
+        return Err(to_rejection(JwsError::NotCompact.into()));
     }
     Ok(jws)
 }
 
-fn refused(error: JwtError) -> Refused {
+fn to_rejection(error: JwtError) -> Refused {
     match error {
         JwtError::Expired => Refused::Expired,
         other => Refused::Invalid(other),

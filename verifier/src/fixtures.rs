@@ -16,15 +16,15 @@ pub(crate) const ISSUER: &str = "https://sessions.example.com";
 /// 2026-01-01T10:00:00Z.
 pub(crate) const NOW_SECONDS: u64 = 1_767_261_600;
 /// The ID of the node process in test heartbeats.
-const BOOT: &str = "boot-1";
+const BOOT_ID: &str = "boot-1";
 
 #[derive(Debug)]
-pub(crate) struct SetClock {
+pub(crate) struct ManualClock {
     boot_us: AtomicU64,
     wall_ms: AtomicU64,
 }
 
-impl SetClock {
+impl ManualClock {
     pub(crate) fn new() -> Arc<Self> {
         Arc::new(Self {
             boot_us: AtomicU64::new(1_000_000_000),
@@ -33,7 +33,7 @@ impl SetClock {
     }
 
     /// Advances both clocks.
-    pub(crate) fn pass_ms(&self, ms: u64) {
+    pub(crate) fn advance_ms(&self, ms: u64) {
         self.boot_us.fetch_add(ms * 1000, Ordering::SeqCst);
         self.wall_ms.fetch_add(ms, Ordering::SeqCst);
     }
@@ -43,7 +43,7 @@ impl SetClock {
     }
 }
 
-impl Clock for SetClock {
+impl Clock for ManualClock {
     fn boot_us(&self) -> u64 {
         self.boot_us.load(Ordering::SeqCst)
     }
@@ -73,10 +73,10 @@ pub(crate) fn settings() -> Settings {
 }
 
 /// Returns a heartbeat from a node whose boot clock matches the verifier's.
-pub(crate) fn beat(at: Reading, max_staleness_ms: u64) -> Beat {
+pub(crate) fn heartbeat(now: Reading, max_staleness_ms: u64) -> Beat {
     Beat {
-        boot: BOOT.to_owned(),
-        t_ms: at.boot_us / 1000,
+        boot: BOOT_ID.to_owned(),
+        t_ms: now.boot_us / 1000,
         staleness_ms: 0,
         max_staleness_ms,
         fresh: true,
@@ -84,14 +84,16 @@ pub(crate) fn beat(at: Reading, max_staleness_ms: u64) -> Beat {
 }
 
 /// Returns a lease that starts at `now`.
-pub(crate) fn lease(at: Reading, max_staleness_ms: u64) -> Lease {
+pub(crate) fn lease(now: Reading, max_staleness_ms: u64) -> Lease {
     let mut anchors = Anchors::default();
-    anchors.note(at, BOOT, at.boot_us / 1000);
-    anchors.gain(&beat(at, max_staleness_ms), at).unwrap()
+    anchors.note(now, BOOT_ID, now.boot_us / 1000);
+    anchors
+        .gain(&heartbeat(now, max_staleness_ms), now)
+        .unwrap()
 }
 
 /// Returns a core with one key and a 2-second lease.
-pub(crate) fn fresh_core(clock: &Arc<SetClock>, signer: &Signer, settings: Settings) -> Core {
+pub(crate) fn fresh_core(clock: &Arc<ManualClock>, signer: &Signer, settings: Settings) -> Core {
     let core = Core::new(settings, clock.clone());
     core.set_keys(Keys::from_jwks(jwks(&[signer]).as_bytes()).unwrap());
     core.renew(lease(core.reading(), 2_000));

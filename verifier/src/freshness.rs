@@ -27,7 +27,7 @@ pub const ANCHORS_MAX: usize = 16;
 #[derive(Clone, Debug)]
 struct Anchor {
     /// When the request was sent.
-    asked: Reading,
+    sent_at: Reading,
     /// The ID of the node process that responded.
     boot: Arc<str>,
     /// The node's boot clock in the response, rounded up.
@@ -55,13 +55,13 @@ pub struct Anchors(Vec<Anchor>);
 
 impl Anchors {
     /// Stores an anchor: a response that echoed the nonce of a request sent at `sent_at`.
-    pub fn note(&mut self, asked: Reading, boot: &str, t_ms: u64) {
-        self.0.retain(|it| it.is_young(asked));
+    pub fn note(&mut self, sent_at: Reading, boot: &str, t_ms: u64) {
+        self.0.retain(|anchor| anchor.is_recent(sent_at));
         if self.0.len() >= ANCHORS_MAX {
-            self.0.remove(self.least_missed());
+            self.0.remove(self.eviction_index());
         }
         self.0.push(Anchor {
-            asked,
+            sent_at,
             boot: boot.into(),
             t_ms,
         });
@@ -70,14 +70,16 @@ impl Anchors {
     /// Returns the index of the anchor whose neighbors are closest together. The oldest anchor is
     /// never chosen, because heartbeats delayed by a proxy need an old anchor while
     /// acknowledgements keep adding new ones.
-    fn least_missed(&self) -> usize {
-        let gap = |at: usize| {
-            self.0[at + 1]
-                .asked
+    fn eviction_index(&self) -> usize {
+        let gap = |index: usize| {
+            self.0[index + 1]
+                .sent_at
                 .boot_us
-                .saturating_sub(self.0[at - 1].asked.boot_us)
+                .saturating_sub(self.0[index - 1].sent_at.boot_us)
         };
-        (1..self.0.len() - 1).min_by_key(|at| gap(*at)).unwrap_or(0)
+        (1..self.0.len() - 1)
+            .min_by_key(|index| gap(*index))
+            .unwrap_or(0)
     }
 
     /// Returns the lease that a heartbeat grants, based on the best anchor. The anchor must come
@@ -85,51 +87,53 @@ impl Anchors {
     /// nothing, because the node's machine may have been paused in between without its boot clock
     /// advancing.
     #[must_use]
-    pub fn gain(&self, beat: &Beat, now: Reading) -> Option<Lease> {
-        if !beat.fresh {
+    pub fn gain(&self, heartbeat: &Beat, now: Reading) -> Option<Lease> {
+        if !heartbeat.fresh {
             return None;
         }
         let usable = self
             .0
             .iter()
-            .filter(|it| it.may_tie(beat) && it.is_young(now));
+            .filter(|anchor| anchor.is_usable_for(heartbeat) && anchor.is_recent(now));
         let as_of_us = usable
-            .filter_map(|it| it.as_of_us(beat))
+            .filter_map(|anchor| anchor.as_of_us(heartbeat))
             .max()?
             .min(now.boot_us);
-        let life_us = beat.max_staleness_ms.saturating_mul(1000);
+        let duration_us = heartbeat.max_staleness_ms.saturating_mul(1000);
         // Shorten the lease by the maximum drift, because the local clock may run slow.
-        let life_us = life_us - life_us.div_ceil(DRIFT_DIVISOR);
+        let duration_us = duration_us - duration_us.div_ceil(DRIFT_DIVISOR);
         Some(Lease {
             as_of_us,
-            until_us: as_of_us.saturating_add(life_us),
-            gained: now,
-            max_staleness_ms: beat.max_staleness_ms,
+            until_us: as_of_us.saturating_add(duration_us),
+            acquired_at: now,
+            max_staleness_ms: heartbeat.max_staleness_ms,
         })
     }
 }
 
 impl Anchor {
-    fn may_tie(&self, beat: &Beat) -> bool {
-        *self.boot == *beat.boot && self.t_ms <= beat.t_ms
+    fn is_usable_for(&self, heartbeat: &Beat) -> bool {
+        *self.boot == *heartbeat.boot && self.t_ms <= heartbeat.t_ms
     }
 
-    fn is_young(&self, now: Reading) -> bool {
-        self.asked.jumps == now.jumps
-            && now.boot_us.saturating_sub(self.asked.boot_us) <= ANCHOR_LIFE_US
+    fn is_recent(&self, now: Reading) -> bool {
+        self.sent_at.jumps == now.jumps
+            && now.boot_us.saturating_sub(self.sent_at.boot_us) <= ANCHOR_LIFE_US
     }
 
     /// Returns the local boot time at which the node was last up to date, or `None` if that time is
     /// out of range.
-    fn as_of_us(&self, beat: &Beat) -> Option<u64> {
-        let knew_ms = i64::try_from(beat.t_ms.checked_sub(beat.staleness_ms)?).ok()?;
-        let since_us = knew_ms
+    fn as_of_us(&self, heartbeat: &Beat) -> Option<u64> {
+        let up_to_date_ms =
+            i64::try_from(heartbeat.t_ms.checked_sub(heartbeat.staleness_ms)?).ok()?;
+        let since_anchor_us = up_to_date_ms
             .checked_sub(i64::try_from(self.t_ms).ok()?)?
             .checked_mul(1000)?;
-        let drift_us = i64::try_from(since_us.unsigned_abs().div_ceil(DRIFT_DIVISOR)).ok()?;
-        self.asked
+        let drift_us =
+            i64::try_from(since_anchor_us.unsigned_abs().div_ceil(DRIFT_DIVISOR)).ok()?;
+        self.sent_at
             .boot_us
-            .checked_add_signed(since_us.checked_sub(drift_us)?)
+            .checked_add_signed(since_anchor_us.checked_sub(drift_us)?)
     }
 }
 
@@ -140,7 +144,7 @@ pub struct Lease {
     /// microseconds.
     pub as_of_us: u64,
     until_us: u64,
-    gained: Reading,
+    acquired_at: Reading,
     /// The `max_staleness` in effect when the lease was acquired.
     max_staleness_ms: u64,
 }
@@ -165,7 +169,8 @@ impl Lease {
     /// Returns a proof of freshness if the lease is valid at `now`.
     #[must_use]
     pub fn check(&self, now: Reading) -> Option<Fresh> {
-        (self.gained.jumps == now.jumps && now.boot_us < self.until_us).then_some(Fresh { at: now })
+        (self.acquired_at.jumps == now.jumps && now.boot_us < self.until_us)
+            .then_some(Fresh { at: now })
     }
 
     /// Returns a proof of freshness if the lease is valid or expired less than `grace_us` ago. This
@@ -187,21 +192,23 @@ impl Lease {
     #[must_use]
     #[doc(hidden)]
     pub fn ended_for_us(&self, now: Reading) -> u64 {
-        if self.gained.jumps == now.jumps {
+        if self.acquired_at.jumps == now.jumps {
             return now.boot_us.saturating_sub(self.until_us);
         }
-        let by_wall = now
+        let wall_elapsed_us = now
             .wall_ms
-            .saturating_sub(self.gained.wall_ms)
+            .saturating_sub(self.acquired_at.wall_ms)
             .saturating_mul(1000);
-        now.boot_us.saturating_sub(self.gained.boot_us).max(by_wall)
+        now.boot_us
+            .saturating_sub(self.acquired_at.boot_us)
+            .max(wall_elapsed_us)
     }
 
     /// Returns the lease that lasts longer. A lease from before a wall clock jump is invalid, so it
     /// is never preferred.
     #[must_use]
     pub fn longer(self, other: Self) -> Self {
-        let rank = |it: &Self| (it.gained.jumps, it.until_us);
+        let rank = |lease: &Self| (lease.acquired_at.jumps, lease.until_us);
         if rank(&self) >= rank(&other) {
             self
         } else {
@@ -213,7 +220,7 @@ impl Lease {
     #[must_use]
     #[doc(hidden)]
     pub fn left_us(&self, now: Reading) -> u64 {
-        if self.gained.jumps == now.jumps {
+        if self.acquired_at.jumps == now.jumps {
             self.until_us.saturating_sub(now.boot_us)
         } else {
             0
@@ -239,7 +246,7 @@ impl Lease {
 mod tests {
     use super::*;
 
-    fn at(boot_us: u64) -> Reading {
+    fn reading(boot_us: u64) -> Reading {
         Reading {
             boot_us,
             wall_ms: 0,
@@ -247,7 +254,7 @@ mod tests {
         }
     }
 
-    fn beat(t_ms: u64, staleness_ms: u64) -> Beat {
+    fn heartbeat(t_ms: u64, staleness_ms: u64) -> Beat {
         Beat {
             boot: "b".into(),
             t_ms,
@@ -260,19 +267,22 @@ mod tests {
     #[test]
     fn lease_does_not_depend_on_arrival_time() {
         let mut anchors = Anchors::default();
-        anchors.note(at(1_000_000), "b", 70_000);
+        anchors.note(reading(1_000_000), "b", 70_000);
         // The lease starts 10 s after the anchor, minus drift, although the heartbeat arrives 1 s
         // later.
         let lease = anchors
-            .gain(&beat(80_050, 50), at(12_000_000))
-            .expect("a lease");
+            .gain(&heartbeat(80_050, 50), reading(12_000_000))
+            .expect("heartbeat should grant a lease");
         assert_eq!(lease.as_of_us, 1_000_000 + 10_000_000 - 10_000);
-        assert!(lease.check(at(12_987_999)).is_some() && lease.check(at(12_988_000)).is_none());
+        assert!(
+            lease.check(reading(12_987_999)).is_some()
+                && lease.check(reading(12_988_000)).is_none()
+        );
         assert!(
             lease
                 .check(Reading {
                     jumps: 1,
-                    ..at(12_000_000)
+                    ..reading(12_000_000)
                 })
                 .is_none()
         );
@@ -282,14 +292,16 @@ mod tests {
     fn delayed_heartbeat_still_finds_an_old_anchor() {
         let mut anchors = Anchors::default();
         for n in 0..400 {
-            anchors.note(at(1_000_000 + n * 250_000), "b", 70_000 + n * 250);
+            anchors.note(reading(1_000_000 + n * 250_000), "b", 70_000 + n * 250);
         }
         assert!(anchors.0.len() <= ANCHORS_MAX);
-        let now = at(1_000_000 + 400 * 250_000);
+        let now = reading(1_000_000 + 400 * 250_000);
         for held_ms in [0, 10_000, 30_000, 59_000] {
             assert!(
-                anchors.gain(&beat(170_000 - held_ms, 50), now).is_some(),
-                "a beat that was held for {held_ms} ms"
+                anchors
+                    .gain(&heartbeat(170_000 - held_ms, 50), now)
+                    .is_some(),
+                "heartbeat delayed by {held_ms} ms"
             );
         }
     }
@@ -299,37 +311,39 @@ mod tests {
         let mut anchors = Anchors::default();
         // While the heartbeat is buffered, the node's VM is paused for 10 s without its boot clock
         // advancing. The node responds to the request afterward.
-        let waiting = beat(70_000, 20);
-        anchors.note(at(10_000_000), "b", 70_005);
-        assert_eq!(anchors.gain(&waiting, at(10_001_000)), None);
+        let buffered = heartbeat(70_000, 20);
+        anchors.note(reading(10_000_000), "b", 70_005);
+        assert_eq!(anchors.gain(&buffered, reading(10_001_000)), None);
         assert!(
-            anchors.gain(&beat(70_005, 20), at(10_001_000)).is_some(),
-            "a hello is anchor and beat in one"
+            anchors
+                .gain(&heartbeat(70_005, 20), reading(10_001_000))
+                .is_some(),
+            "hello is both an anchor and a heartbeat"
         );
     }
 
     #[test]
     fn heartbeat_needs_a_valid_anchor() {
         let mut anchors = Anchors::default();
-        anchors.note(at(10_000_000), "b", 1_000);
-        let now = at(11_000_000);
-        assert!(anchors.gain(&beat(2_000, 0), now).is_some());
+        anchors.note(reading(10_000_000), "b", 1_000);
+        let now = reading(11_000_000);
+        assert!(anchors.gain(&heartbeat(2_000, 0), now).is_some());
         assert_eq!(
             anchors.gain(
                 &Beat {
                     fresh: false,
-                    ..beat(2_000, 0)
+                    ..heartbeat(2_000, 0)
                 },
                 now
             ),
             None,
-            "the node is not fresh itself"
+            "the node is stale"
         );
         assert_eq!(
             anchors.gain(
                 &Beat {
                     boot: "c".into(),
-                    ..beat(2_000, 0)
+                    ..heartbeat(2_000, 0)
                 },
                 now
             ),
@@ -337,169 +351,187 @@ mod tests {
             "another process"
         );
         assert_eq!(
-            anchors.gain(&beat(2_000, 0), Reading { jumps: 1, ..now }),
+            anchors.gain(&heartbeat(2_000, 0), Reading { jumps: 1, ..now }),
             None,
-            "the wall has jumped since we asked"
+            "the wall clock jumped after the request"
         );
         assert!(
-            anchors.gain(&beat(2_000, 0), at(130_000_000)).is_some(),
+            anchors
+                .gain(&heartbeat(2_000, 0), reading(130_000_000))
+                .is_some(),
             "two minutes old"
         );
         assert_eq!(
-            anchors.gain(&beat(2_000, 0), at(130_000_001)),
+            anchors.gain(&heartbeat(2_000, 0), reading(130_000_001)),
             None,
             "older than two minutes"
         );
         assert_eq!(
-            anchors.gain(&beat(2_000, 2_001), now),
+            anchors.gain(&heartbeat(2_000, 2_001), now),
             None,
-            "older than the clock of the node"
+            "staleness exceeds the node's uptime"
         );
         assert_eq!(
-            anchors.gain(&beat(u64::MAX, 0), now),
+            anchors.gain(&heartbeat(u64::MAX, 0), now),
             None,
-            "no clock shows that"
+            "timestamp out of range"
         );
     }
 
     /// The node was last up to date before it responded. Drift must still be subtracted.
     #[test]
-    fn knowledge_may_be_older_than_the_anchor() {
+    fn lease_can_start_before_the_anchor() {
         let mut anchors = Anchors::default();
-        anchors.note(at(10_000_000), "b", 5_000);
-        let lease = anchors.gain(&beat(5_000, 1_500), at(10_000_100)).unwrap();
+        anchors.note(reading(10_000_000), "b", 5_000);
+        let lease = anchors
+            .gain(&heartbeat(5_000, 1_500), reading(10_000_100))
+            .unwrap();
         assert_eq!(lease.as_of_us, 10_000_000 - 1_500_000 - 1_500);
-        assert_eq!(lease.age_us(at(10_000_100)), 1_501_600);
+        assert_eq!(lease.age_us(reading(10_000_100)), 1_501_600);
         let mut early = Anchors::default();
-        early.note(at(1_000), "b", 5_000);
+        early.note(reading(1_000), "b", 5_000);
         assert_eq!(
-            early.gain(&beat(5_000, 2), at(1_000)),
+            early.gain(&heartbeat(5_000, 2), reading(1_000)),
             None,
-            "before our clock began"
+            "the lease would start before boot"
         );
     }
 
     #[test]
-    fn the_best_anchor_counts() {
+    fn lease_uses_the_most_precise_anchor() {
         let mut anchors = Anchors::default();
         // The first response was slow, so it is a less precise anchor than the second.
-        anchors.note(at(1_000_000), "b", 4_000);
-        anchors.note(at(9_900_000), "b", 10_000);
-        let lease = anchors.gain(&beat(11_000, 0), at(12_000_000)).unwrap();
+        anchors.note(reading(1_000_000), "b", 4_000);
+        anchors.note(reading(9_900_000), "b", 10_000);
+        let lease = anchors
+            .gain(&heartbeat(11_000, 0), reading(12_000_000))
+            .unwrap();
         assert_eq!(lease.as_of_us, 9_900_000 + 1_000_000 - 1_000);
     }
 
     /// The node's clock runs fast.
     #[test]
-    fn lease_never_covers_the_future() {
+    fn lease_never_starts_in_the_future() {
         let mut anchors = Anchors::default();
-        anchors.note(at(10_000_000), "b", 1_000);
-        let lease = anchors.gain(&beat(60_000, 0), at(10_500_000)).unwrap();
+        anchors.note(reading(10_000_000), "b", 1_000);
+        let lease = anchors
+            .gain(&heartbeat(60_000, 0), reading(10_500_000))
+            .unwrap();
         assert_eq!(lease.as_of_us, 10_500_000);
     }
 
     #[test]
-    fn longer_lease_survives_a_changed_bound() {
+    fn lowering_max_staleness_does_not_shorten_existing_lease() {
         let mut anchors = Anchors::default();
-        anchors.note(at(10_000_000), "b", 1_000);
-        let gain = |t_ms, max_staleness_ms| {
+        anchors.note(reading(10_000_000), "b", 1_000);
+        let acquire = |t_ms, max_staleness_ms| {
             anchors
                 .gain(
                     &Beat {
                         max_staleness_ms,
-                        ..beat(t_ms, 0)
+                        ..heartbeat(t_ms, 0)
                     },
-                    at(12_000_000),
+                    reading(12_000_000),
                 )
                 .unwrap()
         };
-        let (long, lowered) = (gain(1_000, 10_000), gain(2_000, 2_000));
+        let (long, short) = (acquire(1_000, 10_000), acquire(2_000, 2_000));
         // A later heartbeat with a 2 s bound does not shorten the 10 s lease.
-        assert_eq!((long.longer(lowered), lowered.longer(long)), (long, long));
-        assert!(long.check(at(19_989_999)).is_some() && long.check(at(19_990_000)).is_none());
+        assert_eq!((long.longer(short), short.longer(long)), (long, long));
+        assert!(
+            long.check(reading(19_989_999)).is_some() && long.check(reading(19_990_000)).is_none()
+        );
         // The earlier 10 s bound does not extend the 2 s lease.
-        assert!(lowered.check(at(12_996_999)).is_some() && lowered.check(at(12_997_000)).is_none());
+        assert!(
+            short.check(reading(12_996_999)).is_some()
+                && short.check(reading(12_997_000)).is_none()
+        );
         // A wall clock jump invalidates even the longer lease.
-        let after = Anchors(vec![Anchor {
-            asked: Reading {
+        let new_anchors = Anchors(vec![Anchor {
+            sent_at: Reading {
                 jumps: 1,
-                ..at(10_000_000)
+                ..reading(10_000_000)
             },
             boot: "b".into(),
             t_ms: 1_000,
         }]);
-        let after = after
+        let after_jump = new_anchors
             .gain(
-                &beat(1_000, 0),
+                &heartbeat(1_000, 0),
                 Reading {
                     jumps: 1,
-                    ..at(10_000_000)
+                    ..reading(10_000_000)
                 },
             )
             .unwrap();
-        assert_eq!((long.longer(after), after.longer(long)), (after, after));
         assert_eq!(
-            (long.max_staleness_ms(), after.max_staleness_ms()),
+            (long.longer(after_jump), after_jump.longer(long)),
+            (after_jump, after_jump)
+        );
+        assert_eq!(
+            (long.max_staleness_ms(), after_jump.max_staleness_ms()),
             (10_000, 2_000)
         );
     }
 
     #[test]
-    fn ended_lease_uses_the_larger_elapsed_time() {
+    fn expired_lease_uses_the_larger_elapsed_time() {
         let mut anchors = Anchors::default();
-        anchors.note(at(10_000_000), "b", 1_000);
-        let lease = anchors.gain(&beat(1_000, 0), at(10_000_000)).unwrap();
-        assert_eq!(lease.ended_for_us(at(11_997_999)), 0);
-        assert_eq!(lease.ended_for_us(at(12_000_000)), 2_000);
+        anchors.note(reading(10_000_000), "b", 1_000);
+        let lease = anchors
+            .gain(&heartbeat(1_000, 0), reading(10_000_000))
+            .unwrap();
+        assert_eq!(lease.ended_for_us(reading(11_997_999)), 0);
+        assert_eq!(lease.ended_for_us(reading(12_000_000)), 2_000);
         assert!(
-            lease.check_within(at(12_000_000), 2_001).is_some()
-                && lease.check_within(at(12_000_000), 2_000).is_none()
+            lease.check_within(reading(12_000_000), 2_001).is_some()
+                && lease.check_within(reading(12_000_000), 2_000).is_none()
         );
-        assert!(lease.check_within(at(12_000_000), 0).is_none());
-        let jumped = |boot_us, wall_ms| Reading {
+        assert!(lease.check_within(reading(12_000_000), 0).is_none());
+        let after_jump = |boot_us, wall_ms| Reading {
             boot_us,
             wall_ms,
             jumps: 1,
         };
         assert_eq!(
-            lease.ended_for_us(jumped(10_001_000, 0)),
+            lease.ended_for_us(after_jump(10_001_000, 0)),
             1_000,
-            "it may have ended as soon as it was gained"
+            "the lease may have expired immediately"
         );
-        assert_eq!(lease.ended_for_us(jumped(10_001_000, 5_000)), 5_000_000);
+        assert_eq!(lease.ended_for_us(after_jump(10_001_000, 5_000)), 5_000_000);
     }
 
     proptest::proptest! {
         /// For any allowed drift and any message delay, a lease must not start after the node was
         /// last up to date, or last longer than `max_staleness` in true time.
         #[test]
-        fn no_lease_covers_or_lasts_too_much(
-            our_ppm in -500i64..=500, their_ppm in -500i64..=500,
-            asked in 1_000_000u64..50_000_000, answered_after in 0u64..10_000_000, beat_after in 0u64..100_000_000, read_after in 0u64..10_000_000,
+        fn lease_stays_within_bounds_under_drift_and_delay(
+            local_ppm in -500i64..=500, node_ppm in -500i64..=500,
+            sent_at in 1_000_000u64..50_000_000, response_delay in 0u64..10_000_000, heartbeat_delay in 0u64..100_000_000, read_delay in 0u64..10_000_000,
             staleness_us in 0u64..900_000, max_staleness_ms in 100u64..20_000,
         ) {
             // Converts true time to a drifting clock's time, in microseconds.
-            let shows = |ppm: i64, offset: u64, us: u64| offset + us.checked_add_signed(i64::try_from(us).unwrap() * ppm / 1_000_000).unwrap();
-            let (ours, theirs) = (|us| shows(our_ppm, 3_000_000, us), |us| shows(their_ppm, 900_000_000, us));
-            let answered = asked + answered_after;
-            let beaten = answered + beat_after;
-            let read = beaten + read_after;
-            let knew = beaten - staleness_us;
+            let clock_time = |ppm: i64, offset: u64, us: u64| offset + us.checked_add_signed(i64::try_from(us).unwrap() * ppm / 1_000_000).unwrap();
+            let (local_time, node_time) = (|us| clock_time(local_ppm, 3_000_000, us), |us| clock_time(node_ppm, 900_000_000, us));
+            let responded_at = sent_at + response_delay;
+            let heartbeat_at = responded_at + heartbeat_delay;
+            let read_at = heartbeat_at + read_delay;
+            let up_to_date_at = heartbeat_at - staleness_us;
             let mut anchors = Anchors::default();
-            anchors.note(at(ours(asked)), "b", theirs(answered).div_ceil(1000));
-            let beat = Beat {
+            anchors.note(reading(local_time(sent_at)), "b", node_time(responded_at).div_ceil(1000));
+            let heartbeat = Beat {
                 boot: "b".into(),
-                t_ms: theirs(beaten) / 1000,
+                t_ms: node_time(heartbeat_at) / 1000,
                 // The node measures with its own clock, which may run slow, so it adds the drift
                 // and rounds up.
                 staleness_ms: (staleness_us + staleness_us.div_ceil(DRIFT_DIVISOR)).div_ceil(1000),
                 max_staleness_ms,
                 fresh: true,
             };
-            if let Some(lease) = anchors.gain(&beat, at(ours(read))) {
-                proptest::prop_assert!(lease.as_of_us <= ours(knew) + 1, "{} {}", lease.as_of_us, ours(knew));
-                let bound = ours(knew + max_staleness_ms * 1000);
-                proptest::prop_assert!(lease.check(at(bound + 1)).is_none());
+            if let Some(lease) = anchors.gain(&heartbeat, reading(local_time(read_at))) {
+                proptest::prop_assert!(lease.as_of_us <= local_time(up_to_date_at) + 1, "{} {}", lease.as_of_us, local_time(up_to_date_at));
+                let bound = local_time(up_to_date_at + max_staleness_ms * 1000);
+                proptest::prop_assert!(lease.check(reading(bound + 1)).is_none());
             }
         }
     }

@@ -10,15 +10,15 @@ use std::sync::OnceLock;
 pub const KEYS_MAX: usize = 64;
 /// The maximum size of a JWKS.
 pub const JWKS_MAX_BYTES: usize = 256 * 1024;
-const DEPTH_MAX: usize = 6;
+const JWKS_DEPTH_MAX: usize = 6;
 /// The algorithms that Curfew signs with. Keys of other algorithms are skipped, so that a later
 /// release can add some.
 const ALGORITHMS: &[&str] = &["ES256", "RS256", "EdDSA"];
-const TYPES: &[&str] = &["EC", "RSA", "OKP"];
+const KEY_TYPES: &[&str] = &["EC", "RSA", "OKP"];
 /// The fields that describe a key. All of them are strings.
 const PARAMETERS: &[&str] = &["kty", "alg", "crv", "x", "y", "n", "e"];
 /// The fields that restrict how a key is used.
-const USES: [&str; 2] = ["use", "key_ops"];
+const USAGE_FIELDS: [&str; 2] = ["use", "key_ops"];
 
 /// Why a JWKS was rejected. An ambiguous set is rejected entirely, never used in part.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
@@ -56,12 +56,12 @@ pub enum KeysError {
 
 /// The public keys of a cluster, by `kid`.
 #[derive(Default)]
-pub struct Keys(Vec<KnownKey>);
+pub struct Keys(Vec<KeyEntry>);
 
-struct KnownKey {
+struct KeyEntry {
     kid: String,
     jwk: Jwk,
-    verifying: VerifyingKey,
+    verifying_key: VerifyingKey,
     /// The header of the first JWT verified with this key. All JWTs signed by a key have the same
     /// header, so it is parsed only once.
     header: OnceLock<Header>,
@@ -76,7 +76,7 @@ impl Keys {
         if bytes.len() > JWKS_MAX_BYTES {
             return Err(KeysError::TooLong);
         }
-        let mut set = jwt::object(bytes, DEPTH_MAX).map_err(KeysError::Json)?;
+        let mut set = jwt::object(bytes, JWKS_DEPTH_MAX).map_err(KeysError::Json)?;
         let Some(Value::Array(jwks)) = set.remove("keys") else {
             return Err(KeysError::NoKeys);
         };
@@ -84,18 +84,18 @@ impl Keys {
             return Err(KeysError::TooMany);
         }
         // Check the `kid` of skipped keys too.
-        let kids = jwks.iter().map(kid_of).collect::<Result<Vec<_>, _>>()?;
-        if let Some(twice) = kids
+        let kids = jwks.iter().map(parse_kid).collect::<Result<Vec<_>, _>>()?;
+        if let Some(duplicate) = kids
             .iter()
             .enumerate()
-            .find_map(|(at, kid)| kids[..at].contains(kid).then_some(kid))
+            .find_map(|(index, kid)| kids[..index].contains(kid).then_some(kid))
         {
-            return Err(KeysError::Twice(twice.clone()));
+            return Err(KeysError::Twice(duplicate.clone()));
         }
-        let keys: Vec<Option<KnownKey>> = kids
+        let keys: Vec<Option<KeyEntry>> = kids
             .into_iter()
             .zip(jwks)
-            .map(|(kid, jwk)| KnownKey::read(kid, jwk))
+            .map(|(kid, jwk)| KeyEntry::parse(kid, jwk))
             .collect::<Result<_, _>>()?;
         Ok(Self(keys.into_iter().flatten().collect()))
     }
@@ -106,11 +106,11 @@ impl Keys {
         self.0
             .iter()
             .find(|key| key.kid == kid)
-            .map(|key| &key.verifying)
+            .map(|key| &key.verifying_key)
     }
 
     /// Returns the cached header whose encoded form is `text`.
-    pub(crate) fn header(&self, text: &str) -> Option<&Header> {
+    pub(crate) fn cached_header(&self, text: &str) -> Option<&Header> {
         self.0
             .iter()
             .filter_map(|key| key.header.get())
@@ -118,9 +118,9 @@ impl Keys {
     }
 
     /// Caches the header of a JWT whose signature has been verified.
-    pub(crate) fn learn(&self, signed: &Jws<'_>) {
-        if let Some(key) = self.0.iter().find(|key| *signed.kid() == key.kid) {
-            key.header.get_or_init(|| signed.header().clone());
+    pub(crate) fn cache_header(&self, jws: &Jws<'_>) {
+        if let Some(key) = self.0.iter().find(|key| *jws.kid() == key.kid) {
+            key.header.get_or_init(|| jws.header().clone());
         }
     }
 
@@ -142,49 +142,52 @@ impl Keys {
     }
 }
 
-impl KnownKey {
+impl KeyEntry {
     /// Parses a key. Returns `None` if its type or algorithm is unsupported.
-    fn read(kid: String, mut jwk: Value) -> Result<Option<Self>, KeysError> {
+    fn parse(kid: String, mut jwk: Value) -> Result<Option<Self>, KeysError> {
         let (kty, alg) = (jwk["kty"].as_str(), jwk["alg"].as_str());
         if kty == Some("oct") {
             return Err(KeysError::Shared);
         }
-        if kty.is_some_and(|kty| !TYPES.contains(&kty))
+        if kty.is_some_and(|kty| !KEY_TYPES.contains(&kty))
             || alg.is_some_and(|alg| !ALGORITHMS.contains(&alg))
         {
             return Ok(None);
         }
-        let refused = |source| KeysError::Key {
+        let key_error = |source| KeysError::Key {
             kid: kid.clone(),
             source,
         };
         // `jsonwebtoken` treats null as a missing field, which would allow any use.
-        if USES.iter().any(|name| jwk.get(name) == Some(&Value::Null)) {
-            return Err(refused(JwkError::Use));
+        if USAGE_FIELDS
+            .iter()
+            .any(|name| jwk.get(name) == Some(&Value::Null))
+        {
+            return Err(key_error(JwkError::Use));
         }
         // Filter the fields, because `jsonwebtoken` validates some that we ignore and parses
         // `{"EC":null}` as `"EC"`.
-        if let Some(members) = jwk.as_object_mut() {
-            members.retain(|name, value| {
+        if let Some(fields) = jwk.as_object_mut() {
+            fields.retain(|name, value| {
                 let name = name.as_str();
-                USES.contains(&name) || (PARAMETERS.contains(&name) && value.is_string())
+                USAGE_FIELDS.contains(&name) || (PARAMETERS.contains(&name) && value.is_string())
             });
         }
-        let jwk: Jwk = serde_json::from_value(jwk).map_err(|_| refused(JwkError::Parameters))?;
-        let verifying = VerifyingKey::from_jwk(&jwk).map_err(refused)?;
+        let jwk: Jwk = serde_json::from_value(jwk).map_err(|_| key_error(JwkError::Parameters))?;
+        let verifying_key = VerifyingKey::from_jwk(&jwk).map_err(key_error)?;
         Ok(Some(Self {
             kid,
             jwk,
-            verifying,
+            verifying_key,
             header: OnceLock::new(),
         }))
     }
 }
 
-fn kid_of(jwk: &Value) -> Result<String, KeysError> {
+fn parse_kid(jwk: &Value) -> Result<String, KeysError> {
     jwk["kid"]
         .as_str()
-        .filter(|kid| jwt::is_kid(kid))
+        .filter(|kid| jwt::is_valid_kid(kid))
         .map(ToOwned::to_owned)
         .ok_or(KeysError::Kid)
 }
@@ -196,7 +199,7 @@ impl PartialEq for Keys {
                 .0
                 .iter()
                 .zip(&other.0)
-                .all(|(one, other)| one.kid == other.kid && one.jwk == other.jwk)
+                .all(|(a, b)| a.kid == b.kid && a.jwk == b.jwk)
     }
 }
 
@@ -212,13 +215,13 @@ mod tests {
     use crate::fixtures::{Signer, jwks};
     use serde_json::json;
 
-    fn with(signer: &Signer, name: &str, value: Value) -> Value {
+    fn jwk_with_field(signer: &Signer, name: &str, value: Value) -> Value {
         let mut jwk = signer.jwk.clone();
         jwk[name] = value;
         jwk
     }
 
-    fn read(keys: &[Value]) -> Result<Vec<String>, KeysError> {
+    fn parse_kids(keys: &[Value]) -> Result<Vec<String>, KeysError> {
         let set = json!({ "keys": keys }).to_string();
         Keys::from_jwks(set.as_bytes()).map(|keys| keys.kids().map(ToOwned::to_owned).collect())
     }
@@ -249,85 +252,112 @@ mod tests {
     }
 
     #[test]
-    fn ambiguous_key_set_is_refused() {
-        let (one, two) = (Signer::new("ES256", "k1"), Signer::new("ES256", "k2"));
-        let left_out =
+    fn ambiguous_key_set_is_rejected() {
+        let (first, second) = (Signer::new("ES256", "k1"), Signer::new("ES256", "k2"));
+        let unsupported_key =
             |kid: &str| json!({"kty": "AKP", "kid": kid, "alg": "ML-DSA-44", "pub": "AAAA"});
-        let key = |source| {
+        let key_error = |source| {
             Err(KeysError::Key {
                 kid: "k1".to_owned(),
                 source,
             })
         };
-        let table = [
+        let cases = [
             (
-                vec![one.jwk.clone(), with(&two, "kid", json!("k1"))],
+                vec![
+                    first.jwk.clone(),
+                    jwk_with_field(&second, "kid", json!("k1")),
+                ],
                 Err(KeysError::Twice("k1".to_owned())),
             ),
             (
-                vec![left_out("k1"), one.jwk.clone()],
+                vec![unsupported_key("k1"), first.jwk.clone()],
                 Err(KeysError::Twice("k1".to_owned())),
             ),
             (
-                vec![one.jwk.clone(), left_out("k1")],
+                vec![first.jwk.clone(), unsupported_key("k1")],
                 Err(KeysError::Twice("k1".to_owned())),
             ),
-            (vec![one.jwk.clone(), left_out("k 2")], Err(KeysError::Kid)),
-            (vec![with(&one, "kid", Value::Null)], Err(KeysError::Kid)),
-            (vec![with(&one, "kid", json!("../k"))], Err(KeysError::Kid)),
             (
-                vec![with(&one, "kid", json!("k".repeat(65)))],
+                vec![first.jwk.clone(), unsupported_key("k 2")],
+                Err(KeysError::Kid),
+            ),
+            (
+                vec![jwk_with_field(&first, "kid", Value::Null)],
+                Err(KeysError::Kid),
+            ),
+            (
+                vec![jwk_with_field(&first, "kid", json!("../k"))],
+                Err(KeysError::Kid),
+            ),
+            (
+                vec![jwk_with_field(&first, "kid", json!("k".repeat(65)))],
                 Err(KeysError::Kid),
             ),
             (
                 vec![json!({"kty": "oct", "kid": "k1", "alg": "HS256", "k": "AAAA"})],
                 Err(KeysError::Shared),
             ),
-            (vec![with(&one, "use", json!("enc"))], key(JwkError::Use)),
             (
-                vec![with(&one, "key_ops", json!(["sign"]))],
-                key(JwkError::Use),
+                vec![jwk_with_field(&first, "use", json!("enc"))],
+                key_error(JwkError::Use),
             ),
-            (vec![with(&one, "alg", Value::Null)], key(JwkError::Alg)),
-            (vec![with(&one, "alg", json!("RS256"))], key(JwkError::Alg)),
-            (vec![with(&one, "crv", json!("P-384"))], key(JwkError::Alg)),
             (
-                vec![with(&one, "x", json!("AA"))],
-                key(JwkError::Parameters),
+                vec![jwk_with_field(&first, "key_ops", json!(["sign"]))],
+                key_error(JwkError::Use),
             ),
-            (vec![with(&one, "x", json!(7))], key(JwkError::Alg)),
+            (
+                vec![jwk_with_field(&first, "alg", Value::Null)],
+                key_error(JwkError::Alg),
+            ),
+            (
+                vec![jwk_with_field(&first, "alg", json!("RS256"))],
+                key_error(JwkError::Alg),
+            ),
+            (
+                vec![jwk_with_field(&first, "crv", json!("P-384"))],
+                key_error(JwkError::Alg),
+            ),
+            (
+                vec![jwk_with_field(&first, "x", json!("AA"))],
+                key_error(JwkError::Parameters),
+            ),
+            (
+                vec![jwk_with_field(&first, "x", json!(7))],
+                key_error(JwkError::Alg),
+            ),
             (vec![json!([])], Err(KeysError::Kid)),
             (
                 (0..65)
-                    .map(|n| with(&one, "kid", json!(format!("k{n}"))))
+                    .map(|n| jwk_with_field(&first, "kid", json!(format!("k{n}"))))
                     .collect(),
                 Err(KeysError::TooMany),
             ),
         ];
-        for (keys, expected) in table {
-            assert_eq!(read(&keys), expected.map(|()| Vec::new()), "{keys:?}");
+        for (keys, expected) in cases {
+            assert_eq!(parse_kids(&keys), expected.map(|()| Vec::new()), "{keys:?}");
         }
-        let text = |bytes: &[u8]| Keys::from_jwks(bytes).unwrap_err();
-        assert_eq!(text(b"{}"), KeysError::NoKeys);
-        assert_eq!(text(br#"{"keys":{}}"#), KeysError::NoKeys);
+        let parse_error = |bytes: &[u8]| Keys::from_jwks(bytes).unwrap_err();
+        assert_eq!(parse_error(b"{}"), KeysError::NoKeys);
+        assert_eq!(parse_error(br#"{"keys":{}}"#), KeysError::NoKeys);
         assert_eq!(
-            text(br#"{"keys":[],"keys":[]}"#),
+            parse_error(br#"{"keys":[],"keys":[]}"#),
             KeysError::Json(JsonError::Duplicate)
         );
-        assert_eq!(text(b"[]"), KeysError::Json(JsonError::NotAnObject));
-        assert_eq!(text(&[b' '; JWKS_MAX_BYTES + 1]), KeysError::TooLong);
+        assert_eq!(parse_error(b"[]"), KeysError::Json(JsonError::NotAnObject));
+        assert_eq!(parse_error(&[b' '; JWKS_MAX_BYTES + 1]), KeysError::TooLong);
     }
 
     #[test]
-    fn key_of_unknown_kind_is_skipped() {
-        let one = Signer::new("ES256", "k1");
-        let others = [
+    fn unsupported_keys_are_skipped() {
+        let signer = Signer::new("ES256", "k1");
+        let unsupported = [
             json!({"kty": "AKP", "kid": "k2", "alg": "ML-DSA-44", "pub": "AAAA"}),
             json!({"kty": "OKP", "crv": "Ed25519", "kid": "k3", "alg": "Ed25519", "x": "AAAA"}),
             json!({"kty": "EC", "crv": "P-521", "kid": "k4", "alg": "ES512", "x": "AAAA", "y": "AAAA"}),
         ];
         assert_eq!(
-            read(&[&others[..], &[one.jwk]].concat()),
+            parse_kids(&[&unsupported[..], &[signer.jwk]].concat()),
             Ok(vec!["k1".to_owned()])
         );
     }

@@ -41,43 +41,43 @@ mod build_error;
 mod builder;
 mod client;
 pub mod clock;
-mod common;
 pub mod core;
-mod fact;
+mod events;
 pub mod feed;
 #[cfg(test)]
 mod fixtures;
 pub mod freshness;
-mod ids;
 pub mod jwt;
+mod key_refresh;
 mod keys;
 pub mod memory;
 pub mod middleware;
-mod refused;
+mod rejection;
 #[doc(hidden)]
 pub mod seen;
+mod session_id;
 mod settings;
+mod state;
 mod status;
-mod verified;
+mod verified_jwt;
 mod verifier;
-mod wanted;
 mod watch;
 
 pub use build_error::{BuildError, NODES_MAX};
 pub use builder::Builder;
 pub use client::Follower;
-// For Curfew's command line, which trusts the same certificates and explains the same errors.
+// Exported so that the Curfew CLI can load certificates and report TLS errors the same way.
 #[cfg(feature = "tls")]
 #[doc(hidden)]
 pub use client::{ca_certificates, tls_fault};
-pub use fact::{Fact, Loss, TlsFault};
+pub use events::{Fact, Loss, TlsFault};
 pub use freshness::DRIFT_PPM;
-pub use ids::SessionId;
 pub use keys::{JWKS_MAX_BYTES, KEYS_MAX, KeysError};
-pub use refused::Refused;
+pub use rejection::Refused;
+pub use session_id::SessionId;
 pub use settings::{LEEWAY_MAX, StaleMode};
 pub use status::{Status, Verdicts};
-pub use verified::Verified;
+pub use verified_jwt::Verified;
 pub use verifier::Verifier;
 pub use watch::{Ended, Reason, WATCHES_MAX, Watch};
 

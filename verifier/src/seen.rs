@@ -5,14 +5,14 @@
 //! nothing. A hash selects the set, and then the entire JWT is compared.
 
 use crate::jwt::{Claims, JWT_MAX_BYTES};
-use crate::memory::{Alive, Spread};
+use crate::memory::{CheckedGeneration, FastHashBuilder};
 use arc_swap::ArcSwapOption;
 use std::fmt;
 use std::hash::{BuildHasher as _, Hasher as _};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-const WAYS: usize = 4;
+const SLOTS_PER_SET: usize = 4;
 /// The number of trailing JWT bytes that are hashed, all of which are in the signature. Only
 /// verified JWTs are cached, so an attacker needs valid signatures to flood a set.
 const HASHED_BYTES: usize = 24;
@@ -26,29 +26,29 @@ pub trait Kept {
     fn priority(&self) -> u64;
 }
 
-pub(crate) struct Known {
+pub(crate) struct CachedJwt {
     /// The epoch of the [`Core`](crate::core::Core) when the JWT was verified.
     pub(crate) epoch: u64,
-    /// How many times the [`Memory`](crate::memory::Memory) had been cleared when the JWT was
-    /// verified.
-    pub(crate) clears: u64,
+    /// How many times the [`MemoryStorage`](crate::memory::Memory) had been cleared when the JWT
+    /// was verified.
+    pub(crate) clear_count: u64,
     /// The claims, which also hold the encoded JWT.
     pub(crate) claims: Claims,
-    pub(crate) alive: Alive,
+    pub(crate) last_lookup: CheckedGeneration,
 }
 
-impl Known {
-    pub(crate) fn new(epoch: u64, clears: u64, claims: Claims) -> Self {
+impl CachedJwt {
+    pub(crate) fn new(epoch: u64, clear_count: u64, claims: Claims) -> Self {
         Self {
             epoch,
-            clears,
+            clear_count,
             claims,
-            alive: Alive::default(),
+            last_lookup: CheckedGeneration::default(),
         }
     }
 }
 
-impl Kept for Known {
+impl Kept for CachedJwt {
     fn jwt(&self) -> &str {
         self.claims.all.jwt()
     }
@@ -62,22 +62,22 @@ impl Kept for Known {
 /// A set-associative cache of verified JWTs.
 pub struct Seen<T> {
     sets: Box<[Set<T>]>,
-    spread: Spread,
+    hash_builder: FastHashBuilder,
 }
 
 /// A group of slots that fills one CPU cache line.
 #[repr(align(64))]
 struct Set<T> {
-    places: [ArcSwapOption<T>; WAYS],
+    slots: [ArcSwapOption<T>; SLOTS_PER_SET],
     /// Each label packs the upper half of the entry's hash with its priority, or is 0 for an empty
     /// slot.
-    labels: [AtomicU64; WAYS],
+    labels: [AtomicU64; SLOTS_PER_SET],
 }
 
 impl<T> Default for Set<T> {
     fn default() -> Self {
         Self {
-            places: Default::default(),
+            slots: Default::default(),
             labels: Default::default(),
         }
     }
@@ -88,9 +88,9 @@ impl<T> Default for Set<T> {
 impl<T> Drop for Seen<T> {
     fn drop(&mut self) {
         let sets = std::mem::take(&mut self.sets).into_vec();
-        let places = sets.into_iter().flat_map(|set| set.places);
-        places
-            .filter(|place| place.load().is_none())
+        let slots = sets.into_iter().flat_map(|set| set.slots);
+        slots
+            .filter(|slot| slot.load().is_none())
             .for_each(std::mem::forget);
     }
 }
@@ -104,61 +104,72 @@ impl<T> fmt::Debug for Seen<T> {
 impl<T: Kept> Seen<T> {
     /// Creates a cache with `capacity` slots, rounded up to a power of two. Zero disables caching.
     #[must_use]
-    pub fn new(places: usize) -> Self {
-        let sets = if places == 0 {
+    pub fn new(capacity: usize) -> Self {
+        let sets = if capacity == 0 {
             0
         } else {
-            places.div_ceil(WAYS).next_power_of_two()
+            capacity.div_ceil(SLOTS_PER_SET).next_power_of_two()
         };
         Self {
             sets: (0..sets).map(|_| Set::default()).collect(),
-            spread: Spread::default(),
+            hash_builder: FastHashBuilder::default(),
         }
     }
 
     /// Looks up the entry for an encoded JWT.
-    pub fn find(&self, text: &str) -> Option<arc_swap::Guard<Option<Arc<T>>>> {
-        let hash = self.hash(text);
-        let set = self.set(hash)?;
-        let labelled = set
+    pub fn find(&self, jwt: &str) -> Option<arc_swap::Guard<Option<Arc<T>>>> {
+        let hash = self.hash(jwt);
+        let set = self.set_for_hash(hash)?;
+        let candidates = set
             .labels
             .iter()
-            .zip(&set.places)
+            .zip(&set.slots)
             .filter(|(label, _)| tag(label.load(Ordering::Acquire)) == tag(hash));
-        labelled
-            .map(|(_, place)| place.load())
-            .find(|known| known.as_ref().is_some_and(|known| known.jwt() == text))
+        candidates
+            .map(|(_, slot)| slot.load())
+            .find(|entry| entry.as_ref().is_some_and(|entry| entry.jwt() == jwt))
     }
 
     /// Stores a verified JWT.
-    pub fn put(&self, known: Arc<T>) {
-        let hash = self.hash(known.jwt());
-        let Some(set) = self.set(hash) else { return };
-        let same = |place: &usize| tag(set.labels[*place].load(Ordering::Relaxed)) == tag(hash);
+    pub fn put(&self, entry: Arc<T>) {
+        let hash = self.hash(entry.jwt());
+        let Some(set) = self.set_for_hash(hash) else {
+            return;
+        };
+        let has_same_tag =
+            |slot: &usize| tag(set.labels[*slot].load(Ordering::Relaxed)) == tag(hash);
         // Start at a different slot for each hash. Otherwise, among entries with the same priority,
         // the first one would always be replaced.
         let first = (hash >> 40) as usize;
-        let lowest = || {
-            (first..first + WAYS)
-                .map(|place| place % WAYS)
-                .min_by_key(|place| priority(set.labels[*place].load(Ordering::Relaxed)))
+        let lowest_priority_slot = || {
+            (first..first + SLOTS_PER_SET)
+                .map(|slot| slot % SLOTS_PER_SET)
+                .min_by_key(|slot| priority(set.labels[*slot].load(Ordering::Relaxed)))
         };
-        let Some(place) = (0..WAYS).find(same).or_else(lowest) else {
+        let Some(slot) = (0..SLOTS_PER_SET)
+            .find(has_same_tag)
+            .or_else(lowest_priority_slot)
+        else {
             return;
         };
-        let label = tag(hash) | u64::from(u32::try_from(known.priority()).unwrap_or(u32::MAX));
-        set.places[place].store(Some(known));
-        set.labels[place].store(label, Ordering::Release);
+        let label = tag(hash) | u64::from(u32::try_from(entry.priority()).unwrap_or(u32::MAX));
+        set.slots[slot].store(Some(entry));
+        set.labels[slot].store(label, Ordering::Release);
     }
 
     /// Removes the entries with a priority below `min_priority` from one shard.
-    pub fn sweep_part(&self, part: usize, of: usize, least: u64) {
-        for set in self.sets.iter().skip(part % of).step_by(of) {
-            for (label, place) in set.labels.iter().zip(&set.places) {
-                let found = label.load(Ordering::Relaxed);
-                if found != 0 && priority(found) < least {
+    pub fn sweep_part(&self, shard: usize, shard_count: usize, min_priority: u64) {
+        for set in self
+            .sets
+            .iter()
+            .skip(shard % shard_count)
+            .step_by(shard_count)
+        {
+            for (label, slot) in set.labels.iter().zip(&set.slots) {
+                let value = label.load(Ordering::Relaxed);
+                if value != 0 && priority(value) < min_priority {
                     label.store(0, Ordering::Relaxed);
-                    place.store(None);
+                    slot.store(None);
                 }
             }
         }
@@ -176,14 +187,14 @@ impl<T: Kept> Seen<T> {
             .count()
     }
 
-    fn set(&self, hash: u64) -> Option<&Set<T>> {
+    fn set_for_hash(&self, hash: u64) -> Option<&Set<T>> {
         let mask = self.sets.len().checked_sub(1)?;
         self.sets.get(hash as usize & mask)
     }
 
-    fn hash(&self, text: &str) -> u64 {
-        let bytes = text.as_bytes();
-        let mut hasher = self.spread.build_hasher();
+    fn hash(&self, jwt: &str) -> u64 {
+        let bytes = jwt.as_bytes();
+        let mut hasher = self.hash_builder.build_hasher();
         hasher.write(&bytes[bytes.len().saturating_sub(HASHED_BYTES)..]);
         hasher.finish() | (1 << 63)
     }
@@ -200,7 +211,7 @@ fn priority(label: u64) -> u64 {
 
 const _: () = assert!(
     JWT_MAX_BYTES <= 8192,
-    "what is kept of one JWT is bounded by its length"
+    "the JWT size limit bounds the size of a cache entry"
 );
 
 #[cfg(test)]
@@ -210,7 +221,7 @@ mod tests {
     use crate::jwt::AllClaims;
     use proptest::prelude::*;
 
-    fn known(text: &str, expires_at: u64) -> Arc<Known> {
+    fn new_entry(jwt: &str, expires_at: u64) -> Arc<CachedJwt> {
         let claims = Claims {
             session_id: SessionId([0; 16]),
             user_id: "u".into(),
@@ -219,87 +230,91 @@ mod tests {
             issued_at: 0,
             not_before: None,
             expires_at,
-            jwt_id: text.into(),
+            jwt_id: jwt.into(),
             audience: std::iter::empty().collect(),
-            all: AllClaims::from_decoded(text.as_bytes().to_vec(), 0).unwrap(),
+            all: AllClaims::from_decoded(jwt.as_bytes().to_vec(), 0).unwrap(),
         };
-        Arc::new(Known::new(0, 0, claims))
+        Arc::new(CachedJwt::new(0, 0, claims))
     }
 
-    fn found(seen: &Seen<Known>, text: &str) -> Option<String> {
-        seen.find(text)
+    fn lookup(cache: &Seen<CachedJwt>, jwt: &str) -> Option<String> {
+        cache
+            .find(jwt)
             .as_deref()?
             .as_ref()
-            .map(|known| known.claims.jwt_id.to_string())
+            .map(|entry| entry.claims.jwt_id.to_string())
     }
 
     #[test]
-    fn the_whole_text_is_compared() {
-        let seen = Seen::new(64);
+    fn lookup_compares_the_entire_jwt() {
+        let cache = Seen::new(64);
         let tail = "x".repeat(HASHED_BYTES);
-        let [one, other] = ["a", "b"].map(|head| format!("{head}.{tail}"));
-        seen.put(known(&one, 10));
+        let [first, second] = ["a", "b"].map(|head| format!("{head}.{tail}"));
+        cache.put(new_entry(&first, 10));
         assert_eq!(
             (
-                found(&seen, &one),
-                found(&seen, &other),
-                found(&seen, &tail)
+                lookup(&cache, &first),
+                lookup(&cache, &second),
+                lookup(&cache, &tail)
             ),
-            (Some(one.clone()), None, None)
+            (Some(first.clone()), None, None)
         );
-        seen.put(known(&other, 10));
+        cache.put(new_entry(&second, 10));
         assert_eq!(
-            (found(&seen, &one), found(&seen, &other)),
-            (None, Some(other)),
-            "of two that end alike one is kept"
+            (lookup(&cache, &first), lookup(&cache, &second)),
+            (None, Some(second)),
+            "a JWT replaces one with the same suffix"
         );
     }
 
     #[test]
-    fn full_set_replaces_the_lowest_priority() {
-        let seen = Seen::new(WAYS);
+    fn full_set_evicts_lowest_priority_entry() {
+        let cache = Seen::new(SLOTS_PER_SET);
         for n in [50, 20, 40, 30, 60] {
-            seen.put(known(&format!("jwt-{n}"), n));
+            cache.put(new_entry(&format!("jwt-{n}"), n));
         }
-        let kept: Vec<u64> = [20, 30, 40, 50, 60]
+        let retained: Vec<u64> = [20, 30, 40, 50, 60]
             .into_iter()
-            .filter(|n| found(&seen, &format!("jwt-{n}")).is_some())
+            .filter(|n| lookup(&cache, &format!("jwt-{n}")).is_some())
             .collect();
-        assert_eq!((kept, seen.len()), (vec![30, 40, 50, 60], WAYS));
-        seen.sweep_part(0, 1, 40);
-        assert_eq!((found(&seen, "jwt-30"), seen.len()), (None, 3));
-        assert!(found(&seen, "jwt-40").is_some());
-        seen.clear();
-        assert_eq!((found(&seen, "jwt-60"), seen.len()), (None, 0));
+        assert_eq!(
+            (retained, cache.len()),
+            (vec![30, 40, 50, 60], SLOTS_PER_SET)
+        );
+        cache.sweep_part(0, 1, 40);
+        assert_eq!((lookup(&cache, "jwt-30"), cache.len()), (None, 3));
+        assert!(lookup(&cache, "jwt-40").is_some());
+        cache.clear();
+        assert_eq!((lookup(&cache, "jwt-60"), cache.len()), (None, 0));
     }
 
     #[test]
     fn dropped_cache_frees_its_entries() {
-        let (seen, entry) = (Seen::new(64), known("jwt", 10));
-        seen.put(entry.clone());
-        drop(seen);
+        let (cache, entry) = (Seen::new(64), new_entry("jwt", 10));
+        cache.put(entry.clone());
+        drop(cache);
         assert_eq!(Arc::strong_count(&entry), 1);
     }
 
     #[test]
     fn cache_without_slots_stores_nothing() {
-        let seen = Seen::new(0);
-        seen.put(known("jwt", 10));
-        assert_eq!((found(&seen, "jwt"), seen.len()), (None, 0));
+        let cache = Seen::new(0);
+        cache.put(new_entry("jwt", 10));
+        assert_eq!((lookup(&cache, "jwt"), cache.len()), (None, 0));
     }
 
     proptest! {
         #[test]
-        fn lookup_finds_only_its_own_text(texts in prop::collection::vec("[ab]{0,6}", 0..40), places in 0usize..16) {
-            let seen = Seen::new(places);
+        fn lookup_never_returns_a_different_jwt(texts in prop::collection::vec("[ab]{0,6}", 0..40), capacity in 0usize..16) {
+            let cache = Seen::new(capacity);
             for (n, text) in texts.iter().enumerate() {
-                seen.put(known(text, n as u64));
+                cache.put(new_entry(text, n as u64));
                 for text in &texts {
-                    prop_assert!(found(&seen, text).is_none_or(|it| it == *text));
+                    prop_assert!(lookup(&cache, text).is_none_or(|hit| hit == *text));
                 }
-                prop_assert!(places == 0 || found(&seen, text).is_some(), "the newest is there");
+                prop_assert!(capacity == 0 || lookup(&cache, text).is_some(), "the newest entry should be cached");
             }
-            prop_assert!(seen.len() <= places.div_ceil(WAYS).next_power_of_two() * WAYS);
+            prop_assert!(cache.len() <= capacity.div_ceil(SLOTS_PER_SET).next_power_of_two() * SLOTS_PER_SET);
         }
     }
 }

@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 /// Verdict counters are sharded across cache lines to avoid contention.
-const TALLIES: usize = 16;
+const SHARD_COUNT: usize = 16;
 
 /// The status of a verifier.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
@@ -52,9 +52,9 @@ pub struct Status {
 pub struct Verdicts {
     /// Accepted by the verifier or by a node.
     pub accepted: u64,
-    /// Rejected for any reason other than [`Refused::Stale`](crate::Refused::Stale).
+    /// Rejected for any reason other than [`Rejected::Stale`](crate::Refused::Stale).
     pub refused: u64,
-    /// Rejected with [`Refused::Stale`](crate::Refused::Stale).
+    /// Rejected with [`Rejected::Stale`](crate::Refused::Stale).
     pub stale: u64,
     /// The number of JWTs that were checked with a node. The other counters also include them.
     pub asked: u64,
@@ -62,8 +62,8 @@ pub struct Verdicts {
 
 /// The part of the status that the follower writes.
 #[derive(Default)]
-pub(crate) struct StatusBoard {
-    shown: Mutex<StatusSnapshot>,
+pub(crate) struct FeedStatus {
+    snapshot: Mutex<StatusSnapshot>,
     pub(crate) revoked: AtomicU64,
     pub(crate) acknowledged: AtomicU64,
     pub(crate) streams: AtomicU64,
@@ -79,74 +79,76 @@ pub(crate) struct StatusSnapshot {
     pub(crate) position: Option<Position>,
 }
 
-impl StatusBoard {
-    pub(crate) fn shown(&self) -> StatusSnapshot {
+impl FeedStatus {
+    pub(crate) fn snapshot(&self) -> StatusSnapshot {
         self.lock().clone()
     }
 
-    pub(crate) fn show(&self, change: impl FnOnce(&mut StatusSnapshot)) {
+    pub(crate) fn update(&self, change: impl FnOnce(&mut StatusSnapshot)) {
         change(&mut self.lock());
     }
 
-    pub(crate) fn count(counter: &AtomicU64, more: usize) {
-        counter.fetch_add(u64::try_from(more).unwrap_or(u64::MAX), Ordering::Relaxed);
+    pub(crate) fn increment(counter: &AtomicU64, amount: usize) {
+        counter.fetch_add(u64::try_from(amount).unwrap_or(u64::MAX), Ordering::Relaxed);
     }
 
     fn lock(&self) -> MutexGuard<'_, StatusSnapshot> {
-        self.shown.lock().unwrap_or_else(PoisonError::into_inner)
+        self.snapshot.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum CountedVerdict {
+pub(crate) enum VerdictKind {
     Accepted,
-    Refused,
+    Rejected,
     Stale,
 }
 
 /// Counts verification results. It is fast enough for a million updates per second.
 #[derive(Default)]
-pub(crate) struct Tally([CounterLine; TALLIES]);
+pub(crate) struct VerdictCounters([CounterShard; SHARD_COUNT]);
 
 /// One shard of the counters, aligned to avoid false sharing.
 #[derive(Default)]
 #[repr(align(128))]
-struct CounterLine {
+struct CounterShard {
     verdicts: [AtomicU64; 3],
-    asked: AtomicU64,
+    remote_checks: AtomicU64,
 }
 
-impl Tally {
-    pub(crate) fn count(&self, verdict: CountedVerdict) {
-        self.line().verdicts[verdict as usize].fetch_add(1, Ordering::Relaxed);
+impl VerdictCounters {
+    pub(crate) fn record(&self, verdict: VerdictKind) {
+        self.local_shard().verdicts[verdict as usize].fetch_add(1, Ordering::Relaxed);
     }
 
-    pub(crate) fn count_asked(&self) {
-        self.line().asked.fetch_add(1, Ordering::Relaxed);
+    pub(crate) fn record_remote_check(&self) {
+        self.local_shard()
+            .remote_checks
+            .fetch_add(1, Ordering::Relaxed);
     }
 
     pub(crate) fn verdicts(&self) -> Verdicts {
-        let sum = |of: fn(&CounterLine) -> &AtomicU64| {
+        let sum = |counter: fn(&CounterShard) -> &AtomicU64| {
             self.0
                 .iter()
-                .map(|line| of(line).load(Ordering::Relaxed))
+                .map(|shard| counter(shard).load(Ordering::Relaxed))
                 .sum()
         };
         Verdicts {
-            accepted: sum(|line| &line.verdicts[CountedVerdict::Accepted as usize]),
-            refused: sum(|line| &line.verdicts[CountedVerdict::Refused as usize]),
-            stale: sum(|line| &line.verdicts[CountedVerdict::Stale as usize]),
-            asked: sum(|line| &line.asked),
+            accepted: sum(|shard| &shard.verdicts[VerdictKind::Accepted as usize]),
+            refused: sum(|shard| &shard.verdicts[VerdictKind::Rejected as usize]),
+            stale: sum(|shard| &shard.verdicts[VerdictKind::Stale as usize]),
+            asked: sum(|shard| &shard.remote_checks),
         }
     }
 
-    fn line(&self) -> &CounterLine {
-        static THREADS: AtomicUsize = AtomicUsize::new(0);
+    fn local_shard(&self) -> &CounterShard {
+        static THREAD_COUNT: AtomicUsize = AtomicUsize::new(0);
         thread_local! {
-            static MINE: usize = THREADS.fetch_add(1, Ordering::Relaxed) % TALLIES;
+            static SHARD_INDEX: usize = THREAD_COUNT.fetch_add(1, Ordering::Relaxed) % SHARD_COUNT;
         }
         // The thread-local may already be destroyed if the thread is exiting.
-        &self.0[MINE.try_with(|mine| *mine).unwrap_or(0)]
+        &self.0[SHARD_INDEX.try_with(|index| *index).unwrap_or(0)]
     }
 }
 
@@ -155,23 +157,23 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_verdict_of_every_thread_is_counted() {
-        let tally = Tally::default();
+    fn verdicts_from_all_threads_are_counted() {
+        let counters = VerdictCounters::default();
         std::thread::scope(|scope| {
-            for _ in 0..TALLIES + 3 {
+            for _ in 0..SHARD_COUNT + 3 {
                 scope.spawn(|| {
                     for _ in 0..1_000 {
-                        tally.count(CountedVerdict::Accepted);
+                        counters.record(VerdictKind::Accepted);
                     }
-                    tally.count(CountedVerdict::Refused);
-                    tally.count(CountedVerdict::Stale);
-                    tally.count_asked();
+                    counters.record(VerdictKind::Rejected);
+                    counters.record(VerdictKind::Stale);
+                    counters.record_remote_check();
                 });
             }
         });
-        let threads = TALLIES as u64 + 3;
+        let threads = SHARD_COUNT as u64 + 3;
         assert_eq!(
-            tally.verdicts(),
+            counters.verdicts(),
             Verdicts {
                 accepted: threads * 1_000,
                 refused: threads,

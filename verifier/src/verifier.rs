@@ -1,8 +1,8 @@
 //! The verifier's public interface.
 
-use crate::client::FollowerLink;
-use crate::common::Common;
-use crate::status::{CountedVerdict, Status};
+use crate::client::FollowerHandle;
+use crate::state::VerifierState;
+use crate::status::{Status, VerdictKind};
 use crate::watch::Watch;
 use crate::{Refused, Verified};
 use std::fmt;
@@ -11,16 +11,16 @@ use std::sync::Arc;
 /// Verifies a cluster's JWTs. Clones share the same state, and the feed follower stops when the
 /// last clone is dropped.
 #[derive(Clone)]
-pub struct Verifier(Arc<Held>);
+pub struct Verifier(Arc<Inner>);
 
-struct Held {
-    common: Arc<Common>,
-    follower: FollowerLink,
+struct Inner {
+    state: Arc<VerifierState>,
+    follower: FollowerHandle,
 }
 
 impl Verifier {
-    pub(crate) fn new(common: Arc<Common>, follower: FollowerLink) -> Self {
-        Self(Arc::new(Held { common, follower }))
+    pub(crate) fn new(state: Arc<VerifierState>, follower: FollowerHandle) -> Self {
+        Self(Arc::new(Inner { state, follower }))
     }
 
     /// Verifies a JWT without a network request and without waiting. The exception is
@@ -31,12 +31,12 @@ impl Verifier {
     /// # Errors
     /// See [`Refused`].
     pub fn verify(&self, jwt: &str) -> Result<Verified, Refused> {
-        let verdict = self.0.common.evaluate(jwt);
-        self.counted(match (verdict, &self.0.follower.asks) {
-            (Err(stale @ Refused::Stale { .. }), Some(asks)) => {
-                asks.ask(&self.0.common, jwt, stale)
+        let result = self.0.state.verify(jwt);
+        self.record_result(match (result, &self.0.follower.remote_checker) {
+            (Err(stale @ Refused::Stale { .. }), Some(checker)) => {
+                checker.check_blocking(&self.0.state, jwt, stale)
             }
-            (verdict, _) => verdict,
+            (result, _) => result,
         })
     }
 
@@ -47,12 +47,12 @@ impl Verifier {
     /// # Errors
     /// See [`Refused`].
     pub async fn verify_async(&self, jwt: &str) -> Result<Verified, Refused> {
-        let verdict = self.0.common.verdict(jwt).await;
-        self.counted(match (verdict, &self.0.follower.asks) {
-            (Err(stale @ Refused::Stale { .. }), Some(asks)) => {
-                asks.ask_async(&self.0.common, jwt, stale).await
+        let result = self.0.state.verify_async(jwt).await;
+        self.record_result(match (result, &self.0.follower.remote_checker) {
+            (Err(stale @ Refused::Stale { .. }), Some(checker)) => {
+                checker.check_async(&self.0.state, jwt, stale).await
             }
-            (verdict, _) => verdict,
+            (result, _) => result,
         })
     }
 
@@ -76,25 +76,25 @@ impl Verifier {
     /// revocations are cutoffs, and a session ID identifies neither the user nor when the session
     /// was created.
     pub fn watch(&self, verified: &Verified) -> Watch {
-        self.0.common.watches.watch(verified, &self.0.common.core)
+        self.0.state.watches.watch(verified, &self.0.state.core)
     }
 
     /// The current status of the verifier.
     #[must_use]
     pub fn status(&self) -> Status {
-        self.0.common.status()
+        self.0.state.status()
     }
 
-    fn counted(&self, verdict: Result<Verified, Refused>) -> Result<Verified, Refused> {
-        self.0.common.tally.count(match &verdict {
-            Ok(_) => CountedVerdict::Accepted,
-            Err(Refused::Stale { .. }) => CountedVerdict::Stale,
-            Err(refused) => {
-                self.0.common.say_why(refused);
-                CountedVerdict::Refused
+    fn record_result(&self, result: Result<Verified, Refused>) -> Result<Verified, Refused> {
+        self.0.state.counters.record(match &result {
+            Ok(_) => VerdictKind::Accepted,
+            Err(Refused::Stale { .. }) => VerdictKind::Stale,
+            Err(rejection) => {
+                self.0.state.report_jwt_rejection(rejection);
+                VerdictKind::Rejected
             }
         });
-        verdict
+        result
     }
 }
 

@@ -45,8 +45,8 @@ pub enum Reason {
 }
 
 impl From<Ending> for Reason {
-    fn from(ending: Ending) -> Self {
-        match ending {
+    fn from(scope: Ending) -> Self {
+        match scope {
             Ending::Session => Self::Session,
             Ending::User => Self::User,
             Ending::All => Self::All,
@@ -65,10 +65,10 @@ pub struct Ended {
 /// A watch on one accepted JWT. Drop it to end the watch.
 #[must_use = "dropping a watch cancels it"]
 pub struct Watch {
-    heard: oneshot::Receiver<Reason>,
+    receiver: oneshot::Receiver<Reason>,
     /// The result, saved so that later calls can return it again.
     ended: Option<Ended>,
-    _place: Option<WatchHandle>,
+    _handle: Option<WatchHandle>,
 }
 
 impl Watch {
@@ -78,14 +78,14 @@ impl Watch {
         if let Some(ended) = self.ended {
             return ended;
         }
-        let reason = (&mut self.heard).await.unwrap_or(Reason::Stopped);
+        let reason = (&mut self.receiver).await.unwrap_or(Reason::Stopped);
         *self.ended.insert(Ended { reason })
     }
 
     /// Returns the result if the watch has ended, without waiting.
     pub fn has_ended(&mut self) -> Option<Ended> {
         if self.ended.is_none() {
-            self.ended = match self.heard.try_recv() {
+            self.ended = match self.receiver.try_recv() {
                 Ok(reason) => Some(Ended { reason }),
                 Err(oneshot::error::TryRecvError::Closed) => Some(Ended {
                     reason: Reason::Stopped,
@@ -96,11 +96,11 @@ impl Watch {
         self.ended
     }
 
-    fn over(reason: Reason) -> Self {
+    fn already_ended(reason: Reason) -> Self {
         Self {
-            heard: oneshot::channel().1,
+            receiver: oneshot::channel().1,
             ended: Some(Ended { reason }),
-            _place: None,
+            _handle: None,
         }
     }
 }
@@ -119,12 +119,12 @@ pub(crate) struct Watches(Mutex<WatchList>);
 
 #[derive(Default)]
 struct WatchList {
-    next: u64,
+    next_id: u64,
     /// Whether the follower has stopped.
     stopped: bool,
-    watched: HashMap<u64, WatchEntry>,
-    of_session: HashMap<SessionId, HashSet<u64>>,
-    of_user: HashMap<Arc<str>, HashSet<u64>>,
+    entries: HashMap<u64, WatchEntry>,
+    by_session: HashMap<SessionId, HashSet<u64>>,
+    by_user: HashMap<Arc<str>, HashSet<u64>>,
 }
 
 struct WatchEntry {
@@ -134,133 +134,135 @@ struct WatchEntry {
     kid: String,
     /// Seconds since the epoch.
     expires_at: u64,
-    tell: oneshot::Sender<Reason>,
+    sender: oneshot::Sender<Reason>,
 }
 
 /// Unregisters a watch when dropped.
 struct WatchHandle {
     watches: Arc<Watches>,
-    number: u64,
+    id: u64,
 }
 
 impl Drop for WatchHandle {
     fn drop(&mut self) {
-        self.watches.lock().take(self.number);
+        self.watches.lock().remove(self.id);
     }
 }
 
 impl Watches {
     pub(crate) fn watch(self: &Arc<Self>, verified: &Verified, core: &Core) -> Watch {
-        let watch = match self.enter(verified) {
+        let watch = match self.register(verified) {
             Ok(watch) => watch,
-            Err(reason) => return Watch::over(reason),
+            Err(reason) => return Watch::already_ended(reason),
         };
         // Look up revocations only after registering the watch, so that a concurrent revocation
         // cannot be missed.
-        if verified.0.clears != core.memory().clears() {
-            return Watch::over(Reason::AnotherCluster);
+        if verified.0.clear_count != core.memory().clear_count() {
+            return Watch::already_ended(Reason::AnotherCluster);
         }
         match core.memory().knows(verified.claims()) {
-            Some(ending) => Watch::over(ending.into()),
+            Some(scope) => Watch::already_ended(scope.into()),
             // Check expiration after the lookup, because a revocation that the lookup did not find
             // may have just been deleted.
-            None if core.has_expired(verified.claims()) => Watch::over(Reason::Gap),
+            None if core.has_expired(verified.claims()) => Watch::already_ended(Reason::Gap),
             None => watch,
         }
     }
 
-    fn enter(self: &Arc<Self>, verified: &Verified) -> Result<Watch, Reason> {
+    fn register(self: &Arc<Self>, verified: &Verified) -> Result<Watch, Reason> {
         let claims = verified.claims();
         let mut inner = self.lock();
         if inner.stopped {
             return Err(Reason::Stopped);
         }
-        if inner.watched.len() >= WATCHES_MAX {
+        if inner.entries.len() >= WATCHES_MAX {
             return Err(Reason::TooManyWatches);
         }
-        let (tell, heard) = oneshot::channel();
-        let number = inner.next;
-        inner.next += 1;
+        let (sender, receiver) = oneshot::channel();
+        let id = inner.next_id;
+        inner.next_id += 1;
         let user_id = inner
-            .of_user
+            .by_user
             .get_key_value(claims.user_id.as_str())
             .map_or_else(
                 || claims.user_id.as_str().into(),
-                |(known, _)| known.clone(),
+                |(existing, _)| existing.clone(),
             );
         inner
-            .of_session
+            .by_session
             .entry(claims.session_id)
             .or_default()
-            .insert(number);
-        inner
-            .of_user
-            .entry(user_id.clone())
-            .or_default()
-            .insert(number);
+            .insert(id);
+        inner.by_user.entry(user_id.clone()).or_default().insert(id);
         let (session_id, rev, kid, expires_at) = (
             claims.session_id,
             claims.rev,
             claims.kid.to_string(),
             claims.expires_at,
         );
-        inner.watched.insert(
-            number,
+        inner.entries.insert(
+            id,
             WatchEntry {
                 session_id,
                 user_id,
                 rev,
                 kid,
                 expires_at,
-                tell,
+                sender,
             },
         );
         drop(inner);
         Ok(Watch {
-            heard,
+            receiver,
             ended: None,
-            _place: Some(WatchHandle {
+            _handle: Some(WatchHandle {
                 watches: self.clone(),
-                number,
+                id,
             }),
         })
     }
 
     /// Ends the watches affected by `revocation`, which must already be stored.
-    pub(crate) fn revoked(&self, revocation: &Revocation) {
+    pub(crate) fn end_revoked(&self, revocation: &Revocation) {
         let mut inner = self.lock();
         match &revocation.scope {
-            Scope::Session(id) => inner.end(
+            Scope::Session(id) => inner.end_matching(
                 Reason::Session,
-                |it| numbers(it.of_session.get(id)),
+                |list| collect_ids(list.by_session.get(id)),
                 |_| true,
             ),
             Scope::User {
                 user_id,
                 rev_below,
                 except,
-            } => inner.end(
+            } => inner.end_matching(
                 Reason::User,
-                |it| numbers(it.of_user.get(user_id.as_str())),
-                |it| it.rev < *rev_below && Some(it.session_id) != *except,
+                |list| collect_ids(list.by_user.get(user_id.as_str())),
+                |entry| entry.rev < *rev_below && Some(entry.session_id) != *except,
             ),
             Scope::All { rev_below } => {
-                inner.end(Reason::All, WatchList::numbers, |it| it.rev < *rev_below)
+                inner.end_matching(Reason::All, WatchList::all_ids, |entry| {
+                    entry.rev < *rev_below
+                })
             }
-            Scope::Key { kid } => inner.end(Reason::Key, WatchList::numbers, |it| it.kid == *kid),
+            Scope::Key { kid } => {
+                inner.end_matching(Reason::Key, WatchList::all_ids, |entry| entry.kid == *kid)
+            }
         }
     }
 
     pub(crate) fn end_all(&self, reason: Reason) {
-        self.lock().end(reason, WatchList::numbers, |_| true);
+        self.lock()
+            .end_matching(reason, WatchList::all_ids, |_| true);
     }
 
     /// Ends the watches whose JWTs have expired by `now_ms`. This is needed after a gap in the
     /// feed, because the revocation list only covers JWTs that may still be valid.
-    pub(crate) fn gap(&self, now_ms: u64) {
-        self.lock().end(Reason::Gap, WatchList::numbers, |it| {
-            it.expires_at.saturating_mul(1000) <= now_ms
-        });
+    pub(crate) fn end_expired(&self, now_ms: u64) {
+        self.lock()
+            .end_matching(Reason::Gap, WatchList::all_ids, |entry| {
+                entry.expires_at.saturating_mul(1000) <= now_ms
+            });
     }
 
     /// Ends all current and future watches.
@@ -270,7 +272,7 @@ impl Watches {
     }
 
     pub(crate) fn len(&self) -> usize {
-        self.lock().watched.len()
+        self.lock().entries.len()
     }
 
     fn lock(&self) -> MutexGuard<'_, WatchList> {
@@ -279,43 +281,43 @@ impl Watches {
 }
 
 impl WatchList {
-    fn numbers(&self) -> Vec<u64> {
-        self.watched.keys().copied().collect()
+    fn all_ids(&self) -> Vec<u64> {
+        self.entries.keys().copied().collect()
     }
 
-    fn end(
+    fn end_matching(
         &mut self,
         reason: Reason,
-        which: impl FnOnce(&Self) -> Vec<u64>,
-        ends: impl Fn(&WatchEntry) -> bool,
+        candidates: impl FnOnce(&Self) -> Vec<u64>,
+        should_end: impl Fn(&WatchEntry) -> bool,
     ) {
-        for number in which(self) {
-            if self.watched.get(&number).is_some_and(&ends)
-                && let Some(watched) = self.take(number)
+        for id in candidates(self) {
+            if self.entries.get(&id).is_some_and(&should_end)
+                && let Some(entry) = self.remove(id)
             {
                 // An error means that the watch was dropped.
-                let _ = watched.tell.send(reason);
+                let _ = entry.sender.send(reason);
             }
         }
     }
 
-    fn take(&mut self, number: u64) -> Option<WatchEntry> {
-        let watched = self.watched.remove(&number)?;
-        strike(&mut self.of_session, watched.session_id, number);
-        strike(&mut self.of_user, watched.user_id.clone(), number);
-        Some(watched)
+    fn remove(&mut self, id: u64) -> Option<WatchEntry> {
+        let entry = self.entries.remove(&id)?;
+        remove_from_index(&mut self.by_session, entry.session_id, id);
+        remove_from_index(&mut self.by_user, entry.user_id.clone(), id);
+        Some(entry)
     }
 }
 
-fn numbers(of: Option<&HashSet<u64>>) -> Vec<u64> {
-    of.map_or_else(Vec::new, |of| of.iter().copied().collect())
+fn collect_ids(ids: Option<&HashSet<u64>>) -> Vec<u64> {
+    ids.map_or_else(Vec::new, |ids| ids.iter().copied().collect())
 }
 
-fn strike<K: Hash + Eq>(index: &mut HashMap<K, HashSet<u64>>, key: K, number: u64) {
-    if let Entry::Occupied(mut found) = index.entry(key) {
-        found.get_mut().remove(&number);
-        if found.get().is_empty() {
-            found.remove();
+fn remove_from_index<K: Hash + Eq>(index: &mut HashMap<K, HashSet<u64>>, key: K, id: u64) {
+    if let Entry::Occupied(mut entry) = index.entry(key) {
+        entry.get_mut().remove(&id);
+        if entry.get().is_empty() {
+            entry.remove();
         }
     }
 }
@@ -323,10 +325,10 @@ fn strike<K: Hash + Eq>(index: &mut HashMap<K, HashSet<u64>>, key: K, number: u6
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::fixtures::{SetClock, Signer, claims, fresh_core, session, settings};
+    use crate::fixtures::{ManualClock, Signer, claims, fresh_core, session, settings};
 
     struct WatchScenario {
-        clock: Arc<SetClock>,
+        clock: Arc<ManualClock>,
         core: Core,
         signer: Signer,
         watches: Arc<Watches>,
@@ -334,7 +336,7 @@ mod tests {
 
     impl WatchScenario {
         fn new() -> Self {
-            let (clock, signer) = (SetClock::new(), Signer::new("ES256", "k1"));
+            let (clock, signer) = (ManualClock::new(), Signer::new("ES256", "k1"));
             Self {
                 core: fresh_core(&clock, &signer, settings()),
                 clock,
@@ -360,53 +362,56 @@ mod tests {
             self.core
                 .remember(std::slice::from_ref(&revocation), self.core.reading())
                 .unwrap();
-            self.watches.revoked(&revocation);
+            self.watches.end_revoked(&revocation);
         }
     }
 
-    fn reason(watch: &mut Watch) -> Option<Reason> {
+    fn end_reason(watch: &mut Watch) -> Option<Reason> {
         watch.has_ended().map(|ended| ended.reason)
     }
 
     #[test]
-    fn each_scope_ends_only_what_it_covers() {
+    fn revocation_ends_only_watches_in_its_scope() {
         let scenario = WatchScenario::new();
-        let (mut one, mut spared, mut later, mut other) = (
+        let (mut target, mut exempt, mut newer, mut other_user) = (
             scenario.watch(1, "ada", 5),
             scenario.watch(2, "ada", 5),
             scenario.watch(3, "ada", 9),
             scenario.watch(4, "eve", 5),
         );
-        let mut twice = scenario.watch(1, "ada", 5);
+        let mut duplicate = scenario.watch(1, "ada", 5);
         scenario.revoke(Scope::User {
             user_id: "ada".to_owned(),
             rev_below: 8,
             except: Some(session(2)),
         });
         assert_eq!(
-            (reason(&mut one), reason(&mut twice)),
+            (end_reason(&mut target), end_reason(&mut duplicate)),
             (Some(Reason::User), Some(Reason::User))
         );
-        assert_eq!([&mut spared, &mut later, &mut other].map(reason), [None; 3]);
+        assert_eq!(
+            [&mut exempt, &mut newer, &mut other_user].map(end_reason),
+            [None; 3]
+        );
         scenario.revoke(Scope::Session(session(2)));
         scenario.revoke(Scope::All { rev_below: 6 });
         assert_eq!(
-            [&mut spared, &mut later, &mut other].map(reason),
+            [&mut exempt, &mut newer, &mut other_user].map(end_reason),
             [Some(Reason::Session), None, Some(Reason::All)]
         );
         scenario.revoke(Scope::Key {
             kid: "k1".to_owned(),
         });
         assert_eq!(
-            (reason(&mut later), reason(&mut one)),
+            (end_reason(&mut newer), end_reason(&mut target)),
             (Some(Reason::Key), Some(Reason::User)),
-            "what has ended stays ended"
+            "an ended watch keeps its reason"
         );
         assert_eq!(scenario.watches.len(), 0);
     }
 
     #[test]
-    fn watch_after_a_revocation_ends_at_once() {
+    fn watch_on_revoked_jwt_ends_immediately() {
         let scenario = WatchScenario::new();
         let verified = scenario
             .core
@@ -414,35 +419,35 @@ mod tests {
             .unwrap();
         scenario.revoke(Scope::Session(session(1)));
         assert_eq!(
-            reason(&mut scenario.watches.watch(&verified, &scenario.core)),
+            end_reason(&mut scenario.watches.watch(&verified, &scenario.core)),
             Some(Reason::Session)
         );
         assert_eq!(scenario.watches.len(), 0);
     }
 
     #[test]
-    fn expired_jwt_is_not_watched() {
+    fn watch_on_expired_jwt_ends_immediately() {
         let scenario = WatchScenario::new();
         let verified = scenario
             .core
             .verify(&scenario.signer.jwt(&claims(session(1), "ada", 5)))
             .unwrap();
-        scenario.clock.pass_ms(304_999);
+        scenario.clock.advance_ms(304_999);
         assert_eq!(
-            reason(&mut scenario.watches.watch(&verified, &scenario.core)),
+            end_reason(&mut scenario.watches.watch(&verified, &scenario.core)),
             None,
-            "it would be accepted now"
+            "the JWT is still within the leeway"
         );
-        scenario.clock.pass_ms(1);
+        scenario.clock.advance_ms(1);
         assert_eq!(
-            reason(&mut scenario.watches.watch(&verified, &scenario.core)),
+            end_reason(&mut scenario.watches.watch(&verified, &scenario.core)),
             Some(Reason::Gap)
         );
         assert_eq!(scenario.watches.len(), 0);
     }
 
     #[test]
-    fn jwt_of_a_former_cluster_is_not_watched() {
+    fn watch_on_jwt_from_previous_cluster_ends_immediately() {
         let scenario = WatchScenario::new();
         let verified = scenario
             .core
@@ -450,30 +455,30 @@ mod tests {
             .unwrap();
         scenario.core.clear();
         assert_eq!(
-            reason(&mut scenario.watches.watch(&verified, &scenario.core)),
+            end_reason(&mut scenario.watches.watch(&verified, &scenario.core)),
             Some(Reason::AnotherCluster)
         );
         assert_eq!(scenario.watches.len(), 0);
     }
 
     #[test]
-    fn gap_ends_watches_of_expired_jwts() {
+    fn feed_gap_ends_watches_on_expired_jwts() {
         let scenario = WatchScenario::new();
         let mut watch = scenario.watch(1, "ada", 5);
-        let ends_ms = (crate::fixtures::NOW_SECONDS + 300) * 1000;
-        scenario.watches.gap(ends_ms - 1);
+        let expires_at_ms = (crate::fixtures::NOW_SECONDS + 300) * 1000;
+        scenario.watches.end_expired(expires_at_ms - 1);
         assert_eq!(
-            reason(&mut watch),
+            end_reason(&mut watch),
             None,
-            "were it revoked, the list would tell"
+            "the list still covers an unexpired JWT"
         );
-        scenario.watches.gap(ends_ms);
-        assert_eq!(reason(&mut watch), Some(Reason::Gap));
+        scenario.watches.end_expired(expires_at_ms);
+        assert_eq!(end_reason(&mut watch), Some(Reason::Gap));
     }
 
     /// One user may have nearly all watches. Ending them must not take quadratic time.
     #[test]
-    fn many_watches_of_one_user_end_together() {
+    fn revocation_ends_many_watches_for_one_user() {
         let scenario = WatchScenario::new();
         let verified = scenario
             .core
@@ -483,20 +488,20 @@ mod tests {
             .map(|_| scenario.watches.watch(&verified, &scenario.core))
             .collect();
         assert_eq!(
-            reason(&mut scenario.watches.watch(&verified, &scenario.core)),
+            end_reason(&mut scenario.watches.watch(&verified, &scenario.core)),
             Some(Reason::TooManyWatches)
         );
         scenario.revoke(Scope::Session(session(1)));
         assert!(
             watches
                 .iter_mut()
-                .all(|watch| reason(watch) == Some(Reason::Session))
+                .all(|watch| end_reason(watch) == Some(Reason::Session))
         );
         assert_eq!(scenario.watches.len(), 0);
     }
 
     #[test]
-    fn dropped_watch_leaves_nothing_behind() {
+    fn dropping_a_watch_unregisters_it() {
         let scenario = WatchScenario::new();
         let watches: Vec<Watch> = (0..100)
             .map(|byte| scenario.watch(byte, "ada", 5))
@@ -505,19 +510,19 @@ mod tests {
         drop(watches);
         let inner = scenario.watches.lock();
         assert!(
-            inner.watched.is_empty() && inner.of_session.is_empty() && inner.of_user.is_empty()
+            inner.entries.is_empty() && inner.by_session.is_empty() && inner.by_user.is_empty()
         );
     }
 
     #[test]
-    fn end_of_the_follower_ends_all_watches() {
+    fn stopping_the_follower_ends_all_watches() {
         let scenario = WatchScenario::new();
-        let mut before = scenario.watch(1, "ada", 5);
+        let mut existing = scenario.watch(1, "ada", 5);
         scenario.watches.stop();
         assert_eq!(
             [
-                reason(&mut before),
-                reason(&mut scenario.watch(2, "ada", 5))
+                end_reason(&mut existing),
+                end_reason(&mut scenario.watch(2, "ada", 5))
             ],
             [Some(Reason::Stopped); 2]
         );

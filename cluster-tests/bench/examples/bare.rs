@@ -24,7 +24,7 @@ struct AuthenticateBody {
 }
 
 #[derive(Clone)]
-struct Like {
+struct CannedResponse {
     headers: Vec<(HeaderName, HeaderValue)>,
     body: Value,
 }
@@ -35,30 +35,33 @@ async fn main() -> Result<()> {
     let [listen, file] = arguments.as_slice() else {
         return Err(Error::other("usage: bare ADDRESS FILE"));
     };
-    let like = Like::read(&std::fs::read_to_string(file)?)
+    let canned = CannedResponse::parse(&std::fs::read_to_string(file)?)
         .ok_or_else(|| Error::other("the file contains no HTTP response with JSON"))?;
     let app = move || {
         App::new()
-            .app_data(web::Data::new(like.clone()))
-            .default_service(web::post().to(answer))
+            .app_data(web::Data::new(canned.clone()))
+            .default_service(web::post().to(respond))
     };
     HttpServer::new(app).bind(listen)?.run().await
 }
 
-async fn answer(ask: web::Json<AuthenticateBody>, like: web::Data<Like>) -> HttpResponse {
-    if ask.session_token.is_none() && ask.session_jwt.is_none() {
+async fn respond(
+    request: web::Json<AuthenticateBody>,
+    canned: web::Data<CannedResponse>,
+) -> HttpResponse {
+    if request.session_token.is_none() && request.session_jwt.is_none() {
         return HttpResponse::BadRequest().finish();
     }
     let mut response = HttpResponse::Ok();
-    for (name, value) in &like.headers {
+    for (name, value) in &canned.headers {
         response.insert_header((name.clone(), value.clone()));
     }
-    response.json(&like.body)
+    response.json(&canned.body)
 }
 
-impl Like {
+impl CannedResponse {
     /// Parses an HTTP response, dropping the headers that actix-web adds automatically.
-    fn read(text: &str) -> Option<Self> {
+    fn parse(text: &str) -> Option<Self> {
         let (head, body) = text.split_once("\r\n\r\n")?;
         let headers = head.lines().skip(1).filter_map(|line| {
             let (name, value) = line.split_once(':')?;
@@ -67,9 +70,9 @@ impl Like {
                 HeaderValue::from_str(value.trim()).ok()?,
             ))
         });
-        let by_itself = [CONTENT_TYPE.as_str(), "content-length", "date"];
+        let automatic_headers = [CONTENT_TYPE.as_str(), "content-length", "date"];
         let headers = headers
-            .filter(|(name, _)| !by_itself.contains(&name.as_str()))
+            .filter(|(name, _)| !automatic_headers.contains(&name.as_str()))
             .collect();
         Some(Self {
             headers,

@@ -7,11 +7,11 @@ use std::error::Error;
 use std::path::Path;
 use std::process::ExitCode;
 
-const USAGE: u8 = 2;
+const EXIT_USAGE: u8 = 2;
 
 fn main() -> ExitCode {
     let first_argument = std::env::args_os().nth(1);
-    let outcome = if first_argument.is_some_and(|it| it == fleet::PROCESS_ARGUMENT) {
+    let outcome = if first_argument.is_some_and(|argument| argument == fleet::PROCESS_ARGUMENT) {
         fleet::serve().map(|()| ExitCode::SUCCESS)
     } else {
         run(&BenchOptions::parse())
@@ -23,24 +23,24 @@ fn main() -> ExitCode {
 }
 
 fn run(options: &BenchOptions) -> Result<ExitCode, Box<dyn Error>> {
-    if let Err(why) = check(options) {
-        eprintln!("error: {why}");
-        return Ok(ExitCode::from(USAGE));
+    if let Err(error) = check_preconditions(options) {
+        eprintln!("error: {error}");
+        return Ok(ExitCode::from(EXIT_USAGE));
     }
-    watchdog::watch(options.bound());
+    watchdog::spawn(options.timeout());
     let report = cluster_bench::measure(options);
-    write(&report, options.json.as_deref())?;
+    write_report(&report, options.json.as_deref())?;
     Ok(ExitCode::from(u8::from(report.has_failed())))
 }
 
-fn check(options: &BenchOptions) -> Result<(), String> {
-    if !watchdog::leads_its_group() {
+fn check_preconditions(options: &BenchOptions) -> Result<(), String> {
+    if !watchdog::is_process_group_leader() {
         return Err("start it by scripts/bench, which ends all that is started here".to_owned());
     }
     if !options.node.is_file() {
         return Err(format!("--node {} is not a file", options.node.display()));
     }
-    disk::kind(&options.dir)?.durable()?;
+    disk::detect_file_system(&options.dir)?.check_durable()?;
     match options.json.as_deref() {
         Some(file) if file != "-" => std::fs::write(file, "{}\n")
             .map_err(|error| format!("--json {} cannot be written: {error}", file.display())),
@@ -48,7 +48,7 @@ fn check(options: &BenchOptions) -> Result<(), String> {
     }
 }
 
-fn write(report: &BenchReport, json_file: Option<&Path>) -> Result<(), Box<dyn Error>> {
+fn write_report(report: &BenchReport, json_file: Option<&Path>) -> Result<(), Box<dyn Error>> {
     let json = serde_json::to_string_pretty(report)? + "\n";
     match json_file {
         Some(file) if file == "-" => {

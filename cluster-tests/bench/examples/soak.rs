@@ -7,21 +7,22 @@ use cluster_bench::watchdog;
 use cluster_tests::cluster::{ClusterPlan, TestCluster};
 use std::process::ExitCode;
 
-const USAGE: u8 = 2;
+const EXIT_USAGE: u8 = 2;
 
 fn main() -> ExitCode {
     let options = SoakOptions::parse();
-    if let Err(why) = check(&options) {
-        eprintln!("error: {why}");
-        return ExitCode::from(USAGE);
+    if let Err(error) = check_preconditions(&options) {
+        eprintln!("error: {error}");
+        return ExitCode::from(EXIT_USAGE);
     }
-    watchdog::watch(options.bound());
+    watchdog::spawn(options.timeout());
     // The harness prints the reason and then panics when it cannot continue.
     let passed = std::panic::catch_unwind(|| {
         let plan = ClusterPlan::new("soak", soak::NODES)
             .production_timers()
             .redis(&[]);
-        let cluster = TestCluster::formed_as(plan.released(&options.node).under(&options.dir));
+        let cluster =
+            TestCluster::launch_with(plan.release_binary(&options.node).parent_dir(&options.dir));
         let report = soak::run(&cluster, &options);
         print!("{report}");
         // Skip the cluster's destructor, which would read all of its data. The script handles
@@ -37,14 +38,14 @@ fn main() -> ExitCode {
     }
 }
 
-fn check(options: &SoakOptions) -> Result<(), String> {
-    if !watchdog::leads_its_group() {
+fn check_preconditions(options: &SoakOptions) -> Result<(), String> {
+    if !watchdog::is_process_group_leader() {
         return Err("start it by scripts/soak, which ends all that is started here".to_owned());
     }
     if !options.node.is_file() {
         return Err(format!("--node {} is not a file", options.node.display()));
     }
-    disk::kind(&options.dir)?.durable()?;
+    disk::detect_file_system(&options.dir)?.check_durable()?;
     options.json.as_ref().map_or(Ok(()), |file| {
         std::fs::write(file, "{}\n")
             .map_err(|error| format!("--json {} cannot be written: {error}", file.display()))

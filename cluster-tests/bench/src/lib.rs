@@ -13,32 +13,32 @@
 
 #![forbid(unsafe_code)]
 
-mod crowd;
+mod benchmarks;
+mod child_process;
+pub(crate) mod cluster;
 pub mod fleet;
-mod full_node;
-mod line;
 pub mod machine;
-pub(crate) mod nodes;
 mod options;
+mod parallel;
 mod peers;
-mod program;
+mod poll;
+mod populated_node;
 pub(crate) mod progress;
-mod readable;
 mod report;
+mod report_line;
 pub(crate) mod requests;
 pub mod revocations;
 mod rounds;
-mod rows;
 mod session_store;
 pub mod soak;
-pub(crate) mod spread;
+pub(crate) mod stats;
 pub mod watchdog;
 mod wrk;
 
+pub use benchmarks::measure;
 pub use options::BenchOptions;
 pub use report::BenchReport;
-pub use requests::backdated;
-pub use rows::measure;
+pub use requests::backdate_token;
 
 use serde::Serialize;
 use std::fmt;
@@ -46,34 +46,34 @@ use std::fmt;
 /// The reason that a benchmark produced no result.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "snake_case")]
-pub enum NoFigure {
+pub enum BenchError {
     /// A required program is not installed.
     Skipped(String),
     Failed(String),
 }
 
-impl NoFigure {
-    fn because(why: impl Into<String>) -> Self {
-        Self::Failed(why.into())
+impl BenchError {
+    fn failed(reason: impl Into<String>) -> Self {
+        Self::Failed(reason.into())
     }
 }
 
-impl fmt::Display for NoFigure {
+impl fmt::Display for BenchError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Skipped(why) => write!(f, "skipped: {why}"),
-            Self::Failed(why) => write!(f, "failed: {why}"),
+            Self::Skipped(reason) => write!(f, "skipped: {reason}"),
+            Self::Failed(reason) => write!(f, "failed: {reason}"),
         }
     }
 }
 
-impl From<std::io::Error> for NoFigure {
+impl From<std::io::Error> for BenchError {
     fn from(error: std::io::Error) -> Self {
         Self::Failed(error.to_string())
     }
 }
 
-impl From<serde_json::Error> for NoFigure {
+impl From<serde_json::Error> for BenchError {
     fn from(error: serde_json::Error) -> Self {
         Self::Failed(format!("unexpected JSON: {error}"))
     }

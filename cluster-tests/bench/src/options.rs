@@ -9,7 +9,7 @@ use std::time::Duration;
 /// The rows, in the order of the run and of the table.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum, Serialize)]
 #[serde(rename_all = "kebab-case")]
-pub(crate) enum Row {
+pub(crate) enum Benchmark {
     Authenticate,
     Restart,
     Memory,
@@ -34,7 +34,7 @@ pub(crate) enum Row {
 #[command(override_usage = "scripts/bench [OPTIONS]")]
 pub struct BenchOptions {
     #[arg(long, value_delimiter = ',', value_name = "ROWS")]
-    only: Vec<Row>,
+    only: Vec<Benchmark>,
     #[arg(long)]
     pub(crate) quick: bool,
     #[arg(long, value_parser = value_parser!(u64).range(1..=100))]
@@ -60,14 +60,15 @@ pub struct BenchOptions {
 
 impl BenchOptions {
     #[must_use]
-    pub fn bound(&self) -> Duration {
+    pub fn timeout(&self) -> Duration {
         Duration::from_secs(900 + self.rounds() * 400 + self.sessions() / 1_000)
     }
 
-    pub(crate) fn rows(&self) -> Vec<Row> {
-        let is_wanted = |row: &Row| self.only.is_empty() || self.only.contains(row);
-        let all = Row::value_variants().iter().copied();
-        all.filter(is_wanted).collect()
+    pub(crate) fn benchmarks(&self) -> Vec<Benchmark> {
+        let is_selected =
+            |benchmark: &Benchmark| self.only.is_empty() || self.only.contains(benchmark);
+        let all = Benchmark::value_variants().iter().copied();
+        all.filter(is_selected).collect()
     }
 
     pub(crate) fn rounds(&self) -> u64 {
@@ -84,7 +85,7 @@ impl BenchOptions {
     }
 }
 
-impl fmt::Display for Row {
+impl fmt::Display for Benchmark {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let value = self.to_possible_value().expect("no row is hidden");
         f.write_str(value.get_name())
@@ -93,9 +94,9 @@ impl fmt::Display for Row {
 
 #[cfg(test)]
 impl BenchOptions {
-    pub(crate) fn with(arguments: &[&str]) -> Result<Self, clap::Error> {
-        let of_script = ["bench", "--dir", "/data", "--node", "/built/curfew"];
-        Self::try_parse_from(of_script.iter().chain(arguments))
+    pub(crate) fn from_args(arguments: &[&str]) -> Result<Self, clap::Error> {
+        let script_args = ["bench", "--dir", "/data", "--node", "/built/curfew"];
+        Self::try_parse_from(script_args.iter().chain(arguments))
     }
 }
 
@@ -104,27 +105,30 @@ mod tests {
     use super::*;
 
     #[test]
-    fn rows_run_once_in_the_order_of_the_table() {
-        let rows = |arguments| BenchOptions::with(arguments).unwrap().rows();
-        assert_eq!(rows(&[]), Row::value_variants());
+    fn selected_benchmarks_are_sorted_and_deduplicated() {
+        let benchmarks = |arguments| BenchOptions::from_args(arguments).unwrap().benchmarks();
+        assert_eq!(benchmarks(&[]), Benchmark::value_variants());
         assert_eq!(
-            rows(&["--only", "verifier-failover,login,login"]),
-            [Row::Login, Row::VerifierFailover]
+            benchmarks(&["--only", "verifier-failover,login,login"]),
+            [Benchmark::Login, Benchmark::VerifierFailover]
         );
     }
 
     #[test]
-    fn given_options_override_the_defaults() {
+    fn explicit_options_override_defaults() {
         let options =
-            BenchOptions::with(&["--quick", "--rounds", "7", "--node", "/other"]).unwrap();
+            BenchOptions::from_args(&["--quick", "--rounds", "7", "--node", "/other"]).unwrap();
         assert_eq!((options.rounds(), options.sessions()), (7, 20_000));
         assert_eq!(options.node, PathBuf::from("/other"));
     }
 
     #[test]
-    fn wrong_values_are_wrong_usage() {
-        for wrong in [["--only", "all"], ["--rounds", "0"], ["--sessions", "9"]] {
-            assert!(BenchOptions::with(&wrong).is_err(), "{wrong:?}");
+    fn invalid_values_are_rejected() {
+        for arguments in [["--only", "all"], ["--rounds", "0"], ["--sessions", "9"]] {
+            assert!(
+                BenchOptions::from_args(&arguments).is_err(),
+                "{arguments:?}"
+            );
         }
     }
 }

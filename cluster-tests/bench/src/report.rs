@@ -1,8 +1,8 @@
 //! The results of a run, as a Markdown table and as JSON.
 
-use super::NoFigure;
-use super::line::Line;
-use super::options::Row;
+use super::BenchError;
+use super::options::Benchmark;
+use super::report_line::ReportLine;
 use serde::Serialize;
 use std::fmt;
 
@@ -17,14 +17,14 @@ pub struct BenchReport {
     pub(crate) driver_commit: String,
     pub(crate) rounds: u64,
     pub(crate) is_quick: bool,
-    pub(crate) rows: Vec<RowResult>,
+    pub(crate) rows: Vec<BenchmarkResult>,
 }
 
 #[derive(Debug, Serialize)]
-pub(crate) struct RowResult {
-    pub(crate) row: Row,
-    pub(crate) lines: Vec<Line>,
-    pub(crate) no_figure: Option<NoFigure>,
+pub(crate) struct BenchmarkResult {
+    pub(crate) row: Benchmark,
+    pub(crate) lines: Vec<ReportLine>,
+    pub(crate) no_figure: Option<BenchError>,
     pub(crate) steal_percent: Option<f64>,
 }
 
@@ -32,14 +32,19 @@ impl BenchReport {
     /// Skipped benchmarks don't count as failures.
     #[must_use]
     pub fn has_failed(&self) -> bool {
-        let mut reasons = self.rows.iter().filter_map(|it| it.no_figure.as_ref());
-        reasons.any(|it| matches!(it, NoFigure::Failed(_)))
+        let mut reasons = self
+            .rows
+            .iter()
+            .filter_map(|result| result.no_figure.as_ref());
+        reasons.any(|error| matches!(error, BenchError::Failed(_)))
     }
 
-    fn disturbed_rows(&self) -> Vec<String> {
-        let describe = |it: &RowResult| {
-            let percent = it.steal_percent.filter(|it| *it > STEAL_PERCENT_MAX)?;
-            Some(format!("`{}` {percent:.0} %", it.row))
+    fn high_steal_warnings(&self) -> Vec<String> {
+        let describe = |result: &BenchmarkResult| {
+            let percent = result
+                .steal_percent
+                .filter(|percent| *percent > STEAL_PERCENT_MAX)?;
+            Some(format!("`{}` {percent:.0} %", result.row))
         };
         self.rows.iter().filter_map(describe).collect()
     }
@@ -54,16 +59,16 @@ impl fmt::Display for BenchReport {
         writeln!(f, "|---|---|---|---|")?;
         for result in &self.rows {
             for line in &result.lines {
-                writeln!(f, "{}", line.markdown())?;
+                writeln!(f, "{}", line.to_markdown())?;
             }
-            if let Some(why) = &result.no_figure {
-                let why = why.to_string().replace(['|', '\n'], " ");
-                writeln!(f, "| `{}` | {why} | | |", result.row)?;
+            if let Some(error) = &result.no_figure {
+                let error = error.to_string().replace(['|', '\n'], " ");
+                writeln!(f, "| `{}` | {error} | | |", result.row)?;
             }
         }
-        let disturbed = self.disturbed_rows().join(", ");
-        if !disturbed.is_empty() {
-            writeln!(f, "\nThe host took processor time (steal): {disturbed}.")?;
+        let warnings = self.high_steal_warnings().join(", ");
+        if !warnings.is_empty() {
+            writeln!(f, "\nThe host took processor time (steal): {warnings}.")?;
         }
         if self.is_quick {
             writeln!(f, "\nThis was a quick run. Do not quote its figures.")?;
@@ -76,25 +81,25 @@ impl fmt::Display for BenchReport {
 mod tests {
     use super::*;
 
-    fn report(why: NoFigure, steal_percent: f64) -> BenchReport {
+    fn report(error: BenchError, steal_percent: f64) -> BenchReport {
         BenchReport {
             machine: "2 cores".to_owned(),
             programs: vec!["curfew 1.0.0".to_owned()],
             driver_commit: String::new(),
             rounds: 5,
             is_quick: false,
-            rows: vec![RowResult {
-                row: Row::Login,
+            rows: vec![BenchmarkResult {
+                row: Benchmark::Login,
                 lines: Vec::new(),
-                no_figure: Some(why),
+                no_figure: Some(error),
                 steal_percent: Some(steal_percent),
             }],
         }
     }
 
     #[test]
-    fn missing_peer_is_no_failure() {
-        let report = report(NoFigure::Skipped("no etcd".to_owned()), 5.0);
+    fn skipped_benchmark_does_not_fail_the_run() {
+        let report = report(BenchError::Skipped("no etcd".to_owned()), 5.0);
         assert!(!report.has_failed());
         let text = report.to_string();
         assert!(
@@ -105,7 +110,7 @@ mod tests {
 
     #[test]
     fn failure_and_steal_time_are_reported() {
-        let report = report(NoFigure::because("a|b\nc"), 12.0);
+        let report = report(BenchError::failed("a|b\nc"), 12.0);
         assert!(report.has_failed());
         let text = report.to_string();
         assert!(text.contains("| `login` | failed: a b c | | |\n"), "{text}");

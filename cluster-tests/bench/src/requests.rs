@@ -1,10 +1,10 @@
 //! The HTTP requests that the benchmark sends to a node.
 
-use super::{NoFigure, crowd};
+use super::{BenchError, parallel};
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
-use cluster_tests::facts::wait_for;
-use cluster_tests::load::wire::{Wire, WireReply, post};
+use cluster_tests::conditions::wait_for;
+use cluster_tests::load::raw_http::{RawConnection, RawResponse, encode_post};
 use serde_json::{Value, json};
 use std::net::SocketAddr;
 
@@ -21,9 +21,9 @@ pub(crate) struct Credentials {
 }
 
 /// Missing fields default to empty strings.
-pub(crate) fn credentials(body: &str) -> Credentials {
+pub(crate) fn parse_credentials(body: &str) -> Credentials {
     let body: Value = serde_json::from_str(body).unwrap_or_default();
-    let text = |it: &Value| it.as_str().unwrap_or_default().to_owned();
+    let text = |value: &Value| value.as_str().unwrap_or_default().to_owned();
     Credentials {
         session_id: text(&body["session"]["session_id"]),
         token: text(&body["session_token"]),
@@ -36,7 +36,7 @@ pub(crate) fn credentials(body: &str) -> Credentials {
 /// # Panics
 /// If `token` is not a refresh token.
 #[must_use]
-pub fn backdated(token: &str) -> String {
+pub fn backdate_token(token: &str) -> String {
     let encoded = token.strip_prefix("cft_").expect("a token has a prefix");
     let mut bytes = URL_SAFE_NO_PAD
         .decode(encoded)
@@ -47,62 +47,77 @@ pub fn backdated(token: &str) -> String {
 
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct NodeApi<'a> {
-    pub(crate) at: SocketAddr,
+    pub(crate) address: SocketAddr,
     pub(crate) key: &'a str,
 }
 
 impl NodeApi<'_> {
-    pub(crate) fn request(self, route: &str, body: &Value) -> Vec<u8> {
-        post(self.at, route, Some(self.key), &body.to_string())
+    pub(crate) fn build_request(self, route: &str, body: &Value) -> Vec<u8> {
+        encode_post(self.address, route, Some(self.key), &body.to_string())
     }
 
     /// Starts one session for each of `count` users, and returns an evenly spaced sample.
     pub(crate) fn start_sessions(
         self,
-        users: &str,
+        user_prefix: &str,
         count: u64,
-        keep: u64,
-    ) -> Result<Vec<Credentials>, NoFigure> {
-        let start = |wire: &mut Wire, nth: u64| {
-            let request = self.request(START, &json!({"user_id": format!("{users}-{nth:09}")}));
-            let reply = succeed_with_retries(wire, &request)?;
-            let is_kept = nth.is_multiple_of(count.div_ceil(keep));
-            Ok(is_kept.then(|| credentials(&reply.body)))
+        sample_size: u64,
+    ) -> Result<Vec<Credentials>, BenchError> {
+        let start = |connection: &mut RawConnection, index: u64| {
+            let request = self.build_request(
+                START,
+                &json!({"user_id": format!("{user_prefix}-{index:09}")}),
+            );
+            let response = send_with_retry(connection, &request)?;
+            let is_sampled = index.is_multiple_of(count.div_ceil(sample_size));
+            Ok(is_sampled.then(|| parse_credentials(&response.body)))
         };
-        crowd::send(count, || Wire::open(self.at), start)
+        parallel::send(count, || RawConnection::open(self.address), start)
     }
 
     /// Returns a JWT for each session, with more than half of its lifetime remaining.
-    pub(crate) fn current_jwts(self, sessions: &[Credentials]) -> Result<Vec<String>, NoFigure> {
-        let authenticate = |wire: &mut Wire, nth: u64| {
-            let body = json!({"session_token": sessions[nth as usize].token});
-            let reply = succeed(wire, &self.request(AUTHENTICATE, &body))?;
-            Ok(Some(credentials(&reply.body).jwt))
+    pub(crate) fn fetch_jwts(self, sessions: &[Credentials]) -> Result<Vec<String>, BenchError> {
+        let authenticate = |connection: &mut RawConnection, index: u64| {
+            let body = json!({"session_token": sessions[index as usize].token});
+            let response = send_checked(connection, &self.build_request(AUTHENTICATE, &body))?;
+            Ok(Some(parse_credentials(&response.body).jwt))
         };
-        crowd::send(sessions.len() as u64, || Wire::open(self.at), authenticate)
+        parallel::send(
+            sessions.len() as u64,
+            || RawConnection::open(self.address),
+            authenticate,
+        )
     }
 }
 
 /// Sends a request, and treats any unsuccessful response as an error.
-pub(crate) fn succeed(wire: &mut Wire, request: &[u8]) -> Result<WireReply, NoFigure> {
-    require_success(wire.ask(request)?)
+pub(crate) fn send_checked(
+    connection: &mut RawConnection,
+    request: &[u8],
+) -> Result<RawResponse, BenchError> {
+    require_success(connection.request(request)?)
 }
 
 /// Retries while the node is overloaded. Don't use this for timed requests.
-pub(crate) fn succeed_with_retries(wire: &mut Wire, request: &[u8]) -> Result<WireReply, NoFigure> {
-    let reply = wait_for("a status other than 503", || match wire.ask(request) {
-        Ok(reply) if reply.status == 503 => None,
-        other => Some(other),
+pub(crate) fn send_with_retry(
+    connection: &mut RawConnection,
+    request: &[u8],
+) -> Result<RawResponse, BenchError> {
+    let response = wait_for("a status other than 503", || {
+        match connection.request(request) {
+            Ok(response) if response.status == 503 => None,
+            other => Some(other),
+        }
     });
-    require_success(reply?)
+    require_success(response?)
 }
 
-fn require_success(reply: WireReply) -> Result<WireReply, NoFigure> {
-    if (200..300).contains(&reply.status) {
-        return Ok(reply);
+fn require_success(response: RawResponse) -> Result<RawResponse, BenchError> {
+    if (200..300).contains(&response.status) {
+        return Ok(response);
     }
-    Err(NoFigure::because(format!(
+    Err(BenchError::failed(format!(
         "a response has the status {}: {}",
-        reply.status, reply.body
+        response.status, response.body
     )))
 }

@@ -1,11 +1,11 @@
 //! Alternates between Curfew and a peer so that both run under the same machine conditions.
 
-use super::NoFigure;
-use super::line::{Line, Unit};
+use super::BenchError;
 use super::options::BenchOptions;
 use super::progress::ProgressPrinter;
-use super::spread::RoundSpread;
-use crate::machine::usage::wait_until_idle;
+use super::report_line::{ReportLine, Unit};
+use super::stats::Summary;
+use crate::machine::procfs::wait_until_idle;
 use cluster_tests::clock::now_us;
 
 const WARM_UP_SECONDS: u64 = 1;
@@ -25,7 +25,7 @@ pub(crate) enum Side {
 
 /// A single measurement of either Curfew or the peer.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Turn {
+pub(crate) struct Trial {
     pub(crate) side: Side,
     /// Round 0 is the warm-up.
     pub(crate) round: u64,
@@ -43,10 +43,10 @@ pub(crate) struct Rounds<T> {
 impl Bench<'_> {
     /// Returns a long warm-up trial for write benchmarks, because snapshot and compaction costs
     /// appear only under sustained load.
-    pub(crate) fn lasting_turn(&self) -> Turn {
+    pub(crate) fn sustained_trial(&self) -> Trial {
         let seconds = self.options.size(60, 3);
-        self.progress.say(&format!("  {seconds} s of load"));
-        Turn {
+        self.progress.print(&format!("  {seconds} s of load"));
+        Trial {
             side: Side::Curfew,
             round: 0,
             seconds,
@@ -58,10 +58,10 @@ impl Bench<'_> {
         &self,
         peer_name: &'static str,
         pids: &[u32],
-        mut measure: impl FnMut(Turn) -> Result<T, NoFigure>,
-    ) -> Result<Rounds<T>, NoFigure> {
+        mut measure: impl FnMut(Trial) -> Result<T, BenchError>,
+    ) -> Result<Rounds<T>, BenchError> {
         self.progress
-            .say(&format!("  taking turns with {peer_name}"));
+            .print(&format!("  taking turns with {peer_name}"));
         let (mut curfew, mut peer) = (Vec::new(), Vec::new());
         for round in 0..=self.options.rounds() {
             let seconds = match round {
@@ -73,14 +73,14 @@ impl Bench<'_> {
                 (Side::Peer, peer_name, &mut peer),
             ] {
                 wait_until_idle(pids);
-                let turn = Turn {
+                let trial = Trial {
                     side,
                     round,
                     seconds,
                 };
-                let result = measure(turn).map_err(|why| match why {
-                    NoFigure::Failed(why) => NoFigure::because(format!("{name}: {why}")),
-                    skipped @ NoFigure::Skipped(_) => skipped,
+                let result = measure(trial).map_err(|error| match error {
+                    BenchError::Failed(reason) => BenchError::failed(format!("{name}: {reason}")),
+                    skipped @ BenchError::Skipped(_) => skipped,
                 })?;
                 if round > 0 {
                     results.push(result);
@@ -96,33 +96,34 @@ impl Bench<'_> {
 }
 
 impl<T> Rounds<T> {
-    pub(crate) fn line(&self, what: &str, unit: Unit, figure: impl Fn(&T) -> f64) -> Line {
-        let figures = |results: &[T]| results.iter().map(&figure).collect();
-        Line::new(what, unit, figures(&self.curfew)).beside(self.peer_name, figures(&self.peer))
+    pub(crate) fn line(&self, label: &str, unit: Unit, metric: impl Fn(&T) -> f64) -> ReportLine {
+        let values = |results: &[T]| results.iter().map(&metric).collect();
+        ReportLine::new(label, unit, values(&self.curfew))
+            .with_peer(self.peer_name, values(&self.peer))
     }
 }
 
 /// Sends requests sequentially until the trial ends or none remain, and returns the median latency.
 pub(crate) fn median_ms<R>(
-    turn: Turn,
+    trial: Trial,
     requests: impl IntoIterator<Item = R>,
-    mut send: impl FnMut(R) -> Result<(), NoFigure>,
-) -> Result<f64, NoFigure> {
-    let until_us = now_us() + turn.seconds * 1_000_000;
+    mut send: impl FnMut(R) -> Result<(), BenchError>,
+) -> Result<f64, BenchError> {
+    let deadline_us = now_us() + trial.seconds * 1_000_000;
     let mut times_ms = Vec::new();
-    for request in requests.into_iter().take_while(|_| now_us() < until_us) {
-        let began_us = now_us();
+    for request in requests.into_iter().take_while(|_| now_us() < deadline_us) {
+        let start_us = now_us();
         send(request)?;
-        times_ms.push(ms_since(began_us));
+        times_ms.push(ms_since(start_us));
     }
-    let times = RoundSpread::from_rounds(times_ms);
+    let times = Summary::from_values(times_ms);
     Ok(times
-        .ok_or(NoFigure::because("no request was sent"))?
+        .ok_or(BenchError::failed("no request was sent"))?
         .median)
 }
 
-pub(crate) fn ms_since(began_us: u64) -> f64 {
-    (now_us() - began_us) as f64 / 1_000.0
+pub(crate) fn ms_since(start_us: u64) -> f64 {
+    (now_us() - start_us) as f64 / 1_000.0
 }
 
 #[cfg(test)]
@@ -130,28 +131,28 @@ mod tests {
     use super::*;
 
     fn alternate<T>(
-        measure: impl FnMut(Turn) -> Result<T, NoFigure>,
-    ) -> Result<Rounds<T>, NoFigure> {
+        measure: impl FnMut(Trial) -> Result<T, BenchError>,
+    ) -> Result<Rounds<T>, BenchError> {
         let bench = Bench {
-            options: &BenchOptions::with(&["--rounds", "2"]).unwrap(),
-            progress: ProgressPrinter::begin(),
+            options: &BenchOptions::from_args(&["--rounds", "2"]).unwrap(),
+            progress: ProgressPrinter::start(),
         };
         bench.alternate("etcd", &[], measure)
     }
 
     #[test]
     fn sides_alternate_and_warm_up_is_dropped() {
-        let mut turns = 0..;
-        let rounds = alternate(|_| Ok(turns.next().unwrap())).unwrap();
+        let mut counter = 0..;
+        let rounds = alternate(|_| Ok(counter.next().unwrap())).unwrap();
         assert_eq!((rounds.curfew, rounds.peer), (vec![2, 4], vec![3, 5]));
     }
 
     #[test]
-    fn failed_turn_names_its_side() {
-        let rounds = alternate(|turn| match turn.side {
+    fn error_identifies_the_failing_side() {
+        let rounds = alternate(|trial| match trial.side {
             Side::Curfew => Ok(()),
-            Side::Peer => Err(NoFigure::because("refused")),
+            Side::Peer => Err(BenchError::failed("refused")),
         });
-        assert_eq!(rounds.unwrap_err(), NoFigure::because("etcd: refused"));
+        assert_eq!(rounds.unwrap_err(), BenchError::failed("etcd: refused"));
     }
 }

@@ -1,8 +1,8 @@
 //! Runs wrk to generate load on HTTP servers.
 
-use super::NoFigure;
-use super::program::{self, Program};
-use super::rounds::Turn;
+use super::BenchError;
+use super::child_process::{self, ChildProcess};
+use super::rounds::Trial;
 use serde::Deserialize;
 use std::net::SocketAddr;
 use std::path::Path;
@@ -14,12 +14,12 @@ use std::time::Duration;
 pub(crate) const UNIQUE: &str = "############";
 const THREADS: &str = "2";
 /// How much longer than planned a run may take.
-const GRACE: Duration = Duration::from_secs(15);
+const GRACE_PERIOD: Duration = Duration::from_secs(15);
 
 /// A wrk runner. Each client sends one request at a time.
 #[derive(Debug)]
 pub(crate) struct Wrk<'a> {
-    folder: &'a Path,
+    dir: &'a Path,
     clients: u64,
 }
 
@@ -36,30 +36,30 @@ pub(crate) struct WrkResult {
 }
 
 impl<'a> Wrk<'a> {
-    pub(crate) fn new(folder: &'a Path, clients: u64) -> Result<Self, NoFigure> {
-        program::require("wrk", "wrk")?;
-        std::fs::write(folder.join("replay.lua"), include_str!("replay.lua"))?;
-        Ok(Self { folder, clients })
+    pub(crate) fn new(dir: &'a Path, clients: u64) -> Result<Self, BenchError> {
+        child_process::require("wrk", "wrk")?;
+        std::fs::write(dir.join("replay.lua"), include_str!("replay.lua"))?;
+        Ok(Self { dir, clients })
     }
 
     /// Replays the requests until the trial ends. Fails if any request fails.
     pub(crate) fn run(
         &self,
-        turn: Turn,
-        to: SocketAddr,
+        trial: Trial,
+        address: SocketAddr,
         requests: &[Vec<u8>],
-    ) -> Result<WrkResult, NoFigure> {
-        std::fs::write(self.folder.join("wrk.requests"), requests.join(&0))?;
+    ) -> Result<WrkResult, BenchError> {
+        std::fs::write(self.dir.join("wrk.requests"), requests.join(&0))?;
         let mut command = Command::new("wrk");
         command
-            .current_dir(self.folder)
+            .current_dir(self.dir)
             .args(["--threads", THREADS, "--timeout", "10s"])
             .args(["--connections", &self.clients.to_string()])
-            .args(["--duration", &format!("{}s", turn.seconds)])
-            .args(["--script", "replay.lua", &format!("http://{to}/")])
+            .args(["--duration", &format!("{}s", trial.seconds)])
+            .args(["--script", "replay.lua", &format!("http://{address}/")])
             .args(["--", "wrk.requests", THREADS]);
-        let wrk = Program::start("wrk", self.folder, &mut command)?;
-        WrkResult::parse(&wrk.finish(Duration::from_secs(turn.seconds) + GRACE)?)
+        let wrk = ChildProcess::start("wrk", self.dir, &mut command)?;
+        WrkResult::parse(&wrk.wait_for_output(Duration::from_secs(trial.seconds) + GRACE_PERIOD)?)
     }
 }
 
@@ -72,12 +72,12 @@ impl WrkResult {
         self.p99_us as f64 / 1_000.0
     }
 
-    fn parse(output: &str) -> Result<Self, NoFigure> {
+    fn parse(output: &str) -> Result<Self, BenchError> {
         let result: Self = serde_json::from_str(output.lines().last().unwrap_or_default())?;
         if result.requests > 0 && result.refused + result.unanswered == 0 {
             return Ok(result);
         }
-        Err(NoFigure::because(format!(
+        Err(BenchError::failed(format!(
             "{} of {} responses were errors, and {} requests had no response",
             result.refused, result.requests, result.unanswered
         )))
@@ -89,7 +89,7 @@ mod tests {
     use super::*;
     use serde_json::json;
 
-    fn parse(requests: u64, refused: u64, unanswered: u64) -> Result<WrkResult, NoFigure> {
+    fn parse(requests: u64, refused: u64, unanswered: u64) -> Result<WrkResult, BenchError> {
         let line = json!({
             "requests": requests, "us": 2_000_000, "p99_us": 6_500,
             "refused": refused, "unanswered": unanswered,
@@ -98,13 +98,13 @@ mod tests {
     }
 
     #[test]
-    fn last_line_has_the_figures() {
+    fn parses_results_from_last_line() {
         let result = parse(9_000, 0, 0).unwrap();
         assert_eq!((result.per_second(), result.p99_ms()), (4_500.0, 6.5));
     }
 
     #[test]
-    fn run_with_errors_is_no_result() {
+    fn run_with_errors_is_rejected() {
         assert!(parse(9_000, 1, 0).is_err());
         assert!(parse(9_000, 0, 1).is_err());
         assert!(parse(0, 0, 0).is_err());

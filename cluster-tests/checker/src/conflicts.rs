@@ -1,21 +1,21 @@
 //! Rules for writes that are based on an earlier read: a late save must be dropped, and a
 //! transaction must fail if its watched key has changed.
 
-use crate::history::{Call, History, Reach, Request, Response, StoredKey};
+use crate::history::{Call, History, Request, Response, RevokeScope, StoredKey};
 use crate::report::Report;
 use crate::rules::*;
-use crate::values::may_end;
+use crate::values::may_remove;
 use std::collections::BTreeSet;
 
 /// Checks that a save never restores a session that ended after the caller read it, and that only
 /// such late saves are dropped.
 pub(crate) fn check_late_saves(history: &History, report: &mut Report) {
-    let writes = possible_writes(history);
-    let loaded = history.calls.iter().filter_map(|call| match call.response {
+    let writes = possibly_applied_writes(history);
+    let observed_saves = history.calls.iter().filter_map(|call| match call.response {
         Response::Value(save) => save,
         _ => None,
     });
-    let loaded: BTreeSet<_> = loaded.collect();
+    let observed_saves: BTreeSet<_> = observed_saves.collect();
     for (number, read) in &history.probes.save_reads {
         let save = &history.calls[*number];
         let (Request::Save(key) | Request::Move(_, key)) = save.request else {
@@ -23,16 +23,16 @@ pub(crate) fn check_late_saves(history: &History, report: &mut Report) {
         };
         let key = Key::Stored(key);
         let version = match (save.request, save.response) {
-            (Request::Save(_), Response::Done { count, .. }) => Some(count),
+            (Request::Save(_), Response::Applied { count, .. }) => Some(count),
             _ => None,
         };
         if version == Some(0) {
             let has_cause = key.may_be_cleared_between(read.index, save, &writes, history);
             report.require(has_cause, SAVE_DROPPED_WITHOUT_CAUSE, &[save]);
         }
-        if read.was_present && (key.is_set_by(save) || loaded.contains(number)) {
-            match between(read.index, save, &writes).find(|write| key.is_cleared_by(write)) {
-                Some(end) => report.require(false, LATE_SAVE_APPLIED, &[end, save]),
+        if read.was_present && (key.is_set_by(save) || observed_saves.contains(number)) {
+            match writes_between(read.index, save, &writes).find(|write| key.is_cleared_by(write)) {
+                Some(removal) => report.require(false, LATE_SAVE_APPLIED, &[removal, save]),
                 // Version 1 starts a new session, so the one that the caller read must have ended.
                 None => report.require(version != Some(1), LATE_SAVE_APPLIED, &[save]),
             }
@@ -43,7 +43,7 @@ pub(crate) fn check_late_saves(history: &History, report: &mut Report) {
 /// Checks that transactions fail if their watched key changed. An absent key has no version, so
 /// setting and then clearing it is not a change.
 pub(crate) fn check_transactions(history: &History, report: &mut Report) {
-    let writes = possible_writes(history);
+    let writes = possibly_applied_writes(history);
     for (number, read) in &history.probes.watches {
         let transaction = &history.calls[*number];
         let key = match transaction.request {
@@ -52,7 +52,7 @@ pub(crate) fn check_transactions(history: &History, report: &mut Report) {
             _ => continue,
         };
         let stays_set = |index| !key.may_be_cleared_between(index, transaction, &writes, history);
-        let conflict = between(read.index, transaction, &writes).find(|write| {
+        let conflict = writes_between(read.index, transaction, &writes).find(|write| {
             if read.was_present {
                 key.is_set_by(write) || key.is_cleared_by(write)
             } else {
@@ -78,19 +78,19 @@ impl Key {
             Self::Stored(key) => Request::Save(key),
             Self::Lock => Request::Lock,
         };
-        write.request == request && matches!(write.response, Response::Done { count: 1.., .. })
+        write.request == request && matches!(write.response, Response::Applied { count: 1.., .. })
     }
 
     /// Returns whether `write` definitely cleared this key. Cutoffs are excluded because the
     /// session may be newer than the cutoff.
     fn is_cleared_by(self, write: &Call) -> bool {
-        let is_cutoff = matches!(write.request, Request::Revoke(Reach::Before(_)));
+        let is_cutoff = matches!(write.request, Request::Revoke(RevokeScope::Before(_)));
         self.may_be_cleared_by(write) && write.is_acknowledged() && !is_cutoff
     }
 
     fn may_be_cleared_by(self, write: &Call) -> bool {
         match self {
-            Self::Stored(key) => may_end(write, key),
+            Self::Stored(key) => may_remove(write, key),
             Self::Lock => write.request == Request::Unlock,
         }
     }
@@ -103,23 +103,27 @@ impl Key {
         writes: &[&Call],
         history: &History,
     ) -> bool {
-        let unordered = writes
+        let unindexed_writes = writes
             .iter()
             .copied()
-            .filter(|write| write.index().is_none() && write.began <= last.ended);
-        let mut candidates = between(index, last, writes).chain(unordered);
-        let may_be_evicted = history.evicts && matches!(self, Self::Stored(_));
+            .filter(|write| write.index().is_none() && write.started_at <= last.ended_at);
+        let mut candidates = writes_between(index, last, writes).chain(unindexed_writes);
+        let may_be_evicted = history.allows_eviction && matches!(self, Self::Stored(_));
         may_be_evicted || candidates.any(|write| self.may_be_cleared_by(write))
     }
 }
 
-fn possible_writes(history: &History) -> Vec<&Call> {
+fn possibly_applied_writes(history: &History) -> Vec<&Call> {
     let writes = history.calls.iter().filter(|call| call.request.is_write());
     writes.filter(|write| write.may_be_applied()).collect()
 }
 
 /// Returns the writes known to be after `index` and before `last` in the log.
-fn between<'a>(index: u64, last: &Call, writes: &[&'a Call]) -> impl Iterator<Item = &'a Call> {
+fn writes_between<'a>(
+    index: u64,
+    last: &Call,
+    writes: &[&'a Call],
+) -> impl Iterator<Item = &'a Call> {
     let writes = writes.iter().copied();
     writes.filter(move |write| Some(index) < write.index() && write.index() < last.index())
 }

@@ -15,7 +15,7 @@ pub(crate) fn check(history: &History, report: &mut Report) {
             | Request::Change(_)
             | Request::Save(_)
             | Request::Move(..)
-            | Request::Count
+            | Request::Increment
             | Request::Lock => check_growth(probes, call, report),
             Request::Other(_) if probes.ttl_writes.contains_key(&call.number) => {
                 check_growth(probes, call, report);
@@ -35,21 +35,22 @@ pub(crate) fn check(history: &History, report: &mut Report) {
 }
 
 fn check_growth(probes: &Probes, call: &Call, report: &mut Report) {
-    if let Some(DiskChange { node, at_ms, .. }) = full_leader_disk(probes, call) {
-        let disk = format!("node {node} proposed the entry, but its disk filled up at {at_ms} ms");
+    if let Some(DiskChange { node, at_ms, .. }) = find_disk_full_event(probes, call) {
+        let message =
+            format!("node {node} proposed the entry, but its disk filled up at {at_ms} ms");
         report.violations.push(Violation {
-            rule: FULL_DISK_GREW,
-            evidence: vec![call.to_string(), disk],
+            rule: FULL_DISK_ACCEPTED_WRITE,
+            evidence: vec![call.to_string(), message],
         });
     }
 }
 
 /// Returns the event that filled the proposing leader's disk, if the disk stayed full for the
 /// entire call. The leader may have admitted the write at any point during the call.
-fn full_leader_disk(probes: &Probes, call: &Call) -> Option<DiskChange> {
+fn find_disk_full_event(probes: &Probes, call: &Call) -> Option<DiskChange> {
     let leader = *probes.leaders.get(probes.terms.get(&call.index()?)?)?;
     (probes.disk_changes.iter().copied().rev())
-        .filter(|change| change.node == leader && change.at_ms <= call.ended.ms())
+        .filter(|change| change.node == leader && change.at_ms <= call.ended_at.ms())
         .take_while(|change| change.is_full)
-        .find(|change| change.at_ms < call.began.ms())
+        .find(|change| change.at_ms < call.started_at.ms())
 }

@@ -11,17 +11,17 @@ pub(crate) fn check_sessions(history: &History, report: &mut Report) {
     for (number, cluster_ms) in &history.probes.verdict_times_ms {
         let read = &history.calls[*number];
         if let Request::Read { session, .. } = read.request
-            && let Response::Verdict(verdict, Some(seen)) = read.response
-            && let Request::Start(new) = history.calls[session].request
-            && let Some(ttl_ms) = new.ttl_ms
-            && let by_policy = history.probes.default_deadlines_ms.get(number).copied()
-            && let Some(deadline_ms) = by_policy.unwrap_or(Some(seen.started_at + ttl_ms))
+            && let Response::Verdict(verdict, Some(record)) = read.response
+            && let Request::Start(params) = history.calls[session].request
+            && let Some(ttl_ms) = params.ttl_ms
+            && let policy_deadline = history.probes.default_deadlines_ms.get(number).copied()
+            && let Some(deadline_ms) = policy_deadline.unwrap_or(Some(record.started_at + ttl_ms))
         {
-            let is_due = *cluster_ms >= deadline_ms;
+            let is_expired = *cluster_ms >= deadline_ms;
             let calls = [&history.calls[session], read];
             match verdict {
-                Verdict::Active => report.require(!is_due, EXPIRED_LATE, &calls),
-                Verdict::Expired => report.require(is_due, EXPIRED_EARLY, &calls),
+                Verdict::Active => report.require(!is_expired, EXPIRED_LATE, &calls),
+                Verdict::Expired => report.require(is_expired, EXPIRED_EARLY, &calls),
                 _ => {}
             }
         }
@@ -38,7 +38,7 @@ pub(crate) fn check_values(history: &History, report: &mut Report) {
         else {
             continue;
         };
-        let Some(expiry_ms) = expiry_ms(history, write) else {
+        let Some(expiry_ms) = expiry_bounds_ms(history, write) else {
             continue;
         };
         let rule = match read.value {
@@ -70,10 +70,10 @@ fn last_write(history: &History, read: &TtlRead, conversions: &[&Call]) -> Optio
 
 /// Returns bounds on a value's expiry time, or `None` if the call is not an acknowledged write with
 /// a TTL. Log timestamps never decrease, so an unrecorded one lies between its recorded neighbors.
-fn expiry_ms(history: &History, write: CallNumber) -> Option<RangeInclusive<u64>> {
+fn expiry_bounds_ms(history: &History, write: CallNumber) -> Option<RangeInclusive<u64>> {
     let (probes, index) = (&history.probes, history.calls[write].index()?);
     let ttl_ms = probes.ttl_writes.get(&write)?.ttl_ms;
-    let (_, earliest_ms) = probes.stamps_ms.range(..=index).next_back()?;
-    let (_, latest_ms) = probes.stamps_ms.range(index..).next()?;
+    let (_, earliest_ms) = probes.timestamps_ms.range(..=index).next_back()?;
+    let (_, latest_ms) = probes.timestamps_ms.range(index..).next()?;
     Some(earliest_ms + ttl_ms..=latest_ms + ttl_ms)
 }

@@ -35,7 +35,7 @@ impl Time {
 
 /// The node or verifier that a call was sent to.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
-pub enum Place {
+pub enum Endpoint {
     Node(u64),
     /// A verifier, identified by host and restart count. Verifiers persist nothing, so each restart
     /// creates a new one.
@@ -52,18 +52,18 @@ pub struct NewSession {
     /// The session of the staff member who is impersonating the user.
     pub actor: Option<CallNumber>,
     /// The session that this login replaces.
-    pub earlier: Option<CallNumber>,
+    pub replaces: Option<CallNumber>,
     /// When the user logged in at the identity provider, in seconds.
     pub linked_at: Option<u64>,
     /// The first call with the same idempotency key, which may be this one.
-    pub retries: Option<CallNumber>,
+    pub first_attempt: Option<CallNumber>,
     /// Whether the client never learned the session ID, so that only a listing can reveal the session.
     pub is_unidentified: bool,
 }
 
 /// The sessions or JWTs that a revocation applies to.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
-pub enum Reach {
+pub enum RevokeScope {
     Session(CallNumber),
     /// All of a user's sessions, with one optional exception.
     User(u64, Option<CallNumber>),
@@ -87,14 +87,14 @@ pub struct StoredKey {
 
 /// The properties of a JWT that determine whether it is valid.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
-pub struct JwtFacts {
+pub struct JwtInfo {
     pub session: CallNumber,
     /// The session version when the JWT was issued.
     pub version: u64,
     /// The signing key.
     pub key: usize,
     /// Whether the JWT is unexpired even under worst-case clock skew.
-    pub is_young: bool,
+    pub is_unexpired: bool,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
@@ -103,7 +103,7 @@ pub enum Request {
     /// Write this call's number into a session's claims and invalidate its older JWTs.
     Change(CallNumber),
     /// Revoke sessions or withdraw a signing key.
-    Revoke(Reach),
+    Revoke(RevokeScope),
     /// Wait until the given write has taken effect everywhere.
     Confirm(CallNumber),
     /// Look up a session.
@@ -114,7 +114,7 @@ pub enum Request {
     },
     /// List all sessions of a user, including ended ones, with a barrier.
     List(u64),
-    Verify(JwtFacts),
+    Verify(JwtInfo),
     /// Store the number of this call under a key.
     Save(StoredKey),
     /// Delete the session stored under a key.
@@ -124,7 +124,7 @@ pub enum Request {
     /// Read the value under a key, with a barrier.
     Load(StoredKey),
     /// Increment the counter and return its new value.
-    Count,
+    Increment,
     /// Try to acquire the lock. The response's `count` is 1 on success.
     Lock,
     /// Release the lock, unless it has changed since the node read it.
@@ -146,7 +146,7 @@ impl Request {
 
 /// A session record as returned by a node.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Default)]
-pub struct SeenSession {
+pub struct ObservedSession {
     /// The index of the log entry that started the session.
     pub rev: u64,
     /// The start time, in the same unit as [`RevokeScope::Before`].
@@ -180,14 +180,14 @@ pub enum Response {
     Unknown,
     /// The node or verifier is unavailable. A write was definitely not applied.
     Unavailable,
-    Refused,
+    Rejected,
     /// The write was applied at a known log index.
-    Done {
+    Applied {
         index: u64,
         /// The number of sessions revoked, or the version of the stored value.
         count: u64,
         /// The session that the write started or changed.
-        session: Option<SeenSession>,
+        session: Option<ObservedSession>,
     },
     /// The write was applied, but the response has no log index, as in the Redis protocol.
     Acknowledged,
@@ -195,7 +195,7 @@ pub enum Response {
     Replayed(CallNumber),
     /// The write has taken effect everywhere.
     Confirmed,
-    Verdict(Verdict, Option<SeenSession>),
+    Verdict(Verdict, Option<ObservedSession>),
     /// The save whose value was read, if any. An out-of-range number means that no client saved the
     /// value.
     Value(Option<CallNumber>),
@@ -207,13 +207,13 @@ pub enum Response {
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub struct Call {
     pub number: CallNumber,
-    pub place: Place,
+    pub endpoint: Endpoint,
     pub request: Request,
     pub response: Response,
     /// When the node or verifier began processing the request.
-    pub began: Time,
+    pub started_at: Time,
     /// When the response arrived, or [`Time::NEVER`] if none did.
-    pub ended: Time,
+    pub ended_at: Time,
 }
 
 impl Call {
@@ -221,7 +221,7 @@ impl Call {
     #[must_use]
     pub fn index(&self) -> Option<u64> {
         match self.response {
-            Response::Done { index, .. } => Some(index),
+            Response::Applied { index, .. } => Some(index),
             _ => None,
         }
     }
@@ -230,7 +230,7 @@ impl Call {
     pub fn is_acknowledged(&self) -> bool {
         matches!(
             self.response,
-            Response::Done { .. } | Response::Acknowledged
+            Response::Applied { .. } | Response::Acknowledged
         )
     }
 
@@ -240,7 +240,7 @@ impl Call {
         self.is_acknowledged() || self.response == Response::Unknown
     }
 
-    pub(crate) fn is_strict(&self) -> bool {
+    pub(crate) fn is_strict_read(&self) -> bool {
         matches!(
             self.request,
             Request::Read {
@@ -253,14 +253,14 @@ impl Call {
 
 impl fmt::Display for Call {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let ended = Some(self.ended.ms()).filter(|_| self.response != Response::Unknown);
+        let end_ms = Some(self.ended_at.ms()).filter(|_| self.response != Response::Unknown);
         write!(
             f,
             "call {} at {:?}, {} to {} ms: {:?} -> {:?}",
             self.number,
-            self.place,
-            self.began.ms(),
-            ended.map_or("?".to_owned(), |ms| ms.to_string()),
+            self.endpoint,
+            self.started_at.ms(),
+            end_ms.map_or("?".to_owned(), |ms| ms.to_string()),
             self.request,
             self.response
         )
@@ -280,7 +280,7 @@ pub struct FeedEvent {
 
 /// A node's state digest after applying the log entry at `index`.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct ShownDigest {
+pub struct NodeDigest {
     pub node: u8,
     pub index: u64,
     pub digest: [u8; 32],
@@ -293,12 +293,12 @@ pub struct History {
     pub max_staleness_us: u64,
     /// Whether a response can reach the client some time after the read took effect. If so, two
     /// overlapping reads at one node may have taken effect in either order.
-    pub delays_responses: bool,
+    pub has_response_delay: bool,
     /// Whether session lifetimes are unknown. If so, a session may expire at any time, but its expiry
     /// is as final as a revocation, and its record must never disappear.
-    pub lacks_lifetimes: bool,
+    pub has_unknown_ttls: bool,
     /// Whether the policy lets a new session evict the user's older ones.
-    pub evicts: bool,
+    pub allows_eviction: bool,
     /// The total time for which nodes' machines were suspended. A node sees a suspension as a wall
     /// clock jump, which it does not follow immediately.
     pub frozen_ms: u64,
@@ -306,7 +306,7 @@ pub struct History {
     pub calls: Vec<Call>,
     /// The feed streams of all subscribers. A `resync` begins a new stream.
     pub streams: Vec<Vec<FeedEvent>>,
-    pub digests: Vec<ShownDigest>,
+    pub digests: Vec<NodeDigest>,
     /// The simulator's measurements of node internals.
     pub probes: Probes,
     step: u64,
@@ -314,14 +314,14 @@ pub struct History {
 
 impl History {
     /// Records the start of a call.
-    pub fn begin(&mut self, now_ms: u64, place: Place, request: Request) -> CallNumber {
+    pub fn begin(&mut self, now_ms: u64, endpoint: Endpoint, request: Request) -> CallNumber {
         let call = Call {
             number: self.calls.len(),
-            place,
+            endpoint,
             request,
             response: Response::Unknown,
-            began: self.time(now_ms),
-            ended: Time::NEVER,
+            started_at: self.next_timestamp(now_ms),
+            ended_at: Time::NEVER,
         };
         self.calls.push(call);
         call.number
@@ -330,12 +330,12 @@ impl History {
     /// Records the response. A write whose outcome is unknown may take effect at any later time.
     pub fn end(&mut self, now_ms: u64, call: CallNumber, response: Response) {
         if response != Response::Unknown {
-            self.calls[call].ended = self.time(now_ms);
+            self.calls[call].ended_at = self.next_timestamp(now_ms);
             self.calls[call].response = response;
         }
     }
 
-    fn time(&mut self, ms: u64) -> Time {
+    fn next_timestamp(&mut self, ms: u64) -> Time {
         self.step += 1;
         Time {
             us: ms * 1_000,

@@ -5,13 +5,13 @@
 //! whatever is visible must come from a write that may have been applied.
 
 mod conflicts;
+mod counter_and_lock;
 mod disk;
 mod expiry;
 mod feed;
 pub mod history;
 mod lifecycle;
 mod log;
-mod plain;
 pub mod probes;
 mod report;
 pub mod rules;
@@ -41,14 +41,17 @@ pub fn check_with(history: &History, describe: &dyn Fn(&Call) -> String) -> Vec<
     log::check_order(history, &mut report);
     sessions::check(history, &mut report);
     values::check(history, &mut report);
-    plain::check_counter(history, &mut report);
-    plain::check_lock(history, &mut report);
+    counter_and_lock::check_counter(history, &mut report);
+    counter_and_lock::check_lock(history, &mut report);
     conflicts::check_late_saves(history, &mut report);
     conflicts::check_transactions(history, &mut report);
     expiry::check_sessions(history, &mut report);
     expiry::check_values(history, &mut report);
     disk::check(history, &mut report);
     let mut violations = report.violations;
-    violations.extend(check_feed(&history.streams, feed::acknowledged(history)));
+    violations.extend(check_feed(
+        &history.streams,
+        feed::expected_indexes(history),
+    ));
     violations
 }

@@ -2,43 +2,43 @@
 //! enough to track which calls may have ended it and which call first proves that it ended.
 
 use crate::history::{
-    Call, CallNumber, History, NewSession, Reach, Request, Response, SeenSession, Verdict,
+    Call, CallNumber, History, NewSession, ObservedSession, Request, Response, RevokeScope, Verdict,
 };
 use std::collections::BTreeMap;
 
 /// The earliest calls that prove that a revocation or a change had taken effect.
 #[derive(Clone, Copy, Default)]
-pub(crate) struct Proof<'a> {
+pub(crate) struct CommitProof<'a> {
     /// The write was committed by the time this call returned.
     pub(crate) committed: Option<&'a Call>,
     /// The write was in effect everywhere by the time this call returned.
     pub(crate) confirmed: Option<&'a Call>,
 }
 
-impl<'a> Proof<'a> {
+impl<'a> CommitProof<'a> {
     /// Merges two proofs, keeping the earlier call for each field.
-    pub(crate) fn merge(&mut self, other: Self) {
-        self.committed = earliest(self.committed.into_iter().chain(other.committed));
-        self.confirmed = earliest(self.confirmed.into_iter().chain(other.confirmed));
+    pub(crate) fn merge(&mut self, actual: Self) {
+        self.committed = earliest(self.committed.into_iter().chain(actual.committed));
+        self.confirmed = earliest(self.confirmed.into_iter().chain(actual.confirmed));
     }
 }
 
 /// Returns the call that finished first.
 pub(crate) fn earliest<'a>(calls: impl Iterator<Item = &'a Call>) -> Option<&'a Call> {
-    calls.min_by_key(|call| call.ended)
+    calls.min_by_key(|call| call.ended_at)
 }
 
 /// All calls in the history that concern one session.
 pub(crate) struct Lifecycle<'a> {
     pub(crate) start: &'a Call,
-    pub(crate) new: NewSession,
+    pub(crate) params: NewSession,
     /// The session's record, if the start or a read returned it.
-    seen: Option<SeenSession>,
+    record: Option<ObservedSession>,
     /// The earliest call that proves that the session exists.
-    pub(crate) created: Option<&'a Call>,
+    pub(crate) creation_proof: Option<&'a Call>,
     /// The calls that may have revoked or evicted the session.
-    pub(crate) causes: Vec<&'a Call>,
-    pub(crate) ended: Proof<'a>,
+    pub(crate) end_causes: Vec<&'a Call>,
+    pub(crate) end_proof: CommitProof<'a>,
     /// The changes that may have been applied.
     pub(crate) changes: Vec<&'a Call>,
     /// The reads and verifications that returned a verdict.
@@ -56,7 +56,7 @@ pub(crate) struct Lifecycles<'a> {
     confirmations: BTreeMap<CallNumber, &'a Call>,
     /// The writes that may revoke or evict sessions, indexed by target because a history can
     /// contain thousands.
-    endings: BTreeMap<Target, Vec<&'a Call>>,
+    revocations: BTreeMap<Target, Vec<&'a Call>>,
 }
 
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
@@ -68,127 +68,144 @@ enum Target {
 
 impl<'a> Lifecycles<'a> {
     pub(crate) fn new(history: &'a History) -> Self {
-        let mut all = Self::default();
+        let mut lifecycles = Self::default();
         for call in &history.calls {
-            if let Request::Start(new) = call.request {
-                all.sessions.insert(call.number, Lifecycle::new(call, new));
+            if let Request::Start(params) = call.request {
+                lifecycles
+                    .sessions
+                    .insert(call.number, Lifecycle::new(call, params));
             }
         }
         for call in &history.calls {
-            all.add_response(call, history);
+            lifecycles.add_response(call, history);
             if call.may_be_applied() {
-                all.add_write(call, history);
+                lifecycles.add_write(call, history);
             }
         }
         // Impersonation sessions end with their actor's session, which has a lower number and so is
         // processed first.
-        for session in all.sessions.keys().copied().collect::<Vec<_>>() {
-            let (causes, ended) = all.find_end(&all.sessions[&session], history);
-            let session = all.session(session);
-            (session.causes, session.ended) = (causes, ended);
+        for session in lifecycles.sessions.keys().copied().collect::<Vec<_>>() {
+            let (end_causes, end_proof) =
+                lifecycles.find_end_causes(&lifecycles.sessions[&session], history);
+            let session = lifecycles.session_mut(session);
+            (session.end_causes, session.end_proof) = (end_causes, end_proof);
         }
-        all
+        lifecycles
     }
 
     /// Returns the calls that prove that a write took effect.
-    pub(crate) fn proof(&self, write: &'a Call) -> Proof<'a> {
-        Proof {
+    pub(crate) fn proof(&self, write: &'a Call) -> CommitProof<'a> {
+        CommitProof {
             committed: write.is_acknowledged().then_some(write),
             confirmed: self.confirmations.get(&write.number).copied(),
         }
     }
 
-    fn session(&mut self, session: CallNumber) -> &mut Lifecycle<'a> {
+    fn session_mut(&mut self, session: CallNumber) -> &mut Lifecycle<'a> {
         let session = self.sessions.get_mut(&session);
-        session.expect("a session's number is that of its start")
+        session.expect("every session has a start call")
     }
 
     fn add_response(&mut self, call: &'a Call, history: &History) {
-        let (session, verdict, seen) = match (call.request, call.response) {
+        let (session, verdict, record) = match (call.request, call.response) {
             (Request::Confirm(write), Response::Confirmed) => {
                 self.confirmations.insert(write, call);
                 return;
             }
-            (Request::Read { session, .. }, Response::Verdict(verdict, seen)) => {
-                (session, verdict, seen)
+            (Request::Read { session, .. }, Response::Verdict(verdict, record)) => {
+                (session, verdict, record)
             }
             (Request::Verify(jwt), Response::Verdict(verdict, _)) => (jwt.session, verdict, None),
             _ => return,
         };
-        let session = self.session(session);
-        session.seen = session.seen.or(seen);
-        session.created = earliest(session.created.into_iter().chain(seen.map(|_| call)));
+        let session = self.session_mut(session);
+        session.record = session.record.or(record);
+        session.creation_proof = earliest(
+            session
+                .creation_proof
+                .into_iter()
+                .chain(record.map(|_| call)),
+        );
         session.verdicts.push((verdict, call));
-        if verdict == Verdict::Revoked || verdict == Verdict::Expired && history.lacks_lifetimes {
+        if verdict == Verdict::Revoked || verdict == Verdict::Expired && history.has_unknown_ttls {
             session.rejections.push(call);
         }
     }
 
     fn add_write(&mut self, call: &'a Call, history: &History) {
-        let mut may_end = |target| self.endings.entry(target).or_default().push(call);
+        let mut add_revocation = |target| self.revocations.entry(target).or_default().push(call);
         match call.request {
-            Request::Start(new) => {
-                let evicted = new.user.filter(|_| history.evicts).map(Target::User);
-                let replaced = new.earlier.map(Target::Session);
-                replaced.into_iter().chain(evicted).for_each(may_end);
+            Request::Start(params) => {
+                let evicted = params
+                    .user
+                    .filter(|_| history.allows_eviction)
+                    .map(Target::User);
+                let replaced = params.replaces.map(Target::Session);
+                replaced.into_iter().chain(evicted).for_each(add_revocation);
             }
-            Request::Save(key) | Request::Move(_, key) if history.evicts => {
-                may_end(Target::User(key.user))
+            Request::Save(key) | Request::Move(_, key) if history.allows_eviction => {
+                add_revocation(Target::User(key.user))
             }
-            Request::Revoke(Reach::Session(session)) => may_end(Target::Session(session)),
-            Request::Revoke(Reach::User(user, _) | Reach::Linked(user, _)) => {
-                may_end(Target::User(user))
+            Request::Revoke(RevokeScope::Session(session)) => {
+                add_revocation(Target::Session(session))
             }
-            Request::Revoke(Reach::Before(_)) => may_end(Target::All),
-            Request::Revoke(Reach::SigningKey(key)) => {
+            Request::Revoke(RevokeScope::User(user, _) | RevokeScope::Linked(user, _)) => {
+                add_revocation(Target::User(user))
+            }
+            Request::Revoke(RevokeScope::Before(_)) => add_revocation(Target::All),
+            Request::Revoke(RevokeScope::SigningKey(key)) => {
                 self.withdrawals.entry(key).or_default().push(call)
             }
-            Request::Change(session) => self.session(session).changes.push(call),
+            Request::Change(session) => self.session_mut(session).changes.push(call),
             _ => {}
         }
     }
 
-    fn find_end(&self, session: &Lifecycle<'a>, history: &History) -> (Vec<&'a Call>, Proof<'a>) {
-        let actor = session.new.actor.map(|actor| &self.sessions[&actor]);
-        let (mut causes, mut ended) = actor
-            .map(|actor| (actor.causes.clone(), actor.ended))
+    fn find_end_causes(
+        &self,
+        session: &Lifecycle<'a>,
+        history: &History,
+    ) -> (Vec<&'a Call>, CommitProof<'a>) {
+        let actor = session.params.actor.map(|actor| &self.sessions[&actor]);
+        let (mut end_causes, mut end_proof) = actor
+            .map(|actor| (actor.end_causes.clone(), actor.end_proof))
             .unwrap_or_default();
         let targets = [Target::Session(session.start.number), Target::All];
         let targets = targets
             .into_iter()
-            .chain(session.new.user.map(Target::User));
-        let endings = targets
-            .filter_map(|target| self.endings.get(&target))
+            .chain(session.params.user.map(Target::User));
+        let revocations = targets
+            .filter_map(|target| self.revocations.get(&target))
             .flatten();
-        for call in endings.filter(|call| session.may_precede(call)) {
+        for call in revocations.filter(|call| session.may_precede(call)) {
             if session.is_revoked_by(call) {
-                ended.merge(self.proof(call));
-                causes.push(call);
-            } else if history.evicts && session.may_be_evicted_by(call) {
-                causes.push(call);
+                end_proof.merge(self.proof(call));
+                end_causes.push(call);
+            } else if history.allows_eviction && session.may_be_evicted_by(call) {
+                end_causes.push(call);
             }
         }
         let committed = earliest(session.rejections.iter().copied());
-        ended.merge(Proof {
+        end_proof.merge(CommitProof {
             committed,
             confirmed: None,
         });
-        (causes, ended)
+        (end_causes, end_proof)
     }
 }
 
 impl<'a> Lifecycle<'a> {
-    fn new(start: &'a Call, new: NewSession) -> Self {
+    fn new(start: &'a Call, params: NewSession) -> Self {
         Self {
             start,
-            new,
-            seen: match start.response {
-                Response::Done { session, .. } => session,
+            params,
+            record: match start.response {
+                Response::Applied { session, .. } => session,
                 _ => None,
             },
-            created: start.is_acknowledged().then_some(start),
-            causes: Vec::new(),
-            ended: Proof::default(),
+            creation_proof: start.is_acknowledged().then_some(start),
+            end_causes: Vec::new(),
+            end_proof: CommitProof::default(),
             changes: Vec::new(),
             verdicts: Vec::new(),
             rejections: Vec::new(),
@@ -196,36 +213,42 @@ impl<'a> Lifecycle<'a> {
     }
 
     /// Returns the reads and verifications with the given verdict.
-    pub(crate) fn with_verdict(&self, verdict: Verdict) -> impl Iterator<Item = &'a Call> {
+    pub(crate) fn calls_with_verdict(&self, verdict: Verdict) -> impl Iterator<Item = &'a Call> {
         let matching = self
             .verdicts
             .iter()
-            .filter(move |(other, _)| *other == verdict);
+            .filter(move |(actual, _)| *actual == verdict);
         matching.map(|(_, call)| *call)
     }
 
     /// Returns whether the session may have started before `write`. Compares log indexes if both
     /// are known, and real time otherwise.
     fn may_precede(&self, write: &Call) -> bool {
-        match self.seen.zip(write.index()) {
-            Some((seen, index)) => seen.rev < index,
-            None => self.start.began <= write.ended,
+        match self.record.zip(write.index()) {
+            Some((record, index)) => record.rev < index,
+            None => self.start.started_at <= write.ended_at,
         }
     }
 
     fn is_revoked_by(&self, call: &Call) -> bool {
-        let own = self.start.number;
+        let session_id = self.start.number;
         match call.request {
-            Request::Start(new) => new.earlier == Some(own) && self.new.user.is_some(),
-            Request::Revoke(Reach::Session(session)) => session == own,
-            Request::Revoke(Reach::User(user, except)) => {
-                self.new.user == Some(user) && except != Some(own)
+            Request::Start(params) => {
+                params.replaces == Some(session_id) && self.params.user.is_some()
             }
-            Request::Revoke(Reach::Before(time)) => {
-                self.seen.is_none_or(|seen| seen.started_at < time)
+            Request::Revoke(RevokeScope::Session(session)) => session == session_id,
+            Request::Revoke(RevokeScope::User(user, except)) => {
+                self.params.user == Some(user) && except != Some(session_id)
             }
-            Request::Revoke(Reach::Linked(user, second)) => {
-                self.new.user == Some(user) && self.new.linked_at.is_some_and(|at| at <= second)
+            Request::Revoke(RevokeScope::Before(cutoff)) => {
+                self.record.is_none_or(|record| record.started_at < cutoff)
+            }
+            Request::Revoke(RevokeScope::Linked(user, cutoff)) => {
+                self.params.user == Some(user)
+                    && self
+                        .params
+                        .linked_at
+                        .is_some_and(|login_time| login_time <= cutoff)
             }
             _ => false,
         }
@@ -233,10 +256,10 @@ impl<'a> Lifecycle<'a> {
 
     fn may_be_evicted_by(&self, call: &Call) -> bool {
         let user = match call.request {
-            Request::Start(new) if call.number != self.start.number => new.user,
+            Request::Start(params) if call.number != self.start.number => params.user,
             Request::Save(key) | Request::Move(_, key) => Some(key.user),
             _ => None,
         };
-        user.is_some() && user == self.new.user
+        user.is_some() && user == self.params.user
     }
 }

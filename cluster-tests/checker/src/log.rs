@@ -6,14 +6,16 @@ use crate::rules::*;
 use std::collections::BTreeMap;
 
 pub(crate) fn check_digests(history: &History, report: &mut Report) {
-    let mut first_at = BTreeMap::new();
-    for shown in &history.digests {
-        let first = *first_at.entry(shown.index).or_insert(shown);
-        if first.digest != shown.digest {
-            let (one, other, index) = (first.node, shown.node, shown.index);
+    let mut first_by_index = BTreeMap::new();
+    for current in &history.digests {
+        let first = *first_by_index.entry(current.index).or_insert(current);
+        if first.digest != current.digest {
+            let (first_node, second_node, index) = (first.node, current.node, current.index);
             report.violations.push(Violation {
                 rule: STATES_DIFFER,
-                evidence: vec![format!("nodes {one} and {other}, entry {index}")],
+                evidence: vec![format!(
+                    "nodes {first_node} and {second_node}, entry {index}"
+                )],
             });
         }
     }
@@ -21,8 +23,8 @@ pub(crate) fn check_digests(history: &History, report: &mut Report) {
 
 /// Checks that log indexes are unique and consistent with real-time order.
 pub(crate) fn check_order(history: &History, report: &mut Report) {
-    let indexed = history.calls.iter().filter(|call| call.index().is_some());
-    let mut writes: Vec<&Call> = indexed.collect();
+    let indexed_calls = history.calls.iter().filter(|call| call.index().is_some());
+    let mut writes: Vec<&Call> = indexed_calls.collect();
     writes.sort_by_key(|call| call.index());
     let Some(mut latest) = writes.first().copied() else {
         return;
@@ -30,11 +32,11 @@ pub(crate) fn check_order(history: &History, report: &mut Report) {
     for pair in writes.windows(2) {
         report.require(pair[0].index() != pair[1].index(), INDEX_REUSED, pair);
         report.require(
-            latest.began <= pair[1].ended,
+            latest.started_at <= pair[1].ended_at,
             INDEX_ORDER,
             &[pair[1], latest],
         );
-        if pair[1].began > latest.began {
+        if pair[1].started_at > latest.started_at {
             latest = pair[1];
         }
     }

@@ -21,7 +21,7 @@ pub struct Probes {
     /// The reads of keys that were written with a TTL.
     pub ttl_reads: Vec<TtlRead>,
     /// Log entry timestamps, by index. Only the last entry of each applied batch is included.
-    pub stamps_ms: BTreeMap<u64, u64>,
+    pub timestamps_ms: BTreeMap<u64, u64>,
     /// The terms of committed log entries, by index.
     pub terms: BTreeMap<u64, u64>,
     /// The node that led each term.

@@ -1,6 +1,6 @@
 //! Collects violations, each with the operations needed to diagnose it.
 
-use crate::history::{Call, CallNumber, History, Reach, Request, StoredKey};
+use crate::history::{Call, CallNumber, History, Request, RevokeScope, StoredKey};
 use std::collections::BTreeSet;
 use std::fmt;
 
@@ -27,7 +27,7 @@ pub(crate) struct Report<'a> {
     history: &'a History,
     describe: &'a dyn Fn(&Call) -> String,
     /// One bug can fail thousands of reads, so each timeline is printed only once.
-    printed: BTreeSet<Subject>,
+    printed_subjects: BTreeSet<Subject>,
 }
 
 /// The entity that a call operates on.
@@ -48,19 +48,19 @@ impl<'a> Report<'a> {
             violations: Vec::new(),
             history,
             describe,
-            printed: BTreeSet::new(),
+            printed_subjects: BTreeSet::new(),
         }
     }
 
     /// Reports a violation if `condition` is false, with a timeline for the subject of the last
     /// call in `calls`.
-    pub(crate) fn require(&mut self, holds: bool, rule: &'static str, calls: &[&Call]) {
-        if holds {
+    pub(crate) fn require(&mut self, condition: bool, rule: &'static str, calls: &[&Call]) {
+        if condition {
             return;
         }
         let mut evidence: Vec<_> = calls.iter().map(|call| (self.describe)(call)).collect();
         if let Some(subject) = calls.last().map(|call| self.subject(call))
-            && self.printed.insert(subject)
+            && self.printed_subjects.insert(subject)
         {
             evidence.push("all related operations, by start time:".to_owned());
             evidence.extend(self.timeline(subject).into_iter().map(|call| {
@@ -76,10 +76,11 @@ impl<'a> Report<'a> {
     fn timeline(&self, subject: Subject) -> Vec<&'a Call> {
         let mut users = Vec::from_iter(self.user(subject));
         if let Subject::Session(session) = subject
-            && let Request::Start(new) = self.history.calls[session].request
+            && let Request::Start(params) = self.history.calls[session].request
         {
             users.extend(
-                new.actor
+                params
+                    .actor
                     .and_then(|actor| self.user(Subject::Session(actor))),
             );
         }
@@ -87,12 +88,16 @@ impl<'a> Report<'a> {
             (_, other) if other == subject => true,
             (Request::Read { .. } | Request::Verify(_) | Request::Load(_), _) => false,
             (Request::Move(from, _), _) if Subject::Key(from) == subject => true,
-            (Request::Start(new), _) if new.earlier.map(Subject::Session) == Some(subject) => true,
+            (Request::Start(params), _)
+                if params.replaces.map(Subject::Session) == Some(subject) =>
+            {
+                true
+            }
             (_, Subject::AllUsers) => !matches!(subject, Subject::Counter | Subject::Lock),
             (_, other) => self.user(other).is_some_and(|user| users.contains(&user)),
         };
         let mut calls: Vec<_> = self.history.calls.iter().filter(is_related).collect();
-        calls.sort_by_key(|call| call.began);
+        calls.sort_by_key(|call| call.started_at);
         calls
     }
 
@@ -101,18 +106,20 @@ impl<'a> Report<'a> {
             Request::Start(_) => Subject::Session(call.number),
             Request::Change(session)
             | Request::Read { session, .. }
-            | Request::Revoke(Reach::Session(session)) => Subject::Session(session),
+            | Request::Revoke(RevokeScope::Session(session)) => Subject::Session(session),
             Request::Verify(jwt) => Subject::Session(jwt.session),
             Request::Save(key)
             | Request::Remove(key)
             | Request::Move(_, key)
             | Request::Load(key) => key.session.map_or(Subject::Key(key), Subject::Session),
             Request::List(user)
-            | Request::Revoke(Reach::User(user, _) | Reach::Linked(user, _)) => Subject::User(user),
-            Request::Revoke(Reach::Before(_) | Reach::SigningKey(_))
+            | Request::Revoke(RevokeScope::User(user, _) | RevokeScope::Linked(user, _)) => {
+                Subject::User(user)
+            }
+            Request::Revoke(RevokeScope::Before(_) | RevokeScope::SigningKey(_))
             | Request::Other("RotateSigningKey") => Subject::AllUsers,
             Request::Confirm(write) => self.subject(&self.history.calls[write]),
-            Request::Count => Subject::Counter,
+            Request::Increment => Subject::Counter,
             Request::Lock | Request::Unlock => Subject::Lock,
             Request::Other(_) => Subject::Other,
         }
@@ -121,7 +128,7 @@ impl<'a> Report<'a> {
     fn user(&self, subject: Subject) -> Option<u64> {
         match subject {
             Subject::Session(session) => match self.history.calls[session].request {
-                Request::Start(new) => new.user,
+                Request::Start(params) => params.user,
                 _ => None,
             },
             Subject::Key(StoredKey { user, .. }) | Subject::User(user) => Some(user),

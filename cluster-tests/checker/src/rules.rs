@@ -1,8 +1,6 @@
 //! The violation message for each rule. A message starts with the guarantee from
 //! `docs/concepts/guarantees.md` that the rule protects, or with a topic if there is none.
 
-#![expect(missing_docs, reason = "each message documents its rule")]
-
 pub const STATES_DIFFER: &str = "G9: two nodes have different states after the same log entry";
 pub const INDEX_REUSED: &str = "G1: two acknowledged writes have the same log index";
 pub const INDEX_ORDER: &str =
@@ -15,7 +13,7 @@ pub const STRICT_READ_STALE: &str =
 pub const STALENESS_EXCEEDED: &str = "G3: a session was accepted for longer than max_staleness";
 pub const ACCEPTED_AFTER_CONFIRMATION: &str =
     "G4: a session was accepted after a write was confirmed everywhere";
-pub const NO_REVOCATION_POINT: &str =
+pub const NO_LINEARIZATION_POINT: &str =
     "G2: no revocation fits between a strict accept and a strict rejection";
 pub const REVOKED_WITHOUT_CAUSE: &str =
     "G7: a session is revoked although no revocation can have been applied";
@@ -55,5 +53,5 @@ pub const CONFLICT_IGNORED: &str =
 pub const EXPIRED_LATE: &str = "G5: a session was accepted after its TTL had elapsed";
 pub const VALUE_EXPIRED_LATE: &str = "G5: a read returned a value after its TTL had elapsed";
 pub const VALUE_EXPIRED_EARLY: &str = "G1: a value disappeared before its TTL had elapsed";
-pub const FULL_DISK_GREW: &str = "Full disk: the leader accepted a write that adds data";
+pub const FULL_DISK_ACCEPTED_WRITE: &str = "Full disk: the leader accepted a write that adds data";
 pub const FULL_DISK_BLOCKED_REMOVAL: &str = "Full disk: a revocation or deletion was rejected";

@@ -1,7 +1,7 @@
 //! Rules for the session states that nodes and verifiers report.
 
-use crate::history::{Call, History, JwtFacts, Reach, Request, Response, Verdict};
-use crate::lifecycle::{Lifecycle, Lifecycles, Proof, earliest};
+use crate::history::{Call, History, JwtInfo, Request, Response, RevokeScope, Verdict};
+use crate::lifecycle::{CommitProof, Lifecycle, Lifecycles, earliest};
 use crate::report::Report;
 use crate::rules::*;
 use std::collections::BTreeMap;
@@ -13,170 +13,173 @@ pub const CLOCK_ERROR_MS: u64 = 11_000;
 const RECORD_RETENTION_MS: u64 = 60_000 - CLOCK_ERROR_MS;
 
 pub(crate) fn check(history: &History, report: &mut Report) {
-    let all = Lifecycles::new(history);
-    check_retries(history, &all, report);
-    check_starts(history, &all, report);
-    for session in all.sessions.values() {
-        for accept in session.with_verdict(Verdict::Active) {
-            check_accept(history, &all, session, accept, report);
+    let lifecycles = Lifecycles::new(history);
+    check_retries(history, &lifecycles, report);
+    check_starts(history, &lifecycles, report);
+    for session in lifecycles.sessions.values() {
+        for read in session.calls_with_verdict(Verdict::Active) {
+            check_accepted_read(history, &lifecycles, session, read, report);
         }
-        check_revocation_point(session, report);
+        check_linearization_point(session, report);
         for (verdict, call) in &session.verdicts {
-            check_rejection(history, &all, session, (*verdict, call), report);
+            check_rejection(history, &lifecycles, session, (*verdict, call), report);
         }
-        check_no_revival(history, session, report);
+        check_rejection_is_final(history, session, report);
     }
 }
 
 /// Checks that calls with the same idempotency key start at most one session.
-fn check_retries(history: &History, all: &Lifecycles, report: &mut Report) {
-    let mut started = BTreeMap::new();
-    for session in all.sessions.values() {
+fn check_retries(history: &History, lifecycles: &Lifecycles, report: &mut Report) {
+    let mut first_by_key = BTreeMap::new();
+    for session in lifecycles.sessions.values() {
         let number = match session.start.response {
             Response::Replayed(number) => Some(number),
-            _ => session.created.map(|_| session.start.number),
+            _ => session.creation_proof.map(|_| session.start.number),
         };
-        if let Some((key, number)) = session.new.retries.zip(number) {
-            let first = &history.calls[*started.entry(key).or_insert(number)];
-            let is_once = first.number == number && first.may_be_applied();
-            report.require(is_once, RETRY_DUPLICATED, &[first, session.start]);
+        if let Some((key, number)) = session.params.first_attempt.zip(number) {
+            let first = &history.calls[*first_by_key.entry(key).or_insert(number)];
+            let is_unique = first.number == number && first.may_be_applied();
+            report.require(is_unique, RETRY_DUPLICATED, &[first, session.start]);
         }
     }
 }
 
 /// Checks that every observed session comes from a start request that may have been applied. Each
 /// request that returned no session ID can account for one unidentified session.
-fn check_starts(history: &History, all: &Lifecycles, report: &mut Report) {
+fn check_starts(history: &History, lifecycles: &Lifecycles, report: &mut Report) {
     let mut unidentified: BTreeMap<_, Vec<&Call>> = BTreeMap::new();
-    for session in all.sessions.values() {
+    for session in lifecycles.sessions.values() {
         let start = session.start;
-        if let Some(read) = session.created {
+        if let Some(read) = session.creation_proof {
             report.require(
                 start.may_be_applied(),
                 SESSION_WITHOUT_START,
                 &[start, read],
             );
         }
-        if session.new.is_unidentified && start.may_be_applied() {
+        if session.params.is_unidentified && start.may_be_applied() {
             unidentified
-                .entry(session.new.user)
+                .entry(session.params.user)
                 .or_default()
                 .push(start);
         }
     }
     for list in &history.calls {
-        if let (Request::List(user), Response::Unidentified(listed)) = (list.request, list.response)
+        if let (Request::List(user), Response::Unidentified(count)) = (list.request, list.response)
         {
             let starts = unidentified.get(&Some(user)).into_iter().flatten();
-            let possible = starts.filter(|start| start.began < list.ended).count();
-            report.require(listed <= possible, SESSION_WITHOUT_START, &[list]);
+            let count_max = starts
+                .filter(|start| start.started_at < list.ended_at)
+                .count();
+            report.require(count <= count_max, SESSION_WITHOUT_START, &[list]);
         }
     }
 }
 
 /// Checks that a read that accepted a session did not miss a revocation, key withdrawal, or update.
-fn check_accept(
+fn check_accepted_read(
     history: &History,
-    all: &Lifecycles,
+    lifecycles: &Lifecycles,
     session: &Lifecycle,
-    accept: &Call,
+    read: &Call,
     report: &mut Report,
 ) {
-    let mut missed = session.ended;
+    let mut missed_write = session.end_proof;
     let mut version = u64::MAX;
-    if let Request::Verify(jwt) = accept.request {
+    if let Request::Verify(jwt) = read.request {
         version = jwt.version;
-        withdrawals(all, jwt).for_each(|withdrawal| missed.merge(all.proof(withdrawal)));
-    } else if let Response::Verdict(_, Some(seen)) = accept.response {
-        version = seen.version;
-        if let Some(change) = seen.change.map(|change| &history.calls[change]) {
+        withdrawals(lifecycles, jwt)
+            .for_each(|withdrawal| missed_write.merge(lifecycles.proof(withdrawal)));
+    } else if let Response::Verdict(_, Some(record)) = read.response {
+        version = record.version;
+        if let Some(change) = record.change.map(|change| &history.calls[change]) {
             let is_possible = session.changes.contains(&change);
-            report.require(is_possible, CLAIMS_WITHOUT_CHANGE, &[change, accept]);
+            report.require(is_possible, CLAIMS_WITHOUT_CHANGE, &[change, read]);
         }
     }
     for change in &session.changes {
-        if matches!(change.response, Response::Done { session: Some(new), .. } if new.version > version)
+        if matches!(change.response, Response::Applied { session: Some(record), .. } if record.version > version)
         {
-            missed.merge(all.proof(change));
+            missed_write.merge(lifecycles.proof(change));
         }
     }
-    check_in_time(history, missed, accept, report);
+    check_staleness(history, missed_write, read, report);
 }
 
 /// Checks that a read missed a write only within its staleness bound, and not after the write was
 /// confirmed everywhere.
-fn check_in_time(history: &History, missed: Proof, accept: &Call, report: &mut Report) {
-    if let Some(committed) = missed.committed {
-        let (is_in_time, rule) = if accept.is_strict() {
-            (accept.began <= committed.ended, STRICT_READ_STALE)
+fn check_staleness(history: &History, missed_write: CommitProof, read: &Call, report: &mut Report) {
+    if let Some(committed) = missed_write.committed {
+        let (is_allowed, rule) = if read.is_strict_read() {
+            (read.started_at <= committed.ended_at, STRICT_READ_STALE)
         } else {
-            let bound_us = committed.ended.us + history.max_staleness_us;
-            (accept.began.us <= bound_us, STALENESS_EXCEEDED)
+            let bound_us = committed.ended_at.us + history.max_staleness_us;
+            (read.started_at.us <= bound_us, STALENESS_EXCEEDED)
         };
-        report.require(is_in_time, rule, &[committed, accept]);
+        report.require(is_allowed, rule, &[committed, read]);
     }
-    if let Some(confirmed) = missed.confirmed {
-        let is_in_time = accept.began <= confirmed.ended;
-        report.require(
-            is_in_time,
-            ACCEPTED_AFTER_CONFIRMATION,
-            &[confirmed, accept],
-        );
+    if let Some(confirmed) = missed_write.confirmed {
+        let is_allowed = read.started_at <= confirmed.ended_at;
+        report.require(is_allowed, ACCEPTED_AFTER_CONFIRMATION, &[confirmed, read]);
     }
 }
 
 /// Checks that a revocation could have taken effect between the last strict read that accepted the
 /// session and the first that rejected it. Other rules cover missing revocations and out-of-order
 /// reads.
-fn check_revocation_point(session: &Lifecycle, report: &mut Report) {
-    let accepts = session
-        .with_verdict(Verdict::Active)
-        .filter(|call| call.is_strict());
+fn check_linearization_point(session: &Lifecycle, report: &mut Report) {
+    let reads = session
+        .calls_with_verdict(Verdict::Active)
+        .filter(|call| call.is_strict_read());
     let rejections = session
         .rejections
         .iter()
         .copied()
-        .filter(|call| call.is_strict());
-    if let Some(accept) = accepts.max_by_key(|call| call.began)
+        .filter(|call| call.is_strict_read());
+    if let Some(read) = reads.max_by_key(|call| call.started_at)
         && let Some(rejection) = earliest(rejections)
         && matches!(rejection.response, Response::Verdict(Verdict::Revoked, _))
-        && accept.began <= rejection.ended
-        && !session.causes.is_empty()
+        && read.started_at <= rejection.ended_at
+        && !session.end_causes.is_empty()
     {
-        let fits = |cause: &&Call| cause.began <= rejection.ended && accept.began <= cause.ended;
-        let has_point = session.causes.iter().any(fits);
-        report.require(has_point, NO_REVOCATION_POINT, &[accept, rejection]);
+        let overlaps = |cause: &&Call| {
+            cause.started_at <= rejection.ended_at && read.started_at <= cause.ended_at
+        };
+        let has_point = session.end_causes.iter().any(overlaps);
+        report.require(has_point, NO_LINEARIZATION_POINT, &[read, rejection]);
     }
 }
 
 /// Checks that a rejection is explained by something that started before the read returned.
 fn check_rejection(
     history: &History,
-    all: &Lifecycles,
+    lifecycles: &Lifecycles,
     session: &Lifecycle,
     (verdict, call): (Verdict, &Call),
     report: &mut Report,
 ) {
-    let has_begun = |cause: &Call| cause.began <= call.ended;
-    let any_has_begun = |causes: &[&Call]| causes.iter().copied().any(has_begun);
+    let has_started = |cause: &Call| cause.started_at <= call.ended_at;
+    let any_has_started = |causes: &[&Call]| causes.iter().copied().any(has_started);
     let (has_cause, rule) = match (verdict, call.request) {
         (Verdict::Active, _) => return,
-        (Verdict::Revoked, _) => (any_has_begun(&session.causes), REVOKED_WITHOUT_CAUSE),
+        (Verdict::Revoked, _) => (any_has_started(&session.end_causes), REVOKED_WITHOUT_CAUSE),
         (Verdict::NotFound, _) => (may_be_absent(history, session, call), SESSION_LOST),
-        (Verdict::Changed, _) => (any_has_begun(&session.changes), CHANGED_WITHOUT_CAUSE),
+        (Verdict::Changed, _) => (any_has_started(&session.changes), CHANGED_WITHOUT_CAUSE),
         (Verdict::KeyWithdrawn, Request::Verify(jwt)) => (
-            withdrawals(all, jwt).any(has_begun),
+            withdrawals(lifecycles, jwt).any(has_started),
             WITHDRAWN_WITHOUT_CAUSE,
         ),
         (Verdict::Invalid, Request::Verify(jwt)) => (
-            !jwt.is_young || withdrawals(all, jwt).any(has_begun) || may_lack_signer(history, call),
+            !jwt.is_unexpired
+                || withdrawals(lifecycles, jwt).any(has_started)
+                || may_lack_signing_key(history, call),
             VALID_JWT_REJECTED,
         ),
         // A verifier's wall clock may be wrong.
         (_, Request::Verify(_)) => return,
         (_, _) => (
-            history.lacks_lifetimes
-                || may_have_expired(session, call.ended.ms() + history.frozen_ms),
+            history.has_unknown_ttls
+                || may_have_expired(session, call.ended_at.ms() + history.frozen_ms),
             EXPIRED_EARLY,
         ),
     };
@@ -185,37 +188,40 @@ fn check_rejection(
 
 /// Checks that no node or verifier accepts a session after rejecting it, and that no one accepts a
 /// session more than `CLOCK_ERROR_MS` after a node reported it as expired.
-fn check_no_revival(history: &History, session: &Lifecycle, report: &mut Report) {
-    let mut first_at = BTreeMap::new();
+fn check_rejection_is_final(history: &History, session: &Lifecycle, report: &mut Report) {
+    let mut first_by_endpoint = BTreeMap::new();
     for rejection in &session.rejections {
-        let first = first_at.entry(rejection.place).or_insert(*rejection);
-        if rejection.ended < first.ended {
+        let first = first_by_endpoint
+            .entry(rejection.endpoint)
+            .or_insert(*rejection);
+        if rejection.ended_at < first.ended_at {
             *first = rejection;
         }
     }
-    let expiries = session.with_verdict(Verdict::Expired);
+    let expiries = session.calls_with_verdict(Verdict::Expired);
     let expiry = earliest(expiries.filter(|call| matches!(call.request, Request::Read { .. })));
-    for accept in session.with_verdict(Verdict::Active) {
-        if let Some(rejection) = first_at.get(&accept.place) {
-            let decided = if history.delays_responses {
-                accept.began
+    for read in session.calls_with_verdict(Verdict::Active) {
+        if let Some(rejection) = first_by_endpoint.get(&read.endpoint) {
+            let decided_at = if history.has_response_delay {
+                read.started_at
             } else {
-                accept.ended
+                read.ended_at
             };
-            let is_earlier = decided <= rejection.ended;
-            report.require(is_earlier, ACCEPTED_AFTER_REJECTION, &[rejection, accept]);
+            let is_earlier = decided_at <= rejection.ended_at;
+            report.require(is_earlier, ACCEPTED_AFTER_REJECTION, &[rejection, read]);
         }
         if let Some(expiry) = expiry {
-            let is_soon = accept.began.ms() <= expiry.ended.ms() + CLOCK_ERROR_MS;
-            report.require(is_soon, EXPIRY_UNDONE, &[expiry, accept]);
+            let is_within_skew = read.started_at.ms() <= expiry.ended_at.ms() + CLOCK_ERROR_MS;
+            report.require(is_within_skew, EXPIRY_UNDONE, &[expiry, read]);
         }
     }
 }
 
 /// Returns whether a fresh verifier may not know the signing key yet. This can happen when a
 /// withdrawal immediately activates a key that was only just published.
-fn may_lack_signer(history: &History, verify: &Call) -> bool {
-    let is_withdrawal = |call: &Call| matches!(call.request, Request::Revoke(Reach::SigningKey(_)));
+fn may_lack_signing_key(history: &History, verify: &Call) -> bool {
+    let is_withdrawal =
+        |call: &Call| matches!(call.request, Request::Revoke(RevokeScope::SigningKey(_)));
     let changes = history.calls.iter().filter(|call| {
         (is_withdrawal(call)
             || matches!(
@@ -223,34 +229,41 @@ fn may_lack_signer(history: &History, verify: &Call) -> bool {
                 Request::Other("RotateSigningKey" | "ReplaceNextKey")
             ))
             && call.may_be_applied()
-            && call.began < verify.ended
-            && verify.began.us <= call.ended.us + history.max_staleness_us
+            && call.started_at < verify.ended_at
+            && verify.started_at.us <= call.ended_at.us + history.max_staleness_us
     });
     let changes: Vec<_> = changes.collect();
     changes.len() > 1 && changes.into_iter().any(is_withdrawal)
 }
 
-fn withdrawals<'a>(all: &Lifecycles<'a>, jwt: JwtFacts) -> impl Iterator<Item = &'a Call> {
-    all.withdrawals.get(&jwt.key).into_iter().flatten().copied()
+fn withdrawals<'a>(lifecycles: &Lifecycles<'a>, jwt: JwtInfo) -> impl Iterator<Item = &'a Call> {
+    lifecycles
+        .withdrawals
+        .get(&jwt.key)
+        .into_iter()
+        .flatten()
+        .copied()
 }
 
 /// Returns whether "not found" is a valid result. Anonymous sessions can be evicted without a
 /// trace, and ended sessions are eventually purged.
 fn may_be_absent(history: &History, session: &Lifecycle, read: &Call) -> bool {
-    let existed = session.created.is_some_and(|call| call.ended <= read.began);
-    let purge_ms = read.ended.ms().saturating_sub(RECORD_RETENTION_MS);
+    let existed = session
+        .creation_proof
+        .is_some_and(|call| call.ended_at <= read.started_at);
+    let purge_ms = read.ended_at.ms().saturating_sub(RECORD_RETENTION_MS);
     let may_be_purged = may_have_expired(session, purge_ms)
         || session
-            .causes
+            .end_causes
             .iter()
-            .any(|cause| cause.began.ms() < purge_ms);
-    !existed || session.new.user.is_none() || may_be_purged && !history.lacks_lifetimes
+            .any(|cause| cause.started_at.ms() < purge_ms);
+    !existed || session.params.user.is_none() || may_be_purged && !history.has_unknown_ttls
 }
 
 fn may_have_expired(session: &Lifecycle, at_ms: u64) -> bool {
     let expires_ms = session
-        .new
+        .params
         .ttl_ms
-        .map(|ttl_ms| session.start.began.ms() + ttl_ms);
+        .map(|ttl_ms| session.start.started_at.ms() + ttl_ms);
     expires_ms.is_some_and(|expires_ms| expires_ms <= at_ms + CLOCK_ERROR_MS)
 }

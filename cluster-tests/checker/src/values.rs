@@ -1,7 +1,7 @@
 //! Checks that a strict read of a stored session returns the last value saved (G1, G2, G7). Each
 //! save has a unique value, so a read identifies the save that it observed.
 
-use crate::history::{Call, CallNumber, History, Reach, Request, Response, StoredKey, Time};
+use crate::history::{Call, CallNumber, History, Request, Response, RevokeScope, StoredKey, Time};
 use crate::report::Report;
 use crate::rules;
 use std::collections::BTreeMap;
@@ -22,23 +22,29 @@ pub(crate) fn check(history: &History, report: &mut Report) {
         .collect();
     for (key, loads) in loads_by_key {
         let mut writes = all_writes.clone();
-        writes.retain(|write| may_save(write, key) || may_end(write, key));
-        let applied_by = applied_by(&writes, &loads);
+        writes.retain(|write| may_save(write, key) || may_remove(write, key));
+        let apply_times = apply_time_bounds(&writes, &loads);
         for (load, value) in loads {
-            let applied = writes.iter().copied().filter(|write| {
-                applied_by
+            let prior_writes = writes.iter().copied().filter(|write| {
+                apply_times
                     .get(&write.number)
-                    .is_some_and(|time| *time < load.began)
+                    .is_some_and(|time| *time < load.started_at)
             });
             match value.map(|save| history.calls.get(save)) {
-                Some(Some(save)) if may_save(save, key) && save.began <= load.ended => {
-                    check_current(save, load, applied, applied_by[&save.number], report);
+                Some(Some(save)) if may_save(save, key) && save.started_at <= load.ended_at => {
+                    check_not_overwritten(
+                        save,
+                        load,
+                        prior_writes,
+                        apply_times[&save.number],
+                        report,
+                    );
                 }
                 Some(save) => {
                     let calls: Vec<_> = save.into_iter().chain([load]).collect();
                     report.require(false, rules::VALUE_WITHOUT_SAVE, &calls);
                 }
-                None if history.evicts => {}
+                None if history.allows_eviction => {}
                 None => check_absent(key, load, &writes, report),
             }
         }
@@ -47,13 +53,15 @@ pub(crate) fn check(history: &History, report: &mut Report) {
 
 /// Returns the time by which each write is known to have taken effect, because it was acknowledged
 /// or observed by a read.
-fn applied_by(writes: &[&Call], loads: &[Load]) -> BTreeMap<CallNumber, Time> {
-    let certain = writes.iter().filter(|write| is_certain(write));
-    let mut times: BTreeMap<_, _> = certain.map(|write| (write.number, write.ended)).collect();
+fn apply_time_bounds(writes: &[&Call], loads: &[Load]) -> BTreeMap<CallNumber, Time> {
+    let overwrites = writes.iter().filter(|write| is_definite_overwrite(write));
+    let mut times: BTreeMap<_, _> = overwrites
+        .map(|write| (write.number, write.ended_at))
+        .collect();
     for (load, value) in loads {
         if let Some(save) = value {
-            let time = times.entry(*save).or_insert(load.ended);
-            *time = load.ended.min(*time);
+            let time = times.entry(*save).or_insert(load.ended_at);
+            *time = load.ended_at.min(*time);
         }
     }
     times
@@ -61,17 +69,17 @@ fn applied_by(writes: &[&Call], loads: &[Load]) -> BTreeMap<CallNumber, Time> {
 
 /// Checks that none of the writes applied before the load is newer than `save`, in log order or
 /// real time.
-fn check_current<'a>(
+fn check_not_overwritten<'a>(
     save: &Call,
     load: &Call,
-    mut applied: impl Iterator<Item = &'a Call>,
-    saved_by: Time,
+    mut prior_writes: impl Iterator<Item = &'a Call>,
+    save_time: Time,
     report: &mut Report,
 ) {
-    let follows = |write: &&Call| {
-        write.began > saved_by || save.index().is_some() && write.index() > save.index()
+    let is_newer = |write: &&Call| {
+        write.started_at > save_time || save.index().is_some() && write.index() > save.index()
     };
-    if let Some(newer) = applied.find(follows) {
+    if let Some(newer) = prior_writes.find(is_newer) {
         report.require(false, rules::VALUE_STALE, &[save, newer, load]);
     }
 }
@@ -81,12 +89,12 @@ fn check_current<'a>(
 fn check_absent(key: StoredKey, load: &Call, writes: &[&Call], report: &mut Report) {
     let acknowledged = writes
         .iter()
-        .filter(|write| is_certain(write) && write.ended < load.began);
+        .filter(|write| is_definite_overwrite(write) && write.ended_at < load.started_at);
     let last = acknowledged.max_by_key(|write| write.index());
     if let Some(save) = last.filter(|write| matches!(write.request, Request::Save(_))) {
-        let has_cause = writes.iter().any(|end| {
-            let may_follow = end.index().is_none() || end.index() > save.index();
-            may_end(end, key) && end.began <= load.ended && may_follow
+        let has_cause = writes.iter().any(|write| {
+            let may_follow = write.index().is_none() || write.index() > save.index();
+            may_remove(write, key) && write.started_at <= load.ended_at && may_follow
         });
         report.require(has_cause, rules::VALUE_LOST, &[save, load]);
     }
@@ -95,19 +103,19 @@ fn check_absent(key: StoredKey, load: &Call, writes: &[&Call], report: &mut Repo
 /// Returns whether `call` may have stored a value under `key`. A count of 0 means that it was
 /// dropped as a late save.
 fn may_save(call: &Call, key: StoredKey) -> bool {
-    let is_dropped = matches!(call.response, Response::Done { count: 0, .. });
+    let is_dropped = matches!(call.response, Response::Applied { count: 0, .. });
     matches!(call.request, Request::Save(to) | Request::Move(_, to) if to == key)
         && call.may_be_applied()
         && !is_dropped
 }
 
-pub(crate) fn may_end(call: &Call, key: StoredKey) -> bool {
+pub(crate) fn may_remove(call: &Call, key: StoredKey) -> bool {
     let is_target = match call.request {
         Request::Remove(from) | Request::Move(from, _) => from == key,
-        Request::Revoke(Reach::User(user, except)) => {
+        Request::Revoke(RevokeScope::User(user, except)) => {
             user == key.user && (except.is_none() || except != key.session)
         }
-        Request::Revoke(Reach::Before(_)) => true,
+        Request::Revoke(RevokeScope::Before(_)) => true,
         _ => false,
     };
     is_target && call.may_be_applied()
@@ -115,10 +123,10 @@ pub(crate) fn may_end(call: &Call, key: StoredKey) -> bool {
 
 /// Returns whether a write definitely replaced or removed the value. A transaction does not report
 /// whether its save was dropped, and a cutoff may not cover the session.
-fn is_certain(write: &Call) -> bool {
+fn is_definite_overwrite(write: &Call) -> bool {
     let is_unconditional = matches!(
         write.request,
-        Request::Save(_) | Request::Remove(_) | Request::Revoke(Reach::User(..))
+        Request::Save(_) | Request::Remove(_) | Request::Revoke(RevokeScope::User(..))
     );
     is_unconditional && write.is_acknowledged()
 }

@@ -6,17 +6,17 @@ use std::process::ExitCode;
 fn main() -> ExitCode {
     let (mut has_run, mut has_failed) = (false, false);
     cluster_interop::run(std::env::args().nth(1).as_deref(), |name, outcome| {
-        let said = match outcome {
-            ExampleResult::Works => "works".to_owned(),
-            ExampleResult::Failed(why) => format!("FAILED: {why}"),
-            ExampleResult::Skipped(why) => format!("SKIPPED: {why}"),
+        let status = match outcome {
+            ExampleResult::Passed => "works".to_owned(),
+            ExampleResult::Failed(reason) => format!("FAILED: {reason}"),
+            ExampleResult::Skipped(reason) => format!("SKIPPED: {reason}"),
         };
-        println!("{name:26} {said}");
+        println!("{name:26} {status}");
         has_run = true;
         has_failed |= match outcome {
-            ExampleResult::Works => false,
+            ExampleResult::Passed => false,
             ExampleResult::Failed(_) => true,
-            ExampleResult::Skipped(_) => test_support::is_forbidden(),
+            ExampleResult::Skipped(_) => test_support::is_skip_forbidden(),
         };
     });
     if !has_run {

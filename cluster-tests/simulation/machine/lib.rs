@@ -6,11 +6,11 @@
 
 #![forbid(unsafe_code)]
 
-pub mod chance;
 mod disk;
 pub mod network;
 pub mod process;
 mod raft_runtime;
+pub mod rng;
 mod socket;
 
 pub use curfew_store::{
@@ -20,4 +20,4 @@ pub use curfew_store::{
 pub use disk::log::{Log, LogBounds, LogEvent};
 pub use disk::snapshots::{SnapshotFile, Snapshots};
 pub use disk::tables::Tables;
-pub use disk::{Disk, Health, HistoryFile, Opened};
+pub use disk::{Disk, Health, HistoryFile, OpenStore};

@@ -4,7 +4,7 @@
 //! or close the connection. Data that a host has already sent still arrives after it closes the
 //! connection.
 
-use crate::chance;
+use crate::rng;
 use bytes::Bytes;
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -25,8 +25,8 @@ thread_local! {
 }
 
 /// Calls `f` with the current thread's network.
-pub fn with<T>(work: impl FnOnce(&mut Network) -> T) -> T {
-    NETWORK.with_borrow_mut(work)
+pub fn with<T>(f: impl FnOnce(&mut Network) -> T) -> T {
+    NETWORK.with_borrow_mut(f)
 }
 
 /// Returns the time since the simulation started, unaffected by clock skew.
@@ -45,19 +45,19 @@ pub fn address(host: Host, port: u16) -> SocketAddr {
 pub struct Network {
     now_ms: u64,
     /// The host whose code is currently running.
-    pub current: Host,
+    pub current_host: Host,
     /// One in this many packets is lost and retransmitted. 0 disables packet loss.
-    pub loses_one_in: u64,
+    pub packet_loss_one_in: u64,
     links: BTreeMap<(Host, Host), Link>,
     /// How many bytes each limited link can still deliver in this millisecond.
     budgets: BTreeMap<(Host, Host), usize>,
     powered_off: BTreeSet<Host>,
     pub(crate) listeners: BTreeMap<SocketAddr, Backlog>,
     /// A connection's two endpoints have the IDs `n` and `n ^ 1`.
-    ends: BTreeMap<u64, End>,
+    endpoints: BTreeMap<u64, Endpoint>,
     /// The endpoints that are waiting for a packet or a reset.
-    awaiting: BTreeSet<u64>,
-    next_end: u64,
+    pending_endpoints: BTreeSet<u64>,
+    next_endpoint_id: u64,
     trace: DefaultHasher,
 }
 
@@ -66,7 +66,7 @@ pub struct Network {
 struct Link {
     delay_ms: u64,
     /// The number of active partitions that block this link.
-    cuts: u32,
+    partitions: u32,
     /// The bandwidth that all connections on this link share, or `None` if it is unlimited.
     bytes_per_ms: Option<usize>,
 }
@@ -74,21 +74,21 @@ struct Link {
 /// The connections that a listener has not accepted yet.
 #[derive(Default)]
 pub(crate) struct Backlog {
-    pub(crate) ends: VecDeque<u64>,
+    pub(crate) endpoints: VecDeque<u64>,
     pub(crate) waker: Option<Waker>,
 }
 
 /// One side of a connection, including its inbound packets.
 #[derive(Default)]
-pub(crate) struct End {
+pub(crate) struct Endpoint {
     host: Host,
     pub(crate) peer: Host,
     /// Inbound packets and their earliest arrival times. An empty packet closes the connection.
-    under_way: VecDeque<(u64, Bytes)>,
+    in_flight: VecDeque<(u64, Bytes)>,
     stalled_until_ms: u64,
     reset_at_ms: Option<u64>,
     /// Whether all inbound packets are dropped.
-    is_lost: bool,
+    is_blackholed: bool,
     /// Whether the owning process has closed this endpoint or exited.
     is_closed: bool,
     pub(crate) received: VecDeque<Bytes>,
@@ -104,23 +104,23 @@ impl Network {
             *budget = self.links[hosts].bytes_per_ms.unwrap_or(usize::MAX);
         }
         // A random order gives each connection an equal share of a limited link.
-        let mut awaiting = Vec::from_iter(std::mem::take(&mut self.awaiting));
-        while !awaiting.is_empty() {
-            let next = chance::below(awaiting.len() as u64) as usize;
-            self.deliver(awaiting.swap_remove(next));
+        let mut pending = Vec::from_iter(std::mem::take(&mut self.pending_endpoints));
+        while !pending.is_empty() {
+            let next = rng::below(pending.len() as u64) as usize;
+            self.deliver(pending.swap_remove(next));
         }
     }
 
     /// Returns a hash of the time and destination of every delivery so far.
     #[must_use]
-    pub fn trace(&self) -> u64 {
+    pub fn trace_hash(&self) -> u64 {
         self.trace.finish()
     }
 
     /// Sets the latency in both directions between two hosts.
-    pub fn set_distance(&mut self, one: Host, other: Host, one_way_ms: u64) {
-        for way in [(one, other), (other, one)] {
-            self.links.entry(way).or_default().delay_ms = one_way_ms;
+    pub fn set_latency(&mut self, host: Host, peer: Host, one_way_ms: u64) {
+        for direction in [(host, peer), (peer, host)] {
+            self.links.entry(direction).or_default().delay_ms = one_way_ms;
         }
     }
 
@@ -135,59 +135,69 @@ impl Network {
     }
 
     /// Blocks all packets in one direction.
-    pub fn cut(&mut self, from: Host, to: Host) {
-        self.links.entry((from, to)).or_default().cuts += 1;
+    pub fn partition(&mut self, from: Host, to: Host) {
+        self.links.entry((from, to)).or_default().partitions += 1;
     }
 
     /// Undoes one [`Self::partition`]. Each connection retransmits its lost packets after a random
     /// delay.
-    pub fn mend(&mut self, from: Host, to: Host) {
-        self.links.entry((from, to)).or_default().cuts -= 1;
-        for end in self.ends.values_mut() {
-            if (end.peer, end.host) == (from, to) && !end.under_way.is_empty() {
-                let due_ms = self.now_ms + chance::below(RETRANSMISSION_MS);
-                end.stalled_until_ms = end.stalled_until_ms.max(due_ms);
+    pub fn heal(&mut self, from: Host, to: Host) {
+        self.links.entry((from, to)).or_default().partitions -= 1;
+        for endpoint in self.endpoints.values_mut() {
+            if (endpoint.peer, endpoint.host) == (from, to) && !endpoint.in_flight.is_empty() {
+                let due_ms = self.now_ms + rng::below(RETRANSMISSION_MS);
+                endpoint.stalled_until_ms = endpoint.stalled_until_ms.max(due_ms);
             }
         }
     }
 
     /// Returns the open endpoints on both sides of the host's connections.
     #[must_use]
-    pub fn ends_around(&self, host: Host) -> Vec<u64> {
-        let open = self.ends.iter().filter(|(_, end)| !end.is_closed);
-        let around = open.filter(|(_, end)| end.host == host || end.peer == host);
-        around.map(|(number, _)| *number).collect()
+    pub fn local_and_remote_endpoints(&self, host: Host) -> Vec<u64> {
+        let open = self
+            .endpoints
+            .iter()
+            .filter(|(_, endpoint)| !endpoint.is_closed);
+        let matching = open.filter(|(_, endpoint)| endpoint.host == host || endpoint.peer == host);
+        matching.map(|(id, _)| *id).collect()
     }
 
     /// Returns the host's open endpoints.
     #[must_use]
-    pub fn ends_of(&self, host: Host) -> Vec<u64> {
-        let open = self.ends.iter().filter(|(_, end)| !end.is_closed);
-        let own = open.filter(|(_, end)| end.host == host);
-        own.map(|(number, _)| *number).collect()
+    pub fn local_endpoints(&self, host: Host) -> Vec<u64> {
+        let open = self
+            .endpoints
+            .iter()
+            .filter(|(_, endpoint)| !endpoint.is_closed);
+        let matching = open.filter(|(_, endpoint)| endpoint.host == host);
+        matching.map(|(id, _)| *id).collect()
     }
 
     /// Delays all packets to an endpoint for `duration_ms`.
-    pub fn stall(&mut self, end: u64, ms: u64) {
-        self.end(end).stalled_until_ms = self.now_ms + ms;
+    pub fn stall(&mut self, id: u64, duration_ms: u64) {
+        self.endpoint_mut(id).stalled_until_ms = self.now_ms + duration_ms;
     }
 
     /// Silently drops all packets to an endpoint, like a firewall that has lost its connection
     /// state.
-    pub fn lose(&mut self, end: u64) {
-        let lost = self.end(end);
-        lost.is_lost = true;
-        lost.under_way.clear();
-        self.reset(end, KEEPALIVE_MS);
-        self.reset(end ^ 1, KEEPALIVE_MS);
+    pub fn blackhole(&mut self, id: u64) {
+        let endpoint = self.endpoint_mut(id);
+        endpoint.is_blackholed = true;
+        endpoint.in_flight.clear();
+        self.reset(id, KEEPALIVE_MS);
+        self.reset(id ^ 1, KEEPALIVE_MS);
     }
 
     /// Schedules a connection reset for an endpoint.
-    pub fn reset(&mut self, number: u64, after_ms: u64) {
+    pub fn reset(&mut self, id: u64, after_ms: u64) {
         let at_ms = self.now_ms + after_ms;
-        if let Some(end) = self.ends.get_mut(&number) {
-            end.reset_at_ms = Some(end.reset_at_ms.map_or(at_ms, |it| it.min(at_ms)));
-            self.awaiting.insert(number);
+        if let Some(endpoint) = self.endpoints.get_mut(&id) {
+            endpoint.reset_at_ms = Some(
+                endpoint
+                    .reset_at_ms
+                    .map_or(at_ms, |scheduled_ms| scheduled_ms.min(at_ms)),
+            );
+            self.pending_endpoints.insert(id);
         }
     }
 
@@ -202,106 +212,123 @@ impl Network {
 
     /// Returns the round-trip time in milliseconds and whether `to` is currently reachable.
     #[must_use]
-    pub fn reach(&self, from: Host, to: Host) -> (u64, bool) {
-        let (there, back) = (self.link(from, to), self.link(to, from));
-        let is_open = there.cuts + back.cuts == 0 && !self.powered_off.contains(&to);
-        (there.delay_ms + back.delay_ms, is_open)
+    pub fn probe(&self, from: Host, to: Host) -> (u64, bool) {
+        let (outbound, inbound) = (self.link(from, to), self.link(to, from));
+        let is_reachable =
+            outbound.partitions + inbound.partitions == 0 && !self.powered_off.contains(&to);
+        (outbound.delay_ms + inbound.delay_ms, is_reachable)
     }
 
     /// Connects the current host to a listener. Returns the local endpoint, or `None` if nothing is
     /// listening.
     pub(crate) fn connect(&mut self, to: Host, port: u16) -> Option<u64> {
-        let (number, backlog) = (self.next_end, self.listeners.get_mut(&address(to, port))?);
-        backlog.ends.push_back(number ^ 1);
+        let (id, backlog) = (
+            self.next_endpoint_id,
+            self.listeners.get_mut(&address(to, port))?,
+        );
+        backlog.endpoints.push_back(id ^ 1);
         backlog.waker.take().into_iter().for_each(Waker::wake);
-        for (number, host, peer) in [(number, self.current, to), (number ^ 1, to, self.current)] {
-            let end = End {
+        for (id, host, peer) in [(id, self.current_host, to), (id ^ 1, to, self.current_host)] {
+            let endpoint = Endpoint {
                 host,
                 peer,
-                ..End::default()
+                ..Endpoint::default()
             };
-            self.ends.insert(number, end);
+            self.endpoints.insert(id, endpoint);
         }
-        self.next_end += 2;
-        Some(number)
+        self.next_endpoint_id += 2;
+        Some(id)
     }
 
     pub(crate) fn send(&mut self, from: u64, packet: Bytes) {
-        let (host, peer) = (self.end(from).host, self.end(from).peer);
-        let mut at_ms = self.now_ms + self.link(host, peer).delay_ms;
-        if self.loses_one_in > 0 && chance::one_in(self.loses_one_in) {
-            at_ms += RETRANSMISSION_MS;
+        let (host, peer) = (self.endpoint_mut(from).host, self.endpoint_mut(from).peer);
+        let mut arrival_ms = self.now_ms + self.link(host, peer).delay_ms;
+        if self.packet_loss_one_in > 0 && rng::one_in(self.packet_loss_one_in) {
+            arrival_ms += RETRANSMISSION_MS;
         }
-        let end = self.end(from ^ 1);
-        if !end.is_lost {
-            end.under_way.push_back((at_ms, packet));
-            self.awaiting.insert(from ^ 1);
+        let endpoint = self.endpoint_mut(from ^ 1);
+        if !endpoint.is_blackholed {
+            endpoint.in_flight.push_back((arrival_ms, packet));
+            self.pending_endpoints.insert(from ^ 1);
         }
     }
 
-    pub(crate) fn close(&mut self, number: u64) {
-        let end = self.end(number);
-        (end.is_closed, end.waker) = (true, None);
-        let host = end.host;
-        if self.end(number ^ 1).is_closed {
-            self.ends.remove(&number);
-            self.ends.remove(&(number ^ 1));
+    pub(crate) fn close(&mut self, id: u64) {
+        let endpoint = self.endpoint_mut(id);
+        (endpoint.is_closed, endpoint.waker) = (true, None);
+        let host = endpoint.host;
+        if self.endpoint_mut(id ^ 1).is_closed {
+            self.endpoints.remove(&id);
+            self.endpoints.remove(&(id ^ 1));
         } else if self.powered_off.contains(&host) {
-            self.reset(number ^ 1, KEEPALIVE_MS);
+            self.reset(id ^ 1, KEEPALIVE_MS);
         } else {
-            self.send(number, Bytes::new());
+            self.send(id, Bytes::new());
         }
     }
 
-    pub(crate) fn end(&mut self, number: u64) -> &mut End {
-        let end = self.ends.get_mut(&number);
-        end.expect("a connection exists until both ends are closed")
+    pub(crate) fn endpoint_mut(&mut self, id: u64) -> &mut Endpoint {
+        let endpoint = self.endpoints.get_mut(&id);
+        endpoint.expect("a connection exists until both ends are closed")
     }
 
     fn link(&self, from: Host, to: Host) -> Link {
         self.links.get(&(from, to)).copied().unwrap_or_default()
     }
 
-    fn deliver(&mut self, number: u64) {
-        let Some((host, peer)) = self.ends.get(&number).map(|end| (end.host, end.peer)) else {
+    fn deliver(&mut self, id: u64) {
+        let Some((host, peer)) = self
+            .endpoints
+            .get(&id)
+            .map(|endpoint| (endpoint.host, endpoint.peer))
+        else {
             return;
         };
         let (now_ms, link) = (self.now_ms, self.link(peer, host));
-        let is_open = link.cuts == 0 && !self.powered_off.contains(&host);
+        let is_reachable = link.partitions == 0 && !self.powered_off.contains(&host);
         let mut unlimited = usize::MAX;
         let budget = self
             .budgets
             .get_mut(&(peer, host))
             .unwrap_or(&mut unlimited);
-        let end = self.ends.get_mut(&number).expect("it was found above");
-        let before = end.received.len();
-        while is_open
-            && end.stalled_until_ms <= now_ms
+        let endpoint = self.endpoints.get_mut(&id).expect("endpoint exists");
+        let previous_len = endpoint.received.len();
+        while is_reachable
+            && endpoint.stalled_until_ms <= now_ms
             && *budget > 0
-            && let Some((at_ms, mut packet)) =
-                end.under_way.pop_front_if(|(at_ms, _)| *at_ms <= now_ms)
+            && let Some((arrival_ms, mut packet)) = endpoint
+                .in_flight
+                .pop_front_if(|(arrival_ms, _)| *arrival_ms <= now_ms)
         {
             if packet.len() > *budget {
-                end.under_way.push_front((at_ms, packet.split_off(*budget)));
+                endpoint
+                    .in_flight
+                    .push_front((arrival_ms, packet.split_off(*budget)));
             }
             *budget -= packet.len();
-            end.received.push_back(packet);
+            endpoint.received.push_back(packet);
         }
-        let is_reset = end.reset_at_ms.take_if(|at_ms| *at_ms <= now_ms).is_some();
-        end.is_reset |= is_reset;
-        let (has_news, is_closed) = (is_reset || end.received.len() > before, end.is_closed);
-        if has_news && let Some(waker) = end.waker.take() {
+        let is_reset = endpoint
+            .reset_at_ms
+            .take_if(|at_ms| *at_ms <= now_ms)
+            .is_some();
+        endpoint.is_reset |= is_reset;
+        let (has_events, is_closed) = (
+            is_reset || endpoint.received.len() > previous_len,
+            endpoint.is_closed,
+        );
+        if has_events && let Some(waker) = endpoint.waker.take() {
             waker.wake();
         }
-        if !end.under_way.is_empty() || end.reset_at_ms.is_some() {
-            self.awaiting.insert(number);
+        if !endpoint.in_flight.is_empty() || endpoint.reset_at_ms.is_some() {
+            self.pending_endpoints.insert(id);
         }
-        if has_news {
-            (now_ms, number).hash(&mut self.trace);
+        if has_events {
+            (now_ms, id).hash(&mut self.trace);
         }
-        if has_news && is_closed {
-            self.end(number).received.clear();
-            self.reset(number ^ 1, link.delay_ms);
+        if has_events && is_closed {
+            self.endpoint_mut(id).received.clear();
+            self.reset(id ^ 1, link.delay_ms);
         }
     }
 }

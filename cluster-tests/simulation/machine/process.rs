@@ -1,6 +1,6 @@
 //! Provides the same items as the `machine` module of `curfew-consensus`.
 
-use crate::chance;
+use crate::rng;
 use curfew_platform::clock::wait::sleep;
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -24,7 +24,7 @@ pub fn randomize_page_sizes() {
 /// Returns the size of a page or batch, which stays the same throughout a run.
 #[must_use]
 pub fn page_size(max: usize) -> usize {
-    let generate = || chance::magnitude(1..=max as u64) as usize;
+    let generate = || rng::log_uniform(1..=max as u64) as usize;
     PAGE_SIZES.with_borrow_mut(|sizes| match sizes {
         Some(sizes) => *sizes.entry(max).or_insert_with(generate),
         None => max,
@@ -36,7 +36,7 @@ pub fn spawn_blocking<T: Send + 'static>(
     work: impl FnOnce() -> T + Send + 'static,
 ) -> JoinHandle<T> {
     tokio::spawn(async {
-        sleep(Duration::from_millis(chance::magnitude(1..=30))).await;
+        sleep(Duration::from_millis(rng::log_uniform(1..=30))).await;
         work()
     })
 }

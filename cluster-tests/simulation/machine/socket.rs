@@ -11,7 +11,7 @@ use std::task::{Context, Poll, ready};
 use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
-const CONNECT_AGAIN: Duration = Duration::from_secs(1);
+const CONNECT_RETRY_DELAY: Duration = Duration::from_secs(1);
 
 /// Parses a socket address. The simulated network has no DNS.
 pub async fn lookup_host(address: &str) -> io::Result<impl Iterator<Item = SocketAddr>> {
@@ -26,9 +26,9 @@ impl TcpListener {
     #[must_use]
     pub fn bind(port: u16) -> Self {
         network::with(|network| {
-            let address = network::address(network.current, port);
-            let earlier = network.listeners.insert(address, Backlog::default());
-            assert!(earlier.is_none(), "{address} is in use");
+            let address = network::address(network.current_host, port);
+            let previous = network.listeners.insert(address, Backlog::default());
+            assert!(previous.is_none(), "{address} is in use");
             Self(address)
         })
     }
@@ -45,14 +45,17 @@ impl TcpListener {
 
     /// Waits for the next connection.
     pub async fn accept(&self) -> io::Result<(TcpStream, SocketAddr)> {
-        let next = poll_fn(|task| {
+        let next_endpoint = poll_fn(|cx| {
             network::with(|network| {
                 let backlog = network.listeners.entry(self.0).or_default();
-                backlog.waker = Some(task.waker().clone());
-                backlog.ends.pop_front().map_or(Poll::Pending, Poll::Ready)
+                backlog.waker = Some(cx.waker().clone());
+                backlog
+                    .endpoints
+                    .pop_front()
+                    .map_or(Poll::Pending, Poll::Ready)
             })
         });
-        let stream = TcpStream(next.await);
+        let stream = TcpStream(next_endpoint.await);
         stream.peer_addr().map(|peer| (stream, peer))
     }
 }
@@ -61,7 +64,10 @@ impl Drop for TcpListener {
     fn drop(&mut self) {
         network::with(|network| {
             let backlog = network.listeners.remove(&self.0).unwrap_or_default();
-            backlog.ends.into_iter().for_each(|end| network.close(end));
+            backlog
+                .endpoints
+                .into_iter()
+                .for_each(|endpoint| network.close(endpoint));
         });
     }
 }
@@ -72,44 +78,46 @@ pub struct TcpStream(u64);
 impl TcpStream {
     /// Connects the current host to a listener, in one round trip.
     pub async fn connect(address: SocketAddr) -> io::Result<Self> {
-        let to: Host = match address.ip() {
+        let peer: Host = match address.ip() {
             IpAddr::V4(ip) => ip.octets()[3],
             IpAddr::V6(_) => return Err(io::ErrorKind::HostUnreachable.into()),
         };
-        let reach = || network::with(|network| network.reach(network.current, to));
+        let probe = || network::with(|network| network.probe(network.current_host, peer));
         loop {
-            sleep(Duration::from_millis(reach().0)).await;
-            if reach().1 {
-                let end = network::with(|network| network.connect(to, address.port()));
-                return end.map(Self).ok_or(io::ErrorKind::ConnectionRefused.into());
+            sleep(Duration::from_millis(probe().0)).await;
+            if probe().1 {
+                let endpoint = network::with(|network| network.connect(peer, address.port()));
+                return endpoint
+                    .map(Self)
+                    .ok_or(io::ErrorKind::ConnectionRefused.into());
             }
-            sleep(CONNECT_AGAIN).await;
+            sleep(CONNECT_RETRY_DELAY).await;
         }
     }
 
     pub fn peer_addr(&self) -> io::Result<SocketAddr> {
-        let peer = network::with(|network| network.end(self.0).peer);
+        let peer = network::with(|network| network.endpoint_mut(self.0).peer);
         Ok(network::address(peer, 0))
     }
 
     /// Reads bytes without consuming them.
     pub async fn peek(&self, bytes: &mut [u8]) -> io::Result<usize> {
         let mut bytes = ReadBuf::new(bytes);
-        poll_fn(|task| self.poll_peek(task, &mut bytes)).await
+        poll_fn(|cx| self.poll_peek(cx, &mut bytes)).await
     }
 
-    fn poll_peek(&self, task: &Context<'_>, into: &mut ReadBuf<'_>) -> Poll<io::Result<usize>> {
+    fn poll_peek(&self, cx: &Context<'_>, buf: &mut ReadBuf<'_>) -> Poll<io::Result<usize>> {
         network::with(|network| {
-            let end = network.end(self.0);
-            let Some(packet) = end.received.front() else {
-                if end.is_reset {
+            let endpoint = network.endpoint_mut(self.0);
+            let Some(packet) = endpoint.received.front() else {
+                if endpoint.is_reset {
                     return Poll::Ready(Err(io::ErrorKind::ConnectionReset.into()));
                 }
-                end.waker = Some(task.waker().clone());
+                endpoint.waker = Some(cx.waker().clone());
                 return Poll::Pending;
             };
-            let count = packet.len().min(into.remaining());
-            into.put_slice(&packet[..count]);
+            let count = packet.len().min(buf.remaining());
+            buf.put_slice(&packet[..count]);
             Poll::Ready(Ok(count))
         })
     }
@@ -118,14 +126,14 @@ impl TcpStream {
 impl AsyncRead for TcpStream {
     fn poll_read(
         self: Pin<&mut Self>,
-        task: &mut Context<'_>,
-        into: &mut ReadBuf<'_>,
+        cx: &mut Context<'_>,
+        buf: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
-        let count = ready!(self.poll_peek(task, into))?;
+        let count = ready!(self.poll_peek(cx, buf))?;
         // Leave the empty end-of-stream packet queued, so that later reads also see it.
         if count > 0 {
             network::with(|network| {
-                let received = &mut network.end(self.0).received;
+                let received = &mut network.endpoint_mut(self.0).received;
                 received[0].advance(count);
                 received.pop_front_if(|packet| packet.is_empty());
             });
@@ -141,7 +149,7 @@ impl AsyncWrite for TcpStream {
         bytes: &[u8],
     ) -> Poll<io::Result<usize>> {
         Poll::Ready(network::with(|network| {
-            if network.end(self.0).is_reset {
+            if network.endpoint_mut(self.0).is_reset {
                 return Err(io::ErrorKind::BrokenPipe.into());
             }
             if !bytes.is_empty() {

@@ -27,7 +27,7 @@ pub fn run(arguments: &[String]) -> ExitCode {
             eprintln!("CURFEW_SIMULATION_LOG must be like info,openraft=debug");
             return ExitCode::from(2);
         };
-        world::print_logs(filter);
+        world::init_logging(filter);
     }
     let has_passed = match numbers.as_deref() {
         Ok(&[seed]) => run_in_this_process(seed),
@@ -50,10 +50,10 @@ fn search(seeds: Range<u64>, seconds: u64) -> bool {
     let children = Children::default();
     let total = Mutex::new(Summary::default());
     let clock = Clock::system();
-    let began = clock.boot();
-    let work = || {
+    let start = clock.boot();
+    let worker = || {
         while !has_failed.load(Ordering::Relaxed)
-            && clock.boot().ms_since(began) / 1000 < seconds
+            && clock.boot().ms_since(start) / 1000 < seconds
             && let seed = next.fetch_add(1, Ordering::Relaxed)
             && seed < seeds.end
         {
@@ -65,7 +65,7 @@ fn search(seeds: Range<u64>, seconds: u64) -> bool {
                     if seeds.end - seeds.start <= TRACED_SEEDS_MAX {
                         println!("seed {seed} has trace {:016x}", summary.trace);
                     }
-                    total.lock().expect("no panic").add(&summary);
+                    total.lock().expect("lock poisoned").add(&summary);
                 }
                 Err(_) if has_failed.swap(true, Ordering::Relaxed) => {}
                 Err(reason) => {
@@ -79,10 +79,10 @@ fn search(seeds: Range<u64>, seconds: u64) -> bool {
     };
     thread::scope(|scope| {
         for _ in 0..thread::available_parallelism().map_or(1, usize::from) {
-            scope.spawn(work);
+            scope.spawn(worker);
         }
     });
-    print!("{}", total.into_inner().expect("no panic"));
+    print!("{}", total.into_inner().expect("lock poisoned"));
     !has_failed.into_inner()
 }
 
@@ -95,14 +95,14 @@ impl Children {
         let mut command = Command::new(env::current_exe().expect("the binary has a path"));
         command.arg(seed.to_string()).stdout(Stdio::piped());
         let mut child = command.spawn().expect("the binary can run again");
-        let stdout = child.stdout.take().expect("it is piped");
-        self.0.lock().expect("no panic").insert(seed, child);
+        let stdout = child.stdout.take().expect("stdout is piped");
+        self.0.lock().expect("lock poisoned").insert(seed, child);
         let output = io::read_to_string(stdout).unwrap_or_default();
-        let child = self.0.lock().expect("no panic").remove(&seed);
+        let child = self.0.lock().expect("lock poisoned").remove(&seed);
         let status = child
-            .expect("it was inserted")
+            .expect("the child was registered")
             .wait()
-            .expect("it is a child");
+            .expect("failed to wait for the child");
         match status.code() {
             Some(0) => Ok(serde_json::from_str(&output).expect("the child prints a summary")),
             Some(1) => Err(output),
@@ -111,7 +111,7 @@ impl Children {
     }
 
     fn kill_all(&self) {
-        for child in self.0.lock().expect("no panic").values_mut() {
+        for child in self.0.lock().expect("lock poisoned").values_mut() {
             let _ = child.kill();
         }
     }
@@ -130,9 +130,9 @@ fn run_in_this_process(seed: u64) -> bool {
         std::process::exit(1);
     }));
     let builder = thread::Builder::new().stack_size(STACK_BYTES);
-    let running = builder.spawn(move || world::run(seed));
-    let joined = running.expect("there is room for a thread").join();
-    let result = joined.expect("a panic exits the process");
+    let handle = builder.spawn(move || world::run(seed));
+    let join_result = handle.expect("failed to spawn a thread").join();
+    let result = join_result.expect("a panic exits the process");
     match &result {
         Ok(summary) => print!("{}", serde_json::json!(summary)),
         Err(violation) => print!("{violation}"),

@@ -10,8 +10,8 @@ use std::process::ExitCode;
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 fn main() -> ExitCode {
-    if let Err(why) = curfew_platform::faults::enable() {
-        eprintln!("error: {why}");
+    if let Err(error) = curfew_platform::faults::enable() {
+        eprintln!("error: {error}");
         return ExitCode::from(2);
     }
     curfew_node::cli::run(std::env::args_os(), |config, invitation| {

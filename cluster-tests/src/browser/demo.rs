@@ -1,8 +1,8 @@
 //! Runs `curfew demo` and drives its web page.
 
-use crate::binary::{self, without_settings};
+use crate::binary::{self, clear_curfew_env};
 use crate::browser::Browser;
-use crate::facts::{wait_for, wait_until};
+use crate::conditions::{wait_for, wait_until};
 use rustix::process::{Pid, Signal, kill_process_group, test_kill_process_group};
 use serde_json::{Value, json};
 use std::fs::File;
@@ -11,14 +11,14 @@ use std::process::{Child, Command, Stdio};
 use tempfile::TempDir;
 
 /// Returns whether the whole scenario is visible without scrolling, even in a wide font.
-const IS_ON_ONE_SCREEN: &str = "return ['DejaVu Sans', ''].every((font) => {
+const FITS_SCREEN_SCRIPT: &str = "return ['DejaVu Sans', ''].every((font) => {
     document.body.style.fontFamily = font;
     return document.getElementById('nodes').getBoundingClientRect().bottom + scrollY <= innerHeight;
 })";
 
 /// A script that stores the label of the next clicked button in `pressed`, unless the button is
 /// disabled.
-const NOTE_PRESS: &str = "window.pressed = null;
+const RECORD_CLICK_SCRIPT: &str = "window.pressed = null;
     const note = ({ target }) => (pressed = target.ariaDisabled ? null : target.textContent);
     addEventListener('click', note, { capture: true, once: true })";
 
@@ -33,36 +33,36 @@ impl DemoProcess {
     /// Starts the demo and waits until it is ready. Also returns the two URLs that it prints.
     #[must_use]
     pub fn start() -> (Self, [String; 2]) {
-        let program = binary::plain();
+        let program = binary::without_faults();
         let home = tempfile::tempdir().expect("a temporary directory");
-        let (temporary, said) = (home.path().join("tmp"), home.path().join("said"));
-        std::fs::create_dir(&temporary).expect("a temporary directory can be written");
+        let (temp_dir, stderr_path) = (home.path().join("tmp"), home.path().join("said"));
+        std::fs::create_dir(&temp_dir).expect("a temporary directory can be written");
         let mut command = Command::new(program);
-        without_settings(&mut command)
+        clear_curfew_env(&mut command)
             .args(["demo", "--port", &test_support::free_ports(2).to_string()])
-            .env("TMPDIR", temporary);
+            .env("TMPDIR", temp_dir);
         command
             .stdin(Stdio::null())
             .stdout(Stdio::null())
-            .stderr(File::create(&said).expect("a file"));
+            .stderr(File::create(&stderr_path).expect("a file"));
         // Use a new process group, as a shell does, so that Ctrl-C can be sent to the whole group.
-        let process = binary::start(command.process_group(0)).expect("the demo can be started");
+        let process = binary::spawn(command.process_group(0)).expect("the demo can be started");
         let mut demo = Self { process, home };
         let addresses = wait_until("the demo prints two addresses", || {
-            let said = std::fs::read_to_string(&said).unwrap_or_default();
+            let stderr = std::fs::read_to_string(&stderr_path).unwrap_or_default();
             assert!(
-                demo.process.try_wait().expect("it is our child").is_none(),
-                "the demo has ended: {said}"
+                demo.process.try_wait().expect("a child process").is_none(),
+                "the demo exited: {stderr}"
             );
-            let addresses: Vec<_> = said
+            let addresses: Vec<_> = stderr
                 .split_whitespace()
                 .filter(|word| word.starts_with("http://"))
                 .map(str::to_owned)
                 .collect();
-            if said.contains("Ctrl-C") {
-                <[String; 2]>::try_from(addresses).map_err(|found| format!("{found:?}"))
+            if stderr.contains("Ctrl-C") {
+                <[String; 2]>::try_from(addresses).map_err(|urls| format!("{urls:?}"))
             } else {
-                Err(said)
+                Err(stderr)
             }
         });
         (demo, addresses)
@@ -71,22 +71,25 @@ impl DemoProcess {
     /// Sends Ctrl-C and asserts that the demo exits without leaving processes or files behind.
     #[track_caller]
     pub fn interrupt(mut self) {
-        kill_process_group(self.group(), Signal::INT).expect("the demo runs");
-        let ended = wait_for("the end of the demo", || {
-            self.process.try_wait().expect("it is our child")
+        kill_process_group(self.process_group(), Signal::INT).expect("the demo runs");
+        let status = wait_for("the demo exits", || {
+            self.process.try_wait().expect("a child process")
         });
-        assert!(ended.success(), "the demo failed: {ended}");
+        assert!(status.success(), "the demo failed: {status}");
         assert!(
-            test_kill_process_group(self.group()).is_err(),
+            test_kill_process_group(self.process_group()).is_err(),
             "a process of the demo still runs"
         );
-        let left: Vec<_> = std::fs::read_dir(self.home.path().join("tmp"))
-            .expect("the folder")
+        let leftovers: Vec<_> = std::fs::read_dir(self.home.path().join("tmp"))
+            .expect("the directory exists")
             .collect();
-        assert!(left.is_empty(), "the demo has left files: {left:?}");
+        assert!(
+            leftovers.is_empty(),
+            "the demo has left files: {leftovers:?}"
+        );
     }
 
-    fn group(&self) -> Pid {
+    fn process_group(&self) -> Pid {
         Pid::from_child(&self.process)
     }
 }
@@ -95,7 +98,7 @@ impl Drop for DemoProcess {
     fn drop(&mut self) {
         // The PID cannot be reused until the child is reaped, so signaling it is safe.
         if matches!(self.process.try_wait(), Ok(None)) {
-            let _ = kill_process_group(self.group(), Signal::KILL);
+            let _ = kill_process_group(self.process_group(), Signal::KILL);
             let _ = self.process.wait();
         }
     }
@@ -108,43 +111,43 @@ pub struct DemoPage<'a>(pub &'a Browser);
 impl DemoPage<'_> {
     /// Waits until the main button shows `label`, then presses Enter. The button must have focus.
     #[track_caller]
-    pub fn takes_step(self, label: &str) {
-        self.uses("#go", label, || self.0.presses("\n"));
+    pub fn run_step(self, label: &str) {
+        self.press_with_retry("#go", label, || self.0.send_keys("\n"));
     }
 
     /// Repeats [`Self::run_step`] until the page advances, because a login or logout can fail
     /// during an election.
     #[track_caller]
-    pub fn completes_step(self, label: &str) {
+    pub fn complete_step(self, label: &str) {
         wait_for(&format!("the end of {label:?}"), || {
-            self.takes_step(label);
-            let next = self.shows("body:not(.acting) #go:not([aria-disabled])", "");
+            self.run_step(label);
+            let next = self.wait_for_text("body:not(.acting) #go:not([aria-disabled])", "");
             (next != label).then_some(())
         });
     }
 
     /// Waits until the main button shows `label`, then clicks it.
     #[track_caller]
-    pub fn clicks_step(self, label: &str) {
-        self.uses("#go", label, || self.0.clicks(label));
+    pub fn click_step(self, label: &str) {
+        self.press_with_retry("#go", label, || self.0.click(label));
     }
 
     /// Waits until the main button is enabled and shows `label`.
     #[track_caller]
-    pub fn offers(self, label: &str) {
-        self.shows("body:not(.acting) #go:not([aria-disabled])", label);
+    pub fn wait_for_step(self, label: &str) {
+        self.wait_for_text("body:not(.acting) #go:not([aria-disabled])", label);
     }
 
     /// Waits until an element contains `text`, and returns its full text.
     #[track_caller]
-    pub fn shows(self, selector: &str, text: &str) -> String {
+    pub fn wait_for_text(self, selector: &str, text: &str) -> String {
         wait_until(&format!("{selector} shows {text:?}"), || {
-            let shown = self.0.run(&format!(
+            let content = self.0.run(&format!(
                 "return document.querySelector({})?.innerText",
                 json!(selector)
             ));
-            let shown = shown.as_str().filter(|shown| shown.contains(text));
-            shown
+            let content = content.as_str().filter(|content| content.contains(text));
+            content
                 .map(str::to_owned)
                 .ok_or_else(|| self.0.run("return document.body.innerText").to_string())
         })
@@ -152,26 +155,26 @@ impl DemoPage<'_> {
 
     /// Focuses a button and presses Enter.
     #[track_caller]
-    pub fn presses(self, button: &str, label: &str) {
-        self.uses(button, label, || {
+    pub fn press_button(self, button: &str, label: &str) {
+        self.press_with_retry(button, label, || {
             let _ = self.0.run(&format!(
                 "document.querySelector({}).focus()",
                 json!(button)
             ));
-            self.0.presses("\n");
+            self.0.send_keys("\n");
         });
     }
 
     /// Presses a button until the press registers. Buttons are disabled during elections, which can
     /// happen at any time on a busy machine.
     #[track_caller]
-    fn uses(self, button: &str, label: &str, press: impl Fn()) {
+    fn press_with_retry(self, button: &str, label: &str, press: impl Fn()) {
         wait_for(&format!("a press of {label:?}"), || {
-            self.shows(
+            self.wait_for_text(
                 &format!("body:not(.acting) {button}:not([aria-disabled])"),
                 label,
             );
-            let _ = self.0.run(NOTE_PRESS);
+            let _ = self.0.run(RECORD_CLICK_SCRIPT);
             press();
             let pressed = self.0.run("return pressed");
             (pressed == label).then_some(())
@@ -187,11 +190,11 @@ impl DemoPage<'_> {
 
     /// Asserts that the scenario fits on a laptop screen without scrolling.
     #[track_caller]
-    pub fn is_on_one_screen(self, state: &str) {
+    pub fn assert_fits_screen(self, state: &str) {
         for (width, height) in [(1440, 900), (1280, 800)] {
-            self.0.looks(width, height, "light");
-            let is_so = self.0.run(IS_ON_ONE_SCREEN);
-            assert_eq!(is_so, true, "{state}, at {width} pixels");
+            self.0.set_viewport(width, height, "light");
+            let fits = self.0.run(FITS_SCREEN_SCRIPT);
+            assert_eq!(fits, true, "{state}, at {width} pixels");
         }
     }
 }

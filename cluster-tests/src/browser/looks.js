@@ -1,4 +1,4 @@
-// Measures the page, and returns what does not fit. `looks.rs` runs this as the body of a function.
+// Measures the page, and returns what does not fit. `accessibility.rs` runs this as the body of a function.
 
 const found = [];
 const note = (what, element) => found.push(`${what}: ${element.outerHTML.slice(0, 200)}`);

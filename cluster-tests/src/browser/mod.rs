@@ -1,12 +1,12 @@
 //! Drives headless Chromium through `chromedriver`.
 
+pub mod accessibility;
 pub mod demo;
-pub mod looks;
-pub mod pictures;
+pub mod screenshots;
 
 use crate::binary;
-use crate::facts::wait_until;
-use crate::http::{answer_of, http_client};
+use crate::conditions::wait_until;
+use crate::http::{http_client, read_response};
 use serde_json::{Value, json};
 use std::io::{BufRead as _, BufReader};
 use std::process::{Child, Command, Stdio};
@@ -19,7 +19,7 @@ pub struct Browser {
     driver: Child,
     agent: ureq::Agent,
     /// The URL of the WebDriver session.
-    at: String,
+    session_url: String,
     _profile: TempDir,
 }
 
@@ -40,7 +40,7 @@ impl Browser {
                 .filter(std::process::ExitStatus::success)
                 .ok_or_else(|| format!("{program} is not installed"))?;
         }
-        let mut driver = binary::start(
+        let mut driver = binary::spawn(
             Command::new("chromedriver")
                 .arg("--port=0")
                 .stdout(Stdio::piped()),
@@ -60,21 +60,21 @@ impl Browser {
             })
             .next();
         let profile = tempfile::tempdir().expect("a directory for the profile");
-        let at = format!(
+        let session_url = format!(
             "http://127.0.0.1:{}/session",
-            port.ok_or("chromedriver has told no port")?
+            port.ok_or("chromedriver did not print its port")?
         );
         let mut browser = Self {
             driver,
             agent: http_client(DEADLINE),
-            at,
+            session_url,
             _profile: profile,
         };
-        browser.open();
+        browser.create_session();
         Ok(browser)
     }
 
-    fn open(&mut self) {
+    fn create_session(&mut self) {
         let profile = format!("--user-data-dir={}", self._profile.path().display());
         let mut arguments = vec![
             "--headless",
@@ -92,16 +92,16 @@ impl Browser {
         if rustix::process::geteuid().is_root() {
             arguments.push("--no-sandbox");
         }
-        let wanted = json!({"goog:chromeOptions": {"args": arguments}, "goog:loggingPrefs": {"browser": "ALL"}});
-        let session = self.command("", &json!({"capabilities": {"alwaysMatch": wanted}}));
-        self.at = format!(
+        let capabilities = json!({"goog:chromeOptions": {"args": arguments}, "goog:loggingPrefs": {"browser": "ALL"}});
+        let session = self.command("", &json!({"capabilities": {"alwaysMatch": capabilities}}));
+        self.session_url = format!(
             "{}/{}",
-            self.at,
+            self.session_url,
             session["sessionId"].as_str().expect("a session")
         );
     }
 
-    pub fn go(&self, url: &str) {
+    pub fn navigate(&self, url: &str) {
         self.command("/url", &json!({ "url": url }));
     }
 
@@ -119,29 +119,30 @@ impl Browser {
 
     /// Opens a new window and switches to it.
     #[track_caller]
-    pub fn opens_window(&self) {
-        let opened = self.command("/window/new", &json!({"type": "tab"}));
-        self.command("/window", &json!({"handle": opened["handle"]}));
+    pub fn open_window(&self) {
+        let window = self.command("/window/new", &json!({"type": "tab"}));
+        self.command("/window", &json!({"handle": window["handle"]}));
     }
 
     /// Switches to the other window, waiting for it to open if necessary.
     #[track_caller]
-    pub fn turns(&self) {
-        let here = self.look("/window").expect("a window");
+    pub fn switch_window(&self) {
+        let current = self.get("/window").expect("a window");
         let other = wait_until("another window", || {
-            let all = self.look("/window/handles")?;
-            all.as_array()
+            let handles = self.get("/window/handles")?;
+            handles
+                .as_array()
                 .into_iter()
                 .flatten()
-                .find(|window| **window != here)
+                .find(|window| **window != current)
                 .cloned()
-                .ok_or_else(|| all.to_string())
+                .ok_or_else(|| handles.to_string())
         });
         self.command("/window", &json!({ "handle": other }));
     }
 
     /// Emulates a screen size and a color scheme (`light` or `dark`).
-    pub fn looks(&self, width: u32, height: u32, scheme: &str) {
+    pub fn set_viewport(&self, width: u32, height: u32, scheme: &str) {
         let screen =
             json!({"width": width, "height": height, "deviceScaleFactor": 1, "mobile": false});
         self.devtools("Emulation.setDeviceMetricsOverride", &screen);
@@ -162,11 +163,11 @@ impl Browser {
 
     /// Captures the viewport as a base64-encoded PNG.
     #[must_use]
-    pub fn picture(&self) -> String {
-        self.look("/screenshot")
+    pub fn screenshot(&self) -> String {
+        self.get("/screenshot")
             .ok()
-            .and_then(|picture| picture.as_str().map(str::to_owned))
-            .expect("a picture")
+            .and_then(|image| image.as_str().map(str::to_owned))
+            .expect("a screenshot")
     }
 
     /// Runs a script in the page and returns its result, awaiting it if it is a promise.
@@ -176,45 +177,45 @@ impl Browser {
     }
 
     #[track_caller]
-    pub fn sees(&self, text: &str) {
+    pub fn wait_for_text(&self, text: &str) {
         wait_until(&format!("the page shows {text:?}"), || {
-            let shown = self.run("return document.body.innerText");
-            shown
+            let content = self.run("return document.body.innerText");
+            content
                 .as_str()
-                .filter(|shown| shown.contains(text))
+                .filter(|content| content.contains(text))
                 .map(|_| ())
-                .ok_or_else(|| shown.to_string())
+                .ok_or_else(|| content.to_string())
         });
     }
 
     /// Waits until a JavaScript expression is truthy.
     #[track_caller]
-    pub fn waits(&self, expression: &str) {
+    pub fn wait_for_js(&self, expression: &str) {
         let script = format!(
             "return Boolean({expression}) || `${{location.hash}}: ${{document.body.innerText}}`"
         );
         wait_until(expression, || match self.run(&script) {
             Value::Bool(true) => Ok(()),
-            shown => Err(shown.to_string()),
+            content => Err(content.to_string()),
         });
     }
 
     /// Types into the named input field. A `\n` presses Enter.
     #[track_caller]
-    pub fn types(&self, field: &str, text: &str) {
-        let field = self.element(&format!("//input[@name='{field}']"));
+    pub fn type_text(&self, field: &str, text: &str) {
+        let field = self.find_element(&format!("//input[@name='{field}']"));
         self.command(&format!("/element/{field}/value"), &json!({ "text": text }));
     }
 
     /// Types into the focused element. A `\n` presses Enter.
     #[track_caller]
-    pub fn presses(&self, text: &str) {
+    pub fn send_keys(&self, text: &str) {
         let focused = self
-            .look("/element/active")
+            .get("/element/active")
             .expect("an element has the focus");
         let focused = focused
             .as_object()
-            .and_then(|names| names.values().next()?.as_str())
+            .and_then(|fields| fields.values().next()?.as_str())
             .expect("an element");
         self.command(
             &format!("/element/{focused}/value"),
@@ -225,17 +226,17 @@ impl Browser {
     /// Clicks the first button, link, checkbox, or summary that contains `text`. If a dialog is
     /// open, only the dialog is searched.
     #[track_caller]
-    pub fn clicks(&self, text: &str) {
-        let found = self.element(&format!(
+    pub fn click(&self, text: &str) {
+        let element = self.find_element(&format!(
             "//*[(self::button or self::a or self::label or self::summary) and not(@disabled) \
              and (ancestor::dialog or not(//dialog[@open])) and contains(normalize-space(.), \"{text}\")]"
         ));
-        self.command(&format!("/element/{found}/click"), &json!({}));
+        self.command(&format!("/element/{element}/click"), &json!({}));
     }
 
     /// Returns the console warnings and errors logged since the last call.
     #[must_use]
-    pub fn complaints(&self) -> Vec<String> {
+    pub fn console_errors(&self) -> Vec<String> {
         let lines = self.command("/se/log", &json!({"type": "browser"}));
         lines
             .as_array()
@@ -247,54 +248,56 @@ impl Browser {
 
     /// Returns the URLs that the page requested from other origins.
     #[must_use]
-    pub fn foreign(&self) -> Value {
+    pub fn cross_origin_requests(&self) -> Value {
         self.run("return performance.getEntriesByType('resource').map(({ name }) => name).filter((name) => new URL(name).origin !== location.origin)")
     }
 
     #[track_caller]
-    fn element(&self, xpath: &str) -> String {
+    fn find_element(&self, xpath: &str) -> String {
         wait_until(xpath, || {
-            let found = self.ask("/element", &json!({"using": "xpath", "value": xpath}))?;
-            let id = found
+            let element = self.post("/element", &json!({"using": "xpath", "value": xpath}))?;
+            let id = element
                 .as_object()
-                .and_then(|names| names.values().next()?.as_str());
-            id.map(str::to_owned).ok_or_else(|| found.to_string())
+                .and_then(|fields| fields.values().next()?.as_str());
+            id.map(str::to_owned).ok_or_else(|| element.to_string())
         })
     }
 
     #[track_caller]
     fn command(&self, path: &str, body: &Value) -> Value {
-        self.ask(path, body)
+        self.post(path, body)
             .unwrap_or_else(|error| panic!("{path}: {error}"))
     }
 
-    fn ask(&self, path: &str, body: &Value) -> Result<Value, String> {
+    fn post(&self, path: &str, body: &Value) -> Result<Value, String> {
         let request = self
             .agent
-            .post(format!("{}{path}", self.at))
+            .post(format!("{}{path}", self.session_url))
             .content_type("application/json");
-        read(request.send(body.to_string()))
+        parse_response(request.send(body.to_string()))
     }
 
-    fn look(&self, path: &str) -> Result<Value, String> {
-        read(self.agent.get(format!("{}{path}", self.at)).call())
+    fn get(&self, path: &str) -> Result<Value, String> {
+        parse_response(self.agent.get(format!("{}{path}", self.session_url)).call())
     }
 }
 
 /// Extracts the value or error message from a WebDriver response.
-fn read(sent: Result<ureq::http::Response<ureq::Body>, ureq::Error>) -> Result<Value, String> {
-    let mut answer = answer_of(sent).map_err(|error| error.to_string())?;
-    if (200..300).contains(&answer.status) {
-        Ok(answer.body["value"].take())
+fn parse_response(
+    result: Result<ureq::http::Response<ureq::Body>, ureq::Error>,
+) -> Result<Value, String> {
+    let mut response = read_response(result).map_err(|error| error.to_string())?;
+    if (200..300).contains(&response.status) {
+        Ok(response.body["value"].take())
     } else {
-        Err(answer.body["value"]["message"].to_string())
+        Err(response.body["value"]["message"].to_string())
     }
 }
 
 impl Drop for Browser {
     fn drop(&mut self) {
         // Deleting the session closes the browser.
-        let _ = self.agent.delete(&self.at).call();
+        let _ = self.agent.delete(&self.session_url).call();
         let _ = self.driver.kill();
         let _ = self.driver.wait();
     }

@@ -1,18 +1,18 @@
 //! Converts recorded entries to the checker's model. Entry `n` becomes call `n`.
 
-use crate::history::{HistoryLine, Operation, OperationOutcome};
+use crate::history::{HistoryEntry, Operation, OperationOutcome};
 use history_checker::history::{
-    Call, CallNumber, History, NewSession, Place, Reach, Request, Response, SeenSession, StoredKey,
-    Time, Verdict,
+    Call, CallNumber, Endpoint, History, NewSession, ObservedSession, Request, Response,
+    RevokeScope, StoredKey, Time, Verdict,
 };
 use std::collections::HashMap;
 
 pub(super) struct Conversion<'a> {
     pub(super) history: History,
-    lines: &'a [HistoryLine],
+    entries: &'a [HistoryEntry],
     /// Calls that were inferred instead of recorded, with their descriptions. They are numbered
     /// after the entries.
-    implied: Vec<(Call, String)>,
+    implied_calls: Vec<(Call, String)>,
     users: HashMap<&'a str, u64>,
     /// Maps each session ID to the call that started the session and its user.
     sessions: HashMap<&'a str, (CallNumber, Option<u64>)>,
@@ -20,116 +20,123 @@ pub(super) struct Conversion<'a> {
 }
 
 impl<'a> Conversion<'a> {
-    pub(super) fn new(lines: &'a [HistoryLine], max_staleness_ms: u64) -> Self {
+    pub(super) fn new(entries: &'a [HistoryEntry], max_staleness_ms: u64) -> Self {
         let mut this = Self {
             history: History::default(),
-            lines,
-            implied: Vec::new(),
+            entries,
+            implied_calls: Vec::new(),
             users: HashMap::new(),
             sessions: HashMap::new(),
             saves: HashMap::new(),
         };
         // A read that begins exactly `max_staleness` after a write must already see it.
         this.history.max_staleness_us = (max_staleness_ms * 1_000).saturating_sub(1);
-        this.history.delays_responses = true;
-        this.history.lacks_lifetimes = true;
-        for (number, line) in lines.iter().enumerate() {
+        this.history.has_response_delay = true;
+        this.history.has_unknown_ttls = true;
+        for (number, entry) in entries.iter().enumerate() {
             if let Operation::Start {
                 user,
                 session: Some(session),
-            } = &line.operation
+            } = &entry.operation
             {
-                let user = this.user(user);
+                let user = this.intern_user(user);
                 this.sessions.insert(session, (number, Some(user)));
-            } else if let Operation::Save { session, save } = &line.operation {
+            } else if let Operation::Save { session, save } = &entry.operation {
                 this.saves.insert((session, *save), number);
             }
         }
-        for (number, line) in lines.iter().enumerate() {
-            this.add(number, line);
+        for (number, entry) in entries.iter().enumerate() {
+            this.add(number, entry);
         }
-        let implied = this.implied.iter().map(|(call, _)| call);
+        let implied = this.implied_calls.iter().map(|(call, _)| call);
         this.history.calls.extend(implied);
         this
     }
 
     /// Formats a call as it was recorded, with the real IDs and error codes.
     pub(super) fn describe(&self, call: &Call) -> String {
-        match self.lines.get(call.number) {
-            Some(line) => line.to_string(),
-            None => self.implied[call.number - self.lines.len()].1.clone(),
+        match self.entries.get(call.number) {
+            Some(entry) => entry.to_string(),
+            None => self.implied_calls[call.number - self.entries.len()]
+                .1
+                .clone(),
         }
     }
 
-    fn add(&mut self, number: CallNumber, line: &'a HistoryLine) {
-        let (request, response) = (self.request(&line.operation), self.response(line));
+    fn add(&mut self, number: CallNumber, entry: &'a HistoryEntry) {
+        let (request, response) = (
+            self.convert_request(&entry.operation),
+            self.convert_response(entry),
+        );
         let time = |us| Time { us, step: 0 };
         let call = Call {
             number,
-            place: Place::Node(line.node),
+            endpoint: Endpoint::Node(entry.node),
             request,
             response,
-            began: time(line.t0),
-            ended: if response == Response::Unknown {
+            started_at: time(entry.t0),
+            ended_at: if response == Response::Unknown {
                 Time::NEVER
             } else {
-                time(line.t1)
+                time(entry.t1)
             },
         };
         self.history.calls.push(call);
-        if let OperationOutcome::Everywhere { .. } = line.ending {
+        if let OperationOutcome::Everywhere { .. } = entry.ending {
             let (request, response) = (Request::Confirm(number), Response::Confirmed);
-            self.imply(
+            self.add_implied_call(
                 Call {
                     request,
                     response,
                     ..call
                 },
-                format!("{line} (the confirmation)"),
+                format!("{entry} (the confirmation)"),
             );
         }
     }
 
-    fn request(&mut self, operation: &'a Operation) -> Request {
+    fn convert_request(&mut self, operation: &'a Operation) -> Request {
         match operation {
             Operation::Start { user, session } => Request::Start(NewSession {
-                user: Some(self.user(user)),
+                user: Some(self.intern_user(user)),
                 is_unidentified: session.is_none(),
                 ..NewSession::default()
             }),
             Operation::Read { session, strict } => Request::Read {
-                session: self.session(session).0,
+                session: self.resolve_session(session).0,
                 is_strict: *strict,
             },
-            Operation::List { user, .. } => Request::List(self.user(user)),
-            Operation::Save { session, .. } => Request::Save(self.key(session)),
-            Operation::Load { session, .. } => Request::Load(self.key(session)),
+            Operation::List { user, .. } => Request::List(self.intern_user(user)),
+            Operation::Save { session, .. } => Request::Save(self.stored_key(session)),
+            Operation::Load { session, .. } => Request::Load(self.stored_key(session)),
             Operation::RevokeSession { session } => {
-                Request::Revoke(Reach::Session(self.session(session).0))
+                Request::Revoke(RevokeScope::Session(self.resolve_session(session).0))
             }
             Operation::RevokeUser { user, except } => {
-                let except = except.as_ref().map(|session| self.session(session).0);
-                Request::Revoke(Reach::User(self.user(user), except))
+                let except = except
+                    .as_ref()
+                    .map(|session| self.resolve_session(session).0);
+                Request::Revoke(RevokeScope::User(self.intern_user(user), except))
             }
-            Operation::RevokeBefore { below } => Request::Revoke(Reach::Before(*below)),
+            Operation::RevokeBefore { below } => Request::Revoke(RevokeScope::Before(*below)),
         }
     }
 
-    fn response(&self, line: &HistoryLine) -> Response {
-        match (&line.operation, &line.ending) {
+    fn convert_response(&self, entry: &HistoryEntry) -> Response {
+        match (&entry.operation, &entry.ending) {
             (_, OperationOutcome::Unknown) => Response::Unknown,
             (_, OperationOutcome::Acknowledged) => Response::Acknowledged,
             (_, &(OperationOutcome::Done { index } | OperationOutcome::Everywhere { index })) => {
                 // `RevokeBefore` has a log index as its cutoff, so the index is also the start time.
-                let seen = SeenSession {
+                let record = ObservedSession {
                     rev: index,
                     started_at: index,
-                    ..SeenSession::default()
+                    ..ObservedSession::default()
                 };
-                Response::Done {
+                Response::Applied {
                     index,
                     count: 1,
-                    session: Some(seen),
+                    session: Some(record),
                 }
             }
             (Operation::Read { .. }, OperationOutcome::Refused { code }) => match code.as_str() {
@@ -138,7 +145,7 @@ impl<'a> Conversion<'a> {
                 "session_not_found" => Response::Verdict(Verdict::NotFound, None),
                 _ => Response::Unavailable,
             },
-            (_, OperationOutcome::Refused { .. }) => Response::Refused,
+            (_, OperationOutcome::Refused { .. }) => Response::Rejected,
             (Operation::Load { session, save }, OperationOutcome::Accepted) => {
                 let save = self.saves.get(&(session.as_str(), *save));
                 Response::Value(Some(save.copied().unwrap_or(CallNumber::MAX)))
@@ -149,7 +156,7 @@ impl<'a> Conversion<'a> {
                     self.sessions
                         .get(id.as_str())
                         .is_some_and(|(start, owner)| {
-                            *owner == user && self.lines[*start].t0 < line.t1
+                            *owner == user && self.entries[*start].t0 < entry.t1
                         })
                 };
                 Response::Unidentified(
@@ -160,31 +167,32 @@ impl<'a> Conversion<'a> {
         }
     }
 
-    fn user(&mut self, name: &'a str) -> u64 {
+    fn intern_user(&mut self, name: &'a str) -> u64 {
         let next = self.users.len() as u64;
         *self.users.entry(name).or_insert(next)
     }
 
     /// Returns a session's start call and user. If the start was not recorded, adds one with an
     /// unknown user and time.
-    fn session(&mut self, id: &'a str) -> (CallNumber, Option<u64>) {
+    fn resolve_session(&mut self, id: &'a str) -> (CallNumber, Option<u64>) {
         if !self.sessions.contains_key(id) {
             let start = Call {
                 number: 0,
-                place: Place::Node(0),
+                endpoint: Endpoint::Node(0),
                 request: Request::Start(NewSession::default()),
                 response: Response::Unknown,
-                began: Time::default(),
-                ended: Time::NEVER,
+                started_at: Time::default(),
+                ended_at: Time::NEVER,
             };
-            let number = self.imply(start, format!("the start of session {id} was not recorded"));
+            let number =
+                self.add_implied_call(start, format!("the start of session {id} was not recorded"));
             self.sessions.insert(id, (number, None));
         }
         self.sessions[id]
     }
 
-    fn key(&mut self, id: &'a str) -> StoredKey {
-        let (start, user) = self.session(id);
+    fn stored_key(&mut self, id: &'a str) -> StoredKey {
+        let (start, user) = self.resolve_session(id);
         StoredKey {
             number: start as u64,
             user: user.unwrap_or(u64::MAX),
@@ -192,9 +200,10 @@ impl<'a> Conversion<'a> {
         }
     }
 
-    fn imply(&mut self, call: Call, description: String) -> CallNumber {
-        let number = self.lines.len() + self.implied.len();
-        self.implied.push((Call { number, ..call }, description));
+    fn add_implied_call(&mut self, call: Call, description: String) -> CallNumber {
+        let number = self.entries.len() + self.implied_calls.len();
+        self.implied_calls
+            .push((Call { number, ..call }, description));
         number
     }
 }

@@ -8,7 +8,7 @@ mod tests;
 pub use history_checker::Violation;
 
 use crate::feed::ReceivedEvent;
-use crate::history::HistoryLine;
+use crate::history::HistoryEntry;
 use convert::Conversion;
 use history_checker::history::FeedEvent;
 use std::collections::BTreeSet;
@@ -16,15 +16,18 @@ use std::collections::BTreeSet;
 /// Checks history entries, which may be in any order, against the policy's `max_staleness_ms`.
 /// Verifiers are held to the same rules as `local` reads.
 #[must_use]
-pub fn history(lines: &[HistoryLine], max_staleness_ms: u64) -> Vec<Violation> {
-    let conversion = Conversion::new(lines, max_staleness_ms);
+pub fn history_violations(entries: &[HistoryEntry], max_staleness_ms: u64) -> Vec<Violation> {
+    let conversion = Conversion::new(entries, max_staleness_ms);
     history_checker::check_with(&conversion.history, &|call| conversion.describe(call))
 }
 
 /// Checks the events of each subscriber against the log indexes of all acknowledged revocations. All
 /// connections of a subscriber form one stream, until a `resync`.
 #[must_use]
-pub fn feeds(subscribers: &[Vec<ReceivedEvent>], acknowledged: &BTreeSet<u64>) -> Vec<Violation> {
+pub fn feed_violations(
+    subscribers: &[Vec<ReceivedEvent>],
+    acknowledged: &BTreeSet<u64>,
+) -> Vec<Violation> {
     let mut streams = Vec::new();
     for (subscriber, events) in subscribers.iter().enumerate() {
         let convert = |event: &ReceivedEvent| FeedEvent {
@@ -32,7 +35,7 @@ pub fn feeds(subscribers: &[Vec<ReceivedEvent>], acknowledged: &BTreeSet<u64>) -
             revocation: (event.event == "revocation").then(|| event.data.clone()),
             origin: format!(
                 "{} for subscriber {subscriber} on connection {} to node {} at {} us",
-                event.event, event.connection, event.node, event.at
+                event.event, event.connection, event.node, event.received_us
             ),
         };
         let runs = events.split(|event| event.event == "resync");
@@ -43,7 +46,7 @@ pub fn feeds(subscribers: &[Vec<ReceivedEvent>], acknowledged: &BTreeSet<u64>) -
 
 /// Panics with a list of the violations, if there are any.
 #[track_caller]
-pub fn none_of(violations: &[Violation]) {
+pub fn assert_no_violations(violations: &[Violation]) {
     let messages: Vec<String> = violations.iter().map(Violation::to_string).collect();
     assert!(
         messages.is_empty(),

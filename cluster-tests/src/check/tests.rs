@@ -12,327 +12,364 @@ use history_checker::rules::*;
 const STALENESS_MS: u64 = 2_000;
 const STALENESS_US: u64 = STALENESS_MS * 1_000;
 
-fn line(node: u64, operation: Operation, t0: u64, t1: u64, ending: Outcome) -> HistoryLine {
-    HistoryLine {
+fn entry(node: u64, operation: Operation, t0: u64, t1: u64, outcome: Outcome) -> HistoryEntry {
+    HistoryEntry {
         client: "c".to_owned(),
         node,
         operation,
         t0,
         t1,
-        ending,
+        ending: outcome,
     }
 }
 
-fn started(index: u64, t0: u64, t1: u64) -> HistoryLine {
+fn acked_start(index: u64, t0: u64, t1: u64) -> HistoryEntry {
     let (user, session) = ("u".to_owned(), Some("s".to_owned()));
-    line(1, Start { user, session }, t0, t1, Done { index })
+    entry(1, Start { user, session }, t0, t1, Done { index })
 }
 
-fn revocation(t0: u64, t1: u64, ending: Outcome) -> HistoryLine {
+fn revocation(t0: u64, t1: u64, outcome: Outcome) -> HistoryEntry {
     let session = "s".to_owned();
-    line(1, RevokeSession { session }, t0, t1, ending)
+    entry(1, RevokeSession { session }, t0, t1, outcome)
 }
 
-fn revoked(index: u64, t0: u64, t1: u64) -> HistoryLine {
+fn acked_revocation(index: u64, t0: u64, t1: u64) -> HistoryEntry {
     revocation(t0, t1, Done { index })
 }
 
-fn all_revoked(except: Option<&str>) -> HistoryLine {
+fn user_revocation(except: Option<&str>) -> HistoryEntry {
     let (user, except) = ("u".to_owned(), except.map(str::to_owned));
-    line(1, RevokeUser { user, except }, 20, 30, Done { index: 2 })
+    entry(1, RevokeUser { user, except }, 20, 30, Done { index: 2 })
 }
 
-fn read(node: u64, strict: bool, t0: u64, t1: u64, ending: Outcome) -> HistoryLine {
+fn read(node: u64, strict: bool, t0: u64, t1: u64, outcome: Outcome) -> HistoryEntry {
     let session = "s".to_owned();
-    line(node, Read { session, strict }, t0, t1, ending)
+    entry(node, Read { session, strict }, t0, t1, outcome)
 }
 
-fn yes(node: u64, strict: bool, t0: u64, t1: u64) -> HistoryLine {
+fn accepted_read(node: u64, strict: bool, t0: u64, t1: u64) -> HistoryEntry {
     read(node, strict, t0, t1, Accepted)
 }
 
-fn no(node: u64, strict: bool, code: &str, t0: u64, t1: u64) -> HistoryLine {
+fn rejected_read(node: u64, strict: bool, code: &str, t0: u64, t1: u64) -> HistoryEntry {
     let code = code.to_owned();
     read(node, strict, t0, t1, Refused { code })
 }
 
-fn broken_rules(lines: &[HistoryLine]) -> Vec<&'static str> {
-    let violations = history(lines, STALENESS_MS);
+fn violated_rules(entries: &[HistoryEntry]) -> Vec<&'static str> {
+    let violations = history_violations(entries, STALENESS_MS);
     violations.iter().map(|violation| violation.rule).collect()
 }
 
 #[track_caller]
-fn breaks(rules: &[&str], lines: &[HistoryLine]) {
-    assert_eq!(broken_rules(lines), rules, "{lines:#?}");
+fn assert_violations(rules: &[&str], entries: &[HistoryEntry]) {
+    assert_eq!(violated_rules(entries), rules, "{entries:#?}");
 }
 
 /// Like `assert_violations`, but prepends an entry that starts the session.
 #[track_caller]
-fn then_breaks(rules: &[&str], lines: &[&HistoryLine]) {
-    let start = started(1, 0, 10);
-    let lines = [&start].into_iter().chain(lines.iter().copied());
-    breaks(rules, &lines.cloned().collect::<Vec<_>>());
+fn assert_after_start(rules: &[&str], entries: &[&HistoryEntry]) {
+    let start = acked_start(1, 0, 10);
+    let entries = [&start].into_iter().chain(entries.iter().copied());
+    assert_violations(rules, &entries.cloned().collect::<Vec<_>>());
 }
 
 #[test]
-fn rule_2_indexes_follow_real_time() {
-    breaks(&[INDEX_ORDER], &[started(5, 0, 10), revoked(4, 20, 30)]);
-    breaks(&[INDEX_REUSED], &[started(5, 0, 10), revoked(5, 5, 30)]);
-    breaks(&[], &[started(5, 0, 10), revoked(4, 10, 30)]);
-    breaks(&[], &[started(5, 0, 10), revoked(6, 20, 30)]);
+fn log_indexes_must_follow_real_time_order() {
+    assert_violations(
+        &[INDEX_ORDER],
+        &[acked_start(5, 0, 10), acked_revocation(4, 20, 30)],
+    );
+    assert_violations(
+        &[INDEX_REUSED],
+        &[acked_start(5, 0, 10), acked_revocation(5, 5, 30)],
+    );
+    assert_violations(&[], &[acked_start(5, 0, 10), acked_revocation(4, 10, 30)]);
+    assert_violations(&[], &[acked_start(5, 0, 10), acked_revocation(6, 20, 30)]);
 }
 
 #[test]
-fn rule_3_no_strict_accept_after_the_acknowledgement() {
-    let accept = yes(2, true, 31, 40);
-    then_breaks(&[STRICT_READ_STALE], &[&revoked(2, 20, 30), &accept]);
-    then_breaks(&[], &[&revoked(2, 20, 30), &yes(2, true, 30, 40)]);
-    then_breaks(&[], &[&revocation(20, 30, Unknown), &accept]);
-    then_breaks(&[STRICT_READ_STALE], &[&all_revoked(None), &accept]);
-    then_breaks(&[], &[&all_revoked(Some("s")), &accept]);
+fn strict_read_must_see_acknowledged_revocation() {
+    let accept = accepted_read(2, true, 31, 40);
+    assert_after_start(
+        &[STRICT_READ_STALE],
+        &[&acked_revocation(2, 20, 30), &accept],
+    );
+    assert_after_start(
+        &[],
+        &[
+            &acked_revocation(2, 20, 30),
+            &accepted_read(2, true, 30, 40),
+        ],
+    );
+    assert_after_start(&[], &[&revocation(20, 30, Unknown), &accept]);
+    assert_after_start(&[STRICT_READ_STALE], &[&user_revocation(None), &accept]);
+    assert_after_start(&[], &[&user_revocation(Some("s")), &accept]);
     // The session starts after the revocation in log order, so it stays active.
-    let lines = [started(3, 0, 40), all_revoked(None), yes(2, true, 41, 50)];
-    breaks(&[], &lines);
+    let entries = [
+        acked_start(3, 0, 40),
+        user_revocation(None),
+        accepted_read(2, true, 41, 50),
+    ];
+    assert_violations(&[], &entries);
 }
 
 #[test]
-fn rule_11_nobody_accepts_what_was_ended_everywhere() {
+fn all_reads_must_see_confirmed_revocation() {
     let rule = ACCEPTED_AFTER_CONFIRMATION;
     let confirmed = revocation(20, 30, Everywhere { index: 2 });
-    let by_verifier = yes(crate::load::tries::NOT_A_NODE + 1, false, 31, 40);
-    then_breaks(&[rule], &[&confirmed, &yes(2, false, 31, 40)]);
-    then_breaks(&[rule], &[&confirmed, &by_verifier]);
-    let (first, second) = (yes(3, false, 31, 40), yes(2, false, 900, 990));
-    then_breaks(&[rule, rule], &[&confirmed, &first, &second]);
-    then_breaks(&[], &[&confirmed, &yes(2, false, 30, 40)]);
-    then_breaks(&[], &[&revoked(2, 20, 30), &by_verifier]);
-    let strict = yes(2, true, 31, 40);
-    then_breaks(&[STRICT_READ_STALE, rule], &[&confirmed, &strict]);
+    let verifier_accept = accepted_read(crate::load::readers::VERIFIER_ID_BASE + 1, false, 31, 40);
+    assert_after_start(&[rule], &[&confirmed, &accepted_read(2, false, 31, 40)]);
+    assert_after_start(&[rule], &[&confirmed, &verifier_accept]);
+    let (first, second) = (
+        accepted_read(3, false, 31, 40),
+        accepted_read(2, false, 900, 990),
+    );
+    assert_after_start(&[rule, rule], &[&confirmed, &first, &second]);
+    assert_after_start(&[], &[&confirmed, &accepted_read(2, false, 30, 40)]);
+    assert_after_start(&[], &[&acked_revocation(2, 20, 30), &verifier_accept]);
+    let strict = accepted_read(2, true, 31, 40);
+    assert_after_start(&[STRICT_READ_STALE, rule], &[&confirmed, &strict]);
 }
 
 #[test]
-fn rule_4_one_instant_of_ending_fits_all() {
-    let (unknown, accept) = (revocation(20, 30, Unknown), yes(2, true, 41, 50));
-    let reject = |node, t0, t1| no(node, true, "session_revoked", t0, t1);
+fn strict_reads_must_be_linearizable() {
+    let (unknown, accept) = (revocation(20, 30, Unknown), accepted_read(2, true, 41, 50));
+    let reject = |node, t0, t1| rejected_read(node, true, "session_revoked", t0, t1);
     let rules = [STRICT_READ_STALE, ACCEPTED_AFTER_REJECTION];
-    then_breaks(&rules, &[&unknown, &reject(2, 31, 40), &accept]);
-    then_breaks(&rules[..1], &[&unknown, &reject(3, 31, 40), &accept]);
-    then_breaks(&[], &[&unknown, &reject(2, 31, 60), &accept]);
+    assert_after_start(&rules, &[&unknown, &reject(2, 31, 40), &accept]);
+    assert_after_start(&rules[..1], &[&unknown, &reject(3, 31, 40), &accept]);
+    assert_after_start(&[], &[&unknown, &reject(2, 31, 60), &accept]);
     // The only revocation finished before the successful read began.
-    let (revoke, accept) = (revoked(2, 20, 30), yes(2, true, 35, 60));
-    let rules = [STRICT_READ_STALE, NO_REVOCATION_POINT];
-    then_breaks(&rules, &[&revoke, &accept, &reject(3, 40, 65)]);
+    let (revoke, accept) = (acked_revocation(2, 20, 30), accepted_read(2, true, 35, 60));
+    let rules = [STRICT_READ_STALE, NO_LINEARIZATION_POINT];
+    assert_after_start(&rules, &[&revoke, &accept, &reject(3, 40, 65)]);
 }
 
 #[test]
-fn rule_5_a_refusal_has_its_cause() {
-    let reject = no(2, false, "session_revoked", 20, 30);
-    then_breaks(&[REVOKED_WITHOUT_CAUSE], &[&reject]);
-    then_breaks(&[REVOKED_WITHOUT_CAUSE], &[&reject, &revoked(2, 31, 40)]);
-    then_breaks(&[], &[&reject, &revoked(2, 29, 40)]);
-    then_breaks(&[], &[&no(2, false, "node_stale", 20, 30)]);
+fn rejection_requires_a_prior_revocation() {
+    let reject = rejected_read(2, false, "session_revoked", 20, 30);
+    assert_after_start(&[REVOKED_WITHOUT_CAUSE], &[&reject]);
+    assert_after_start(
+        &[REVOKED_WITHOUT_CAUSE],
+        &[&reject, &acked_revocation(2, 31, 40)],
+    );
+    assert_after_start(&[], &[&reject, &acked_revocation(2, 29, 40)]);
+    assert_after_start(&[], &[&rejected_read(2, false, "node_stale", 20, 30)]);
 }
 
 #[test]
-fn rule_6_local_reads_keep_the_bound() {
-    let accept = |t0| yes(2, false, t0 + STALENESS_US, 40 + STALENESS_US);
-    then_breaks(&[STALENESS_EXCEEDED], &[&revoked(2, 20, 30), &accept(30)]);
-    then_breaks(&[], &[&revoked(2, 20, 30), &accept(29)]);
+fn local_reads_must_respect_max_staleness() {
+    let accept = |t0| accepted_read(2, false, t0 + STALENESS_US, 40 + STALENESS_US);
+    assert_after_start(
+        &[STALENESS_EXCEEDED],
+        &[&acked_revocation(2, 20, 30), &accept(30)],
+    );
+    assert_after_start(&[], &[&acked_revocation(2, 20, 30), &accept(29)]);
 }
 
 #[test]
-fn rules_7_and_12_what_ended_stays_ended() {
-    let (revoke, reject) = (revoked(2, 20, 90), no(2, false, "session_revoked", 31, 40));
-    let accept = yes(2, false, 41, 50);
-    then_breaks(&[ACCEPTED_AFTER_REJECTION], &[&revoke, &reject, &accept]);
+fn revoked_session_must_stay_revoked() {
+    let (revoke, reject) = (
+        acked_revocation(2, 20, 90),
+        rejected_read(2, false, "session_revoked", 31, 40),
+    );
+    let accept = accepted_read(2, false, 41, 50);
+    assert_after_start(&[ACCEPTED_AFTER_REJECTION], &[&revoke, &reject, &accept]);
     // Another node may lag behind, but not longer than max_staleness.
-    then_breaks(&[], &[&revoke, &reject, &yes(3, false, 41, 50)]);
+    assert_after_start(&[], &[&revoke, &reject, &accepted_read(3, false, 41, 50)]);
     let unknown = revocation(20, 90, Unknown);
-    let late = yes(3, false, 41 + STALENESS_US, 50 + STALENESS_US);
-    then_breaks(&[STALENESS_EXCEEDED], &[&unknown, &reject, &late]);
+    let late = accepted_read(3, false, 41 + STALENESS_US, 50 + STALENESS_US);
+    assert_after_start(&[STALENESS_EXCEEDED], &[&unknown, &reject, &late]);
 }
 
 #[test]
-fn rule_10_an_acknowledged_session_is_found() {
-    let not_found = |t0| no(3, false, "session_not_found", t0, 30);
-    then_breaks(&[SESSION_LOST], &[&not_found(10)]);
-    then_breaks(&[], &[&not_found(9)]);
+fn acknowledged_session_must_not_be_lost() {
+    let not_found = |t0| rejected_read(3, false, "session_not_found", t0, 30);
+    assert_after_start(&[SESSION_LOST], &[&not_found(10)]);
+    assert_after_start(&[], &[&not_found(9)]);
 }
 
 /// Generates a linearizable history of one session, in which each operation takes effect atomically
 /// between its start and end.
-fn good_history(rng: &mut Rng) -> Vec<HistoryLine> {
-    let (mut at, mut index, mut lines) = (0, 0, vec![]);
-    let (mut active, mut told_by) = (false, [false; 4]);
+fn generate_valid_history(rng: &mut Rng) -> Vec<HistoryEntry> {
+    let (mut now, mut index, mut entries) = (0, 0, vec![]);
+    let (mut is_active, mut rejected_by) = (false, [false; 4]);
     for step in 0..40 {
-        let (t0, effect) = (at, at + 1 + rng.below(5));
-        let t1 = effect + rng.below(5);
-        at = t1 + 1 + rng.below(3);
+        let (t0, effective_at) = (now, now + 1 + rng.below(5));
+        let t1 = effective_at + rng.below(5);
+        now = t1 + 1 + rng.below(3);
         let (node, strict) = (1 + rng.below(3), rng.percent(33));
         if step == 0 {
             index += 1;
-            active = true;
-            lines.push(started(index, t0, t1));
+            is_active = true;
+            entries.push(acked_start(index, t0, t1));
         } else if rng.percent(6) {
             index += 1;
-            active = false;
-            lines.push(revoked(index, t0, t1));
-        } else if active {
-            lines.push(yes(node, strict, t0, t1));
+            is_active = false;
+            entries.push(acked_revocation(index, t0, t1));
+        } else if is_active {
+            entries.push(accepted_read(node, strict, t0, t1));
         } else {
-            told_by[usize::try_from(node).expect("a small number")] = true;
-            lines.push(no(node, strict, "session_revoked", t0, t1));
+            rejected_by[usize::try_from(node).expect("a small number")] = true;
+            entries.push(rejected_read(node, strict, "session_revoked", t0, t1));
         }
     }
-    lines
+    entries
 }
 
 #[test]
-fn valid_histories_pass_and_changed_ones_fail() {
-    let mut rng = Rng::of_this_run("checker");
-    let (mut planted, mut caught) = (0, 0);
+fn valid_histories_pass_and_mutated_ones_fail() {
+    let mut rng = Rng::from_env("checker");
+    let (mut injected, mut detected) = (0, 0);
     for _ in 0..1_000 {
-        let good = good_history(&mut rng);
-        let received = history(&good, STALENESS_MS);
+        let valid = generate_valid_history(&mut rng);
+        let violations = history_violations(&valid, STALENESS_MS);
         assert!(
-            received.is_empty(),
-            "a good history is called bad: {received:#?}"
+            violations.is_empty(),
+            "a valid history was rejected: {violations:#?}"
         );
-        for bad in lies(&good) {
-            planted += 1;
-            caught += usize::from(!history(&bad, STALENESS_MS).is_empty());
+        for mutation in mutate_history(&valid) {
+            injected += 1;
+            detected += usize::from(!history_violations(&mutation, STALENESS_MS).is_empty());
         }
     }
-    assert!(planted > 500, "only {planted} lies were planted");
-    assert_eq!(caught, planted, "a lie went unnoticed");
+    assert!(injected > 500, "only {injected} mutations were injected");
+    assert_eq!(detected, injected, "a mutation was not detected");
 }
 
 /// Returns copies of a valid history, each with one change that makes it invalid.
-fn lies(good: &[HistoryLine]) -> Vec<Vec<HistoryLine>> {
-    let mut bad = Vec::new();
-    let done: Vec<usize> = (0..good.len())
-        .filter(|at| good[*at].is_acknowledged())
+fn mutate_history(valid: &[HistoryEntry]) -> Vec<Vec<HistoryEntry>> {
+    let mut mutations = Vec::new();
+    let writes: Vec<usize> = (0..valid.len())
+        .filter(|index| valid[*index].is_acknowledged())
         .collect();
-    if let [.., before, last] = done[..] {
+    if let [.., previous, last] = writes[..] {
         // Swap the indexes of two writes that did not overlap.
-        let mut lines = good.to_vec();
-        let moved = lines[before].ending.clone();
-        lines[before].ending = std::mem::replace(&mut lines[last].ending, moved);
-        bad.push(lines);
+        let mut entries = valid.to_vec();
+        let outcome = entries[previous].ending.clone();
+        entries[previous].ending = std::mem::replace(&mut entries[last].ending, outcome);
+        mutations.push(entries);
     }
-    if let Some(at) = good
+    if let Some(index) = valid
         .iter()
-        .position(|line| matches!(line.ending, Refused { .. }))
+        .position(|entry| matches!(entry.ending, Refused { .. }))
     {
         // Move a rejected read before the first revocation, or turn it into a successful strict
         // read.
-        let mut lines = good.to_vec();
-        lines[at].t0 = good[0].t1 + 1;
-        lines[at].t1 = good[0].t1 + 1;
-        if good
+        let mut entries = valid.to_vec();
+        entries[index].t0 = valid[0].t1 + 1;
+        entries[index].t1 = valid[0].t1 + 1;
+        if valid
             .iter()
-            .find(|it| matches!(it.operation, RevokeSession { .. }))
-            .is_some_and(|it| it.t0 > lines[at].t1)
+            .find(|entry| matches!(entry.operation, RevokeSession { .. }))
+            .is_some_and(|entry| entry.t0 > entries[index].t1)
         {
-            bad.push(lines);
+            mutations.push(entries);
         }
-        let mut lines = good.to_vec();
-        let Read { strict, .. } = &mut lines[at].operation else {
-            unreachable!("only reads are refused")
+        let mut entries = valid.to_vec();
+        let Read { strict, .. } = &mut entries[index].operation else {
+            unreachable!("only reads are rejected")
         };
         *strict = true;
-        lines[at].ending = Accepted;
-        bad.push(lines);
+        entries[index].ending = Accepted;
+        mutations.push(entries);
     }
-    bad
+    mutations
 }
 
 #[test]
-fn session_of_a_refused_start_is_found() {
-    let rules = |ending: Outcome, sessions: &[&str]| {
+fn detects_session_created_by_rejected_start() {
+    let rules = |outcome: Outcome, sessions: &[&str]| {
         let (user, session) = ("u".to_owned(), None);
         let start = Start { user, session };
         let list = Operation::List {
             user: "u".to_owned(),
             sessions: sessions.iter().map(ToString::to_string).collect(),
         };
-        let lines = [
-            started(1, 0, 10),
-            line(1, start, 20, 30, ending),
-            line(2, list, 40, 50, Accepted),
+        let entries = [
+            acked_start(1, 0, 10),
+            entry(1, start, 20, 30, outcome),
+            entry(2, list, 40, 50, Accepted),
         ];
-        broken_rules(&lines)
+        violated_rules(&entries)
     };
     let code = "no_leader".to_owned();
-    let refused = Refused { code };
-    assert!(rules(refused.clone(), &["s"]).is_empty());
-    assert_eq!(rules(refused, &["s", "late"]), [SESSION_WITHOUT_START]);
+    let rejection = Refused { code };
+    assert!(rules(rejection.clone(), &["s"]).is_empty());
+    assert_eq!(rules(rejection, &["s", "late"]), [SESSION_WITHOUT_START]);
     assert!(rules(Unknown, &["s", "late"]).is_empty());
     assert_eq!(rules(Unknown, &["s", "a", "b"]), [SESSION_WITHOUT_START]);
 }
 
 /// Returns the rules that `steps` violate. A step with an outcome is a save; a step without one is
 /// a load.
-fn value_rules(steps: &[(u64, Option<Outcome>)]) -> Vec<&'static str> {
-    let lines = steps.iter().zip(0..).map(|((save, ending), at)| {
+fn violated_value_rules(steps: &[(u64, Option<Outcome>)]) -> Vec<&'static str> {
+    let entries = steps.iter().zip(0..).map(|((save, outcome), step)| {
         let (session, save) = ("s".to_owned(), *save);
-        let operation = match ending {
+        let operation = match outcome {
             Some(_) => Operation::Save { session, save },
             None => Operation::Load { session, save },
         };
-        let ending = ending.clone().unwrap_or(Accepted);
-        line(1, operation, 10 * at, 10 * at + 5, ending)
+        let outcome = outcome.clone().unwrap_or(Accepted);
+        entry(1, operation, 10 * step, 10 * step + 5, outcome)
     });
-    broken_rules(&lines.collect::<Vec<_>>())
+    violated_rules(&entries.collect::<Vec<_>>())
 }
 
 #[test]
-fn refused_or_unsent_value_breaks_rule_13() {
+fn detects_read_of_rejected_or_unsent_value() {
     let code = "LOADING".to_owned();
     assert_eq!(
-        value_rules(&[(1, Some(Refused { code })), (1, None)]),
+        violated_value_rules(&[(1, Some(Refused { code })), (1, None)]),
         [VALUE_WITHOUT_SAVE]
     );
     assert_eq!(
-        value_rules(&[(1, None), (1, Some(Acknowledged))]),
+        violated_value_rules(&[(1, None), (1, Some(Acknowledged))]),
         [VALUE_WITHOUT_SAVE]
     );
 }
 
 #[test]
-fn replaced_value_breaks_rule_14() {
-    let done = |save| (save, Some(Acknowledged));
-    assert_eq!(value_rules(&[done(1), done(2), (1, None)]), [VALUE_STALE]);
-    let seen = [done(1), (2, Some(Unknown)), (2, None), (1, None)];
-    assert_eq!(value_rules(&seen), [VALUE_STALE]);
+fn detects_read_of_overwritten_value() {
+    let acked = |save| (save, Some(Acknowledged));
+    assert_eq!(
+        violated_value_rules(&[acked(1), acked(2), (1, None)]),
+        [VALUE_STALE]
+    );
+    let steps = [acked(1), (2, Some(Unknown)), (2, None), (1, None)];
+    assert_eq!(violated_value_rules(&steps), [VALUE_STALE]);
 }
 
 #[test]
-fn unknown_save_may_come_late_or_never() {
-    let (unknown, done) = ((1, Some(Unknown)), (2, Some(Acknowledged)));
-    assert!(value_rules(&[done.clone(), unknown.clone(), (2, None)]).is_empty());
-    assert!(value_rules(&[unknown, done, (2, None), (1, None)]).is_empty());
+fn unacknowledged_save_may_apply_late_or_never() {
+    let (unknown, acked) = ((1, Some(Unknown)), (2, Some(Acknowledged)));
+    assert!(violated_value_rules(&[acked.clone(), unknown.clone(), (2, None)]).is_empty());
+    assert!(violated_value_rules(&[unknown, acked, (2, None), (1, None)]).is_empty());
 }
 
 fn event(connection: u64, event: &str, index: u64) -> ReceivedEvent {
     ReceivedEvent {
         connection,
         node: 1,
-        at: 0,
+        received_us: 0,
         id: Some(format!("7f3ac210.{index}")),
         event: event.to_owned(),
         data: format!("{{\"index\":{index}}}"),
     }
 }
 
-fn feed_rules(subscribers: &[Vec<ReceivedEvent>], acknowledged: &[u64]) -> Vec<&'static str> {
-    let violations = feeds(subscribers, &acknowledged.iter().copied().collect());
+fn violated_feed_rules(
+    subscribers: &[Vec<ReceivedEvent>],
+    acknowledged: &[u64],
+) -> Vec<&'static str> {
+    let violations = feed_violations(subscribers, &acknowledged.iter().copied().collect());
     violations.iter().map(|violation| violation.rule).collect()
 }
 
 #[test]
-fn complete_events_in_order_pass() {
-    let good = vec![
+fn complete_ordered_feed_is_valid() {
+    let valid = vec![
         event(1, "hello", 3),
         event(1, "revocation", 4),
         event(1, "heartbeat", 6),
@@ -340,7 +377,7 @@ fn complete_events_in_order_pass() {
         event(2, "revocation", 7),
         event(2, "heartbeat", 7),
     ];
-    assert!(feed_rules(&[good], &[2, 4, 7]).is_empty());
+    assert!(violated_feed_rules(&[valid], &[2, 4, 7]).is_empty());
     let resynced = vec![
         event(1, "revocation", 4),
         event(2, "hello", 9),
@@ -348,11 +385,11 @@ fn complete_events_in_order_pass() {
         event(2, "revocation", 4),
         event(2, "revocation", 10),
     ];
-    assert!(feed_rules(&[resynced], &[4, 10]).is_empty());
+    assert!(violated_feed_rules(&[resynced], &[4, 10]).is_empty());
 }
 
 #[test]
-fn gaps_repetitions_and_reversals_are_caught() {
+fn detects_missing_duplicate_and_reordered_events() {
     let (hello, heartbeat) = (
         |connection, index| event(connection, "hello", index),
         || event(1, "heartbeat", 6),
@@ -366,54 +403,66 @@ fn gaps_repetitions_and_reversals_are_caught() {
         ([hello(1, 6), revoked(1, 5)], None, FEED_ORDER),
         ([heartbeat(), hello(2, 5)], None, FEED_ORDER),
     ] {
-        let broken = feed_rules(&[events.to_vec()], acknowledged.as_slice());
-        assert_eq!(broken, [rule], "{events:?}");
+        let violations = violated_feed_rules(&[events.to_vec()], acknowledged.as_slice());
+        assert_eq!(violations, [rule], "{events:?}");
     }
-    let mut other = revoked(1, 4);
-    other.data.push(' ');
-    let subscribers = [vec![revoked(1, 4)], vec![other]];
-    assert_eq!(feed_rules(&subscribers, &[]), [FEED_DATA_DIFFERS]);
+    let mut modified = revoked(1, 4);
+    modified.data.push(' ');
+    let subscribers = [vec![revoked(1, 4)], vec![modified]];
+    assert_eq!(violated_feed_rules(&subscribers, &[]), [FEED_DATA_DIFFERS]);
 }
 
 #[test]
 fn revocation_event_needs_a_position() {
     let mut event = event(1, "revocation", 4);
     event.id = None;
-    assert_eq!(feed_rules(&[vec![event]], &[]), [FEED_POSITION_MISSING]);
+    assert_eq!(
+        violated_feed_rules(&[vec![event]], &[]),
+        [FEED_POSITION_MISSING]
+    );
 }
 
 #[test]
 fn observed_expiry_is_final() {
-    let expiry = no(2, false, "session_expired", 20, 30);
-    let accept = |node, strict| yes(node, strict, 31, 40);
-    then_breaks(&[], &[&expiry, &yes(2, true, 25, 40), &accept(3, false)]);
-    then_breaks(&[STRICT_READ_STALE], &[&expiry, &accept(3, true)]);
-    then_breaks(&[ACCEPTED_AFTER_REJECTION], &[&expiry, &accept(2, false)]);
+    let expiry = rejected_read(2, false, "session_expired", 20, 30);
+    let accept = |node, strict| accepted_read(node, strict, 31, 40);
+    assert_after_start(
+        &[],
+        &[&expiry, &accepted_read(2, true, 25, 40), &accept(3, false)],
+    );
+    assert_after_start(&[STRICT_READ_STALE], &[&expiry, &accept(3, true)]);
+    assert_after_start(&[ACCEPTED_AFTER_REJECTION], &[&expiry, &accept(2, false)]);
 }
 
 #[test]
 fn cutoff_revokes_only_earlier_sessions() {
-    let cutoff = |below| line(1, Operation::RevokeBefore { below }, 20, 30, Acknowledged);
-    then_breaks(&[], &[&cutoff(1), &yes(2, true, 31, 40)]);
-    then_breaks(&[STRICT_READ_STALE], &[&cutoff(2), &yes(2, true, 31, 40)]);
+    let cutoff = |below| entry(1, Operation::RevokeBefore { below }, 20, 30, Acknowledged);
+    assert_after_start(&[], &[&cutoff(1), &accepted_read(2, true, 31, 40)]);
+    assert_after_start(
+        &[STRICT_READ_STALE],
+        &[&cutoff(2), &accepted_read(2, true, 31, 40)],
+    );
 }
 
 #[test]
 fn violation_lists_the_related_operations_in_time_order() {
     let session = "unrelated".to_owned();
-    let lines = [
-        yes(2, true, 31, 40),
-        line(1, RevokeSession { session }, 5, 6, Unknown),
-        all_revoked(None),
-        no(3, false, "node_stale", 12, 15),
-        started(1, 0, 10),
+    let entries = [
+        accepted_read(2, true, 31, 40),
+        entry(1, RevokeSession { session }, 5, 6, Unknown),
+        user_revocation(None),
+        rejected_read(3, false, "node_stale", 12, 15),
+        acked_start(1, 0, 10),
     ];
-    let [accept, _, revoke, stale, start] = &lines;
+    let [accept, _, revoke, stale, start] = &entries;
     let expected = format!(
         "{STRICT_READ_STALE}\n  {revoke}\n  {accept}\n  all related operations, by start time:\n    \
          {start}\n    {stale}\n  > {revoke}\n  > {accept}"
     );
-    assert_eq!(history(&lines, STALENESS_MS)[0].to_string(), expected);
+    assert_eq!(
+        history_violations(&entries, STALENESS_MS)[0].to_string(),
+        expected
+    );
     assert_eq!(
         accept.to_string(),
         r#"31 to 40 us, client "c", node 2: Read { session: "s", strict: true } -> Accepted"#

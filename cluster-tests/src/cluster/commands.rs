@@ -9,7 +9,7 @@ impl TestCluster {
     #[must_use]
     pub fn command(&self, arguments: &[&str]) -> Command {
         let mut command = Command::new(binary::with_faults());
-        binary::without_settings(&mut command)
+        binary::clear_curfew_env(&mut command)
             .args(arguments)
             .env("CURFEW_API_KEY", self.root_key())
             .env("CURFEW_URL", format!("http://{}", self.api(1)))
@@ -27,8 +27,8 @@ impl TestCluster {
     /// If the command fails.
     #[track_caller]
     pub fn run_command(&self, arguments: &[&str]) -> String {
-        let started = binary::start(&mut self.command(arguments));
-        let output = started
+        let child = binary::spawn(&mut self.command(arguments));
+        let output = child
             .and_then(std::process::Child::wait_with_output)
             .expect("the command can be run");
         assert!(
@@ -41,7 +41,7 @@ impl TestCluster {
 
     /// Returns a path for a file next to node 1's data directory.
     #[must_use]
-    pub fn spare_file(&self, extension: &str) -> String {
+    pub fn scratch_path(&self, extension: &str) -> String {
         let path = self.data_dir(1).with_extension(extension);
         path.display().to_string()
     }

@@ -2,24 +2,24 @@
 //! Dropping the cluster removes them.
 
 mod commands;
-mod files;
+mod layout;
 mod node;
 mod status;
 mod timers;
 
-pub use files::hold_addresses;
-pub use files::{ClusterPlan, FIRST_SECRET};
-pub use status::{Leader, NodeReport, ReportedMember, StateDigest, StatusResponse};
+pub use layout::reserve_addresses;
+pub use layout::{ClusterPlan, INITIAL_SECRET};
+pub use status::{Leader, MemberStatus, NodeReport, StateDigest, StatusResponse};
 pub(crate) use timers::relaxed_environment;
 pub use timers::{MAX_STALENESS_MS, PRODUCTION_STALENESS_MS};
 
 use crate::client::RecordingClient;
-use crate::facts::wait_until;
-use crate::feed::{FeedSubscriber, Stalled};
+use crate::conditions::wait_until;
+use crate::feed::{FeedSubscriber, StalledSubscriber};
 use crate::history::Recorder;
-use crate::http::HttpAnswer;
+use crate::http::HttpResponse;
 use crate::proxy::LinkState;
-use files::Layout;
+use layout::Layout;
 use node::NodeProcess;
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -43,26 +43,26 @@ pub struct TestCluster {
 impl TestCluster {
     /// Starts a cluster of `nodes` nodes, and waits until all are fresh.
     #[must_use]
-    pub fn formed(scenario: &str, nodes: u64) -> Self {
-        Self::formed_as(ClusterPlan::new(scenario, nodes))
+    pub fn launch(scenario: &str, nodes: u64) -> Self {
+        Self::launch_with(ClusterPlan::new(scenario, nodes))
     }
 
     /// Starts all non-spare nodes in `plan`, and waits until they are fresh.
     #[must_use]
-    pub fn formed_as(plan: ClusterPlan) -> Self {
-        let cluster = Self::planned(plan);
+    pub fn launch_with(plan: ClusterPlan) -> Self {
+        let cluster = Self::prepare(plan);
         cluster.start_all();
-        cluster.all_fresh();
+        cluster.wait_all_fresh();
         cluster
     }
 
     /// Creates the directories and configuration files without starting any nodes.
     #[must_use]
-    pub fn planned(plan: ClusterPlan) -> Self {
-        let layout = Layout::arrange(plan);
+    pub fn prepare(plan: ClusterPlan) -> Self {
+        let layout = Layout::create(plan);
         let nodes = layout
             .ids()
-            .map(|id| (id, NodeProcess::new(layout.seat(id))))
+            .map(|id| (id, NodeProcess::new(layout.node(id))))
             .collect();
         Self {
             layout,
@@ -78,95 +78,95 @@ impl TestCluster {
 
     /// Starts a node without waiting for it to become ready.
     pub fn start(&self, id: u64) {
-        self.with(id, NodeProcess::start);
+        self.with_node(id, NodeProcess::start);
     }
 
     /// Caps the node's peer protocol version from its next start, to simulate a different release.
-    pub fn speaks(&self, id: u64, protocol: u64) {
-        self.with(id, |node| {
+    pub fn limit_protocol(&self, id: u64, protocol: u64) {
+        self.with_node(id, |node| {
             node.set_environment("CURFEW_FAULT_PROTOCOL", &protocol.to_string())
         });
     }
 
     /// Removes the protocol version cap, effective at the node's next start.
-    pub fn speaks_newest(&self, id: u64) {
-        self.with(id, |node| node.unset_environment("CURFEW_FAULT_PROTOCOL"));
+    pub fn clear_protocol_limit(&self, id: u64) {
+        self.with_node(id, |node| node.unset_environment("CURFEW_FAULT_PROTOCOL"));
     }
 
     /// Sets an environment variable, effective at the node's next start.
-    pub fn sets(&self, id: u64, name: &str, value: &str) {
-        self.with(id, |node| node.set_environment(name, value));
+    pub fn set_env(&self, id: u64, name: &str, value: &str) {
+        self.with_node(id, |node| node.set_environment(name, value));
     }
 
     /// Uses the given binary from the node's next start. It must be built with fault injection.
-    pub fn runs(&self, id: u64, binary: &Path) {
-        self.with(id, |node| node.set_binary(binary));
+    pub fn set_binary(&self, id: u64, binary: &Path) {
+        self.with_node(id, |node| node.set_binary(binary));
     }
 
     /// Sends SIGKILL and waits for the process to exit.
     pub fn kill(&self, id: u64) {
-        self.with(id, NodeProcess::kill);
+        self.with_node(id, NodeProcess::kill);
     }
 
     /// Sends SIGTERM and waits for the process to exit.
     pub fn terminate(&self, id: u64) -> ExitStatus {
-        self.with(id, NodeProcess::terminate);
-        self.exit(id)
+        self.with_node(id, NodeProcess::terminate);
+        self.wait_for_exit(id)
     }
 
-    pub fn exit(&self, id: u64) -> ExitStatus {
-        crate::facts::wait_for(&format!("the end of node {id}"), || {
-            self.with(id, NodeProcess::exited)
+    pub fn wait_for_exit(&self, id: u64) -> ExitStatus {
+        crate::conditions::wait_for(&format!("the exit of node {id}"), || {
+            self.with_node(id, NodeProcess::try_wait)
         })
     }
 
     /// Sends SIGSTOP.
     pub fn pause(&self, id: u64) {
-        self.with(id, NodeProcess::pause);
+        self.with_node(id, NodeProcess::pause);
     }
 
     /// Sends SIGCONT.
     pub fn resume(&self, id: u64) {
-        self.with(id, NodeProcess::resume);
+        self.with_node(id, NodeProcess::resume);
     }
 
     #[must_use]
     pub fn pid(&self, id: u64) -> u32 {
-        self.with(id, |node| node.pid())
+        self.with_node(id, |node| node.pid())
     }
 
     /// Removes the data directory of a stopped node.
     pub fn wipe(&self, id: u64) {
-        self.with(id, |node| node.wipe());
+        self.with_node(id, |node| node.wipe());
     }
 
     #[must_use]
     pub fn data_dir(&self, id: u64) -> &Path {
-        &self.layout.seat(id).data_dir
+        &self.layout.node(id).data_dir
     }
 
     /// Undoes [`ClusterPlan::override_peers`], effective at the node's next start.
-    pub fn correct_peers(&self, id: u64) {
+    pub fn reset_peers(&self, id: u64) {
         self.layout.write_settings(id, true);
     }
 
     /// Replaces a node's cluster secrets, effective at its next start. The first secret is used to
     /// wrap keys.
-    pub fn give_secrets(&self, id: u64, secrets: &[&str]) {
+    pub fn set_secrets(&self, id: u64, secrets: &[&str]) {
         secrets
             .iter()
-            .for_each(|secret| self.recorder.secrets.learn(secret));
+            .for_each(|secret| self.recorder.secrets.add(secret));
         self.layout.write_cluster_secrets(id, secrets);
     }
 
     #[must_use]
     pub fn config_file(&self, id: u64) -> &Path {
-        &self.layout.seat(id).config_file
+        &self.layout.node(id).config_file
     }
 
     #[must_use]
     pub fn log_file(&self, id: u64) -> &Path {
-        &self.layout.seat(id).log_file
+        &self.layout.node(id).log_file
     }
 
     #[must_use]
@@ -177,44 +177,41 @@ impl TestCluster {
     /// Returns the IDs of the nodes that are running and not paused.
     #[must_use]
     pub fn running(&self) -> Vec<u64> {
-        let mut nodes = self
-            .nodes
-            .lock()
-            .expect("no test holds this lock when it fails");
+        let mut nodes = self.nodes.lock().expect("the lock is not poisoned");
         nodes
             .iter_mut()
-            .filter_map(|(id, node)| node.runs().then_some(*id))
+            .filter_map(|(id, node)| node.is_running().then_some(*id))
             .collect()
     }
 
     /// Returns the address of a node's `api` listener.
     #[must_use]
     pub fn api(&self, id: u64) -> String {
-        self.layout.seat(id).api.to_string()
+        self.layout.node(id).api.to_string()
     }
 
     /// Returns the address of a node's `admin` listener.
     #[must_use]
     pub fn admin(&self, id: u64) -> String {
-        self.layout.seat(id).admin.to_string()
+        self.layout.node(id).admin.to_string()
     }
 
     /// Returns the address of a node's `peer` listener, bypassing the proxies.
     #[must_use]
     pub fn peer(&self, id: u64) -> String {
-        self.layout.seat(id).peer.to_string()
+        self.layout.node(id).peer.to_string()
     }
 
     /// Returns the address reserved for a node's `redis` listener.
     #[must_use]
     pub fn redis(&self, id: u64) -> SocketAddr {
-        self.layout.seat(id).redis
+        self.layout.node(id).redis
     }
 
     /// Returns the address reserved for a node's Sentinel listener.
     #[must_use]
     pub fn sentinel(&self, id: u64) -> SocketAddr {
-        self.layout.seat(id).sentinel
+        self.layout.node(id).sentinel
     }
 
     #[must_use]
@@ -228,8 +225,8 @@ impl TestCluster {
     }
 
     /// Sets the root API key for new clients. Call this after rotating the key.
-    pub fn use_root_key(&mut self, key: &str) {
-        self.recorder.secrets.learn(&self.layout.root_key);
+    pub fn set_root_key(&mut self, key: &str) {
+        self.recorder.secrets.add(&self.layout.root_key);
         key.clone_into(&mut self.layout.root_key);
     }
 
@@ -240,7 +237,7 @@ impl TestCluster {
     }
 
     /// Like [`Self::step_wall_clock`], but the kernel reports the clock as synchronized.
-    pub fn synchronise_wall_clock(&self, id: u64, offset_ms: i64) {
+    pub fn synchronize_wall_clock(&self, id: u64, offset_ms: i64) {
         self.layout.write_wall_offset(id, offset_ms, true);
     }
 
@@ -270,11 +267,11 @@ impl TestCluster {
     /// Subscribes to the feed on node `id`, failing over to other nodes if the connection breaks.
     /// `query` is a query string without the leading `?`.
     #[must_use]
-    pub fn follow(&self, on: u64, after: Option<&str>, query: &str) -> FeedSubscriber {
+    pub fn subscribe(&self, id: u64, after: Option<&str>, query: &str) -> FeedSubscriber {
         let mut addresses = self.layout.addresses();
         let first = addresses
             .iter()
-            .position(|it| it.id == on)
+            .position(|node| node.id == id)
             .expect("a node of this cluster");
         addresses.rotate_left(first);
         FeedSubscriber::open(addresses, &self.layout.root_key, after, query)
@@ -282,24 +279,24 @@ impl TestCluster {
 
     /// Like [`Self::subscribe`], but always reconnects to the same node.
     #[must_use]
-    pub fn follow_only(&self, on: u64, after: Option<&str>) -> FeedSubscriber {
+    pub fn subscribe_pinned(&self, id: u64, after: Option<&str>) -> FeedSubscriber {
         let addresses = self
             .layout
             .addresses()
             .into_iter()
-            .filter(|it| it.id == on)
+            .filter(|node| node.id == id)
             .collect();
         FeedSubscriber::open(addresses, &self.layout.root_key, after, "")
     }
 
     /// Like [`Self::subscribe_pinned`], but uses the given API key.
     #[must_use]
-    pub fn follow_with_key(&self, on: u64, key: &str) -> FeedSubscriber {
+    pub fn subscribe_with_key(&self, id: u64, key: &str) -> FeedSubscriber {
         let addresses = self
             .layout
             .addresses()
             .into_iter()
-            .filter(|it| it.id == on)
+            .filter(|node| node.id == id)
             .collect();
         FeedSubscriber::open(addresses, key, None, "")
     }
@@ -307,14 +304,14 @@ impl TestCluster {
     /// Subscribes to the feed on node `id`, but stops reading after the first event.
     #[must_use]
     #[track_caller]
-    pub fn stall(&self, on: u64, after: Option<&str>) -> Stalled {
+    pub fn subscribe_stalled(&self, id: u64, after: Option<&str>) -> StalledSubscriber {
         let address = self
             .layout
             .addresses()
             .into_iter()
-            .find(|it| it.id == on)
+            .find(|node| node.id == id)
             .expect("a node of this cluster");
-        Stalled::open(&address, &self.layout.root_key, after)
+        StalledSubscriber::open(&address, &self.layout.root_key, after)
     }
 
     #[must_use]
@@ -325,23 +322,24 @@ impl TestCluster {
     /// Fetches a node's view of the cluster, or returns `None` if the request fails.
     #[must_use]
     pub fn status(&self, id: u64) -> Option<StatusResponse> {
-        let answer = self
+        let response = self
             .client("status")
             .without_retries()
-            .ask_admin(id, "GET", "/admin/v1/cluster", None)
+            .admin_request(id, "GET", "/admin/v1/cluster", None)
             .ok()?;
-        (answer.status == 200).then(|| {
-            serde_json::from_value(answer.body.clone())
-                .unwrap_or_else(|e| panic!("node {id} returned an invalid status: {e}: {answer:?}"))
+        (response.status == 200).then(|| {
+            serde_json::from_value(response.body.clone()).unwrap_or_else(|e| {
+                panic!("node {id} returned an invalid status: {e}: {response:?}")
+            })
         })
     }
 
     /// Returns the response to `/readyz?verbose` on a node's `api` listener.
     #[must_use]
-    pub fn readyz(&self, id: u64) -> Option<HttpAnswer> {
+    pub fn readyz(&self, id: u64) -> Option<HttpResponse> {
         self.client("readyz")
             .without_retries()
-            .ask(id, "GET", "/readyz?verbose", None)
+            .request(id, "GET", "/readyz?verbose", None)
             .ok()
     }
 
@@ -351,12 +349,12 @@ impl TestCluster {
     /// If the node does not respond or has no such metric.
     #[must_use]
     pub fn metric(&self, id: u64, name: &str) -> f64 {
-        let answer = self
+        let response = self
             .client("metrics")
             .without_retries()
-            .ask_admin(id, "GET", "/metrics", None)
+            .admin_request(id, "GET", "/metrics", None)
             .unwrap_or_else(|e| panic!("no metrics from node {id}: {e}"));
-        let values: Vec<f64> = answer
+        let values: Vec<f64> = response
             .text
             .lines()
             .filter_map(|line| metric_value(line, name))
@@ -364,7 +362,7 @@ impl TestCluster {
         assert!(
             !values.is_empty(),
             "node {id} has no metric {name}:\n{}",
-            answer.text
+            response.text
         );
         values.iter().sum()
     }
@@ -378,69 +376,72 @@ impl TestCluster {
     /// Returns the leader if all `nodes` agree on one and it is among them.
     #[must_use]
     pub fn leader_among(&self, nodes: &[u64]) -> Option<u64> {
-        let named: Option<Vec<u64>> = nodes
+        let leaders: Option<Vec<u64>> = nodes
             .iter()
             .map(|id| Some(self.status(*id)?.leader?.node_id))
             .collect();
-        let named = named?;
-        let first = named.first()?;
-        (nodes.contains(first) && named.iter().all(|it| it == first)).then_some(*first)
+        let leaders = leaders?;
+        let first = leaders.first()?;
+        (nodes.contains(first) && leaders.iter().all(|id| id == first)).then_some(*first)
     }
 
     /// Waits until all running nodes agree on a running leader.
     #[track_caller]
     pub fn wait_leader(&self) -> u64 {
-        crate::facts::wait_for("a leader that every running node names", || self.leader())
+        crate::conditions::wait_for("all running nodes agree on a leader", || self.leader())
     }
 
     #[track_caller]
-    pub fn a_follower(&self) -> u64 {
+    pub fn any_follower(&self) -> u64 {
         let leader = self.wait_leader();
         self.running()
             .into_iter()
-            .find(|it| *it != leader)
+            .find(|id| *id != leader)
             .expect("a cluster of more than one node has a follower")
     }
 
     /// Waits until all running nodes are ready and fresh, and agree on a leader. Returns the
     /// leader.
     #[track_caller]
-    pub fn all_fresh(&self) -> u64 {
-        self.fresh(&self.running())
+    pub fn wait_all_fresh(&self) -> u64 {
+        self.wait_fresh(&self.running())
     }
 
     /// Waits until these nodes are ready and fresh, and agree on one of them as the leader. Returns
     /// the leader.
     #[track_caller]
-    pub fn fresh(&self, nodes: &[u64]) -> u64 {
+    pub fn wait_fresh(&self, nodes: &[u64]) -> u64 {
         wait_until(&format!("nodes {nodes:?} fresh under one leader"), || {
             for id in nodes {
-                let answer = self
-                    .readyz(*id)
-                    .ok_or_else(|| format!("node {id} gives no /readyz{}", self.last_words(*id)))?;
-                if answer.status != 200 {
+                let response = self.readyz(*id).ok_or_else(|| {
+                    format!(
+                        "node {id} did not respond to /readyz{}",
+                        self.exit_summary(*id)
+                    )
+                })?;
+                if response.status != 200 {
                     return Err(format!(
                         "node {id}: /readyz is {} {}",
-                        answer.status, answer.text
+                        response.status, response.text
                     ));
                 }
-                if !self.status(*id).is_some_and(|it| it.node.fresh) {
+                if !self.status(*id).is_some_and(|status| status.node.fresh) {
                     return Err(format!("node {id} is not fresh"));
                 }
             }
             self.leader_among(nodes)
-                .ok_or_else(|| "they do not agree on a leader".to_owned())
+                .ok_or_else(|| "the nodes do not agree on a leader".to_owned())
         })
     }
 
     #[track_caller]
-    pub fn applied(&self, id: u64, index: u64) {
+    pub fn wait_applied(&self, id: u64, index: u64) {
         wait_until(&format!("node {id} has applied {index}"), || {
-            let at = self.status(id).ok_or("no status")?.node.applied_index;
-            if at.is_some_and(|it| it >= index) {
+            let applied_index = self.status(id).ok_or("no status")?.node.applied_index;
+            if applied_index.is_some_and(|applied| applied >= index) {
                 Ok(())
             } else {
-                Err(format!("it is at {at:?}"))
+                Err(format!("applied index is {applied_index:?}"))
             }
         });
     }
@@ -453,34 +454,34 @@ impl TestCluster {
     }
 
     /// Sets the state of the link for connections that `source` opens to `target`.
-    pub fn set_link(&self, dials: u64, dialled: u64, state: LinkState) {
+    pub fn set_link(&self, source: u64, target: u64, state: LinkState) {
         self.layout
-            .links(|from, to| (from, to) == (dials, dialled))
+            .links(|from, to| (from, to) == (source, target))
             .for_each(|link| link.set(state));
     }
 
     /// Like [`Self::set_link`], but affects only existing connections.
-    pub fn set_open_connections(&self, dials: u64, dialled: u64, state: LinkState) {
+    pub fn set_open_connections(&self, source: u64, target: u64, state: LinkState) {
         self.layout
-            .links(|from, to| (from, to) == (dials, dialled))
-            .for_each(|link| link.set_open(state));
+            .links(|from, to| (from, to) == (source, target))
+            .for_each(|link| link.set_existing(state));
     }
 
     /// Sets the state of the relay in front of a node. See [`ClusterPlan::behind_relays`].
     pub fn set_relay(&self, id: u64, state: LinkState) {
-        self.set_link(files::ANY_NODE, id, state);
+        self.set_link(layout::ANY_NODE, id, state);
     }
 
     /// Sets the state of all links to and from a node.
-    pub fn set_links_of(&self, id: u64, state: LinkState) {
+    pub fn set_node_links(&self, id: u64, state: LinkState) {
         self.layout
             .links(|from, to| from == id || to == id)
             .for_each(|link| link.set(state));
     }
 
     /// Partitions a node from all others.
-    pub fn cut_off(&self, id: u64) {
-        self.set_links_of(id, LinkState::Cut);
+    pub fn isolate(&self, id: u64) {
+        self.set_node_links(id, LinkState::Cut);
     }
 
     /// Heals all links.
@@ -490,7 +491,7 @@ impl TestCluster {
             .for_each(|link| link.set(LinkState::Pass));
     }
 
-    fn with<T>(&self, id: u64, f: impl FnOnce(&mut NodeProcess) -> T) -> T {
+    fn with_node<T>(&self, id: u64, f: impl FnOnce(&mut NodeProcess) -> T) -> T {
         let mut nodes = self
             .nodes
             .lock()
@@ -502,9 +503,9 @@ impl TestCluster {
 
     /// Returns the exit status and last log lines of a node that has exited, for use in error
     /// messages.
-    fn last_words(&self, id: u64) -> String {
-        match self.with(id, NodeProcess::exited) {
-            Some(status) => format!(" (it ended: {status}: {})", tail(&self.log(id), 3)),
+    fn exit_summary(&self, id: u64) -> String {
+        match self.with_node(id, NodeProcess::try_wait) {
+            Some(status) => format!(" (exited: {status}: {})", tail(&self.log(id), 3)),
             None => String::new(),
         }
     }
@@ -513,17 +514,17 @@ impl TestCluster {
 impl TestCluster {
     /// Scans logs and data directories for client secrets, the root key, and the initial cluster
     /// secret.
-    fn leaks(&self) -> Vec<String> {
+    fn find_leaks(&self) -> Vec<String> {
         let secrets = &self.recorder.secrets;
-        [&self.layout.root_key, FIRST_SECRET]
+        [&self.layout.root_key, INITIAL_SECRET]
             .into_iter()
-            .for_each(|secret| secrets.learn(secret));
-        let places = self
+            .for_each(|secret| secrets.add(secret));
+        let paths = self
             .layout
             .ids()
-            .map(|id| self.layout.seat(id))
-            .flat_map(|seat| [seat.log_file.clone(), seat.data_dir.clone()]);
-        secrets.leaks(&places.collect::<Vec<_>>())
+            .map(|id| self.layout.node(id))
+            .flat_map(|node| [node.log_file.clone(), node.data_dir.clone()]);
+        secrets.find_leaks(&paths.collect::<Vec<_>>())
     }
 }
 
@@ -534,14 +535,14 @@ impl Drop for TestCluster {
             .get_mut()
             .unwrap_or_else(std::sync::PoisonError::into_inner);
         nodes.values_mut().for_each(NodeProcess::kill);
-        let leaks = self.leaks();
+        let leaks = self.find_leaks();
         if std::thread::panicking() || !leaks.is_empty() {
             for id in self.layout.ids() {
-                eprintln!("--- node {id} said last:\n{}", tail(&self.log(id), 25));
+                eprintln!("--- node {id} log tail:\n{}", tail(&self.log(id), 25));
             }
             eprintln!(
                 "--- directories, logs and history are kept in {}",
-                self.layout.keep(&self.recorder).display()
+                self.layout.persist(&self.recorder).display()
             );
         }
         if !std::thread::panicking() {
@@ -550,9 +551,9 @@ impl Drop for TestCluster {
     }
 }
 
-fn tail(text: &str, lines: usize) -> String {
-    let all: Vec<&str> = text.lines().collect();
-    all[all.len().saturating_sub(lines)..].join("\n")
+fn tail(text: &str, count: usize) -> String {
+    let lines: Vec<&str> = text.lines().collect();
+    lines[lines.len().saturating_sub(count)..].join("\n")
 }
 
 /// Parses the value from a Prometheus text line if the line belongs to metric `name`.

@@ -14,7 +14,7 @@ pub struct StatusResponse {
     pub leader: Option<Leader>,
     pub term: u64,
     /// All members, including learners.
-    pub members: Vec<ReportedMember>,
+    pub members: Vec<MemberStatus>,
     /// The reason that the node has not joined a cluster yet.
     pub waiting_for: Option<String>,
     pub node: NodeReport,
@@ -27,7 +27,7 @@ pub struct Leader {
 
 /// A cluster member, as seen by the responding node.
 #[derive(Debug, Clone, Deserialize)]
-pub struct ReportedMember {
+pub struct MemberStatus {
     pub node_id: u64,
     /// `leader`, `follower` or `learner`.
     pub role: String,

@@ -11,7 +11,7 @@ pub const MAX_STALENESS_MS: u64 = 4_000;
 /// The default `max_staleness_ms` in production.
 pub const PRODUCTION_STALENESS_MS: u64 = 2_000;
 
-pub(super) fn relaxed() -> String {
+pub(super) fn relaxed_settings() -> String {
     format!(
         "[raft]\nheartbeat_ms = 250\nrefresh_interval_ms = 250\n\
          election_min_ms = 1200\nelection_max_ms = 1450\n\
@@ -22,7 +22,7 @@ pub(super) fn relaxed() -> String {
 /// Returns the relaxed timers as environment variables, for nodes without a configuration file.
 pub(crate) fn relaxed_environment() -> Vec<(String, String)> {
     let mut variables = Vec::new();
-    for (name, table) in merge([relaxed()].iter()).iter() {
+    for (name, table) in merge([relaxed_settings()].iter()).iter() {
         for (key, value) in table.as_table().expect("every setting is in a table") {
             let variable = format!("CURFEW__{name}__{key}").to_uppercase();
             variables.push((variable, value.to_string().trim().to_owned()));

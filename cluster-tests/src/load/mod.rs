@@ -1,13 +1,13 @@
 //! Clients that keep sending requests while a test injects faults.
 
-pub mod mill;
-pub mod tries;
-pub mod wire;
+pub mod raw_http;
+pub mod readers;
+pub mod revocations;
 
 use crate::client::{ReadLevel, ReadOutcome, RecordingClient, StartedSession};
 use crate::cluster::TestCluster;
 use crate::rng::Rng;
-use crate::stored::{StoredClient, is_stored};
+use crate::stored_sessions::{StoredSessionClient, is_stored};
 use std::sync::atomic::{AtomicBool, Ordering};
 
 /// Runs `scenario` under background load and returns its result. Each client starts, authenticates,
@@ -21,27 +21,27 @@ pub fn with_clients<T>(
     nodes: &[u64],
     scenario: impl FnOnce() -> T,
 ) -> T {
-    let work = |number, over: &AtomicBool| go_on(cluster, number, seed.branch(number), nodes, over);
-    beside(clients, work, scenario)
+    let work = |id, stop: &AtomicBool| run_client(cluster, id, seed.fork(id), nodes, stop);
+    with_workers(clients, work, scenario)
 }
 
 /// Runs `scenario` while background threads run `work`, and returns its result. Each thread
 /// receives its index and a flag that is set when `scenario` finishes.
-pub fn beside<T>(
+pub fn with_workers<T>(
     threads: u64,
     work: impl Fn(u64, &AtomicBool) + Sync,
     scenario: impl FnOnce() -> T,
 ) -> T {
-    let over = AtomicBool::new(false);
+    let stop = AtomicBool::new(false);
     std::thread::scope(|scope| {
-        let end = SetOnDrop(&over);
-        let (work, over) = (&work, &over);
-        for number in 0..threads {
-            scope.spawn(move || work(number, over));
+        let stop_guard = SetOnDrop(&stop);
+        let (work, stop) = (&work, &stop);
+        for id in 0..threads {
+            scope.spawn(move || work(id, stop));
         }
-        let received = scenario();
-        drop(end);
-        received
+        let result = scenario();
+        drop(stop_guard);
+        result
     })
 }
 
@@ -55,45 +55,45 @@ impl Drop for SetOnDrop<'_> {
     }
 }
 
-fn go_on(cluster: &TestCluster, number: u64, mut rng: Rng, nodes: &[u64], over: &AtomicBool) {
+fn run_client(cluster: &TestCluster, id: u64, mut rng: Rng, nodes: &[u64], stop: &AtomicBool) {
     // No other client logs in as this user, so the history contains all of its logins.
-    let user = format!("load-{number}");
+    let user = format!("load-{id}");
     let (client, mut redis) = (
         cluster.client(&user).without_retries(),
-        StoredClient::new(cluster, &user),
+        StoredSessionClient::new(cluster, &user),
     );
-    let mut mine: Vec<StartedSession> = Vec::new();
-    while !over.load(Ordering::SeqCst) {
+    let mut sessions: Vec<StartedSession> = Vec::new();
+    while !stop.load(Ordering::SeqCst) {
         let node = *rng.pick(nodes);
-        if mine.is_empty() || rng.percent(20) {
-            mine.extend(if cluster.has_redis() && rng.percent(60) {
+        if sessions.is_empty() || rng.percent(20) {
+            sessions.extend(if cluster.has_redis() && rng.percent(60) {
                 redis.start(node, &user)
             } else {
                 client.start(node, &user).ok()
             });
         } else {
-            let session = rng.pick(&mine);
-            let is_answered = if is_stored(session) && rng.percent(70) {
-                use_stored(&mut redis, &mut rng, node, session)
+            let session = rng.pick(&sessions);
+            let got_response = if is_stored(session) && rng.percent(70) {
+                random_storage_operation(&mut redis, &mut rng, node, session)
             } else {
-                use_by_http(&client, &mut rng, node, session)
+                random_http_operation(&client, &mut rng, node, session)
             };
-            if !is_answered {
-                crate::clock::park(std::time::Duration::from_millis(20));
+            if !got_response {
+                crate::clock::sleep(std::time::Duration::from_millis(20));
             }
         }
         // An unpaced client would use all the CPU time that the nodes and other tests need.
-        crate::clock::park(std::time::Duration::from_millis(5));
+        crate::clock::sleep(std::time::Duration::from_millis(5));
         // Keep only recent sessions, because reading long-revoked ones is unlikely to reveal bugs.
-        if mine.len() > 8 {
-            mine.remove(0);
+        if sessions.len() > 8 {
+            sessions.remove(0);
         }
     }
 }
 
 /// Revokes or authenticates a session at random. Returns `false` if the node could not serve a
 /// read.
-fn use_by_http(
+fn random_http_operation(
     client: &RecordingClient,
     rng: &mut Rng,
     node: u64,
@@ -110,14 +110,14 @@ fn use_by_http(
     };
     matches!(
         client.authenticate(node, session, level),
-        ReadOutcome::Active(_) | ReadOutcome::No(_)
+        ReadOutcome::Active(_) | ReadOutcome::Rejected(_)
     )
 }
 
 /// Reads, writes, or deletes a stored session at random. Returns `false` if the node could not
 /// serve a `GET`.
-fn use_stored(
-    client: &mut StoredClient<'_>,
+fn random_storage_operation(
+    client: &mut StoredSessionClient<'_>,
     rng: &mut Rng,
     node: u64,
     session: &StartedSession,

@@ -2,7 +2,7 @@
 
 use super::server::Server;
 use super::unix_seconds;
-use crate::http::{HttpAnswer, answer_of, http_client};
+use crate::http::{HttpResponse, http_client, read_response};
 use aws_lc_rs::signature::{Ed25519KeyPair, KeyPair as _};
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
@@ -15,7 +15,7 @@ const LOGOUT_EVENT: &str = "http://schemas.openid.net/event/backchannel-logout";
 const ACCOUNT_DISABLED: &str =
     "https://schemas.openid.net/secevent/risc/event-type/account-disabled";
 const STREAM_UPDATED: &str = "https://schemas.openid.net/secevent/ssf/event-type/stream-updated";
-const TOKEN_LIFE_SECONDS: i64 = 600;
+const TOKEN_TTL_SECONDS: i64 = 600;
 
 #[derive(Debug)]
 pub struct ProviderKey {
@@ -37,11 +37,11 @@ impl ProviderKey {
     #[must_use]
     pub fn sign(&self, typ: &str, claims: &Value) -> String {
         let header = json!({"alg": "EdDSA", "kid": self.kid, "typ": typ});
-        let signed = [&header, claims]
+        let signing_input = [&header, claims]
             .map(|part| URL_SAFE_NO_PAD.encode(part.to_string()))
             .join(".");
-        let signature = URL_SAFE_NO_PAD.encode(self.pair.sign(signed.as_bytes()));
-        format!("{signed}.{signature}")
+        let signature = URL_SAFE_NO_PAD.encode(self.pair.sign(signing_input.as_bytes()));
+        format!("{signing_input}.{signature}")
     }
 
     fn key_set(&self) -> Value {
@@ -54,7 +54,7 @@ impl ProviderKey {
 pub struct MockProvider {
     server: Server,
     key: ProviderKey,
-    published: Arc<Mutex<Option<Value>>>,
+    jwks: Arc<Mutex<Option<Value>>>,
     key_fetches: Arc<AtomicU64>,
 }
 
@@ -66,11 +66,11 @@ impl MockProvider {
     #[must_use]
     pub fn start() -> Self {
         let key = ProviderKey::generate(Self::KID);
-        let published = Arc::new(Mutex::new(Some(key.key_set())));
+        let jwks = Arc::new(Mutex::new(Some(key.key_set())));
         let key_fetches = Arc::<AtomicU64>::default();
-        let (counter, keys) = (key_fetches.clone(), published.clone());
+        let (counter, keys) = (key_fetches.clone(), jwks.clone());
         let server = Server::start(move |issuer, request| {
-            let Some(keys) = keys.lock().expect("no test panics with it").clone() else {
+            let Some(keys) = keys.lock().expect("lock not poisoned").clone() else {
                 return Some((503, String::new()));
             };
             let body = match request.path.as_str() {
@@ -94,14 +94,14 @@ impl MockProvider {
         Self {
             server,
             key,
-            published,
+            jwks,
             key_fetches,
         }
     }
 
     /// Replaces the published key. `None` makes the provider respond with 503.
     pub fn publish(&self, key: Option<&ProviderKey>) {
-        *self.published.lock().expect("no test panics with it") = key.map(ProviderKey::key_set);
+        *self.jwks.lock().expect("lock not poisoned") = key.map(ProviderKey::key_set);
     }
 
     /// Returns the provider's `iss` claim.
@@ -125,7 +125,7 @@ impl MockProvider {
     /// Issues an ID token for a login at the current time.
     #[must_use]
     pub fn id_token(&self, client: &str, sub: &str, sid: &str) -> String {
-        let claims = self.claims(client, json!({"sub": sub, "sid": sid}));
+        let claims = self.with_standard_claims(client, json!({"sub": sub, "sid": sid}));
         self.key.sign("JWT", &claims)
     }
 
@@ -133,7 +133,8 @@ impl MockProvider {
     /// `sub`.
     #[must_use]
     pub fn logout_claims(&self, client: &str, sub: &str, sid: Option<&str>) -> Value {
-        let mut claims = self.claims(client, json!({"sub": sub, "events": {LOGOUT_EVENT: {}}}));
+        let mut claims =
+            self.with_standard_claims(client, json!({"sub": sub, "events": {LOGOUT_EVENT: {}}}));
         if let Some(sid) = sid {
             claims["sid"] = json!(sid);
         }
@@ -148,23 +149,23 @@ impl MockProvider {
 
     /// Issues an `account-disabled` security event token for `sub`.
     #[must_use]
-    pub fn account_disabled(&self, audience: &str, sub: &str) -> String {
+    pub fn account_disabled_token(&self, audience: &str, sub: &str) -> String {
         let subject = json!({"format": "iss_sub", "iss": self.issuer(), "sub": sub});
         let claims = json!({"sub_id": subject, "events": {ACCOUNT_DISABLED: {}}});
         self.key
-            .sign("secevent+jwt", &self.claims(audience, claims))
+            .sign("secevent+jwt", &self.with_standard_claims(audience, claims))
     }
 
     /// Issues a `stream-updated` security event token with the given status.
     #[must_use]
-    pub fn stream_updated(&self, audience: &str, status: &Value) -> String {
+    pub fn stream_updated_token(&self, audience: &str, status: &Value) -> String {
         let claims = json!({"events": {STREAM_UPDATED: {"status": status}}});
         self.key
-            .sign("secevent+jwt", &self.claims(audience, claims))
+            .sign("secevent+jwt", &self.with_standard_claims(audience, claims))
     }
 
     /// Posts a logout token from provider `name` to a node's `api` listener.
-    pub fn push_logout(api: &str, name: &str, token: &str) -> Result<HttpAnswer, String> {
+    pub fn push_logout(api: &str, name: &str, token: &str) -> Result<HttpResponse, String> {
         post(
             &format!("http://{api}/v1/providers/{name}/logout"),
             "application/x-www-form-urlencoded",
@@ -173,24 +174,24 @@ impl MockProvider {
     }
 
     /// Posts a security event token from provider `name` to a node's `api` listener.
-    pub fn push_signal(api: &str, name: &str, token: &str) -> Result<HttpAnswer, String> {
+    pub fn push_signal(api: &str, name: &str, token: &str) -> Result<HttpResponse, String> {
         let url = format!("http://{api}/v1/providers/{name}/events");
         post(&url, "application/secevent+jwt", token)
     }
 
-    fn claims(&self, audience: &str, mut claims: Value) -> Value {
+    fn with_standard_claims(&self, audience: &str, mut claims: Value) -> Value {
         static LAST_ID: AtomicU64 = AtomicU64::new(0);
         let now = unix_seconds();
         claims["iss"] = json!(self.issuer());
         claims["aud"] = json!(audience);
         claims["iat"] = json!(now);
-        claims["exp"] = json!(now + TOKEN_LIFE_SECONDS);
+        claims["exp"] = json!(now + TOKEN_TTL_SECONDS);
         claims["jti"] = json!(LAST_ID.fetch_add(1, Ordering::Relaxed).to_string());
         claims
     }
 }
 
-fn post(url: &str, content_type: &str, body: &str) -> Result<HttpAnswer, String> {
+fn post(url: &str, content_type: &str, body: &str) -> Result<HttpResponse, String> {
     let request = http_client(DEADLINE).post(url).content_type(content_type);
-    answer_of(request.send(body)).map_err(|error| error.to_string())
+    read_response(request.send(body)).map_err(|error| error.to_string())
 }

@@ -32,12 +32,12 @@ impl WebhookMessage {
     pub fn is_signed_with(&self, secret: &str) -> bool {
         let secret = secret.strip_prefix("whsec_").expect("the prefix");
         let key = hmac::Key::new(hmac::HMAC_SHA256, &STANDARD.decode(secret).expect("base64"));
-        let signed = format!("{}.{}.{}", self.id, self.timestamp, self.body);
-        let signature = STANDARD.encode(hmac::sign(&key, signed.as_bytes()));
-        let is_recent = |at: i64| at.abs_diff(unix_seconds()) <= TOLERANCE_SECONDS;
+        let signing_input = format!("{}.{}.{}", self.id, self.timestamp, self.body);
+        let signature = STANDARD.encode(hmac::sign(&key, signing_input.as_bytes()));
+        let is_recent = |timestamp: i64| timestamp.abs_diff(unix_seconds()) <= TOLERANCE_SECONDS;
         let mut signatures = self.signatures.split(' ');
         self.timestamp.parse().is_ok_and(is_recent)
-            && signatures.any(|it| it.strip_prefix("v1,") == Some(&signature))
+            && signatures.any(|candidate| candidate.strip_prefix("v1,") == Some(&signature))
     }
 }
 

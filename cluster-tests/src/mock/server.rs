@@ -80,7 +80,9 @@ fn read_request(stream: &TcpStream) -> io::Result<Request> {
     let headers: BTreeMap<_, _> = headers
         .map(|(name, value)| (name.to_lowercase(), value.to_owned()))
         .collect();
-    let length = headers.get("content-length").and_then(|it| it.parse().ok());
+    let length = headers
+        .get("content-length")
+        .and_then(|value| value.parse().ok());
     let mut body = vec![0; length.unwrap_or(0)];
     reader.read_exact(&mut body)?;
     Ok(Request {

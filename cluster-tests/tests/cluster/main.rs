@@ -23,7 +23,7 @@ mod verifiers;
 
 use cluster_tests::client::WriteOutcome;
 use cluster_tests::cluster::TestCluster;
-use cluster_tests::facts::wait_until;
+use cluster_tests::conditions::wait_until;
 use serde_json::{Value, json};
 
 /// Settings under which a snapshot purges all log entries that it covers.
@@ -38,35 +38,39 @@ const SHORT_LOG: &str = "[raft]\npurge_keep_entries = 0\n";
 )]
 fn snapshot_and_purge(cluster: &TestCluster, nodes: &[u64]) -> u64 {
     let client = cluster.client("snapshot");
-    let applied = |node| cluster.status(node).and_then(|it| it.node.applied_index);
-    let reached = nodes
+    let applied = |node| {
+        cluster
+            .status(node)
+            .and_then(|status| status.node.applied_index)
+    };
+    let index = nodes
         .iter()
         .filter_map(|node| applied(*node))
         .max()
-        .expect("something is applied");
+        .expect("an applied index");
     for node in nodes {
-        cluster.applied(*node, reached);
+        cluster.wait_applied(*node, index);
         client
-            .admin(
+            .admin_write(
                 *node,
                 "POST",
                 "/admin/v1/cluster/snapshots",
                 Some(&json!({})),
             )
-            .done("a snapshot");
+            .expect_applied("a snapshot");
         wait_until(
-            &format!("node {node} has given up its log up to {reached}"),
+            &format!("node {node} has purged its log up to {index}"),
             || {
                 let purged = cluster.metric(*node, "curfew_raft_purged_index");
-                if purged >= reached as f64 {
+                if purged >= index as f64 {
                     Ok(())
                 } else {
-                    Err(format!("it is at {purged}"))
+                    Err(format!("purged up to {purged}"))
                 }
             },
         );
     }
-    reached
+    index
 }
 
 /// Changes the policy through a node; returns the position of the change.
@@ -75,8 +79,8 @@ fn change_policy(cluster: &TestCluster, node: u64, change: &Value) -> String {
     let client = cluster.client("policy");
     wait_until(
         &format!("the policy is changed by {change}"),
-        || match client.admin(node, "PUT", "/admin/v1/policy", Some(change)) {
-            WriteOutcome::Done(answer) => answer
+        || match client.admin_write(node, "PUT", "/admin/v1/policy", Some(change)) {
+            WriteOutcome::Applied(response) => response
                 .position
                 .ok_or_else(|| "a write without a position".to_owned()),
             other => Err(format!("{other:?}")),

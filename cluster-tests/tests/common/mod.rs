@@ -7,33 +7,34 @@ use cluster_tests::cluster::TestCluster;
 
 /// Whether this is a correct response from a node that may have missed the session's revocation.
 pub(crate) fn is_revoked_or_unavailable(outcome: &ReadOutcome) -> bool {
-    outcome.is_no("session_revoked") || matches!(outcome, ReadOutcome::NotNow(_))
+    outcome.is_rejected_with("session_revoked") || matches!(outcome, ReadOutcome::Unavailable(_))
 }
 
 /// Queues reads on a paused node, resumes it, and immediately sends more. Returns all outcomes.
-pub(crate) fn ask_a_sleeper(
+pub(crate) fn read_across_resume(
     cluster: &TestCluster,
-    sleeper: u64,
+    paused_node: u64,
     session: &StartedSession,
 ) -> Vec<ReadOutcome> {
-    let client = cluster.client("asks a sleeper").without_retries();
-    let level = |number| {
-        if number % 3 == 0 {
+    let client = cluster.client("paused-node reader").without_retries();
+    let level = |i| {
+        if i % 3 == 0 {
             ReadLevel::Strict
         } else {
             ReadLevel::Local
         }
     };
-    let held: Vec<_> = (0..6)
-        .map(|number| client.authenticate_held(sleeper, session, level(number)))
+    let pending: Vec<_> = (0..6)
+        .map(|i| client.begin_authenticate(paused_node, session, level(i)))
         .collect();
-    cluster.resume(sleeper);
-    let mut seen: Vec<ReadOutcome> = (0..10)
-        .map(|number| client.authenticate(sleeper, session, level(number)))
+    cluster.resume(paused_node);
+    let mut outcomes: Vec<ReadOutcome> = (0..10)
+        .map(|i| client.authenticate(paused_node, session, level(i)))
         .collect();
-    seen.extend(
-        held.into_iter()
-            .map(cluster_tests::client::PendingRead::answer),
+    outcomes.extend(
+        pending
+            .into_iter()
+            .map(cluster_tests::client::PendingRead::finish),
     );
-    seen
+    outcomes
 }

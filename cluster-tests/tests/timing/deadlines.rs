@@ -4,7 +4,7 @@
 use cluster_tests::client::RecordingClient;
 use cluster_tests::clock::now_us;
 use cluster_tests::cluster::{ClusterPlan, PRODUCTION_STALENESS_MS, TestCluster};
-use cluster_tests::facts::{self, wait_for};
+use cluster_tests::conditions::{self, wait_for};
 use serde_json::json;
 
 /// Extra time allowed because the nodes are unoptimized builds.
@@ -12,8 +12,8 @@ const SLACK_MS: u64 = 1_000;
 
 #[test]
 fn confirmation_takes_at_most_max_staleness() {
-    let cluster = form("confirmation_deadline", 3);
-    let client = cluster.client("confirms").everywhere();
+    let cluster = launch_cluster("confirmation_deadline", 3);
+    let client = cluster.client("confirms").confirm_everywhere();
     let leader = cluster.wait_leader();
     let follower = 1 + leader % 3;
 
@@ -22,28 +22,30 @@ fn confirmation_takes_at_most_max_staleness() {
 
     cluster.kill(follower);
     cluster.start(follower);
-    cluster.all_fresh();
+    cluster.wait_all_fresh();
     assert_confirmed_in_time(&client, follower);
 
-    facts::remove_member(&client, leader, follower);
+    conditions::remove_member(&client, leader, follower);
     assert_confirmed_in_time(&client, leader);
 }
 
 #[test]
-fn streams_of_a_revoked_api_key_end_within_a_second() {
-    let cluster = form("stream_deadline", 3);
+fn revoking_an_api_key_closes_its_streams_within_a_second() {
+    let cluster = launch_cluster("stream_deadline", 3);
     let client = cluster.client("operator");
     let body = json!({"name": "streams", "scopes": ["revocations:read"]});
-    let key = client.admin(1, "POST", "/admin/v1/api-keys", Some(&body));
-    let key = key.done("a new API key");
+    let key = client.admin_write(1, "POST", "/admin/v1/api-keys", Some(&body));
+    let key = key.expect_applied("a new API key");
     let _streams = [1, 2, 3].map(|node| {
-        let stream = cluster.follow_with_key(node, &key.text_of("/key"));
+        let stream = cluster.subscribe_with_key(node, &key.json_string("/key"));
         stream.wait("the first event", |events| events.first().map(drop));
         stream
     });
 
-    let path = format!("/admin/v1/api-keys/{}", key.text_of("/api_key/id"));
-    client.admin(2, "DELETE", &path, None).done("a revocation");
+    let path = format!("/admin/v1/api-keys/{}", key.json_string("/api_key/id"));
+    client
+        .admin_write(2, "DELETE", &path, None)
+        .expect_applied("a revocation");
     assert_within(1_000 + SLACK_MS, "all streams have ended", || {
         (1..=3).all(|node| cluster.metric(node, "curfew_feed_subscribers") == 0.0)
     });
@@ -51,7 +53,7 @@ fn streams_of_a_revoked_api_key_end_within_a_second() {
 
 #[test]
 fn accepted_clock_step_applies_within_a_second() {
-    let cluster = form("clock_deadline", 1);
+    let cluster = launch_cluster("clock_deadline", 1);
     let is_clock_wrong = || {
         let conditions = cluster.readyz(1).expect("a response").body["conditions"].take();
         let mut conditions = conditions.as_array().expect("a list").iter();
@@ -62,7 +64,7 @@ fn accepted_clock_step_applies_within_a_second() {
     cluster.wipe(1);
     cluster.step_wall_clock(1, -3_600_000);
     cluster.start(1);
-    cluster.all_fresh();
+    cluster.wait_all_fresh();
     cluster.step_wall_clock(1, 0);
     wait_for("the node detects the step", || {
         is_clock_wrong().then_some(())
@@ -73,24 +75,27 @@ fn accepted_clock_step_applies_within_a_second() {
     assert_within(1_000, "the node follows its clock", || !is_clock_wrong());
 }
 
-fn form(name: &str, nodes: u64) -> TestCluster {
-    TestCluster::formed_as(ClusterPlan::new(name, nodes).production_timers())
+fn launch_cluster(name: &str, nodes: u64) -> TestCluster {
+    TestCluster::launch_with(ClusterPlan::new(name, nodes).production_timers())
 }
 
 #[track_caller]
 fn assert_confirmed_in_time(client: &RecordingClient, node: u64) {
-    let revoked = client.revoke_with_retry(node, &client.start_with_retry(node, "ada"));
-    let elapsed_ms = (revoked.t1 - revoked.t0) / 1_000;
+    let revocation = client.revoke_with_retry(node, &client.start_with_retry(node, "ada"));
+    let elapsed_ms = (revocation.t1 - revocation.t0) / 1_000;
     assert!(
         elapsed_ms <= PRODUCTION_STALENESS_MS + SLACK_MS,
-        "{revoked:?}"
+        "{revocation:?}"
     );
 }
 
 #[track_caller]
-fn assert_within(limit_ms: u64, what: &str, condition: impl Fn() -> bool) {
-    let began = now_us();
-    wait_for(what, || condition().then_some(()));
-    let elapsed_ms = (now_us() - began) / 1_000;
-    assert!(elapsed_ms <= limit_ms, "{what} only after {elapsed_ms} ms");
+fn assert_within(limit_ms: u64, description: &str, condition: impl Fn() -> bool) {
+    let start_us = now_us();
+    wait_for(description, || condition().then_some(()));
+    let elapsed_ms = (now_us() - start_us) / 1_000;
+    assert!(
+        elapsed_ms <= limit_ms,
+        "{description} only after {elapsed_ms} ms"
+    );
 }

@@ -9,24 +9,24 @@
 
 use cluster_tests::clock::now_us;
 use cluster_tests::cluster::{ClusterPlan, TestCluster};
-use cluster_tests::facts;
-use cluster_tests::history::{HistoryLine, OperationOutcome};
+use cluster_tests::conditions;
+use cluster_tests::history::{HistoryEntry, OperationOutcome};
 use cluster_tests::load;
 use cluster_tests::rng::Rng;
 use std::time::Duration;
 
 #[test]
-fn drain_ends_with_zero_in_time() {
-    let rng = Rng::of_this_run("drain");
+fn sigterm_drains_node_and_exits_cleanly() {
+    let rng = Rng::from_env("drain");
     let cluster =
-        TestCluster::formed_as(ClusterPlan::new("drain", 3).production_timers().redis(&[]));
-    let mut ends = Vec::new();
+        TestCluster::launch_with(ClusterPlan::new("drain", 3).production_timers().redis(&[]));
+    let mut shutdowns = Vec::new();
     load::with_clients(&cluster, &rng, 3, &[1, 2, 3], || {
         for _ in 0..2 {
             let leader = cluster.wait_leader();
-            let asked = now_us();
+            let signaled_at = now_us();
             let status = cluster.terminate(leader);
-            let elapsed = Duration::from_micros(now_us() - asked);
+            let elapsed = Duration::from_micros(now_us() - signaled_at);
             assert!(
                 elapsed <= Duration::from_secs(10),
                 "node {leader} took {elapsed:?}"
@@ -42,24 +42,25 @@ fn drain_ends_with_zero_in_time() {
                 "{}",
                 cluster.log(leader)
             );
-            ends.push((leader, asked, now_us()));
-            cluster.all_fresh();
+            shutdowns.push((leader, signaled_at, now_us()));
+            cluster.wait_all_fresh();
             cluster.start(leader);
-            cluster.all_fresh();
+            cluster.wait_all_fresh();
         }
     });
-    let lines = cluster.recorder().lines();
-    let while_it_ended = |it: &HistoryLine| {
-        ends.iter()
-            .any(|(node, asked, ended)| it.node == *node && (*asked..=*ended).contains(&it.t0))
+    let history = cluster.recorder().entries();
+    let is_during_shutdown = |entry: &HistoryEntry| {
+        shutdowns.iter().any(|(node, signaled_at, exited_at)| {
+            entry.node == *node && (*signaled_at..=*exited_at).contains(&entry.t0)
+        })
     };
-    let unknown: Vec<_> = lines
+    let unknown: Vec<_> = history
         .iter()
-        .filter(|it| it.ending == OperationOutcome::Unknown && !while_it_ended(it))
+        .filter(|entry| entry.ending == OperationOutcome::Unknown && !is_during_shutdown(entry))
         .collect();
     assert!(
         unknown.is_empty(),
-        "what was asked before a node was told to end gets its answer: {unknown:#?}"
+        "requests sent before SIGTERM got no response: {unknown:#?}"
     );
-    facts::check_final_state(&cluster);
+    conditions::check_final_state(&cluster);
 }

@@ -12,78 +12,80 @@
 
 use cluster_tests::binary;
 use cluster_tests::clock::now_us;
-use cluster_tests::facts::wait_until;
-use cluster_tests::machines::{NetworkMachines, holds, said_by};
-use cluster_tests::machines::{said, voters};
+use cluster_tests::conditions::wait_until;
+use cluster_tests::machines::{VirtualNetwork, combined_output, contains_text};
+use cluster_tests::machines::{voters, wait_for_log};
 use std::time::Duration;
 
 /// The documented time for all three nodes to become voters.
-const ALL_VOTE_MAX: Duration = Duration::from_secs(30);
+const PROMOTION_TIMEOUT: Duration = Duration::from_secs(30);
 
 #[test]
-fn three_commands_make_a_cluster() {
-    let mut machines = match NetworkMachines::start(4) {
+fn getting_started_commands_form_a_cluster() {
+    let mut machines = match VirtualNetwork::start(4) {
         Ok(machines) => machines,
-        Err(why) => return test_support::skip(&why),
+        Err(reason) => return test_support::skip(&reason),
     };
-    machines.capture(2);
-    let node = binary::with_faults();
-    let begun = now_us();
-    machines.serve(
+    machines.start_capture(2);
+    let node_binary = binary::with_faults();
+    let start_us = now_us();
+    machines.spawn(
         1,
-        node,
-        &["serve", "--advertise", &NetworkMachines::address(1)],
+        node_binary,
+        &["serve", "--advertise", &VirtualNetwork::address(1)],
     );
-    let invitation = cluster_tests::machines::invitation(&machines, 2);
+    let invitation = cluster_tests::machines::create_invitation(&machines, 2);
     machines.join(2, &invitation, "");
-    said(&machines, 1, "promoted to voter together with a third node");
+    wait_for_log(&machines, 1, "promoted to voter together with a third node");
     assert_eq!(voters(&machines, 1), Ok(vec![1]));
 
-    let third = now_us();
+    let third_join_us = now_us();
     machines.join(3, &invitation, "");
-    cluster_tests::facts::wait_until_within("all three vote", ALL_VOTE_MAX, || {
-        match voters(&machines, 1) {
+    cluster_tests::conditions::wait_with_timeout(
+        "all three nodes are voters",
+        PROMOTION_TIMEOUT,
+        || match voters(&machines, 1) {
             Ok(voters) if voters == [1, 2, 3] => Ok(()),
             other => Err(format!("{other:?}\n{}", machines.log(3))),
-        }
-    });
-    let ms_since = |moment: u64| now_us().saturating_sub(moment) / 1_000;
+        },
+    );
+    let ms_since = |time_us: u64| now_us().saturating_sub(time_us) / 1_000;
     println!(
         "three voters {} ms after the third command, {} ms after the first",
-        ms_since(third),
-        ms_since(begun)
+        ms_since(third_join_us),
+        ms_since(start_us)
     );
 
     machines.join(4, &invitation, "");
-    said(&machines, 4, "the invitation has been used");
+    wait_for_log(&machines, 4, "the invitation has been used");
     assert_eq!(machines.members(1).map(|members| members.len()), Ok(3));
 
-    let bytes = machines.captured(1);
+    let capture = machines.finish_capture(1);
     let secret = std::fs::read_to_string(machines.home(2).join("curfew-data/cluster.secret"))
         .expect("node 2 was given the cluster secret");
     assert_eq!(
         secret,
         std::fs::read_to_string(machines.home(1).join("curfew-data/cluster.secret"))
-            .expect("node 1 made it")
+            .expect("node 1 generated the cluster secret")
     );
     for needle in [secret.trim(), &invitation[invitation.len() / 2..]] {
         assert!(
-            !holds(&bytes, needle),
-            "a secret went over the wire as it is"
+            !contains_text(&capture, needle),
+            "a secret was sent in plaintext"
         );
     }
 
     machines.stop(2);
-    machines.serve(2, node, &["join"]);
-    cluster_tests::machines::reachable(&machines, 1, 2);
-    machines.share_root_key(3);
+    machines.spawn(2, node_binary, &["join"]);
+    cluster_tests::machines::wait_reachable(&machines, 1, 2);
+    machines.copy_root_key(3);
     machines.stop(1);
-    wait_until("the other two go on", || {
-        let started = machines.curfew(3, &["session", "start", "ada"]);
-        if started.status.success() {
+    wait_until("the other two nodes keep serving", || {
+        let output = machines.curfew(3, &["session", "start", "ada"]);
+        if output.status.success() {
             Ok(())
         } else {
-            Err(said_by(&started))
+            Err(combined_output(&output))
         }
     });
 }

@@ -17,7 +17,7 @@
 use cluster_tests::client::WriteOutcome;
 use cluster_tests::clock;
 use cluster_tests::cluster::{ClusterPlan, TestCluster};
-use cluster_tests::facts::{self, wait_until};
+use cluster_tests::conditions::{self, wait_until};
 use cluster_tests::load;
 use cluster_tests::rng::Rng;
 use serde_json::json;
@@ -26,110 +26,110 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 /// Keeps the load light, because this test doesn't measure throughput.
-const PAUSE: Duration = Duration::from_millis(20);
-const EARLIER: u64 = 13;
+const LOGIN_INTERVAL: Duration = Duration::from_millis(20);
+const OLD_PROTOCOL: u64 = 13;
 
 #[test]
-fn nodes_are_upgraded_one_by_one() {
-    let rng = Rng::of_this_run("rolling_upgrade");
-    let cluster = TestCluster::planned(
+fn cluster_keeps_serving_during_rolling_upgrade() {
+    let rng = Rng::from_env("rolling_upgrade");
+    let cluster = TestCluster::prepare(
         ClusterPlan::new("rolling_upgrade", 3)
             .production_timers()
             .spares(1),
     );
-    let earlier_program = std::env::var_os("CURFEW_EARLIER_BIN").map(PathBuf::from);
-    let as_earlier = |node| match &earlier_program {
-        Some(binary) => cluster.runs(node, binary),
-        None => cluster.speaks(node, EARLIER),
+    let old_binary = std::env::var_os("CURFEW_EARLIER_BIN").map(PathBuf::from);
+    let use_old_release = |node| match &old_binary {
+        Some(binary) => cluster.set_binary(node, binary),
+        None => cluster.limit_protocol(node, OLD_PROTOCOL),
     };
-    let as_this = |node| {
-        cluster.runs(node, cluster_tests::binary::with_faults());
-        cluster.speaks_newest(node);
+    let use_current_release = |node| {
+        cluster.set_binary(node, cluster_tests::binary::with_faults());
+        cluster.clear_protocol_limit(node);
     };
-    (1..=3).for_each(as_earlier);
+    (1..=3).for_each(use_old_release);
     cluster.start_all();
-    cluster.all_fresh();
+    cluster.wait_all_fresh();
     let client = cluster.client("test");
-    let change = |node: u64| {
-        let new = json!({"session_data_max_bytes": 1024});
-        client.admin(node, "PATCH", "/admin/v1/policy", Some(&new))
+    let change_policy = |node: u64| {
+        let body = json!({"session_data_max_bytes": 1024});
+        client.admin_write(node, "PATCH", "/admin/v1/policy", Some(&body))
     };
-    let is_refused = |node: u64| {
-        let refused = change(node);
+    let assert_change_rejected = |node: u64| {
+        let outcome = change_policy(node);
         assert!(
-            matches!(&refused, WriteOutcome::Refused(code) if code == "conflict"),
-            "{refused:?}"
+            matches!(&outcome, WriteOutcome::Rejected(code) if code == "conflict"),
+            "{outcome:?}"
         );
     };
-    if earlier_program.is_none() {
-        is_refused(1);
+    if old_binary.is_none() {
+        assert_change_rejected(1);
     }
     (1..=3).for_each(|node| cluster.kill(node));
     for node in [1, 2] {
         // Without this file, the nodes do not know which protocol node 3 speaks.
         let _ = std::fs::remove_file(cluster.data_dir(node).join("formed.json"));
-        as_this(node);
+        use_current_release(node);
         cluster.start(node);
     }
-    cluster.fresh(&[1, 2]);
-    is_refused(1);
+    cluster.wait_fresh(&[1, 2]);
+    assert_change_rejected(1);
     cluster.start(3);
-    cluster.all_fresh();
-    is_refused(2);
+    cluster.wait_all_fresh();
+    assert_change_rejected(2);
     for node in [1, 2] {
-        as_earlier(node);
+        use_old_release(node);
         cluster.kill(node);
         cluster.start(node);
     }
-    cluster.all_fresh();
-    let starts = AtomicU64::new(0);
-    let starting = |_, over: &AtomicBool| start_somewhere(&cluster, &starts, over);
+    cluster.wait_all_fresh();
+    let logins = AtomicU64::new(0);
+    let login_worker = |_, stop: &AtomicBool| run_failover_client(&cluster, &logins, stop);
     let upgrade = || {
         for node in 1..=3 {
-            as_this(node);
+            use_current_release(node);
             let status = cluster.terminate(node);
             assert_eq!(status.code(), Some(0), "node {node}: {status}");
             cluster.start(node);
-            cluster.all_fresh();
+            cluster.wait_all_fresh();
         }
-        wait_until("several settings change in one step", || match change(2) {
-            WriteOutcome::Done(_) => Ok(()),
+        wait_until("the policy change is applied", || match change_policy(2) {
+            WriteOutcome::Applied(_) => Ok(()),
             other => Err(format!("{other:?}")),
         });
         let leader = cluster.wait_leader();
-        as_this(4);
+        use_current_release(4);
         cluster.start(4);
-        facts::add_member(&cluster, leader, 4);
-        wait_until("node 4 takes the place of node 3", || {
-            match client.admin(
+        conditions::add_member(&cluster, leader, 4);
+        wait_until("node 4 replaces node 3", || {
+            match client.admin_write(
                 1,
                 "POST",
                 "/admin/v1/cluster/members/3/replace",
                 Some(&json!({"by": 4})),
             ) {
-                WriteOutcome::Done(_) => Ok(()),
+                WriteOutcome::Applied(_) => Ok(()),
                 other => Err(format!("{other:?}")),
             }
         });
     };
     load::with_clients(&cluster, &rng, 3, &[1, 2, 3], || {
-        load::beside(1, starting, upgrade)
+        load::with_workers(1, login_worker, upgrade)
     });
     println!(
-        "{} starts, none of which failed",
-        starts.load(Ordering::SeqCst)
+        "{} logins, none of which failed",
+        logins.load(Ordering::SeqCst)
     );
     cluster.kill(3);
     cluster.kill(4);
-    as_earlier(4);
+    use_old_release(4);
     cluster.start(4);
     // The earlier release's binary exits when it reads its data directory.
-    let (refused_by, reason) = match earlier_program {
+    let (rejecting_node, reason) = match old_binary {
         Some(_) => (4, "has the store format"),
         None => (1, "node 4 speaks peer protocols"),
     };
-    wait_until("node 4 is refused", || {
-        let log = cluster.log(refused_by);
+    wait_until("node 4 is rejected", || {
+        let log = cluster.log(rejecting_node);
         if log.contains(reason) {
             Ok(())
         } else {
@@ -137,34 +137,41 @@ fn nodes_are_upgraded_one_by_one() {
         }
     });
     cluster.kill(4);
-    as_this(4);
+    use_current_release(4);
     cluster.start(4);
-    facts::check_final_state(&cluster);
+    conditions::check_final_state(&cluster);
 }
 
 /// Starts sessions until `stop` is set, trying each node in turn until one succeeds.
-fn start_somewhere(cluster: &TestCluster, starts: &AtomicU64, over: &AtomicBool) {
+fn run_failover_client(cluster: &TestCluster, logins: &AtomicU64, stop: &AtomicBool) {
     let client = cluster
-        .client("everywhere-known")
-        .time_limit(Duration::from_secs(4));
-    while !over.load(Ordering::SeqCst) {
-        let number = starts.fetch_add(1, Ordering::SeqCst);
+        .client("failover")
+        .with_timeout(Duration::from_secs(4));
+    while !stop.load(Ordering::SeqCst) {
+        let number = logins.fetch_add(1, Ordering::SeqCst);
         let key = format!("start-{number}");
-        let mut said = Vec::new();
-        let is_started = (0..3).map(|at| 1 + (number + at) % 3).any(|node| {
-            let body = json!({"user_id": format!("user-{number}")});
-            let answer = client.ask_with(
-                node,
-                "POST",
-                "/v1/sessions",
-                Some(&body),
-                &[("Idempotency-Key", &key)],
-            );
-            let is_done = answer.as_ref().is_ok_and(|answer| answer.status == 201);
-            said.push(format!("node {node}: {answer:?}"));
-            is_done
-        });
-        assert!(is_started, "start {number} failed at all nodes: {said:#?}");
-        clock::park(PAUSE);
+        let mut responses = Vec::new();
+        let is_started = (0..3)
+            .map(|attempt| 1 + (number + attempt) % 3)
+            .any(|node| {
+                let body = json!({"user_id": format!("user-{number}")});
+                let response = client.request_with(
+                    node,
+                    "POST",
+                    "/v1/sessions",
+                    Some(&body),
+                    &[("Idempotency-Key", &key)],
+                );
+                let is_created = response
+                    .as_ref()
+                    .is_ok_and(|response| response.status == 201);
+                responses.push(format!("node {node}: {response:?}"));
+                is_created
+            });
+        assert!(
+            is_started,
+            "login {number} failed on all nodes: {responses:#?}"
+        );
+        clock::sleep(LOGIN_INTERVAL);
     }
 }

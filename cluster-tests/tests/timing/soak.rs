@@ -12,15 +12,15 @@ use cluster_tests::cluster::{ClusterPlan, TestCluster};
 use serde_json::Value;
 
 #[test]
-fn soak_rotates_kills_samples_and_checks() {
-    let cluster = TestCluster::formed_as(
+fn short_soak_run_passes_and_writes_a_report() {
+    let cluster = TestCluster::launch_with(
         ClusterPlan::new("soak", soak::NODES)
             .production_timers()
             .redis(&[]),
     );
-    let first_pids: Vec<u32> = (1..=soak::NODES).map(|node| cluster.pid(node)).collect();
-    let folder = tempfile::tempdir().expect("a temporary directory");
-    let file = folder.path().join("soak.json");
+    let initial_pids: Vec<u32> = (1..=soak::NODES).map(|node| cluster.pid(node)).collect();
+    let dir = tempfile::tempdir().expect("a temporary directory");
+    let file = dir.path().join("soak.json");
     let arguments = "soak --minutes 0.15 --requests 100 --rate 10 --rotate-every 3 --kill-every 3 --verifiers 2 --dir unused --node unused";
     let mut options = SoakOptions::parse_from(arguments.split(' '));
     options.json = Some(file.clone());
@@ -28,26 +28,26 @@ fn soak_rotates_kills_samples_and_checks() {
     let report = soak::run(&cluster, &options);
     let counts = &report.counts;
     // The memory limit applies only to release builds.
-    let is_memory = |problem: &String| problem.ends_with("memory, MB");
-    assert!(counts.problems.iter().all(is_memory), "{report}");
+    let is_memory_problem = |problem: &String| problem.ends_with("memory, MB");
+    assert!(counts.problems.iter().all(is_memory_problem), "{report}");
     assert!(
         counts.starts > 0 && counts.reads > 0 && counts.changes > 0,
         "{report}"
     );
     assert_eq!(counts.rotations, 2);
-    let roles: Vec<bool> = counts.kills.iter().map(|kill| kill.was_leader).collect();
-    assert_eq!(roles, [true, false]);
-    let spared = report.spared_node;
-    assert!(first_pids.contains(&cluster.pid(spared)));
+    let was_leader: Vec<bool> = counts.kills.iter().map(|kill| kill.was_leader).collect();
+    assert_eq!(was_leader, [true, false]);
+    let survivor = report.spared_node;
+    assert!(initial_pids.contains(&cluster.pid(survivor)));
     assert!(
         report.witnesses >= Some(2) && report.equal_at_index.is_some(),
         "{report}"
     );
 
     let json: Value = serde_json::from_slice(&std::fs::read(file).expect("the JSON is written"))
-        .expect("it is JSON");
-    let first = &json["samples"][0]["nodes"][spared.to_string()];
-    for figure in [
+        .expect("valid JSON");
+    let sample = &json["samples"][0]["nodes"][survivor.to_string()];
+    for metric in [
         "memory_mb",
         "open_files",
         "threads",
@@ -55,9 +55,9 @@ fn soak_rotates_kills_samples_and_checks() {
         "disk_mb",
         "tables_mb",
     ] {
-        assert!(first[figure].as_f64() > Some(0.0), "{figure}: {first}");
+        assert!(sample[metric].as_f64() > Some(0.0), "{metric}: {sample}");
     }
-    assert!(first["sessions"].is_number(), "{first}");
+    assert!(sample["sessions"].is_number(), "{sample}");
     assert_eq!(json["worst_usages"].as_array().map(Vec::len), Some(4));
     assert_eq!(json["counts"]["starts"], counts.starts);
 }

@@ -6,7 +6,7 @@
 
 use crate::layout::{ARCHIVE_DIRECTORY, ArchiveFile};
 use crate::rows::{ChangedRow, RowEncoder, read_row};
-use curfew_backup::{BackupError, BackupHeader, BackupKey, Content, Protection};
+use curfew_backup::{BackupError, BackupHeader, BackupKey, BackupKeySource, BackupReader};
 use curfew_crypto::secret::{SecretRing, hex};
 use curfew_model::digest::DigestAlgorithm;
 use curfew_model::domain::{ClusterId, LogIndex, NodeId, Timestamp};
@@ -17,8 +17,8 @@ use std::io::{self, BufRead as _, BufReader, Read, Write};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-const HEAD: &str = "head";
-const MARKER: &str = "replaced";
+const HEAD_FILE: &str = "head";
+const FENCE_MARKER_FILE: &str = "replaced";
 const MANIFEST_BYTES_MAX: u64 = 1 << 20;
 
 /// A callback that writes a file's contents.
@@ -85,7 +85,7 @@ enum Manifest {
     },
 }
 
-type Decrypted = BufReader<Content<Box<dyn Read + Send>>>;
+type DecryptingReader = BufReader<BackupReader<Box<dyn Read + Send>>>;
 
 /// Iterates over the rows of a base or segment.
 pub(crate) struct RowReader {
@@ -93,9 +93,9 @@ pub(crate) struct RowReader {
     pub(crate) until: Timestamp,
     /// The algorithm and the hexadecimal digest of the state at the file's index.
     pub(crate) digest: (DigestAlgorithm, String),
-    pub(crate) protection: Protection,
+    pub(crate) key_source: BackupKeySource,
     path: PathBuf,
-    content: Decrypted,
+    content: DecryptingReader,
 }
 
 impl Iterator for RowReader {
@@ -103,11 +103,11 @@ impl Iterator for RowReader {
 
     fn next(&mut self) -> Option<Self::Item> {
         let row = read_row(&mut self.content).transpose()?;
-        Some(row.map_err(|error| ArchiveError::File(self.path.clone(), content_error(error))))
+        Some(row.map_err(|error| ArchiveError::File(self.path.clone(), into_backup_error(error))))
     }
 }
 
-fn content_error(error: io::Error) -> BackupError {
+fn into_backup_error(error: io::Error) -> BackupError {
     error.downcast().unwrap_or_else(BackupError::from)
 }
 
@@ -142,8 +142,8 @@ impl Archive {
 
     /// Lists the bases and segments, ordered by their last log index.
     pub fn files(&self) -> Result<Vec<ArchiveFile>, ArchiveError> {
-        let listed = self.list()?;
-        let parsed = listed
+        let entries = self.list()?;
+        let parsed = entries
             .iter()
             .filter_map(|(name, _)| ArchiveFile::parse(name));
         let mut files: Vec<_> = parsed.collect();
@@ -154,81 +154,94 @@ impl Archive {
     /// Returns the unauthenticated header of `head` or, if that is unreadable, of the latest
     /// readable file. Returns `None` if the archive is empty.
     pub fn latest_header(&self) -> Result<Option<BackupHeader>, ArchiveError> {
-        let read = |name: &str| {
+        let read_header = |name: &str| {
             let file = self.storage.read(&self.directory.join(name));
             let header = file
                 .map_err(BackupError::Io)
                 .and_then(BackupHeader::read_from);
-            header.map_err(|error| self.error(name, error))
+            header.map_err(|error| self.file_error(name, error))
         };
-        let head = read(HEAD);
+        let head = read_header(HEAD_FILE);
         if head.is_ok() {
             return head.map(Some);
         }
         let files = self.files()?;
-        match files.iter().rev().find_map(|file| read(&file.name()).ok()) {
+        match files
+            .iter()
+            .rev()
+            .find_map(|file| read_header(&file.name()).ok())
+        {
             Some(header) => Ok(Some(header)),
-            None => optional(files.last().map_or(head, |file| read(&file.name()))),
+            None => none_if_not_found(files.last().map_or(head, |file| read_header(&file.name()))),
         }
     }
 
     /// Reads `head`, if it exists.
     pub fn head(&self) -> Result<Option<(BackupHeader, Head)>, ArchiveError> {
-        match optional(self.open(HEAD))? {
+        match none_if_not_found(self.open(HEAD_FILE))? {
             None => Ok(None),
             Some((header, Manifest::Head(head), _)) => Ok(Some((header, head))),
-            Some(_) => Err(self.error(HEAD, BackupError::Misplaced)),
+            Some(_) => Err(self.file_error(HEAD_FILE, BackupError::NameMismatch)),
         }
     }
 
     /// Returns the cluster that replaced this one, if the archive contains an authentic fence
     /// marker.
     pub fn replaced_by(&self) -> Result<Option<ClusterId>, ArchiveError> {
-        match optional(self.open(MARKER))? {
+        match none_if_not_found(self.open(FENCE_MARKER_FILE))? {
             None => Ok(None),
             Some((_, Manifest::Replaced { by }, _)) => Ok(Some(by)),
-            Some(_) => Err(self.error(MARKER, BackupError::Misplaced)),
+            Some(_) => Err(self.file_error(FENCE_MARKER_FILE, BackupError::NameMismatch)),
         }
     }
 
     #[must_use]
-    pub fn marker_path(&self) -> PathBuf {
-        self.directory.join(MARKER)
+    pub fn fence_marker_path(&self) -> PathBuf {
+        self.directory.join(FENCE_MARKER_FILE)
     }
 
     /// Writes the fence marker. `latest` is the header of the cluster's latest file. The marker uses
     /// the same secret, so that the cluster's nodes can decrypt it.
-    pub fn mark_replaced(&self, by: ClusterId, latest: &BackupHeader) -> Result<(), ArchiveError> {
+    pub fn mark_replaced(
+        &self,
+        successor: ClusterId,
+        latest: &BackupHeader,
+    ) -> Result<(), ArchiveError> {
         let mut header = self.new_header(None, latest.index, latest.at);
-        if let Protection::ClusterSecret(_) = latest.protection {
-            header.protection = latest.protection;
+        if let BackupKeySource::ClusterSecret(_) = latest.key_source {
+            header.key_source = latest.key_source;
         }
-        self.write(MARKER, &header, &Manifest::Replaced { by }, io::empty())
+        self.write(
+            FENCE_MARKER_FILE,
+            &header,
+            &Manifest::Replaced { by: successor },
+            io::empty(),
+        )
     }
 
     /// Deletes the archive, except for the fence marker. `head` is deleted last, so that a restore
     /// can detect an interrupted deletion.
     pub fn delete(&self) -> Result<(), ArchiveError> {
         let mut names: Vec<_> = self.list()?.into_iter().map(|(name, _)| name).collect();
-        names.retain(|name| ArchiveFile::parse_with_unfinished(name).is_some());
-        names.push(HEAD.to_owned());
+        names.retain(|name| ArchiveFile::parse_including_temp(name).is_some());
+        names.push(HEAD_FILE.to_owned());
         names.iter().try_for_each(|name| self.remove(name))
     }
 
     pub(crate) fn list(&self) -> Result<Vec<(String, u64)>, ArchiveError> {
-        let listed = self.storage.list(&self.directory);
-        listed.map_err(|error| self.error("", BackupError::Io(error)))
+        let result = self.storage.list(&self.directory);
+        result.map_err(|error| self.file_error("", BackupError::Io(error)))
     }
 
     pub(crate) fn remove(&self, name: &str) -> Result<(), ArchiveError> {
-        let removed = self.storage.remove(&self.directory.join(name));
-        removed.map_err(ArchiveError::Prune)
+        let result = self.storage.remove(&self.directory.join(name));
+        result.map_err(ArchiveError::Prune)
     }
 
     /// Returns the key source for new files. If no secret is configured, returns a placeholder that
     /// makes writes fail.
-    pub(crate) fn protection(&self) -> Protection {
-        Protection::ClusterSecret(self.secrets.as_ref().map_or([0; 8], |ring| ring.first_id()))
+    pub(crate) fn key_source(&self) -> BackupKeySource {
+        BackupKeySource::ClusterSecret(self.secrets.as_ref().map_or([0; 8], |ring| ring.first_id()))
     }
 
     pub(crate) fn write_head(
@@ -238,7 +251,7 @@ impl Archive {
         head: Head,
     ) -> Result<(), ArchiveError> {
         let header = self.new_header(None, index, until);
-        self.write(HEAD, &header, &Manifest::Head(head), io::empty())
+        self.write(HEAD_FILE, &header, &Manifest::Head(head), io::empty())
     }
 
     pub(crate) fn write_rows(
@@ -264,31 +277,31 @@ impl Archive {
             Manifest::Rows { algorithm, digest } if matches_name => Ok(RowReader {
                 until: header.at,
                 digest: (algorithm, digest),
-                protection: header.protection,
+                key_source: header.key_source,
                 path: self.directory.join(name),
                 content,
             }),
-            _ => Err(self.error(&name, BackupError::Misplaced)),
+            _ => Err(self.file_error(&name, BackupError::NameMismatch)),
         }
     }
 
-    fn open(&self, name: &str) -> Result<(BackupHeader, Manifest, Decrypted), ArchiveError> {
+    fn open(&self, name: &str) -> Result<(BackupHeader, Manifest, DecryptingReader), ArchiveError> {
         let open = || {
             let file = self.storage.read(&self.directory.join(name))?;
-            let content = Content::decrypt(file, self.secrets.as_deref())?;
+            let content = BackupReader::decrypt(file, self.secrets.as_deref())?;
             let header = content.header().clone();
             let (mut content, mut line) = (BufReader::new(content), Vec::new());
-            let read = content
+            let result = content
                 .by_ref()
                 .take(MANIFEST_BYTES_MAX)
                 .read_until(b'\n', &mut line);
-            read.map_err(content_error)?;
+            result.map_err(into_backup_error)?;
             match serde_json::from_slice(&line) {
                 Ok(manifest) if header.cluster == self.cluster => Ok((header, manifest, content)),
-                _ => Err(BackupError::Misplaced),
+                _ => Err(BackupError::NameMismatch),
             }
         };
-        open().map_err(|error| self.error(name, error))
+        open().map_err(|error| self.file_error(name, error))
     }
 
     fn write(
@@ -299,13 +312,15 @@ impl Archive {
         mut rows: impl Read,
     ) -> Result<(), ArchiveError> {
         let key = BackupKey::derive(header, self.secrets.as_deref(), None)
-            .map_err(|error| self.error(name, error))?;
-        let written = self.storage.write(&self.directory.join(name), &mut |to| {
-            let line = serde_json::to_string(manifest)? + "\n";
-            curfew_backup::write(line.as_bytes().chain(&mut rows), header, &key, to)
-        });
+            .map_err(|error| self.file_error(name, error))?;
+        let result = self
+            .storage
+            .write(&self.directory.join(name), &mut |writer| {
+                let line = serde_json::to_string(manifest)? + "\n";
+                curfew_backup::write(line.as_bytes().chain(&mut rows), header, &key, writer)
+            });
         // Report the directory, so that repeated failures have the same message.
-        written.map_err(|error| self.error("", BackupError::Write(error)))
+        result.map_err(|error| self.file_error("", BackupError::Write(error)))
     }
 
     fn new_header(&self, after: Option<LogIndex>, index: LogIndex, at: Timestamp) -> BackupHeader {
@@ -315,15 +330,15 @@ impl Archive {
             // Only full backups omit `after`.
             after: after.or(Some(0)),
             at,
-            made_with: None,
+            config_fingerprint: None,
             release: env!("CARGO_PKG_VERSION").to_owned(),
             content_bytes: 0,
-            protection: self.protection(),
+            key_source: self.key_source(),
             salt: random::bytes(),
         }
     }
 
-    fn error(&self, name: &str, error: BackupError) -> ArchiveError {
+    fn file_error(&self, name: &str, error: BackupError) -> ArchiveError {
         ArchiveError::File(self.directory.join(name), error)
     }
 }
@@ -336,13 +351,13 @@ impl ArchiveError {
     }
 }
 
-fn optional<T>(read: Result<T, ArchiveError>) -> Result<Option<T>, ArchiveError> {
-    match read {
+fn none_if_not_found<T>(result: Result<T, ArchiveError>) -> Result<Option<T>, ArchiveError> {
+    match result {
         Err(ArchiveError::File(_, BackupError::Io(error)))
             if error.kind() == io::ErrorKind::NotFound =>
         {
             Ok(None)
         }
-        read => read.map(Some),
+        result => result.map(Some),
     }
 }

@@ -9,7 +9,7 @@
 //! base doesn't delay segments.
 
 use crate::archive::{Archive, ArchiveError, Head};
-use crate::layout::{ArchiveFile, chain};
+use crate::layout::{ArchiveFile, segment_chain};
 use curfew_backup::BackupHeader;
 use curfew_model::domain::{LogIndex, NodeId, Timestamp};
 use curfew_state::{ChangeSet, ChangeTracker, View};
@@ -19,7 +19,7 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 /// `write_changes`.
 const HEAD_INTERVAL_MS: u64 = 3_000;
 /// A standby takes over if `head` hasn't changed for this long.
-const TAKEOVER_MS: u64 = 7_000;
+const TAKEOVER_TIMEOUT_MS: u64 = 7_000;
 /// A new base is due when the segments written since the last one exceed both this size and
 /// `SEGMENTS_PER_BASE_RATIO` times the base's size.
 const SEGMENTS_BYTES_MAX: u64 = 256 << 20;
@@ -54,7 +54,7 @@ pub struct ArchiveStatus {
 struct Progress {
     status: ArchiveStatus,
     /// The last index that can be restored, or `None` if the archive has no base.
-    archived: Option<LogIndex>,
+    archived_index: Option<LogIndex>,
     /// The time at which the latest successful read barrier began.
     barrier_at: Option<Timestamp>,
     /// The latest readable `head`.
@@ -71,21 +71,23 @@ struct Progress {
 
 impl Progress {
     fn advance(&mut self, index: LogIndex, until: Timestamp) {
-        if Some(index) >= self.archived {
-            (self.archived, self.status.until) = (Some(index), Some(until));
+        if Some(index) >= self.archived_index {
+            (self.archived_index, self.status.until) = (Some(index), Some(until));
         }
     }
 
-    fn note_gap(&mut self, has_gap: bool) {
+    fn record_gap(&mut self, has_gap: bool) {
         self.status.gaps_found += u64::from(has_gap && !self.status.has_gap);
         self.status.has_gap = has_gap;
     }
 
     /// Returns the `until` timestamp for the next file, or `None` if this node must not write. A
     /// partitioned node still archives what it has applied, but does not advance the timestamp.
-    fn claim(&self) -> Option<Timestamp> {
-        let claim = self.barrier_at.or(self.archived.and(self.status.until));
-        claim.filter(|_| !self.is_ahead_of_cluster)
+    fn next_file_timestamp(&self) -> Option<Timestamp> {
+        let timestamp = self
+            .barrier_at
+            .or(self.archived_index.and(self.status.until));
+        timestamp.filter(|_| !self.is_ahead_of_cluster)
     }
 }
 
@@ -132,27 +134,27 @@ impl Archiver {
         };
         let mut progress = self.progress();
         // Treat an invalid `head` as a stalled writer, and take over after the timeout.
-        let mut is_available = false;
+        let mut can_write = false;
         if let Ok(head) = head {
             let writer = head.as_ref().and_then(|(_, head)| head.writer);
-            is_available = writer.is_none_or(|node| node == self.settings.node);
-            self.note_head(&mut progress, head.map(|(header, _)| header), now_ms);
+            can_write = writer.is_none_or(|node| node == self.settings.node);
+            self.record_head(&mut progress, head.map(|(header, _)| header), now_ms);
         }
         let unchanged_ms = now_ms.saturating_sub(*progress.head_changed_ms.get_or_insert(now_ms));
-        progress.status.is_writer = is_available || unchanged_ms >= TAKEOVER_MS;
+        progress.status.is_writer = can_write || unchanged_ms >= TAKEOVER_TIMEOUT_MS;
         progress.status.has_gap &= progress.status.is_writer;
         Ok(())
     }
 
-    fn note_head(&self, progress: &mut Progress, head: Option<BackupHeader>, now_ms: u64) {
+    fn record_head(&self, progress: &mut Progress, head: Option<BackupHeader>, now_ms: u64) {
         if progress.head == head {
             return;
         }
         match &head {
             Some(head) => progress.advance(head.index, head.at),
-            None => progress.archived = None,
+            None => progress.archived_index = None,
         }
-        if head.as_ref().map(|head| head.protection) != Some(self.archive.protection()) {
+        if head.as_ref().map(|head| head.key_source) != Some(self.archive.key_source()) {
             progress.base = None;
         }
         (progress.head, progress.head_changed_ms) = (head, Some(now_ms));
@@ -207,17 +209,22 @@ impl Archiver {
     ) -> Result<Option<(LogIndex, Timestamp)>, ArchiveError> {
         let mut pending = self.pending.lock().unwrap_or_else(PoisonError::into_inner);
         // Read the timestamp first, so that the changes taken next include every write before it.
-        let claim = self.progress().claim().filter(|_| is_writer);
+        let timestamp = self.progress().next_file_timestamp().filter(|_| is_writer);
         pending.append(self.tracker.take());
         let mut progress = self.progress();
-        let Some(archived) = progress.archived.filter(|index| *index >= pending.after) else {
+        let Some(archived) = progress
+            .archived_index
+            .filter(|index| *index >= pending.after)
+        else {
             // A segment would leave a gap, so the archive has to continue from a new base.
             progress.base.take_if(|_| is_writer);
             return Ok(None);
         };
         drop(progress);
-        pending.forget_through(archived);
-        let Some(until) = claim else { return Ok(None) };
+        pending.discard_through(archived);
+        let Some(until) = timestamp else {
+            return Ok(None);
+        };
         if pending.index > archived {
             let (index, node) = (pending.index, self.settings.node);
             let file = ArchiveFile {
@@ -243,7 +250,7 @@ impl Archiver {
         writer: Option<NodeId>,
     ) -> Result<(), ArchiveError> {
         let state = self.view.read();
-        let (sessions, lineage) = (state.active_sessions(), state.lineage());
+        let (sessions, lineage) = (state.active_session_count(), state.lineage());
         drop(state);
         self.archive.write_head(
             index,
@@ -264,8 +271,8 @@ impl Archiver {
         let clean_from = self
             .view
             .read()
-            .stolen_ended()
-            .and_then(|ended| ended.clean_from);
+            .last_compromise_recovery()
+            .and_then(|revocation| revocation.clean_from);
         let mut progress = self.progress();
         progress.base.take_if(|(base, written_ms)| {
             Some(base.index) < clean_from
@@ -273,28 +280,29 @@ impl Archiver {
         });
         let is_due = progress.base.is_none()
             || has_elapsed(progress.checked_ms, self.settings.check_interval_ms, now_ms);
-        if !(is_due && progress.status.is_writer && progress.claim().is_some()) {
+        if !(is_due && progress.status.is_writer && progress.next_file_timestamp().is_some()) {
             return Ok(());
         }
-        let (archived, mut base) = (progress.archived, progress.base.map(|(base, _)| base));
+        let (archived, mut base) = (progress.archived_index, progress.base.map(|(base, _)| base));
         progress.checked_ms = None;
         drop(progress);
 
-        let listed = self.archive.list()?;
+        let entries = self.archive.list()?;
         let parse = |(name, bytes): &(String, u64)| Some((ArchiveFile::parse(name)?, *bytes));
-        let sizes: Vec<_> = listed.iter().filter_map(parse).collect();
+        let sizes: Vec<_> = entries.iter().filter_map(parse).collect();
         let files: Vec<_> = sizes.iter().map(|(file, _)| *file).collect();
         let newest = files.iter().filter(|file| file.is_base()).max();
-        let reached = newest.map(|base| chain(&files, base.index).1);
-        let has_gap = reached < archived.max(files.iter().map(|file| file.index).max());
-        self.progress().note_gap(has_gap);
-        let is_missing = |own: ArchiveFile| newest.is_none_or(|newest| newest.index < own.index);
+        let restorable_index = newest.map(|base| segment_chain(&files, base.index).1);
+        let has_gap = restorable_index < archived.max(files.iter().map(|file| file.index).max());
+        self.progress().record_gap(has_gap);
+        let is_missing =
+            |local_base: ArchiveFile| newest.is_none_or(|newest| newest.index < local_base.index);
         if has_gap
             || base.is_none_or(is_missing)
-            || newest.is_some_and(|base| is_outgrown(*base, &sizes))
+            || newest.is_some_and(|base| needs_new_base(*base, &sizes))
         {
             base = self.write_base(&files, now_ms)?;
-        } else if base.is_some_and(|own| !files.contains(&own)) {
+        } else if base.is_some_and(|local_base| !files.contains(&local_base)) {
             // Another writer has created a newer base and pruned the archive.
             self.progress().checked_ms = Some(now_ms);
             return Ok(());
@@ -307,7 +315,7 @@ impl Archiver {
                 .filter(|index| *index < base.index)
                 .max();
             let oldest = previous.filter(|index| Some(*index) >= clean_from);
-            self.prune(&listed, oldest.unwrap_or(base.index))?;
+            self.prune(&entries, oldest.unwrap_or(base.index))?;
             self.progress().checked_ms = Some(now_ms);
         }
         Ok(())
@@ -320,13 +328,13 @@ impl Archiver {
         now_ms: u64,
     ) -> Result<Option<ArchiveFile>, ArchiveError> {
         let progress = self.progress();
-        let (claim, archived) = (progress.claim(), progress.archived);
+        let (timestamp, archived) = (progress.next_file_timestamp(), progress.archived_index);
         drop(progress);
         let state = self.view.read();
-        let Some(until) = claim.filter(|_| Some(state.last_applied()) >= archived) else {
+        let Some(until) = timestamp.filter(|_| Some(state.last_applied()) >= archived) else {
             return Ok(None);
         };
-        let (index, frozen) = (state.last_applied(), state.frozen());
+        let (index, snapshot) = (state.last_applied(), state.freeze());
         let digest = (state.digest_algorithm(), state.digest());
         drop(state);
 
@@ -338,12 +346,12 @@ impl Archiver {
         let verify = || {
             let mut rows = self.archive.read_rows(base)?;
             rows.try_for_each(|row| row.map(drop))
-                .map(|()| rows.protection)
+                .map(|()| rows.key_source)
         };
-        if !existing.contains(&base) || verify().ok() != Some(self.archive.protection()) {
-            let rows = frozen.rows().map(|(key, value)| (key, Some(value)));
-            let written = self.archive.write_rows(base, until, digest, rows);
-            if let Err(error) = written.and_then(|()| verify()) {
+        if !existing.contains(&base) || verify().ok() != Some(self.archive.key_source()) {
+            let rows = snapshot.rows().map(|(key, value)| (key, Some(value)));
+            let result = self.archive.write_rows(base, until, digest, rows);
+            if let Err(error) = result.and_then(|()| verify()) {
                 // Each retry has a new name, so unverified bases would pile up. If the deletion
                 // fails too, pruning removes the file later.
                 if !existing.contains(&base) {
@@ -353,7 +361,7 @@ impl Archiver {
             }
         }
         let mut progress = self.progress();
-        if Some(index) > progress.archived {
+        if Some(index) > progress.archived_index {
             progress.advance(index, until);
         }
         (progress.base, progress.status.has_gap) = (Some((base, now_ms)), false);
@@ -361,12 +369,12 @@ impl Archiver {
     }
 
     /// Deletes the files that a restore from the base at `oldest` doesn't need.
-    fn prune(&self, listed: &[(String, u64)], oldest: LogIndex) -> Result<(), ArchiveError> {
+    fn prune(&self, entries: &[(String, u64)], oldest: LogIndex) -> Result<(), ArchiveError> {
         let is_obsolete =
             |file: ArchiveFile| file.index < oldest || file.index == oldest && !file.is_base();
-        let names = listed.iter().map(|(name, _)| name);
+        let names = entries.iter().map(|(name, _)| name);
         let obsolete =
-            names.filter(|name| ArchiveFile::parse_with_unfinished(name).is_some_and(is_obsolete));
+            names.filter(|name| ArchiveFile::parse_including_temp(name).is_some_and(is_obsolete));
         let errors = obsolete.filter_map(|name| self.archive.remove(name).err());
         errors.take(PRUNE_ERRORS_MAX).last().map_or(Ok(()), Err)
     }
@@ -381,15 +389,16 @@ fn has_elapsed(since_ms: Option<u64>, duration_ms: u64, now_ms: u64) -> bool {
 }
 
 /// Returns true if the segments after `base` would make a restore too slow.
-fn is_outgrown(base: ArchiveFile, sizes: &[(ArchiveFile, u64)]) -> bool {
-    let total = |select: &dyn Fn(&ArchiveFile) -> bool| -> u64 {
+fn needs_new_base(base: ArchiveFile, sizes: &[(ArchiveFile, u64)]) -> bool {
+    let total_bytes = |select: &dyn Fn(&ArchiveFile) -> bool| -> u64 {
         let selected = sizes.iter().filter(|(file, _)| select(file));
         selected
             .map(|(_, bytes)| SEGMENT_BYTES_MIN.max(*bytes))
             .sum()
     };
-    let limit = SEGMENTS_BYTES_MAX.max(SEGMENTS_PER_BASE_RATIO * total(&|file| *file == base));
-    total(&|file| file.index > base.index) > limit
+    let limit =
+        SEGMENTS_BYTES_MAX.max(SEGMENTS_PER_BASE_RATIO * total_bytes(&|file| *file == base));
+    total_bytes(&|file| file.index > base.index) > limit
 }
 
 #[cfg(test)]
@@ -415,7 +424,7 @@ mod tests {
             let mut sizes = vec![(file(Some(0), 1), 999 * MIB), (file(None, 1), base_bytes)];
             sizes.extend((1..=count).map(|after| (file(Some(after), after + 1), segment_bytes)));
             assert_eq!(
-                is_outgrown(file(None, 1), &sizes),
+                needs_new_base(file(None, 1), &sizes),
                 is_due,
                 "{count} segments"
             );

@@ -40,7 +40,7 @@ impl ArchiveFile {
 
     /// Like [`Self::parse`], but also accepts the temporary `NAME.NODE.part` files that a node
     /// leaves behind if it is killed while writing.
-    pub(crate) fn parse_with_unfinished(name: &str) -> Option<Self> {
+    pub(crate) fn parse_including_temp(name: &str) -> Option<Self> {
         match name.strip_suffix(".part") {
             Some(rest) => Self::parse(rest.rsplit_once('.')?.0),
             None => Self::parse(name),
@@ -50,18 +50,19 @@ impl ArchiveFile {
 
 /// Returns the longest gap-free sequence of segments that continues from index `from`, and the last
 /// index that it covers.
-pub(crate) fn chain(files: &[ArchiveFile], from: LogIndex) -> (Vec<ArchiveFile>, LogIndex) {
+pub(crate) fn segment_chain(files: &[ArchiveFile], from: LogIndex) -> (Vec<ArchiveFile>, LogIndex) {
     let mut segments = files.to_vec();
     segments.sort_by_key(|file| (file.after, std::cmp::Reverse(file.index)));
-    let mut reached = from;
+    let mut last_index = from;
     segments.retain(|file| {
-        let extends = file.after.is_some_and(|after| after <= reached) && file.index > reached;
+        let extends =
+            file.after.is_some_and(|after| after <= last_index) && file.index > last_index;
         if extends {
-            reached = file.index;
+            last_index = file.index;
         }
         extends
     });
-    (segments, reached)
+    (segments, last_index)
 }
 
 #[cfg(test)]
@@ -73,11 +74,11 @@ mod tests {
         #[test]
         fn names_round_trip(index: u64, after: Option<u64>, node: u64, extra in "[0-9a-z.+-]{1,6}") {
             let file = ArchiveFile { index, after, node };
-            let unfinished = format!("{}.{node}.part", file.name());
+            let temp_name = format!("{}.{node}.part", file.name());
             prop_assert_eq!(ArchiveFile::parse(&file.name()), Some(file));
-            prop_assert_eq!(ArchiveFile::parse_with_unfinished(&unfinished), Some(file));
-            for other in [unfinished, file.name() + &extra, extra + &file.name()] {
-                prop_assert_eq!(ArchiveFile::parse(&other), None);
+            prop_assert_eq!(ArchiveFile::parse_including_temp(&temp_name), Some(file));
+            for invalid_name in [temp_name, file.name() + &extra, extra + &file.name()] {
+                prop_assert_eq!(ArchiveFile::parse(&invalid_name), None);
             }
         }
 
@@ -90,7 +91,7 @@ mod tests {
             let files: Vec<_> = ranges.iter().map(segment).collect();
             let is_covered = |index| files.iter().any(|file| file.after < Some(index) && index <= file.index);
             let missing = (from + 1..100).find(|index| !is_covered(*index));
-            prop_assert_eq!(Some(chain(&files, from).1 + 1), missing);
+            prop_assert_eq!(Some(segment_chain(&files, from).1 + 1), missing);
         }
     }
 }

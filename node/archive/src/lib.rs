@@ -27,4 +27,4 @@ mod rows;
 pub use archive::{Archive, ArchiveError, Head, Storage, WriteContent};
 pub use archiver::{ArchiveStatus, Archiver, ArchiverSettings};
 pub use layout::{ARCHIVE_DIRECTORY, ArchiveFile};
-pub use load::{ArchivedState, Gaps};
+pub use load::{ArchivedState, GapPolicy};

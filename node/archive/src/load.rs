@@ -1,9 +1,9 @@
 //! Rebuilds a cluster's latest state from its archive.
 
 use crate::archive::{Archive, ArchiveError};
-use crate::layout::{ArchiveFile, chain};
+use crate::layout::{ArchiveFile, segment_chain};
 use crate::rows::ChangedRow;
-use curfew_backup::{BackupError, Content};
+use curfew_backup::{BackupError, BackupReader};
 use curfew_crypto::secret::hex;
 use curfew_model::digest::{Digest, DigestAlgorithm};
 use curfew_model::domain::{LogIndex, Timestamp};
@@ -16,13 +16,13 @@ use std::path::{Path, PathBuf};
 /// Number of segments to download in parallel, to hide object storage latency.
 const CONCURRENT_READS: usize = 16;
 /// Maximum number of unusable files to list in an error message.
-const PROBLEMS_SHOWN_MAX: usize = 3;
+const LISTED_ERRORS_MAX: usize = 3;
 
 /// How to handle missing or unusable files that prevent a complete restore.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Gaps {
+pub enum GapPolicy {
     /// Return an error.
-    Refuse,
+    Reject,
     /// Return the state before the gap, with a warning.
     Accept,
 }
@@ -38,7 +38,7 @@ pub struct ArchivedState {
 
 /// A complete state that segments can be applied to. At the same index, a base is preferred.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-enum Start<'a> {
+enum StartingPoint<'a> {
     Backup(&'a Path),
     Base(ArchiveFile),
 }
@@ -62,16 +62,18 @@ impl Archive {
     pub fn load(
         &self,
         backups: &[(LogIndex, PathBuf)],
-        gaps: Gaps,
+        gap_policy: GapPolicy,
     ) -> Result<ArchivedState, ArchiveError> {
         let mut warnings = Vec::new();
         // Read `head` first, because a running cluster may be adding files.
         let head = match self.head() {
-            Err(error) if error.is_io() && gaps == Gaps::Refuse => return Err(error),
+            Err(error) if error.is_io() && gap_policy == GapPolicy::Reject => return Err(error),
             Err(error) => Err(error.to_string()),
             Ok(head) => head.ok_or_else(|| "the archive has no head file".to_owned()),
         };
-        let head = head.inspect_err(|why| warnings.push(why.clone())).ok();
+        let head = head
+            .inspect_err(|reason| warnings.push(reason.clone()))
+            .ok();
         let head = head.map(|(header, _)| (header.index, header.at));
         let mut files = self.files()?;
         let end = files
@@ -79,26 +81,28 @@ impl Archive {
             .map(|file| file.index)
             .max(head.map(|(index, _)| index));
         let bases = files.iter().filter(|file| file.is_base());
-        let mut starts: Vec<_> = bases.map(|base| (base.index, Start::Base(*base))).collect();
+        let mut starts: Vec<_> = bases
+            .map(|base| (base.index, StartingPoint::Base(*base)))
+            .collect();
         starts.extend(
             backups
                 .iter()
-                .map(|(index, path)| (*index, Start::Backup(path))),
+                .map(|(index, path)| (*index, StartingPoint::Backup(path))),
         );
         starts.sort();
 
         let mut problem = "has no usable base".to_owned();
         while let Some(&(from, start)) = starts.last() {
-            let (segments, reached) = chain(&files, from);
-            let gap = end.filter(|end| reached < *end).map(|end| {
-                format!("has a gap: it ends at log index {end}, but can be restored only up to {reached}")
+            let (segments, last_index) = segment_chain(&files, from);
+            let gap = end.filter(|end| last_index < *end).map(|end| {
+                format!("has a gap: it ends at log index {end}, but can be restored only up to {last_index}")
             });
-            if let (Some(gap), Gaps::Refuse) = (&gap, gaps) {
+            if let (Some(gap), GapPolicy::Reject) = (&gap, gap_policy) {
                 problem.clone_from(gap);
                 break;
             }
-            let loaded = match self.read_segments(&segments) {
-                Ok(overlay) => self.merge(start, overlay, reached).inspect_err(|_| {
+            let result = match self.read_segments(&segments) {
+                Ok(overlay) => self.merge(start, overlay, last_index).inspect_err(|_| {
                     starts.pop();
                 }),
                 Err((segment, error)) => {
@@ -106,10 +110,10 @@ impl Archive {
                     Err(error)
                 }
             };
-            match loaded {
+            match result {
                 Ok((state, until)) => {
                     // Ignore the timestamp of an older `head`, which may predate a clock recovery.
-                    let head = head.filter(|(index, _)| *index == reached);
+                    let head = head.filter(|(index, _)| *index == last_index);
                     let until = head.map_or(until, |(_, at)| at.max(until));
                     warnings.extend(gap.map(|gap| format!("the archive {gap}")));
                     return Ok(ArchivedState {
@@ -125,9 +129,9 @@ impl Archive {
             "the archive in {} {problem}",
             self.directory.display()
         )];
-        let hidden = warnings.len().saturating_sub(PROBLEMS_SHOWN_MAX);
-        lines.extend(warnings.into_iter().take(PROBLEMS_SHOWN_MAX));
-        lines.extend((hidden > 0).then(|| format!("other unusable files: {hidden}")));
+        let omitted_count = warnings.len().saturating_sub(LISTED_ERRORS_MAX);
+        lines.extend(warnings.into_iter().take(LISTED_ERRORS_MAX));
+        lines.extend((omitted_count > 0).then(|| format!("other unusable files: {omitted_count}")));
         Err(ArchiveError::Incomplete(lines.join("\n  ")))
     }
 
@@ -162,23 +166,29 @@ impl Archive {
     /// Merges the base rows with the overlay in key order. Overlay rows take precedence.
     fn merge(
         &self,
-        start: Start<'_>,
+        start: StartingPoint<'_>,
         overlay: Overlay,
         index: LogIndex,
     ) -> Result<(State, Timestamp), ArchiveError> {
-        let (path, first, rows): (_, _, Rows) = match start {
-            Start::Backup(path) => (path.to_owned(), None, self.read_backup(path)?),
-            Start::Base(base) => {
+        let (path, base_metadata, rows): (_, _, Rows) = match start {
+            StartingPoint::Backup(path) => (path.to_owned(), None, self.read_backup(path)?),
+            StartingPoint::Base(base) => {
                 let reader = self.read_rows(base)?;
-                let first = Some((reader.until, reader.digest.clone()));
-                (self.directory.join(base.name()), first, Box::new(reader))
+                let base_metadata = Some((reader.until, reader.digest.clone()));
+                (
+                    self.directory.join(base.name()),
+                    base_metadata,
+                    Box::new(reader),
+                )
             }
         };
-        let invalid =
+        let invalid_state =
             |error: LoadError| ArchiveError::InvalidState(path.clone(), error.to_string());
         let mut loader = Loader::parallel(curfew_platform::threads::join);
         let mut add = |(key, value): ChangedRow| {
-            value.map_or(Ok(()), |value| loader.row(&key, &value).map_err(invalid))
+            value.map_or(Ok(()), |value| {
+                loader.add_row(&key, &value).map_err(invalid_state)
+            })
         };
         let mut changes = overlay.rows.into_iter().peekable();
         for row in rows {
@@ -190,21 +200,21 @@ impl Archive {
             add(replacement.unwrap_or(row))?;
         }
         changes.try_for_each(add)?;
-        let state = loader.finish(index).map_err(invalid)?;
+        let state = loader.finish(index).map_err(invalid_state)?;
 
         // Entries are timestamped in log order, so every later write was acknowledged after this
         // time.
-        let mut until = state.last_at();
-        if let Some((claimed, (algorithm, digest))) = overlay.last.or(first) {
+        let mut until = state.last_applied_at();
+        if let Some((archived_until, (algorithm, digest))) = overlay.last.or(base_metadata) {
             let actual = match algorithm {
                 DigestAlgorithm::Sha256 => Digest::default().with_rows(state.rows()).to_bytes(),
                 DigestAlgorithm::Xxh3 => state.digest(),
             };
             if digest != hex(&actual) {
-                let why = "its digest differs from the digest in the archive".to_owned();
-                return Err(ArchiveError::InvalidState(path, why));
+                let reason = "its digest differs from the digest in the archive".to_owned();
+                return Err(ArchiveError::InvalidState(path, reason));
             }
-            until = until.max(claimed);
+            until = until.max(archived_until);
         }
         Ok((state, until))
     }
@@ -212,14 +222,15 @@ impl Archive {
     fn read_backup(&self, path: &Path) -> Result<Rows, ArchiveError> {
         let file = self.storage.read(path).map_err(BackupError::Io);
         let content = file
-            .and_then(|file| Content::decrypt(file, self.secrets.as_deref()))
+            .and_then(|file| BackupReader::decrypt(file, self.secrets.as_deref()))
             .map_err(|error| ArchiveError::File(path.to_owned(), error))?;
         let file = path.to_owned();
-        let invalid =
+        let invalid_state =
             move |error: StoreError| ArchiveError::InvalidState(file.clone(), error.to_string());
-        let (_, rows) = read_snapshot(content, path).map_err(&invalid)?;
+        let (_, rows) = read_snapshot(content, path).map_err(&invalid_state)?;
         Ok(Box::new(rows.map(move |row| {
-            row.map(|(key, value)| (key, Some(value))).map_err(&invalid)
+            row.map(|(key, value)| (key, Some(value)))
+                .map_err(&invalid_state)
         })))
     }
 }

@@ -45,26 +45,26 @@ impl<V: AsRef<[u8]>, I: Iterator<Item = (Vec<u8>, Option<V>)>> Read for RowEncod
 }
 
 /// Decodes the next row, or returns `None` at the end.
-pub(crate) fn read_row(from: &mut impl BufRead) -> io::Result<Option<ChangedRow>> {
-    let Some(&key_length) = from.fill_buf()?.first() else {
+pub(crate) fn read_row(reader: &mut impl BufRead) -> io::Result<Option<ChangedRow>> {
+    let Some(&key_length) = reader.fill_buf()?.first() else {
         return Ok(None);
     };
-    from.consume(1);
-    let key = read_bytes(from, key_length.into())?;
+    reader.consume(1);
+    let key = read_bytes(reader, key_length.into())?;
     let mut length = [0; 4];
-    from.read_exact(&mut length)?;
+    reader.read_exact(&mut length)?;
     let value = match u32::from_be_bytes(length) {
         DELETED => None,
-        length => Some(read_bytes(from, length)?),
+        length => Some(read_bytes(reader, length)?),
     };
     Ok(Some((key, value)))
 }
 
 /// Reads exactly `length` bytes. The buffer grows as data arrives, so that an invalid length cannot
 /// exhaust memory.
-fn read_bytes(from: &mut impl Read, length: u32) -> io::Result<Vec<u8>> {
+fn read_bytes(reader: &mut impl Read, length: u32) -> io::Result<Vec<u8>> {
     let mut bytes = Vec::with_capacity(length.min(1 << 16) as usize);
-    if from.take(length.into()).read_to_end(&mut bytes)? < length as usize {
+    if reader.take(length.into()).read_to_end(&mut bytes)? < length as usize {
         return Err(io::ErrorKind::UnexpectedEof.into());
     }
     Ok(bytes)

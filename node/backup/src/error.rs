@@ -6,19 +6,19 @@ use std::io;
 #[derive(Debug, thiserror::Error)]
 pub enum BackupError {
     #[error("is not a backup: name a file that `curfew backup` has written")]
-    Foreign,
+    NotABackup,
     /// The backup was written by a newer release.
     #[error(
         "has the backup format {0}, but this release reads format 1: use the release that wrote it, or a later one"
     )]
-    Newer(u16),
+    UnsupportedVersion(u16),
     #[error("is incomplete, because its end is missing: copy it again, or use another backup")]
-    Cut,
+    Truncated,
     #[error("is damaged: copy it again, or use another backup")]
     Damaged,
     /// The file is intact, but it is not the archive file that its name specifies.
     #[error("does not match its name, so it was copied or renamed")]
-    Misplaced,
+    NameMismatch,
     /// The backup requires a cluster secret that is not configured. Contains the secret's ID.
     #[error(
         "is encrypted with the cluster secret {0}, which is not configured: provide it with --secret-file, \
@@ -44,7 +44,7 @@ pub enum BackupError {
 impl From<io::Error> for BackupError {
     fn from(error: io::Error) -> Self {
         if error.kind() == io::ErrorKind::UnexpectedEof {
-            Self::Cut
+            Self::Truncated
         } else {
             Self::Io(error)
         }

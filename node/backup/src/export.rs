@@ -7,20 +7,20 @@
 //! of the previous line's hash and the text before the field, so a missing, moved, or altered line
 //! is detected.
 
-use curfew_model::as_text::AsText;
 use curfew_model::domain::{AllScope, SigningKeyScope};
 use curfew_model::domain::{
     ApiKeyId, ClusterId, Fingerprint, LogIndex, Position, RevocationScope, SessionId, SessionScope,
     Timestamp, UserScope,
 };
+use curfew_model::serde_string::AsText;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-pub(crate) const VERSION: u32 = 1;
+pub(crate) const FORMAT_VERSION: u32 = 1;
 
 /// The first line of the file.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub(crate) struct ExportHead {
+pub(crate) struct ExportHeader {
     /// The format version. This field's name also identifies the file as an export.
     pub(crate) curfew_revocations: u32,
     pub(crate) cluster: AsText<ClusterId>,
@@ -141,7 +141,7 @@ impl ExportedRevocation {
     /// Returns `None` for a session change, because the export lists changed sessions separately.
     #[must_use]
     pub fn from_scope(scope: &RevocationScope) -> Option<Self> {
-        let ended = match scope.clone() {
+        let revocation = match scope.clone() {
             RevocationScope::Session(SessionScope {
                 session_id,
                 user_id,
@@ -162,7 +162,7 @@ impl ExportedRevocation {
             RevocationScope::Key(SigningKeyScope { kid }) => Self::Key { kid },
             RevocationScope::Change(_) => return None,
         };
-        Some(ended)
+        Some(revocation)
     }
 }
 

@@ -1,8 +1,8 @@
 //! Appends to and reads revocation exports, checking that no line is missing or altered.
 
-use super::export::{ExistingApiKey, ExportHead, ExportPart, ExportedPolicy, VERSION};
-use curfew_model::as_text::AsText;
+use super::export::{ExistingApiKey, ExportHeader, ExportPart, ExportedPolicy, FORMAT_VERSION};
 use curfew_model::domain::{AuditHash, Position, Timestamp};
+use curfew_model::serde_string::AsText;
 use serde::de::DeserializeOwned;
 use std::fs::{File, TryLockError};
 use std::io::{self, BufRead, BufReader, Seek as _, SeekFrom, Write as _};
@@ -30,25 +30,25 @@ impl ExportFile {
     pub fn open(path: &Path) -> Result<Option<Self>, ExportError> {
         let file = match File::options().read(true).write(true).open(path) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
-            opened => locked(opened?)?,
+            result => lock_file(result?)?,
         };
         if file.metadata()?.len() == 0 {
             return Ok(None);
         }
-        let mut lines = ExportLines::begin(BufReader::new(&file))?;
+        let mut reader = ExportReader::new(BufReader::new(&file))?;
         let (mut api_keys, mut policy) = (None, None);
-        while let Some(part) = lines.next_part()? {
+        while let Some(part) = reader.next_part()? {
             (api_keys, policy) = (part.api_keys.or(api_keys), Some(part.policy));
         }
-        let ExportLines {
-            bytes,
+        let ExportReader {
+            bytes_read,
             hash,
             position,
             until,
             ..
-        } = lines;
-        file.set_len(bytes)?;
-        (&file).seek(SeekFrom::Start(bytes))?;
+        } = reader;
+        file.set_len(bytes_read)?;
+        (&file).seek(SeekFrom::Start(bytes_read))?;
         Ok(Some(Self {
             file,
             hash,
@@ -61,7 +61,7 @@ impl ExportFile {
 
     /// Creates an export that starts after the given log position.
     pub fn create(path: &Path, after: Position) -> io::Result<Self> {
-        let file = locked(
+        let file = lock_file(
             File::options()
                 .write(true)
                 .create(true)
@@ -69,7 +69,7 @@ impl ExportFile {
                 .mode(0o600)
                 .open(path)?,
         )?;
-        let mut new = Self {
+        let mut export = Self {
             file,
             hash: AuditHash::default(),
             position: after,
@@ -77,19 +77,22 @@ impl ExportFile {
             api_keys: None,
             policy: None,
         };
-        new.write(&ExportHead {
-            curfew_revocations: VERSION,
+        export.write_line(&ExportHeader {
+            curfew_revocations: FORMAT_VERSION,
             cluster: AsText(after.cluster),
             after: AsText(after),
         })?;
-        Ok(new)
+        Ok(export)
     }
 
     /// Returns true if `part` does more than advance the position and timestamp.
     #[must_use]
-    pub fn is_news(&self, part: &ExportPart) -> bool {
+    pub fn has_changes(&self, part: &ExportPart) -> bool {
         !part.revocations.is_empty()
-            || part.early_ends.iter().any(|it| !it.is_empty())
+            || part
+                .early_ends
+                .iter()
+                .any(|early_ends| !early_ends.is_empty())
             || !part.sessions.is_empty()
             || part.api_keys != self.api_keys
             || Some(part.policy) != self.policy
@@ -102,14 +105,14 @@ impl ExportFile {
         if api_keys != self.api_keys {
             part.api_keys.clone_from(&api_keys);
         }
-        self.write(&part)?;
+        self.write_line(&part)?;
         (self.position, self.until, self.api_keys, self.policy) =
             (position, Some(until), api_keys, Some(policy));
         Ok(())
     }
 
-    fn write(&mut self, object: &impl serde::Serialize) -> io::Result<()> {
-        let (line, hash) = line_of(self.hash, object);
+    fn write_line(&mut self, object: &impl serde::Serialize) -> io::Result<()> {
+        let (line, hash) = encode_line(self.hash, object);
         self.file.write_all(line.as_bytes())?;
         self.file.sync_data()?;
         self.hash = hash;
@@ -117,7 +120,7 @@ impl ExportFile {
     }
 }
 
-fn locked(file: File) -> io::Result<File> {
+fn lock_file(file: File) -> io::Result<File> {
     match file.try_lock() {
         Ok(()) => Ok(file),
         Err(TryLockError::WouldBlock) => Err(io::Error::new(
@@ -130,7 +133,7 @@ fn locked(file: File) -> io::Result<File> {
 
 /// Maximum line length. Nodes never send a larger [`ExportPart`].
 pub(crate) const LINE_MAX_BYTES: u64 = 64 << 20;
-const HASH_MEMBER: &str = ",\"hash\":\"";
+const HASH_FIELD_PREFIX: &str = ",\"hash\":\"";
 
 /// An error from reading an export. Messages are worded to follow the file's name.
 #[derive(Debug, thiserror::Error)]
@@ -138,12 +141,12 @@ pub enum ExportError {
     #[error(
         "is not an export of revocations: name a file that `curfew revocations export` has written"
     )]
-    Foreign,
+    NotAnExport,
     /// The export was written by a newer release.
     #[error(
         "has the export format {0}, but this release reads format 1: use the release that wrote it, or a later one"
     )]
-    Newer(u32),
+    UnsupportedVersion(u32),
     /// A line was altered.
     #[error("is damaged in line {0}: use another copy")]
     Damaged(u64),
@@ -158,11 +161,11 @@ pub enum ExportError {
 
 /// Reads an export line by line. An incomplete last line is ignored, because a crash may have
 /// interrupted the write.
-pub struct ExportLines<R> {
-    from: R,
-    line: u64,
+pub struct ExportReader<R> {
+    source: R,
+    line_number: u64,
     /// Total size of the complete lines read so far.
-    pub(crate) bytes: u64,
+    pub(crate) bytes_read: u64,
     pub(crate) hash: AuditHash,
     /// The export contains everything after this position.
     pub start: Position,
@@ -172,36 +175,36 @@ pub struct ExportLines<R> {
     pub until: Option<Timestamp>,
 }
 
-impl<R: BufRead> ExportLines<R> {
+impl<R: BufRead> ExportReader<R> {
     /// Creates a reader and parses the header line.
-    pub fn begin(from: R) -> Result<Self, ExportError> {
+    pub fn new(source: R) -> Result<Self, ExportError> {
         let start = Position {
             cluster: curfew_model::domain::ClusterId(0),
             index: 0,
         };
-        let mut lines = Self {
-            from,
-            line: 0,
-            bytes: 0,
+        let mut reader = Self {
+            source,
+            line_number: 0,
+            bytes_read: 0,
             hash: AuditHash::default(),
             start,
             position: start,
             until: None,
         };
-        let (head, is_linked): (ExportHead, bool) = match lines.object() {
-            Ok(Some(read)) => read,
+        let (header, is_hash_valid): (ExportHeader, bool) = match reader.read_object() {
+            Ok(Some(parsed)) => parsed,
             Err(ExportError::Io(error)) => return Err(error.into()),
-            _ => return Err(ExportError::Foreign),
+            _ => return Err(ExportError::NotAnExport),
         };
-        if head.curfew_revocations != VERSION {
-            return Err(ExportError::Newer(head.curfew_revocations));
+        if header.curfew_revocations != FORMAT_VERSION {
+            return Err(ExportError::UnsupportedVersion(header.curfew_revocations));
         }
-        let AsText(after) = head.after;
-        if !is_linked || head.cluster.0 != after.cluster {
+        let AsText(after) = header.after;
+        if !is_hash_valid || header.cluster.0 != after.cluster {
             return Err(ExportError::Damaged(1));
         }
-        (lines.start, lines.position) = (after, after);
-        Ok(lines)
+        (reader.start, reader.position) = (after, after);
+        Ok(reader)
     }
 
     /// Reads the next part, or returns `None` at the end of the export.
@@ -209,16 +212,16 @@ impl<R: BufRead> ExportLines<R> {
     /// # Errors
     /// Fails if a line is missing or was altered.
     pub fn next_part(&mut self) -> Result<Option<ExportPart>, ExportError> {
-        let Some((part, is_linked)) = self.object::<ExportPart>()? else {
+        let Some((part, is_hash_valid)) = self.read_object::<ExportPart>()? else {
             return Ok(None);
         };
         let (AsText(after), AsText(position), AsText(until)) =
             (part.after, part.position, part.until);
         if after != self.position {
-            return Err(ExportError::Gap(self.line));
+            return Err(ExportError::Gap(self.line_number));
         }
-        if !is_linked || position.cluster != after.cluster || position.index < after.index {
-            return Err(ExportError::Damaged(self.line));
+        if !is_hash_valid || position.cluster != after.cluster || position.index < after.index {
+            return Err(ExportError::Damaged(self.line_number));
         }
         (self.position, self.until) = (position, Some(until));
         Ok(Some(part))
@@ -226,32 +229,38 @@ impl<R: BufRead> ExportLines<R> {
 
     /// Parses the next line and returns its value and whether its hash is valid. Returns `None` at
     /// the end of the input or at an incomplete last line.
-    fn object<T: DeserializeOwned>(&mut self) -> Result<Option<(T, bool)>, ExportError> {
+    fn read_object<T: DeserializeOwned>(&mut self) -> Result<Option<(T, bool)>, ExportError> {
         let mut bytes = Vec::new();
-        io::Read::take(&mut self.from, LINE_MAX_BYTES).read_until(b'\n', &mut bytes)?;
+        io::Read::take(&mut self.source, LINE_MAX_BYTES).read_until(b'\n', &mut bytes)?;
         if bytes.last() != Some(&b'\n') && bytes.len() as u64 != LINE_MAX_BYTES {
             return Ok(None);
         }
-        self.line += 1;
-        let damaged = || ExportError::Damaged(self.line);
+        self.line_number += 1;
+        let damaged = || ExportError::Damaged(self.line_number);
         let line = std::str::from_utf8(&bytes).map_err(|_| damaged())?;
-        let (text, hash) = line.rsplit_once(HASH_MEMBER).ok_or_else(damaged)?;
+        let (text, hash) = line.rsplit_once(HASH_FIELD_PREFIX).ok_or_else(damaged)?;
         let value = serde_json::from_str(line).map_err(|_| damaged())?;
-        let right = hash_of_line(self.hash, text);
-        self.hash = right;
-        self.bytes += bytes.len() as u64;
-        Ok(Some((value, hash.trim_end() == format!("{right}\"}}"))))
+        let expected_hash = hash_line(self.hash, text);
+        self.hash = expected_hash;
+        self.bytes_read += bytes.len() as u64;
+        Ok(Some((
+            value,
+            hash.trim_end() == format!("{expected_hash}\"}}"),
+        )))
     }
 }
 
-fn hash_of_line(before: AuditHash, text: &str) -> AuditHash {
-    AuditHash::from_text(&format!("{before}{text}"))
+fn hash_line(previous_hash: AuditHash, text: &str) -> AuditHash {
+    AuditHash::from_text(&format!("{previous_hash}{text}"))
 }
 
 /// Serializes `object` as a line chained to `previous_hash`. Returns the line and its hash.
-pub(crate) fn line_of(before: AuditHash, object: &impl serde::Serialize) -> (String, AuditHash) {
+pub(crate) fn encode_line(
+    previous_hash: AuditHash,
+    object: &impl serde::Serialize,
+) -> (String, AuditHash) {
     let json = serde_json::to_string(object).expect("strings and numbers always serialize");
-    let text = json.strip_suffix('}').expect("it is an object");
-    let hash = hash_of_line(before, text);
-    (format!("{text}{HASH_MEMBER}{hash}\"}}\n"), hash)
+    let text = json.strip_suffix('}').expect("the value is a JSON object");
+    let hash = hash_line(previous_hash, text);
+    (format!("{text}{HASH_FIELD_PREFIX}{hash}\"}}\n"), hash)
 }

@@ -1,6 +1,6 @@
 use super::*;
-use curfew_model::as_text::AsText;
 use curfew_model::domain::{ClusterId, Position, Timestamp};
+use curfew_model::serde_string::AsText;
 use proptest::prelude::*;
 use std::fs;
 
@@ -31,7 +31,7 @@ fn part(after: u64, to: u64) -> ExportPart {
 }
 
 /// Returns the lines of an export that covers log indexes 10 to 40.
-fn exported() -> Vec<String> {
+fn sample_export() -> Vec<String> {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("export");
     let mut file = ExportFile::create(&path, position(10)).unwrap();
@@ -48,42 +48,45 @@ fn exported() -> Vec<String> {
 /// Reads all lines, and returns the index at which the export ends.
 fn read(lines: &[String]) -> Result<u64, ExportError> {
     let text = lines.concat();
-    let mut lines = ExportLines::begin(text.as_bytes())?;
-    while lines.next_part()?.is_some() {}
-    Ok(lines.position.index)
+    let mut reader = ExportReader::new(text.as_bytes())?;
+    while reader.next_part()?.is_some() {}
+    Ok(reader.position.index)
 }
 
 #[test]
-fn missing_and_moved_lines_are_found() {
-    let lines = exported();
+fn detects_missing_and_reordered_lines() {
+    let lines = sample_export();
     assert_eq!(read(&lines).unwrap(), 40);
     assert!(matches!(
         read(&[&lines[..2], &lines[3..]].concat()),
         Err(ExportError::Gap(3))
     ));
-    let [head, one, two, three] = &lines[..] else {
+    let [header, first, second, third] = &lines[..] else {
         panic!("{lines:?}")
     };
-    let moved = [head, two, one, three].map(String::clone);
-    assert!(matches!(read(&moved), Err(ExportError::Gap(2))));
-    assert!(matches!(read(&lines[1..]), Err(ExportError::Foreign)));
+    let reordered = [header, second, first, third].map(String::clone);
+    assert!(matches!(read(&reordered), Err(ExportError::Gap(2))));
+    assert!(matches!(read(&lines[1..]), Err(ExportError::NotAnExport)));
     let newer = lines[0].replace("\"curfew_revocations\":1", "\"curfew_revocations\":2");
-    assert!(matches!(read(&[newer]), Err(ExportError::Newer(2))));
+    assert!(matches!(
+        read(&[newer]),
+        Err(ExportError::UnsupportedVersion(2))
+    ));
 }
 
 #[test]
-fn interrupted_export_is_continued() {
+fn interrupted_export_can_be_resumed() {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("export");
     assert!(ExportFile::open(&path).unwrap().is_none());
-    let lines = exported();
+    let lines = sample_export();
     fs::write(&path, lines[..3].concat() + &lines[3][..30]).unwrap();
     let mut file = ExportFile::open(&path).unwrap().unwrap();
     assert_eq!(file.position, position(30));
     assert!(
         ExportFile::open(&path).is_err_and(|error| error.to_string().contains("another process"))
     );
-    assert!(!file.is_news(&ExportPart {
+    assert!(!file.has_changes(&ExportPart {
         revocations: Vec::new(),
         ..part(30, 40)
     }));
@@ -93,16 +96,16 @@ fn interrupted_export_is_continued() {
 
 proptest! {
     #[test]
-    fn altered_character_is_found(line in 0_usize..4, at: prop::sample::Index, letter in "[a-z0-9]") {
-        let mut lines = exported();
-        let at = at.index(lines[line].len() - 1);
-        prop_assume!(lines[line][at..=at] != letter);
-        lines[line].replace_range(at..=at, &letter);
+    fn detects_altered_character(line in 0_usize..4, offset: prop::sample::Index, replacement in "[a-z0-9]") {
+        let mut lines = sample_export();
+        let offset = offset.index(lines[line].len() - 1);
+        prop_assume!(lines[line][offset..=offset] != replacement);
+        lines[line].replace_range(offset..=offset, &replacement);
         prop_assert!(read(&lines).is_err(), "{}", lines[line]);
     }
 
     #[test]
-    fn no_text_makes_reading_panic(lines in prop::collection::vec(".*", 0..5)) {
+    fn arbitrary_input_is_rejected_without_panic(lines in prop::collection::vec(".*", 0..5)) {
         let lines: Vec<String> = lines.into_iter().map(|line| line + "\n").collect();
         prop_assert!(read(&lines).is_err());
     }

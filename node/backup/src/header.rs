@@ -13,9 +13,9 @@ const MAGIC: &[u8; 8] = b"CURFBKUP";
 const VERSION: u16 = 1;
 /// Combined size of the magic number, version, and JSON length.
 const PREFIX_BYTES: usize = 14;
-const OBJECT_BYTES_MAX: usize = 4 << 10;
+const JSON_MAX_BYTES: usize = 4 << 10;
 /// Limits the PBKDF2 rounds, so that a tampered header cannot make key derivation take hours.
-const ROUNDS_MAX: u32 = 10_000_000;
+const PBKDF2_ROUNDS_MAX: u32 = 10_000_000;
 
 /// Backup metadata that can be read without the key.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -30,19 +30,19 @@ pub struct BackupHeader {
     pub at: Timestamp,
     /// An opaque string that identifies the CA, cluster secret, and format level in use at backup
     /// time. Only scheduled backups set it.
-    pub made_with: Option<String>,
+    pub config_fingerprint: Option<String>,
     /// The Curfew release that created the backup.
     pub release: String,
     /// The uncompressed size of the snapshot.
     pub content_bytes: u64,
-    pub protection: Protection,
+    pub key_source: BackupKeySource,
     /// Random bytes that give each backup a unique key.
     pub salt: [u8; 32],
 }
 
 /// The secret from which a backup's encryption key is derived.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Protection {
+pub enum BackupKeySource {
     /// The cluster secret with this ID.
     ClusterSecret([u8; 8]),
     Passphrase {
@@ -53,7 +53,7 @@ pub enum Protection {
 
 /// The serialized form of the header. Exactly one of `secret_id` and `passphrase_rounds` is set.
 #[derive(Serialize, Deserialize)]
-struct Object {
+struct RawHeader {
     cluster: String,
     index: LogIndex,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -85,33 +85,33 @@ impl BackupHeader {
     /// Panics if the JSON header exceeds 4 KiB.
     #[must_use]
     pub fn encode(&self) -> Vec<u8> {
-        let (secret_id, passphrase_rounds) = match self.protection {
-            Protection::ClusterSecret(id) => (Some(hex(&id)), None),
-            Protection::Passphrase { rounds } => (None, Some(rounds)),
+        let (secret_id, passphrase_rounds) = match self.key_source {
+            BackupKeySource::ClusterSecret(id) => (Some(hex(&id)), None),
+            BackupKeySource::Passphrase { rounds } => (None, Some(rounds)),
         };
-        let object = Object {
+        let raw = RawHeader {
             cluster: self.cluster.to_string(),
             index: self.index,
             after: self.after,
             at_ms: self.at.0,
-            made_with: self.made_with.clone(),
+            made_with: self.config_fingerprint.clone(),
             release: self.release.clone(),
             content_bytes: self.content_bytes,
             secret_id,
             passphrase_rounds,
             salt: URL_SAFE_NO_PAD.encode(self.salt),
         };
-        let object = serde_json::to_vec(&object).expect("strings and numbers always serialize");
+        let json = serde_json::to_vec(&raw).expect("strings and numbers always serialize");
         assert!(
-            object.len() <= OBJECT_BYTES_MAX,
+            json.len() <= JSON_MAX_BYTES,
             "the header of a backup is too long"
         );
-        let length = u32::try_from(object.len()).expect("it has at most 4 KiB");
+        let length = u32::try_from(json.len()).expect("the header is at most 4 KiB");
         [
             &MAGIC[..],
             &VERSION.to_be_bytes(),
             &length.to_be_bytes(),
-            &object,
+            &json,
         ]
         .concat()
     }
@@ -122,37 +122,37 @@ impl BackupHeader {
     }
 
     /// Reads the header and returns it along with its raw bytes.
-    pub(crate) fn read(from: &mut impl Read) -> Result<(Self, Vec<u8>), BackupError> {
+    pub(crate) fn read(reader: &mut impl Read) -> Result<(Self, Vec<u8>), BackupError> {
         let mut bytes = Vec::with_capacity(PREFIX_BYTES);
-        from.take(PREFIX_BYTES as u64).read_to_end(&mut bytes)?;
-        let Some((version, length)) = prefix(&bytes) else {
-            let is_start =
+        reader.take(PREFIX_BYTES as u64).read_to_end(&mut bytes)?;
+        let Some((version, length)) = parse_prefix(&bytes) else {
+            let matches_magic =
                 !bytes.is_empty() && (MAGIC.starts_with(&bytes) || bytes.starts_with(MAGIC));
-            return Err(if is_start {
-                BackupError::Cut
+            return Err(if matches_magic {
+                BackupError::Truncated
             } else {
-                BackupError::Foreign
+                BackupError::NotABackup
             });
         };
         if version != VERSION {
-            return Err(BackupError::Newer(version));
+            return Err(BackupError::UnsupportedVersion(version));
         }
         let length = usize::try_from(length)
             .ok()
-            .filter(|length| *length <= OBJECT_BYTES_MAX)
+            .filter(|length| *length <= JSON_MAX_BYTES)
             .ok_or(BackupError::Damaged)?;
         bytes.resize(PREFIX_BYTES + length, 0);
-        from.read_exact(&mut bytes[PREFIX_BYTES..])?;
+        reader.read_exact(&mut bytes[PREFIX_BYTES..])?;
         let header = serde_json::from_slice(&bytes[PREFIX_BYTES..])
             .ok()
-            .and_then(Object::read)
+            .and_then(RawHeader::into_header)
             .ok_or(BackupError::Damaged)?;
         Ok((header, bytes))
     }
 }
 
 /// Parses the format version and the JSON length.
-fn prefix(bytes: &[u8]) -> Option<(u16, u32)> {
+fn parse_prefix(bytes: &[u8]) -> Option<(u16, u32)> {
     let (version, length) = bytes.strip_prefix(MAGIC)?.split_first_chunk()?;
     Some((
         u16::from_be_bytes(*version),
@@ -160,12 +160,12 @@ fn prefix(bytes: &[u8]) -> Option<(u16, u32)> {
     ))
 }
 
-impl Object {
-    fn read(self) -> Option<BackupHeader> {
-        let protection = match (self.secret_id, self.passphrase_rounds) {
-            (Some(id), None) => Protection::ClusterSecret(unhex(&id)?),
-            (None, Some(rounds)) if (1..=ROUNDS_MAX).contains(&rounds) => {
-                Protection::Passphrase { rounds }
+impl RawHeader {
+    fn into_header(self) -> Option<BackupHeader> {
+        let key_source = match (self.secret_id, self.passphrase_rounds) {
+            (Some(id), None) => BackupKeySource::ClusterSecret(parse_secret_id(&id)?),
+            (None, Some(rounds)) if (1..=PBKDF2_ROUNDS_MAX).contains(&rounds) => {
+                BackupKeySource::Passphrase { rounds }
             }
             _ => return None,
         };
@@ -174,17 +174,17 @@ impl Object {
             index: self.index,
             after: self.after,
             at: Timestamp(self.at_ms),
-            made_with: self.made_with,
+            config_fingerprint: self.made_with,
             release: self.release,
             content_bytes: self.content_bytes,
-            protection,
+            key_source,
             salt: decode_exact(&self.salt)?,
         })
     }
 }
 
 /// Parses a secret ID encoded by [`hex`].
-fn unhex(text: &str) -> Option<[u8; 8]> {
+fn parse_secret_id(text: &str) -> Option<[u8; 8]> {
     let id = u64::from_str_radix(text, 16).ok()?.to_be_bytes();
     (hex(&id) == text).then_some(id)
 }

@@ -1,25 +1,27 @@
 //! Key derivation and chunk encryption for backups.
 
-use super::{BackupError, BackupHeader, Protection};
+use super::{BackupError, BackupHeader, BackupKeySource};
 use aws_lc_rs::aead::{AES_256_GCM, Aad, LessSafeKey, Nonce, UnboundKey};
 use aws_lc_rs::pbkdf2;
 use curfew_crypto::secret::{SecretRing, hex};
 use std::num::NonZeroU32;
 
 pub const PASSPHRASE_MIN_CHARS: usize = 12;
-const ROUNDS: u32 = 600_000;
+const PBKDF2_ROUNDS: u32 = 600_000;
 
-impl Protection {
+impl BackupKeySource {
     /// Selects this node's first cluster secret.
     #[must_use]
-    pub fn by_secret(ring: &SecretRing) -> Self {
+    pub fn first_secret(ring: &SecretRing) -> Self {
         Self::ClusterSecret(ring.first_id())
     }
 
     /// Selects a passphrase, with the default number of PBKDF2 rounds.
     #[must_use]
-    pub fn by_passphrase() -> Self {
-        Self::Passphrase { rounds: ROUNDS }
+    pub fn passphrase() -> Self {
+        Self::Passphrase {
+            rounds: PBKDF2_ROUNDS,
+        }
     }
 }
 
@@ -35,14 +37,14 @@ impl BackupKey {
         ring: Option<&SecretRing>,
         passphrase: Option<&str>,
     ) -> Result<Self, BackupError> {
-        let key = match header.protection {
-            Protection::ClusterSecret(id) => {
-                let found = ring.map(|ring| ring.backup_key(&id, &header.salt));
-                found
+        let key = match header.key_source {
+            BackupKeySource::ClusterSecret(id) => {
+                let derived_key = ring.map(|ring| ring.backup_key(&id, &header.salt));
+                derived_key
                     .and_then(Result::ok)
                     .ok_or_else(|| BackupError::UnknownSecret(hex(&id)))?
             }
-            Protection::Passphrase { rounds } => {
+            BackupKeySource::Passphrase { rounds } => {
                 let passphrase = passphrase.ok_or(BackupError::NeedsPassphrase)?;
                 let mut key = [0; 32];
                 let rounds = NonZeroU32::new(rounds).ok_or(BackupError::Damaged)?;
@@ -57,43 +59,48 @@ impl BackupKey {
             }
         };
         Ok(Self(LessSafeKey::new(
-            UnboundKey::new(&AES_256_GCM, &key).expect("a key of AES-256 has 32 bytes"),
+            UnboundKey::new(&AES_256_GCM, &key).expect("an AES-256 key is 32 bytes"),
         )))
     }
 
     /// Encrypts a chunk in place and appends the authentication tag.
-    pub(crate) fn seal(&self, place: ChunkPlace, head: &[u8], chunk: &mut Vec<u8>) {
+    pub(crate) fn encrypt(
+        &self,
+        position: ChunkPosition,
+        header_bytes: &[u8],
+        chunk: &mut Vec<u8>,
+    ) {
         self.0
-            .seal_in_place_append_tag(place.nonce(), Aad::from(head), chunk)
-            .expect("a chunk is shorter than the limit of AES-GCM");
+            .seal_in_place_append_tag(position.nonce(), Aad::from(header_bytes), chunk)
+            .expect("a chunk is within the AES-GCM size limit");
     }
 
     /// Decrypts a chunk in place. Returns `None` if it was modified or belongs to a different
     /// position or backup.
-    pub(crate) fn open<'a>(
+    pub(crate) fn decrypt<'a>(
         &self,
-        place: ChunkPlace,
-        head: &[u8],
+        position: ChunkPosition,
+        header_bytes: &[u8],
         chunk: &'a mut [u8],
     ) -> Option<&'a [u8]> {
         self.0
-            .open_in_place(place.nonce(), Aad::from(head), chunk)
+            .open_in_place(position.nonce(), Aad::from(header_bytes), chunk)
             .ok()
-            .map(|opened| &*opened)
+            .map(|plaintext| &*plaintext)
     }
 }
 
 /// A chunk's position in the backup, which determines its nonce.
 #[derive(Clone, Copy)]
-pub(crate) struct ChunkPlace {
-    pub(crate) number: u64,
+pub(crate) struct ChunkPosition {
+    pub(crate) index: u64,
     pub(crate) is_last: bool,
 }
 
-impl ChunkPlace {
+impl ChunkPosition {
     fn nonce(self) -> Nonce {
         let mut nonce = [0; 12];
-        nonce[..8].copy_from_slice(&self.number.to_be_bytes());
+        nonce[..8].copy_from_slice(&self.index.to_be_bytes());
         nonce[11] = u8::from(self.is_last);
         Nonce::assume_unique_for_key(nonce)
     }

@@ -20,8 +20,8 @@ mod export;
 mod export_file;
 mod header;
 mod key;
-mod part;
 mod read;
+mod revocation_log;
 mod write;
 
 #[cfg(test)]
@@ -33,16 +33,16 @@ pub use error::BackupError;
 pub use export::{
     ChangedSession, EarlyEnd, ExistingApiKey, ExportPart, ExportedPolicy, ExportedRevocation,
 };
-pub use export_file::{ExportError, ExportFile, ExportLines};
-pub use header::{BackupHeader, Protection};
+pub use export_file::{ExportError, ExportFile, ExportReader};
+pub use header::{BackupHeader, BackupKeySource};
 pub use key::{BackupKey, PASSPHRASE_MIN_CHARS};
-pub use part::EndedStep;
-pub use read::{Backup, Content, copy};
-pub use write::{NewBackupFile, write};
+pub use read::{Backup, BackupReader, copy};
+pub use revocation_log::RevocationLogRecord;
+pub use write::{PendingBackupFile, write};
 
 /// The uncompressed size of a chunk.
 const CHUNK_BYTES: usize = if cfg!(test) { 1 << 10 } else { 1 << 20 };
 /// Maximum size of an encrypted chunk. DEFLATE can expand its input by a few bytes per 64 KiB.
-const SEALED_BYTES_MAX: usize = CHUNK_BYTES + (16 << 10);
+const ENCRYPTED_CHUNK_MAX_BYTES: usize = CHUNK_BYTES + (16 << 10);
 /// The length of a SHA-256 hash.
 const HASH_BYTES: usize = 32;

@@ -1,9 +1,10 @@
 //! Reads a backup. Its chunks can be checked for integrity without a key, and then decrypted to get
 //! the snapshot.
 
-use super::key::ChunkPlace;
+use super::key::ChunkPosition;
 use super::{
-    BackupError, BackupHeader, BackupKey, CHUNK_BYTES, HASH_BYTES, Protection, SEALED_BYTES_MAX,
+    BackupError, BackupHeader, BackupKey, BackupKeySource, CHUNK_BYTES, ENCRYPTED_CHUNK_MAX_BYTES,
+    HASH_BYTES,
 };
 use aws_lc_rs::constant_time::verify_slices_are_equal;
 use aws_lc_rs::digest::{Context, SHA256};
@@ -14,35 +15,39 @@ use std::io::{self, BufReader, Read, Seek as _, Write};
 use std::path::Path;
 
 /// Opens a reader positioned at the start of the backup.
-type OpenBackup = Box<dyn FnMut() -> io::Result<Box<dyn Read + Send>>>;
+type ReaderFactory = Box<dyn FnMut() -> io::Result<Box<dyn Read + Send>>>;
 
 /// A backup whose checksum has been verified.
 pub struct Backup {
-    source: OpenBackup,
+    source: ReaderFactory,
     header: BackupHeader,
 }
 
 impl Backup {
     /// Opens a backup file and verifies its checksum, which requires no key. `on_progress` receives
     /// the number of chunks read so far and the total.
-    pub fn open(path: &Path, each: impl FnMut(u64, u64)) -> Result<Self, BackupError> {
+    pub fn open(path: &Path, on_progress: impl FnMut(u64, u64)) -> Result<Self, BackupError> {
         let mut file = File::open(path).map_err(BackupError::Io)?;
-        let begin = move || {
+        let open_reader = move || {
             file.rewind()?;
             Ok(Box::new(BufReader::new(file.try_clone()?)) as Box<dyn Read + Send>)
         };
-        Self::from_source(begin, each)
+        Self::from_source(open_reader, on_progress)
     }
 
     /// Like [`Backup::open`], for a backup that is not a local file. `open_reader` is called a
     /// second time to read the content.
     pub fn from_source(
-        mut begin: impl FnMut() -> io::Result<Box<dyn Read + Send>> + 'static,
-        each: impl FnMut(u64, u64),
+        mut open_reader: impl FnMut() -> io::Result<Box<dyn Read + Send>> + 'static,
+        on_progress: impl FnMut(u64, u64),
     ) -> Result<Self, BackupError> {
-        let header = copy(begin().map_err(BackupError::Io)?, io::sink(), each)?;
+        let header = copy(
+            open_reader().map_err(BackupError::Io)?,
+            io::sink(),
+            on_progress,
+        )?;
         Ok(Self {
-            source: Box::new(begin),
+            source: Box::new(open_reader),
             header,
         })
     }
@@ -56,9 +61,12 @@ impl Backup {
     ///
     /// # Errors
     /// Fails if the key is wrong or the file has changed since it was opened.
-    pub fn content(mut self, key: BackupKey) -> Result<Content<Box<dyn Read + Send>>, BackupError> {
-        Content::begin(
-            EncryptedChunks::begin((self.source)().map_err(BackupError::Io)?)?,
+    pub fn into_reader(
+        mut self,
+        key: BackupKey,
+    ) -> Result<BackupReader<Box<dyn Read + Send>>, BackupError> {
+        BackupReader::new(
+            ChunkReader::new((self.source)().map_err(BackupError::Io)?)?,
             key,
         )
     }
@@ -66,25 +74,25 @@ impl Backup {
 
 /// Decrypts and decompresses a backup as it is read. It reports EOF only after the entire backup
 /// has been authenticated.
-pub struct Content<R> {
-    chunks: EncryptedChunks<R>,
+pub struct BackupReader<R> {
+    chunks: ChunkReader<R>,
     key: BackupKey,
     /// The next encrypted chunk. The reader stays one chunk ahead, because a chunk's nonce depends
     /// on whether it is the last.
-    next: Option<Vec<u8>>,
-    number: u64,
-    opened: io::Cursor<Vec<u8>>,
+    next_chunk: Option<Vec<u8>>,
+    chunk_index: u64,
+    plaintext: io::Cursor<Vec<u8>>,
 }
 
-impl<R: Read> Content<R> {
+impl<R: Read> BackupReader<R> {
     /// Opens a backup encrypted with a cluster secret, without verifying its checksum first.
     ///
     /// # Errors
     /// Fails if the header or the first chunk cannot be read or decrypted.
-    pub fn decrypt(from: R, ring: Option<&SecretRing>) -> Result<Self, BackupError> {
-        let chunks = EncryptedChunks::begin(from)?;
+    pub fn decrypt(reader: R, ring: Option<&SecretRing>) -> Result<Self, BackupError> {
+        let chunks = ChunkReader::new(reader)?;
         let key = BackupKey::derive(&chunks.header, ring, None)?;
-        Self::begin(chunks, key)
+        Self::new(chunks, key)
     }
 
     /// Returns the authenticated header.
@@ -92,119 +100,116 @@ impl<R: Read> Content<R> {
         &self.chunks.header
     }
 
-    pub(crate) fn begin(
-        mut chunks: EncryptedChunks<R>,
-        key: BackupKey,
-    ) -> Result<Self, BackupError> {
-        let next = Some(chunks.next()?.ok_or(BackupError::Damaged)?);
-        let mut content = Self {
+    pub(crate) fn new(mut chunks: ChunkReader<R>, key: BackupKey) -> Result<Self, BackupError> {
+        let next_chunk = Some(chunks.next_chunk()?.ok_or(BackupError::Damaged)?);
+        let mut reader = Self {
             chunks,
             key,
-            next,
-            number: 0,
-            opened: io::Cursor::default(),
+            next_chunk,
+            chunk_index: 0,
+            plaintext: io::Cursor::default(),
         };
         // Decrypt the first chunk now, so that a wrong passphrase is reported as a distinct error.
-        match content.open_next() {
+        match reader.decrypt_next_chunk() {
             Err(BackupError::Damaged)
                 if matches!(
-                    content.chunks.header.protection,
-                    Protection::Passphrase { .. }
+                    reader.chunks.header.key_source,
+                    BackupKeySource::Passphrase { .. }
                 ) =>
             {
                 Err(BackupError::WrongPassphrase)
             }
-            opened => opened.map(|()| content),
+            result => result.map(|()| reader),
         }
     }
 
-    fn open_next(&mut self) -> Result<(), BackupError> {
-        let Some(mut chunk) = self.next.take() else {
+    fn decrypt_next_chunk(&mut self) -> Result<(), BackupError> {
+        let Some(mut chunk) = self.next_chunk.take() else {
             return Ok(());
         };
-        self.next = self.chunks.next()?;
-        let place = ChunkPlace {
-            number: self.number,
-            is_last: self.next.is_none(),
+        self.next_chunk = self.chunks.next_chunk()?;
+        let position = ChunkPosition {
+            index: self.chunk_index,
+            is_last: self.next_chunk.is_none(),
         };
         let compressed = self
             .key
-            .open(place, &self.chunks.head, &mut chunk)
+            .decrypt(position, &self.chunks.header_bytes, &mut chunk)
             .ok_or(BackupError::Damaged)?;
         let content = decompress_to_vec_with_limit(compressed, CHUNK_BYTES)
             .map_err(|_| BackupError::Damaged)?;
-        self.opened = io::Cursor::new(content);
-        self.number += 1;
+        self.plaintext = io::Cursor::new(content);
+        self.chunk_index += 1;
         Ok(())
     }
 }
 
-impl<R: Read> Read for Content<R> {
+impl<R: Read> Read for BackupReader<R> {
     fn read(&mut self, buf: &mut [u8]) -> io::Result<usize> {
         loop {
-            let read = self.opened.read(buf)?;
-            if read > 0 || buf.is_empty() || self.next.is_none() {
-                return Ok(read);
+            let len = self.plaintext.read(buf)?;
+            if len > 0 || buf.is_empty() || self.next_chunk.is_none() {
+                return Ok(len);
             }
-            self.open_next().map_err(as_io)?;
+            self.decrypt_next_chunk().map_err(into_io_error)?;
         }
     }
 }
 
 /// Reads a backup's chunks without decrypting them.
-pub(crate) struct EncryptedChunks<R> {
-    from: R,
+pub(crate) struct ChunkReader<R> {
+    reader: R,
     pub(crate) header: BackupHeader,
-    pub(crate) head: Vec<u8>,
+    pub(crate) header_bytes: Vec<u8>,
     hash: Context,
 }
 
-impl<R: Read> EncryptedChunks<R> {
-    pub(crate) fn begin(mut from: R) -> Result<Self, BackupError> {
-        let (header, head) = BackupHeader::read(&mut from)?;
+impl<R: Read> ChunkReader<R> {
+    pub(crate) fn new(mut reader: R) -> Result<Self, BackupError> {
+        let (header, header_bytes) = BackupHeader::read(&mut reader)?;
         let mut hash = Context::new(&SHA256);
-        hash.update(&head);
+        hash.update(&header_bytes);
         Ok(Self {
-            from,
+            reader,
             header,
-            head,
+            header_bytes,
             hash,
         })
     }
 
     /// Reads the next chunk. After the last one, verifies the checksum and returns `None`. Trailing
     /// data is an error.
-    pub(crate) fn next(&mut self) -> Result<Option<Vec<u8>>, BackupError> {
-        let length = self.take::<4>()?;
+    pub(crate) fn next_chunk(&mut self) -> Result<Option<Vec<u8>>, BackupError> {
+        let length = self.read_array::<4>()?;
         self.hash.update(&length);
         let length = usize::try_from(u32::from_be_bytes(length))
             .ok()
-            .filter(|length| *length <= SEALED_BYTES_MAX)
+            .filter(|length| *length <= ENCRYPTED_CHUNK_MAX_BYTES)
             .ok_or(BackupError::Damaged)?;
         if length == 0 {
-            return self.end().map(|()| None);
+            return self.verify_trailer().map(|()| None);
         }
         let mut chunk = vec![0; length];
-        self.from.read_exact(&mut chunk)?;
+        self.reader.read_exact(&mut chunk)?;
         self.hash.update(&chunk);
         Ok(Some(chunk))
     }
 
-    fn end(&mut self) -> Result<(), BackupError> {
-        let reported = self.take::<HASH_BYTES>()?;
-        let is_right =
-            verify_slices_are_equal(&reported, self.hash.clone().finish().as_ref()).is_ok();
-        let is_over = self.from.read(&mut [0])? == 0;
-        if is_right && is_over {
+    fn verify_trailer(&mut self) -> Result<(), BackupError> {
+        let checksum = self.read_array::<HASH_BYTES>()?;
+        let is_valid =
+            verify_slices_are_equal(&checksum, self.hash.clone().finish().as_ref()).is_ok();
+        let is_eof = self.reader.read(&mut [0])? == 0;
+        if is_valid && is_eof {
             Ok(())
         } else {
             Err(BackupError::Damaged)
         }
     }
 
-    fn take<const N: usize>(&mut self) -> Result<[u8; N], BackupError> {
+    fn read_array<const N: usize>(&mut self) -> Result<[u8; N], BackupError> {
         let mut bytes = [0; N];
-        self.from.read_exact(&mut bytes)?;
+        self.reader.read_exact(&mut bytes)?;
         Ok(bytes)
     }
 }
@@ -216,33 +221,35 @@ impl<R: Read> EncryptedChunks<R> {
 /// Fails if the backup is corrupt or the copy cannot be written. The caller must then delete the
 /// partial copy.
 pub fn copy(
-    from: impl Read,
-    mut to: impl Write,
-    mut each: impl FnMut(u64, u64),
+    reader: impl Read,
+    mut writer: impl Write,
+    mut on_progress: impl FnMut(u64, u64),
 ) -> Result<BackupHeader, BackupError> {
-    let mut chunks = EncryptedChunks::begin(from)?;
-    let all = chunks
+    let mut chunks = ChunkReader::new(reader)?;
+    let total = chunks
         .header
         .content_bytes
         .div_ceil(super::CHUNK_BYTES as u64);
-    let mut put = |bytes: &[u8]| to.write_all(bytes).map_err(BackupError::Write);
-    put(&chunks.head)?;
+    let mut write = |bytes: &[u8]| writer.write_all(bytes).map_err(BackupError::Write);
+    write(&chunks.header_bytes)?;
     let mut count = 0;
-    while let Some(chunk) = chunks.next()? {
-        put(&u32::try_from(chunk.len())
-            .map_err(|_| BackupError::Damaged)?
-            .to_be_bytes())?;
-        put(&chunk)?;
+    while let Some(chunk) = chunks.next_chunk()? {
+        write(
+            &u32::try_from(chunk.len())
+                .map_err(|_| BackupError::Damaged)?
+                .to_be_bytes(),
+        )?;
+        write(&chunk)?;
         count += 1;
-        each(count, all);
+        on_progress(count, total);
     }
-    put(&[0; 4])?;
-    put(chunks.hash.finish().as_ref())?;
-    to.flush().map_err(BackupError::Write)?;
+    write(&[0; 4])?;
+    write(chunks.hash.finish().as_ref())?;
+    writer.flush().map_err(BackupError::Write)?;
     Ok(chunks.header)
 }
 
-pub(crate) fn as_io(error: BackupError) -> io::Error {
+pub(crate) fn into_io_error(error: BackupError) -> io::Error {
     match error {
         BackupError::Io(error) => error,
         other => io::Error::new(io::ErrorKind::InvalidData, other),

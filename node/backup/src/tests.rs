@@ -8,25 +8,25 @@ fn ring(byte: u8) -> SecretRing {
     SecretRing::new(vec![ClusterSecret::from_bytes(&[byte; 32]).unwrap()]).unwrap()
 }
 
-fn header(protection: Protection) -> BackupHeader {
+fn header(key_source: BackupKeySource) -> BackupHeader {
     BackupHeader {
         after: None,
-        made_with: None,
+        config_fingerprint: None,
         cluster: ClusterId(0x7f3a_c210),
         index: 4711,
         at: Timestamp(1_767_261_600_000),
         release: "0.1.0".to_owned(),
         content_bytes: 3 * CHUNK_BYTES as u64,
-        protection,
+        key_source,
         salt: [7; 32],
     }
 }
 
-fn by_secret() -> BackupHeader {
-    header(Protection::by_secret(&ring(1)))
+fn header_with_secret() -> BackupHeader {
+    header(BackupKeySource::first_secret(&ring(1)))
 }
 
-fn written(snapshot: &[u8], header: &BackupHeader) -> Vec<u8> {
+fn write_backup(snapshot: &[u8], header: &BackupHeader) -> Vec<u8> {
     let mut bytes = Vec::new();
     let key = BackupKey::derive(header, Some(&ring(1)), Some("correct horse")).unwrap();
     write(snapshot, header, &key, &mut bytes).unwrap();
@@ -34,7 +34,7 @@ fn written(snapshot: &[u8], header: &BackupHeader) -> Vec<u8> {
 }
 
 /// Reads a backup the way a restore does: verifies the checksum, then decrypts it.
-fn read(bytes: &[u8], passphrase: Option<&str>) -> Result<Vec<u8>, BackupError> {
+fn read_backup(bytes: &[u8], passphrase: Option<&str>) -> Result<Vec<u8>, BackupError> {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("backup");
     std::fs::write(&path, bytes).unwrap();
@@ -42,7 +42,7 @@ fn read(bytes: &[u8], passphrase: Option<&str>) -> Result<Vec<u8>, BackupError> 
     let key = BackupKey::derive(backup.header(), Some(&ring(1)), passphrase)?;
     let mut snapshot = Vec::new();
     backup
-        .content(key)?
+        .into_reader(key)?
         .read_to_end(&mut snapshot)
         .map_err(BackupError::Io)?;
     Ok(snapshot)
@@ -50,16 +50,16 @@ fn read(bytes: &[u8], passphrase: Option<&str>) -> Result<Vec<u8>, BackupError> 
 
 /// Decrypts a backup without verifying its checksum first.
 fn decrypt(bytes: &[u8]) -> Result<Vec<u8>, BackupError> {
-    let chunks = read::EncryptedChunks::begin(bytes)?;
+    let chunks = read::ChunkReader::new(bytes)?;
     let key = BackupKey::derive(&chunks.header, Some(&ring(1)), None)?;
     let mut snapshot = Vec::new();
-    Content::begin(chunks, key)?
+    BackupReader::new(chunks, key)?
         .read_to_end(&mut snapshot)
         .map_err(BackupError::Io)?;
     Ok(snapshot)
 }
 
-fn noise(len: usize) -> Vec<u8> {
+fn incompressible_bytes(len: usize) -> Vec<u8> {
     let mut state = 1_u64;
     let next = || {
         state = state
@@ -72,7 +72,7 @@ fn noise(len: usize) -> Vec<u8> {
 
 #[test]
 fn header_encoding_is_stable() {
-    let bytes = by_secret().encode();
+    let bytes = header_with_secret().encode();
     assert_eq!(hex(&bytes[..14]), "43555246424b55500001000000b4");
     let secret_id = hex(&ring(1).first_id());
     assert_eq!(
@@ -81,14 +81,14 @@ fn header_encoding_is_stable() {
             r#"{{"cluster":"7f3ac210","index":4711,"at_ms":1767261600000,"release":"0.1.0","content_bytes":3072,"secret_id":"{secret_id}","salt":"BwcHBwcHBwcHBwcHBwcHBwcHBwcHBwcHBwcHBwcHBwc"}}"#
         )
     );
-    for header in [by_secret(), header(Protection::by_passphrase())] {
-        let (read, encoded) = BackupHeader::read(&mut &header.encode()[..]).unwrap();
-        assert_eq!((&read, encoded), (&header, header.encode()));
+    for header in [header_with_secret(), header(BackupKeySource::passphrase())] {
+        let (decoded, encoded) = BackupHeader::read(&mut &header.encode()[..]).unwrap();
+        assert_eq!((&decoded, encoded), (&header, header.encode()));
     }
 }
 
 #[test]
-fn snapshot_of_any_length_comes_back() {
+fn snapshots_of_any_length_round_trip() {
     for len in [
         0,
         1,
@@ -97,9 +97,9 @@ fn snapshot_of_any_length_comes_back() {
         CHUNK_BYTES + 1,
         3 * CHUNK_BYTES,
     ] {
-        for snapshot in [noise(len), vec![b'x'; len]] {
+        for snapshot in [incompressible_bytes(len), vec![b'x'; len]] {
             assert_eq!(
-                read(&written(&snapshot, &by_secret()), None).unwrap(),
+                read_backup(&write_backup(&snapshot, &header_with_secret()), None).unwrap(),
                 snapshot,
                 "{len}"
             );
@@ -108,36 +108,39 @@ fn snapshot_of_any_length_comes_back() {
 }
 
 #[test]
-fn every_changed_byte_and_cut_is_refused() {
-    let good = written(&noise(2 * CHUNK_BYTES + 9), &by_secret());
-    for at in 0..good.len() {
-        let mut bad = good.clone();
-        bad[at] ^= 1 << (at % 8);
+fn detects_corruption_and_truncation_at_every_offset() {
+    let intact = write_backup(
+        &incompressible_bytes(2 * CHUNK_BYTES + 9),
+        &header_with_secret(),
+    );
+    for offset in 0..intact.len() {
+        let mut corrupt = intact.clone();
+        corrupt[offset] ^= 1 << (offset % 8);
         assert!(
-            read(&bad, None).is_err(),
-            "the changed byte {at} went unnoticed"
+            read_backup(&corrupt, None).is_err(),
+            "the changed byte {offset} went unnoticed"
         );
-        let is_checksum = at >= good.len() - HASH_BYTES - 4;
+        let is_checksum = offset >= intact.len() - HASH_BYTES - 4;
         assert!(
-            is_checksum || decrypt(&repaired(bad)).is_err(),
-            "the byte {at} can be changed without the key"
+            is_checksum || decrypt(&fix_checksum(corrupt)).is_err(),
+            "the byte {offset} can be changed without the key"
         );
         assert!(
             matches!(
-                read(&good[..at], None),
-                Err(BackupError::Cut | BackupError::Foreign)
+                read_backup(&intact[..offset], None),
+                Err(BackupError::Truncated | BackupError::NotABackup)
             ),
-            "a cut at {at} went unnoticed"
+            "truncation at {offset} went unnoticed"
         );
     }
     assert!(matches!(
-        read(&[&good[..], b"x"].concat(), None),
+        read_backup(&[&intact[..], b"x"].concat(), None),
         Err(BackupError::Damaged)
     ));
 }
 
 /// Recomputes the trailing checksum, as an attacker without the key could.
-fn repaired(mut bytes: Vec<u8>) -> Vec<u8> {
+fn fix_checksum(mut bytes: Vec<u8>) -> Vec<u8> {
     let end = bytes.len() - HASH_BYTES;
     let hash = aws_lc_rs::digest::digest(&aws_lc_rs::digest::SHA256, &bytes[..end]);
     bytes[end..].copy_from_slice(hash.as_ref());
@@ -145,12 +148,12 @@ fn repaired(mut bytes: Vec<u8>) -> Vec<u8> {
 }
 
 #[test]
-fn chunks_cannot_be_moved_or_left_out() {
-    let header = by_secret();
-    let good = written(&noise(3 * CHUNK_BYTES), &header);
+fn rejects_reordered_or_missing_chunks() {
+    let header = header_with_secret();
+    let intact = write_backup(&incompressible_bytes(3 * CHUNK_BYTES), &header);
     let mut chunks = Vec::new();
-    let mut from = read::EncryptedChunks::begin(&good[..]).unwrap();
-    while let Some(chunk) = from.next().unwrap() {
+    let mut reader = read::ChunkReader::new(&intact[..]).unwrap();
+    while let Some(chunk) = reader.next_chunk().unwrap() {
         chunks.push(
             [
                 &u32::try_from(chunk.len()).unwrap().to_be_bytes()[..],
@@ -159,11 +162,14 @@ fn chunks_cannot_be_moved_or_left_out() {
             .concat(),
         );
     }
-    let joined = |order: &[usize]| {
-        let chosen: Vec<u8> = order.iter().flat_map(|at| chunks[*at].clone()).collect();
-        repaired([&header.encode()[..], &chosen, &[0; 4 + HASH_BYTES]].concat())
+    let reassemble = |order: &[usize]| {
+        let body: Vec<u8> = order
+            .iter()
+            .flat_map(|index| chunks[*index].clone())
+            .collect();
+        fix_checksum([&header.encode()[..], &body, &[0; 4 + HASH_BYTES]].concat())
     };
-    assert_eq!(joined(&[0, 1, 2]), good);
+    assert_eq!(reassemble(&[0, 1, 2]), intact);
     for order in [
         &[0, 1][..],
         &[0, 2],
@@ -172,40 +178,46 @@ fn chunks_cannot_be_moved_or_left_out() {
         &[0, 1, 1, 2],
         &[],
     ] {
-        assert!(decrypt(&joined(order)).is_err(), "{order:?}");
+        assert!(decrypt(&reassemble(order)).is_err(), "{order:?}");
     }
 }
 
 #[test]
-fn each_failure_has_its_own_text() {
-    let locked = written(b"snapshot", &header(Protection::by_passphrase()));
-    assert_eq!(read(&locked, Some("correct horse")).unwrap(), b"snapshot");
+fn each_failure_has_distinct_error() {
+    let passphrase_backup = write_backup(b"snapshot", &header(BackupKeySource::passphrase()));
+    assert_eq!(
+        read_backup(&passphrase_backup, Some("correct horse")).unwrap(),
+        b"snapshot"
+    );
     assert!(matches!(
-        read(&locked, Some("battery staple")),
+        read_backup(&passphrase_backup, Some("battery staple")),
         Err(BackupError::WrongPassphrase)
     ));
     assert!(matches!(
-        read(&locked, None),
+        read_backup(&passphrase_backup, None),
         Err(BackupError::NeedsPassphrase)
     ));
-    let secret = written(b"snapshot", &by_secret());
-    let header = by_secret();
-    let unknown = BackupKey::derive(&header, Some(&ring(2)), None)
+    let secret_backup = write_backup(b"snapshot", &header_with_secret());
+    let header = header_with_secret();
+    let message = BackupKey::derive(&header, Some(&ring(2)), None)
         .err()
         .unwrap()
         .to_string();
-    assert!(unknown.contains(&hex(&ring(1).first_id())), "{unknown}");
+    assert!(message.contains(&hex(&ring(1).first_id())), "{message}");
     assert!(matches!(
-        read(b"PK\x03\x04 another kind of file", None),
-        Err(BackupError::Foreign)
+        read_backup(b"PK\x03\x04 another kind of file", None),
+        Err(BackupError::NotABackup)
     ));
-    let mut newer = secret;
+    let mut newer = secret_backup;
     newer[9] = 2;
-    assert!(matches!(read(&newer, None), Err(BackupError::Newer(2))));
+    assert!(matches!(
+        read_backup(&newer, None),
+        Err(BackupError::UnsupportedVersion(2))
+    ));
 }
 
 #[test]
-fn full_disk_ends_a_copy() {
+fn copy_fails_when_disk_is_full() {
     struct DiskFullAfter(usize);
     impl io::Write for DiskFullAfter {
         fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
@@ -219,25 +231,25 @@ fn full_disk_ends_a_copy() {
             Ok(())
         }
     }
-    let good = written(&noise(CHUNK_BYTES), &by_secret());
-    copy(&good[..], DiskFullAfter(good.len()), |_, _| {}).unwrap();
+    let intact = write_backup(&incompressible_bytes(CHUNK_BYTES), &header_with_secret());
+    copy(&intact[..], DiskFullAfter(intact.len()), |_, _| {}).unwrap();
     assert!(matches!(
-        copy(&good[..], DiskFullAfter(good.len() - 1), |_, _| {}),
+        copy(&intact[..], DiskFullAfter(intact.len() - 1), |_, _| {}),
         Err(BackupError::Write(_))
     ));
 }
 
 /// Matches strings that resemble the JSON object in a header.
-const OBJECT: &str = r#"\{("[a-z_]{1,9}":"?[0-9a-z]{0,9}"?,?){0,5}\}"#;
+const HEADER_JSON_PATTERN: &str = r#"\{("[a-z_]{1,9}":"?[0-9a-z]{0,9}"?,?){0,5}\}"#;
 
 proptest! {
     #[test]
-    fn reading_never_panics(tail: Vec<u8>, object in OBJECT) {
+    fn reading_never_panics(tail: Vec<u8>, object in HEADER_JSON_PATTERN) {
         let length = u32::try_from(object.len()).unwrap().to_be_bytes();
-        for head in [&[][..], &b"CURFBKUP"[..], &[&b"CURFBKUP\0\x01"[..], &length, object.as_bytes()].concat(), &by_secret().encode()] {
+        for head in [&[][..], &b"CURFBKUP"[..], &[&b"CURFBKUP\0\x01"[..], &length, object.as_bytes()].concat(), &header_with_secret().encode()] {
             let bytes = [head, &tail].concat();
-            let copied = copy(&bytes[..], io::sink(), |_, _| {});
-            prop_assert!(decrypt(&bytes).is_err() && copied.is_err());
+            let copy_result = copy(&bytes[..], io::sink(), |_, _| {});
+            prop_assert!(decrypt(&bytes).is_err() && copy_result.is_err());
         }
     }
 }

@@ -1,6 +1,6 @@
 //! Writes a backup. The file gets its final name only once it is complete.
 
-use super::key::ChunkPlace;
+use super::key::ChunkPosition;
 use super::{BackupHeader, BackupKey, CHUNK_BYTES};
 use aws_lc_rs::digest::{Context, SHA256};
 use miniz_oxide::deflate::compress_to_vec;
@@ -10,7 +10,7 @@ use std::os::unix::fs::{OpenOptionsExt as _, PermissionsExt as _};
 use std::path::{Path, PathBuf};
 
 /// The fastest DEFLATE level. Session data is mostly random, so higher levels save little space.
-const LEVEL: u8 = 1;
+const COMPRESSION_LEVEL: u8 = 1;
 
 /// Writes `snapshot` as a backup, one chunk at a time. Only a few chunks are held in memory,
 /// regardless of the snapshot's size.
@@ -18,37 +18,37 @@ pub fn write(
     mut snapshot: impl Read,
     header: &BackupHeader,
     key: &BackupKey,
-    mut to: impl Write,
+    mut writer: impl Write,
 ) -> io::Result<()> {
-    let head = header.encode();
+    let header_bytes = header.encode();
     let mut hash = Context::new(&SHA256);
-    let mut put = |bytes: &[u8]| {
+    let mut write_hashed = |bytes: &[u8]| {
         hash.update(bytes);
-        to.write_all(bytes)
+        writer.write_all(bytes)
     };
-    put(&head)?;
-    let mut content = next_of(&mut snapshot)?;
-    for number in 0.. {
-        let next = next_of(&mut snapshot)?;
-        let place = ChunkPlace {
-            number,
+    write_hashed(&header_bytes)?;
+    let mut content = read_chunk(&mut snapshot)?;
+    for index in 0.. {
+        let next = read_chunk(&mut snapshot)?;
+        let position = ChunkPosition {
+            index,
             is_last: next.is_empty(),
         };
-        let mut chunk = compress_to_vec(&content, LEVEL);
-        key.seal(place, &head, &mut chunk);
-        let length = u32::try_from(chunk.len()).expect("a chunk has about 1 MiB");
-        put(&[&length.to_be_bytes()[..], &chunk].concat())?;
-        if place.is_last {
+        let mut chunk = compress_to_vec(&content, COMPRESSION_LEVEL);
+        key.encrypt(position, &header_bytes, &mut chunk);
+        let length = u32::try_from(chunk.len()).expect("a chunk is about 1 MiB");
+        write_hashed(&[&length.to_be_bytes()[..], &chunk].concat())?;
+        if position.is_last {
             break;
         }
         content = next;
     }
-    put(&[0; 4])?;
-    to.write_all(hash.finish().as_ref())?;
-    to.flush()
+    write_hashed(&[0; 4])?;
+    writer.write_all(hash.finish().as_ref())?;
+    writer.flush()
 }
 
-fn next_of(snapshot: &mut impl Read) -> io::Result<Vec<u8>> {
+fn read_chunk(snapshot: &mut impl Read) -> io::Result<Vec<u8>> {
     let mut content = Vec::with_capacity(CHUNK_BYTES);
     snapshot
         .take(CHUNK_BYTES as u64)
@@ -58,29 +58,29 @@ fn next_of(snapshot: &mut impl Read) -> io::Result<Vec<u8>> {
 
 /// A backup that is being written to the temporary file `FILE.part`. The file is readable only by
 /// its owner, and is deleted on drop.
-pub struct NewBackupFile {
+pub struct PendingBackupFile {
     file: File,
-    part: PathBuf,
+    temp_path: PathBuf,
     path: PathBuf,
 }
 
-impl NewBackupFile {
+impl PendingBackupFile {
     /// Creates `FILE.part`, overwriting any file left behind by a killed process.
     ///
     /// # Errors
     /// Returns [`io::ErrorKind::WouldBlock`] if another process is writing the same backup.
     pub fn create(path: &Path) -> io::Result<Self> {
-        Self::create_as(path, path.with_added_extension("part"))
+        Self::create_with_temp_path(path, path.with_added_extension("part"))
     }
 
     /// Like [`Self::create`], but with a custom temporary path.
-    pub fn create_as(path: &Path, part: PathBuf) -> io::Result<Self> {
+    pub fn create_with_temp_path(path: &Path, temp_path: PathBuf) -> io::Result<Self> {
         let file = File::options()
             .write(true)
             .create(true)
             .truncate(false)
             .mode(0o600)
-            .open(&part)?;
+            .open(&temp_path)?;
         file.try_lock().map_err(|error| match error {
             TryLockError::WouldBlock => io::Error::new(
                 io::ErrorKind::WouldBlock,
@@ -88,14 +88,16 @@ impl NewBackupFile {
             ),
             TryLockError::Error(error) => error,
         })?;
-        let new = Self {
+        let pending = Self {
             file,
-            part,
+            temp_path,
             path: path.to_owned(),
         };
-        new.file.set_permissions(Permissions::from_mode(0o600))?;
-        new.file.set_len(0)?;
-        Ok(new)
+        pending
+            .file
+            .set_permissions(Permissions::from_mode(0o600))?;
+        pending.file.set_len(0)?;
+        Ok(pending)
     }
 
     #[must_use]
@@ -106,19 +108,19 @@ impl NewBackupFile {
     /// Syncs the backup and renames it to its final path, replacing any existing file.
     pub fn finish(self) -> io::Result<()> {
         self.file.sync_all()?;
-        fs::rename(&self.part, &self.path)?;
-        let folder = self
+        fs::rename(&self.temp_path, &self.path)?;
+        let dir = self
             .path
             .parent()
-            .filter(|folder| !folder.as_os_str().is_empty())
+            .filter(|dir| !dir.as_os_str().is_empty())
             .unwrap_or(Path::new("."));
-        File::open(folder)?.sync_all()
+        File::open(dir)?.sync_all()
     }
 }
 
-impl Drop for NewBackupFile {
+impl Drop for PendingBackupFile {
     fn drop(&mut self) {
         // Ignore errors, because `finish` may have already renamed the file.
-        let _ = fs::remove_file(&self.part);
+        let _ = fs::remove_file(&self.temp_path);
     }
 }

@@ -9,34 +9,33 @@ use std::fmt;
 use std::sync::Arc;
 use x509_parser::time::ASN1Time;
 
-/// The protocol that TLS clients can negotiate (ALPN).
+/// The only protocol offered through ALPN.
 const HTTP_1: &[u8] = b"http/1.1";
 
-/// Warnings begin this long before a certificate expires, milliseconds: 14 days, like the alert.
-pub const EXPIRES_SOON_MS: u64 = 14 * 86_400_000;
+/// How long before expiry to start warning about a certificate. This matches the 14-day alert
+/// threshold.
+pub const EXPIRY_WARNING_MS: u64 = 14 * 86_400_000;
 
-/// The cryptography provider of all TLS connections.
+/// Returns the crypto provider used for all TLS connections.
 pub fn crypto_provider() -> Arc<CryptoProvider> {
     Arc::new(aws_lc_rs::default_provider())
 }
 
-/// A certificate with its chain, ready to be shown to clients, and its private key.
+/// A certificate chain and private key, loaded into a TLS server configuration.
 #[derive(Clone)]
 pub struct Certificate {
-    pub server: Arc<ServerConfig>,
+    pub server_config: Arc<ServerConfig>,
     /// Unix time in seconds.
     valid_from: Option<u64>,
     /// Unix time in seconds.
     pub expires_at: Option<u64>,
 }
 
-/// Why a certificate cannot be used, by the file that needs fixing. Messages never quote the files.
+/// An error in a certificate or private key file. Messages never quote the file's contents.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum CertificateError {
-    /// The certificate file is wrong.
     #[error("{0}")]
     Certificate(String),
-    /// The private key file is wrong.
     #[error("{0}")]
     PrivateKey(String),
 }
@@ -46,65 +45,65 @@ impl Certificate {
     /// key.
     ///
     /// # Errors
-    /// If the certificate or key is damaged, TLS does not support its type, or the key belongs to a
-    /// different certificate.
+    /// Fails if the certificate or key is malformed or of an unsupported type, or if the key does
+    /// not match the certificate.
     pub fn from_pem(certificates: &str, private_key: &str) -> Result<Self, CertificateError> {
-        let damaged = "contains damaged PEM data: copy the whole file again";
+        let invalid_pem = "contains damaged PEM data: copy the whole file again";
         let chain: Vec<_> = CertificateDer::pem_slice_iter(certificates.as_bytes())
             .collect::<Result<_, _>>()
-            .map_err(|_| CertificateError::Certificate(damaged.to_owned()))?;
-        // Do not pass on the library's error: it may quote a line of the key.
+            .map_err(|_| CertificateError::Certificate(invalid_pem.to_owned()))?;
+        // Discard the parser's error, because it may quote a line of the key.
         let key = PrivateKeyDer::from_pem_slice(private_key.as_bytes())
-            .map_err(|_| CertificateError::PrivateKey(damaged.to_owned()))?;
-        let (valid_from, expires_at) = chain.first().map_or((None, None), validity);
+            .map_err(|_| CertificateError::PrivateKey(invalid_pem.to_owned()))?;
+        let (valid_from, expires_at) = chain.first().map_or((None, None), validity_period);
         let builder = ServerConfig::builder_with_provider(crypto_provider())
             .with_safe_default_protocol_versions()
-            .map_err(|error| refusal(&error))?;
+            .map_err(|error| map_rustls_error(&error))?;
         let mut server = builder
             .with_no_client_auth()
             .with_single_cert(chain, key)
-            .map_err(|error| refusal(&error))?;
+            .map_err(|error| map_rustls_error(&error))?;
         server.alpn_protocols = vec![HTTP_1.to_vec()];
         Ok(Self {
-            server: Arc::new(server),
+            server_config: Arc::new(server),
             valid_from,
             expires_at,
         })
     }
 
-    /// When the certificate expires, if that can be read.
+    /// Returns the expiration time, if it could be determined.
     #[must_use]
     pub fn expires_at(&self) -> Option<Timestamp> {
-        self.expires_at.map(moment_of)
+        self.expires_at.map(timestamp_from_seconds)
     }
 
-    /// When clients accept the certificate.
     pub(crate) fn validity(&self) -> Validity {
         Validity {
-            from: self.valid_from.map(moment_of),
+            from: self.valid_from.map(timestamp_from_seconds),
             until: self.expires_at(),
         }
     }
 
-    /// Why clients refuse the certificate at `now`, or will soon; and what to do.
+    /// Returns a warning and a suggested fix if the certificate is not yet valid, has expired, or
+    /// expires soon.
     #[must_use]
-    pub fn doubt(&self, now: Timestamp) -> Option<String> {
-        let (from, end) = (
-            self.valid_from.map(moment_of),
-            self.expires_at.map(moment_of),
+    pub fn validity_warning(&self, now: Timestamp) -> Option<String> {
+        let (valid_from, expires_at) = (
+            self.valid_from.map(timestamp_from_seconds),
+            self.expires_at.map(timestamp_from_seconds),
         );
-        if let Some(from) = from.filter(|from| now < *from) {
+        if let Some(valid_from) = valid_from.filter(|valid_from| now < *valid_from) {
             return Some(format!(
-                "is not valid before {from}: correct this machine's clock, or replace the certificate"
+                "is not valid before {valid_from}: correct this machine's clock, or replace the certificate"
             ));
         }
-        match end? {
-            end if end <= now => Some(format!(
-                "expired at {end}, and clients reject it: replace the certificate"
+        match expires_at? {
+            expires_at if expires_at <= now => Some(format!(
+                "expired at {expires_at}, and clients reject it: replace the certificate"
             )),
-            end if end.ms_since(now) < EXPIRES_SOON_MS => {
-                Some(format!("expires soon, at {end}: replace the certificate"))
-            }
+            expires_at if expires_at.ms_since(now) < EXPIRY_WARNING_MS => Some(format!(
+                "expires soon, at {expires_at}: replace the certificate"
+            )),
             _ => None,
         }
     }
@@ -118,7 +117,7 @@ impl fmt::Debug for Certificate {
     }
 }
 
-fn refusal(error: &Error) -> CertificateError {
+fn map_rustls_error(error: &Error) -> CertificateError {
     match error {
         Error::InconsistentKeys(_) => {
             let remedy = "use the private key that matches the certificate, and put the server's own certificate first in the certificate file";
@@ -135,12 +134,12 @@ fn refusal(error: &Error) -> CertificateError {
     }
 }
 
-fn moment_of(unix_seconds: u64) -> Timestamp {
+fn timestamp_from_seconds(unix_seconds: u64) -> Timestamp {
     Timestamp(unix_seconds.saturating_mul(1_000))
 }
 
 /// Returns the start and end of the validity period in Unix seconds.
-fn validity(certificate: &CertificateDer<'_>) -> (Option<u64>, Option<u64>) {
+fn validity_period(certificate: &CertificateDer<'_>) -> (Option<u64>, Option<u64>) {
     let Ok((_, parsed)) = x509_parser::parse_x509_certificate(certificate) else {
         return (None, None);
     };
@@ -155,71 +154,79 @@ mod tests {
     use rcgen::{BasicConstraints, CertificateParams, IsCa, KeyPair, date_time_ymd};
 
     /// 2031-02-03 00:00:00 UTC.
-    const END: u64 = 1_927_843_200;
+    const EXPIRES_AT: u64 = 1_927_843_200;
 
-    fn made(change: impl FnOnce(&mut CertificateParams)) -> (String, String) {
+    fn generate_certificate(customize: impl FnOnce(&mut CertificateParams)) -> (String, String) {
         let key = KeyPair::generate().unwrap();
         let mut params = CertificateParams::new(["localhost".to_owned()]).unwrap();
         params.not_after = date_time_ymd(2031, 2, 3);
-        change(&mut params);
+        customize(&mut params);
         (params.self_signed(&key).unwrap().pem(), key.serialize_pem())
     }
 
     #[test]
-    fn end_of_validity_is_read() {
-        let (certificate, key) = made(|_| {});
+    fn parses_expiration_time() {
+        let (certificate, key) = generate_certificate(|_| {});
         assert_eq!(
             Certificate::from_pem(&certificate, &key)
                 .unwrap()
                 .expires_at,
-            Some(END)
+            Some(EXPIRES_AT)
         );
-        let (ca, key) = made(|params| params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained));
+        let (ca, key) =
+            generate_certificate(|params| params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained));
         assert_eq!(
             Certificate::from_pem(&ca, &key).unwrap().expires_at,
-            Some(END)
+            Some(EXPIRES_AT)
         );
     }
 
     #[test]
-    fn certificate_outside_its_validity_is_doubted() {
+    fn warns_if_not_yet_valid_expiring_or_expired() {
         const DAY: u64 = 86_400;
-        let (certificate, key) = made(|params| params.not_before = date_time_ymd(2030, 1, 1));
+        let (certificate, key) =
+            generate_certificate(|params| params.not_before = date_time_ymd(2030, 1, 1));
         let certificate = Certificate::from_pem(&certificate, &key).unwrap();
-        let doubt = |seconds: u64| certificate.doubt(moment_of(seconds)).unwrap_or_default();
+        let warning_at = |seconds: u64| {
+            certificate
+                .validity_warning(timestamp_from_seconds(seconds))
+                .unwrap_or_default()
+        };
         assert!(
-            doubt(END - 400 * DAY).starts_with("is not valid before 2030-01-01T00:00:00.000Z"),
+            warning_at(EXPIRES_AT - 400 * DAY)
+                .starts_with("is not valid before 2030-01-01T00:00:00.000Z"),
             "{}",
-            doubt(END - 400 * DAY)
+            warning_at(EXPIRES_AT - 400 * DAY)
         );
-        assert_eq!(doubt(END - 15 * DAY), "");
-        assert!(doubt(END - 13 * DAY).starts_with("expires soon, at 2031-02-03"));
-        assert!(doubt(END).starts_with("expired at 2031-02-03"));
+        assert_eq!(warning_at(EXPIRES_AT - 15 * DAY), "");
+        assert!(warning_at(EXPIRES_AT - 13 * DAY).starts_with("expires soon, at 2031-02-03"));
+        assert!(warning_at(EXPIRES_AT).starts_with("expired at 2031-02-03"));
     }
 
     #[test]
-    fn mistakes_are_found_in_the_right_file() {
-        let ((certificate, key), (_, other_key)) = (made(|_| {}), made(|_| {}));
-        let refused =
+    fn error_identifies_the_invalid_file() {
+        let ((certificate, key), (_, other_key)) =
+            (generate_certificate(|_| {}), generate_certificate(|_| {}));
+        let parse_error =
             |certificate: &str, key: &str| Certificate::from_pem(certificate, key).unwrap_err();
         assert!(
-            matches!(refused(&certificate, &other_key), CertificateError::PrivateKey(why) if why.contains("does not belong to the certificate"))
+            matches!(parse_error(&certificate, &other_key), CertificateError::PrivateKey(message) if message.contains("does not belong to the certificate"))
         );
-        let cut = |text: &str| text[..text.len() / 2].to_owned();
+        let truncate = |text: &str| text[..text.len() / 2].to_owned();
         assert!(
-            matches!(refused(&cut(&certificate), &key), CertificateError::Certificate(why) if why.contains("damaged"))
+            matches!(parse_error(&truncate(&certificate), &key), CertificateError::Certificate(message) if message.contains("damaged"))
         );
         assert!(
-            matches!(refused(&certificate, &cut(&key)), CertificateError::PrivateKey(why) if why.contains("damaged"))
+            matches!(parse_error(&certificate, &truncate(&key)), CertificateError::PrivateKey(message) if message.contains("damaged"))
         );
-        let nonsense =
+        let invalid_pem =
             |label: &str| format!("-----BEGIN {label}-----\nAAAA\n-----END {label}-----\n");
         assert!(matches!(
-            refused(&nonsense("CERTIFICATE"), &key),
+            parse_error(&invalid_pem("CERTIFICATE"), &key),
             CertificateError::Certificate(_)
         ));
         assert!(matches!(
-            refused(&certificate, &nonsense("PRIVATE KEY")),
+            parse_error(&certificate, &invalid_pem("PRIVATE KEY")),
             CertificateError::PrivateKey(_)
         ));
     }

@@ -19,14 +19,14 @@ const LOG_TARGET: &str = "curfew_api::connection::connections";
 
 /// How often to check for idle connections. Idle time is measured in these ticks, so that requests
 /// don't have to read the clock.
-pub(crate) const ROUND: Duration = Duration::from_millis(250);
+pub(crate) const SWEEP_INTERVAL: Duration = Duration::from_millis(250);
 /// How long a connection may take to send the complete headers of its next request (75 s).
-const IDLE_ROUNDS_MAX: u64 = 300;
+const IDLE_TICKS_MAX: u64 = 300;
 /// How long a connection must be idle before it can be evicted (1 s). This gives a high-latency
 /// client time to send its request.
-const SETTLING_ROUNDS: u64 = 4;
+const GRACE_PERIOD_TICKS: u64 = 4;
 /// The listener keeps `1 / HEADROOM_DIVISOR` of its capacity free for new clients.
-const FREE_PART: usize = 16;
+const HEADROOM_DIVISOR: usize = 16;
 /// The value of `idle_since` while a request is in progress.
 const IN_REQUEST: u64 = u64::MAX;
 
@@ -37,23 +37,23 @@ tokio::task_local! {
 
 /// Determines which connections the idle timeout applies to.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub enum IdleRule {
+pub enum IdlePolicy {
     /// Close every idle connection.
     CloseAll,
     /// Close only connections that never sent a request. Clients may keep the others in a pool for
     /// hours.
-    CloseSilent,
+    CloseUnused,
 }
 
 /// The open connections of one listener.
 pub struct Connections {
     listener: &'static str,
     max: usize,
-    idle_rule: IdleRule,
-    round: Arc<AtomicU64>,
+    idle_policy: IdlePolicy,
+    tick: Arc<AtomicU64>,
     open: Mutex<OpenConnections>,
     /// Whether the warning about evicting idle connections has already been logged.
-    crowded: AtomicBool,
+    has_warned: AtomicBool,
 }
 
 #[derive(Default)]
@@ -66,15 +66,15 @@ struct OpenConnection {
     /// The tick at which the connection was opened or finished its last response.
     idle_since: AtomicU64,
     has_sent_request: AtomicBool,
-    round: Arc<AtomicU64>,
+    tick: Arc<AtomicU64>,
     /// The waker to notify on the next tick. See [`wake_soon`].
-    woken_soon: AtomicWaker,
-    closer: AbortHandle,
+    deferred_waker: AtomicWaker,
+    abort_handle: AbortHandle,
 }
 
 impl Connections {
     /// Creates a tracker for a listener that accepts up to `max` connections.
-    pub fn new(listener: &'static str, max: usize, idle_rule: IdleRule) -> Self {
+    pub fn new(listener: &'static str, max: usize, idle_policy: IdlePolicy) -> Self {
         gauge!(names::CONNECTIONS_MAX, "listener" => listener)
             .set(u32::try_from(max).unwrap_or(u32::MAX));
         for reason in ["idle", "full"] {
@@ -84,41 +84,41 @@ impl Connections {
         Self {
             listener,
             max,
-            idle_rule,
-            round: Arc::default(),
+            idle_policy,
+            tick: Arc::default(),
             open: Mutex::default(),
-            crowded: AtomicBool::new(false),
+            has_warned: AtomicBool::new(false),
         }
     }
 
     /// Runs a connection until it finishes, times out, or is evicted.
     pub async fn serve(&self, connection: impl Future) {
-        let (closer, registration) = AbortHandle::new_pair();
-        let place = self.enter(closer);
+        let (abort_handle, registration) = AbortHandle::new_pair();
+        let guard = self.register(abort_handle);
         let _ = CURRENT
             .scope(
-                place.connection.clone(),
+                guard.connection.clone(),
                 Abortable::new(connection, registration),
             )
             .await;
     }
 
-    fn enter(&self, closer: AbortHandle) -> OpenEntry<'_> {
-        let round = self.round.clone();
-        let idle_since = AtomicU64::new(round.load(Ordering::Relaxed));
+    fn register(&self, abort_handle: AbortHandle) -> ConnectionGuard<'_> {
+        let tick = self.tick.clone();
+        let idle_since = AtomicU64::new(tick.load(Ordering::Relaxed));
         let connection = Arc::new(OpenConnection {
             idle_since,
             has_sent_request: AtomicBool::new(false),
-            round,
-            woken_soon: AtomicWaker::new(),
-            closer,
+            tick,
+            deferred_waker: AtomicWaker::new(),
+            abort_handle,
         });
-        let mut open = self.open();
+        let mut open = self.lock();
         open.last_id += 1;
         let id = open.last_id;
         open.by_id.insert(id, connection.clone());
-        self.make_room(&mut open);
-        OpenEntry {
+        self.evict_if_full(&mut open);
+        ConnectionGuard {
             connections: self,
             id,
             connection,
@@ -127,19 +127,19 @@ impl Connections {
 
     /// Advances the tick, closes timed-out connections, and evicts idle ones if the listener is
     /// nearly full.
-    pub(crate) fn look_through(&self) {
-        self.round.fetch_add(1, Ordering::Relaxed);
-        let mut open = self.open();
-        let keeps_idle = self.idle_rule == IdleRule::CloseSilent;
-        self.close(&mut open, usize::MAX, "idle", |connection, rounds| {
-            rounds >= IDLE_ROUNDS_MAX && !(keeps_idle && connection.has_sent_request())
+    pub(crate) fn sweep(&self) {
+        self.tick.fetch_add(1, Ordering::Relaxed);
+        let mut open = self.lock();
+        let keeps_used = self.idle_policy == IdlePolicy::CloseUnused;
+        self.close_idle(&mut open, usize::MAX, "idle", |connection, ticks| {
+            ticks >= IDLE_TICKS_MAX && !(keeps_used && connection.has_sent_request())
         });
         open.by_id
             .values()
-            .for_each(|connection| connection.woken_soon.wake());
-        self.make_room(&mut open);
+            .for_each(|connection| connection.deferred_waker.wake());
+        self.evict_if_full(&mut open);
         if open.by_id.len() < self.max / 2 {
-            self.crowded.store(false, Ordering::Relaxed);
+            self.has_warned.store(false, Ordering::Relaxed);
         }
         gauge!(names::CONNECTIONS, "listener" => self.listener)
             .set(u32::try_from(open.by_id.len()).unwrap_or(u32::MAX));
@@ -147,27 +147,27 @@ impl Connections {
 
     /// Evicts idle connections in a batch, so that a nearly full listener does not have to search
     /// on every accept.
-    fn make_room(&self, open: &mut OpenConnections) {
-        let free = (self.max / FREE_PART).max(1);
-        if open.by_id.len() + free <= self.max {
+    fn evict_if_full(&self, open: &mut OpenConnections) {
+        let headroom = (self.max / HEADROOM_DIVISOR).max(1);
+        if open.by_id.len() + headroom <= self.max {
             return;
         }
         // Evict connections that never sent a request first, even if that means waiting for their
         // grace period to end. Otherwise, a flood of unused connections could displace active
         // clients.
-        let round = self.round.load(Ordering::Relaxed);
-        let is_settling = |one: &Arc<OpenConnection>| {
-            !one.has_sent_request()
-                && one
-                    .idle_rounds(round)
-                    .is_some_and(|rounds| rounds < SETTLING_ROUNDS)
+        let tick = self.tick.load(Ordering::Relaxed);
+        let is_in_grace_period = |connection: &Arc<OpenConnection>| {
+            !connection.has_sent_request()
+                && connection
+                    .idle_ticks(tick)
+                    .is_some_and(|ticks| ticks < GRACE_PERIOD_TICKS)
         };
-        let are_settling = open.by_id.values().any(is_settling);
-        let gives_way = |one: &OpenConnection, rounds| {
-            rounds >= SETTLING_ROUNDS && !(one.has_sent_request() && are_settling)
+        let any_in_grace_period = open.by_id.values().any(is_in_grace_period);
+        let is_evictable = |connection: &OpenConnection, ticks| {
+            ticks >= GRACE_PERIOD_TICKS && !(connection.has_sent_request() && any_in_grace_period)
         };
-        if self.close(open, free, "full", gives_way) > 0
-            && !self.crowded.swap(true, Ordering::Relaxed)
+        if self.close_idle(open, headroom, "full", is_evictable) > 0
+            && !self.has_warned.swap(true, Ordering::Relaxed)
         {
             tracing::warn!(
                 target: LOG_TARGET,
@@ -181,19 +181,19 @@ impl Connections {
     /// Closes up to `count` idle connections that match `should_close`, which receives a connection
     /// and its idle time in ticks. Unused connections are closed first, then the longest idle.
     /// Returns the number closed.
-    fn close(
+    fn close_idle(
         &self,
         open: &mut OpenConnections,
         count: usize,
         reason: &'static str,
-        may_go: impl Fn(&OpenConnection, u64) -> bool,
+        should_close: impl Fn(&OpenConnection, u64) -> bool,
     ) -> usize {
-        let round = self.round.load(Ordering::Relaxed);
+        let tick = self.tick.load(Ordering::Relaxed);
         let idle = open.by_id.iter().filter_map(|(id, connection)| {
-            let rounds = connection
-                .idle_rounds(round)
-                .filter(|rounds| may_go(connection, *rounds))?;
-            Some((connection.has_sent_request(), Reverse(rounds), *id))
+            let ticks = connection
+                .idle_ticks(tick)
+                .filter(|ticks| should_close(connection, *ticks))?;
+            Some((connection.has_sent_request(), Reverse(ticks), *id))
         });
         let mut idle: Vec<_> = idle.collect();
         if idle.len() > count {
@@ -202,7 +202,7 @@ impl Connections {
         }
         for (_, _, id) in &idle {
             if let Some(connection) = open.by_id.remove(id) {
-                connection.closer.abort();
+                connection.abort_handle.abort();
             }
         }
         if !idle.is_empty() {
@@ -211,7 +211,7 @@ impl Connections {
         idle.len()
     }
 
-    fn open(&self) -> MutexGuard<'_, OpenConnections> {
+    fn lock(&self) -> MutexGuard<'_, OpenConnections> {
         self.open.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
@@ -223,58 +223,58 @@ impl OpenConnection {
 
     /// Returns how many ticks the connection has been idle, or `None` while a request is in
     /// progress.
-    fn idle_rounds(&self, round: u64) -> Option<u64> {
+    fn idle_ticks(&self, tick: u64) -> Option<u64> {
         let since = self.idle_since.load(Ordering::Relaxed);
-        (since != IN_REQUEST).then(|| round.saturating_sub(since))
+        (since != IN_REQUEST).then(|| tick.saturating_sub(since))
     }
 }
 
 /// Wakes the current task no later than the next tick. Use this when the task will almost certainly
 /// be polled before then, to avoid the extra poll that an immediate wakeup costs.
-pub fn wake_soon(task: &Context<'_>) {
-    let is_served = CURRENT.try_with(|connection| connection.woken_soon.register(task.waker()));
-    if is_served.is_err() {
-        task.waker().wake_by_ref();
+pub fn wake_soon(cx: &Context<'_>) {
+    let result = CURRENT.try_with(|connection| connection.deferred_waker.register(cx.waker()));
+    if result.is_err() {
+        cx.waker().wake_by_ref();
     }
 }
 
 /// Removes a connection from [`OpenConnections`] when dropped.
-struct OpenEntry<'a> {
+struct ConnectionGuard<'a> {
     connections: &'a Connections,
     id: u64,
     connection: Arc<OpenConnection>,
 }
 
-impl Drop for OpenEntry<'_> {
+impl Drop for ConnectionGuard<'_> {
     fn drop(&mut self) {
-        self.connections.open().by_id.remove(&self.id);
+        self.connections.lock().by_id.remove(&self.id);
     }
 }
 
 /// Marks a connection as busy with a request until dropped.
-pub struct InRequest(Arc<OpenConnection>);
+pub struct RequestGuard(Arc<OpenConnection>);
 
-impl InRequest {
+impl RequestGuard {
     /// Starts a request on the current task's connection. Returns `None` if the task is not serving
     /// a connection.
     pub fn begin() -> Option<Self> {
         CURRENT
-            .try_with(|connection| Self::on(connection.clone()))
+            .try_with(|connection| Self::new(connection.clone()))
             .ok()
     }
 
-    fn on(connection: Arc<OpenConnection>) -> Self {
+    fn new(connection: Arc<OpenConnection>) -> Self {
         connection.has_sent_request.store(true, Ordering::Relaxed);
         connection.idle_since.store(IN_REQUEST, Ordering::Relaxed);
         Self(connection)
     }
 }
 
-impl Drop for InRequest {
+impl Drop for RequestGuard {
     fn drop(&mut self) {
         self.0
             .idle_since
-            .store(self.0.round.load(Ordering::Relaxed), Ordering::Relaxed);
+            .store(self.0.tick.load(Ordering::Relaxed), Ordering::Relaxed);
     }
 }
 
@@ -282,87 +282,86 @@ impl Drop for InRequest {
 mod tests {
     use super::*;
 
-    fn enter(connections: &Connections) -> OpenEntry<'_> {
-        connections.enter(AbortHandle::new_pair().0)
+    fn register(connections: &Connections) -> ConnectionGuard<'_> {
+        connections.register(AbortHandle::new_pair().0)
     }
 
-    fn pass(connections: &Connections, rounds: u64) {
-        (0..rounds).for_each(|_| connections.look_through());
+    fn advance_ticks(connections: &Connections, ticks: u64) {
+        (0..ticks).for_each(|_| connections.sweep());
     }
 
-    fn is_closed(place: &OpenEntry<'_>) -> bool {
-        place.connection.closer.is_aborted()
+    fn is_closed(guard: &ConnectionGuard<'_>) -> bool {
+        guard.connection.abort_handle.is_aborted()
     }
 
     #[test]
-    fn client_with_requests_outlives_new_silent_connections() {
-        let connections = Connections::new("test", 16, IdleRule::CloseAll);
-        let asking = enter(&connections);
-        drop(InRequest::on(asking.connection.clone()));
-        pass(&connections, 2 * SETTLING_ROUNDS);
-        let silent: Vec<_> = (0..20).map(|_| enter(&connections)).collect();
+    fn unused_connections_are_evicted_before_active_ones() {
+        let connections = Connections::new("test", 16, IdlePolicy::CloseAll);
+        let active = register(&connections);
+        drop(RequestGuard::new(active.connection.clone()));
+        advance_ticks(&connections, 2 * GRACE_PERIOD_TICKS);
+        let unused: Vec<_> = (0..20).map(|_| register(&connections)).collect();
         assert!(
-            !is_closed(&asking) && !silent.iter().any(is_closed),
-            "what does not fit has to wait"
+            !is_closed(&active) && !unused.iter().any(is_closed),
+            "nothing is evicted during the grace period"
         );
-        pass(&connections, SETTLING_ROUNDS);
-        assert!(!is_closed(&asking) && silent.iter().any(is_closed));
+        advance_ticks(&connections, GRACE_PERIOD_TICKS);
+        assert!(!is_closed(&active) && unused.iter().any(is_closed));
     }
 
     #[test]
-    fn idle_connection_is_closed_in_time() {
-        let connections = Connections::new("test", 100, IdleRule::CloseAll);
-        let (silent, asking, streaming) = (
-            enter(&connections),
-            enter(&connections),
-            enter(&connections),
+    fn idle_connection_is_closed_after_timeout() {
+        let connections = Connections::new("test", 100, IdlePolicy::CloseAll);
+        let (unused, active, streaming) = (
+            register(&connections),
+            register(&connections),
+            register(&connections),
         );
-        let _stream = InRequest::on(streaming.connection.clone());
-        pass(&connections, IDLE_ROUNDS_MAX - 1);
-        drop(InRequest::on(asking.connection.clone()));
-        assert!(!is_closed(&silent));
-        pass(&connections, 1);
-        assert!(is_closed(&silent) && !is_closed(&asking) && !is_closed(&streaming));
-        pass(&connections, IDLE_ROUNDS_MAX);
-        assert!(is_closed(&asking) && !is_closed(&streaming));
+        let _stream = RequestGuard::new(streaming.connection.clone());
+        advance_ticks(&connections, IDLE_TICKS_MAX - 1);
+        drop(RequestGuard::new(active.connection.clone()));
+        assert!(!is_closed(&unused));
+        advance_ticks(&connections, 1);
+        assert!(is_closed(&unused) && !is_closed(&active) && !is_closed(&streaming));
+        advance_ticks(&connections, IDLE_TICKS_MAX);
+        assert!(is_closed(&active) && !is_closed(&streaming));
     }
 
     #[test]
-    fn used_connections_of_a_pool_stay_open() {
-        let connections = Connections::new("test", 8, IdleRule::CloseSilent);
-        let (silent, used) = (enter(&connections), enter(&connections));
-        drop(InRequest::on(used.connection.clone()));
-        pass(&connections, 2 * IDLE_ROUNDS_MAX);
-        assert!(is_closed(&silent) && !is_closed(&used));
+    fn pooled_connections_do_not_time_out() {
+        let connections = Connections::new("test", 8, IdlePolicy::CloseUnused);
+        let (unused, used) = (register(&connections), register(&connections));
+        drop(RequestGuard::new(used.connection.clone()));
+        advance_ticks(&connections, 2 * IDLE_TICKS_MAX);
+        assert!(is_closed(&unused) && !is_closed(&used));
     }
 
     #[test]
-    fn full_listener_closes_the_longest_idle() {
-        let connections = Connections::new("test", 8, IdleRule::CloseAll);
-        let served: Vec<_> = (0..3).map(|_| enter(&connections)).collect();
-        served
-            .iter()
-            .for_each(|place| drop(InRequest::on(place.connection.clone())));
-        let silent: Vec<_> = (0..4).map(|_| enter(&connections)).collect();
+    fn full_listener_evicts_oldest_unused_connection() {
+        let connections = Connections::new("test", 8, IdlePolicy::CloseAll);
+        let used: Vec<_> = (0..3).map(|_| register(&connections)).collect();
+        used.iter()
+            .for_each(|guard| drop(RequestGuard::new(guard.connection.clone())));
+        let unused: Vec<_> = (0..4).map(|_| register(&connections)).collect();
         // No connection has been idle long enough to be closed.
-        let newest = enter(&connections);
-        assert!(!served.iter().chain(&silent).any(is_closed));
-        pass(&connections, SETTLING_ROUNDS);
-        assert_eq!(silent.iter().filter(|place| is_closed(place)).count(), 1);
-        assert!(is_closed(&silent[0]) && !served.iter().any(is_closed) && !is_closed(&newest));
+        let newest = register(&connections);
+        assert!(!used.iter().chain(&unused).any(is_closed));
+        advance_ticks(&connections, GRACE_PERIOD_TICKS);
+        assert_eq!(unused.iter().filter(|guard| is_closed(guard)).count(), 1);
+        assert!(is_closed(&unused[0]) && !used.iter().any(is_closed) && !is_closed(&newest));
     }
 
     #[test]
-    fn request_in_progress_never_gives_way() {
-        let connections = Connections::new("test", 2, IdleRule::CloseAll);
-        let places = [enter(&connections), enter(&connections)];
-        let requests = places
+    fn busy_connection_is_never_evicted() {
+        let connections = Connections::new("test", 2, IdlePolicy::CloseAll);
+        let guards = [register(&connections), register(&connections)];
+        let requests = guards
             .each_ref()
-            .map(|place| InRequest::on(place.connection.clone()));
-        pass(&connections, 2 * IDLE_ROUNDS_MAX);
-        assert!(!places.iter().any(is_closed));
+            .map(|guard| RequestGuard::new(guard.connection.clone()));
+        advance_ticks(&connections, 2 * IDLE_TICKS_MAX);
+        assert!(!guards.iter().any(is_closed));
         drop(requests);
-        pass(&connections, IDLE_ROUNDS_MAX);
-        assert!(places.iter().all(is_closed));
+        advance_ticks(&connections, IDLE_TICKS_MAX);
+        assert!(guards.iter().all(is_closed));
     }
 }

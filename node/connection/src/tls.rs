@@ -1,7 +1,7 @@
 //! TLS for a listener: the handshake, and reloading the certificate while the node is running.
 
 use super::certificate::Certificate;
-use super::refusal::refuse;
+use super::rejection::reject_connection;
 use arc_swap::ArcSwapOption;
 use curfew_model::domain::{FailedHandshakes, Timestamp};
 use curfew_platform::clock::{Clock, wait};
@@ -18,8 +18,8 @@ use tokio_rustls::server::TlsStream;
 const LOG_TARGET: &str = "curfew_api::connection::tls";
 
 /// How often to check the certificate files for changes.
-const CHECK_INTERVAL: Duration = Duration::from_secs(3);
-const HANDSHAKE_WAIT_MAX: Duration = Duration::from_secs(5);
+const RELOAD_INTERVAL: Duration = Duration::from_secs(3);
+const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
 /// A TLS record with the fatal alert `internal_error` (RFC 8446, section 6). Alerts cannot carry an
 /// error message.
 const NO_CERTIFICATE_ALERT: [u8; 7] = [21, 3, 3, 0, 2, 2, 80];
@@ -29,7 +29,7 @@ pub enum ListenerTls {
     Files {
         /// The certificate loaded at startup.
         certificate: Certificate,
-        read_again: ReadAgain,
+        reload: ReloadFn,
     },
     /// The certificate is issued by the cluster's CA.
     Issued(IssuedCertificate),
@@ -37,14 +37,14 @@ pub enum ListenerTls {
 
 /// Reloads the certificate files, or returns `None` if they have not changed since the last call.
 /// May block.
-pub(crate) type ReadAgain = Box<dyn FnMut() -> Option<Result<Certificate, String>> + Send>;
+pub(crate) type ReloadFn = Box<dyn FnMut() -> Option<Result<Certificate, String>> + Send>;
 
 /// The certificate that the cluster's CA has issued to this node. All clones share it.
 #[derive(Clone, Default)]
-pub struct IssuedCertificate(Arc<Mutex<Subscribers>>);
+pub struct IssuedCertificate(Arc<Mutex<IssuedCertificateState>>);
 
 #[derive(Default)]
-struct Subscribers {
+struct IssuedCertificateState {
     current: Option<Certificate>,
     servers: Vec<Weak<TlsServer>>,
 }
@@ -52,12 +52,12 @@ struct Subscribers {
 impl IssuedCertificate {
     /// Installs `certificate` on every listener that uses the cluster's CA. Existing connections
     /// are unaffected.
-    pub fn show(&self, certificate: &Certificate) {
-        let mut subscribers = self.lock();
-        for server in subscribers.servers.iter().filter_map(Weak::upgrade) {
-            server.show(certificate.clone());
+    pub fn install(&self, certificate: &Certificate) {
+        let mut state = self.lock();
+        for server in state.servers.iter().filter_map(Weak::upgrade) {
+            server.set_certificate(certificate.clone());
         }
-        subscribers.current = Some(certificate.clone());
+        state.current = Some(certificate.clone());
     }
 
     #[must_use]
@@ -66,15 +66,15 @@ impl IssuedCertificate {
     }
 
     fn subscribe(&self, server: &Arc<TlsServer>) {
-        let mut subscribers = self.lock();
-        subscribers.servers.push(Arc::downgrade(server));
-        match subscribers.current.clone() {
-            Some(certificate) => server.show(certificate),
+        let mut state = self.lock();
+        state.servers.push(Arc::downgrade(server));
+        match state.current.clone() {
+            Some(certificate) => server.set_certificate(certificate),
             None => server.report_expiry(None),
         }
     }
 
-    fn lock(&self) -> MutexGuard<'_, Subscribers> {
+    fn lock(&self) -> MutexGuard<'_, IssuedCertificateState> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
@@ -96,10 +96,10 @@ impl HandshakeFailures {
             .clone()
     }
 
-    fn note(&self, last_error: String) {
-        let mut failed = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        *failed = Some(FailedHandshakes {
-            count: failed.as_ref().map_or(0, |it| it.count) + 1,
+    fn record(&self, last_error: String) {
+        let mut failures = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        *failures = Some(FailedHandshakes {
+            count: failures.as_ref().map_or(0, |previous| previous.count) + 1,
             last_at: Timestamp(Clock::system().wall_ms()),
             last_error,
         });
@@ -111,8 +111,8 @@ pub struct TlsServer {
     listener: &'static str,
     plaintext_response: PlaintextResponse,
     /// Empty until the node has a certificate.
-    server: ArcSwapOption<ServerConfig>,
-    first_refusal: Once,
+    config: ArcSwapOption<ServerConfig>,
+    no_certificate_warning: Once,
     failures: HandshakeFailures,
 }
 
@@ -127,8 +127,8 @@ impl TlsServer {
         let server = Arc::new(Self {
             listener,
             plaintext_response,
-            server: ArcSwapOption::empty(),
-            first_refusal: Once::new(),
+            config: ArcSwapOption::empty(),
+            no_certificate_warning: Once::new(),
             failures,
         });
         counter!(names::HANDSHAKES_FAILED_TOTAL, "listener" => listener).increment(0);
@@ -136,19 +136,19 @@ impl TlsServer {
             ListenerTls::Issued(issued) => issued.subscribe(&server),
             ListenerTls::Files {
                 certificate,
-                read_again,
+                reload,
             } => {
-                server.show(certificate);
+                server.set_certificate(certificate);
                 let weak = Arc::downgrade(&server);
-                let renewal = Renewal {
-                    read_again,
-                    unusable: None,
+                let reloader = CertificateReloader {
+                    reload,
+                    pending_error: None,
                 };
                 // Use a dedicated thread, because reads can hang if the files are on a network
                 // drive.
                 std::thread::Builder::new()
                     .name("certificate".to_owned())
-                    .spawn(move || renew(&weak, renewal))?;
+                    .spawn(move || run_reload_loop(&weak, reloader))?;
             }
         }
         Ok(server)
@@ -163,12 +163,12 @@ impl TlsServer {
 
     /// Uses `certificate` for new connections. Earlier TLS sessions cannot be resumed, because each
     /// configuration has its own session cache.
-    fn show(&self, certificate: Certificate) {
+    fn set_certificate(&self, certificate: Certificate) {
         self.report_expiry(certificate.expires_at);
-        if let Some(doubt) = certificate.doubt(Timestamp(Clock::system().wall_ms())) {
-            tracing::warn!(target: LOG_TARGET, listener = self.listener, "the certificate {doubt}");
+        if let Some(warning) = certificate.validity_warning(Timestamp(Clock::system().wall_ms())) {
+            tracing::warn!(target: LOG_TARGET, listener = self.listener, "the certificate {warning}");
         }
-        self.server.store(Some(certificate.server));
+        self.config.store(Some(certificate.server_config));
     }
 
     /// Like `accept`, but abandons the handshake when `stopped` resolves, so that it does not delay
@@ -186,19 +186,19 @@ impl TlsServer {
 
     /// Performs the TLS handshake. Returns `None` if it fails or the client sends nothing.
     async fn accept(&self, stream: TcpStream) -> Option<TlsStream<TcpStream>> {
-        let (deadline, mut first) = (wait::Deadline::after(HANDSHAKE_WAIT_MAX), [0]);
-        let client = stream.peer_addr().ok()?.ip();
+        let (deadline, mut first_byte) = (wait::Deadline::after(HANDSHAKE_TIMEOUT), [0]);
+        let client_ip = stream.peer_addr().ok()?.ip();
         // A load balancer's port check sends nothing, and doesn't count as a failed handshake.
-        let peeked = wait::timeout_at(deadline, stream.peek(&mut first)).await;
+        let peeked = wait::timeout_at(deadline, stream.peek(&mut first_byte)).await;
         peeked.ok()?.ok().filter(|bytes| *bytes == 1)?;
-        let error = match wait::timeout_at(deadline, self.handshake(stream, first[0])).await {
+        let error = match wait::timeout_at(deadline, self.handshake(stream, first_byte[0])).await {
             Ok(Ok(stream)) => return stream,
             Ok(Err(error)) => error.to_string(),
             Err(timed_out) => timed_out.to_string(),
         };
         tracing::debug!(target: LOG_TARGET, listener = self.listener, error, "a TLS handshake failed");
         counter!(names::HANDSHAKES_FAILED_TOTAL, "listener" => self.listener).increment(1);
-        self.failures.note(format!("from {client}: {error}"));
+        self.failures.record(format!("from {client_ip}: {error}"));
         None
     }
 
@@ -207,36 +207,36 @@ impl TlsServer {
         stream: TcpStream,
         first_byte: u8,
     ) -> io::Result<Option<TlsStream<TcpStream>>> {
-        if let Some(refusal) = (self.plaintext_response)(first_byte) {
-            refuse(stream, &[], &refusal).await?;
+        if let Some(response) = (self.plaintext_response)(first_byte) {
+            reject_connection(stream, &[], &response).await?;
             return Err(io::Error::other("the client is not using TLS"));
         }
-        let Some(server) = self.server.load_full() else {
-            self.first_refusal.call_once(|| {
+        let Some(config) = self.config.load_full() else {
+            self.no_certificate_warning.call_once(|| {
                 tracing::warn!(
                     target: LOG_TARGET,
                     listener = self.listener,
                     "the listener is rejecting TLS handshakes because the node has no certificate yet; the node issues one once it is in a cluster that has a leader and a CA"
                 );
             });
-            refuse(stream, &NO_CERTIFICATE_ALERT, "").await?;
+            reject_connection(stream, &NO_CERTIFICATE_ALERT, "").await?;
             return Ok(None);
         };
-        TlsAcceptor::from(server).accept(stream).await.map(Some)
+        TlsAcceptor::from(config).accept(stream).await.map(Some)
     }
 }
 
-fn renew(tls: &Weak<TlsServer>, mut renewal: Renewal) {
+fn run_reload_loop(tls: &Weak<TlsServer>, mut reloader: CertificateReloader) {
     loop {
-        wait::sleep_thread(CHECK_INTERVAL);
+        wait::sleep_thread(RELOAD_INTERVAL);
         let Some(tls) = tls.upgrade() else { return };
-        match renewal.try_renewal() {
-            RenewalResult::Nothing => {}
-            RenewalResult::Certificate(certificate) => {
+        match reloader.poll() {
+            ReloadOutcome::Unchanged => {}
+            ReloadOutcome::Reloaded(certificate) => {
                 tracing::info!(target: LOG_TARGET, listener = tls.listener, "a new certificate is in use");
-                tls.show(certificate);
+                tls.set_certificate(certificate);
             }
-            RenewalResult::Unusable(error) => {
+            ReloadOutcome::Invalid(error) => {
                 tracing::error!(
                     target: LOG_TARGET,
                     listener = tls.listener,
@@ -249,34 +249,34 @@ fn renew(tls: &Weak<TlsServer>, mut renewal: Renewal) {
 }
 
 /// Polls the certificate files for changes.
-struct Renewal {
-    read_again: ReadAgain,
+struct CertificateReloader {
+    reload: ReloadFn,
     /// The error from the previous check. The two files are replaced one at a time, so the next
     /// check may find a valid pair.
-    unusable: Option<String>,
+    pending_error: Option<String>,
 }
 
-enum RenewalResult {
-    Nothing,
-    Certificate(Certificate),
+enum ReloadOutcome {
+    Unchanged,
+    Reloaded(Certificate),
     /// The files were invalid and had not been fixed by the next check.
-    Unusable(String),
+    Invalid(String),
 }
 
-impl Renewal {
-    fn try_renewal(&mut self) -> RenewalResult {
-        match (self.read_again)() {
+impl CertificateReloader {
+    fn poll(&mut self) -> ReloadOutcome {
+        match (self.reload)() {
             None => self
-                .unusable
+                .pending_error
                 .take()
-                .map_or(RenewalResult::Nothing, RenewalResult::Unusable),
+                .map_or(ReloadOutcome::Unchanged, ReloadOutcome::Invalid),
             Some(Ok(certificate)) => {
-                self.unusable = None;
-                RenewalResult::Certificate(certificate)
+                self.pending_error = None;
+                ReloadOutcome::Reloaded(certificate)
             }
-            Some(Err(why)) => {
-                self.unusable = Some(why);
-                RenewalResult::Nothing
+            Some(Err(error)) => {
+                self.pending_error = Some(error);
+                ReloadOutcome::Unchanged
             }
         }
     }
@@ -287,31 +287,41 @@ mod tests {
     use super::*;
 
     #[test]
-    fn unusable_certificate_is_reported_once() {
+    fn invalid_certificate_is_reported_once() {
         let key = rcgen::KeyPair::generate().unwrap();
         let pem = rcgen::CertificateParams::new(["x".to_owned()])
             .unwrap()
             .self_signed(&key)
             .unwrap()
             .pem();
-        let good = || {
+        let valid = || {
             Some(Ok(
                 Certificate::from_pem(&pem, &key.serialize_pem()).unwrap()
             ))
         };
-        let bad = || Some(Err("wrong".to_owned()));
+        let invalid = || Some(Err("wrong".to_owned()));
         // Simulate a half-replaced key pair that is then completed, followed by a pair that stays
         // invalid until it is replaced.
-        let mut looks = vec![None, bad(), good(), None, bad(), None, None, good()].into_iter();
-        let mut renewal = Renewal {
-            read_again: Box::new(move || looks.next().flatten()),
-            unusable: None,
+        let mut reloads = vec![
+            None,
+            invalid(),
+            valid(),
+            None,
+            invalid(),
+            None,
+            None,
+            valid(),
+        ]
+        .into_iter();
+        let mut reloader = CertificateReloader {
+            reload: Box::new(move || reloads.next().flatten()),
+            pending_error: None,
         };
-        let found = [0; 8].map(|_| match renewal.try_renewal() {
-            RenewalResult::Nothing => "-",
-            RenewalResult::Certificate(_) => "new",
-            RenewalResult::Unusable(_) => "wrong",
+        let outcomes = [0; 8].map(|_| match reloader.poll() {
+            ReloadOutcome::Unchanged => "-",
+            ReloadOutcome::Reloaded(_) => "new",
+            ReloadOutcome::Invalid(_) => "wrong",
         });
-        assert_eq!(found, ["-", "-", "new", "-", "-", "wrong", "-", "new"]);
+        assert_eq!(outcomes, ["-", "-", "new", "-", "-", "wrong", "-", "new"]);
     }
 }

@@ -21,5 +21,5 @@ pub mod raft;
 mod spans;
 #[cfg(test)]
 #[path = "../../store/src/testing.rs"]
-#[expect(dead_code, reason = "the tests of the store use the rest")]
+#[expect(dead_code, reason = "only the store's tests use every helper")]
 mod test_store;

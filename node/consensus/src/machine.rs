@@ -5,7 +5,7 @@
 //! implementation of this module. For that reason, no other module may open a socket or use a
 //! thread.
 
-use curfew_platform::open_files::{self, Shares, Workers};
+use curfew_platform::open_files::{self, ConnectionLimits, WorkerCounts};
 use rustix::net::sockopt;
 use std::io;
 use std::os::fd::AsFd as _;
@@ -16,14 +16,14 @@ pub(crate) use tokio::net::{TcpListener, TcpStream, lookup_host};
 pub(crate) use tokio::task::spawn_blocking;
 
 /// How long a connection may be idle before TCP sends keepalive probes.
-const SILENCE_MAX: Duration = Duration::from_secs(30);
-const PROBE_INTERVAL: Duration = Duration::from_secs(10);
+const KEEPALIVE_IDLE: Duration = Duration::from_secs(30);
+const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(10);
 /// The connection is dropped after this many failed probes.
-const PROBES_MAX: u32 = 3;
+const KEEPALIVE_PROBES_MAX: u32 = 3;
 
 /// Returns the maximum number of open peer connections.
 pub(crate) fn peer_connections_max() -> usize {
-    Shares::divide(open_files::limit(), Workers::default()).peer
+    ConnectionLimits::from_file_limit(open_files::limit(), WorkerCounts::default()).peer
 }
 
 /// Returns the size of a page or batch. The simulator returns a random size up to `max` instead.
@@ -34,17 +34,17 @@ pub(crate) const fn page_size(max: usize) -> usize {
 /// Sets the TCP options of a new connection.
 pub(crate) fn prepare(stream: TcpStream) -> TcpStream {
     let _ = stream.set_nodelay(true);
-    let _ = keep_alive(&stream);
+    let _ = enable_keepalive(&stream);
     stream
 }
 
 /// Enables TCP keepalive. A peer that loses power or is partitioned for a long time does not close
 /// its connections. Without probes, they would stay open forever and use up the connection limit.
-fn keep_alive(stream: &TcpStream) -> rustix::io::Result<()> {
+fn enable_keepalive(stream: &TcpStream) -> rustix::io::Result<()> {
     sockopt::set_socket_keepalive(stream, true)?;
-    sockopt::set_tcp_keepidle(stream, SILENCE_MAX)?;
-    sockopt::set_tcp_keepintvl(stream, PROBE_INTERVAL)?;
-    sockopt::set_tcp_keepcnt(stream, PROBES_MAX)
+    sockopt::set_tcp_keepidle(stream, KEEPALIVE_IDLE)?;
+    sockopt::set_tcp_keepintvl(stream, KEEPALIVE_INTERVAL)?;
+    sockopt::set_tcp_keepcnt(stream, KEEPALIVE_PROBES_MAX)
 }
 
 /// Registers the socket with the current runtime. Otherwise, every message would first wake the
@@ -59,15 +59,15 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn a_silent_connection_is_probed() {
-        let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
-        let stream = TcpStream::connect(listener.local_addr().expect("bound"))
+    async fn enable_keepalive_sets_socket_options() {
+        let listener = TcpListener::bind("127.0.0.1:0").await.expect("bind failed");
+        let stream = TcpStream::connect(listener.local_addr().expect("no local address"))
             .await
-            .expect("connected");
-        keep_alive(&stream).expect("this system can");
+            .expect("connect failed");
+        enable_keepalive(&stream).expect("setsockopt failed");
         assert!(
-            sockopt::socket_keepalive(&stream).expect("asked")
-                && sockopt::tcp_keepidle(&stream).expect("asked") == SILENCE_MAX
+            sockopt::socket_keepalive(&stream).expect("getsockopt failed")
+                && sockopt::tcp_keepidle(&stream).expect("getsockopt failed") == KEEPALIVE_IDLE
         );
     }
 }

@@ -12,33 +12,33 @@ use curfew_platform::clock::BootTime;
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct WriteDeadline {
     /// The earliest time at which the caller could have sent the write.
-    pub since: BootTime,
+    pub started_at: BootTime,
     /// A write that has not reached a leader within this time fails without being applied.
-    pub begin_ms: u64,
+    pub submit_timeout_ms: u64,
     /// After this time, the outcome is reported as unknown.
-    pub end_ms: u64,
+    pub total_timeout_ms: u64,
 }
 
 impl WriteDeadline {
     /// Uses the default timeouts, which are long enough to cover a leader election.
     #[must_use]
-    pub fn usual(since: BootTime) -> Self {
+    pub fn starting_at(started_at: BootTime) -> Self {
         Self {
-            since,
-            begin_ms: 8_000,
-            end_ms: 10_000,
+            started_at,
+            submit_timeout_ms: 8_000,
+            total_timeout_ms: 10_000,
         }
     }
 }
 
 /// A command that has been committed and applied on this node.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Done {
+pub struct CommittedWrite {
     pub index: LogIndex,
     /// The result of applying the command, which may be a rejection.
     pub outcome: Outcome,
     /// When this node learned that the command was applied.
-    pub known: BootTime,
+    pub observed_at: BootTime,
     /// The largest `max_staleness` in effect at `observed_at`. All leases granted earlier expire
     /// within this duration.
     pub lease_bound_ms: u64,
@@ -49,7 +49,7 @@ pub struct Done {
 pub enum ProposeError {
     /// Definitely not applied. The command can be retried under any ID.
     #[error("the command was not applied: {0}")]
-    NotDone(#[from] NotDone),
+    NotApplied(#[from] NotApplied),
     /// The command may have been applied. A retry can apply it twice, unless it has an idempotency
     /// key or is an audit log batch with the same ID.
     #[error("timed out; the command may or may not have been applied")]
@@ -58,7 +58,7 @@ pub enum ProposeError {
 
 /// The reason a command was definitely not applied.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
-pub enum NotDone {
+pub enum NotApplied {
     #[error("no leader could be reached")]
     NoLeader,
     #[error("the cluster has not formed")]

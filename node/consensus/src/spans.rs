@@ -10,13 +10,13 @@
 
 use curfew_model::command::Request;
 use curfew_model::domain::{CommandId, LogIndex};
-use curfew_telemetry::WRITES;
+use curfew_telemetry::WRITES_TARGET;
 use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use tracing::{Span, debug, debug_span};
 
 /// The spans of the steps in progress. This is global, like the `tracing` subscriber.
-static OPEN: Mutex<BTreeMap<WriteStep, Span>> = Mutex::new(BTreeMap::new());
+static OPEN_SPANS: Mutex<BTreeMap<WriteStep, Span>> = Mutex::new(BTreeMap::new());
 
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum WriteStep {
@@ -50,13 +50,15 @@ impl Drop for StepSpan {
 /// Opens the `write` span for a request that this node proposes. Its parent is the current span,
 /// which the listener opened.
 pub(crate) fn write(request: &Request) -> Option<StepSpan> {
-    let span = debug_span!(target: WRITES, "write", command = request.command.variant());
+    let span = debug_span!(target: WRITES_TARGET, "write", command = request.command.variant());
     let write = StepSpan::open(WriteStep::Write(request.id), span)?;
-    write.span.in_scope(|| debug!(target: WRITES, "proposed"));
+    write
+        .span
+        .in_scope(|| debug!(target: WRITES_TARGET, "proposed"));
     Some(write)
 }
 
-pub(crate) fn attempt_ended(
+pub(crate) fn record_attempt(
     write: Option<&StepSpan>,
     result: &'static str,
     index: Option<LogIndex>,
@@ -64,26 +66,25 @@ pub(crate) fn attempt_ended(
     if let Some(write) = write {
         write
             .span
-            .in_scope(|| debug!(target: WRITES, result, index, "attempt ended"));
+            .in_scope(|| debug!(target: WRITES_TARGET, result, index, "attempt ended"));
     }
 }
 
 /// Opens the `commit` span for a request that this node is about to apply.
 pub(crate) fn commit(index: LogIndex, request: &Request) -> Option<StepSpan> {
-    let span =
-        debug_span!(target: WRITES, parent: &find(WriteStep::Write(request.id)), "commit", index);
+    let span = debug_span!(target: WRITES_TARGET, parent: &find(WriteStep::Write(request.id)), "commit", index);
     let commit = StepSpan::open(WriteStep::Commit(index), span)?;
     let command = request.command.variant();
     commit
         .span
-        .in_scope(|| debug!(target: WRITES, command, "committed"));
+        .in_scope(|| debug!(target: WRITES_TARGET, command, "committed"));
     Some(commit)
 }
 
 /// Records that an entry's revocations were published to the feed.
 pub(crate) fn feed(index: LogIndex) {
-    let span = debug_span!(target: WRITES, parent: &find(WriteStep::Commit(index)), "feed");
-    span.in_scope(|| debug!(target: WRITES, index, "published"));
+    let span = debug_span!(target: WRITES_TARGET, parent: &find(WriteStep::Commit(index)), "feed");
+    span.in_scope(|| debug!(target: WRITES_TARGET, index, "published"));
 }
 
 fn find(step: WriteStep) -> Span {
@@ -91,5 +92,5 @@ fn find(step: WriteStep) -> Span {
 }
 
 fn open_spans() -> MutexGuard<'static, BTreeMap<WriteStep, Span>> {
-    OPEN.lock().unwrap_or_else(PoisonError::into_inner)
+    OPEN_SPANS.lock().unwrap_or_else(PoisonError::into_inner)
 }

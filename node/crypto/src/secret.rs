@@ -28,7 +28,7 @@ const LABEL_ID: &[u8] = b"curfew secret-id v1";
 /// Generates a 256-bit secret, encoded as 43 characters that need no escaping in a shell or an
 /// environment file.
 #[must_use]
-pub fn new_text() -> String {
+pub fn generate() -> String {
     URL_SAFE_NO_PAD.encode(random::bytes::<32>())
 }
 
@@ -38,16 +38,16 @@ pub enum SecretError {
     #[error("a cluster secret needs at least {SECRET_MIN_BYTES} bytes, but this one has {0}")]
     TooShort(usize),
     #[error("there is no cluster secret")]
-    None,
+    Missing,
     #[error("at most {SECRETS_MAX} cluster secrets are allowed, but there are {0}")]
     TooMany(usize),
     #[error("the same cluster secret occurs twice")]
-    Twice,
+    Duplicate,
 }
 
 /// An error from decrypting a private key or a sealed secret.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-pub enum UnwrapError {
+pub enum DecryptError {
     /// This node does not have the required cluster secret. Contains the secret's hex-encoded ID.
     #[error("it is encrypted with cluster secret {0}, which this node does not have")]
     UnknownSecret(String),
@@ -62,15 +62,15 @@ pub struct ClusterSecret {
     bytes: Vec<u8>,
     id: [u8; 8],
     /// Encrypts the signing keys.
-    wrap: [u8; 32],
+    wrap_key: [u8; 32],
     /// Used to derive an encryption key for each scope of sealed secrets.
-    seal: hkdf::Prk,
+    seal_prk: hkdf::Prk,
     /// Used to derive a key for each backup.
-    backup: hkdf::Prk,
+    backup_prk: hkdf::Prk,
     /// Used to derive an [`AdmissionSecret`] for each node ID.
-    admit: hkdf::Prk,
-    peer: [u8; 32],
-    log: [u8; 32],
+    admission_prk: hkdf::Prk,
+    peer_key: [u8; 32],
+    log_key: [u8; 32],
 }
 
 /// Invitation credentials derived from the cluster secret. They let an operator admit an empty node
@@ -88,11 +88,13 @@ impl ClusterSecret {
             return Err(SecretError::TooShort(bytes.len()));
         }
         let root = hkdf::Salt::none(hkdf::HKDF_SHA256).extract(bytes);
-        let seal = hkdf::Prk::new_less_safe(hkdf::HKDF_SHA256, &derive::<32>(&root, LABEL_SEAL));
-        let backup =
+        let seal_prk =
+            hkdf::Prk::new_less_safe(hkdf::HKDF_SHA256, &derive::<32>(&root, LABEL_SEAL));
+        let backup_prk =
             hkdf::Prk::new_less_safe(hkdf::HKDF_SHA256, &derive::<32>(&root, LABEL_BACKUP));
-        let admit = hkdf::Prk::new_less_safe(hkdf::HKDF_SHA256, &derive::<32>(&root, LABEL_ADMIT));
-        let (id, peer, log) = (
+        let admission_prk =
+            hkdf::Prk::new_less_safe(hkdf::HKDF_SHA256, &derive::<32>(&root, LABEL_ADMIT));
+        let (id, peer_key, log_key) = (
             derive(&root, LABEL_ID),
             derive(&root, LABEL_PEER),
             derive(&root, LABEL_LOG),
@@ -100,49 +102,48 @@ impl ClusterSecret {
         Ok(Self {
             bytes: bytes.to_vec(),
             id,
-            wrap: derive(&root, LABEL_WRAP),
-            seal,
-            backup,
-            admit,
-            peer,
-            log,
+            wrap_key: derive(&root, LABEL_WRAP),
+            seal_prk,
+            backup_prk,
+            admission_prk,
+            peer_key,
+            log_key,
         })
     }
 }
 
 /// Associated data for encrypted session keys.
-const SESSION_KEY: &[u8] = b"session key";
+const AAD_SESSION_KEY: &[u8] = b"session key";
 /// Associated data for encrypted CA keys.
-const CA_KEY: &[u8] = b"ca key";
-const WEBHOOK_SECRET: &[u8] = b"webhook secret";
+const AAD_CA_KEY: &[u8] = b"ca key";
+const LABEL_WEBHOOK_SECRET: &[u8] = b"webhook secret";
 
 impl ClusterSecret {
     /// Returns the encryption key and associated data for `owner`.
     fn cipher<'a>(&self, owner: &'a Owner) -> (LessSafeKey, Aad<&'a [u8]>) {
-        let (key, bound_to): ([u8; 32], &[u8]) = match owner {
-            Owner::SigningKey(kid) => (self.wrap, kid.as_bytes()),
+        let (key, aad): ([u8; 32], &[u8]) = match owner {
+            Owner::SigningKey(kid) => (self.wrap_key, kid.as_bytes()),
             // Session and non-session keys share a cipher, so that reclassifying a key does not
             // require re-encrypting it.
             Owner::SessionKey(token) | Owner::PlainKey(token) => {
-                (derive(&self.seal, &token.0), SESSION_KEY)
+                (derive(&self.seal_prk, &token.0), AAD_SESSION_KEY)
             }
-            Owner::ShownSecret((scope, body)) => (derive(&self.seal, scope), body),
-            Owner::CaKey(fingerprint) => (derive(&self.seal, fingerprint), CA_KEY),
-            Owner::WebhookSecret(name) => (derive(&self.seal, WEBHOOK_SECRET), name.as_bytes()),
+            Owner::ShownSecret((scope, body_hash)) => (derive(&self.seal_prk, scope), body_hash),
+            Owner::CaKey(fingerprint) => (derive(&self.seal_prk, fingerprint), AAD_CA_KEY),
+            Owner::WebhookSecret(name) => (
+                derive(&self.seal_prk, LABEL_WEBHOOK_SECRET),
+                name.as_bytes(),
+            ),
         };
-        let key = UnboundKey::new(&AES_256_GCM, &key).expect("a key of AES-256 has 32 bytes");
-        (LessSafeKey::new(key), Aad::from(bound_to))
+        let key = UnboundKey::new(&AES_256_GCM, &key).expect("an AES-256 key is 32 bytes");
+        (LessSafeKey::new(key), Aad::from(aad))
     }
 
-    fn encrypt(&self, owner: &Owner, bytes: &[u8], nonce: [u8; 12]) -> SealedSecret {
-        let (key, bound_to) = self.cipher(owner);
-        let mut ciphertext = bytes.to_vec();
-        key.seal_in_place_append_tag(
-            Nonce::assume_unique_for_key(nonce),
-            bound_to,
-            &mut ciphertext,
-        )
-        .expect("a value of the state is shorter than the limit of AES-GCM");
+    fn encrypt(&self, owner: &Owner, plaintext: &[u8], nonce: [u8; 12]) -> SealedSecret {
+        let (key, aad) = self.cipher(owner);
+        let mut ciphertext = plaintext.to_vec();
+        key.seal_in_place_append_tag(Nonce::assume_unique_for_key(nonce), aad, &mut ciphertext)
+            .expect("stored values are within the AES-GCM size limit");
         SealedSecret {
             secret_id: self.id,
             nonce,
@@ -157,9 +158,9 @@ impl fmt::Debug for ClusterSecret {
     }
 }
 
-struct Length(usize);
+struct OutputLength(usize);
 
-impl hkdf::KeyType for Length {
+impl hkdf::KeyType for OutputLength {
     fn len(&self) -> usize {
         self.0
     }
@@ -168,7 +169,7 @@ impl hkdf::KeyType for Length {
 fn derive<const N: usize>(root: &hkdf::Prk, label: &[u8]) -> [u8; N] {
     let mut key = [0; N];
     let info = [label];
-    root.expand(&info, Length(N))
+    root.expand(&info, OutputLength(N))
         .and_then(|okm| okm.fill(&mut key))
         .expect("HKDF-SHA256 yields up to 8160 bytes");
     key
@@ -185,14 +186,14 @@ impl SecretRing {
     /// Creates a ring from 1 to [`SECRETS_MAX`] distinct secrets.
     pub fn new(secrets: Vec<ClusterSecret>) -> Result<Self, SecretError> {
         if secrets.is_empty() {
-            return Err(SecretError::None);
+            return Err(SecretError::Missing);
         }
         if secrets.len() > SECRETS_MAX {
             return Err(SecretError::TooMany(secrets.len()));
         }
         let ring = Self { secrets };
-        if ring.by_id().len() < ring.secrets.len() {
-            Err(SecretError::Twice)
+        if ring.secrets_by_id().len() < ring.secrets.len() {
+            Err(SecretError::Duplicate)
         } else {
             Ok(ring)
         }
@@ -218,12 +219,12 @@ impl SecretRing {
     /// in ring order. `node_id` is that node's configured ID.
     #[must_use]
     pub fn admission_secrets(&self, node_id: u64) -> Vec<AdmissionSecret> {
-        let label = |part: &[u8]| [part, &node_id.to_be_bytes()].concat();
-        let of = |secret: &ClusterSecret| AdmissionSecret {
-            id: derive(&secret.admit, &label(b"id")),
-            secret: derive(&secret.admit, &label(b"secret")),
+        let label = |prefix: &[u8]| [prefix, &node_id.to_be_bytes()].concat();
+        let derive_credentials = |secret: &ClusterSecret| AdmissionSecret {
+            id: derive(&secret.admission_prk, &label(b"id")),
+            secret: derive(&secret.admission_prk, &label(b"secret")),
         };
-        self.secrets.iter().map(of).collect()
+        self.secrets.iter().map(derive_credentials).collect()
     }
 
     /// Returns the ID of the secret used for encryption.
@@ -242,14 +243,15 @@ impl SecretRing {
     /// The proof must cover the IDs that both sides sent, or a man-in-the-middle could remove IDs
     /// to weaken it. The shared secrets are sorted by ID so that both sides derive the same key.
     #[must_use]
-    pub fn peer_key(&self, theirs: &[[u8; 8]]) -> Option<PeerKey> {
-        let common: Vec<u8> = self
-            .by_id()
+    pub fn peer_key(&self, peer_ids: &[[u8; 8]]) -> Option<PeerKey> {
+        let key_material: Vec<u8> = self
+            .secrets_by_id()
             .into_iter()
-            .filter(|(id, _)| theirs.contains(id))
-            .flat_map(|(_, secret)| secret.peer)
+            .filter(|(id, _)| peer_ids.contains(id))
+            .flat_map(|(_, secret)| secret.peer_key)
             .collect();
-        (!common.is_empty()).then(|| PeerKey(hmac::Key::new(hmac::HMAC_SHA256, &common)))
+        (!key_material.is_empty())
+            .then(|| PeerKey(hmac::Key::new(hmac::HMAC_SHA256, &key_material)))
     }
 
     /// Returns the key used to pseudonymize IDs in logs. It is derived from the first secret, so
@@ -260,7 +262,7 @@ impl SecretRing {
             .secrets
             .first()
             .expect("a ring has at least one secret");
-        LogKey(hmac::Key::new(hmac::HMAC_SHA256, &first.log))
+        LogKey(hmac::Key::new(hmac::HMAC_SHA256, &first.log_key))
     }
 
     /// Encrypts a value with the first secret. `nonce` must be random and never reused.
@@ -268,32 +270,34 @@ impl SecretRing {
     /// # Panics
     /// Panics if the value exceeds the AES-GCM limit of 64 GiB.
     #[must_use]
-    pub fn encrypt(&self, owner: &Owner, bytes: &[u8], nonce: [u8; 12]) -> SealedSecret {
+    pub fn encrypt(&self, owner: &Owner, plaintext: &[u8], nonce: [u8; 12]) -> SealedSecret {
         self.secrets
             .first()
             .expect("a ring has at least one secret")
-            .encrypt(owner, bytes, nonce)
+            .encrypt(owner, plaintext, nonce)
     }
 
     /// Encrypts a value with the secret identified by `secret_id`.
-    pub(crate) fn encrypt_under(
+    pub(crate) fn encrypt_with_secret(
         &self,
         secret_id: &[u8; 8],
         owner: &Owner,
-        bytes: &[u8],
+        plaintext: &[u8],
         nonce: [u8; 12],
-    ) -> Result<SealedSecret, UnwrapError> {
-        Ok(self.by_secret_id(secret_id)?.encrypt(owner, bytes, nonce))
+    ) -> Result<SealedSecret, DecryptError> {
+        Ok(self
+            .find_secret(secret_id)?
+            .encrypt(owner, plaintext, nonce))
     }
 
     /// Decrypts a value produced by [`encrypt`](Self::encrypt) for the same owner, on any node with
     /// the same secret.
-    pub fn decrypt(&self, owner: &Owner, sealed: &SealedSecret) -> Result<Vec<u8>, UnwrapError> {
-        let (key, bound_to) = self.by_secret_id(&sealed.secret_id)?.cipher(owner);
+    pub fn decrypt(&self, owner: &Owner, sealed: &SealedSecret) -> Result<Vec<u8>, DecryptError> {
+        let (key, aad) = self.find_secret(&sealed.secret_id)?.cipher(owner);
         let mut bytes = sealed.ciphertext.clone();
         let nonce = Nonce::assume_unique_for_key(sealed.nonce);
-        let opened = key.open_in_place(nonce, bound_to, &mut bytes);
-        let length = opened.map_err(|_| UnwrapError::Damaged)?.len();
+        let plaintext = key.open_in_place(nonce, aad, &mut bytes);
+        let length = plaintext.map_err(|_| DecryptError::Damaged)?.len();
         bytes.truncate(length);
         Ok(bytes)
     }
@@ -308,7 +312,7 @@ impl SecretRing {
     /// Encrypts a private signing key with the given secret. Returns `None` if this node does not
     /// have that secret.
     #[must_use]
-    pub fn wrap_under(
+    pub fn wrap_with_secret(
         &self,
         secret_id: &[u8; 8],
         kid: &str,
@@ -316,12 +320,12 @@ impl SecretRing {
         nonce: [u8; 12],
     ) -> Option<WrappedSigningKey> {
         let owner = Owner::SigningKey(kid.to_owned());
-        let sealed = self.encrypt_under(secret_id, &owner, pkcs8, nonce);
+        let sealed = self.encrypt_with_secret(secret_id, &owner, pkcs8, nonce);
         sealed.ok().map(Into::into)
     }
 
     /// Decrypts a private key produced by [`wrap`](Self::wrap) for the same `kid`.
-    pub fn unwrap(&self, kid: &str, wrapped: &WrappedSigningKey) -> Result<Vec<u8>, UnwrapError> {
+    pub fn unwrap(&self, kid: &str, wrapped: &WrappedSigningKey) -> Result<Vec<u8>, DecryptError> {
         self.decrypt(&Owner::SigningKey(kid.to_owned()), &wrapped.clone().into())
     }
 
@@ -332,7 +336,7 @@ impl SecretRing {
         kid: &str,
         wrapped: &WrappedSigningKey,
         nonce: [u8; 12],
-    ) -> Result<Option<WrappedSigningKey>, UnwrapError> {
+    ) -> Result<Option<WrappedSigningKey>, DecryptError> {
         if wrapped.secret_id == self.first_id() {
             return Ok(None);
         }
@@ -346,25 +350,29 @@ impl SecretRing {
     pub fn seal(
         &self,
         scope: &[u8; 32],
-        body: &[u8; 32],
-        shown: &[u8; 32],
+        body_hash: &[u8; 32],
+        issued_secret: &[u8; 32],
         nonce: [u8; 12],
     ) -> SealedSecret {
-        self.encrypt(&Owner::ShownSecret((*scope, *body)), shown, nonce)
+        self.encrypt(
+            &Owner::ShownSecret((*scope, *body_hash)),
+            issued_secret,
+            nonce,
+        )
     }
 
     /// Encrypts the key under which an application stores a session. `nonce` must be random and
     /// never reused.
     #[must_use]
-    pub fn seal_key(&self, token: &[u8; 32], key: &[u8], nonce: [u8; 12]) -> SealedSecret {
-        self.encrypt(&Owner::SessionKey(TokenHash(*token)), key, nonce)
+    pub fn seal_key(&self, key_hash: &[u8; 32], key: &[u8], nonce: [u8; 12]) -> SealedSecret {
+        self.encrypt(&Owner::SessionKey(TokenHash(*key_hash)), key, nonce)
     }
 
     /// Decrypts a key produced by [`seal_key`](Self::seal_key). Returns `None` if the cluster
     /// secret is missing or the ciphertext is corrupt.
     #[must_use]
-    pub fn unseal_key(&self, token: &[u8; 32], sealed: &SealedSecret) -> Option<Vec<u8>> {
-        self.decrypt(&Owner::SessionKey(TokenHash(*token)), sealed)
+    pub fn unseal_key(&self, key_hash: &[u8; 32], sealed: &SealedSecret) -> Option<Vec<u8>> {
+        self.decrypt(&Owner::SessionKey(TokenHash(*key_hash)), sealed)
             .ok()
     }
 
@@ -372,27 +380,27 @@ impl SecretRing {
     pub fn unseal(
         &self,
         scope: &[u8; 32],
-        body: &[u8; 32],
+        body_hash: &[u8; 32],
         sealed: &SealedSecret,
-    ) -> Result<[u8; 32], UnwrapError> {
-        let shown = self.decrypt(&Owner::ShownSecret((*scope, *body)), sealed)?;
-        <[u8; 32]>::try_from(shown).map_err(|_| UnwrapError::Damaged)
+    ) -> Result<[u8; 32], DecryptError> {
+        let issued_secret = self.decrypt(&Owner::ShownSecret((*scope, *body_hash)), sealed)?;
+        <[u8; 32]>::try_from(issued_secret).map_err(|_| DecryptError::Damaged)
     }
 
     /// Derives a backup's encryption key from its random `salt` and the secret identified by `id`.
-    pub fn backup_key(&self, id: &[u8; 8], salt: &[u8; 32]) -> Result<[u8; 32], UnwrapError> {
-        self.by_secret_id(id)
-            .map(|secret| derive(&secret.backup, salt))
+    pub fn backup_key(&self, id: &[u8; 8], salt: &[u8; 32]) -> Result<[u8; 32], DecryptError> {
+        self.find_secret(id)
+            .map(|secret| derive(&secret.backup_prk, salt))
     }
 
-    fn by_secret_id(&self, id: &[u8; 8]) -> Result<&ClusterSecret, UnwrapError> {
+    fn find_secret(&self, id: &[u8; 8]) -> Result<&ClusterSecret, DecryptError> {
         self.secrets
             .iter()
             .find(|secret| secret.id == *id)
-            .ok_or_else(|| UnwrapError::UnknownSecret(hex(id)))
+            .ok_or_else(|| DecryptError::UnknownSecret(hex(id)))
     }
 
-    fn by_id(&self) -> BTreeMap<[u8; 8], &ClusterSecret> {
+    fn secrets_by_id(&self) -> BTreeMap<[u8; 8], &ClusterSecret> {
         self.secrets
             .iter()
             .map(|secret| (secret.id, secret))
@@ -409,7 +417,9 @@ impl PeerKey {
     #[must_use]
     pub fn prove(&self, transcript: &[u8]) -> [u8; 32] {
         let tag = hmac::sign(&self.0, transcript);
-        tag.as_ref().try_into().expect("HMAC-SHA256 has 32 bytes")
+        tag.as_ref()
+            .try_into()
+            .expect("an HMAC-SHA256 tag is 32 bytes")
     }
 
     /// Verifies `proof` against `transcript` in constant time.
@@ -434,7 +444,10 @@ impl LogKey {
     #[must_use]
     pub fn tag(&self, bytes: &[u8]) -> String {
         let tag = hmac::sign(&self.0, bytes);
-        hex(tag.as_ref().get(..6).expect("HMAC-SHA256 has 32 bytes"))
+        hex(tag
+            .as_ref()
+            .get(..6)
+            .expect("an HMAC-SHA256 tag is 32 bytes"))
     }
 }
 
@@ -447,7 +460,8 @@ impl fmt::Debug for LogKey {
 /// Encodes `bytes` as lowercase hex.
 #[must_use]
 pub fn hex(bytes: &[u8]) -> String {
-    let digit = |half: u8| char::from_digit(u32::from(half), 16).expect("half a byte is below 16");
+    let digit =
+        |nibble: u8| char::from_digit(u32::from(nibble), 16).expect("a nibble is less than 16");
     bytes
         .iter()
         .flat_map(|byte| [digit(byte >> 4), digit(byte & 15)])
@@ -468,15 +482,18 @@ mod tests {
     }
 
     #[test]
-    fn invalid_secrets_are_refused() {
+    fn invalid_secrets_are_rejected() {
         assert_eq!(
             ClusterSecret::from_bytes(&[1; 31]).unwrap_err(),
             SecretError::TooShort(31)
         );
-        assert_eq!(SecretRing::new(Vec::new()).unwrap_err(), SecretError::None);
+        assert_eq!(
+            SecretRing::new(Vec::new()).unwrap_err(),
+            SecretError::Missing
+        );
         assert_eq!(
             SecretRing::new(vec![secret(1), secret(2), secret(1)]).unwrap_err(),
-            SecretError::Twice
+            SecretError::Duplicate
         );
         assert_eq!(
             SecretRing::new((0..9).map(secret).collect()).unwrap_err(),
@@ -488,7 +505,7 @@ mod tests {
     /// them. The expected values were computed independently with Python's `hmac` and
     /// `cryptography`.
     #[test]
-    fn derived_values_are_what_hkdf_says() {
+    fn derived_values_match_test_vectors() {
         let ring = ring(&[7]);
         assert_eq!(hex(&ring.ids()[0]), "17395f7048c3b61b");
         assert_eq!(
@@ -513,21 +530,21 @@ mod tests {
     }
 
     #[test]
-    fn rewrapped_key_opens_without_the_old_secret() {
+    fn rewrapped_key_decrypts_without_old_secret() {
         let wrapped = ring(&[1]).wrap("kid", b"private", [3; 12]);
-        let again = ring(&[2, 1])
+        let rewrapped = ring(&[2, 1])
             .rewrap("kid", &wrapped, [4; 12])
             .unwrap()
             .unwrap();
-        assert_eq!(ring(&[2]).unwrap("kid", &again).unwrap(), b"private");
-        assert_eq!(ring(&[2, 1]).rewrap("kid", &again, [5; 12]), Ok(None));
+        assert_eq!(ring(&[2]).unwrap("kid", &rewrapped).unwrap(), b"private");
+        assert_eq!(ring(&[2, 1]).rewrap("kid", &rewrapped, [5; 12]), Ok(None));
         assert_eq!(
             ring(&[2]).rewrap("kid", &wrapped, [5; 12]),
-            Err(UnwrapError::UnknownSecret(hex(&secret(1).id)))
+            Err(DecryptError::UnknownSecret(hex(&secret(1).id)))
         );
         assert_eq!(
             ring(&[2, 1]).rewrap("other", &wrapped, [5; 12]),
-            Err(UnwrapError::Damaged)
+            Err(DecryptError::Damaged)
         );
     }
 
@@ -538,29 +555,34 @@ mod tests {
         assert_eq!(ring(&[2, 1]).unwrap("kid", &wrapped).unwrap(), b"private");
         assert_eq!(
             ring(&[2]).unwrap("kid", &wrapped),
-            Err(UnwrapError::UnknownSecret(hex(&secret(1).id)))
+            Err(DecryptError::UnknownSecret(hex(&secret(1).id)))
         );
         assert_eq!(
             ring(&[1]).unwrap("other", &wrapped),
-            Err(UnwrapError::Damaged)
+            Err(DecryptError::Damaged)
         );
     }
 
     /// During a secret rotation, some nodes lack the new secret while others have already dropped
     /// the old one.
     #[test]
-    fn peers_prove_all_common_secrets() {
-        let key = |own: &[u8], theirs: &[u8]| ring(own).peer_key(&ring(theirs).ids());
-        let proof = |own: &[u8], theirs: &[u8]| key(own, theirs).map(|key| key.prove(b"challenge"));
-        for (one, other) in [
+    fn peer_proof_covers_all_shared_secrets() {
+        let key = |local: &[u8], remote: &[u8]| ring(local).peer_key(&ring(remote).ids());
+        let proof =
+            |local: &[u8], remote: &[u8]| key(local, remote).map(|key| key.prove(b"challenge"));
+        for (local, remote) in [
             (&[1, 2][..], &[2, 1][..]),
             (&[1], &[1, 2]),
             (&[2, 1], &[3, 1]),
             (&[2, 1, 4], &[1, 2, 3]),
             (&[1], &[1]),
         ] {
-            assert_eq!(proof(one, other), proof(other, one), "{one:?} {other:?}");
-            assert!(proof(one, other).is_some());
+            assert_eq!(
+                proof(local, remote),
+                proof(remote, local),
+                "{local:?} {remote:?}"
+            );
+            assert!(proof(local, remote).is_some());
         }
         assert!(key(&[1], &[2]).is_none() && ring(&[1]).peer_key(&[]).is_none());
         // Knowing only one of two shared secrets is not enough to produce a valid proof.
@@ -590,32 +612,35 @@ mod tests {
     }
 
     #[test]
-    fn sealed_secret_opens_only_for_its_write() {
-        let (scope, body, shown) = ([1; 32], [2; 32], [3; 32]);
-        let sealed = ring(&[1, 2]).seal(&scope, &body, &shown, [4; 12]);
-        assert_eq!(ring(&[2, 1]).unseal(&scope, &body, &sealed), Ok(shown));
+    fn unseal_requires_matching_scope_and_body() {
+        let (scope, body_hash, issued_secret) = ([1; 32], [2; 32], [3; 32]);
+        let sealed = ring(&[1, 2]).seal(&scope, &body_hash, &issued_secret, [4; 12]);
         assert_eq!(
-            ring(&[2]).unseal(&scope, &body, &sealed),
-            Err(UnwrapError::UnknownSecret(hex(&secret(1).id)))
+            ring(&[2, 1]).unseal(&scope, &body_hash, &sealed),
+            Ok(issued_secret)
         );
         assert_eq!(
-            ring(&[1]).unseal(&[9; 32], &body, &sealed),
-            Err(UnwrapError::Damaged),
-            "another name"
+            ring(&[2]).unseal(&scope, &body_hash, &sealed),
+            Err(DecryptError::UnknownSecret(hex(&secret(1).id)))
+        );
+        assert_eq!(
+            ring(&[1]).unseal(&[9; 32], &body_hash, &sealed),
+            Err(DecryptError::Damaged),
+            "different scope"
         );
         assert_eq!(
             ring(&[1]).unseal(&scope, &[9; 32], &sealed),
-            Err(UnwrapError::Damaged),
-            "another body"
+            Err(DecryptError::Damaged),
+            "different body"
         );
         assert!(
             !sealed.ciphertext.windows(4).any(|window| window == [3; 4]),
-            "nothing of it stands there"
+            "the ciphertext must not contain the plaintext"
         );
     }
 
     #[test]
-    fn nothing_secret_is_printed() {
+    fn debug_output_omits_secrets() {
         let ring = ring(&[1]);
         let id = hex(&secret(1).id);
         assert_eq!(
@@ -634,7 +659,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn wrapped_key_opens_unless_a_bit_flips(kid in "[A-Za-z0-9_-]{1,64}", body: Vec<u8>, nonce: [u8; 12], flip: prop::sample::Index) {
+        fn unwrap_detects_any_flipped_bit(kid in "[A-Za-z0-9_-]{1,64}", body: Vec<u8>, nonce: [u8; 12], flip: prop::sample::Index) {
             let ring = ring(&[1]);
             let wrapped = ring.wrap(&kid, &body, nonce);
             prop_assert_eq!(ring.unwrap(&kid, &wrapped), Ok(body));
@@ -644,9 +669,9 @@ mod tests {
             let (byte, mask) = (bit / 8, 1 << (bit % 8));
             match byte.checked_sub(wrapped.nonce.len()) {
                 None => flipped.nonce[byte] ^= mask,
-                Some(at) => flipped.ciphertext[at] ^= mask,
+                Some(index) => flipped.ciphertext[index] ^= mask,
             }
-            prop_assert_eq!(ring.unwrap(&kid, &flipped), Err(UnwrapError::Damaged));
+            prop_assert_eq!(ring.unwrap(&kid, &flipped), Err(DecryptError::Damaged));
         }
 
         #[test]

@@ -1,7 +1,7 @@
 //! Checks whether an application's logouts can be undone, and suggests a fix if so.
 
 use super::check::{Check, Finding};
-use super::words::shell_word;
+use super::formatting::shell_quote;
 use curfew_model::domain::{DropReason, SUGGESTED_QUARANTINE_MS};
 use curfew_state::{ApplicationStore, DroppedSaves, State, StoredCounts};
 use std::sync::Arc;
@@ -21,8 +21,8 @@ impl<'a> LogoutEvidence<'a> {
     pub fn new(state: &State, name: &'a str) -> Self {
         Self {
             name,
-            store: state.store_of(name).cloned().unwrap_or_default(),
-            counts: state.stored_in(name),
+            store: state.application_store(name).cloned().unwrap_or_default(),
+            counts: state.application_stored_counts(name),
             has_users: state.has_visible_users(name),
         }
     }
@@ -59,12 +59,12 @@ impl<'a> LogoutEvidence<'a> {
     /// Returns `None` if no users are detected; a separate finding covers that case.
     pub fn verdict(&self) -> Option<Finding> {
         let name = self.name;
-        let (check, title, effect, fix) = if let Some(fix) = self.fix_for_returned() {
+        let (check, title, effect, fix) = if let Some(fix) = self.fix_for_reappeared_logins() {
             let delay = self
                 .store
                 .behavior
-                .returned_after_ms
-                .map(|ms| format!("{} ", seconds(ms)));
+                .relogin_delay_ms
+                .map(|ms| format!("{} ", format_seconds(ms)));
             (
                 Check::LoginReturned,
                 format!(
@@ -95,55 +95,56 @@ impl<'a> LogoutEvidence<'a> {
                 Check::LogoutUnsafe,
                 format!("{name}: logouts are not guaranteed, because {cause}"),
                 "Curfew can't reliably tell a late save from a new login, so a request in flight may undo a logout or revocation.",
-                self.set_quarantine(),
+                self.quarantine_advice(),
             )
         } else {
-            return self.has_users.then(|| self.safe());
+            return self.has_users.then(|| self.safe_logout_finding());
         };
-        let effect = [Some(effect.to_owned()), self.dropped()]
+        let effect = [Some(effect.to_owned()), self.describe_dropped_saves()]
             .into_iter()
             .flatten();
         Some(
             check
-                .found(title, effect.collect::<Vec<_>>().join(" "))
+                .finding(title, effect.collect::<Vec<_>>().join(" "))
                 .step(format!("{fix}.")),
         )
     }
 
-    fn safe(&self) -> Finding {
-        let has_promise = self.store.new_key_at_login == Some(true) || self.store.quarantine_ms > 0;
+    fn safe_logout_finding(&self) -> Finding {
+        let is_protected =
+            self.store.new_key_at_login == Some(true) || self.store.quarantine_ms > 0;
         let claim = if self.reuses_keys() {
-            let quarantine = seconds(self.store.quarantine_ms);
+            let quarantine = format_seconds(self.store.quarantine_ms);
             format!(
                 "logouts and revocations hold against requests that finish within the quarantine of {quarantine}; a slower request is blocked or reported"
             )
-        } else if has_promise || self.store.behavior.logout_keeps_key.is_some() {
+        } else if is_protected || self.store.behavior.logout_keeps_key.is_some() {
             "logouts and revocations hold against requests in flight".to_owned()
         } else {
             "revocations hold against requests in flight; to check the application's own logout, log out once and run this command again".to_owned()
         };
-        let stricter = self.suggests_new_key_at_login().then(|| {
+        let suggestion = self.suggests_new_key_at_login().then(|| {
             "Every login so far had a new session ID. If a browser also gets a new ID when it logs in after a revocation, `--new-key-at-login` blocks slower requests too. If it keeps its ID, that option locks it out.".to_owned()
         });
         Check::LogoutSafe
-            .found(format!("{}: {claim}", self.name), "")
+            .finding(format!("{}: {claim}", self.name), "")
 .step("This doesn't cover a separate remember-me cookie. To check for one, revoke a test user and reload the page.")
-            .steps(self.dropped())
-            .steps(stricter)
+            .steps(self.describe_dropped_saves())
+            .steps(suggestion)
     }
 
     /// Returns the next untried fix if ended logins have reappeared.
-    pub fn fix_for_returned(&self) -> Option<String> {
+    pub fn fix_for_reappeared_logins(&self) -> Option<String> {
         const REVOKE: &str = "revoke the sessions that `curfew audit list` marks as login_returned, unless they are real logins";
         let is_protected =
             self.store.quarantine_ms > 0 || self.store.new_key_at_login == Some(true);
-        let fix = if self.counts.returned == 0 {
+        let fix = if self.counts.with_revoked_key == 0 {
             return None;
         } else if self.counts.remembered > 0 {
             REPLACE_REMEMBER_ME.to_owned()
         } else if self.needs_quarantine() {
-            self.set_quarantine()
-        } else if is_protected && self.store.behavior.returned_after_ms.is_none() {
+            self.quarantine_advice()
+        } else if is_protected && self.store.behavior.relogin_delay_ms.is_none() {
             return Some(format!(
                 "This happened under earlier settings, so you only need to {REVOKE}"
             ));
@@ -160,21 +161,21 @@ impl<'a> LogoutEvidence<'a> {
         Some(format!("{fix}. Then {REVOKE}"))
     }
 
-    fn set_quarantine(&self) -> String {
+    fn quarantine_advice(&self) -> String {
         let command = fields_command(self.name, &quarantine_flag());
         format!(
             "Run `{command}`. Unlike --new-key-at-login, this can't lock anyone out, but automated tests must wait that long before logging in again under the same ID"
         )
     }
 
-    fn dropped(&self) -> Option<String> {
+    fn describe_dropped_saves(&self) -> Option<String> {
         let DroppedSaves {
             count,
             last_at,
             delay_ms,
             reason,
         } = self.store.behavior.dropped?;
-        let why = match reason {
+        let explanation = match reason {
             DropReason::StaleRead(()) => "Its request had read the old session.",
             DropReason::OldKey(()) => {
                 "It used the old session ID, although this application's logins are expected to get a new one."
@@ -186,23 +187,23 @@ impl<'a> LogoutEvidence<'a> {
                 "The key had not been read since its `--quarantine` passed. If it was a real login, the next attempt will succeed."
             }
         };
-        let delay = seconds(delay_ms);
+        let delay = format_seconds(delay_ms);
         Some(format!(
-            "Saves dropped as late: {count}. The last one arrived at {last_at}, {delay} after its session ended. {why}"
+            "Saves dropped as late: {count}. The last one arrived at {last_at}, {delay} after its session ended. {explanation}"
         ))
     }
 }
 
 /// Checks an application that has never stored a session through the Redis-compatible endpoint.
-pub fn without_stored_sessions(state: &State, name: &str) -> Finding {
-    if state.records_of_application(name).sessions > 0 {
+pub fn check_non_redis_application(state: &State, name: &str) -> Finding {
+    if state.application_session_totals(name).sessions > 0 {
         let title = format!(
             "{name}: Curfew has its sessions, and none of them uses the Redis-compatible endpoint"
         );
-        return Check::UsersSeen.found(title, "");
+        return Check::UsersSeen.finding(title, "");
     }
     Check::LoginsMissing
-        .found(
+        .finding(
             format!("{name}: Curfew has no sessions from this application"),
             "If users are logged in, their sessions are stored elsewhere, and Curfew cannot revoke them.",
         )
@@ -212,7 +213,7 @@ pub fn without_stored_sessions(state: &State, name: &str) -> Finding {
 pub fn fields_command(application: &str, flags: &str) -> String {
     format!(
         "curfew applications fields {} {flags}",
-        shell_word(application)
+        shell_quote(application)
     )
 }
 
@@ -220,6 +221,6 @@ pub(super) fn quarantine_flag() -> String {
     format!("--quarantine {}s", SUGGESTED_QUARANTINE_MS / 1_000)
 }
 
-fn seconds(ms: u64) -> String {
+fn format_seconds(ms: u64) -> String {
     format!("{:.1} s", Duration::from_millis(ms).as_secs_f64())
 }

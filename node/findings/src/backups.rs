@@ -1,7 +1,7 @@
 //! Findings about the backups of all reachable members.
 
 use super::check::{Check, Finding};
-use super::words::{SEE_STATUS, SET_BACKUP};
+use super::formatting::{CONFIGURE_BACKUP_HINT, SEE_STATUS};
 use curfew_consensus::raft::{BackupStatus, MemberStatus};
 use curfew_model::domain::Timestamp;
 use std::collections::BTreeSet;
@@ -9,68 +9,68 @@ use std::collections::BTreeSet;
 /// The maximum age of a backup, in milliseconds. Matches the `CurfewBackupMissing` alert.
 const AGE_MAX_MS: u64 = 25 * 3_600_000;
 /// The allowed backup age per second of the schedule interval, including a 5% margin.
-const TIMEOUT_MS: u64 = 1_050;
+const AGE_MS_PER_INTERVAL_SECOND: u64 = 1_050;
 /// The maximum lag of the archive, in milliseconds. Its head normally advances every 4 seconds.
 const LAG_MAX_MS: u64 = 15_000;
-const MAKE_ONE: &str =
+const CREATE_BACKUP_HINT: &str =
     "Check the backup destination. To create a backup now, run `curfew backup --out FILE`.";
 
-pub(super) struct Backups<'a> {
+pub(super) struct BackupChecker<'a> {
     pub(super) members: &'a [MemberStatus],
     pub(super) now: Timestamp,
 }
 
-impl Backups<'_> {
+impl BackupChecker<'_> {
     /// Reports failed or overdue backups and archive problems.
-    pub(super) fn troubles(&self, has_details: bool) -> Vec<Finding> {
+    pub(super) fn check_health(&self, has_details: bool) -> Vec<Finding> {
         let failed = self.members.iter().filter_map(|member| {
             let (id, backups) = (member.node_id, member.backups.as_ref()?);
             let at = backups.failed_at.filter(|at| Some(*at) > backups.last_at)?;
-            let why = backups.failure.as_ref().filter(|_| has_details);
+            let reason = backups.failure.as_ref().filter(|_| has_details);
             let title = format!("The backup on node {id} failed at {at}");
             let finding = Check::BackupFailed
-                .found(
+                .finding(
                     title,
                     "Logins continue to work. The node will retry the backup.",
                 )
-                .in_short("Backup failed")
-                .step(why.map_or(SEE_STATUS.to_owned(), |why| {
-                    format!("Node {id} reports: {why}.")
+                .with_summary("Backup failed")
+                .step(reason.map_or(SEE_STATUS.to_owned(), |reason| {
+                    format!("Node {id} reports: {reason}.")
                 }));
-            Some(finding.step(MAKE_ONE))
+            Some(finding.step(CREATE_BACKUP_HINT))
         });
-        let is_late = |at: &Timestamp| self.every_seconds().is_some() && self.is_old(*at);
-        let late = self.newest().filter(is_late).map(|at| {
+        let is_late = |at: &Timestamp| self.interval_seconds().is_some() && self.is_outdated(*at);
+        let late = self.latest_backup_at().filter(is_late).map(|at| {
             Check::BackupLate
-                .found(
+                .finding(
                     format!("No backup has been created since {at}"),
                     "Logins continue to work.",
                 )
-                .in_short("Backup is overdue")
-                .step(MAKE_ONE)
+                .with_summary("Backup is overdue")
+                .step(CREATE_BACKUP_HINT)
         });
         let archives = self
             .members
             .iter()
-            .flat_map(|member| self.archive(member, has_details));
+            .flat_map(|member| self.check_archive(member, has_details));
         failed.chain(late).chain(archives).collect()
     }
 
     /// Reports backups from other clusters in any member's destination.
-    pub(super) fn foreign(&self) -> Option<Finding> {
+    pub(super) fn check_foreign_backups(&self) -> Option<Finding> {
         let reports = self
             .members
             .iter()
-            .filter_map(|member| member.health.as_ref()?.provision.as_ref());
+            .filter_map(|member| member.health.as_ref()?.production_readiness.as_ref());
         let ids: BTreeSet<_> = reports.flat_map(|report| &report.foreign_backups).collect();
         let ids: Vec<_> = ids.iter().map(ToString::to_string).collect();
         (!ids.is_empty()).then(|| {
             Check::BackupOfOtherCluster
-                .found(
+                .finding(
                     format!("The backup destination contains another cluster's backups: {}", ids.join(", ")),
                     "A restore would not know which cluster to use. If this cluster is unexpectedly empty, your data may be in those backups.",
                 )
-                .in_short("Another cluster's backups")
+                .with_summary("Another cluster's backups")
                 .step("Compare the clusters with `curfew backup list DESTINATION`.")
                 .step("If you need the other cluster's data, stop this cluster and run `curfew restore DESTINATION --cluster ID --replace`.")
                 .step("Otherwise, move the other cluster's backups aside, or give each cluster a separate destination.")
@@ -78,90 +78,100 @@ impl Backups<'_> {
     }
 
     /// Ignores lag on a stale member, because another finding reports the cause.
-    fn archive(&self, member: &MemberStatus, has_details: bool) -> Vec<Finding> {
+    fn check_archive(&self, member: &MemberStatus, has_details: bool) -> Vec<Finding> {
         let Some(archive) = member
             .health
             .as_ref()
-            .and_then(|health| health.provision.as_ref()?.parts.as_ref())
+            .and_then(|health| health.production_readiness.as_ref()?.archive.as_ref())
         else {
             return Vec::new();
         };
         let id = member.node_id;
-        let why = match &archive.failure {
+        let reason = match &archive.failure {
             Some(_) if !has_details => SEE_STATUS.to_owned(),
-            Some(why) => format!("Node {id} reports: {why}."),
+            Some(reason) => format!("Node {id} reports: {reason}."),
             None => {
                 "The backup destination is slow or unresponsive, or a large upload is in progress."
                     .to_owned()
             }
         };
-        let problem = if member.fresh == Some(true) && self.now.ms_since(archive.until) > LAG_MAX_MS
+        let problem = if member.fresh == Some(true)
+            && self.now.ms_since(archive.complete_until) > LAG_MAX_MS
         {
             let title = format!(
                 "The archive of node {id} is missing the changes since {}",
-                archive.until
+                archive.complete_until
             );
             let effect = "Logins continue to work, but a restore would lose later logins and undo later logouts.";
             Some(
                 Check::BackupLags
-                    .found(title, effect)
-                    .in_short("Backup is lagging"),
+                    .finding(title, effect)
+                    .with_summary("Backup is lagging"),
             )
         } else {
             archive.failure.as_ref().map(|_| {
                 let title = format!("Node {id} could not update the archive");
                 Check::BackupFailed
-                    .found(title, "Logins continue to work.")
-                    .in_short("Backup failed")
+                    .finding(title, "Logins continue to work.")
+                    .with_summary("Backup failed")
             })
         };
         let problem = problem.map(|finding| {
             finding.step(format!(
-                "{why} Once the backup destination works, the node catches up automatically."
+                "{reason} Once the backup destination works, the node catches up automatically."
             ))
         });
         let gap = archive.has_gap.then(|| {
             Check::BackupGap
-                .found(
+                .finding(
                     format!("Files are missing from the archive of node {id}"),
                     "Logins continue to work, but a restore could not preserve sessions.",
                 )
-                .in_short("Backup has a gap")
+                .with_summary("Backup has a gap")
                 .step("Wait for the node to repair the archive automatically. If that fails, check the node's log for the reason.")
         });
         problem.into_iter().chain(gap).collect()
     }
 
     /// Reports whether the cluster has a recent or scheduled backup.
-    pub(super) fn provision(&self) -> Option<Finding> {
-        if let Some(at) = self.newest().filter(|at| !self.is_old(*at)) {
+    pub(super) fn check_readiness(&self) -> Option<Finding> {
+        if let Some(at) = self.latest_backup_at().filter(|at| !self.is_outdated(*at)) {
             return Some(
-                Check::BackupMade.found(format!("The latest backup was created at {at}"), ""),
+                Check::BackupMade.finding(format!("The latest backup was created at {at}"), ""),
             );
         }
-        self.every_seconds().is_none().then(|| {
+        self.interval_seconds().is_none().then(|| {
             let title =
                 "No reachable node has a backup schedule or has created a backup in the last day";
             let effect =
                 "If all disks are lost, the API keys, applications, and policy are lost too.";
-            Check::BackupMissing.found(title, effect).step(SET_BACKUP)
+            Check::BackupMissing
+                .finding(title, effect)
+                .step(CONFIGURE_BACKUP_HINT)
         })
     }
 
-    fn all(&self) -> impl Iterator<Item = &BackupStatus> {
-        self.members.iter().filter_map(|it| it.backups.as_ref())
+    fn statuses(&self) -> impl Iterator<Item = &BackupStatus> {
+        self.members
+            .iter()
+            .filter_map(|status| status.backups.as_ref())
     }
 
-    fn newest(&self) -> Option<Timestamp> {
-        self.all().filter_map(|it| it.last_at).max()
+    fn latest_backup_at(&self) -> Option<Timestamp> {
+        self.statuses().filter_map(|status| status.last_at).max()
     }
 
-    fn every_seconds(&self) -> Option<u64> {
-        self.all().filter_map(|it| it.every_seconds).min()
+    fn interval_seconds(&self) -> Option<u64> {
+        self.statuses()
+            .filter_map(|status| status.every_seconds)
+            .min()
     }
 
-    fn is_old(&self, at: Timestamp) -> bool {
-        let scheduled_ms = self.every_seconds().unwrap_or(0).saturating_mul(TIMEOUT_MS);
+    fn is_outdated(&self, at: Timestamp) -> bool {
+        let scheduled_ms = self
+            .interval_seconds()
+            .unwrap_or(0)
+            .saturating_mul(AGE_MS_PER_INTERVAL_SECOND);
         self.now.ms_since(at) > AGE_MAX_MS.max(scheduled_ms)
     }
 }

@@ -1,51 +1,54 @@
 //! Findings about a member's certificates.
 
 use super::check::{Check, Finding};
-use super::words::listed;
-use curfew_connection::certificate::EXPIRES_SOON_MS;
+use super::formatting::format_list;
+use curfew_connection::certificate::EXPIRY_WARNING_MS;
 use curfew_model::domain::{NodeId, Timestamp, Validity};
 use std::collections::BTreeMap;
 
 /// Warn only in the last quarter of a certificate's lifetime. Automatic renewal happens before
 /// then, even for short-lived certificates.
-const LAST_PART: u64 = 4;
-const FOR_OPERATORS: &str = "admin";
-const WHEN_ISSUED: &str = "the node issues one once its cluster has a leader and a CA";
+const WARNING_LIFETIME_DIVISOR: u64 = 4;
+const ADMIN_LISTENER: &str = "admin";
+const ISSUANCE_HINT: &str = "the node issues one once its cluster has a leader and a CA";
 
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-enum Doubt {
+enum CertificateProblem {
     Missing,
     Expired(Timestamp),
     NotYetValid(Timestamp),
-    Expires(Timestamp),
+    ExpiresSoon(Timestamp),
 }
 
-fn doubt(validity: Option<Validity>, now: Timestamp) -> Option<Doubt> {
+fn find_problem(validity: Option<Validity>, now: Timestamp) -> Option<CertificateProblem> {
     let Some(Validity { from, until }) = validity else {
-        return Some(Doubt::Missing);
+        return Some(CertificateProblem::Missing);
     };
     if let Some(from) = from.filter(|from| now < *from) {
-        return Some(Doubt::NotYetValid(from));
+        return Some(CertificateProblem::NotYetValid(from));
     }
     let until = until?;
-    let soon_ms = EXPIRES_SOON_MS.min(until.ms_since(from.unwrap_or_default()) / LAST_PART);
+    let warning_ms =
+        EXPIRY_WARNING_MS.min(until.ms_since(from.unwrap_or_default()) / WARNING_LIFETIME_DIVISOR);
     match until.ms_since(now) {
-        0 => Some(Doubt::Expired(until)),
-        left_ms => (left_ms < soon_ms).then_some(Doubt::Expires(until)),
+        0 => Some(CertificateProblem::Expired(until)),
+        remaining_ms => {
+            (remaining_ms < warning_ms).then_some(CertificateProblem::ExpiresSoon(until))
+        }
     }
 }
 
 /// Returns an error message if an application-facing certificate is missing or expired.
-pub fn why_unusable(
+pub fn readiness_error(
     certificates: &BTreeMap<String, Option<Validity>>,
     now: Timestamp,
 ) -> Option<String> {
     certificates
         .iter()
-        .find_map(|(listener, validity)| match doubt(*validity, now) {
-            _ if listener == FOR_OPERATORS => None,
-            Some(Doubt::Missing) => Some(format!("{listener} has no certificate yet: {WHEN_ISSUED}")),
-            Some(Doubt::Expired(at)) => Some(format!(
+        .find_map(|(listener, validity)| match find_problem(*validity, now) {
+            _ if listener == ADMIN_LISTENER => None,
+            Some(CertificateProblem::Missing) => Some(format!("{listener} has no certificate yet: {ISSUANCE_HINT}")),
+            Some(CertificateProblem::Expired(at)) => Some(format!(
                 "the {listener} certificate expired at {at}, so clients reject it: replace the certificate"
             )),
             _ => None,
@@ -58,51 +61,54 @@ pub(super) fn check_certificates(
     certificates: &BTreeMap<String, Option<Validity>>,
     now: Timestamp,
 ) -> Vec<Finding> {
-    let mut doubts: BTreeMap<Doubt, Vec<&str>> = BTreeMap::new();
+    let mut problems: BTreeMap<CertificateProblem, Vec<&str>> = BTreeMap::new();
     for (listener, validity) in certificates {
-        if let Some(doubt) = doubt(*validity, now) {
-            doubts.entry(doubt).or_default().push(listener);
+        if let Some(problem) = find_problem(*validity, now) {
+            problems.entry(problem).or_default().push(listener);
         }
     }
-    let findings = doubts.into_iter();
+    let findings = problems.into_iter();
     findings
-        .map(|(doubt, listeners)| finding(id, &listeners, doubt))
+        .map(|(problem, listeners)| build_finding(id, &listeners, problem))
         .collect()
 }
 
-fn finding(id: NodeId, listeners: &[&str], doubt: Doubt) -> Finding {
-    let which = format!("The certificate of node {id} for {}", listed(listeners));
+fn build_finding(id: NodeId, listeners: &[&str], problem: CertificateProblem) -> Finding {
+    let subject = format!(
+        "The certificate of node {id} for {}",
+        format_list(listeners)
+    );
     let clients = match listeners {
-        [FOR_OPERATORS] => "browsers and Prometheus",
+        [ADMIN_LISTENER] => "browsers and Prometheus",
         _ => "applications",
     };
-    let refused =
+    let effect =
         format!("Node {id} is unavailable to {clients} because they reject its certificate.");
-    let finding = match doubt {
-        Doubt::Missing => {
+    let finding = match problem {
+        CertificateProblem::Missing => {
             return Check::CertificateMissing
-                .found(
-                    format!("{which} has not been issued yet"),
+                .finding(
+                    format!("{subject} has not been issued yet"),
                     format!("Node {id} is unavailable to {clients}."),
                 )
-                .in_short("No certificate")
+                .with_summary("No certificate")
                 .step(format!(
-                    "Wait a moment: {WHEN_ISSUED}. If the problem persists, check the node's log."
+                    "Wait a moment: {ISSUANCE_HINT}. If the problem persists, check the node's log."
                 ));
         }
-        Doubt::Expired(at) => Check::CertificateExpired
-            .found(format!("{which} expired at {at}"), refused)
-            .in_short("Certificate expired"),
-        Doubt::NotYetValid(from) => Check::CertificateNotYetValid
-            .found(format!("{which} is not valid before {from}"), refused)
-            .in_short("Certificate not yet valid")
+        CertificateProblem::Expired(at) => Check::CertificateExpired
+            .finding(format!("{subject} expired at {at}"), effect)
+            .with_summary("Certificate expired"),
+        CertificateProblem::NotYetValid(from) => Check::CertificateNotYetValid
+            .finding(format!("{subject} is not valid before {from}"), effect)
+            .with_summary("Certificate not yet valid")
             .step("Check the clocks on the nodes and on the machine that issued the certificate."),
-        Doubt::Expires(at) => Check::CertificateExpires
-            .found(
-                format!("{which} expires at {at}"),
+        CertificateProblem::ExpiresSoon(at) => Check::CertificateExpires
+            .finding(
+                format!("{subject} expires at {at}"),
                 format!("After that, {clients} will be unable to connect to node {id}."),
             )
-            .in_short("Certificate expires soon"),
+            .with_summary("Certificate expires soon"),
     };
     finding
         .step(format!(

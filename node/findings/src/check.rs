@@ -60,7 +60,7 @@ impl Finding {
         self
     }
 
-    pub(super) fn in_short(mut self, summary: impl Into<String>) -> Self {
+    pub(super) fn with_summary(mut self, summary: impl Into<String>) -> Self {
         self.summary = summary.into();
         self
     }
@@ -184,7 +184,7 @@ checks! {
 impl Check {
     /// Creates a finding with no remedy steps.
     #[must_use]
-    pub fn found(self, title: impl Into<String>, effect: impl Into<String>) -> Finding {
+    pub fn finding(self, title: impl Into<String>, effect: impl Into<String>) -> Finding {
         let title = title.into();
         Finding {
             name: self.name().to_owned(),

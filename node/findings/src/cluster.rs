@@ -1,10 +1,10 @@
 //! Findings about the cluster's health, as seen by one node.
 
-use super::backups::Backups;
+use super::backups::BackupChecker;
 use super::certificates::check_certificates;
 use super::check::{Check, Finding};
-use super::refusals::refusals;
-use super::words::{SEE_STATUS, count, nodes_with, since};
+use super::formatting::{SEE_STATUS, format_nodes, format_since, pluralize};
+use super::rejections::check_rejections;
 use curfew_consensus::raft::{ClusterStatus, MemberHealth, MemberStatus};
 use curfew_model::domain::{NodeId, NodeTiming, Timestamp};
 
@@ -12,12 +12,12 @@ use curfew_model::domain::{NodeId, NodeTiming, Timestamp};
 const VOTERS_MIN: usize = 3;
 /// Recommend a restore only if the backup was at most this far behind when quorum was lost.
 const RESTORE_LOSS_MAX_MS: u64 = 60_000;
-const ONE_ADDRESS: &str = " However, an application that connects only to the Redis-compatible endpoint of a failed node can't access its sessions. Configure it to use the Sentinels.";
+const SINGLE_ENDPOINT_WARNING: &str = " However, an application that connects only to the Redis-compatible endpoint of a failed node can't access its sessions. Configure it to use the Sentinels.";
 
-pub struct CheckedCluster<'a> {
+pub struct ClusterChecker<'a> {
     pub status: &'a ClusterStatus,
     /// Set if this node has stopped serving, in which case member status is unavailable.
-    pub stopped: Option<&'a str>,
+    pub stop_reason: Option<&'a str>,
     /// This node's description of another cluster that it has seen.
     pub other_cluster: Option<String>,
     pub timing: NodeTiming,
@@ -28,81 +28,86 @@ pub struct CheckedCluster<'a> {
     /// Without `has_details`, only this application's rejections are shown.
     pub application: Option<&'a str>,
     /// The findings about providers and webhooks.
-    pub logouts: Vec<Finding>,
+    pub logout_findings: Vec<Finding>,
     /// Whether any application uses the Redis-compatible endpoint for sessions.
     pub has_stored_sessions: bool,
     /// The number of logins left before `sessions_max`. Set only near the limit.
-    pub last_places_for_logins: Option<u64>,
+    pub remaining_login_capacity: Option<u64>,
 }
 
-impl CheckedCluster<'_> {
+impl ClusterChecker<'_> {
     /// Returns all problems, most severe first, or a single `healthy` finding.
-    pub fn verdict(&self) -> Vec<Finding> {
+    pub fn check_health(&self) -> Vec<Finding> {
         if self.status.cluster_id.is_none() {
-            return vec![self.not_formed()];
+            return vec![self.not_formed_finding()];
         }
-        let mut findings = Vec::from_iter(self.two_clusters());
-        if let Some(why) = self.stopped {
-            findings.push(self.has_stopped(why));
+        let mut findings = Vec::from_iter(self.check_other_cluster());
+        if let Some(reason) = self.stop_reason {
+            findings.push(self.stopped_finding(reason));
             return findings;
         }
         // While a second cluster is running, restoring or deleting its backups is not the remedy.
-        let foreign_backups = self.backups().foreign().filter(|_| findings.is_empty());
-        findings.extend(self.availability().into_iter().flatten());
-        findings.extend(self.all_disks_full());
-        findings.extend(self.last_places_for_logins.map(few_places));
+        let foreign_backups = self
+            .backups()
+            .check_foreign_backups()
+            .filter(|_| findings.is_empty());
+        findings.extend(self.check_availability().into_iter().flatten());
+        findings.extend(self.check_all_disks_full());
+        findings.extend(self.remaining_login_capacity.map(session_limit_finding));
         for member in &self.status.members {
             if let Some(health) = &member.health {
                 let id = member.node_id;
                 let mut certificates = health.certificates.clone();
                 // A node that has just joined gets its certificate when it has caught up.
-                certificates.retain(|_, it| it.is_some() || member.fresh == Some(true));
+                certificates.retain(|_, validity| validity.is_some() || member.fresh == Some(true));
                 findings.extend(check_certificates(id, &certificates, self.now));
-                findings.extend(self.conditions(member, health));
+                findings.extend(self.check_conditions(member, health));
                 findings.extend(
                     health
                         .disk_full_in_seconds
-                        .map(|seconds| disk_filling(id, seconds)),
+                        .map(|seconds| disk_filling_finding(id, seconds)),
                 );
             }
         }
         findings.extend(foreign_backups);
-        findings.extend(self.backups().troubles(self.has_details));
-        findings.extend(self.upgrade_unfinished());
-        findings.extend(self.leader_change_too_slow());
-        let is_shown = |it: &str| self.has_details || self.application == Some(it);
-        findings.extend(refusals(&self.status.members, is_shown));
-        findings.extend(self.logouts.iter().cloned());
+        findings.extend(self.backups().check_health(self.has_details));
+        findings.extend(self.check_upgrade());
+        findings.extend(self.check_failover_time());
+        let is_shown =
+            |application: &str| self.has_details || self.application == Some(application);
+        findings.extend(check_rejections(&self.status.members, is_shown));
+        findings.extend(self.logout_findings.iter().cloned());
         if findings.is_empty() {
-            findings.push(self.healthy());
+            findings.push(self.healthy_finding());
         }
         findings.sort_by_key(|finding| finding.level);
         findings
     }
 
     /// Checks production requirements, which don't affect the cluster's health.
-    pub fn provisions(&self) -> Vec<Finding> {
-        if self.status.cluster_id.is_none() || self.stopped.is_some() {
+    pub fn check_readiness(&self) -> Vec<Finding> {
+        if self.status.cluster_id.is_none() || self.stop_reason.is_some() {
             return Vec::new();
         }
         let voters = self.voters().count();
-        let few = (voters < VOTERS_MIN).then(|| {
-            let title = format!("The cluster has only {}", count(voters, "voter"));
+        let few_voters = (voters < VOTERS_MIN).then(|| {
+            let title = format!("The cluster has only {}", pluralize(voters, "voter"));
             Check::FewVoters
-                .found(title, "Logins will stop if one machine fails.")
+                .finding(title, "Logins will stop if one machine fails.")
                 .step("Add nodes with `curfew cluster invite` until the cluster has three voters.")
         });
-        few.into_iter()
-            .chain(self.issuer_at_one_node())
-            .chain(self.backups().provision())
+        few_voters
+            .into_iter()
+            .chain(self.check_issuer_address())
+            .chain(self.backups().check_readiness())
             .collect()
     }
 
-    fn issuer_at_one_node(&self) -> Option<Finding> {
-        const REPORTED_MS: u64 = 24 * 3_600_000;
+    fn check_issuer_address(&self) -> Option<Finding> {
+        const REPORT_WINDOW_MS: u64 = 24 * 3_600_000;
         let members = &self.status.members;
         // Members that advertise the same address are behind a load balancer.
-        let is_alone = |member: &&MemberStatus| {
+        let has_unique_address = |member: &&MemberStatus| {
             members
                 .iter()
                 .filter(|other| other.api == member.api)
@@ -111,44 +116,44 @@ impl CheckedCluster<'_> {
         };
         let uses = members
             .iter()
-            .filter(is_alone)
+            .filter(has_unique_address)
             .filter_map(|member| Some((member.health.as_ref()?.used_directly_at?, member.node_id)));
         let (at, id) = uses.max()?;
-        (members.len() > 1 && self.now.ms_since(at) < REPORTED_MS).then(|| {
+        (members.len() > 1 && self.now.ms_since(at) < REPORT_WINDOW_MS).then(|| {
             let title = format!("A service used node {id}'s own address for the issuer's keys or for introspection at {at}");
             Check::IssuerAtOneNode
-                .found(title, "While that node is down, the service may reject valid JWTs.")
+                .finding(title, "While that node is down, the service may reject valid JWTs.")
                 .step("Run a load balancer with `configs/proxies/issuer-haproxy.cfg`, and point the service's JWKS and introspection URLs to it. This finding clears a day after the last direct request.")
         })
     }
 
-    fn not_formed(&self) -> Finding {
+    fn not_formed_finding(&self) -> Finding {
         let id = self.status.node_id;
-        let why = self.status.waiting_for.as_deref();
+        let reason = self.status.waiting_for.as_deref();
         Check::NotFormed
-            .found(
+            .finding(
                 format!("Node {id} has not joined a cluster yet"),
                 "The node can't accept logins or validate sessions.",
             )
-            .in_short("No cluster")
-            .step(self.says(id, why.unwrap_or("wait a moment")))
+            .with_summary("No cluster")
+            .step(self.format_report(id, reason.unwrap_or("wait a moment")))
     }
 
     /// The report contains only cluster IDs, so every caller may see it.
-    fn two_clusters(&self) -> Option<Finding> {
+    fn check_other_cluster(&self) -> Option<Finding> {
         let mut reports = self
             .status
             .members
             .iter()
-            .filter_map(|member| failure(member, "one_cluster"));
+            .filter_map(|member| condition_failure(member, "one_cluster"));
         let report = self
             .other_cluster
             .as_deref()
             .or_else(|| Some(reports.next()?))?;
-        let (which, remedy) = report
+        let (description, remedy) = report
             .split_once(". ")
             .unwrap_or((report, "Stop the old cluster"));
-        let (title, effect) = match self.stopped {
+        let (title, effect) = match self.stop_reason {
             Some(_) => (
                 "This node has stopped serving",
                 "Applications must use the new cluster.",
@@ -158,50 +163,60 @@ impl CheckedCluster<'_> {
                 "A session that is revoked in one cluster stays active in the other.",
             ),
         };
-        let finding = Check::OtherClusterRuns.found(format!("{title}: {which}"), effect);
-        Some(finding.in_short("Two clusters").step(format!("{remedy}.")))
+        let finding = Check::OtherClusterRuns.finding(format!("{title}: {description}"), effect);
+        Some(
+            finding
+                .with_summary("Two clusters")
+                .step(format!("{remedy}.")),
+        )
     }
 
-    fn has_stopped(&self, why: &str) -> Finding {
+    fn stopped_finding(&self, reason: &str) -> Finding {
         let id = self.status.node_id;
         let title = format!("Node {id} has stopped serving");
         Check::NodeNotReady
-            .found(title, "The node can't accept logins or validate sessions.")
-            .in_short("Stopped")
-            .step(self.says(id, why))
+            .finding(title, "The node can't accept logins or validate sessions.")
+            .with_summary("Stopped")
+            .step(self.format_report(id, reason))
     }
 
-    fn availability(&self) -> [Option<Finding>; 2] {
-        if self.voters().filter(|it| answers(it)).count() * 2 <= self.voters().count() {
-            return [Some(self.no_majority()), None];
+    fn check_availability(&self) -> [Option<Finding>; 2] {
+        if self.voters().filter(|member| is_reachable(member)).count() * 2 <= self.voters().count()
+        {
+            return [Some(self.no_quorum_finding()), None];
         }
         match self.status.leader.and(self.status.failure_tolerance) {
             // The status omits a leader whose clock is unconfirmed. Each member reports that
             // separately.
-            None if self.status.members.iter().any(lacks_the_time) => [None, None],
+            None if self.status.members.iter().any(has_unconfirmed_clock) => [None, None],
             // It also omits a leader whose state is disputed.
             None if self.status.members.iter().any(is_disputed) => [None, None],
-            None => [Some(self.no_leader()), None],
-            Some(spare) => [self.down(spare), self.behind()],
+            None => [Some(self.no_leader_finding()), None],
+            Some(tolerance) => [self.check_down_nodes(tolerance), self.check_lagging_nodes()],
         }
     }
 
-    fn no_majority(&self) -> Finding {
+    fn no_quorum_finding(&self) -> Finding {
         let id = self.status.node_id;
         let staleness_ms = self.status.node.freshness.staleness_ms;
         // `u64::MAX`: the node has not been fresh since it started.
-        let began = self.now.0.checked_sub(staleness_ms).map(Timestamp);
-        let silent = nodes_with(&self.ids(|it| !answers(it)), "is", "are").to_lowercase();
+        let lost_at = self.now.0.checked_sub(staleness_ms).map(Timestamp);
+        let unreachable = format_nodes(
+            &self.member_ids(|member| !is_reachable(member)),
+            "is",
+            "are",
+        )
+        .to_lowercase();
         let effect = "The node can't reach a quorum, so it can't accept logins or validate \
                       sessions. Logins continue to work elsewhere only if a majority of the nodes \
                       can reach each other.";
         Check::NoMajority
-            .found(format!("Node {id} has been without a quorum{}: {silent} not responding", since(began)), effect)
-            .in_short("No quorum")
-            .steps(self.own_refusals())
-            .steps(self.restarts())
+            .finding(format!("Node {id} has been without a quorum{}: {unreachable} not responding", format_since(lost_at)), effect)
+            .with_summary("No quorum")
+            .steps(self.peer_rejection_step())
+            .steps(self.restart_steps())
             .step("If those nodes are running, check one of them: run `curfew doctor` on its machine, or open its console.")
-            .step(match self.has_current_backup(began) {
+            .step(match self.has_current_backup(lost_at) {
                 true => "If a majority of the machines are permanently lost, stop the remaining nodes and run `curfew restore DESTINATION --replace`. The backup is up to date, so a restore preserves sessions.",
                 false => "If a majority of the machines are permanently lost, look for a backup with `curfew backup check DESTINATION`, because this node can't confirm that one is up to date. If you find a recent one, stop the remaining nodes and run `curfew restore DESTINATION --replace`.",
             })
@@ -212,8 +227,14 @@ impl CheckedCluster<'_> {
     fn has_current_backup(&self, lost_at: Option<Timestamp>) -> bool {
         let complete_until = |member: &MemberStatus| {
             member.backups.as_ref()?.last_at?;
-            let parts = member.health.as_ref()?.provision.as_ref()?.parts.as_ref()?;
-            (!parts.has_gap).then_some(parts.until)
+            let archive = member
+                .health
+                .as_ref()?
+                .production_readiness
+                .as_ref()?
+                .archive
+                .as_ref()?;
+            (!archive.has_gap).then_some(archive.complete_until)
         };
         let until = self.status.members.iter().filter_map(complete_until).max();
         lost_at
@@ -222,56 +243,68 @@ impl CheckedCluster<'_> {
     }
 
     /// Peers that reject each other appear unreachable, but restarting or recovering won't help.
-    fn own_refusals(&self) -> Option<String> {
+    fn peer_rejection_step(&self) -> Option<String> {
         let id = self.status.node_id;
-        let own = self.status.members.iter().find(|it| it.node_id == id)?;
-        let why = failure(own, "peers")?;
+        let local = self
+            .status
+            .members
+            .iter()
+            .find(|member| member.node_id == id)?;
+        let reason = condition_failure(local, "peers")?;
         Some(format!(
             "First, fix this node's connection to the nodes that are running. {}",
-            self.says(id, why)
+            self.format_report(id, reason)
         ))
     }
 
-    fn no_leader(&self) -> Finding {
+    fn no_leader_finding(&self) -> Finding {
         let title = format!("Node {} cannot reach a leader", self.status.node_id);
         let effect = "Logins and logouts on this node are delayed until a leader is elected, which normally takes a few seconds.";
         Check::NoLeader
-            .found(title, effect)
-            .in_short("No leader")
-            .steps(self.restarts())
+            .finding(title, effect)
+            .with_summary("No leader")
+            .steps(self.restart_steps())
             .step("If the election takes longer, check the network between the nodes, and check their logs.")
     }
 
-    fn down(&self, spare: usize) -> Option<Finding> {
-        let ids = self.ids(|it| !answers(it));
+    fn check_down_nodes(&self, tolerance: usize) -> Option<Finding> {
+        let ids = self.member_ids(|member| !is_reachable(member));
         if ids.is_empty() {
             return None;
         }
-        let silent = self.status.members.iter().filter(|it| !answers(it));
-        let first = silent.filter_map(|it| it.unreachable_since).min();
-        let mut effect = match spare {
+        let unreachable = self
+            .status
+            .members
+            .iter()
+            .filter(|member| !is_reachable(member));
+        let down_since = unreachable
+            .filter_map(|member| member.unreachable_since)
+            .min();
+        let mut effect = match tolerance {
             0 => "Logins continue to work, but one more node failure would stop them.".to_owned(),
             _ => format!(
                 "Logins continue to work. The cluster can tolerate {}.",
-                count(spare, "more node failure")
+                pluralize(tolerance, "more node failure")
             ),
         };
         if self.has_stored_sessions {
-            effect.push_str(ONE_ADDRESS);
+            effect.push_str(SINGLE_ENDPOINT_WARNING);
         }
-        let no_restart = (spare == 0).then(|| Finding::NO_RESTART.to_owned());
-        let summary = format!("{} down", nodes_with(&ids, "is", "are"));
-        let met_another = |it: &MemberStatus| failure(it, "one_cluster").is_some();
-        if self.status.members.iter().any(met_another) {
+        let no_restart = (tolerance == 0).then(|| Finding::NO_RESTART.to_owned());
+        let summary = format!("{} down", format_nodes(&ids, "is", "are"));
+        let sees_other_cluster =
+            |member: &MemberStatus| condition_failure(member, "one_cluster").is_some();
+        if self.status.members.iter().any(sees_other_cluster) {
             // Once that node is removed, neither cluster would notice the other one.
             let step = "The node may be running in another cluster. Resolve `other_cluster_runs` before you remove it.";
-            let finding = Check::NodeDown.found(format!("{summary}{}", since(first)), effect);
-            return Some(finding.in_short(summary).step(step).steps(no_restart));
+            let finding =
+                Check::NodeDown.finding(format!("{summary}{}", format_since(down_since)), effect);
+            return Some(finding.with_summary(summary).step(step).steps(no_restart));
         }
         let finding = Check::NodeDown
-            .found(format!("{summary}{}", since(first)), effect)
-            .in_short(summary)
-            .steps(self.restarts())
+            .finding(format!("{summary}{}", format_since(down_since)), effect)
+            .with_summary(summary)
+            .steps(self.restart_steps())
             .step(format!(
                 "If the node's machine or disk is permanently lost, run `curfew cluster remove {}` and add a new node.",
                 ids[0]
@@ -280,63 +313,74 @@ impl CheckedCluster<'_> {
     }
 
     /// Returns a remedy step for each unreachable member.
-    fn restarts(&self) -> impl Iterator<Item = String> {
-        let silent = self.status.members.iter().filter(|it| !answers(it));
-        silent.map(|member| {
+    fn restart_steps(&self) -> impl Iterator<Item = String> {
+        let unreachable = self
+            .status
+            .members
+            .iter()
+            .filter(|member| !is_reachable(member));
+        unreachable.map(|member| {
             let id = member.node_id;
             // The `peers` condition lists each rejected handshake after the node's ID.
             let label = format!("node {id}: ");
-            let mut reports = self.status.members.iter().filter_map(|other| failure(other, "peers"));
+            let mut reports = self.status.members.iter().filter_map(|other| condition_failure(other, "peers"));
             if reports.any(|report| report.contains(&label)) {
                 return format!("Node {id} is running, but can't take part in the cluster. The `node_not_reached` finding gives the cause and the fix.");
             }
-            let place = match self.has_details {
+            let target = match self.has_details {
                 true => format!("`{}`", member.peer),
                 false => "it".to_owned(),
             };
             format!(
-                "Restart node {}, or restore the network connection to {place}. The node will catch up automatically.",
+                "Restart node {}, or restore the network connection to {target}. The node will catch up automatically.",
                 member.node_id
             )
         })
     }
 
-    fn behind(&self) -> Option<Finding> {
-        let ids = self.ids(|it| it.fresh == Some(false));
+    fn check_lagging_nodes(&self) -> Option<Finding> {
+        let ids = self.member_ids(|member| member.fresh == Some(false));
         (!ids.is_empty()).then(|| {
             let effect = "A node can't validate sessions until it has caught up. Logins continue to work on the other nodes.";
             Check::NodeBehind
-                .found(format!("{} behind", nodes_with(&ids, "is", "are")), effect)
+                .finding(format!("{} behind", format_nodes(&ids, "is", "are")), effect)
                 .step("If the node has just started, wait a minute. Otherwise, check its disk, network, and log.")
         })
     }
 
     /// One voter with free space is enough, because leadership transfers to it.
     fn are_all_disks_full(&self) -> bool {
-        let is_full =
-            |it: &MemberStatus| it.health.iter().any(|it| it.failing.contains_key("disk"));
-        let mut answering = self.voters().filter(|it| answers(it)).peekable();
-        answering.peek().is_some() && answering.all(is_full)
+        let is_full = |member: &MemberStatus| {
+            member
+                .health
+                .iter()
+                .any(|health| health.failing.contains_key("disk"))
+        };
+        let mut reachable = self
+            .voters()
+            .filter(|member| is_reachable(member))
+            .peekable();
+        reachable.peek().is_some() && reachable.all(is_full)
     }
 
-    fn all_disks_full(&self) -> Option<Finding> {
+    fn check_all_disks_full(&self) -> Option<Finding> {
         self.are_all_disks_full().then(|| {
             let effect = "New logins fail. Existing sessions and logouts still work.";
             Check::AllDisksFull
-                .found("Every reachable voter has a full disk", effect)
-                .in_short("Disk is full")
+                .finding("Every reachable voter has a full disk", effect)
+                .with_summary("Disk is full")
                 .step("Free some space on the disks that hold the data directories. You don't need to restart the nodes.")
         })
     }
 
     /// The conditions `fresh`, `leader`, `certificate`, and `one_cluster` have separate findings.
-    fn conditions(&self, member: &MemberStatus, health: &MemberHealth) -> Vec<Finding> {
+    fn check_conditions(&self, member: &MemberStatus, health: &MemberHealth) -> Vec<Finding> {
         const NOT_READY: &str =
             "The node is not ready to serve requests. Only the other nodes can accept logins.";
-        const GO_ON: &str = "Logins continue to work.";
+        const LOGINS_UNAFFECTED: &str = "Logins continue to work.";
         let id = member.node_id;
-        let finding = |(name, why): (&String, &String)| {
-            let (check, what, effect) = match name.as_str() {
+        let finding = |(name, reason): (&String, &String)| {
+            let (check, problem, effect) = match name.as_str() {
                 // A node that has just joined gets the keys when it has caught up.
                 "keys" if member.fresh == Some(false) => return None,
                 "keys" => (
@@ -354,12 +398,16 @@ impl CheckedCluster<'_> {
                     "reports that replication is stalled",
                     "The node that is behind can't validate sessions, and the cluster can tolerate fewer node failures.",
                 ),
-                "clock" if lacks_the_time(member) => (
+                "clock" if has_unconfirmed_clock(member) => (
                     Check::NodeNotReady,
                     "cannot determine the time",
                     "Until it can, the node can't process logins or logouts or validate sessions.",
                 ),
-                "clock" => (Check::ClockWrong, "has an unreliable clock", GO_ON),
+                "clock" => (
+                    Check::ClockWrong,
+                    "has an unreliable clock",
+                    LOGINS_UNAFFECTED,
+                ),
                 "serving" => (Check::NodeStopping, "is shutting down", NOT_READY),
                 "peers" => (
                     Check::NodeNotReached,
@@ -384,63 +432,62 @@ impl CheckedCluster<'_> {
                 ),
                 _ => return None,
             };
-            let finding = check.found(format!("Node {id} {what}"), effect);
-            let finding = finding.in_short(format!("Node {id} needs attention"));
+            let finding = check.finding(format!("Node {id} {problem}"), effect);
+            let finding = finding.with_summary(format!("Node {id} needs attention"));
             // The leader also reports the stalls of its followers.
             let finding = match check {
-                Check::NodeBehind => finding.in_short("Replication is stalled"),
+                Check::NodeBehind => finding.with_summary("Replication is stalled"),
                 _ => finding,
             };
-            let same_secret = why.contains("cluster secret").then(|| {
+            let secret_step = reason.contains("cluster secret").then(|| {
                 "Restart the node that has a different secret, using the cluster secret of the other members.".to_owned()
             });
             Some(
                 finding
-                    .step(self.says(id, why))
-                    .steps(
-                        self.restarts().filter(|_| {
-                            name == "data" || name == "clock" && lacks_the_time(member)
-                        }),
-                    )
-                    .steps(same_secret.filter(|_| name == "peers"))
-                    .steps(self.other_tasks(why).filter(|_| name == "tasks")),
+                    .step(self.format_report(id, reason))
+                    .steps(self.restart_steps().filter(|_| {
+                        name == "data" || name == "clock" && has_unconfirmed_clock(member)
+                    }))
+                    .steps(secret_step.filter(|_| name == "peers"))
+                    .steps(self.task_mismatch_step(reason).filter(|_| name == "tasks")),
             )
         };
         health.failing.iter().filter_map(finding).collect()
     }
 
     /// Returns a remedy step if any member has a different set of disabled tasks.
-    fn other_tasks(&self, disabled: &String) -> Option<String> {
+    fn task_mismatch_step(&self, disabled: &String) -> Option<String> {
         let differs = |health: &MemberHealth| health.failing.get("tasks") != Some(disabled);
-        let ids = self.ids(|it| it.health.as_ref().is_some_and(differs));
+        let ids = self.member_ids(|member| member.health.as_ref().is_some_and(differs));
         (!ids.is_empty()).then(|| {
-            let nodes = nodes_with(&ids, "has", "have");
+            let nodes = format_nodes(&ids, "has", "have");
             format!("{nodes} a different `node.disabled_tasks` setting. Use the same value on every node until the bug is fixed.")
         })
     }
 
-    fn upgrade_unfinished(&self) -> Option<Finding> {
+    fn check_upgrade(&self) -> Option<Finding> {
         // The list also includes members that have never responded.
-        let earlier = &self.status.earlier_releases;
-        let ids = self.ids(|it| it.fresh.is_some() && earlier.contains(&it.node_id));
+        let outdated = &self.status.outdated_members;
+        let ids =
+            self.member_ids(|member| member.fresh.is_some() && outdated.contains(&member.node_id));
         (!ids.is_empty()).then(|| {
-            let title = format!("{} an earlier release", nodes_with(&ids, "runs", "run"));
+            let title = format!("{} an earlier release", format_nodes(&ids, "runs", "run"));
             let effect = "New features are enabled once all members support them. These checks \
                           don't cover the certificates, disk, or clock of a node that runs an \
                           earlier release.";
             Check::UpgradeUnfinished
-                .found(title, effect)
-                .in_short("Upgrade is incomplete")
+                .finding(title, effect)
+                .with_summary("Upgrade is incomplete")
                 .step("Finish the upgrade, one node at a time.")
         })
     }
 
-    fn leader_change_too_slow(&self) -> Option<Finding> {
-        let added_ms = self.status.leader_change_added_ms;
-        let needed_ms = self.timing.staleness_needed_ms().saturating_add(added_ms);
+    fn check_failover_time(&self) -> Option<Finding> {
+        let added_ms = self.status.extra_failover_ms;
+        let needed_ms = self.timing.required_staleness_ms().saturating_add(added_ms);
         let allowed_ms = self.status.node.freshness.max_staleness_ms;
         (added_ms > 0 && needed_ms > allowed_ms).then(|| {
-            let enough_ms = needed_ms.next_multiple_of(500);
+            let suggested_ms = needed_ms.next_multiple_of(500);
             let id = self.status.node_id;
             let title = format!(
                 "Node {id} has too much latency to a voter to follow a new leader within `max_staleness`"
@@ -449,21 +496,21 @@ impl CheckedCluster<'_> {
                           its verifiers may return 503 for a few seconds. Revoked sessions are \
                           still rejected.";
             Check::LeaderChangeTooSlow
-                .found(title, effect)
-                .in_short("Failover is slow")
+                .finding(title, effect)
+                .with_summary("Failover is slow")
                 .step(format!(
-                    "To avoid these errors, run `curfew policy set max_staleness_ms={enough_ms}`. \
+                    "To avoid these errors, run `curfew policy set max_staleness_ms={suggested_ms}`. \
                      During a failure, a revocation may then take that long to propagate."
                 ))
                 .step("Alternatively, move the nodes closer together. A distant learner delays only itself.")
         })
     }
 
-    fn healthy(&self) -> Finding {
+    fn healthy_finding(&self) -> Finding {
         let members = self.status.members.len();
-        let (spare, effect) = match self.status.failure_tolerance {
-            Some(spare @ 1..) => (
-                format!("{spare} may fail"),
+        let (tolerance, effect) = match self.status.failure_tolerance {
+            Some(tolerance @ 1..) => (
+                format!("{tolerance} may fail"),
                 "Every node is responding and up to date.",
             ),
             _ => (
@@ -471,81 +518,90 @@ impl CheckedCluster<'_> {
                 "Logins and logouts work. With three voters, they would also keep working if one node failed.",
             ),
         };
-        let title = format!("Healthy: {members} of {}, {spare}", count(members, "node"));
-        Check::Healthy.found(title, effect).in_short("Healthy")
+        let title = format!(
+            "Healthy: {members} of {}, {tolerance}",
+            pluralize(members, "node")
+        );
+        Check::Healthy
+            .finding(title, effect)
+            .with_summary("Healthy")
     }
 
-    fn says(&self, id: NodeId, text: &str) -> String {
+    fn format_report(&self, id: NodeId, text: &str) -> String {
         match self.has_details {
             true => format!("Node {id} reports: {text}."),
             false => SEE_STATUS.to_owned(),
         }
     }
 
-    fn backups(&self) -> Backups<'_> {
-        Backups {
+    fn backups(&self) -> BackupChecker<'_> {
+        BackupChecker {
             members: &self.status.members,
             now: self.now,
         }
     }
 
     fn voters(&self) -> impl Iterator<Item = &MemberStatus> {
-        self.status.members.iter().filter(|it| it.voter)
+        self.status.members.iter().filter(|member| member.voter)
     }
 
-    fn ids(&self, is_meant: impl Fn(&MemberStatus) -> bool) -> Vec<NodeId> {
-        let meant = self.status.members.iter().filter(|it| is_meant(it));
-        meant.map(|it| it.node_id).collect()
+    fn member_ids(&self, predicate: impl Fn(&MemberStatus) -> bool) -> Vec<NodeId> {
+        let matching = self
+            .status
+            .members
+            .iter()
+            .filter(|member| predicate(member));
+        matching.map(|member| member.node_id).collect()
     }
 }
 
-fn answers(member: &MemberStatus) -> bool {
+fn is_reachable(member: &MemberStatus) -> bool {
     member.reachable == Some(true)
 }
 
-fn disk_filling(id: NodeId, seconds: u64) -> Finding {
+fn disk_filling_finding(id: NodeId, seconds: u64) -> Finding {
     let minutes = usize::try_from(seconds.div_ceil(60)).unwrap_or(usize::MAX);
     let time = match minutes / 60 {
-        0..2 => count(minutes, "minute"),
-        hours @ 2..48 => count(hours, "hour"),
-        hours => count(hours / 24, "day"),
+        0..2 => pluralize(minutes, "minute"),
+        hours @ 2..48 => pluralize(hours, "hour"),
+        hours => pluralize(hours / 24, "day"),
     };
     let title = format!("At the current rate, the disk on node {id} will be full in {time}");
     Check::DiskFilling
-        .found(title, "Logins will stop if the disks on the other nodes also fill up.")
-        .in_short("Disk is filling up")
+        .finding(title, "Logins will stop if the disks on the other nodes also fill up.")
+        .with_summary("Disk is filling up")
         .step("Use `du` to find what is growing on the file system that holds the data directory. Free some space, or expand the disk.")
 }
 
-fn few_places(places: u64) -> Finding {
-    let finding = match usize::try_from(places).unwrap_or(usize::MAX) {
-        0 => Check::SessionsFull.found(
+fn session_limit_finding(remaining: u64) -> Finding {
+    let finding = match usize::try_from(remaining).unwrap_or(usize::MAX) {
+        0 => Check::SessionsFull.finding(
             "The cluster has reached `sessions_max`",
             "New logins fail. Existing sessions and logouts still work.",
         ),
-        places => Check::SessionsAlmostFull.found(
+        remaining => Check::SessionsAlmostFull.finding(
             format!(
                 "`sessions_max` leaves room for only {}",
-                count(places, "more login")
+                pluralize(remaining, "more login")
             ),
             "Once the limit is reached, new logins will fail.",
         ),
     };
-    finding.in_short("Too many sessions").step(
+    finding.with_summary("Too many sessions").step(
         "Raise the limit with `curfew policy set sessions_max=N`. An ended session counts toward \
          the limit for one more minute, or for an hour if it was stored through the \
          Redis-compatible endpoint.",
     )
 }
 
-fn failure<'a>(member: &'a MemberStatus, condition: &str) -> Option<&'a String> {
+fn condition_failure<'a>(member: &'a MemberStatus, condition: &str) -> Option<&'a String> {
     member.health.as_ref()?.failing.get(condition)
 }
 
 fn is_disputed(member: &MemberStatus) -> bool {
-    failure(member, "data").is_some()
+    condition_failure(member, "data").is_some()
 }
 
-fn lacks_the_time(member: &MemberStatus) -> bool {
-    failure(member, "clock").is_some_and(|why| why.starts_with("clock_unconfirmed"))
+fn has_unconfirmed_clock(member: &MemberStatus) -> bool {
+    condition_failure(member, "clock").is_some_and(|reason| reason.starts_with("clock_unconfirmed"))
 }

@@ -5,19 +5,15 @@
 //! that it runs on.
 
 #![forbid(unsafe_code)]
-#![expect(
-    missing_docs,
-    reason = "only the node uses this crate; a comment must say more than the name"
-)]
 
 pub mod application;
 mod backups;
 pub mod certificates;
 pub mod check;
 pub mod cluster;
+pub mod formatting;
 pub mod logouts;
 pub mod production;
-pub mod refusals;
+pub mod rejections;
 #[cfg(test)]
 mod tests;
-pub mod words;

@@ -5,7 +5,7 @@ use actix_web::HttpResponse;
 use actix_web::http::StatusCode;
 use actix_web::http::header::{ALLOW, CACHE_CONTROL, HeaderValue, RETRY_AFTER, WWW_AUTHENTICATE};
 use curfew_service::error::document::problem_document;
-use curfew_service::error::{Kind, Problem, RefusedBy};
+use curfew_service::error::{Kind, Problem, RejectionCause};
 use schemars::JsonSchema;
 use serde::Serialize;
 
@@ -28,7 +28,7 @@ pub(crate) enum ErrorRecipient {
     /// An OAuth client, which expects the format of RFC 6749, section 5.2.
     OAuth {
         /// Whether the API key was sent as a bearer token.
-        by_bearer: bool,
+        uses_bearer: bool,
     },
     /// An identity provider. The error combines the back-channel logout and RFC 8935 formats.
     Provider,
@@ -36,7 +36,7 @@ pub(crate) enum ErrorRecipient {
     /// `unavailable_status` otherwise.
     Proxy {
         /// 403 by default, or 503 if the proxy requests it.
-        unavailable: u16,
+        unavailable_status: u16,
     },
 }
 
@@ -61,81 +61,81 @@ pub(crate) struct ProviderError<'a> {
 /// Builds the error response for an API client.
 #[must_use]
 pub fn problem_response(problem: &Problem, request_id: &str) -> HttpResponse {
-    response_for(problem, ErrorRecipient::Caller, request_id)
+    build_error_response(problem, ErrorRecipient::Caller, request_id)
 }
 
 /// Builds the error response in the format that `recipient` expects.
-pub(crate) fn response_for(
+pub(crate) fn build_error_response(
     problem: &Problem,
-    reader: ErrorRecipient,
+    recipient: ErrorRecipient,
     request_id: &str,
 ) -> HttpResponse {
-    let status = match reader {
-        ErrorRecipient::Proxy { .. } if is_of_user(problem) => 401,
-        ErrorRecipient::Proxy { unavailable } => unavailable,
+    let status = match recipient {
+        ErrorRecipient::Proxy { .. } if requires_login(problem) => 401,
+        ErrorRecipient::Proxy { unavailable_status } => unavailable_status,
         ErrorRecipient::Caller
         | ErrorRecipient::User
         | ErrorRecipient::Provider
         | ErrorRecipient::OAuth { .. } => problem.kind().status(),
     };
     let is_oauth = matches!(
-        reader,
+        recipient,
         ErrorRecipient::OAuth { .. } | ErrorRecipient::Provider
     );
     let status = StatusCode::from_u16(status).unwrap_or(StatusCode::INTERNAL_SERVER_ERROR);
-    let mut answer = HttpResponse::build(status);
-    answer.content_type(if is_oauth {
+    let mut response = HttpResponse::build(status);
+    response.content_type(if is_oauth {
         "application/json"
     } else {
         "application/problem+json"
     });
-    answer.insert_header((CACHE_CONTROL, "no-store"));
+    response.insert_header((CACHE_CONTROL, "no-store"));
     if matches!(status.as_u16(), 503 | 429) {
-        answer.insert_header((RETRY_AFTER, RETRY_AFTER_SECONDS));
+        response.insert_header((RETRY_AFTER, RETRY_AFTER_SECONDS));
     }
-    if let Some(challenge) = challenge(problem, reader) {
-        answer.insert_header((WWW_AUTHENTICATE, challenge));
+    if let Some(challenge) = challenge(problem, recipient) {
+        response.insert_header((WWW_AUTHENTICATE, challenge));
     }
-    if matches!(reader, ErrorRecipient::Proxy { .. }) {
-        answer.insert_header((CURFEW_ERROR, problem.kind().code()));
+    if matches!(recipient, ErrorRecipient::Proxy { .. }) {
+        response.insert_header((CURFEW_ERROR, problem.kind().code()));
     }
-    if let Some(RefusedBy::Method(allow)) = problem.refused()
+    if let Some(RejectionCause::MethodNotAllowed(allow)) = problem.cause()
         && let Ok(allow) = HeaderValue::from_str(allow)
     {
-        answer.insert_header((ALLOW, allow));
+        response.insert_header((ALLOW, allow));
     }
     if matches!(problem.kind(), Kind::BodyTooLarge | Kind::BodyTimeout) {
         // The rest of the body is unread, so the connection can't be reused.
-        answer.force_close();
+        response.force_close();
     }
     let body = if is_oauth {
-        oauth_error(problem, reader, request_id)
+        oauth_error(problem, recipient, request_id)
     } else {
         problem_document(problem, status.as_u16(), request_id)
     };
-    answer.body(body)
+    response.body(body)
 }
 
 /// Builds the `WWW-Authenticate` value, which every 401 response must include. `Bearer` refers to
 /// the credential in `Authorization`: the user's credential for forward-auth and device routes, and
 /// the API key otherwise. An OAuth client receives the scheme that it used (RFC 6749, section 5.2).
-fn challenge(problem: &Problem, reader: ErrorRecipient) -> Option<HeaderValue> {
-    let is_proxy = matches!(reader, ErrorRecipient::Proxy { .. });
-    let invalid = |scheme: &str| {
+fn challenge(problem: &Problem, recipient: ErrorRecipient) -> Option<HeaderValue> {
+    let is_proxy = matches!(recipient, ErrorRecipient::Proxy { .. });
+    let invalid_token = |scheme: &str| {
         format!(
             "{scheme} realm=\"curfew\", error=\"invalid_token\", error_description=\"{}\"",
             problem.kind().code()
         )
     };
-    let text = match (problem.refused(), problem.kind()) {
-        (Some(RefusedBy::Factors(wanted)), _) => {
-            format!("{REALM}, error=\"insufficient_user_authentication\"{wanted}")
+    let text = match (problem.cause(), problem.kind()) {
+        (Some(RejectionCause::InsufficientFactors(requirements)), _) => {
+            format!("{REALM}, error=\"insufficient_user_authentication\"{requirements}")
         }
         // An unknown scope has a description instead of a name, which is not valid in `scope`.
-        (Some(RefusedBy::Scope(scope)), _) if scope.contains(' ') => {
+        (Some(RejectionCause::MissingScope(scope)), _) if scope.contains(' ') => {
             format!("{REALM}, error=\"insufficient_scope\"")
         }
-        (Some(RefusedBy::Scope(scope)), _) => {
+        (Some(RejectionCause::MissingScope(scope)), _) => {
             format!("{REALM}, error=\"insufficient_scope\", scope=\"{scope}\"")
         }
         (_, Kind::InvalidRequest) if is_proxy => {
@@ -144,25 +144,25 @@ fn challenge(problem: &Problem, reader: ErrorRecipient) -> Option<HeaderValue> {
         (_, kind) if kind.status() != 401 => return None,
         (_, Kind::ApiKeyMissing | Kind::ApiKeyInvalid) if is_proxy => return None,
         (_, Kind::ApiKeyMissing | Kind::ApiKeyInvalid)
-            if reader == (ErrorRecipient::OAuth { by_bearer: false }) =>
+            if recipient == (ErrorRecipient::OAuth { uses_bearer: false }) =>
         {
             "Basic realm=\"curfew\"".to_owned()
         }
         (_, Kind::ApiKeyMissing | Kind::TokenMissing) => REALM.to_owned(),
-        (_, Kind::ApiKeyInvalid) => invalid("Bearer"),
-        _ if is_proxy || reader == ErrorRecipient::User => invalid("Bearer"),
-        _ => invalid("Session"),
+        (_, Kind::ApiKeyInvalid) => invalid_token("Bearer"),
+        _ if is_proxy || recipient == ErrorRecipient::User => invalid_token("Bearer"),
+        _ => invalid_token("Session"),
     };
     HeaderValue::from_str(&text).ok()
 }
 
 /// Returns whether the user must log in. That doesn't help if the proxy or the node is at fault.
-fn is_of_user(problem: &Problem) -> bool {
-    let is_of_proxy = matches!(problem.kind(), Kind::ApiKeyMissing | Kind::ApiKeyInvalid);
-    problem.kind() == Kind::InvalidRequest || (problem.kind().status() == 401 && !is_of_proxy)
+fn requires_login(problem: &Problem) -> bool {
+    let is_proxy_error = matches!(problem.kind(), Kind::ApiKeyMissing | Kind::ApiKeyInvalid);
+    problem.kind() == Kind::InvalidRequest || (problem.kind().status() == 401 && !is_proxy_error)
 }
 
-fn oauth_error(problem: &Problem, reader: ErrorRecipient, request_id: &str) -> String {
+fn oauth_error(problem: &Problem, recipient: ErrorRecipient, request_id: &str) -> String {
     let error = match (problem.kind(), problem.kind().status()) {
         (Kind::ApiKeyMissing | Kind::ApiKeyInvalid, _) => "invalid_client",
         (Kind::ForeignToken, _) => "unauthorized_client",
@@ -177,10 +177,10 @@ fn oauth_error(problem: &Problem, reader: ErrorRecipient, request_id: &str) -> S
         code: problem.kind().code(),
         request_id,
     };
-    let text = match (reader, problem.refused()) {
-        (ErrorRecipient::Provider, refused) => serde_json::to_string(&ProviderError {
-            err: match refused {
-                Some(RefusedBy::ProviderToken(err)) => err,
+    let json = match (recipient, problem.cause()) {
+        (ErrorRecipient::Provider, cause) => serde_json::to_string(&ProviderError {
+            err: match cause {
+                Some(RejectionCause::ProviderToken(err)) => err,
                 _ => error.error,
             },
             description: problem.detail(),
@@ -188,7 +188,7 @@ fn oauth_error(problem: &Problem, reader: ErrorRecipient, request_id: &str) -> S
         }),
         _ => serde_json::to_string(&error),
     };
-    text.expect("strings always serialize")
+    json.expect("strings always serialize")
 }
 
 #[cfg(test)]
@@ -196,7 +196,7 @@ mod tests {
     use super::*;
     use actix_web::body::to_bytes;
 
-    async fn read(problem: &Problem) -> (HttpResponse<()>, serde_json::Value) {
+    async fn render(problem: &Problem) -> (HttpResponse<()>, serde_json::Value) {
         let (head, body) = problem_response(problem, "req-1").into_parts();
         let bytes = to_bytes(body).await.expect("the body is in memory");
         (
@@ -205,7 +205,7 @@ mod tests {
         )
     }
 
-    fn sent<'a>(head: &'a HttpResponse<()>, name: &str) -> &'a str {
+    fn header<'a>(head: &'a HttpResponse<()>, name: &str) -> &'a str {
         head.headers()
             .get(name)
             .and_then(|value| value.to_str().ok())
@@ -215,13 +215,13 @@ mod tests {
     #[actix_web::test]
     async fn every_kind_becomes_a_problem_document() {
         for kind in Kind::ALL {
-            let (head, body) = read(&Problem::new(*kind, "a sentence")).await;
+            let (head, body) = render(&Problem::new(*kind, "a sentence")).await;
             assert_eq!(
-                sent(&head, "content-type"),
+                header(&head, "content-type"),
                 "application/problem+json",
                 "{kind:?}"
             );
-            assert_eq!(sent(&head, "cache-control"), "no-store", "{kind:?}");
+            assert_eq!(header(&head, "cache-control"), "no-store", "{kind:?}");
             assert_eq!(body["status"], head.status().as_u16(), "{kind:?}");
             assert_eq!(
                 (&body["code"], &body["request_id"], &body["detail"]),
@@ -240,7 +240,7 @@ mod tests {
     #[actix_web::test]
     async fn retry_after_and_challenge_match_the_status() {
         for kind in Kind::ALL {
-            let (head, _) = read(&Problem::new(*kind, "a sentence")).await;
+            let (head, _) = render(&Problem::new(*kind, "a sentence")).await;
             assert_eq!(
                 head.headers().contains_key("retry-after"),
                 matches!(kind.status(), 429 | 503),
@@ -253,8 +253,8 @@ mod tests {
             );
         }
         let challenge = |kind| async move {
-            sent(
-                &read(&Problem::new(kind, "a sentence")).await.0,
+            header(
+                &render(&Problem::new(kind, "a sentence")).await.0,
                 "www-authenticate",
             )
             .to_owned()
@@ -268,40 +268,45 @@ mod tests {
             challenge(Kind::SessionRevoked)
                 .await
                 .starts_with("Session "),
-            "the API key is good"
+            "the API key is valid"
         );
-        let (head, _) = read(&Problem::scope("sessions:write")).await;
+        let (head, _) = render(&Problem::insufficient_scope("sessions:write")).await;
         assert_eq!(
-            sent(&head, "www-authenticate"),
+            header(&head, "www-authenticate"),
             "Bearer realm=\"curfew\", error=\"insufficient_scope\", scope=\"sessions:write\""
         );
-        let (head, _) = read(&Problem::scope("of a newer release")).await;
+        let (head, _) = render(&Problem::insufficient_scope("of a newer release")).await;
         assert_eq!(
-            sent(&head, "www-authenticate"),
+            header(&head, "www-authenticate"),
             "Bearer realm=\"curfew\", error=\"insufficient_scope\""
         );
-        let (head, _) = read(&Problem::method("GET, POST".to_owned())).await;
-        assert_eq!(sent(&head, "allow"), "GET, POST");
+        let (head, _) = render(&Problem::method_not_allowed("GET, POST".to_owned())).await;
+        assert_eq!(header(&head, "allow"), "GET, POST");
     }
 
     #[actix_web::test]
-    async fn proxies_and_oauth_clients_get_own_errors() {
+    async fn errors_are_adapted_for_proxies_and_oauth_clients() {
         for kind in Kind::ALL {
-            let said = |unavailable| {
-                response_for(
+            let proxy_status = |unavailable_status| {
+                build_error_response(
                     &Problem::new(*kind, "a sentence"),
-                    ErrorRecipient::Proxy { unavailable },
+                    ErrorRecipient::Proxy { unavailable_status },
                     "req-1",
                 )
                 .status()
                 .as_u16()
             };
-            let status = said(403);
-            assert_eq!(said(503), if status == 401 { 401 } else { 503 }, "{kind:?}");
-            let logs_in = kind.code().starts_with("session_") || kind.code().starts_with("token_");
+            let status = proxy_status(403);
+            assert_eq!(
+                proxy_status(503),
+                if status == 401 { 401 } else { 503 },
+                "{kind:?}"
+            );
+            let is_credential_error =
+                kind.code().starts_with("session_") || kind.code().starts_with("token_");
             assert_eq!(
                 status == 401,
-                (logs_in && kind.status() == 401)
+                (is_credential_error && kind.status() == 401)
                     || matches!(
                         kind,
                         Kind::InvalidRequest
@@ -312,9 +317,9 @@ mod tests {
             );
             assert!([401, 403].contains(&status), "{kind:?}");
         }
-        let response = response_for(
+        let response = build_error_response(
             &Problem::new(Kind::ApiKeyInvalid, "a sentence"),
-            ErrorRecipient::OAuth { by_bearer: false },
+            ErrorRecipient::OAuth { uses_bearer: false },
             "req-1",
         );
         assert_eq!(

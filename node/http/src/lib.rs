@@ -9,7 +9,6 @@
 mod error_response;
 mod format;
 mod listeners;
-#[expect(missing_docs, reason = "see `types`")]
 mod request;
 mod router;
 mod routes;
@@ -17,28 +16,28 @@ mod routes;
 #[path = "../../service/src/sample.rs"]
 mod sample;
 mod server;
-mod starting;
+mod startup;
 pub mod types;
 
 pub use error_response::{CURFEW_ERROR, problem_response};
 pub use listeners::{HttpListeners, ListenerDeps};
 pub use request::call::Effect;
 pub use request::context::{ApiDeps, HttpSettings};
-pub use request::route::{ListenerName, Route, RouteAccess, status_unavailable};
-pub use routes::admin::policy::{AlgName, Exchange, LimitName, NamedSettings};
+pub use request::route::{ListenerName, Route, RouteAccess, unavailable_status};
+pub use routes::admin::policy::{AlgName, Exchange, LimitName, PolicyOverrides};
 pub use routes::table::ROUTES;
-pub use starting::StartProgress;
+pub use startup::StartupProgress;
 
 // Shared with scheduled backups.
-pub use routes::admin::backup::{begin_backup, note_backup};
+pub use routes::admin::backup::{begin_backup, record_backup};
 
 // The demo page reuses the console's `programs.js`.
-pub use routes::console::page::console_file;
+pub use routes::console::assets::console_file;
 
 // Shared with the sidecar, which returns the same responses.
 pub use format::query::Query;
-pub use request::body::object_of;
-pub use request::enter::{RequestIds, asks_for_upgrade, seal};
-pub use routes::forward_auth::passed;
-pub use routes::health::{Condition, alive, readiness, scraped};
-pub use server::{answering, start_http};
+pub use request::body::read_json_object;
+pub use request::dispatch::{RequestIds, add_common_headers, is_upgrade_request};
+pub use routes::forward_auth::allow_response;
+pub use routes::health::{Condition, liveness_response, metrics_response, readiness_response};
+pub use server::{handler_service, start_http};

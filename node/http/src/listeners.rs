@@ -1,22 +1,22 @@
 //! A node's two HTTP listeners. They respond while the node is still starting, and they finish
 //! in-flight requests when it stops.
 
-use crate::request::context::{ApiContext, ApiDeps, HttpSettings, sweep_responses};
-use crate::request::enter::enter;
+use crate::request::context::{ApiContext, ApiDeps, HttpSettings, sweep_response_cache};
+use crate::request::dispatch::handle_request;
 use crate::request::route::{ListenerName, PathRoutes};
 use crate::router;
 use crate::routes::health;
 use crate::server::start_http;
-use crate::starting::{StartProgress, Starting};
+use crate::startup::{StartupHandler, StartupProgress};
 use actix_web::http::Uri;
 use actix_web::web::ServiceConfig;
+use curfew_connection::certificate_tracker::CertificateTracker;
 use curfew_connection::server::RunningServer;
-use curfew_connection::shown::ShownCertificates;
 use curfew_connection::tls::{HandshakeFailures, ListenerTls};
 use curfew_platform::clock::Clock;
-use curfew_platform::open_files::Shares;
-use curfew_service::node::Service;
-use curfew_service::provider::keys::keep_keys_fresh;
+use curfew_platform::open_files::ConnectionLimits;
+use curfew_service::provider::key_refresh::run_key_refresh_loop;
+use curfew_service::service::Service;
 use curfew_service::stored::reindex_while_leading;
 use curfew_service::webhooks::sender::send_while_leading;
 use curfew_telemetry::{Telemetry, names};
@@ -26,7 +26,7 @@ use std::rc::Rc;
 use std::sync::{Arc, OnceLock};
 
 /// Metadata paths to which clients append the issuer's path.
-const METADATA: [&str; 2] = [
+const METADATA_PATHS: [&str; 2] = [
     "/.well-known/oauth-authorization-server",
     "/.well-known/openid-configuration",
 ];
@@ -46,8 +46,8 @@ pub struct ListenerDeps {
     /// The certificate of the `admin` listener, if it uses HTTPS.
     pub admin_tls: Option<ListenerTls>,
     /// The current certificates of all the node's listeners, for status reports.
-    pub shown: ShownCertificates,
-    pub shares: Shares,
+    pub certificates: CertificateTracker,
+    pub connection_limits: ConnectionLimits,
     pub settings: HttpSettings,
     pub clock: Clock,
     pub telemetry: Telemetry,
@@ -56,14 +56,14 @@ pub struct ListenerDeps {
 /// A cloneable handle to a node's listeners.
 #[derive(Clone)]
 pub struct HttpListeners {
-    entrance: Arc<Entrance>,
+    dispatcher: Arc<Dispatcher>,
     servers: [RunningServer; 2],
-    shown: Arc<ShownCertificates>,
+    certificates: Arc<CertificateTracker>,
 }
 
 /// Sends requests to `startup` until the node has started, and then to `node`.
-struct Entrance {
-    starting: Starting,
+struct Dispatcher {
+    startup: StartupHandler,
     node: OnceLock<Arc<ApiContext>>,
 }
 
@@ -79,20 +79,20 @@ impl HttpListeners {
             admin,
             api_tls,
             admin_tls,
-            shown,
-            shares,
+            certificates,
+            connection_limits,
             settings,
             clock,
             telemetry,
         } = deps;
-        let starting = Starting {
-            progress: StartProgress::new(),
+        let startup = StartupHandler {
+            progress: StartupProgress::new(),
             clock,
             telemetry,
             metrics_public: settings.metrics_public,
         };
-        let entrance = Arc::new(Entrance {
-            starting,
+        let dispatcher = Arc::new(Dispatcher {
+            startup,
             node: OnceLock::new(),
         });
         let api_is_local = is_loopback(&api)? && !settings.api_is_proxied;
@@ -101,10 +101,10 @@ impl HttpListeners {
             ListenerName::Api,
             api_is_local,
             api,
-            api_tls.zip(Some(shown.api_failures.clone())),
+            api_tls.zip(Some(certificates.api_failures.clone())),
             settings.workers,
-            shares.api,
-            &entrance,
+            connection_limits.api,
+            &dispatcher,
         )?;
         let admin = listen(
             ListenerName::Admin,
@@ -112,41 +112,41 @@ impl HttpListeners {
             admin,
             admin_tls.zip(Some(HandshakeFailures::default())),
             ADMIN_WORKERS,
-            shares.admin,
-            &entrance,
+            connection_limits.admin,
+            &dispatcher,
         )?;
         Ok(Self {
-            entrance,
+            dispatcher,
             servers: [api, admin],
-            shown: Arc::new(shown),
+            certificates: Arc::new(certificates),
         })
     }
 
     /// Returns the handle for reporting startup progress.
     #[must_use]
-    pub fn progress(&self) -> StartProgress {
-        self.entrance.starting.progress.clone()
+    pub fn progress(&self) -> StartupProgress {
+        self.dispatcher.startup.progress.clone()
     }
 
     /// Starts serving the full API, including on existing connections. Returns the session service,
     /// which the other protocols share.
     pub fn open(&self, deps: ApiDeps) -> Arc<Service> {
-        begin_metrics();
-        let node = Arc::new(ApiContext::new(deps, self.shown.clone()));
-        health::tell_members(&node);
+        init_metrics();
+        let node = Arc::new(ApiContext::new(deps, self.certificates.clone()));
+        health::register_health_source(&node);
         actix_web::rt::spawn(reindex_while_leading(Arc::downgrade(&node.service)));
-        actix_web::rt::spawn(keep_keys_fresh(Arc::downgrade(&node.service)));
+        actix_web::rt::spawn(run_key_refresh_loop(Arc::downgrade(&node.service)));
         actix_web::rt::spawn(send_while_leading(Arc::downgrade(&node.service)));
-        actix_web::rt::spawn(sweep_responses(Arc::downgrade(&node)));
+        actix_web::rt::spawn(sweep_response_cache(Arc::downgrade(&node)));
         let service = node.service.clone();
-        let opened = self.entrance.node.set(node);
-        debug_assert!(opened.is_ok(), "a node starts once");
+        let result = self.dispatcher.node.set(node);
+        debug_assert!(result.is_ok(), "a node starts once");
         service
     }
 
     /// Makes `/readyz` fail, so that load balancers choose another node. Requests are still served.
     pub fn drain(&self) {
-        if let Some(node) = self.entrance.node.get() {
+        if let Some(node) = self.dispatcher.node.get() {
             node.drain();
         }
     }
@@ -155,11 +155,11 @@ impl HttpListeners {
     /// seconds to finish.
     pub async fn stop(&self) {
         self.drain();
-        if let Some(node) = self.entrance.node.get() {
+        if let Some(node) = self.dispatcher.node.get() {
             node.hub.close_all();
         }
         futures::future::join_all(self.servers.iter().map(RunningServer::stop)).await;
-        if let Some(node) = self.entrance.node.get() {
+        if let Some(node) = self.dispatcher.node.get() {
             node.service.wait_for_unfinished_logouts().await;
         }
     }
@@ -172,7 +172,7 @@ impl HttpListeners {
 
 /// Initializes the counters that alerts depend on, because Prometheus can't detect an increase in a
 /// series that starts at 1.
-fn begin_metrics() {
+fn init_metrics() {
     metrics::counter!(names::JWT_REJECTED_TOTAL, "reason" => "withdrawn_key").increment(0);
     metrics::counter!(names::AUDIT_DROPPED_TOTAL).increment(0);
 }
@@ -188,30 +188,30 @@ fn listen(
     tls: Option<(ListenerTls, HandshakeFailures)>,
     workers: usize,
     connections_max: usize,
-    entrance: &Arc<Entrance>,
+    dispatcher: &Arc<Dispatcher>,
 ) -> io::Result<RunningServer> {
-    let entrance = entrance.clone();
+    let dispatcher = dispatcher.clone();
     let routes = move |config: &mut ServiceConfig| {
         // Each request clones this, so a per-thread `Rc` avoids contention on the reference count.
-        let entrance = Rc::new(entrance.clone());
-        let of_issuer = entrance.clone();
-        let other_uri = move |uri: &Uri| {
-            let node = of_issuer
+        let dispatcher = Rc::new(dispatcher.clone());
+        let rewrite_dispatcher = dispatcher.clone();
+        let rewrite_uri = move |uri: &Uri| {
+            let node = rewrite_dispatcher
                 .node
                 .get()
                 .filter(|_| listener == ListenerName::Api)?;
-            without_issuer(node, uri)
+            rewrite_issuer_uri(node, uri)
         };
-        let answer = move |path: Rc<PathRoutes>, request, payload| {
-            let entrance = entrance.clone();
+        let handler = move |path: Rc<PathRoutes>, request, payload| {
+            let dispatcher = dispatcher.clone();
             async move {
-                match entrance.node.get() {
-                    Some(shared) => enter(shared.clone(), &path, request, payload).await,
-                    None => entrance.starting.answer(&path, &request),
+                match dispatcher.node.get() {
+                    Some(shared) => handle_request(shared.clone(), &path, request, payload).await,
+                    None => dispatcher.startup.handle(&path, &request),
                 }
             }
         };
-        router::register(config, (listener, is_local), other_uri, answer);
+        router::register(config, (listener, is_local), rewrite_uri, handler);
     };
     start_http(
         listener.name(),
@@ -224,13 +224,13 @@ fn listen(
 }
 
 /// Removes the issuer's path from `uri`. Returns `None` if `uri` doesn't contain it.
-fn without_issuer(shared: &ApiContext, uri: &Uri) -> Option<Uri> {
+fn rewrite_issuer_uri(shared: &ApiContext, uri: &Uri) -> Option<Uri> {
     let state = shared.cluster.view().read();
     let path = state
         .issuer()
         .into_iter()
-        .chain(state.earlier_issuers())
-        .find_map(|issuer| strip_issuer_path(path_of(issuer)?, uri.path()))?;
+        .chain(state.previous_issuers())
+        .find_map(|issuer| strip_issuer_path(url_path(issuer)?, uri.path()))?;
     let query = uri
         .query()
         .map(|query| format!("?{query}"))
@@ -239,16 +239,16 @@ fn without_issuer(shared: &ApiContext, uri: &Uri) -> Option<Uri> {
 }
 
 /// Returns a URL's path without trailing slashes, or `None` if it is empty.
-fn path_of(issuer: &str) -> Option<&str> {
+fn url_path(issuer: &str) -> Option<&str> {
     let (_, rest) = issuer.split_once("://")?;
     let path = rest[rest.find('/')?..].trim_end_matches('/');
     Some(path).filter(|path| !path.is_empty())
 }
 
 fn strip_issuer_path<'a>(issuer_path: &str, path: &'a str) -> Option<&'a str> {
-    let metadata = METADATA.into_iter().find(|known| {
-        path.strip_prefix(known)
-            .is_some_and(|end| end.trim_end_matches('/') == issuer_path)
+    let metadata = METADATA_PATHS.into_iter().find(|prefix| {
+        path.strip_prefix(prefix)
+            .is_some_and(|suffix| suffix.trim_end_matches('/') == issuer_path)
     });
     metadata.or_else(|| {
         path.strip_prefix(issuer_path)
@@ -261,16 +261,16 @@ mod tests {
     use super::*;
 
     #[test]
-    fn issuer_path_is_taken_off() {
+    fn issuer_path_is_stripped() {
         for (issuer, path) in [
             ("https://a.example", None),
             ("https://a.example/", None),
             ("https://a.example/id/x", Some("/id/x")),
             ("http://a/id/", Some("/id")),
         ] {
-            assert_eq!(path_of(issuer), path, "{issuer}");
+            assert_eq!(url_path(issuer), path, "{issuer}");
         }
-        for (path, meant) in [
+        for (path, expected) in [
             (
                 "/.well-known/oauth-authorization-server/id",
                 Some("/.well-known/oauth-authorization-server"),
@@ -286,7 +286,7 @@ mod tests {
             ("/identity/.well-known/jwks.json", None),
             ("/id", None),
         ] {
-            assert_eq!(strip_issuer_path("/id", path), meant, "{path}");
+            assert_eq!(strip_issuer_path("/id", path), expected, "{path}");
         }
     }
 }

@@ -4,7 +4,7 @@
 
 use crate::request::route::{ListenerName, PathRoutes};
 use crate::routes::table::ROUTES;
-use crate::server::answering;
+use crate::server::handler_service;
 use actix_web::dev::{Payload, Service as _};
 use actix_web::http::Uri;
 use actix_web::web::{self, ServiceConfig};
@@ -13,23 +13,23 @@ use std::rc::Rc;
 
 /// Registers a listener's paths. If no path matches, `rewrite_uri` may rewrite the request, which
 /// is then routed again. `handler` also receives requests that still don't match.
-pub(crate) fn register<Answer: Future<Output = HttpResponse> + 'static>(
+pub(crate) fn register<Fut: Future<Output = HttpResponse> + 'static>(
     config: &mut ServiceConfig,
     (listener, is_local): (ListenerName, bool),
-    other_uri: impl Fn(&Uri) -> Option<Uri> + Clone + 'static,
-    answer: impl Fn(Rc<PathRoutes>, HttpRequest, Payload) -> Answer + Clone + 'static,
+    rewrite_uri: impl Fn(&Uri) -> Option<Uri> + Clone + 'static,
+    handler: impl Fn(Rc<PathRoutes>, HttpRequest, Payload) -> Fut + Clone + 'static,
 ) {
     let service = |path: Rc<PathRoutes>| {
-        let answer = answer.clone();
-        answering(move |request, payload| answer(path.clone(), request, payload))
+        let handler = handler.clone();
+        handler_service(move |request, payload| handler(path.clone(), request, payload))
     };
     let mut patterns = Vec::new();
-    for path in PathRoutes::all(ROUTES, listener, is_local)
+    for path in PathRoutes::for_listener(ROUTES, listener, is_local)
         .into_iter()
         .map(Rc::new)
     {
         patterns.extend(
-            path.paths()
+            path.patterns()
                 .into_iter()
                 .map(|pattern| (pattern, path.clone())),
         );
@@ -38,23 +38,24 @@ pub(crate) fn register<Answer: Future<Output = HttpResponse> + 'static>(
     // strings is cheaper than matching regular expressions.
     patterns
         .sort_by_key(|(pattern, _)| (!pattern.ends_with("/authenticate"), pattern.contains('{')));
-    let known = |config: &mut ServiceConfig| {
+    let register_patterns = |config: &mut ServiceConfig| {
         for (pattern, path) in &patterns {
             config.service(web::service(pattern).finish(service(path.clone())));
         }
     };
-    let once_more = web::scope("")
-        .configure(known)
-        .wrap_fn(move |mut request, router| {
-            if let Some(uri) = other_uri(request.uri()) {
-                request.match_info_mut().get_mut().update(&uri);
-                request.head_mut().uri = uri;
-            }
-            router.call(request)
-        });
+    let rewrite_scope =
+        web::scope("")
+            .configure(register_patterns)
+            .wrap_fn(move |mut request, router| {
+                if let Some(uri) = rewrite_uri(request.uri()) {
+                    request.match_info_mut().get_mut().update(&uri);
+                    request.head_mut().uri = uri;
+                }
+                router.call(request)
+            });
     config
-        .configure(known)
-        .service(once_more)
+        .configure(register_patterns)
+        .service(rewrite_scope)
         .default_service(service(Rc::new(PathRoutes::unknown(listener))));
 }
 
@@ -66,11 +67,11 @@ mod tests {
 
     /// Asserts that each URI is routed to its pattern. URIs may start with `/issuer`.
     async fn assert_routed(listener: ListenerName, table: &[(&str, &str)]) {
-        let other_uri = |uri: &Uri| uri.path().strip_prefix("/issuer")?.parse().ok();
-        let answer =
+        let rewrite_uri = |uri: &Uri| uri.path().strip_prefix("/issuer")?.parse().ok();
+        let handler =
             |path: Rc<PathRoutes>, _, _| async move { HttpResponse::Ok().body(path.pattern) };
         let app =
-            App::new().configure(|config| register(config, (listener, true), other_uri, answer));
+            App::new().configure(|config| register(config, (listener, true), rewrite_uri, handler));
         let app = init_service(app).await;
         for (uri, pattern) in table {
             let request = TestRequest::get().uri(uri).to_request();
@@ -79,7 +80,7 @@ mod tests {
     }
 
     #[actix_rt::test]
-    async fn path_is_found_by_its_pattern() {
+    async fn paths_match_expected_patterns() {
         let table = [
             ("/v1/sessions/authenticate", "/v1/sessions/authenticate"),
             ("/v1/sessions/%61uthenticate", "/v1/sessions/authenticate"),
@@ -102,9 +103,9 @@ mod tests {
     }
 
     #[actix_rt::test]
-    async fn no_pattern_hides_another() {
+    async fn no_pattern_shadows_another() {
         for listener in [ListenerName::Api, ListenerName::Admin] {
-            let paths = PathRoutes::all(ROUTES, listener, true);
+            let paths = PathRoutes::for_listener(ROUTES, listener, true);
             let uris: Vec<_> = paths
                 .iter()
                 .map(|path| path.pattern.replace(['{', '}'], ""))

@@ -7,10 +7,10 @@ use actix_web::dev::{AppConfig, Payload, ServiceRequest, ServiceResponse};
 use actix_web::web::ServiceConfig;
 use actix_web::{App, HttpRequest, HttpResponse};
 use bytes::Bytes;
-use curfew_connection::connections::{Connections, IdleRule, InRequest};
+use curfew_connection::connections::{Connections, IdlePolicy, RequestGuard};
 use curfew_connection::server::{RunningServer, ServerSocket, StopSignal};
 use curfew_connection::tls::{HandshakeFailures, ListenerTls, TlsServer};
-use curfew_service::error::document::http_refusal;
+use curfew_service::error::document::bad_request_response;
 use std::future::ready;
 use std::io;
 use std::net::TcpListener;
@@ -23,9 +23,9 @@ use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
 
 /// Timeout for receiving the headers of the first request.
-const HEAD_WAIT_MAX: Duration = Duration::from_secs(5);
+const HEADER_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long a client may take to close its side of a finished connection.
-const DISCONNECT_WAIT_MAX: Duration = Duration::from_secs(1);
+const DISCONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Starts an HTTP or HTTPS server on `workers` threads, limited to about `connections_max`
 /// connections. Each thread calls `routes` once to register services built with
@@ -46,30 +46,30 @@ pub fn start_http(
         socket,
         workers,
         connections_max,
-        idle_rule: IdleRule::CloseAll,
+        idle_policy: IdlePolicy::CloseAll,
     };
     let Some((tls, failures)) = tls else {
-        return socket.serve(|connections, stopping| {
+        return socket.serve(|connections, stop_signal| {
             move || {
                 let accept = |stream| ready(Some(stream));
                 serve_http(
                     routes.clone(),
                     connections.clone(),
-                    stopping.clone(),
+                    stop_signal.clone(),
                     accept,
                 )
             }
         });
     };
     let tls = TlsServer::start(name, tls, plaintext_response, failures)?;
-    socket.serve(|connections, stopping| {
+    socket.serve(|connections, stop_signal| {
         move || {
-            let (tls, stop) = (tls.clone(), stopping.clone());
+            let (tls, stop) = (tls.clone(), stop_signal.clone());
             let accept = move |stream| tls.clone().accept_until(stream, stop.stopped());
             serve_http(
                 routes.clone(),
                 connections.clone(),
-                stopping.clone(),
+                stop_signal.clone(),
                 accept,
             )
         }
@@ -78,16 +78,16 @@ pub fn start_http(
 
 /// Builds the service that handles each connection. `accept` returns the stream to read requests
 /// from, or `None` to drop the connection.
-fn serve_http<IO, Accept, Accepted>(
+fn serve_http<IO, Accept, AcceptFut>(
     routes: impl Fn(&mut ServiceConfig) + 'static,
     connections: Arc<Connections>,
-    stopping: StopSignal,
+    stop_signal: StopSignal,
     accept: Accept,
 ) -> impl ServiceFactory<TcpStream, Config = (), Response = (), Error = (), InitError = ()>
 where
     IO: AsyncRead + AsyncWrite + Unpin + 'static,
-    Accept: Fn(TcpStream) -> Accepted + Clone + 'static,
-    Accepted: Future<Output = Option<IO>> + 'static,
+    Accept: Fn(TcpStream) -> AcceptFut + Clone + 'static,
+    AcceptFut: Future<Output = Option<IO>> + 'static,
 {
     let app = App::new().configure(routes);
     let app = map_config::<_, _, Request, _, _>(app, |()| AppConfig::default());
@@ -95,11 +95,11 @@ where
         // `connections.rs` closes idle connections, because actix's timeout stops at the first byte
         // of a request.
         .keep_alive(KeepAlive::Os)
-        .client_request_timeout(HEAD_WAIT_MAX)
-        .client_disconnect_timeout(DISCONNECT_WAIT_MAX)
+        .client_request_timeout(HEADER_TIMEOUT)
+        .client_disconnect_timeout(DISCONNECT_TIMEOUT)
         // On shutdown, idle connections close immediately and active ones close after their
         // response.
-        .graceful_shutdown_signal(move || stopping.stopped())
+        .graceful_shutdown_signal(move || stop_signal.stopped())
         .finish(app);
     fn_factory(move || {
         let (http, connections, accept) =
@@ -110,13 +110,13 @@ where
                 // Nagle's algorithm would hold back a revocation until the client's kernel has
                 // acknowledged the previous heartbeat.
                 let _ = stream.set_nodelay(true);
-                let (client, accepted) = (stream.peer_addr().ok(), accept(stream));
+                let (client, handshake) = (stream.peer_addr().ok(), accept(stream));
                 let (http, connections) = (http.clone(), connections.clone());
                 async move {
                     // Box this large future. Otherwise, every async function that it passes through
                     // would reserve space for a copy, per connection.
                     let connection = Box::pin(async {
-                        if let Some(stream) = accepted.await {
+                        if let Some(stream) = handshake.await {
                             let _ = http.call((stream, Protocol::Http1, client)).await;
                         }
                     });
@@ -130,8 +130,8 @@ where
 
 /// Wraps a handler in a service. The connection counts as active until the handler returns or, for
 /// a streaming response, until the stream ends.
-pub fn answering<Answer: Future<Output = HttpResponse> + 'static>(
-    answer: impl Fn(HttpRequest, Payload) -> Answer + 'static,
+pub fn handler_service<Fut: Future<Output = HttpResponse> + 'static>(
+    handler: impl Fn(HttpRequest, Payload) -> Fut + 'static,
 ) -> impl ServiceFactory<
     ServiceRequest,
     Config = (),
@@ -139,29 +139,26 @@ pub fn answering<Answer: Future<Output = HttpResponse> + 'static>(
     Error = actix_web::Error,
     InitError = (),
 > {
-    let answer = Rc::new(answer);
+    let handler = Rc::new(handler);
     fn_service(move |request: ServiceRequest| {
-        let answer = answer.clone();
+        let handler = handler.clone();
         // Create the handler's large future inside this one to avoid copying it.
         async move {
-            let in_request = InRequest::begin();
+            let guard = RequestGuard::begin();
             let (request, payload) = request.into_parts();
-            let response = answer(request.clone(), payload).await;
-            Ok(ServiceResponse::new(
-                request,
-                until_sent(response, in_request),
-            ))
+            let response = handler(request.clone(), payload).await;
+            Ok(ServiceResponse::new(request, attach_guard(response, guard)))
         }
     })
 }
 
-fn until_sent(response: HttpResponse, request: Option<InRequest>) -> HttpResponse {
-    match request {
-        Some(request) if response.body().size() == BodySize::Stream => {
+fn attach_guard(response: HttpResponse, guard: Option<RequestGuard>) -> HttpResponse {
+    match guard {
+        Some(guard) if response.body().size() == BodySize::Stream => {
             response.map_body(|_, stream| {
-                BoxBody::new(Streaming {
+                BoxBody::new(GuardedBody {
                     stream,
-                    _request: request,
+                    _guard: guard,
                 })
             })
         }
@@ -169,12 +166,12 @@ fn until_sent(response: HttpResponse, request: Option<InRequest>) -> HttpRespons
     }
 }
 
-struct Streaming {
+struct GuardedBody {
     stream: BoxBody,
-    _request: InRequest,
+    _guard: RequestGuard,
 }
 
-impl MessageBody for Streaming {
+impl MessageBody for GuardedBody {
     type Error = <BoxBody as MessageBody>::Error;
 
     fn size(&self) -> BodySize {
@@ -191,7 +188,7 @@ impl MessageBody for Streaming {
 
 /// An HTTP request begins with an uppercase method, which a TLS handshake never does.
 fn plaintext_response(first_byte: u8) -> Option<String> {
-    first_byte
-        .is_ascii_uppercase()
-        .then(|| http_refusal("this port speaks https: use an address that begins with https://"))
+    first_byte.is_ascii_uppercase().then(|| {
+        bad_request_response("this port speaks https: use an address that begins with https://")
+    })
 }

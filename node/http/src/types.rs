@@ -6,7 +6,7 @@
 //! releases reject unknown request fields, so a new request field must be an `Option` too.
 
 pub use crate::request::confirm::{ConfirmLevel, Confirmation, Unbounded, WaitedFor};
-pub use crate::request::freshness::Consistency;
+pub use crate::request::consistency::Consistency;
 pub use crate::request::position::WritePosition;
 pub use crate::routes::admin::api_keys::{
     ApiKeyShape, ApiKeyShown, KeyPage, NewKeyRequest, RotateKeyRequest,
@@ -14,7 +14,6 @@ pub use crate::routes::admin::api_keys::{
 pub use crate::routes::admin::applications::{
     ApplicationList, ApplicationRequest, ApplicationShape, ApplicationShown,
 };
-pub use crate::routes::admin::attempts::AttemptsShape;
 pub use crate::routes::admin::audit::{AuditLink, AuditPage, AuditShape, ChainEnd};
 pub use crate::routes::admin::backup::{BackupRequest, StoredRequest};
 pub use crate::routes::admin::cluster::{
@@ -23,6 +22,7 @@ pub use crate::routes::admin::cluster::{
 pub use crate::routes::admin::connection::{
     CA_FILE, ConnectionShape, KEY_PLACEHOLDER, VariableShape,
 };
+pub use crate::routes::admin::delivery_status::DeliveryStatus;
 pub use crate::routes::admin::fields::{
     FieldsRequest, FieldsShape, KeysShape, MovesShape, PlainKeysShape,
 };
@@ -31,11 +31,11 @@ pub use crate::routes::admin::import::{
 };
 pub use crate::routes::admin::invitations::{InvitationCreated, InvitationList, InviteRequest};
 pub use crate::routes::admin::keys::ca::CaList;
+pub use crate::routes::admin::keys::compromise_recovery::{ReplaceSecretRequest, SecretReplaced};
 pub use crate::routes::admin::keys::keyring::{
     KeyringChanged, KeyringShape, RotateRequest, WithdrawRequest,
 };
-pub use crate::routes::admin::keys::secrets::{Rewrapped, SecretHolder};
-pub use crate::routes::admin::keys::stolen::{ReplaceSecretRequest, SecretReplaced};
+pub use crate::routes::admin::keys::rewrap::{Rewrapped, SecretHolder};
 pub use crate::routes::admin::policy::{PolicyAnswer, SettingList, SettingShape};
 pub use crate::routes::admin::providers::{
     ProviderAdded, ProviderList, ProviderRequest, ProviderShape,
@@ -50,16 +50,16 @@ pub use crate::routes::checkup::{Checkup, KeyFacts, NodeListeners};
 pub use crate::routes::health::Readiness;
 pub use crate::routes::revocations::RevocationList;
 pub use crate::routes::sessions::authenticate::AuthenticateRequest;
-pub use crate::routes::sessions::device::describe_device;
-pub use crate::routes::sessions::end::RevokeRequest;
-pub use crate::routes::sessions::ended::SessionsEnded;
+pub use crate::routes::sessions::device_info::describe_device;
 pub use crate::routes::sessions::explain::{ExplainRequest, Explained};
-pub use crate::routes::sessions::input::StartRequest;
-pub use crate::routes::sessions::read::SessionPage;
-pub use crate::routes::sessions::shape::{RevokedShape, SessionAnswer};
+pub use crate::routes::sessions::lookup::SessionPage;
+pub use crate::routes::sessions::response::{RevokedShape, SessionAnswer};
+pub use crate::routes::sessions::revoke::RevokeRequest;
+pub use crate::routes::sessions::revoke_response::SessionsEnded;
 pub use crate::routes::sessions::store_report::StoreReport;
-pub use curfew_consensus::feed::{FreshnessFields, RevocationData, RevocationShape};
+pub use crate::routes::sessions::validation::StartRequest;
+pub use curfew_consensus::feed::{FreshnessFields, RevocationData, RevocationView};
 pub use curfew_findings::check::{Check, Finding, Level};
-pub use curfew_findings::words::shell_word;
+pub use curfew_findings::formatting::shell_quote;
 pub use curfew_service::error::document::ProblemDocument;
 pub use curfew_service::json::{DateTime, Nothing};

@@ -139,7 +139,7 @@ mod tests {
     }
 
     #[test]
-    fn digest_ignores_the_order_of_rows() {
+    fn digest_ignores_row_order() {
         for level in LEVELS {
             let bytes = |rows: &[_]| digest(level, rows).to_bytes();
             let sorted = bytes(&[("a", "1"), ("b", "2")]);
@@ -150,19 +150,22 @@ mod tests {
     }
 
     #[test]
-    fn removed_row_leaves_no_trace_in_the_digest() {
+    fn removing_row_undoes_adding_it() {
         for level in LEVELS {
-            let mut both = digest(level, &[("a", "1"), ("b", "2")]);
-            both.remove(b"a", b"1");
-            assert_eq!(both.to_bytes(), digest(level, &[("b", "2")]).to_bytes());
+            let mut updated = digest(level, &[("a", "1"), ("b", "2")]);
+            updated.remove(b"a", b"1");
+            assert_eq!(updated.to_bytes(), digest(level, &[("b", "2")]).to_bytes());
         }
     }
 
     #[test]
     fn xxh3_digest_depends_on_the_cluster() {
-        let other = Digest::new(ClusterId(8), FAST_DIGEST_LEVEL).with_rows([("a", "1")]);
-        let own = digest(FAST_DIGEST_LEVEL, &[("a", "1")]);
-        assert_ne!(own.to_bytes()[..16], other.to_bytes()[..16]);
+        let other_cluster = Digest::new(ClusterId(8), FAST_DIGEST_LEVEL).with_rows([("a", "1")]);
+        let this_cluster = digest(FAST_DIGEST_LEVEL, &[("a", "1")]);
+        assert_ne!(
+            this_cluster.to_bytes()[..16],
+            other_cluster.to_bytes()[..16]
+        );
     }
 
     /// The expected value comes from the reference implementation of XXH3.

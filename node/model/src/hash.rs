@@ -43,12 +43,15 @@ pub fn for_each_field<'a>(
 ) -> Option<()> {
     let mut rest = value.strip_prefix(SIGNATURE)?;
     while !rest.is_empty() {
-        visit(take_part(&mut rest)?, take_part(&mut rest)?)?;
+        visit(
+            read_length_prefixed(&mut rest)?,
+            read_length_prefixed(&mut rest)?,
+        )?;
     }
     Some(())
 }
 
-fn take_part<'a>(rest: &mut &'a [u8]) -> Option<&'a [u8]> {
+fn read_length_prefixed<'a>(rest: &mut &'a [u8]) -> Option<&'a [u8]> {
     let length = u32::from_be_bytes(*rest.split_off(..4)?.first_chunk()?);
     rest.split_off(..usize::try_from(length).ok()?)
 }

@@ -5,9 +5,9 @@
 
 #![forbid(unsafe_code)]
 
-pub mod as_text;
 pub mod codec;
 pub mod command;
 pub mod digest;
 pub mod domain;
 pub mod hash;
+pub mod serde_string;

@@ -19,21 +19,25 @@ pub struct Faults {
     pub peer_addresses: BTreeMap<u64, String>,
     /// Limits the peer protocol to this version, as in an older release.
     pub protocol: Option<u32>,
-    panicking: Vec<String>,
-    undecodable: Vec<String>,
+    panicking_commands: Vec<String>,
+    undecodable_commands: Vec<String>,
 }
 
 impl Faults {
     /// Returns whether applying a command of this kind should panic.
     #[must_use]
-    pub fn panics_in(&self, kind: &str) -> bool {
-        self.panicking.iter().any(|it| it == kind)
+    pub fn should_panic(&self, kind: &str) -> bool {
+        self.panicking_commands
+            .iter()
+            .any(|command| command == kind)
     }
 
     /// Returns whether decoding a command of this kind should fail.
     #[must_use]
-    pub fn cannot_decode(&self, kind: &str) -> bool {
-        self.undecodable.iter().any(|it| it == kind)
+    pub fn should_fail_decoding(&self, kind: &str) -> bool {
+        self.undecodable_commands
+            .iter()
+            .any(|command| command == kind)
     }
 }
 
@@ -53,10 +57,12 @@ pub fn enable() -> Result<(), String> {
         .transpose()?;
     let faults = Faults {
         wall_offset_file: std::env::var_os("CURFEW_FAULT_WALL_OFFSET_FILE").map(PathBuf::from),
-        peer_addresses: addresses(&std::env::var("CURFEW_FAULT_PEERS").unwrap_or_default())?,
+        peer_addresses: parse_peer_addresses(
+            &std::env::var("CURFEW_FAULT_PEERS").unwrap_or_default(),
+        )?,
         protocol,
-        panicking: kinds("CURFEW_FAULT_PANIC"),
-        undecodable: kinds("CURFEW_FAULT_UNDECODABLE"),
+        panicking_commands: read_env_list("CURFEW_FAULT_PANIC"),
+        undecodable_commands: read_env_list("CURFEW_FAULT_UNDECODABLE"),
     };
     FAULTS
         .set(faults)
@@ -71,8 +77,8 @@ pub fn use_relays(ports: impl Iterator<Item = (u64, u16)>) {
             .map(|(id, port)| (id, format!("127.0.0.1:{port}")))
             .collect(),
         protocol: None,
-        panicking: Vec::new(),
-        undecodable: Vec::new(),
+        panicking_commands: Vec::new(),
+        undecodable_commands: Vec::new(),
     });
 }
 
@@ -81,20 +87,21 @@ pub fn enabled() -> Option<&'static Faults> {
     FAULTS.get()
 }
 
-fn kinds(variable: &str) -> Vec<String> {
+fn read_env_list(variable: &str) -> Vec<String> {
     let text = std::env::var(variable).unwrap_or_default();
     text.split_terminator(',').map(str::to_owned).collect()
 }
 
-fn addresses(text: &str) -> Result<BTreeMap<u64, String>, String> {
-    let pair = |part: &str| {
+fn parse_peer_addresses(text: &str) -> Result<BTreeMap<u64, String>, String> {
+    let parse_pair = |part: &str| {
         part.split_once('=')
             .and_then(|(id, address)| Some((id.parse().ok()?, address.to_owned())))
     };
     text.split(',')
         .filter(|part| !part.is_empty())
         .map(|part| {
-            pair(part).ok_or_else(|| format!("CURFEW_FAULT_PEERS: {part:?} is not ID=ADDRESS"))
+            parse_pair(part)
+                .ok_or_else(|| format!("CURFEW_FAULT_PEERS: {part:?} is not ID=ADDRESS"))
         })
         .collect()
 }

@@ -6,24 +6,24 @@ use rustix::process::{Resource, getrlimit, setrlimit};
 const LOG_TARGET: &str = "curfew_base::open_files";
 
 /// File descriptors reserved for a node's store, fixed runtimes, and outgoing peer connections.
-const OF_A_NODE: usize = 92;
+const NODE_RESERVED_FILES: usize = 92;
 /// File descriptors that a verifier needs in addition to its incoming connections.
-const OF_A_VERIFIER: usize = 64;
-const PER_WORKER: usize = 4;
+const VERIFIER_RESERVED_FILES: usize = 64;
+const FILES_PER_WORKER: usize = 4;
 /// The maximum number of worker threads for a listener or for the session actors.
 pub const WORKERS_MAX: u64 = 256;
 /// By default, each thread pool gets at most one worker per this many file descriptors, so that the
 /// three pools together use less than a tenth of the limit.
-const FILES_FOR_A_WORKER: u64 = 128;
+const FILE_BUDGET_PER_WORKER: u64 = 128;
 /// The minimum connection limit per listener, regardless of the open file limit.
 const CONNECTIONS_MIN: usize = 16;
-const PEERS_MAX: usize = 512;
+const PEER_CONNECTIONS_MAX: usize = 512;
 /// The connection limit of the `admin` listener, which serves operators, the CLI, and Prometheus.
-const ADMIN_MAX: usize = 1_024;
+const ADMIN_CONNECTIONS_MAX: usize = 1_024;
 
 /// The maximum number of connections for each listener.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct Shares {
+pub struct ConnectionLimits {
     pub api: usize,
     pub admin: usize,
     pub peer: usize,
@@ -33,7 +33,7 @@ pub struct Shares {
 
 /// The sizes of the configurable thread pools.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
-pub struct Workers {
+pub struct WorkerCounts {
     pub api: usize,
     /// 0 if the `redis` listener is disabled.
     pub redis: usize,
@@ -46,25 +46,27 @@ pub struct Workers {
 pub fn default_workers() -> u64 {
     let cores = std::thread::available_parallelism().map_or(1, |cores| cores.get() as u64);
     // Use the hard limit, because the process raises its soft limit to match.
-    workers_for(
+    worker_count(
         cores,
         getrlimit(Resource::Nofile).maximum.unwrap_or(u64::MAX),
     )
 }
 
-fn workers_for(cores: u64, files: u64) -> u64 {
-    cores.min(files / FILES_FOR_A_WORKER).clamp(1, WORKERS_MAX)
+fn worker_count(cores: u64, files: u64) -> u64 {
+    cores
+        .min(files / FILE_BUDGET_PER_WORKER)
+        .clamp(1, WORKERS_MAX)
 }
 
-impl Shares {
+impl ConnectionLimits {
     /// Divides an open file limit among the listeners. `api` and `redis` get equal shares.
     #[must_use]
-    pub fn divide(limit: usize, workers: Workers) -> Self {
+    pub fn from_file_limit(limit: usize, workers: WorkerCounts) -> Self {
         let (admin, peer) = (
-            (limit / 16).clamp(CONNECTIONS_MIN, ADMIN_MAX),
-            (limit / 8).clamp(CONNECTIONS_MIN, PEERS_MAX),
+            (limit / 16).clamp(CONNECTIONS_MIN, ADMIN_CONNECTIONS_MAX),
+            (limit / 8).clamp(CONNECTIONS_MIN, PEER_CONNECTIONS_MAX),
         );
-        let rest = limit.saturating_sub(own_files(workers) + admin + peer);
+        let rest = limit.saturating_sub(reserved_files(workers) + admin + peer);
         let (api, redis) = if workers.redis == 0 {
             (rest.max(CONNECTIONS_MIN), 0)
         } else {
@@ -82,33 +84,33 @@ impl Shares {
     /// Computes the connection limits for this process. Logs a warning if its open file limit is
     /// too low.
     #[must_use]
-    pub fn now(workers: Workers) -> Self {
-        let (limit, shares) = (limit(), Self::divide(limit(), workers));
-        let needed = own_files(workers) + shares.sum();
+    pub fn for_current_process(workers: WorkerCounts) -> Self {
+        let (limit, connections) = (limit(), Self::from_file_limit(limit(), workers));
+        let needed = reserved_files(workers) + connections.total();
         if needed > limit {
             tracing::warn!(target: LOG_TARGET, limit,
                 needed,
                 "the open file limit is too low for this node: raise it (ulimit -n, LimitNOFILE)"
             );
         }
-        shares
+        connections
     }
 
-    fn sum(self) -> usize {
+    fn total(self) -> usize {
         self.api + self.admin + self.peer + self.redis
     }
 }
 
 /// Returns the connection limit for a verifier with the given number of worker threads.
 #[must_use]
-pub fn of_verifier(limit: usize, workers: usize) -> usize {
+pub fn verifier_connection_limit(limit: usize, workers: usize) -> usize {
     limit
-        .saturating_sub(OF_A_VERIFIER + PER_WORKER * workers)
+        .saturating_sub(VERIFIER_RESERVED_FILES + FILES_PER_WORKER * workers)
         .max(CONNECTIONS_MIN)
 }
 
-fn own_files(workers: Workers) -> usize {
-    OF_A_NODE + PER_WORKER * (workers.api + workers.redis + workers.actors)
+fn reserved_files(workers: WorkerCounts) -> usize {
+    NODE_RESERVED_FILES + FILES_PER_WORKER * (workers.api + workers.redis + workers.actors)
 }
 
 /// Returns the current open file limit.
@@ -126,7 +128,9 @@ pub fn raise_limit() {
     let before = limit.current;
     // On macOS the hard limit may be infinite, but `setrlimit` rejects values above `OPEN_MAX`.
     const OPEN_MAX: u64 = 10_240;
-    limit.current = limit.maximum.or(before.map(|it| it.max(OPEN_MAX)));
+    limit.current = limit
+        .maximum
+        .or(before.map(|current| current.max(OPEN_MAX)));
     match setrlimit(Resource::Nofile, limit) {
         Ok(()) if before == limit.current => {}
         Ok(()) => tracing::info!(target: LOG_TARGET, before,
@@ -144,33 +148,39 @@ mod tests {
     use super::*;
 
     #[test]
-    fn shares_leave_files_for_the_store() {
+    fn connection_limits_reserve_files_for_the_store() {
         for limit in [192, 256, 1_024, 4_096, 20_000, 1_048_576] {
             for (api, redis) in [(1, 0), (2, 0), (8, 0), (2, 2)] {
-                let workers = Workers {
+                let workers = WorkerCounts {
                     api,
                     redis,
                     actors: 2,
                 };
-                let shares = Shares::divide(limit, workers);
+                let connections = ConnectionLimits::from_file_limit(limit, workers);
                 assert!(
-                    own_files(workers) + shares.sum() <= limit,
+                    reserved_files(workers) + connections.total() <= limit,
                     "{limit} files, {workers:?}"
                 );
-                assert!(shares.api >= CONNECTIONS_MIN && of_verifier(limit, api) < limit);
-                assert_eq!(shares.redis, if redis == 0 { 0 } else { shares.api });
+                assert!(
+                    connections.api >= CONNECTIONS_MIN
+                        && verifier_connection_limit(limit, api) < limit
+                );
+                assert_eq!(
+                    connections.redis,
+                    if redis == 0 { 0 } else { connections.api }
+                );
             }
         }
         assert_eq!(
-            Shares::divide(
+            ConnectionLimits::from_file_limit(
                 1_024,
-                Workers {
+                WorkerCounts {
                     api: 2,
                     redis: 0,
                     actors: 2
                 }
             ),
-            Shares {
+            ConnectionLimits {
                 api: 724,
                 admin: 64,
                 peer: 128,
@@ -180,7 +190,7 @@ mod tests {
     }
 
     #[test]
-    fn workers_follow_the_cores_while_files_last() {
+    fn worker_count_is_limited_by_cores_and_open_files() {
         for (cores, files, workers) in [
             (1, 524_288, 1),
             (48, 524_288, 48),
@@ -189,7 +199,7 @@ mod tests {
             (48, 64, 1),
         ] {
             assert_eq!(
-                workers_for(cores, files),
+                worker_count(cores, files),
                 workers,
                 "{cores} cores, {files} files"
             );
@@ -197,23 +207,23 @@ mod tests {
     }
 
     #[test]
-    fn every_listener_keeps_a_few_connections() {
+    fn low_file_limit_still_allows_minimum_connections() {
         assert_eq!(
-            Shares::divide(
+            ConnectionLimits::from_file_limit(
                 64,
-                Workers {
+                WorkerCounts {
                     api: 64,
                     redis: 1,
                     actors: 1
                 }
             ),
-            Shares {
+            ConnectionLimits {
                 api: CONNECTIONS_MIN,
                 admin: CONNECTIONS_MIN,
                 peer: CONNECTIONS_MIN,
                 redis: CONNECTIONS_MIN
             }
         );
-        assert_eq!(of_verifier(0, 2), CONNECTIONS_MIN);
+        assert_eq!(verifier_connection_limit(0, 2), CONNECTIONS_MIN);
     }
 }

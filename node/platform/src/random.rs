@@ -20,7 +20,7 @@ pub use rand::seed;
 #[must_use]
 pub fn bytes<const N: usize>() -> [u8; N] {
     let mut bytes = [0; N];
-    rand::fill(&mut bytes).expect("the operating system gives random bytes");
+    rand::fill(&mut bytes).expect("the system RNG is available");
     bytes
 }
 
@@ -81,28 +81,28 @@ pub fn request_id() -> String {
 /// Returns 16 bytes for a non-secret ID, such as a JWT ID.
 #[must_use]
 pub fn public_id() -> [u8; 16] {
-    AHEAD.with_borrow_mut(Ahead::take)
+    ID_POOL.with_borrow_mut(IdPool::take)
 }
 
 /// A buffer of pregenerated random bytes for non-secret IDs. Every request needs an ID, and one
 /// large RNG call costs little more than a small one.
-struct Ahead {
+struct IdPool {
     bytes: [u8; 512],
-    left: usize,
+    remaining: usize,
 }
 
 thread_local! {
-    static AHEAD: RefCell<Ahead> = const { RefCell::new(Ahead { bytes: [0; 512], left: 0 }) };
+    static ID_POOL: RefCell<IdPool> = const { RefCell::new(IdPool { bytes: [0; 512], remaining: 0 }) };
 }
 
-impl Ahead {
+impl IdPool {
     fn take(&mut self) -> [u8; 16] {
-        if self.left == 0 {
-            (self.bytes, self.left) = (bytes(), 512 / 16);
+        if self.remaining == 0 {
+            (self.bytes, self.remaining) = (bytes(), 512 / 16);
         }
-        self.left -= 1;
-        let (pieces, _) = self.bytes.as_chunks();
-        pieces[self.left]
+        self.remaining -= 1;
+        let (ids, _) = self.bytes.as_chunks();
+        ids[self.remaining]
     }
 }
 
@@ -124,8 +124,8 @@ mod rand {
     }
 
     pub(super) fn fill(bytes: &mut [u8]) -> Result<(), Infallible> {
-        for piece in bytes.chunks_mut(8) {
-            piece.copy_from_slice(&next().to_le_bytes()[..piece.len()]);
+        for chunk in bytes.chunks_mut(8) {
+            chunk.copy_from_slice(&next().to_le_bytes()[..chunk.len()]);
         }
         Ok(())
     }
@@ -145,15 +145,15 @@ mod tests {
     use std::collections::BTreeSet;
 
     #[test]
-    fn no_two_draws_are_alike() {
-        let drawn: BTreeSet<[u8; 16]> = (0..1_000).map(|_| bytes()).collect();
-        assert_eq!(drawn.len(), 1_000);
+    fn generated_values_are_unique() {
+        let values: BTreeSet<[u8; 16]> = (0..1_000).map(|_| bytes()).collect();
+        assert_eq!(values.len(), 1_000);
         assert_ne!(nonce(), nonce());
         assert_eq!(request_id().len(), 22);
     }
 
     #[test]
-    fn a_cluster_id_can_be_read_back() {
+    fn generated_cluster_id_round_trips() {
         let id = cluster_id();
         assert_eq!(id.to_string().parse(), Ok(id));
     }

@@ -3,7 +3,7 @@
 use super::error::{CommandError, CommandResult};
 use curfew_model::domain::NodeTiming;
 use curfew_platform::clock::wait;
-use curfew_service::node::Service;
+use curfew_service::service::Service;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 use tokio::sync::watch;
@@ -12,10 +12,10 @@ use tokio::sync::watch;
 /// command timeout, so that a retry goes to another node.
 const LEADERLESS_MAX_MS: u64 = 1_500;
 /// Added to the expected duration of a leader change.
-const MARGIN_MS: u64 = 500;
+const FAILOVER_MARGIN_MS: u64 = 500;
 /// How long a node must receive no new connections to be considered drained. A load balancer keeps
 /// sending them until its next health check.
-const QUIET: Duration = Duration::from_millis(300);
+const QUIET_PERIOD: Duration = Duration::from_millis(300);
 
 /// State shared by the `redis` listener and the Sentinel.
 pub(crate) struct Availability {
@@ -23,20 +23,21 @@ pub(crate) struct Availability {
     pub(crate) address: String,
     leaderless_max_ms: u64,
     is_stopping: AtomicBool,
-    connections: AtomicU64,
+    total_connections: AtomicU64,
     /// Each open connection has a receiver.
-    dismissals: watch::Sender<()>,
+    disconnect_tx: watch::Sender<()>,
 }
 
 impl Availability {
     pub(crate) fn new(address: String, timing: NodeTiming) -> Self {
-        let change_ms = timing.leader_change_ms + 2 * timing.refresh_interval_ms + MARGIN_MS;
+        let change_ms =
+            timing.leader_change_ms + 2 * timing.refresh_interval_ms + FAILOVER_MARGIN_MS;
         Self {
             address,
             leaderless_max_ms: LEADERLESS_MAX_MS.max(change_ms),
             is_stopping: AtomicBool::new(false),
-            connections: AtomicU64::new(0),
-            dismissals: watch::Sender::new(()),
+            total_connections: AtomicU64::new(0),
+            disconnect_tx: watch::Sender::new(()),
         }
     }
 
@@ -62,36 +63,36 @@ impl Availability {
             && node.cluster.outage().is_none()
     }
 
-    pub(crate) fn begin_to_stop(&self) {
+    pub(crate) fn begin_shutdown(&self) {
         self.is_stopping.store(true, Ordering::Relaxed);
     }
 
     /// Registers a connection, which must close when the returned receiver is notified.
-    pub(crate) fn connect(&self) -> watch::Receiver<()> {
-        self.connections.fetch_add(1, Ordering::Relaxed);
-        self.dismissals.subscribe()
+    pub(crate) fn register_connection(&self) -> watch::Receiver<()> {
+        self.total_connections.fetch_add(1, Ordering::Relaxed);
+        self.disconnect_tx.subscribe()
     }
 
     /// Returns the numbers of open and total connections.
-    pub(crate) fn connections(&self) -> (usize, u64) {
+    pub(crate) fn connection_counts(&self) -> (usize, u64) {
         (
-            self.dismissals.receiver_count(),
-            self.connections.load(Ordering::Relaxed),
+            self.disconnect_tx.receiver_count(),
+            self.total_connections.load(Ordering::Relaxed),
         )
     }
 
     /// Closes every open connection after its current command.
-    pub(crate) fn dismiss_clients(&self) {
-        self.dismissals.send_replace(());
+    pub(crate) fn disconnect_clients(&self) {
+        self.disconnect_tx.send_replace(());
     }
 
     /// Waits until all connections have closed and none has arrived for [`QUIET_PERIOD`].
-    pub(crate) async fn deserted(&self) {
+    pub(crate) async fn wait_until_drained(&self) {
         loop {
-            self.dismissals.closed().await;
-            let before = self.connections.load(Ordering::Relaxed);
-            wait::sleep(QUIET).await;
-            if self.connections.load(Ordering::Relaxed) == before {
+            self.disconnect_tx.closed().await;
+            let before = self.total_connections.load(Ordering::Relaxed);
+            wait::sleep(QUIET_PERIOD).await;
+            if self.total_connections.load(Ordering::Relaxed) == before {
                 return;
             }
         }
@@ -106,5 +107,5 @@ pub(crate) fn host_and_port(address: &str) -> (&str, &str) {
 
 /// Derives a Redis-style run ID (40 hex digits) from an address.
 pub(crate) fn run_id(address: &str) -> String {
-    curfew_crypto::secret::hex(&curfew_crypto::tokens::hash_of_key(address.as_bytes()).0[..20])
+    curfew_crypto::secret::hex(&curfew_crypto::tokens::hash_session_key(address.as_bytes()).0[..20])
 }

@@ -1,74 +1,76 @@
 //! The state of one connection: its API key, protocol version, and transaction.
 
+use super::auth::RedisLogin;
 use super::availability::Availability;
-use super::commands::call::{CommandCall, CommandReply, ConnectionFacts, TOGETHER_MAX};
-use super::commands::table::{RedisCommand, is_for_others};
+use super::commands::call::{BATCH_KEYS_MAX, CommandCall, CommandReply, ConnectionContext};
+use super::commands::table::{RedisCommand, is_unsupported_command};
 use super::error::{CommandError, CommandResult};
 use super::limits::RequestLimits;
-use super::login::RedisLogin;
+use super::pipeline::PendingCommand;
 use super::reply::{ProtocolVersion, Reply};
-use super::request::{TooLarge, Words};
-use super::socket::AcceptedClient;
-use super::together::WaitingCommand;
+use super::request::{Args, LimitExceeded};
+use super::socket::PeerInfo;
 use super::transaction::QueuedTransaction;
 use bytes::Bytes;
-use curfew_model::domain::RefusalKind;
+use curfew_model::domain::RejectionKind;
 use curfew_platform::clock::Clock;
 use curfew_service::arrival::Arrival;
-use curfew_service::audit::AuditNote;
+use curfew_service::audit::AuditContext;
 use curfew_service::call::ServiceCall;
 use curfew_service::caller::Caller;
-use curfew_service::node::Service;
-use curfew_service::stored::{KeysRead, StoredSessions, WatchedKeys};
+use curfew_service::service::Service;
+use curfew_service::stored::{RecentReads, StoredSessions, WatchedKeys};
 use futures::future::join_all;
 use std::cell::{Cell, RefCell};
 use std::net::IpAddr;
 use std::sync::Arc;
 
-const NAME_MAX_BYTES: usize = 24;
+const COMMAND_NAME_MAX_BYTES: usize = 24;
 /// Commands that clients and monitors probe for but don't require.
-const ONLY_TRIED: [&str; 4] = ["COMMANDLOG", "DELEX", "DELIFEQ", "SENTINEL"];
+const OPTIONAL_COMMANDS: [&str; 4] = ["COMMANDLOG", "DELEX", "DELIFEQ", "SENTINEL"];
 
 pub(crate) struct ClientState {
-    pub(crate) accepted: AcceptedClient,
-    pub(crate) facts: ConnectionFacts,
+    pub(crate) peer: PeerInfo,
+    pub(crate) context: ConnectionContext,
     pub(crate) name: Bytes,
     pub(crate) version: ProtocolVersion,
     pub(crate) login: Option<RedisLogin>,
-    read: RefCell<KeysRead>,
+    recent_reads: RefCell<RecentReads>,
     pub(crate) arrival: Arrival,
     transaction: Option<QueuedTransaction>,
     watched: WatchedKeys,
     pub(crate) has_quit: bool,
 }
 
-pub(crate) struct AnsweredCommand {
+pub(crate) struct CompletedCommand {
     /// The uppercase command name, or `other`.
     pub(crate) command: &'static str,
     pub(crate) reply: CommandReply,
     pub(crate) elapsed_us: u64,
-    pub(crate) audit: AuditNote,
+    pub(crate) audit: AuditContext,
 }
 
-impl AnsweredCommand {
-    pub(crate) fn is_unknown(&self) -> bool {
-        self.reply.as_ref().is_err_and(CommandError::is_unknown)
+impl CompletedCommand {
+    pub(crate) fn is_outcome_unknown(&self) -> bool {
+        self.reply
+            .as_ref()
+            .is_err_and(CommandError::is_outcome_unknown)
     }
 }
 
 impl ClientState {
-    pub(crate) fn new(accepted: AcceptedClient, availability: Arc<Availability>) -> Self {
+    pub(crate) fn new(peer: PeerInfo, availability: Arc<Availability>) -> Self {
         Self {
-            accepted,
-            facts: ConnectionFacts {
+            peer,
+            context: ConnectionContext {
                 database: Cell::new(0),
                 availability,
             },
             name: Bytes::new(),
             version: ProtocolVersion::default(),
             login: None,
-            read: RefCell::default(),
-            arrival: Arrival::new(accepted.since),
+            recent_reads: RefCell::default(),
+            arrival: Arrival::new(peer.connected_at),
             transaction: None,
             watched: WatchedKeys::default(),
             has_quit: false,
@@ -76,10 +78,10 @@ impl ClientState {
     }
 
     pub(crate) fn address(&self) -> Option<IpAddr> {
-        self.accepted.address.map(|it| it.ip().to_canonical())
+        self.peer.address.map(|address| address.ip().to_canonical())
     }
 
-    pub(crate) fn is_known(&self) -> bool {
+    pub(crate) fn is_authenticated(&self) -> bool {
         self.login.is_some()
     }
 
@@ -90,95 +92,101 @@ impl ClientState {
     pub(crate) fn limits(&self) -> RequestLimits {
         self.login
             .as_ref()
-            .map_or(RequestLimits::WITHOUT_KEY, RedisLogin::limits)
+            .map_or(RequestLimits::UNAUTHENTICATED, RedisLogin::limits)
     }
 
     /// Call this after every socket read, so that a revoked or expired API key stops working
     /// immediately.
-    pub(crate) fn check_key(&mut self, node: &Service) {
-        self.login = self.login.take().and_then(|login| login.again(node));
+    pub(crate) fn revalidate_api_key(&mut self, node: &Service) {
+        self.login = self.login.take().and_then(|login| login.revalidate(node));
     }
 
     /// Returns the request's command if it can run concurrently with commands on other keys.
-    pub(crate) fn independent(&self, words: Words<'_>) -> Option<&'static RedisCommand> {
-        let is_ready = self.is_known() && self.transaction.is_none() && words.refused().is_none();
-        let mut capitals = [0; NAME_MAX_BYTES];
-        RedisCommand::find(in_capitals(words.name(), &mut capitals))
-            .filter(|command| is_ready && command.is_for_one_session(words.len()))
+    pub(crate) fn batchable_command(&self, args: Args<'_>) -> Option<&'static RedisCommand> {
+        let is_ready = self.is_authenticated()
+            && self.transaction.is_none()
+            && args.exceeded_limit().is_none();
+        let mut uppercase = [0; COMMAND_NAME_MAX_BYTES];
+        RedisCommand::find(to_uppercase(args.name(), &mut uppercase))
+            .filter(|command| is_ready && command.is_single_key(args.len()))
     }
 
     /// Runs independent commands concurrently.
-    pub(crate) async fn answer_together(
+    pub(crate) async fn execute_batch(
         &self,
         node: &Arc<Service>,
-        waiting: &[WaitingCommand],
-    ) -> Vec<AnsweredCommand> {
+        batch: &[PendingCommand],
+    ) -> Vec<CompletedCommand> {
         let started = node.clock.boot();
-        let running = waiting.iter().map(async |one| {
-            let audit = AuditNote::default();
+        let tasks = batch.iter().map(async |pending| {
+            let audit = AuditContext::default();
             let run = async {
                 let mut store = self.store(node, &audit)?;
                 // Read order is meaningless on a connection that many users share.
-                store.read.take_if(|_| waiting.len() > 1);
-                let words = one.words.words();
-                one.command
-                    .run(CommandCall::new(store, &self.facts, words))
+                store.recent_reads.take_if(|_| batch.len() > 1);
+                let args = pending.args.as_args();
+                pending
+                    .command
+                    .run(CommandCall::new(store, &self.context, args))
                     .await
             };
-            AnsweredCommand {
-                command: one.command.name,
+            CompletedCommand {
+                command: pending.command.name,
                 reply: run.await,
                 elapsed_us: node.clock.boot().us_since(started),
                 audit,
             }
         });
-        let answered = join_all(running).await;
-        self.arrival.note_progress(started, node.clock.boot());
-        answered
+        let completed = join_all(tasks).await;
+        self.arrival.record_progress(started, node.clock.boot());
+        completed
     }
 
-    pub(crate) async fn answer(
+    pub(crate) async fn execute(
         &mut self,
         node: Option<&Arc<Service>>,
         clock: &Clock,
-        words: Words<'_>,
-    ) -> AnsweredCommand {
-        let (started, audit) = (clock.boot(), AuditNote::default());
-        let mut capitals = [0; NAME_MAX_BYTES];
-        let name = in_capitals(words.name(), &mut capitals);
+        args: Args<'_>,
+    ) -> CompletedCommand {
+        let (started, audit) = (clock.boot(), AuditContext::default());
+        let mut uppercase = [0; COMMAND_NAME_MAX_BYTES];
+        let name = to_uppercase(args.name(), &mut uppercase);
         let (command, reply) = match name {
-            _ if let Some(exceeded) = words.refused() => {
+            _ if let Some(exceeded) = args.exceeded_limit() => {
                 let command = RedisCommand::find(name).map_or("other", |command| command.name);
-                (command, Err(self.too_large(node.is_some(), name, exceeded)))
+                (
+                    command,
+                    Err(self.reject_oversized(node.is_some(), name, exceeded)),
+                )
             }
-            "EXEC" if words.len() > 1 => {
+            "EXEC" if args.len() > 1 => {
                 (self.transaction, self.watched) = (None, WatchedKeys::default());
                 let error = "EXECABORT Transaction discarded because of: wrong number of arguments for 'exec' command";
                 ("EXEC", Err(CommandError::new(error)))
             }
-            "RESET" | "MULTI" | "DISCARD" if words.len() > 1 => {
-                ("other", Err(self.refuse(CommandError::wrong_number(name))))
+            "RESET" | "MULTI" | "DISCARD" if args.len() > 1 => {
+                ("other", Err(self.reject(CommandError::wrong_arity(name))))
             }
             "QUIT" => ("QUIT", self.quit()),
-            "AUTH" => ("AUTH", self.auth(node.map(Arc::as_ref), words).await),
-            "HELLO" => ("HELLO", self.hello(node.map(Arc::as_ref), words).await),
+            "AUTH" => ("AUTH", self.auth(node.map(Arc::as_ref), args).await),
+            "HELLO" => ("HELLO", self.hello(node.map(Arc::as_ref), args).await),
             "RESET" => ("RESET", self.reset()),
-            "MULTI" => ("MULTI", self.begin()),
+            "MULTI" => ("MULTI", self.multi()),
             "DISCARD" => ("DISCARD", self.discard()),
             // Box the transaction's large future to keep the future of every command small.
             "EXEC" => ("EXEC", Box::pin(self.exec(node, &audit)).await),
-            "WATCH" => ("WATCH", self.watch(node, &audit, words).await),
+            "WATCH" => ("WATCH", self.watch(node, &audit, args).await),
             "UNWATCH" if self.transaction.is_none() => ("UNWATCH", self.unwatch()),
-            "CLIENT" => ("CLIENT", self.client(clock, words)),
+            "CLIENT" => ("CLIENT", self.client(clock, args)),
             _ => {
                 let command = RedisCommand::find(name);
-                let reply = self.run(node, &audit, command, name, words).await;
+                let reply = self.run_or_queue(node, &audit, command, name, args).await;
                 (command.map_or("other", |command| command.name), reply)
             }
         };
         let now = clock.boot();
-        self.arrival.note_progress(started, now);
-        AnsweredCommand {
+        self.arrival.record_progress(started, now);
+        CompletedCommand {
             command,
             reply,
             elapsed_us: now.us_since(started),
@@ -186,36 +194,44 @@ impl ClientState {
         }
     }
 
-    async fn run(
+    async fn run_or_queue(
         &mut self,
         node: Option<&Arc<Service>>,
-        audit: &AuditNote,
+        audit: &AuditContext,
         command: Option<&'static RedisCommand>,
         name: &str,
-        words: Words<'_>,
+        args: Args<'_>,
     ) -> CommandReply {
         let node = node.ok_or(CommandError::STARTING)?;
         let login = self.login.as_ref().ok_or(CommandError::NO_AUTH)?;
         let value_max_bytes = login.value_max_bytes;
-        let checked = match command {
-            None => Err(unknown(name, words)),
-            Some(command) if !command.takes(words.len()) => Err(CommandError::wrong_number(name)),
+        let validated = match command {
+            None => Err(unknown_command_error(name, args)),
+            Some(command) if !command.accepts_arg_count(args.len()) => {
+                Err(CommandError::wrong_arity(name))
+            }
             Some(command) => Ok(command),
         };
         let Some(transaction) = &mut self.transaction else {
             let store = self.store(node, audit)?;
-            return checked?
-                .run(CommandCall::new(store, &self.facts, words))
+            return validated?
+                .run(CommandCall::new(store, &self.context, args))
                 .await;
         };
-        let queued = checked.and_then(|command| transaction.add(command, words, value_max_bytes));
-        transaction.is_broken |= queued.is_err();
+        let queued =
+            validated.and_then(|command| transaction.enqueue(command, args, value_max_bytes));
+        transaction.is_aborted |= queued.is_err();
         queued.map(|()| Reply::Status("QUEUED"))
     }
 
-    fn too_large(&mut self, has_started: bool, name: &str, exceeded: TooLarge) -> CommandError {
+    fn reject_oversized(
+        &mut self,
+        has_started: bool,
+        name: &str,
+        exceeded: LimitExceeded,
+    ) -> CommandError {
         match &self.login {
-            Some(login) => self.refuse(CommandError::too_large(exceeded, login.value_max_bytes)),
+            Some(login) => self.reject(CommandError::too_large(exceeded, login.value_max_bytes)),
             None if matches!(name, "" | "AUTH" | "HELLO") => CommandError::new(
                 "ERR the command is too large for a client that has not sent its API key",
             ),
@@ -225,9 +241,9 @@ impl ClientState {
     }
 
     /// Rejecting a command also aborts the current transaction.
-    fn refuse(&mut self, error: CommandError) -> CommandError {
+    fn reject(&mut self, error: CommandError) -> CommandError {
         if let Some(transaction) = &mut self.transaction {
-            transaction.is_broken = true;
+            transaction.is_aborted = true;
         }
         error
     }
@@ -235,7 +251,7 @@ impl ClientState {
     fn store<'a>(
         &'a self,
         node: &'a Arc<Service>,
-        audit: &'a AuditNote,
+        audit: &'a AuditContext,
     ) -> CommandResult<StoredSessions<'a>> {
         let call = ServiceCall {
             service: node,
@@ -244,7 +260,7 @@ impl ClientState {
             idempotency: None,
             audit,
         };
-        Ok(call.stored(Some(&self.read)))
+        Ok(call.stored_sessions(Some(&self.recent_reads)))
     }
 
     fn quit(&mut self) -> CommandReply {
@@ -255,13 +271,13 @@ impl ClientState {
     /// `RESET`: restores the connection's initial state.
     fn reset(&mut self) -> CommandReply {
         let since = self.arrival.since();
-        *self = Self::new(self.accepted, self.facts.availability.clone());
-        self.arrival.not_before(since);
+        *self = Self::new(self.peer, self.context.availability.clone());
+        self.arrival.advance_to(since);
         Ok(Reply::Status("RESET"))
     }
 
-    fn begin(&mut self) -> CommandReply {
-        if !self.is_known() {
+    fn multi(&mut self) -> CommandReply {
+        if !self.is_authenticated() {
             return Err(CommandError::NO_AUTH);
         }
         if self.transaction.is_some() {
@@ -279,20 +295,20 @@ impl ClientState {
         Ok(Reply::OK)
     }
 
-    async fn exec(&mut self, node: Option<&Arc<Service>>, audit: &AuditNote) -> CommandReply {
+    async fn exec(&mut self, node: Option<&Arc<Service>>, audit: &AuditContext) -> CommandReply {
         let node = node.ok_or(CommandError::STARTING)?;
         let transaction = self
             .transaction
             .take()
             .ok_or(CommandError::new("ERR EXEC without MULTI"))?;
         let watched = std::mem::take(&mut self.watched);
-        if transaction.is_broken {
+        if transaction.is_aborted {
             return Err(CommandError::new(
                 "EXECABORT Transaction discarded because of previous errors.",
             ));
         }
         transaction
-            .run(self.store(node, audit)?, &self.facts, &watched)
+            .run(self.store(node, audit)?, &self.context, &watched)
             .await
     }
 
@@ -300,22 +316,22 @@ impl ClientState {
     async fn watch(
         &mut self,
         node: Option<&Arc<Service>>,
-        audit: &AuditNote,
-        words: Words<'_>,
+        audit: &AuditContext,
+        args: Args<'_>,
     ) -> CommandReply {
         let store = self.store(node.ok_or(CommandError::STARTING)?, audit)?;
         if self.transaction.is_some() {
             return Err(CommandError::new("ERR WATCH inside MULTI is not allowed"));
         }
-        if words.len() < 2 {
-            return Err(CommandError::wrong_number("watch"));
+        if args.len() < 2 {
+            return Err(CommandError::wrong_arity("watch"));
         }
-        if self.watched.len() + words.len() > TOGETHER_MAX {
+        if self.watched.len() + args.len() > BATCH_KEYS_MAX {
             return Err(CommandError::new(format!(
-                "ERR WATCH requires fewer than {TOGETHER_MAX} session keys"
+                "ERR WATCH requires fewer than {BATCH_KEYS_MAX} session keys"
             )));
         }
-        let keys: Vec<_> = words.from(1).collect();
+        let keys: Vec<_> = args.iter_from(1).collect();
         self.watched = store.watch(&keys, self.watched.clone()).await?;
         Ok(Reply::OK)
     }
@@ -329,40 +345,43 @@ impl ClientState {
 
 /// Uppercases `name` into `buffer`. Returns an empty string if the name is too long or is not
 /// UTF-8.
-fn in_capitals<'a>(name: &[u8], buffer: &'a mut [u8; NAME_MAX_BYTES]) -> &'a str {
-    let Some(capitals) = buffer.get_mut(..name.len()) else {
+fn to_uppercase<'a>(name: &[u8], buffer: &'a mut [u8; COMMAND_NAME_MAX_BYTES]) -> &'a str {
+    let Some(uppercase) = buffer.get_mut(..name.len()) else {
         return "";
     };
-    capitals.copy_from_slice(name);
-    capitals.make_ascii_uppercase();
-    std::str::from_utf8(capitals).unwrap_or_default()
+    uppercase.copy_from_slice(name);
+    uppercase.make_ascii_uppercase();
+    std::str::from_utf8(uppercase).unwrap_or_default()
 }
 
-fn unknown(name: &str, words: Words<'_>) -> CommandError {
-    let is_event = |it: &[u8]| it.starts_with(b"__key") || it.starts_with(b"spring:session");
-    if name.ends_with("SUBSCRIBE") && words.from(1).any(is_event) {
-        CommandError::no_events()
-    } else if is_for_others(name) {
-        CommandError::refusal(
-            RefusalKind::Command,
+fn unknown_command_error(name: &str, args: Args<'_>) -> CommandError {
+    let is_event =
+        |channel: &[u8]| channel.starts_with(b"__key") || channel.starts_with(b"spring:session");
+    if name.ends_with("SUBSCRIBE") && args.iter_from(1).any(is_event) {
+        CommandError::keyspace_events_unsupported()
+    } else if is_unsupported_command(name) {
+        CommandError::rejection(
+            RejectionKind::Command,
             format!(
                 "ERR {name} is not supported. Curfew stores sessions and has no lists, sets, queues, or channels: use a separate Redis server for those"
             ),
         )
     } else {
-        let text = format!("ERR unknown command '{}'", shown(words.name()));
+        let text = format!("ERR unknown command '{}'", sanitize_name(args.name()));
         // Report only input that looks like a command name, because anything else may be a secret.
-        let is_name =
-            !name.is_empty() && name.bytes().all(|it| it.is_ascii_uppercase() || it == b'.');
-        match is_name && !ONLY_TRIED.contains(&name) {
-            true => CommandError::refusal(RefusalKind::Command, text),
+        let is_name = !name.is_empty()
+            && name
+                .bytes()
+                .all(|byte| byte.is_ascii_uppercase() || byte == b'.');
+        match is_name && !OPTIONAL_COMMANDS.contains(&name) {
+            true => CommandError::rejection(RejectionKind::Command, text),
             false => CommandError::new(text),
         }
     }
 }
 
 /// Truncates a client-supplied name and removes unprintable bytes.
-pub(crate) fn shown(name: &[u8]) -> String {
+pub(crate) fn sanitize_name(name: &[u8]) -> String {
     let visible = name.iter().take(64).filter(|byte| byte.is_ascii_graphic());
     visible.map(|byte| char::from(*byte)).collect()
 }

@@ -1,23 +1,23 @@
 //! Serves one connection: reads its commands, runs them in order, and writes the replies.
 
 use super::availability::Availability;
-use super::client::{AnsweredCommand, ClientState};
+use super::client::{ClientState, CompletedCommand};
 use super::error::CommandError;
-use super::figures::count_traffic;
 use super::metrics;
+use super::pipeline::CommandBatch;
 use super::reply::Reply;
 use super::request::{ProtocolError, RequestReader};
-use super::socket::{AcceptedClient, RespService};
-use super::together::CommandBatch;
+use super::socket::{PeerInfo, RespService};
+use super::stats::record_traffic;
 use bytes::BytesMut;
-use curfew_connection::awake::earliest_arrival;
-use curfew_connection::connections::InRequest;
-use curfew_connection::refusal::refuse;
+use curfew_connection::arrival_time::earliest_arrival;
+use curfew_connection::connections::RequestGuard;
+use curfew_connection::rejection::reject_connection;
 use curfew_platform::clock::{BootTime, Clock};
-use curfew_service::audit::EndedCall;
-use curfew_service::node::Service;
-use curfew_service::refusals::DOCTOR_CLIENT_NAME;
-use curfew_telemetry::WRITES;
+use curfew_service::audit::CompletedCall;
+use curfew_service::rejections::DOCTOR_CLIENT_NAME;
+use curfew_service::service::Service;
+use curfew_telemetry::WRITES_TARGET;
 use futures::FutureExt as _;
 use std::future::poll_fn;
 use std::io;
@@ -31,17 +31,17 @@ use tracing::field::display;
 const LOG_TARGET: &str = "curfew_api::redis::connection";
 
 /// The reply buffer capacity that an idle connection may retain.
-const KEPT_BYTES: usize = 16 * 1024;
+const IDLE_BUFFER_MAX_BYTES: usize = 16 * 1024;
 /// Replies are flushed at this size, even if more commands are pending.
-const SENT_TOGETHER_BYTES: usize = 64 * 1024;
+const FLUSH_THRESHOLD_BYTES: usize = 64 * 1024;
 /// Replies are also flushed after this many milliseconds, because a client that receives nothing
 /// would resend all of its commands.
-const SENT_TOGETHER_MS: u64 = 20;
+const FLUSH_INTERVAL_MS: u64 = 20;
 
 /// Maximum backlog to read from the socket at once.
-const DRAINED_MAX_BYTES: usize = 1024 * 1024;
+const DRAIN_MAX_BYTES: usize = 1024 * 1024;
 
-enum ConnectionEnd {
+enum CloseReason {
     Protocol(ProtocolError),
     /// A write may have been applied, but any error reply would imply that it was not.
     OutcomeUnknown,
@@ -62,76 +62,79 @@ impl RespService for RedisService {
     async fn serve(
         &self,
         mut stream: impl AsyncRead + AsyncWrite + Unpin,
-        accepted: AcceptedClient,
+        peer: PeerInfo,
         stopped: impl Future<Output = ()>,
     ) -> io::Result<()> {
-        let mut client = ClientState::new(accepted, self.availability.clone());
-        let mut dismissal = self.availability.connect();
+        let mut client = ClientState::new(peer, self.availability.clone());
+        let mut disconnect_rx = self.availability.register_connection();
         let stopped = async {
             tokio::select! {
                 () = stopped => {}
-                _ = dismissal.changed() => {}
+                _ = disconnect_rx.changed() => {}
             }
         };
         let mut stopped = pin!(stopped.fuse());
         let mut requests = RequestReader::default();
-        let mut answers = BytesMut::new();
-        let (connection, address) = (accepted.id, client.address().map(display));
-        let span = tracing::debug_span!(target: WRITES, "redis", connection, client = address);
+        let mut output = BytesMut::new();
+        let (connection, address) = (peer.id, client.address().map(display));
+        let span =
+            tracing::debug_span!(target: WRITES_TARGET, "redis", connection, client = address);
         loop {
             let mut has_waited = false;
-            let read = {
-                let mut reading = pin!(stream.read_buf(requests.space()));
-                let reading = poll_fn(|task| {
-                    let read = reading.as_mut().poll(task);
-                    has_waited |= read.is_pending();
-                    read
+            let bytes_read = {
+                let mut read_future = pin!(stream.read_buf(requests.read_buffer()));
+                let read_future = poll_fn(|cx| {
+                    let poll = read_future.as_mut().poll(cx);
+                    has_waited |= poll.is_pending();
+                    poll
                 });
                 tokio::select! {
                     biased;
                     // Without `unconstrained`, an exhausted task budget would look like an empty
                     // socket.
-                    read = unconstrained(reading) => read?,
+                    read = unconstrained(read_future) => read?,
                     () = &mut stopped => 0,
                 }
             };
-            if read == 0 {
+            if bytes_read == 0 {
                 break;
             }
-            requests.note_read(read);
+            requests.record_read(bytes_read);
             if has_waited {
-                client.arrival.not_before(earliest_arrival(&self.clock));
+                client.arrival.advance_to(earliest_arrival(&self.clock));
             }
-            let drained = match client.arrival.is_late(self.clock.boot()) {
+            let drained_at = match client.arrival.is_late(self.clock.boot()) {
                 true => self.drain(&mut stream, &mut requests)?,
                 false => None,
             };
             if let Some(node) = self.node.get() {
-                client.check_key(node);
+                client.revalidate_api_key(node);
             }
-            let answered = self
-                .answer(&mut stream, &mut client, &mut requests, &mut answers)
+            let result = self
+                .process_requests(&mut stream, &mut client, &mut requests, &mut output)
                 .instrument(span.clone())
                 .await?;
-            match answered {
+            match result {
                 Ok(()) => {}
-                Err(ConnectionEnd::Protocol(error)) => {
-                    return refuse(stream, &answers, &error.last_answer()).await;
+                Err(CloseReason::Protocol(error)) => {
+                    return reject_connection(stream, &output, &error.to_reply()).await;
                 }
-                Err(ConnectionEnd::OutcomeUnknown) => return refuse(stream, &answers, "").await,
+                Err(CloseReason::OutcomeUnknown) => {
+                    return reject_connection(stream, &output, "").await;
+                }
             }
-            if let Some(time) = drained {
-                client.arrival.not_before(time);
+            if let Some(time) = drained_at {
+                client.arrival.advance_to(time);
             }
-            count_traffic(read, answers.len());
-            stream.write_all(&answers).await?;
+            record_traffic(bytes_read, output.len());
+            stream.write_all(&output).await?;
             stream.flush().await?;
             if client.has_quit || (&mut stopped).now_or_never().is_some() {
                 break;
             }
-            answers.clear();
-            if answers.capacity() > KEPT_BYTES {
-                answers = BytesMut::new();
+            output.clear();
+            if output.capacity() > IDLE_BUFFER_MAX_BYTES {
+                output = BytesMut::new();
             }
             consume_budget().await;
         }
@@ -149,81 +152,85 @@ impl RedisService {
         requests: &mut RequestReader,
     ) -> io::Result<Option<BootTime>> {
         let mut bytes = 0;
-        while bytes < DRAINED_MAX_BYTES {
-            match unconstrained(stream.read_buf(requests.space()))
+        while bytes < DRAIN_MAX_BYTES {
+            match unconstrained(stream.read_buf(requests.read_buffer()))
                 .now_or_never()
                 .transpose()?
             {
                 None | Some(0) => return Ok(Some(earliest_arrival(&self.clock))),
-                Some(read) => bytes += read,
+                Some(bytes_read) => bytes += bytes_read,
             }
         }
         Ok(None)
     }
 
     /// Executes all complete requests in order. The inner error closes the connection.
-    async fn answer<IO: AsyncWrite + Unpin>(
+    async fn process_requests<IO: AsyncWrite + Unpin>(
         &self,
         stream: &mut IO,
         client: &mut ClientState,
         requests: &mut RequestReader,
-        answers: &mut BytesMut,
-    ) -> io::Result<Result<(), ConnectionEnd>> {
+        output: &mut BytesMut,
+    ) -> io::Result<Result<(), CloseReason>> {
         // The guard marks the connection as busy. Unauthenticated connections always count as idle.
-        let (mut in_request, mut together) = (None, CommandBatch::default());
-        let mut sent = self.clock.boot();
+        let (mut request_guard, mut batch) = (None, CommandBatch::default());
+        let mut last_flush = self.clock.boot();
         loop {
-            if client.is_known() && in_request.is_none() {
-                in_request = InRequest::begin();
+            if client.is_authenticated() && request_guard.is_none() {
+                request_guard = RequestGuard::begin();
             }
             // Pipelined commands accumulate in `batch` until one arrives that cannot run
             // concurrently with them.
             let node = self.node.get();
             let next = requests.next(&client.limits());
-            let words = next.as_ref().ok().copied().flatten();
-            let command = words.and_then(|words| client.independent(words));
-            let must_run = (command.zip(words))
-                .is_none_or(|(command, words)| together.must_run_before(command, words));
-            if !together.is_empty()
-                && must_run
+            let args = next.as_ref().ok().copied().flatten();
+            let command = args.and_then(|args| client.batchable_command(args));
+            let must_run_batch = (command.zip(args))
+                .is_none_or(|(command, args)| batch.must_run_before(command, args));
+            if !batch.is_empty()
+                && must_run_batch
                 && let Some(node) = node
             {
-                let waiting = together.take();
-                let answered = client.answer_together(node, &waiting).await;
-                let known = answered.iter().take_while(|one| !one.is_unknown()).count();
-                for one in &answered {
-                    report(one, Some(node), client);
+                let pending = batch.take();
+                let completed = client.execute_batch(node, &pending).await;
+                let known_count = completed
+                    .iter()
+                    .take_while(|result| !result.is_outcome_unknown())
+                    .count();
+                for result in &completed {
+                    record_command(result, Some(node), client);
                 }
-                let all = answered.len();
-                for one in answered.into_iter().take(known) {
-                    write(one, client, answers);
+                let total = completed.len();
+                for result in completed.into_iter().take(known_count) {
+                    write_reply(result, client, output);
                 }
-                if known < all {
-                    return Ok(Err(ConnectionEnd::OutcomeUnknown));
+                if known_count < total {
+                    return Ok(Err(CloseReason::OutcomeUnknown));
                 }
             }
-            let is_due = answers.len() > SENT_TOGETHER_BYTES
-                || !answers.is_empty() && self.clock.boot().ms_since(sent) >= SENT_TOGETHER_MS;
-            if is_due && words.is_some() {
-                count_traffic(0, answers.len());
-                stream.write_all(answers).await?;
+            let should_flush = output.len() > FLUSH_THRESHOLD_BYTES
+                || !output.is_empty()
+                    && self.clock.boot().ms_since(last_flush) >= FLUSH_INTERVAL_MS;
+            if should_flush && args.is_some() {
+                record_traffic(0, output.len());
+                stream.write_all(output).await?;
                 stream.flush().await?;
-                answers.clear();
-                sent = self.clock.boot();
+                output.clear();
+                last_flush = self.clock.boot();
             }
             match (next, command) {
                 (Ok(None), _) => return Ok(Ok(())),
-                (Err(error), _) => return Ok(Err(ConnectionEnd::Protocol(error))),
-                (Ok(Some(words)), Some(command)) if !together.is_empty() || !words.is_last() => {
-                    together.add(command, words);
+                (Err(error), _) => return Ok(Err(CloseReason::Protocol(error))),
+                (Ok(Some(args)), Some(command)) if !batch.is_empty() || !args.is_last() => {
+                    batch.add(command, args);
                 }
-                (Ok(Some(words)), _) => {
-                    let answered = client.answer(node, &self.clock, words).await;
-                    report(&answered, node, client);
-                    if answered.is_unknown() {
-                        return Ok(Err(ConnectionEnd::OutcomeUnknown));
+                (Ok(Some(args)), _) => {
+                    let completed = client.execute(node, &self.clock, args).await;
+                    record_command(&completed, node, client);
+                    if completed.is_outcome_unknown() {
+                        return Ok(Err(CloseReason::OutcomeUnknown));
                     }
-                    write(answered, client, answers);
+                    write_reply(completed, client, output);
                 }
             }
             if client.has_quit {
@@ -234,17 +241,17 @@ impl RedisService {
 }
 
 /// Records a command in the metrics and logs.
-fn report(answered: &AnsweredCommand, node: Option<&Arc<Service>>, client: &ClientState) {
-    let AnsweredCommand {
+fn record_command(completed: &CompletedCommand, node: Option<&Arc<Service>>, client: &ClientState) {
+    let CompletedCommand {
         command,
         reply,
         elapsed_us,
         audit,
-    } = answered;
+    } = completed;
     let error = reply.as_ref().err();
     if let Some(node) = node {
-        let problem = error.map(CommandError::problem);
-        let call = EndedCall {
+        let problem = error.map(CommandError::to_problem);
+        let call = CompletedCall {
             method: "REDIS",
             path: command,
             full_path: None,
@@ -257,10 +264,10 @@ fn report(answered: &AnsweredCommand, node: Option<&Arc<Service>>, client: &Clie
             problem: problem.as_ref(),
         };
         node.audit(audit, &call);
-        report_refusals(answered, node, client);
+        record_rejections(completed, node, client);
     }
-    metrics::count(command, reply, *elapsed_us);
-    if answered.is_unknown() {
+    metrics::record(command, reply, *elapsed_us);
+    if completed.is_outcome_unknown() {
         tracing::info!(
             target: LOG_TARGET,
             command,
@@ -273,12 +280,12 @@ fn report(answered: &AnsweredCommand, node: Option<&Arc<Service>>, client: &Clie
     }
 }
 
-fn report_refusals(answered: &AnsweredCommand, node: &Service, client: &ClientState) {
-    let note = |error: &CommandError| {
-        if let Some((kind, caller)) = error.refusal.zip(client.caller())
+fn record_rejections(completed: &CompletedCommand, node: &Service, client: &ClientState) {
+    let record = |error: &CommandError| {
+        if let Some((kind, caller)) = error.rejection.zip(client.caller())
             && client.name != DOCTOR_CLIENT_NAME
         {
-            node.refusals.note(
+            node.rejections.record(
                 &node.cluster,
                 caller.application(),
                 kind,
@@ -286,12 +293,12 @@ fn report_refusals(answered: &AnsweredCommand, node: &Service, client: &ClientSt
             );
         }
     };
-    match &answered.reply {
-        Err(error) => note(error),
-        Ok(Reply::Array(replies)) if answered.command == "EXEC" => {
+    match &completed.reply {
+        Err(error) => record(error),
+        Ok(Reply::Array(replies)) if completed.command == "EXEC" => {
             for reply in replies {
                 if let Reply::Error(error) = reply {
-                    note(error);
+                    record(error);
                 }
             }
         }
@@ -299,7 +306,7 @@ fn report_refusals(answered: &AnsweredCommand, node: &Service, client: &ClientSt
     }
 }
 
-fn write(answered: AnsweredCommand, client: &ClientState, answers: &mut BytesMut) {
-    let reply = answered.reply.unwrap_or_else(Reply::Error);
-    reply.write(client.version, answers);
+fn write_reply(completed: CompletedCommand, client: &ClientState, output: &mut BytesMut) {
+    let reply = completed.reply.unwrap_or_else(Reply::Error);
+    reply.write(client.version, output);
 }

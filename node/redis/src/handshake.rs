@@ -1,34 +1,34 @@
 //! Connection commands, which identify the client and negotiate the protocol version.
 
-use super::client::{ClientState, shown};
+use super::auth::{DEFAULT_USER, RedisLogin};
+use super::client::{ClientState, sanitize_name};
 use super::commands::call::{CommandReply, is_option};
 use super::commands::server::REDIS_VERSION;
 use super::error::{CommandError, CommandResult};
-use super::login::{DEFAULT_USER, RedisLogin};
 use super::reply::Reply;
-use super::request::Words;
+use super::request::Args;
 use bytes::Bytes;
 use curfew_platform::clock::Clock;
-use curfew_service::node::Service;
+use curfew_service::service::Service;
 
 const CLIENT_NAME_MAX_BYTES: usize = 256;
 
 impl ClientState {
     /// `AUTH password` or `AUTH user password`
-    pub(crate) async fn auth(&mut self, node: Option<&Service>, words: Words<'_>) -> CommandReply {
-        let (user, password) = match (words.get(1), words.get(2), words.len()) {
+    pub(crate) async fn auth(&mut self, node: Option<&Service>, args: Args<'_>) -> CommandReply {
+        let (user, password) = match (args.get(1), args.get(2), args.len()) {
             (Some(password), None, 2) => (DEFAULT_USER, password),
             (Some(user), Some(password), 3) => (user, password),
-            _ => return Err(CommandError::wrong_number("auth")),
+            _ => return Err(CommandError::wrong_arity("auth")),
         };
         self.log_in(node, user, password).await?;
         Ok(Reply::OK)
     }
 
     /// `HELLO [version [AUTH user password] [SETNAME name]]`
-    pub(crate) async fn hello(&mut self, node: Option<&Service>, words: Words<'_>) -> CommandReply {
-        let version = self.version.asked(words.get(1))?;
-        let (mut rest, mut name) = (words.from(2), None);
+    pub(crate) async fn hello(&mut self, node: Option<&Service>, args: Args<'_>) -> CommandReply {
+        let version = self.version.negotiate(args.get(1))?;
+        let (mut rest, mut name) = (args.iter_from(2), None);
         while let Some(option) = rest.next() {
             if is_option(option, "AUTH") {
                 let (user, password) = rest.next().zip(rest.next()).ok_or(CommandError::SYNTAX)?;
@@ -39,8 +39,8 @@ impl ClientState {
                 return Err(CommandError::SYNTAX);
             }
         }
-        if !self.is_known() {
-            return Err(CommandError::without_key(
+        if !self.is_authenticated() {
+            return Err(CommandError::unauthenticated(
                 "NOAUTH HELLO must be called with the client already authenticated, otherwise the HELLO <proto> AUTH <user> <pass> option can be used to authenticate the client and select the RESP protocol version at the same time",
             ));
         }
@@ -52,7 +52,7 @@ impl ClientState {
             ("server", Reply::text("redis")),
             ("version", Reply::text(REDIS_VERSION)),
             ("proto", Reply::Integer(self.version.number())),
-            ("id", Reply::Integer(self.accepted.id)),
+            ("id", Reply::Integer(self.peer.id)),
             ("mode", Reply::text("standalone")),
             ("role", Reply::text("master")),
             ("modules", Reply::Array(Vec::new())),
@@ -66,30 +66,36 @@ impl ClientState {
         password: &[u8],
     ) -> CommandResult<()> {
         let node = node.ok_or(CommandError::STARTING)?;
-        self.login = Some(RedisLogin::find(node, user, password).await?);
+        self.login = Some(RedisLogin::authenticate(node, user, password).await?);
         Ok(())
     }
 
     /// `CLIENT subcommand`. Unknown subcommands must fail, because some clients would expect push
     /// messages after `OK`.
-    pub(crate) fn client(&mut self, clock: &Clock, words: Words<'_>) -> CommandReply {
-        if !self.is_known() {
+    pub(crate) fn client(&mut self, clock: &Clock, args: Args<'_>) -> CommandReply {
+        if !self.is_authenticated() {
             return Err(CommandError::NO_AUTH);
         }
-        let subcommand = words.get(1).unwrap_or_default();
-        let is = |name| is_option(subcommand, name);
-        match words.get(2) {
-            Some(name) if is("SETNAME") => self.set_name(name).map(|()| Reply::OK),
-            Some(_) if is("SETINFO") || is("NO-EVICT") || is("NO-TOUCH") => Ok(Reply::OK),
-            None if is("GETNAME") => {
-                let name = Some(self.name.clone());
-                Ok(Reply::value(name.filter(|name| !name.is_empty())))
+        let subcommand = args.get(1).unwrap_or_default();
+        let is_subcommand = |name| is_option(subcommand, name);
+        match args.get(2) {
+            Some(name) if is_subcommand("SETNAME") => self.set_name(name).map(|()| Reply::OK),
+            Some(_)
+                if is_subcommand("SETINFO")
+                    || is_subcommand("NO-EVICT")
+                    || is_subcommand("NO-TOUCH") =>
+            {
+                Ok(Reply::OK)
             }
-            None if is("INFO") => Ok(Reply::text(self.info(clock))),
-            None if is("ID") => Ok(Reply::Integer(self.accepted.id)),
+            None if is_subcommand("GETNAME") => {
+                let name = Some(self.name.clone());
+                Ok(Reply::bytes_or_nil(name.filter(|name| !name.is_empty())))
+            }
+            None if is_subcommand("INFO") => Ok(Reply::text(self.info(clock))),
+            None if is_subcommand("ID") => Ok(Reply::Integer(self.peer.id)),
             _ => Err(CommandError::new(format!(
                 "ERR unknown subcommand '{}'. This endpoint supports CLIENT SETNAME, GETNAME, SETINFO, INFO and ID",
-                shown(subcommand)
+                sanitize_name(subcommand)
             ))),
         }
     }
@@ -99,15 +105,15 @@ impl ClientState {
         format!(
             "id={} addr={} name={} age={} idle=0 flags=N db={} sub=0 psub=0 ssub=0 multi=-1 qbuf=0 qbuf-free=0 argv-mem=0 \
              multi-mem=0 obl=0 oll=0 omem=0 tot-mem=0 events=r cmd=client|info user={} redir=-1 resp={}\n",
-            self.accepted.id,
-            self.accepted
+            self.peer.id,
+            self.peer
                 .address
-                .map(|it| it.to_string())
+                .map(|address| address.to_string())
                 .unwrap_or_default(),
             String::from_utf8_lossy(&self.name),
-            clock.boot().ms_since(self.accepted.since) / 1000,
-            self.facts.database.get(),
-            shown(self.caller().map_or("", |it| it.name()).as_bytes()),
+            clock.boot().ms_since(self.peer.connected_at) / 1000,
+            self.context.database.get(),
+            sanitize_name(self.caller().map_or("", |caller| caller.name()).as_bytes()),
             self.version.number(),
         )
     }

@@ -7,20 +7,20 @@
 
 #![forbid(unsafe_code)]
 
+mod auth;
 mod availability;
 mod client;
 mod commands;
 mod connection;
 mod error;
-mod figures;
 mod handshake;
 mod limits;
 pub mod listener;
-mod login;
 mod metrics;
+mod pipeline;
 mod reply;
 mod request;
 mod sentinel;
 mod socket;
-mod together;
+mod stats;
 mod transaction;

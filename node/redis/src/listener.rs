@@ -8,7 +8,7 @@ use curfew_connection::server::RunningServer;
 use curfew_connection::tls::{HandshakeFailures, ListenerTls, TlsServer};
 use curfew_model::domain::NodeTiming;
 use curfew_platform::clock::{Clock, wait};
-use curfew_service::node::Service;
+use curfew_service::service::Service;
 use std::io;
 use std::net::TcpListener;
 use std::sync::{Arc, OnceLock};
@@ -16,16 +16,16 @@ use std::time::Duration;
 
 /// How long a stopping node waits for clients to disconnect, because a PHP request reads and writes
 /// its session on the same connection.
-const HANDOVER_MAX: Duration = Duration::from_secs(1);
+const HANDOVER_TIMEOUT: Duration = Duration::from_secs(1);
 /// The Sentinel gets a third of the connection limit.
-const SENTINEL_PART: usize = 3;
+const SENTINEL_SHARE_DIVISOR: usize = 3;
 /// The first byte of a TLS connection.
 const TLS_HANDSHAKE: u8 = 22;
 
 pub struct RedisListener {
     /// Already bound, so that a port conflict is reported before the node writes to disk.
     pub socket: TcpListener,
-    pub advertised: String,
+    pub advertised_address: String,
     /// TLS settings, which the Sentinel shares.
     pub tls: Option<ListenerTls>,
     pub workers: usize,
@@ -34,7 +34,7 @@ pub struct RedisListener {
 
 pub struct SentinelListener {
     pub socket: TcpListener,
-    pub advertised: String,
+    pub advertised_address: String,
     /// The master names that the Sentinel reports.
     pub names: Vec<String>,
 }
@@ -59,7 +59,7 @@ impl RedisListener {
         let service = Arc::new(RedisService {
             node: OnceLock::new(),
             clock: clock.clone(),
-            availability: Arc::new(Availability::new(self.advertised, timing)),
+            availability: Arc::new(Availability::new(self.advertised_address, timing)),
         });
         let start_tls = |tls| {
             TlsServer::start(
@@ -74,12 +74,16 @@ impl RedisListener {
         if let Some(listener) = self.sentinel {
             let shared = Arc::new(Sentinel::new(
                 service.clone(),
-                listener.advertised,
+                listener.advertised_address,
                 listener.names,
             ));
             let server = RespServer::new(shared.clone(), tls.clone(), clock.clone());
-            servers.push(server.start(listener.socket, 1, connections_max / SENTINEL_PART)?);
-            connections_max -= connections_max / SENTINEL_PART;
+            servers.push(server.start(
+                listener.socket,
+                1,
+                connections_max / SENTINEL_SHARE_DIVISOR,
+            )?);
+            connections_max -= connections_max / SENTINEL_SHARE_DIVISOR;
             sentinel = Some(shared);
         }
         let server = RespServer::new(service.clone(), tls, clock);
@@ -95,8 +99,8 @@ impl RedisListener {
 impl RunningRedis {
     /// Starts serving commands, including on connections that are already open.
     pub fn open(&self, node: &Arc<Service>) {
-        let opened = self.service.node.set(node.clone());
-        debug_assert!(opened.is_ok(), "a node starts once");
+        let result = self.service.node.set(node.clone());
+        debug_assert!(result.is_ok(), "a node starts once");
         if let Some(shared) = &self.sentinel {
             actix_rt::spawn(sentinel::watch(
                 Arc::downgrade(shared),
@@ -107,14 +111,18 @@ impl RunningRedis {
 
     /// Tells clients and load balancers to use another node. Commands still work.
     pub fn drain(&self) {
-        self.service.availability.begin_to_stop();
+        self.service.availability.begin_shutdown();
     }
 
     /// Waits for clients to fail over to another node, if there is one.
     pub async fn hand_over(&self) {
         let node = self.service.node.get();
         if node.is_some_and(|node| node.cluster.has_other_members() == Some(true)) {
-            let _ = wait::timeout(HANDOVER_MAX, self.service.availability.deserted()).await;
+            let _ = wait::timeout(
+                HANDOVER_TIMEOUT,
+                self.service.availability.wait_until_drained(),
+            )
+            .await;
         }
     }
 }

@@ -1,8 +1,8 @@
 //! Per-command metrics.
 
 use super::commands::call::CommandReply;
-use super::figures::CommandFigures;
 use super::reply::Reply;
+use super::stats::CommandStats;
 use curfew_telemetry::names;
 use metrics::{Counter, Histogram, counter, histogram};
 use std::cell::RefCell;
@@ -11,7 +11,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 /// The error codes that have a dedicated label. All others are counted as `ERR`.
-const CODES: [&str; 8] = [
+const LABELED_ERROR_CODES: [&str; 8] = [
     "EXECABORT",
     "LOADING",
     "NOAUTH",
@@ -25,7 +25,7 @@ const CODES: [&str; 8] = [
 struct CommandMetrics {
     commands: Counter,
     seconds: Histogram,
-    figures: Arc<CommandFigures>,
+    stats: Arc<CommandStats>,
 }
 
 thread_local! {
@@ -34,39 +34,36 @@ thread_local! {
 }
 
 /// Records a completed command. `command` must come from a fixed set, because it becomes a label.
-pub(crate) fn count(command: &'static str, reply: &CommandReply, elapsed_us: u64) {
+pub(crate) fn record(command: &'static str, reply: &CommandReply, elapsed_us: u64) {
     let result = reply.as_ref().map_or_else(
         |error| {
-            let code = CODES.into_iter().find(|code| *code == error.code());
+            let code = LABELED_ERROR_CODES
+                .into_iter()
+                .find(|code| *code == error.code());
             code.unwrap_or("ERR")
         },
         |_| "OK",
     );
     let key = (command, result);
-    METRICS.with_borrow_mut(|tallies| {
-        let at = tallies
+    METRICS.with_borrow_mut(|entries| {
+        let index = entries
             .iter()
-            .position(|(known, _)| *known == key)
+            .position(|(entry_key, _)| *entry_key == key)
             .unwrap_or_else(|| {
-                tallies.push((key, CommandMetrics::new(command, result)));
-                tallies.len() - 1
+                entries.push((key, CommandMetrics::new(command, result)));
+                entries.len() - 1
             });
-        let (_, tally) = &tallies[at];
-        tally.commands.increment(1);
-        let figures = &tally.figures;
-        figures.calls.fetch_add(1, Relaxed);
-        figures.elapsed_us.fetch_add(elapsed_us, Relaxed);
+        let (_, entry) = &entries[index];
+        entry.commands.increment(1);
+        let stats = &entry.stats;
+        stats.calls.fetch_add(1, Relaxed);
+        stats.elapsed_us.fetch_add(elapsed_us, Relaxed);
         if let ("GET" | "GETEX" | "GETDEL" | "HGETALL", Ok(reply)) = (command, reply) {
-            let is_miss =
-                matches!(reply, Reply::Nil) || matches!(reply, Reply::Pairs(it) if it.is_empty());
-            if is_miss {
-                &figures.misses
-            } else {
-                &figures.hits
-            }
-            .fetch_add(1, Relaxed);
+            let is_miss = matches!(reply, Reply::Nil)
+                || matches!(reply, Reply::Pairs(pairs) if pairs.is_empty());
+            if is_miss { &stats.misses } else { &stats.hits }.fetch_add(1, Relaxed);
         }
-        tally
+        entry
             .seconds
             .record(Duration::from_micros(elapsed_us).as_secs_f64());
     });
@@ -77,7 +74,7 @@ impl CommandMetrics {
         Self {
             commands: counter!(names::REDIS_COMMANDS_TOTAL, "command" => command, "result" => result),
             seconds: histogram!(names::REDIS_COMMAND_DURATION_SECONDS, "command" => command),
-            figures: CommandFigures::new(command, result != "OK"),
+            stats: CommandStats::new(command, result != "OK"),
         }
     }
 }

@@ -15,8 +15,8 @@ pub(crate) enum ProtocolVersion {
 
 impl ProtocolVersion {
     /// Returns the version requested by `HELLO`, or the current one if none was given.
-    pub(crate) fn asked(self, word: Option<&[u8]>) -> CommandResult<Self> {
-        match word {
+    pub(crate) fn negotiate(self, requested: Option<&[u8]>) -> CommandResult<Self> {
+        match requested {
             None => Ok(self),
             Some(b"2") => Ok(Self::Resp2),
             Some(b"3") => Ok(Self::Resp3),
@@ -36,7 +36,7 @@ impl ProtocolVersion {
 pub(crate) enum Reply {
     /// A simple string, such as `OK`.
     Status(&'static str),
-    Line(String),
+    OwnedStatus(String),
     Integer(i64),
     Bytes(Bytes),
     Nil,
@@ -62,20 +62,20 @@ impl Reply {
         Self::Integer(i64::try_from(count).unwrap_or(i64::MAX))
     }
 
-    pub(crate) fn ms(ms: u64) -> Self {
+    pub(crate) fn millis(ms: u64) -> Self {
         Self::Integer(i64::try_from(ms).unwrap_or(i64::MAX))
     }
 
-    pub(crate) fn value(value: Option<Bytes>) -> Self {
+    pub(crate) fn bytes_or_nil(value: Option<Bytes>) -> Self {
         value.map_or(Self::Nil, Self::Bytes)
     }
 
     pub(crate) fn write(&self, version: ProtocolVersion, out: &mut BytesMut) {
         match self {
-            Self::Status(text) => line(out, '+', text),
-            Self::Line(text) => line(out, '+', text),
-            Self::Integer(number) => line(out, ':', number),
-            Self::Bytes(bytes) => bulk(out, bytes),
+            Self::Status(text) => write_line(out, '+', text),
+            Self::OwnedStatus(text) => write_line(out, '+', text),
+            Self::Integer(number) => write_line(out, ':', number),
+            Self::Bytes(bytes) => write_bulk_string(out, bytes),
             Self::Nil => out.put_slice(match version {
                 ProtocolVersion::Resp2 => b"$-1\r\n",
                 ProtocolVersion::Resp3 => b"_\r\n",
@@ -86,13 +86,15 @@ impl Reply {
             }),
             Self::Array(items) | Self::Push(items) => {
                 let is_push = matches!((self, version), (Self::Push(_), ProtocolVersion::Resp3));
-                line(out, if is_push { '>' } else { '*' }, items.len());
+                write_line(out, if is_push { '>' } else { '*' }, items.len());
                 items.iter().for_each(|item| item.write(version, out));
             }
-            Self::Map(members) => map(members, version, out),
-            Self::Pairs(members) => map(members, version, out),
+            Self::Map(entries) => write_map(entries, version, out),
+            Self::Pairs(entries) => write_map(entries, version, out),
             // Replace line breaks, which would make the rest of the error look like another reply.
-            Self::Error(error) => line(out, '-', error.to_string().replace(['\r', '\n'], " ")),
+            Self::Error(error) => {
+                write_line(out, '-', error.to_string().replace(['\r', '\n'], " "))
+            }
         }
     }
 }
@@ -103,26 +105,26 @@ impl From<bool> for Reply {
     }
 }
 
-fn map(members: &[(impl AsRef<[u8]>, Reply)], version: ProtocolVersion, out: &mut BytesMut) {
+fn write_map(entries: &[(impl AsRef<[u8]>, Reply)], version: ProtocolVersion, out: &mut BytesMut) {
     match version {
-        ProtocolVersion::Resp2 => line(out, '*', members.len() * 2),
-        ProtocolVersion::Resp3 => line(out, '%', members.len()),
+        ProtocolVersion::Resp2 => write_line(out, '*', entries.len() * 2),
+        ProtocolVersion::Resp3 => write_line(out, '%', entries.len()),
     }
-    for (name, value) in members {
-        bulk(out, name.as_ref());
+    for (name, value) in entries {
+        write_bulk_string(out, name.as_ref());
         value.write(version, out);
     }
 }
 
-fn bulk(out: &mut BytesMut, bytes: &[u8]) {
-    line(out, '$', bytes.len());
+fn write_bulk_string(out: &mut BytesMut, bytes: &[u8]) {
+    write_line(out, '$', bytes.len());
     out.put_slice(bytes);
     out.put_slice(b"\r\n");
 }
 
-fn line(out: &mut BytesMut, sign: impl std::fmt::Display, text: impl std::fmt::Display) {
+fn write_line(out: &mut BytesMut, prefix: impl std::fmt::Display, text: impl std::fmt::Display) {
     // Writing to a buffer in memory cannot fail.
-    let _ = write!(out, "{sign}{text}\r\n");
+    let _ = write!(out, "{prefix}{text}\r\n");
 }
 
 #[cfg(test)]
@@ -130,7 +132,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn versions_differ_in_maps_and_nil() {
+    fn resp2_and_resp3_encode_maps_and_nil_differently() {
         let reply = Reply::Array(vec![
             Reply::OK,
             Reply::Nil,
@@ -138,17 +140,17 @@ mod tests {
             Reply::Map(vec![("a", Reply::text("bc"))]),
             Reply::Error(CommandError::new("ERR two\r\n+lines")),
         ]);
-        let written = |version| {
+        let encode = |version| {
             let mut out = BytesMut::new();
             reply.write(version, &mut out);
             String::from_utf8(out.to_vec()).unwrap()
         };
         assert_eq!(
-            written(ProtocolVersion::Resp2),
+            encode(ProtocolVersion::Resp2),
             "*5\r\n+OK\r\n$-1\r\n:-2\r\n*2\r\n$1\r\na\r\n$2\r\nbc\r\n-ERR two  +lines\r\n"
         );
         assert_eq!(
-            written(ProtocolVersion::Resp3),
+            encode(ProtocolVersion::Resp3),
             "*5\r\n+OK\r\n_\r\n:-2\r\n%1\r\n$1\r\na\r\n$2\r\nbc\r\n-ERR two  +lines\r\n"
         );
     }

@@ -6,18 +6,18 @@
 
 use super::limits::RequestLimits;
 use bytes::{Buf as _, BytesMut};
-use curfew_service::error::document::http_refusal;
+use curfew_service::error::document::bad_request_response;
 use std::ops::Range;
 
 /// The initial read size, which doubles whenever a read fills the buffer.
-const READ_BYTES: usize = 4 * 1024;
+const READ_MIN_BYTES: usize = 4 * 1024;
 const READ_MAX_BYTES: usize = 64 * 1024;
 /// The buffer capacity that an idle connection may retain.
-const KEPT_BYTES: usize = 16 * 1024;
+const IDLE_BUFFER_MAX_BYTES: usize = 16 * 1024;
 /// The maximum size of a length header, such as `$1048576`.
 const LENGTH_LINE_MAX_BYTES: usize = 32;
 /// A larger argument is a protocol error, as in Redis.
-const SKIPPED_MAX_BYTES: usize = 512 * 1024 * 1024;
+const BULK_STRING_MAX_BYTES: usize = 512 * 1024 * 1024;
 const INLINE_MAX_BYTES: usize = 16 * 1024;
 /// The first byte of a TLS connection.
 const TLS_HANDSHAKE: u8 = 22;
@@ -27,25 +27,25 @@ const TLS_HANDSHAKE: u8 = 22;
 pub(crate) struct RequestReader {
     buffer: BytesMut,
     /// The positions of the current request's arguments in `buffer`.
-    words: Vec<Range<u32>>,
-    missing: usize,
+    arg_ranges: Vec<Range<u32>>,
+    remaining_args: usize,
     /// The offset of the next argument.
-    at: usize,
+    position: usize,
     /// Bytes left to skip in a rejected argument.
-    skip: usize,
+    skip_bytes: usize,
     /// Arguments left to skip in a rejected request.
-    skip_words: usize,
-    refused: Option<TooLarge>,
+    skip_args: usize,
+    exceeded_limit: Option<LimitExceeded>,
     /// The size of the last returned request, which is still in `buffer`.
-    finished: usize,
-    read_bytes: usize,
+    consumed_bytes: usize,
+    next_read_bytes: usize,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum TooLarge {
-    Word(usize),
-    Request,
-    Words(usize),
+pub(crate) enum LimitExceeded {
+    ArgSize(usize),
+    RequestSize,
+    ArgCount(usize),
 }
 
 /// A protocol violation, which closes the connection.
@@ -56,58 +56,59 @@ pub(crate) enum ProtocolError {
     /// The client began a TLS handshake.
     Tls,
     /// A length is missing or is not a number.
-    Length,
+    InvalidLength,
     /// A bulk string lacks its `$` prefix or trailing CRLF.
-    BulkString,
-    Line,
+    InvalidBulkString,
+    InlineTooLong,
 }
 
 impl ProtocolError {
     /// Returns the reply to send before closing the connection.
-    pub(crate) fn last_answer(self) -> String {
+    pub(crate) fn to_reply(self) -> String {
         match self {
-        Self::Http => http_refusal(
+        Self::Http => bad_request_response(
             "this port speaks the Redis protocol; the HTTP API is at the address in api.listen",
         ),
         Self::Tls => {
             "-ERR this port speaks Redis without TLS; use an address that begins with redis://\r\n"
                 .to_owned()
         }
-        Self::Length => "-ERR Protocol error: invalid length\r\n".to_owned(),
-        Self::BulkString => "-ERR Protocol error: expected a bulk string\r\n".to_owned(),
-        Self::Line => "-ERR Protocol error: too big inline request\r\n".to_owned(),
+        Self::InvalidLength => "-ERR Protocol error: invalid length\r\n".to_owned(),
+        Self::InvalidBulkString => "-ERR Protocol error: expected a bulk string\r\n".to_owned(),
+        Self::InlineTooLong => "-ERR Protocol error: too big inline request\r\n".to_owned(),
     }
     }
 }
 
 /// A request's arguments, starting with the command name.
 #[derive(Clone, Copy)]
-pub(crate) struct Words<'a> {
+pub(crate) struct Args<'a> {
     bytes: &'a [u8],
-    places: &'a [Range<u32>],
-    refused: Option<TooLarge>,
+    ranges: &'a [Range<u32>],
+    exceeded_limit: Option<LimitExceeded>,
     is_last: bool,
 }
 
-pub(crate) struct KeptWords {
+pub(crate) struct OwnedArgs {
     bytes: Vec<u8>,
-    places: Vec<Range<u32>>,
+    ranges: Vec<Range<u32>>,
 }
 
 impl RequestReader {
     /// Reserves space for the next read and returns the buffer.
-    pub(crate) fn space(&mut self) -> &mut BytesMut {
-        self.buffer.reserve(self.read_bytes.max(READ_BYTES));
+    pub(crate) fn read_buffer(&mut self) -> &mut BytesMut {
+        self.buffer
+            .reserve(self.next_read_bytes.max(READ_MIN_BYTES));
         &mut self.buffer
     }
 
     /// Adapts the next read's size to the number of bytes just read.
-    pub(crate) fn note_read(&mut self, bytes: usize) {
-        let has_filled = bytes >= self.read_bytes.max(READ_BYTES);
-        self.read_bytes = if has_filled {
+    pub(crate) fn record_read(&mut self, bytes: usize) {
+        let has_filled = bytes >= self.next_read_bytes.max(READ_MIN_BYTES);
+        self.next_read_bytes = if has_filled {
             (bytes * 2).min(READ_MAX_BYTES)
         } else {
-            READ_BYTES
+            READ_MIN_BYTES
         };
     }
 
@@ -118,87 +119,87 @@ impl RequestReader {
     pub(crate) fn next(
         &mut self,
         limits: &RequestLimits,
-    ) -> Result<Option<Words<'_>>, ProtocolError> {
-        self.drop_finished();
+    ) -> Result<Option<Args<'_>>, ProtocolError> {
+        self.discard_consumed();
         if !self.read_request(limits)? {
             return Ok(None);
         }
-        self.finished = self.at;
-        Ok(Some(Words {
+        self.consumed_bytes = self.position;
+        Ok(Some(Args {
             bytes: &self.buffer,
-            places: &self.words,
-            refused: self.refused,
-            is_last: self.buffer.len() == self.at,
+            ranges: &self.arg_ranges,
+            exceeded_limit: self.exceeded_limit,
+            is_last: self.buffer.len() == self.position,
         }))
     }
 
-    fn drop_finished(&mut self) {
-        if self.finished == 0 {
+    fn discard_consumed(&mut self) {
+        if self.consumed_bytes == 0 {
             return;
         }
-        self.buffer.advance(self.finished);
-        (self.finished, self.at, self.refused) = (0, 0, None);
-        self.words.clear();
-        if self.buffer.is_empty() && self.buffer.capacity() > KEPT_BYTES {
+        self.buffer.advance(self.consumed_bytes);
+        (self.consumed_bytes, self.position, self.exceeded_limit) = (0, 0, None);
+        self.arg_ranges.clear();
+        if self.buffer.is_empty() && self.buffer.capacity() > IDLE_BUFFER_MAX_BYTES {
             self.buffer = BytesMut::new();
         }
     }
 
     /// Skips the buffered part of a rejected request. Returns `true` once nothing is left to skip.
-    fn skip_refused(&mut self) -> Result<bool, ProtocolError> {
+    fn skip_rejected(&mut self) -> Result<bool, ProtocolError> {
         loop {
-            let skipped = self.skip.min(self.buffer.len());
+            let skipped = self.skip_bytes.min(self.buffer.len());
             self.buffer.advance(skipped);
-            self.skip -= skipped;
-            if self.skip > 0 || self.skip_words == 0 {
-                return Ok(self.skip == 0);
+            self.skip_bytes -= skipped;
+            if self.skip_bytes > 0 || self.skip_args == 0 {
+                return Ok(self.skip_bytes == 0);
             }
-            let Some((length, start)) = self.word_header()? else {
+            let Some((length, start)) = self.parse_arg_header()? else {
                 return Ok(false);
             };
-            (self.skip, self.skip_words) = (start + length + 2, self.skip_words - 1);
+            (self.skip_bytes, self.skip_args) = (start + length + 2, self.skip_args - 1);
         }
     }
 
     /// Rejects the current request and skips its remaining arguments.
-    fn refuse(&mut self, exceeded: TooLarge) {
-        self.refused = Some(exceeded);
-        self.skip_words = std::mem::take(&mut self.missing);
+    fn reject(&mut self, exceeded: LimitExceeded) {
+        self.exceeded_limit = Some(exceeded);
+        self.skip_args = std::mem::take(&mut self.remaining_args);
     }
 
     fn read_request(&mut self, limits: &RequestLimits) -> Result<bool, ProtocolError> {
-        if !self.skip_refused()? {
+        if !self.skip_rejected()? {
             return Ok(false);
         }
-        while self.missing == 0 {
+        while self.remaining_args == 0 {
             match self.buffer.first() {
                 None => return Ok(false),
                 Some(&TLS_HANDSHAKE) => return Err(ProtocolError::Tls),
                 Some(b'*') => {
-                    let Some((words, end)) = self.length_at(0)? else {
+                    let Some((arg_count, end)) = self.parse_length(0)? else {
                         return Ok(false);
                     };
                     // An empty array is not a request.
-                    self.missing = words.unwrap_or(0);
-                    if self.missing == 0 {
+                    self.remaining_args = arg_count.unwrap_or(0);
+                    if self.remaining_args == 0 {
                         self.buffer.advance(end);
                     } else {
-                        self.at = end;
+                        self.position = end;
                     }
-                    if self.missing > limits.words_max {
-                        self.refuse(TooLarge::Words(self.missing));
+                    if self.remaining_args > limits.args_max {
+                        self.reject(LimitExceeded::ArgCount(self.remaining_args));
                         return Ok(true);
                     }
                 }
-                Some(_) => match self.read_line()? {
-                    LineResult::Words => return Ok(true),
+                Some(_) => match self.read_inline_command()? {
+                    LineResult::Complete => return Ok(true),
                     LineResult::Empty => {}
                     LineResult::Incomplete => return Ok(false),
                 },
             }
         }
-        while self.missing > 0 {
-            if !self.read_word(limits)? {
+        while self.remaining_args > 0 {
+            if !self.read_arg(limits)? {
                 return Ok(false);
             }
         }
@@ -206,103 +207,103 @@ impl RequestReader {
     }
 
     /// Returns the next argument's length and offset, or `None` if its header is incomplete.
-    fn word_header(&self) -> Result<Option<(usize, usize)>, ProtocolError> {
-        match self.buffer.get(self.at) {
+    fn parse_arg_header(&self) -> Result<Option<(usize, usize)>, ProtocolError> {
+        match self.buffer.get(self.position) {
             None => return Ok(None),
             Some(b'$') => {}
-            Some(_) => return Err(ProtocolError::BulkString),
+            Some(_) => return Err(ProtocolError::InvalidBulkString),
         }
-        match self.length_at(self.at)? {
+        match self.parse_length(self.position)? {
             None => Ok(None),
-            Some((Some(length @ ..=SKIPPED_MAX_BYTES), start)) => Ok(Some((length, start))),
-            Some(_) => Err(ProtocolError::Length),
+            Some((Some(length @ ..=BULK_STRING_MAX_BYTES), start)) => Ok(Some((length, start))),
+            Some(_) => Err(ProtocolError::InvalidLength),
         }
     }
 
     /// Reads one bulk string or rejects the request. Returns `false` if more input is needed.
-    fn read_word(&mut self, limits: &RequestLimits) -> Result<bool, ProtocolError> {
-        let Some((length, start)) = self.word_header()? else {
+    fn read_arg(&mut self, limits: &RequestLimits) -> Result<bool, ProtocolError> {
+        let Some((length, start)) = self.parse_arg_header()? else {
             return Ok(false);
         };
-        if length > limits.word_max_bytes {
-            self.refuse(TooLarge::Word(length));
+        if length > limits.arg_max_bytes {
+            self.reject(LimitExceeded::ArgSize(length));
             return Ok(true);
         }
         if start + length > limits.request_max_bytes {
-            self.refuse(TooLarge::Request);
+            self.reject(LimitExceeded::RequestSize);
             return Ok(true);
         }
         let end = start + length;
-        let Some(ending) = self.buffer.get(end..end + 2) else {
+        let Some(terminator) = self.buffer.get(end..end + 2) else {
             self.buffer.reserve(end + 2 - self.buffer.len());
             return Ok(false);
         };
-        if ending != b"\r\n" {
-            return Err(ProtocolError::BulkString);
+        if terminator != b"\r\n" {
+            return Err(ProtocolError::InvalidBulkString);
         }
-        self.words.push(place(start..end));
-        (self.at, self.missing) = (end + 2, self.missing - 1);
+        self.arg_ranges.push(to_u32_range(start..end));
+        (self.position, self.remaining_args) = (end + 2, self.remaining_args - 1);
         Ok(true)
     }
 
     /// Parses a header such as `$12` into its length (`None` if negative) and the offset of the
     /// next line. Returns `None` if the header is incomplete.
     #[allow(clippy::type_complexity)]
-    fn length_at(&self, at: usize) -> Result<Option<(Option<usize>, usize)>, ProtocolError> {
-        let rest = &self.buffer[at + 1..];
+    fn parse_length(&self, offset: usize) -> Result<Option<(Option<usize>, usize)>, ProtocolError> {
+        let rest = &self.buffer[offset + 1..];
         let line = &rest[..rest.len().min(LENGTH_LINE_MAX_BYTES)];
         let Some(end) = line.iter().position(|byte| *byte == b'\n') else {
             return if line.len() < LENGTH_LINE_MAX_BYTES {
                 Ok(None)
             } else {
-                Err(ProtocolError::Length)
+                Err(ProtocolError::InvalidLength)
             };
         };
         let number = line[..end]
             .strip_suffix(b"\r")
             .and_then(|digits| std::str::from_utf8(digits).ok())
             .and_then(|digits| digits.parse::<i64>().ok())
-            .ok_or(ProtocolError::Length)?;
-        Ok(Some((usize::try_from(number).ok(), at + end + 2)))
+            .ok_or(ProtocolError::InvalidLength)?;
+        Ok(Some((usize::try_from(number).ok(), offset + end + 2)))
     }
 
     /// Reads an inline command, whose arguments are separated by spaces and may be quoted.
-    fn read_line(&mut self) -> Result<LineResult, ProtocolError> {
+    fn read_inline_command(&mut self) -> Result<LineResult, ProtocolError> {
         let line = &self.buffer[..self.buffer.len().min(INLINE_MAX_BYTES)];
         let Some(end) = line.iter().position(|byte| *byte == b'\n') else {
             return if line.len() < INLINE_MAX_BYTES {
                 Ok(LineResult::Incomplete)
             } else {
-                Err(ProtocolError::Line)
+                Err(ProtocolError::InlineTooLong)
             };
         };
         let line = line[..end].trim_ascii_end();
         if line.ends_with(b" HTTP/1.1") || line.ends_with(b" HTTP/1.0") {
             return Err(ProtocolError::Http);
         }
-        split_line(line, &mut self.words);
-        if self.words.is_empty() {
+        split_line(line, &mut self.arg_ranges);
+        if self.arg_ranges.is_empty() {
             self.buffer.advance(end + 1);
             return Ok(LineResult::Empty);
         }
-        self.at = end + 1;
-        Ok(LineResult::Words)
+        self.position = end + 1;
+        Ok(LineResult::Complete)
     }
 }
 
 enum LineResult {
-    Words,
+    Complete,
     Empty,
     Incomplete,
 }
 
-fn split_line(line: &[u8], words: &mut Vec<Range<u32>>) {
-    let mut at = 0;
-    while let Some(start) = line[at..]
+fn split_line(line: &[u8], ranges: &mut Vec<Range<u32>>) {
+    let mut offset = 0;
+    while let Some(start) = line[offset..]
         .iter()
         .position(|byte| !byte.is_ascii_whitespace())
     {
-        let start = at + start;
+        let start = offset + start;
         let quote = Some(line[start]).filter(|byte| matches!(byte, b'"' | b'\''));
         let start = start + usize::from(quote.is_some());
         let is_end = |byte: &u8| match quote {
@@ -313,18 +314,18 @@ fn split_line(line: &[u8], words: &mut Vec<Range<u32>>) {
             .iter()
             .position(is_end)
             .map_or(line.len(), |length| start + length);
-        words.push(place(start..end));
-        at = (end + 1).min(line.len());
+        ranges.push(to_u32_range(start..end));
+        offset = (end + 1).min(line.len());
     }
 }
 
 /// Request limits keep all offsets below 4 GiB.
-fn place(place: Range<usize>) -> Range<u32> {
-    let short = |at| u32::try_from(at).unwrap_or(u32::MAX);
-    short(place.start)..short(place.end)
+fn to_u32_range(range: Range<usize>) -> Range<u32> {
+    let to_u32 = |offset| u32::try_from(offset).unwrap_or(u32::MAX);
+    to_u32(range.start)..to_u32(range.end)
 }
 
-impl<'a> Words<'a> {
+impl<'a> Args<'a> {
     /// Returns the command name in its original case.
     pub(crate) fn name(&self) -> &'a [u8] {
         self.get(0).unwrap_or_default()
@@ -332,21 +333,21 @@ impl<'a> Words<'a> {
 
     /// Includes the command name.
     pub(crate) fn len(&self) -> usize {
-        self.places.len()
+        self.ranges.len()
     }
 
-    pub(crate) fn get(&self, at: usize) -> Option<&'a [u8]> {
-        let place = self.places.get(at)?;
-        self.bytes.get(place.start as usize..place.end as usize)
+    pub(crate) fn get(&self, index: usize) -> Option<&'a [u8]> {
+        let range = self.ranges.get(index)?;
+        self.bytes.get(range.start as usize..range.end as usize)
     }
 
-    pub(crate) fn from(self, first: usize) -> impl Iterator<Item = &'a [u8]> {
-        (first..self.len()).filter_map(move |at| self.get(at))
+    pub(crate) fn iter_from(self, first: usize) -> impl Iterator<Item = &'a [u8]> {
+        (first..self.len()).filter_map(move |index| self.get(index))
     }
 
     /// Returns the limit that the request exceeded, in which case its arguments are incomplete.
-    pub(crate) fn refused(&self) -> Option<TooLarge> {
-        self.refused
+    pub(crate) fn exceeded_limit(&self) -> Option<LimitExceeded> {
+        self.exceeded_limit
     }
 
     /// Whether no further input is buffered after this request.
@@ -354,32 +355,32 @@ impl<'a> Words<'a> {
         self.is_last
     }
 
-    pub(crate) fn keep(&self) -> KeptWords {
-        let mut kept = KeptWords {
-            bytes: Vec::with_capacity(self.from(0).map(<[u8]>::len).sum()),
-            places: Vec::with_capacity(self.len()),
+    pub(crate) fn copy_to_owned(&self) -> OwnedArgs {
+        let mut owned = OwnedArgs {
+            bytes: Vec::with_capacity(self.iter_from(0).map(<[u8]>::len).sum()),
+            ranges: Vec::with_capacity(self.len()),
         };
-        for word in self.from(0) {
-            let start = kept.bytes.len();
-            kept.bytes.extend_from_slice(word);
-            kept.places.push(place(start..kept.bytes.len()));
+        for arg in self.iter_from(0) {
+            let start = owned.bytes.len();
+            owned.bytes.extend_from_slice(arg);
+            owned.ranges.push(to_u32_range(start..owned.bytes.len()));
         }
-        kept
+        owned
     }
 }
 
-impl KeptWords {
-    pub(crate) fn words(&self) -> Words<'_> {
-        Words {
+impl OwnedArgs {
+    pub(crate) fn as_args(&self) -> Args<'_> {
+        Args {
             bytes: &self.bytes,
-            places: &self.places,
-            refused: None,
+            ranges: &self.ranges,
+            exceeded_limit: None,
             is_last: true,
         }
     }
 
-    pub(crate) fn size(&self) -> usize {
-        self.bytes.len() + self.places.len() * size_of::<Range<u32>>()
+    pub(crate) fn memory_bytes(&self) -> usize {
+        self.bytes.len() + self.ranges.len() * size_of::<Range<u32>>()
     }
 }
 

@@ -1,8 +1,8 @@
 //! Accepts connections that speak the Redis protocol, with or without TLS.
 
 use actix_service::{fn_factory, fn_service};
-use curfew_connection::awake::earliest_arrival;
-use curfew_connection::connections::IdleRule;
+use curfew_connection::arrival_time::earliest_arrival;
+use curfew_connection::connections::IdlePolicy;
 use curfew_connection::server::{RunningServer, ServerSocket, StopSignal};
 use curfew_connection::tls::TlsServer;
 use curfew_platform::clock::{BootTime, Clock};
@@ -30,17 +30,17 @@ pub(crate) trait RespService: Send + Sync + 'static {
     async fn serve(
         &self,
         stream: impl AsyncRead + AsyncWrite + Unpin,
-        accepted: AcceptedClient,
+        peer: PeerInfo,
         stopped: impl Future<Output = ()>,
     ) -> io::Result<()>;
 }
 
 #[derive(Clone, Copy)]
-pub(crate) struct AcceptedClient {
+pub(crate) struct PeerInfo {
     pub(crate) id: i64,
     pub(crate) address: Option<SocketAddr>,
     /// The earliest time at which the client may have connected.
-    pub(crate) since: BootTime,
+    pub(crate) connected_at: BootTime,
 }
 
 pub(crate) struct RespServer<S> {
@@ -67,14 +67,14 @@ impl<S: RespService> RespServer<S> {
         workers: usize,
         connections_max: usize,
     ) -> io::Result<RunningServer> {
-        keep_alive(&socket)?;
+        enable_keepalive(&socket)?;
         let server = Arc::new(self);
         let socket = ServerSocket {
             name: S::NAME,
             socket,
             workers,
             connections_max,
-            idle_rule: IdleRule::CloseSilent,
+            idle_policy: IdlePolicy::CloseUnused,
         };
         socket.serve(|connections, stopping| {
             let serve = move |stream: TcpStream| {
@@ -96,30 +96,22 @@ impl<S: RespService> RespServer<S> {
         // Nagle's algorithm would delay a reply until the client's kernel acknowledged the previous
         // one.
         let _ = stream.set_nodelay(true);
-        let accepted = AcceptedClient {
+        let peer = PeerInfo {
             id: self.last_id.fetch_add(1, Ordering::Relaxed) + 1,
             address: stream.peer_addr().ok(),
-            since: earliest_arrival(&self.clock),
+            connected_at: earliest_arrival(&self.clock),
         };
-        let (listener, id) = (S::NAME, accepted.id);
-        let client = accepted.address.map(|address| display(address.ip()));
+        let (listener, id) = (S::NAME, peer.id);
+        let client = peer.address.map(|address| display(address.ip()));
         tracing::debug!(target: LOG_TARGET, listener, id, client, "a Redis client connected");
-        let served = match self.tls.clone() {
-            None => {
-                self.service
-                    .serve(stream, accepted, stopping.stopped())
-                    .await
-            }
+        let result = match self.tls.clone() {
+            None => self.service.serve(stream, peer, stopping.stopped()).await,
             Some(tls) => match tls.accept_until(stream, stopping.stopped()).await {
-                Some(stream) => {
-                    self.service
-                        .serve(stream, accepted, stopping.stopped())
-                        .await
-                }
+                Some(stream) => self.service.serve(stream, peer, stopping.stopped()).await,
                 None => return,
             },
         };
-        let error = served.err().map(display);
+        let error = result.err().map(display);
         tracing::debug!(
             target: LOG_TARGET,
             listener,
@@ -131,7 +123,7 @@ impl<S: RespService> RespServer<S> {
 }
 
 /// Enables TCP keepalive to detect dead peers. Accepted connections inherit the settings.
-fn keep_alive(socket: &TcpListener) -> io::Result<()> {
+fn enable_keepalive(socket: &TcpListener) -> io::Result<()> {
     rustix::net::sockopt::set_socket_keepalive(socket, true)?;
     rustix::net::sockopt::set_tcp_keepidle(socket, KEEPALIVE)?;
     rustix::net::sockopt::set_tcp_keepintvl(socket, KEEPALIVE)?;

@@ -20,7 +20,7 @@ impl Arrival {
     }
 
     /// Records that any data read from now on arrived no earlier than `time`.
-    pub fn not_before(&self, time: BootTime) {
+    pub fn advance_to(&self, time: BootTime) {
         self.0.set(self.since().max(time));
     }
 
@@ -32,9 +32,9 @@ impl Arrival {
     /// Records that a pipelined command has finished. Clients expect long pipelines to take a
     /// while, so the next command's age is measured from `started`. After a stall, the arrival time
     /// is left unchanged so that all queued commands remain late.
-    pub fn note_progress(&self, started: BootTime, now: BootTime) {
+    pub fn record_progress(&self, started: BootTime, now: BootTime) {
         if !self.is_late(now) {
-            self.not_before(started);
+            self.advance_to(started);
         }
     }
 }
@@ -44,20 +44,20 @@ mod tests {
     use super::*;
 
     #[test]
-    fn pipeline_ages_only_after_a_delay() {
+    fn pipelined_commands_are_late_only_after_a_stall() {
         let at = |ms| BootTime(0).plus_ms(ms);
         let arrival = Arrival::new(at(0));
         for step in 0..100 {
-            arrival.note_progress(at(step * 100), at(step * 100 + 100));
+            arrival.record_progress(at(step * 100), at(step * 100 + 100));
         }
         assert!(!arrival.is_late(at(10_000)));
-        arrival.note_progress(at(10_000), at(12_000));
-        arrival.note_progress(at(12_000), at(12_001));
+        arrival.record_progress(at(10_000), at(12_000));
+        arrival.record_progress(at(12_000), at(12_001));
         assert!(
             arrival.is_late(at(12_001)),
-            "a quick refusal is no progress"
+            "a fast rejection must not count as progress"
         );
-        arrival.not_before(at(12_000));
+        arrival.advance_to(at(12_000));
         assert!(!arrival.is_late(at(12_001)));
     }
 }

@@ -2,27 +2,27 @@
 //! of their API key or scope.
 
 use super::caller::Caller;
-use super::node::Service;
-use crate::actors::Audited;
+use super::service::Service;
+use crate::actors::AuditKind;
 use crate::error::{Kind, Problem};
-use crate::json::holds_credential;
+use crate::json::contains_credential;
 use curfew_model::domain::AuditRecord;
 use std::cell::RefCell;
 use std::net::IpAddr;
 
 /// Collects audit details while a call runs. Stays empty if the call is not audited.
 #[derive(Default)]
-pub struct AuditNote(RefCell<Option<Box<NotedCall>>>);
+pub struct AuditContext(RefCell<Option<Box<AuditDetails>>>);
 
-struct NotedCall {
-    kind: Audited,
+struct AuditDetails {
+    kind: AuditKind,
     caller: Caller,
     target: Option<String>,
     reason: Option<String>,
 }
 
 /// The protocol-level details of a completed call.
-pub struct EndedCall<'a> {
+pub struct CompletedCall<'a> {
     pub method: &'a str,
     /// The path without IDs, so that identical calls can be aggregated.
     pub path: &'a str,
@@ -37,11 +37,11 @@ pub struct EndedCall<'a> {
     pub problem: Option<&'a Problem>,
 }
 
-impl AuditNote {
+impl AuditContext {
     /// Marks the call as audited. Does nothing if it is already marked.
-    pub fn begin(&self, kind: Audited, caller: &Caller) {
+    pub fn begin(&self, kind: AuditKind, caller: &Caller) {
         self.0.borrow_mut().get_or_insert_with(|| {
-            Box::new(NotedCall {
+            Box::new(AuditDetails {
                 kind,
                 caller: caller.clone(),
                 target: None,
@@ -51,49 +51,52 @@ impl AuditNote {
     }
 
     /// Sets an audited call's target and the caller-supplied reason.
-    pub fn selects(&self, target: Option<String>, reason: Option<&str>) {
-        if let Some(noted) = &mut *self.0.borrow_mut() {
-            (noted.target, noted.reason) = (target, reason.map(open));
+    pub fn set_target(&self, target: Option<String>, reason: Option<&str>) {
+        if let Some(details) = &mut *self.0.borrow_mut() {
+            (details.target, details.reason) = (target, reason.map(redact_credential));
         }
     }
 
-    pub(crate) fn has_begun(&self) -> bool {
+    pub(crate) fn is_audited(&self) -> bool {
         self.0.borrow().is_some()
     }
 
     /// Excludes the call from the audit log.
-    pub fn forget(&self) {
+    pub fn discard(&self) {
         self.0.take();
     }
 }
 
 impl Service {
     /// Queues an audit record if the call needs one. Never blocks.
-    pub fn audit(&self, note: &AuditNote, call: &EndedCall<'_>) {
-        let refusal = call.problem.filter(|problem| {
+    pub fn audit(&self, context: &AuditContext, call: &CompletedCall<'_>) {
+        let rejection = call.problem.filter(|problem| {
             matches!(
                 problem.kind(),
                 Kind::ApiKeyMissing | Kind::ApiKeyInvalid | Kind::InsufficientScope
             )
         });
-        let noted = note.0.take();
+        let details = context.0.take();
         // Omit IDs and the target from rejections and reads so that they can be aggregated.
-        let (kind, target, reason) = match (refusal, &noted) {
-            (Some(_), _) => (Audited::Refusal, None, None),
-            (None, Some(it)) => (it.kind, it.target.clone(), it.reason.clone()),
+        let (kind, target, reason) = match (rejection, &details) {
+            (Some(_), _) => (AuditKind::Rejection, None, None),
+            (None, Some(details)) => (details.kind, details.target.clone(), details.reason.clone()),
             (None, None) => return,
         };
-        let is_counted = matches!(kind, Audited::Refusal | Audited::Read);
-        let refused = refusal.and_then(Problem::key).and_then(|hash| {
+        let is_aggregated = matches!(kind, AuditKind::Rejection | AuditKind::Read);
+        let rejected_key = rejection.and_then(Problem::api_key_hash).and_then(|hash| {
             let state = self.cluster.view().read();
             state.api_key_by_hash(&hash).cloned()
         });
-        let caller = noted.as_ref().map(|noted| &noted.caller).or(call.caller);
-        let key = refused.as_deref().or(caller.and_then(Caller::api_key));
+        let caller = details
+            .as_ref()
+            .map(|details| &details.caller)
+            .or(call.caller);
+        let key = rejected_key.as_deref().or(caller.and_then(Caller::api_key));
         let name = key
             .map(|key| key.name.as_str())
             .or(caller.map(Caller::name));
-        let full_path = call.full_path.filter(|_| !is_counted);
+        let full_path = call.full_path.filter(|_| !is_aggregated);
         let record = AuditRecord {
             at: self.cluster.now(),
             key_name: name.unwrap_or("-").to_owned(),
@@ -105,7 +108,7 @@ impl Service {
             path: full_path.map_or_else(|| call.path.to_owned(), |path| path()),
             target,
             reason,
-            request_id: open(call.request_id),
+            request_id: redact_credential(call.request_id),
             status: call.status,
             code: call.problem.map(|problem| problem.kind().code().to_owned()),
             count: 1,
@@ -115,8 +118,8 @@ impl Service {
 }
 
 /// Returns a caller-supplied string, or a placeholder if it contains a credential.
-pub fn open(text: &str) -> String {
-    if holds_credential(text) {
+pub fn redact_credential(text: &str) -> String {
+    if contains_credential(text) {
         "(a credential)".to_owned()
     } else {
         text.to_owned()

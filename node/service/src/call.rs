@@ -1,9 +1,9 @@
 //! The context of one service call. Other modules in this crate implement its operations.
 
 use super::arrival::Arrival;
-use super::audit::AuditNote;
+use super::audit::AuditContext;
 use super::caller::Caller;
-use super::node::Service;
+use super::service::Service;
 use curfew_model::domain::{Idempotency, Timestamp};
 use curfew_state::State;
 use std::sync::{Arc, RwLockReadGuard};
@@ -16,7 +16,7 @@ pub struct ServiceCall<'a> {
     pub arrival: &'a Arrival,
     /// The idempotency key, if the caller sent one.
     pub idempotency: Option<&'a Idempotency>,
-    pub audit: &'a AuditNote,
+    pub audit: &'a AuditContext,
 }
 
 impl<'a> ServiceCall<'a> {

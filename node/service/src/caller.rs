@@ -21,17 +21,17 @@ pub enum Access {
 /// The sender of a request.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Caller {
-    pub who: Who,
+    pub principal: Principal,
     pub scopes: ApiScopes,
     /// The hash of the presented API key, or `None` if the route requires no key.
-    pub presented: Option<SecretHash>,
+    pub api_key_hash: Option<SecretHash>,
     /// The hash of the presented user or console session token.
     pub token: Option<TokenHash>,
 }
 
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub enum Who {
-    Nobody,
+pub enum Principal {
+    Unauthenticated,
     Root,
     Key(Arc<ApiKey>),
     /// An end user's session and its formatted ID.
@@ -39,64 +39,64 @@ pub enum Who {
 }
 
 impl Caller {
-    pub const NOBODY: Self = Self {
-        who: Who::Nobody,
+    pub const UNAUTHENTICATED: Self = Self {
+        principal: Principal::Unauthenticated,
         scopes: ApiScopes::NONE,
-        presented: None,
+        api_key_hash: None,
         token: None,
     };
 
     /// The root caller, with `api_key_hash` unset.
     pub const ROOT: Self = Self {
-        who: Who::Root,
+        principal: Principal::Root,
         scopes: ApiScopes::ALL,
-        presented: None,
+        api_key_hash: None,
         token: None,
     };
 
     /// Creates a caller for `key`, with `api_key_hash` unset.
     pub fn with_api_key(key: Arc<ApiKey>) -> Self {
         Self {
-            scopes: ApiScopes::of_bits(key.scopes),
-            who: Who::Key(key),
-            ..Self::NOBODY
+            scopes: ApiScopes::from_bits(key.scopes),
+            principal: Principal::Key(key),
+            ..Self::UNAUTHENTICATED
         }
     }
 
     /// Returns the API key's name or the user's session ID, for logs and revocation records.
     pub fn name(&self) -> &str {
-        match &self.who {
-            Who::Nobody => "-",
-            Who::Root => ROOT_KEY_NAME,
-            Who::Key(key) => &key.name,
-            Who::User(_, id) => id,
+        match &self.principal {
+            Principal::Unauthenticated => "-",
+            Principal::Root => ROOT_KEY_NAME,
+            Principal::Key(key) => &key.name,
+            Principal::User(_, id) => id,
         }
     }
 
     /// Returns the caller's application, which becomes the `client_id` of sessions it starts.
     pub fn application(&self) -> &str {
-        match &self.who {
-            Who::Key(key) => &key.application,
-            Who::User(session, _) => &session.client_id,
-            Who::Nobody | Who::Root => self.name(),
+        match &self.principal {
+            Principal::Key(key) => &key.application,
+            Principal::User(session, _) => &session.client_id,
+            Principal::Unauthenticated | Principal::Root => self.name(),
         }
     }
 
     /// Returns a unique identifier for the caller that is stable across API key rotations.
     pub fn identity(&self) -> &[u8] {
-        match &self.who {
-            Who::Key(key) => &key.id.0,
-            Who::User(session, _) => &session.id.0,
-            Who::Nobody | Who::Root => self.name().as_bytes(),
+        match &self.principal {
+            Principal::Key(key) => &key.id.0,
+            Principal::User(session, _) => &session.id.0,
+            Principal::Unauthenticated | Principal::Root => self.name().as_bytes(),
         }
     }
 
     pub fn is_root(&self) -> bool {
-        matches!(self.who, Who::Root)
+        matches!(self.principal, Principal::Root)
     }
 
     /// Returns whether an OAuth `client_id` matches the API key's name or ID.
-    pub fn is_called(&self, client_id: &str) -> bool {
+    pub fn matches_client_id(&self, client_id: &str) -> bool {
         client_id == self.name()
             || self
                 .api_key()
@@ -104,82 +104,85 @@ impl Caller {
     }
 
     /// Returns the application that the caller is restricted to, or `None` if it is unrestricted.
-    pub fn own_sessions_only(&self) -> Option<&str> {
-        match &self.who {
-            Who::Nobody | Who::Root => None,
-            Who::Key(key) => key.has_own_sessions_only().then_some(&*key.application),
-            Who::User(session, _) => Some(&session.client_id),
+    pub fn application_restriction(&self) -> Option<&str> {
+        match &self.principal {
+            Principal::Unauthenticated | Principal::Root => None,
+            Principal::Key(key) => key
+                .is_limited_to_own_sessions()
+                .then_some(&*key.application),
+            Principal::User(session, _) => Some(&session.client_id),
         }
     }
 
     /// Returns whether the application generates a new session key at each login.
-    pub fn gets_new_key_at_login(&self) -> bool {
-        self.api_key().is_some_and(ApiKey::gets_new_key_at_login)
+    pub fn uses_new_key_at_login(&self) -> bool {
+        self.api_key().is_some_and(ApiKey::uses_new_key_at_login)
     }
 
     /// Returns the application's name if the API key is application-scoped.
-    pub fn added_application(&self) -> Option<&str> {
-        let key = self.api_key().filter(|key| key.is_of_application())?;
+    pub fn scoped_application(&self) -> Option<&str> {
+        let key = self.api_key().filter(|key| key.is_application_scoped())?;
         Some(&key.application)
     }
 
     /// Returns whether the caller may act on sessions with this `client_id` and `audience`.
-    pub fn reaches(&self, access: Access, client_id: &str, audience: &[String]) -> bool {
-        match (&self.who, access) {
-            (Who::Nobody, _) => false,
-            (Who::Root, _) => true,
+    pub fn can_access(&self, access: Access, client_id: &str, audience: &[String]) -> bool {
+        match (&self.principal, access) {
+            (Principal::Unauthenticated, _) => false,
+            (Principal::Root, _) => true,
             _ if client_id == self.application() => true,
-            _ if self.added_application().is_some() => false,
-            (_, Access::Sessions) => self.own_sessions_only().is_none(),
+            _ if self.scoped_application().is_some() => false,
+            (_, Access::Sessions) => self.application_restriction().is_none(),
             (_, Access::StoredKeys) => false,
             (_, Access::OAuth) => audience.iter().any(|name| name == self.application()),
         }
     }
 
-    pub(crate) fn reaches_all_sessions(&self) -> bool {
-        !matches!(self.who, Who::Nobody)
-            && self.added_application().is_none()
-            && self.own_sessions_only().is_none()
+    pub(crate) fn can_access_all_sessions(&self) -> bool {
+        !matches!(self.principal, Principal::Unauthenticated)
+            && self.scoped_application().is_none()
+            && self.application_restriction().is_none()
     }
 
     /// Applies [`Self::can_access`] to a session. End users can access only their own sessions.
-    pub(crate) fn may_act_on(&self, access: Access, session: &Session) -> bool {
-        let is_of_user = !matches!(&self.who, Who::User(own, _) if own.user_id != session.user_id);
-        is_of_user && self.reaches(access, &session.client_id, &session.audience)
+    pub(crate) fn can_access_session(&self, access: Access, session: &Session) -> bool {
+        let user_matches = !matches!(&self.principal, Principal::User(caller_session, _) if caller_session.user_id != session.user_id);
+        user_matches && self.can_access(access, &session.client_id, &session.audience)
     }
 
     /// Returns whether a user-wide revocation by this caller applies to `session`. Such revocations
     /// span all applications in a user group.
-    pub(crate) fn has_user_of(&self, state: &State, session: &Session) -> bool {
-        self.may_act_on(Access::Sessions, session)
+    pub(crate) fn can_revoke_session_by_user(&self, state: &State, session: &Session) -> bool {
+        self.can_access_session(Access::Sessions, session)
             || self.shares_users_with(state, &session.client_id)
     }
 
     /// Returns whether a user-wide revocation by this caller applies to `application`.
-    pub fn has_users_of(&self, state: &State, application: &str) -> bool {
-        self.reaches(Access::Sessions, application, &[])
+    pub fn can_revoke_application_users(&self, state: &State, application: &str) -> bool {
+        self.can_access(Access::Sessions, application, &[])
             || self.shares_users_with(state, application)
     }
 
     fn shares_users_with(&self, state: &State, application: &str) -> bool {
-        self.added_application()
-            .is_some_and(|own| state.share_users(own, application))
+        self.scoped_application().is_some_and(|caller_application| {
+            state.in_same_user_group(caller_application, application)
+        })
     }
 
     /// Returns the API key's record. The root key has none.
     pub fn api_key(&self) -> Option<&ApiKey> {
-        match &self.who {
-            Who::Key(key) => Some(key),
-            Who::Nobody | Who::Root | Who::User(..) => None,
+        match &self.principal {
+            Principal::Key(key) => Some(key),
+            Principal::Unauthenticated | Principal::Root | Principal::User(..) => None,
         }
     }
 
     /// Fails with `Kind::InsufficientScope` unless the caller has `scope`.
-    pub fn need(&self, scope: ApiScope) -> Result<(), Problem> {
-        if self.scopes.has(scope) {
+    pub fn require_scope(&self, scope: ApiScope) -> Result<(), Problem> {
+        if self.scopes.contains(scope) {
             Ok(())
         } else {
-            Err(Problem::scope(scope.name()).of_key(self.presented))
+            Err(Problem::insufficient_scope(scope.name()).with_api_key_hash(self.api_key_hash))
         }
     }
 }

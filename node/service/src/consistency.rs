@@ -3,7 +3,7 @@
 
 use super::call::ServiceCall;
 use crate::error::Problem;
-use curfew_consensus::propose::NotDone;
+use curfew_consensus::propose::NotApplied;
 use curfew_consensus::raft::BarrierError;
 use curfew_model::domain::Timestamp;
 use curfew_platform::clock::wait;
@@ -12,7 +12,7 @@ use std::time::Duration;
 
 /// How long [`ReadConsistency::PreferStrict`] waits for a quorum. This is well below
 /// `max_staleness`, so the node is still fresh afterward.
-const MAJORITY_WAIT_MAX: Duration = Duration::from_millis(400);
+const QUORUM_TIMEOUT: Duration = Duration::from_millis(400);
 
 /// How recent the state must be for a read.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -36,14 +36,16 @@ impl ReadConsistency {
             None => Ok(default),
             Some("local") => Ok(Self::Local),
             Some("strict") => Ok(Self::Strict),
-            Some(_) => Err(Problem::field("consistency must be local or strict")),
+            Some(_) => Err(Problem::invalid_field(
+                "consistency must be local or strict",
+            )),
         }
     }
 
     /// Like [`Self::ensure_readable`], but also returns whether the state includes every write
     /// acknowledged before the call.
-    async fn known(self, call: ServiceCall<'_>) -> Result<(Timestamp, bool), Problem> {
-        let all = match self {
+    async fn prepare_read(self, call: ServiceCall<'_>) -> Result<(Timestamp, bool), Problem> {
+        let is_linearizable = match self {
             Self::Local => false,
             Self::Strict => call
                 .service
@@ -53,19 +55,19 @@ impl ReadConsistency {
                 .map(|_| true)
                 .map_err(Problem::from)?,
             Self::PreferStrict => {
-                call.service.must_be_fresh()?;
+                call.service.ensure_fresh()?;
                 matches!(
-                    wait::timeout(MAJORITY_WAIT_MAX, call.service.cluster.barrier()).await,
+                    wait::timeout(QUORUM_TIMEOUT, call.service.cluster.barrier()).await,
                     Ok(Ok(_))
                 )
             }
         };
-        if all {
-            call.check_caller()?;
+        if is_linearizable {
+            call.revalidate_caller()?;
         } else {
-            call.service.must_be_fresh()?;
+            call.service.ensure_fresh()?;
         }
-        Ok((call.service.cluster.now(), all))
+        Ok((call.service.cluster.now(), is_linearizable))
     }
 
     /// Waits until the state can be read at this level, and returns the current time. Read the
@@ -75,8 +77,8 @@ impl ReadConsistency {
     /// [`NodeStale`](crate::error::Kind::NodeStale) when the level cannot be guaranteed;
     /// [`ApiKeyInvalid`](crate::error::Kind::ApiKeyInvalid) when the caller's key was revoked
     /// in the meantime.
-    pub async fn ready(self, call: ServiceCall<'_>) -> Result<Timestamp, Problem> {
-        self.known(call).await.map(|(now, _)| now)
+    pub async fn ensure_readable(self, call: ServiceCall<'_>) -> Result<Timestamp, Problem> {
+        self.prepare_read(call).await.map(|(now, _)| now)
     }
 
     /// Runs `query` against the state at this level. If it fails in a way that stale state could
@@ -84,19 +86,19 @@ impl ReadConsistency {
     ///
     /// # Errors
     /// Returns any error from `query` or [`Self::ensure_readable`].
-    pub async fn decide<T>(
+    pub async fn run_query<T>(
         self,
         call: ServiceCall<'_>,
-        decide: impl Fn(&State, Timestamp) -> Result<T, Problem>,
+        query: impl Fn(&State, Timestamp) -> Result<T, Problem>,
     ) -> Result<T, Problem> {
-        let (now, all) = self.known(call).await?;
-        let decided = decide(&call.service.cluster.view().read(), now);
-        match decided {
-            Err(problem) if !all && problem.may_be_outdated() => {
-                let now = Self::Strict.ready(call).await?;
-                decide(&call.service.cluster.view().read(), now)
+        let (now, is_linearizable) = self.prepare_read(call).await?;
+        let result = query(&call.service.cluster.view().read(), now);
+        match result {
+            Err(problem) if !is_linearizable && problem.may_be_outdated() => {
+                let now = Self::Strict.ensure_readable(call).await?;
+                query(&call.service.cluster.view().read(), now)
             }
-            decided => decided,
+            result => result,
         }
     }
 }
@@ -116,17 +118,17 @@ impl ServiceCall<'_> {
             .barrier()
             .await
             .map_err(|error| match error {
-                BarrierError::Stale | BarrierError::Stopped => Problem::from(NotDone::NoLeader),
+                BarrierError::Stale | BarrierError::Stopped => Problem::from(NotApplied::NoLeader),
                 BarrierError::Overloaded | BarrierError::ClockUnconfirmed => error.into(),
             })?;
-        self.check_caller()
+        self.revalidate_caller()
     }
 
     /// Catches up if this node is stale, then rechecks the caller. A stale node must not propose a
     /// write, because it may have missed the revocation of the caller's API key.
     pub(crate) async fn catch_up_if_stale(self) -> Result<(), Problem> {
         if self.service.cluster.freshness().fresh {
-            return self.check_caller();
+            return self.revalidate_caller();
         }
         self.catch_up().await
     }

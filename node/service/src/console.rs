@@ -1,10 +1,10 @@
 //! Console sessions. Each one represents the API key with which an operator signed in.
 
+use super::auth::signed_out_error;
 use super::call::ServiceCall;
 use super::caller::Caller;
-use super::identify::signed_out;
-use super::node::Service;
 use super::scope::ApiScope;
+use super::service::Service;
 use super::write::AppliedWrite;
 use crate::error::{Kind, Problem};
 use curfew_crypto::tokens::SessionToken;
@@ -28,12 +28,12 @@ impl Service {
     pub async fn identify_console(&self, token: &SessionToken) -> Result<Caller, Problem> {
         let hash = token.hash();
         if self.cluster.view().read().session_by_token(&hash).is_none() {
-            self.catch_up_for_unknown().await?;
+            self.catch_up_for_unknown_caller().await?;
         }
         let caller = self.console_caller(token)?;
         let session = self.console_session(&hash)?;
         // A failure here only makes the session time out sooner.
-        let _ = self.actors.seen(&session, self.cluster.now()).await;
+        let _ = self.actors.touch(&session, self.cluster.now()).await;
         Ok(caller)
     }
 
@@ -44,22 +44,25 @@ impl Service {
     /// node is stale.
     pub fn console_caller(&self, token: &SessionToken) -> Result<Caller, Problem> {
         let session = self.console_session(&token.hash())?;
-        let signed_in = session.user().strip_prefix(USER_PREFIX).unwrap_or_default();
+        let key_id = session.user().strip_prefix(USER_PREFIX).unwrap_or_default();
         let hashes = {
             let state = self.cluster.view().read();
-            match signed_in.parse().ok().and_then(|id| state.api_key(id)) {
-                Some(key) => [Some(key.hash), key.previous.as_ref().map(|it| it.hash)],
-                None if signed_in == ROOT_KEY_NAME => [state.root_key().copied(), None],
+            match key_id.parse().ok().and_then(|id| state.api_key(id)) {
+                Some(key) => [
+                    Some(key.hash),
+                    key.previous.as_ref().map(|previous| previous.hash),
+                ],
+                None if key_id == ROOT_KEY_NAME => [state.root_key().copied(), None],
                 None => [None, None],
             }
         };
-        let key = hashes
+        let key_hash = hashes
             .into_iter()
             .flatten()
-            .find(|hash| token.stands_for(hash));
+            .find(|hash| token.matches_api_key(hash));
         Ok(Caller {
             token: Some(token.hash()),
-            ..self.current_caller(&key.ok_or_else(signed_out)?)?
+            ..self.identify_locally(&key_hash.ok_or_else(signed_out_error)?)?
         })
     }
 }
@@ -69,18 +72,18 @@ impl ServiceCall<'_> {
     ///
     /// # Errors
     /// Fails if the write was not applied or its outcome is unknown.
-    pub async fn open_console(self) -> Result<AppliedWrite, Problem> {
-        self.caller.need(ApiScope::AdminRead)?;
-        let key = self.caller.presented.ok_or_else(signed_out)?;
-        let token = SessionToken::standing_for(random::bytes(), &key);
+    pub async fn start_console_session(self) -> Result<AppliedWrite, Problem> {
+        self.caller.require_scope(ApiScope::AdminRead)?;
+        let key_hash = self.caller.api_key_hash.ok_or_else(signed_out_error)?;
+        let token = SessionToken::for_api_key(random::bytes(), &key_hash);
         let policy = self.state().policy().clone();
-        let signed_in = self.caller.api_key().map(|key| key.id.to_string());
+        let key_id = self.caller.api_key().map(|key| key.id.to_string());
         let start = Start {
             session_id: random::session_id(),
             token: token.hash(),
             user_id: Some(format!(
                 "{USER_PREFIX}{}",
-                signed_in.as_deref().unwrap_or(ROOT_KEY_NAME)
+                key_id.as_deref().unwrap_or(ROOT_KEY_NAME)
             )),
             client_id: CONSOLE_CLIENT_ID.to_owned(),
             ttl_ms: Some(TTL_MS.min(policy.session_ttl_max_ms)),
@@ -91,16 +94,16 @@ impl ServiceCall<'_> {
             claims: "{}".to_owned(),
             factors: Vec::new(),
             audience: vec![AUDIENCE.to_owned()],
-            own_token: false,
-            visitor: None,
-            earlier: None,
+            has_custom_token: false,
+            anonymous_token: None,
+            previous_login: None,
             link: None,
             data: None,
             actor: None,
             rotation: false,
         };
         self.audit
-            .selects(Some(format!("session_id {}", start.session_id)), None);
+            .set_target(Some(format!("session_id {}", start.session_id)), None);
         self.write(Command::Start(start), Some(token.into_bytes()))
             .await
     }
@@ -109,8 +112,8 @@ impl ServiceCall<'_> {
     ///
     /// # Errors
     /// Fails if the caller has no console session or the write fails.
-    pub async fn close_console(self) -> Result<AppliedWrite, Problem> {
-        self.caller.need(ApiScope::AdminRead)?;
+    pub async fn revoke_console_session(self) -> Result<AppliedWrite, Problem> {
+        self.caller.require_scope(ApiScope::AdminRead)?;
         let detail = "this request has no console cookie, so there is no session to sign out of";
         let token = self
             .caller

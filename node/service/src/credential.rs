@@ -4,12 +4,12 @@
 use super::call::ServiceCall;
 use super::caller::Access;
 use super::consistency::ReadConsistency;
-use super::find::FoundSession;
+pub use super::custom_token::MALFORMED_TOKEN;
+use super::custom_token::hash_custom_token;
 use super::jwt;
-use super::node::Service;
-pub use super::own_token::MALFORMED_TOKEN;
-use super::own_token::hash_of_own;
-pub(crate) use crate::error::problems::{must_be_active, unknown_credential as unknown};
+use super::lookup::SessionWithStatus;
+use super::service::Service;
+pub(crate) use crate::error::problems::{ensure_active, unknown_credential as unknown};
 use crate::error::{Kind, Problem};
 use crate::json::is_jwt;
 use base64::Engine as _;
@@ -24,9 +24,10 @@ use std::borrow::Cow;
 use std::sync::Arc;
 
 /// Error messages for a credential sent in the wrong field.
-pub const TOKEN_AS_JWT: &str = "session_jwt contains a session token; send it as session_token";
-pub const JWT_AS_TOKEN: &str = "session_token contains a JWT; send it as session_jwt";
-const USE_REFRESH: &str = "send the refresh token to /v1/sessions/refresh";
+pub const TOKEN_IN_JWT_FIELD: &str =
+    "session_jwt contains a session token; send it as session_token";
+pub const JWT_IN_TOKEN_FIELD: &str = "session_token contains a JWT; send it as session_jwt";
+const REFRESH_HINT: &str = "send the refresh token to /v1/sessions/refresh";
 
 /// A credential presented for a session. Tokens are looked up by hash.
 #[derive(Debug)]
@@ -40,36 +41,36 @@ impl SessionCredential {
     ///
     /// # Errors
     /// [`Kind::TokenInvalid`] if `text` has the session token prefix but is malformed.
-    pub fn read(text: &str) -> Result<Self, Problem> {
+    pub fn parse(text: &str) -> Result<Self, Problem> {
         if text.starts_with(SESSION_TOKEN_PREFIX) {
-            return Self::token(text);
+            return Self::parse_token(text);
         }
-        Ok(hash_of_own(text).map_or_else(|_| Self::Jwt(text.to_owned()), Self::Token))
+        Ok(hash_custom_token(text).map_or_else(|_| Self::Jwt(text.to_owned()), Self::Token))
     }
 
     /// Parses a generated or application-supplied session token.
     ///
     /// # Errors
     /// [`Kind::TokenInvalid`] if `text` is not a session token.
-    pub fn token(text: &str) -> Result<Self, Problem> {
-        let own = SessionToken::parse(text).map(|token| token.hash());
+    pub fn parse_token(text: &str) -> Result<Self, Problem> {
+        let hash = SessionToken::parse(text).map(|token| token.hash());
         let malformed = |_| {
-            let why = if is_jwt(text) {
-                JWT_AS_TOKEN
+            let detail = if is_jwt(text) {
+                JWT_IN_TOKEN_FIELD
             } else if RefreshToken::parse(text).is_some() {
-                USE_REFRESH
+                REFRESH_HINT
             } else {
                 MALFORMED_TOKEN
             };
-            Problem::new(Kind::TokenInvalid, why)
+            Problem::new(Kind::TokenInvalid, detail)
         };
-        own.or_else(|_| hash_of_own(text))
+        hash.or_else(|_| hash_custom_token(text))
             .map(Self::Token)
             .map_err(malformed)
     }
 
     /// Returns the response cache key. Session tokens are never stored, only their hashes.
-    pub fn name(&self) -> Cow<'_, str> {
+    pub fn cache_key(&self) -> Cow<'_, str> {
         match self {
             Self::Token(hash) => URL_SAFE_NO_PAD.encode(hash.0).into(),
             Self::Jwt(jwt) => jwt.into(),
@@ -80,7 +81,7 @@ impl SessionCredential {
     ///
     /// # Errors
     /// See `jwt::verify`.
-    pub async fn open(&self, service: &Service) -> Result<VerifiedCredential, Problem> {
+    pub async fn verify(&self, service: &Service) -> Result<VerifiedCredential, Problem> {
         match self {
             Self::Token(hash) => Ok(VerifiedCredential::Token(*hash)),
             Self::Jwt(jwt) => jwt::verify(service, jwt).await.map(VerifiedCredential::Jwt),
@@ -96,7 +97,7 @@ pub enum VerifiedCredential {
 
 impl VerifiedCredential {
     /// Returns when the credential itself expires. Session tokens last as long as their session.
-    pub(crate) fn good_until(&self) -> Timestamp {
+    pub(crate) fn valid_until(&self) -> Timestamp {
         match self {
             Self::Token(_) => Timestamp(u64::MAX),
             Self::Jwt(verified) => Timestamp(verified.expires_at.saturating_mul(1_000)),
@@ -106,13 +107,15 @@ impl VerifiedCredential {
     /// Returns the factors that a JWT attests, if the session has gained more since it was issued.
     /// Returns `None` if the credential covers all factors, which is the case for session tokens,
     /// and for any JWT unless reauthentication rotates the token (`rotates_token`).
-    pub(crate) fn lesser_factors(
+    pub(crate) fn attested_factor_subset(
         &self,
         session: &Session,
-        rotates: impl FnOnce() -> bool,
+        rotates_token: impl FnOnce() -> bool,
     ) -> Option<Vec<Factor>> {
         match self {
-            Self::Jwt(verified) => verified.lesser_factors(session).filter(|_| rotates()),
+            Self::Jwt(verified) => verified
+                .attested_factor_subset(session)
+                .filter(|_| rotates_token()),
             Self::Token(_) => None,
         }
     }
@@ -120,25 +123,25 @@ impl VerifiedCredential {
 
 /// Looks up the session and validates the credential against it. A JWT whose `rev` is ahead of the
 /// log is reported as invalid, because this cluster cannot have started its session.
-pub(crate) async fn accept(
+pub(crate) async fn validate(
     call: ServiceCall<'_>,
     access: Access,
     level: ReadConsistency,
-    presented: &VerifiedCredential,
+    credential: &VerifiedCredential,
     step_up: &StepUp,
-) -> Result<AcceptedSession, Problem> {
-    let accepted = level
-        .decide(call, |state, now| {
-            let is_own = |session: &Session| call.caller.may_act_on(access, session);
-            decide(state, is_own, presented, step_up, now)
+) -> Result<ValidatedSession, Problem> {
+    let result = level
+        .run_query(call, |state, now| {
+            let can_access = |session: &Session| call.caller.can_access_session(access, session);
+            validate_against_state(state, can_access, credential, step_up, now)
         })
         .await;
-    accepted.map_err(|problem| match presented {
+    result.map_err(|problem| match credential {
         VerifiedCredential::Jwt(verified)
             if problem.kind() == Kind::SessionNotFound
-                && verified.rev > call.service.cluster.applied() =>
+                && verified.rev > call.service.cluster.last_applied() =>
         {
-            jwt::invalid()
+            jwt::invalid_jwt_error()
         }
         _ => problem,
     })
@@ -148,26 +151,26 @@ pub(crate) async fn accept(
 /// credential, unknown session, ended session, JWT too old to exchange, insufficient factors.
 ///
 /// The keyring is rechecked because the key may have been withdrawn since signature verification.
-fn decide(
+fn validate_against_state(
     state: &State,
-    is_own: impl Fn(&Session) -> bool,
-    presented: &VerifiedCredential,
+    can_access: impl Fn(&Session) -> bool,
+    credential: &VerifiedCredential,
     step_up: &StepUp,
     now: Timestamp,
-) -> Result<AcceptedSession, Problem> {
-    if let VerifiedCredential::Jwt(verified) = presented
-        && !state.keyring().verifies(&verified.kid)
+) -> Result<ValidatedSession, Problem> {
+    if let VerifiedCredential::Jwt(verified) = credential
+        && !state.keyring().can_verify(&verified.kid)
     {
-        return Err(jwt::invalid());
+        return Err(jwt::invalid_jwt_error());
     }
-    let session = match presented {
+    let session = match credential {
         VerifiedCredential::Token(token) => state.session_by_token(token),
         VerifiedCredential::Jwt(verified) => state.session(&verified.sid()),
     };
     // A console session must not log a user in to an application.
     let session = session
-        .filter(|session| !session.is_of_console() && is_own(session))
-        .ok_or_else(|| match presented {
+        .filter(|session| !session.is_console() && can_access(session))
+        .ok_or_else(|| match credential {
             // This node has applied the session's start, so either the record was deleted or the
             // caller cannot access it.
             VerifiedCredential::Jwt(verified) if verified.rev <= state.last_applied() => {
@@ -175,42 +178,43 @@ fn decide(
             }
             _ => unknown(),
         })?;
-    let found = FoundSession::new(state, session, now);
-    evaluate_all(&found, state.policy(), presented, step_up, now)?;
-    Ok(AcceptedSession {
+    let found = SessionWithStatus::new(state, session, now);
+    validate_against_session(&found, state.policy(), credential, step_up, now)?;
+    Ok(ValidatedSession {
         session: found.session,
-        at: now,
+        validated_at: now,
     })
 }
 
-fn evaluate_all(
-    found: &FoundSession,
+fn validate_against_session(
+    found: &SessionWithStatus,
     policy: &Policy,
-    presented: &VerifiedCredential,
+    credential: &VerifiedCredential,
     step_up: &StepUp,
     now: Timestamp,
 ) -> Result<(), Problem> {
     let session = &found.session;
-    if let VerifiedCredential::Jwt(verified) = presented {
-        must_speak_of(verified, session)?;
+    if let VerifiedCredential::Jwt(verified) = credential {
+        ensure_jwt_matches_session(verified, session)?;
     }
-    must_be_active(&found.status)?;
-    if let VerifiedCredential::Jwt(verified) = presented
+    ensure_active(&found.status)?;
+    if let VerifiedCredential::Jwt(verified) = credential
         && verified.expired
     {
-        must_be_exchangeable(verified.expires_at, session, policy, now)?;
+        ensure_exchangeable(verified.expires_at, session, policy, now)?;
     }
-    if let VerifiedCredential::Jwt(verified) = presented
+    if let VerifiedCredential::Jwt(verified) = credential
         && session.rotation.is_some()
-        && is_from_before_a_change(verified, session)
+        && is_jwt_superseded(verified, session)
     {
-        let detail = format!("the session has changed since the JWT was issued; {USE_REFRESH}");
+        let detail = format!("the session has changed since the JWT was issued; {REFRESH_HINT}");
         return Err(Problem::new(Kind::SessionChanged, detail));
     }
-    let lesser = presented.lesser_factors(session, || policy.rotate_on_reauthentication);
-    must_satisfy(
+    let attested_factors =
+        credential.attested_factor_subset(session, || policy.rotate_on_reauthentication);
+    check_step_up(
         step_up,
-        lesser.as_ref().unwrap_or(&session.factors),
+        attested_factors.as_ref().unwrap_or(&session.factors),
         policy,
         now,
     )
@@ -218,17 +222,24 @@ fn evaluate_all(
 
 /// Checks that a JWT's claims match `session`. A validly signed JWT can refer to a different
 /// session, for example if it predates a restore from backup.
-pub(crate) fn must_speak_of(verified: &VerifiedJwt, session: &Session) -> Result<(), Problem> {
-    let same = verified.rev == session.rev
+pub(crate) fn ensure_jwt_matches_session(
+    verified: &VerifiedJwt,
+    session: &Session,
+) -> Result<(), Problem> {
+    let is_match = verified.rev == session.rev
         && verified.user_id == session.user()
         && verified.audience.iter().eq(&session.audience);
-    if same { Ok(()) } else { Err(jwt::invalid()) }
+    if is_match {
+        Ok(())
+    } else {
+        Err(jwt::invalid_jwt_error())
+    }
 }
 
-pub struct AcceptedSession {
+pub struct ValidatedSession {
     pub session: Arc<Session>,
     /// When the session was confirmed to be active.
-    pub at: Timestamp,
+    pub validated_at: Timestamp,
 }
 
 /// Validates a credential, rejecting expired JWTs. Used by routes that neither exchange a JWT nor
@@ -236,35 +247,33 @@ pub struct AcceptedSession {
 ///
 /// # Errors
 /// [`Kind::TokenExpired`], or any error from [`validate`].
-pub(crate) async fn accept_unexpired(
+pub(crate) async fn validate_unexpired(
     call: ServiceCall<'_>,
     access: Access,
     level: ReadConsistency,
     text: &str,
-) -> Result<(AcceptedSession, VerifiedCredential), Problem> {
-    let presented = SessionCredential::read(text)?.open(call.service).await?;
-    let accepted = accept(call, access, level, &presented, &StepUp::default()).await?;
-    match &presented {
+) -> Result<(ValidatedSession, VerifiedCredential), Problem> {
+    let credential = SessionCredential::parse(text)?.verify(call.service).await?;
+    let validated = validate(call, access, level, &credential, &StepUp::default()).await?;
+    match &credential {
         VerifiedCredential::Jwt(verified) if verified.expired => Err(Problem::new(
             Kind::TokenExpired,
             "the JWT has expired; exchange it or the session token for a new one at /v1/sessions/authenticate",
         )),
-        VerifiedCredential::Jwt(verified)
-            if is_from_before_a_change(verified, &accepted.session) =>
-        {
+        VerifiedCredential::Jwt(verified) if is_jwt_superseded(verified, &validated.session) => {
             Err(Problem::new(
                 Kind::SessionChanged,
                 "the session has changed since the JWT was issued; exchange it or the session token for a new one at /v1/sessions/authenticate",
             ))
         }
-        _ => Ok((accepted, presented)),
+        _ => Ok((validated, credential)),
     }
 }
 
 /// Returns whether the JWT predates the last session update that revoked older JWTs.
-fn is_from_before_a_change(verified: &VerifiedJwt, session: &Session) -> bool {
-    let knows = || verified.all.get("curfew_change").and_then(Value::as_u64);
-    session.changed_at > 0 && knows().unwrap_or(0) < session.changed_at
+fn is_jwt_superseded(verified: &VerifiedJwt, session: &Session) -> bool {
+    let change_claim = || verified.all.get("curfew_change").and_then(Value::as_u64);
+    session.changed_at > 0 && change_claim().unwrap_or(0) < session.changed_at
 }
 
 /// Step-up requirements: what a caller can require beyond an active session (RFC 9470).
@@ -280,21 +289,21 @@ pub struct StepUp {
 ///
 /// # Errors
 /// [`Kind::JwtTooOld`].
-pub fn must_be_exchangeable(
+pub fn ensure_exchangeable(
     exp: u64,
     session: &Session,
     policy: &Policy,
     now: Timestamp,
 ) -> Result<(), Problem> {
     if session.rotation.is_some() {
-        let detail = format!("the JWT has expired, and its session uses rotation; {USE_REFRESH}");
+        let detail = format!("the JWT has expired, and its session uses rotation; {REFRESH_HINT}");
         return Err(Problem::new(Kind::JwtTooOld, detail));
     }
     let Some(window_ms) = policy.exchange_window_ms(session.idle_timeout_ms) else {
         return Ok(());
     };
-    let last = exp.saturating_mul(1000).saturating_add(window_ms);
-    if now.0 < last {
+    let deadline_ms = exp.saturating_mul(1000).saturating_add(window_ms);
+    if now.0 < deadline_ms {
         return Ok(());
     }
     let detail = format!(
@@ -309,37 +318,37 @@ pub fn must_be_exchangeable(
 ///
 /// # Errors
 /// [`Kind::Reauthenticate`], with the requirements in its challenge.
-pub(crate) fn must_satisfy(
+pub(crate) fn check_step_up(
     step_up: &StepUp,
     factors: &[Factor],
     policy: &Policy,
     now: Timestamp,
 ) -> Result<(), Problem> {
     if let Some(required) = step_up.required_acr {
-        let reached = policy.acr.level(factors);
-        if reached < required {
+        let actual = policy.acr.level(factors);
+        if actual < required {
             return Err(Problem::reauthenticate(
                 format!(
-                    "the session's factors satisfy {reached}, but {required} is required; verify another factor"
+                    "the session's factors satisfy {actual}, but {required} is required; verify another factor"
                 ),
-                &describe_step_up(step_up),
+                &format_challenge_params(step_up),
             ));
         }
     }
     if let Some(max_age) = step_up.max_factor_age_seconds {
         let newest = factors.iter().map(|factor| factor.at).max();
-        let recent = newest.is_some_and(|at| now.ms_since(at) <= max_age.saturating_mul(1000));
-        if !recent {
+        let is_recent = newest.is_some_and(|at| now.ms_since(at) <= max_age.saturating_mul(1000));
+        if !is_recent {
             return Err(Problem::reauthenticate(
                 format!("no factor was verified within the last {max_age} s; verify one again"),
-                &describe_step_up(step_up),
+                &format_challenge_params(step_up),
             ));
         }
     }
     Ok(())
 }
 
-fn describe_step_up(step_up: &StepUp) -> String {
+fn format_challenge_params(step_up: &StepUp) -> String {
     let acr = step_up
         .required_acr
         .map(|acr| format!(", acr_values=\"{acr}\""))
@@ -356,8 +365,8 @@ mod tests {
     use super::*;
     use crate::sample::session;
     use curfew_model::domain::{
-        Cause, Ending, Evicted, Expired, RefreshByExpiredJwt, Revoked, SessionDeadline, SessionId,
-        SessionStatus,
+        EndCause, EvictionDetails, ExpiryDetails, RefreshByExpiredJwt, RevocationDetails,
+        SessionDeadline, SessionEnd, SessionId, SessionStatus,
     };
     use curfew_verifier::jwt::{AllClaims, Claims};
 
@@ -383,8 +392,8 @@ mod tests {
 
     #[test]
     fn jwt_must_match_the_stored_session() {
-        assert!(must_speak_of(&jwt(claims(), false), &session()).is_ok());
-        for other in [
+        assert!(ensure_jwt_matches_session(&jwt(claims(), false), &session()).is_ok());
+        for mismatched_claims in [
             Claims { rev: 8, ..claims() },
             Claims {
                 user_id: "user-124".into(),
@@ -396,8 +405,8 @@ mod tests {
             },
         ] {
             assert_eq!(
-                must_speak_of(&jwt(other, false), &session())
-                    .expect_err("another")
+                ensure_jwt_matches_session(&jwt(mismatched_claims, false), &session())
+                    .expect_err("claims do not match")
                     .kind(),
                 Kind::TokenInvalid
             );
@@ -405,29 +414,38 @@ mod tests {
     }
 
     #[test]
-    fn errors_come_in_a_fixed_order() {
-        let expired = VerifiedCredential::Jwt(jwt(claims(), true));
+    fn validation_errors_have_fixed_precedence() {
+        let expired_jwt = VerifiedCredential::Jwt(jwt(claims(), true));
         let step_up = StepUp {
             required_acr: Some(Acr::Aal3),
             ..StepUp::default()
         };
-        let late = Timestamp(302_000 + 600_000);
-        let evaluated = |status: SessionStatus, presented: &VerifiedCredential| {
-            let found = FoundSession {
+        let now = Timestamp(302_000 + 600_000);
+        let error_kind = |status: SessionStatus, credential: &VerifiedCredential| {
+            let found = SessionWithStatus {
                 session: Arc::new(session()),
                 status,
             };
-            evaluate_all(&found, &Policy::default(), presented, &step_up, late)
-                .expect_err("refused")
+            validate_against_session(&found, &Policy::default(), credential, &step_up, now)
+                .expect_err("should be rejected")
                 .kind()
         };
-        let past = || SessionStatus::Expired(session().deadline());
-        let other = VerifiedCredential::Jwt(jwt(Claims { rev: 8, ..claims() }, true));
-        assert_eq!(evaluated(past(), &other), Kind::TokenInvalid);
-        assert_eq!(evaluated(past(), &expired), Kind::SessionExpired);
-        assert_eq!(evaluated(SessionStatus::Active, &expired), Kind::JwtTooOld);
+        let expired_status = || SessionStatus::Expired(session().deadline());
+        let mismatched_jwt = VerifiedCredential::Jwt(jwt(Claims { rev: 8, ..claims() }, true));
         assert_eq!(
-            evaluated(
+            error_kind(expired_status(), &mismatched_jwt),
+            Kind::TokenInvalid
+        );
+        assert_eq!(
+            error_kind(expired_status(), &expired_jwt),
+            Kind::SessionExpired
+        );
+        assert_eq!(
+            error_kind(SessionStatus::Active, &expired_jwt),
+            Kind::JwtTooOld
+        );
+        assert_eq!(
+            error_kind(
                 SessionStatus::Active,
                 &VerifiedCredential::Jwt(jwt(claims(), false))
             ),
@@ -436,9 +454,9 @@ mod tests {
     }
 
     #[test]
-    fn each_ending_has_its_error() {
+    fn session_end_causes_map_to_error_kinds() {
         let kind = |cause| {
-            must_be_active(&SessionStatus::Ended(Ending {
+            ensure_active(&SessionStatus::Ended(SessionEnd {
                 at: Timestamp(0),
                 index: 1,
                 cause,
@@ -446,30 +464,30 @@ mod tests {
             .expect_err("ended")
             .kind()
         };
-        assert!(must_be_active(&SessionStatus::Active).is_ok());
+        assert!(ensure_active(&SessionStatus::Active).is_ok());
         assert_eq!(
-            kind(Cause::Revoked(Revoked {
+            kind(EndCause::Revoked(RevocationDetails {
                 by: "root".to_owned(),
                 reason: None
             })),
             Kind::SessionRevoked
         );
         assert_eq!(
-            kind(Cause::Evicted(Evicted {
-                by: SessionId([0; 16])
+            kind(EndCause::Evicted(EvictionDetails {
+                replaced_by: SessionId([0; 16])
             })),
             Kind::SessionRevoked
         );
         assert_eq!(
-            kind(Cause::Expired(Expired { idle: true })),
+            kind(EndCause::Expired(ExpiryDetails { idle: true })),
             Kind::SessionExpired
         );
-        let past = SessionStatus::Expired(SessionDeadline {
+        let expired_status = SessionStatus::Expired(SessionDeadline {
             at: Timestamp(0),
             idle: false,
         });
         assert_eq!(
-            must_be_active(&past).expect_err("past").kind(),
+            ensure_active(&expired_status).expect_err("expired").kind(),
             Kind::SessionExpired
         );
     }
@@ -477,36 +495,53 @@ mod tests {
     #[test]
     fn expired_jwt_is_exchangeable_only_within_its_window() {
         // The session has an idle timeout of 600 s; the JWT expired at second 10.
-        let last = |mode| {
+        let last_valid_second = |mode| {
             (0..=4_000).rev().find(|second| {
                 let policy = Policy {
                     refresh_by_expired_jwt: mode,
                     ..Policy::default()
                 };
-                must_be_exchangeable(10, &session(), &policy, Timestamp(second * 1000)).is_ok()
+                ensure_exchangeable(10, &session(), &policy, Timestamp(second * 1000)).is_ok()
             })
         };
-        assert_eq!(last(RefreshByExpiredJwt::Off(())), Some(9));
-        assert_eq!(last(RefreshByExpiredJwt::Within(Some(60_000))), Some(69));
-        assert_eq!(last(RefreshByExpiredJwt::Within(None)), Some(609));
-        assert_eq!(last(RefreshByExpiredJwt::On(())), Some(4_000));
-        let hour = Session {
+        assert_eq!(last_valid_second(RefreshByExpiredJwt::Off(())), Some(9));
+        assert_eq!(
+            last_valid_second(RefreshByExpiredJwt::Within(Some(60_000))),
+            Some(69)
+        );
+        assert_eq!(
+            last_valid_second(RefreshByExpiredJwt::Within(None)),
+            Some(609)
+        );
+        assert_eq!(last_valid_second(RefreshByExpiredJwt::On(())), Some(4_000));
+        let no_idle_timeout = Session {
             idle_timeout_ms: None,
             ..session()
         };
-        let too_old = must_be_exchangeable(10, &hour, &Policy::default(), Timestamp(3_610_000))
-            .expect_err("an hour later");
-        assert_eq!(too_old.kind(), Kind::JwtTooOld);
+        let error = ensure_exchangeable(
+            10,
+            &no_idle_timeout,
+            &Policy::default(),
+            Timestamp(3_610_000),
+        )
+        .expect_err("an hour later");
+        assert_eq!(error.kind(), Kind::JwtTooOld);
         assert!(
-            must_be_exchangeable(u64::MAX, &hour, &Policy::default(), Timestamp(u64::MAX)).is_err(),
+            ensure_exchangeable(
+                u64::MAX,
+                &no_idle_timeout,
+                &Policy::default(),
+                Timestamp(u64::MAX)
+            )
+            .is_err(),
             "no overflow"
         );
     }
 
     #[test]
-    fn step_up_asks_for_level_and_age() {
+    fn step_up_enforces_acr_and_factor_age() {
         let policy = Policy::default();
-        let two = vec![
+        let two_factors = vec![
             Factor {
                 method: "pwd".to_owned(),
                 at: Timestamp(1_000),
@@ -516,9 +551,9 @@ mod tests {
                 at: Timestamp(61_000),
             },
         ];
-        let none = Vec::new();
-        let ok = |step_up: StepUp, factors: &Vec<Factor>, now| {
-            must_satisfy(&step_up, factors, &policy, Timestamp(now)).is_ok()
+        let no_factors = Vec::new();
+        let passes = |step_up: StepUp, factors: &Vec<Factor>, now| {
+            check_step_up(&step_up, factors, &policy, Timestamp(now)).is_ok()
         };
         let acr = |acr| StepUp {
             required_acr: Some(acr),
@@ -529,29 +564,31 @@ mod tests {
             ..StepUp::default()
         };
         assert!(
-            ok(StepUp::default(), &none, 0)
-                && ok(acr(Acr::Aal1), &none, 0)
-                && ok(acr(Acr::Aal2), &two, 0)
+            passes(StepUp::default(), &no_factors, 0)
+                && passes(acr(Acr::Aal1), &no_factors, 0)
+                && passes(acr(Acr::Aal2), &two_factors, 0)
         );
-        assert!(!ok(acr(Acr::Aal2), &none, 0) && !ok(acr(Acr::Aal3), &two, 0));
         assert!(
-            ok(age(60), &two, 121_000)
-                && !ok(age(60), &two, 121_001)
-                && !ok(age(60), &none, 0)
-                && ok(age(u64::MAX), &two, u64::MAX)
+            !passes(acr(Acr::Aal2), &no_factors, 0) && !passes(acr(Acr::Aal3), &two_factors, 0)
+        );
+        assert!(
+            passes(age(60), &two_factors, 121_000)
+                && !passes(age(60), &two_factors, 121_001)
+                && !passes(age(60), &no_factors, 0)
+                && passes(age(u64::MAX), &two_factors, u64::MAX)
         );
         let step_up = StepUp {
             required_acr: Some(Acr::Aal2),
             max_factor_age_seconds: Some(60),
         };
         assert_eq!(
-            must_satisfy(&step_up, &none, &policy, Timestamp(0))
-                .expect_err("lacking")
+            check_step_up(&step_up, &no_factors, &policy, Timestamp(0))
+                .expect_err("no factors")
                 .kind(),
             Kind::Reauthenticate
         );
         assert_eq!(
-            describe_step_up(&step_up),
+            format_challenge_params(&step_up),
             ", acr_values=\"aal2\", max_age=\"60\""
         );
     }

@@ -1,6 +1,6 @@
 //! Verifies the JWTs that callers present.
 
-use super::node::Service;
+use super::service::Service;
 use crate::error::{Kind, Problem, problems};
 use curfew_crypto::tokens::{Expect, JwtError, SigningKeys, VerifiedJwt, VerifyError};
 use curfew_state::State;
@@ -12,21 +12,21 @@ const LOG_TARGET: &str = "curfew_api::service::jwt";
 /// Returns this node's signing keys.
 ///
 /// # Errors
-/// [`Kind::NotFormed`] until the cluster has formed; [`Kind::SigningKeysClosed`] when this node cannot
-/// decrypt the keys.
-pub fn keys(service: &Service) -> Result<Arc<SigningKeys>, Problem> {
+/// [`Kind::NotFormed`] until the cluster has formed; [`Kind::SigningKeysUnavailable`] when this
+/// node cannot decrypt the keys.
+pub fn signing_keys(service: &Service) -> Result<Arc<SigningKeys>, Problem> {
     service.keys.load_full().ok_or_else(|| {
         let kind = if service.cluster.view().read().cluster().is_some() {
-            Kind::SigningKeysClosed
+            Kind::SigningKeysUnavailable
         } else {
             Kind::NotFormed
         };
-        Problem::new(kind, why_without_keys(service))
+        Problem::new(kind, missing_keys_reason(service))
     })
 }
 
 /// Explains to the operator why this node has no signing keys.
-pub fn why_without_keys(service: &Service) -> &'static str {
+pub fn missing_keys_reason(service: &Service) -> &'static str {
     if service.cluster.view().read().cluster().is_some() {
         "this node lacks the cluster secret that encrypts the signing keys: add that secret to the node and restart it"
     } else {
@@ -41,21 +41,22 @@ pub fn why_without_keys(service: &Service) -> &'static str {
 /// [`Kind::TokenInvalid`] if verification fails; the cause appears only in logs and metrics.
 /// [`Kind::NodeStale`] if the barrier fails.
 pub(crate) async fn verify(service: &Service, jwt: &str) -> Result<VerifiedJwt, Problem> {
-    let mut proven = examine(service, jwt, None)?;
-    if proven.as_ref().is_err_and(may_be_lifted) {
+    let mut result = verify_detailed(service, jwt, None)?;
+    if result.as_ref().is_err_and(is_retryable_after_barrier) {
         service.cluster.barrier().await.map_err(Problem::from)?;
-        proven = examine(service, jwt, None)?;
+        result = verify_detailed(service, jwt, None)?;
     }
-    proven.map_err(|cause| {
-        metrics::counter!(names::JWT_REJECTED_TOTAL, "reason" => reason(&cause)).increment(1);
+    result.map_err(|cause| {
+        metrics::counter!(names::JWT_REJECTED_TOTAL, "reason" => rejection_metric_label(&cause))
+            .increment(1);
         tracing::debug!(target: LOG_TARGET, %cause, "a JWT was rejected");
-        invalid()
+        invalid_jwt_error()
     })
 }
 
-fn may_be_lifted(refused: &VerifyError) -> bool {
+fn is_retryable_after_barrier(error: &VerifyError) -> bool {
     matches!(
-        refused,
+        error,
         VerifyError::UnknownKey
             | VerifyError::Jwt(JwtError::Life | JwtError::IssuedInFuture | JwtError::NotYet)
     )
@@ -66,48 +67,55 @@ fn may_be_lifted(refused: &VerifyError) -> bool {
 ///
 /// # Errors
 /// See [`signing_keys`].
-pub fn examine(
+pub fn verify_detailed(
     service: &Service,
     jwt: &str,
     audience: Option<&str>,
 ) -> Result<Result<VerifiedJwt, VerifyError>, Problem> {
-    let (keys, now_ms) = (keys(service)?, service.cluster.now().0);
+    let (keys, now_ms) = (signing_keys(service)?, service.cluster.now().0);
     let issuers: Vec<String> = {
         let state = service.cluster.view().read();
-        let is_issuer = |name: &str| issuers(&state).any(|issuer| issuer == name);
-        if let Some(verdict) =
-            keys.verify_again(jwt, expect(&state, "", audience, now_ms), is_issuer)
-        {
+        let is_issuer = |name: &str| accepted_issuers(&state).any(|issuer| issuer == name);
+        if let Some(verdict) = keys.verify_cached(
+            jwt,
+            expected_claims(&state, "", audience, now_ms),
+            is_issuer,
+        ) {
             return Ok(verdict);
         }
-        issuers(&state).map(str::to_owned).collect()
+        accepted_issuers(&state).map(str::to_owned).collect()
     };
-    let first = issuers.first().ok_or_else(problems::not_formed)?;
-    let expect = expect(&service.cluster.view().read(), first, audience, now_ms);
-    let mut examined = Err(VerifyError::Jwt(JwtError::Issuer));
+    let current_issuer = issuers.first().ok_or_else(problems::not_formed)?;
+    let expected = expected_claims(
+        &service.cluster.view().read(),
+        current_issuer,
+        audience,
+        now_ms,
+    );
+    let mut result = Err(VerifyError::Jwt(JwtError::Issuer));
     for issuer in &issuers {
         // A byte-for-byte match with a JWT that this node minted skips the signature check. All
         // other checks still apply.
-        examined = keys
-            .inspect(jwt, Expect { issuer, ..expect })
-            .and_then(|unproven| {
-                let minted = service.actors.minted(unproven.rev());
-                let verified = unproven.prove(minted.as_ref())?;
+        result = keys
+            .inspect(jwt, Expect { issuer, ..expected })
+            .and_then(|unverified| {
+                let minted = service.actors.cached_jwt(unverified.rev());
+                let verified = unverified.verify_signature(minted.as_ref())?;
                 let text = minted
                     .filter(|minted| *minted.jwt == *jwt)
                     .map_or_else(|| jwt.into(), |minted| minted.jwt);
-                keys.remember(text, issuer, &verified);
+                keys.cache_jwt(text, issuer, &verified);
                 Ok(verified)
             });
-        if !matches!(examined, Err(VerifyError::Jwt(JwtError::Issuer))) {
+        if !matches!(result, Err(VerifyError::Jwt(JwtError::Issuer))) {
             break;
         }
     }
-    Ok(examined)
+    Ok(result)
 }
 
 /// Returns the generic error for a JWT that fails verification.
-pub(crate) fn invalid() -> Problem {
+pub(crate) fn invalid_jwt_error() -> Problem {
     Problem::new(
         Kind::TokenInvalid,
         "the JWT is malformed, forged, from another cluster, or signed with a key that is no longer valid",
@@ -115,11 +123,11 @@ pub(crate) fn invalid() -> Problem {
 }
 
 /// Returns the accepted issuers, starting with the current one.
-fn issuers(state: &State) -> impl Iterator<Item = &str> {
-    state.issuer().into_iter().chain(state.earlier_issuers())
+fn accepted_issuers(state: &State) -> impl Iterator<Item = &str> {
+    state.issuer().into_iter().chain(state.previous_issuers())
 }
 
-fn expect<'a>(
+fn expected_claims<'a>(
     state: &State,
     issuer: &'a str,
     audience: Option<&'a str>,
@@ -128,7 +136,7 @@ fn expect<'a>(
     let policy = state.policy();
     let max_ttl_seconds = policy
         .jwt_ttl_seconds
-        .max(state.keyring().longest_verified_life_seconds());
+        .max(state.keyring().longest_verifiable_jwt_ttl_seconds());
     Expect {
         issuer,
         audience,
@@ -139,13 +147,13 @@ fn expect<'a>(
     }
 }
 
-fn reason(cause: &VerifyError) -> &'static str {
-    let jwt = match cause {
+fn rejection_metric_label(cause: &VerifyError) -> &'static str {
+    let error = match cause {
         VerifyError::UnknownKey | VerifyError::RetiredKey => return "unknown_key",
         VerifyError::WithdrawnKey => return "withdrawn_key",
-        VerifyError::Jwt(jwt) => jwt,
+        VerifyError::Jwt(error) => error,
     };
-    match jwt {
+    match error {
         JwtError::Jws(_) => "malformed_or_forged",
         JwtError::Typ => "type",
         JwtError::Kid => "unknown_key",

@@ -13,35 +13,31 @@
 //! types.
 
 #![forbid(unsafe_code)]
-#![expect(
-    missing_docs,
-    reason = "only the node uses this crate; a comment must say more than the name"
-)]
 
 pub mod actors;
 pub mod arrival;
 pub mod audit;
+pub mod auth;
 pub mod call;
 pub mod caller;
+pub mod confirmation;
 pub mod consistency;
 pub mod console;
 pub mod credential;
+pub mod custom_token;
 pub mod error;
-pub mod find;
-pub mod identify;
 pub mod json;
 pub mod jwt;
-pub mod node;
-pub mod notes;
+pub mod lookup;
 pub mod outbound;
-pub mod own_token;
 pub mod provider;
 pub mod provider_keys;
-pub mod refusals;
+pub mod rejections;
 pub mod rewrap;
 #[cfg(test)]
 mod sample;
 pub mod scope;
+pub mod service;
 pub mod sessions;
 pub mod stored;
 pub mod webhooks;

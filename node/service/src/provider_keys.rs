@@ -1,7 +1,7 @@
 //! Locates, fetches, and caches the public keys of identity providers.
 
-use crate::outbound::{CallError, Outbound};
-use curfew_crypto::tokens::{ForeignJwt, ForeignKeys};
+use crate::outbound::{OutboundClient, OutboundError};
+use curfew_crypto::tokens::{ProviderJwt, ProviderKeySet};
 use curfew_model::domain::{Provider, ProviderUrls};
 use curfew_platform::clock::BootTime;
 use serde_json::Value;
@@ -35,13 +35,13 @@ pub struct KeySource {
     pub keys_url: Option<String>,
 }
 
-pub struct Published {
+pub struct IssuerMetadata {
     /// The issuer as it appears in tokens. It may differ from the requested issuer by a trailing
     /// slash.
     pub issuer: String,
     /// `None` if no metadata document was fetched.
-    pub announces_logout: Option<bool>,
-    pub keys: ForeignKeys,
+    pub supports_backchannel_logout: Option<bool>,
+    pub keys: ProviderKeySet,
 }
 
 impl KeySource {
@@ -50,9 +50,9 @@ impl KeySource {
             TokenKind::Logout => Self {
                 metadata_url: provider.urls.metadata.clone(),
                 keys_url: provider.urls.keys.clone(),
-                ..Self::usual(kind, provider.issuer.clone())
+                ..Self::well_known(kind, provider.issuer.clone())
             },
-            TokenKind::Signal => Self::of_signals(
+            TokenKind::Signal => Self::for_signals(
                 &provider.signals.as_ref()?.issuer,
                 &provider.issuer,
                 &provider.urls,
@@ -63,16 +63,16 @@ impl KeySource {
     /// Creates the source for a signal stream. It reuses the configured key set URL if logins have
     /// the same issuer.
     #[must_use]
-    pub fn of_signals(issuer: &str, login_issuer: &str, urls: &ProviderUrls) -> Self {
+    pub fn for_signals(issuer: &str, login_issuer: &str, urls: &ProviderUrls) -> Self {
         Self {
             keys_url: urls.keys.clone().filter(|_| issuer == login_issuer),
-            ..Self::usual(TokenKind::Signal, issuer.to_owned())
+            ..Self::well_known(TokenKind::Signal, issuer.to_owned())
         }
     }
 
     /// Creates a source that uses the issuer's well-known metadata URL.
     #[must_use]
-    pub fn usual(kind: TokenKind, issuer: String) -> Self {
+    pub fn well_known(kind: TokenKind, issuer: String) -> Self {
         Self {
             kind,
             issuer,
@@ -85,59 +85,66 @@ impl KeySource {
     ///
     /// # Errors
     /// Returns a message for the operator.
-    pub async fn fetch(&self, outbound: &Outbound) -> Result<Published, String> {
+    pub async fn fetch(&self, outbound: &OutboundClient) -> Result<IssuerMetadata, String> {
         let base = self.issuer.trim_end_matches('/');
-        let keys = async |url: &str, what: &str| {
-            let set = outbound.get(url).await;
-            let set = set.map_err(|error| format!("{what} cannot be read: {error}"))?;
-            ForeignKeys::read(&set).map_err(|error| format!("the key set of {base} {error}"))
+        let fetch_keys = async |url: &str, description: &str| {
+            let jwks = outbound.get(url).await;
+            let jwks = jwks.map_err(|error| format!("{description} cannot be read: {error}"))?;
+            ProviderKeySet::from_jwks(&jwks)
+                .map_err(|error| format!("the key set of {base} {error}"))
         };
         if let (Some(url), None) = (&self.keys_url, &self.metadata_url) {
-            return Ok(Published {
+            return Ok(IssuerMetadata {
                 issuer: self.issuer.clone(),
-                announces_logout: None,
-                keys: keys(url, "the key set URL").await?,
+                supports_backchannel_logout: None,
+                keys: fetch_keys(url, "the key set URL").await?,
             });
         }
-        let (url, metadata) = self.metadata(outbound, base).await;
+        let (url, metadata) = self.fetch_metadata(outbound, base).await;
         let metadata = metadata.map_err(|error| format!("{url} cannot be read: {error}"))?;
         let issuer = metadata["issuer"]
             .as_str()
-            .filter(|it| it.trim_end_matches('/') == base);
+            .filter(|issuer| issuer.trim_end_matches('/') == base);
         let issuer =
             issuer.ok_or_else(|| format!("{url} specifies a different issuer; use that issuer"))?;
         let keys = match (&self.keys_url, metadata["jwks_uri"].as_str()) {
-            (Some(named), _) => keys(named, "the key set URL").await?,
-            (None, Some(listed)) => keys(listed, &format!("the jwks_uri in {url}")).await?,
+            (Some(keys_url), _) => fetch_keys(keys_url, "the key set URL").await?,
+            (None, Some(jwks_uri)) => {
+                fetch_keys(jwks_uri, &format!("the jwks_uri in {url}")).await?
+            }
             (None, None) => return Err(format!("{url} has no jwks_uri")),
         };
-        Ok(Published {
+        Ok(IssuerMetadata {
             issuer: issuer.to_owned(),
-            announces_logout: Some(metadata["backchannel_logout_supported"] == true),
+            supports_backchannel_logout: Some(metadata["backchannel_logout_supported"] == true),
             keys,
         })
     }
 
     /// Fetches the metadata document. Shared Signals inserts the well-known path before the
     /// issuer's path, but some transmitters append it, so both forms are tried.
-    async fn metadata(
+    async fn fetch_metadata(
         &self,
-        outbound: &Outbound,
+        outbound: &OutboundClient,
         base: &str,
-    ) -> (String, Result<Value, CallError>) {
-        let name = match self.kind {
+    ) -> (String, Result<Value, OutboundError>) {
+        let well_known_path = match self.kind {
             TokenKind::Logout => "/.well-known/openid-configuration",
             TokenKind::Signal => "/.well-known/ssf-configuration",
         };
         if self.kind == TokenKind::Signal
-            && let Some((at, _)) = base.match_indices('/').nth(2)
+            && let Some((path_start, _)) = base.match_indices('/').nth(2)
         {
-            let url = format!("{}{name}{}", &base[..at], &base[at..]);
+            let url = format!(
+                "{}{well_known_path}{}",
+                &base[..path_start],
+                &base[path_start..]
+            );
             if let Ok(metadata) = outbound.get(&url).await {
                 return (url, Ok(metadata));
             }
         }
-        let url = (self.metadata_url.clone()).unwrap_or_else(|| format!("{base}{name}"));
+        let url = (self.metadata_url.clone()).unwrap_or_else(|| format!("{base}{well_known_path}"));
         let metadata = outbound.get(&url).await;
         (url, metadata)
     }
@@ -154,21 +161,25 @@ impl ProviderKeys {
 
     /// Reserves memory for a token that is waiting for keys. Returns `None` if the key set's budget
     /// is exhausted.
-    pub(crate) fn waiting_place(&self, source: &KeySource, bytes: usize) -> Option<WaitingPlace> {
+    pub(crate) fn try_acquire_wait_permit(
+        &self,
+        source: &KeySource,
+        bytes: usize,
+    ) -> Option<KeyWaitPermit> {
         let (set, bytes) = (self.key_set(source), bytes.max(TOKEN_MIN_BYTES));
         let share = (WAITING_MAX_BYTES / lock(&self.0).len().max(1)).max(SHARE_MIN_BYTES);
-        let before = set.waiting_bytes.fetch_add(bytes, Ordering::Relaxed);
-        Some(WaitingPlace { set, bytes }).filter(|_| before + bytes <= share)
+        let used_bytes = set.waiting_bytes.fetch_add(bytes, Ordering::Relaxed);
+        Some(KeyWaitPermit { set, bytes }).filter(|_| used_bytes + bytes <= share)
     }
 }
 
 /// A waiting token's memory reservation, released on drop.
-pub(crate) struct WaitingPlace {
+pub(crate) struct KeyWaitPermit {
     set: Arc<KeySet>,
     bytes: usize,
 }
 
-impl Drop for WaitingPlace {
+impl Drop for KeyWaitPermit {
     fn drop(&mut self) {
         (self.set.waiting_bytes).fetch_sub(self.bytes, Ordering::Relaxed);
     }
@@ -176,30 +187,30 @@ impl Drop for WaitingPlace {
 
 #[derive(Default)]
 pub(crate) struct KeySet {
-    pub(crate) known: Mutex<KnownKeys>,
-    pub(crate) turn: tokio::sync::Mutex<()>,
+    pub(crate) cache: Mutex<CachedKeys>,
+    pub(crate) fetch_lock: tokio::sync::Mutex<()>,
     waiting_bytes: AtomicUsize,
 }
 
 #[derive(Clone, Default)]
-pub(crate) struct KnownKeys {
+pub(crate) struct CachedKeys {
     /// The keys and the time their fetch started.
-    pub(crate) keys: Option<(Arc<ForeignKeys>, BootTime)>,
-    pub(crate) tried_at: Option<BootTime>,
+    pub(crate) keys: Option<(Arc<ProviderKeySet>, BootTime)>,
+    pub(crate) last_attempt_at: Option<BootTime>,
     /// When a token last triggered a fetch.
-    pub(crate) asked_at: Option<BootTime>,
+    pub(crate) last_triggered_at: Option<BootTime>,
     /// Why the last fetch failed.
     pub(crate) error: Option<String>,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum Signature {
+pub(crate) enum SignatureStatus {
     Valid,
     /// No key matches, and the keys were fetched after the token arrived.
     Invalid,
     /// No cached key matches, but the cache may be outdated.
-    Doubtful,
-    Unknown,
+    Inconclusive,
+    KeysUnavailable,
 }
 
 pub(crate) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
@@ -208,34 +219,34 @@ pub(crate) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 
 /// Verifies a token's signature at most once per successful key fetch.
 pub(crate) struct SignatureCheck<'a> {
-    jwt: &'a ForeignJwt,
-    arrived: BootTime,
+    jwt: &'a ProviderJwt,
+    arrived_at: BootTime,
     /// The fetch time of the last key set that failed to verify the token.
-    refused_by: Option<BootTime>,
+    checked_keys_fetched_at: Option<BootTime>,
 }
 
 impl<'a> SignatureCheck<'a> {
-    pub(crate) fn new(jwt: &'a ForeignJwt, arrived: BootTime) -> Self {
+    pub(crate) fn new(jwt: &'a ProviderJwt, arrived_at: BootTime) -> Self {
         Self {
             jwt,
-            arrived,
-            refused_by: None,
+            arrived_at,
+            checked_keys_fetched_at: None,
         }
     }
 
-    pub(crate) fn evaluate(&mut self, set: &KeySet) -> Signature {
-        let known = lock(&set.known).clone();
-        let Some((keys, fetched)) = known.keys else {
-            return Signature::Unknown;
+    pub(crate) fn evaluate(&mut self, set: &KeySet) -> SignatureStatus {
+        let cache = lock(&set.cache).clone();
+        let Some((keys, fetched_at)) = cache.keys else {
+            return SignatureStatus::KeysUnavailable;
         };
-        if self.refused_by != Some(fetched) && keys.have_signed(self.jwt) {
-            return Signature::Valid;
+        if self.checked_keys_fetched_at != Some(fetched_at) && keys.verify_signature(self.jwt) {
+            return SignatureStatus::Valid;
         }
-        self.refused_by = Some(fetched);
-        match known.error {
-            _ if fetched > self.arrived => Signature::Invalid,
-            None => Signature::Doubtful,
-            Some(_) => Signature::Unknown,
+        self.checked_keys_fetched_at = Some(fetched_at);
+        match cache.error {
+            _ if fetched_at > self.arrived_at => SignatureStatus::Invalid,
+            None => SignatureStatus::Inconclusive,
+            Some(_) => SignatureStatus::KeysUnavailable,
         }
     }
 }

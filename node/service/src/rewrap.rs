@@ -6,10 +6,10 @@
 //! missed any.
 
 use curfew_crypto::secret::{SecretRing, hex};
-use curfew_model::command::{Reseal, Resealed};
+use curfew_model::command::{Reseal, ResealedValue};
 use curfew_model::domain::EncryptedKind;
 use curfew_platform::random;
-use curfew_state::{Encrypted, EncryptedSlice, State};
+use curfew_state::{EncryptedPage, EncryptedValue, State};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
@@ -32,18 +32,18 @@ pub struct EncryptedCount {
 impl EncryptedCount {
     /// Returns the kind in human-readable form.
     #[must_use]
-    pub fn what(&self) -> String {
+    pub fn display_name(&self) -> String {
         self.kind.replace('_', " ")
     }
 
     /// Describes the values that cannot be decrypted, if there are any.
     #[must_use]
-    pub fn unreadable_text(&self) -> Option<String> {
+    pub fn describe_unreadable(&self) -> Option<String> {
         let ids: Vec<&str> = self.missing_secret_ids.iter().map(String::as_str).collect();
         (self.unreadable > 0).then(|| {
             format!(
                 "{}: {} cannot be decrypted without cluster secret {}",
-                self.what(),
+                self.display_name(),
                 self.unreadable,
                 ids.join(", ")
             )
@@ -54,7 +54,7 @@ impl EncryptedCount {
 /// Counts the encrypted values of each kind. If `ring` is `None`, all count as unreadable.
 pub fn count(
     ring: Option<&SecretRing>,
-    read: impl Fn(EncryptedKind, u64) -> EncryptedSlice,
+    read: impl Fn(EncryptedKind, u64) -> EncryptedPage,
 ) -> Vec<EncryptedCount> {
     let count_kind = |kind: &EncryptedKind| {
         let mut count = EncryptedCount {
@@ -79,7 +79,7 @@ pub fn count(
 }
 
 /// Iterates over all encrypted values of one kind.
-pub fn values(read: impl Fn(u64) -> EncryptedSlice) -> impl Iterator<Item = Encrypted> {
+pub fn values(read: impl Fn(u64) -> EncryptedPage) -> impl Iterator<Item = EncryptedValue> {
     let mut next = Some(0);
     let slices = std::iter::from_fn(move || {
         let slice = read(next?);
@@ -95,21 +95,21 @@ pub fn next_command(
     ring: &SecretRing,
     kind: EncryptedKind,
     mut from: u64,
-    read: impl Fn(u64) -> EncryptedSlice,
+    read: impl Fn(u64) -> EncryptedPage,
 ) -> Option<(Reseal, u64)> {
-    let resealed = |value: &Encrypted| {
+    let reseal = |value: &EncryptedValue| {
         let old = Some(&value.sealed).filter(|old| old.secret_id != ring.first_id())?;
         // Skip values that cannot be decrypted; `count` reports them.
-        let bytes = ring.decrypt(&value.owner, old).ok()?;
-        Some(Resealed {
-            place: value.place,
+        let plaintext = ring.decrypt(&value.owner, old).ok()?;
+        Some(ResealedValue {
+            slot: value.slot,
             old_nonce: old.nonce,
-            sealed: ring.encrypt(&value.owner, &bytes, random::bytes()),
+            sealed: ring.encrypt(&value.owner, &plaintext, random::bytes()),
         })
     };
     loop {
         let slice = read(from);
-        let values: Vec<_> = slice.values.iter().filter_map(resealed).collect();
+        let values: Vec<_> = slice.values.iter().filter_map(reseal).collect();
         if !values.is_empty() {
             return Some((Reseal { kind, values }, slice.next));
         }
@@ -121,16 +121,18 @@ pub fn next_command(
 }
 
 /// Rewraps a restored state before any node uses it, and returns the resulting counts.
-pub fn rewrap_restored(ring: &SecretRing, state: &mut State) -> Vec<EncryptedCount> {
-    let now = state.last_at();
+pub fn rewrap_restored_state(ring: &SecretRing, state: &mut State) -> Vec<EncryptedCount> {
+    let now = state.last_applied_at();
     for &kind in EncryptedKind::ALL {
         let mut from = 0;
-        while let Some((command, next)) =
-            next_command(ring, kind, from, |from| state.encrypted(kind, from, now))
-        {
-            state.reseal_restored(command);
+        while let Some((command, next)) = next_command(ring, kind, from, |from| {
+            state.encrypted_values(kind, from, now)
+        }) {
+            state.reseal_for_restore(command);
             from = next;
         }
     }
-    count(Some(ring), |kind, from| state.encrypted(kind, from, now))
+    count(Some(ring), |kind, from| {
+        state.encrypted_values(kind, from, now)
+    })
 }

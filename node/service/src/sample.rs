@@ -23,7 +23,7 @@ pub(crate) fn session() -> Session {
         audience: vec!["billing".to_owned()],
         version: 1,
         ended: None,
-        own_key: None,
+        stored_key: None,
         changed_at: 0,
         actor: None,
         rotation: None,

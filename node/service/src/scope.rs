@@ -1,6 +1,6 @@
 //! API key scopes.
 
-use curfew_model::domain::{NEW_KEY_AT_LOGIN, OF_APPLICATION, OWN_SESSIONS};
+use curfew_model::domain::{APPLICATION_SCOPED, NEW_KEY_AT_LOGIN, OWN_SESSIONS};
 use std::fmt;
 
 /// One permission of an API key.
@@ -25,7 +25,7 @@ pub enum ApiScope {
 }
 
 /// Placeholder name for a scope that only a newer release recognizes.
-const UNKNOWN: &str = "of a newer release";
+const UNKNOWN_SCOPE_NAME: &str = "of a newer release";
 
 impl ApiScope {
     pub const ALL: [Self; 8] = [
@@ -57,13 +57,13 @@ impl ApiScope {
 
 impl ApiScope {
     #[must_use]
-    pub fn of_name(name: &str) -> Option<Self> {
+    pub fn from_name(name: &str) -> Option<Self> {
         Self::ALL.into_iter().find(|scope| scope.name() == name)
     }
 
     /// Returns the scope's bit position. These values are persisted, so they must never be changed
     /// or reused.
-    fn number(self) -> u8 {
+    fn bit_index(self) -> u8 {
         match self {
             Self::SessionsRead => 0,
             Self::SessionsWrite => 1,
@@ -94,7 +94,7 @@ impl ApiScopes {
 
     /// Creates a set from a bitmask, preserving unknown bits.
     #[must_use]
-    pub fn of_bits(bits: u32) -> Self {
+    pub fn from_bits(bits: u32) -> Self {
         Self(bits)
     }
 
@@ -104,7 +104,7 @@ impl ApiScopes {
     }
 
     #[must_use]
-    pub fn has(self, scope: ApiScope) -> bool {
+    pub fn contains(self, scope: ApiScope) -> bool {
         self.0 & Self::bit(scope) != 0
     }
 
@@ -128,7 +128,7 @@ impl ApiScopes {
     pub fn names(self) -> Vec<&'static str> {
         ApiScope::ALL
             .into_iter()
-            .filter(|scope| self.has(*scope))
+            .filter(|scope| self.contains(*scope))
             .map(ApiScope::name)
             .collect()
     }
@@ -136,14 +136,20 @@ impl ApiScopes {
     /// Returns the first scope in `required` that is missing from this set. Ignores bits that are
     /// restrictions rather than scopes.
     #[must_use]
-    pub fn first_lacking(self, wanted: Self) -> Option<&'static str> {
-        let lacking =
-            Self(wanted.0 & !self.0 & !(OWN_SESSIONS | OF_APPLICATION | NEW_KEY_AT_LOGIN));
-        (lacking != Self::NONE).then(|| lacking.names().first().copied().unwrap_or(UNKNOWN))
+    pub fn first_missing(self, required: Self) -> Option<&'static str> {
+        let missing =
+            Self(required.0 & !self.0 & !(OWN_SESSIONS | APPLICATION_SCOPED | NEW_KEY_AT_LOGIN));
+        (missing != Self::NONE).then(|| {
+            missing
+                .names()
+                .first()
+                .copied()
+                .unwrap_or(UNKNOWN_SCOPE_NAME)
+        })
     }
 
     fn bit(scope: ApiScope) -> u32 {
-        1 << scope.number()
+        1 << scope.bit_index()
     }
 }
 
@@ -152,12 +158,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_set_without_one_scope_has_all_others() {
+    fn removing_a_scope_keeps_all_others() {
         for scope in ApiScope::ALL {
-            assert!(ApiScopes::ALL.has(scope));
+            assert!(ApiScopes::ALL.contains(scope));
             for other in ApiScope::ALL {
                 assert_eq!(
-                    ApiScopes::ALL.without(scope).has(other),
+                    ApiScopes::ALL.without(scope).contains(other),
                     scope != other,
                     "{scope} {other}"
                 );
@@ -166,13 +172,13 @@ mod tests {
     }
 
     #[test]
-    fn scope_bits_are_a_storage_format() {
-        let kept: Vec<(u32, &str)> = ApiScope::ALL
+    fn scope_bits_and_names_are_stable() {
+        let actual: Vec<(u32, &str)> = ApiScope::ALL
             .iter()
             .map(|scope| (ApiScopes::NONE.with(*scope).bits(), scope.name()))
             .collect();
         assert_eq!(
-            kept,
+            actual,
             [
                 (0x01, "sessions:read"),
                 (0x02, "sessions:write"),
@@ -185,39 +191,39 @@ mod tests {
             ]
         );
         for scope in ApiScope::ALL {
-            assert_eq!(ApiScope::of_name(scope.name()), Some(scope));
+            assert_eq!(ApiScope::from_name(scope.name()), Some(scope));
         }
-        assert_eq!(ApiScope::of_name("admin:*"), None);
+        assert_eq!(ApiScope::from_name("admin:*"), None);
     }
 
     #[test]
-    fn missing_scope_is_named() {
-        let two = ApiScopes::NONE
+    fn first_missing_returns_the_scope_name() {
+        let scopes = ApiScopes::NONE
             .with(ApiScope::SessionsRead)
             .with(ApiScope::AdminWrite);
         assert_eq!(
-            two.first_lacking(ApiScopes::NONE.with(ApiScope::AdminWrite)),
+            scopes.first_missing(ApiScopes::NONE.with(ApiScope::AdminWrite)),
             None
         );
         assert_eq!(
-            two.first_lacking(two.with(ApiScope::AdminKeys)),
+            scopes.first_missing(scopes.with(ApiScope::AdminKeys)),
             Some("admin:keys")
         );
         assert_eq!(
-            two.first_lacking(ApiScopes::of_bits(1 << 31)),
-            Some(UNKNOWN),
-            "a scope of a newer release is lacked too"
+            scopes.first_missing(ApiScopes::from_bits(1 << 31)),
+            Some(UNKNOWN_SCOPE_NAME),
+            "an unknown scope counts as missing"
         );
         assert_eq!(
-            two.first_lacking(ApiScopes::of_bits(two.bits() | OWN_SESSIONS)),
+            scopes.first_missing(ApiScopes::from_bits(scopes.bits() | OWN_SESSIONS)),
             None,
-            "who may do more may make a key that may do less"
+            "a restriction is not a missing scope"
         );
         assert_eq!(
-            ApiScopes::ALL.first_lacking(ApiScopes::of_bits(u32::MAX)),
+            ApiScopes::ALL.first_missing(ApiScopes::from_bits(u32::MAX)),
             None,
-            "the root key has them all"
+            "the root key has every scope"
         );
-        assert_eq!(two.names(), ["sessions:read", "admin:write"]);
+        assert_eq!(scopes.names(), ["sessions:read", "admin:write"]);
     }
 }

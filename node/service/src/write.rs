@@ -3,27 +3,30 @@
 //! [`Problem`]).
 
 use super::call::ServiceCall;
-use super::find::FoundSession;
+use super::lookup::SessionWithStatus;
 use crate::error::{Kind, Problem, problems};
-use curfew_consensus::propose::{Done, NotDone, ProposeError, WriteDeadline};
-use curfew_consensus::raft::{CONFIRMS_MAX, Cluster, ConfirmPlace, Confirmable};
-use curfew_model::command::{Command, Outcome, Replayed, Revoke, Selector};
+use curfew_consensus::propose::{CommittedWrite, NotApplied, ProposeError, WriteDeadline};
+use curfew_consensus::raft::{CONFIRMS_MAX, Cluster, ConfirmPermit, ConfirmTarget};
+use curfew_model::command::{Command, Outcome, ReplayedWrite, Revoke, Selector};
 use curfew_model::domain::{CommandId, Idempotency, LogIndex, SessionStatus, Timestamp};
 use curfew_platform::random;
-use curfew_state::{IdempotentEnding, PUT_AGE_MAX_MS};
+use curfew_state::{IdempotencyMatch, PUT_AGE_MAX_MS};
 use curfew_telemetry::names;
 
 const LOG_TARGET: &str = "curfew_api::service::write";
 
 /// Timeout for a write to a stored key. `apply` starts rejecting the write before this elapses, so
 /// a timed-out write cannot overwrite a later one.
-const STORED_WAIT_MAX_MS: u64 = 2_000;
+const STORED_WRITE_TIMEOUT_MS: u64 = 2_000;
 
 /// Proposes a command on the node's own behalf, without a caller's deadline or idempotency key.
 ///
 /// # Errors
 /// Fails if the command was not applied or its outcome is unknown.
-pub async fn propose_as_node(cluster: &Cluster, command: Command) -> Result<Done, ProposeError> {
+pub async fn propose_as_node(
+    cluster: &Cluster,
+    command: Command,
+) -> Result<CommittedWrite, ProposeError> {
     cluster.propose(random::command_id(), command).await
 }
 
@@ -36,45 +39,48 @@ impl ServiceCall<'_> {
     pub async fn propose(
         self,
         command: Command,
-        shown: Option<&[u8; 32]>,
-    ) -> Result<Done, Problem> {
+        secret: Option<&[u8; 32]>,
+    ) -> Result<CommittedWrite, Problem> {
         let id = match &command {
             Command::Start(start) => CommandId(start.session_id.0),
             Command::StoreSession(put) => CommandId(put.session_id.0),
             _ => random::command_id(),
         };
         let is_start = matches!(command, Command::Start(_) | Command::StoreSession(_));
-        let is_end = matches!(
+        let is_revocation = matches!(
             command,
             Command::Revoke(_) | Command::EndStoredSession(_) | Command::Refresh(_)
         );
-        let (deadline, name) = (self.deadline(&command), self.name_showing(shown));
-        let done = self
+        let (deadline, idempotency) = (
+            self.deadline(&command),
+            self.idempotency_with_secret(secret),
+        );
+        let applied = self
             .service
             .cluster
-            .propose_until(deadline, id, command, name)
+            .propose_with_deadline(deadline, id, command, idempotency)
             .await?;
-        match done.outcome {
+        match applied.outcome {
             // Version 1 of a stored value means that a new session started.
             Outcome::Session(_) | Outcome::Count(1) if is_start => {
                 metrics::counter!(names::SESSIONS_STARTED_TOTAL).increment(1);
             }
-            Outcome::Count(count) if is_end => {
+            Outcome::Count(count) if is_revocation => {
                 metrics::counter!(names::SESSIONS_REVOKED_TOTAL).increment(count);
             }
             _ => {}
         }
-        Ok(done)
+        Ok(applied)
     }
 
     /// Like [`Self::propose`], but also treats a rejection by `apply` as an error.
     pub async fn write(
         self,
         command: Command,
-        shown: Option<[u8; 32]>,
+        secret: Option<[u8; 32]>,
     ) -> Result<AppliedWrite, Problem> {
-        let done = self.propose(command, shown.as_ref()).await?;
-        Ok(AppliedWrite::from_done(done)?.showing(shown))
+        let applied = self.propose(command, secret.as_ref()).await?;
+        Ok(AppliedWrite::from_applied(applied)?.with_secret(secret))
     }
 
     /// Proposes a revocation. The calling operation must have checked access to the sessions.
@@ -86,7 +92,7 @@ impl ServiceCall<'_> {
         let revoke = Revoke {
             selector,
             reason: reason.map(str::to_owned),
-            by: self.caller.name().to_owned(),
+            revoked_by: self.caller.name().to_owned(),
         };
         self.write(Command::Revoke(revoke), None).await
     }
@@ -95,7 +101,7 @@ impl ServiceCall<'_> {
     /// measured from now for admin commands, which may follow slow work in the same call, and for
     /// revocations of listed sessions, which are safe to reorder.
     fn deadline(self, command: &Command) -> WriteDeadline {
-        let usual = WriteDeadline::usual(self.arrival.since());
+        let standard = WriteDeadline::starting_at(self.arrival.since());
         match command {
             Command::StoreSession(_)
             | Command::EndStoredSession(_)
@@ -104,17 +110,17 @@ impl ServiceCall<'_> {
             | Command::NoteApplicationRead(_)
             | Command::WritePlain(_)
             | Command::Transaction(_) => WriteDeadline {
-                begin_ms: PUT_AGE_MAX_MS,
-                end_ms: STORED_WAIT_MAX_MS,
-                ..usual
+                submit_timeout_ms: PUT_AGE_MAX_MS,
+                total_timeout_ms: STORED_WRITE_TIMEOUT_MS,
+                ..standard
             },
             Command::PutData(_) => WriteDeadline {
-                begin_ms: PUT_AGE_MAX_MS,
-                ..usual
+                submit_timeout_ms: PUT_AGE_MAX_MS,
+                ..standard
             },
-            Command::Revoke(revoke) if !matches!(revoke.selector, Selector::Listed(_)) => usual,
-            Command::Start(_) | Command::Extend(_) | Command::Refresh(_) => usual,
-            _ => WriteDeadline::usual(self.service.clock.boot()),
+            Command::Revoke(revoke) if !matches!(revoke.selector, Selector::Listed(_)) => standard,
+            Command::Start(_) | Command::Extend(_) | Command::Refresh(_) => standard,
+            _ => WriteDeadline::starting_at(self.service.clock.boot()),
         }
     }
 
@@ -122,11 +128,11 @@ impl ServiceCall<'_> {
     /// [`Self::propose`].
     ///
     /// # Errors
-    /// [`NotDone::TooOld`].
-    pub(crate) fn must_be_recent(self) -> Result<(), Problem> {
-        let deadline = WriteDeadline::usual(self.arrival.since());
-        if self.service.clock.boot().ms_since(deadline.since) > deadline.begin_ms {
-            return Err(NotDone::TooOld.into());
+    /// [`NotApplied::TooOld`].
+    pub(crate) fn ensure_within_deadline(self) -> Result<(), Problem> {
+        let deadline = WriteDeadline::starting_at(self.arrival.since());
+        if self.service.clock.boot().ms_since(deadline.started_at) > deadline.submit_timeout_ms {
+            return Err(NotApplied::TooOld.into());
         }
         Ok(())
     }
@@ -135,12 +141,12 @@ impl ServiceCall<'_> {
     ///
     /// # Errors
     /// Fails if a member still runs an earlier release or this node cannot catch up.
-    pub async fn need_level(self, level: u32, field: &str) -> Result<(), Problem> {
+    pub async fn require_format_level(self, level: u32, field: &str) -> Result<(), Problem> {
         if !self.state().has_level(level) {
             self.catch_up().await?;
         }
         self.state().has_level(level).then_some(()).ok_or_else(|| {
-            Problem::field(format!(
+            Problem::invalid_field(format!(
                 "{field}: a member runs an earlier release; finish the upgrade first"
             ))
         })
@@ -154,26 +160,26 @@ impl ServiceCall<'_> {
     }
 
     /// Returns the caller's idempotency key with the encrypted `secret` attached.
-    pub(crate) fn name_showing(self, shown: Option<&[u8; 32]>) -> Option<Idempotency> {
+    pub(crate) fn idempotency_with_secret(self, secret: Option<&[u8; 32]>) -> Option<Idempotency> {
         let Idempotency { scope, body, .. } = *self.idempotency?;
-        let seal = |shown| {
+        let seal = |secret| {
             self.service
                 .secrets
-                .seal(&scope, &body, shown, random::bytes())
+                .seal(&scope, &body, secret, random::bytes())
         };
         Some(Idempotency {
             scope,
             body,
-            sealed: shown.map(seal),
+            sealed: secret.map(seal),
         })
     }
 
     /// Records `value` under the caller's idempotency key, for an operation that has no log entry
     /// of its own. Errors are only logged, because the operation has already succeeded and is safe
     /// to retry.
-    pub async fn note(self, number: u64) {
+    pub async fn record_idempotent_result(self, value: u64) {
         if self.idempotency.is_some()
-            && let Err(problem) = self.propose(Command::Note(number), None).await
+            && let Err(problem) = self.propose(Command::Note(value), None).await
         {
             let error = problem.detail();
             tracing::debug!(target: LOG_TARGET, error, "a write with an Idempotency-Key was not recorded");
@@ -185,33 +191,37 @@ impl ServiceCall<'_> {
     /// # Errors
     /// [`Kind::IdempotencyKeyReused`], or [`Kind::FirstResponseGone`] if this node cannot decrypt
     /// the stored secret.
-    pub fn done_before(self) -> Result<Option<AppliedWrite>, Problem> {
-        let Some(name) = self.idempotency else {
+    pub fn find_previous_write(self) -> Result<Option<AppliedWrite>, Problem> {
+        let Some(idempotency) = self.idempotency else {
             return Ok(None);
         };
         let (now, state) = (self.now(), self.state());
-        let Replayed {
+        let ReplayedWrite {
             index,
             session,
             count,
             sealed,
-        } = match state.done_before(name, now) {
+        } = match state.check_idempotency(idempotency, now) {
             None => return Ok(None),
-            Some(IdempotentEnding::OtherBody) => return Err(problems::other_body()),
-            Some(IdempotentEnding::Same(replayed)) => replayed,
+            Some(IdempotencyMatch::BodyMismatch) => return Err(problems::idempotency_key_reused()),
+            Some(IdempotencyMatch::Replay(replayed)) => replayed,
         };
-        let open = |sealed| self.service.secrets.unseal(&name.scope, &name.body, sealed);
-        let shown = sealed.as_ref().map(open).transpose().map_err(|error| {
+        let decrypt = |sealed| {
+            self.service
+                .secrets
+                .unseal(&idempotency.scope, &idempotency.body, sealed)
+        };
+        let secret = sealed.as_ref().map(decrypt).transpose().map_err(|error| {
             tracing::error!(target: LOG_TARGET, %error, "a stored secret could not be decrypted");
-            gone("this node cannot decrypt the secret in that response")
+            replay_unavailable_error("this node cannot decrypt the secret in that response")
         })?;
         Ok(Some(AppliedWrite {
             count,
             now,
-            is_repeated: true,
-            session: session.map(|session| FoundSession::new(&state, session, now)),
-            shown,
-            ..AppliedWrite::at(index)
+            is_replay: true,
+            session: session.map(|session| SessionWithStatus::new(&state, session, now)),
+            secret,
+            ..AppliedWrite::at_index(index)
         }))
     }
 
@@ -220,27 +230,30 @@ impl ServiceCall<'_> {
     ///
     /// # Errors
     /// Fails if no permit is available or the caller's API key was revoked while waiting.
-    pub async fn confirm_place(self, confirms: bool) -> Result<Option<ConfirmPlace>, Problem> {
-        if !confirms {
+    pub async fn acquire_confirm_permit(
+        self,
+        confirm: bool,
+    ) -> Result<Option<ConfirmPermit>, Problem> {
+        if !confirm {
             return Ok(None);
         }
-        let place = self.service.cluster.admit_confirm().await.ok_or_else(|| {
+        let permit = self.service.cluster.acquire_confirm_permit().await.ok_or_else(|| {
             let detail = format!(
                 "this node is already waiting for {CONFIRMS_MAX} confirmations, its limit; no changes were made. Retry later"
             );
             Problem::new(Kind::Overloaded, detail)
         })?;
-        self.check_caller()?;
-        Ok(Some(place))
+        self.revalidate_caller()?;
+        Ok(Some(permit))
     }
 }
 
 /// Builds the error for a partially applied call. It must not claim that no changes were made.
-pub(crate) fn in_part(what: &str, problem: &Problem) -> Problem {
-    let cause = problems::cause_in(problem);
+pub(crate) fn partial_write_error(summary: &str, problem: &Problem) -> Problem {
+    let cause = problems::extract_cause(problem);
     Problem::new(
         Kind::OutcomeUnknown,
-        format!("{what}: {cause}. Send the request again"),
+        format!("{summary}: {cause}. Send the request again"),
     )
 }
 
@@ -255,24 +268,24 @@ pub struct AppliedWrite {
     pub count: Option<u64>,
     /// The start of the lifetime of any JWT in the response.
     pub now: Timestamp,
-    pub is_repeated: bool,
-    pub session: Option<FoundSession>,
-    pub shown: Option<[u8; 32]>,
-    pub place: Option<ConfirmPlace>,
-    pub(crate) confirmable: Option<Confirmable>,
+    pub is_replay: bool,
+    pub session: Option<SessionWithStatus>,
+    pub secret: Option<[u8; 32]>,
+    pub confirm_permit: Option<ConfirmPermit>,
+    pub(crate) confirmable: Option<ConfirmTarget>,
 }
 
 impl AppliedWrite {
-    pub fn at(index: LogIndex) -> Self {
+    pub fn at_index(index: LogIndex) -> Self {
         Self {
             index,
             first_index: None,
             count: None,
             now: Timestamp::default(),
-            is_repeated: false,
+            is_replay: false,
             session: None,
-            shown: None,
-            place: None,
+            secret: None,
+            confirm_permit: None,
             confirmable: None,
         }
     }
@@ -281,31 +294,31 @@ impl AppliedWrite {
     ///
     /// # Errors
     /// Fails if the command was rejected or had already been applied.
-    pub fn from_done(done: Done) -> Result<Self, Problem> {
-        let written = Self {
-            confirmable: Some(Confirmable::from_done(&done)),
-            ..Self::at(done.index)
+    pub fn from_applied(applied: CommittedWrite) -> Result<Self, Problem> {
+        let write = Self {
+            confirmable: Some(ConfirmTarget::from_write(&applied)),
+            ..Self::at_index(applied.index)
         };
-        match done.outcome {
-            Outcome::Done(()) => Ok(written),
+        match applied.outcome {
+            Outcome::Done(()) => Ok(write),
             Outcome::Count(count) => Ok(Self {
                 count: Some(count),
-                ..written
+                ..write
             }),
-            Outcome::Session(session) => Ok(written.with_session(
-                FoundSession {
+            Outcome::Session(session) => Ok(write.with_session(
+                SessionWithStatus {
                     session,
                     status: SessionStatus::Active,
                 },
                 Timestamp::default(),
             )),
-            Outcome::Refused(refusal) => Err(problems::refused(refusal).mark_final()),
-            Outcome::Replayed(_) => Err(problems::done_before()),
+            Outcome::Rejected(rejection) => Err(problems::from_rejection(rejection).mark_final()),
+            Outcome::Replayed(_) => Err(problems::already_applied()),
         }
     }
 
     /// Attaches the written session. A JWT in the response measures its lifetime from `now`.
-    pub(crate) fn with_session(self, session: FoundSession, now: Timestamp) -> Self {
+    pub(crate) fn with_session(self, session: SessionWithStatus, now: Timestamp) -> Self {
         Self {
             session: Some(session),
             now,
@@ -314,22 +327,25 @@ impl AppliedWrite {
     }
 
     /// Attaches the secret to return in the response.
-    pub fn showing(self, shown: Option<[u8; 32]>) -> Self {
-        Self { shown, ..self }
+    pub fn with_secret(self, secret: Option<[u8; 32]>) -> Self {
+        Self { secret, ..self }
     }
 
-    pub fn confirmed_in(self, place: Option<ConfirmPlace>) -> Self {
-        Self { place, ..self }
+    pub fn with_confirm_permit(self, permit: Option<ConfirmPermit>) -> Self {
+        Self {
+            confirm_permit: permit,
+            ..self
+        }
     }
 
     /// Takes the confirmation permit and the write to confirm.
-    pub fn take_to_confirm(&mut self) -> (Option<ConfirmPlace>, Option<Confirmable>) {
-        (self.place.take(), self.confirmable.take())
+    pub fn take_pending_confirmation(&mut self) -> (Option<ConfirmPermit>, Option<ConfirmTarget>) {
+        (self.confirm_permit.take(), self.confirmable.take())
     }
 
     /// Returns the value passed to [`ServiceCall::record_idempotent_result`], falling back to the
     /// log index.
-    pub fn noted(&self) -> LogIndex {
+    pub fn recorded_result(&self) -> LogIndex {
         self.count.unwrap_or(self.index)
     }
 
@@ -337,21 +353,21 @@ impl AppliedWrite {
     ///
     /// # Errors
     /// [`Kind::FirstResponseGone`] if the session's record has been deleted.
-    pub fn session(&self) -> Result<&FoundSession, Problem> {
-        still_there("the record of the session", self.session.as_ref())
+    pub fn session(&self) -> Result<&SessionWithStatus, Problem> {
+        require_for_replay("the record of the session", self.session.as_ref())
     }
 
-    pub fn shown(&self) -> Option<[u8; 32]> {
-        self.shown
+    pub fn secret(&self) -> Option<[u8; 32]> {
+        self.secret
     }
 
     /// Returns the secret that the write issued.
     ///
     /// # Errors
     /// [`Kind::FirstResponseGone`] if the write was made by another release that did not store it.
-    pub fn must_have_shown(&self) -> Result<[u8; 32], Problem> {
-        self.shown
-            .ok_or_else(|| gone("the secret in that response was not stored"))
+    pub fn issued_secret(&self) -> Result<[u8; 32], Problem> {
+        self.secret
+            .ok_or_else(|| replay_unavailable_error("the secret in that response was not stored"))
     }
 }
 
@@ -359,13 +375,15 @@ impl AppliedWrite {
 ///
 /// # Errors
 /// [`Kind::FirstResponseGone`] if the value has been deleted since the write.
-pub fn still_there<T>(what: &str, found: Option<T>) -> Result<T, Problem> {
-    found.ok_or_else(|| gone(&format!("{what} no longer exists")))
+pub fn require_for_replay<T>(description: &str, value: Option<T>) -> Result<T, Problem> {
+    value.ok_or_else(|| replay_unavailable_error(&format!("{description} no longer exists")))
 }
 
-pub(crate) fn gone(why: &str) -> Problem {
+pub(crate) fn replay_unavailable_error(reason: &str) -> Problem {
     Problem::new(
-        Kind::FirstAnswerGone,
-        format!("the request was already applied, and its response is no longer available: {why}"),
+        Kind::FirstResponseGone,
+        format!(
+            "the request was already applied, and its response is no longer available: {reason}"
+        ),
     )
 }

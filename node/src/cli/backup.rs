@@ -1,15 +1,15 @@
 //! `curfew backup` and its subcommands.
 
 use super::Console;
-use super::args::{BackupArgs, BackupSettingsArgs, BackupVerb, PassphraseArgs};
-use super::backup_source::{BackupSource, open_of_cluster, progress, warn};
+use super::args::{BackupArgs, BackupCommand, BackupSettingsArgs, PassphraseArgs};
+use super::backup_source::{BackupSource, open_for_cluster, print_warnings, progress_callback};
 use super::client::http::NodeClient;
 use super::client::target::read_text;
 use super::error::CliError;
-use super::terminal::ask;
-use super::terminal::show;
-use curfew_archive::Gaps;
-use curfew_backup::{self as backup, Backup, BackupError, BackupHeader, Protection};
+use super::terminal::prompt;
+use super::terminal::render;
+use curfew_archive::GapPolicy;
+use curfew_backup::{self as backup, Backup, BackupError, BackupHeader, BackupKeySource};
 use curfew_crypto::secret::hex;
 use curfew_http::types::{BackupRequest, StoredRequest};
 use curfew_model::domain::ClusterId;
@@ -23,50 +23,50 @@ use std::io;
 use std::path::Path;
 
 pub(super) fn run(console: &mut Console<'_>, args: BackupArgs) -> Result<(), CliError> {
-    let is_json = args.target.json;
-    match &args.verb {
-        Some(BackupVerb::Check {
+    let as_json = args.target.json;
+    match &args.command {
+        Some(BackupCommand::Check {
             file,
             cluster,
             settings,
             passphrase,
         }) => {
             let config = settings.load()?;
-            let check = Check {
+            let check = BackupCheck {
                 files: BackupFiles::new(config.backup.s3()),
                 secrets: &config.secrets()?,
                 passphrase,
-                is_json,
-                facts: Vec::new(),
+                as_json,
+                fields: Vec::new(),
             };
             check.run(console, file, *cluster)
         }
-        Some(BackupVerb::List {
+        Some(BackupCommand::List {
             destination,
             settings,
-        }) => list(console, &settings.load()?, destination.as_deref(), is_json),
-        Some(BackupVerb::Delete {
+        }) => list(console, &settings.load()?, destination.as_deref(), as_json),
+        Some(BackupCommand::Delete {
             destination,
             cluster,
             yes,
             settings,
         }) => {
             delete(console, &settings.load()?, destination, *cluster, *yes)?;
-            show(
+            print_fields(
                 console,
                 vec![("deleted_cluster", json!(cluster.to_string()))],
-                is_json,
+                as_json,
             )
         }
-        None => make(console, &args),
+        None => create(console, &args),
     }
 }
 
 impl BackupSettingsArgs {
     fn load(&self) -> Result<Config, CliError> {
-        let mut config = self.serve.load_local()?;
+        let mut config = self.serve.load_local_config()?;
         if let Some(file) = &self.secret_file {
-            refuse_secret_in_variable()?;
+            ensure_no_secret_in_env()?;
             config.cluster.secret_file = Some(file.clone());
         }
         Ok(config)
@@ -77,7 +77,7 @@ fn list(
     console: &mut Console<'_>,
     config: &Config,
     path: Option<&Path>,
-    is_json: bool,
+    as_json: bool,
 ) -> Result<(), CliError> {
     let path = path.or(config.backup.directory.as_deref()).ok_or_else(|| {
         CliError::Usage("backup.directory is not set: specify a directory or bucket".to_owned())
@@ -88,12 +88,12 @@ fn list(
         .inventory
         .current()
         .map(|cluster| cluster.id.to_string());
-    if is_json {
+    if as_json {
         return console
             .print(&json!({"clusters": source.summaries(), "default": current}).to_string());
     }
     console.print(&source.table())?;
-    console.note(&match current {
+    console.eprint(&match current {
         Some(id) => format!("a restore would select cluster {id}"),
         None if source.inventory.clusters.is_empty() => "no backups were found".to_owned(),
         None => "a restore would require --cluster ID".to_owned(),
@@ -110,23 +110,23 @@ fn delete(
 ) -> Result<(), CliError> {
     let (files, secrets) = (BackupFiles::new(config.backup.s3()), config.secrets()?);
     let source = BackupSource::read(console, &files, path, &secrets)?;
-    let (cluster, inventory) = (source.choose(Some(id))?, &source.inventory);
+    let (cluster, inventory) = (source.select_cluster(Some(id))?, &source.inventory);
     let has_alternative = source.alternatives(id).next().is_some();
     if !has_alternative || inventory.current().is_some_and(|current| current.id == id) {
-        return Err(CliError::Refused(format!(
+        return Err(CliError::Rejected(format!(
             "a restore still depends on the files of cluster {id}, so nothing was deleted. You can delete them only after a cluster that replaces it has created a full backup in {}",
             path.display()
         )));
     }
-    let mut question = format!(
+    let mut prompt = format!(
         "{}This permanently deletes all backups of cluster {id}, including revocations that only that cluster recorded.",
         source.table()
     );
     if source.may_be_only_copy(cluster) {
-        question += " They may be the only copy of your data, because no successor can be restored from here with this cluster secret.";
+        prompt += " They may be the only copy of your data, because no successor can be restored from here with this cluster secret.";
         if is_confirmed {
-            return Err(CliError::Refused(format!(
-                "nothing was deleted:\n{question} To continue, omit --yes and confirm at the prompt"
+            return Err(CliError::Rejected(format!(
+                "nothing was deleted:\n{prompt} To continue, omit --yes and confirm at the prompt"
             )));
         }
     }
@@ -134,7 +134,7 @@ fn delete(
         if is_confirmed {
             Ok(())
         } else {
-            ask::confirm(console, &question)
+            prompt::confirm(console, &prompt)
         }
     })?;
     Ok(source.destination.delete(cluster)?)
@@ -142,7 +142,7 @@ fn delete(
 
 /// Fails if the cluster secret is set in the environment, because it would override
 /// `--secret-file`.
-pub(super) fn refuse_secret_in_variable() -> Result<(), CliError> {
+pub(super) fn ensure_no_secret_in_env() -> Result<(), CliError> {
     match std::env::var_os(CLUSTER_SECRET_VARIABLE) {
         None => Ok(()),
         Some(_) => Err(CliError::Usage(format!(
@@ -151,21 +151,21 @@ pub(super) fn refuse_secret_in_variable() -> Result<(), CliError> {
     }
 }
 
-fn make(console: &mut Console<'_>, args: &BackupArgs) -> Result<(), CliError> {
+fn create(console: &mut Console<'_>, args: &BackupArgs) -> Result<(), CliError> {
     let out = args
         .out
         .as_deref()
         .ok_or_else(|| CliError::Usage("--out must name a file for the backup".to_owned()))?;
-    if out == Path::new("-") || fs::metadata(out).is_ok_and(|found| !found.is_file()) {
+    if out == Path::new("-") || fs::metadata(out).is_ok_and(|metadata| !metadata.is_file()) {
         return Err(CliError::Usage(format!(
             "{} is not an ordinary file, and a backup needs one",
             out.display()
         )));
     }
-    let (files, unusable) = (BackupFiles::default(), |error: io::Error| {
+    let (files, usage_error) = (BackupFiles::default(), |error: io::Error| {
         CliError::Usage(error.to_string())
     });
-    if !args.force && files.size(out).map_err(unusable)?.is_some() {
+    if !args.force && files.size(out).map_err(usage_error)?.is_some() {
         return Err(CliError::Usage(format!(
             "{} already exists, and is not overwritten: choose a new file, or add --force",
             out.display()
@@ -173,18 +173,18 @@ fn make(console: &mut Console<'_>, args: &BackupArgs) -> Result<(), CliError> {
     }
     let key = args.target.api_key()?;
     let client = NodeClient::for_download(args.target.admin()?, key.clone());
-    let passphrase = new_passphrase(console, args)?;
-    let failed = |error: io::Error| {
+    let passphrase = read_new_passphrase(console, args)?;
+    let write_error = |error: io::Error| {
         CliError::Failed(format!("{} cannot be written: {error}", out.display()))
     };
-    let mut new = files.create(out).map_err(failed)?;
+    let mut file = files.create(out).map_err(write_error)?;
     // Older nodes ignore this header and record the backup as soon as they have sent it.
-    let (from, counts_when_stored) = client.download(
+    let (body, needs_ack) = client.download(
         "/admin/v1/backup",
         ("Curfew-Backup-Counts", "when-stored"),
         &BackupRequest { passphrase },
     )?;
-    let header = backup::copy(from, &mut new, progress()).map_err(|error| {
+    let header = backup::copy(body, &mut file, progress_callback()).map_err(|error| {
         let advice = "no backup was made";
         CliError::Failed(match error {
             BackupError::Write(error) => {
@@ -196,29 +196,33 @@ fn make(console: &mut Console<'_>, args: &BackupArgs) -> Result<(), CliError> {
             _ => format!("the node has not sent a whole backup: its log says why; {advice}"),
         })
     })?;
-    new.finish().map_err(failed)?;
-    if counts_when_stored {
+    file.finish().map_err(write_error)?;
+    if needs_ack {
         let client = NodeClient::new(args.target.admin()?, key);
         let position = header.position().to_string();
         if let Err(error) = client.post("/admin/v1/backup/stored", &StoredRequest { position }) {
-            console.note(&format!("warning: the backup is stored, but the node does not count it, so an alert may say that there is none: {error}"));
+            console.eprint(&format!("warning: the backup is stored, but the node does not count it, so an alert may say that there is none: {error}"));
         }
     }
-    let is_json = args.target.json;
-    show(console, facts(&files, out, &header, None, is_json), is_json)
+    let as_json = args.target.json;
+    print_fields(
+        console,
+        summary_fields(&files, out, &header, None, as_json),
+        as_json,
+    )
 }
 
-fn new_passphrase(
+fn read_new_passphrase(
     console: &mut Console<'_>,
     args: &BackupArgs,
 ) -> Result<Option<String>, CliError> {
     if !args.ask_passphrase {
         return args.passphrase.read(console);
     }
-    let first = ask::hidden(console, "Passphrase for the backup (not shown):")?;
-    let again = ask::hidden(console, "The same passphrase again:")?;
-    if first == again {
-        Ok(Some(first))
+    let passphrase = prompt::read_secret(console, "Passphrase for the backup (not shown):")?;
+    let confirmation = prompt::read_secret(console, "The same passphrase again:")?;
+    if passphrase == confirmation {
+        Ok(Some(passphrase))
     } else {
         Err(CliError::Usage(
             "the passphrases do not match: no changes were made".to_owned(),
@@ -250,67 +254,67 @@ impl PassphraseArgs {
         path: &Path,
     ) -> Result<RestorePoint, CliError> {
         let header = backup.header().clone();
-        let passphrase = self.for_backup(console, &header)?;
+        let passphrase = self.read_for_backup(console, &header)?;
         let state = read_backup(secrets, path, backup, passphrase.as_deref())?;
         Ok(RestorePoint::from_backup(&header, state))
     }
 
     /// Reads or prompts for an existing backup's passphrase. Returns `None` if the backup doesn't
     /// need one.
-    fn for_backup(
+    fn read_for_backup(
         &self,
         console: &mut Console<'_>,
         header: &BackupHeader,
     ) -> Result<Option<String>, CliError> {
-        match header.protection {
-            Protection::ClusterSecret(_) => Ok(None),
-            Protection::Passphrase { .. }
+        match header.key_source {
+            BackupKeySource::ClusterSecret(_) => Ok(None),
+            BackupKeySource::Passphrase { .. }
                 if self.passphrase_file.is_none() && console.input.is_interactive() =>
             {
-                ask::hidden(console, "Passphrase of the backup (not shown):").map(Some)
+                prompt::read_secret(console, "Passphrase of the backup (not shown):").map(Some)
             }
-            Protection::Passphrase { .. } => self.read(console),
+            BackupKeySource::Passphrase { .. } => self.read(console),
         }
     }
 }
 
-struct Check<'a> {
+struct BackupCheck<'a> {
     files: BackupFiles,
     secrets: &'a NodeSecrets,
     passphrase: &'a PassphraseArgs,
-    is_json: bool,
-    facts: Vec<(&'static str, Value)>,
+    as_json: bool,
+    fields: Vec<(&'static str, Value)>,
 }
 
-impl Check<'_> {
+impl BackupCheck<'_> {
     fn run(
         mut self,
         console: &mut Console<'_>,
         path: &Path,
         cluster: Option<ClusterId>,
     ) -> Result<(), CliError> {
-        let checked = if self.files.is_destination(path) {
+        let result = if self.files.is_destination(path) {
             self.read_destination(console, path, cluster)
         } else {
-            let backup = open_of_cluster(&self.files, path, cluster)?;
+            let backup = open_for_cluster(&self.files, path, cluster)?;
             self.read_file(console, backup, path)
         };
         // The header is useful even if the rest cannot be decrypted.
-        if !self.facts.is_empty() {
-            show(console, self.facts, self.is_json)?;
+        if !self.fields.is_empty() {
+            print_fields(console, self.fields, self.as_json)?;
         }
-        let encrypted = count_encrypted(self.secrets, &checked?.state)?;
+        let encrypted = count_encrypted(self.secrets, &result?.state)?;
         let unreadable: Vec<_> = encrypted
             .iter()
-            .filter_map(EncryptedCount::unreadable_text)
+            .filter_map(EncryptedCount::describe_unreadable)
             .collect();
         if !unreadable.is_empty() {
-            console.note(&format!(
+            console.eprint(&format!(
                 "the backup is intact, but a restore that keeps the sessions needs more cluster secrets:\n{}",
                 unreadable.join("\n")
             ));
-        } else if !self.is_json {
-            console.note("the backup is intact and fully readable");
+        } else if !self.as_json {
+            console.eprint("the backup is intact and fully readable");
         }
         Ok(())
     }
@@ -324,7 +328,7 @@ impl Check<'_> {
         let header = backup.header().clone();
         let point = self.passphrase.decrypt(console, self.secrets, backup, path);
         let state = point.as_ref().ok().map(|point| &point.state);
-        self.facts = facts(&self.files, path, &header, state, self.is_json);
+        self.fields = summary_fields(&self.files, path, &header, state, self.as_json);
         point
     }
 
@@ -336,33 +340,34 @@ impl Check<'_> {
         cluster: Option<ClusterId>,
     ) -> Result<RestorePoint, CliError> {
         let source = BackupSource::read(console, &self.files, path, self.secrets)?;
-        let cluster = source.choose(cluster)?;
+        let cluster = source.select_cluster(cluster)?;
         let newest = source.open_newest(console, cluster, self.passphrase)?;
         let newest = newest
             .map(|(backup, file)| self.read_file(console, backup, &file))
             .transpose()?;
         let mut point = if cluster.archived_at.is_some() {
             drop(newest);
-            let point = RestorePoint::from_archive(&source.destination, cluster, Gaps::Refuse)?;
-            self.facts.extend([
+            let point =
+                RestorePoint::from_archive(&source.destination, cluster, GapPolicy::Reject)?;
+            self.fields.extend([
                 ("archive_position", json!(point.position.to_string())),
                 ("archive_digest", json!(hex(&point.state.digest()))),
                 ("archive_algorithm", json!(point.state.digest_algorithm())),
             ]);
             point
         } else {
-            newest.ok_or_else(|| source.no_backup(cluster))?
+            newest.ok_or_else(|| source.no_backup_error(cluster))?
         };
         point.apply_revocations(&source.destination, &source.inventory)?;
         let until = point.revocations_until;
-        self.facts.extend([
+        self.fields.extend([
             ("logouts_until", json!(until.map(|until| until.to_string()))),
             (
                 "sessions_that_stay",
                 json!(until.map_or(0, |_| point.active_sessions())),
             ),
         ]);
-        warn(console, &point.warnings);
+        print_warnings(console, &point.warnings);
         Ok(point)
     }
 }
@@ -376,19 +381,19 @@ impl From<BootError> for CliError {
     }
 }
 
-fn facts(
+fn summary_fields(
     files: &BackupFiles,
     path: &Path,
     header: &BackupHeader,
     state: Option<&State>,
-    is_json: bool,
+    as_json: bool,
 ) -> Vec<(&'static str, Value)> {
-    let protection = match header.protection {
-        Protection::ClusterSecret(id) => format!("cluster secret {}", hex(&id)),
-        Protection::Passphrase { .. } => "passphrase".to_owned(),
+    let protection = match header.key_source {
+        BackupKeySource::ClusterSecret(id) => format!("cluster secret {}", hex(&id)),
+        BackupKeySource::Passphrase { .. } => "passphrase".to_owned(),
     };
     let bytes = files.size(path).ok().flatten().unwrap_or_default();
-    let mut facts = vec![
+    let mut fields = vec![
         ("file", json!(path.display().to_string())),
         ("bytes", json!(bytes)),
         ("position", json!(header.position().to_string())),
@@ -397,14 +402,14 @@ fn facts(
         ("encrypted_with", json!(protection)),
     ];
     if let Some(state) = state {
-        let active = state.active_census();
-        if is_json {
-            facts.push(("active_sessions", json!(active.sessions)));
-            facts.push(("active_visitors", json!(active.visitors)));
+        let active = state.active_session_totals();
+        if as_json {
+            fields.push(("active_sessions", json!(active.sessions)));
+            fields.push(("active_visitors", json!(active.anonymous)));
         } else {
-            facts.push(("active_sessions", json!(active.to_string())));
+            fields.push(("active_sessions", json!(active.to_string())));
         }
-        facts.extend([
+        fields.extend([
             (
                 "api_keys",
                 json!(state.api_keys_after(None, usize::MAX).len()),
@@ -413,28 +418,27 @@ fn facts(
             ("algorithm", json!(state.digest_algorithm())),
         ]);
     }
-    facts
+    fields
 }
 
-fn show(
+fn print_fields(
     console: &mut Console<'_>,
-    facts: Vec<(&str, Value)>,
-    is_json: bool,
+    fields: Vec<(&str, Value)>,
+    as_json: bool,
 ) -> Result<(), CliError> {
-    if is_json {
-        let members: Map<String, Value> = facts
+    if as_json {
+        let object: Map<String, Value> = fields
             .into_iter()
             .map(|(name, value)| (name.to_owned(), value))
             .collect();
-        return console.print(&Value::Object(members).to_string());
+        return console.print(&Value::Object(object).to_string());
     }
-    let names: Vec<(String, String)> = facts
+    let rows: Vec<(String, String)> = fields
         .iter()
-        .map(|(name, value)| (name.replace('_', " "), show::word(value)))
+        .map(|(name, value)| (name.replace('_', " "), render::format_value(value)))
         .collect();
-    console.print(&show::text(&show::named_values(
-        names
-            .iter()
+    console.print(&render::format_table(&render::named_values(
+        rows.iter()
             .map(|(name, value)| (name.as_str(), value.clone())),
     )))
 }

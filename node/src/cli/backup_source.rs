@@ -3,10 +3,10 @@
 use super::Console;
 use super::args::PassphraseArgs;
 use super::error::CliError;
-use super::terminal::meter::Meter;
-use super::terminal::show::{self, clean};
-use curfew_archive::Gaps;
-use curfew_backup::{Backup, BackupError, Protection};
+use super::terminal::progress_bar::ProgressMeter;
+use super::terminal::render::{self, clean};
+use curfew_archive::GapPolicy;
+use curfew_backup::{Backup, BackupError, BackupKeySource};
 use curfew_model::domain::ClusterId;
 use curfew_server::boot::{
     BackupFiles, Destination, Inventory, RestorePoint, StoredCluster, read_backup,
@@ -45,7 +45,7 @@ impl<'a> BackupSource<'a> {
     ) -> Result<Self, CliError> {
         let destination = Destination::new(files, path, secrets)?;
         let inventory = destination.inventory()?;
-        warn(console, &inventory.warnings);
+        print_warnings(console, &inventory.warnings);
         Ok(Self {
             destination,
             inventory,
@@ -55,10 +55,10 @@ impl<'a> BackupSource<'a> {
 
     /// Returns the cluster with the given ID, or the default cluster if there is an unambiguous
     /// one.
-    pub(super) fn choose(&self, id: Option<ClusterId>) -> Result<&StoredCluster, CliError> {
+    pub(super) fn select_cluster(&self, id: Option<ClusterId>) -> Result<&StoredCluster, CliError> {
         let inventory = &self.inventory;
-        let chosen = id.map_or_else(|| inventory.current(), |id| inventory.cluster(id));
-        chosen.ok_or_else(|| {
+        let cluster = id.map_or_else(|| inventory.current(), |id| inventory.cluster(id));
+        cluster.ok_or_else(|| {
             let (path, table) = (self.destination.path.display(), self.table());
             CliError::Failed(match id {
                 _ if inventory.clusters.is_empty() => format!("{path} has no backup that can be read"),
@@ -79,20 +79,20 @@ impl<'a> BackupSource<'a> {
         id: ClusterId,
         confirm: impl FnOnce(&mut Console<'_>) -> Result<T, CliError>,
     ) -> Result<T, CliError> {
-        console.note(&format!(
+        console.eprint(&format!(
             "checking that cluster {id} has stopped, which takes up to 15 seconds"
         ));
-        self.require_stopped(id)?;
-        if self.choose(Some(id))?.archived_at.is_none() {
-            warn(
+        self.ensure_stopped(id)?;
+        if self.select_cluster(Some(id))?.archived_at.is_none() {
+            print_warnings(
                 console,
                 &[format!(
                     "cluster {id} has no archive, so it may be running without writing here. Make sure that it has stopped"
                 )],
             );
         }
-        let confirmed = confirm(console)?;
-        self.require_stopped(id).map(|()| confirmed)
+        let confirmation = confirm(console)?;
+        self.ensure_stopped(id).map(|()| confirmation)
     }
 
     /// Returns whether this cluster's backups may be the only copy of the data. They are not if
@@ -100,13 +100,14 @@ impl<'a> BackupSource<'a> {
     pub(super) fn may_be_only_copy(&self, cluster: &StoredCluster) -> bool {
         let sessions = self.summarize(cluster).sessions.unwrap_or(u64::MAX);
         !self.alternatives(cluster.id).any(|other| {
-            let restorable = match other.archived_at {
-                None => self.count_in_backup(other),
-                Some(_) => RestorePoint::from_archive(&self.destination, other, Gaps::Refuse)
+            let restorable_sessions = match other.archived_at {
+                None => self.count_backup_sessions(other),
+                Some(_) => RestorePoint::from_archive(&self.destination, other, GapPolicy::Reject)
                     .ok()
-                    .map(|point| point.state.active_sessions()),
+                    .map(|point| point.state.active_session_count()),
             };
-            restorable.is_some_and(|count| count >= sessions || other.is_related_to(cluster))
+            restorable_sessions
+                .is_some_and(|count| count >= sessions || other.is_related_to(cluster))
         })
     }
 
@@ -118,9 +119,9 @@ impl<'a> BackupSource<'a> {
             .filter(move |other| other.id != id && !other.backups.is_empty())
     }
 
-    fn require_stopped(&self, id: ClusterId) -> Result<(), CliError> {
+    fn ensure_stopped(&self, id: ClusterId) -> Result<(), CliError> {
         if self.destination.is_running(&self.inventory, id)? {
-            return Err(CliError::Refused(format!(
+            return Err(CliError::Rejected(format!(
                 "cluster {id} is still writing to {}, so no changes were made. If you no longer need that cluster, stop its nodes first",
                 self.destination.path.display()
             )));
@@ -137,18 +138,18 @@ impl<'a> BackupSource<'a> {
     ) -> Result<Option<(Backup, PathBuf)>, CliError> {
         for (header, path) in &cluster.backups {
             let name = path.display();
-            if matches!(header.protection, Protection::Passphrase { .. })
+            if matches!(header.key_source, BackupKeySource::Passphrase { .. })
                 && passphrase.passphrase_file.is_none()
             {
-                console.note(&clean(&format!(
+                console.eprint(&clean(&format!(
                     "{name} was skipped because it needs --passphrase-file"
                 )));
                 continue;
             }
-            match self.destination.files.open(path, progress()) {
+            match self.destination.files.open(path, progress_callback()) {
                 Ok(backup) => return Ok(Some((backup, path.clone()))),
-                Err(error @ (BackupError::Cut | BackupError::Damaged)) => {
-                    warn(
+                Err(error @ (BackupError::Truncated | BackupError::Damaged)) => {
+                    print_warnings(
                         console,
                         &[format!("{name} {error}; trying the previous backup")],
                     );
@@ -159,7 +160,7 @@ impl<'a> BackupSource<'a> {
         Ok(None)
     }
 
-    pub(super) fn no_backup(&self, cluster: &StoredCluster) -> CliError {
+    pub(super) fn no_backup_error(&self, cluster: &StoredCluster) -> CliError {
         CliError::Failed(format!(
             "{} has no intact backup of cluster {}. Use another copy, or select another cluster with --cluster ID",
             self.destination.path.display(),
@@ -176,7 +177,7 @@ impl<'a> BackupSource<'a> {
     }
 
     pub(super) fn table(&self) -> String {
-        show::list(
+        render::list(
             &self.summaries(),
             &[
                 ("cluster", |row| row.cluster.clone()),
@@ -186,20 +187,24 @@ impl<'a> BackupSource<'a> {
                     row.sessions
                         .map_or("needs its secret".to_owned(), |count| count.to_string())
                 }),
-                ("full backups", |row| show::word(&row.full_backups)),
-                ("archive", |row| show::word(&row.has_archive)),
-                ("restored from", |row| show::word(&row.restored_from)),
-                ("fenced by", |row| show::word(&row.fenced_by)),
+                ("full backups", |row| {
+                    render::format_value(&row.full_backups)
+                }),
+                ("archive", |row| render::format_value(&row.has_archive)),
+                ("restored from", |row| {
+                    render::format_value(&row.restored_from)
+                }),
+                ("fenced by", |row| render::format_value(&row.fenced_by)),
             ],
         )
     }
 
     /// Counts the active sessions in the newest full backup, if it is intact and decryptable.
-    fn count_in_backup(&self, cluster: &StoredCluster) -> Option<u64> {
+    fn count_backup_sessions(&self, cluster: &StoredCluster) -> Option<u64> {
         let (_, path) = cluster.backups.first()?;
         let backup = open(&self.destination.files, path).ok()?;
         let state = read_backup(self.secrets, path, backup, None).ok()?;
-        Some(state.active_sessions())
+        Some(state.active_session_count())
     }
 
     fn summarize(&self, cluster: &StoredCluster) -> ClusterSummary {
@@ -212,7 +217,7 @@ impl<'a> BackupSource<'a> {
             last_write_at: cluster.latest.at.to_string(),
             sessions: head
                 .map(|head| head.sessions)
-                .or_else(|| self.count_in_backup(cluster)),
+                .or_else(|| self.count_backup_sessions(cluster)),
             full_backups: cluster.backups.len(),
             has_archive: cluster.archived_at.is_some(),
             restored_from: parent.map(|(id, _)| id.to_string()),
@@ -223,30 +228,30 @@ impl<'a> BackupSource<'a> {
     }
 }
 
-pub(super) fn warn(console: &mut Console<'_>, warnings: &[String]) {
+pub(super) fn print_warnings(console: &mut Console<'_>, warnings: &[String]) {
     for warning in warnings {
         let lines: Vec<_> = warning.lines().map(clean).collect();
-        console.note(&format!("warning: {}", lines.join("\n")));
+        console.eprint(&format!("warning: {}", lines.join("\n")));
     }
 }
 
 /// Opens a backup file and verifies that it is complete.
 pub(super) fn open(files: &BackupFiles, path: &Path) -> Result<Backup, CliError> {
     files
-        .open(path, progress())
+        .open(path, progress_callback())
         .map_err(|error| CliError::Failed(format!("{} {error}", path.display())))
 }
 
 /// Like [`open`], but also checks the backup against `--cluster`.
-pub(super) fn open_of_cluster(
+pub(super) fn open_for_cluster(
     files: &BackupFiles,
     path: &Path,
     cluster: Option<ClusterId>,
 ) -> Result<Backup, CliError> {
     let backup = open(files, path)?;
     match (backup.header().cluster, cluster) {
-        (found, Some(wanted)) if found != wanted => Err(CliError::Usage(format!(
-            "{} is a backup of cluster {found}, not {wanted}",
+        (actual, Some(expected)) if actual != expected => Err(CliError::Usage(format!(
+            "{} is a backup of cluster {actual}, not {expected}",
             path.display()
         ))),
         _ => Ok(backup),
@@ -254,11 +259,11 @@ pub(super) fn open_of_cluster(
 }
 
 /// Returns a callback that draws a progress bar. Dropping the callback clears the bar.
-pub(super) fn progress() -> impl FnMut(u64, u64) {
+pub(super) fn progress_callback() -> impl FnMut(u64, u64) {
     let mut meter = None;
-    move |done, all| {
+    move |done, total| {
         meter
-            .get_or_insert_with(|| Meter::new("backup, MiB", all))
-            .at(done, String::new())
+            .get_or_insert_with(|| ProgressMeter::new("backup, MiB", total))
+            .update(done, String::new())
     }
 }

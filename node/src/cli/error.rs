@@ -8,9 +8,9 @@ use serde::Deserialize as _;
 use serde_json::{Map, Value, json};
 
 /// Exit code for a command that failed or was rejected.
-const FAILED: u8 = 1;
+const EXIT_FAILURE: u8 = 1;
 /// Exit code for invalid usage or configuration.
-pub(super) const USAGE: u8 = 2;
+pub(super) const EXIT_USAGE: u8 = 2;
 
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum CliError {
@@ -21,11 +21,11 @@ pub(crate) enum CliError {
     Config(#[from] ConfigError),
     /// The server rejected the request, or the user did not confirm.
     #[error("{0}")]
-    Refused(String),
+    Rejected(String),
     /// The server rejected the request with a problem document.
-    #[error("{said}")]
+    #[error("{message}")]
     Problem {
-        said: String,
+        message: String,
         /// The problem document as received (RFC 9457).
         document: Map<String, Value>,
     },
@@ -39,33 +39,33 @@ pub(crate) enum CliError {
     #[error(
         "the node's response cannot be read: {0}; use a curfew binary from the same release as the node"
     )]
-    Unreadable(String),
+    InvalidResponse(String),
     /// A diff could not be computed. Exits with status 2, because 1 means that differences were
     /// found.
     #[error("{0}")]
-    NotCompared(Box<CliError>),
+    DiffFailed(Box<CliError>),
     /// A diff completed and found differences.
     #[error("differences were found")]
-    Differs,
+    DifferencesFound,
     /// A check failed, and the command has already printed the finding.
     #[error("a check failed")]
     Unhealthy,
     #[error("the output pipe was closed")]
-    ReaderGone,
+    BrokenPipe,
 }
 
 impl CliError {
     pub(super) fn exit_code(&self) -> u8 {
         match self {
-            Self::Usage(_) | Self::Config(_) | Self::NotCompared(_) => USAGE,
-            Self::Refused(_)
+            Self::Usage(_) | Self::Config(_) | Self::DiffFailed(_) => EXIT_USAGE,
+            Self::Rejected(_)
             | Self::Problem { .. }
             | Self::NotSent(_)
             | Self::Failed(_)
-            | Self::Unreadable(_)
-            | Self::Differs
+            | Self::InvalidResponse(_)
+            | Self::DifferencesFound
             | Self::Unhealthy
-            | Self::ReaderGone => FAILED,
+            | Self::BrokenPipe => EXIT_FAILURE,
         }
     }
 
@@ -77,37 +77,40 @@ impl CliError {
     }
 
     /// Returns whether the server rejected the request with this kind of error.
-    pub(super) fn is(&self, kind: Kind) -> bool {
-        self.problem().is_some_and(|it| it.code == kind.code())
+    pub(super) fn has_kind(&self, kind: Kind) -> bool {
+        self.problem()
+            .is_some_and(|problem| problem.code == kind.code())
     }
 
     /// Returns whether the request may have taken effect despite this error.
-    pub(super) fn may_be_done(&self) -> bool {
+    pub(super) fn is_outcome_unknown(&self) -> bool {
         match self {
-            Self::Problem { .. } => self.is(Kind::OutcomeUnknown) || self.is(Kind::FirstAnswerGone),
+            Self::Problem { .. } => {
+                self.has_kind(Kind::OutcomeUnknown) || self.has_kind(Kind::FirstResponseGone)
+            }
             Self::NotSent(_) => false,
             _ => true,
         }
     }
 
-    pub(super) fn not_compared(self) -> Self {
-        Self::NotCompared(Box::new(self))
+    pub(super) fn into_diff_error(self) -> Self {
+        Self::DiffFailed(Box::new(self))
     }
 
     /// Returns the server's problem document; for other errors, an object with `code` and `detail`.
     fn to_json(&self) -> Value {
         let code = match self {
             Self::Problem { document, .. } => return Value::Object(document.clone()),
-            Self::NotCompared(error) => return error.to_json(),
+            Self::DiffFailed(error) => return error.to_json(),
             Self::Usage(_) => "cli_usage",
             Self::Config(_) => "cli_config",
-            Self::Refused(_) => "cli_refused",
+            Self::Rejected(_) => "cli_refused",
             Self::NotSent(_)
             | Self::Failed(_)
-            | Self::Unreadable(_)
-            | Self::Differs
+            | Self::InvalidResponse(_)
+            | Self::DifferencesFound
             | Self::Unhealthy
-            | Self::ReaderGone => "cli_failed",
+            | Self::BrokenPipe => "cli_failed",
         };
         json!({"code": code, "detail": self.to_string()})
     }
@@ -124,7 +127,7 @@ pub(crate) enum ErrorFormat {
 }
 
 impl ErrorFormat {
-    pub(super) fn of_log(format: LogFormat) -> Self {
+    pub(super) fn from_log_format(format: LogFormat) -> Self {
         if format == LogFormat::Json {
             Self::LogEvent
         } else {
@@ -132,11 +135,11 @@ impl ErrorFormat {
         }
     }
 
-    pub(super) fn text(self, error: &CliError) -> String {
+    pub(super) fn render(self, error: &CliError) -> String {
         match self {
             Self::Text => format!("error: {error}"),
             Self::Json => error.to_json().to_string(),
-            Self::LogEvent => telemetry::fatal_line(LogFormat::Json, &error.to_string()),
+            Self::LogEvent => telemetry::format_fatal(LogFormat::Json, &error.to_string()),
         }
     }
 }
@@ -146,9 +149,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_refused_or_unsent_requests_are_certain() {
+    fn outcome_is_unknown_unless_request_was_rejected_or_not_sent() {
         let problem = |code: &str| CliError::Problem {
-            said: String::new(),
+            message: String::new(),
             document: serde_json::Map::from_iter([("code".to_owned(), json!(code))]),
         };
         assert!(
@@ -157,7 +160,7 @@ mod tests {
                 CliError::NotSent(String::new())
             ]
             .iter()
-            .any(CliError::may_be_done)
+            .any(CliError::is_outcome_unknown)
         );
         assert!(
             [
@@ -166,7 +169,7 @@ mod tests {
                 CliError::Failed(String::new())
             ]
             .iter()
-            .all(CliError::may_be_done)
+            .all(CliError::is_outcome_unknown)
         );
     }
 }

@@ -16,13 +16,13 @@ pub(super) fn is_root() -> bool {
 }
 
 /// Returns the user who invoked `sudo`, if this process is running as root.
-pub(super) fn caller_of_sudo() -> Option<OwnerIds> {
+pub(super) fn sudo_user() -> Option<OwnerIds> {
     let id = |name| std::env::var(name).ok()?.parse().ok();
     id("SUDO_UID").zip(id("SUDO_GID")).filter(|_| is_root())
 }
 
-pub(super) fn owner_of(path: &Path) -> io::Result<OwnerIds> {
-    fs::metadata(path).map(|it| (it.uid(), it.gid()))
+pub(super) fn file_owner(path: &Path) -> io::Result<OwnerIds> {
+    fs::metadata(path).map(|metadata| (metadata.uid(), metadata.gid()))
 }
 
 /// Writes a file durably, atomically replacing any existing file.
@@ -32,20 +32,20 @@ pub(super) fn replace(
     mode: u32,
     owner: Option<OwnerIds>,
 ) -> io::Result<()> {
-    let part = path.with_added_extension("part");
-    remove(&part)?;
+    let temp_path = path.with_added_extension("part");
+    remove(&temp_path)?;
     let mut file = File::options()
         .write(true)
         .create_new(true)
         .mode(0o600)
-        .open(&part)?;
-    let written = file
+        .open(&temp_path)?;
+    let result = file
         .write_all(bytes)
-        .and_then(|()| fchown(&file, owner.map(|it| it.0), owner.map(|it| it.1)))
+        .and_then(|()| fchown(&file, owner.map(|ids| ids.0), owner.map(|ids| ids.1)))
         .and_then(|()| file.set_permissions(Permissions::from_mode(mode)))
         .and_then(|()| file.sync_all())
-        .and_then(|()| rename(&part, path));
-    written.inspect_err(|_| drop(remove(&part)))
+        .and_then(|()| rename(&temp_path, path));
+    result.inspect_err(|_| drop(remove(&temp_path)))
 }
 
 /// Renames a file or a directory durably.
@@ -60,20 +60,20 @@ pub(super) fn rename(from: &Path, to: &Path) -> io::Result<()> {
 pub(super) fn remove(path: &Path) -> io::Result<()> {
     match fs::symlink_metadata(path) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
-        Ok(found) if found.is_dir() => fs::remove_dir_all(path),
+        Ok(metadata) if metadata.is_dir() => fs::remove_dir_all(path),
         _ => fs::remove_file(path),
     }
 }
 
 /// Changes the owner of a directory tree. The top directory is changed last, so its owner indicates
 /// whether the operation completed.
-pub(super) fn give(path: &Path, owner: OwnerIds) -> io::Result<()> {
+pub(super) fn chown_recursive(path: &Path, owner: OwnerIds) -> io::Result<()> {
     if fs::symlink_metadata(path)?.is_dir() {
         for entry in fs::read_dir(path)? {
-            match give(&entry?.path(), owner) {
+            match chown_recursive(&entry?.path(), owner) {
                 // A running node may have just removed the file.
                 Err(error) if error.kind() == io::ErrorKind::NotFound => {}
-                given => given?,
+                result => result?,
             }
         }
     }

@@ -11,8 +11,8 @@ mod args;
 mod backup;
 mod backup_source;
 mod bench;
-mod check;
 pub(crate) mod client;
+mod config_check;
 mod demo;
 mod doctor;
 mod error;
@@ -30,8 +30,8 @@ mod session;
 pub(crate) mod terminal;
 mod verifier;
 
-use args::{ClusterArgs, ClusterVerb, CurfewCommand, DemoArgs, ServeArgs, VerifierArgs, help};
-use curfew_server::boot::serve::Launch;
+use args::{ClusterArgs, ClusterCommand, CurfewCommand, DemoArgs, ServeArgs, VerifierArgs, help};
+use curfew_server::boot::serve::LaunchOptions;
 use curfew_server::config::{Config, Flags};
 use curfew_telemetry::FlushOnDrop;
 use error::{CliError, ErrorFormat};
@@ -47,7 +47,7 @@ use terminal::console::Console;
 /// configuration.
 pub fn run(
     args: impl IntoIterator<Item = OsString>,
-    serve: impl FnOnce(Config, Launch) -> ExitCode,
+    serve: impl FnOnce(Config, LaunchOptions) -> ExitCode,
 ) -> ExitCode {
     let is_terminal = io::stdout().is_terminal();
     let mut console = Console {
@@ -56,54 +56,59 @@ pub fn run(
         input: &mut io::stdin(),
         is_terminal,
     };
-    run_on(&mut console, args, serve)
+    run_with_console(&mut console, args, serve)
 }
 
-fn run_on(
+fn run_with_console(
     console: &mut Console<'_>,
     args: impl IntoIterator<Item = OsString>,
-    serve: impl FnOnce(Config, Launch) -> ExitCode,
+    serve: impl FnOnce(Config, LaunchOptions) -> ExitCode,
 ) -> ExitCode {
     let args: Vec<OsString> = args.into_iter().collect();
-    let errors = error_format(&args);
-    let begins_with_flag = args
+    let error_format = detect_error_format(&args);
+    let starts_with_flag = args
         .get(1)
         .is_some_and(|arg| arg.as_encoded_bytes().starts_with(b"-"));
     let args = match help::parse(&args) {
         Ok(args) => args,
-        Err(error) => return usage(console, &error, errors),
+        Err(error) => return handle_parse_error(console, &error, error_format),
     };
-    let done = match args.command {
-        None => return start(console, load(&args.serve), errors, serve),
-        Some(_) if begins_with_flag => Err(CliError::Usage(
+    let result = match args.command {
+        None => return start_node(console, load_config(&args.serve), error_format, serve),
+        Some(_) if starts_with_flag => Err(CliError::Usage(
             "put --config and --data-dir after the subcommand, as in `curfew serve --config FILE`"
                 .to_owned(),
         )),
         Some(CurfewCommand::Serve(serve_args)) => {
-            return start(console, load(&serve_args), errors, serve);
+            return start_node(console, load_config(&serve_args), error_format, serve);
         }
         Some(CurfewCommand::Join(args)) => {
-            let prepared = join::prepare(console, &args);
-            return start(console, prepared, errors, serve);
+            let load_result = join::prepare(console, &args);
+            return start_node(console, load_result, error_format, serve);
         }
         Some(CurfewCommand::Demo(DemoArgs {
             node: Some(file),
             relays,
             ..
         })) => {
-            crate::demo::become_node(&relays);
-            return start(console, load(&ServeArgs::of_file(file)), errors, serve);
+            crate::demo::init_node_process(&relays);
+            return start_node(
+                console,
+                load_config(&ServeArgs::from_config_file(file)),
+                error_format,
+                serve,
+            );
         }
         Some(CurfewCommand::Demo(args)) => demo::run(console, &args),
-        Some(CurfewCommand::Verifier(args)) => return serve_verifier(console, &args, errors),
-        Some(CurfewCommand::Service(verb)) => service::run(console, &verb),
-        Some(CurfewCommand::Config(args)) => check::run(console, args),
+        Some(CurfewCommand::Verifier(args)) => return serve_verifier(console, &args, error_format),
+        Some(CurfewCommand::Service(command)) => service::run(console, &command),
+        Some(CurfewCommand::Config(args)) => config_check::run(console, args),
         Some(CurfewCommand::Health(args)) => health::run(console, &args),
         Some(CurfewCommand::Doctor(args)) => doctor::run(console, &args),
         Some(CurfewCommand::Cluster(args)) => admin::cluster::run(console, args),
         Some(CurfewCommand::Status { target, watch }) => {
-            let verb = ClusterVerb::Status { watch };
-            admin::cluster::run(console, ClusterArgs { target, verb })
+            let command = ClusterCommand::Status { watch };
+            admin::cluster::run(console, ClusterArgs { target, command })
         }
         Some(CurfewCommand::Session(args)) => session::run(console, args),
         Some(CurfewCommand::Import(args)) => import::run(console, &args),
@@ -111,8 +116,8 @@ fn run_on(
         Some(CurfewCommand::Backup(args)) => backup::run(console, args),
         Some(CurfewCommand::Restore(args)) => restore::run(console, &args),
         Some(CurfewCommand::Recover(args)) => recover::run(console, args),
-        Some(CurfewCommand::Keys(args)) => admin::keys::run(console, args),
-        Some(CurfewCommand::Ca(args)) => admin::ca::run(console, &args.target, &args.verb),
+        Some(CurfewCommand::Keys(args)) => admin::signing_keys::run(console, args),
+        Some(CurfewCommand::Ca(args)) => admin::ca::run(console, &args.target, &args.command),
         Some(CurfewCommand::Secret(args)) => admin::secret::run(console, args),
         Some(CurfewCommand::Applications(args)) => admin::applications::run(console, args),
         Some(CurfewCommand::ApiKeys(args)) => admin::api_keys::run(console, args),
@@ -121,15 +126,15 @@ fn run_on(
         Some(CurfewCommand::Policy(args)) => admin::policy::run(console, args),
         Some(CurfewCommand::Audit(args)) => admin::audit::run(console, args),
         Some(CurfewCommand::Bench(args)) => bench::run(console, args),
-        Some(CurfewCommand::Completions { shell }) => help_files::completions(console, shell),
-        Some(CurfewCommand::Man { out }) => help_files::man(&out),
+        Some(CurfewCommand::Completions { shell }) => help_files::print_completions(console, shell),
+        Some(CurfewCommand::Man { out }) => help_files::write_man_pages(&out),
         Some(CurfewCommand::Version) => console.print(&help::command().render_version()),
     };
-    finish(console, done, errors)
+    report_result(console, result, error_format)
 }
 
 /// Detects the error format from the raw arguments, because parsing them may itself fail.
-fn error_format(args: &[OsString]) -> ErrorFormat {
+fn detect_error_format(args: &[OsString]) -> ErrorFormat {
     let args: Vec<&str> = args
         .iter()
         .skip(1)
@@ -138,13 +143,13 @@ fn error_format(args: &[OsString]) -> ErrorFormat {
         .collect();
     match args.first().copied().unwrap_or("serve") {
         command if matches!(command, "serve" | "join") || command.starts_with('-') => {
-            let config = value_of("--config", &args).map(PathBuf::from);
-            ErrorFormat::of_log(Config::log_format(&Flags {
+            let config = flag_value("--config", &args).map(PathBuf::from);
+            ErrorFormat::from_log_format(Config::log_format(&Flags {
                 config,
                 ..Flags::default()
             }))
         }
-        "verifier" | "verifiers" if value_of("--log-format", &args) == Some("json") => {
+        "verifier" | "verifiers" if flag_value("--log-format", &args) == Some("json") => {
             ErrorFormat::LogEvent
         }
         // For `bench`, --json takes a file name.
@@ -154,55 +159,65 @@ fn error_format(args: &[OsString]) -> ErrorFormat {
     }
 }
 
-fn value_of<'a>(flag: &str, args: &[&'a str]) -> Option<&'a str> {
-    let next = || {
+fn flag_value<'a>(flag: &str, args: &[&'a str]) -> Option<&'a str> {
+    let next_arg = || {
         args.iter()
             .position(|arg| *arg == flag)
-            .and_then(|at| args.get(at + 1))
+            .and_then(|index| args.get(index + 1))
             .copied()
     };
     args.iter()
         .find_map(|arg| arg.strip_prefix(flag)?.strip_prefix('='))
-        .or_else(next)
+        .or_else(next_arg)
 }
 
-fn start(
+fn start_node(
     console: &mut Console<'_>,
-    loaded: Result<(Config, Launch), CliError>,
-    errors: ErrorFormat,
-    serve: impl FnOnce(Config, Launch) -> ExitCode,
+    load_result: Result<(Config, LaunchOptions), CliError>,
+    error_format: ErrorFormat,
+    serve: impl FnOnce(Config, LaunchOptions) -> ExitCode,
 ) -> ExitCode {
-    match loaded {
+    match load_result {
         Ok((config, launch)) => {
-            let _last_lines_get_out = FlushOnDrop::new(config.log.format);
+            let _flush_guard = FlushOnDrop::new(config.log.format);
             serve(config, launch)
         }
-        Err(error) => finish(console, Err(error), errors),
+        Err(error) => report_result(console, Err(error), error_format),
     }
 }
 
-fn load(args: &ServeArgs) -> Result<(Config, Launch), CliError> {
+fn load_config(args: &ServeArgs) -> Result<(Config, LaunchOptions), CliError> {
     let (flags, invitation) = (args.flags(), None);
-    Ok((Config::load(&flags)?, Launch { flags, invitation }))
+    Ok((Config::load(&flags)?, LaunchOptions { flags, invitation }))
 }
 
-fn serve_verifier(console: &mut Console<'_>, args: &VerifierArgs, errors: ErrorFormat) -> ExitCode {
-    match verifier::settings(args) {
+fn serve_verifier(
+    console: &mut Console<'_>,
+    args: &VerifierArgs,
+    error_format: ErrorFormat,
+) -> ExitCode {
+    match verifier::build_settings(args) {
         Ok((settings, log)) => {
-            let _last_lines_get_out = FlushOnDrop::new(log.format);
+            let _flush_guard = FlushOnDrop::new(log.format);
             ExitCode::from(curfew_server::boot::serve::serve_verifier(settings, &log))
         }
-        Err(error) => finish(console, Err(error), errors),
+        Err(error) => report_result(console, Err(error), error_format),
     }
 }
 
-fn finish(console: &mut Console<'_>, done: Result<(), CliError>, errors: ErrorFormat) -> ExitCode {
-    match done {
-        Ok(()) | Err(CliError::ReaderGone) => ExitCode::SUCCESS,
+fn report_result(
+    console: &mut Console<'_>,
+    result: Result<(), CliError>,
+    error_format: ErrorFormat,
+) -> ExitCode {
+    match result {
+        Ok(()) | Err(CliError::BrokenPipe) => ExitCode::SUCCESS,
         // The command has already printed its result.
-        Err(error @ (CliError::Differs | CliError::Unhealthy)) => ExitCode::from(error.exit_code()),
+        Err(error @ (CliError::DifferencesFound | CliError::Unhealthy)) => {
+            ExitCode::from(error.exit_code())
+        }
         Err(error) => {
-            console.report(errors, &error);
+            console.print_error(error_format, &error);
             ExitCode::from(error.exit_code())
         }
     }
@@ -210,21 +225,25 @@ fn finish(console: &mut Console<'_>, done: Result<(), CliError>, errors: ErrorFo
 
 /// Help and version go to standard output with exit code 0; every other parse result is a usage
 /// error.
-fn usage(console: &mut Console<'_>, error: &clap::Error, errors: ErrorFormat) -> ExitCode {
+fn handle_parse_error(
+    console: &mut Console<'_>,
+    error: &clap::Error,
+    error_format: ErrorFormat,
+) -> ExitCode {
     let text = error.render().to_string();
     if !error.use_stderr() {
-        let printed = console.print(&text);
-        return finish(console, printed, errors);
+        let result = console.print(&text);
+        return report_result(console, result, error_format);
     }
-    if errors == ErrorFormat::Text {
-        console.note(text.trim_end());
+    if error_format == ErrorFormat::Text {
+        console.eprint(text.trim_end());
     } else {
-        console.report(
-            errors,
+        console.print_error(
+            error_format,
             &CliError::Usage(text.trim().trim_start_matches("error: ").to_owned()),
         );
     }
-    ExitCode::from(error::USAGE)
+    ExitCode::from(error::EXIT_USAGE)
 }
 
 #[cfg(test)]

@@ -2,42 +2,45 @@
 //! one node, either after quorum loss or from just before a log entry that crashes every node.
 
 use super::Console;
-use super::args::{RecoverArgs, RecoverClockArgs, RecoverQuorumArgs, RecoverVerb};
+use super::args::{RecoverArgs, RecoverClockArgs, RecoverCommand, RecoverQuorumArgs};
 use super::error::CliError;
-use super::interrupt::{self, HangUp};
-use super::restore::{next_start, root_key_is, tell_of_paused, tell_of_plain, warn_of_unreadable};
-use super::terminal::{ask, show};
+use super::interrupt::{self, HangupAction};
+use super::restore::{
+    report_non_session_values, report_paused_webhooks, root_key_hint, start_instructions,
+    warn_about_undecryptable_data,
+};
+use super::terminal::{prompt, render};
 use curfew_model::command::PeriodicTask;
 use curfew_model::domain::{LogIndex, NodeId, Timestamp};
 use curfew_platform::clock::{Clock, WALL_FLOOR_MS, wait};
 use curfew_server::boot::{
-    self, BootError, ClockRequest, DroppedEntries, RECOVER_CLOCK_FILE, RecoverClockRequest,
-    RecoveryPlan, Remains, examine,
+    self, BootError, ClockAction, DroppedEntries, RECOVER_CLOCK_FILE, RecoverClockRequest,
+    RecoveryPlan, SurvivorReport, inspect_survivor,
 };
-use curfew_server::config::{Config, Joined};
+use curfew_server::config::{Config, JoinSettings};
 use std::net::{TcpStream, ToSocketAddrs as _};
 use std::path::Path;
 use std::sync::mpsc::Receiver;
 use std::time::Duration;
 
 /// How long to wait for a running node to respond before canceling the request.
-const WAIT: Duration = Duration::from_secs(15);
-const CHECK_INTERVAL: Duration = Duration::from_millis(100);
-const CONNECT_MAX: Duration = Duration::from_secs(1);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(15);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 
 pub(super) fn run(console: &mut Console<'_>, args: RecoverArgs) -> Result<(), CliError> {
-    let args = match args.verb {
-        RecoverVerb::Clock(args) => args,
-        RecoverVerb::Quorum(args) => return recover_quorum(console, &args),
+    let args = match args.command {
+        RecoverCommand::Clock(args) => args,
+        RecoverCommand::Quorum(args) => return recover_quorum(console, &args),
     };
-    let config = args.serve.load_local()?;
+    let config = args.serve.load_local_config()?;
     recover_clock(
         console,
         &args,
         &config.node.data_dir,
         Clock::system().wall_ms(),
-        WAIT,
-        || interrupt::listen("the command was interrupted", HangUp::Interrupts),
+        RESPONSE_TIMEOUT,
+        || interrupt::listen("the command was interrupted", HangupAction::Interrupt),
     )
 }
 
@@ -46,8 +49,8 @@ fn recover_clock(
     args: &RecoverClockArgs,
     data_dir: &Path,
     wall_ms: u64,
-    wait: Duration,
-    listen: impl FnOnce() -> Result<Receiver<()>, CliError>,
+    timeout: Duration,
+    listen_for_interrupts: impl FnOnce() -> Result<Receiver<()>, CliError>,
 ) -> Result<(), CliError> {
     if !data_dir.is_dir() {
         return Err(CliError::Usage(format!(
@@ -57,47 +60,50 @@ fn recover_clock(
     }
     curfew_store::check_owner(data_dir).map_err(BootError::from)?;
     if wall_ms < WALL_FLOOR_MS {
-        let wall = Timestamp(wall_ms);
+        let wall_time = Timestamp(wall_ms);
         return Err(CliError::Failed(format!(
-            "this machine's clock shows {wall}, which is before this release was built: correct the clock first"
+            "this machine's clock shows {wall_time}, which is before this release was built: correct the clock first"
         )));
     }
-    let wanted = if args.accept {
-        ClockRequest::Accept
+    let action = if args.accept {
+        ClockAction::Accept
     } else {
-        ClockRequest::SetBack
+        ClockAction::SetBack
     };
-    if wanted == ClockRequest::SetBack && !args.yes {
-        let what = format!(
+    if action == ClockAction::SetBack && !args.yes {
+        let prompt = format!(
             "This sets cluster time back to this machine's clock, {}.\n\
              It revokes EVERY session and withdraws every signing key, so all users must log in \
              again.",
             Timestamp(wall_ms)
         );
-        ask::confirm(console, &what)?;
+        prompt::confirm(console, &prompt)?;
     }
-    let fail = |what: &str, error: std::io::Error| {
-        CliError::Failed(format!("{what} in {} failed: {error}", data_dir.display()))
+    let io_error = |operation: &str, error: std::io::Error| {
+        CliError::Failed(format!(
+            "{operation} in {} failed: {error}",
+            data_dir.display()
+        ))
     };
-    let interrupts = listen()?;
-    let mut waited = format!("within {} s", wait.as_secs());
-    let request = RecoverClockRequest::leave(data_dir, wanted, wall_ms)
-        .map_err(|error| fail("writing the request", error))?;
-    for _ in 0..=wait.as_millis() / CHECK_INTERVAL.as_millis() {
+    let interrupts = listen_for_interrupts()?;
+    let mut wait_description = format!("within {} s", timeout.as_secs());
+    let request = RecoverClockRequest::submit(data_dir, action, wall_ms)
+        .map_err(|error| io_error("writing the request", error))?;
+    for _ in 0..=timeout.as_millis() / POLL_INTERVAL.as_millis() {
         match request
-            .take_answer()
-            .map_err(|error| fail("reading the response", error))?
+            .take_response()
+            .map_err(|error| io_error("reading the response", error))?
         {
-            Some(Ok(done)) => return console.print(&done),
-            Some(Err(why)) => return Err(CliError::Refused(why)),
+            Some(Ok(message)) => return console.print(&message),
+            Some(Err(reason)) => return Err(CliError::Rejected(reason)),
             None if curfew_store::is_in_use(data_dir) => {
-                if wait::receive(&interrupts, CHECK_INTERVAL).is_ok() {
-                    waited = "yet".to_owned();
+                if wait::recv_timeout(&interrupts, POLL_INTERVAL).is_ok() {
+                    wait_description = "yet".to_owned();
                     break;
                 }
             }
             None => {
-                console.note(&format!(
+                console.eprint(&format!(
                     "the node has not handled the request yet: it will once it is running and its \
                      cluster has a leader, provided that happens within an hour. Check its log to \
                      see whether the request was rejected. To withdraw the request, delete {}",
@@ -109,28 +115,35 @@ fn recover_clock(
     }
     // Cancel the request so that it can't unexpectedly revoke all sessions later.
     request
-        .withdraw()
-        .map_err(|error| fail("withdrawing the request", error))?;
+        .cancel()
+        .map_err(|error| io_error("withdrawing the request", error))?;
     Err(CliError::Failed(format!(
-        "the node has not responded {waited}, so the request is withdrawn. If the node already proposed the change, it can still take effect when the quorum is restored"
+        "the node has not responded {wait_description}, so the request is withdrawn. If the node already proposed the change, it can still take effect when the quorum is restored"
     )))
 }
 
 fn recover_quorum(console: &mut Console<'_>, args: &RecoverQuorumArgs) -> Result<(), CliError> {
-    let config = args.serve.load_local()?;
+    let config = args.serve.load_local_config()?;
     let plan = RecoveryPlan {
         before: args.before,
         accepts_resurrection: args.accept_resurrection,
     };
-    let remains = examine(&config, plan)?;
-    let node = remains.node_id;
-    console.print(&describe(&remains))?;
+    let survivor = inspect_survivor(&config, plan)?;
+    let node = survivor.node_id;
+    console.print(&describe_survivor(&survivor))?;
     let mut has_running_member = false;
-    if let Some(dropped) = &remains.dropped {
-        console.print(&describe_dropped(dropped, remains.last.index))?;
-        for (id, peer) in remains.others.iter().filter(|(_, peer)| is_listening(peer)) {
+    if let Some(dropped) = &survivor.dropped {
+        console.print(&describe_dropped_entries(
+            dropped,
+            survivor.last_entry.index,
+        ))?;
+        for (id, peer) in survivor
+            .other_members
+            .iter()
+            .filter(|(_, peer)| is_listening(peer))
+        {
             has_running_member = true;
-            console.note(&format!(
+            console.eprint(&format!(
                 "warning: node {id} appears to be running at {peer}, so --yes is ignored. Do not \
                  continue if you have already recovered that node: join its cluster instead. Also \
                  do not continue if it has applied entry {}, because that would undo its \
@@ -140,46 +153,46 @@ fn recover_quorum(console: &mut Console<'_>, args: &RecoverQuorumArgs) -> Result
         }
     }
     if has_running_member {
-        ask::confirm(console, &question(node, plan)).map_err(|_| {
-            CliError::Refused(
+        prompt::confirm(console, &confirmation_prompt(node, plan)).map_err(|_| {
+            CliError::Rejected(
                 "no changes were made: stop the other members, or type yes".to_owned(),
             )
         })?;
     } else if !args.yes {
-        ask::confirm(console, &question(node, plan))?;
+        prompt::confirm(console, &confirmation_prompt(node, plan))?;
     }
-    let how_others_join = how_others_join(&config);
-    let (restored, old) = boot::recover_quorum(&config, &remains)?;
+    let instructions = rejoin_instructions(&config);
+    let (summary, old_data_dir) = boot::recover_quorum(&config, &survivor)?;
     console.print(&format!(
         "node {node} is the only member of the new cluster {}",
-        restored.cluster
+        summary.cluster
     ))?;
-    if let Some(dropped) = &remains.dropped {
-        tell_of_dropped(console, dropped, &config);
+    if let Some(dropped) = &survivor.dropped {
+        report_dropped_entries(console, dropped, &config);
     } else if !args.accept_resurrection {
-        console.note("every session has been revoked: all users must log in again");
+        console.eprint("every session has been revoked: all users must log in again");
     }
-    warn_of_unreadable(console, &restored.encrypted, &restored.ca);
-    tell_of_paused(console, &restored.webhooks);
-    tell_of_plain(console, restored.plain_values);
-    let flags = args.serve.of_local_node()?.typed();
-    console.note(&root_key_is(restored.root_key, &flags));
-    console.note(&format!(
+    warn_about_undecryptable_data(console, &summary.encrypted, &summary.ca);
+    report_paused_webhooks(console, &summary.webhooks);
+    report_non_session_values(console, summary.non_session_values);
+    let flags = args.serve.for_local_node()?.to_shell_args();
+    console.eprint(&root_key_hint(summary.root_key, &flags));
+    console.eprint(&format!(
         "the old data is in {}; move it elsewhere once the new cluster is working\n{}\n{}",
-        old.display(),
-        next_start(&flags),
-        how_others_join
+        old_data_dir.display(),
+        start_instructions(&flags),
+        instructions
     ));
     Ok(())
 }
 
 fn is_listening(address: &str) -> bool {
-    let mut found = address.to_socket_addrs().into_iter().flatten();
-    found.any(|it| TcpStream::connect_timeout(&it, CONNECT_MAX).is_ok())
+    let mut addrs = address.to_socket_addrs().into_iter().flatten();
+    addrs.any(|addr| TcpStream::connect_timeout(&addr, CONNECT_TIMEOUT).is_ok())
 }
 
-fn how_others_join(config: &Config) -> &'static str {
-    if !config.cluster.join.is_empty() && !Joined::is_in(&config.node.data_dir) {
+fn rejoin_instructions(config: &Config) -> &'static str {
+    if !config.cluster.join.is_empty() && !JoinSettings::has_joined(&config.node.data_dir) {
         "then move the other nodes' data directories aside, and start those nodes with cluster.join set to this node; run `curfew cluster admit ID` for each\n\
          warning: remove cluster.peers from their settings first, or they form a second cluster"
     } else if config.cluster.peers.len() > 1 {
@@ -189,9 +202,9 @@ fn how_others_join(config: &Config) -> &'static str {
     }
 }
 
-fn question(node: NodeId, plan: RecoveryPlan) -> String {
+fn confirmation_prompt(node: NodeId, plan: RecoveryPlan) -> String {
     if let Some(index) = plan.before {
-        let unchecked = match plan.accepts_resurrection {
+        let resurrection_warning = match plan.accepts_resurrection {
             true => {
                 "\nThis disk may also be missing earlier revocations. If so, those sessions become active again."
             }
@@ -204,10 +217,10 @@ fn question(node: NodeId, plan: RecoveryPlan) -> String {
              Confirm that NO member has applied entry {index}. If one has, acknowledged writes are \
              lost, and revoked sessions\n\
              become active again. If the entry has failed only since an upgrade, start the earlier \
-             release instead.{unchecked}"
+             release instead.{resurrection_warning}"
         );
     }
-    let ends = if plan.accepts_resurrection {
+    let consequence = if plan.accepts_resurrection {
         "Sessions whose revocation reached only those members become active again."
     } else {
         "They may include revocations, so EVERY session is revoked: all users must log in again."
@@ -215,62 +228,62 @@ fn question(node: NodeId, plan: RecoveryPlan) -> String {
     format!(
         "This makes node {node} the only member of a new cluster. Writes that reached only the \
          lost members are discarded.\n\
-         {ends}\n\
+         {consequence}\n\
          If another member survived, first run this command there without confirming. Then \
          continue on the node\n\
          whose last entry has the higher term, or the higher index in the same term."
     )
 }
 
-fn describe_dropped(dropped: &DroppedEntries, last: LogIndex) -> String {
+fn describe_dropped_entries(dropped: &DroppedEntries, last: LogIndex) -> String {
     let (first, count) = (dropped.first, dropped.revocations.len());
     let mut lines = vec![format!(
         "dropped entries: {first} to {last}\ndropped revocations: {count}"
     )];
     for (index, text) in &dropped.revocations {
-        lines.push(format!("  entry {index}: {}", show::clean(text)));
+        lines.push(format!("  entry {index}: {}", render::clean(text)));
     }
     lines.join("\n")
 }
 
-fn tell_of_dropped(console: &mut Console<'_>, dropped: &DroppedEntries, config: &Config) {
+fn report_dropped_entries(console: &mut Console<'_>, dropped: &DroppedEntries, config: &Config) {
     let (first, revocations) = (dropped.first, &dropped.revocations);
-    console.note("the sessions stay active");
+    console.eprint("the sessions stay active");
     if revocations.iter().any(|(index, _)| *index == first) {
-        console.note(&format!(
+        console.eprint(&format!(
             "warning: entry {first} is the failing entry, so do not repeat its request; select its sessions in a different way: by user instead of by ID, or vice versa"
         ));
     }
     if revocations.iter().any(|(index, _)| *index != first) {
-        console.note(&format!(
+        console.eprint(&format!(
             "after starting the node, repeat the dropped revocations that follow entry {first}"
         ));
     }
-    let is_on = |task: &&PeriodicTask| !config.disabled_tasks().contains(**task);
-    for task in dropped.tasks.iter().filter(is_on) {
-        console.note(&format!(
+    let is_enabled = |task: &&PeriodicTask| !config.disabled_tasks().contains(**task);
+    for task in dropped.tasks.iter().filter(is_enabled) {
+        console.eprint(&format!(
             "a periodic task may write the entry again: before starting, add \"{}\" to node.disabled_tasks on every node",
             task.name()
         ));
     }
 }
 
-fn describe(remains: &Remains) -> String {
-    let Remains {
+fn describe_survivor(survivor: &SurvivorReport) -> String {
+    let SurvivorReport {
         node_id,
-        last,
+        last_entry,
         sessions,
-        others,
+        other_members,
         ..
-    } = remains;
-    let others: Vec<String> = others
+    } = survivor;
+    let others: Vec<String> = other_members
         .iter()
         .map(|(id, peer)| format!("node {id} ({peer})"))
         .collect();
     format!(
         "node {node_id}: last entry {} of term {}, active sessions {sessions}\nother members: {}",
-        last.index,
-        last.term,
+        last_entry.index,
+        last_entry.term,
         if others.is_empty() {
             "none".to_owned()
         } else {
@@ -286,25 +299,25 @@ mod tests {
 
     const HANG_TIMEOUT: Duration = Duration::from_secs(120);
 
-    const WALL: u64 = 1_795_000_000_000;
+    const WALL_MS: u64 = 1_795_000_000_000;
 
     fn run(
         data_dir: &Path,
         accept: bool,
         yes: bool,
         wall_ms: u64,
-        wait: Duration,
+        timeout: Duration,
     ) -> (Result<(), CliError>, String) {
-        run_answered(data_dir, accept, yes, wall_ms, wait, "")
+        run_with_input(data_dir, accept, yes, wall_ms, timeout, "")
     }
 
-    fn run_answered(
+    fn run_with_input(
         data_dir: &Path,
         accept: bool,
         yes: bool,
         wall_ms: u64,
-        wait: Duration,
-        answer: &str,
+        timeout: Duration,
+        input: &str,
     ) -> (Result<(), CliError>, String) {
         let (mut out, mut err) = (Vec::new(), Vec::new());
         let args = RecoverClockArgs {
@@ -315,21 +328,21 @@ mod tests {
         let mut console = Console {
             out: &mut out,
             err: &mut err,
-            input: &mut answer.as_bytes(),
+            input: &mut input.as_bytes(),
             is_terminal: false,
         };
         let (_signals, interrupts) = std::sync::mpsc::channel();
-        let done = recover_clock(&mut console, &args, data_dir, wall_ms, wait, || {
+        let result = recover_clock(&mut console, &args, data_dir, wall_ms, timeout, || {
             Ok(interrupts)
         });
         out.extend(err);
-        (done, String::from_utf8(out).unwrap())
+        (result, String::from_utf8(out).unwrap())
     }
 
     /// Spawns a fake node that responds to one request.
-    fn node(
+    fn spawn_fake_node(
         dir: &Path,
-        answer: Result<String, String>,
+        response: Result<String, String>,
     ) -> std::thread::JoinHandle<RecoverClockRequest> {
         let dir = dir.to_owned();
         let lock = std::fs::File::create(dir.join("LOCK")).unwrap();
@@ -338,7 +351,7 @@ mod tests {
             let _lock = lock;
             loop {
                 if let Ok(Some(request)) = RecoverClockRequest::find(&dir) {
-                    request.clone().answer(&answer).unwrap();
+                    request.clone().respond(&response).unwrap();
                     return request;
                 }
                 wait::sleep_thread(Duration::from_millis(1));
@@ -347,52 +360,56 @@ mod tests {
     }
 
     #[test]
-    fn answer_is_printed_and_refusal_fails() {
+    fn prints_node_response_and_fails_on_rejection() {
         let dir = tempfile::tempdir().unwrap();
-        let node_says = node(dir.path(), Ok("the wall clock is followed".to_owned()));
-        let (done, said) = run(dir.path(), true, false, WALL, HANG_TIMEOUT);
-        done.unwrap();
-        let left = node_says.join().unwrap();
+        let node = spawn_fake_node(dir.path(), Ok("the wall clock is followed".to_owned()));
+        let (result, output) = run(dir.path(), true, false, WALL_MS, HANG_TIMEOUT);
+        result.unwrap();
+        let request = node.join().unwrap();
         assert_eq!(
-            (left.wanted, left.wall_ms, said.as_str()),
-            (ClockRequest::Accept, WALL, "the wall clock is followed\n")
+            (request.action, request.wall_ms, output.as_str()),
+            (ClockAction::Accept, WALL_MS, "the wall clock is followed\n")
         );
 
-        let node_says = node(dir.path(), Err("there is nothing to repair".to_owned()));
-        let (done, _) = run(dir.path(), false, true, WALL, HANG_TIMEOUT);
-        assert!(matches!(done, Err(CliError::Refused(why)) if why == "there is nothing to repair"));
-        assert_eq!(node_says.join().unwrap().wanted, ClockRequest::SetBack);
+        let node = spawn_fake_node(dir.path(), Err("there is nothing to repair".to_owned()));
+        let (result, _) = run(dir.path(), false, true, WALL_MS, HANG_TIMEOUT);
+        assert!(
+            matches!(result, Err(CliError::Rejected(reason)) if reason == "there is nothing to repair")
+        );
+        assert_eq!(node.join().unwrap().action, ClockAction::SetBack);
     }
 
     #[test]
-    fn ending_every_session_needs_a_yes() {
+    fn setting_clock_back_requires_confirmation() {
         let dir = tempfile::tempdir().unwrap();
-        for (answer, why) in [
+        for (input, expected_error) in [
             ("", "--yes"),
             ("\n", "no changes were made"),
             ("no\n", "no changes were made"),
         ] {
-            let (done, said) = run_answered(dir.path(), false, false, WALL, Duration::ZERO, answer);
+            let (result, output) =
+                run_with_input(dir.path(), false, false, WALL_MS, Duration::ZERO, input);
             assert!(
-                said.contains("EVERY session") && done.unwrap_err().to_string().contains(why),
-                "{said}"
+                output.contains("EVERY session")
+                    && result.unwrap_err().to_string().contains(expected_error),
+                "{output}"
             );
             assert!(!dir.path().join(RECOVER_CLOCK_FILE).exists());
         }
-        run_answered(dir.path(), false, false, WALL, Duration::ZERO, "yes\n")
+        run_with_input(dir.path(), false, false, WALL_MS, Duration::ZERO, "yes\n")
             .0
             .unwrap();
         assert_eq!(
             RecoverClockRequest::find(dir.path())
                 .unwrap()
                 .unwrap()
-                .wanted,
-            ClockRequest::SetBack
+                .action,
+            ClockAction::SetBack
         );
     }
 
     #[test]
-    fn old_clock_and_wrong_directory_are_refused() {
+    fn rejects_outdated_clock_and_missing_data_dir() {
         let dir = tempfile::tempdir().unwrap();
         assert!(
             run(dir.path(), true, true, WALL_FLOOR_MS - 1, Duration::ZERO)
@@ -406,7 +423,7 @@ mod tests {
                 &dir.path().join("missing"),
                 true,
                 true,
-                WALL,
+                WALL_MS,
                 Duration::ZERO
             )
             .0
@@ -418,33 +435,39 @@ mod tests {
     }
 
     #[test]
-    fn request_that_a_running_node_leaves_is_withdrawn() {
+    fn request_is_canceled_if_running_node_does_not_respond() {
         let dir = tempfile::tempdir().unwrap();
         let lock = std::fs::File::create(dir.path().join("LOCK")).unwrap();
         lock.lock().unwrap();
-        let (done, _) = run(dir.path(), false, true, WALL, Duration::ZERO);
-        assert!(done.unwrap_err().to_string().contains("is withdrawn"));
+        let (result, _) = run(dir.path(), false, true, WALL_MS, Duration::ZERO);
+        assert!(result.unwrap_err().to_string().contains("is withdrawn"));
         assert_eq!(RecoverClockRequest::find(dir.path()).unwrap(), None);
     }
 
     #[test]
-    fn running_member_is_noticed() {
+    fn detects_running_member() {
         let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
         let addresses = [listener.local_addr().unwrap(), test_support::free_address()];
         assert_eq!(
-            addresses.map(|it| is_listening(&it.to_string())),
+            addresses.map(|addr| is_listening(&addr.to_string())),
             [true, false]
         );
     }
 
     #[test]
-    fn stopped_node_takes_the_request_up_later() {
+    fn request_stays_pending_if_node_is_stopped() {
         let dir = tempfile::tempdir().unwrap();
-        let (done, said) = run(dir.path(), true, false, WALL, Duration::from_secs(86_400));
-        done.unwrap();
+        let (result, output) = run(
+            dir.path(),
+            true,
+            false,
+            WALL_MS,
+            Duration::from_secs(86_400),
+        );
+        result.unwrap();
         assert!(
-            said.contains("the node has not handled the request yet"),
-            "it is said at once: {said}"
+            output.contains("the node has not handled the request yet"),
+            "expected an immediate notice: {output}"
         );
         assert!(RecoverClockRequest::find(dir.path()).unwrap().is_some());
     }

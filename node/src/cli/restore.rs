@@ -2,15 +2,16 @@
 
 use super::Console;
 use super::args::{RestoreArgs, ServeArgs};
-use super::backup::refuse_secret_in_variable;
-use super::backup_source::{BackupSource, open_of_cluster, warn};
+use super::backup::ensure_no_secret_in_env;
+use super::backup_source::{BackupSource, open_for_cluster, print_warnings};
 use super::error::CliError;
 use super::files;
-use super::terminal::ask;
-use super::terminal::show::clean;
-use curfew_archive::Gaps;
+use super::terminal::prompt;
+use super::terminal::render::clean;
+use curfew_archive::GapPolicy;
 use curfew_server::boot::{
-    BackupFiles, KeptState, RestorePoint, Restored, RestoredCa, can_restore, restore,
+    BackupFiles, RestorePoint, RestoreSummary, RestoredCa, RetainedState, check_restore_target,
+    restore,
 };
 use curfew_server::config::{
     CLUSTER_SECRET_FILE, CLUSTER_SECRET_VARIABLE, Config, NodeSecrets, SYSTEM_FILE,
@@ -21,27 +22,27 @@ use std::fs;
 use std::path::Path;
 
 pub(super) fn run(console: &mut Console<'_>, args: &RestoreArgs) -> Result<(), CliError> {
-    let serve = args.serve.of_local_node()?;
+    let serve = args.serve.for_local_node()?;
     let config = Config::load(&serve.flags())?;
     let data_dir = &config.node.data_dir;
     // Only root can read both the operator's secret file and the service's data directory.
-    let owner = files::owner_of(data_dir)
+    let owner = files::file_owner(data_dir)
         .ok()
-        .filter(|it| files::is_root() && it.0 != 0);
+        .filter(|owner| files::is_root() && owner.0 != 0);
     let Some(owner) = owner.filter(|_| check_vacant(data_dir).is_ok()) else {
         return run_as_owner(console, args, &serve, &config);
     };
-    let give = |owner| {
-        let given = files::give(data_dir, owner);
-        given.map_err(|error| {
+    let set_owner = |owner| {
+        let result = files::chown_recursive(data_dir, owner);
+        result.map_err(|error| {
             CliError::Failed(format!(
                 "the owner of {} cannot be set: {error}",
                 data_dir.display()
             ))
         })
     };
-    let done = give((0, 0)).and_then(|()| run_as_owner(console, args, &serve, &config));
-    give(owner).and(done)
+    let result = set_owner((0, 0)).and_then(|()| run_as_owner(console, args, &serve, &config));
+    set_owner(owner).and(result)
 }
 
 fn run_as_owner(
@@ -51,36 +52,36 @@ fn run_as_owner(
     config: &Config,
 ) -> Result<(), CliError> {
     // Check this before the user types a passphrase.
-    can_restore(config)?;
-    let found = secrets(config, args.secret_file.as_deref())?;
+    check_restore_target(config)?;
+    let secrets = load_secrets(config, args.secret_file.as_deref())?;
     let files = BackupFiles::new(config.backup.s3());
-    let (point, source) = load(console, args, &files, &found)?;
-    let (old, at) = (point.position.cluster, point.at);
-    warn(console, &point.warnings);
-    let decide = |console: &mut Console<'_>| {
+    let (point, source) = load_restore_point(console, args, &files, &secrets)?;
+    let (old_cluster, state_time) = (point.position.cluster, point.at);
+    print_warnings(console, &point.warnings);
+    let choose_retained_state = |console: &mut Console<'_>| {
         if args.accept_resurrection {
-            Ok(KeptState::Everything)
+            Ok(RetainedState::Everything)
         } else if source.is_some() || args.revocations.is_some() {
             confirm(console, &point, args.yes || args.drill)
         } else {
-            Ok(KeptState::Nothing)
+            Ok(RetainedState::Nothing)
         }
     };
-    let (kept, fence) = match (args.replace, &source) {
-        (false, _) => (decide(console)?, None),
+    let (retained_state, fence) = match (args.replace, &source) {
+        (false, _) => (choose_retained_state(console)?, None),
         (true, Some(source)) => {
             let fence = (
-                source.destination.archive(old),
-                source.choose(Some(old))?.latest.clone(),
+                source.destination.archive(old_cluster),
+                source.select_cluster(Some(old_cluster))?.latest.clone(),
             );
             (
-                source.confirm_while_stopped(console, old, decide)?,
+                source.confirm_while_stopped(console, old_cluster, choose_retained_state)?,
                 Some(fence),
             )
         }
         (true, None) => {
-            let why = "--replace needs the backup destination: restore from the directory or bucket, or pass it to --revocations";
-            return Err(CliError::Usage(why.to_owned()));
+            let message = "--replace needs the backup destination: restore from the directory or bucket, or pass it to --revocations";
+            return Err(CliError::Usage(message.to_owned()));
         }
     };
     let prepare = |data_dir: &Path| {
@@ -92,18 +93,18 @@ fn run_as_owner(
                 None,
             )?;
         }
-        serve.flags().kept().keep_all(data_dir)
+        serve.flags().to_saved().save_all(data_dir)
     };
-    let restored = restore(config, found, point, kept, args.drill, &prepare)?;
-    let (data_dir, cluster) = (config.node.data_dir.display(), restored.cluster);
+    let summary = restore(config, secrets, point, retained_state, args.drill, &prepare)?;
+    let (data_dir, cluster) = (config.node.data_dir.display(), summary.cluster);
     console.print(&format!(
-        "{data_dir} has the new cluster {cluster}, with the state as of {at}"
+        "{data_dir} has the new cluster {cluster}, with the state as of {state_time}"
     ))?;
-    let flags = serve.typed();
-    describe(console, restored, kept, &flags);
+    let flags = serve.to_shell_args();
+    print_summary(console, summary, retained_state, &flags);
     if args.drill {
-        console.note(&format!(
-            "the drill succeeded. This copy never fences cluster {old} or writes to its backups\n\
+        console.eprint(&format!(
+            "the drill succeeded. This copy never fences cluster {old_cluster} or writes to its backups\n\
              to inspect the copy, run `curfew serve{flags}`; afterward, move {data_dir} aside and protect it like a backup"
         ));
         return Ok(());
@@ -114,25 +115,25 @@ fn run_as_owner(
                 "the data was restored, but the old cluster is not fenced: {error}. To fence it, fix that problem, move {data_dir} aside, and restore again"
             ))
         })?;
-        console.note(&format!(
-            "the old cluster {old} is fenced: its nodes stop serving when they read {}",
-            archive.marker_path().display()
+        console.eprint(&format!(
+            "the old cluster {old_cluster} is fenced: its nodes stop serving when they read {}",
+            archive.fence_marker_path().display()
         ));
     } else {
-        console.note(&format!(
-            "the old cluster {old} is not fenced by this restore, because --replace was not specified. Make sure that its nodes cannot start again"
+        console.eprint(&format!(
+            "the old cluster {old_cluster} is not fenced by this restore, because --replace was not specified. Make sure that its nodes cannot start again"
         ));
     }
-    console.note(&format!(
+    console.eprint(&format!(
         "{}\nthen other machines can join: `curfew cluster invite`, or `curfew cluster admit ID` if they use cluster.peers",
-        next_start(&flags)
+        start_instructions(&flags)
     ));
     Ok(())
 }
 
 /// Loads the state and applies later revocations. Also returns the backup destination, if one was
 /// specified.
-fn load<'a>(
+fn load_restore_point<'a>(
     console: &mut Console<'_>,
     args: &RestoreArgs,
     files: &BackupFiles,
@@ -142,7 +143,7 @@ fn load<'a>(
         let source = BackupSource::read(console, files, &args.file, secrets)?;
         (load_latest(console, args, &source, secrets)?, Some(source))
     } else {
-        let backup = open_of_cluster(files, &args.file, args.cluster)?;
+        let backup = open_for_cluster(files, &args.file, args.cluster)?;
         (
             args.passphrase
                 .decrypt(console, secrets, backup, &args.file)?,
@@ -171,12 +172,12 @@ fn load_latest(
     source: &BackupSource<'_>,
     secrets: &NodeSecrets,
 ) -> Result<RestorePoint, CliError> {
-    let cluster = source.choose(args.cluster)?;
+    let cluster = source.select_cluster(args.cluster)?;
     if args.cluster.is_none()
         && !args.drill
         && let Ok(Some(successor)) = source.destination.archive(cluster.id).replaced_by()
     {
-        return Err(CliError::Refused(format!(
+        return Err(CliError::Rejected(format!(
             "cluster {0} was already replaced by cluster {successor}, which has no backups here. Restore from that \
              cluster's destination. If it has none, pass --cluster {0}, which undoes all of its changes",
             cluster.id
@@ -184,21 +185,21 @@ fn load_latest(
     }
     // `--revocations` always applies to a full backup.
     if cluster.archived_at.is_some() && args.revocations.is_none() {
-        let gaps = if args.accept_resurrection {
-            Gaps::Accept
+        let gap_policy = if args.accept_resurrection {
+            GapPolicy::Accept
         } else {
-            Gaps::Refuse
+            GapPolicy::Reject
         };
-        let point = RestorePoint::from_archive(&source.destination, cluster, gaps)?;
-        console.note(&format!(
+        let point = RestorePoint::from_archive(&source.destination, cluster, gap_policy)?;
+        console.eprint(&format!(
             "verified the archive of cluster {}: it contains every write acknowledged before {}",
             cluster.id, point.at
         ));
         return Ok(point);
     }
     let newest = source.open_newest(console, cluster, &args.passphrase)?;
-    let (backup, file) = newest.ok_or_else(|| source.no_backup(cluster))?;
-    console.note(&clean(&format!(
+    let (backup, file) = newest.ok_or_else(|| source.no_backup_error(cluster))?;
+    console.eprint(&clean(&format!(
         "the newest intact backup of cluster {} is {}, created at {}",
         cluster.id,
         file.display(),
@@ -208,51 +209,55 @@ fn load_latest(
 }
 
 /// Explains how the new cluster differs from the old one.
-fn describe(console: &mut Console<'_>, restored: Restored, kept: KeptState, flags: &str) {
-    let sessions = restored.sessions.sessions;
-    let anonymous = match restored.sessions.visitors {
+fn print_summary(
+    console: &mut Console<'_>,
+    summary: RestoreSummary,
+    retained_state: RetainedState,
+    flags: &str,
+) {
+    let sessions = summary.sessions.sessions;
+    let anonymous = match summary.sessions.anonymous {
         0 => String::new(),
         count => format!(", {count} of them anonymous"),
     };
-    console.note(&match kept {
-        KeptState::Nothing => format!(
+    console.eprint(&match retained_state {
+        RetainedState::Nothing => format!(
             "all sessions were revoked ({sessions} were active{anonymous}), so users must log in again. API keys that \
              were revoked after the backup are valid again: revoke them again"
         ),
-        KeptState::Sessions(until) => format!("repeat any revocations that you made after {until}"),
-        KeptState::Everything | KeptState::Applied(_) => format!(
+        RetainedState::Sessions(until) => format!("repeat any revocations that you made after {until}"),
+        RetainedState::Everything | RetainedState::Applied(_) => format!(
             "all sessions stay active ({sessions}{anonymous}). Sessions, API keys, and signing keys that were revoked \
              after the backup are valid again: revoke them again"
         ),
     });
-    warn_of_unreadable(console, &restored.encrypted, &restored.ca);
-    tell_of_paused(console, &restored.webhooks);
-    tell_of_plain(console, restored.plain_values);
-    if let RestoredCa::Kept(name) = &restored.ca {
-        console.note(&format!(
+    warn_about_undecryptable_data(console, &summary.encrypted, &summary.ca);
+    report_paused_webhooks(console, &summary.webhooks);
+    report_non_session_values(console, summary.non_session_values);
+    if let RestoredCa::Retained(name) = &summary.ca {
+        console.eprint(&format!(
             "the CA is that of the backup, {name}; if you have replaced it since, replace it again"
         ));
     }
-    console.note(&root_key_is(restored.root_key, flags));
+    console.eprint(&root_key_hint(summary.root_key, flags));
 }
 
 /// Loads the configured secrets, taking the cluster secret from `--secret-file` if given.
-fn secrets(config: &Config, file: Option<&Path>) -> Result<NodeSecrets, CliError> {
+fn load_secrets(config: &Config, file: Option<&Path>) -> Result<NodeSecrets, CliError> {
     let Some(file) = file else {
         return Ok(config.secrets()?);
     };
-    refuse_secret_in_variable()?;
-    let own = config.node.data_dir.join(CLUSTER_SECRET_FILE);
-    let other = match &config.cluster.secret_file {
-        Some(named) => {
-            (fs::read(named).ok() != fs::read(file).ok()).then(|| named.display().to_string())
-        }
-        None => (own.exists() && fs::read(&own).ok() != fs::read(file).ok())
-            .then(|| own.display().to_string()),
+    ensure_no_secret_in_env()?;
+    let default_path = config.node.data_dir.join(CLUSTER_SECRET_FILE);
+    let conflicting_path = match &config.cluster.secret_file {
+        Some(configured_path) => (fs::read(configured_path).ok() != fs::read(file).ok())
+            .then(|| configured_path.display().to_string()),
+        None => (default_path.exists() && fs::read(&default_path).ok() != fs::read(file).ok())
+            .then(|| default_path.display().to_string()),
     };
-    if let Some(other) = other {
+    if let Some(conflicting_path) = conflicting_path {
         return Err(CliError::Usage(format!(
-            "the node reads its cluster secret from {other}: put the secret there, and leave out --secret-file"
+            "the node reads its cluster secret from {conflicting_path}: put the secret there, and leave out --secret-file"
         )));
     }
     let mut config = config.clone();
@@ -260,44 +265,47 @@ fn secrets(config: &Config, file: Option<&Path>) -> Result<NodeSecrets, CliError
     Ok(config.secrets()?)
 }
 
-pub(super) fn warn_of_unreadable(
+pub(super) fn warn_about_undecryptable_data(
     console: &mut Console<'_>,
     encrypted: &[EncryptedCount],
     ca: &RestoredCa,
 ) {
     if *ca == RestoredCa::Lost {
-        console.note(
+        console.eprint(
             "warning: the cluster secrets do not decrypt the CA, so the node makes a new one, and every client needs its file. \
              To keep the CA, restore a backup with the secret of the old cluster",
         );
     }
-    for what in encrypted.iter().filter_map(EncryptedCount::unreadable_text) {
-        console.note(&format!(
-            "warning: {what}. The sessions work, but commands that need these values fail, such as SCAN and KEYS: \
+    for description in encrypted
+        .iter()
+        .filter_map(EncryptedCount::describe_unreadable)
+    {
+        console.eprint(&format!(
+            "warning: {description}. The sessions work, but commands that need these values fail, such as SCAN and KEYS: \
              add that secret behind the first one, start the node, and run `curfew secret rewrap`"
         ));
     }
 }
 
-pub(super) fn tell_of_paused(console: &mut Console<'_>, webhooks: &[String]) {
+pub(super) fn report_paused_webhooks(console: &mut Console<'_>, webhooks: &[String]) {
     for name in webhooks {
-        console.note(&format!(
+        console.eprint(&format!(
             "the webhook {name} is paused; unless this is a copy for a test, run `curfew webhooks resume {name}` after the start"
         ));
     }
 }
 
-pub(super) fn tell_of_plain(console: &mut Console<'_>, kept: Option<u64>) {
-    if let Some(kept) = kept {
-        console.note(&format!(
-            "non-session values with a TTL were deleted, so that used one-time tokens cannot return; {kept} without a TTL were kept"
+pub(super) fn report_non_session_values(console: &mut Console<'_>, retained_count: Option<u64>) {
+    if let Some(count) = retained_count {
+        console.eprint(&format!(
+            "non-session values with a TTL were deleted, so that used one-time tokens cannot return; {count} without a TTL were kept"
         ));
     }
 }
 
-pub(super) fn root_key_is(place: Option<String>, flags: &str) -> String {
-    match place {
-        Some(place) => format!("the root API key is in {place}"),
+pub(super) fn root_key_hint(location: Option<String>, flags: &str) -> String {
+    match location {
+        Some(location) => format!("the root API key is in {location}"),
         None => format!(
             "the root API key is that of the old cluster; if you have lost it, run `curfew api-keys reset-root{flags}` after the start"
         ),
@@ -306,23 +314,23 @@ pub(super) fn root_key_is(place: Option<String>, flags: &str) -> String {
 
 /// Explains how to start the restored node. A secret passed in the environment isn't saved to the
 /// data directory, so it must be passed again.
-pub(super) fn next_start(flags: &str) -> String {
-    let variable = if std::env::var_os(CLUSTER_SECRET_VARIABLE).is_some() {
+pub(super) fn start_instructions(flags: &str) -> String {
+    let env_hint = if std::env::var_os(CLUSTER_SECRET_VARIABLE).is_some() {
         format!(", with the same {CLUSTER_SECRET_VARIABLE}")
     } else {
         String::new()
     };
     if flags.starts_with(&format!(" --config {SYSTEM_FILE}")) {
         return format!(
-            "next{variable}: start the service (`sudo systemctl start curfew`), or\n  curfew serve{flags}"
+            "next{env_hint}: start the service (`sudo systemctl start curfew`), or\n  curfew serve{flags}"
         );
     }
-    if files::caller_of_sudo().is_some() {
+    if files::sudo_user().is_some() {
         return format!(
-            "next{variable}: `sudo curfew service install --backup DESTINATION` in this directory, or\n  sudo curfew serve{flags}"
+            "next{env_hint}: `sudo curfew service install --backup DESTINATION` in this directory, or\n  sudo curfew serve{flags}"
         );
     }
-    format!("next{variable}:\n  curfew serve{flags}")
+    format!("next{env_hint}:\n  curfew serve{flags}")
 }
 
 /// Shows what the restore would keep, and asks the operator to confirm.
@@ -330,41 +338,41 @@ fn confirm(
     console: &mut Console<'_>,
     point: &RestorePoint,
     is_confirmed: bool,
-) -> Result<KeptState, CliError> {
-    if let Some(later) = &point.later {
-        console.note(&format!(
+) -> Result<RetainedState, CliError> {
+    if let Some(replay) = &point.replay_summary {
+        console.eprint(&format!(
             "revocations are known until {}\nsessions that have ended since the backup, or may have: {}\n\
              API keys that were revoked or replaced since: {}",
-            later.until, later.ended, later.api_keys_revoked
+            replay.until, replay.ended_sessions, replay.api_keys_revoked
         ));
-        if later.kept_visitors > 0 {
-            console.note(&format!(
+        if replay.retained_anonymous_sessions > 0 {
+            console.eprint(&format!(
                 "anonymous sessions that stay: {}. If they are actually logins, a logout that only changed their value is undone",
-                later.kept_visitors
+                replay.retained_anonymous_sessions
             ));
         }
-        if !later.has_all_policies {
-            console.note("all sessions are revoked, because a policy change that may have shortened them was not recorded");
+        if !replay.has_all_policies {
+            console.eprint("all sessions are revoked, because a policy change that may have shortened them was not recorded");
         }
     }
-    let (kept, risk) = if let Some(until) = point.revocations_until {
-        console.note(&format!(
+    let (retained_state, risk) = if let Some(until) = point.revocations_until {
+        console.eprint(&format!(
             "sessions that stay active: {}",
             point.active_sessions()
         ));
         (
-            KeptState::Sessions(until),
+            RetainedState::Sessions(until),
             format!("Anything revoked after {until} may become valid again."),
         )
     } else {
-        console.note("warning: the destination has no archive of that cluster. If it is a copy, also copy its subdirectories");
+        console.eprint("warning: the destination has no archive of that cluster. If it is a copy, also copy its subdirectories");
         (
-            KeptState::Nothing,
+            RetainedState::Nothing,
             "Every session will be revoked.".to_owned(),
         )
     };
     if !is_confirmed {
-        ask::confirm(console, &risk)?;
+        prompt::confirm(console, &risk)?;
     }
-    Ok(kept)
+    Ok(retained_state)
 }

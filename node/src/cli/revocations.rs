@@ -3,13 +3,13 @@
 //! keep the remaining sessions.
 
 use super::Console;
-use super::args::{ExportArgs, RevocationsArgs, RevocationsVerb, TargetArgs};
-use super::client::http::{NodeClient, ResponseBody, cause, read_json, refusal};
+use super::args::{ExportArgs, RevocationsArgs, RevocationsCommand, TargetArgs};
+use super::client::http::{NodeClient, ResponseBody, read_json, response_error, root_cause};
 use super::client::target::ListenerUrl;
 use super::error::CliError;
-use super::terminal::show::{clean, word};
+use super::terminal::render::{clean, format_value};
 use curfew_backup::{ExportError, ExportFile, ExportPart};
-use curfew_http::types::{FreshnessFields, RevocationData, RevocationShape};
+use curfew_http::types::{FreshnessFields, RevocationData, RevocationView};
 use curfew_model::domain::{Position, Timestamp};
 use curfew_platform::clock::wait;
 use curfew_server::boot::BackupFiles;
@@ -22,16 +22,18 @@ use std::path::Path;
 use std::time::Duration;
 
 /// Heartbeats are at most 10 s apart, so a stream that is idle for this long has failed.
-const SILENCE_MAX: Duration = Duration::from_secs(15);
+const STREAM_IDLE_TIMEOUT: Duration = Duration::from_secs(15);
 /// Initial reconnect delay, which doubles after each failure up to [`BACKOFF_MAX`].
-const PAUSE_MIN: Duration = Duration::from_millis(200);
-const PAUSE_MAX: Duration = Duration::from_secs(5);
-const REFUSAL_MAX_BYTES: u64 = 64 * 1024;
+const BACKOFF_MIN: Duration = Duration::from_millis(200);
+const BACKOFF_MAX: Duration = Duration::from_secs(5);
+const ERROR_BODY_MAX_BYTES: u64 = 64 * 1024;
 
 pub(super) fn run(console: &mut Console<'_>, args: RevocationsArgs) -> Result<(), CliError> {
-    let after = match args.verb {
-        RevocationsVerb::Follow { after } => after,
-        RevocationsVerb::Export(verb) => return export(console, &args.target, &verb),
+    let after = match args.command {
+        RevocationsCommand::Follow { after } => after,
+        RevocationsCommand::Export(export_args) => {
+            return export(console, &args.target, &export_args);
+        }
     };
     if let Some(after) = &after {
         after
@@ -40,13 +42,14 @@ pub(super) fn run(console: &mut Console<'_>, args: RevocationsArgs) -> Result<()
     }
     let (servers, api_key) = (args.target.api()?, args.target.api_key()?);
     let nodes = servers.into_iter().map(|server| {
-        let client = NodeClient::until_silent(SILENCE_MAX, server.clone(), api_key.clone());
+        let client =
+            NodeClient::with_idle_timeout(STREAM_IDLE_TIMEOUT, server.clone(), api_key.clone());
         (server, client)
     });
     let mut printer = RevocationPrinter {
         json: args.target.json,
         after,
-        last_id: None,
+        last_event_id: None,
         fresh: true,
     };
     printer.follow(console, &nodes.collect::<Vec<_>>())
@@ -56,21 +59,21 @@ struct RevocationPrinter {
     json: bool,
     after: Option<String>,
     /// The stream resumes after this event when it reconnects.
-    last_id: Option<String>,
+    last_event_id: Option<String>,
     /// The `fresh` field of the last heartbeat.
     fresh: bool,
 }
 
 enum StreamEnd {
     /// The connection failed, but another node may work.
-    Lost(String),
+    Disconnected(String),
     /// An error that retrying can't fix.
-    Over(CliError),
+    Fatal(CliError),
 }
 
 impl From<SseError> for StreamEnd {
     fn from(error: SseError) -> Self {
-        Self::Lost(format!("the stream is damaged: {error}"))
+        Self::Disconnected(format!("the stream is damaged: {error}"))
     }
 }
 
@@ -82,27 +85,35 @@ impl RevocationPrinter {
         console: &mut Console<'_>,
         nodes: &[(ListenerUrl, NodeClient)],
     ) -> Result<(), CliError> {
-        let mut pause = PAUSE_MIN;
-        let mut failed_in_a_row = 0;
-        let mut connected = false;
+        let mut backoff = BACKOFF_MIN;
+        let mut consecutive_failures = 0;
+        let mut has_connected = false;
         for (server, client) in nodes.iter().cycle() {
-            let (reached, ended) = self.stream(console, server, client, connected);
-            let why = match ended {
-                StreamEnd::Over(error) => return Err(error),
-                StreamEnd::Lost(why) => why,
+            let (was_accepted, stream_end) = self.stream(console, server, client, has_connected);
+            let reason = match stream_end {
+                StreamEnd::Fatal(error) => return Err(error),
+                StreamEnd::Disconnected(reason) => reason,
             };
-            connected |= reached;
-            failed_in_a_row = if reached { 0 } else { failed_in_a_row + 1 };
-            if !connected && failed_in_a_row >= nodes.len() {
-                return Err(CliError::Failed(why));
-            }
-            self.note(console, "stream_lost", &format!("lost the stream: {why}"));
-            pause = if reached {
-                PAUSE_MIN
+            has_connected |= was_accepted;
+            consecutive_failures = if was_accepted {
+                0
             } else {
-                (pause * 2).min(PAUSE_MAX)
+                consecutive_failures + 1
             };
-            wait::sleep_thread(pause);
+            if !has_connected && consecutive_failures >= nodes.len() {
+                return Err(CliError::Failed(reason));
+            }
+            self.print_notice(
+                console,
+                "stream_lost",
+                &format!("lost the stream: {reason}"),
+            );
+            backoff = if was_accepted {
+                BACKOFF_MIN
+            } else {
+                (backoff * 2).min(BACKOFF_MAX)
+            };
+            wait::sleep_thread(backoff);
         }
         Err(CliError::Usage("--url does not specify a node".to_owned()))
     }
@@ -114,90 +125,108 @@ impl RevocationPrinter {
         console: &mut Console<'_>,
         server: &ListenerUrl,
         client: &NodeClient,
-        again: bool,
+        is_reconnect: bool,
     ) -> (bool, StreamEnd) {
-        let from = self.last_id.clone().or_else(|| self.after.clone());
+        let resume_position = self.last_event_id.clone().or_else(|| self.after.clone());
         let mut headers = vec![("Accept", "text/event-stream")];
-        headers.extend(from.as_deref().map(|from| ("Last-Event-ID", from)));
+        headers.extend(
+            resume_position
+                .as_deref()
+                .map(|position| ("Last-Event-ID", position)),
+        );
         let (status, body) = match client.stream("/v1/revocations/stream", &headers) {
-            Ok(answer) => answer,
-            Err(error) => return (false, StreamEnd::Lost(error.to_string())),
+            Ok(response) => response,
+            Err(error) => return (false, StreamEnd::Disconnected(error.to_string())),
         };
         if status != 200 {
             let mut text = String::new();
             // If the body can't be read, the error reports only the status.
-            let _ = body.take(REFUSAL_MAX_BYTES).read_to_string(&mut text);
-            let error = refusal(server, status, &text);
-            let passes = status == 429 || status >= 500;
+            let _ = body.take(ERROR_BODY_MAX_BYTES).read_to_string(&mut text);
+            let error = response_error(server, status, &text);
+            let is_transient = status == 429 || status >= 500;
             return (
                 false,
-                if passes {
-                    StreamEnd::Lost(error.to_string())
+                if is_transient {
+                    StreamEnd::Disconnected(error.to_string())
                 } else {
-                    StreamEnd::Over(error)
+                    StreamEnd::Fatal(error)
                 },
             );
         }
-        let from = from.map_or_else(
+        let description = resume_position.map_or_else(
             || "new revocations".to_owned(),
-            |from| format!("revocations after {}", clean(&from)),
+            |position| format!("revocations after {}", clean(&position)),
         );
-        self.note(
+        self.print_notice(
             console,
             "following",
             &format!(
-                "{} {}: {from}",
-                if again { "reconnected to" } else { "following" },
+                "{} {}: {description}",
+                if is_reconnect {
+                    "reconnected to"
+                } else {
+                    "following"
+                },
                 server.url
             ),
         );
-        (true, self.read(console, server, body))
+        (true, self.read_events(console, server, body))
     }
 
-    fn read(
+    fn read_events(
         &mut self,
         console: &mut Console<'_>,
         server: &ListenerUrl,
         mut body: ResponseBody,
     ) -> StreamEnd {
-        let lost = |why: &str| StreamEnd::Lost(format!("{} {why}", server.url));
+        let disconnected =
+            |reason: &str| StreamEnd::Disconnected(format!("{} {reason}", server.url));
         let mut parser = Parser::default();
         loop {
-            let bytes = match body.next() {
-                Ok(end) if end.is_empty() => return lost("closed the stream"),
+            let bytes = match body.next_chunk() {
+                Ok(bytes) if bytes.is_empty() => return disconnected("closed the stream"),
                 Ok(bytes) => bytes,
-                Err(error) => return lost(&format!("stopped sending: {}", cause(&error))),
+                Err(error) => {
+                    return disconnected(&format!("stopped sending: {}", root_cause(&error)));
+                }
             };
-            let read = parser.take(&bytes, |event| {
-                self.event(console, &event).map_err(StreamEnd::Over)
+            let result = parser.take(&bytes, |event| {
+                self.handle_event(console, &event).map_err(StreamEnd::Fatal)
             });
-            if let Err(end) = read {
+            if let Err(end) = result {
                 return end;
             }
         }
     }
 
-    fn event(&mut self, console: &mut Console<'_>, event: &Event<'_>) -> Result<(), CliError> {
+    fn handle_event(
+        &mut self,
+        console: &mut Console<'_>,
+        event: &Event<'_>,
+    ) -> Result<(), CliError> {
         if let Some(id) = event.id {
-            self.last_id = Some(id.to_owned());
+            self.last_event_id = Some(id.to_owned());
         }
         match event.name {
             "revocation" if self.json => console.print(event.data),
             "revocation" => {
                 let data: RevocationData<Vec<Value>> = read_json(event.data)?;
-                let position = self.last_id.as_deref().unwrap_or("-");
-                let mut lines = data.revocations.iter().map(|sent| line(position, sent));
+                let position = self.last_event_id.as_deref().unwrap_or("-");
+                let mut lines = data
+                    .revocations
+                    .iter()
+                    .map(|raw| format_revocation(position, raw));
                 lines.try_for_each(|line| console.print(&line))
             }
             "resync" => {
                 let text = "resync: the node cannot continue from the last position, so some revocations may be missing; GET /v1/revocations lists them";
-                self.note(console, "resync", text);
+                self.print_notice(console, "resync", text);
                 Ok(())
             }
             // `hello` is ignored: on a resumed stream, its `fresh` is true only when there are no
             // missed revocations to send.
             "heartbeat" => {
-                self.freshness(console, read_json::<FreshnessFields>(event.data)?.fresh);
+                self.update_freshness(console, read_json::<FreshnessFields>(event.data)?.fresh);
                 Ok(())
             }
             _ => Ok(()),
@@ -205,15 +234,15 @@ impl RevocationPrinter {
     }
 
     /// Prints a message about the stream, as text or JSON like the command's errors.
-    fn note(&self, console: &mut Console<'_>, code: &str, text: &str) {
+    fn print_notice(&self, console: &mut Console<'_>, code: &str, text: &str) {
         if self.json {
-            console.note(&json!({"code": code, "detail": text}).to_string());
+            console.eprint(&json!({"code": code, "detail": text}).to_string());
         } else {
-            console.note(text);
+            console.eprint(text);
         }
     }
 
-    fn freshness(&mut self, console: &mut Console<'_>, fresh: bool) {
+    fn update_freshness(&mut self, console: &mut Console<'_>, fresh: bool) {
         if fresh != self.fresh {
             let (code, text) = if fresh {
                 ("fresh", "the node is fresh again")
@@ -223,7 +252,7 @@ impl RevocationPrinter {
                     "the node is not fresh: it may be missing recent revocations",
                 )
             };
-            self.note(console, code, text);
+            self.print_notice(console, code, text);
         }
         self.fresh = fresh;
     }
@@ -231,31 +260,36 @@ impl RevocationPrinter {
 
 /// Formats a revocation's time, position, scope, and reason on one line. Unrecognized revocations
 /// are shown as raw JSON.
-fn line(position: &str, sent: &Value) -> String {
-    let Ok(it) = RevocationShape::deserialize(sent) else {
-        return clean(&format!("- {position} {sent}"));
+fn format_revocation(position: &str, raw: &Value) -> String {
+    let Ok(revocation) = RevocationView::deserialize(raw) else {
+        return clean(&format!("- {position} {raw}"));
     };
-    let (user, before) = (word(&it.user_id), word(&it.rev_below));
-    let what = match &*it.scope {
-        "session" => format!("session {} of {user}", word(&it.session_id)),
+    let (user, before) = (
+        format_value(&revocation.user_id),
+        format_value(&revocation.rev_below),
+    );
+    let scope = match &*revocation.scope {
+        "session" => format!("session {} of {user}", format_value(&revocation.session_id)),
         "user" => {
-            let except = it.except_session_id.map(|id| format!(" but {}", id.0));
+            let except = revocation
+                .except_session_id
+                .map(|id| format!(" but {}", id.0));
             let except = except.unwrap_or_default();
             format!("all sessions of {user} started before index {before}{except}")
         }
         "all" => format!("all sessions started before index {before}"),
-        "key" => format!("key {}", word(&it.kid)),
-        _ => sent.to_string(),
+        "key" => format!("key {}", format_value(&revocation.kid)),
+        _ => raw.to_string(),
     };
-    let reason = it.reason.map(|reason| format!(": {reason}"));
+    let reason = revocation.reason.map(|reason| format!(": {reason}"));
     let reason = reason.unwrap_or_default();
-    clean(&format!("{} {position} {what}{reason}", it.at.0))
+    clean(&format!("{} {position} {scope}{reason}", revocation.at.0))
 }
 
 /// If the cluster is lost, the export misses any revocations since the last poll.
-const PAUSE: Duration = Duration::from_millis(500);
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// A line is written this often even without changes, to record how current the export is.
-const SILENCE_MAX_MS: u64 = 5_000;
+const EXPORT_HEARTBEAT_MS: u64 = 5_000;
 
 fn export(
     console: &mut Console<'_>,
@@ -263,22 +297,23 @@ fn export(
     args: &ExportArgs,
 ) -> Result<(), CliError> {
     let key = target.api_key()?;
-    let mut nodes = ExportSources {
+    let mut client = ExportClient {
         clients: target
             .api()?
             .into_iter()
             .map(|server| NodeClient::new(server, key.clone()))
             .collect(),
-        next: 0,
-        has_answered: false,
+        node_index: 0,
+        has_connected: false,
     };
-    let unusable = |error: ExportError| CliError::Failed(format!("{} {error}", args.out.display()));
-    let failed = |error: std::io::Error| {
+    let open_error =
+        |error: ExportError| CliError::Failed(format!("{} {error}", args.out.display()));
+    let write_error = |error: std::io::Error| {
         CliError::Failed(format!("{} cannot be written: {error}", args.out.display()))
     };
-    let found = ExportFile::open(&args.out).map_err(unusable)?;
-    let is_new = found.is_none();
-    let mut file = match found {
+    let existing_file = ExportFile::open(&args.out).map_err(open_error)?;
+    let is_new = existing_file.is_none();
+    let mut file = match existing_file {
         Some(file) => file,
         None => {
             let (start, until) = match &args.backup {
@@ -290,53 +325,53 @@ fn export(
                     None,
                 ),
                 None => {
-                    let now = nodes.ask(console, None, None)?;
-                    (now.position.0, Some(now.until.0))
+                    let current = client.fetch(console, None, None)?;
+                    (current.position.0, Some(current.until.0))
                 }
             };
-            let mut file = ExportFile::create(&args.out, start).map_err(failed)?;
+            let mut file = ExportFile::create(&args.out, start).map_err(write_error)?;
             // The start time spares the nodes from listing every session that ever changed.
             file.until = until;
             file
         }
     };
-    console.note(&format!(
+    console.eprint(&format!(
         "writing what ends after {} to {}",
         file.position,
         args.out.display()
     ));
     let mut is_empty = is_new;
     loop {
-        let part = match nodes.ask(console, Some(file.position), file.until) {
+        let part = match client.fetch(console, Some(file.position), file.until) {
             Ok(part) => part,
-            Err(error) if error.is(Kind::Conflict) => {
+            Err(error) if error.has_kind(Kind::Conflict) => {
                 if is_empty {
                     // Remove the empty file so that a retry can start from a different backup.
                     let _ = std::fs::remove_file(&args.out);
                 }
-                return Err(report_end_of_file(&args.out, error));
+                return Err(export_gap_error(&args.out, error));
             }
             Err(error) => return Err(error),
         };
         is_empty = false;
-        let is_late = file
+        let is_heartbeat_due = file
             .until
-            .is_none_or(|until| part.until.0.ms_since(until) >= SILENCE_MAX_MS);
-        if args.once || is_late || file.is_news(&part) {
-            file.append(part).map_err(failed)?;
+            .is_none_or(|until| part.until.0.ms_since(until) >= EXPORT_HEARTBEAT_MS);
+        if args.once || is_heartbeat_due || file.has_changes(&part) {
+            file.append(part).map_err(write_error)?;
         }
         if args.once {
             return Ok(());
         }
-        wait::sleep_thread(PAUSE);
+        wait::sleep_thread(POLL_INTERVAL);
     }
 }
 
-fn report_end_of_file(out: &Path, error: CliError) -> CliError {
+fn export_gap_error(out: &Path, error: CliError) -> CliError {
     match error {
-        CliError::Problem { said, document } => CliError::Problem {
-            said: format!(
-                "{} cannot be continued without a gap: {said}",
+        CliError::Problem { message, document } => CliError::Problem {
+            message: format!(
+                "{} cannot be continued without a gap: {message}",
                 out.display()
             ),
             document,
@@ -346,16 +381,16 @@ fn report_end_of_file(out: &Path, error: CliError) -> CliError {
 }
 
 /// Fetches export data, failing over between nodes.
-struct ExportSources {
+struct ExportClient {
     clients: Vec<NodeClient>,
-    next: usize,
-    has_answered: bool,
+    node_index: usize,
+    has_connected: bool,
 }
 
-impl ExportSources {
+impl ExportClient {
     /// Tries the nodes in turn until one responds. If no node has ever responded, gives up after
     /// one round.
-    fn ask(
+    fn fetch(
         &mut self,
         console: &mut Console<'_>,
         after: Option<Position>,
@@ -368,36 +403,36 @@ impl ExportSources {
             .map(|until| format!("&until={until}"))
             .unwrap_or_default();
         let path = format!("/v1/revocations/export{after}{until}");
-        let mut failed = 0;
+        let mut failures = 0;
         loop {
             let client = self
                 .clients
-                .get(self.next % self.clients.len().max(1))
+                .get(self.node_index % self.clients.len().max(1))
                 .ok_or_else(|| CliError::Usage("--url does not specify a node".to_owned()))?;
             let error = match client.get(&path) {
-                Ok(answer) => {
-                    if failed > 0 {
-                        console.note("a node is responding again");
+                Ok(response) => {
+                    if failures > 0 {
+                        console.eprint("a node is responding again");
                     }
-                    self.has_answered = true;
-                    return answer.read();
+                    self.has_connected = true;
+                    return response.parse();
                 }
                 Err(error) => error,
             };
-            self.next += 1;
-            failed += 1;
-            if !may_pass(&error) || (!self.has_answered && failed >= self.clients.len()) {
+            self.node_index += 1;
+            failures += 1;
+            if !is_retryable(&error) || (!self.has_connected && failures >= self.clients.len()) {
                 return Err(error);
             }
-            if failed == 1 {
-                console.note(&format!("{error}; trying again"));
+            if failures == 1 {
+                console.eprint(&format!("{error}; trying again"));
             }
-            wait::sleep_thread(PAUSE);
+            wait::sleep_thread(POLL_INTERVAL);
         }
     }
 }
 
-fn may_pass(error: &CliError) -> bool {
+fn is_retryable(error: &CliError) -> bool {
     match error.problem() {
         Some(problem) => problem.status == 429 || problem.status >= 500,
         None => matches!(error, CliError::Failed(_) | CliError::NotSent(_)),

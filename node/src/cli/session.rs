@@ -1,15 +1,15 @@
 //! `curfew session start|show|list|authenticate|why|revoke`.
 
 use super::Console;
-use super::admin::fields::report_lines;
+use super::admin::application_fields::report_lines;
 use super::args::{
-    CredentialArgs, ListArgs, RevokeArgs, SessionArgs, SessionVerb, StartArgs, WhyArgs,
+    CredentialArgs, ExplainArgs, ListArgs, RevokeArgs, SessionArgs, SessionCommand, StartArgs,
 };
-use super::client::http::{NodeAnswer, NodeClient, is_dot_segment, segment};
+use super::client::http::{NodeClient, NodeResponse, encode_segment, is_dot_segment};
 use super::client::target::{SESSION_JWT, SESSION_TOKEN, read_credential};
 use super::error::CliError;
-use super::terminal::show::{self, word};
-use super::terminal::{ask, confirmed};
+use super::terminal::render::{self, format_value};
+use super::terminal::{confirmation, prompt};
 use curfew_http::types::{
     AuthenticateRequest, Consistency, DateTime, ExplainRequest, Explained, RevokeRequest,
     RevokedShape, SessionAnswer, SessionPage, SessionsEnded, StartRequest, describe_device,
@@ -20,8 +20,8 @@ use serde_json::value::RawValue;
 use std::collections::HashMap;
 
 pub(super) fn run(console: &mut Console<'_>, args: SessionArgs) -> Result<(), CliError> {
-    if let SessionVerb::Revoke(revoke) = &args.verb
-        && let Some(id) = &revoke.which.session_id
+    if let SessionCommand::Revoke(revoke) = &args.command
+        && let Some(id) = &revoke.selector.session_id
         && id.parse::<SessionId>().is_err()
     {
         // A clap value parser would print the value, which may be a credential.
@@ -33,42 +33,45 @@ pub(super) fn run(console: &mut Console<'_>, args: SessionArgs) -> Result<(), Cl
         ));
     }
     let (server, api_key) = (args.target.first_api()?, args.target.api_key()?);
-    let confirms =
-        matches!(&args.verb, SessionVerb::Revoke(args) if args.confirm.confirm.is_some());
-    let client = if confirms {
-        NodeClient::for_confirmed(server, api_key)
+    let needs_confirmation =
+        matches!(&args.command, SessionCommand::Revoke(args) if args.confirm.confirm.is_some());
+    let client = if needs_confirmation {
+        NodeClient::for_confirmation(server, api_key)
     } else {
         NodeClient::new(server, api_key)
     };
-    let answer = match &args.verb {
-        SessionVerb::Start(args) => client.post_under(
-            args.again.idempotency_key.as_deref(),
+    let response = match &args.command {
+        SessionCommand::Start(args) => client.post_idempotent(
+            args.idempotency.idempotency_key.as_deref(),
             "/v1/sessions",
-            &start_body(args)?,
+            &build_start_request(args)?,
         )?,
-        SessionVerb::Show { session_id } => {
-            client.get(&format!("/v1/sessions/{}", segment(session_id)))?
+        SessionCommand::Show { session_id } => {
+            client.get(&format!("/v1/sessions/{}", encode_segment(session_id)))?
         }
-        SessionVerb::List(args) => client.get(&list_path(args))?,
-        SessionVerb::Authenticate { credential, strict } => client.post(
+        SessionCommand::List(args) => client.get(&list_path(args))?,
+        SessionCommand::Authenticate { credential, strict } => client.post(
             "/v1/sessions/authenticate",
-            &authenticate_body(console, credential, *strict)?,
+            &build_authenticate_request(console, credential, *strict)?,
         )?,
-        SessionVerb::Why(args) => client.post("/v1/sessions/explain", &why_body(console, args)?)?,
-        SessionVerb::Revoke(args) => revoke(console, &client, args)?,
+        SessionCommand::Why(args) => client.post(
+            "/v1/sessions/explain",
+            &build_explain_request(console, args)?,
+        )?,
+        SessionCommand::Revoke(args) => revoke(console, &client, args)?,
     };
     if args.target.json {
-        return console.print(&answer.text);
+        return console.print(&response.text);
     }
-    match &args.verb {
-        SessionVerb::List(args) => show_list(console, &answer.read()?, args),
-        SessionVerb::Why(_) => show_why(console, &answer.read()?),
-        SessionVerb::Revoke(args) => show_revoked(console, &answer.read()?, args),
-        _ => show_session(console, &answer.read()?),
+    match &args.command {
+        SessionCommand::List(args) => show_list(console, &response.parse()?, args),
+        SessionCommand::Why(_) => show_explanation(console, &response.parse()?),
+        SessionCommand::Revoke(args) => show_revoked(console, &response.parse()?, args),
+        _ => show_session(console, &response.parse()?),
     }
 }
 
-fn start_body(args: &StartArgs) -> Result<StartRequest<Box<RawValue>>, CliError> {
+fn build_start_request(args: &StartArgs) -> Result<StartRequest<Box<RawValue>>, CliError> {
     let (attributes, claims) = (args.attributes.as_deref(), args.claims.as_deref());
     Ok(StartRequest {
         user_id: Some(args.user_id.clone()),
@@ -76,16 +79,18 @@ fn start_body(args: &StartArgs) -> Result<StartRequest<Box<RawValue>>, CliError>
         idle_timeout_seconds: args.idle_timeout_seconds,
         audience: Some(args.audience.clone()).filter(|names| !names.is_empty()),
         attributes: attributes
-            .map(|text| object("--attributes", text))
+            .map(|text| parse_raw_object("--attributes", text))
             .transpose()?,
-        claims: claims.map(|text| object("--claims", text)).transpose()?,
+        claims: claims
+            .map(|text| parse_raw_object("--claims", text))
+            .transpose()?,
         ..StartRequest::default()
     })
 }
 
 /// Validates that `text` is a JSON object and returns it verbatim. Parsing it into a `Value` would
 /// round large numbers before the node could reject them.
-fn object(flag: &str, text: &str) -> Result<Box<RawValue>, CliError> {
+fn parse_raw_object(flag: &str, text: &str) -> Result<Box<RawValue>, CliError> {
     let object = serde_json::from_str::<HashMap<String, IgnoredAny>>(text)
         .and_then(|_| serde_json::from_str(text));
     object.map_err(|error| CliError::Usage(format!("{flag} is not a JSON object: {error}")))
@@ -96,17 +101,17 @@ fn list_path(args: &ListArgs) -> String {
     let cursor = args
         .cursor
         .as_deref()
-        .map(|cursor| format!("&cursor={}", segment(cursor)))
+        .map(|cursor| format!("&cursor={}", encode_segment(cursor)))
         .unwrap_or_default();
     let query = format!("status={status}&limit={}{cursor}", args.limit);
-    match segment(args.user_id()) {
+    match encode_segment(args.user_id()) {
         // Older nodes lack this route, so use it only for IDs that can't be path segments.
         dots if is_dot_segment(&dots) => format!("/v1/users/sessions?user_id={dots}&{query}"),
         user => format!("/v1/users/{user}/sessions?{query}"),
     }
 }
 
-fn authenticate_body(
+fn build_authenticate_request(
     console: &mut Console<'_>,
     args: &CredentialArgs,
     strict: bool,
@@ -119,43 +124,46 @@ fn authenticate_body(
     })
 }
 
-fn why_body(console: &mut Console<'_>, args: &WhyArgs) -> Result<ExplainRequest, CliError> {
-    let which = &args.which;
+fn build_explain_request(
+    console: &mut Console<'_>,
+    args: &ExplainArgs,
+) -> Result<ExplainRequest, CliError> {
+    let selector = &args.selector;
     Ok(ExplainRequest {
-        session_id: which.session_id.clone(),
-        session_token: read_credential(console, which.token_file.as_deref(), SESSION_TOKEN)?,
-        session_jwt: read_credential(console, which.jwt_file.as_deref(), SESSION_JWT)?,
+        session_id: selector.session_id.clone(),
+        session_token: read_credential(console, selector.token_file.as_deref(), SESSION_TOKEN)?,
+        session_jwt: read_credential(console, selector.jwt_file.as_deref(), SESSION_JWT)?,
         audience: args.audience.clone(),
     })
 }
 
-fn show_why(console: &mut Console<'_>, answer: &Explained<'_>) -> Result<(), CliError> {
-    let stepped = "the wall clock of this node stepped and is ignored";
-    console.print(&show::present([
-        ("session", Some(word(&answer.session_id))),
-        ("user", answer.user_id.as_ref().map(word)),
-        ("status", Some(word(&answer.status))),
-        ("rule", Some(word(&answer.rule))),
-        ("at", answer.at.as_ref().map(word)),
-        ("why", Some(word(&answer.detail))),
+fn show_explanation(console: &mut Console<'_>, response: &Explained<'_>) -> Result<(), CliError> {
+    let clock_warning = "the wall clock of this node stepped and is ignored";
+    console.print(&render::optional_fields([
+        ("session", Some(format_value(&response.session_id))),
+        ("user", response.user_id.as_ref().map(format_value)),
+        ("status", Some(format_value(&response.status))),
+        ("rule", Some(format_value(&response.rule))),
+        ("at", response.at.as_ref().map(format_value)),
+        ("why", Some(format_value(&response.detail))),
         (
             "late saves",
-            answer.dropped_writes.map(|count| {
+            response.dropped_writes.map(|count| {
                 format!(
                     "{count} dropped, the last at {}",
-                    word(&answer.last_dropped_at)
+                    format_value(&response.last_dropped_at)
                 )
             }),
         ),
-("drop reason", answer.last_dropped_reason.as_ref().map(word)),
+("drop reason", response.last_dropped_reason.as_ref().map(format_value)),
         (
             "returned",
-            answer.returned.map(|_| {
+            response.returned.map(|_| {
                 "it started under the key of a revoked login of this user, or from a remember-me cookie; see `curfew doctor`"
                     .to_owned()
             }),
         ),
-        ("clock", answer.clock.stepped.then(|| stepped.to_owned())),
+        ("clock", response.clock.stepped.then(|| clock_warning.to_owned())),
     ]))
 }
 
@@ -163,78 +171,88 @@ fn revoke(
     console: &mut Console<'_>,
     client: &NodeClient,
     args: &RevokeArgs,
-) -> Result<NodeAnswer, CliError> {
+) -> Result<NodeResponse, CliError> {
     const PATH: &str = "/v1/sessions/revoke";
-    let which = &args.which;
+    let selector = &args.selector;
     let body = RevokeRequest {
-        session_id: which.session_id.clone(),
-        session_token: read_credential(console, which.token_file.as_deref(), SESSION_TOKEN)?,
-        session_jwt: read_credential(console, which.jwt_file.as_deref(), SESSION_JWT)?,
-        user_id: which.user.clone(),
+        session_id: selector.session_id.clone(),
+        session_token: read_credential(console, selector.token_file.as_deref(), SESSION_TOKEN)?,
+        session_jwt: read_credential(console, selector.jwt_file.as_deref(), SESSION_JWT)?,
+        user_id: selector.user.clone(),
         except_session_id: args.except.clone(),
-        application: which.application.clone(),
-        issued_before: which.issued_before.map(DateTime),
+        application: selector.application.clone(),
+        issued_before: selector.issued_before.map(DateTime),
         reason: args.reason.clone(),
         confirm: args.confirm.confirm,
         dry_run: args.dry_run.then_some(true),
     };
-    let asks = which.user.is_none() && !args.yes && !args.dry_run && console.input.is_interactive();
-    if let Some(before) = which.issued_before.filter(|_| asks) {
-        let count = RevokeRequest {
+    let should_prompt =
+        selector.user.is_none() && !args.yes && !args.dry_run && console.input.is_interactive();
+    if let Some(before) = selector.issued_before.filter(|_| should_prompt) {
+        let dry_run = RevokeRequest {
             issued_before: body.issued_before,
             dry_run: Some(true),
             ..RevokeRequest::default()
         };
-        let number = sessions(&client.post(PATH, &count)?.read()?);
-        let question = format!(
-            "This revokes {number}: all user and anonymous sessions that were created before {before}."
+        let session_count = format_session_count(&client.post(PATH, &dry_run)?.parse()?);
+        let prompt = format!(
+            "This revokes {session_count}: all user and anonymous sessions that were created before {before}."
         );
-        ask::confirm(console, &question)?;
+        prompt::confirm(console, &prompt)?;
     }
-    client.post_under(args.again.idempotency_key.as_deref(), PATH, &body)
+    client.post_idempotent(args.idempotency.idempotency_key.as_deref(), PATH, &body)
 }
 
 /// Prints a session and, if the response has any, its credentials.
-fn show_session(console: &mut Console<'_>, answer: &SessionAnswer<'_>) -> Result<(), CliError> {
-    let session = &answer.session;
-    console.print(&show::present([
-        ("session", Some(word(&session.session_id))),
-        ("user", Some(word(&session.user_id))),
-        ("status", Some(word(&session.status))),
-        ("started", Some(word(&session.started_at))),
-        ("last seen", Some(word(&session.last_seen_at))),
-        ("expires", Some(word(&session.expires_at))),
-        ("idle until", Some(word(&session.idle_expires_at))),
-        ("ended", session.ended_at.as_ref().map(word)),
-        ("audience", Some(word(&session.audience))),
-        ("factors", Some(word(&session.factors))),
-        ("attributes", Some(word(&session.attributes))),
-        ("claims", Some(word(&session.claims))),
-        ("version", Some(word(&session.version))),
-        ("revoked", session.revoked.as_ref().map(revoked_by)),
-        ("JWT until", answer.jwt_expires_at.as_ref().map(word)),
-        (SESSION_JWT.row, answer.session_jwt.as_ref().map(word)),
-        (SESSION_TOKEN.row, answer.session_token.as_ref().map(word)),
+fn show_session(console: &mut Console<'_>, response: &SessionAnswer<'_>) -> Result<(), CliError> {
+    let session = &response.session;
+    console.print(&render::optional_fields([
+        ("session", Some(format_value(&session.session_id))),
+        ("user", Some(format_value(&session.user_id))),
+        ("status", Some(format_value(&session.status))),
+        ("started", Some(format_value(&session.started_at))),
+        ("last seen", Some(format_value(&session.last_seen_at))),
+        ("expires", Some(format_value(&session.expires_at))),
+        ("idle until", Some(format_value(&session.idle_expires_at))),
+        ("ended", session.ended_at.as_ref().map(format_value)),
+        ("audience", Some(format_value(&session.audience))),
+        ("factors", Some(format_value(&session.factors))),
+        ("attributes", Some(format_value(&session.attributes))),
+        ("claims", Some(format_value(&session.claims))),
+        ("version", Some(format_value(&session.version))),
+        ("revoked", session.revoked.as_ref().map(describe_revocation)),
+        (
+            "JWT until",
+            response.jwt_expires_at.as_ref().map(format_value),
+        ),
+        (
+            SESSION_JWT.row_label,
+            response.session_jwt.as_ref().map(format_value),
+        ),
+        (
+            SESSION_TOKEN.row_label,
+            response.session_token.as_ref().map(format_value),
+        ),
     ]))?;
-    if answer.session_token.is_some() {
-        console.note("the session token cannot be shown again: the cluster stores only its hash");
+    if response.session_token.is_some() {
+        console.eprint("the session token cannot be shown again: the cluster stores only its hash");
     }
     Ok(())
 }
 
-fn revoked_by(revoked: &RevokedShape<'_>) -> String {
+fn describe_revocation(revoked: &RevokedShape<'_>) -> String {
     let reason = revoked.reason.as_ref().map(|reason| format!(": {reason}"));
     let (by, index) = (&revoked.by, revoked.index);
-    show::clean(&format!(
+    render::clean(&format!(
         "by {by}, index {index}{}",
         reason.unwrap_or_default()
     ))
 }
 
 /// Explains `<U+..>` escapes, in case the user ID was copied from table output.
-fn note_escape(console: &mut Console<'_>, user_id: &str) {
+fn print_escape_hint(console: &mut Console<'_>, user_id: &str) {
     if user_id.contains("<U+") {
-        console.note("in Curfew's output, <U+..> represents an invisible character and is not literally part of the ID: `curfew session show SESSION_ID --json` shows the actual ID");
+        console.eprint("in Curfew's output, <U+..> represents an invisible character and is not literally part of the ID: `curfew session show SESSION_ID --json` shows the actual ID");
     }
 }
 
@@ -244,92 +262,104 @@ fn show_list(
     args: &ListArgs,
 ) -> Result<(), CliError> {
     if page.sessions.is_empty() {
-        note_escape(console, args.user_id());
+        print_escape_hint(console, args.user_id());
     }
-    let table = show::list(
+    let table = render::list(
         &page.sessions,
         &[
-            ("session", |it| word(&it.session_id)),
-            ("status", |it| word(&it.status)),
-            ("audience", |it| word(&it.audience)),
-            ("started", |it| word(&it.started_at)),
-            ("last seen", |it| word(&it.last_seen_at)),
-            ("expires", |it| word(&it.expires_at)),
-            ("idle until", |it| word(&it.idle_expires_at)),
-            ("device", |it| word(&describe_device(it.attributes.get()))),
+            ("session", |session| format_value(&session.session_id)),
+            ("status", |session| format_value(&session.status)),
+            ("audience", |session| format_value(&session.audience)),
+            ("started", |session| format_value(&session.started_at)),
+            ("last seen", |session| format_value(&session.last_seen_at)),
+            ("expires", |session| format_value(&session.expires_at)),
+            ("idle until", |session| {
+                format_value(&session.idle_expires_at)
+            }),
+            ("device", |session| {
+                format_value(&describe_device(session.attributes.get()))
+            }),
         ],
     );
     console.print_page(&table, page.next_cursor.as_deref())?;
-    let unseen = page.stored_sessions.iter().flat_map(report_lines);
-    unseen.for_each(|line| console.note(&line));
+    let warnings = page.stored_sessions.iter().flat_map(report_lines);
+    warnings.for_each(|line| console.eprint(&line));
     Ok(())
 }
 
 fn show_revoked(
     console: &mut Console<'_>,
-    ended: &SessionsEnded,
+    response: &SessionsEnded,
     args: &RevokeArgs,
 ) -> Result<(), CliError> {
-    if ended.revoked == 0 && args.which.application.is_some() && args.which.user.is_none() {
-        console.note("check the application name: `curfew api-keys list` shows the applications that have an API key");
+    if response.revoked == 0 && args.selector.application.is_some() && args.selector.user.is_none()
+    {
+        console.eprint("check the application name: `curfew api-keys list` shows the applications that have an API key");
     }
-    if let Some(user_id) = args.which.user.as_deref().filter(|_| ended.revoked == 0) {
-        note_escape(console, user_id);
-        console.note("if the user is still logged in, the session may have a different user ID or no user ID: run `curfew session why --token-file FILE` with a session token or a Redis key to find out. Also run `curfew doctor`");
+    if let Some(user_id) = args
+        .selector
+        .user
+        .as_deref()
+        .filter(|_| response.revoked == 0)
+    {
+        print_escape_hint(console, user_id);
+        console.eprint("if the user is still logged in, the session may have a different user ID or no user ID: run `curfew session why --token-file FILE` with a session token or a Redis key to find out. Also run `curfew doctor`");
     }
-    let number = sessions(ended);
+    let session_count = format_session_count(response);
     if args.dry_run {
-        console.print(&format!("{number} would be revoked; nothing was changed"))?;
-        return show_applications(console, ended);
+        console.print(&format!(
+            "{session_count} would be revoked; nothing was changed"
+        ))?;
+        return show_applications(console, response);
     }
-    let hint = match ended.revoked {
+    let hint = match response.revoked {
         0 => ": no active session matched",
         _ => "",
     };
     // The confirmation output already includes the duration.
-    let took = match ended.confirmed {
+    let elapsed = match response.confirmed {
         Some(_) => String::new(),
-        None => format!(" in {} ms", ended.elapsed_ms),
+        None => format!(" in {} ms", response.elapsed_ms),
     };
-    let position = word(&ended.position);
+    let position = format_value(&response.position);
     console.print(&format!(
-        "{number} revoked at position {position}{took}{hint}"
+        "{session_count} revoked at position {position}{elapsed}{hint}"
     ))?;
-    show_applications(console, ended)?;
-    if has_applications(ended) {
-        console.note("if the application uses \"remember me\" cookies, revoke them in the application too, because they create a new session");
+    show_applications(console, response)?;
+    if has_applications(response) {
+        console.eprint("if the application uses \"remember me\" cookies, revoke them in the application too, because they create a new session");
     }
-    confirmed::show(console, ended.confirmed.as_ref())
+    confirmation::show(console, response.confirmed.as_ref())
 }
 
 /// Returns whether any revoked session belongs to an application rather than the root API key.
-fn has_applications(ended: &SessionsEnded) -> bool {
-    let mut names = ended.applications.iter().flatten().map(|(name, _)| name);
+fn has_applications(response: &SessionsEnded) -> bool {
+    let mut names = response.applications.iter().flatten().map(|(name, _)| name);
     names.any(|name| name != ROOT_KEY_NAME)
 }
 
 /// Prints the number of revoked sessions in each application, and warns about applications in which
 /// Curfew can't identify users.
-fn show_applications(console: &mut Console<'_>, ended: &SessionsEnded) -> Result<(), CliError> {
-    let Some(applications) = &ended.applications else {
+fn show_applications(console: &mut Console<'_>, response: &SessionsEnded) -> Result<(), CliError> {
+    let Some(applications) = &response.applications else {
         return Ok(());
     };
-    if has_applications(ended) {
+    if has_applications(response) {
         for (name, count) in applications {
-            console.print(&format!("  {count} in {}", show::clean(name)))?;
+            console.print(&format!("  {count} in {}", render::clean(name)))?;
         }
     }
-    match ended.revoked.saturating_sub(applications.values().sum()) {
+    match response.revoked.saturating_sub(applications.values().sum()) {
         0 => {}
         rest => console.print(&format!("  {rest} not counted by application"))?,
     }
-    let mut unseen = ended.stored_sessions.iter().flat_map(report_lines);
-    unseen.try_for_each(|line| console.print(&line))
+    let mut warnings = response.stored_sessions.iter().flat_map(report_lines);
+    warnings.try_for_each(|line| console.print(&line))
 }
 
-fn sessions(ended: &SessionsEnded) -> String {
-    match ended.revoked {
+fn format_session_count(response: &SessionsEnded) -> String {
+    match response.revoked {
         1 => "1 session".to_owned(),
-        number => format!("{number} sessions"),
+        count => format!("{count} sessions"),
     }
 }

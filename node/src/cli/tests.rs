@@ -2,7 +2,7 @@
 
 use super::terminal::console::Input;
 use super::*;
-use curfew_backup::{BackupHeader, BackupKey, Protection};
+use curfew_backup::{BackupHeader, BackupKey, BackupKeySource};
 use curfew_model::domain::{ClusterId, InvitationId, Timestamp};
 use serde_json::{Value, json};
 use std::io::{BufRead as _, BufReader, Read, Write};
@@ -11,26 +11,26 @@ use std::path::PathBuf;
 use std::thread::JoinHandle;
 
 const SESSION_ID: &str = "ses_AQEBAQEBAQEBAQEBAQEBAQ";
-const AT: &str = "2026-01-01T10:00:00.000Z";
+const TIMESTAMP: &str = "2026-01-01T10:00:00.000Z";
 
-fn with(mut object: Value, members: Value) -> Value {
-    let members: serde_json::Map<_, _> = serde_json::from_value(members).unwrap();
-    object.as_object_mut().unwrap().extend(members);
+fn with_fields(mut object: Value, fields: Value) -> Value {
+    let fields: serde_json::Map<_, _> = serde_json::from_value(fields).unwrap();
+    object.as_object_mut().unwrap().extend(fields);
     object
 }
 
-fn session(members: Value) -> Value {
-    let active = json!({"session_id": SESSION_ID, "user_id": "u", "status": "active", "started_at": AT, "last_seen_at": AT, "expires_at": AT,
+fn session(fields: Value) -> Value {
+    let active = json!({"session_id": SESSION_ID, "user_id": "u", "status": "active", "started_at": TIMESTAMP, "last_seen_at": TIMESTAMP, "expires_at": TIMESTAMP,
         "idle_expires_at": null, "attributes": {}, "factors": [], "claims": {}, "audience": ["curfew"], "version": 1});
-    with(active, members)
+    with_fields(active, fields)
 }
 
 /// A request that the server received.
 #[derive(Debug)]
 struct ReceivedRequest {
-    line: String,
+    request_line: String,
     headers: Vec<String>,
-    text: String,
+    raw_body: String,
     body: Value,
 }
 
@@ -44,21 +44,21 @@ impl ReceivedRequest {
 }
 
 /// Serves one response per connection. Joining the thread returns the received requests.
-fn server(answers: Vec<String>) -> (String, JoinHandle<Vec<ReceivedRequest>>) {
+fn spawn_server(responses: Vec<String>) -> (String, JoinHandle<Vec<ReceivedRequest>>) {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let url = format!("http://{}", listener.local_addr().unwrap());
-    let played = std::thread::spawn(move || {
-        answers
+    let server = std::thread::spawn(move || {
+        responses
             .into_iter()
-            .map(|answer| {
+            .map(|response| {
                 let (stream, _) = listener.accept().unwrap();
-                let seen = read_request(&stream);
-                (&stream).write_all(answer.as_bytes()).unwrap();
-                seen
+                let request = read_request(&stream);
+                (&stream).write_all(response.as_bytes()).unwrap();
+                request
             })
             .collect()
     });
-    (url, played)
+    (url, server)
 }
 
 fn read_request(stream: &TcpStream) -> ReceivedRequest {
@@ -72,25 +72,25 @@ fn read_request(stream: &TcpStream) -> ReceivedRequest {
             line => head.push(line.to_owned()),
         }
     }
-    let mut seen = ReceivedRequest {
-        line: head.remove(0),
+    let mut request = ReceivedRequest {
+        request_line: head.remove(0),
         headers: head,
-        text: String::new(),
+        raw_body: String::new(),
         body: Value::Null,
     };
-    if let Some(length) = seen
+    if let Some(length) = request
         .header("content-length")
         .map(|length| length.parse().unwrap())
     {
         let mut body = vec![0; length];
         reader.read_exact(&mut body).unwrap();
-        seen.body = serde_json::from_slice(&body).unwrap();
-        seen.text = String::from_utf8(body).unwrap();
+        request.body = serde_json::from_slice(&body).unwrap();
+        request.raw_body = String::from_utf8(body).unwrap();
     }
-    seen
+    request
 }
 
-fn answer(status: u16, body: &Value) -> String {
+fn json_response(status: u16, body: &Value) -> String {
     let body = body.to_string();
     format!(
         "HTTP/1.1 {status} X\r\nContent-Type: application/json\r\nConnection: close\r\nContent-Length: {}\r\n\r\n{body}",
@@ -98,48 +98,52 @@ fn answer(status: u16, body: &Value) -> String {
     )
 }
 
-fn stream(frames: &str) -> String {
+fn sse_response(frames: &str) -> String {
     format!(
         "HTTP/1.1 200 OK\r\nContent-Type: text/event-stream\r\nConnection: close\r\n\r\n{frames}"
     )
 }
 
 #[derive(Debug)]
-struct Ran {
+struct CommandOutput {
     code: u8,
-    out: String,
-    err: String,
+    stdout: String,
+    stderr: String,
 }
 
 /// Simulates a user typing at a terminal.
-struct Typed<'a>(&'a [u8]);
+struct TerminalInput<'a>(&'a [u8]);
 
-impl Read for Typed<'_> {
-    fn read(&mut self, into: &mut [u8]) -> io::Result<usize> {
-        self.0.read(into)
+impl Read for TerminalInput<'_> {
+    fn read(&mut self, buf: &mut [u8]) -> io::Result<usize> {
+        self.0.read(buf)
     }
 }
 
-impl Input for Typed<'_> {
+impl Input for TerminalInput<'_> {
     fn is_interactive(&self) -> bool {
         true
     }
 }
 
-fn curfew_with(args: &[&str], input: &str, serve: impl FnOnce(Config) -> ExitCode) -> Ran {
-    curfew_from(args, &mut input.as_bytes(), serve)
+fn run_cli_with_serve(
+    args: &[&str],
+    input: &str,
+    serve: impl FnOnce(Config) -> ExitCode,
+) -> CommandOutput {
+    run_cli_with_input(args, &mut input.as_bytes(), serve)
 }
 
-fn curfew_from(
+fn run_cli_with_input(
     args: &[&str],
     input: &mut dyn Input,
     serve: impl FnOnce(Config) -> ExitCode,
-) -> Ran {
+) -> CommandOutput {
     let (mut out, mut err) = (Vec::new(), Vec::new());
     let args = std::iter::once("curfew")
         .chain(args.iter().copied())
         .map(OsString::from);
-    let ended = run_on(
+    let exit_code = run_with_console(
         &mut Console {
             out: &mut out,
             err: &mut err,
@@ -150,25 +154,25 @@ fn curfew_from(
         |config, _| serve(config),
     );
     let code = (0..=u8::MAX)
-        .find(|code| format!("{:?}", ExitCode::from(*code)) == format!("{ended:?}"))
+        .find(|code| format!("{:?}", ExitCode::from(*code)) == format!("{exit_code:?}"))
         .unwrap();
-    Ran {
+    CommandOutput {
         code,
-        out: String::from_utf8(out).unwrap(),
-        err: String::from_utf8(err).unwrap(),
+        stdout: String::from_utf8(out).unwrap(),
+        stderr: String::from_utf8(err).unwrap(),
     }
 }
 
-fn curfew(args: &[&str]) -> Ran {
-    curfew_with(args, "", |_| panic!("nothing was to be served"))
+fn run_cli(args: &[&str]) -> CommandOutput {
+    run_cli_with_serve(args, "", |_| panic!("unexpected call to serve"))
 }
 
 /// A temporary directory with an API key file.
-struct KeyFileDir {
+struct Fixture {
     dir: tempfile::TempDir,
 }
 
-impl KeyFileDir {
+impl Fixture {
     fn new() -> Self {
         let dir = tempfile::tempdir().unwrap();
         std::fs::write(dir.path().join("key"), "the-api-key\n").unwrap();
@@ -179,11 +183,11 @@ impl KeyFileDir {
         self.dir.path().join(name)
     }
 
-    fn run(&self, url: &str, args: &[&str], input: &str) -> Ran {
-        self.run_from(url, args, &mut input.as_bytes())
+    fn run(&self, url: &str, args: &[&str], input: &str) -> CommandOutput {
+        self.run_with_input(url, args, &mut input.as_bytes())
     }
 
-    fn run_from(&self, url: &str, args: &[&str], input: &mut dyn Input) -> Ran {
+    fn run_with_input(&self, url: &str, args: &[&str], input: &mut dyn Input) -> CommandOutput {
         let key = self.path("key");
         let flags = [
             "--url",
@@ -193,22 +197,22 @@ impl KeyFileDir {
             "--key-file",
             key.to_str().unwrap(),
         ];
-        curfew_from(&[args, &flags].concat(), input, |_| {
-            panic!("nothing was to be served")
+        run_cli_with_input(&[args, &flags].concat(), input, |_| {
+            panic!("unexpected call to serve")
         })
     }
 }
 
 #[test]
-fn without_a_subcommand_curfew_serves() {
+fn default_subcommand_is_serve() {
     for args in [&["--data-dir", "/x"][..], &["serve", "--data-dir", "/x"]] {
-        let mut served = None;
-        let ran = curfew_with(args, "", |config| {
-            served = Some(config.node.data_dir);
+        let mut data_dir = None;
+        let output = run_cli_with_serve(args, "", |config| {
+            data_dir = Some(config.node.data_dir);
             ExitCode::from(7)
         });
         assert_eq!(
-            (ran.code, served),
+            (output.code, data_dir),
             (7, Some(PathBuf::from("/x"))),
             "{args:?}"
         );
@@ -216,13 +220,16 @@ fn without_a_subcommand_curfew_serves() {
 }
 
 #[test]
-fn wrong_usage_exits_with_2_and_a_reason() {
-    let keyed = KeyFileDir::new();
-    let missing = keyed.path("missing.toml").display().to_string();
+fn usage_errors_print_reason_and_exit_with_status_2() {
+    let fixture = Fixture::new();
+    let missing_path = fixture.path("missing.toml").display().to_string();
     for (args, needle) in [
-        (&["--config", &missing][..], "missing.toml): cannot be read"),
         (
-            &["config", "check", "--config", &missing],
+            &["--config", &missing_path][..],
+            "missing.toml): cannot be read",
+        ),
+        (
+            &["config", "check", "--config", &missing_path],
             "missing.toml): cannot be read",
         ),
         (
@@ -247,12 +254,12 @@ fn wrong_usage_exits_with_2_and_a_reason() {
                 "--claims",
                 "[]",
                 "--key-file",
-                keyed.path("key").to_str().unwrap(),
+                fixture.path("key").to_str().unwrap(),
             ],
             "--claims is not a JSON object",
         ),
         (
-            &["cluster", "status", "--key-file", &missing],
+            &["cluster", "status", "--key-file", &missing_path],
             "missing.toml",
         ),
         (
@@ -265,32 +272,35 @@ fn wrong_usage_exits_with_2_and_a_reason() {
         ),
         (&["nonsense"], "nonsense"),
     ] {
-        let ran = curfew(args);
-        assert_eq!(ran.code, 2, "{args:?}: {ran:?}");
+        let output = run_cli(args);
+        assert_eq!(output.code, 2, "{args:?}: {output:?}");
         assert!(
-            ran.err.contains(needle) && ran.out.is_empty(),
-            "{args:?}: {ran:?} lacks {needle:?}"
+            output.stderr.contains(needle) && output.stdout.is_empty(),
+            "{args:?}: {output:?} lacks {needle:?}"
         );
     }
 }
 
 #[test]
 fn help_goes_to_standard_output() {
-    let ran = curfew(&["--help"]);
-    assert_eq!((ran.code, ran.err.as_str()), (0, ""));
-    assert!(ran.out.contains("Exit codes"), "{ran:?}");
+    let output = run_cli(&["--help"]);
+    assert_eq!((output.code, output.stderr.as_str()), (0, ""));
+    assert!(output.stdout.contains("Exit codes"), "{output:?}");
 }
 
 #[test]
 fn version_command_matches_the_flag() {
-    let ran = curfew(&["version"]);
-    assert_eq!(ran.code, 0, "{ran:?}");
-    assert_eq!(ran.out, format!("curfew {}\n", curfew_server::VERSION));
-    assert_eq!(ran.out, curfew(&["--version"]).out);
+    let output = run_cli(&["version"]);
+    assert_eq!(output.code, 0, "{output:?}");
+    assert_eq!(
+        output.stdout,
+        format!("curfew {}\n", curfew_server::VERSION)
+    );
+    assert_eq!(output.stdout, run_cli(&["--version"]).stdout);
 }
 
 #[test]
-fn health_is_good_only_if_node_is_ready() {
+fn health_succeeds_only_if_node_is_ready() {
     for (status, body, code, expected) in [
         (
             200,
@@ -312,45 +322,48 @@ fn health_is_good_only_if_node_is_ready() {
         ),
         (204, json!({}), 1, "but not like a Curfew node"),
     ] {
-        let (url, played) = server(vec![answer(status, &body)]);
-        let ran = curfew(&["health", "--admin-url", &url]);
+        let (url, server) = spawn_server(vec![json_response(status, &body)]);
+        let output = run_cli(&["health", "--admin-url", &url]);
         assert!(
-            ran.code == code && [ran.out.as_str(), &ran.err].concat().contains(expected),
-            "{status}: {ran:?}"
+            output.code == code
+                && [output.stdout.as_str(), &output.stderr]
+                    .concat()
+                    .contains(expected),
+            "{status}: {output:?}"
         );
-        let seen = played.join().unwrap();
+        let requests = server.join().unwrap();
         assert!(
-            seen[0].line.starts_with("GET /readyz?verbose ")
-                && seen[0].header("authorization").is_none(),
-            "{seen:?}"
+            requests[0].request_line.starts_with("GET /readyz?verbose ")
+                && requests[0].header("authorization").is_none(),
+            "{requests:?}"
         );
     }
-    let closed = format!("http://{}", test_support::free_address());
-    let ran = curfew(&["health", "--admin-url", &closed]);
+    let unreachable_url = format!("http://{}", test_support::free_address());
+    let output = run_cli(&["health", "--admin-url", &unreachable_url]);
     assert!(
-        ran.code == 1 && ran.err.contains("cannot be reached"),
-        "{ran:?}"
+        output.code == 1 && output.stderr.contains("cannot be reached"),
+        "{output:?}"
     );
 }
 
 #[test]
-fn config_check_starts_nothing() {
-    let keyed = KeyFileDir::new();
-    let data_dir = keyed.path("data");
-    let ran = curfew(&["config", "check", "--data-dir", data_dir.to_str().unwrap()]);
-    assert_eq!(ran.code, 0, "{ran:?}");
+fn config_check_prints_settings_without_starting_node() {
+    let fixture = Fixture::new();
+    let data_dir = fixture.path("data");
+    let output = run_cli(&["config", "check", "--data-dir", data_dir.to_str().unwrap()]);
+    assert_eq!(output.code, 0, "{output:?}");
     assert!(
-        ran.out.contains("a single-node cluster") && ran.out.contains("127.0.0.1:7400"),
-        "{ran:?}"
+        output.stdout.contains("a single-node cluster") && output.stdout.contains("127.0.0.1:7400"),
+        "{output:?}"
     );
     assert!(!data_dir.exists());
-    let file = keyed.path("curfew.toml");
+    let file = fixture.path("curfew.toml");
     std::fs::write(
         &file,
-        format!("[backup]\ndirectory = {:?}", keyed.path("missing")),
+        format!("[backup]\ndirectory = {:?}", fixture.path("missing")),
     )
     .unwrap();
-    let ran = curfew(&[
+    let output = run_cli(&[
         "config",
         "check",
         "--config",
@@ -359,33 +372,39 @@ fn config_check_starts_nothing() {
         data_dir.to_str().unwrap(),
     ]);
     assert!(
-        ran.code == 0 && ran.err.contains("no scheduled backups: backup.directory, "),
-        "{ran:?}"
+        output.code == 0
+            && output
+                .stderr
+                .contains("no scheduled backups: backup.directory, "),
+        "{output:?}"
     );
-    let json = curfew(&["config", "check", "--json"]);
-    let mut used = Config::default();
-    used.peer.listen = Some(used.peer_listen());
-    assert_eq!(serde_json::from_str::<Config>(&json.out).unwrap(), used);
-    assert!(json.out.contains("127.0.0.1:7402"), "{json:?}");
+    let json = run_cli(&["config", "check", "--json"]);
+    let mut expected = Config::default();
+    expected.peer.listen = Some(expected.peer_listen());
+    assert_eq!(
+        serde_json::from_str::<Config>(&json.stdout).unwrap(),
+        expected
+    );
+    assert!(json.stdout.contains("127.0.0.1:7402"), "{json:?}");
 }
 
 #[test]
-fn invitation_comes_from_file_or_standard_input() {
-    let keyed = KeyFileDir::new();
+fn reads_invitation_from_file_or_stdin() {
+    let fixture = Fixture::new();
     let code = curfew_consensus::raft::InvitationCode {
         cluster: ClusterId(7),
         id: InvitationId([1; 12]),
         secret: [2; 32],
         addresses: vec!["10.0.0.1:7402".to_owned()],
     };
-    let (data_dir, file) = (keyed.path("data"), keyed.path("invitation"));
+    let (data_dir, file) = (fixture.path("data"), fixture.path("invitation"));
     std::fs::write(&file, format!("\u{feff}\"{code}\"\r\n")).unwrap();
-    let join = |more: &[&str], typed: &str| {
-        let (mut out, mut err, mut given) = (Vec::new(), Vec::new(), None);
+    let join = |extra_args: &[&str], input: &str| {
+        let (mut out, mut err, mut invitation) = (Vec::new(), Vec::new(), None);
         let mut console = Console {
             out: &mut out,
             err: &mut err,
-            input: &mut typed.as_bytes(),
+            input: &mut input.as_bytes(),
             is_terminal: false,
         };
         let args = [
@@ -397,13 +416,13 @@ fn invitation_comes_from_file_or_standard_input() {
             data_dir.to_str().unwrap(),
         ]
         .into_iter()
-        .chain(more.iter().copied())
+        .chain(extra_args.iter().copied())
         .map(OsString::from);
-        run_on(&mut console, args, |_, launch| {
-            given = launch.invitation;
+        run_with_console(&mut console, args, |_, launch| {
+            invitation = launch.invitation;
             ExitCode::SUCCESS
         });
-        (given, String::from_utf8(err).unwrap())
+        (invitation, String::from_utf8(err).unwrap())
     };
     let file = file.to_str().unwrap();
     assert_eq!(
@@ -420,58 +439,71 @@ fn invitation_comes_from_file_or_standard_input() {
         (Some(code.clone()), String::new()),
         "the output of `curfew cluster invite --json`"
     );
-    let (_, said) = join(&[], "cfi_AAAA");
+    let (_, stderr) = join(&[], "cfi_AAAA");
     assert!(
-        said.contains("standard input") && said.contains("copy it again"),
-        "{said}"
+        stderr.contains("standard input") && stderr.contains("copy it again"),
+        "{stderr}"
     );
-    let (_, said) = join(&[&code.to_string()], "");
+    let (_, stderr) = join(&[&code.to_string()], "");
     assert!(
-        said.contains("paste the invitation") && !said.contains("cfi_"),
-        "{said}"
+        stderr.contains("paste the invitation") && !stderr.contains("cfi_"),
+        "{stderr}"
     );
 }
 
 #[test]
-fn unreachable_server_is_named_with_its_flag() {
-    let nobody = test_support::free_address();
-    let url = format!("http://{nobody}");
-    let ran = KeyFileDir::new().run(&url, &["cluster", "status"], "");
-    assert_eq!(ran.code, 1);
+fn connection_error_mentions_url_and_flag() {
+    let unused_address = test_support::free_address();
+    let url = format!("http://{unused_address}");
+    let output = Fixture::new().run(&url, &["cluster", "status"], "");
+    assert_eq!(output.code, 1);
     assert!(
-        ran.err
+        output
+            .stderr
             .starts_with(&format!("error: {url} cannot be reached"))
-            && ran.err.contains("--admin-url"),
-        "{ran:?}"
+            && output.stderr.contains("--admin-url"),
+        "{output:?}"
     );
-    let ran = KeyFileDir::new().run(&url, &["revocations", "follow"], "");
-    assert_eq!(ran.code, 1);
-    assert!(ran.err.contains("set another one with --url"), "{ran:?}");
+    let output = Fixture::new().run(&url, &["revocations", "follow"], "");
+    assert_eq!(output.code, 1);
+    assert!(
+        output.stderr.contains("set another one with --url"),
+        "{output:?}"
+    );
 }
 
 #[test]
-fn refusal_shows_code_and_request_id() {
+fn rejection_shows_code_and_request_id() {
     let problem = json!({"title": "Not Found", "status": 404, "detail": "there is no such session", "code": "session_not_found", "request_id": "r-9"});
-    let (url, played) = server(vec![answer(404, &problem)]);
-    let ran = KeyFileDir::new().run(&url, &["session", "show", "ses/../x"], "");
+    let (url, server) = spawn_server(vec![json_response(404, &problem)]);
+    let output = Fixture::new().run(&url, &["session", "show", "ses/../x"], "");
     assert_eq!(
-        (ran.code, ran.err.as_str()),
+        (output.code, output.stderr.as_str()),
         (
             1,
             "error: there is no such session (session_not_found, request r-9)\n"
         )
     );
-    let seen = played.join().unwrap();
-    assert_eq!(seen[0].line, "GET /v1/sessions/ses%2F..%2Fx HTTP/1.1");
-    assert_eq!(seen[0].header("authorization"), Some("Bearer the-api-key"));
+    let requests = server.join().unwrap();
+    assert_eq!(
+        requests[0].request_line,
+        "GET /v1/sessions/ses%2F..%2Fx HTTP/1.1"
+    );
+    assert_eq!(
+        requests[0].header("authorization"),
+        Some("Bearer the-api-key")
+    );
 }
 
 #[test]
-fn a_started_session_shows_its_token_once() {
-    let started = json!({"session": session(json!({"audience": ["billing"], "of_a_later_release": 1})),
+fn session_start_prints_token() {
+    let start_response = json!({"session": session(json!({"audience": ["billing"], "of_a_later_release": 1})),
         "session_token": "cft_secret", "session_jwt": "eyJ", "jwt_expires_at": "2026-01-01T10:05:00.000Z"});
-    let (url, played) = server(vec![answer(201, &started), answer(201, &started)]);
-    let keyed = KeyFileDir::new();
+    let (url, server) = spawn_server(vec![
+        json_response(201, &start_response),
+        json_response(201, &start_response),
+    ]);
+    let fixture = Fixture::new();
     let args = [
         "session",
         "start",
@@ -483,49 +515,57 @@ fn a_started_session_shows_its_token_once() {
         "--claims",
         r#"{"role":"admin"}"#,
     ];
-    let ran = keyed.run(&url, &args, "");
-    assert_eq!(ran.code, 0, "{ran:?}");
+    let output = fixture.run(&url, &args, "");
+    assert_eq!(output.code, 0, "{output:?}");
     assert!(
-        ran.out.contains("session token  cft_secret\n") && ran.out.contains("idle until     -\n"),
-        "{ran:?}"
+        output.stdout.contains("session token  cft_secret\n")
+            && output.stdout.contains("idle until     -\n"),
+        "{output:?}"
     );
-    assert!(ran.err.contains("cannot be shown again"), "{ran:?}");
-    let raw = keyed.run(
+    assert!(
+        output.stderr.contains("cannot be shown again"),
+        "{output:?}"
+    );
+    let raw = fixture.run(
         &url,
         &["session", "start", "u", "--json", "--idempotency-key", "k1"],
         "",
     );
-    assert_eq!(serde_json::from_str::<Value>(&raw.out).unwrap(), started);
-    let seen = played.join().unwrap();
     assert_eq!(
-        seen[0].body,
+        serde_json::from_str::<Value>(&raw.stdout).unwrap(),
+        start_response
+    );
+    let requests = server.join().unwrap();
+    assert_eq!(
+        requests[0].body,
         json!({"user_id": "u", "ttl_seconds": 60, "audience": ["billing"], "claims": {"role": "admin"}})
     );
-    assert_eq!(seen[1].body, json!({"user_id": "u"}));
+    assert_eq!(requests[1].body, json!({"user_id": "u"}));
     assert_eq!(
         (
-            seen[0].header("idempotency-key"),
-            seen[1].header("idempotency-key")
+            requests[0].header("idempotency-key"),
+            requests[1].header("idempotency-key")
         ),
         (None, Some("k1"))
     );
 }
 
 #[test]
-fn credentials_come_from_files_or_standard_input() {
+fn reads_credentials_from_file_or_stdin() {
     let session =
-        json!({"session": session(json!({})), "session_jwt": "eyJ", "jwt_expires_at": AT});
-    let revoked = json!({"revoked": 1, "index": 7, "position": "7f3ac210.7", "elapsed_ms": 2});
-    let (url, played) = server(vec![
-        answer(200, &session),
-        answer(200, &session),
-        answer(200, &revoked),
+        json!({"session": session(json!({})), "session_jwt": "eyJ", "jwt_expires_at": TIMESTAMP});
+    let revoke_response =
+        json!({"revoked": 1, "index": 7, "position": "7f3ac210.7", "elapsed_ms": 2});
+    let (url, server) = spawn_server(vec![
+        json_response(200, &session),
+        json_response(200, &session),
+        json_response(200, &revoke_response),
     ]);
-    let keyed = KeyFileDir::new();
-    std::fs::write(keyed.path("jwt"), "eyJ.x.y").unwrap();
-    let jwt = keyed.path("jwt").display().to_string();
+    let fixture = Fixture::new();
+    std::fs::write(fixture.path("jwt"), "eyJ.x.y").unwrap();
+    let jwt = fixture.path("jwt").display().to_string();
     assert_eq!(
-        keyed
+        fixture
             .run(
                 &url,
                 &["session", "authenticate", "--token-file", "-", "--strict"],
@@ -535,12 +575,12 @@ fn credentials_come_from_files_or_standard_input() {
         0
     );
     assert_eq!(
-        keyed
+        fixture
             .run(&url, &["session", "authenticate", "--jwt-file", &jwt], "")
             .code,
         0
     );
-    let ran = keyed.run(
+    let output = fixture.run(
         &url,
         &[
             "session",
@@ -553,14 +593,14 @@ fn credentials_come_from_files_or_standard_input() {
         "cft_2",
     );
     assert_eq!(
-        ran.out,
+        output.stdout,
         "1 session revoked at position 7f3ac210.7 in 2 ms\n"
     );
-    let bodies: Vec<_> = played
+    let bodies: Vec<_> = server
         .join()
         .unwrap()
         .into_iter()
-        .map(|seen| seen.body)
+        .map(|request| request.body)
         .collect();
     assert_eq!(
         bodies,
@@ -576,21 +616,26 @@ fn credentials_come_from_files_or_standard_input() {
 fn revoke_rejects_a_malformed_session_id_without_printing_it() {
     for value in ["ada", "ses_1", "cft_secret"] {
         let args = ["session", "revoke", value];
-        let result = KeyFileDir::new().run("http://127.0.0.1:0", &args, "");
+        let result = Fixture::new().run("http://127.0.0.1:0", &args, "");
         assert_eq!(result.code, 2, "{result:?}");
-        assert!(result.err.contains("--user"), "{result:?}");
-        assert!(!result.err.contains(value), "{result:?}");
+        assert!(result.stderr.contains("--user"), "{result:?}");
+        assert!(!result.stderr.contains(value), "{result:?}");
     }
 }
 
 #[test]
-fn revocation_says_how_many_sessions_ended() {
-    let revoked =
+fn revoke_prints_session_count() {
+    let revoke_response =
         |n: u64| json!({"revoked": n, "index": 7, "position": "7f3ac210.7", "elapsed_ms": 2});
-    let (url, played) = server(vec![answer(200, &revoked(0)), answer(200, &revoked(12))]);
-    let keyed = KeyFileDir::new();
+    let (url, server) = spawn_server(vec![
+        json_response(200, &revoke_response(0)),
+        json_response(200, &revoke_response(12)),
+    ]);
+    let fixture = Fixture::new();
     assert_eq!(
-        keyed.run(&url, &["session", "revoke", SESSION_ID], "").out,
+        fixture
+            .run(&url, &["session", "revoke", SESSION_ID], "")
+            .stdout,
         "0 sessions revoked at position 7f3ac210.7 in 2 ms: no active session matched\n"
     );
     let args = [
@@ -603,36 +648,37 @@ fn revocation_says_how_many_sessions_ended() {
         "--dry-run",
     ];
     assert_eq!(
-        keyed.run(&url, &args, "").out,
+        fixture.run(&url, &args, "").stdout,
         "12 sessions would be revoked; nothing was changed\n"
     );
-    let seen = played.join().unwrap();
-    assert_eq!(seen[0].body, json!({"session_id": SESSION_ID}));
+    let requests = server.join().unwrap();
+    assert_eq!(requests[0].body, json!({"session_id": SESSION_ID}));
     assert_eq!(
-        seen[1].body,
+        requests[1].body,
         json!({"user_id": "u", "except_session_id": "ses_1", "dry_run": true})
     );
 }
 
 #[test]
-fn an_ended_session_says_who_ended_it() {
+fn session_show_prints_who_revoked_the_session() {
     let session = session(
-        json!({"status": "revoked", "ended_at": AT, "revoked": {"at": AT, "by": "billing", "index": 4, "reason": "lost \"laptop\""}}),
+        json!({"status": "revoked", "ended_at": TIMESTAMP, "revoked": {"at": TIMESTAMP, "by": "billing", "index": 4, "reason": "lost \"laptop\""}}),
     );
-    let (url, _) = server(vec![answer(200, &json!({"session": session}))]);
-    let ran = KeyFileDir::new().run(&url, &["session", "show", "ses_1"], "");
+    let (url, _) = spawn_server(vec![json_response(200, &json!({"session": session}))]);
+    let output = Fixture::new().run(&url, &["session", "show", "ses_1"], "");
     assert!(
-        ran.out
+        output
+            .stdout
             .contains("revoked     by billing, index 4: lost \"laptop\"\n"),
-        "{ran:?}"
+        "{output:?}"
     );
 }
 
 #[test]
-fn lists_are_pages() {
+fn session_list_is_paginated() {
     let page = json!({"sessions": [session(json!({}))], "next_cursor": "c2"});
-    let (url, played) = server(vec![answer(200, &page)]);
-    let ran = KeyFileDir::new().run(
+    let (url, server) = spawn_server(vec![json_response(200, &page)]);
+    let output = Fixture::new().run(
         &url,
         &[
             "session", "list", "a/b", "--all", "--limit", "1", "--cursor", "c1",
@@ -640,25 +686,25 @@ fn lists_are_pages() {
         "",
     );
     assert!(
-        ran.out.contains(SESSION_ID) && ran.err.contains("--cursor c2"),
-        "{ran:?}"
+        output.stdout.contains(SESSION_ID) && output.stderr.contains("--cursor c2"),
+        "{output:?}"
     );
     assert_eq!(
-        played.join().unwrap()[0].line,
+        server.join().unwrap()[0].request_line,
         "GET /v1/users/a%2Fb/sessions?status=all&limit=1&cursor=c1 HTTP/1.1"
     );
 }
 
 #[test]
-fn escape_in_an_id_without_sessions_is_explained() {
+fn empty_list_explains_unicode_escape_in_user_id() {
     let page = json!({"sessions": [], "next_cursor": null});
     for (user, is_explained) in [("ad<U+00AD>min", true), ("admin", false)] {
-        let (url, _) = server(vec![answer(200, &page)]);
-        let ran = KeyFileDir::new().run(&url, &["session", "list", user], "");
+        let (url, _) = spawn_server(vec![json_response(200, &page)]);
+        let output = Fixture::new().run(&url, &["session", "list", user], "");
         assert_eq!(
-            ran.err.contains("an invisible character"),
+            output.stderr.contains("an invisible character"),
             is_explained,
-            "{ran:?}"
+            "{output:?}"
         );
     }
 }
@@ -666,16 +712,16 @@ fn escape_in_an_id_without_sessions_is_explained() {
 #[test]
 fn list_shows_devices() {
     let agent = "Mozilla/5.0 (Windows NT 10.0; rv:133.0) Gecko/20100101 Firefox/133.0";
-    let known =
+    let attributes =
         json!({"device_name": "Desk", "user_agent": agent, "ip": "192.0.2.7", "place": "Graz"});
-    let sessions = [json!({ "attributes": known }), json!({})].map(session);
+    let sessions = [json!({ "attributes": attributes }), json!({})].map(session);
     let page = json!({"sessions": sessions, "next_cursor": null});
-    let (url, _) = server(vec![answer(200, &page)]);
-    let ran = KeyFileDir::new().run(&url, &["session", "list", "u"], "");
-    let last_cells: Vec<_> = ran
-        .out
+    let (url, _) = spawn_server(vec![json_response(200, &page)]);
+    let output = Fixture::new().run(&url, &["session", "list", "u"], "");
+    let last_cells: Vec<_> = output
+        .stdout
         .lines()
-        .flat_map(|it| it.rsplit("  ").next())
+        .flat_map(|line| line.rsplit("  ").next())
         .collect();
     assert_eq!(
         last_cells,
@@ -684,43 +730,42 @@ fn list_shows_devices() {
 }
 
 #[test]
-fn only_json_has_invisible_characters() {
+fn invisible_characters_are_escaped_except_in_json() {
     let user = "evil\u{202e}gnp.exe";
-    let shown =
-        json!({"session": session(json!({"user_id": user, "attributes": {"place": user}}))});
-    let (url, _) = server(vec![answer(200, &shown), answer(200, &shown)]);
-    let table = KeyFileDir::new().run(&url, &["session", "show", SESSION_ID], "");
+    let body = json!({"session": session(json!({"user_id": user, "attributes": {"place": user}}))});
+    let (url, _) = spawn_server(vec![json_response(200, &body), json_response(200, &body)]);
+    let table = Fixture::new().run(&url, &["session", "show", SESSION_ID], "");
     assert_eq!(
-        table.out.matches("evil<U+202E>gnp.exe").count(),
+        table.stdout.matches("evil<U+202E>gnp.exe").count(),
         2,
         "{table:?}"
     );
-    let json = KeyFileDir::new().run(&url, &["session", "show", SESSION_ID, "--json"], "");
-    assert_eq!(serde_json::from_str::<Value>(&json.out).unwrap(), shown);
+    let json = Fixture::new().run(&url, &["session", "show", SESSION_ID, "--json"], "");
+    assert_eq!(serde_json::from_str::<Value>(&json.stdout).unwrap(), body);
 }
 
 #[test]
-fn dots_as_an_id_send_no_request() {
+fn dot_segment_ids_are_rejected_locally() {
     // The server is closed, so sending a request would exit with status 1 instead of 2.
-    let (closed, played) = server(vec![]);
-    played.join().unwrap();
+    let (unreachable_url, server) = spawn_server(vec![]);
+    server.join().unwrap();
     for command in [
         &["session", "show"][..],
         &["keys", "withdraw"],
         &["cluster", "invitations", "revoke"],
     ] {
         for dots in [".", ".."] {
-            let ran = KeyFileDir::new().run(&closed, &[command, &[dots]].concat(), "");
-            let said = format!("error: \"{dots}\" is not a valid ID\n");
-            assert_eq!((ran.code, ran.err), (2, said), "{command:?}");
+            let output = Fixture::new().run(&unreachable_url, &[command, &[dots]].concat(), "");
+            let expected = format!("error: \"{dots}\" is not a valid ID\n");
+            assert_eq!((output.code, output.stderr), (2, expected), "{command:?}");
         }
     }
 }
 
-fn member(members: Value) -> Value {
+fn member(fields: Value) -> Value {
     let leader = json!({"node_id": 1, "role": "leader", "voter": true, "peer": "127.0.0.1:7412", "api": "127.0.0.1:7410", "reachable": true,
         "store_uuid": curfew_model::domain::StoreUuid::default().to_string(), "matched_index": 4711, "lag_ms": 2, "clock_offset_ms": null, "version": "0.1.0"});
-    with(leader, members)
+    with_fields(leader, fields)
 }
 
 fn cluster_status() -> Value {
@@ -731,7 +776,7 @@ fn cluster_status() -> Value {
 }
 
 #[test]
-fn only_a_failure_ends_status_with_1() {
+fn status_exits_nonzero_only_if_a_check_fails() {
     for (level, code) in [("ok", 0), ("warning", 0), ("failure", 1)] {
         let mut status = cluster_status();
         status["findings"] = json!([{"name": "of_a_later_release", "level": level, "summary": "", "title": "It is so",
@@ -741,22 +786,26 @@ fn only_a_failure_ends_status_with_1() {
             &["cluster", "status", "--json"],
             &["status"],
         ] {
-            let (url, _) = server(vec![answer(200, &status)]);
-            let ran = KeyFileDir::new().run(&url, command, "");
-            assert_eq!((ran.code, ran.err.as_str()), (code, ""), "{ran:?}");
+            let (url, _) = spawn_server(vec![json_response(200, &status)]);
+            let output = Fixture::new().run(&url, command, "");
+            assert_eq!(
+                (output.code, output.stderr.as_str()),
+                (code, ""),
+                "{output:?}"
+            );
             assert!(
-                ran.out.contains("It is so") && ran.out.contains("Do that."),
-                "{ran:?}"
+                output.stdout.contains("It is so") && output.stdout.contains("Do that."),
+                "{output:?}"
             );
         }
     }
 }
 
 #[test]
-fn cluster_status_fits_on_a_screen() {
-    let (url, played) = server(vec![answer(200, &cluster_status())]);
-    let ran = KeyFileDir::new().run(&url, &["cluster", "status"], "");
-    assert_eq!(ran.code, 0, "{ran:?}");
+fn cluster_status_prints_summary_and_members() {
+    let (url, server) = spawn_server(vec![json_response(200, &cluster_status())]);
+    let output = Fixture::new().run(&url, &["cluster", "status"], "");
+    assert_eq!(output.code, 0, "{output:?}");
     for needle in [
         "leader             node 1 at 127.0.0.1:7410",
         "2 (follower, fresh, staleness 12 ms)",
@@ -765,23 +814,27 @@ fn cluster_status_fits_on_a_screen() {
         "does not report findings",
         "1     leader ",
     ] {
-        assert!(ran.out.contains(needle), "{:?} lacks {needle:?}", ran.out);
+        assert!(
+            output.stdout.contains(needle),
+            "{:?} lacks {needle:?}",
+            output.stdout
+        );
     }
     assert_eq!(
-        played.join().unwrap()[0].line,
+        server.join().unwrap()[0].request_line,
         "GET /admin/v1/cluster HTTP/1.1"
     );
 }
 
 /// A writer that fails with `BrokenPipe` after a given number of flushes.
-struct ClosedAfter {
-    texts: usize,
+struct ClosingPipe {
+    remaining_flushes: usize,
     out: Vec<u8>,
 }
 
-impl Write for ClosedAfter {
+impl Write for ClosingPipe {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        if self.texts == 0 {
+        if self.remaining_flushes == 0 {
             Err(io::ErrorKind::BrokenPipe.into())
         } else {
             self.out.write(bytes)
@@ -789,25 +842,25 @@ impl Write for ClosedAfter {
     }
 
     fn flush(&mut self) -> io::Result<()> {
-        self.texts -= 1;
+        self.remaining_flushes -= 1;
         Ok(())
     }
 }
 
 #[test]
-fn watched_status_survives_a_failed_request() {
-    let keyed = KeyFileDir::new();
-    let key = keyed.path("key");
-    let watch = |is_terminal: bool, texts: usize, more: &[&str]| {
+fn status_watch_continues_after_failed_request() {
+    let fixture = Fixture::new();
+    let key = fixture.path("key");
+    let watch = |is_terminal: bool, remaining_flushes: usize, extra_args: &[&str]| {
         let stale = json!({"status": 503, "detail": "the node is starting", "code": "node_stale"});
-        let (url, _) = server(vec![
-            answer(200, &cluster_status()),
-            answer(503, &stale),
-            answer(200, &cluster_status()),
+        let (url, _) = spawn_server(vec![
+            json_response(200, &cluster_status()),
+            json_response(503, &stale),
+            json_response(200, &cluster_status()),
         ]);
         let (mut out, mut err) = (
-            ClosedAfter {
-                texts,
+            ClosingPipe {
+                remaining_flushes,
                 out: Vec::new(),
             },
             Vec::new(),
@@ -829,15 +882,15 @@ fn watched_status_survives_a_failed_request() {
                 "--key-file",
                 key.to_str().unwrap(),
             ],
-            more,
+            extra_args,
         ]
         .concat();
-        let ended = run_on(
+        let exit_code = run_with_console(
             &mut console,
             args.into_iter().map(OsString::from),
-            |_, _| panic!("nothing was to be served"),
+            |_, _| panic!("unexpected call to serve"),
         );
-        assert_eq!(format!("{ended:?}"), format!("{:?}", ExitCode::SUCCESS));
+        assert_eq!(format!("{exit_code:?}"), format!("{:?}", ExitCode::SUCCESS));
         (
             String::from_utf8(out.out).unwrap(),
             String::from_utf8(err).unwrap(),
@@ -884,11 +937,16 @@ fn watched_status_survives_a_failed_request() {
 }
 
 #[test]
-fn members_are_changed_and_shown() {
-    let done = || answer(200, &json!({"index": 9, "position": "7f3ac210.9"}));
+fn membership_commands_send_request_and_print_members() {
+    let success = || json_response(200, &json!({"index": 9, "position": "7f3ac210.9"}));
     let learner =
         member(json!({"node_id": 2, "role": "learner", "voter": false, "peer": "node-2:7402"}));
-    let status = || answer(200, &with(cluster_status(), json!({"members": [learner]})));
+    let status = || {
+        json_response(
+            200,
+            &with_fields(cluster_status(), json!({"members": [learner]})),
+        )
+    };
     for (args, line, body) in [
         (
             &["add", "2", "--peer", "node-2:7402", "--api", "node-2:7400"][..],
@@ -921,33 +979,37 @@ fn members_are_changed_and_shown() {
             json!({"node_id": 2}),
         ),
     ] {
-        let (url, played) = server(vec![done(), status()]);
-        let ran = KeyFileDir::new().run(&url, &[&["cluster"], args].concat(), "");
+        let (url, server) = spawn_server(vec![success(), status()]);
+        let output = Fixture::new().run(&url, &[&["cluster"], args].concat(), "");
         assert!(
-            ran.code == 0
-                && ran.out.contains("node-2:7402")
-                && ran.err.contains("done at position 7f3ac210.9"),
-            "{ran:?}"
+            output.code == 0
+                && output.stdout.contains("node-2:7402")
+                && output.stderr.contains("done at position 7f3ac210.9"),
+            "{output:?}"
         );
-        let seen = played.join().unwrap();
+        let requests = server.join().unwrap();
         assert_eq!(
-            (seen[0].line.as_str(), &seen[0].body),
+            (requests[0].request_line.as_str(), &requests[0].body),
             (&*format!("{line} HTTP/1.1"), &body)
         );
     }
 }
 
 #[test]
-fn removal_asks_at_a_terminal() {
-    let (url, _) = server(vec![]);
-    let ran = KeyFileDir::new().run_from(&url, &["cluster", "remove", "3"], &mut Typed(b"no\n"));
+fn member_removal_prompts_for_confirmation() {
+    let (url, _) = spawn_server(vec![]);
+    let output = Fixture::new().run_with_input(
+        &url,
+        &["cluster", "remove", "3"],
+        &mut TerminalInput(b"no\n"),
+    );
     assert!(
-        ran.code == 1
-            && ran
-                .err
+        output.code == 1
+            && output
+                .stderr
                 .contains("This removes node 3 from the cluster permanently")
-            && ran.err.contains("no changes were made"),
-        "{ran:?}"
+            && output.stderr.contains("no changes were made"),
+        "{output:?}"
     );
 }
 
@@ -959,100 +1021,103 @@ fn removal_asks_at_a_terminal() {
 /// 3. The first node is back and sends `resync`.
 /// 4. The API key is revoked, so the command exits.
 #[test]
-fn feed_is_followed_across_nodes_without_a_gap() {
-    let beat = |fresh: bool| {
-        let freshness_fields = json!({"index": 6, "fresh": fresh, "staleness_ms": 1, "max_staleness_ms": 2000, "boot": "b", "t_ms": 1, "now": AT});
+fn follow_fails_over_without_missing_revocations() {
+    let heartbeat = |fresh: bool| {
+        let freshness_fields = json!({"index": 6, "fresh": fresh, "staleness_ms": 1, "max_staleness_ms": 2000, "boot": "b", "t_ms": 1, "now": TIMESTAMP});
         format!("event: heartbeat\ndata: {freshness_fields}\n\n")
     };
-    let reported = |index: u64, scopes: &[Value]| {
-        let whole = |scope: &Value| {
-            with(
-                json!({"index": index, "at": AT, "until": AT}),
+    let revocation_event = |index: u64, scopes: &[Value]| {
+        let revocation = |scope: &Value| {
+            with_fields(
+                json!({"index": index, "at": TIMESTAMP, "until": TIMESTAMP}),
                 scope.clone(),
             )
         };
-        let data =
-            json!({"index": index, "revocations": scopes.iter().map(whole).collect::<Vec<_>>()});
+        let data = json!({"index": index, "revocations": scopes.iter().map(revocation).collect::<Vec<_>>()});
         format!("id: 7f3ac210.{index}\nevent: revocation\ndata: {data}\n\n")
     };
-    let one = reported(
+    let first_event = revocation_event(
         5,
         &[
             json!({"scope": "session", "session_id": SESSION_ID, "user_id": "u", "reason": "logout"}),
         ],
     );
-    let two = reported(
+    let second_event = revocation_event(
         6,
         &[
             json!({"scope": "user", "user_id": "v", "rev_below": 6}),
             json!({"scope": "all", "rev_below": 6}),
         ],
     );
-    let refused = json!({"detail": "the API key is not known", "code": "unauthorized"});
-    let (first, first_played) = server(vec![
-        stream(&format!(
-            "retry: 1000\nid: 7f3ac210.4\nevent: hello\ndata: {{\"fresh\":false}}\n\n{one}{}",
-            &two[..two.len() - 1]
+    let rejection = json!({"detail": "the API key is not known", "code": "unauthorized"});
+    let (first_url, first_server) = spawn_server(vec![
+        sse_response(&format!(
+            "retry: 1000\nid: 7f3ac210.4\nevent: hello\ndata: {{\"fresh\":false}}\n\n{first_event}{}",
+            &second_event[..second_event.len() - 1]
         )),
-        stream("event: resync\ndata: {\"position\":\"7f3ac210.9\"}\n\n"),
+        sse_response("event: resync\ndata: {\"position\":\"7f3ac210.9\"}\n\n"),
     ]);
-    let (second, second_played) = server(vec![
-        stream(&format!(
-            "{two}{}{}{}",
-            beat(false),
-            beat(false),
-            beat(true)
+    let (second_url, second_server) = spawn_server(vec![
+        sse_response(&format!(
+            "{second_event}{}{}{}",
+            heartbeat(false),
+            heartbeat(false),
+            heartbeat(true)
         )),
-        answer(401, &refused),
+        json_response(401, &rejection),
     ]);
-    let ran = KeyFileDir::new().run(
-        &second,
+    let output = Fixture::new().run(
+        &second_url,
         &[
             "revocations",
             "follow",
             "--url",
-            &first,
+            &first_url,
             "--after",
             "7f3ac210.3",
         ],
         "",
     );
     assert_eq!(
-        ran.out,
+        output.stdout,
         format!(
-            "{AT} 7f3ac210.5 session {SESSION_ID} of u: logout\n{AT} 7f3ac210.6 all sessions of v started before index 6\n{AT} 7f3ac210.6 all sessions started before index 6\n"
+            "{TIMESTAMP} 7f3ac210.5 session {SESSION_ID} of u: logout\n{TIMESTAMP} 7f3ac210.6 all sessions of v started before index 6\n{TIMESTAMP} 7f3ac210.6 all sessions started before index 6\n"
         )
     );
-    let resumed: Vec<_> = first_played
+    let resume_positions: Vec<_> = first_server
         .join()
         .unwrap()
         .iter()
-        .chain(&second_played.join().unwrap())
-        .map(|seen| seen.header("last-event-id").map(str::to_owned))
+        .chain(&second_server.join().unwrap())
+        .map(|request| request.header("last-event-id").map(str::to_owned))
         .collect();
     assert_eq!(
-        resumed,
+        resume_positions,
         ["7f3ac210.3", "7f3ac210.6", "7f3ac210.5", "7f3ac210.6"]
             .map(|position| Some(position.to_owned()))
     );
-    assert_eq!(ran.code, 1);
+    assert_eq!(output.code, 1);
     for needle in [
         "reconnected to",
         "resync:",
         "error: the API key is not known (unauthorized)",
     ] {
-        assert!(ran.err.contains(needle), "{:?} lacks {needle:?}", ran.err);
+        assert!(
+            output.stderr.contains(needle),
+            "{:?} lacks {needle:?}",
+            output.stderr
+        );
     }
     assert_eq!(
-        ran.err.matches("the node is not fresh").count(),
+        output.stderr.matches("the node is not fresh").count(),
         1,
         "{:?}",
-        ran.err
+        output.stderr
     );
 }
 
 #[test]
-fn closed_pipe_ends_quietly_but_full_disk_fails() {
+fn broken_pipe_exits_quietly_but_full_disk_fails() {
     struct FailingStream(io::ErrorKind);
     impl Write for FailingStream {
         fn write(&mut self, _: &[u8]) -> io::Result<usize> {
@@ -1062,7 +1127,7 @@ fn closed_pipe_ends_quietly_but_full_disk_fails() {
             Ok(())
         }
     }
-    for (why, code, says) in [
+    for (kind, code, expected) in [
         (io::ErrorKind::BrokenPipe, ExitCode::SUCCESS, ""),
         (
             io::ErrorKind::StorageFull,
@@ -1072,60 +1137,65 @@ fn closed_pipe_ends_quietly_but_full_disk_fails() {
     ] {
         let mut err = Vec::new();
         let mut console = Console {
-            out: &mut FailingStream(why),
+            out: &mut FailingStream(kind),
             err: &mut err,
             input: &mut io::empty(),
             is_terminal: false,
         };
-        let ended = run_on(
+        let exit_code = run_with_console(
             &mut console,
             ["curfew", "config", "check", "--json"].map(OsString::from),
             |_, _| ExitCode::from(9),
         );
-        assert_eq!(format!("{ended:?}"), format!("{code:?}"), "{why}");
+        assert_eq!(format!("{exit_code:?}"), format!("{code:?}"), "{kind}");
         let err = String::from_utf8(err).unwrap();
         assert!(
-            err.contains(says) && err.is_empty() == says.is_empty(),
-            "{why}: {err}"
+            err.contains(expected) && err.is_empty() == expected.is_empty(),
+            "{kind}: {err}"
         );
     }
 }
 
-fn policy_answer(version: u64, changed: &Value) -> Value {
+fn policy_response(version: u64, changes: &Value) -> Value {
     json!({"policy": {"jwt_ttl_seconds": 300, "idle_timeout_seconds": null, "jwt_alg": "ES256"}, "version": version, "since": "2026-01-01T10:00:00.000Z",
-        "lingering": [], "position": "7f3ac210.9", "changed": changed})
+        "lingering": [], "position": "7f3ac210.9", "changed": changes})
 }
 
 #[test]
-fn a_policy_is_shown_compared_and_changed() {
-    let keyed = KeyFileDir::new();
-    let changed = json!([{"name": "jwt_ttl_seconds", "from": 300, "to": 60}]);
-    let answers = [
-        policy_answer(1, &Value::Null),
-        policy_answer(1, &changed),
-        policy_answer(1, &json!([])),
-        policy_answer(2, &changed),
+fn policy_get_diff_and_set() {
+    let fixture = Fixture::new();
+    let changes = json!([{"name": "jwt_ttl_seconds", "from": 300, "to": 60}]);
+    let responses = [
+        policy_response(1, &Value::Null),
+        policy_response(1, &changes),
+        policy_response(1, &json!([])),
+        policy_response(2, &changes),
     ];
-    let (url, played) = server(answers.iter().map(|body| answer(200, body)).collect());
-    let got = keyed.run(&url, &["policy", "get"], "");
-    assert!(
-        got.code == 0
-            && got.out.contains("jwt_ttl_seconds       300")
-            && got.out.contains("idle_timeout_seconds  null"),
-        "{got:?}"
+    let (url, server) = spawn_server(
+        responses
+            .iter()
+            .map(|body| json_response(200, body))
+            .collect(),
     );
-    let differs = keyed.run(&url, &["policy", "diff", "jwt_ttl_seconds=60"], "");
-    assert_eq!((differs.code, differs.err.as_str()), (1, ""), "{differs:?}");
+    let get_output = fixture.run(&url, &["policy", "get"], "");
     assert!(
-        differs.out.contains("setting          is   wanted")
-            && differs.out.contains("jwt_ttl_seconds  300  60"),
-        "{differs:?}"
+        get_output.code == 0
+            && get_output.stdout.contains("jwt_ttl_seconds       300")
+            && get_output.stdout.contains("idle_timeout_seconds  null"),
+        "{get_output:?}"
+    );
+    let diff = fixture.run(&url, &["policy", "diff", "jwt_ttl_seconds=60"], "");
+    assert_eq!((diff.code, diff.stderr.as_str()), (1, ""), "{diff:?}");
+    assert!(
+        diff.stdout.contains("setting          is   wanted")
+            && diff.stdout.contains("jwt_ttl_seconds  300  60"),
+        "{diff:?}"
     );
     let file = r#"{"policy": {"jwt_ttl_seconds": 60}, "version": 1}"#;
-    let same = keyed.run(&url, &["policy", "diff", "--file", "-"], file);
+    let empty_diff = fixture.run(&url, &["policy", "diff", "--file", "-"], file);
     assert!(
-        same.code == 0 && same.err.contains("nothing differs"),
-        "{same:?}"
+        empty_diff.code == 0 && empty_diff.stderr.contains("nothing differs"),
+        "{empty_diff:?}"
     );
     let args = [
         "policy",
@@ -1138,48 +1208,54 @@ fn a_policy_is_shown_compared_and_changed() {
         "--if-version",
         "1",
     ];
-    let set = keyed.run(&url, &args, "");
-    assert!(set.code == 0 && set.err.contains("version 2"), "{set:?}");
-    let seen = played.join().unwrap();
-    assert_eq!(seen[0].line, "GET /admin/v1/policy HTTP/1.1");
+    let set_output = fixture.run(&url, &args, "");
+    assert!(
+        set_output.code == 0 && set_output.stderr.contains("version 2"),
+        "{set_output:?}"
+    );
+    let requests = server.join().unwrap();
+    assert_eq!(requests[0].request_line, "GET /admin/v1/policy HTTP/1.1");
     assert_eq!(
-        seen[1].body,
+        requests[1].body,
         json!({"jwt_ttl_seconds": 60, "dry_run": true})
     );
     assert_eq!(
-        seen[2].body,
+        requests[2].body,
         json!({"jwt_ttl_seconds": 60, "dry_run": true})
     );
     assert_eq!(
-        (seen[3].line.as_str(), seen[3].header("if-match")),
+        (
+            requests[3].request_line.as_str(),
+            requests[3].header("if-match")
+        ),
         ("PUT /admin/v1/policy HTTP/1.1", Some("\"1\""))
     );
     assert_eq!(
-        seen[3].body,
+        requests[3].body,
         json!({"preset": "aal2", "jwt_ttl_seconds": 60, "jwt_alg": "RS256", "idle_timeout_seconds": null})
     );
 }
 
 #[test]
-fn printed_policy_can_be_set_again() {
-    let keyed = KeyFileDir::new();
+fn policy_set_accepts_output_of_policy_get() {
+    let fixture = Fixture::new();
     let policy = json!({"jwt_ttl_seconds": 300, "idle_timeout_seconds": null, "acr": {"aal2": [["pwd", "otp"]], "aal3": []}, "jwt_typ": "JWT",
         "refresh_by_expired_jwt": {"within_seconds": 5}, "rotate_on_reauthentication": false});
-    let mut shown = policy_answer(1, &json!([]));
-    shown["policy"] = policy.clone();
-    let (url, played) = server(vec![answer(200, &shown); 4]);
-    for more in [&[][..], &["--json"]] {
-        let got = keyed.run(&url, &[&["policy", "get"], more].concat(), "");
-        let set = keyed.run(&url, &["policy", "set", "--file", "-"], &got.out);
-        assert_eq!(set.code, 0, "{set:?}");
+    let mut body = policy_response(1, &json!([]));
+    body["policy"] = policy.clone();
+    let (url, server) = spawn_server(vec![json_response(200, &body); 4]);
+    for extra_args in [&[][..], &["--json"]] {
+        let get_output = fixture.run(&url, &[&["policy", "get"], extra_args].concat(), "");
+        let set_output = fixture.run(&url, &["policy", "set", "--file", "-"], &get_output.stdout);
+        assert_eq!(set_output.code, 0, "{set_output:?}");
     }
-    let seen = played.join().unwrap();
-    assert_eq!((&seen[1].body, &seen[3].body), (&policy, &policy));
+    let requests = server.join().unwrap();
+    assert_eq!((&requests[1].body, &requests[3].body), (&policy, &policy));
 }
 
 #[test]
-fn wrong_policy_arguments_send_no_request() {
-    let keyed = KeyFileDir::new();
+fn invalid_policy_arguments_are_rejected_locally() {
+    let fixture = Fixture::new();
     for (args, input, needle) in [
         (&["policy", "set"][..], "", "no settings to change"),
         (
@@ -1199,21 +1275,21 @@ fn wrong_policy_arguments_send_no_request() {
             "aal1, aal2, aal3",
         ),
     ] {
-        let ran = keyed.run("http://127.0.0.1:9", args, input);
+        let output = fixture.run("http://127.0.0.1:9", args, input);
         assert!(
-            ran.code == 2 && ran.err.contains(needle),
-            "{args:?}: {ran:?}"
+            output.code == 2 && output.stderr.contains(needle),
+            "{args:?}: {output:?}"
         );
     }
 }
 
-fn made_key() -> Value {
+fn api_key_response() -> Value {
     json!({"api_key": {"id": "key_AQEBAQEBAQEBAQEB", "name": "billing", "application": "billing", "scopes": ["sessions:read"], "created_by": "root",
         "created_at": "2026-01-01T10:00:00.000Z", "expires_at": null, "rotated_at": null, "overlap_until": null, "last_used_at": null},
         "key": "cfk_the-secret"})
 }
 
-const CREATE: &[&str] = &[
+const CREATE_KEY_ARGS: &[&str] = &[
     "api-keys",
     "create",
     "billing",
@@ -1225,22 +1301,28 @@ const CREATE: &[&str] = &[
 
 #[test]
 fn new_api_key_never_overwrites_a_file() {
-    let (keyed, kept) = (KeyFileDir::new(), tempfile::tempdir().unwrap());
-    let out = kept.path().join("billing.key");
-    let with_out =
-        |more: &[&'static str]| [CREATE, &["--out", out.to_str().unwrap()], more].concat();
-    let (url, played) = server(vec![answer(201, &made_key())]);
-    let ran = keyed.run(
+    let (fixture, out_dir) = (Fixture::new(), tempfile::tempdir().unwrap());
+    let out = out_dir.path().join("billing.key");
+    let args_with_out = |extra_args: &[&'static str]| {
+        [
+            CREATE_KEY_ARGS,
+            &["--out", out.to_str().unwrap()],
+            extra_args,
+        ]
+        .concat()
+    };
+    let (url, server) = spawn_server(vec![json_response(201, &api_key_response())]);
+    let output = fixture.run(
         &url,
-        &with_out(&["--expires-in", "90d", "--application", "shop"]),
+        &args_with_out(&["--expires-in", "90d", "--application", "shop"]),
         "",
     );
-    assert_eq!(ran.code, 0, "{ran:?}");
+    assert_eq!(output.code, 0, "{output:?}");
     assert!(
-        !ran.out.contains("cfk_the-secret")
-            && !ran.err.contains("cfk_the-secret")
-            && ran.out.contains(out.to_str().unwrap()),
-        "{ran:?}"
+        !output.stdout.contains("cfk_the-secret")
+            && !output.stderr.contains("cfk_the-secret")
+            && output.stdout.contains(out.to_str().unwrap()),
+        "{output:?}"
     );
     assert_eq!(
         std::fs::read_to_string(&out).unwrap().trim(),
@@ -1251,39 +1333,48 @@ fn new_api_key_never_overwrites_a_file() {
             & 0o777,
         0o600
     );
-    let seen = played.join().unwrap().remove(0);
-    assert_eq!(seen.line, "POST /admin/v1/api-keys HTTP/1.1");
+    let request = server.join().unwrap().remove(0);
+    assert_eq!(request.request_line, "POST /admin/v1/api-keys HTTP/1.1");
     let scopes = ["sessions:read", "sessions:write", "admin:read"];
     assert_eq!(
-        seen.body,
+        request.body,
         json!({"name": "billing", "scopes": scopes, "application": "shop", "expires_in_seconds": 7_776_000})
     );
     // Nothing listens at this address, so sending a request would produce a different error.
-    let ran = keyed.run("http://127.0.0.1:1", &with_out(&[]), "");
-    assert!(ran.code == 2 && ran.err.contains("exists"), "{ran:?}");
+    let output = fixture.run("http://127.0.0.1:1", &args_with_out(&[]), "");
+    assert!(
+        output.code == 2 && output.stderr.contains("exists"),
+        "{output:?}"
+    );
 }
 
 #[test]
-fn script_gets_the_key_alone_or_as_json() {
-    let keyed = KeyFileDir::new();
-    let (url, played) = server(vec![answer(201, &made_key()), answer(201, &made_key())]);
-    let ran = keyed.run(&url, CREATE, "");
+fn piped_output_is_bare_api_key_or_json() {
+    let fixture = Fixture::new();
+    let (url, server) = spawn_server(vec![
+        json_response(201, &api_key_response()),
+        json_response(201, &api_key_response()),
+    ]);
+    let output = fixture.run(&url, CREATE_KEY_ARGS, "");
     assert_eq!(
-        (ran.code, ran.out.as_str()),
+        (output.code, output.stdout.as_str()),
         (0, "cfk_the-secret\n"),
-        "{ran:?}"
+        "{output:?}"
     );
     assert!(
-        ran.err.contains("billing") && !ran.err.contains("cfk_the-secret"),
-        "{ran:?}"
+        output.stderr.contains("billing") && !output.stderr.contains("cfk_the-secret"),
+        "{output:?}"
     );
-    let ran = keyed.run(&url, &[CREATE, &["--json"]].concat(), "");
-    assert_eq!(serde_json::from_str::<Value>(&ran.out).unwrap(), made_key());
-    drop(played);
+    let output = fixture.run(&url, &[CREATE_KEY_ARGS, &["--json"]].concat(), "");
+    assert_eq!(
+        serde_json::from_str::<Value>(&output.stdout).unwrap(),
+        api_key_response()
+    );
+    drop(server);
 }
 
 #[test]
-fn key_reaches_standard_error_if_output_fails() {
+fn api_key_is_printed_to_stderr_if_stdout_fails() {
     struct FullStream;
     impl Write for FullStream {
         fn write(&mut self, _: &[u8]) -> io::Result<usize> {
@@ -1293,14 +1384,14 @@ fn key_reaches_standard_error_if_output_fails() {
             Ok(())
         }
     }
-    let keyed = KeyFileDir::new();
-    for more in [&[][..], &["--json"]] {
-        let (url, played) = server(vec![answer(201, &made_key())]);
-        let key_file = keyed.path("key");
+    let fixture = Fixture::new();
+    for extra_args in [&[][..], &["--json"]] {
+        let (url, server) = spawn_server(vec![json_response(201, &api_key_response())]);
+        let key_file = fixture.path("key");
         let args = [
             &["curfew"],
-            CREATE,
-            more,
+            CREATE_KEY_ARGS,
+            extra_args,
             &[
                 "--admin-url",
                 &url,
@@ -1316,80 +1407,85 @@ fn key_reaches_standard_error_if_output_fails() {
             input: &mut io::empty(),
             is_terminal: false,
         };
-        let ended = run_on(
+        let exit_code = run_with_console(
             &mut console,
             args.into_iter().map(OsString::from),
             |_, _| ExitCode::from(9),
         );
-        assert_eq!(format!("{ended:?}"), format!("{:?}", ExitCode::FAILURE));
+        assert_eq!(format!("{exit_code:?}"), format!("{:?}", ExitCode::FAILURE));
         let err = String::from_utf8(err).unwrap();
         assert!(
             err.lines().any(|line| line == "cfk_the-secret")
                 && err.contains("Save the API key above"),
             "{err}"
         );
-        played.join().unwrap();
+        server.join().unwrap();
     }
 }
 
 #[test]
-fn lost_response_says_what_may_be_done() {
-    let keyed = KeyFileDir::new();
+fn unknown_outcome_prints_recovery_advice() {
+    let fixture = Fixture::new();
     let key = "key_AQEBAQEBAQEBAQEB";
-    let unknown = answer(
+    let timeout_response = json_response(
         504,
         &json!({"title": "The outcome is unknown", "code": "outcome_unknown", "status": 504}),
     );
-    let (url, played) = server(vec![unknown.clone(), unknown]);
-    let wanted = [
-        (CREATE, "revoke it"),
+    let (url, server) = spawn_server(vec![timeout_response.clone(), timeout_response]);
+    let cases = [
+        (CREATE_KEY_ARGS, "revoke it"),
         (&["api-keys", "rotate", key][..], "rotate the key again"),
     ];
-    for (args, advice) in wanted {
-        let ran = keyed.run(&url, args, "");
-        assert!(ran.code == 1 && ran.err.contains(advice), "{ran:?}");
-    }
-    played.join().unwrap();
-    for (args, advice) in wanted {
-        let ran = keyed.run(&url, args, "");
+    for (args, advice) in cases {
+        let output = fixture.run(&url, args, "");
         assert!(
-            ran.code == 1 && ran.err.contains("cannot be reached") && !ran.err.contains(advice),
-            "nothing listens there: {ran:?}"
+            output.code == 1 && output.stderr.contains(advice),
+            "{output:?}"
+        );
+    }
+    server.join().unwrap();
+    for (args, advice) in cases {
+        let output = fixture.run(&url, args, "");
+        assert!(
+            output.code == 1
+                && output.stderr.contains("cannot be reached")
+                && !output.stderr.contains(advice),
+            "expected a connection error: {output:?}"
         );
     }
 }
 
 #[test]
-fn a_refused_api_key_leaves_no_file() {
-    let (keyed, kept) = (KeyFileDir::new(), tempfile::tempdir().unwrap());
-    let out = kept.path().join("billing.key");
+fn rejected_api_key_creation_leaves_no_file() {
+    let (fixture, out_dir) = (Fixture::new(), tempfile::tempdir().unwrap());
+    let out = out_dir.path().join("billing.key");
     let problem = json!({"title": "The API key lacks a scope", "detail": "the API key lacks the scope admin:keys", "code": "insufficient_scope", "status": 403});
-    let (url, played) = server(vec![answer(403, &problem)]);
-    let ran = keyed.run(
+    let (url, server) = spawn_server(vec![json_response(403, &problem)]);
+    let output = fixture.run(
         &url,
-        &[CREATE, &["--out", out.to_str().unwrap()]].concat(),
+        &[CREATE_KEY_ARGS, &["--out", out.to_str().unwrap()]].concat(),
         "",
     );
     assert!(
-        ran.code == 1 && ran.err.contains("admin:keys") && !out.exists(),
-        "{ran:?}"
+        output.code == 1 && output.stderr.contains("admin:keys") && !out.exists(),
+        "{output:?}"
     );
-    drop(played);
+    drop(server);
 }
 
 #[test]
 fn api_key_is_rotated_and_revoked_by_name() {
-    let (keyed, kept) = (KeyFileDir::new(), tempfile::tempdir().unwrap());
-    let out = kept.path().join("billing.key");
+    let (fixture, out_dir) = (Fixture::new(), tempfile::tempdir().unwrap());
+    let out = out_dir.path().join("billing.key");
     std::fs::write(&out, "cfk_the-old-one").unwrap();
-    let first = json!({"api_keys": [with(made_key()["api_key"].take(), json!({"id": "key_AAAAAAAAAAAAAAAA", "name": "other"}))], "next_cursor": "c"});
-    let second = json!({"api_keys": [made_key()["api_key"]], "next_cursor": null});
-    let (url, played) = server(vec![
-        answer(200, &first),
-        answer(200, &second),
-        answer(200, &made_key()),
+    let first_page = json!({"api_keys": [with_fields(api_key_response()["api_key"].take(), json!({"id": "key_AAAAAAAAAAAAAAAA", "name": "other"}))], "next_cursor": "c"});
+    let second_page = json!({"api_keys": [api_key_response()["api_key"]], "next_cursor": null});
+    let (url, server) = spawn_server(vec![
+        json_response(200, &first_page),
+        json_response(200, &second_page),
+        json_response(200, &api_key_response()),
     ]);
-    let ran = keyed.run(
+    let output = fixture.run(
         &url,
         &[
             "api-keys",
@@ -1402,17 +1498,17 @@ fn api_key_is_rotated_and_revoked_by_name() {
         ],
         "",
     );
-    assert_eq!(ran.code, 0, "{ran:?}");
+    assert_eq!(output.code, 0, "{output:?}");
     assert_eq!(
         std::fs::read_to_string(&out).unwrap().trim(),
         "cfk_the-secret",
-        "a rotation may take the place of the old key"
+        "rotation should overwrite the old key file"
     );
-    let lines: Vec<String> = played
+    let lines: Vec<String> = server
         .join()
         .unwrap()
         .into_iter()
-        .map(|seen| seen.line)
+        .map(|request| request.request_line)
         .collect();
     assert_eq!(
         lines[1],
@@ -1423,46 +1519,52 @@ fn api_key_is_rotated_and_revoked_by_name() {
         "POST /admin/v1/api-keys/key_AQEBAQEBAQEBAQEB/rotate HTTP/1.1"
     );
 
-    let (url, played) = server(vec![answer(
+    let (url, server) = spawn_server(vec![json_response(
         200,
         &json!({"index": 7, "position": "7f3ac210.7"}),
     )]);
-    let ran = keyed.run(&url, &["api-keys", "revoke", "key_AQEBAQEBAQEBAQEB"], "");
+    let output = fixture.run(&url, &["api-keys", "revoke", "key_AQEBAQEBAQEBAQEB"], "");
     assert!(
-        ran.code == 0 && ran.out.contains("revoked at position 7f3ac210.7"),
-        "{ran:?}"
+        output.code == 0 && output.stdout.contains("revoked at position 7f3ac210.7"),
+        "{output:?}"
     );
     assert_eq!(
-        played.join().unwrap()[0].line,
+        server.join().unwrap()[0].request_line,
         "DELETE /admin/v1/api-keys/key_AQEBAQEBAQEBAQEB HTTP/1.1"
     );
 
-    let (url, played) = server(vec![answer(200, &second)]);
-    let ran = keyed.run(&url, &["api-keys", "revoke", "nobody"], "");
-    assert!(ran.code == 1 && ran.err.contains("nobody"), "{ran:?}");
-    drop(played);
+    let (url, server) = spawn_server(vec![json_response(200, &second_page)]);
+    let output = fixture.run(&url, &["api-keys", "revoke", "nobody"], "");
+    assert!(
+        output.code == 1 && output.stderr.contains("nobody"),
+        "{output:?}"
+    );
+    drop(server);
 }
 
 #[test]
-fn reset_root_refuses_an_admin_url() {
-    let ran = curfew(&[
+fn reset_root_rejects_admin_url() {
+    let output = run_cli(&[
         "api-keys",
         "--admin-url",
         "http://10.0.0.1:7401",
         "reset-root",
     ]);
-    assert!(ran.code == 2 && ran.err.contains("--data-dir"), "{ran:?}");
+    assert!(
+        output.code == 2 && output.stderr.contains("--data-dir"),
+        "{output:?}"
+    );
 }
 
 #[test]
 fn api_keys_are_listed_as_a_table() {
-    let keyed = KeyFileDir::new();
-    let (url, played) = server(vec![answer(
+    let fixture = Fixture::new();
+    let (url, server) = spawn_server(vec![json_response(
         200,
-        &json!({"api_keys": [made_key()["api_key"]], "next_cursor": "more"}),
+        &json!({"api_keys": [api_key_response()["api_key"]], "next_cursor": "more"}),
     )]);
-    let key = keyed.path("key");
-    let ran = curfew(&[
+    let key = fixture.path("key");
+    let output = run_cli(&[
         "api-keys",
         "--admin-url",
         &url,
@@ -1471,55 +1573,61 @@ fn api_keys_are_listed_as_a_table() {
         "list",
     ]);
     assert!(
-        ran.code == 0
-            && ran.out.contains("billing")
-            && ran.out.contains("sessions:read")
-            && ran.err.contains("--cursor more"),
-        "{ran:?}"
+        output.code == 0
+            && output.stdout.contains("billing")
+            && output.stdout.contains("sessions:read")
+            && output.stderr.contains("--cursor more"),
+        "{output:?}"
     );
     assert_eq!(
-        played.join().unwrap()[0].line,
+        server.join().unwrap()[0].request_line,
         "GET /admin/v1/api-keys?limit=100 HTTP/1.1"
     );
 }
 
 #[test]
-fn next_command_reads_what_start_printed() {
-    let started = json!({"session": session(json!({"attributes": {"session token": "cft_other"}})),
+fn session_start_output_is_accepted_as_credential_file() {
+    let start_response = json!({"session": session(json!({"attributes": {"session token": "cft_other"}})),
         "session_token": "cft_secret", "session_jwt": "eyJ.x.y", "jwt_expires_at": "2026-01-01T10:05:00.000Z"});
-    let revoked = json!({"revoked": 1, "index": 7, "position": "7f3ac210.7", "elapsed_ms": 2});
-    let answers = [&started, &started, &revoked].repeat(2);
-    let (url, played) = server(answers.iter().map(|body| answer(200, body)).collect());
-    let keyed = KeyFileDir::new();
-    for form in [
+    let revoke_response =
+        json!({"revoked": 1, "index": 7, "position": "7f3ac210.7", "elapsed_ms": 2});
+    let responses = [&start_response, &start_response, &revoke_response].repeat(2);
+    let (url, server) = spawn_server(
+        responses
+            .iter()
+            .map(|body| json_response(200, body))
+            .collect(),
+    );
+    let fixture = Fixture::new();
+    for args in [
         &["session", "start", "u"][..],
         &["session", "start", "u", "--json"],
     ] {
-        let printed = keyed.run(&url, form, "").out;
+        let stdout = fixture.run(&url, args, "").stdout;
         assert_eq!(
-            keyed
+            fixture
                 .run(
                     &url,
                     &["session", "authenticate", "--token-file", "-"],
-                    &printed
+                    &stdout
                 )
                 .code,
             0,
-            "{printed}"
+            "{stdout}"
         );
         assert_eq!(
-            keyed
-                .run(&url, &["session", "revoke", "--jwt-file", "-"], &printed)
+            fixture
+                .run(&url, &["session", "revoke", "--jwt-file", "-"], &stdout)
                 .code,
             0,
-            "{printed}"
+            "{stdout}"
         );
     }
-    let bodies: Vec<_> = played
+    let bodies: Vec<_> = server
         .join()
         .unwrap()
         .into_iter()
-        .map(|seen| seen.body)
+        .map(|request| request.body)
         .collect();
     let (token, jwt) = (
         json!({"session_token": "cft_secret"}),
@@ -1532,17 +1640,19 @@ fn next_command_reads_what_start_printed() {
 }
 
 #[test]
-fn key_file_reads_what_create_printed() {
-    let (url, played) = server(vec![
-        answer(201, &made_key()),
-        answer(201, &made_key()),
-        answer(200, &json!({"generation": 1, "keys": []})),
-        answer(200, &json!({"generation": 1, "keys": []})),
+fn api_key_create_output_is_accepted_as_key_file() {
+    let (url, server) = spawn_server(vec![
+        json_response(201, &api_key_response()),
+        json_response(201, &api_key_response()),
+        json_response(200, &json!({"generation": 1, "keys": []})),
+        json_response(200, &json!({"generation": 1, "keys": []})),
     ]);
-    let keyed = KeyFileDir::new();
-    let (key, kept) = (keyed.path("key"), keyed.path("kept"));
+    let fixture = Fixture::new();
+    let (key, saved_key) = (fixture.path("key"), fixture.path("kept"));
     let flags = ["--admin-url", &url, "--key-file", key.to_str().unwrap()];
-    let json = keyed.run(&url, &[CREATE, &["--json"]].concat(), "").out;
+    let json = fixture
+        .run(&url, &[CREATE_KEY_ARGS, &["--json"]].concat(), "")
+        .stdout;
     let (mut table, mut err) = (Vec::new(), Vec::new());
     let mut terminal = Console {
         out: &mut table,
@@ -1550,84 +1660,93 @@ fn key_file_reads_what_create_printed() {
         input: &mut io::empty(),
         is_terminal: true,
     };
-    let args = [&["curfew"], CREATE, &flags]
+    let args = [&["curfew"], CREATE_KEY_ARGS, &flags]
         .concat()
         .into_iter()
         .map(OsString::from);
-    run_on(&mut terminal, args, |_, _| {
-        panic!("nothing was to be served")
+    run_with_console(&mut terminal, args, |_, _| {
+        panic!("unexpected call to serve")
     });
-    for printed in [json.into_bytes(), table] {
-        std::fs::write(&kept, &printed).unwrap();
-        let ran = curfew(&[
+    for stdout in [json.into_bytes(), table] {
+        std::fs::write(&saved_key, &stdout).unwrap();
+        let output = run_cli(&[
             "keys",
             "list",
             "--admin-url",
             &url,
             "--key-file",
-            kept.to_str().unwrap(),
+            saved_key.to_str().unwrap(),
         ]);
-        assert_eq!(ran.code, 0, "{ran:?}");
+        assert_eq!(output.code, 0, "{output:?}");
     }
-    let seen = played.join().unwrap();
+    let requests = server.join().unwrap();
     assert!(
-        seen[2..]
+        requests[2..]
             .iter()
-            .all(|seen| seen.header("authorization") == Some("Bearer cfk_the-secret")),
-        "{seen:?}"
+            .all(|request| request.header("authorization") == Some("Bearer cfk_the-secret")),
+        "{requests:?}"
     );
 }
 
 #[test]
-fn revoking_everybody_asks_on_a_terminal() {
+fn revoking_all_sessions_prompts_for_confirmation() {
     const BEFORE: &str = "2026-01-01T10:00:00.000Z";
-    let revoked = answer(
+    let revoke_response = json_response(
         200,
         &json!({"revoked": 12, "index": 7, "position": "7f3ac210.7", "elapsed_ms": 2}),
     );
     let args = ["session", "revoke", "--issued-before", BEFORE];
-    let (url, played) = server(vec![revoked; 6]);
-    let keyed = KeyFileDir::new();
-    let refused = keyed.run_from(&url, &args, &mut Typed(b"no\n"));
+    let (url, server) = spawn_server(vec![revoke_response; 6]);
+    let fixture = Fixture::new();
+    let declined_output = fixture.run_with_input(&url, &args, &mut TerminalInput(b"no\n"));
     assert!(
-        refused.code == 1
-            && refused.err.contains("revokes 12 sessions")
-            && refused.err.contains("no changes were made"),
-        "{refused:?}"
+        declined_output.code == 1
+            && declined_output.stderr.contains("revokes 12 sessions")
+            && declined_output.stderr.contains("no changes were made"),
+        "{declined_output:?}"
     );
-    assert_eq!(keyed.run_from(&url, &args, &mut Typed(b"yes\n")).code, 0);
-    let silent = keyed.run_from(&url, &[&args[..], &["--yes"]].concat(), &mut Typed(b""));
-    assert_eq!((silent.code, silent.err.as_str()), (0, ""));
     assert_eq!(
-        keyed.run(&url, &args, "").code,
-        0,
-        "a script goes on as it is"
+        fixture
+            .run_with_input(&url, &args, &mut TerminalInput(b"yes\n"))
+            .code,
+        0
     );
-    let of_user = keyed.run_from(
+    let forced_output = fixture.run_with_input(
+        &url,
+        &[&args[..], &["--yes"]].concat(),
+        &mut TerminalInput(b""),
+    );
+    assert_eq!((forced_output.code, forced_output.stderr.as_str()), (0, ""));
+    assert_eq!(
+        fixture.run(&url, &args, "").code,
+        0,
+        "non-interactive use should not prompt"
+    );
+    let user_output = fixture.run_with_input(
         &url,
         &[&args[..], &["--user", "ada"]].concat(),
-        &mut Typed(b""),
+        &mut TerminalInput(b""),
     );
     assert_eq!(
-        (of_user.code, of_user.err.as_str()),
+        (user_output.code, user_output.stderr.as_str()),
         (0, ""),
-        "that ends the sessions of one user only"
+        "revoking a single user's sessions should not prompt"
     );
-    let bodies: Vec<_> = played
+    let bodies: Vec<_> = server
         .join()
         .unwrap()
         .into_iter()
-        .map(|seen| seen.body)
+        .map(|request| request.body)
         .collect();
-    let (count, revoke) = (
+    let (dry_run, revoke) = (
         json!({"issued_before": BEFORE, "dry_run": true}),
         json!({"issued_before": BEFORE}),
     );
     assert_eq!(
         bodies,
         [
-            count.clone(),
-            count,
+            dry_run.clone(),
+            dry_run,
             revoke.clone(),
             revoke.clone(),
             revoke,
@@ -1637,45 +1756,49 @@ fn revoking_everybody_asks_on_a_terminal() {
 }
 
 #[test]
-fn withdrawing_a_key_asks_on_a_terminal() {
-    let (url, played) = server(vec![]);
-    played.join().unwrap();
-    let ran = KeyFileDir::new().run_from(&url, &["keys", "withdraw", "abc"], &mut Typed(b"no\n"));
+fn withdrawing_signing_key_prompts_for_confirmation() {
+    let (url, server) = spawn_server(vec![]);
+    server.join().unwrap();
+    let output = Fixture::new().run_with_input(
+        &url,
+        &["keys", "withdraw", "abc"],
+        &mut TerminalInput(b"no\n"),
+    );
     assert!(
-        ran.code == 1 && ran.err.contains("no changes were made"),
-        "{ran:?}"
+        output.code == 1 && output.stderr.contains("no changes were made"),
+        "{output:?}"
     );
 }
 
 #[test]
-fn with_json_errors_are_json_too() {
+fn json_flag_formats_errors_as_json() {
     let problem = json!({"type": "urn:curfew:problem:conflict", "title": "T", "status": 409, "detail": "d", "code": "conflict", "request_id": "r-9"});
-    let (url, played) = server(vec![
-        answer(409, &problem),
-        answer(409, &problem),
-        answer(502, &json!("<html>")),
+    let (url, server) = spawn_server(vec![
+        json_response(409, &problem),
+        json_response(409, &problem),
+        json_response(502, &json!("<html>")),
     ]);
-    let keyed = KeyFileDir::new();
-    let said = |ran: &Ran| -> Value {
-        serde_json::from_str(&ran.err).unwrap_or_else(|error| panic!("{error}: {ran:?}"))
+    let fixture = Fixture::new();
+    let parse_stderr = |output: &CommandOutput| -> Value {
+        serde_json::from_str(&output.stderr).unwrap_or_else(|error| panic!("{error}: {output:?}"))
     };
-    let ran = keyed.run(&url, &["session", "show", "ses_1", "--json"], "");
-    assert_eq!((ran.code, said(&ran)), (1, problem.clone()));
-    let ran = keyed.run(&url, &["policy", "diff", "a=1", "--json"], "");
+    let output = fixture.run(&url, &["session", "show", "ses_1", "--json"], "");
+    assert_eq!((output.code, parse_stderr(&output)), (1, problem.clone()));
+    let output = fixture.run(&url, &["policy", "diff", "a=1", "--json"], "");
     assert_eq!(
-        (ran.code, said(&ran)),
+        (output.code, parse_stderr(&output)),
         (2, problem),
-        "exit code 1 says that something differs"
+        "exit code 1 is reserved for differences"
     );
-    let ran = keyed.run(&url, &["session", "show", "ses_1", "--json"], "");
+    let output = fixture.run(&url, &["session", "show", "ses_1", "--json"], "");
     assert!(
-        ran.code == 1 && said(&ran)["code"] == "cli_refused",
-        "{ran:?}"
+        output.code == 1 && parse_stderr(&output)["code"] == "cli_refused",
+        "{output:?}"
     );
-    played.join().unwrap();
+    server.join().unwrap();
     // With no responses to serve, the server closes immediately.
-    let (closed, played) = server(vec![]);
-    played.join().unwrap();
+    let (unreachable_url, server) = spawn_server(vec![]);
+    server.join().unwrap();
     for (args, code, name) in [
         (&["session", "show", "--json"][..], 2, "cli_usage"),
         (
@@ -1694,74 +1817,84 @@ fn with_json_errors_are_json_too() {
                 "follow",
                 "--json",
                 "--url",
-                &closed,
+                &unreachable_url,
                 "--key-file",
-                keyed.path("key").to_str().unwrap(),
+                fixture.path("key").to_str().unwrap(),
             ],
             1,
             "cli_failed",
         ),
     ] {
-        let ran = curfew(args);
-        let error = said(&ran);
+        let output = run_cli(args);
+        let error = parse_stderr(&output);
         assert!(
-            ran.code == code && error["code"] == name && error["detail"].is_string(),
-            "{args:?}: {ran:?}"
+            output.code == code && error["code"] == name && error["detail"].is_string(),
+            "{args:?}: {output:?}"
         );
     }
 }
 
 #[test]
-fn broken_settings_follow_the_log_format() {
-    let keyed = KeyFileDir::new();
-    let file = keyed.path("curfew.toml");
+fn startup_errors_use_configured_log_format() {
+    let fixture = Fixture::new();
+    let file = fixture.path("curfew.toml");
     std::fs::write(&file, "[node]\nid = 0\n[log]\nformat = 'json'").unwrap();
-    let ran = curfew(&["serve", "--config", file.to_str().unwrap()]);
-    let event: Value = serde_json::from_str(&ran.err).unwrap();
+    let output = run_cli(&["serve", "--config", file.to_str().unwrap()]);
+    let event: Value = serde_json::from_str(&output.stderr).unwrap();
     assert!(
-        ran.code == 2
+        output.code == 2
             && event["level"] == "ERROR"
             && event["message"].as_str().unwrap().contains("node.id"),
-        "{ran:?}"
+        "{output:?}"
     );
-    for wrong in ["--bogus", "--data-dir"] {
-        let ran = curfew(&["serve", wrong, "--config", file.to_str().unwrap()]);
+    for invalid_arg in ["--bogus", "--data-dir"] {
+        let output = run_cli(&["serve", invalid_arg, "--config", file.to_str().unwrap()]);
         assert!(
-            ran.code == 2
-                && serde_json::from_str::<Value>(&ran.err).unwrap()["message"].is_string(),
-            "{ran:?}"
+            output.code == 2
+                && serde_json::from_str::<Value>(&output.stderr).unwrap()["message"].is_string(),
+            "{output:?}"
         );
     }
-    let ran = curfew(&["verifier", "--log-format", "json", "--node", "nowhere"]);
+    let output = run_cli(&["verifier", "--log-format", "json", "--node", "nowhere"]);
     assert!(
-        ran.code == 2 && serde_json::from_str::<Value>(&ran.err).unwrap()["message"].is_string(),
-        "{ran:?}"
+        output.code == 2
+            && serde_json::from_str::<Value>(&output.stderr).unwrap()["message"].is_string(),
+        "{output:?}"
     );
 }
 
 #[test]
-fn unreadable_response_fails_except_as_json() {
-    let later = json!({"session": session(json!({"started_at": 1}))});
-    let (url, _) = server(vec![answer(200, &later); 3]);
-    let keyed = KeyFileDir::new();
-    let ran = keyed.run(&url, &["session", "show", SESSION_ID], "");
+fn unparsable_response_fails_unless_output_is_json() {
+    let incompatible_body = json!({"session": session(json!({"started_at": 1}))});
+    let (url, _) = spawn_server(vec![json_response(200, &incompatible_body); 3]);
+    let fixture = Fixture::new();
+    let output = fixture.run(&url, &["session", "show", SESSION_ID], "");
     assert!(
-        ran.code == 1 && ran.out.is_empty() && ran.err.contains("cannot be read"),
-        "{ran:?}"
+        output.code == 1 && output.stdout.is_empty() && output.stderr.contains("cannot be read"),
+        "{output:?}"
     );
-    let ran = keyed.run(&url, &["session", "show", SESSION_ID, "--json"], "");
-    assert_eq!((ran.code, ran.out), (0, format!("{later}\n")));
-    let ran = keyed.run(&url, CREATE, "");
+    let output = fixture.run(&url, &["session", "show", SESSION_ID, "--json"], "");
+    assert_eq!(
+        (output.code, output.stdout),
+        (0, format!("{incompatible_body}\n"))
+    );
+    let output = fixture.run(&url, CREATE_KEY_ARGS, "");
     assert!(
-        ran.code == 1 && ran.err.contains("may have been created without its secret"),
-        "{ran:?}"
+        output.code == 1
+            && output
+                .stderr
+                .contains("may have been created without its secret"),
+        "{output:?}"
     );
 }
 
 #[test]
-fn claims_are_sent_as_typed() {
-    let (url, played) = server(vec![answer(201, &json!({"session": session(json!({}))}))]);
-    let ran = KeyFileDir::new().run(
+fn claims_are_sent_verbatim() {
+    let (url, server) = spawn_server(vec![json_response(
+        201,
+        &json!({"session": session(json!({}))}),
+    )]);
+    let output = Fixture::new().run(
         &url,
         &[
             "session",
@@ -1772,119 +1905,122 @@ fn claims_are_sent_as_typed() {
         ],
         "",
     );
-    assert_eq!(ran.code, 0, "{ran:?}");
+    assert_eq!(output.code, 0, "{output:?}");
     assert!(
-        played.join().unwrap()[0]
-            .text
+        server.join().unwrap()[0]
+            .raw_body
             .contains(r#"{"n": 12345678901234567890123}"#)
     );
 }
 
 #[test]
 fn incomplete_backup_is_not_saved() {
-    let keyed = KeyFileDir::new();
-    let out = keyed.path("state.backup");
+    let fixture = Fixture::new();
+    let out = fixture.path("state.backup");
     let args = ["backup", "--out", out.to_str().unwrap()];
     // The body is shorter than its `Content-Length`, as if the node had been killed.
-    let lost = "HTTP/1.1 200 OK\r\nContent-Length: 5000\r\n\r\nCURFBKUP";
-    for answer in [
+    let truncated_response = "HTTP/1.1 200 OK\r\nContent-Length: 5000\r\n\r\nCURFBKUP";
+    for response in [
         "HTTP/1.1 200 OK\r\nContent-Length: 6\r\n\r\nthesis".to_owned(),
-        lost.to_owned(),
-        answer(403, &json!({"title": "no"})),
+        truncated_response.to_owned(),
+        json_response(403, &json!({"title": "no"})),
     ] {
-        let (url, played) = server(vec![answer]);
-        let ran = keyed.run(&url, &args, "");
+        let (url, server) = spawn_server(vec![response]);
+        let output = fixture.run(&url, &args, "");
         assert!(
-            ran.code == 1 && ran.out.is_empty() && !ran.err.is_empty(),
-            "{ran:?}"
+            output.code == 1 && output.stdout.is_empty() && !output.stderr.is_empty(),
+            "{output:?}"
         );
         assert!(
-            played.join().unwrap()[0]
-                .line
+            server.join().unwrap()[0]
+                .request_line
                 .starts_with("POST /admin/v1/backup ")
         );
         assert_eq!(
-            std::fs::read_dir(keyed.dir.path()).unwrap().count(),
+            std::fs::read_dir(fixture.dir.path()).unwrap().count(),
             1,
             "only the API key is left"
         );
     }
     std::fs::write(&out, "an earlier backup").unwrap();
-    let ran = keyed.run("http://127.0.0.1:1", &args, "");
-    assert!(ran.code == 2 && ran.err.contains("add --force"), "{ran:?}");
+    let output = fixture.run("http://127.0.0.1:1", &args, "");
+    assert!(
+        output.code == 2 && output.stderr.contains("add --force"),
+        "{output:?}"
+    );
     assert_eq!(std::fs::read_to_string(&out).unwrap(), "an earlier backup");
 }
 
 #[test]
-fn export_from_a_backup_asks_for_all_changes() {
-    let keyed = KeyFileDir::new();
-    let protection = Protection::by_passphrase();
+fn export_from_backup_requests_all_changes() {
+    let fixture = Fixture::new();
+    let key_source = BackupKeySource::passphrase();
     let (cluster, at) = (ClusterId(0x7f3a_c210), Timestamp(1_767_261_600_000));
     let header = BackupHeader {
         after: None,
-        made_with: None,
+        config_fingerprint: None,
         cluster,
         index: 5,
         at,
         release: "0.1.0".to_owned(),
         content_bytes: 1,
-        protection,
+        key_source,
         salt: [7; 32],
     };
     let key = BackupKey::derive(&header, None, Some("correct horse battery")).unwrap();
     let mut backup = Vec::new();
     curfew_backup::write(&b"x"[..], &header, &key, &mut backup).unwrap();
-    std::fs::write(keyed.path("state.backup"), backup).unwrap();
+    std::fs::write(fixture.path("state.backup"), backup).unwrap();
     let part = json!({"after": "7f3ac210.5", "position": "7f3ac210.5", "until": at.to_string(), "revocations": [], "sessions": [], "api_keys": [],
         "policy": {"version": 1, "session_ttl_max_ms": 1, "idle_timeout_max_ms": 1}});
-    let (url, played) = server(vec![answer(200, &part)]);
-    let (from, out) = (keyed.path("state.backup"), keyed.path("ended.jsonl"));
+    let (url, server) = spawn_server(vec![json_response(200, &part)]);
+    let (backup_path, out) = (fixture.path("state.backup"), fixture.path("ended.jsonl"));
     let args = [
         "revocations",
         "export",
         "--once",
         "--backup",
-        from.to_str().unwrap(),
+        backup_path.to_str().unwrap(),
         "--out",
         out.to_str().unwrap(),
     ];
-    let ran = keyed.run(&url, &args, "");
-    assert_eq!(ran.code, 0, "{ran:?}");
+    let output = fixture.run(&url, &args, "");
+    assert_eq!(output.code, 0, "{output:?}");
     // The request must omit `until`, which would limit the response to the changes that the node
     // has retained.
     assert_eq!(
-        played.join().unwrap()[0].line,
+        server.join().unwrap()[0].request_line,
         "GET /v1/revocations/export?after=7f3ac210.5 HTTP/1.1"
     );
 }
 
 #[test]
-fn backup_goes_only_to_an_ordinary_file() {
-    let keyed = KeyFileDir::new();
+fn backup_output_must_be_a_regular_file() {
+    let fixture = Fixture::new();
     // This server should never receive a request.
-    let (url, _unasked) = server(vec![answer(404, &json!({})); 3]);
-    let device = keyed.path("device");
+    let (url, _server) = spawn_server(vec![json_response(404, &json!({})); 3]);
+    let device = fixture.path("device");
     std::os::unix::fs::symlink("/dev/null", &device).unwrap();
     for out in [
         "-",
         device.to_str().unwrap(),
-        keyed.dir.path().to_str().unwrap(),
+        fixture.dir.path().to_str().unwrap(),
     ] {
-        let ran = keyed.run(&url, &["backup", "--force", "--out", out], "");
+        let output = fixture.run(&url, &["backup", "--force", "--out", out], "");
         assert!(
-            ran.code == 2 && ran.err.contains("is not an ordinary file"),
-            "{out}: {ran:?}"
+            output.code == 2 && output.stderr.contains("is not an ordinary file"),
+            "{out}: {output:?}"
         );
     }
 }
 
 #[test]
 fn passphrase_is_sent_in_the_body() {
-    let keyed = KeyFileDir::new();
-    let (out, file) = (keyed.path("state.backup"), keyed.path("passphrase"));
+    let fixture = Fixture::new();
+    let (out, file) = (fixture.path("state.backup"), fixture.path("passphrase"));
     std::fs::write(&file, "correct horse\n").unwrap();
-    let (url, played) = server(vec![answer(403, &json!({"title": "no"}))]);
-    keyed.run(
+    let (url, server) = spawn_server(vec![json_response(403, &json!({"title": "no"}))]);
+    fixture.run(
         &url,
         &[
             "backup",
@@ -1896,10 +2032,10 @@ fn passphrase_is_sent_in_the_body() {
         "",
     );
     assert_eq!(
-        played.join().unwrap()[0].body,
+        server.join().unwrap()[0].body,
         json!({"passphrase": "correct horse"})
     );
-    let argument = keyed.run(
+    let output = fixture.run(
         &url,
         &[
             "backup",
@@ -1910,114 +2046,128 @@ fn passphrase_is_sent_in_the_body() {
         ],
         "",
     );
-    assert_eq!(argument.code, 2);
+    assert_eq!(output.code, 2);
 }
 
-fn replaced(at: &Value, by_this_request: bool) -> String {
-    answer(
+fn replace_secret_response(replaced_at: &Value, by_this_request: bool) -> String {
+    json_response(
         200,
-        &json!({"secret_id": "02", "replaced_at": at, "by_this_request": by_this_request, "api_keys": ["billing"], "members": [],
+        &json!({"secret_id": "02", "replaced_at": replaced_at, "by_this_request": by_this_request, "api_keys": ["billing"], "members": [],
             "ended": {"signing_keys": 2, "sessions": 4, "api_keys": 1, "invitations": 0}, "index": 42, "position": "7f3ac210.42",
             "given_away": {"session_keys": 0, "shown_tokens": 0}}),
     )
 }
 
 #[test]
-fn earlier_release_is_not_trusted_with_stored_sessions() {
-    let keyed = KeyFileDir::new();
-    let earlier = || {
+fn rewrap_and_keep_sessions_fail_against_older_node() {
+    let fixture = Fixture::new();
+    let legacy_response = || {
         let body = json!({"secret_id": "02", "replaced_at": null, "by_this_request": false, "api_keys": [], "members": [],
             "ended": {"signing_keys": 2, "sessions": 0, "api_keys": 0, "invitations": 0}, "kids": ["abc"], "rewrapped": ["abc"],
             "index": 42, "position": "7f3ac210.42"});
-        answer(200, &body)
+        json_response(200, &body)
     };
-    let keep = [REPLACE, &["--yes", "--keep-sessions"]].concat();
-    for command in [&keep[..], &["secret", "rewrap"]] {
-        let (url, played) = server(vec![earlier()]);
-        let ran = keyed.run(&url, command, "");
+    let keep_sessions_args = [REPLACE_SECRET_ARGS, &["--yes", "--keep-sessions"]].concat();
+    for command in [&keep_sessions_args[..], &["secret", "rewrap"]] {
+        let (url, server) = spawn_server(vec![legacy_response()]);
+        let output = fixture.run(&url, command, "");
         assert!(
-            ran.code == 1 && ran.err.contains("runs an earlier release"),
-            "{ran:?}"
+            output.code == 1 && output.stderr.contains("runs an earlier release"),
+            "{output:?}"
         );
-        assert_eq!(played.join().unwrap().len(), 1);
+        assert_eq!(server.join().unwrap().len(), 1);
     }
 }
 
-const REPLACE: &[&str] = &["secret", "replace", "--leaked"];
+const REPLACE_SECRET_ARGS: &[&str] = &["secret", "replace", "--leaked"];
 
 #[test]
-fn only_the_hash_of_root_key_is_sent() {
-    let keyed = KeyFileDir::new();
-    let (url, played) = server(vec![
-        replaced(&Value::Null, false),
-        replaced(&json!("2026-01-01T10:00:00.000Z"), true),
+fn secret_replace_sends_only_root_key_hash() {
+    let fixture = Fixture::new();
+    let (url, server) = spawn_server(vec![
+        replace_secret_response(&Value::Null, false),
+        replace_secret_response(&json!("2026-01-01T10:00:00.000Z"), true),
     ]);
-    let ran = keyed.run(&url, &[REPLACE, &["--yes", "--keep-sessions"]].concat(), "");
-    assert_eq!(ran.code, 0, "{ran:?}");
-    let key = ran.out.trim();
+    let output = fixture.run(
+        &url,
+        &[REPLACE_SECRET_ARGS, &["--yes", "--keep-sessions"]].concat(),
+        "",
+    );
+    assert_eq!(output.code, 0, "{output:?}");
+    let key = output.stdout.trim();
     assert!(
-        key.starts_with(curfew_crypto::tokens::API_KEY_PREFIX) && !ran.err.contains(key),
-        "{ran:?}"
+        key.starts_with(curfew_crypto::tokens::API_KEY_PREFIX) && !output.stderr.contains(key),
+        "{output:?}"
     );
     assert!(
-        ran.err.contains("4 sessions")
-            && ran
-                .err
+        output.stderr.contains("4 sessions")
+            && output
+                .stderr
                 .contains("api-keys rotate NAME --out FILE`: billing"),
-        "{ran:?}"
+        "{output:?}"
     );
-    let seen = played.join().unwrap();
+    let requests = server.join().unwrap();
     assert_eq!(
-        seen[0].body,
+        requests[0].body,
         json!({"keep_sessions": true, "keep_api_keys": false, "rewrapped": false, "dry_run": true})
     );
     let hash: Option<[u8; 32]> =
-        curfew_model::domain::decode_exact(seen[1].body["root_key_hash"].as_str().unwrap());
-    assert_eq!(hash, Some(curfew_crypto::tokens::hash_key(key).0));
+        curfew_model::domain::decode_exact(requests[1].body["root_key_hash"].as_str().unwrap());
+    assert_eq!(hash, Some(curfew_crypto::tokens::hash_api_key(key).0));
     assert!(
-        seen.iter().all(|seen| !seen.text.contains(key)) && seen[1].body["dry_run"] == json!(false)
+        requests
+            .iter()
+            .all(|request| !request.raw_body.contains(key))
+            && requests[1].body["dry_run"] == json!(false)
     );
 }
 
 #[test]
-fn secret_is_replaced_only_after_a_yes() {
-    let keyed = KeyFileDir::new();
-    let (url, played) = server(vec![replaced(&Value::Null, false)]);
-    let ran = keyed.run(&url, REPLACE, "no\n");
+fn secret_replace_requires_confirmation() {
+    let fixture = Fixture::new();
+    let (url, server) = spawn_server(vec![replace_secret_response(&Value::Null, false)]);
+    let output = fixture.run(&url, REPLACE_SECRET_ARGS, "no\n");
     assert!(
-        ran.code == 1
-            && ran.out.is_empty()
-            && ran.err.contains("4 sessions")
-            && ran.err.contains("no changes were made"),
-        "{ran:?}"
+        output.code == 1
+            && output.stdout.is_empty()
+            && output.stderr.contains("4 sessions")
+            && output.stderr.contains("no changes were made"),
+        "{output:?}"
     );
-    assert_eq!(played.join().unwrap().len(), 1);
+    assert_eq!(server.join().unwrap().len(), 1);
     for (args, needle) in [
         (&["secret", "replace"][..], "secret rewrap"),
         (&["secret", "replace", "--leaked", "--json"], "--out FILE"),
     ] {
-        let ran = keyed.run("http://127.0.0.1:9", args, "");
-        assert!(ran.code == 2 && ran.err.contains(needle), "{ran:?}");
+        let output = fixture.run("http://127.0.0.1:9", args, "");
+        assert!(
+            output.code == 2 && output.stderr.contains(needle),
+            "{output:?}"
+        );
     }
 }
 
 #[test]
-fn refused_replacement_leaves_no_key_file() {
-    let keyed = KeyFileDir::new();
-    let file = keyed.path("new-root.key");
-    let problem = answer(
+fn rejected_secret_replacement_leaves_no_key_file() {
+    let fixture = Fixture::new();
+    let file = fixture.path("new-root.key");
+    let problem = json_response(
         409,
         &json!({"title": "A node lacks the cluster secret", "detail": "node 3", "code": "cluster_secret_lacking", "status": 409}),
     );
-    let (url, played) = server(vec![replaced(&Value::Null, false), problem]);
-    let ran = keyed.run(
+    let (url, server) = spawn_server(vec![replace_secret_response(&Value::Null, false), problem]);
+    let output = fixture.run(
         &url,
-        &[REPLACE, &["--yes", "--out", file.to_str().unwrap()]].concat(),
+        &[
+            REPLACE_SECRET_ARGS,
+            &["--yes", "--out", file.to_str().unwrap()],
+        ]
+        .concat(),
         "",
     );
     assert!(
-        ran.code == 1 && !file.exists() && ran.err.contains("the old one still is"),
-        "{ran:?}"
+        output.code == 1 && !file.exists() && output.stderr.contains("the old one still is"),
+        "{output:?}"
     );
-    drop(played);
+    drop(server);
 }

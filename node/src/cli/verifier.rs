@@ -1,27 +1,32 @@
 //! `curfew verifier`: builds the sidecar's settings from the command-line arguments.
 
 use super::args::VerifierArgs;
-use super::client::target::{Sources, given_text};
+use super::client::target::{TargetResolver, read_variable};
 use super::error::CliError;
 use curfew_server::config::Config;
 use curfew_server::sidecar::SidecarSettings;
-use curfew_telemetry::{LogFormat, LogSettings, check_level};
+use curfew_telemetry::{LogFormat, LogSettings, validate_log_level};
 use curfew_verifier::StaleMode;
 use curfew_verifier::middleware::Carrier;
 use std::time::Duration;
 
-pub(super) fn settings(args: &VerifierArgs) -> Result<(SidecarSettings, LogSettings), CliError> {
+pub(super) fn build_settings(
+    args: &VerifierArgs,
+) -> Result<(SidecarSettings, LogSettings), CliError> {
     if !args.listen.ip().is_loopback() && !args.off_loopback {
-        let what = "other machines can reach this address, and JWTs travel unencrypted; add --off-loopback to allow that";
-        return Err(CliError::Usage(format!("--listen {}: {what}", args.listen)));
+        let reason = "other machines can reach this address, and JWTs travel unencrypted; add --off-loopback to allow that";
+        return Err(CliError::Usage(format!(
+            "--listen {}: {reason}",
+            args.listen
+        )));
     }
-    check_level(&args.log_level)
+    validate_log_level(&args.log_level)
         .map_err(|error| CliError::Usage(format!("--log-level: {error}")))?;
-    let sources = Sources {
+    let sources = TargetResolver {
         config: args.config.as_deref(),
         ca_file: args.ca_file.as_deref(),
     };
-    let nodes = sources.api_by_name("--node", &args.node)?;
+    let nodes = sources.api_by_hostname("--node", &args.node)?;
     let settings = SidecarSettings {
         listen: args.listen,
         ca_pem: nodes
@@ -30,8 +35,8 @@ pub(super) fn settings(args: &VerifierArgs) -> Result<(SidecarSettings, LogSetti
             .map(str::to_owned),
         nodes: nodes.into_iter().map(|node| node.url).collect(),
         api_key: sources.api_key(args.key_file.as_deref())?,
-        issuers: issuers(args, sources)?,
-        audience: audience(args)?,
+        issuers: resolve_issuers(args, sources)?,
+        audience: resolve_audience(args)?,
         leeway: Duration::from_secs(args.leeway_seconds),
         stale: stale_mode(args)?,
         carrier: carrier(args)?,
@@ -50,30 +55,33 @@ pub(super) fn settings(args: &VerifierArgs) -> Result<(SidecarSettings, LogSetti
     ))
 }
 
-fn issuers(args: &VerifierArgs, sources: Sources<'_>) -> Result<Vec<String>, CliError> {
+fn resolve_issuers(
+    args: &VerifierArgs,
+    sources: TargetResolver<'_>,
+) -> Result<Vec<String>, CliError> {
     if !args.issuer.is_empty() {
         return Ok(args.issuer.clone());
     }
-    if let Some(issuer) = given_text("CURFEW_ISSUER")? {
+    if let Some(issuer) = read_variable("CURFEW_ISSUER")? {
         return Ok(vec![issuer]);
     }
-    let default = || Config::default().issuer_at_init();
+    let default = || Config::default().initial_issuer();
     Ok(vec![
         sources.local_issuer(&args.node)?.unwrap_or_else(default),
     ])
 }
 
-fn audience(args: &VerifierArgs) -> Result<String, CliError> {
+fn resolve_audience(args: &VerifierArgs) -> Result<String, CliError> {
     if let Some(audience) = &args.audience {
         return Ok(audience.clone());
     }
     let default = || {
         Config::default()
             .cluster
-            .default_audience_at_init()
+            .initial_default_audience()
             .to_owned()
     };
-    Ok(given_text("CURFEW_AUDIENCE")?.unwrap_or_else(default))
+    Ok(read_variable("CURFEW_AUDIENCE")?.unwrap_or_else(default))
 }
 
 fn stale_mode(args: &VerifierArgs) -> Result<StaleMode, CliError> {
@@ -91,13 +99,13 @@ fn stale_mode(args: &VerifierArgs) -> Result<StaleMode, CliError> {
 }
 
 fn carrier(args: &VerifierArgs) -> Result<Carrier, CliError> {
-    let named = |name: &String| {
+    let with_cookie = |name: &String| {
         Carrier::bearer_or_cookie(name)
             .map_err(|error| CliError::Usage(format!("--cookie: {error}")))
     };
     args.cookie
         .as_ref()
-        .map_or_else(|| Ok(Carrier::bearer()), named)
+        .map_or_else(|| Ok(Carrier::bearer()), with_cookie)
 }
 
 #[cfg(test)]
@@ -106,25 +114,25 @@ mod tests {
     use crate::cli::args::{Args, CurfewCommand};
     use clap::Parser as _;
 
-    fn read(args: &[&str]) -> Result<SidecarSettings, String> {
+    fn parse_settings(args: &[&str]) -> Result<SidecarSettings, String> {
         let dir = tempfile::tempdir().unwrap();
         let key = dir.path().join("key");
         std::fs::write(&key, "the-key\n").unwrap();
-        let all = ["curfew", "verifier", "--key-file", key.to_str().unwrap()]
+        let argv = ["curfew", "verifier", "--key-file", key.to_str().unwrap()]
             .into_iter()
             .chain(args.iter().copied());
-        let parsed = Args::try_parse_from(all).map_err(|error| error.to_string())?;
+        let parsed = Args::try_parse_from(argv).map_err(|error| error.to_string())?;
         let Some(CurfewCommand::Verifier(args)) = parsed.command else {
-            panic!("another command")
+            panic!("expected the verifier command")
         };
-        settings(&args)
+        build_settings(&args)
             .map(|(settings, _)| settings)
             .map_err(|error| error.to_string())
     }
 
     #[test]
     fn defaults_are_loopback_fail_closed_and_no_cookie() {
-        let settings = read(&[]).unwrap();
+        let settings = parse_settings(&[]).unwrap();
         assert_eq!(
             (settings.listen.to_string().as_str(), settings.stale),
             ("127.0.0.1:7404", StaleMode::FailClosed)
@@ -145,7 +153,7 @@ mod tests {
 
     #[test]
     fn several_nodes_and_each_stale_mode_are_accepted() {
-        let settings = read(&[
+        let settings = parse_settings(&[
             "--node",
             "http://a:1/",
             "--url",
@@ -167,7 +175,7 @@ mod tests {
             Ok(settings.carrier),
             Carrier::bearer_or_cookie("__Host-session")
         );
-        let settings = read(&["--stale", "accept", "--accept-seconds", "30"]).unwrap();
+        let settings = parse_settings(&["--stale", "accept", "--accept-seconds", "30"]).unwrap();
         assert_eq!(
             settings.stale,
             StaleMode::AcceptUntil(Duration::from_secs(30))
@@ -175,8 +183,8 @@ mod tests {
     }
 
     #[test]
-    fn wrong_argument_is_refused_with_its_flag() {
-        for (args, said) in [
+    fn invalid_argument_error_mentions_the_flag() {
+        for (args, expected) in [
             (&["--listen", "0.0.0.0:7404"][..], "--off-loopback"),
             (&["--stale", "accept"], "--accept-seconds"),
             (&["--accept-seconds", "5"], "--stale accept"),
@@ -190,9 +198,9 @@ mod tests {
             (&["--log-level", "loud"], "--log-level"),
             (&["--leeway-seconds", "301"], "--leeway-seconds"),
         ] {
-            let error = read(args).err().unwrap_or_default();
-            assert!(error.contains(said), "{args:?}: {error}");
+            let error = parse_settings(args).err().unwrap_or_default();
+            assert!(error.contains(expected), "{args:?}: {error}");
         }
-        assert!(read(&["--listen", "0.0.0.0:7404", "--off-loopback"]).is_ok());
+        assert!(parse_settings(&["--listen", "0.0.0.0:7404", "--off-loopback"]).is_ok());
     }
 }

@@ -1,7 +1,7 @@
 //! Simulates a device's browser, which keeps its own cookies and calls its shop instance over HTTP.
 
-use super::cookies::{JWT, SESSION};
-use super::shop::{Device, LoggedOut};
+use super::cookies::{JWT_COOKIE, SESSION_COOKIE};
+use super::shop::{Device, LogoutResponse};
 use reqwest::header::{CONTENT_TYPE, COOKIE, HOST, SET_COOKIE, USER_AGENT};
 use reqwest::{Client, Method, RequestBuilder, Response};
 use serde::{Deserialize, Serialize};
@@ -10,7 +10,7 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 /// Allows for the shop trying each node for 5 seconds.
-const ANSWER_MAX: Duration = Duration::from_secs(20);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(20);
 
 pub(super) struct DeviceBrowser {
     pub(super) device: Device,
@@ -60,8 +60,11 @@ impl DeviceBrowser {
         let request = self
             .request(Method::POST, "/session/start")
             .header(CONTENT_TYPE, "application/json");
-        let answer = succeeded(request.body(json!({"user": user}).to_string())).await?;
-        let (session, jwt) = (set_cookie(&answer, SESSION)?, set_cookie(&answer, JWT)?);
+        let response = try_send(request.body(json!({"user": user}).to_string())).await?;
+        let (session, jwt) = (
+            cookie_value(&response, SESSION_COOKIE)?,
+            cookie_value(&response, JWT_COOKIE)?,
+        );
         *self.cookies() = Cookies { session, jwt };
         Some(())
     }
@@ -69,11 +72,11 @@ impl DeviceBrowser {
     /// Gets a new JWT, if the session is still active.
     pub(super) async fn renew(&self) {
         let session = self.cookies().session.clone();
-        let Some(answer) = succeeded(self.request(Method::POST, "/session/renew")).await else {
+        let Some(response) = try_send(self.request(Method::POST, "/session/renew")).await else {
             return;
         };
         let mut cookies = self.cookies();
-        match set_cookie(&answer, JWT) {
+        match cookie_value(&response, JWT_COOKIE) {
             // The device has logged in again meanwhile.
             _ if cookies.session != session => {}
             Some(jwt) => cookies.jwt = jwt,
@@ -83,32 +86,32 @@ impl DeviceBrowser {
 
     /// Sends the JWT to the shop, whose verifier checks it.
     pub(super) async fn verdict(&self) -> ShopVerdict {
-        let Ok(answer) = self.request(Method::GET, "/who").send().await else {
+        let Ok(response) = self.request(Method::GET, "/who").send().await else {
             return ShopVerdict::default();
         };
-        let status = answer.status().as_u16();
-        let body = answer.bytes().await.unwrap_or_default();
-        let said = serde_json::from_slice(&body).unwrap_or_default();
-        ShopVerdict { status, ..said }
+        let status = response.status().as_u16();
+        let body = response.bytes().await.unwrap_or_default();
+        let verdict = serde_json::from_slice(&body).unwrap_or_default();
+        ShopVerdict { status, ..verdict }
     }
 
     /// Starts watching the session. Returns `None` if the shop rejects it.
     pub(super) async fn watch(&self) -> Option<SessionWatch> {
-        succeeded(self.request(Method::GET, "/watch"))
+        try_send(self.request(Method::GET, "/watch"))
             .await
             .map(SessionWatch)
     }
 
     /// Returns the shop's response when the cluster has confirmed the logout.
-    pub(super) async fn log_out_everywhere(&self) -> Option<LoggedOut> {
-        let answer = succeeded(self.request(Method::POST, "/end-everywhere")).await?;
-        serde_json::from_slice(&answer.bytes().await.ok()?).ok()
+    pub(super) async fn log_out_everywhere(&self) -> Option<LogoutResponse> {
+        let response = try_send(self.request(Method::POST, "/end-everywhere")).await?;
+        serde_json::from_slice(&response.bytes().await.ok()?).ok()
     }
 
     fn request(&self, method: Method, path: &str) -> RequestBuilder {
         let (Device { host, port, .. }, Cookies { session, jwt }) =
             (self.device, self.cookies().clone());
-        let cookies = [(SESSION, session), (JWT, jwt)]
+        let cookies = [(SESSION_COOKIE, session), (JWT_COOKIE, jwt)]
             .into_iter()
             .filter(|(_, value)| !value.is_empty());
         let cookies: Vec<_> = cookies
@@ -119,7 +122,7 @@ impl DeviceBrowser {
             .header(HOST, format!("{host}:{port}"))
             .header(USER_AGENT, self.user_agent)
             .header(COOKIE, cookies.join("; "))
-            .timeout(ANSWER_MAX)
+            .timeout(RESPONSE_TIMEOUT)
     }
 
     fn cookies(&self) -> MutexGuard<'_, Cookies> {
@@ -129,20 +132,20 @@ impl DeviceBrowser {
 
 impl SessionWatch {
     /// Waits for the stream to close, and returns whether the session was revoked.
-    pub(super) async fn ends_by_revocation(self) -> bool {
+    pub(super) async fn wait_for_revocation(self) -> bool {
         let events = self.0.text().await;
         events.is_ok_and(|events| events.contains("event: ended"))
     }
 }
 
-async fn succeeded(request: RequestBuilder) -> Option<Response> {
-    let answer = request.send().await.ok()?;
-    answer.status().is_success().then_some(answer)
+async fn try_send(request: RequestBuilder) -> Option<Response> {
+    let response = request.send().await.ok()?;
+    response.status().is_success().then_some(response)
 }
 
 /// Returns the value that a response sets for a cookie, unless it deletes the cookie.
-fn set_cookie(answer: &Response, name: &str) -> Option<String> {
-    answer
+fn cookie_value(response: &Response, name: &str) -> Option<String> {
+    response
         .headers()
         .get_all(SET_COOKIE)
         .iter()

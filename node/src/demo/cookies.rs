@@ -7,8 +7,8 @@ use actix_web::http::header::{COOKIE, HeaderName, SET_COOKIE};
 use actix_web::{HttpRequest, HttpResponseBuilder};
 use curfew_http::types::SessionAnswer;
 
-pub(super) const SESSION: &str = "session";
-pub(super) const JWT: &str = "jwt";
+pub(super) const SESSION_COOKIE: &str = "session";
+pub(super) const JWT_COOKIE: &str = "jwt";
 
 /// Builds an `HttpOnly` cookie. Add `Secure` when serving over HTTPS.
 fn cookie(name: &str, value: &str, path: &str, seconds: u32) -> (HeaderName, String) {
@@ -18,14 +18,14 @@ fn cookie(name: &str, value: &str, path: &str, seconds: u32) -> (HeaderName, Str
     )
 }
 
-pub(super) fn of_session(answer: &SessionAnswer<'_>) -> (HeaderName, String) {
-    let token = answer.session_token.as_deref().unwrap_or_default();
-    cookie(SESSION, token, "/session", 2_592_000)
+pub(super) fn session_cookie(response: &SessionAnswer<'_>) -> (HeaderName, String) {
+    let token = response.session_token.as_deref().unwrap_or_default();
+    cookie(SESSION_COOKIE, token, "/session", 2_592_000)
 }
 
-pub(super) fn of_jwt(answer: &SessionAnswer<'_>) -> (HeaderName, String) {
-    let jwt = answer.session_jwt.as_deref().unwrap_or_default();
-    cookie(JWT, jwt, "/", 300)
+pub(super) fn jwt_cookie(response: &SessionAnswer<'_>) -> (HeaderName, String) {
+    let jwt = response.session_jwt.as_deref().unwrap_or_default();
+    cookie(JWT_COOKIE, jwt, "/", 300)
 }
 
 /// Returns the request's session token, ignoring cookies of the same name from other applications
@@ -38,12 +38,14 @@ pub(super) fn session_token(request: &HttpRequest) -> Option<&str> {
         .flat_map(|header| header.split("; "));
     cookies
         .filter_map(|cookie| cookie.split_once('='))
-        .find_map(|(name, value)| (name == SESSION && value.starts_with("cft_")).then_some(value))
+        .find_map(|(name, value)| {
+            (name == SESSION_COOKIE && value.starts_with("cft_")).then_some(value)
+        })
 }
 
-pub(super) fn logged_out(mut response: HttpResponseBuilder) -> HttpResponseBuilder {
+pub(super) fn clear_cookies(mut response: HttpResponseBuilder) -> HttpResponseBuilder {
     response
-        .append_header(cookie(SESSION, "", "/session", 0))
-        .append_header(cookie(JWT, "", "/", 0));
+        .append_header(cookie(SESSION_COOKIE, "", "/session", 0))
+        .append_header(cookie(JWT_COOKIE, "", "/", 0));
     response
 }

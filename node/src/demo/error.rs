@@ -13,7 +13,7 @@ pub enum DemoError {
     #[error("node {0} did not start: {1}")]
     Node(usize, String),
     #[error("the nodes did not respond as expected: {0}")]
-    Answer(String),
+    UnexpectedResponse(String),
     #[error("the verifier failed to start: {0}")]
     Verifier(String),
 }

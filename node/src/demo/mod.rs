@@ -6,27 +6,27 @@
 //! the public interfaces: the nodes' HTTP API and the `curfew-verifier` crate.
 
 mod browser;
-mod cables;
 mod cookies;
 mod error;
+mod network;
 mod nodes;
-mod ordinary;
 mod page;
+mod plain_jwt;
 mod scenario;
 mod server;
 mod sessions;
 mod shop;
 
 pub use error::DemoError;
-pub use nodes::become_node;
+pub use nodes::init_node_process;
 
-use cables::{Cables, Relays};
 use curfew_platform::clock::{Clock, wait};
 use curfew_verifier::Verifier;
+use network::{Cables, Relays};
 use nodes::DemoNodes;
 use scenario::Scenario;
 use sessions::DemoClient;
-use shop::{Device, Pressed, Shop};
+use shop::{Device, LogoutTimer, Shop};
 use std::io;
 use std::net::TcpListener;
 use std::sync::Arc;
@@ -48,14 +48,14 @@ const CONSOLE_SCOPES: &[&str] = &[
     "revocations:read",
 ];
 /// How long the nodes may take to form a cluster.
-const START_MAX: Duration = Duration::from_secs(60);
+const STARTUP_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Runs the demo on `port` and `port + 1` until SIGINT, SIGTERM, or SIGHUP. `notify` receives
 /// messages for the user.
 ///
 /// # Errors
 /// See [`DemoError`]. Processes and files are cleaned up on failure.
-pub fn run(port: u16, mut tell: impl FnMut(&str)) -> Result<(), DemoError> {
+pub fn run(port: u16, mut notify: impl FnMut(&str)) -> Result<(), DemoError> {
     let devices = devices(port);
     let mut listeners = Vec::new();
     for device in &devices {
@@ -67,32 +67,32 @@ pub fn run(port: u16, mut tell: impl FnMut(&str)) -> Result<(), DemoError> {
     actix_web::rt::System::new().block_on(async {
         let stopped = stop_signal().map_err(|error| DemoError::Io("wait for signals", error))?;
         tokio::pin!(stopped);
-        tell("Starting three nodes ...");
+        notify("Starting three nodes ...");
         let relays = Relays::bind().await.map_err(|error| DemoError::Io("find free ports", error))?;
         let nodes = Arc::new(DemoNodes::start(relays.ports)?);
         // The shop's threads may still hold references to the nodes at exit, so don't rely on
         // dropping the `Arc`.
-        let _end = AtEnd(&nodes);
+        let _guard = ShutdownGuard(&nodes);
         let cables = relays.start(&nodes);
         let (shops, scenario) = tokio::select! {
             prepared = prepare(devices, &nodes, cables) => prepared?,
             () = &mut stopped => return Ok(()),
         };
-        let serving = server::serve(shops, listeners, &scenario).map_err(|error| DemoError::Io("start the shop", error))?;
-        let playing = async {
+        let servers = server::serve(shops, listeners, &scenario).map_err(|error| DemoError::Io("start the shop", error))?;
+        let run_scenario = async {
             scenario.begin().await;
             let [first, second] = devices.map(|device| device.address());
-            tell(&format!(
+            notify(&format!(
                 "Open the first address in a browser:\n  {first}   (the demo)\n  \
                  {second}   (the same page, from the second instance of the shop)\nPress Ctrl-C to stop the demo."
             ));
-            scenario.keep_renewing().await;
+            scenario.run_renewal_loop().await;
         };
         tokio::select! {
-            () = playing => {}
+            () = run_scenario => {}
             () = stopped => {}
         }
-        serving.stop().await;
+        servers.stop().await;
         Ok(())
     })
 }
@@ -124,9 +124,9 @@ async fn prepare(
     nodes: &Arc<DemoNodes>,
     cables: Cables,
 ) -> Result<([Shop; 2], Arc<Scenario>), DemoError> {
-    wait::timeout(START_MAX, nodes.all_ready())
+    wait::timeout(STARTUP_TIMEOUT, nodes.wait_until_ready())
         .await
-        .unwrap_or_else(|_| Err(nodes.why_not_ready()))?;
+        .unwrap_or_else(|_| Err(nodes.startup_timeout_error()))?;
     let api_key = nodes.create_api_key("shop", SHOP_SCOPES).await?;
     let console_key = nodes.create_api_key("visitor", CONSOLE_SCOPES).await?;
     let clock = Clock::system();
@@ -135,8 +135,8 @@ async fn prepare(
         nodes.api_urls(),
         api_key.clone(),
     ));
-    let pressed = Arc::new(Pressed::new(clock.clone()));
-    let shop = async |device, other| {
+    let pressed = Arc::new(LogoutTimer::new(clock.clone()));
+    let shop = async |device, other_device| {
         let verifier = Verifier::builder()
             .nodes(nodes.api_urls())
             .api_key(&api_key)
@@ -146,10 +146,10 @@ async fn prepare(
         verifier.ready().await;
         Ok::<_, DemoError>(Shop {
             device,
-            other,
+            other_device,
             sessions: sessions.clone(),
             verifier,
-            pressed: pressed.clone(),
+            logout_timer: pressed.clone(),
         })
     };
     let [laptop, phone] = devices;
@@ -158,11 +158,11 @@ async fn prepare(
     Ok((shops, Arc::new(scenario)))
 }
 
-struct AtEnd<'a>(&'a DemoNodes);
+struct ShutdownGuard<'a>(&'a DemoNodes);
 
-impl Drop for AtEnd<'_> {
+impl Drop for ShutdownGuard<'_> {
     fn drop(&mut self) {
-        self.0.end();
+        self.0.shutdown();
     }
 }
 

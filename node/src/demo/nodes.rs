@@ -19,28 +19,28 @@ use std::process::{Child, Command, Stdio};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-pub(super) const COUNT: usize = 3;
+pub(super) const NODE_COUNT: usize = 3;
 /// The nodes share the machine with a browser. These timeouts keep its load from triggering
 /// elections.
-const ELECTIONS: &str = "[raft]\nelection_min_ms = 500\nelection_max_ms = 750\n";
-const CHECK_INTERVAL: Duration = Duration::from_millis(50);
-const READY_MAX: Duration = Duration::from_secs(2);
-const KEY_MAX: Duration = Duration::from_secs(15);
-const KEY_ATTEMPTS: u32 = 20;
-const KEY_RETRY: Duration = Duration::from_millis(500);
+const RAFT_SETTINGS: &str = "[raft]\nelection_min_ms = 500\nelection_max_ms = 750\n";
+const READINESS_POLL_INTERVAL: Duration = Duration::from_millis(50);
+const READINESS_TIMEOUT: Duration = Duration::from_secs(2);
+const CREATE_KEY_TIMEOUT: Duration = Duration::from_secs(15);
+const CREATE_KEY_ATTEMPTS: u32 = 20;
+const CREATE_KEY_RETRY_DELAY: Duration = Duration::from_millis(500);
 /// Shorter than the shop's 5 s keep-alive timeout.
-const IDLE_MAX: Duration = Duration::from_secs(3);
+const POOL_IDLE_TIMEOUT: Duration = Duration::from_secs(3);
 
 pub(super) struct DemoNodes {
-    processes: [Mutex<Option<Child>>; COUNT],
+    processes: [Mutex<Option<Child>>; NODE_COUNT],
     /// Each node's `api`, `admin`, and `peer` ports.
-    ports: [[u16; 3]; COUNT],
+    ports: [[u16; 3]; NODE_COUNT],
     /// For each node, the ports of the relays through which it reaches the others.
-    relay_ports: [[u16; COUNT]; COUNT],
-    program: PathBuf,
+    relay_ports: [[u16; NODE_COUNT]; NODE_COUNT],
+    binary: PathBuf,
     /// Sends requests to the nodes and to the shop.
     pub(super) client: Client,
-    folder: Folder,
+    dir: TempDir,
 }
 
 #[derive(Default)]
@@ -51,9 +51,9 @@ pub(super) struct NodeHealth {
 }
 
 /// A private temporary directory that is deleted on drop.
-struct Folder(PathBuf);
+struct TempDir(PathBuf);
 
-impl Folder {
+impl TempDir {
     fn create() -> io::Result<Self> {
         let path = std::env::temp_dir().join(format!("curfew-demo-{}", hex(&random::bytes::<8>())));
         DirBuilder::new().mode(0o700).create(&path)?;
@@ -74,7 +74,7 @@ impl Folder {
     }
 }
 
-impl Drop for Folder {
+impl Drop for TempDir {
     fn drop(&mut self) {
         self.delete();
     }
@@ -82,68 +82,68 @@ impl Drop for Folder {
 
 impl DemoNodes {
     /// Starts the nodes, which form a cluster automatically.
-    pub(super) fn start(relay_ports: [[u16; COUNT]; COUNT]) -> Result<Self, DemoError> {
-        let failed = |what| move |error| DemoError::Io(what, error);
-        let folder = Folder::create().map_err(failed("create its directory"))?;
+    pub(super) fn start(relay_ports: [[u16; NODE_COUNT]; NODE_COUNT]) -> Result<Self, DemoError> {
+        let io_error = |action| move |error| DemoError::Io(action, error);
+        let dir = TempDir::create().map_err(io_error("create its directory"))?;
         let nodes = Self {
             processes: Default::default(),
-            ports: free_ports().map_err(failed("find free ports"))?,
+            ports: find_free_ports().map_err(io_error("find free ports"))?,
             relay_ports,
-            program: std::env::current_exe().map_err(failed("find its own binary"))?,
+            binary: std::env::current_exe().map_err(io_error("find its own binary"))?,
             // Do not load the CAs of the operating system: it may have none.
             client: Client::builder()
                 .no_proxy()
                 .tls_certs_only([])
-                .pool_idle_timeout(IDLE_MAX)
+                .pool_idle_timeout(POOL_IDLE_TIMEOUT)
                 .build()
-                .map_err(|error| DemoError::Answer(error.to_string()))?,
-            folder,
+                .map_err(|error| DemoError::UnexpectedResponse(error.to_string()))?,
+            dir,
         };
         nodes
             .write_settings()
-            .map_err(failed("write the settings of the nodes"))?;
-        (0..COUNT)
-            .try_for_each(|at| nodes.run(at))
-            .map_err(failed("start a node"))?;
+            .map_err(io_error("write the settings of the nodes"))?;
+        (0..NODE_COUNT)
+            .try_for_each(|index| nodes.start_node(index))
+            .map_err(io_error("start a node"))?;
         Ok(nodes)
     }
 
     fn write_settings(&self) -> io::Result<()> {
         for name in ["cluster.secret", "root.key"] {
-            self.folder.write(name, &hex(&random::token_bytes()))?;
+            self.dir.write(name, &hex(&random::token_bytes()))?;
         }
         // A JSON string is also a valid TOML string.
         let quoted = |path: &Path| Value::from(path.to_string_lossy()).to_string();
-        let in_folder = |name: &str| quoted(&self.folder.0.join(name));
-        let peer = |at: usize| {
-            let [api, _, peer] = self.ports[at];
+        let quoted_path = |name: &str| quoted(&self.dir.0.join(name));
+        let peer = |index: usize| {
+            let [api, _, peer] = self.ports[index];
             format!(
                 "{{ id = {}, peer = \"127.0.0.1:{peer}\", api = \"127.0.0.1:{api}\" }}",
-                at + 1
+                index + 1
             )
         };
-        let peers = (0..COUNT).map(peer).collect::<Vec<_>>().join(", ");
-        for (at, [api, admin, peer]) in self.ports.iter().enumerate() {
+        let peers = (0..NODE_COUNT).map(peer).collect::<Vec<_>>().join(", ");
+        for (index, [api, admin, peer]) in self.ports.iter().enumerate() {
             let settings = format!(
                 "[node]\nid = {}\ndata_dir = {}\n\
                  [api]\nlisten = \"127.0.0.1:{api}\"\n[admin]\nlisten = \"127.0.0.1:{admin}\"\n\
                  [peer]\nlisten = \"127.0.0.1:{peer}\"\n\
-                 [cluster]\nissuer = \"{}\"\nsecret_file = {}\nroot_key_file = {}\npeers = [{peers}]\n{ELECTIONS}",
-                at + 1,
-                in_folder(&format!("data-{}", at + 1)),
+                 [cluster]\nissuer = \"{}\"\nsecret_file = {}\nroot_key_file = {}\npeers = [{peers}]\n{RAFT_SETTINGS}",
+                index + 1,
+                quoted_path(&format!("data-{}", index + 1)),
                 self.issuer(),
-                in_folder("cluster.secret"),
-                in_folder("root.key"),
+                quoted_path("cluster.secret"),
+                quoted_path("root.key"),
             );
-            self.folder
-                .write(&format!("node-{}.toml", at + 1), &settings)?;
+            self.dir
+                .write(&format!("node-{}.toml", index + 1), &settings)?;
         }
         Ok(())
     }
 
     /// Starts a node unless it is already running.
-    pub(super) fn run(&self, at: usize) -> io::Result<()> {
-        let mut process = self.process(at);
+    pub(super) fn start_node(&self, index: usize) -> io::Result<()> {
+        let mut process = self.process(index);
         if process
             .as_mut()
             .is_some_and(|child| matches!(child.try_wait(), Ok(None)))
@@ -154,8 +154,8 @@ impl DemoNodes {
             .create(true)
             .append(true)
             .mode(0o600)
-            .open(self.log_file(at))?;
-        let mut command = Command::new(&self.program);
+            .open(self.log_file(index))?;
+        let mut command = Command::new(&self.binary);
         // The settings of the user's own cluster must not reach the demo.
         for (name, _) in
             std::env::vars_os().filter(|(name, _)| name.as_encoded_bytes().starts_with(b"CURFEW"))
@@ -164,9 +164,9 @@ impl DemoNodes {
         }
         command
             .args(["demo", "--node"])
-            .arg(self.folder.0.join(format!("node-{}.toml", at + 1)))
+            .arg(self.dir.0.join(format!("node-{}.toml", index + 1)))
             .arg("--relays")
-            .args(self.relay_ports[at].map(|port| port.to_string()));
+            .args(self.relay_ports[index].map(|port| port.to_string()));
         *process = Some(
             command
                 .stdin(Stdio::piped())
@@ -178,82 +178,89 @@ impl DemoNodes {
     }
 
     /// Kills the process of a node, as if its machine had lost power.
-    pub(super) fn kill(&self, at: usize) {
-        if let Some(mut child) = self.process(at).take() {
+    pub(super) fn kill(&self, index: usize) {
+        if let Some(mut child) = self.process(index).take() {
             let _ = child.kill();
             let _ = child.wait();
         }
     }
 
     /// Kills all nodes and deletes their data.
-    pub(super) fn end(&self) {
-        (0..COUNT).for_each(|at| self.kill(at));
-        self.folder.delete();
+    pub(super) fn shutdown(&self) {
+        (0..NODE_COUNT).for_each(|index| self.kill(index));
+        self.dir.delete();
     }
 
-    pub(super) async fn all_ready(&self) -> Result<(), DemoError> {
+    pub(super) async fn wait_until_ready(&self) -> Result<(), DemoError> {
         loop {
-            for at in 0..COUNT {
+            for index in 0..NODE_COUNT {
                 if self
-                    .process(at)
+                    .process(index)
                     .as_mut()
                     .is_some_and(|child| !matches!(child.try_wait(), Ok(None)))
                 {
-                    return Err(DemoError::Node(at + 1, self.last_words(at)));
+                    return Err(DemoError::Node(index + 1, self.last_log_line(index)));
                 }
             }
-            if self.are_ready().await.iter().all(|ready| *ready) {
+            if self.readiness().await.iter().all(|ready| *ready) {
                 return Ok(());
             }
-            wait::sleep(CHECK_INTERVAL).await;
+            wait::sleep(READINESS_POLL_INTERVAL).await;
         }
     }
 
-    pub(super) fn why_not_ready(&self) -> DemoError {
+    pub(super) fn startup_timeout_error(&self) -> DemoError {
         DemoError::Node(
             1,
-            format!("the cluster was not ready in time; {}", self.last_words(0)),
+            format!(
+                "the cluster was not ready in time; {}",
+                self.last_log_line(0)
+            ),
         )
     }
 
-    pub(super) async fn are_ready(&self) -> Vec<bool> {
+    pub(super) async fn readiness(&self) -> Vec<bool> {
         let health = self.health().await;
         health.iter().map(|node| node.is_ready).collect()
     }
 
     pub(super) async fn health(&self) -> Vec<NodeHealth> {
         let urls = self.api_urls();
-        let looks = urls
+        let checks = urls
             .iter()
-            .map(async |url| self.health_at(url).await.unwrap_or_default());
-        futures::future::join_all(looks).await
+            .map(async |url| self.fetch_health(url).await.unwrap_or_default());
+        futures::future::join_all(checks).await
     }
 
-    async fn health_at(&self, url: &str) -> Option<NodeHealth> {
+    async fn fetch_health(&self, url: &str) -> Option<NodeHealth> {
         let request = self.client.get(format!("{url}/readyz?verbose"));
-        let answer = request.timeout(READY_MAX).send().await.ok()?;
-        let is_ready = answer.status() == 200;
-        let body: Readiness = serde_json::from_slice(&answer.bytes().await.ok()?).ok()?;
-        let leader = body.conditions?.into_iter().find(|it| it.name == "leader");
-        let leader = leader.and_then(|it| it.detail.strip_prefix("node ")?.parse().ok());
+        let response = request.timeout(READINESS_TIMEOUT).send().await.ok()?;
+        let is_ready = response.status() == 200;
+        let body: Readiness = serde_json::from_slice(&response.bytes().await.ok()?).ok()?;
+        let leader = body
+            .conditions?
+            .into_iter()
+            .find(|condition| condition.name == "leader");
+        let leader =
+            leader.and_then(|condition| condition.detail.strip_prefix("node ")?.parse().ok());
         Some(NodeHealth { is_ready, leader })
     }
 
     /// Returns each node's PID, or `None` if it is not running.
-    pub(super) fn process_ids(&self) -> [Option<u32>; COUNT] {
-        std::array::from_fn(|at| {
-            let mut process = self.process(at);
+    pub(super) fn process_ids(&self) -> [Option<u32>; NODE_COUNT] {
+        std::array::from_fn(|index| {
+            let mut process = self.process(index);
             let child = process.as_mut()?;
             matches!(child.try_wait(), Ok(None)).then(|| child.id())
         })
     }
 
-    pub(super) fn peer_port(&self, at: usize) -> u16 {
-        self.ports[at][2]
+    pub(super) fn peer_port(&self, index: usize) -> u16 {
+        self.ports[index][2]
     }
 
-    pub(super) fn console_url(&self, at: usize) -> String {
-        format!("http://127.0.0.1:{}/console", self.ports[at][1])
+    pub(super) fn console_url(&self, index: usize) -> String {
+        format!("http://127.0.0.1:{}/console", self.ports[index][1])
     }
 
     /// Creates an API key, as an operator does with `curfew api-keys create`.
@@ -262,7 +269,7 @@ impl DemoNodes {
         name: &str,
         scopes: &[&str],
     ) -> Result<String, DemoError> {
-        let root_key = fs::read_to_string(self.folder.0.join("root.key"))
+        let root_key = fs::read_to_string(self.dir.0.join("root.key"))
             .map_err(|error| DemoError::Io("read the root API key", error))?;
         let url = format!("http://127.0.0.1:{}/admin/v1/api-keys", self.ports[0][1]);
         let body = NewKeyRequest {
@@ -270,30 +277,32 @@ impl DemoNodes {
             scopes: scopes.iter().map(|&scope| scope.to_owned()).collect(),
             ..NewKeyRequest::default()
         };
-        let failed = |error: reqwest::Error| DemoError::Answer(error.to_string());
+        let to_error = |error: reqwest::Error| DemoError::UnexpectedResponse(error.to_string());
         // Retry, because a busy machine can trigger a leader election.
-        let mut attempts = 1..KEY_ATTEMPTS;
-        let answer = loop {
+        let mut attempts = 1..CREATE_KEY_ATTEMPTS;
+        let response = loop {
             let request = self.client.post(&url).bearer_auth(&root_key);
-            let answer = request
+            let response = request
                 .header(CONTENT_TYPE, "application/json")
                 .header("Idempotency-Key", format!("demo-key-{name}"))
-                .timeout(KEY_MAX)
+                .timeout(CREATE_KEY_TIMEOUT)
                 .body(serde_json::to_string(&body).expect("a request is JSON"))
                 .send()
                 .await
-                .map_err(failed)?;
-            if !matches!(answer.status().as_u16(), 503 | 504) || attempts.next().is_none() {
-                break answer;
+                .map_err(to_error)?;
+            if !matches!(response.status().as_u16(), 503 | 504) || attempts.next().is_none() {
+                break response;
             }
-            wait::sleep(KEY_RETRY).await;
+            wait::sleep(CREATE_KEY_RETRY_DELAY).await;
         };
-        let text = answer.bytes().await.map_err(failed)?;
-        let shown = serde_json::from_slice::<ApiKeyShown>(&text).ok();
-        shown.and_then(|shown| shown.key).ok_or_else(|| {
-            let problem: ProblemDocument = serde_json::from_slice(&text).unwrap_or_default();
-            DemoError::Answer(problem.detail)
-        })
+        let text = response.bytes().await.map_err(to_error)?;
+        let created_key = serde_json::from_slice::<ApiKeyShown>(&text).ok();
+        created_key
+            .and_then(|created_key| created_key.key)
+            .ok_or_else(|| {
+                let problem: ProblemDocument = serde_json::from_slice(&text).unwrap_or_default();
+                DemoError::UnexpectedResponse(problem.detail)
+            })
     }
 
     pub(super) fn api_urls(&self) -> Vec<String> {
@@ -307,18 +316,18 @@ impl DemoNodes {
         format!("http://127.0.0.1:{}", self.ports[0][0])
     }
 
-    fn process(&self, at: usize) -> MutexGuard<'_, Option<Child>> {
-        self.processes[at]
+    fn process(&self, index: usize) -> MutexGuard<'_, Option<Child>> {
+        self.processes[index]
             .lock()
             .unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn log_file(&self, at: usize) -> PathBuf {
-        self.folder.0.join(format!("node-{}.log", at + 1))
+    fn log_file(&self, index: usize) -> PathBuf {
+        self.dir.0.join(format!("node-{}.log", index + 1))
     }
 
-    fn last_words(&self, at: usize) -> String {
-        let log = fs::read_to_string(self.log_file(at)).unwrap_or_default();
+    fn last_log_line(&self, index: usize) -> String {
+        let log = fs::read_to_string(self.log_file(index)).unwrap_or_default();
         log.lines()
             .next_back()
             .unwrap_or("it has logged nothing")
@@ -326,10 +335,10 @@ impl DemoNodes {
     }
 }
 
-fn free_ports() -> io::Result<[[u16; 3]; COUNT]> {
+fn find_free_ports() -> io::Result<[[u16; 3]; NODE_COUNT]> {
     // Keep every socket open until the end, so that no port is assigned twice.
     let mut sockets = Vec::new();
-    let mut ports = [[0; 3]; COUNT];
+    let mut ports = [[0; 3]; NODE_COUNT];
     for port in ports.as_flattened_mut() {
         let socket = TcpListener::bind("127.0.0.1:0")?;
         *port = socket.local_addr()?.port();
@@ -340,14 +349,14 @@ fn free_ports() -> io::Result<[[u16; 3]; COUNT]> {
 
 /// Prepares this process to run as a demo node. `relays` lists the relay port for each node in ID
 /// order, or 0 for no relay.
-pub fn become_node(relays: &[u16]) {
+pub fn init_node_process(relays: &[u16]) {
     let relays = (1..).zip(relays.iter().copied());
     faults::use_relays(relays.filter(|(_, port)| *port != 0));
-    stop_with_parent();
+    exit_with_parent();
 }
 
 /// Exits when standard input closes, which happens even if the parent process is killed.
-fn stop_with_parent() {
+fn exit_with_parent() {
     std::thread::spawn(|| {
         let _ = io::copy(&mut io::stdin(), &mut io::sink());
         let _ =

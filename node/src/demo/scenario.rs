@@ -3,10 +3,10 @@
 //! The state lives in this process, so it survives a reload and is shared between tabs.
 
 use super::browser::{DeviceBrowser, SessionWatch, ShopVerdict};
-use super::cables::Cables;
-use super::nodes::{COUNT, DemoNodes};
-use super::ordinary::{OrdinaryService, OrdinaryVerdict};
-use super::shop::{Shop, ms};
+use super::network::Cables;
+use super::nodes::{DemoNodes, NODE_COUNT};
+use super::plain_jwt::{PlainJwtService, PlainJwtVerdict};
+use super::shop::{Shop, us_to_ms};
 use curfew_http::types::WaitedFor;
 use curfew_platform::clock::{BootTime, Clock, wait};
 use curfew_verifier::Verifier;
@@ -21,7 +21,7 @@ const LAPTOP_AGENT: &str = "Mozilla/5.0 (Macintosh; Intel Mac OS X 10_15_7) Appl
                             (KHTML, like Gecko) Chrome/140.0.0.0 Safari/537.36";
 const PHONE_AGENT: &str = "Mozilla/5.0 (iPhone; CPU iPhone OS 18_6 like Mac OS X) AppleWebKit/605.1.15 \
                            (KHTML, like Gecko) Version/18.6 Mobile/15E148 Safari/604.1";
-const RENEW_INTERVAL: Duration = Duration::from_secs(20);
+const JWT_RENEW_INTERVAL: Duration = Duration::from_secs(20);
 
 pub(super) struct Scenario {
     pub(super) nodes: Arc<DemoNodes>,
@@ -30,11 +30,11 @@ pub(super) struct Scenario {
     /// The laptop and the phone.
     browsers: [DeviceBrowser; 2],
     verifiers: [Verifier; 2],
-    ordinary: OrdinaryService,
+    plain_jwt: PlainJwtService,
     clock: Clock,
     /// Serializes logins and logouts from multiple tabs.
-    acting: tokio::sync::Mutex<()>,
-    logouts: Mutex<Logouts>,
+    action_lock: tokio::sync::Mutex<()>,
+    logouts: Mutex<LogoutHistory>,
 }
 
 #[derive(Debug, thiserror::Error)]
@@ -55,7 +55,7 @@ enum DemoFault {
 }
 
 #[derive(Clone, Default, Serialize)]
-struct Logouts {
+struct LogoutHistory {
     last: Option<DemoLogout>,
     /// The latency of the most recent logout under each fault.
     ms_by_fault: BTreeMap<DemoFault, f64>,
@@ -65,7 +65,7 @@ struct Logouts {
 #[derive(Clone, Serialize)]
 struct DemoLogout {
     #[serde(skip)]
-    began: BootTime,
+    started_at: BootTime,
     fault: DemoFault,
     /// The time until the last device was rejected.
     ms: f64,
@@ -92,8 +92,8 @@ pub(super) struct ScenarioView {
     laptop: ShopVerdict,
     phone: ShopVerdict,
     /// A plain JWT library's verdict on the phone's JWT.
-    ordinary: OrdinaryVerdict,
-    logouts: Logouts,
+    ordinary: PlainJwtVerdict,
+    logouts: LogoutHistory,
 }
 
 #[derive(Serialize)]
@@ -107,7 +107,7 @@ struct NodeView {
 }
 
 impl NodeView {
-    fn works(&self) -> bool {
+    fn is_healthy(&self) -> bool {
         self.running && self.plugged && self.ready
     }
 }
@@ -128,43 +128,47 @@ impl Scenario {
                 browser(&shops[1], PHONE_AGENT),
             ],
             verifiers: shops.each_ref().map(|shop| shop.verifier.clone()),
-            ordinary: OrdinaryService::new(nodes.client.clone(), nodes.api_urls(), &nodes.issuer()),
+            plain_jwt: PlainJwtService::new(
+                nodes.client.clone(),
+                nodes.api_urls(),
+                &nodes.issuer(),
+            ),
             nodes,
             cables,
             console_key,
             clock,
-            acting: tokio::sync::Mutex::default(),
+            action_lock: tokio::sync::Mutex::default(),
             logouts: Mutex::default(),
         }
     }
 
     /// Logs in on both devices, so that the user's first click is the logout.
     pub(super) async fn begin(&self) {
-        for at in 0..self.browsers.len() {
+        for index in 0..self.browsers.len() {
             // On failure, the page shows a login button.
-            let _ = self.log_in(at).await;
+            let _ = self.log_in(index).await;
         }
         // Make the plain JWT service fetch its keys while all nodes are up.
-        self.ordinary.verify(&self.browsers[1].jwt()).await;
+        self.plain_jwt.verify(&self.browsers[1].jwt()).await;
     }
 
     /// Renews the devices' JWTs forever.
-    pub(super) async fn keep_renewing(&self) {
+    pub(super) async fn run_renewal_loop(&self) {
         loop {
-            wait::sleep(RENEW_INTERVAL).await;
+            wait::sleep(JWT_RENEW_INTERVAL).await;
             join_all(self.browsers.iter().map(DeviceBrowser::renew)).await;
         }
     }
 
-    pub(super) fn device_named(&self, name: &str) -> Option<usize> {
+    pub(super) fn find_device(&self, name: &str) -> Option<usize> {
         let mut browsers = self.browsers.iter();
         browsers.position(|browser| browser.device.name.eq_ignore_ascii_case(name))
     }
 
     /// Logs in on a device, unless it is already logged in.
-    pub(super) async fn log_in(&self, at: usize) -> Result<(), ScenarioError> {
-        let _acting = self.acting.lock().await;
-        let browser = &self.browsers[at];
+    pub(super) async fn log_in(&self, index: usize) -> Result<(), ScenarioError> {
+        let _guard = self.action_lock.lock().await;
+        let browser = &self.browsers[index];
         if browser.verdict().await.user.is_some() {
             return Ok(());
         }
@@ -177,20 +181,21 @@ impl Scenario {
         self: Arc<Self>,
         from: usize,
     ) -> Result<(), ScenarioError> {
-        let _acting = self.acting.lock().await;
+        let _guard = self.action_lock.lock().await;
         let watches = join_all(self.browsers.iter().map(DeviceBrowser::watch)).await;
         if watches[from].is_none() {
             // Another tab already logged out, or the shop cannot verify JWTs. The page displays
             // both cases.
             return Ok(());
         }
-        let (fault, began) = (self.fault(), self.clock.boot());
+        let (fault, started_at) = (self.current_fault(), self.clock.boot());
         let scenario = self.clone();
-        let confirming = tokio::spawn(async move { scenario.confirm_logout(from, began).await });
-        let refusals = watches
+        let confirm_task =
+            tokio::spawn(async move { scenario.confirm_logout(from, started_at).await });
+        let rejections = watches
             .into_iter()
-            .map(|watch| self.ms_until_refused(watch, began));
-        let devices_ms: Vec<_> = join_all(refusals).await.into_iter().flatten().collect();
+            .map(|watch| self.ms_until_rejected(watch, started_at));
+        let devices_ms: Vec<_> = join_all(rejections).await.into_iter().flatten().collect();
         let ms = devices_ms
             .iter()
             .copied()
@@ -200,7 +205,7 @@ impl Scenario {
         let mut logouts = self.logouts();
         logouts.ms_by_fault.insert(fault, ms);
         logouts.last = Some(DemoLogout {
-            began,
+            started_at,
             fault,
             ms,
             devices: devices_ms.len(),
@@ -208,12 +213,12 @@ impl Scenario {
         });
         let scenario = self.clone();
         tokio::spawn(async move {
-            let confirmation = confirming.await.unwrap_or(DemoConfirmation::Failed);
+            let confirmation = confirm_task.await.unwrap_or(DemoConfirmation::Failed);
             if let Some(last) = scenario
                 .logouts()
                 .last
                 .as_mut()
-                .filter(|last| last.began == began)
+                .filter(|last| last.started_at == started_at)
             {
                 last.confirmation = confirmation;
             }
@@ -221,21 +226,25 @@ impl Scenario {
         Ok(())
     }
 
-    async fn confirm_logout(&self, from: usize, began: BootTime) -> DemoConfirmation {
+    async fn confirm_logout(&self, from: usize, started_at: BootTime) -> DemoConfirmation {
         match self.browsers[from].log_out_everywhere().await {
-            Some(answer) => DemoConfirmation::Confirmed {
-                ms: self.ms_since(began),
-                waited_for: answer.waited_for,
+            Some(response) => DemoConfirmation::Confirmed {
+                ms: self.ms_since(started_at),
+                waited_for: response.waited_for,
             },
             None => DemoConfirmation::Failed,
         }
     }
 
-    async fn ms_until_refused(&self, watch: Option<SessionWatch>, began: BootTime) -> Option<f64> {
+    async fn ms_until_rejected(
+        &self,
+        watch: Option<SessionWatch>,
+        started_at: BootTime,
+    ) -> Option<f64> {
         watch?
-            .ends_by_revocation()
+            .wait_for_revocation()
             .await
-            .then(|| self.ms_since(began))
+            .then(|| self.ms_since(started_at))
     }
 
     /// Collects the current state from the nodes, both shops, and the plain JWT service.
@@ -245,7 +254,7 @@ impl Scenario {
         // logged in.
         let logouts = self.logouts().clone();
         let [laptop, phone] = &self.browsers;
-        let ordinary = self.ordinary.verify(&phone.jwt()).await;
+        let ordinary = self.plain_jwt.verify(&phone.jwt()).await;
         let (laptop, phone) = join(laptop.verdict(), phone.verdict()).await;
         ScenarioView {
             settled: self.is_settled(&nodes),
@@ -259,47 +268,47 @@ impl Scenario {
 
     async fn node_views(&self) -> Vec<NodeView> {
         let health = self.nodes.health().await;
-        let (processes, pulled) = (self.nodes.process_ids(), self.cables.pulled());
+        let (processes, unplugged) = (self.nodes.process_ids(), self.cables.unplugged());
         let followers = |id| health.iter().filter(|node| node.leader == Some(id)).count();
-        let view = |at: usize| NodeView {
-            id: at + 1,
-            running: processes[at].is_some(),
-            plugged: !pulled[at],
-            ready: health[at].is_ready,
-            leads: health[at].leader == Some(at + 1) && followers(at + 1) > COUNT / 2,
-            console: self.nodes.console_url(at),
+        let view = |index: usize| NodeView {
+            id: index + 1,
+            running: processes[index].is_some(),
+            plugged: !unplugged[index],
+            ready: health[index].is_ready,
+            leads: health[index].leader == Some(index + 1) && followers(index + 1) > NODE_COUNT / 2,
+            console: self.nodes.console_url(index),
         };
-        (0..COUNT).map(view).collect()
+        (0..NODE_COUNT).map(view).collect()
     }
 
     fn is_settled(&self, nodes: &[NodeView]) -> bool {
         let urls = self.nodes.api_urls();
-        let works = |url: &str| {
+        let is_healthy = |url: &str| {
             nodes
                 .iter()
                 .zip(&urls)
-                .any(|(node, own)| own == url && node.works())
+                .any(|(node, node_url)| node_url == url && node.is_healthy())
         };
         let mut statuses = self.verifiers.iter().map(Verifier::status);
-        nodes.iter().any(|node| node.leads && node.works())
-            && statuses.all(|status| status.fresh && status.node.as_deref().is_some_and(works))
+        nodes.iter().any(|node| node.leads && node.is_healthy())
+            && statuses.all(|status| status.fresh && status.node.as_deref().is_some_and(is_healthy))
     }
 
-    fn fault(&self) -> DemoFault {
+    fn current_fault(&self) -> DemoFault {
         if self.nodes.process_ids().contains(&None) {
             DemoFault::Killed
-        } else if self.cables.pulled().contains(&true) {
+        } else if self.cables.unplugged().contains(&true) {
             DemoFault::Cut
         } else {
             DemoFault::None
         }
     }
 
-    fn ms_since(&self, began: BootTime) -> f64 {
-        ms(self.clock.boot().us_since(began))
+    fn ms_since(&self, started_at: BootTime) -> f64 {
+        us_to_ms(self.clock.boot().us_since(started_at))
     }
 
-    fn logouts(&self) -> MutexGuard<'_, Logouts> {
+    fn logouts(&self) -> MutexGuard<'_, LogoutHistory> {
         self.logouts.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

@@ -13,13 +13,13 @@ use std::io;
 use std::net::TcpListener;
 use std::sync::Arc;
 
-const POLICY: &str = "default-src 'self'; frame-ancestors 'none'";
+const CSP: &str = "default-src 'self'; frame-ancestors 'none'";
 
 const FETCH_SITE: &str = "sec-fetch-site";
 
-pub(super) struct Serving(Vec<ServerHandle>);
+pub(super) struct ServerHandles(Vec<ServerHandle>);
 
-impl Serving {
+impl ServerHandles {
     pub(super) async fn stop(self) {
         // Don't stop gracefully, because `/watch` streams stay open indefinitely.
         futures::future::join_all(self.0.iter().map(|server| server.stop(false))).await;
@@ -31,17 +31,17 @@ pub(super) fn serve(
     shops: [Shop; 2],
     listeners: Vec<TcpListener>,
     scenario: &Arc<Scenario>,
-) -> io::Result<Serving> {
-    let mut serving = Vec::new();
+) -> io::Result<ServerHandles> {
+    let mut handles = Vec::new();
     for (shop, listener) in shops.into_iter().zip(listeners) {
         let (shop, scenario) = (web::Data::new(shop), web::Data::from(scenario.clone()));
         let app = move || {
             let headers = DefaultHeaders::new()
-                .add((CONTENT_SECURITY_POLICY, POLICY))
+                .add((CONTENT_SECURITY_POLICY, CSP))
                 .add((CACHE_CONTROL, "no-store"));
             let routes = web::scope("")
                 .guard(guard::Host(shop.device.host))
-                .guard(guard::fn_guard(is_own_page))
+                .guard(guard::fn_guard(is_get_or_same_origin))
                 .configure(|config| shop::routes(config, &shop))
                 .configure(page::routes);
             App::new()
@@ -49,7 +49,7 @@ pub(super) fn serve(
                 .app_data(scenario.clone())
                 .wrap(headers)
                 .service(routes)
-                .default_service(web::to(redirect_to_own_host))
+                .default_service(web::to(redirect_to_canonical_host))
         };
         let server = HttpServer::new(app)
             .workers(1)
@@ -58,19 +58,19 @@ pub(super) fn serve(
             .disable_signals()
             .listen(listener)?
             .run();
-        serving.push(server.handle());
+        handles.push(server.handle());
         actix_web::rt::spawn(server);
     }
-    Ok(Serving(serving))
+    Ok(ServerHandles(handles))
 }
 
 /// Guards against cross-site request forgery.
-fn is_own_page(request: &GuardContext<'_>) -> bool {
+fn is_get_or_same_origin(request: &GuardContext<'_>) -> bool {
     let site = request.head().headers().get(FETCH_SITE);
     request.head().method == Method::GET || site.is_none_or(|site| site == "same-origin")
 }
 
-async fn redirect_to_own_host(shop: web::Data<Shop>, request: HttpRequest) -> HttpResponse {
+async fn redirect_to_canonical_host(shop: web::Data<Shop>, request: HttpRequest) -> HttpResponse {
     if request.path() == "/" {
         HttpResponse::Found()
             .insert_header((LOCATION, shop.device.address()))

@@ -9,7 +9,7 @@ use serde::de::DeserializeOwned;
 use std::time::Duration;
 
 /// The timeout for each node.
-const ANSWER_MAX: Duration = Duration::from_secs(5);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 
 pub(super) struct DemoClient {
     client: Client,
@@ -17,13 +17,13 @@ pub(super) struct DemoClient {
     api_key: String,
 }
 
-pub(super) struct DemoAnswer {
+pub(super) struct DemoResponse {
     pub(super) status: u16,
     body: Bytes,
 }
 
-impl DemoAnswer {
-    pub(super) fn read<T: DeserializeOwned>(&self) -> Option<T> {
+impl DemoResponse {
+    pub(super) fn parse<T: DeserializeOwned>(&self) -> Option<T> {
         serde_json::from_slice(&self.body).ok()
     }
 }
@@ -39,18 +39,18 @@ impl DemoClient {
 
     /// Tries each node in turn, starting with `preferred`, and returns `None` if all fail. Every
     /// attempt uses the same `Idempotency-Key`, so the request is applied at most once.
-    pub(super) async fn ask(
+    pub(super) async fn post(
         &self,
-        first: Option<&str>,
+        preferred: Option<&str>,
         path: &'static str,
         body: &impl Serialize,
-    ) -> Option<DemoAnswer> {
+    ) -> Option<DemoResponse> {
         let (key, body) = (random::nonce(), serde_json::to_string(body).ok()?);
-        let first = self
+        let start = self
             .nodes
             .iter()
-            .position(|node| Some(node.as_str()) == first);
-        let (before, after) = self.nodes.split_at(first.unwrap_or_default());
+            .position(|node| Some(node.as_str()) == preferred);
+        let (before, after) = self.nodes.split_at(start.unwrap_or_default());
         for node in after.iter().chain(before) {
             let request = self
                 .client
@@ -58,14 +58,14 @@ impl DemoClient {
                 .bearer_auth(&self.api_key)
                 .header("Idempotency-Key", &key)
                 .header(CONTENT_TYPE, "application/json")
-                .timeout(ANSWER_MAX);
-            let Ok(answer) = request.body(body.clone()).send().await else {
+                .timeout(REQUEST_TIMEOUT);
+            let Ok(response) = request.body(body.clone()).send().await else {
                 continue;
             };
-            let status = answer.status().as_u16();
+            let status = response.status().as_u16();
             if status < 500 {
-                let body = answer.bytes().await.unwrap_or_default();
-                return Some(DemoAnswer { status, body });
+                let body = response.bytes().await.unwrap_or_default();
+                return Some(DemoResponse { status, body });
             }
         }
         None

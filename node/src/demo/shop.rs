@@ -1,7 +1,7 @@
 //! A shop with a login, which you can use as a template for your own service.
 
-use super::cookies::{self, logged_out, session_token};
-use super::sessions::{DemoAnswer, DemoClient};
+use super::cookies::{self, clear_cookies, session_token};
+use super::sessions::{DemoClient, DemoResponse};
 use actix_web::http::header::USER_AGENT;
 use actix_web::{HttpRequest, HttpResponse, web};
 use bytes::Bytes;
@@ -19,7 +19,7 @@ use serde_json::json;
 use std::convert::Infallible;
 use std::sync::{Arc, Mutex, PoisonError};
 
-const USER_AGENT_MAX: usize = 512;
+const USER_AGENT_MAX_CHARS: usize = 512;
 
 /// The device that uses an instance of the shop, and the address of that instance.
 #[derive(Clone, Copy)]
@@ -41,54 +41,62 @@ impl Device {
 /// One instance of the shop.
 pub(super) struct Shop {
     pub(super) device: Device,
-    pub(super) other: Device,
+    pub(super) other_device: Device,
     pub(super) sessions: Arc<DemoClient>,
     pub(super) verifier: Verifier,
-    pub(super) pressed: Arc<Pressed>,
+    pub(super) logout_timer: Arc<LogoutTimer>,
 }
 
 impl Shop {
     /// Sends a request to the cluster, preferring the verifier's current node, because the verifier
     /// avoids nodes that are down or partitioned.
-    async fn ask(&self, path: &'static str, body: &impl Serialize) -> Option<DemoAnswer> {
-        let first = self.verifier.status().node;
-        self.sessions.ask(first.as_deref(), path, body).await
+    async fn post(&self, path: &'static str, body: &impl Serialize) -> Option<DemoResponse> {
+        let preferred = self.verifier.status().node;
+        self.sessions.post(preferred.as_deref(), path, body).await
     }
 }
 
 /// Measures the time since the user last clicked "log out everywhere".
-pub(super) struct Pressed {
+pub(super) struct LogoutTimer {
     clock: Clock,
-    at: Mutex<BootTime>,
+    started_at: Mutex<BootTime>,
 }
 
-impl Pressed {
+impl LogoutTimer {
     pub(super) fn new(clock: Clock) -> Self {
         Self {
             clock,
-            at: Mutex::default(),
+            started_at: Mutex::default(),
         }
     }
 
-    fn now(&self) {
-        *self.at.lock().unwrap_or_else(PoisonError::into_inner) = self.clock.boot();
+    fn restart(&self) {
+        *self
+            .started_at
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner) = self.clock.boot();
     }
 
-    fn us_ago(&self) -> u64 {
-        self.clock
-            .boot()
-            .us_since(*self.at.lock().unwrap_or_else(PoisonError::into_inner))
+    fn elapsed_us(&self) -> u64 {
+        self.clock.boot().us_since(
+            *self
+                .started_at
+                .lock()
+                .unwrap_or_else(PoisonError::into_inner),
+        )
     }
 }
 
 pub(super) fn routes(config: &mut web::ServiceConfig, shop: &Shop) {
     let verify = Verify::new(shop.verifier.clone())
-        .carried_by(Carrier::bearer_or_cookie(cookies::JWT).expect("it is the name of a cookie"))
+        .carried_by(
+            Carrier::bearer_or_cookie(cookies::JWT_COOKIE).expect("the cookie name is valid"),
+        )
         .cross_site(CrossSite::refuse());
     config
-        .route("/session/start", web::post().to(start))
+        .route("/session/start", web::post().to(log_in))
         .route("/session/renew", web::post().to(renew))
-        .route("/session/end", web::post().to(end))
+        .route("/session/end", web::post().to(log_out))
         // The middleware verifies the JWT before a handler below runs. With `optional`, requests
         // without a login get through too.
         .service(
@@ -100,7 +108,7 @@ pub(super) fn routes(config: &mut web::ServiceConfig, shop: &Shop) {
         .service(
             web::resource("/end-everywhere")
                 .wrap(verify)
-                .post(end_everywhere),
+                .post(log_out_everywhere),
         );
 }
 
@@ -110,7 +118,7 @@ struct ShopLogin {
 }
 
 /// A real shop would check a password here.
-async fn start(
+async fn log_in(
     shop: web::Data<Shop>,
     request: HttpRequest,
     login: web::Json<ShopLogin>,
@@ -118,11 +126,11 @@ async fn start(
     let user_agent = request
         .headers()
         .get(USER_AGENT)
-        .and_then(|it| it.to_str().ok());
+        .and_then(|value| value.to_str().ok());
     let user_agent: String = user_agent
         .unwrap_or_default()
         .chars()
-        .take(USER_AGENT_MAX)
+        .take(USER_AGENT_MAX_CHARS)
         .collect();
     // The console shows these attributes in the list of a user's devices.
     let attributes = json!({
@@ -136,16 +144,16 @@ async fn start(
         attributes: Some(attributes),
         ..StartRequest::default()
     };
-    let Some(answer) = shop.ask("/v1/sessions", &body).await else {
+    let Some(response) = shop.post("/v1/sessions", &body).await else {
         return HttpResponse::ServiceUnavailable().finish();
     };
-    match answer.read() {
-        Some(started) => HttpResponse::NoContent()
-            .append_header(cookies::of_session(&started))
-            .append_header(cookies::of_jwt(&started))
+    match response.parse() {
+        Some(session) => HttpResponse::NoContent()
+            .append_header(cookies::session_cookie(&session))
+            .append_header(cookies::jwt_cookie(&session))
             .finish(),
         None => {
-            let problem: ProblemDocument = answer.read().unwrap_or_default();
+            let problem: ProblemDocument = response.parse().unwrap_or_default();
             HttpResponse::BadRequest().json(json!({"why": problem.detail}))
         }
     }
@@ -161,27 +169,31 @@ async fn renew(shop: web::Data<Shop>, request: HttpRequest) -> HttpResponse {
         session_token: Some(token.to_owned()),
         ..AuthenticateRequest::default()
     };
-    match shop.ask("/v1/sessions/authenticate", &body).await {
-        Some(answer) if let Some(renewed) = answer.read() => HttpResponse::NoContent()
-            .append_header(cookies::of_jwt(&renewed))
+    match shop.post("/v1/sessions/authenticate", &body).await {
+        Some(response) if let Some(session) = response.parse() => HttpResponse::NoContent()
+            .append_header(cookies::jwt_cookie(&session))
             .finish(),
-        Some(answer) if answer.status == 401 => logged_out(HttpResponse::NoContent()).finish(),
+        Some(response) if response.status == 401 => {
+            clear_cookies(HttpResponse::NoContent()).finish()
+        }
         // The session may still be active, so the user stays logged in.
         _ => HttpResponse::ServiceUnavailable().finish(),
     }
 }
 
 /// Logs out on this device.
-async fn end(shop: web::Data<Shop>, request: HttpRequest) -> HttpResponse {
+async fn log_out(shop: web::Data<Shop>, request: HttpRequest) -> HttpResponse {
     let Some(token) = session_token(&request) else {
-        return logged_out(HttpResponse::NoContent()).finish();
+        return clear_cookies(HttpResponse::NoContent()).finish();
     };
     let body = RevokeRequest {
         session_token: Some(token.to_owned()),
         ..RevokeRequest::default()
     };
-    match shop.ask("/v1/sessions/revoke", &body).await {
-        Some(answer) if answer.status == 200 => logged_out(HttpResponse::NoContent()).finish(),
+    match shop.post("/v1/sessions/revoke", &body).await {
+        Some(response) if response.status == 200 => {
+            clear_cookies(HttpResponse::NoContent()).finish()
+        }
         _ => HttpResponse::ServiceUnavailable().finish(),
     }
 }
@@ -190,14 +202,14 @@ async fn end(shop: web::Data<Shop>, request: HttpRequest) -> HttpResponse {
 async fn show_user(shop: web::Data<Shop>, verified: Option<Verified>) -> HttpResponse {
     let (user, other) = (
         verified.map(|verified| verified.claims().user_id.to_string()),
-        shop.other,
+        shop.other_device,
     );
     HttpResponse::Ok()
         .json(json!({"user": user, "other": {"name": other.name, "address": other.address()}}))
 }
 
 #[derive(Serialize, Deserialize)]
-pub(super) struct LoggedOut {
+pub(super) struct LogoutResponse {
     ms: f64,
     nodes: u64,
     verifiers: u64,
@@ -205,18 +217,18 @@ pub(super) struct LoggedOut {
 }
 
 /// Logs out on all devices. Responds once no node or verifier accepts any of the user's sessions.
-async fn end_everywhere(shop: web::Data<Shop>, verified: Verified) -> HttpResponse {
-    shop.pressed.now();
+async fn log_out_everywhere(shop: web::Data<Shop>, verified: Verified) -> HttpResponse {
+    shop.logout_timer.restart();
     let body = RevokeRequest {
         user_id: Some(verified.claims().user_id.to_string()),
         reason: Some("log out everywhere".to_owned()),
         confirm: Some(ConfirmLevel::Everywhere),
         ..RevokeRequest::default()
     };
-    let answer = shop.ask("/v1/sessions/revoke", &body).await;
-    match answer.and_then(|answer| answer.read::<SessionsEnded>()?.confirmed) {
-        Some(confirmed) => logged_out(HttpResponse::Ok()).json(LoggedOut {
-            ms: ms(shop.pressed.us_ago()),
+    let response = shop.post("/v1/sessions/revoke", &body).await;
+    match response.and_then(|response| response.parse::<SessionsEnded>()?.confirmed) {
+        Some(confirmed) => clear_cookies(HttpResponse::Ok()).json(LogoutResponse {
+            ms: us_to_ms(shop.logout_timer.elapsed_us()),
             nodes: confirmed.nodes.total,
             verifiers: confirmed.verifiers.total,
             waited_for: confirmed.waited_for,
@@ -231,7 +243,10 @@ async fn watch(shop: web::Data<Shop>, verified: Verified) -> HttpResponse {
     let ended = async move {
         match watch.ended().await.reason {
             Reason::Session | Reason::User | Reason::All => {
-                format!("event: ended\ndata: {}\n\n", ms(shop.pressed.us_ago()))
+                format!(
+                    "event: ended\ndata: {}\n\n",
+                    us_to_ms(shop.logout_timer.elapsed_us())
+                )
             }
             // The session is still active. The stream closes, and the browser reconnects with its
             // current JWT.
@@ -245,6 +260,6 @@ async fn watch(shop: web::Data<Shop>, verified: Verified) -> HttpResponse {
 }
 
 /// Converts microseconds to milliseconds with one decimal place.
-pub(super) fn ms(us: u64) -> f64 {
+pub(super) fn us_to_ms(us: u64) -> f64 {
     f64::from(u32::try_from(us / 100).unwrap_or(u32::MAX)) / 10.0
 }

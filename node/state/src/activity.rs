@@ -6,19 +6,19 @@
 //! them. Console sessions are never counted.
 
 use super::State;
-use super::rows::{Cutoff, Reach};
-use crate::index::census::Census;
-use crate::index::live::UserHash;
+use super::rows::{Cutoff, CutoffScope};
+use crate::index::live_sessions::UserHash;
+use crate::index::session_totals::SessionTotals;
 use crate::queries::late_saves::was_deleted;
-use curfew_model::domain::{Cause, Ending, LogIndex, Session, Timestamp};
+use curfew_model::domain::{EndCause, LogIndex, Session, SessionEnd, Timestamp};
 use std::collections::VecDeque;
 
 /// The interval covered by one [`ActivityPoint`].
-pub const ACTIVITY_STEP_MS: u64 = 10_000;
+pub const ACTIVITY_INTERVAL_MS: u64 = 10_000;
 /// The number of intervals in an hour.
-pub const ACTIVITY_STEPS: usize = 360;
+pub const ACTIVITY_INTERVALS: usize = 360;
 /// The maximum length of the lists of recent logins and logouts.
-const NEWEST_MAX: usize = 8;
+const RECENT_EVENTS_MAX: usize = 8;
 
 /// Session activity during one interval.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -26,7 +26,7 @@ pub struct ActivityPoint {
     /// The start of the interval.
     pub at: Timestamp,
     /// The active sessions at the end of the interval.
-    pub active: Census,
+    pub active: SessionTotals,
     /// The number of user sessions created.
     pub logins: u64,
     /// The number of sessions revoked.
@@ -42,7 +42,7 @@ pub struct Logout {
     /// The number of sessions revoked.
     pub sessions: u64,
     /// The time and cause of the revocation.
-    pub ending: Ending,
+    pub end: SessionEnd,
 }
 
 /// The sessions affected by a [`Logout`].
@@ -59,7 +59,7 @@ pub(crate) struct Activity {
     /// When counting began. `None` before the first log entry.
     since: Option<Timestamp>,
     /// The intervals in which at least one entry was applied, oldest first.
-    steps: VecDeque<ActivityStep>,
+    buckets: VecDeque<ActivityBucket>,
     /// Start indexes, newest first.
     logins: VecDeque<LogIndex>,
     /// Newest first.
@@ -67,51 +67,51 @@ pub(crate) struct Activity {
 }
 
 #[derive(Clone, Copy)]
-struct ActivityStep {
+struct ActivityBucket {
     /// Cluster time divided by [`ACTIVITY_INTERVAL_MS`].
     number: u64,
     /// The active sessions at the start of the interval.
-    active_before: Census,
+    active_before: SessionTotals,
     logins: u64,
     logouts: u64,
 }
 
 impl Activity {
-    pub(crate) fn since(since: Option<Timestamp>) -> Self {
+    pub(crate) fn new(since: Option<Timestamp>) -> Self {
         Self {
             since,
             ..Self::default()
         }
     }
 
-    pub(crate) fn started(&mut self, session: &Session) {
-        if session.user_id.is_none() || session.is_of_console() {
+    pub(crate) fn record_start(&mut self, session: &Session) {
+        if session.user_id.is_none() || session.is_console() {
             return;
         }
-        if let Some(step) = self.steps.back_mut() {
-            step.logins += 1;
+        if let Some(bucket) = self.buckets.back_mut() {
+            bucket.logins += 1;
         }
-        self.logins.truncate(NEWEST_MAX - 1);
+        self.logins.truncate(RECENT_EVENTS_MAX - 1);
         self.logins.push_front(session.rev);
     }
 
-    pub(crate) fn ended(&mut self, session: &Session, ending: &Ending) {
-        let is_logout = !matches!(ending.cause, Cause::Expired(_)) && !was_deleted(session);
-        if is_logout && !session.is_of_console() {
+    pub(crate) fn record_end(&mut self, session: &Session, end: &SessionEnd) {
+        let is_logout = !matches!(end.cause, EndCause::Expired(_)) && !was_deleted(session);
+        if is_logout && !session.is_console() {
             self.add_logout(Logout {
                 scope: LogoutScope::Session(session.rev),
                 user_id: session.user_id.clone(),
                 sessions: 1,
-                ending: ending.clone(),
+                end: end.clone(),
             });
         }
     }
 
     fn add_logout(&mut self, logout: Logout) {
-        if let Some(step) = self.steps.back_mut() {
-            step.logouts += logout.sessions;
+        if let Some(bucket) = self.buckets.back_mut() {
+            bucket.logouts += logout.sessions;
         }
-        self.logouts.truncate(NEWEST_MAX - 1);
+        self.logouts.truncate(RECENT_EVENTS_MAX - 1);
         self.logouts.push_front(logout);
     }
 }
@@ -119,23 +119,23 @@ impl Activity {
 impl State {
     /// Starts a new bucket if `at` is past the current interval. Must be called before the entry
     /// modifies any session.
-    pub(crate) fn step_activity(&mut self, at: Timestamp) {
-        let number = at.0 / ACTIVITY_STEP_MS;
+    pub(crate) fn advance_activity(&mut self, at: Timestamp) {
+        let number = at.0 / ACTIVITY_INTERVAL_MS;
         if self
             .activity
-            .steps
+            .buckets
             .back()
             .is_some_and(|last| last.number >= number)
         {
             return;
         }
-        let active_before = self.active_sessions_of_applications();
-        let Activity { since, steps, .. } = &mut self.activity;
+        let active_before = self.active_application_sessions();
+        let Activity { since, buckets, .. } = &mut self.activity;
         since.get_or_insert(at);
-        if steps.len() == ACTIVITY_STEPS {
-            steps.pop_front();
+        if buckets.len() == ACTIVITY_INTERVALS {
+            buckets.pop_front();
         }
-        steps.push_back(ActivityStep {
+        buckets.push_back(ActivityBucket {
             number,
             active_before,
             logins: 0,
@@ -144,36 +144,39 @@ impl State {
     }
 
     /// Records a bulk revocation as a logout. Must be called before the cutoff is indexed.
-    pub(crate) fn count_cutoff(&mut self, cutoff: &Cutoff, sessions: u64) {
-        let (scope, consoles) = match &cutoff.reach {
-            Reach::All(rev_below) => (
+    pub(crate) fn record_bulk_logout(&mut self, cutoff: &Cutoff, sessions: u64) {
+        let (scope, console_sessions) = match &cutoff.scope {
+            CutoffScope::All(rev_below) => (
                 LogoutScope::All,
-                self.indexes.active_consoles(None, *rev_below),
+                self.indexes.count_active_console_sessions(None, *rev_below),
             ),
-            Reach::User(reach) => {
-                let user = Some(UserHash::for_user(Some(&reach.user_id)));
+            CutoffScope::User(user_scope) => {
+                let user = Some(UserHash::for_user(Some(&user_scope.user_id)));
                 (
                     LogoutScope::User,
-                    self.indexes.active_consoles(user, cutoff.index),
+                    self.indexes
+                        .count_active_console_sessions(user, cutoff.index),
                 )
             }
         };
-        if sessions > consoles {
+        if sessions > console_sessions {
             self.activity.add_logout(Logout {
                 scope,
-                user_id: cutoff.user().map(|reach| reach.user_id.clone()),
-                sessions: sessions - consoles,
-                ending: cutoff.ending(),
+                user_id: cutoff.user().map(|user_scope| user_scope.user_id.clone()),
+                sessions: sessions - console_sessions,
+                end: cutoff.to_session_end(),
             });
         }
     }
 
     /// Like [`State::active_session_totals`], but excludes console sessions.
-    fn active_sessions_of_applications(&self) -> Census {
-        let consoles = self.indexes.active_consoles(None, LogIndex::MAX);
-        let mut census = self.active_census();
-        census.sessions = census.sessions.saturating_sub(consoles);
-        census
+    fn active_application_sessions(&self) -> SessionTotals {
+        let console_sessions = self
+            .indexes
+            .count_active_console_sessions(None, LogIndex::MAX);
+        let mut totals = self.active_session_totals();
+        totals.sessions = totals.sessions.saturating_sub(console_sessions);
+        totals
     }
 
     /// Returns when counting began, or `None` before the first log entry.
@@ -186,40 +189,40 @@ impl State {
     /// incomplete.
     #[must_use]
     pub fn activity(&self, now: Timestamp) -> Vec<ActivityPoint> {
-        let last = now.max(self.last_at()).0 / ACTIVITY_STEP_MS;
+        let last = now.max(self.last_applied_at()).0 / ACTIVITY_INTERVAL_MS;
         let first = self
             .activity
             .since
-            .map_or(last, |since| since.0 / ACTIVITY_STEP_MS);
-        let mut steps = self.activity.steps.iter().rev().peekable();
-        let mut active = self.active_sessions_of_applications();
-        let point = |number: u64| {
-            let step = steps.next_if(|step| step.number == number);
+            .map_or(last, |since| since.0 / ACTIVITY_INTERVAL_MS);
+        let mut buckets = self.activity.buckets.iter().rev().peekable();
+        let mut active = self.active_application_sessions();
+        let build_point = |number: u64| {
+            let bucket = buckets.next_if(|bucket| bucket.number == number);
             let point = ActivityPoint {
-                at: Timestamp(number * ACTIVITY_STEP_MS),
+                at: Timestamp(number * ACTIVITY_INTERVAL_MS),
                 active,
-                logins: step.map_or(0, |step| step.logins),
-                logouts: step.map_or(0, |step| step.logouts),
+                logins: bucket.map_or(0, |bucket| bucket.logins),
+                logouts: bucket.map_or(0, |bucket| bucket.logouts),
             };
-            active = step.map_or(active, |step| step.active_before);
+            active = bucket.map_or(active, |bucket| bucket.active_before);
             point
         };
         let mut points: Vec<_> = (first..=last)
             .rev()
-            .take(ACTIVITY_STEPS)
-            .map(point)
+            .take(ACTIVITY_INTERVALS)
+            .map(build_point)
             .collect();
         points.reverse();
         points
     }
 
     /// Returns the start indexes of recent logins, newest first.
-    pub fn newest_logins(&self) -> impl Iterator<Item = LogIndex> {
+    pub fn recent_logins(&self) -> impl Iterator<Item = LogIndex> {
         self.activity.logins.iter().copied()
     }
 
     /// Returns recent logouts, newest first.
-    pub fn newest_logouts(&self) -> impl Iterator<Item = &Logout> {
+    pub fn recent_logouts(&self) -> impl Iterator<Item = &Logout> {
         self.activity.logouts.iter()
     }
 }

@@ -43,7 +43,7 @@ impl ChangeSet {
     }
 
     /// Drops the changes up to and including `index`.
-    pub fn forget_through(&mut self, index: LogIndex) {
+    pub fn discard_through(&mut self, index: LogIndex) {
         self.after = self.after.max(index.min(self.index));
         self.rows.retain(|_, change| change.index > self.after);
     }
@@ -55,9 +55,9 @@ impl ChangeSet {
         self.rows.append(&mut later.rows);
         (self.index, self.digest) = (later.index, later.digest);
         if self.rows.len() > self.rows_max {
-            self.forget_through(self.index);
+            self.discard_through(self.index);
         } else if !is_contiguous {
-            self.forget_through(later.after);
+            self.discard_through(later.after);
         }
     }
 }
@@ -120,7 +120,7 @@ impl ChangeTracker {
         };
         let mut taken = std::mem::replace(&mut *changes, empty);
         drop(changes);
-        taken.forget_through(taken.after);
+        taken.discard_through(taken.after);
         taken
     }
 

@@ -10,14 +10,22 @@ impl State {
         let (tables, indexes) = (&self.tables, &self.indexes);
         let sessions = tables.sessions.len();
         let live = indexes.deadlines.len();
-        let ended = indexes.ends.len() + indexes.key_ends.len();
+        let ended = indexes.tombstones.len() + indexes.stored_tombstones.len();
         assert_eq!(live + ended, sessions, "sessions by time");
         assert_eq!(indexes.by_id.len(), sessions, "sessions by id");
         assert_eq!(indexes.by_token.len(), sessions, "sessions by token");
-        assert_eq!(indexes.users.ended_sessions(), ended as u64, "tombstones");
+        assert_eq!(indexes.users.tombstone_count(), ended as u64, "tombstones");
         assert_eq!(indexes.by_command.len(), tables.outcomes.len(), "outcomes");
-        assert_eq!(indexes.by_scope.len(), tables.keyed.len(), "keyed writes");
-        assert_eq!(indexes.plain.len(), tables.plain.len(), "plain values");
+        assert_eq!(
+            indexes.by_scope.len(),
+            tables.idempotent_writes.len(),
+            "idempotent writes"
+        );
+        assert_eq!(
+            indexes.non_session.len(),
+            tables.non_session.len(),
+            "non-session values"
+        );
     }
 
     /// Asserts that reloading the rows produces the same state. This scans every row, so only tests
@@ -28,12 +36,14 @@ impl State {
     pub fn assert_consistent(&self) {
         let mut loader = Loader::new();
         for (key, value) in self.rows() {
-            loader.row(&key, &value).expect("each row can be loaded");
+            loader
+                .add_row(&key, &value)
+                .expect("each row can be loaded");
         }
         let loaded = loader
             .finish(self.last_applied)
             .expect("the rows agree with each other");
-        assert_eq!(loaded.digest(), self.digest(), "the digest misses a change");
+        assert_eq!(loaded.digest(), self.digest(), "the digest is out of date");
         assert!(loaded.indexes == self.indexes, "an index misses a change");
         for rev in self.tables.links.keys_from(0) {
             assert!(

@@ -26,7 +26,7 @@ pub(crate) struct Ledger {
 }
 
 impl Ledger {
-    pub(crate) fn starting_with(digest: Digest) -> Self {
+    pub(crate) fn new(digest: Digest) -> Self {
         Self {
             digest,
             ..Self::default()
@@ -51,24 +51,24 @@ impl Ledger {
         });
     }
 
-    pub(crate) fn tell(&mut self, event: Event) {
+    pub(crate) fn emit(&mut self, event: Event) {
         self.events.push(event);
     }
 
     /// Emits an event unless the current entry has already emitted it.
-    pub(crate) fn tell_once(&mut self, event: Event) {
+    pub(crate) fn emit_once(&mut self, event: Event) {
         if !self.events.contains(&event) {
-            self.tell(event);
+            self.emit(event);
         }
     }
 
     /// Emits the event listing all of the current entry's revocations, replacing any previous
     /// version.
-    pub(crate) fn tell_revoked(&mut self, reported: Arc<RevocationEntry>) {
-        let earlier = |event: &&mut Event| matches!(event, Event::Revoked(_));
-        match self.events.iter_mut().find(earlier) {
-            Some(event) => *event = Event::Revoked(reported),
-            None => self.tell(Event::Revoked(reported)),
+    pub(crate) fn emit_revocations(&mut self, revocations: Arc<RevocationEntry>) {
+        let is_revocation = |event: &&mut Event| matches!(event, Event::Revoked(_));
+        match self.events.iter_mut().find(is_revocation) {
+            Some(event) => *event = Event::Revoked(revocations),
+            None => self.emit(Event::Revoked(revocations)),
         }
     }
 

@@ -6,70 +6,71 @@
 
 #![forbid(unsafe_code)]
 
-mod accepting;
 mod activity;
 mod apply;
-mod bounds;
 mod changes;
-mod chunks;
-mod early_ends;
+mod chunked_map;
+mod early_expiry;
 mod index;
 mod invariants;
 mod ledger;
+mod limits;
 mod lineage;
 mod load;
+mod non_session;
 mod outbox;
 mod parallel;
-mod plain;
 mod proposers;
 mod providers;
 mod queries;
 mod receipts;
 mod rows;
+mod stale_acceptance;
 mod table;
 
 #[cfg(test)]
 mod tests;
 
-pub use accepting::Accepting;
-pub use activity::{ACTIVITY_STEP_MS, ACTIVITY_STEPS, ActivityPoint, Logout, LogoutScope};
-pub use apply::{INDEX_GAP, IdempotentEnding, NewCluster, OldSessions};
-pub use bounds::{
-    ACCEPT_SECONDS_MAX, ACCEPTING_KEYS_MAX, API_KEY_NOTE_INTERVAL_MS, API_KEY_OVERLAP_MAX_MS,
-    API_KEYS_NOTED_MAX, AUDIT_BATCH_MAX, AUDIT_ENTRIES_MAX, EVICTIONS_MAX, EXPIRED_API_KEY_LIFE_MS,
-    EXPIRED_INVITATION_LIFE_MS, FACTORS_MAX, IMPORT_OPEN_MS, INVITATION_LIFE_MAX_MS,
-    INVITATION_USES_MAX, KEYED_LIFE_MIN_MS, KEYS_ENDED_MAX, PUT_AGE_MAX_MS, RECEIPT_MAX_BYTES,
-    STAMP_AGE_MAX_MS, TOMBSTONE_LIFE_MIN_MS,
-};
-pub(crate) use bounds::{
-    API_KEYS_MAX, AUDIT_ENTRIES_DEFAULT, COUNTED_EXACTLY_MAX, EARLIER_ISSUERS_MAX, INVITATIONS_MAX,
-    KEYS_IN_USE_MAX, RETIRED_NODES_MAX, REVOCATIONS_MAX, TOUCHES_MAX, USER_COUNTED_EXACTLY_MAX,
-};
+pub use activity::{ACTIVITY_INTERVAL_MS, ACTIVITY_INTERVALS, ActivityPoint, Logout, LogoutScope};
+pub use apply::{INDEX_GAP, IdempotencyMatch, NewCluster, SessionRestoreMode};
 pub use changes::{ChangeSet, ChangeTracker};
-pub use index::census::Census;
+pub use index::session_totals::SessionTotals;
 pub use ledger::Row;
+pub use limits::{
+    API_KEY_OVERLAP_MAX_MS, API_KEY_USAGE_BATCH_MAX, API_KEY_USAGE_INTERVAL_MS, AUDIT_BATCH_MAX,
+    AUDIT_ENTRIES_MAX, EVICTIONS_MAX, EXPIRED_API_KEY_RETENTION_MS,
+    EXPIRED_INVITATION_RETENTION_MS, FACTORS_MAX, IDEMPOTENCY_RETENTION_MIN_MS,
+    IMPORT_IDLE_TIMEOUT_MS, INACTIVE_KEYS_MAX, INVITATION_TTL_MAX_MS, INVITATION_USES_MAX,
+    PUT_AGE_MAX_MS, RECEIPT_MAX_BYTES, STALE_ACCEPTANCE_KEYS_MAX, STALE_ACCEPTANCE_MAX_SECONDS,
+    STAMP_AGE_MAX_MS, TOMBSTONE_RETENTION_MIN_MS,
+};
+pub(crate) use limits::{
+    API_KEYS_MAX, AUDIT_ENTRIES_DEFAULT, EXACT_COUNT_MAX, INVITATIONS_MAX, KEYS_IN_USE_MAX,
+    PREVIOUS_ISSUERS_MAX, RETIRED_NODES_MAX, REVOCATIONS_MAX, TOUCHES_MAX, USER_EXACT_COUNT_MAX,
+};
 pub use lineage::Lineage;
 pub use load::{LoadError, Loader};
+pub use non_session::{NonSessionCounts, NonSessionValue};
 pub use outbox::Backlog;
 pub use parallel::Join;
-pub use plain::{PlainCounts, PlainValue};
-pub use providers::AddedProvider;
-pub use queries::encrypted::{Encrypted, EncryptedSlice};
-pub use queries::growth::DiskUse;
-pub use queries::search::{SessionCounts, StoredSession};
-pub use queries::stores::StoredCounts;
+pub use providers::ProviderRecord;
+pub use queries::application_stores::StoredCounts;
+pub use queries::disk_use::DiskUse;
+pub use queries::encrypted_values::{EncryptedPage, EncryptedValue};
+pub use queries::search::{EncodedSession, SessionCounts};
 pub use rows::{
-    ApplicationStore, AuditChain, Behavior, ClusterFacts, DroppedSaves, Reindex, SessionData,
-    Stolen, StolenEnded,
+    ApplicationStore, AuditChain, ClusterMetadata, CompromiseRecovery, DroppedSaves,
+    ExposedCredentials, ObservedBehavior, Reindex, SessionData,
 };
+pub use stale_acceptance::StaleAcceptance;
 pub use table::SessionRow;
 
 use activity::Activity;
-use apply::Replaced;
-use apply::sessions::ending::GatheredRevocations;
+use apply::PolicyHistory;
+use apply::sessions::termination::RevocationBatch;
 use curfew_model::command::{Event, Outcome};
 use curfew_model::digest::DigestAlgorithm;
-use curfew_model::domain::{Keyring, LogIndex, PolicyInForce, Stamp, Timestamp};
+use curfew_model::domain::{ActivePolicy, Keyring, LogIndex, Stamp, Timestamp};
 use index::Indexes;
 use ledger::Ledger;
 use rows::StateTables;
@@ -82,23 +83,23 @@ pub struct State {
     indexes: Indexes,
     ledger: Ledger,
     last_applied: LogIndex,
-    unformed: Unformed,
-    replaced: Replaced,
+    defaults: Defaults,
+    policy_history: PolicyHistory,
     activity: Activity,
     /// `Some` only while [`State::batch_revocations`] is running.
-    gathered: Option<GatheredRevocations>,
+    revocation_batch: Option<RevocationBatch>,
 }
 
 /// The values used until the cluster is initialized.
 #[derive(Clone, Default)]
-struct Unformed {
-    policy: Arc<PolicyInForce>,
+struct Defaults {
+    policy: Arc<ActivePolicy>,
     keyring: Arc<Keyring>,
 }
 
 /// The result of applying one entry.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Applied {
+pub struct ApplyResult {
     /// The index of the entry that produced the outcome. For a retry, this is the original entry.
     pub index: LogIndex,
     /// The outcome, for the proposer only.
@@ -118,25 +119,28 @@ impl State {
 
     /// Returns the cluster time of the last applied entry. Only a clock recovery can decrease it.
     #[must_use]
-    pub fn last_at(&self) -> Timestamp {
+    pub fn last_applied_at(&self) -> Timestamp {
         self.tables
             .time
-            .only()
+            .singleton()
             .map_or(Timestamp(0), |time| time.last_at)
     }
 
     /// Returns the number of times that cluster time has been reset.
     #[must_use]
-    pub fn recoveries(&self) -> u16 {
-        self.tables.time.only().map_or(0, |time| time.recoveries)
+    pub fn clock_recoveries(&self) -> u16 {
+        self.tables
+            .time
+            .singleton()
+            .map_or(0, |time| time.recoveries)
     }
 
     /// Converts a leader's stamp into the timestamp to pass to [`State::apply`]. A stamp that
     /// predates the latest clock recovery is wrong, so it maps to 0, which makes `apply` reuse the
     /// previous entry's time.
     #[must_use]
-    pub fn believed(&self, stamp: Stamp) -> Timestamp {
-        if stamp.recoveries < self.recoveries() {
+    pub fn resolve_stamp(&self, stamp: Stamp) -> Timestamp {
+        if stamp.recoveries < self.clock_recoveries() {
             Timestamp(0)
         } else {
             stamp.at
@@ -164,8 +168,8 @@ impl State {
     /// Returns a copy-on-write copy of the rows, so that a snapshot can be written while more
     /// entries are applied.
     #[must_use]
-    pub fn frozen(&self) -> Frozen {
-        Frozen {
+    pub fn freeze(&self) -> FrozenState {
+        FrozenState {
             tables: self.tables.clone(),
         }
     }
@@ -173,11 +177,11 @@ impl State {
 
 /// A point-in-time copy of the rows, without the indexes.
 #[derive(Clone)]
-pub struct Frozen {
+pub struct FrozenState {
     tables: StateTables,
 }
 
-impl Frozen {
+impl FrozenState {
     /// Returns all encoded rows in key order.
     pub fn rows(&self) -> impl Iterator<Item = (Vec<u8>, Vec<u8>)> {
         self.tables.rows()
@@ -196,7 +200,7 @@ impl View {
     pub fn read(&self) -> RwLockReadGuard<'_, State> {
         self.0
             .read()
-            .expect("no thread panicked while it applied an entry")
+            .expect("no thread panicked while applying an entry")
     }
 
     /// Lets the simulator corrupt the state of a running node.
@@ -228,6 +232,6 @@ impl StateWriter {
         self.0
             .0
             .write()
-            .expect("no thread panicked while it applied an entry")
+            .expect("no thread panicked while applying an entry")
     }
 }

@@ -13,7 +13,7 @@ pub struct Lineage(pub Vec<(ClusterId, LogIndex)>);
 impl Lineage {
     /// Returns the last log index that both histories share, or `None` if they are unrelated.
     #[must_use]
-    pub fn fork_with(&self, other: &Self) -> Option<LogIndex> {
+    pub fn fork_point(&self, other: &Self) -> Option<LogIndex> {
         let shared = self.0.iter().filter_map(|(cluster, index)| {
             let (_, other_index) = other.0.iter().find(|(id, _)| id == cluster)?;
             Some(*index.min(other_index))
@@ -40,9 +40,9 @@ impl State {
     /// Returns the lineage, which is empty until the cluster is initialized.
     #[must_use]
     pub fn lineage(&self) -> Lineage {
-        let clusters = self.cluster().into_iter().flat_map(|facts| {
-            let own = (facts.cluster_id, self.last_applied);
-            facts.ancestors.iter().copied().chain([own])
+        let clusters = self.cluster().into_iter().flat_map(|cluster| {
+            let current = (cluster.cluster_id, self.last_applied);
+            cluster.ancestors.iter().copied().chain([current])
         });
         Lineage(clusters.collect())
     }
@@ -50,6 +50,6 @@ impl State {
     /// Whether `curfew restore --drill` created this cluster.
     #[must_use]
     pub fn is_drill(&self) -> bool {
-        self.cluster().is_some_and(|facts| facts.is_drill)
+        self.cluster().is_some_and(|cluster| cluster.is_drill)
     }
 }

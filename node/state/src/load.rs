@@ -2,13 +2,13 @@
 //! rebuilds the indexes and checks the rows.
 
 use super::activity::Activity;
-use super::apply::Replaced;
-use super::index::{FoundSessions, Indexes};
+use super::apply::PolicyHistory;
+use super::index::{Indexes, SessionIndexEntries};
 use super::ledger::Ledger;
 use super::parallel::{Join, Workers};
-use super::rows::{AuditChain, ClusterFacts, StateTables};
+use super::rows::{AuditChain, ClusterMetadata, StateTables};
 use super::table::Record as _;
-use super::{Frozen, State, Unformed};
+use super::{Defaults, FrozenState, State};
 use curfew_model::codec::DecodeError;
 use curfew_model::digest::Digest;
 use curfew_model::domain::LogIndex;
@@ -21,7 +21,7 @@ pub enum LoadError {
     #[error("a row has the unknown tag {0}; a newer release may have written it")]
     UnknownTag(u8),
     #[error("a row of kind {tag} cannot be read: {source}")]
-    Unreadable { tag: u8, source: DecodeError },
+    Decode { tag: u8, source: DecodeError },
     /// The value decodes, but re-encoding it produces different bytes.
     #[error("a row of kind {0} is not in canonical form")]
     NotCanonical(u8),
@@ -29,9 +29,9 @@ pub enum LoadError {
     #[error("a row of kind {0} has the wrong key")]
     WrongKey(u8),
     #[error("a row of kind {0} occurs twice")]
-    Twice(u8),
+    DuplicateKey(u8),
     #[error("the rows contradict each other: {0}")]
-    Contradiction(&'static str),
+    Inconsistent(&'static str),
 }
 
 /// Builds a state from rows, which may come in any order.
@@ -39,7 +39,7 @@ pub enum LoadError {
 pub struct Loader {
     tables: StateTables,
     digest: Digest,
-    earlier: StateTables,
+    previous: StateTables,
     workers: Workers,
 }
 
@@ -61,9 +61,9 @@ impl Loader {
     /// Creates a loader that shares unchanged rows with a previous state, so that installing a
     /// snapshot does not double memory usage.
     #[must_use]
-    pub fn sharing(earlier: Frozen) -> Self {
+    pub fn with_previous(previous: FrozenState) -> Self {
         Self {
-            earlier: earlier.tables,
+            previous: previous.tables,
             ..Self::default()
         }
     }
@@ -72,15 +72,15 @@ impl Loader {
     ///
     /// # Errors
     /// See [`LoadError`].
-    pub fn row(&mut self, key: &[u8], value: &[u8]) -> Result<(), LoadError> {
+    pub fn add_row(&mut self, key: &[u8], value: &[u8]) -> Result<(), LoadError> {
         self.tables.load(key, value)?;
-        if key == [ClusterFacts::TAG] {
+        if key == [ClusterMetadata::TAG] {
             // This row determines how rows are hashed. In key order, it is the first one.
             self.digest = self.tables.compute_digest();
         } else {
             self.digest.add(key, value);
         }
-        self.tables.share(key, &self.earlier);
+        self.tables.share_row(key, &self.previous);
         Ok(())
     }
 
@@ -92,61 +92,69 @@ impl Loader {
         let Self {
             tables,
             digest,
-            earlier: _,
+            previous: _,
             workers,
         } = self;
         let workers = workers.for_rows(tables.sessions.len());
-        let sessions = FoundSessions::collect(&tables.sessions, workers)?;
+        let sessions = SessionIndexEntries::collect(&tables.sessions, workers)?;
         tables.data.validate(workers, |_| {})?;
         tables.links.validate(workers, |_| {})?;
         let newest = [
             tables.sessions.last_key(),
-            tables.revocations.values().next_back().map(|it| it.index),
-            tables.cutoffs.values().next_back().map(|it| it.index),
-            tables.outcomes.values().next_back().map(|it| it.index),
-            tables.keyed.values().next_back().map(|it| it.index),
-            tables.api_keys.values().next_back().map(|it| it.index),
-            tables.accepting.values().next_back().map(|it| it.index),
-            tables.invitations.values().next_back().map(|it| it.index),
-            tables.receipts.values().next_back().map(|it| it.index),
+            tables.revocations.values().next_back().map(|row| row.index),
+            tables.cutoffs.values().next_back().map(|row| row.index),
+            tables.outcomes.values().next_back().map(|row| row.index),
             tables
-                .stolen_ended
-                .only()
-                .map(|it| it.clean_from.unwrap_or(it.index)),
+                .idempotent_writes
+                .values()
+                .next_back()
+                .map(|row| row.index),
+            tables.api_keys.values().next_back().map(|row| row.index),
+            tables
+                .stale_acceptances
+                .values()
+                .next_back()
+                .map(|row| row.index),
+            tables.invitations.values().next_back().map(|row| row.index),
+            tables.receipts.values().next_back().map(|row| row.index),
+            tables
+                .compromise_recovery
+                .singleton()
+                .map(|row| row.clean_from.unwrap_or(row.index)),
         ];
         if newest
             .into_iter()
             .flatten()
             .any(|index| index > last_applied)
         {
-            return Err(LoadError::Contradiction(
+            return Err(LoadError::Inconsistent(
                 "a row is newer than the last applied entry",
             ));
         }
-        if !has_whole_audit_log(&tables) {
-            return Err(LoadError::Contradiction("the audit log lacks an entry"));
+        if !is_audit_log_complete(&tables) {
+            return Err(LoadError::Inconsistent("the audit log lacks an entry"));
         }
-        let indexes = Indexes::rebuilt(&tables, sessions, workers)?;
-        if indexes.plain.len() != tables.plain.len() {
-            return Err(LoadError::Contradiction(
+        let indexes = Indexes::build(&tables, sessions, workers)?;
+        if indexes.non_session.len() != tables.non_session.len() {
+            return Err(LoadError::Inconsistent(
                 "two non-session values have the same key",
             ));
         }
         Ok(State {
-            activity: Activity::since(tables.time.only().map(|time| time.last_at)),
+            activity: Activity::new(tables.time.singleton().map(|time| time.last_at)),
             tables,
             indexes,
-            ledger: Ledger::starting_with(digest),
+            ledger: Ledger::new(digest),
             last_applied,
-            unformed: Unformed::default(),
-            replaced: Replaced::after(last_applied),
-            gathered: None,
+            defaults: Defaults::default(),
+            policy_history: PolicyHistory::new(last_applied),
+            revocation_batch: None,
         })
     }
 }
 
 /// Whether the audit table contains every entry that the hash chain accounts for.
-fn has_whole_audit_log(tables: &StateTables) -> bool {
+fn is_audit_log_complete(tables: &StateTables) -> bool {
     let AuditChain {
         last,
         last_hash,
@@ -154,10 +162,10 @@ fn has_whole_audit_log(tables: &StateTables) -> bool {
         ..
     } = tables
         .audit_chain
-        .only()
+        .singleton()
         .map_or_else(AuditChain::default, |chain| **chain);
-    let ends = (tables.audit.first(), tables.audit.values().next_back());
-    let (Some(first), Some(newest)) = ends else {
+    let bounds = (tables.audit.first(), tables.audit.values().next_back());
+    let (Some(first), Some(newest)) = bounds else {
         return last == deleted;
     };
     let count = tables.audit.len() as u64;

@@ -1,7 +1,7 @@
 //! Rows, indexes, and queries for webhooks and their outbox.
 
 use super::State;
-use super::bounds::OUTBOX_LIFE_MS;
+use super::limits::OUTBOX_RETENTION_MS;
 use super::rows::StateTables;
 use super::table::Record;
 use curfew_model::domain::{LogIndex, RevocationEntry, Timestamp, Webhook};
@@ -32,7 +32,9 @@ impl OutboxEntry {
     /// Returns the number of listed sessions, counting at least one per revocation.
     fn size(&self) -> usize {
         let revocations = self.0.revocations.iter();
-        revocations.map(|it| it.sessions.len().max(1)).sum()
+        revocations
+            .map(|revocation| revocation.sessions.len().max(1))
+            .sum()
     }
 }
 
@@ -54,20 +56,25 @@ pub(crate) struct OutboxIndex {
 }
 
 impl OutboxIndex {
-    pub(crate) fn rebuilt(tables: &StateTables) -> Self {
+    pub(crate) fn build(tables: &StateTables) -> Self {
         let webhooks = tables.webhooks.values();
         let mut index = Self {
-            backlogs: webhooks.map(|it| (it.index, BTreeSet::new())).collect(),
+            backlogs: webhooks
+                .map(|webhook| (webhook.index, BTreeSet::new()))
+                .collect(),
             size: 0,
         };
-        tables.outbox.values().for_each(|it| index.add(tables, it));
+        tables
+            .outbox
+            .values()
+            .for_each(|row| index.add(tables, row));
         index
     }
 
     pub(crate) fn add(&mut self, tables: &StateTables, row: &OutboxEntry) {
         self.size += row.size();
         for webhook in tables.webhooks.values() {
-            if row.0.index > webhook.cursor && webhook.hears(&row.0) {
+            if row.0.index > webhook.cursor && webhook.should_deliver(&row.0) {
                 let backlog = self.backlogs.entry(webhook.index).or_default();
                 backlog.insert(row.0.index);
             }
@@ -83,8 +90,10 @@ impl OutboxIndex {
             .collect()
     }
 
-    pub(crate) fn is_awaited(&self, index: LogIndex) -> bool {
-        self.backlogs.values().any(|it| it.contains(&index))
+    pub(crate) fn is_pending(&self, index: LogIndex) -> bool {
+        self.backlogs
+            .values()
+            .any(|backlog| backlog.contains(&index))
     }
 }
 
@@ -104,32 +113,32 @@ impl State {
 
     #[must_use]
     pub fn webhook(&self, name: &str) -> Option<&Arc<Webhook>> {
-        self.webhooks().find(|it| it.name == name)
+        self.webhooks().find(|webhook| webhook.name == name)
     }
 
     #[must_use]
     pub fn backlog(&self, webhook: &Webhook) -> Backlog {
-        let waiting = self.indexes.outbox.backlogs.get(&webhook.index);
-        let oldest = waiting.and_then(|it| self.tables.outbox.get(*it.first()?));
+        let pending = self.indexes.outbox.backlogs.get(&webhook.index);
+        let oldest = pending.and_then(|backlog| self.tables.outbox.get(*backlog.first()?));
         Backlog {
-            messages: waiting.map_or(0, |it| it.len() as u64),
-            since: oldest.map(|it| it.0.at),
+            messages: pending.map_or(0, |backlog| backlog.len() as u64),
+            since: oldest.map(|row| row.0.at),
         }
     }
 
     /// Returns the webhook's first undelivered message after index `after`.
     #[must_use]
     pub fn next_message(&self, webhook: &Webhook, after: LogIndex) -> Option<RevocationEntry> {
-        let waiting = self.indexes.outbox.backlogs.get(&webhook.index)?;
-        let later = (Bound::Excluded(after), Bound::Unbounded);
-        let row = self.tables.outbox.get(*waiting.range(later).next()?)?;
-        Some(webhook.heard(&row.0))
+        let pending = self.indexes.outbox.backlogs.get(&webhook.index)?;
+        let range = (Bound::Excluded(after), Bound::Unbounded);
+        let row = self.tables.outbox.get(*pending.range(range).next()?)?;
+        Some(webhook.filter_entry(&row.0))
     }
 
     /// Returns the oldest outbox entry if it has expired or no webhook needs it anymore.
-    pub(crate) fn old_outbox_entry(&self, now: Timestamp) -> Option<LogIndex> {
+    pub(crate) fn prunable_outbox_entry(&self, now: Timestamp) -> Option<LogIndex> {
         let oldest = &self.tables.outbox.first()?.0;
-        let is_old = now.ms_since(oldest.at) > OUTBOX_LIFE_MS;
-        (is_old || !self.indexes.outbox.is_awaited(oldest.index)).then_some(oldest.index)
+        let is_expired = now.ms_since(oldest.at) > OUTBOX_RETENTION_MS;
+        (is_expired || !self.indexes.outbox.is_pending(oldest.index)).then_some(oldest.index)
     }
 }

@@ -41,12 +41,12 @@ impl Workers {
         items: &[T],
         task: impl Fn(&T) -> Result<(), E> + Sync,
     ) -> Result<(), E> {
-        self.in_halves(items, |half| {
-            self.in_halves(half, |quarter| quarter.iter().try_for_each(&task))
+        self.split_and_join(items, |half| {
+            self.split_and_join(half, |quarter| quarter.iter().try_for_each(&task))
         })
     }
 
-    fn in_halves<T: Sync, E: Send>(
+    fn split_and_join<T: Sync, E: Send>(
         self,
         items: &[T],
         task: impl Fn(&[T]) -> Result<(), E> + Sync,

@@ -51,14 +51,14 @@ impl ProposerWindow {
             self.gaps
                 .extend((number > self.next).then_some(self.next..number));
             self.next = after;
-        } else if let Some(at) = self.gaps.iter().position(|gap| gap.contains(&number)) {
-            let end = std::mem::replace(&mut self.gaps[at].end, number);
-            self.gaps.insert(at + 1, after..end);
+        } else if let Some(position) = self.gaps.iter().position(|gap| gap.contains(&number)) {
+            let end = std::mem::replace(&mut self.gaps[position].end, number);
+            self.gaps.insert(position + 1, after..end);
         } else {
             return false;
         }
         self.gaps.retain_mut(|gap| {
-            gap.start = gap.start.max(sequence_id.oldest_open);
+            gap.start = gap.start.max(sequence_id.oldest_pending);
             gap.start < gap.end
         });
         self.gaps.drain(..self.gaps.len().saturating_sub(GAPS_MAX));
@@ -69,29 +69,31 @@ impl ProposerWindow {
 impl State {
     /// Marks a sequence ID as used by the entry at `index`. Returns `false` if it was already
     /// closed.
-    pub(crate) fn use_sequence_id(
+    pub(crate) fn consume_sequence_id(
         &mut self,
         index: LogIndex,
         sequence_id: WriteSequenceId,
     ) -> bool {
         let proposers = &mut self.tables.proposers;
-        let known = proposers.get(sequence_id.proposer);
+        let existing = proposers.get(sequence_id.proposer);
         let mut window = ProposerWindow {
             id: sequence_id.proposer,
             last_index: index,
-            ..known.map_or_else(ProposerWindow::default, |it| ProposerWindow::clone(it))
+            ..existing.map_or_else(ProposerWindow::default, |window| {
+                ProposerWindow::clone(window)
+            })
         };
         if !window.close(sequence_id) {
             return false;
         }
         proposers.put(window, &mut self.ledger);
         if proposers.len() > PROPOSERS_MAX
-            && let Some(silent) = proposers
+            && let Some(least_recent) = proposers
                 .values()
-                .min_by_key(|it| it.last_index)
-                .map(|it| it.id)
+                .min_by_key(|window| window.last_index)
+                .map(|window| window.id)
         {
-            proposers.remove(silent, &mut self.ledger);
+            proposers.remove(least_recent, &mut self.ledger);
         }
         true
     }

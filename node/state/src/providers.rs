@@ -1,38 +1,38 @@
 //! The rows, indexes, and queries for identity providers.
 
 use super::State;
-use super::bounds::PROVIDER_LOGOUT_LIFE_MS;
+use super::limits::PROVIDER_LOGOUT_RETENTION_MS;
 use super::rows::StateTables;
 use super::table::Record;
 use curfew_model::codec::Since;
 use curfew_model::domain::{
-    Attempts, Link, LogIndex, PROVIDER_LEEWAY_MS, Provider, ProviderLogout, Revoked, Session,
-    SessionStatus, StreamStatus, Subject, Timestamp,
+    AttemptHistory, LogIndex, PROVIDER_LEEWAY_MS, Provider, ProviderLink, ProviderLogout,
+    RevocationDetails, Session, SessionStatus, StreamStatus, Subject, Timestamp,
 };
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 /// The maximum number of sessions to scan for unlinked logins.
-const UNLINKED_VISITED_MAX: usize = 1_000;
+const UNLINKED_SCAN_MAX: usize = 1_000;
 
 // Key space 30: providers, keyed by the log index of their creation. Updated on every logout.
 
 /// A registered identity provider and its status.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub struct AddedProvider {
+pub struct ProviderRecord {
     /// The index of the entry that added the provider.
     pub index: LogIndex,
     pub created_at: Timestamp,
     pub provider: Arc<Provider>,
     /// The results of recent token deliveries from the provider.
-    pub attempts: Attempts,
+    pub attempts: AttemptHistory,
     /// True until a logout revokes a session. Reset when the provider's URLs change.
     #[serde(with = "Since::<22>")]
-    pub(crate) is_untried: bool,
+    pub(crate) is_untested: bool,
     /// When the last logout arrived, if it matched no session.
     #[serde(with = "Since::<22>")]
-    pub missed_at: Option<Timestamp>,
+    pub unmatched_logout_at: Option<Timestamp>,
     /// The last status reported by the provider's signal stream.
     #[serde(with = "Since::<22>")]
     pub stream: StreamStatus,
@@ -50,22 +50,23 @@ pub struct AddedProvider {
     pub revoked_at: Option<Timestamp>,
 }
 
-impl AddedProvider {
+impl ProviderRecord {
     /// Whether no logout has confirmed yet that the provider can reach the cluster.
     #[must_use]
-    pub fn awaits_logout(&self) -> bool {
+    pub fn is_awaiting_first_logout(&self) -> bool {
         // Rows written before level 22 only have `attempts`.
-        self.is_untried && self.missed_at.is_none() || self.attempts.succeeded_at.is_none()
+        self.is_untested && self.unmatched_logout_at.is_none()
+            || self.attempts.succeeded_at.is_none()
     }
 
     /// Whether logouts have arrived but none has revoked a session.
     #[must_use]
-    pub fn has_only_missed(&self) -> bool {
-        self.is_untried && self.missed_at.is_some()
+    pub fn has_only_unmatched_logouts(&self) -> bool {
+        self.is_untested && self.unmatched_logout_at.is_some()
     }
 }
 
-impl Record for AddedProvider {
+impl Record for ProviderRecord {
     const TAG: u8 = 30;
     type Key = LogIndex;
 
@@ -79,7 +80,7 @@ impl Record for AddedProvider {
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub(crate) struct LinkedSession {
     pub(crate) rev: LogIndex,
-    pub(crate) link: Link,
+    pub(crate) link: ProviderLink,
 }
 
 impl Record for LinkedSession {
@@ -95,7 +96,7 @@ impl Record for LinkedSession {
 
 /// A provider logout, retained so that it also applies to logins that arrive out of order.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub(crate) struct KeptLogout {
+pub(crate) struct LogoutRecord {
     pub(crate) index: LogIndex,
     pub(crate) at: Timestamp,
     /// Recorded as the revoker, in place of an API key name.
@@ -103,24 +104,24 @@ pub(crate) struct KeptLogout {
     pub(crate) logout: ProviderLogout,
     /// The start index at which to resume scanning unlinked sessions. `None` once the logout is
     /// complete.
-    pub(crate) next: Option<LogIndex>,
+    pub(crate) resume_from: Option<LogIndex>,
 }
 
-impl KeptLogout {
-    pub(crate) fn revoked(&self) -> Revoked {
-        Revoked {
+impl LogoutRecord {
+    pub(crate) fn revocation_details(&self) -> RevocationDetails {
+        RevocationDetails {
             by: self.by.clone(),
             reason: Some(self.logout.reason.clone()),
         }
     }
 
-    fn places(&self) -> impl Iterator<Item = Place> {
+    fn index_keys(&self) -> impl Iterator<Item = SubjectKey> {
         let subjects = self.logout.subjects.iter();
         subjects.map(|subject| (*subject, self.logout.issued_at, self.index))
     }
 }
 
-impl Record for KeptLogout {
+impl Record for LogoutRecord {
     const TAG: u8 = 32;
     type Key = LogIndex;
 
@@ -130,34 +131,37 @@ impl Record for KeptLogout {
 }
 
 /// A subject, a timestamp from the provider's clock, and a row key.
-type Place = (Subject, Timestamp, LogIndex);
+type SubjectKey = (Subject, Timestamp, LogIndex);
 
 #[derive(Clone, Default, PartialEq)]
 pub(crate) struct ProviderIndex {
     by_name: BTreeMap<String, LogIndex>,
     by_application: BTreeMap<String, Arc<[Arc<Provider>]>>,
-    links: BTreeSet<Place>,
+    links: BTreeSet<SubjectKey>,
     links_by_client: BTreeMap<Subject, u64>,
-    logouts: BTreeSet<Place>,
+    logouts: BTreeSet<SubjectKey>,
     /// The logouts that still have sessions to revoke.
     pub(crate) unfinished: BTreeSet<LogIndex>,
 }
 
 impl ProviderIndex {
-    pub(crate) fn rebuilt(tables: &StateTables) -> Self {
+    pub(crate) fn build(tables: &StateTables) -> Self {
         let mut index = Self::default();
         index.set_providers(tables);
-        tables.links.range(..).for_each(|it| index.add_link(&it));
-        tables.logouts.values().for_each(|it| index.put_logout(it));
+        tables.links.range(..).for_each(|row| index.add_link(&row));
+        tables
+            .logouts
+            .values()
+            .for_each(|record| index.put_logout(record));
         index
     }
 
     pub(crate) fn set_providers(&mut self, tables: &StateTables) {
         let mut lists = BTreeMap::<String, Vec<_>>::new();
         self.by_name.clear();
-        for added in tables.providers.values() {
-            let provider = &added.provider;
-            self.by_name.insert(provider.name.clone(), added.index);
+        for record in tables.providers.values() {
+            let provider = &record.provider;
+            self.by_name.insert(provider.name.clone(), record.index);
             let list = lists.entry(provider.application.clone()).or_default();
             list.push(provider.clone());
         }
@@ -166,8 +170,10 @@ impl ProviderIndex {
     }
 
     pub(crate) fn add_link(&mut self, LinkedSession { rev, link }: &LinkedSession) {
-        let places = link.subjects().map(|it| (it, link.issued_at, *rev));
-        self.links.extend(places);
+        let keys = link
+            .subjects()
+            .map(|subject| (subject, link.issued_at, *rev));
+        self.links.extend(keys);
         *self.links_by_client.entry(link.client).or_default() += 1;
     }
 
@@ -183,102 +189,103 @@ impl ProviderIndex {
         }
     }
 
-    pub(crate) fn put_logout(&mut self, kept: &KeptLogout) {
-        self.logouts.extend(kept.places());
-        match kept.next {
-            Some(_) => self.unfinished.insert(kept.index),
-            None => self.unfinished.remove(&kept.index),
+    pub(crate) fn put_logout(&mut self, record: &LogoutRecord) {
+        self.logouts.extend(record.index_keys());
+        match record.resume_from {
+            Some(_) => self.unfinished.insert(record.index),
+            None => self.unfinished.remove(&record.index),
         };
     }
 
-    pub(crate) fn remove_logout(&mut self, kept: &KeptLogout) {
-        for place in kept.places() {
-            self.logouts.remove(&place);
+    pub(crate) fn remove_logout(&mut self, record: &LogoutRecord) {
+        for key in record.index_keys() {
+            self.logouts.remove(&key);
         }
     }
 
     /// Returns the start indexes of the linked sessions covered by the logout at log index `index`.
-    pub(crate) fn linked(
+    pub(crate) fn covered_sessions(
         &self,
         logout: &ProviderLogout,
         index: LogIndex,
     ) -> impl Iterator<Item = LogIndex> {
         let at = logout.issued_at;
         let between = |subject: &Subject, from, to| {
-            let places = (*subject, from, 0)..=(*subject, to, LogIndex::MAX);
-            self.links.range(places).map(|(.., rev)| *rev)
+            let range = (*subject, from, 0)..=(*subject, to, LogIndex::MAX);
+            self.links.range(range).map(|(.., rev)| *rev)
         };
         let subjects = logout.subjects.iter();
-        let older = subjects.flat_map(move |it| between(it, Timestamp(0), at));
-        let younger = (logout.sid.iter())
-            .flat_map(move |it| between(it, at.plus_ms(1), at.plus_ms(PROVIDER_LEEWAY_MS)));
-        older.chain(younger.filter(move |rev| *rev < index))
+        let older = subjects.flat_map(move |subject| between(subject, Timestamp(0), at));
+        let newer = (logout.sid.iter()).flat_map(move |subject| {
+            between(subject, at.plus_ms(1), at.plus_ms(PROVIDER_LEEWAY_MS))
+        });
+        older.chain(newer.filter(move |rev| *rev < index))
     }
 
     /// Finds the subject's first logout issued at or after `from`, by the provider's clock.
-    fn logout_from(&self, subject: Subject, from: Timestamp) -> Option<LogIndex> {
-        let later = (subject, from, 0)..=(subject, Timestamp(u64::MAX), LogIndex::MAX);
-        self.logouts.range(later).next().map(|(.., index)| *index)
+    fn first_logout_since(&self, subject: Subject, from: Timestamp) -> Option<LogIndex> {
+        let range = (subject, from, 0)..=(subject, Timestamp(u64::MAX), LogIndex::MAX);
+        self.logouts.range(range).next().map(|(.., index)| *index)
     }
 }
 
 impl State {
     #[must_use]
-    pub fn provider(&self, name: &str) -> Option<&Arc<AddedProvider>> {
+    pub fn provider(&self, name: &str) -> Option<&Arc<ProviderRecord>> {
         let index = self.indexes.providers.by_name.get(name)?;
         self.tables.providers.get(*index)
     }
 
     /// Returns all providers, oldest first.
-    pub fn providers(&self) -> impl Iterator<Item = &Arc<AddedProvider>> {
+    pub fn providers(&self) -> impl Iterator<Item = &Arc<ProviderRecord>> {
         self.tables.providers.values()
     }
 
     /// Returns an application's providers, oldest first, or `None` if it has none.
     #[must_use]
-    pub fn providers_of(&self, application: &str) -> Option<&Arc<[Arc<Provider>]>> {
+    pub fn application_providers(&self, application: &str) -> Option<&Arc<[Arc<Provider>]>> {
         self.indexes.providers.by_application.get(application)
     }
 
     #[must_use]
-    pub fn linked_sessions(&self, provider: &Provider) -> u64 {
+    pub fn linked_session_count(&self, provider: &Provider) -> u64 {
         let counts = &self.indexes.providers.links_by_client;
-        counts.get(&provider.client()).copied().unwrap_or(0)
+        counts.get(&provider.client_subject()).copied().unwrap_or(0)
     }
 
     /// Returns the applications with a recent login that is not linked to a provider.
     #[must_use]
     pub fn applications_with_unlinked_logins(&self, now: Timestamp) -> BTreeSet<String> {
-        let newest = self.indexes.live.newest_first().take(UNLINKED_VISITED_MAX);
+        let newest = self.indexes.live.newest_first().take(UNLINKED_SCAN_MAX);
         let unlinked = newest.filter(|rev| self.link(*rev).is_none());
         (unlinked.filter_map(|rev| self.session_by_rev(rev)))
-            .filter(|it| it.user_id.is_some() && it.actor.is_none())
-            .filter(|it| self.session_status(it, now) == SessionStatus::Active)
-            .map(|it| it.client_id.clone())
+            .filter(|session| session.user_id.is_some() && session.actor.is_none())
+            .filter(|session| self.session_status(session, now) == SessionStatus::Active)
+            .map(|session| session.client_id.clone())
             .collect()
     }
 
     #[must_use]
-    pub fn has_link_to(&self, subject: Subject) -> bool {
-        let places = (subject, Timestamp(0), 0)..=(subject, Timestamp(u64::MAX), LogIndex::MAX);
-        self.indexes.providers.links.range(places).next().is_some()
+    pub fn has_linked_session(&self, subject: Subject) -> bool {
+        let range = (subject, Timestamp(0), 0)..=(subject, Timestamp(u64::MAX), LogIndex::MAX);
+        self.indexes.providers.links.range(range).next().is_some()
     }
 
     /// Returns the provider link of the session that started at `rev`.
     #[must_use]
-    pub fn link(&self, rev: LogIndex) -> Option<Link> {
-        self.tables.links.get(rev).map(|it| it.link)
+    pub fn link(&self, rev: LogIndex) -> Option<ProviderLink> {
+        self.tables.links.get(rev).map(|row| row.link)
     }
 
     /// Returns when a linked session reaches its provider's maximum lifetime, if one is set.
     pub(crate) fn provider_deadline(&self, session: &Session) -> Option<Timestamp> {
-        self.providers_of(&session.client_id)?
+        self.application_providers(&session.client_id)?
             .iter()
             .find_map(|provider| {
                 let lifetime_ms = provider.max_session_lifetime_ms?;
                 let link = self
                     .link(session.rev)
-                    .filter(|link| link.client == provider.client())?;
+                    .filter(|link| link.client == provider.client_subject())?;
                 // A late save or a new key starts a new session, but must not restart the lifetime.
                 let logged_in_at = session
                     .started_at
@@ -296,7 +303,11 @@ impl State {
     pub fn has_logout(&self, logout: &ProviderLogout) -> bool {
         let index = &self.indexes.providers;
         let mut subjects = logout.subjects.iter();
-        subjects.all(|subject| index.logout_from(*subject, logout.issued_at).is_some())
+        subjects.all(|subject| {
+            index
+                .first_logout_since(*subject, logout.issued_at)
+                .is_some()
+        })
     }
 
     /// Whether any provider logout still has sessions to revoke.
@@ -306,17 +317,19 @@ impl State {
     }
 
     /// Finds a provider logout that covers this login.
-    pub(crate) fn logout_of(&self, link: &Link) -> Option<&Arc<KeptLogout>> {
+    pub(crate) fn find_logout(&self, link: &ProviderLink) -> Option<&Arc<LogoutRecord>> {
         let (index, mut subjects) = (&self.indexes.providers, link.subjects().into_iter());
-        let found = subjects.find_map(|subject| index.logout_from(subject, link.issued_at))?;
-        self.tables.logouts.get(found)
+        let logout_index =
+            subjects.find_map(|subject| index.first_logout_since(subject, link.issued_at))?;
+        self.tables.logouts.get(logout_index)
     }
 
     /// Returns the oldest logout if it is safe to delete. Logouts are retained during an import or
     /// reindex, which could discover logins that they cover.
-    pub(crate) fn old_logout(&self, now: Timestamp) -> Option<LogIndex> {
+    pub(crate) fn prunable_logout(&self, now: Timestamp) -> Option<LogIndex> {
         let oldest = self.tables.logouts.first()?;
-        let is_old = now.ms_since(oldest.at) > PROVIDER_LOGOUT_LIFE_MS || oldest.at > now;
-        (is_old && oldest.next.is_none() && !self.needs_exclusions()).then_some(oldest.index)
+        let is_expired = now.ms_since(oldest.at) > PROVIDER_LOGOUT_RETENTION_MS || oldest.at > now;
+        (is_expired && oldest.resume_from.is_none() && !self.needs_exclusions())
+            .then_some(oldest.index)
     }
 }

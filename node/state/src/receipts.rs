@@ -2,17 +2,17 @@
 //! separate quotas, so application logouts never evict an operator's receipt.
 
 use super::State;
-use super::bounds::{RECEIPT_MAX_BYTES, RECEIPTS_PER_LISTENER_MAX};
+use super::limits::{RECEIPT_MAX_BYTES, RECEIPTS_PER_LISTENER_MAX};
 use super::table::Record;
 use curfew_model::codec;
-use curfew_model::command::{Outcome, Refusal};
-use curfew_model::domain::{Ending, LogIndex, Position, Receipt, Session};
+use curfew_model::command::{Outcome, Rejection};
+use curfew_model::domain::{LogIndex, Position, Receipt, Session, SessionEnd};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
 /// The maximum number of receipts to scan for a session's revocation. The first one matches unless
 /// the revocation spanned several entries.
-const COMPARED_MAX: usize = 256;
+const SCAN_MAX: usize = 256;
 
 // Key space 24: receipts, keyed by the revocation's log index. Rows are immutable, and evicted by
 // newer receipts from the same listener.
@@ -28,39 +28,39 @@ impl Record for Receipt {
 
 /// Receipt keys, grouped by listener.
 #[derive(Clone, Default, PartialEq)]
-pub(crate) struct ReceiptShares {
+pub(crate) struct ReceiptIndex {
     admin: BTreeSet<LogIndex>,
     api: BTreeSet<LogIndex>,
 }
 
-impl ReceiptShares {
+impl ReceiptIndex {
     /// Adds a receipt and returns all keys for its listener.
     pub(crate) fn add(&mut self, receipt: &Receipt) -> &mut BTreeSet<LogIndex> {
-        let share = if receipt.is_of_admin {
+        let keys = if receipt.is_admin {
             &mut self.admin
         } else {
             &mut self.api
         };
-        share.insert(receipt.index);
-        share
+        keys.insert(receipt.index);
+        keys
     }
 }
 
 impl State {
-    pub(crate) fn keep_receipt(&mut self, receipt: Receipt) -> Outcome {
+    pub(crate) fn store_receipt(&mut self, receipt: Receipt) -> Outcome {
         if receipt.index >= self.last_applied {
-            return Outcome::Refused(Refusal::AboveCap(self.last_applied - 1));
+            return Outcome::Rejected(Rejection::AboveCap(self.last_applied - 1));
         }
         if codec::encode(&receipt).len() > RECEIPT_MAX_BYTES {
-            return Outcome::Refused(Refusal::AboveCap(RECEIPT_MAX_BYTES as u64));
+            return Outcome::Rejected(Rejection::AboveCap(RECEIPT_MAX_BYTES as u64));
         }
         if self.tables.receipts.get(receipt.index).is_some() {
             return Outcome::Done(());
         }
-        let share = self.indexes.receipts.add(&receipt);
+        let keys = self.indexes.receipts.add(&receipt);
         self.tables.receipts.put(receipt, &mut self.ledger);
-        if share.len() > RECEIPTS_PER_LISTENER_MAX
-            && let Some(oldest) = share.pop_first()
+        if keys.len() > RECEIPTS_PER_LISTENER_MAX
+            && let Some(oldest) = keys.pop_first()
         {
             self.tables.receipts.remove(oldest, &mut self.ledger);
         }
@@ -70,23 +70,23 @@ impl State {
     /// Returns the receipt for the revocation at `position`.
     #[must_use]
     pub fn receipt(&self, position: Position) -> Option<&Arc<Receipt>> {
-        self.receipt_at(position.index)
+        self.receipt_by_index(position.index)
             .filter(|receipt| receipt.cluster == position.cluster)
     }
 
     #[must_use]
-    pub fn receipt_at(&self, index: LogIndex) -> Option<&Arc<Receipt>> {
+    pub fn receipt_by_index(&self, index: LogIndex) -> Option<&Arc<Receipt>> {
         self.tables.receipts.get(index)
     }
 
     /// Finds the receipt for the revocation that ended `session`.
     #[must_use]
-    pub fn receipt_of(&self, session: &Session, ending: &Ending) -> Option<&Arc<Receipt>> {
-        let mut later = self
-            .tables
-            .receipts
-            .range(ending.index..)
-            .take(COMPARED_MAX);
-        later.find(|receipt| receipt.has_ended(session, ending))
+    pub fn find_session_receipt(
+        &self,
+        session: &Session,
+        end: &SessionEnd,
+    ) -> Option<&Arc<Receipt>> {
+        let mut candidates = self.tables.receipts.range(end.index..).take(SCAN_MAX);
+        candidates.find(|receipt| receipt.covers(session, end))
     }
 }

@@ -1,6 +1,6 @@
 //! Ordered tables, each holding the rows of one [`Record`] type.
 
-use super::chunks::Chunks;
+use super::chunked_map::ChunkedMap;
 use super::ledger::Ledger;
 use super::load::LoadError;
 use super::parallel::Workers;
@@ -15,7 +15,7 @@ use std::sync::atomic::{AtomicU32, Ordering};
 
 /// The number of change counters in a [`PackedTable`] (256 KiB in total). Multiple rows share a
 /// counter.
-const COUNTS: usize = 65_536;
+const CHANGE_COUNTERS: usize = 65_536;
 
 /// A type that is stored as a table row.
 pub(crate) trait Record: Serialize + DeserializeOwned {
@@ -32,14 +32,14 @@ pub(crate) trait RowKey: Ord + Copy + Debug {
     fn append_to(self, bytes: &mut Vec<u8>);
 
     /// Returns the number of possible keys in `first..self`.
-    fn keys_since(self, first: Self) -> usize;
+    fn offset_from(self, first: Self) -> usize;
 }
 
 /// The key of a single-row table.
 impl RowKey for () {
     fn append_to(self, _: &mut Vec<u8>) {}
 
-    fn keys_since(self, (): Self) -> usize {
+    fn offset_from(self, (): Self) -> usize {
         0
     }
 }
@@ -50,13 +50,13 @@ impl RowKey for LogIndex {
         bytes.extend_from_slice(&self.to_be_bytes());
     }
 
-    fn keys_since(self, first: Self) -> usize {
+    fn offset_from(self, first: Self) -> usize {
         usize::try_from(self.saturating_sub(first)).unwrap_or(usize::MAX)
     }
 }
 
 /// A table of decoded records.
-pub(crate) struct Table<R: Record>(Chunks<R::Key, Arc<R>>);
+pub(crate) struct Table<R: Record>(ChunkedMap<R::Key, Arc<R>>);
 
 impl<R: Record> Table<R> {
     pub(crate) fn get(&self, key: R::Key) -> Option<&Arc<R>> {
@@ -84,31 +84,31 @@ impl<R: Record> Table<R> {
 
     pub(crate) fn put(&mut self, record: impl Into<Arc<R>>, ledger: &mut Ledger) {
         let record = record.into();
-        let (key, new) = (record.key(), shared_row(&*record, None));
+        let (key, new) = (record.key(), encode_row(&*record, None));
         let old = self.0.insert(key, record).map(|old| codec::encode(&*old));
-        ledger.write(key_bytes::<R>(key), old.as_deref(), Some(new));
+        ledger.write(encode_key::<R>(key), old.as_deref(), Some(new));
     }
 
     pub(crate) fn remove(&mut self, key: R::Key, ledger: &mut Ledger) -> Option<Arc<R>> {
         let old = self.0.remove(key)?;
-        ledger.write(key_bytes::<R>(key), Some(&codec::encode(&*old)), None);
+        ledger.write(encode_key::<R>(key), Some(&codec::encode(&*old)), None);
         Some(old)
     }
 
     pub(crate) fn rows(&self) -> impl Iterator<Item = (Vec<u8>, Vec<u8>)> {
         self.0
             .iter()
-            .map(|(key, record)| (key_bytes::<R>(*key), codec::encode(&**record)))
+            .map(|(key, record)| (encode_key::<R>(*key), codec::encode(&**record)))
     }
 
     /// Loads a row produced by [`Table::rows`]. Rejects non-canonical encodings.
     pub(crate) fn load(&mut self, key: &[u8], value: &[u8]) -> Result<(), LoadError> {
         let record: R = decode_canonical(value)?;
-        if key_bytes::<R>(record.key()) != key {
+        if encode_key::<R>(record.key()) != key {
             return Err(LoadError::WrongKey(R::TAG));
         }
         if self.0.insert(record.key(), Arc::new(record)).is_some() {
-            return Err(LoadError::Twice(R::TAG));
+            return Err(LoadError::DuplicateKey(R::TAG));
         }
         Ok(())
     }
@@ -116,7 +116,7 @@ impl<R: Record> Table<R> {
 
 impl<R: Record<Key = ()>> Table<R> {
     /// Returns the table's single row, if it exists.
-    pub(crate) fn only(&self) -> Option<&Arc<R>> {
+    pub(crate) fn singleton(&self) -> Option<&Arc<R>> {
         self.get(())
     }
 }
@@ -129,31 +129,31 @@ impl<R: Record> Clone for Table<R> {
 
 impl<R: Record> Default for Table<R> {
     fn default() -> Self {
-        Self(Chunks::default())
+        Self(ChunkedMap::default())
     }
 }
 
 /// Decodes a row, and rejects it unless re-encoding produces the same bytes.
 fn decode_canonical<R: Record>(value: &[u8]) -> Result<R, LoadError> {
-    let record: R = codec::decode(value).map_err(|source| LoadError::Unreadable {
+    let record: R = codec::decode(value).map_err(|source| LoadError::Decode {
         tag: R::TAG,
         source,
     })?;
-    if !is_encoded_as(&record, value) {
+    if !matches_encoding(&record, value) {
         return Err(LoadError::NotCanonical(R::TAG));
     }
     Ok(record)
 }
 
-fn is_encoded_as<R: Record>(record: &R, row: &[u8]) -> bool {
-    codec::with_encoded(record, codec::named_level(row), |bytes, _| bytes == row)
+fn matches_encoding<R: Record>(record: &R, row: &[u8]) -> bool {
+    codec::with_encoded(record, codec::header_level(row), |bytes, _| bytes == row)
 }
 
-fn shared_row<R: Record>(record: &R, likely_level: Option<u32>) -> Arc<[u8]> {
-    codec::with_encoded(record, likely_level, |bytes, _| Arc::from(bytes))
+fn encode_row<R: Record>(record: &R, level_hint: Option<u32>) -> Arc<[u8]> {
+    codec::with_encoded(record, level_hint, |bytes, _| Arc::from(bytes))
 }
 
-pub(crate) fn key_bytes<R: Record>(key: R::Key) -> Vec<u8> {
+pub(crate) fn encode_key<R: Record>(key: R::Key) -> Vec<u8> {
     let mut bytes = Vec::with_capacity(1 + size_of::<R::Key>());
     bytes.push(R::TAG);
     key.append_to(&mut bytes);
@@ -162,12 +162,12 @@ pub(crate) fn key_bytes<R: Record>(key: R::Key) -> Vec<u8> {
 
 /// Asserts that encoded keys preserve order and start with the table's tag.
 #[cfg(test)]
-pub(crate) fn assert_order<R: Record>(one: R::Key, other: R::Key) {
-    let (a, b) = (key_bytes::<R>(one), key_bytes::<R>(other));
+pub(crate) fn assert_key_order<R: Record>(first: R::Key, second: R::Key) {
+    let (a, b) = (encode_key::<R>(first), encode_key::<R>(second));
     assert_eq!(
-        one.cmp(&other),
+        first.cmp(&second),
         a.cmp(&b),
-        "{one:?} and {other:?} do not sort as their bytes"
+        "{first:?} and {second:?} sort differently when encoded"
     );
     assert!(a.starts_with(&[R::TAG]) && b.starts_with(&[R::TAG]));
 }
@@ -175,9 +175,9 @@ pub(crate) fn assert_order<R: Record>(one: R::Key, other: R::Key) {
 /// A table for millions of rows. It stores them encoded to save memory, and decodes them on each
 /// access.
 pub(crate) struct PackedTable<R: Record> {
-    rows: Chunks<R::Key, Arc<[u8]>>,
+    rows: ChunkedMap<R::Key, Arc<[u8]>>,
     /// Change counters, each shared by a group of rows. A clone of the table gets new counters.
-    changes: ChangeCounts,
+    changes: ChangeCounters,
     /// The format level of the last written row, used as a hint for the next one.
     last_level: Option<u32>,
 }
@@ -189,9 +189,9 @@ pub(crate) struct PackedTable<R: Record> {
 pub struct SessionRow {
     rev: LogIndex,
     row: Arc<[u8]>,
-    changes: ChangeCounts,
+    changes: ChangeCounters,
     /// The value of the change counter when the row was last looked up.
-    change: AtomicU32,
+    last_count: AtomicU32,
 }
 
 impl SessionRow {
@@ -203,21 +203,23 @@ impl SessionRow {
 
 /// Counters are initialized in blocks, because initializing them individually doubles this crate's
 /// test time.
-type ChangeCounts = Arc<[[AtomicU32; COUNTS_PER_BLOCK]]>;
-const COUNTS_PER_BLOCK: usize = 256;
+type ChangeCounters = Arc<[[AtomicU32; COUNTERS_PER_BLOCK]]>;
+const COUNTERS_PER_BLOCK: usize = 256;
 
-fn no_changes() -> ChangeCounts {
-    let block = |_| [const { AtomicU32::new(0) }; COUNTS_PER_BLOCK];
-    (0..COUNTS / COUNTS_PER_BLOCK).map(block).collect()
+fn new_counters() -> ChangeCounters {
+    let block = |_| [const { AtomicU32::new(0) }; COUNTERS_PER_BLOCK];
+    (0..CHANGE_COUNTERS / COUNTERS_PER_BLOCK)
+        .map(block)
+        .collect()
 }
 
-fn count_of(changes: &ChangeCounts, rev: LogIndex) -> &AtomicU32 {
-    &changes.as_flattened()[rev as usize % COUNTS]
+fn change_counter(changes: &ChangeCounters, rev: LogIndex) -> &AtomicU32 {
+    &changes.as_flattened()[rev as usize % CHANGE_COUNTERS]
 }
 
 impl<R: Record<Key = LogIndex>> PackedTable<R> {
     pub(crate) fn get(&self, key: LogIndex) -> Option<R> {
-        self.rows.get(key).map(|row| record(row))
+        self.rows.get(key).map(|row| decode_row(row))
     }
 
     pub(crate) fn len(&self) -> usize {
@@ -233,48 +235,50 @@ impl<R: Record<Key = LogIndex>> PackedTable<R> {
     /// decoding.
     pub(crate) fn has_record(&self, record: &R) -> bool {
         let row = self.rows.get(record.key());
-        row.is_some_and(|row| is_encoded_as(record, row))
+        row.is_some_and(|row| matches_encoding(record, row))
     }
 
     /// Returns the encoded row for `rev`.
     pub(crate) fn row(&self, rev: LogIndex) -> Option<SessionRow> {
         let row = self.rows.get(rev)?.clone();
-        let change = count_of(&self.changes, rev).load(Ordering::Relaxed).into();
+        let last_count = change_counter(&self.changes, rev)
+            .load(Ordering::Relaxed)
+            .into();
         Some(SessionRow {
             rev,
             row,
             changes: self.changes.clone(),
-            change,
+            last_count,
         })
     }
 
     /// Whether the row is unchanged since it was read.
-    pub(crate) fn has(
+    pub(crate) fn is_current(
         &self,
         SessionRow {
             rev,
             row,
             changes,
-            change,
+            last_count,
         }: &SessionRow,
     ) -> bool {
-        let was_found_here = Arc::ptr_eq(changes, &self.changes);
-        let present = count_of(&self.changes, *rev).load(Ordering::Relaxed);
-        if was_found_here && change.load(Ordering::Relaxed) == present {
+        let is_same_table = Arc::ptr_eq(changes, &self.changes);
+        let count = change_counter(&self.changes, *rev).load(Ordering::Relaxed);
+        if is_same_table && last_count.load(Ordering::Relaxed) == count {
             return true;
         }
-        let is_there = self
+        let is_unchanged = self
             .rows
             .get(*rev)
-            .is_some_and(|present| Arc::ptr_eq(present, row));
-        if was_found_here && is_there {
-            change.store(present, Ordering::Relaxed);
+            .is_some_and(|current| Arc::ptr_eq(current, row));
+        if is_same_table && is_unchanged {
+            last_count.store(count, Ordering::Relaxed);
         }
-        is_there
+        is_unchanged
     }
 
     /// Returns the row's size in bytes, or 0 if it does not exist.
-    pub(crate) fn bytes_of(&self, key: LogIndex) -> usize {
+    pub(crate) fn row_size(&self, key: LogIndex) -> usize {
         self.rows.get(key).map_or(0, |row| row.len())
     }
 
@@ -286,11 +290,11 @@ impl<R: Record<Key = LogIndex>> PackedTable<R> {
         &self,
         range: impl RangeBounds<LogIndex>,
     ) -> impl DoubleEndedIterator<Item = R> {
-        self.rows.range(range).map(|(_, row)| record(row))
+        self.rows.range(range).map(|(_, row)| decode_row(row))
     }
 
     /// Returns the encoded rows below `key`, in descending order.
-    pub(crate) fn stored_below(
+    pub(crate) fn encoded_rows_below(
         &self,
         key: LogIndex,
     ) -> impl Iterator<Item = &(LogIndex, Arc<[u8]>)> {
@@ -300,37 +304,37 @@ impl<R: Record<Key = LogIndex>> PackedTable<R> {
     /// Writes a record and returns its encoded size.
     pub(crate) fn put(&mut self, record: &R, ledger: &mut Ledger) -> usize {
         let key = record.key();
-        let new = shared_row(record, self.last_level);
-        self.last_level = codec::named_level(&new);
+        let new = encode_row(record, self.last_level);
+        self.last_level = codec::header_level(&new);
         let bytes = new.len();
         let old = self.rows.insert(key, Arc::clone(&new));
         if old.is_some() {
-            count_of(&self.changes, key).fetch_add(1, Ordering::Relaxed);
+            change_counter(&self.changes, key).fetch_add(1, Ordering::Relaxed);
         }
-        ledger.write(key_bytes::<R>(key), old.as_deref(), Some(new));
+        ledger.write(encode_key::<R>(key), old.as_deref(), Some(new));
         bytes
     }
 
     pub(crate) fn remove(&mut self, key: LogIndex, ledger: &mut Ledger) -> Option<R> {
         let old = self.rows.remove(key)?;
-        count_of(&self.changes, key).fetch_add(1, Ordering::Relaxed);
-        ledger.write(key_bytes::<R>(key), Some(&old), None);
-        Some(record(&old))
+        change_counter(&self.changes, key).fetch_add(1, Ordering::Relaxed);
+        ledger.write(encode_key::<R>(key), Some(&old), None);
+        Some(decode_row(&old))
     }
 
     pub(crate) fn rows(&self) -> impl Iterator<Item = (Vec<u8>, Vec<u8>)> {
         self.rows
             .iter()
-            .map(|(key, row)| (key_bytes::<R>(*key), row.to_vec()))
+            .map(|(key, row)| (encode_key::<R>(*key), row.to_vec()))
     }
 
     /// Adds a row that [`PackedTable::rows`] returned, without decoding it. The table must not be
     /// read until [`Self::validate`] has succeeded.
     pub(crate) fn load(&mut self, key: &[u8], value: &[u8]) -> Result<(), LoadError> {
-        let index = index_in(key).ok_or(LoadError::WrongKey(R::TAG))?;
+        let index = decode_key(key).ok_or(LoadError::WrongKey(R::TAG))?;
         match self.rows.insert(index, Arc::from(value)) {
             None => Ok(()),
-            Some(_) => Err(LoadError::Twice(R::TAG)),
+            Some(_) => Err(LoadError::DuplicateKey(R::TAG)),
         }
     }
 
@@ -362,9 +366,9 @@ impl<R: Record<Key = LogIndex>> PackedTable<R> {
     }
 
     /// Reuses the allocation from `previous` if both tables have the same row for `key`.
-    pub(crate) fn share(&mut self, key: &[u8], earlier: &Self) {
-        if let Some(index) = index_in(key)
-            && let Some(row) = earlier.rows.get(index)
+    pub(crate) fn share_row(&mut self, key: &[u8], previous: &Self) {
+        if let Some(index) = decode_key(key)
+            && let Some(row) = previous.rows.get(index)
             && self.rows.get(index) == Some(row)
         {
             self.rows.insert(index, row.clone());
@@ -372,19 +376,19 @@ impl<R: Record<Key = LogIndex>> PackedTable<R> {
     }
 }
 
-fn index_in(key: &[u8]) -> Option<LogIndex> {
+fn decode_key(key: &[u8]) -> Option<LogIndex> {
     Some(LogIndex::from_be_bytes(key.get(1..)?.try_into().ok()?))
 }
 
-fn record<R: Record>(row: &[u8]) -> R {
-    codec::decode(row).expect("each row was encoded here, or checked when it was loaded")
+fn decode_row<R: Record>(row: &[u8]) -> R {
+    codec::decode(row).expect("rows are validated on load")
 }
 
 impl<R: Record> Clone for PackedTable<R> {
     fn clone(&self) -> Self {
         Self {
             rows: self.rows.clone(),
-            changes: no_changes(),
+            changes: new_counters(),
             last_level: None,
         }
     }
@@ -393,8 +397,8 @@ impl<R: Record> Clone for PackedTable<R> {
 impl<R: Record> Default for PackedTable<R> {
     fn default() -> Self {
         Self {
-            rows: Chunks::default(),
-            changes: no_changes(),
+            rows: ChunkedMap::default(),
+            changes: new_counters(),
             last_level: None,
         }
     }

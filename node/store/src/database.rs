@@ -4,9 +4,9 @@
 //! drive's cache, so each flush is followed by a sync through a separate file handle. Creating or
 //! opening a database also syncs its `conf` file, its directory, and the parent directory.
 
+use super::codec::{add_checksum, verify_checksum};
 use super::disk::{self, Syncer};
 use super::error::{OpenError, StoreError};
-use super::fields::{seal, unseal};
 use curfew_model::domain::StoreUuid;
 use curfew_platform::clock::wait;
 use std::fs::{self, DirBuilder, File};
@@ -21,17 +21,17 @@ use std::time::Duration;
 const OWNER_KEY: &[u8] = b"mstore";
 
 /// The file extension of a page table that sled is still writing.
-const UNFINISHED: &str = "generating";
+const UNFINISHED_EXTENSION: &str = "generating";
 
 /// Opening is retried because sled's threads hold the file lock briefly after a close. No other
 /// process can have the database open, because this one has locked the data directory.
-const LET_GO_TRIES: usize = 200;
-const LET_GO_PAUSE: Duration = Duration::from_millis(10);
+const OPEN_ATTEMPTS_MAX: usize = 200;
+const OPEN_RETRY_DELAY: Duration = Duration::from_millis(10);
 
 /// sled enforces its cache limit only after 64 accesses to one of its 256 shards, so a scan over
 /// large records would leave 500 MB in memory. To force eviction, each record is accessed once for
 /// every 512 bytes of its size.
-const BYTES_PER_USE: usize = 512;
+const BYTES_PER_CACHE_ACCESS: usize = 512;
 
 pub(crate) type StoredBytes = sled::IVec;
 
@@ -62,8 +62,8 @@ impl Batch {
         self.len += 1;
     }
 
-    pub(crate) fn seal(&mut self, key: &[u8], body: &[u8]) {
-        self.insert(key, &seal(key, body));
+    pub(crate) fn insert_with_checksum(&mut self, key: &[u8], body: &[u8]) {
+        self.insert(key, &add_checksum(key, body));
     }
 
     pub(crate) fn len(&self) -> usize {
@@ -74,21 +74,25 @@ impl Batch {
 impl Database {
     /// Creates an empty database that belongs to `owner`.
     pub(crate) fn create(dir: &Path, cache_bytes: u64, owner: StoreUuid) -> Result<(), OpenError> {
-        Self::create_with(dir, cache_bytes, owner, Arc::new(disk::RealSync)).map(drop)
+        Self::create_with_syncer(dir, cache_bytes, owner, Arc::new(disk::DataSyncer)).map(drop)
     }
 
     /// Creates an empty database with the same owner and settings.
-    pub(crate) fn create_another(&self, dir: &Path) -> Result<Self, StoreError> {
-        let created =
-            Self::create_with(dir, self.cache_bytes, self.owner, Arc::clone(&self.syncer));
-        created.map_err(|error| match error {
-            OpenError::Full(full) => StoreError::Full(full),
-            OpenError::Failed { doing, path, cause } => StoreError::failed(doing, &path, cause),
-            other => StoreError::failed("create", dir, io::Error::other(other)),
+    pub(crate) fn create_sibling(&self, dir: &Path) -> Result<Self, StoreError> {
+        let result =
+            Self::create_with_syncer(dir, self.cache_bytes, self.owner, Arc::clone(&self.syncer));
+        result.map_err(|error| match error {
+            OpenError::DiskFull(full) => StoreError::DiskFull(full),
+            OpenError::Io {
+                action,
+                path,
+                cause,
+            } => StoreError::io(action, &path, cause),
+            other => StoreError::io("create", dir, io::Error::other(other)),
         })
     }
 
-    fn create_with(
+    fn create_with_syncer(
         dir: &Path,
         cache_bytes: u64,
         owner: StoreUuid,
@@ -97,15 +101,15 @@ impl Database {
         DirBuilder::new()
             .mode(0o700)
             .create(dir)
-            .map_err(|error| OpenError::failed("create", dir, error))?;
-        let database = Self::open_any(dir, cache_bytes, owner, syncer)?;
+            .map_err(|error| OpenError::io("create", dir, error))?;
+        let database = Self::open_unchecked(dir, cache_bytes, owner, syncer)?;
         let mut batch = Batch::default();
-        batch.seal(OWNER_KEY, &owner.0);
+        batch.insert_with_checksum(OWNER_KEY, &owner.0);
         database.apply(batch)?;
         database.sync()?;
         database
-            .sync_names()
-            .map_err(|error| OpenError::failed("sync", dir, error))?;
+            .sync_metadata()
+            .map_err(|error| OpenError::io("sync", dir, error))?;
         Ok(database)
     }
 
@@ -119,42 +123,42 @@ impl Database {
         for name in ["db", "conf"] {
             let path = dir.join(name);
             if !path.is_file() {
-                return Err(OpenError::forgot(&path, "the file is missing"));
+                return Err(OpenError::data_lost(&path, "the file is missing"));
             }
         }
-        let database = Self::open_any(dir, cache_bytes, owner, syncer)?;
-        match database.sealed(OWNER_KEY)? {
+        let database = Self::open_unchecked(dir, cache_bytes, owner, syncer)?;
+        match database.get_verified(OWNER_KEY)? {
             Some(body) if body == owner.0 => {}
             Some(_) => return Err(OpenError::damaged(dir, "it belongs to another store")),
-            None => return Err(OpenError::forgot(dir, "the database is empty")),
+            None => return Err(OpenError::data_lost(dir, "the database is empty")),
         }
         database
-            .sync_names()
-            .map_err(|error| OpenError::failed("sync", dir, error))?;
+            .sync_metadata()
+            .map_err(|error| OpenError::io("sync", dir, error))?;
         Ok(database)
     }
 
-    fn open_any(
+    fn open_unchecked(
         dir: &Path,
         cache_bytes: u64,
         owner: StoreUuid,
         syncer: Arc<dyn Syncer>,
     ) -> Result<Self, OpenError> {
-        remove_unfinished(dir).map_err(|error| OpenError::failed("clean up", dir, error))?;
-        let db = (0..LET_GO_TRIES)
+        remove_unfinished_page_tables(dir)
+            .map_err(|error| OpenError::io("clean up", dir, error))?;
+        let db = (0..OPEN_ATTEMPTS_MAX)
             .find_map(|_| try_open(dir, cache_bytes))
             .unwrap_or_else(|| {
-                Err(OpenError::failed(
+                Err(OpenError::io(
                     "open the database",
                     dir,
                     io::Error::new(io::ErrorKind::WouldBlock, "its file is locked"),
                 ))
             })?;
         // sled creates all of its files during open, with default permissions.
-        disk::make_private(dir)
-            .map_err(|error| OpenError::failed("restrict access to", dir, error))?;
+        disk::make_private(dir).map_err(|error| OpenError::io("restrict access to", dir, error))?;
         let path = dir.join("db");
-        let file = File::open(&path).map_err(|error| OpenError::failed("open", &path, error))?;
+        let file = File::open(&path).map_err(|error| OpenError::io("open", &path, error))?;
         Ok(Self {
             db,
             file,
@@ -173,7 +177,7 @@ impl Database {
     pub(crate) fn apply(&self, batch: Batch) -> Result<(), StoreError> {
         self.db
             .apply_batch(batch.changes)
-            .map_err(|error| self.failed("write to", error))
+            .map_err(|error| self.convert_error("write to", error))
     }
 
     /// Writes a single record. Unlike a batch, this doesn't block the other sled databases in the
@@ -181,58 +185,58 @@ impl Database {
     pub(crate) fn insert(&self, key: &[u8], value: &[u8]) -> Result<(), StoreError> {
         self.db
             .insert(key, value)
-            .map_err(|error| self.failed("write to", error))?;
-        self.count_uses(key, value)
+            .map_err(|error| self.convert_error("write to", error))?;
+        self.touch_cache(key, value)
     }
 
     /// Updates the path after the directory was renamed. Once open, sled uses its path only for
     /// blob files, which the store avoids (see codec.rs).
-    pub(crate) fn moved_to(self, dir: &Path) -> Self {
+    pub(crate) fn with_dir(self, dir: &Path) -> Self {
         Self {
             dir: dir.to_owned(),
             ..self
         }
     }
 
-    pub(crate) fn file_bytes(&self) -> Result<u64, StoreError> {
-        let found = self.file.metadata().map(|file| file.len());
-        found.map_err(|error| StoreError::failed("inspect", &self.dir, error))
+    pub(crate) fn file_size(&self) -> Result<u64, StoreError> {
+        let size = self.file.metadata().map(|metadata| metadata.len());
+        size.map_err(|error| StoreError::io("inspect", &self.dir, error))
     }
 
     /// Flushes all applied changes to stable storage.
     pub(crate) fn sync(&self) -> Result<(), StoreError> {
         self.db
             .flush()
-            .map_err(|error| self.failed("flush", error))?;
+            .map_err(|error| self.convert_error("flush", error))?;
         let path = self.dir.join("db");
         self.syncer
             .sync(&path, &self.file)
-            .map_err(|error| StoreError::failed("sync", &path, error))
+            .map_err(|error| StoreError::io("sync", &path, error))
     }
 
     pub(crate) fn get(&self, key: &[u8]) -> Result<Option<sled::IVec>, StoreError> {
         let value = self
             .db
             .get(key)
-            .map_err(|error| self.failed("read", error))?;
-        self.count_uses(key, value.as_deref().unwrap_or_default())?;
+            .map_err(|error| self.convert_error("read", error))?;
+        self.touch_cache(key, value.as_deref().unwrap_or_default())?;
         Ok(value)
     }
 
     /// See [`BYTES_PER_CACHE_ACCESS`].
-    fn count_uses(&self, key: &[u8], value: &[u8]) -> Result<(), StoreError> {
-        (0..value.len() / BYTES_PER_USE)
+    fn touch_cache(&self, key: &[u8], value: &[u8]) -> Result<(), StoreError> {
+        (0..value.len() / BYTES_PER_CACHE_ACCESS)
             .try_for_each(|_| self.db.get(key).map(drop))
-            .map_err(|error| self.failed("read", error))
+            .map_err(|error| self.convert_error("read", error))
     }
 
     /// Reads a record, verifies its checksum, and returns its body.
-    pub(crate) fn sealed(&self, key: &[u8]) -> Result<Option<Vec<u8>>, StoreError> {
+    pub(crate) fn get_verified(&self, key: &[u8]) -> Result<Option<Vec<u8>>, StoreError> {
         let Some(record) = self.get(key)? else {
             return Ok(None);
         };
-        let body = unseal(key, &record).ok_or_else(|| {
-            self.damaged(format!(
+        let body = verify_checksum(key, &record).ok_or_else(|| {
+            self.corruption_error(format!(
                 "record {} has a wrong checksum",
                 key.escape_ascii()
             ))
@@ -241,16 +245,16 @@ impl Database {
     }
 
     /// Reads, verifies, and decodes a record.
-    pub(crate) fn record<T>(
+    pub(crate) fn get_decoded<T>(
         &self,
         key: &[u8],
         decode: impl Fn(&[u8]) -> Option<T>,
     ) -> Result<Option<T>, StoreError> {
-        let Some(body) = self.sealed(key)? else {
+        let Some(body) = self.get_verified(key)? else {
             return Ok(None);
         };
         decode(&body).map(Some).ok_or_else(|| {
-            self.damaged(format!(
+            self.corruption_error(format!(
                 "record {} has an invalid layout",
                 key.escape_ascii()
             ))
@@ -265,24 +269,24 @@ impl Database {
     ) -> impl DoubleEndedIterator<Item = Result<(sled::IVec, sled::IVec), StoreError>> + use<'a>
     {
         self.db.range(from.to_vec()..to.to_vec()).map(|pair| {
-            let (key, value) = pair.map_err(|error| self.failed("read", error))?;
-            self.count_uses(&key, &value)?;
+            let (key, value) = pair.map_err(|error| self.convert_error("read", error))?;
+            self.touch_cache(&key, &value)?;
             Ok((key, value))
         })
     }
 
-    pub(crate) fn damaged(&self, what: impl Into<String>) -> StoreError {
-        StoreError::damaged(&self.dir, what)
+    pub(crate) fn corruption_error(&self, reason: impl Into<String>) -> StoreError {
+        StoreError::damaged(&self.dir, reason)
     }
 
-    fn failed(&self, doing: &'static str, error: sled::Error) -> StoreError {
+    fn convert_error(&self, action: &'static str, error: sled::Error) -> StoreError {
         match error {
-            sled::Error::Corruption { .. } => self.damaged(error.to_string()),
-            other => StoreError::failed(doing, &self.dir, io_error(other)),
+            sled::Error::Corruption { .. } => self.corruption_error(error.to_string()),
+            other => StoreError::io(action, &self.dir, to_io_error(other)),
         }
     }
 
-    fn sync_names(&self) -> io::Result<()> {
+    fn sync_metadata(&self) -> io::Result<()> {
         File::open(self.dir.join("conf"))?.sync_all()?;
         self.file.sync_all()?;
         disk::sync_dir(&self.dir)?;
@@ -296,10 +300,13 @@ impl Database {
 /// If a crash or a full disk leaves that file behind, the next open mistakes it for the newest page
 /// table and reports corruption. Removing it is safe, because the database file and the previous
 /// page table contain all the data.
-fn remove_unfinished(dir: &Path) -> io::Result<()> {
+fn remove_unfinished_page_tables(dir: &Path) -> io::Result<()> {
     for entry in fs::read_dir(dir)? {
         let path = entry?.path();
-        if path.extension().is_some_and(|ending| ending == UNFINISHED) {
+        if path
+            .extension()
+            .is_some_and(|extension| extension == UNFINISHED_EXTENSION)
+        {
             fs::remove_file(&path)?;
         }
     }
@@ -316,22 +323,22 @@ fn try_open(dir: &Path, cache_bytes: u64) -> Option<Result<sled::Db, OpenError>>
     match catch_unwind(AssertUnwindSafe(|| config.open())) {
         Ok(Ok(db)) => Some(Ok(db)),
         Ok(Err(sled::Error::Io(error))) if error.to_string().contains("could not acquire lock") => {
-            wait::sleep_thread(LET_GO_PAUSE);
+            wait::sleep_thread(OPEN_RETRY_DELAY);
             None
         }
         Ok(Err(sled::Error::Corruption { .. })) | Err(_) => Some(Err(OpenError::damaged(
             dir,
             "the database cannot be opened",
         ))),
-        Ok(Err(other)) => Some(Err(OpenError::failed(
+        Ok(Err(other)) => Some(Err(OpenError::io(
             "open the database",
             dir,
-            io_error(other),
+            to_io_error(other),
         ))),
     }
 }
 
-fn io_error(error: sled::Error) -> io::Error {
+fn to_io_error(error: sled::Error) -> io::Error {
     match error {
         sled::Error::Io(error) => error,
         other => io::Error::other(other.to_string()),

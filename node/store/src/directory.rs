@@ -3,22 +3,22 @@
 //! ```text
 //! LOCK        held by the process that uses the directory
 //! FORMAT      curfew-store / format 4 / store <uuid>; written last, so a store with this file is complete
-//! history     the starts of the node, and what it remembers about other disks (history.rs)
+//! history     this node's startups, and what it knows about other disks (history.rs)
 //! cluster     the cluster id, eight hexadecimal digits; written when the node forms or joins a cluster
-//! marker      what this disk has promised (marker.rs); marker.part is the spare file for the next write
+//! marker      what this disk must contain (marker.rs); marker.part is the spare file for the next write
 //! log/ tables/  two sled databases; tables.part/ and tables.old/ exist while the tables are replaced
-//! log/segments/  <number>.seg, the entries of the log; a store of format 3 has them in log/ (log/files.rs)
+//! log/segments/  <number>.seg, the log entries; format 3 stores them in log/ (log/files.rs)
 //! snapshots/  <index>.snap
 //! ballast     a file to delete when the disk is full (maintenance.rs)
 //! ```
 //! While a store is being created, its header is in `FORMAT.part`. A directory with `FORMAT.part`
 //! but without `FORMAT` was never used, and its store is created again.
 
-use super::aside::{ASIDE, undo_interrupted};
+use super::archive::{ARCHIVE_DIR, undo_interrupted_recovery};
 use super::database::Database;
 use super::error::{OpenError, StoreError};
+use super::files::{DirectoryLock, HEADER_FILES, STORE_FILES, lock};
 use super::marker::Marker;
-use super::own_files::{DirectoryLock, OWN, OWN_WHEN_MADE, lock};
 use super::{DataSettings, disk};
 use curfew_model::domain::{ClusterId, StoreUuid};
 use std::fs::{self, DirBuilder, Permissions};
@@ -33,11 +33,11 @@ const LOG_TARGET: &str = "curfew_consensus::store::directory";
 
 const FORMAT_VERSION: u16 = 4;
 /// The format that predates log segments and table blocks.
-const EARLIER_FORMAT: u16 = 3;
+const LEGACY_FORMAT_VERSION: u16 = 3;
 const MAGIC_LINE: &str = "curfew-store";
 /// Files that may exist before the store is created: provisioned secrets, metadata from a deleted
 /// store, ext4's `lost+found`, and an archived store.
-const NEIGHBOURS: [&str; 9] = [
+const ALLOWED_FILE_SUFFIXES: [&str; 9] = [
     ".key",
     ".secret",
     "ca.pem",
@@ -46,72 +46,72 @@ const NEIGHBOURS: [&str; 9] = [
     "formed.json",
     "restored.json",
     "lost+found",
-    ASIDE,
+    ARCHIVE_DIR,
 ];
 
 /// A locked data directory. The lock is released when the last clone is dropped.
 #[derive(Clone)]
-pub struct Directory(Arc<Locked>);
+pub struct Directory(Arc<DirectoryInner>);
 
-struct Locked {
+struct DirectoryInner {
     path: PathBuf,
-    has_newest_format: AtomicBool,
+    has_latest_format: AtomicBool,
     _lock: DirectoryLock,
 }
 
 /// The result of `Directory::open`.
 pub struct OpenDirectory {
     pub(crate) directory: Directory,
-    pub(crate) store: StoreUuid,
-    pub(crate) resumed: bool,
+    pub(crate) store_id: StoreUuid,
+    pub(crate) already_existed: bool,
 }
 
 impl Directory {
     /// Locks the data directory, and creates a store in it if there is none.
-    pub fn open(settings: &DataSettings, fresh: StoreUuid) -> Result<OpenDirectory, OpenError> {
+    pub fn open(settings: &DataSettings, new_id: StoreUuid) -> Result<OpenDirectory, OpenError> {
         let path = &settings.data_dir;
-        make_private_dir(path)?;
-        undo_interrupted(path)?;
-        refuse_shared(path)?;
-        refuse_foreign(path)?;
-        let directory = Self(Arc::new(Locked {
+        create_private_dir(path)?;
+        undo_interrupted_recovery(path)?;
+        check_not_shared(path)?;
+        check_no_unrelated_files(path)?;
+        let directory = Self(Arc::new(DirectoryInner {
             path: path.clone(),
-            has_newest_format: AtomicBool::new(true),
+            has_latest_format: AtomicBool::new(true),
             _lock: lock(path)?,
         }));
-        let found = read_format(&directory.format())?;
-        if found.is_some_and(|(format, _)| format != FORMAT_VERSION) {
+        let header = read_header(&directory.format_path())?;
+        if header.is_some_and(|(format, _)| format != FORMAT_VERSION) {
             directory
                 .0
-                .has_newest_format
+                .has_latest_format
                 .store(false, Ordering::Relaxed);
         }
         directory.make_private()?;
-        match found {
-            Some((_, store)) => Ok(OpenDirectory {
+        match header {
+            Some((_, store_id)) => Ok(OpenDirectory {
                 directory,
-                store,
-                resumed: true,
+                store_id,
+                already_existed: true,
             }),
             None => {
-                directory.create(settings, fresh)?;
-                directory.complete()?;
+                directory.create_store(settings, new_id)?;
+                directory.commit()?;
                 Ok(OpenDirectory {
                     directory,
-                    store: fresh,
-                    resumed: false,
+                    store_id: new_id,
+                    already_existed: false,
                 })
             }
         }
     }
 
     /// Locks a directory that has no store yet.
-    pub(crate) fn vacant(path: &Path) -> Result<Self, OpenError> {
-        make_private_dir(path)?;
+    pub(crate) fn lock_vacant(path: &Path) -> Result<Self, OpenError> {
+        create_private_dir(path)?;
         check_vacant(path)?;
-        let directory = Self(Arc::new(Locked {
+        let directory = Self(Arc::new(DirectoryInner {
             path: path.to_owned(),
-            has_newest_format: AtomicBool::new(true),
+            has_latest_format: AtomicBool::new(true),
             _lock: lock(path)?,
         }));
         directory.make_private()?;
@@ -120,71 +120,77 @@ impl Directory {
 
     /// Creates an empty store, which remains incomplete until [`Self::commit`] publishes its
     /// header.
-    pub fn create(&self, settings: &DataSettings, store: StoreUuid) -> Result<(), OpenError> {
-        let format = self.format();
-        let part = disk::part_of(&format);
-        let at = |path: &Path| {
+    pub fn create_store(
+        &self,
+        settings: &DataSettings,
+        store_id: StoreUuid,
+    ) -> Result<(), OpenError> {
+        let format_path = self.format_path();
+        let temp_path = disk::temp_path(&format_path);
+        let create_error = |path: &Path| {
             let path = path.to_owned();
-            move |error| OpenError::failed("create", &path, error)
+            move |error| OpenError::io("create", &path, error)
         };
-        disk::write_synced(&part, format_text(store).as_bytes())
-            .and_then(|()| disk::sync_parent(&part))
-            .map_err(at(&part))?;
-        for left in [
-            self.log(),
-            self.tables(),
-            self.snapshots(),
-            self.cluster(),
-            self.history(),
+        disk::write_and_sync(&temp_path, encode_header(store_id).as_bytes())
+            .and_then(|()| disk::sync_parent(&temp_path))
+            .map_err(create_error(&temp_path))?;
+        for leftover in [
+            self.log_dir(),
+            self.tables_dir(),
+            self.snapshots_dir(),
+            self.cluster_id_path(),
+            self.history_path(),
         ] {
-            disk::remove(&left).map_err(at(&left))?;
+            disk::remove(&leftover).map_err(create_error(&leftover))?;
         }
-        Database::create(&self.log(), settings.log_cache_bytes, store)?;
-        self.create_segments().map_err(at(&self.segments()))?;
-        Database::create(&self.tables(), settings.tables_cache_bytes, store)?;
-        disk::settle_dir(&self.tables()).map_err(at(&self.tables()))?;
+        Database::create(&self.log_dir(), settings.log_cache_bytes, store_id)?;
+        self.create_segments_dir()
+            .map_err(create_error(&self.segments_dir()))?;
+        Database::create(&self.tables_dir(), settings.tables_cache_bytes, store_id)?;
+        disk::clean_up_replaced_dir(&self.tables_dir())
+            .map_err(create_error(&self.tables_dir()))?;
         DirBuilder::new()
             .mode(0o700)
-            .create(self.snapshots())
-            .map_err(at(&self.snapshots()))?;
-        Marker::create(self.marker(), store).map_err(at(&self.marker()))
+            .create(self.snapshots_dir())
+            .map_err(create_error(&self.snapshots_dir()))?;
+        Marker::create(self.marker_path(), store_id).map_err(create_error(&self.marker_path()))
     }
 
-    pub(crate) fn has_newest_format(&self) -> bool {
-        self.0.has_newest_format.load(Ordering::Relaxed)
+    pub(crate) fn has_latest_format(&self) -> bool {
+        self.0.has_latest_format.load(Ordering::Relaxed)
     }
 
     /// Upgrades a format 3 store to the latest format.
-    pub fn upgrade_format(&self, store: StoreUuid) -> Result<(), StoreError> {
-        let (segments, format) = (self.segments(), self.format());
-        self.create_segments()
-            .map_err(|error| StoreError::failed("create", &segments, error))?;
-        disk::replace(&format, format_text(store).as_bytes())
-            .map_err(|error| StoreError::failed("write", &format, error))?;
-        self.0.has_newest_format.store(true, Ordering::Relaxed);
+    pub fn upgrade_format(&self, store_id: StoreUuid) -> Result<(), StoreError> {
+        let (segments_dir, format_path) = (self.segments_dir(), self.format_path());
+        self.create_segments_dir()
+            .map_err(|error| StoreError::io("create", &segments_dir, error))?;
+        disk::replace(&format_path, encode_header(store_id).as_bytes())
+            .map_err(|error| StoreError::io("write", &format_path, error))?;
+        self.0.has_latest_format.store(true, Ordering::Relaxed);
         Ok(())
     }
 
-    fn create_segments(&self) -> io::Result<()> {
-        let segments = self.segments();
-        disk::remove(&segments)?;
-        DirBuilder::new().mode(0o700).create(&segments)?;
-        disk::sync_parent(&segments)
+    fn create_segments_dir(&self) -> io::Result<()> {
+        let segments_dir = self.segments_dir();
+        disk::remove(&segments_dir)?;
+        DirBuilder::new().mode(0o700).create(&segments_dir)?;
+        disk::sync_parent(&segments_dir)
     }
 
     /// Marks the store as complete by renaming its header into place.
-    pub(crate) fn complete(&self) -> Result<(), OpenError> {
-        let format = self.format();
-        disk::rename(&disk::part_of(&format), &format)
-            .map_err(|error| OpenError::failed("create", &format, error))
+    pub(crate) fn commit(&self) -> Result<(), OpenError> {
+        let format_path = self.format_path();
+        disk::rename(&disk::temp_path(&format_path), &format_path)
+            .map_err(|error| OpenError::io("create", &format_path, error))
     }
 
-    pub(crate) fn remove_incomplete(&self) -> io::Result<()> {
+    pub(crate) fn remove_incomplete_store(&self) -> io::Result<()> {
         // Remove `FORMAT.part` last, so that the directory is still usable if this is interrupted.
-        let (marks, rest): (Vec<&str>, Vec<&str>) =
-            OWN.iter().partition(|name| **name == "FORMAT.part");
+        let (header, rest): (Vec<&str>, Vec<&str>) =
+            STORE_FILES.iter().partition(|name| **name == "FORMAT.part");
         rest.into_iter()
-            .chain(marks)
+            .chain(header)
             .try_for_each(|name| disk::remove(&self.path().join(name)))
     }
 
@@ -192,10 +198,10 @@ impl Directory {
     /// that this is a data directory.
     fn make_private(&self) -> Result<(), OpenError> {
         let path = self.path();
-        let failed = |error| OpenError::failed("restrict access to", path, error);
-        let mode = fs::metadata(path).map_err(failed)?.permissions().mode() & 0o777;
+        let to_error = |error| OpenError::io("restrict access to", path, error);
+        let mode = fs::metadata(path).map_err(to_error)?.permissions().mode() & 0o777;
         if mode & 0o077 != 0 {
-            fs::set_permissions(path, Permissions::from_mode(0o700)).map_err(failed)?;
+            fs::set_permissions(path, Permissions::from_mode(0o700)).map_err(to_error)?;
             info!(
                 target: LOG_TARGET,
                 path = %path.display(),
@@ -203,85 +209,86 @@ impl Directory {
                 "the node removed other users' access to the data directory"
             );
         }
-        OWN.iter()
-            .chain(&OWN_WHEN_MADE)
+        STORE_FILES
+            .iter()
+            .chain(&HEADER_FILES)
             .try_for_each(|name| disk::make_private(&path.join(name)))
-            .map_err(failed)
+            .map_err(to_error)
     }
 
     pub fn path(&self) -> &Path {
         &self.0.path
     }
 
-    fn format(&self) -> PathBuf {
+    fn format_path(&self) -> PathBuf {
         self.path().join("FORMAT")
     }
 
-    fn cluster(&self) -> PathBuf {
+    fn cluster_id_path(&self) -> PathBuf {
         self.path().join("cluster")
     }
 
-    pub(crate) fn set_cluster(&self, id: ClusterId) -> io::Result<()> {
-        disk::replace(&self.cluster(), format!("{id}\n").as_bytes())
+    pub(crate) fn write_cluster_id(&self, id: ClusterId) -> io::Result<()> {
+        disk::replace(&self.cluster_id_path(), format!("{id}\n").as_bytes())
     }
 
-    pub(crate) fn history(&self) -> PathBuf {
+    pub(crate) fn history_path(&self) -> PathBuf {
         self.path().join("history")
     }
 
-    pub(crate) fn marker(&self) -> PathBuf {
+    pub(crate) fn marker_path(&self) -> PathBuf {
         self.path().join("marker")
     }
 
-    pub(crate) fn log(&self) -> PathBuf {
+    pub(crate) fn log_dir(&self) -> PathBuf {
         self.path().join("log")
     }
 
-    pub(crate) fn segments(&self) -> PathBuf {
-        self.log().join("segments")
+    pub(crate) fn segments_dir(&self) -> PathBuf {
+        self.log_dir().join("segments")
     }
 
-    pub(crate) fn tables(&self) -> PathBuf {
+    pub(crate) fn tables_dir(&self) -> PathBuf {
         self.path().join("tables")
     }
 
-    pub(crate) fn snapshots(&self) -> PathBuf {
+    pub(crate) fn snapshots_dir(&self) -> PathBuf {
         self.path().join("snapshots")
     }
 }
 
 /// The IDs of a store and of the cluster it belongs to.
 #[derive(Clone)]
-pub struct Identity(Arc<KnownDirectory>);
+pub struct Identity(Arc<IdentityInner>);
 
-struct KnownDirectory {
+struct IdentityInner {
     directory: Directory,
-    store: StoreUuid,
-    cluster: Mutex<Option<ClusterId>>,
+    store_id: StoreUuid,
+    cluster_id: Mutex<Option<ClusterId>>,
 }
 
 impl Identity {
-    pub(crate) fn open(directory: Directory, store: StoreUuid) -> Result<Self, OpenError> {
-        let path = directory.cluster();
+    pub(crate) fn open(directory: Directory, store_id: StoreUuid) -> Result<Self, OpenError> {
+        let path = directory.cluster_id_path();
         let cluster = match fs::read_to_string(&path) {
             Ok(text) => {
                 let id = text.trim_end_matches('\n').parse();
                 Some(id.map_err(|_| OpenError::damaged(&path, "it contains no cluster id"))?)
             }
             Err(error) if error.kind() == io::ErrorKind::NotFound => None,
-            Err(error) => return Err(OpenError::failed("read", &path, error)),
+            Err(error) => return Err(OpenError::io("read", &path, error)),
         };
-        Ok(Self(Arc::new(KnownDirectory {
+        Ok(Self(Arc::new(IdentityInner {
             directory,
-            store,
-            cluster: Mutex::new(cluster),
+            store_id,
+            cluster_id: Mutex::new(cluster),
         })))
     }
 
     /// Returns the random ID that was generated when the store was created.
     #[must_use]
     pub fn store_uuid(&self) -> StoreUuid {
-        self.0.store
+        self.0.store_id
     }
 
     /// Returns the cluster ID, or `None` if the node has not formed or joined a cluster yet.
@@ -289,7 +296,7 @@ impl Identity {
     pub fn cluster_id(&self) -> Option<ClusterId> {
         *self
             .0
-            .cluster
+            .cluster_id
             .lock()
             .unwrap_or_else(PoisonError::into_inner)
     }
@@ -300,78 +307,83 @@ impl Identity {
     /// Returns `AlreadyExists` if the store belongs to another cluster, or an I/O error if the
     /// write fails.
     pub fn set_cluster_id(&self, id: ClusterId) -> io::Result<()> {
-        let mut known = self
+        let mut cluster_id = self
             .0
-            .cluster
+            .cluster_id
             .lock()
             .unwrap_or_else(PoisonError::into_inner);
-        match *known {
-            Some(own) if own == id => Ok(()),
-            Some(own) => Err(io::Error::new(
+        match *cluster_id {
+            Some(current) if current == id => Ok(()),
+            Some(current) => Err(io::Error::new(
                 io::ErrorKind::AlreadyExists,
-                format!("this data directory belongs to the cluster {own}, not to {id}"),
+                format!("this data directory belongs to the cluster {current}, not to {id}"),
             )),
             None => {
-                self.0.directory.set_cluster(id)?;
-                *known = Some(id);
+                self.0.directory.write_cluster_id(id)?;
+                *cluster_id = Some(id);
                 Ok(())
             }
         }
     }
 }
 
-fn make_private_dir(path: &Path) -> Result<(), OpenError> {
-    let failed = |error| OpenError::failed("create", path, error);
+fn create_private_dir(path: &Path) -> Result<(), OpenError> {
+    let to_error = |error| OpenError::io("create", path, error);
     if path.is_dir() {
         return Ok(());
     }
     if let Some(parent) = path.parent() {
-        fs::create_dir_all(parent).map_err(failed)?;
+        fs::create_dir_all(parent).map_err(to_error)?;
     }
-    DirBuilder::new().mode(0o700).create(path).map_err(failed)?;
-    disk::sync_parent(path).map_err(failed)
+    DirBuilder::new()
+        .mode(0o700)
+        .create(path)
+        .map_err(to_error)?;
+    disk::sync_parent(path).map_err(to_error)
 }
 
 /// Rejects a directory that is writable by other users, unless `make_private` can fix its
 /// permissions.
-fn refuse_shared(path: &Path) -> Result<(), OpenError> {
-    let meta = fs::metadata(path).map_err(|error| OpenError::failed("inspect", path, error))?;
+fn check_not_shared(path: &Path) -> Result<(), OpenError> {
+    let meta = fs::metadata(path).map_err(|error| OpenError::io("inspect", path, error))?;
     let mode = meta.permissions().mode() & 0o7777;
-    if !stays_shared(mode, meta.uid(), rustix::process::geteuid().as_raw()) {
+    if !is_permanently_shared(mode, meta.uid(), rustix::process::geteuid().as_raw()) {
         return Ok(());
     }
-    let why = format!(
+    let reason = format!(
         "other users can write to it (mode {mode:04o}), which is common for the root of a mounted volume; set node.data_dir to {}, which the node will create",
         path.join("curfew").display()
     );
-    Err(OpenError::failed(
+    Err(OpenError::io(
         "use",
         path,
-        io::Error::new(io::ErrorKind::PermissionDenied, why),
+        io::Error::new(io::ErrorKind::PermissionDenied, reason),
     ))
 }
 
 /// Only the owner can change the permissions of a directory. A directory with the sticky bit, such
 /// as `/tmp`, is shared on purpose.
-fn stays_shared(mode: u32, owner: u32, process_user: u32) -> bool {
-    mode & 0o022 != 0 && (owner != process_user || mode & 0o1000 != 0)
+fn is_permanently_shared(mode: u32, owner_uid: u32, process_uid: u32) -> bool {
+    mode & 0o022 != 0 && (owner_uid != process_uid || mode & 0o1000 != 0)
 }
 
 /// Rejects a directory that has no store header but contains unrelated files. Leftovers from an
 /// interrupted creation are allowed.
-fn refuse_foreign(path: &Path) -> Result<(), OpenError> {
-    let failed = |error| OpenError::failed("read", path, error);
+fn check_no_unrelated_files(path: &Path) -> Result<(), OpenError> {
+    let to_error = |error| OpenError::io("read", path, error);
     if path.join("FORMAT").exists() {
         return Ok(());
     }
-    let unfinished = path.join("FORMAT.part").exists();
-    for entry in fs::read_dir(path).map_err(failed)? {
-        let name = entry.map_err(failed)?.file_name();
+    let is_unfinished = path.join("FORMAT.part").exists();
+    for entry in fs::read_dir(path).map_err(to_error)? {
+        let name = entry.map_err(to_error)?.file_name();
         let name = name.to_string_lossy();
-        let neighbour = NEIGHBOURS.iter().any(|end| name.ends_with(end));
-        let own = name == "LOCK" || (unfinished && OWN.contains(&&*name));
-        if !neighbour && !own {
-            return Err(OpenError::Foreign(path.to_owned()));
+        let is_allowed = ALLOWED_FILE_SUFFIXES
+            .iter()
+            .any(|suffix| name.ends_with(suffix));
+        let is_store_file = name == "LOCK" || (is_unfinished && STORE_FILES.contains(&&*name));
+        if !is_allowed && !is_store_file {
+            return Err(OpenError::NotDataDirectory(path.to_owned()));
         }
     }
     Ok(())
@@ -387,10 +399,10 @@ pub fn check_vacant(data_dir: &Path) -> Result<(), OpenError> {
         return Ok(());
     }
     if data_dir.join("FORMAT").exists() {
-        return Err(OpenError::Taken(data_dir.to_owned()));
+        return Err(OpenError::AlreadyExists(data_dir.to_owned()));
     }
-    refuse_shared(data_dir)?;
-    refuse_foreign(data_dir)
+    check_not_shared(data_dir)?;
+    check_no_unrelated_files(data_dir)
 }
 
 #[must_use]
@@ -402,50 +414,55 @@ pub fn belongs_to_cluster(data_dir: &Path) -> bool {
 /// couldn't read files written by another user.
 pub fn check_owner(path: &Path) -> Result<(), OpenError> {
     match fs::metadata(path) {
-        Ok(found) if found.uid() != rustix::process::geteuid().as_raw() => {
+        Ok(metadata) if metadata.uid() != rustix::process::geteuid().as_raw() => {
             Err(OpenError::NotOwner {
                 path: path.to_owned(),
-                owner: found.uid(),
+                owner: metadata.uid(),
             })
         }
         _ => Ok(()),
     }
 }
 
-fn format_text(store: StoreUuid) -> String {
-    format!("{MAGIC_LINE}\nformat {FORMAT_VERSION}\nstore {store}\n")
+fn encode_header(store_id: StoreUuid) -> String {
+    format!("{MAGIC_LINE}\nformat {FORMAT_VERSION}\nstore {store_id}\n")
 }
 
 /// Returns the format version and store ID, or `None` if the header doesn't exist.
-fn read_format(path: &Path) -> Result<Option<(u16, StoreUuid)>, OpenError> {
+fn read_header(path: &Path) -> Result<Option<(u16, StoreUuid)>, OpenError> {
     let text = match fs::read(path) {
         Ok(bytes) => String::from_utf8_lossy(&bytes).into_owned(),
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
-        Err(error) => return Err(OpenError::failed("read", path, error)),
+        Err(error) => return Err(OpenError::io("read", path, error)),
     };
     let mut lines = text.lines();
     if lines.next() != Some(MAGIC_LINE) {
-        return Err(OpenError::Foreign(path.parent().unwrap_or(path).to_owned()));
+        return Err(OpenError::NotDataDirectory(
+            path.parent().unwrap_or(path).to_owned(),
+        ));
     }
     let found = lines
         .next()
         .and_then(|line| line.strip_prefix("format "))
         .unwrap_or_default()
         .to_owned();
-    let known = [EARLIER_FORMAT, FORMAT_VERSION];
-    let Some(format) = known.into_iter().find(|known| found == known.to_string()) else {
+    let supported = [LEGACY_FORMAT_VERSION, FORMAT_VERSION];
+    let Some(format) = supported
+        .into_iter()
+        .find(|version| found == version.to_string())
+    else {
         return Err(OpenError::UnknownFormat {
             path: path.to_owned(),
             found,
-            known: FORMAT_VERSION,
+            supported: FORMAT_VERSION,
         });
     };
-    let store = lines
+    let store_id = lines
         .next()
         .and_then(|line| line.strip_prefix("store "))
         .and_then(|uuid| uuid.parse().ok());
-    match (store, lines.next()) {
-        (Some(store), None) => Ok(Some((format, store))),
+    match (store_id, lines.next()) {
+        (Some(store_id), None) => Ok(Some((format, store_id))),
         _ => Err(OpenError::damaged(path, "it contains no store uuid")),
     }
 }
@@ -455,7 +472,7 @@ mod tests {
     use super::*;
     use crate::is_in_use;
 
-    const STORE: StoreUuid = StoreUuid([0xab; 16]);
+    const STORE_ID: StoreUuid = StoreUuid([0xab; 16]);
 
     fn settings(dir: &Path) -> DataSettings {
         DataSettings {
@@ -469,8 +486,8 @@ mod tests {
     fn store_is_created_once_in_a_private_directory() {
         let dir = tempfile::tempdir().unwrap();
         let settings = settings(dir.path());
-        let made = Directory::open(&settings, STORE).unwrap();
-        assert!(!made.resumed);
+        let first_open = Directory::open(&settings, STORE_ID).unwrap();
+        assert!(!first_open.already_existed);
         assert_eq!(
             fs::metadata(&settings.data_dir)
                 .unwrap()
@@ -483,114 +500,118 @@ mod tests {
             fs::read_to_string(settings.data_dir.join("FORMAT")).unwrap(),
             "curfew-store\nformat 4\nstore abababab-abab-abab-abab-abababababab\n"
         );
-        drop(made);
-        let found = Directory::open(&settings, StoreUuid([1; 16])).unwrap();
-        assert!(found.resumed);
-        assert_eq!(found.store, STORE);
+        drop(first_open);
+        let second_open = Directory::open(&settings, StoreUuid([1; 16])).unwrap();
+        assert!(second_open.already_existed);
+        assert_eq!(second_open.store_id, STORE_ID);
     }
 
     #[test]
-    fn second_process_is_refused() {
+    fn locked_directory_cannot_be_opened() {
         let dir = tempfile::tempdir().unwrap();
         let settings = settings(dir.path());
-        let held = Directory::open(&settings, STORE).unwrap();
+        let open_dir = Directory::open(&settings, STORE_ID).unwrap();
         assert!(matches!(
-            Directory::open(&settings, STORE),
+            Directory::open(&settings, STORE_ID),
             Err(OpenError::Locked(_))
         ));
         assert!(is_in_use(&settings.data_dir));
-        drop(held);
-        assert!(Directory::open(&settings, STORE).is_ok());
+        drop(open_dir);
+        assert!(Directory::open(&settings, STORE_ID).is_ok());
     }
 
     #[test]
-    fn a_foreign_directory_is_refused_and_left_alone() {
+    fn directory_with_unrelated_files_is_rejected() {
         let dir = tempfile::tempdir().unwrap();
         let settings = settings(dir.path());
         fs::create_dir(&settings.data_dir).unwrap();
         fs::write(settings.data_dir.join("thesis.txt"), "years of work").unwrap();
-        let Err(refused) = Directory::open(&settings, STORE) else {
-            panic!("a foreign directory was taken")
+        let Err(error) = Directory::open(&settings, STORE_ID) else {
+            panic!("a directory with unrelated files was accepted")
         };
-        assert!(matches!(refused, OpenError::Foreign(_)), "{refused}");
+        assert!(matches!(error, OpenError::NotDataDirectory(_)), "{error}");
         assert!(
-            refused.to_string().contains("choose an empty directory"),
-            "{refused}"
+            error.to_string().contains("choose an empty directory"),
+            "{error}"
         );
         assert_eq!(fs::read_dir(&settings.data_dir).unwrap().count(), 1);
     }
 
     #[test]
-    fn secrets_may_be_there_before_the_store() {
+    fn existing_secret_files_do_not_prevent_creation() {
         let dir = tempfile::tempdir().unwrap();
         let settings = settings(dir.path());
         fs::create_dir(&settings.data_dir).unwrap();
         fs::write(settings.data_dir.join("root.key"), "key").unwrap();
         fs::write(settings.data_dir.join("cluster.secret"), "secret").unwrap();
-        assert!(!Directory::open(&settings, STORE).unwrap().resumed);
+        assert!(
+            !Directory::open(&settings, STORE_ID)
+                .unwrap()
+                .already_existed
+        );
     }
 
     #[test]
-    fn an_unknown_format_is_named_and_never_overwritten() {
+    fn invalid_header_is_reported_and_not_overwritten() {
         let dir = tempfile::tempdir().unwrap();
         let settings = settings(dir.path());
-        drop(Directory::open(&settings, STORE).unwrap());
+        drop(Directory::open(&settings, STORE_ID).unwrap());
         let header = settings.data_dir.join("FORMAT");
-        for (text, part) in [
+        for (text, expected) in [
             ("curfew-store\nformat 7\nanything\n", "\"7\""),
             ("something else\n", "not a curfew data directory"),
             ("", "not a curfew data directory"),
             ("curfew-store\nformat 3\nstore nobody\n", "no store uuid"),
         ] {
             fs::write(&header, text).unwrap();
-            let Err(refused) = Directory::open(&settings, STORE) else {
-                panic!("{text:?} was taken for a header")
+            let Err(error) = Directory::open(&settings, STORE_ID) else {
+                panic!("{text:?} was accepted as a header")
             };
             assert!(
-                refused.to_string().contains(part),
-                "{text:?} gave: {refused}"
+                error.to_string().contains(expected),
+                "{text:?} gave: {error}"
             );
             assert_eq!(fs::read_to_string(&header).unwrap(), text);
         }
     }
 
     #[test]
-    fn unfinished_store_is_created_again() {
+    fn unfinished_store_is_recreated() {
         let dir = tempfile::tempdir().unwrap();
         let settings = settings(dir.path());
-        drop(Directory::open(&settings, STORE).unwrap());
+        drop(Directory::open(&settings, STORE_ID).unwrap());
         fs::rename(
             settings.data_dir.join("FORMAT"),
             settings.data_dir.join("FORMAT.part"),
         )
         .unwrap();
         fs::remove_file(settings.data_dir.join("log/conf")).unwrap();
-        let again = Directory::open(&settings, StoreUuid([2; 16])).unwrap();
-        assert!(!again.resumed);
-        assert_eq!(again.store, StoreUuid([2; 16]));
+        let open_dir = Directory::open(&settings, StoreUuid([2; 16])).unwrap();
+        assert!(!open_dir.already_existed);
+        assert_eq!(open_dir.store_id, StoreUuid([2; 16]));
     }
 
     #[test]
-    fn store_without_its_header_is_refused() {
+    fn store_without_header_is_rejected() {
         let dir = tempfile::tempdir().unwrap();
         let settings = settings(dir.path());
-        drop(Directory::open(&settings, STORE).unwrap());
+        drop(Directory::open(&settings, STORE_ID).unwrap());
         fs::remove_file(settings.data_dir.join("FORMAT")).unwrap();
         assert!(matches!(
-            Directory::open(&settings, STORE),
-            Err(OpenError::Foreign(_))
+            Directory::open(&settings, STORE_ID),
+            Err(OpenError::NotDataDirectory(_))
         ));
     }
 
     #[test]
-    fn own_shared_directory_becomes_private() {
+    fn open_restricts_directory_permissions() {
         let dir = tempfile::tempdir().unwrap();
         let settings = settings(dir.path());
         fs::create_dir(&settings.data_dir).unwrap();
         // The modes of a Kubernetes volume with `fsGroup`, and of an `emptyDir`.
         for mode in [0o2775, 0o2770, 0o777] {
             fs::set_permissions(&settings.data_dir, fs::Permissions::from_mode(mode)).unwrap();
-            drop(Directory::open(&settings, STORE).unwrap());
+            drop(Directory::open(&settings, STORE_ID).unwrap());
             assert_eq!(
                 fs::metadata(&settings.data_dir)
                     .unwrap()
@@ -604,17 +625,17 @@ mod tests {
     }
 
     #[test]
-    fn foreign_shared_directory_is_refused_with_advice() {
+    fn shared_directory_error_suggests_subdirectory() {
         let dir = tempfile::tempdir().unwrap();
         let settings = settings(dir.path());
         fs::create_dir(&settings.data_dir).unwrap();
         fs::set_permissions(&settings.data_dir, fs::Permissions::from_mode(0o1777)).unwrap();
-        let Err(refused) = Directory::open(&settings, STORE) else {
-            panic!("a shared directory was taken")
+        let Err(error) = Directory::open(&settings, STORE_ID) else {
+            panic!("a shared directory was accepted")
         };
         assert!(
-            refused.to_string().contains("1777") && refused.to_string().contains("data/curfew"),
-            "{refused}"
+            error.to_string().contains("1777") && error.to_string().contains("data/curfew"),
+            "{error}"
         );
         for (mode, owner, expected) in [
             (0o2775, 0, true),
@@ -624,7 +645,7 @@ mod tests {
             (0o1777, 1000, true),
         ] {
             assert_eq!(
-                stays_shared(mode, owner, 1000),
+                is_permanently_shared(mode, owner, 1000),
                 expected,
                 "{mode:o} {owner}"
             );
@@ -632,19 +653,19 @@ mod tests {
     }
 
     #[test]
-    fn own_or_missing_directory_passes_the_owner_check() {
+    fn owner_check_accepts_owned_or_missing_directory() {
         let dir = tempfile::tempdir().unwrap();
         check_owner(&dir.path().join("missing")).unwrap();
         check_owner(dir.path()).unwrap();
     }
 
     #[test]
-    fn a_disk_belongs_to_one_cluster_for_ever() {
+    fn cluster_id_cannot_be_changed() {
         let dir = tempfile::tempdir().unwrap();
         let settings = settings(dir.path());
         let open = || {
-            let found = Directory::open(&settings, STORE).unwrap();
-            Identity::open(found.directory, found.store)
+            let open_dir = Directory::open(&settings, STORE_ID).unwrap();
+            Identity::open(open_dir.directory, open_dir.store_id)
         };
         let identity = open().unwrap();
         assert_eq!(identity.cluster_id(), None);

@@ -8,9 +8,9 @@ use std::io::{self, Write as _};
 use std::os::unix::fs::{OpenOptionsExt as _, PermissionsExt as _};
 use std::path::{Path, PathBuf};
 
-pub(crate) const PART: &str = "part";
+pub(crate) const TEMP_EXTENSION: &str = "part";
 /// The extension of a directory that is being replaced.
-const OLD: &str = "old";
+const OLD_EXTENSION: &str = "old";
 
 /// Syncs a file to disk. Production code uses [`DataSyncer`]; tests substitute an implementation
 /// that stalls, counts, or fails.
@@ -20,9 +20,9 @@ pub trait Syncer: Send + Sync + 'static {
 }
 
 /// Calls `fdatasync`, which persists the file's contents and length and flushes the drive's cache.
-pub struct RealSync;
+pub struct DataSyncer;
 
-impl Syncer for RealSync {
+impl Syncer for DataSyncer {
     fn sync(&self, _path: &Path, file: &File) -> io::Result<()> {
         file.sync_data()
     }
@@ -30,16 +30,16 @@ impl Syncer for RealSync {
 
 /// Replaces a file atomically: after a crash, it has either the old or the new contents.
 pub(crate) fn replace(path: &Path, bytes: &[u8]) -> io::Result<()> {
-    let part = part_of(path);
-    write_synced(&part, bytes)?;
-    rename(&part, path)
+    let temp_file = temp_path(path);
+    write_and_sync(&temp_file, bytes)?;
+    rename(&temp_file, path)
 }
 
 /// Like [`replace`], but works on a full disk once [`ensure_spare`] has allocated a spare file. The
 /// bytes are written to the spare, which then swaps names with the original.
 pub(crate) fn replace_with_spare(path: &Path, bytes: &[u8]) -> io::Result<()> {
-    let spare = part_of(path);
-    write_over(&spare, bytes)?;
+    let spare = temp_path(path);
+    overwrite(&spare, bytes)?;
     match renameat_with(CWD, &spare, CWD, path, RenameFlags::EXCHANGE) {
         Ok(()) => sync_parent(path),
         // Not every file system supports an atomic exchange.
@@ -50,54 +50,56 @@ pub(crate) fn replace_with_spare(path: &Path, bytes: &[u8]) -> io::Result<()> {
 /// Replaces `dir` with the synced directory at its [`temp_path`]. Call [`clean_up_replaced_dir`]
 /// afterward, or after a crash, to leave exactly one of the two.
 pub(crate) fn replace_dir(dir: &Path) -> io::Result<()> {
-    let new = part_of(dir);
-    match renameat_with(CWD, &new, CWD, dir, RenameFlags::EXCHANGE) {
+    let new_dir = temp_path(dir);
+    match renameat_with(CWD, &new_dir, CWD, dir, RenameFlags::EXCHANGE) {
         Ok(()) => sync_parent(dir),
         // Not every file system supports an atomic exchange.
-        Err(_) => rename(dir, &dir.with_extension(OLD)).and_then(|()| rename(&new, dir)),
+        Err(_) => {
+            rename(dir, &dir.with_extension(OLD_EXTENSION)).and_then(|()| rename(&new_dir, dir))
+        }
     }
 }
 
 /// Removes the leftovers of [`replace_dir`], restoring the old directory if the new one is not in
 /// place.
-pub(crate) fn settle_dir(dir: &Path) -> io::Result<()> {
-    let (old, part) = (dir.with_extension(OLD), part_of(dir));
-    if !dir.exists() && old.exists() {
-        rename(&old, dir)?;
+pub(crate) fn clean_up_replaced_dir(dir: &Path) -> io::Result<()> {
+    let (old_dir, temp_dir) = (dir.with_extension(OLD_EXTENSION), temp_path(dir));
+    if !dir.exists() && old_dir.exists() {
+        rename(&old_dir, dir)?;
     }
     // A killed process may have swapped the names without a sync.
     sync_parent(dir)?;
-    remove(&old).and_then(|()| remove(&part))
+    remove(&old_dir).and_then(|()| remove(&temp_dir))
 }
 
 /// Creates the spare file for [`replace_with_spare`], unless it exists with the right length.
-pub(crate) fn keep_spare(path: &Path, bytes: &[u8]) -> io::Result<()> {
-    let spare = part_of(path);
-    let is_there = fs::metadata(&spare).is_ok_and(|found| found.len() == bytes.len() as u64);
-    if is_there {
+pub(crate) fn ensure_spare(path: &Path, bytes: &[u8]) -> io::Result<()> {
+    let spare = temp_path(path);
+    let exists = fs::metadata(&spare).is_ok_and(|metadata| metadata.len() == bytes.len() as u64);
+    if exists {
         Ok(())
     } else {
-        write_over(&spare, bytes)
+        overwrite(&spare, bytes)
     }
 }
 
 /// Overwrites the file in place, so that no new space is allocated.
-fn write_over(path: &Path, bytes: &[u8]) -> io::Result<()> {
-    let mut file = private().create(true).truncate(false).open(path)?;
+fn overwrite(path: &Path, bytes: &[u8]) -> io::Result<()> {
+    let mut file = private_options().create(true).truncate(false).open(path)?;
     file.write_all(bytes)?;
     file.set_len(bytes.len() as u64)?;
     file.sync_all()
 }
 
 /// Writes and syncs a file. This is not atomic, so callers usually rename the file afterward.
-pub(crate) fn write_synced(path: &Path, bytes: &[u8]) -> io::Result<()> {
-    let mut file = private().create(true).truncate(true).open(path)?;
+pub(crate) fn write_and_sync(path: &Path, bytes: &[u8]) -> io::Result<()> {
+    let mut file = private_options().create(true).truncate(true).open(path)?;
     file.write_all(bytes)?;
     file.sync_all()
 }
 
 /// Returns open options that make a new file accessible only to its owner.
-pub(crate) fn private() -> OpenOptions {
+pub(crate) fn private_options() -> OpenOptions {
     let mut options = File::options();
     options.read(true).write(true).mode(0o600);
     options
@@ -105,13 +107,13 @@ pub(crate) fn private() -> OpenOptions {
 
 /// Recursively removes group and other permissions from `path`. Missing files are ignored.
 pub(crate) fn make_private(path: &Path) -> io::Result<()> {
-    match close(path) {
+    match restrict_permissions(path) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
-        closed => closed,
+        result => result,
     }
 }
 
-fn close(path: &Path) -> io::Result<()> {
+fn restrict_permissions(path: &Path) -> io::Result<()> {
     let meta = fs::symlink_metadata(path)?;
     if meta.is_symlink() {
         return Ok(());
@@ -130,12 +132,12 @@ fn close(path: &Path) -> io::Result<()> {
 
 /// Deletes a file or directory tree, if it exists.
 pub(crate) fn remove(path: &Path) -> io::Result<()> {
-    let removed = if path.is_dir() {
+    let result = if path.is_dir() {
         fs::remove_dir_all(path)
     } else {
         fs::remove_file(path)
     };
-    match removed {
+    match result {
         Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),
         _ => Ok(()),
     }
@@ -148,10 +150,10 @@ pub(crate) fn rename(from: &Path, to: &Path) -> io::Result<()> {
 }
 
 /// Returns the path at which a replacement for `path` is staged.
-pub(crate) fn part_of(path: &Path) -> PathBuf {
+pub(crate) fn temp_path(path: &Path) -> PathBuf {
     let mut name = path.file_name().map(OsString::from).unwrap_or_default();
     name.push(".");
-    name.push(PART);
+    name.push(TEMP_EXTENSION);
     path.with_file_name(name)
 }
 
@@ -172,26 +174,26 @@ mod tests {
     use super::*;
 
     #[test]
-    fn file_is_replaced_as_a_whole() {
+    fn replace_overwrites_file_and_leaves_no_temp_file() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("marker");
         replace(&path, b"old, and longer").unwrap();
         replace(&path, b"new").unwrap();
         assert_eq!(fs::read(&path).unwrap(), b"new");
         assert_eq!(fs::read_dir(dir.path()).unwrap().count(), 1);
-        assert_eq!(part_of(&path), dir.path().join("marker.part"));
+        assert_eq!(temp_path(&path), dir.path().join("marker.part"));
     }
 
     #[test]
-    fn file_and_spare_swap_names() {
+    fn replace_with_spare_updates_file() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("marker");
         for bytes in [&b"one"[..], b"two, and longer", b"3"] {
             replace_with_spare(&path, bytes).unwrap();
             assert_eq!(fs::read(&path).unwrap(), bytes);
-            keep_spare(&path, bytes).unwrap();
+            ensure_spare(&path, bytes).unwrap();
             assert_eq!(
-                fs::metadata(part_of(&path)).unwrap().len(),
+                fs::metadata(temp_path(&path)).unwrap().len(),
                 bytes.len() as u64
             );
         }

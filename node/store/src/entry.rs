@@ -3,7 +3,7 @@
 //! Entries are stored in runs (see log/layout.rs), each as
 //! `[crc32c u32][term u64][tag u8][payload]`, big-endian. The CRC also covers the index.
 
-use super::fields::{FieldReader, SEAL_BYTES, seal_to, unseal};
+use super::codec::{CHECKSUM_BYTES, FieldReader, verify_checksum, write_with_checksum};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use std::fmt;
@@ -34,17 +34,17 @@ impl LogPos {
         bytes
     }
 
-    pub(crate) fn take(fields: &mut FieldReader<'_>) -> Option<Self> {
+    pub(crate) fn read_from(reader: &mut FieldReader<'_>) -> Option<Self> {
         Some(Self {
-            term: fields.u64()?,
-            index: fields.u64()?,
+            term: reader.u64()?,
+            index: reader.u64()?,
         })
     }
 
     pub(crate) fn from_bytes(bytes: &[u8]) -> Option<Self> {
-        let mut fields = FieldReader(bytes);
-        let pos = Self::take(&mut fields)?;
-        fields.end().map(|()| pos)
+        let mut reader = FieldReader(bytes);
+        let pos = Self::read_from(&mut reader)?;
+        reader.expect_end().map(|()| pos)
     }
 }
 
@@ -73,22 +73,22 @@ impl Vote {
         bytes
     }
 
-    pub(crate) fn take(fields: &mut FieldReader<'_>) -> Option<Self> {
+    pub(crate) fn read_from(reader: &mut FieldReader<'_>) -> Option<Self> {
         Some(Self {
-            term: fields.u64()?,
-            node: fields.u64()?,
-            committed: fields.flag()?,
+            term: reader.u64()?,
+            node: reader.u64()?,
+            committed: reader.flag()?,
         })
     }
 
     pub(crate) fn from_bytes(bytes: &[u8]) -> Option<Self> {
-        let mut fields = FieldReader(bytes);
-        let vote = Self::take(&mut fields)?;
-        fields.end().map(|()| vote)
+        let mut reader = FieldReader(bytes);
+        let vote = Self::read_from(&mut reader)?;
+        reader.expect_end().map(|()| vote)
     }
 
     /// Returns whether this vote is at least as recent as `other`.
-    pub(crate) fn is_not_before(&self, other: &Self) -> bool {
+    pub(crate) fn is_at_least(&self, other: &Self) -> bool {
         (self.term, self.committed) >= (other.term, other.committed)
     }
 }
@@ -107,10 +107,10 @@ impl Payload {
     #[must_use]
     #[expect(clippy::len_without_is_empty, reason = "only its size matters")]
     pub fn len(&self) -> usize {
-        self.tagged().1.len()
+        self.tag_and_bytes().1.len()
     }
 
-    fn tagged(&self) -> (u8, &[u8]) {
+    fn tag_and_bytes(&self) -> (u8, &[u8]) {
         match self {
             Self::Blank => (0, &[]),
             Self::Command(bytes) => (1, bytes),
@@ -118,7 +118,7 @@ impl Payload {
         }
     }
 
-    fn from_tagged(tag: u8, bytes: &[u8]) -> Option<Self> {
+    fn from_tag_and_bytes(tag: u8, bytes: &[u8]) -> Option<Self> {
         match tag {
             0 if bytes.is_empty() => Some(Self::Blank),
             1 => Some(Self::Command(Bytes::copy_from_slice(bytes))),
@@ -130,49 +130,49 @@ impl Payload {
 
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct LogEntry {
-    pub at: LogPos,
+    pub pos: LogPos,
     pub payload: Payload,
 }
 
 impl LogEntry {
     /// Returns the entry's approximate memory usage in bytes.
-    pub(crate) fn weight(&self) -> usize {
+    pub(crate) fn memory_size(&self) -> usize {
         self.payload.len() + 64
     }
 
     pub(crate) fn encoded_len(&self) -> usize {
-        SEAL_BYTES + 9 + self.payload.len()
+        CHECKSUM_BYTES + 9 + self.payload.len()
     }
 
     /// Appends the entry's on-disk encoding to `bytes`.
     pub(crate) fn encode_to(&self, bytes: &mut Vec<u8>) {
-        let (tag, payload) = self.payload.tagged();
-        seal_to(
+        let (tag, payload) = self.payload.tag_and_bytes();
+        write_with_checksum(
             bytes,
-            &self.at.index.to_be_bytes(),
-            &[&self.at.term.to_be_bytes(), &[tag], payload],
+            &self.pos.index.to_be_bytes(),
+            &[&self.pos.term.to_be_bytes(), &[tag], payload],
         );
     }
 
     /// Decodes the entry at `index`, or returns `None` if the record is corrupt or has a different
     /// index.
     pub fn decode(index: u64, record: &[u8]) -> Option<Self> {
-        let mut fields = FieldReader(unseal(&index.to_be_bytes(), record)?);
-        let at = LogPos {
-            term: fields.u64()?,
+        let mut reader = FieldReader(verify_checksum(&index.to_be_bytes(), record)?);
+        let pos = LogPos {
+            term: reader.u64()?,
             index,
         };
-        let tag = fields.u8()?;
+        let tag = reader.u8()?;
         Some(Self {
-            at,
-            payload: Payload::from_tagged(tag, fields.0)?,
+            pos,
+            payload: Payload::from_tag_and_bytes(tag, reader.0)?,
         })
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use super::super::fields::hex;
+    use super::super::codec::hex;
     use super::*;
     use proptest::prelude::*;
 
@@ -185,7 +185,7 @@ mod tests {
         }
     }
 
-    fn payload() -> impl Strategy<Value = Payload> {
+    fn any_payload() -> impl Strategy<Value = Payload> {
         let bytes = || prop::collection::vec(any::<u8>(), 0..200).prop_map(Bytes::from);
         prop_oneof![
             Just(Payload::Blank),
@@ -197,7 +197,7 @@ mod tests {
     #[test]
     fn entry_encoding_is_stable() {
         let entry = LogEntry {
-            at: LogPos {
+            pos: LogPos {
                 term: 3,
                 index: 4711,
             },
@@ -214,15 +214,15 @@ mod tests {
             "0000000000000007000000000000000301"
         );
         assert_eq!(
-            hex(&entry.at.to_bytes()),
+            hex(&entry.pos.to_bytes()),
             "00000000000000030000000000001267"
         );
     }
 
     proptest! {
         #[test]
-        fn entry_with_a_flipped_bit_is_not_decoded(term: u64, index: u64, payload in payload(), bit: prop::sample::Index) {
-            let entry = LogEntry { at: LogPos { term, index }, payload };
+        fn decode_rejects_flipped_bit(term: u64, index: u64, payload in any_payload(), bit: prop::sample::Index) {
+            let entry = LogEntry { pos: LogPos { term, index }, payload };
             let mut record = entry.encode();
             prop_assert_eq!(LogEntry::decode(index, &record), Some(entry));
             prop_assert_eq!(LogEntry::decode(index ^ 1, &record), None);

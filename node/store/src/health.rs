@@ -1,5 +1,5 @@
-//! The health of the store, and its counters. After the first failed write or sync, the store does
-//! no more work.
+//! Tracks fatal errors, free disk space, and statistics. The first failed write or sync stops the
+//! store.
 
 use super::error::StoreError;
 use std::fmt;
@@ -12,20 +12,20 @@ use tracing::error;
 
 const LOG_TARGET: &str = "curfew_consensus::store::health";
 
-/// The space that a snapshot must leave free, bytes. A snapshot that fills the disk would stop the log.
-const SNAPSHOT_LEAVES_BYTES: u64 = 32 << 20;
+/// The space that a snapshot must leave free, because a full disk would stop the log.
+const SNAPSHOT_HEADROOM_BYTES: u64 = 32 << 20;
 /// The free space that is reserved for the log entries of revocations, deletions, and maintenance.
 pub const RESERVED_BYTES: u64 = 8 << 20;
-/// How far above its limits the free space begins to be scarce, bytes.
-const SCARCE_BYTES: u64 = 64 << 20;
+/// Free space is considered low when it is within this margin of a limit.
+const LOW_SPACE_MARGIN_BYTES: u64 = 64 << 20;
 
-/// The health of an open store, and its counters. All clones share them.
+/// A shared handle to the store's health and statistics.
 #[derive(Clone)]
-pub struct Health(Arc<HealthFacts>);
+pub struct Health(Arc<HealthInner>);
 
-struct HealthFacts {
+struct HealthInner {
     failure: OnceLock<StoreError>,
-    reported: watch::Sender<bool>,
+    failure_tx: watch::Sender<bool>,
     stats: Stats,
     free_bytes: AtomicU64,
     floor_bytes: u64,
@@ -33,32 +33,29 @@ struct HealthFacts {
 
 impl Health {
     pub(crate) fn new(floor_bytes: u64) -> Self {
-        Self(Arc::new(HealthFacts {
+        Self(Arc::new(HealthInner {
             failure: OnceLock::new(),
-            reported: watch::Sender::new(false),
+            failure_tx: watch::Sender::new(false),
             stats: Stats::default(),
             free_bytes: AtomicU64::new(u64::MAX),
             floor_bytes,
         }))
     }
 
-    /// Waits for the failure that ends the store. The process must then exit: nothing written after
-    /// the failure is acknowledged.
-    pub async fn fatal(&self) -> StoreError {
-        let mut reported = self.0.reported.subscribe();
+    /// Waits for a fatal error. The process must then exit, because no later write will be
+    /// acknowledged.
+    pub async fn wait_for_failure(&self) -> StoreError {
+        let mut failure_rx = self.0.failure_tx.subscribe();
         loop {
             if let Err(error) = self.check() {
                 return error;
             }
             // `changed` cannot fail here, because `self` keeps the sender alive.
-            let _ = reported.changed().await;
+            let _ = failure_rx.changed().await;
         }
     }
 
-    /// Checks whether a failure has ended the store.
-    ///
-    /// # Errors
-    /// Returns that failure; every later call returns the same one.
+    /// Returns the fatal error, if one has occurred.
     pub fn check(&self) -> Result<(), StoreError> {
         self.0
             .failure
@@ -66,65 +63,63 @@ impl Health {
             .map_or(Ok(()), |error| Err(error.clone()))
     }
 
-    /// The bytes that are free for this process on the file system. The value is at most a second
-    /// old.
+    /// Returns the available disk space in bytes, as measured within the last second.
     #[must_use]
     pub fn free_space(&self) -> u64 {
         self.0.free_bytes.load(Ordering::Relaxed)
     }
 
-    /// Whether there is room for writes that add data. Below the floor, only writes that end or
-    /// remove something should be made.
+    /// Returns whether there is enough free space for writes that add data. If not, callers should
+    /// only revoke or delete.
     #[must_use]
-    pub fn writable(&self) -> bool {
+    pub fn is_writable(&self) -> bool {
         self.free_space() >= self.0.floor_bytes
     }
 
-    /// Claims space for a write below the floor, unless that would leave fewer than `keep_free`
-    /// bytes. The claim counts against the free space until the next measurement.
+    /// Reserves space for a write below the floor, unless that would leave fewer than `keep_free`
+    /// bytes. The reservation lasts until the next measurement.
     #[must_use]
-    pub fn try_claim(&self, bytes: u64, keep_free: u64) -> bool {
-        let claim = |free: u64| free.checked_sub(bytes).filter(|&rest| rest >= keep_free);
+    pub fn try_reserve(&self, bytes: u64, keep_free: u64) -> bool {
+        let reserve = |free: u64| free.checked_sub(bytes).filter(|&rest| rest >= keep_free);
         let free = &self.0.free_bytes;
-        free.fetch_update(Ordering::Relaxed, Ordering::Relaxed, claim)
+        free.fetch_update(Ordering::Relaxed, Ordering::Relaxed, reserve)
             .is_ok()
     }
 
-    /// The free space that a snapshot needs, with room for what the log adds meanwhile.
-    pub fn snapshot_room(&self) -> u64 {
+    /// Returns the free space needed to write a snapshot, allowing for concurrent log growth.
+    pub fn required_snapshot_space(&self) -> u64 {
         let rows_bytes = Stats::get(&self.0.stats.rows_bytes);
-        rows_bytes + rows_bytes / 4 + SNAPSHOT_LEAVES_BYTES
+        rows_bytes + rows_bytes / 4 + SNAPSHOT_HEADROOM_BYTES
     }
 
-    /// Whether the disk can take one more copy of the rows.
-    pub fn has_room_for_snapshot(&self) -> bool {
-        self.free_space() >= self.snapshot_room()
+    pub fn has_space_for_snapshot(&self) -> bool {
+        self.free_space() >= self.required_snapshot_space()
     }
 
-    /// Whether writes or snapshots would soon stop. Then the log must be as short as possible.
-    pub fn is_space_scarce(&self) -> bool {
-        self.free_space().saturating_sub(SCARCE_BYTES)
-            < self.0.floor_bytes.max(self.snapshot_room())
+    /// Returns whether writes or snapshots will soon run out of space, in which case the log should
+    /// be kept short.
+    pub fn is_space_low(&self) -> bool {
+        self.free_space().saturating_sub(LOW_SPACE_MARGIN_BYTES)
+            < self.0.floor_bytes.max(self.required_snapshot_space())
     }
 
-    /// How many more bytes may be stored before writes stop. The log and the outdated part of the tables
-    /// count as free, as long as the node has the room to free them.
-    pub(crate) fn spare_bytes(&self, log_bytes: u64) -> u64 {
+    /// Returns how many more bytes can be stored before writes stop. This includes the log and
+    /// obsolete table data, if there is enough space to reclaim them.
+    pub(crate) fn remaining_capacity(&self, log_bytes: u64) -> u64 {
         let free = self.free_space().saturating_sub(self.0.floor_bytes);
-        if !self.writable() || !self.has_room_for_snapshot() {
+        if !self.is_writable() || !self.has_space_for_snapshot() {
             return free;
         }
         let on_disk = log_bytes + Stats::get(&self.0.stats.tables_bytes);
         free.saturating_add(on_disk.saturating_sub(Stats::get(&self.0.stats.rows_bytes)))
     }
 
-    /// The counters of the store.
     #[must_use]
     pub fn stats(&self) -> &Stats {
         &self.0.stats
     }
 
-    /// Describes the progress of a start that reads the tables into memory.
+    /// Returns a live progress message for loading the tables at startup.
     pub fn load_progress(&self) -> impl fmt::Display + Send + use<> {
         let health = self.clone();
         fmt::from_fn(move |f| {
@@ -137,48 +132,48 @@ impl Health {
         self.0.free_bytes.store(bytes, Ordering::Relaxed);
     }
 
-    /// Ends the store and returns the failure that ended it, which may be an earlier one. `Refused`
-    /// and `Closed` are not failures; they are returned unchanged.
+    /// Stops the store and returns the first fatal error, which may be an earlier one. `Rejected`
+    /// and `Closed` are not fatal and are returned unchanged.
     pub(crate) fn fail(&self, error: StoreError) -> StoreError {
-        if matches!(error, StoreError::Refused(_) | StoreError::Closed) {
+        if matches!(error, StoreError::Rejected(_) | StoreError::Closed) {
             return error;
         }
         if self.0.failure.set(error.clone()).is_ok() {
             error!(target: LOG_TARGET, %error, "the store has failed");
-            self.0.reported.send_replace(true);
+            self.0.failure_tx.send_replace(true);
         }
         self.0.failure.get().cloned().unwrap_or(error)
     }
 
-    /// Returns a success unchanged. An error goes through [`Self::fail`], which ends the store.
-    pub(crate) fn watched<T>(&self, result: Result<T, StoreError>) -> Result<T, StoreError> {
+    /// Passes any error in `result` to [`Self::fail`].
+    pub(crate) fn fail_on_error<T>(&self, result: Result<T, StoreError>) -> Result<T, StoreError> {
         result.map_err(|error| self.fail(error))
     }
 
-    /// Starts a thread whose panic ends the store.
+    /// Spawns a thread that stops the store if it panics.
     pub fn spawn(
         &self,
         name: &'static str,
         work: impl FnOnce() + Send + 'static,
     ) -> Result<Thread, StoreError> {
         let health = self.clone();
-        let guarded = move || {
+        let run = move || {
             if catch_unwind(AssertUnwindSafe(work)).is_err() {
                 health.fail(StoreError::Panicked(name));
             }
         };
-        let handle = Builder::new().name(name.to_owned()).spawn(guarded);
+        let handle = Builder::new().name(name.to_owned()).spawn(run);
         handle
             .map(|handle| Thread(Some(handle)))
-            .map_err(|error| StoreError::failed("start the thread", name.as_ref(), error))
+            .map_err(|error| StoreError::io("start the thread", name.as_ref(), error))
     }
 }
 
-/// A thread of the store. Its owner waits for it with [`Thread::join`].
+/// A handle to one of the store's background threads.
 pub struct Thread(Option<JoinHandle<()>>);
 
 impl Thread {
-    /// Waits for the thread to end. Does nothing if the thread itself calls it.
+    /// Waits for the thread to exit. Does nothing if called from that thread.
     pub fn join(&mut self) {
         if let Some(handle) = self.0.take()
             && handle.thread().id() != current().id()
@@ -189,24 +184,24 @@ impl Thread {
     }
 }
 
-/// Counters since the store was opened, and current gauges.
+/// Gauges and counters. The counters start at zero when the store is opened.
 #[derive(Debug, Default)]
 pub struct Stats {
-    /// Real syncs of the log.
+    /// The number of log syncs.
     pub syncs: AtomicU64,
     /// Log entries made durable.
     pub synced_entries: AtomicU64,
-    /// Bytes of the payloads of those entries.
+    /// The total payload size of the synced entries.
     pub synced_bytes: AtomicU64,
-    /// Entries in the last sync that contained any.
+    /// The number of entries in the most recent non-empty sync.
     pub(crate) last_batch_entries: AtomicU64,
     /// Entries removed from the log after a purge.
     pub(crate) purged_entries: AtomicU64,
-    /// Rows that the start has read from the tables so far.
+    /// Rows loaded from the tables so far during startup.
     pub(crate) loaded_rows: AtomicU64,
     /// Batches written to the tables.
     pub table_batches: AtomicU64,
-    /// Rows in those batches, each counted once per batch.
+    /// Rows written to the tables, counted once per batch.
     pub table_rows: AtomicU64,
     /// The current total size of all rows.
     pub rows_bytes: AtomicU64,
@@ -214,8 +209,8 @@ pub struct Stats {
     pub tables_bytes: AtomicU64,
     /// The estimated seconds until free space reaches its floor at the current rate, or 0 if the
     /// disk is not filling up.
-    pub full_in_seconds: AtomicU64,
-    /// Snapshots written or received, verified, and kept.
+    pub seconds_until_full: AtomicU64,
+    /// Snapshots successfully created or received.
     pub snapshots: AtomicU64,
 }
 
@@ -224,11 +219,10 @@ impl Stats {
         counter.fetch_add(amount as u64, Ordering::Relaxed);
     }
 
-    pub(crate) fn set(figure: &AtomicU64, value: u64) {
-        figure.store(value, Ordering::Relaxed);
+    pub(crate) fn set(gauge: &AtomicU64, value: u64) {
+        gauge.store(value, Ordering::Relaxed);
     }
 
-    /// The value of one of the counters.
     #[must_use]
     pub fn get(counter: &AtomicU64) -> u64 {
         counter.load(Ordering::Relaxed)
@@ -240,14 +234,17 @@ mod tests {
     use super::*;
 
     #[test]
-    fn log_is_spare_while_a_snapshot_has_room() {
+    fn log_space_is_reclaimable_only_if_snapshot_fits() {
         let health = Health::new(1_000);
         Stats::set(&health.stats().rows_bytes, 400);
         Stats::set(&health.stats().tables_bytes, 450);
-        for (above, has_room, own) in [(500, true, 57), (499, false, 0)] {
-            health.set_free_space(SNAPSHOT_LEAVES_BYTES + above);
-            assert_eq!(health.has_room_for_snapshot(), has_room);
-            assert_eq!(health.spare_bytes(7), health.free_space() - 1_000 + own);
+        for (extra_bytes, has_space, reclaimable) in [(500, true, 57), (499, false, 0)] {
+            health.set_free_space(SNAPSHOT_HEADROOM_BYTES + extra_bytes);
+            assert_eq!(health.has_space_for_snapshot(), has_space);
+            assert_eq!(
+                health.remaining_capacity(7),
+                health.free_space() - 1_000 + reclaimable
+            );
         }
     }
 }

@@ -1,12 +1,12 @@
 //! Persists this node's startups and what it knows about the other members' disks.
 //!
 //! Members use it to detect a disk that was restored from an older copy
-//! (`model/src/domain/disk.rs`). The `history` file is JSON so that fields can be added.
+//! (`model/src/domain/disk_rollback.rs`). The `history` file is JSON so that fields can be added.
 
 use super::directory::Directory;
 use super::disk;
 use super::error::OpenError;
-use curfew_model::domain::{ClusterId, KnownDisk, LogIndex, NodeId, Starts, StoreUuid};
+use curfew_model::domain::{ClusterId, KnownDisk, LogIndex, NodeId, StartHistory, StoreUuid};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::io;
@@ -17,7 +17,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub struct DiskHistory {
     /// The node's startups from this disk.
-    pub starts: Starts,
+    pub starts: StartHistory,
     /// The last known state of each other member's disk.
     pub members: BTreeMap<NodeId, KnownDisk>,
     /// If set, the reason why this data conflicts with the cluster's and must no longer be used.
@@ -33,18 +33,18 @@ pub struct DiskHistory {
 }
 
 #[derive(Serialize, Deserialize)]
-struct Stored {
+struct HistoryRecord {
     store: String,
     history: DiskHistory,
 }
 
 /// A shared handle to the `history` file.
 #[derive(Clone)]
-pub struct HistoryFile(Arc<KeptHistory>);
+pub struct HistoryFile(Arc<HistoryFileInner>);
 
-struct KeptHistory {
+struct HistoryFileInner {
     path: PathBuf,
-    store: StoreUuid,
+    store_id: StoreUuid,
     history: Mutex<DiskHistory>,
     _directory: Directory,
 }
@@ -52,24 +52,24 @@ struct KeptHistory {
 impl HistoryFile {
     /// Reads the file, or starts an empty history if it is missing, as in stores from older
     /// releases.
-    pub fn open(directory: Directory, store: StoreUuid) -> Result<Self, OpenError> {
-        let path = directory.history();
+    pub fn open(directory: Directory, store_id: StoreUuid) -> Result<Self, OpenError> {
+        let path = directory.history_path();
         let history = match std::fs::read(&path) {
             Ok(bytes) => {
-                let stored: Stored = serde_json::from_slice(&bytes)
+                let record: HistoryRecord = serde_json::from_slice(&bytes)
                     .map_err(|error| OpenError::damaged(&path, error.to_string()))?;
-                if stored.store == store.to_string() {
-                    stored.history
+                if record.store == store_id.to_string() {
+                    record.history
                 } else {
                     DiskHistory::default()
                 }
             }
             Err(error) if error.kind() == io::ErrorKind::NotFound => DiskHistory::default(),
-            Err(error) => return Err(OpenError::failed("read", &path, error)),
+            Err(error) => return Err(OpenError::io("read", &path, error)),
         };
-        Ok(Self(Arc::new(KeptHistory {
+        Ok(Self(Arc::new(HistoryFileInner {
             path,
-            store,
+            store_id,
             history: Mutex::new(history),
             _directory: directory,
         })))
@@ -81,19 +81,19 @@ impl HistoryFile {
     }
 
     /// Updates and persists the history. If the write fails, the history is unchanged. Blocking.
-    pub fn change(&self, change: impl FnOnce(&mut DiskHistory)) -> io::Result<()> {
-        let mut kept = self.lock();
-        let mut history = kept.clone();
+    pub fn update(&self, change: impl FnOnce(&mut DiskHistory)) -> io::Result<()> {
+        let mut current = self.lock();
+        let mut history = current.clone();
         change(&mut history);
-        if history == *kept {
+        if history == *current {
             return Ok(());
         }
-        let stored = Stored {
-            store: self.0.store.to_string(),
+        let record = HistoryRecord {
+            store: self.0.store_id.to_string(),
             history,
         };
-        disk::replace(&self.0.path, &serde_json::to_vec(&stored)?)?;
-        *kept = stored.history;
+        disk::replace(&self.0.path, &serde_json::to_vec(&record)?)?;
+        *current = record.history;
         Ok(())
     }
 
@@ -108,53 +108,53 @@ impl HistoryFile {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::testing::Home;
+    use crate::testing::TestDir;
     use crate::{DataSettings, Store};
 
-    fn reopened(settings: &DataSettings) -> HistoryFile {
+    fn open_history(settings: &DataSettings) -> HistoryFile {
         Store::open(settings, StoreUuid([7; 16]))
-            .expect("it opens")
+            .expect("open store")
             .history
     }
 
     #[test]
     fn history_survives_a_restart() {
-        let home = Home::new();
-        let file = reopened(&home.settings());
+        let test_dir = TestDir::new();
+        let file = open_history(&test_dir.settings());
         assert_eq!(file.read(), DiskHistory::default());
-        let known = KnownDisk {
-            starts: Starts {
+        let known_disk = KnownDisk {
+            starts: StartHistory {
                 count: 3,
                 recent: vec![u64::MAX],
                 served: 2,
             },
             acknowledged: 9,
         };
-        file.change(|history| {
-            history.starts.begin(u64::MAX - 1);
-            history.members.insert(2, known.clone());
+        file.update(|history| {
+            history.starts.record_start(u64::MAX - 1);
+            history.members.insert(2, known_disk.clone());
         })
-        .expect("written");
-        let written = file.read();
+        .expect("update history");
+        let expected = file.read();
         drop(file);
-        assert_eq!(reopened(&home.settings()).read(), written);
+        assert_eq!(open_history(&test_dir.settings()).read(), expected);
         assert_eq!(
-            (written.starts.count, written.members.get(&2)),
-            (1, Some(&known))
+            (expected.starts.count, expected.members.get(&2)),
+            (1, Some(&known_disk))
         );
     }
 
     /// The history is persisted, so every later release must read it.
     #[test]
-    fn history_of_this_release_is_read() {
-        let home = Home::new();
-        drop(reopened(&home.settings()));
+    fn history_format_is_stable() {
+        let test_dir = TestDir::new();
+        drop(open_history(&test_dir.settings()));
         let text = format!(
             r#"{{"store":"{}","history":{{"starts":{{"count":2,"recent":[5,6],"served":1}},"members":{{"3":{{"starts":{{"count":4,"recent":[7],"served":3}},"acknowledged":8}}}},"later":1}}}}"#,
             StoreUuid([7; 16])
         );
-        std::fs::write(home.settings().data_dir.join("history"), text).expect("written");
-        let starts = Starts {
+        std::fs::write(test_dir.settings().data_dir.join("history"), text).expect("write history");
+        let starts = StartHistory {
             count: 2,
             recent: vec![5, 6],
             served: 1,
@@ -162,7 +162,7 @@ mod tests {
         let members = BTreeMap::from([(
             3,
             KnownDisk {
-                starts: Starts {
+                starts: StartHistory {
                     count: 4,
                     recent: vec![7],
                     served: 3,
@@ -171,7 +171,7 @@ mod tests {
             },
         )]);
         assert_eq!(
-            reopened(&home.settings()).read(),
+            open_history(&test_dir.settings()).read(),
             DiskHistory {
                 starts,
                 members,

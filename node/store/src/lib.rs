@@ -11,25 +11,26 @@
 //!   only up to the point where the tables are durable.
 //! - Every record is checked against its CRC when it is read. The marker records what must be on
 //!   disk, and the store does not open if any of that is missing.
-//! - The first failed write or sync stops the store, and `Health::fatal` reports it to the process.
+//! - The first failed write or sync stops the store, and `Health::wait_for_failure` reports it to
+//!   the process.
 
 #![forbid(unsafe_code)]
 
-mod aside;
+mod archive;
+mod builder;
+mod codec;
 mod database;
 mod directory;
 mod disk;
+mod disk_forecast;
 mod entry;
 mod error;
-mod fields;
-mod forecast;
+mod files;
 mod health;
 mod history;
 mod log;
 mod maintenance;
 mod marker;
-mod new;
-mod own_files;
 mod row;
 mod settings;
 mod snapshots;
@@ -43,17 +44,17 @@ mod testing;
 #[cfg(test)]
 mod tests;
 
-pub use aside::{SetAside, undo_interrupted};
+pub use archive::{ArchivedStore, undo_interrupted_recovery};
+pub use builder::StoreBuilder;
 pub use directory::{Identity, belongs_to_cluster, check_owner, check_vacant};
-pub use disk::{RealSync, Syncer};
+pub use disk::{DataSyncer, Syncer};
 pub use entry::LogPos;
 pub use entry::{LogEntry, Payload, Vote};
 pub use error::{DiskFull, OpenError, StoreError};
+pub use files::is_in_use;
 pub use health::{Health, RESERVED_BYTES, Stats};
 pub use history::HistoryFile;
 pub use log::{Log, LogBounds};
-pub use new::NewStore;
-pub use own_files::is_in_use;
 pub use row::MEMBERSHIP_BYTES_MAX;
 pub use row::{SnapshotMeta, TablesMeta};
 pub use settings::DataSettings;
@@ -65,12 +66,12 @@ use curfew_model::domain::StoreUuid;
 use database::Database;
 use directory::Directory;
 use log::{LogFiles, LogState, RecoveredLog};
-use maintenance::Space;
+use maintenance::SpaceMonitor;
 use marker::Marker;
 use std::path::Path;
 use std::sync::Arc;
 use std::thread;
-use tables::Rows;
+use tables::RowStore;
 use tracing::warn;
 
 const LOG_TARGET: &str = "curfew_consensus::store";
@@ -80,24 +81,19 @@ pub struct Store;
 
 /// The components of an open store. The data directory stays locked until every component except
 /// `health` has been dropped, including all clones.
-pub struct Opened {
+pub struct OpenStore {
     /// The IDs of this store and its cluster.
     pub identity: Identity,
-    /// The history of this disk.
     pub history: HistoryFile,
-    /// The replicated log.
     pub log: Log,
-    /// The rows of the state.
     pub tables: Tables,
-    /// The snapshots of the state.
     pub snapshots: Snapshots,
     /// Reports store failures and free disk space, and holds the counters.
     pub health: Health,
-    /// Whether the store already existed.
-    pub resumed: bool,
+    pub already_existed: bool,
 }
 
-impl Opened {
+impl OpenStore {
     /// Shrinks the tables when there is not enough disk space to compact them, by deleting them and
     /// writing `rows`, which must reflect the last queued change. If the process crashes in
     /// between, the tables are rebuilt from the snapshot and the log, so call this before anything
@@ -107,151 +103,154 @@ impl Opened {
         rows: impl Iterator<Item = (Vec<u8>, Vec<u8>)>,
     ) -> Result<(), StoreError> {
         let can_restore =
-            self.log.state().last_purged.is_none() || self.snapshots.newest().is_some();
-        if can_restore && !self.health.has_room_for_snapshot() {
-            self.tables.rewrite_if_stuck(rows)?;
+            self.log.bounds().last_purged.is_none() || self.snapshots.newest().is_some();
+        if can_restore && !self.health.has_space_for_snapshot() {
+            self.tables.rewrite_if_needed(rows)?;
         }
         Ok(())
     }
 }
 
 impl Store {
-    /// Opens the store in `settings.data_dir`, or creates an empty one with the ID `fresh`.
+    /// Opens the store in `settings.data_dir`, or creates an empty one with the ID `new_id`.
     /// Blocking.
     ///
     /// # Errors
     /// Fails if the directory is in use, contains unrelated files, or has an unknown format, if its
     /// data is damaged, or if acknowledged data is missing.
-    pub fn open(settings: &DataSettings, fresh: StoreUuid) -> Result<Opened, OpenError> {
-        Self::open_with(settings, fresh, Arc::new(RealSync))
+    pub fn open(settings: &DataSettings, new_id: StoreUuid) -> Result<OpenStore, OpenError> {
+        Self::open_with_syncer(settings, new_id, Arc::new(DataSyncer))
     }
 
-    /// Reads the data directory's identity, creating a store with the ID `fresh` if there is none.
+    /// Reads the data directory's identity, creating a store with the ID `new_id` if there is none.
     /// The directory stays locked for as long as the caller holds the identity. Blocking.
     ///
     /// # Errors
     /// The same as [`Self::open`], except that an existing store's databases are not checked.
-    pub fn identify(settings: &DataSettings, fresh: StoreUuid) -> Result<Identity, OpenError> {
-        let found = Directory::open(settings, fresh)?;
-        Identity::open(found.directory, found.store)
+    pub fn open_identity(
+        settings: &DataSettings,
+        new_id: StoreUuid,
+    ) -> Result<Identity, OpenError> {
+        let open_dir = Directory::open(settings, new_id)?;
+        Identity::open(open_dir.directory, open_dir.store_id)
     }
 
     /// Like [`Self::open`], but with a custom sync implementation. Tests use this to stall or fail
     /// a sync.
-    pub fn open_with(
+    pub fn open_with_syncer(
         settings: &DataSettings,
-        fresh: StoreUuid,
+        new_id: StoreUuid,
         syncer: Arc<dyn Syncer>,
-    ) -> Result<Opened, OpenError> {
-        let found = Directory::open(settings, fresh)?;
-        let (directory, store) = (found.directory, found.store);
+    ) -> Result<OpenStore, OpenError> {
+        let open_dir = Directory::open(settings, new_id)?;
+        let (directory, store_id) = (open_dir.directory, open_dir.store_id);
         let health = Health::new(settings.free_space_floor_bytes);
-        let space = Space::new(
+        let space_monitor = SpaceMonitor::new(
             directory.path(),
             settings.ballast_bytes,
             settings.free_space_floor_bytes,
         );
-        let tables_dir = directory.tables();
-        disk::settle_dir(&tables_dir)
-            .map_err(|error| OpenError::failed("clean up", &tables_dir, error))?;
+        let tables_dir = directory.tables_dir();
+        disk::clean_up_replaced_dir(&tables_dir)
+            .map_err(|error| OpenError::io("clean up", &tables_dir, error))?;
         // sled cannot open on a full disk, so this deletes the ballast file first if necessary.
-        space.measure(&health);
+        space_monitor.refresh(&health);
 
-        let identity = Identity::open(directory.clone(), store)?;
-        let history = HistoryFile::open(directory.clone(), store)?;
-        let marker = Marker::open(directory.marker(), store)?;
+        let identity = Identity::open(directory.clone(), store_id)?;
+        let history = HistoryFile::open(directory.clone(), store_id)?;
+        let marker = Marker::open(directory.marker_path(), store_id)?;
         let log_files = LogFiles::open(
             directory.clone(),
             settings.log_cache_bytes,
-            store,
+            store_id,
             Arc::clone(&syncer),
         )?;
-        let tables_db = Database::open(&tables_dir, settings.tables_cache_bytes, store, syncer)?;
-        let (mut recovered, found_snapshots) =
-            read_both(&log_files, &marker, &directory.snapshots())?;
-        let mut rows = Rows::open(tables_db, health.clone(), directory.clone())?;
-        restore(&mut rows, &recovered, &found_snapshots)?;
-        recovered.keeps(&log_files.db, &marker, rows.written())?;
-        join(&mut recovered, &log_files, &rows)?;
-        let purged = recovered.bounds.last_purged;
-        let snapshots = Snapshots::start(
+        let tables_db = Database::open(&tables_dir, settings.tables_cache_bytes, store_id, syncer)?;
+        let (mut recovered_log, verified_snapshots) =
+            read_log_and_snapshots(&log_files, &marker, &directory.snapshots_dir())?;
+        let mut row_store = RowStore::open(tables_db, health.clone(), directory.clone())?;
+        restore_tables_if_needed(&mut row_store, &recovered_log, &verified_snapshots)?;
+        recovered_log.check_no_data_lost(&log_files.db, &marker, row_store.last_applied())?;
+        reconcile_log_with_tables(&mut recovered_log, &log_files, &row_store)?;
+        let purged = recovered_log.bounds.last_purged;
+        let snapshots = Snapshots::new(
             directory.clone(),
             health.clone(),
             settings.snapshots_kept,
-            found_snapshots,
+            verified_snapshots,
             purged,
         );
 
-        let tables_durable = rows.durable();
-        let shared = Arc::new(LogState::new(
+        let tables_durable = row_store.watch_durable();
+        let log_state = Arc::new(LogState::new(
             log_files,
             marker,
             health.clone(),
-            recovered,
+            recovered_log,
             settings.log_tail_entries,
         ));
-        let (promising, measured) = (Arc::clone(&shared), Arc::clone(&shared));
+        let (marker_state, size_state) = (Arc::clone(&log_state), Arc::clone(&log_state));
         let maintenance = maintenance::MaintenanceThread::start(
             &health,
-            move || promising.promise_committed(),
-            move || measured.bytes(),
-            space,
+            move || marker_state.update_marker(),
+            move || size_state.total_bytes(),
+            space_monitor,
         )?;
         let tables = Tables::start(
-            rows,
+            row_store,
             health.clone(),
             settings.queued_rows_max,
-            shared.watched(),
+            log_state.watcher(),
         )?;
-        let log = Log::start(shared, tables_durable, maintenance)?;
-        Ok(Opened {
+        let log = Log::start(log_state, tables_durable, maintenance)?;
+        Ok(OpenStore {
             identity,
             history,
             log,
             tables,
             snapshots,
             health,
-            resumed: found.resumed,
+            already_existed: open_dir.already_existed,
         })
     }
 }
 
 /// Reads the whole log and verifies all snapshots, in parallel because both can be slow.
-fn read_both(
+fn read_log_and_snapshots(
     log: &LogFiles,
     marker: &Marker,
-    snapshots: &Path,
-) -> Result<(RecoveredLog, snapshots::FoundSnapshots), OpenError> {
-    let (recovered, found) = thread::scope(|scope| {
-        let found = scope.spawn(|| snapshots::FoundSnapshots::find_and_verify(snapshots));
-        (RecoveredLog::read(log, marker), found.join())
+    snapshot_dir: &Path,
+) -> Result<(RecoveredLog, snapshots::VerifiedSnapshots), OpenError> {
+    let (recovered_log, snapshots) = thread::scope(|scope| {
+        let handle = scope.spawn(|| snapshots::VerifiedSnapshots::find_and_verify(snapshot_dir));
+        (RecoveredLog::read(log, marker), handle.join())
     });
-    let found =
-        found.unwrap_or_else(|_| Err(StoreError::Panicked("reader of the snapshots").into()));
-    Ok((recovered?, found?))
+    let snapshots =
+        snapshots.unwrap_or_else(|_| Err(StoreError::Panicked("reader of the snapshots").into()));
+    Ok((recovered_log?, snapshots?))
 }
 
 /// Reloads the tables from the newest snapshot if the process exited while loading one, or if the
 /// tables end before the log begins.
-fn restore(
-    rows: &mut Rows,
+fn restore_tables_if_needed(
+    row_store: &mut RowStore,
     log: &RecoveredLog,
-    snapshots: &snapshots::FoundSnapshots,
+    snapshots: &snapshots::VerifiedSnapshots,
 ) -> Result<(), OpenError> {
     let purged = log.bounds.last_purged;
-    let behind = index(rows.written()) < index(purged);
-    if !rows.is_incomplete() && !behind {
+    let is_behind = index(row_store.last_applied()) < index(purged);
+    if !row_store.is_incomplete() && !is_behind {
         return Ok(());
     }
     let Some(snapshot) = snapshots.newest(purged) else {
-        let what = if behind {
+        let reason = if is_behind {
             "the tables end before the log begins"
         } else {
             "the process exited while a snapshot was being loaded"
         };
-        return Err(OpenError::forgot(
-            rows.db().dir(),
-            format!("{what}, and there is no intact snapshot to load the tables from"),
+        return Err(OpenError::data_lost(
+            row_store.db().dir(),
+            format!("{reason}, and there is no intact snapshot to load the tables from"),
         ));
     };
     warn!(
@@ -259,36 +258,40 @@ fn restore(
         index = snapshot.meta().index(),
         "loading the tables from a snapshot"
     );
-    Ok(rows.replace(snapshot)?)
+    Ok(row_store.replace(snapshot)?)
 }
 
 /// Checks that the log and the tables are consistent. Rows are written only after the log has
 /// synced their entries, so the tables can be ahead of the log only because of a snapshot. If both
 /// contain an entry at the same index, it must be the same entry. (The Raft engine truncates
 /// conflicting entries before it loads a snapshot.)
-fn join(log: &mut RecoveredLog, files: &LogFiles, rows: &Rows) -> Result<(), OpenError> {
+fn reconcile_log_with_tables(
+    log: &mut RecoveredLog,
+    files: &LogFiles,
+    row_store: &RowStore,
+) -> Result<(), OpenError> {
     let log_db = &files.db;
-    let Some(written) = rows.written() else {
+    let Some(applied) = row_store.last_applied() else {
         return Ok(());
     };
-    if index(log.bounds.last) >= Some(written.index) {
-        return match log.at(files, written.index)? {
-            Some(own) if own != written => Err(OpenError::damaged(
+    if index(log.bounds.last) >= Some(applied.index) {
+        return match log.find_position(files, applied.index)? {
+            Some(log_pos) if log_pos != applied => Err(OpenError::damaged(
                 log_db.dir(),
-                format!("the log has entry {own}, but the tables have entry {written}"),
+                format!("the log has entry {log_pos}, but the tables have entry {applied}"),
             )),
             _ => Ok(()),
         };
     }
-    if rows.installed() == Some(written) {
-        return log.continue_after(log_db, written);
+    if row_store.installed_snapshot() == Some(applied) {
+        return log.reset_to_snapshot(log_db, applied);
     }
     let end = log.bounds.last.map_or("is empty".to_owned(), |last| {
         format!("ends at {}", last.index)
     });
-    Err(OpenError::forgot(
+    Err(OpenError::data_lost(
         log_db.dir(),
-        format!("the log {end}, but the tables have entry {written}"),
+        format!("the log {end}, but the tables have entry {applied}"),
     ))
 }
 

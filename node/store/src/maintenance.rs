@@ -2,8 +2,8 @@
 //! and checks the free disk space.
 
 use super::disk;
+use super::disk_forecast::DiskForecast;
 use super::error::StoreError;
-use super::forecast::DiskForecast;
 use super::health::{Health, Stats, Thread};
 use curfew_platform::clock::wait;
 use std::fs::{self, File};
@@ -18,37 +18,39 @@ const LOG_TARGET: &str = "curfew_consensus::store::keeper";
 const PERIOD_MS: u64 = 500;
 const PERIOD: Duration = Duration::from_millis(PERIOD_MS);
 
-/// The thread that does this work. It stops when this value is dropped.
+/// A handle that stops the maintenance thread when dropped.
 pub(crate) struct MaintenanceThread {
-    stop: Option<Sender<()>>,
+    stop_tx: Option<Sender<()>>,
     thread: Thread,
 }
 
 impl MaintenanceThread {
     pub(crate) fn start(
         health: &Health,
-        promise_committed: impl Fn() -> Result<(), StoreError> + Send + 'static,
+        update_marker: impl Fn() -> Result<(), StoreError> + Send + 'static,
         log_bytes: impl Fn() -> u64 + Send + 'static,
-        space: Space,
+        space_monitor: SpaceMonitor,
     ) -> Result<Self, StoreError> {
-        let (stop, stopped) = channel::<()>();
-        let own = health.clone();
+        let (stop_tx, stop_rx) = channel::<()>();
+        let thread_health = health.clone();
         let thread = health.spawn("store-keeper", move || {
             let mut forecast = DiskForecast::default();
-            while wait::receive(&stopped, PERIOD) == Err(RecvTimeoutError::Timeout) {
-                space.measure(&own);
-                forecast.note(own.spare_bytes(log_bytes()), PERIOD_MS);
+            while wait::recv_timeout(&stop_rx, PERIOD) == Err(RecvTimeoutError::Timeout) {
+                space_monitor.refresh(&thread_health);
+                forecast.record(thread_health.remaining_capacity(log_bytes()), PERIOD_MS);
                 Stats::set(
-                    &own.stats().full_in_seconds,
-                    forecast.full_in_seconds().unwrap_or(0),
+                    &thread_health.stats().seconds_until_full,
+                    forecast.seconds_until_full().unwrap_or(0),
                 );
-                if own.check().is_ok() && own.watched(promise_committed()).is_err() {
+                if thread_health.check().is_ok()
+                    && thread_health.fail_on_error(update_marker()).is_err()
+                {
                     return;
                 }
             }
         })?;
         Ok(Self {
-            stop: Some(stop),
+            stop_tx: Some(stop_tx),
             thread,
         })
     }
@@ -56,23 +58,22 @@ impl MaintenanceThread {
 
 impl Drop for MaintenanceThread {
     fn drop(&mut self) {
-        self.stop = None;
+        self.stop_tx = None;
         self.thread.join();
     }
 }
 
-// The ballast: a file that is deleted when the disk is full. sled cannot even open on a full disk.
-// Deleting the ballast makes room, so that a node with a full disk can still start and still write
-// what ends sessions.
+// The ballast is a file that reserves disk space. sled can't even open on a full disk, so the
+// ballast is deleted at that point to let the node start and revoke sessions.
 
-/// The ballast and the file system that it lies on.
-pub(crate) struct Space {
+/// Measures free disk space and manages the ballast file.
+pub(crate) struct SpaceMonitor {
     dir: PathBuf,
     ballast_bytes: u64,
     floor_bytes: u64,
 }
 
-impl Space {
+impl SpaceMonitor {
     pub(crate) fn new(dir: &Path, ballast_bytes: u64, floor_bytes: u64) -> Self {
         Self {
             dir: dir.to_owned(),
@@ -83,7 +84,7 @@ impl Space {
 
     /// Measures the free space, reports it to `health`, and creates or deletes the ballast. Called
     /// before the databases are opened, and then twice a second.
-    pub(crate) fn measure(&self, health: &Health) {
+    pub(crate) fn refresh(&self, health: &Health) {
         let free = match free_bytes(&self.dir) {
             Ok(free) => free,
             Err(error) => {
@@ -93,14 +94,14 @@ impl Space {
         };
         health.set_free_space(free);
         let ballast = self.dir.join("ballast");
-        // The file is shorter if a process was killed while it created it, and has any other size if
-        // the setting has changed.
-        let held_bytes = fs::metadata(&ballast).ok().map(|file| file.len());
-        if held_bytes.is_some_and(|held| held > self.ballast_bytes) {
+        // The size may be wrong if a crash interrupted the file's creation or the setting has
+        // changed.
+        let current_size = fs::metadata(&ballast).ok().map(|metadata| metadata.len());
+        if current_size.is_some_and(|size| size > self.ballast_bytes) {
             if let Err(error) = fs::remove_file(&ballast) {
                 warn!(target: LOG_TARGET, %error, "the node cannot delete a ballast file that is larger than store.ballast_bytes");
             }
-        } else if held_bytes.is_some() && free < self.ballast_bytes {
+        } else if current_size.is_some() && free < self.ballast_bytes {
             match fs::remove_file(&ballast) {
                 Ok(()) => warn!(
                     target: LOG_TARGET,
@@ -112,7 +113,7 @@ impl Space {
                     warn!(target: LOG_TARGET, %error, "the disk is full, and the node cannot delete the ballast file")
                 }
             }
-        } else if held_bytes.unwrap_or(0) < self.ballast_bytes
+        } else if current_size.unwrap_or(0) < self.ballast_bytes
             && free
                 > self
                     .floor_bytes
@@ -132,33 +133,35 @@ impl Space {
     }
 }
 
-/// How many bytes of the file system of `dir` are free for an ordinary process.
+/// Returns the space available to unprivileged processes on the file system that contains `dir`.
 pub(crate) fn free_bytes(dir: &Path) -> io::Result<u64> {
     let fs = rustix::fs::statvfs(dir)?;
     Ok(fs.f_bavail.saturating_mul(fs.f_frsize))
 }
 
-/// Creates a file of `len` bytes that really occupies them. If there is no room, the file is
-/// removed.
+/// Creates a non-sparse file of `len` bytes, and removes it on failure.
 fn allocate(path: &Path, len: u64) -> io::Result<()> {
-    let file = disk::private().create(true).truncate(true).open(path)?;
-    let filled = rustix::fs::fallocate(&file, rustix::fs::FallocateFlags::empty(), 0, len)
+    let file = disk::private_options()
+        .create(true)
+        .truncate(true)
+        .open(path)?;
+    let result = rustix::fs::fallocate(&file, rustix::fs::FallocateFlags::empty(), 0, len)
         .map_err(io::Error::from)
-        .or_else(|_| fill(&file, len))
+        .or_else(|_| write_zeros(&file, len))
         .and_then(|()| file.sync_all());
-    filled.inspect_err(|_| {
+    result.inspect_err(|_| {
         let _ = fs::remove_file(path);
     })
 }
 
-/// Writes zeros, for file systems that cannot preallocate.
-fn fill(mut file: &File, len: u64) -> io::Result<()> {
+/// The fallback for file systems that can't preallocate.
+fn write_zeros(mut file: &File, len: u64) -> io::Result<()> {
     let zeros = [0; 64 * 1024];
-    let mut left = len;
-    while left > 0 {
-        let piece = left.min(zeros.len() as u64);
-        file.write_all(&zeros[..usize::try_from(piece).unwrap_or(zeros.len())])?;
-        left -= piece;
+    let mut remaining = len;
+    while remaining > 0 {
+        let chunk_len = remaining.min(zeros.len() as u64);
+        file.write_all(&zeros[..usize::try_from(chunk_len).unwrap_or(zeros.len())])?;
+        remaining -= chunk_len;
     }
     Ok(())
 }
@@ -172,63 +175,64 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let ballast = dir.path().join("ballast");
         let health = Health::new(0);
-        Space::new(dir.path(), 1 << 20, 0).measure(&health);
+        SpaceMonitor::new(dir.path(), 1 << 20, 0).refresh(&health);
         assert_eq!(fs::metadata(&ballast).unwrap().len(), 1 << 20);
         let free = health.free_space();
         assert!(free > 0 && free < u64::MAX);
         // The same disk, with a ballast that is larger than the free space.
-        Space::new(dir.path(), u64::MAX, 0).measure(&health);
+        SpaceMonitor::new(dir.path(), u64::MAX, 0).refresh(&health);
         assert!(!ballast.exists());
-        Space::new(dir.path(), 1 << 20, u64::MAX).measure(&health);
-        assert!(!ballast.exists(), "ballast was taken below the floor");
+        SpaceMonitor::new(dir.path(), 1 << 20, u64::MAX).refresh(&health);
+        assert!(!ballast.exists(), "ballast was created below the floor");
     }
 
     #[test]
-    fn incomplete_ballast_is_created_again() {
+    fn incomplete_ballast_is_recreated() {
         let dir = tempfile::tempdir().unwrap();
         let ballast = dir.path().join("ballast");
         fs::write(&ballast, "short").unwrap();
-        Space::new(dir.path(), 1 << 20, 0).measure(&Health::new(0));
+        SpaceMonitor::new(dir.path(), 1 << 20, 0).refresh(&Health::new(0));
         assert_eq!(fs::metadata(&ballast).unwrap().len(), 1 << 20);
     }
 
     #[test]
-    fn ballast_follows_a_smaller_setting() {
+    fn ballast_shrinks_when_configured_size_is_reduced() {
         let dir = tempfile::tempdir().unwrap();
         for (setting, size) in [(1 << 20, Some(1 << 20)), (4096, Some(4096)), (0, None)] {
-            let (space, health) = (Space::new(dir.path(), setting, 0), Health::new(0));
-            space.measure(&health);
-            space.measure(&health);
-            let file = fs::metadata(dir.path().join("ballast"));
-            assert_eq!(file.ok().map(|it| it.len()), size);
+            let (space_monitor, health) =
+                (SpaceMonitor::new(dir.path(), setting, 0), Health::new(0));
+            space_monitor.refresh(&health);
+            space_monitor.refresh(&health);
+            let metadata = fs::metadata(dir.path().join("ballast"));
+            assert_eq!(metadata.ok().map(|metadata| metadata.len()), size);
         }
     }
 
     #[test]
-    fn below_the_floor_the_store_is_not_writable() {
+    fn store_is_not_writable_below_minimum_free_space() {
         let health = Health::new(1000);
-        assert!(health.writable());
+        assert!(health.is_writable());
         health.set_free_space(999);
-        assert!(!health.writable());
+        assert!(!health.is_writable());
     }
 
     #[test]
-    fn claims_add_up_and_leave_the_reserve() {
+    fn reservations_leave_space_for_revocations() {
         let health = Health::new(64 << 20);
         health.set_free_space(10 << 20);
-        assert!(!health.try_claim(u64::MAX, crate::RESERVED_BYTES));
+        assert!(!health.try_reserve(u64::MAX, crate::RESERVED_BYTES));
         assert!(
-            health.try_claim(1 << 20, crate::RESERVED_BYTES)
-                && health.try_claim(1 << 20, crate::RESERVED_BYTES)
+            health.try_reserve(1 << 20, crate::RESERVED_BYTES)
+                && health.try_reserve(1 << 20, crate::RESERVED_BYTES)
         );
-        assert!(!health.try_claim(1, crate::RESERVED_BYTES));
+        assert!(!health.try_reserve(1, crate::RESERVED_BYTES));
     }
 
     #[test]
-    fn file_fills_with_zeros_without_preallocation() {
+    fn write_zeros_writes_requested_length() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("zeros");
-        fill(&File::create(&path).unwrap(), 100_000).unwrap();
+        write_zeros(&File::create(&path).unwrap(), 100_000).unwrap();
         assert_eq!(fs::metadata(&path).unwrap().len(), 100_000);
     }
 }

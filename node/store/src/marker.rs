@@ -8,10 +8,10 @@
 //! 65 bytes, big-endian: `"CURFMARK"`, version u16, store uuid (16), vote present u8, term u64,
 //! node u64, committed u8, index present u8, log position (16), crc32c u32 of all bytes before it.
 
+use super::codec::FieldReader;
 use super::disk;
 use super::entry::{LogPos, Vote};
 use super::error::{OpenError, StoreError};
-use super::fields::FieldReader;
 use curfew_model::domain::StoreUuid;
 use std::io;
 use std::path::{Path, PathBuf};
@@ -21,7 +21,7 @@ const MAGIC: &[u8; 8] = b"CURFMARK";
 const VERSION: u16 = 1;
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-pub(crate) struct Promise {
+pub(crate) struct MarkerData {
     /// The last vote that this node has saved.
     pub(crate) vote: Option<Vote>,
     /// A position that was committed, and durable on this disk.
@@ -30,39 +30,39 @@ pub(crate) struct Promise {
 
 pub(crate) struct Marker {
     path: PathBuf,
-    store: StoreUuid,
-    promise: Mutex<Promise>,
+    store_id: StoreUuid,
+    data: Mutex<MarkerData>,
 }
 
 impl Marker {
     /// Writes the marker of a new store.
-    pub(crate) fn create(path: PathBuf, store: StoreUuid) -> io::Result<()> {
-        disk::replace(&path, &encode(store, &Promise::default()))
+    pub(crate) fn create(path: PathBuf, store_id: StoreUuid) -> io::Result<()> {
+        disk::replace(&path, &encode(store_id, &MarkerData::default()))
     }
 
     /// Reads the marker of an existing store.
-    pub(crate) fn open(path: PathBuf, store: StoreUuid) -> Result<Self, OpenError> {
+    pub(crate) fn open(path: PathBuf, store_id: StoreUuid) -> Result<Self, OpenError> {
         let bytes = match std::fs::read(&path) {
             Ok(bytes) => bytes,
             Err(error) if error.kind() == io::ErrorKind::NotFound => {
-                return Err(OpenError::forgot(&path, "the file is missing"));
+                return Err(OpenError::data_lost(&path, "the file is missing"));
             }
-            Err(error) => return Err(OpenError::failed("read", &path, error)),
+            Err(error) => return Err(OpenError::io("read", &path, error)),
         };
-        let (owner, promise) = decode(&bytes)
+        let (owner, data) = decode(&bytes)
             .ok_or_else(|| OpenError::damaged(&path, "its checksum or layout is invalid"))?;
-        if owner != store {
+        if owner != store_id {
             return Err(OpenError::damaged(
                 &path,
-                format!("it belongs to the store {owner}, not to {store}"),
+                format!("it belongs to the store {owner}, not to {store_id}"),
             ));
         }
         // This can fail on a full disk, in which case the next write creates the spare file.
-        let _ = disk::keep_spare(&path, &bytes);
+        let _ = disk::ensure_spare(&path, &bytes);
         Ok(Self {
             path,
-            store,
-            promise: Mutex::new(promise),
+            store_id,
+            data: Mutex::new(data),
         })
     }
 
@@ -70,91 +70,91 @@ impl Marker {
         &self.path
     }
 
-    pub(crate) fn promise(&self) -> Promise {
+    pub(crate) fn data(&self) -> MarkerData {
         *self.lock()
     }
 
     /// Persists the vote if it has changed.
-    pub(crate) fn promise_vote(&self, vote: Vote) -> Result<(), StoreError> {
-        self.update(|promise| promise.vote = Some(vote))
+    pub(crate) fn save_vote(&self, vote: Vote) -> Result<(), StoreError> {
+        self.update(|data| data.vote = Some(vote))
     }
 
     /// Persists the committed position if it is newer than the stored one.
-    pub(crate) fn promise_committed(&self, committed: LogPos) -> Result<(), StoreError> {
-        self.update(|promise| {
-            if promise
+    pub(crate) fn save_committed(&self, committed: LogPos) -> Result<(), StoreError> {
+        self.update(|data| {
+            if data
                 .committed
-                .is_none_or(|known| known.index < committed.index)
+                .is_none_or(|current| current.index < committed.index)
             {
-                promise.committed = Some(committed);
+                data.committed = Some(committed);
             }
         })
     }
 
-    fn update(&self, change: impl FnOnce(&mut Promise)) -> Result<(), StoreError> {
-        let mut kept = self.lock();
-        let mut promise = *kept;
-        change(&mut promise);
-        if promise == *kept {
+    fn update(&self, change: impl FnOnce(&mut MarkerData)) -> Result<(), StoreError> {
+        let mut current = self.lock();
+        let mut data = *current;
+        change(&mut data);
+        if data == *current {
             return Ok(());
         }
-        disk::replace_with_spare(&self.path, &encode(self.store, &promise))
-            .map_err(|error| StoreError::failed("write", &self.path, error))?;
-        *kept = promise;
+        disk::replace_with_spare(&self.path, &encode(self.store_id, &data))
+            .map_err(|error| StoreError::io("write", &self.path, error))?;
+        *current = data;
         Ok(())
     }
 
-    fn lock(&self) -> MutexGuard<'_, Promise> {
-        self.promise.lock().unwrap_or_else(PoisonError::into_inner)
+    fn lock(&self) -> MutexGuard<'_, MarkerData> {
+        self.data.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-fn encode(store: StoreUuid, promise: &Promise) -> Vec<u8> {
+fn encode(store_id: StoreUuid, data: &MarkerData) -> Vec<u8> {
     let mut bytes = Vec::with_capacity(65);
     bytes.extend_from_slice(MAGIC);
     bytes.extend_from_slice(&VERSION.to_be_bytes());
-    bytes.extend_from_slice(&store.0);
-    bytes.push(u8::from(promise.vote.is_some()));
-    bytes.extend_from_slice(&promise.vote.unwrap_or_default().to_bytes());
-    bytes.push(u8::from(promise.committed.is_some()));
-    bytes.extend_from_slice(&promise.committed.unwrap_or_default().to_bytes());
+    bytes.extend_from_slice(&store_id.0);
+    bytes.push(u8::from(data.vote.is_some()));
+    bytes.extend_from_slice(&data.vote.unwrap_or_default().to_bytes());
+    bytes.push(u8::from(data.committed.is_some()));
+    bytes.extend_from_slice(&data.committed.unwrap_or_default().to_bytes());
     bytes.extend_from_slice(&crc32c::crc32c(&bytes).to_be_bytes());
     bytes
 }
 
-fn decode(bytes: &[u8]) -> Option<(StoreUuid, Promise)> {
-    let (guarded, crc) = bytes.split_at_checked(bytes.len().checked_sub(4)?)?;
-    if FieldReader(crc).u32()? != crc32c::crc32c(guarded) {
+fn decode(bytes: &[u8]) -> Option<(StoreUuid, MarkerData)> {
+    let (body, crc) = bytes.split_at_checked(bytes.len().checked_sub(4)?)?;
+    if FieldReader(crc).u32()? != crc32c::crc32c(body) {
         return None;
     }
-    let mut fields = FieldReader(guarded);
-    if fields.bytes(MAGIC.len())? != MAGIC || fields.u16()? != VERSION {
+    let mut reader = FieldReader(body);
+    if reader.bytes(MAGIC.len())? != MAGIC || reader.u16()? != VERSION {
         return None;
     }
-    let store = StoreUuid(fields.array()?);
-    let (voted, vote) = (fields.flag()?, Vote::take(&mut fields)?);
-    let (promised, committed) = (fields.flag()?, LogPos::take(&mut fields)?);
-    fields.end()?;
+    let store_id = StoreUuid(reader.array()?);
+    let (has_vote, vote) = (reader.flag()?, Vote::read_from(&mut reader)?);
+    let (has_committed, committed) = (reader.flag()?, LogPos::read_from(&mut reader)?);
+    reader.expect_end()?;
     Some((
-        store,
-        Promise {
-            vote: voted.then_some(vote),
-            committed: promised.then_some(committed),
+        store_id,
+        MarkerData {
+            vote: has_vote.then_some(vote),
+            committed: has_committed.then_some(committed),
         },
     ))
 }
 
 #[cfg(test)]
 mod tests {
-    use super::super::fields::hex;
+    use super::super::codec::hex;
     use super::*;
     use proptest::prelude::*;
 
-    const STORE: StoreUuid = StoreUuid([7; 16]);
+    const STORE_ID: StoreUuid = StoreUuid([7; 16]);
 
     #[test]
     fn marker_encoding_is_stable() {
-        let promise = Promise {
+        let data = MarkerData {
             vote: Some(Vote {
                 term: 4,
                 node: 2,
@@ -163,31 +163,31 @@ mod tests {
             committed: Some(LogPos { term: 3, index: 99 }),
         };
         assert_eq!(
-            hex(&encode(STORE, &promise)),
+            hex(&encode(STORE_ID, &data)),
             "435552464d41524b00010707070707070707070707070707070701000000000000000400000000000000020001000000000000000300000000000000633ee975b7"
         );
     }
 
     #[test]
-    fn promise_only_grows_and_survives_a_restart() {
+    fn marker_persists_vote_and_highest_committed_position() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("marker");
-        Marker::create(path.clone(), STORE).unwrap();
-        let marker = Marker::open(path.clone(), STORE).unwrap();
+        Marker::create(path.clone(), STORE_ID).unwrap();
+        let marker = Marker::open(path.clone(), STORE_ID).unwrap();
         let vote = Vote {
             term: 2,
             node: 3,
             committed: true,
         };
-        let at = |index| LogPos { term: 1, index };
-        marker.promise_vote(vote).unwrap();
-        marker.promise_committed(at(9)).unwrap();
-        marker.promise_committed(at(5)).unwrap();
+        let log_pos = |index| LogPos { term: 1, index };
+        marker.save_vote(vote).unwrap();
+        marker.save_committed(log_pos(9)).unwrap();
+        marker.save_committed(log_pos(5)).unwrap();
         assert_eq!(
-            Marker::open(path.clone(), STORE).unwrap().promise(),
-            Promise {
+            Marker::open(path.clone(), STORE_ID).unwrap().data(),
+            MarkerData {
                 vote: Some(vote),
-                committed: Some(at(9))
+                committed: Some(log_pos(9))
             }
         );
         assert!(
@@ -195,16 +195,16 @@ mod tests {
                 Marker::open(path, StoreUuid([8; 16])),
                 Err(OpenError::Damaged { .. })
             ),
-            "the marker of another store was taken"
+            "another store's marker was accepted"
         );
     }
 
     proptest! {
         #[test]
-        fn marker_with_a_flipped_bit_is_not_decoded(term: u64, node: u64, committed: bool, index: Option<u64>, bit: prop::sample::Index) {
-            let promise = Promise { vote: Some(Vote { term, node, committed }), committed: index.map(|index| LogPos { term, index }) };
-            let mut bytes = encode(STORE, &promise);
-            prop_assert_eq!(decode(&bytes), Some((STORE, promise)));
+        fn decode_rejects_flipped_bit(term: u64, node: u64, committed: bool, index: Option<u64>, bit: prop::sample::Index) {
+            let data = MarkerData { vote: Some(Vote { term, node, committed }), committed: index.map(|index| LogPos { term, index }) };
+            let mut bytes = encode(STORE_ID, &data);
+            prop_assert_eq!(decode(&bytes), Some((STORE_ID, data)));
             let bit = bit.index(bytes.len() * 8);
             bytes[bit / 8] ^= 1 << (bit % 8);
             prop_assert_eq!(decode(&bytes), None);

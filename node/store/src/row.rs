@@ -3,30 +3,30 @@
 //! A row is stored under `r` + key as `[crc32c u32][value]`, and the CRC also covers the key. A
 //! large row continues under `x` + key + chunk u32 (see codec.rs).
 
+use super::codec::{FieldReader, add_checksum, verify_checksum};
 use super::entry::LogPos;
 use super::error::StoreError;
-use super::fields::{FieldReader, seal, unseal};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 pub(crate) const ROW_KEY_BYTES_MAX: usize = 256;
-pub(crate) const ROW_BYTES_MAX: usize = 16 << 20;
+pub(crate) const ROW_VALUE_BYTES_MAX: usize = 16 << 20;
 pub const MEMBERSHIP_BYTES_MAX: usize = 32 << 10;
 
 pub(crate) fn check_sizes(key: &[u8], value: &[u8]) -> Result<(), StoreError> {
     if key.len() > ROW_KEY_BYTES_MAX {
-        return Err(StoreError::Refused(
+        return Err(StoreError::Rejected(
             "the key of a row is longer than 256 bytes",
         ));
     }
-    if value.len() > ROW_BYTES_MAX {
-        return Err(StoreError::Refused("a row is larger than 16 MiB"));
+    if value.len() > ROW_VALUE_BYTES_MAX {
+        return Err(StoreError::Rejected("a row is larger than 16 MiB"));
     }
     Ok(())
 }
 
 /// Returns a row's size in a snapshot, including its length fields and checksum.
-pub(crate) fn stored_bytes(key: &[u8], value_len: usize) -> u64 {
+pub(crate) fn stored_size(key: &[u8], value_len: usize) -> u64 {
     (10 + key.len() + value_len) as u64
 }
 
@@ -36,9 +36,9 @@ pub struct SnapshotMeta {
     pub last: Option<LogPos>,
     /// The last membership that the snapshot contains.
     pub membership: Bytes,
-    pub membership_at: Option<LogPos>,
+    pub membership_pos: Option<LogPos>,
     /// Set by the store when it writes the snapshot.
-    pub rows: u64,
+    pub row_count: u64,
 }
 
 impl SnapshotMeta {
@@ -46,25 +46,25 @@ impl SnapshotMeta {
     /// byte followed by 16 bytes.
     pub fn encode(&self) -> Vec<u8> {
         let mut bytes = Vec::with_capacity(42 + self.membership.len());
-        put_pos(&mut bytes, self.last);
-        put_pos(&mut bytes, self.membership_at);
-        bytes.extend_from_slice(&self.rows.to_be_bytes());
+        write_pos(&mut bytes, self.last);
+        write_pos(&mut bytes, self.membership_pos);
+        bytes.extend_from_slice(&self.row_count.to_be_bytes());
         bytes.extend_from_slice(&self.membership);
         bytes
     }
 
     pub(crate) fn decode(bytes: &[u8]) -> Option<Self> {
-        let mut fields = FieldReader(bytes);
-        let (last, membership_at, rows) = (
-            take_pos(&mut fields)?,
-            take_pos(&mut fields)?,
-            fields.u64()?,
+        let mut reader = FieldReader(bytes);
+        let (last, membership_pos, row_count) = (
+            read_pos(&mut reader)?,
+            read_pos(&mut reader)?,
+            reader.u64()?,
         );
         Some(Self {
             last,
-            membership: Bytes::copy_from_slice(fields.0),
-            membership_at,
-            rows,
+            membership: Bytes::copy_from_slice(reader.0),
+            membership_pos,
+            row_count,
         })
     }
 
@@ -82,36 +82,36 @@ pub struct TablesMeta {
     pub membership: Option<(Option<LogPos>, Bytes)>,
 }
 
-pub(crate) fn encode_membership(at: Option<LogPos>, membership: &[u8]) -> Vec<u8> {
+pub(crate) fn encode_membership(pos: Option<LogPos>, membership: &[u8]) -> Vec<u8> {
     let mut bytes = Vec::with_capacity(17 + membership.len());
-    put_pos(&mut bytes, at);
+    write_pos(&mut bytes, pos);
     bytes.extend_from_slice(membership);
     bytes
 }
 
 pub(crate) fn decode_membership(bytes: &[u8]) -> Option<(Option<LogPos>, Bytes)> {
-    let mut fields = FieldReader(bytes);
-    let at = take_pos(&mut fields)?;
-    Some((at, Bytes::copy_from_slice(fields.0)))
+    let mut reader = FieldReader(bytes);
+    let pos = read_pos(&mut reader)?;
+    Some((pos, Bytes::copy_from_slice(reader.0)))
 }
 
 pub(crate) fn encode_row(key: &[u8], value: &[u8]) -> Vec<u8> {
-    seal(key, value)
+    add_checksum(key, value)
 }
 
 pub(crate) fn decode_row<'a>(key: &[u8], record: &'a [u8]) -> Option<&'a [u8]> {
-    unseal(key, record)
+    verify_checksum(key, record)
 }
 
-pub(crate) fn put_pos(bytes: &mut Vec<u8>, pos: Option<LogPos>) {
+pub(crate) fn write_pos(bytes: &mut Vec<u8>, pos: Option<LogPos>) {
     bytes.push(u8::from(pos.is_some()));
     bytes.extend_from_slice(&pos.unwrap_or_default().to_bytes());
 }
 
 /// Reads an optional position. An absent position must be encoded as zeros.
 #[allow(clippy::option_option)]
-pub(crate) fn take_pos(fields: &mut FieldReader<'_>) -> Option<Option<LogPos>> {
-    match (fields.flag()?, LogPos::take(fields)?) {
+pub(crate) fn read_pos(reader: &mut FieldReader<'_>) -> Option<Option<LogPos>> {
+    match (reader.flag()?, LogPos::read_from(reader)?) {
         (true, pos) => Some(Some(pos)),
         (false, pos) => (pos == LogPos::default()).then_some(None),
     }
@@ -119,7 +119,7 @@ pub(crate) fn take_pos(fields: &mut FieldReader<'_>) -> Option<Option<LogPos>> {
 
 #[cfg(test)]
 mod tests {
-    use super::super::fields::hex;
+    use super::super::codec::hex;
     use super::*;
     use proptest::prelude::*;
 
@@ -140,7 +140,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn row_with_a_flipped_bit_is_not_decoded(key: Vec<u8>, value: Vec<u8>, bit: prop::sample::Index) {
+        fn decode_rejects_flipped_bit(key: Vec<u8>, value: Vec<u8>, bit: prop::sample::Index) {
             let mut record = encode_row(&key, &value);
             prop_assert_eq!(decode_row(&key, &record), Some(&value[..]));
             let bit = bit.index(record.len() * 8);
@@ -149,12 +149,12 @@ mod tests {
         }
 
         #[test]
-        fn snapshot_metadata_decodes_as_encoded(index: Option<u64>, at: Option<u64>, membership: Vec<u8>, rows: u64) {
+        fn snapshot_metadata_round_trips(index: Option<u64>, membership_index: Option<u64>, membership: Vec<u8>, row_count: u64) {
             let pos = |index| LogPos { term: 9, index };
-            let meta = SnapshotMeta { last: index.map(pos), membership: membership.into(), membership_at: at.map(pos), rows };
+            let meta = SnapshotMeta { last: index.map(pos), membership: membership.into(), membership_pos: membership_index.map(pos), row_count };
             prop_assert_eq!(SnapshotMeta::decode(&meta.encode()), Some(meta.clone()));
-            let membership = encode_membership(meta.membership_at, &meta.membership);
-            prop_assert_eq!(decode_membership(&membership), Some((meta.membership_at, meta.membership)));
+            let membership = encode_membership(meta.membership_pos, &meta.membership);
+            prop_assert_eq!(decode_membership(&membership), Some((meta.membership_pos, meta.membership)));
         }
 
         #[test]

@@ -2,36 +2,36 @@
 
 use bytes::Bytes;
 use curfew_model::domain::StoreUuid;
-use curfew_store::{DataSettings, LogEntry, LogPos, OpenError, Opened, Payload, Store, Syncer};
+use curfew_store::{DataSettings, LogEntry, LogPos, OpenError, OpenStore, Payload, Store, Syncer};
 use std::fs::File;
 use std::io;
 use std::path::Path;
 use std::sync::{Arc, Condvar, Mutex};
 
-pub(crate) const STORE: StoreUuid = StoreUuid([0xcf; 16]);
+pub(crate) const STORE_ID: StoreUuid = StoreUuid([0xcf; 16]);
 
 /// A data directory that is deleted when this value is dropped.
-pub(crate) struct Home(tempfile::TempDir);
+pub(crate) struct TestDir(tempfile::TempDir);
 
-impl Home {
+impl TestDir {
     pub(crate) fn new() -> Self {
-        Self(tempfile::tempdir().expect("a temporary directory"))
+        Self(tempfile::tempdir().expect("create temporary directory"))
     }
 
     /// Creates an empty format 3 store, which keeps its log entries in the database.
-    pub(crate) fn of_format_3() -> Self {
-        let home = Self::new();
-        drop(home.open().unwrap());
-        let dir = home.settings().data_dir;
+    pub(crate) fn with_legacy_format() -> Self {
+        let test_dir = Self::new();
+        drop(test_dir.open().unwrap());
+        let dir = test_dir.settings().data_dir;
         std::fs::remove_dir(dir.join("log/segments")).unwrap();
-        let header = format!("curfew-store\nformat 3\nstore {STORE}\n");
+        let header = format!("curfew-store\nformat 3\nstore {STORE_ID}\n");
         std::fs::write(dir.join("FORMAT"), header).unwrap();
-        home
+        test_dir
     }
 
     /// Returns one directory for each store format.
-    pub(crate) fn of_each_format() -> [Self; 2] {
-        [Self::of_format_3(), Self::new()]
+    pub(crate) fn all_formats() -> [Self; 2] {
+        [Self::with_legacy_format(), Self::new()]
     }
 
     pub(crate) fn settings(&self) -> DataSettings {
@@ -43,8 +43,8 @@ impl Home {
         }
     }
 
-    pub(crate) fn open(&self) -> Result<Opened, OpenError> {
-        Store::open(&self.settings(), STORE)
+    pub(crate) fn open(&self) -> Result<OpenStore, OpenError> {
+        Store::open(&self.settings(), STORE_ID)
     }
 }
 
@@ -52,17 +52,17 @@ impl Home {
 #[derive(Default)]
 pub(crate) struct SyncGate {
     state: Mutex<GateState>,
-    moved: Condvar,
+    state_changed: Condvar,
 }
 
 #[derive(Default, Clone, Copy)]
 struct GateState {
-    shut: bool,
-    broken: bool,
-    waiting: usize,
-    passed: usize,
+    is_closed: bool,
+    should_fail: bool,
+    waiting_syncs: usize,
+    completed_syncs: usize,
     /// The number of syncs that may proceed while the gate is closed.
-    tickets: usize,
+    permits: usize,
 }
 
 impl SyncGate {
@@ -70,76 +70,76 @@ impl SyncGate {
         Arc::new(Self::default())
     }
 
-    pub(crate) fn shut(&self, shut: bool) {
-        self.change(|state| state.shut = shut);
+    pub(crate) fn set_closed(&self, is_closed: bool) {
+        self.update(|state| state.is_closed = is_closed);
     }
 
-    pub(crate) fn break_it(&self) {
-        self.change(|state| state.broken = true);
+    pub(crate) fn inject_failure(&self) {
+        self.update(|state| state.should_fail = true);
     }
 
-    pub(crate) fn mend(&self) {
-        self.change(|state| state.broken = false);
+    pub(crate) fn clear_failure(&self) {
+        self.update(|state| state.should_fail = false);
     }
 
     /// Releases the blocked sync and waits for the next one to block.
-    pub(crate) fn on_to_the_next(&self) {
-        let before = self.passed();
-        self.change(|state| state.tickets += 1);
-        let _next = self
-            .moved
+    pub(crate) fn advance_to_next_sync(&self) {
+        let before = self.completed_syncs();
+        self.update(|state| state.permits += 1);
+        let _guard = self
+            .state_changed
             .wait_while(self.state.lock().unwrap(), |state| {
-                state.passed == before || state.waiting == 0
+                state.completed_syncs == before || state.waiting_syncs == 0
             })
             .unwrap();
     }
 
-    pub(crate) fn passed(&self) -> usize {
-        self.state.lock().unwrap().passed
+    pub(crate) fn completed_syncs(&self) -> usize {
+        self.state.lock().unwrap().completed_syncs
     }
 
-    pub(crate) fn until_one_waits(&self) {
-        let _waiting = self
-            .moved
-            .wait_while(self.state.lock().unwrap(), |state| state.waiting == 0)
+    pub(crate) fn wait_for_blocked_sync(&self) {
+        let _guard = self
+            .state_changed
+            .wait_while(self.state.lock().unwrap(), |state| state.waiting_syncs == 0)
             .unwrap();
     }
 
-    fn change(&self, change: impl FnOnce(&mut GateState)) {
+    fn update(&self, change: impl FnOnce(&mut GateState)) {
         change(&mut self.state.lock().unwrap());
-        self.moved.notify_all();
+        self.state_changed.notify_all();
     }
 }
 
 impl Syncer for SyncGate {
     fn sync(&self, _path: &Path, file: &File) -> io::Result<()> {
-        self.change(|state| state.waiting += 1);
+        self.update(|state| state.waiting_syncs += 1);
         let mut state = self
-            .moved
+            .state_changed
             .wait_while(self.state.lock().unwrap(), |state| {
-                state.shut && state.tickets == 0
+                state.is_closed && state.permits == 0
             })
             .unwrap();
-        state.waiting -= 1;
-        state.tickets = state.tickets.saturating_sub(1);
-        if state.broken {
+        state.waiting_syncs -= 1;
+        state.permits = state.permits.saturating_sub(1);
+        if state.should_fail {
             return Err(io::Error::other("the disk is broken"));
         }
-        state.passed += 1;
+        state.completed_syncs += 1;
         drop(state);
         file.sync_data()
     }
 }
 
-pub(crate) fn at(index: u64) -> LogPos {
+pub(crate) fn log_pos(index: u64) -> LogPos {
     LogPos { term: 1, index }
 }
 
-pub(crate) fn entries(indexes: std::ops::Range<u64>, bytes: usize) -> Vec<LogEntry> {
+pub(crate) fn entries(indexes: std::ops::Range<u64>, payload_len: usize) -> Vec<LogEntry> {
     indexes
         .map(|index| LogEntry {
-            at: at(index),
-            payload: Payload::Command(Bytes::from(vec![index as u8; bytes])),
+            pos: log_pos(index),
+            payload: Payload::Command(Bytes::from(vec![index as u8; payload_len])),
         })
         .collect()
 }

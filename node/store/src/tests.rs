@@ -1,30 +1,30 @@
 //! Tests of the whole store.
 
-mod damage;
-mod full_disk;
-mod killed;
-mod load;
-mod private;
+mod concurrency;
+mod corruption;
+mod crash;
+mod interrupted_startup;
+mod permissions;
 mod segments;
 mod support;
 mod tables;
 
-use super::testing::{Home, STORE, SyncGate, at, entries};
+use super::testing::{STORE_ID, SyncGate, TestDir, entries, log_pos};
 use super::*;
 use curfew_state::Row;
 use futures::executor::block_on;
 use std::fs;
 use std::sync::Arc;
 use std::sync::mpsc::channel;
-use support::{ExpectedRows, append, filled, load, row};
+use support::{ExpectedRows, append, filled_rows, load, row};
 
 /// Modifies one of a closed store's databases directly.
-fn meddle(home: &Home, database: &str, change: impl FnOnce(&mut database::Batch)) {
+fn modify_database(test_dir: &TestDir, database: &str, change: impl FnOnce(&mut database::Batch)) {
     let db = database::Database::open(
-        &home.settings().data_dir.join(database),
+        &test_dir.settings().data_dir.join(database),
         1 << 20,
-        STORE,
-        Arc::new(RealSync),
+        STORE_ID,
+        Arc::new(DataSyncer),
     )
     .unwrap();
     let mut batch = database::Batch::default();
@@ -33,98 +33,101 @@ fn meddle(home: &Home, database: &str, change: impl FnOnce(&mut database::Batch)
     db.sync().unwrap();
 }
 
-fn refusal(home: &Home) -> String {
-    match home.open() {
-        Ok(_) => panic!("a store that should be refused was opened"),
+fn expect_open_error(test_dir: &TestDir) -> String {
+    match test_dir.open() {
+        Ok(_) => panic!("expected the store to fail to open"),
         Err(error) => error.to_string(),
     }
 }
 
 #[test]
 fn acknowledged_writes_survive_a_restart() {
-    for (home, existed) in [(Home::of_format_3(), true), (Home::new(), false)] {
-        let opened = home.open().unwrap();
-        assert_eq!(opened.resumed, existed);
+    for (test_dir, existed) in [
+        (TestDir::with_legacy_format(), true),
+        (TestDir::new(), false),
+    ] {
+        let store = test_dir.open().unwrap();
+        assert_eq!(store.already_existed, existed);
         let vote = Vote {
             term: 1,
             node: 2,
             committed: true,
         };
-        block_on(opened.log.save_vote(vote)).unwrap();
-        append(&opened, entries(0..50, 100));
-        opened.log.save_committed(Some(at(40)));
-        append(&opened, entries(50..60, 20_000));
-        block_on(opened.tables.write(
-            at(40),
-            Some((at(3), "members".into())),
+        block_on(store.log.save_vote(vote)).unwrap();
+        append(&store, entries(0..50, 100));
+        store.log.save_committed(Some(log_pos(40)));
+        append(&store, entries(50..60, 20_000));
+        block_on(store.tables.write(
+            log_pos(40),
+            Some((log_pos(3), "members".into())),
             vec![row(7, Some(b"seven".to_vec()))],
         ))
         .unwrap();
-        assert_eq!(block_on(opened.tables.sync()).unwrap(), Some(at(40)));
-        drop(opened);
+        assert_eq!(block_on(store.tables.sync()).unwrap(), Some(log_pos(40)));
+        drop(store);
 
-        let opened = home.open().unwrap();
-        assert!(opened.resumed);
-        assert_eq!(opened.identity.store_uuid(), STORE);
+        let store = test_dir.open().unwrap();
+        assert!(store.already_existed);
+        assert_eq!(store.identity.store_uuid(), STORE_ID);
         assert_eq!(
-            (opened.log.vote(), opened.log.committed()),
-            (Some(vote), Some(at(40)))
+            (store.log.vote(), store.log.committed()),
+            (Some(vote), Some(log_pos(40)))
         );
         assert_eq!(
-            opened.log.state(),
+            store.log.bounds(),
             LogBounds {
                 last_purged: None,
-                last: Some(at(59))
+                last: Some(log_pos(59))
             }
         );
         let expected: Vec<_> = entries(0..50, 100)
             .into_iter()
             .chain(entries(50..60, 20_000))
             .collect();
-        assert_eq!(block_on(opened.log.read(0..100)).unwrap(), expected);
-        let (rows, meta) = load(&opened.tables);
+        assert_eq!(block_on(store.log.read(0..100)).unwrap(), expected);
+        let (rows, meta) = load(&store.tables);
         assert_eq!(rows, [(row(7, None).key, b"seven".to_vec())]);
         assert_eq!(
             meta,
             TablesMeta {
-                last_applied: Some(at(40)),
-                membership: Some((Some(at(3)), "members".into()))
+                last_applied: Some(log_pos(40)),
+                membership: Some((Some(log_pos(3)), "members".into()))
             }
         );
     }
 }
 
 #[test]
-fn appends_share_the_sync_that_acknowledges_them() {
-    for home in Home::of_each_format() {
+fn concurrent_appends_share_one_sync() {
+    for test_dir in TestDir::all_formats() {
         let gate = SyncGate::open();
-        let opened = Store::open_with(
-            &home.settings(),
-            STORE,
+        let store = Store::open_with_syncer(
+            &test_dir.settings(),
+            STORE_ID,
             Arc::clone(&gate) as Arc<dyn Syncer>,
         )
         .unwrap();
-        gate.shut(true);
-        let (reported, endings) = channel();
-        let tell = |number: u64| {
-            let reported = reported.clone();
-            move |result: Result<(), StoreError>| reported.send((number, result.is_ok())).unwrap()
+        gate.set_closed(true);
+        let (tx, rx) = channel();
+        let callback = |number: u64| {
+            let tx = tx.clone();
+            move |result: Result<(), StoreError>| tx.send((number, result.is_ok())).unwrap()
         };
-        let before = gate.passed();
-        block_on(opened.log.append(entries(0..1, 10), tell(0))).unwrap();
-        gate.until_one_waits();
+        let syncs_before = gate.completed_syncs();
+        block_on(store.log.append(entries(0..1, 10), callback(0))).unwrap();
+        gate.wait_for_blocked_sync();
         for number in 1..20 {
             block_on(
-                opened
+                store
                     .log
-                    .append(entries(number..number + 1, 10), tell(number)),
+                    .append(entries(number..number + 1, 10), callback(number)),
             )
             .unwrap();
         }
         assert_eq!(
-            opened
+            store
                 .log
-                .read_memory(0..20, usize::MAX)
+                .read_cached(0..20, usize::MAX)
                 .unwrap()
                 .unwrap()
                 .len(),
@@ -132,18 +135,18 @@ fn appends_share_the_sync_that_acknowledges_them() {
             "entries must be readable before they are durable"
         );
         assert!(
-            endings.try_recv().is_err(),
+            rx.try_recv().is_err(),
             "an append was acknowledged before its sync"
         );
-        assert_eq!(*opened.log.synced().borrow(), None);
-        gate.shut(false);
-        let order: Vec<_> = endings.iter().take(20).collect();
+        assert_eq!(*store.log.watch_synced().borrow(), None);
+        gate.set_closed(false);
+        let order: Vec<_> = rx.iter().take(20).collect();
         assert_eq!(
             order,
             (0..20).map(|number| (number, true)).collect::<Vec<_>>()
         );
         assert_eq!(
-            gate.passed() - before,
+            gate.completed_syncs() - syncs_before,
             2,
             "19 appends that waited together must share one sync"
         );
@@ -151,315 +154,323 @@ fn appends_share_the_sync_that_acknowledges_them() {
 }
 
 #[test]
-fn failed_sync_fails_all_appends_and_the_store() {
-    for home in Home::of_each_format() {
+fn failed_sync_fails_pending_appends_and_stops_store() {
+    for test_dir in TestDir::all_formats() {
         let gate = SyncGate::open();
-        let opened = Store::open_with(
-            &home.settings(),
-            STORE,
+        let store = Store::open_with_syncer(
+            &test_dir.settings(),
+            STORE_ID,
             Arc::clone(&gate) as Arc<dyn Syncer>,
         )
         .unwrap();
-        gate.shut(true);
-        let (reported, endings) = channel();
+        gate.set_closed(true);
+        let (tx, rx) = channel();
         for number in 0..3 {
-            let reported = reported.clone();
+            let tx = tx.clone();
             block_on(
-                opened
+                store
                     .log
                     .append(entries(number..number + 1, 10), move |result| {
-                        reported.send(result).unwrap()
+                        tx.send(result).unwrap()
                     }),
             )
             .unwrap();
         }
-        gate.until_one_waits();
-        gate.break_it();
-        gate.shut(false);
+        gate.wait_for_blocked_sync();
+        gate.inject_failure();
+        gate.set_closed(false);
         for _ in 0..3 {
-            assert!(endings.recv().unwrap().is_err());
+            assert!(rx.recv().unwrap().is_err());
         }
         assert!(
-            block_on(opened.health.fatal())
+            block_on(store.health.wait_for_failure())
                 .to_string()
                 .contains("the disk is broken")
         );
         // The disk works again but may have lost data, so the store must not retry or acknowledge
         // anything.
-        gate.mend();
-        let passed = gate.passed();
+        gate.clear_failure();
+        let syncs_before = gate.completed_syncs();
         assert!(
-            block_on(opened.log.append(entries(3..4, 10), |_| panic!(
+            block_on(store.log.append(entries(3..4, 10), |_| panic!(
                 "acknowledged after a failure"
             )))
             .is_err()
         );
-        assert!(block_on(opened.log.truncate_after(Some(at(1)))).is_err());
-        assert!(block_on(opened.log.purge(at(1))).is_err());
-        assert!(block_on(opened.tables.write(at(0), None, Vec::new())).is_err());
-        assert!(block_on(opened.log.save_vote(Vote::default())).is_err());
-        assert!(block_on(opened.tables.sync()).is_err());
-        assert_eq!(*opened.log.synced().borrow(), None);
-        let marker = fs::read(home.settings().data_dir.join("marker")).unwrap();
-        drop(opened);
-        assert_eq!(gate.passed(), passed, "a failed sync was tried again");
+        assert!(block_on(store.log.truncate_after(Some(log_pos(1)))).is_err());
+        assert!(block_on(store.log.purge(log_pos(1))).is_err());
+        assert!(block_on(store.tables.write(log_pos(0), None, Vec::new())).is_err());
+        assert!(block_on(store.log.save_vote(Vote::default())).is_err());
+        assert!(block_on(store.tables.sync()).is_err());
+        assert_eq!(*store.log.watch_synced().borrow(), None);
+        let marker = fs::read(test_dir.settings().data_dir.join("marker")).unwrap();
+        drop(store);
         assert_eq!(
-            fs::read(home.settings().data_dir.join("marker")).unwrap(),
+            gate.completed_syncs(),
+            syncs_before,
+            "a failed sync was retried"
+        );
+        assert_eq!(
+            fs::read(test_dir.settings().data_dir.join("marker")).unwrap(),
             marker,
-            "a failed store made a promise"
+            "a failed store updated the marker"
         );
     }
 }
 
 #[test]
-fn deleted_or_emptied_log_is_refused() {
-    let home = Home::of_format_3();
-    let opened = home.open().unwrap();
-    append(&opened, entries(0..10, 10));
-    opened.log.save_committed(Some(at(9)));
-    drop(opened);
-    let log = home.settings().data_dir.join("log");
-    let elsewhere = home.settings().data_dir.join("elsewhere");
-    fs::rename(&log, &elsewhere).unwrap();
-    let refused = refusal(&home);
-    assert!(refused.contains("under a new id"), "{refused}");
+fn open_fails_if_log_was_deleted_or_emptied() {
+    let test_dir = TestDir::with_legacy_format();
+    let store = test_dir.open().unwrap();
+    append(&store, entries(0..10, 10));
+    store.log.save_committed(Some(log_pos(9)));
+    drop(store);
+    let log_dir = test_dir.settings().data_dir.join("log");
+    let backup_dir = test_dir.settings().data_dir.join("elsewhere");
+    fs::rename(&log_dir, &backup_dir).unwrap();
+    let error = expect_open_error(&test_dir);
+    assert!(error.contains("under a new id"), "{error}");
     // An empty replacement database is missing the committed entries.
-    database::Database::create(&log, 1 << 20, STORE).unwrap();
-    let refused = refusal(&home);
-    assert!(refused.contains("the log is empty"), "{refused}");
-    fs::remove_dir_all(&log).unwrap();
-    fs::rename(&elsewhere, &log).unwrap();
-    assert!(home.open().is_ok());
+    database::Database::create(&log_dir, 1 << 20, STORE_ID).unwrap();
+    let error = expect_open_error(&test_dir);
+    assert!(error.contains("the log is empty"), "{error}");
+    fs::remove_dir_all(&log_dir).unwrap();
+    fs::rename(&backup_dir, &log_dir).unwrap();
+    assert!(test_dir.open().is_ok());
 }
 
 #[test]
-fn entries_of_a_replaced_leader_are_not_promised() {
-    for (term, promised) in [(1, Some(at(4))), (2, None)] {
-        let home = Home::new();
-        let opened = home.open().unwrap();
-        append(&opened, entries(0..5, 10));
-        opened.log.save_committed(Some(LogPos { term, index: 100 }));
-        drop(opened);
-        assert_eq!(home.open().unwrap().log.promised(), promised);
+fn marker_ignores_synced_entries_from_older_term() {
+    for (term, expected) in [(1, Some(log_pos(4))), (2, None)] {
+        let test_dir = TestDir::new();
+        let store = test_dir.open().unwrap();
+        append(&store, entries(0..5, 10));
+        store.log.save_committed(Some(LogPos { term, index: 100 }));
+        drop(store);
+        assert_eq!(test_dir.open().unwrap().log.durable_committed(), expected);
     }
 }
 
 #[test]
 fn lost_vote_is_detected() {
-    let home = Home::new();
-    let opened = home.open().unwrap();
-    drop(opened);
-    let marker = marker::Marker::open(home.settings().data_dir.join("marker"), STORE).unwrap();
+    let test_dir = TestDir::new();
+    let store = test_dir.open().unwrap();
+    drop(store);
+    let marker =
+        marker::Marker::open(test_dir.settings().data_dir.join("marker"), STORE_ID).unwrap();
     marker
-        .promise_vote(Vote {
+        .save_vote(Vote {
             term: 5,
             node: 1,
             committed: false,
         })
         .unwrap();
-    let refused = refusal(&home);
-    assert!(refused.contains("vote"), "{refused}");
+    let error = expect_open_error(&test_dir);
+    assert!(error.contains("vote"), "{error}");
 }
 
 #[test]
-fn tables_beyond_the_log_mean_damage() {
-    for home in Home::of_each_format() {
-        let opened = home.open().unwrap();
-        append(&opened, entries(0..10, 10));
+fn open_fails_if_tables_are_ahead_of_log() {
+    for test_dir in TestDir::all_formats() {
+        let store = test_dir.open().unwrap();
+        append(&store, entries(0..10, 10));
         block_on(
-            opened
+            store
                 .tables
-                .write(at(9), None, vec![row(1, Some(vec![1]))]),
+                .write(log_pos(9), None, vec![row(1, Some(vec![1]))]),
         )
         .unwrap();
         block_on(
-            opened
+            store
                 .tables
-                .write(at(10), None, vec![row(2, Some(vec![2]))]),
+                .write(log_pos(10), None, vec![row(2, Some(vec![2]))]),
         )
         .unwrap();
         assert_eq!(
-            block_on(opened.tables.sync()).unwrap(),
-            Some(at(9)),
-            "the tables passed the log"
+            block_on(store.tables.sync()).unwrap(),
+            Some(log_pos(9)),
+            "the tables are ahead of the log"
         );
-        block_on(opened.log.truncate_after(Some(at(5)))).unwrap();
-        drop(opened);
-        let refused = refusal(&home);
-        assert!(refused.contains("the tables have entry 9"), "{refused}");
+        block_on(store.log.truncate_after(Some(log_pos(5)))).unwrap();
+        drop(store);
+        let error = expect_open_error(&test_dir);
+        assert!(error.contains("the tables have entry 9"), "{error}");
     }
 }
 
 #[test]
-fn log_is_not_purged_beyond_the_tables() {
-    let home = Home::of_format_3();
-    let opened = home.open().unwrap();
-    append(&opened, entries(0..1_500, 4_000));
-    opened.log.save_committed(Some(at(1_499)));
-    block_on(opened.log.purge(at(1_249))).unwrap();
-    assert_eq!(opened.log.state().last_purged, Some(at(1_249)));
-    assert_eq!(block_on(opened.log.read(0..1_500)).unwrap().len(), 250);
-    append(&opened, entries(1_500..1_501, 10));
+fn log_purge_waits_for_table_sync() {
+    let test_dir = TestDir::with_legacy_format();
+    let store = test_dir.open().unwrap();
+    append(&store, entries(0..1_500, 4_000));
+    store.log.save_committed(Some(log_pos(1_499)));
+    block_on(store.log.purge(log_pos(1_249))).unwrap();
+    assert_eq!(store.log.bounds().last_purged, Some(log_pos(1_249)));
+    assert_eq!(block_on(store.log.read(0..1_500)).unwrap().len(), 250);
+    append(&store, entries(1_500..1_501, 10));
     assert_eq!(
-        Stats::get(&opened.health.stats().purged_entries),
+        Stats::get(&store.health.stats().purged_entries),
         0,
         "the log was purged beyond the tables"
     );
-    block_on(opened.tables.write(at(1_300), None, Vec::new())).unwrap();
-    block_on(opened.tables.sync()).unwrap();
-    while Stats::get(&opened.health.stats().purged_entries) < 1_250 {
+    block_on(store.tables.write(log_pos(1_300), None, Vec::new())).unwrap();
+    block_on(store.tables.sync()).unwrap();
+    while Stats::get(&store.health.stats().purged_entries) < 1_250 {
         std::thread::yield_now();
     }
-    drop(opened);
-    let opened = home.open().unwrap();
+    drop(store);
+    let store = test_dir.open().unwrap();
     assert_eq!(
-        opened.log.state(),
+        store.log.bounds(),
         LogBounds {
-            last_purged: Some(at(1_249)),
-            last: Some(at(1_500))
+            last_purged: Some(log_pos(1_249)),
+            last: Some(log_pos(1_500))
         }
     );
-    assert_eq!(load(&opened.tables).1.last_applied, Some(at(1_300)));
+    assert_eq!(load(&store.tables).1.last_applied, Some(log_pos(1_300)));
 }
 
 #[test]
-fn run_can_be_truncated_and_purged_partly() {
-    let home = Home::of_format_3();
-    let opened = home.open().unwrap();
-    append(&opened, entries(0..1_000, 10));
-    block_on(opened.log.truncate_after(Some(at(499)))).unwrap();
-    append(&opened, entries(500..510, 10));
-    block_on(opened.log.truncate_after(Some(at(504)))).unwrap();
-    opened.log.save_committed(Some(at(504)));
-    append(&opened, entries(505..520, 10));
-    block_on(opened.tables.write(at(519), None, Vec::new())).unwrap();
-    block_on(opened.tables.sync()).unwrap();
+fn legacy_log_supports_partial_truncation_and_purge() {
+    let test_dir = TestDir::with_legacy_format();
+    let store = test_dir.open().unwrap();
+    append(&store, entries(0..1_000, 10));
+    block_on(store.log.truncate_after(Some(log_pos(499)))).unwrap();
+    append(&store, entries(500..510, 10));
+    block_on(store.log.truncate_after(Some(log_pos(504)))).unwrap();
+    store.log.save_committed(Some(log_pos(504)));
+    append(&store, entries(505..520, 10));
+    block_on(store.tables.write(log_pos(519), None, Vec::new())).unwrap();
+    block_on(store.tables.sync()).unwrap();
     // A partially purged run stays on disk until all of its entries are purged.
-    block_on(opened.log.purge(at(2))).unwrap();
-    append(&opened, entries(520..521, 10));
-    assert_eq!(Stats::get(&opened.health.stats().purged_entries), 0);
-    block_on(opened.log.purge(at(501))).unwrap();
-    while Stats::get(&opened.health.stats().purged_entries) < 500 {
+    block_on(store.log.purge(log_pos(2))).unwrap();
+    append(&store, entries(520..521, 10));
+    assert_eq!(Stats::get(&store.health.stats().purged_entries), 0);
+    block_on(store.log.purge(log_pos(501))).unwrap();
+    while Stats::get(&store.health.stats().purged_entries) < 500 {
         std::thread::yield_now();
     }
-    drop(opened);
-    let opened = home.open().unwrap();
+    drop(store);
+    let store = test_dir.open().unwrap();
     assert_eq!(
-        opened.log.state(),
+        store.log.bounds(),
         LogBounds {
-            last_purged: Some(at(501)),
-            last: Some(at(520))
+            last_purged: Some(log_pos(501)),
+            last: Some(log_pos(520))
         }
     );
     assert_eq!(
-        block_on(opened.log.read(0..1_000)).unwrap(),
+        block_on(store.log.read(0..1_000)).unwrap(),
         entries(502..521, 10)
     );
     assert_eq!(
-        block_on(opened.log.read(507..509)).unwrap(),
+        block_on(store.log.read(507..509)).unwrap(),
         entries(507..509, 10)
     );
 }
 
 #[test]
-fn read_stops_at_its_limit() {
-    for home in Home::of_each_format() {
+fn read_stops_at_byte_limit() {
+    for test_dir in TestDir::all_formats() {
         let settings = DataSettings {
             log_tail_entries: 5,
-            ..home.settings()
+            ..test_dir.settings()
         };
-        let opened = Store::open(&settings, STORE).unwrap();
-        append(&opened, entries(0..20, 100_000));
-        let read = |from: u64, bytes_max| {
-            let read = block_on(opened.log.read_some(from..20, bytes_max)).unwrap();
-            assert_eq!(read, entries(from..from + read.len() as u64, 100_000));
-            read.len()
+        let store = Store::open(&settings, STORE_ID).unwrap();
+        append(&store, entries(0..20, 100_000));
+        let read_count = |from: u64, bytes_max| {
+            let actual = block_on(store.log.read_limited(from..20, bytes_max)).unwrap();
+            assert_eq!(actual, entries(from..from + actual.len() as u64, 100_000));
+            actual.len()
         };
         // The last five entries are in memory.
-        assert_eq!((read(0, 1), read(19, 1)), (1, 1));
-        assert_eq!((read(0, 250_000), read(13, 250_000)), (3, 3));
-        assert_eq!((read(0, usize::MAX), read(20, usize::MAX)), (20, 0));
-    }
-}
-
-#[test]
-fn round_of_several_batches_loses_no_entry() {
-    for home in Home::of_each_format() {
-        let opened = home.open().unwrap();
-        // Each run fits only one of these entries. After flushing a batch, the writer must start a
-        // new run instead of reusing the flushed run's key.
-        let many: Vec<LogEntry> = entries(0..4_200, 3_500);
-        append(&opened, many.clone());
-        drop(opened);
-        let opened = home.open().unwrap();
-        assert_eq!(opened.log.state().last, Some(at(4_199)));
-        assert!(
-            block_on(opened.log.read(0..4_200)).unwrap() == many,
-            "an entry is not what was appended"
+        assert_eq!((read_count(0, 1), read_count(19, 1)), (1, 1));
+        assert_eq!((read_count(0, 250_000), read_count(13, 250_000)), (3, 3));
+        assert_eq!(
+            (read_count(0, usize::MAX), read_count(20, usize::MAX)),
+            (20, 0)
         );
     }
 }
 
 #[test]
-fn snapshot_replaces_tables_and_log_despite_a_crash() {
-    for home in Home::of_each_format() {
-        let opened = home.open().unwrap();
-        append(&opened, entries(0..10, 10));
+fn append_spanning_multiple_batches_loses_no_entries() {
+    for test_dir in TestDir::all_formats() {
+        let store = test_dir.open().unwrap();
+        // Each run fits only one of these entries. After flushing a batch, the writer must start a
+        // new run instead of reusing the flushed run's key.
+        let expected: Vec<LogEntry> = entries(0..4_200, 3_500);
+        append(&store, expected.clone());
+        drop(store);
+        let store = test_dir.open().unwrap();
+        assert_eq!(store.log.bounds().last, Some(log_pos(4_199)));
+        assert!(
+            block_on(store.log.read(0..4_200)).unwrap() == expected,
+            "the stored entries differ"
+        );
+    }
+}
+
+#[test]
+fn interrupted_snapshot_install_completes_on_restart() {
+    for test_dir in TestDir::all_formats() {
+        let store = test_dir.open().unwrap();
+        append(&store, entries(0..10, 10));
         block_on(
-            opened
+            store
                 .tables
-                .write(at(5), None, vec![row(1, Some(b"old".to_vec()))]),
+                .write(log_pos(5), None, vec![row(1, Some(b"old".to_vec()))]),
         )
         .unwrap();
         let rows: Vec<_> = (2..2_500_u64)
             .map(|key| (row(key, None).key, vec![9; 30]))
             .collect();
         let meta = SnapshotMeta {
-            last: Some(at(100)),
+            last: Some(log_pos(100)),
             membership: "m".into(),
-            membership_at: Some(at(90)),
-            rows: 0,
+            membership_pos: Some(log_pos(90)),
+            row_count: 0,
         };
-        let file = opened.snapshots.create(meta, rows.iter().cloned()).unwrap();
-        let mut receiving = opened.snapshots.receive("peer").unwrap();
+        let file = store.snapshots.create(meta, rows.iter().cloned()).unwrap();
+        let mut receiver = store.snapshots.receive("peer").unwrap();
         for offset in (0..file.len()).step_by(1000) {
-            receiving
+            receiver
                 .write_at(offset, &file.read_chunk(offset, 1000).unwrap())
                 .unwrap();
         }
-        assert!(receiving.write_at(file.len() + 1, b"x").is_err());
-        let file = receiving.finish().unwrap();
-        block_on(opened.tables.replace(file)).unwrap();
+        assert!(receiver.write_at(file.len() + 1, b"x").is_err());
+        let file = receiver.finish().unwrap();
+        block_on(store.tables.replace(file)).unwrap();
         // Simulate a crash before the log is purged.
-        drop(opened);
-        let opened = home.open().unwrap();
+        drop(store);
+        let store = test_dir.open().unwrap();
         assert_eq!(
-            opened.log.state(),
+            store.log.bounds(),
             LogBounds {
-                last_purged: Some(at(100)),
-                last: Some(at(100))
+                last_purged: Some(log_pos(100)),
+                last: Some(log_pos(100))
             }
         );
         assert_eq!(
-            load(&opened.tables),
+            load(&store.tables),
             (
                 rows.clone(),
                 TablesMeta {
-                    last_applied: Some(at(100)),
-                    membership: Some((Some(at(90)), "m".into()))
+                    last_applied: Some(log_pos(100)),
+                    membership: Some((Some(log_pos(90)), "m".into()))
                 }
             )
         );
-        append(&opened, entries(101..103, 10));
-        drop(opened);
+        append(&store, entries(101..103, 10));
+        drop(store);
 
         // Simulate a crash while loading the snapshot.
-        let dir = home.settings().data_dir;
-        meddle(&home, "tables", |batch| {
-            batch.seal(
+        let dir = test_dir.settings().data_dir;
+        modify_database(&test_dir, "tables", |batch| {
+            batch.insert_with_checksum(
                 b"mloading",
                 &SnapshotMeta {
-                    last: Some(at(100)),
+                    last: Some(log_pos(100)),
                     ..SnapshotMeta::default()
                 }
                 .encode(),
@@ -467,36 +478,36 @@ fn snapshot_replaces_tables_and_log_despite_a_crash() {
             batch.remove(&[b"r", &row(7, None).key[..]].concat());
         });
         fs::write(dir.join("snapshots/left.part"), "half").unwrap();
-        let opened = home.open().unwrap();
-        assert_eq!(load(&opened.tables).0, rows);
-        assert_eq!(opened.log.state().last, Some(at(102)));
+        let store = test_dir.open().unwrap();
+        assert_eq!(load(&store.tables).0, rows);
+        assert_eq!(store.log.bounds().last, Some(log_pos(102)));
         assert!(!dir.join("snapshots/left.part").exists());
     }
 }
 
 #[test]
-fn long_values_stay_in_the_synced_file() {
-    for home in Home::of_each_format() {
-        let opened = home.open().unwrap();
-        append(&opened, entries(0..200, 10_000));
-        append(&opened, entries(200..203, 1_000_000));
-        let wide = |len| {
+fn large_values_do_not_create_blob_files() {
+    for test_dir in TestDir::all_formats() {
+        let store = test_dir.open().unwrap();
+        append(&store, entries(0..200, 10_000));
+        append(&store, entries(200..203, 1_000_000));
+        let build_rows = |len| {
             (0..200)
                 .map(|key| row(key, Some(vec![key as u8; len])))
                 .collect::<Vec<_>>()
         };
-        block_on(opened.tables.write(at(5), None, wide(12_000))).unwrap();
-        block_on(opened.tables.sync()).unwrap();
-        block_on(opened.tables.write(at(6), None, wide(7_000))).unwrap();
+        block_on(store.tables.write(log_pos(5), None, build_rows(12_000))).unwrap();
+        block_on(store.tables.sync()).unwrap();
+        block_on(store.tables.write(log_pos(6), None, build_rows(7_000))).unwrap();
         block_on(
-            opened
+            store
                 .tables
-                .write(at(7), None, vec![row(3, None), row(4, Some(vec![4]))]),
+                .write(log_pos(7), None, vec![row(3, None), row(4, Some(vec![4]))]),
         )
         .unwrap();
-        block_on(opened.tables.sync()).unwrap();
+        block_on(store.tables.sync()).unwrap();
         for database in ["log", "tables"] {
-            let blobs = fs::read_dir(home.settings().data_dir.join(database).join("blobs"))
+            let blobs = fs::read_dir(test_dir.settings().data_dir.join(database).join("blobs"))
                 .unwrap()
                 .count();
             assert_eq!(
@@ -504,10 +515,10 @@ fn long_values_stay_in_the_synced_file() {
                 "{database} has pages in files that sled does not sync"
             );
         }
-        drop(opened);
-        let opened = home.open().unwrap();
-        assert_eq!(block_on(opened.log.read(0..300)).unwrap().len(), 203);
-        let (rows, _) = load(&opened.tables);
+        drop(store);
+        let store = test_dir.open().unwrap();
+        assert_eq!(block_on(store.log.read(0..300)).unwrap().len(), 203);
+        let (rows, _) = load(&store.tables);
         assert_eq!(rows.len(), 199);
         assert!(
             rows.iter()
@@ -517,7 +528,7 @@ fn long_values_stay_in_the_synced_file() {
 }
 
 #[test]
-fn sled_moves_long_pages_into_unsynced_files() {
+fn sled_stores_large_pages_in_blob_files() {
     let dir = tempfile::tempdir().unwrap();
     let db = sled::Config::new()
         .path(dir.path())
@@ -532,26 +543,26 @@ fn sled_moves_long_pages_into_unsynced_files() {
     db.flush().unwrap();
     assert!(
         fs::read_dir(dir.path().join("blobs")).unwrap().count() > 0,
-        "sled no longer needs long values in pieces"
+        "sled no longer needs large values to be chunked"
     );
 }
 
 #[test]
 fn load_progress_counts_the_rows() {
-    let home = Home::new();
-    let opened = home.open().unwrap();
-    append(&opened, entries(0..1, 10));
+    let test_dir = TestDir::new();
+    let store = test_dir.open().unwrap();
+    append(&store, entries(0..1, 10));
     let rows = (0..3).map(|key| row(key, Some(vec![0]))).collect();
-    block_on(opened.tables.write(at(0), None, rows)).unwrap();
-    block_on(opened.tables.sync()).unwrap();
-    let (progress, mut seen) = (opened.health.load_progress(), Vec::new());
-    let mut note = |_: &[u8], _: &[u8]| {
-        seen.push(progress.to_string());
+    block_on(store.tables.write(log_pos(0), None, rows)).unwrap();
+    block_on(store.tables.sync()).unwrap();
+    let (progress, mut messages) = (store.health.load_progress(), Vec::new());
+    let mut record_progress = |_: &[u8], _: &[u8]| {
+        messages.push(progress.to_string());
         Ok(())
     };
-    opened.tables.load(&mut note).unwrap();
+    store.tables.load(&mut record_progress).unwrap();
     assert_eq!(
-        seen,
+        messages,
         [1, 2, 3].map(|rows| format!("loading the sessions, {rows} rows so far"))
     );
 }

@@ -5,14 +5,16 @@
 
 #![forbid(unsafe_code)]
 
-mod direct;
 mod logs;
+mod messages;
 pub mod names;
 mod output;
-mod process;
+mod stdio;
 
-pub use logs::{LogFormat, LogSettings, WRITES, check_level, silence_accepting, silence_raft};
-pub use process::{FlushOnDrop, fatal, fatal_and_last, fatal_line, log_format, print};
+pub use logs::{
+    LogFormat, LogSettings, WRITES_TARGET, silence_accept_loop, silence_raft, validate_log_level,
+};
+pub use stdio::{FlushOnDrop, format_fatal, log_fatal, log_fatal_and_close, log_format, print};
 
 use curfew_platform::clock::wait;
 use metrics_exporter_prometheus::{Matcher, PrometheusBuilder, PrometheusHandle};
@@ -21,7 +23,7 @@ use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Duration;
 
 /// How often buffered histogram samples are drained into their buckets between scrapes.
-const UPKEEP_INTERVAL: Duration = Duration::from_secs(1);
+const HISTOGRAM_DRAIN_INTERVAL: Duration = Duration::from_secs(1);
 const SECONDS_BUCKETS: &[f64] = &[
     0.000_25, 0.000_5, 0.001, 0.002_5, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5, 5.0,
     10.0,
@@ -44,13 +46,13 @@ pub enum TelemetryError {
     Level(String),
 }
 
-type Refresh = Box<dyn Fn() + Send + Sync>;
+type ScrapeHook = Box<dyn Fn() + Send + Sync>;
 
 /// A shared handle to this process's metrics.
 #[derive(Clone)]
 pub struct Telemetry {
     handle: PrometheusHandle,
-    refreshes: Arc<Mutex<Vec<Refresh>>>,
+    scrape_hooks: Arc<Mutex<Vec<ScrapeHook>>>,
 }
 
 impl Telemetry {
@@ -60,7 +62,7 @@ impl Telemetry {
     /// # Errors
     /// Fails if the log level is invalid or another metrics recorder is already installed.
     pub fn install(settings: &LogSettings) -> Result<Self, TelemetryError> {
-        process::install(settings)?;
+        stdio::install(settings)?;
         Self::metrics_only()
     }
 
@@ -69,26 +71,31 @@ impl Telemetry {
         let handle = RECORDER.get_or_init(install_recorder).clone()?;
         Ok(Self {
             handle,
-            refreshes: Arc::default(),
+            scrape_hooks: Arc::default(),
         })
     }
 
     /// Registers a hook that runs before each scrape, to update metrics whose values are tracked
     /// elsewhere.
-    pub fn on_scrape(&self, refresh: impl Fn() + Send + Sync + 'static) {
-        self.refreshes
+    pub fn on_scrape(&self, hook: impl Fn() + Send + Sync + 'static) {
+        self.scrape_hooks
             .lock()
-            .expect("no refresh panics")
-            .push(Box::new(refresh));
+            .expect("scrape hooks do not panic")
+            .push(Box::new(hook));
     }
 
     /// Renders all metrics in the Prometheus text format, version 0.0.4.
     #[must_use]
     pub fn render(&self) -> String {
-        for refresh in self.refreshes.lock().expect("no refresh panics").iter() {
-            refresh();
+        for hook in self
+            .scrape_hooks
+            .lock()
+            .expect("scrape hooks do not panic")
+            .iter()
+        {
+            hook();
         }
-        metrics::counter!(names::LOG_LINES_DROPPED_TOTAL).absolute(process::dropped_log_lines());
+        metrics::counter!(names::LOG_LINES_DROPPED_TOTAL).absolute(stdio::dropped_log_lines());
         if let Some(bytes) = resident_memory_bytes() {
             metrics::gauge!(names::MEMORY_BYTES).set(bytes);
         }
@@ -117,7 +124,7 @@ pub fn resident_memory_bytes() -> Option<f64> {
 }
 
 fn install_recorder() -> Result<PrometheusHandle, TelemetryError> {
-    let broken = |error: &dyn fmt::Display| TelemetryError::Recorder(error.to_string());
+    let recorder_error = |error: &dyn fmt::Display| TelemetryError::Recorder(error.to_string());
     let mut builder = PrometheusBuilder::new();
     for metric in names::ALL
         .iter()
@@ -130,30 +137,30 @@ fn install_recorder() -> Result<PrometheusHandle, TelemetryError> {
         };
         builder = builder
             .set_buckets_for_metric(Matcher::Full(metric.name.to_owned()), buckets)
-            .map_err(|error| broken(&error))?;
+            .map_err(|error| recorder_error(&error))?;
     }
     let recorder = builder.build_recorder();
     let handle = recorder.handle();
-    metrics::set_global_recorder(recorder).map_err(|error| broken(&error))?;
+    metrics::set_global_recorder(recorder).map_err(|error| recorder_error(&error))?;
     names::describe();
     metrics::gauge!(names::BUILD_INFO, "version" => env!("CARGO_PKG_VERSION")).set(1.0);
-    start_upkeep(handle.clone())?;
+    spawn_histogram_drain(handle.clone())?;
     Ok(handle)
 }
 
 /// Spawns a thread that drains histogram samples, which would otherwise accumulate if the metrics
 /// are never scraped.
-fn start_upkeep(handle: PrometheusHandle) -> Result<(), TelemetryError> {
-    let fold = move || {
+fn spawn_histogram_drain(handle: PrometheusHandle) -> Result<(), TelemetryError> {
+    let drain_loop = move || {
         loop {
-            wait::sleep_thread(UPKEEP_INTERVAL);
+            wait::sleep_thread(HISTOGRAM_DRAIN_INTERVAL);
             handle.run_upkeep();
         }
     };
-    let started = std::thread::Builder::new()
+    let result = std::thread::Builder::new()
         .name("metrics-upkeep".to_owned())
-        .spawn(fold);
-    started
+        .spawn(drain_loop);
+    result
         .map(drop)
         .map_err(|error| TelemetryError::Thread(error.to_string()))
 }

@@ -40,12 +40,12 @@ pub enum LogFormat {
 /// Default log levels for dependencies. At `info` and `warn`, they write thousands of lines per
 /// second while a peer is down, which Curfew reports once. A level set for a dependency in the
 /// settings overrides this.
-const QUIET: &str = "openraft=error,sled=warn,actix_server=warn,actix_http=off,mio=warn,h2=warn,rustls_platform_verifier=off";
+const DEPENDENCY_LEVELS: &str = "openraft=error,sled=warn,actix_server=warn,actix_http=off,mio=warn,h2=warn,rustls_platform_verifier=off";
 
 /// The log target for the `debug`-level spans and events that trace a write.
-pub const WRITES: &str = "curfew_writes";
+pub const WRITES_TARGET: &str = "curfew_writes";
 
-const RAFT_LIBRARY: &str = "openraft";
+const OPENRAFT_TARGET: &str = "openraft";
 /// The handle that [`silence`] uses to change the log filter. It is unset if the settings specify a
 /// level for openraft.
 static FILTER: OnceLock<reload::Handle<Targets, Registry>> = OnceLock::new();
@@ -56,20 +56,22 @@ const LEVELS: &[&str] = &["off", "error", "warn", "info", "debug", "trace"];
 ///
 /// # Errors
 /// The error identifies the invalid directive and lists the allowed levels.
-pub fn check_level(level: &str) -> Result<(), String> {
-    let is_target = |target: &str| {
+pub fn validate_log_level(level: &str) -> Result<(), String> {
+    let is_valid_target = |target: &str| {
         !target.is_empty()
             && target
                 .bytes()
                 .all(|b| b.is_ascii_alphanumeric() || b == b'_' || b == b':')
     };
-    for part in level.split(',').map(str::trim) {
-        let (target, word) = part
+    for directive in level.split(',').map(str::trim) {
+        let (target, level_name) = directive
             .split_once('=')
-            .map_or((None, part), |(target, word)| (Some(target), word));
-        if !LEVELS.contains(&word) || target.is_some_and(|target| !is_target(target)) {
+            .map_or((None, directive), |(target, level_name)| {
+                (Some(target), level_name)
+            });
+        if !LEVELS.contains(&level_name) || target.is_some_and(|target| !is_valid_target(target)) {
             return Err(format!(
-                "{part:?} is not one of {}, or module=level",
+                "{directive:?} is not one of {}, or module=level",
                 LEVELS.join(", ")
             ));
         }
@@ -78,22 +80,23 @@ pub fn check_level(level: &str) -> Result<(), String> {
 }
 
 /// Installs a subscriber that writes log events to `stderr`, unless the process already has one.
-pub(crate) fn subscribe(
+pub(crate) fn init_subscriber(
     settings: &LogSettings,
     stderr: &'static Output,
 ) -> Result<(), TelemetryError> {
     let (filter, handle) =
-        reload::Layer::new(filter(&settings.level).map_err(TelemetryError::Level)?);
-    if !settings.level.contains(RAFT_LIBRARY) {
-        let _first = FILTER.set(handle);
+        reload::Layer::new(build_filter(&settings.level).map_err(TelemetryError::Level)?);
+    if !settings.level.contains(OPENRAFT_TARGET) {
+        let _already_set = FILTER.set(handle);
     }
-    let lines = fmt::layer().with_writer(move || stderr);
+    let layer = fmt::layer().with_writer(move || stderr);
     // This fails only if a test or another node in this process has already installed a subscriber.
     let _already_set = match settings.format {
         LogFormat::Human => {
-            let colours = std::io::stderr().is_terminal() && std::env::var_os("NO_COLOR").is_none();
+            let use_color =
+                std::io::stderr().is_terminal() && std::env::var_os("NO_COLOR").is_none();
             tracing_subscriber::registry()
-                .with(lines.with_ansi(colours).with_filter(filter))
+                .with(layer.with_ansi(use_color).with_filter(filter))
                 .try_init()
         }
         LogFormat::Json => {
@@ -101,14 +104,14 @@ pub(crate) fn subscribe(
             // the `span` field.
             let has_nested_spans = ["debug", "trace"]
                 .iter()
-                .any(|word| settings.level.contains(word));
-            let lines = lines
+                .any(|level_name| settings.level.contains(level_name));
+            let layer = layer
                 .json()
                 .flatten_event(true)
                 .with_current_span(true)
                 .with_span_list(has_nested_spans);
             tracing_subscriber::registry()
-                .with(lines.with_filter(filter))
+                .with(layer.with_filter(filter))
                 .try_init()
         }
     };
@@ -119,12 +122,12 @@ pub(crate) fn subscribe(
 /// openraft, which logs every later call as an error. Storage failures are still logged by the
 /// store.
 pub fn silence_raft() {
-    silence(RAFT_LIBRARY);
+    silence(OPENRAFT_TARGET);
 }
 
 /// Disables logging from actix-server's accept loop. Call this before stopping a listener, because
 /// a connection that arrives during shutdown is logged as a "No workers" error.
-pub fn silence_accepting() {
+pub fn silence_accept_loop() {
     silence("actix_server::accept");
 }
 
@@ -139,10 +142,10 @@ fn without_target(filter: Targets, target: &str) -> Targets {
     filter.with_target(target, LevelFilter::OFF)
 }
 
-fn filter(level: &str) -> Result<Targets, String> {
-    check_level(level)?;
-    let level = in_all_crates(&level.replace(' ', ""));
-    format!("{QUIET},{level}")
+fn build_filter(level: &str) -> Result<Targets, String> {
+    validate_log_level(level)?;
+    let level = expand_target_aliases(&level.replace(' ', ""));
+    format!("{DEPENDENCY_LEVELS},{level}")
         .parse()
         .map_err(|error| format!("{level:?}: {error}"))
 }
@@ -150,19 +153,19 @@ fn filter(level: &str) -> Result<Targets, String> {
 /// Applies each level for `curfew_node` to the other log target prefixes as well, so that
 /// `curfew_node::raft=debug` also matches `curfew_consensus::raft`. The prefixes are released names
 /// and do not follow the current crate names.
-fn in_all_crates(level: &str) -> String {
+fn expand_target_aliases(level: &str) -> String {
     let mut levels = vec![level.to_owned()];
     for module in level
         .split(',')
-        .filter_map(|part| part.strip_prefix("curfew_node"))
+        .filter_map(|directive| directive.strip_prefix("curfew_node"))
     {
-        let others = [
+        let prefixes = [
             "curfew_core",
             "curfew_base",
             "curfew_consensus",
             "curfew_api",
         ];
-        levels.extend(others.map(|krate| format!("{krate}{module}")));
+        levels.extend(prefixes.map(|prefix| format!("{prefix}{module}")));
         // `curfew_node::api::x` corresponds to `curfew_api::x`.
         levels.extend(
             module
@@ -179,17 +182,17 @@ mod tests {
     use tracing::Level;
 
     #[test]
-    fn level_is_a_word_or_words_per_module() {
-        for good in [
+    fn accepts_only_valid_level_directives() {
+        for valid in [
             "info",
             "off",
             "warn,curfew_consensus::raft=debug",
             "info, openraft=info",
         ] {
-            assert_eq!(check_level(good), Ok(()), "{good}");
-            assert!(filter(good).is_ok(), "{good}");
+            assert_eq!(validate_log_level(valid), Ok(()), "{valid}");
+            assert!(build_filter(valid).is_ok(), "{valid}");
         }
-        for wrong in [
+        for invalid in [
             "",
             "verbose",
             "curfew_node",
@@ -200,15 +203,16 @@ mod tests {
             "a b=info",
         ] {
             assert!(
-                check_level(wrong).is_err(),
-                "{wrong:?} was taken for a level"
+                validate_log_level(invalid).is_err(),
+                "{invalid:?} should be rejected"
             );
         }
     }
 
     #[test]
-    fn level_of_a_module_holds_in_its_crate() {
-        let filter = filter("info, curfew_node::raft=debug,curfew_node::api::admin=trace").unwrap();
+    fn module_level_applies_to_aliased_targets() {
+        let filter =
+            build_filter("info, curfew_node::raft=debug,curfew_node::api::admin=trace").unwrap();
         assert!(filter.would_enable("curfew_consensus::raft::cluster", &Level::DEBUG));
         assert!(filter.would_enable("curfew_api::admin", &Level::TRACE));
         assert!(!filter.would_enable("curfew_consensus::store", &Level::DEBUG));
@@ -216,17 +220,17 @@ mod tests {
     }
 
     #[test]
-    fn libraries_are_quiet_unless_asked() {
-        let quiet = filter("debug").unwrap();
-        assert!(quiet.would_enable("curfew_consensus::raft", &Level::DEBUG));
-        assert!(!quiet.would_enable("openraft::core", &Level::WARN));
+    fn dependency_logs_are_suppressed_by_default() {
+        let default_filter = build_filter("debug").unwrap();
+        assert!(default_filter.would_enable("curfew_consensus::raft", &Level::DEBUG));
+        assert!(!default_filter.would_enable("openraft::core", &Level::WARN));
         assert!(
-            filter("info,openraft=debug")
+            build_filter("info,openraft=debug")
                 .unwrap()
                 .would_enable("openraft::core", &Level::DEBUG)
         );
-        assert!(quiet.would_enable("openraft::core", &Level::ERROR));
-        let silenced = without_target(quiet, RAFT_LIBRARY);
+        assert!(default_filter.would_enable("openraft::core", &Level::ERROR));
+        let silenced = without_target(default_filter, OPENRAFT_TARGET);
         assert!(
             !silenced.would_enable("openraft::core", &Level::ERROR)
                 && silenced.would_enable("curfew_consensus::raft", &Level::DEBUG)

@@ -282,10 +282,10 @@ mod tests {
     /// Prometheus conventions require a common prefix, base units, and a `_total` suffix on
     /// counters.
     #[test]
-    fn names_follow_the_conventions() {
+    fn names_follow_prometheus_conventions() {
         let mut seen = BTreeSet::new();
         for metric in ALL {
-            assert!(seen.insert(metric.name), "{} is there twice", metric.name);
+            assert!(seen.insert(metric.name), "{} is defined twice", metric.name);
             assert!(metric.name.starts_with("curfew_"), "{}", metric.name);
             assert!(
                 metric

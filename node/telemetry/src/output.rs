@@ -16,10 +16,10 @@ use std::time::Duration;
 const QUEUE_MAX_BYTES: usize = 1024 * 1024;
 /// The largest atomic write to a pipe (`PIPE_BUF`). Larger writes could interleave with output from
 /// other processes.
-const PIECE_MAX_BYTES: usize = 4096;
+const ATOMIC_WRITE_MAX_BYTES: usize = 4096;
 /// The pause after each write. It lets lines accumulate, so that a busy node does not wake the
 /// thread for every line.
-const GATHER: Duration = Duration::from_millis(5);
+const BATCH_DELAY: Duration = Duration::from_millis(5);
 
 /// A shared handle to a non-blocking output stream.
 #[derive(Clone)]
@@ -27,7 +27,7 @@ pub(crate) struct Output(Arc<OutputState>);
 
 struct OutputState {
     queue: Mutex<LineQueue>,
-    filled: Condvar,
+    not_empty: Condvar,
     /// Number of lines dropped since the start of the process.
     dropped: AtomicU64,
     /// Set once the final line is queued. Only accessed while holding the queue lock.
@@ -41,12 +41,12 @@ struct LineQueue {
     dropped: u64,
     /// Pending flush requests. The writer completes them by dropping the senders once this batch is
     /// written.
-    flushes: Vec<Sender<()>>,
+    flush_waiters: Vec<Sender<()>>,
 }
 
 impl LineQueue {
     fn is_empty(&self) -> bool {
-        self.lines.is_empty() && self.dropped == 0 && self.flushes.is_empty()
+        self.lines.is_empty() && self.dropped == 0 && self.flush_waiters.is_empty()
     }
 }
 
@@ -56,20 +56,20 @@ impl Output {
     pub(crate) fn start(
         name: &str,
         stream: impl Write + Send + 'static,
-        report: impl Fn(u64) -> String + Send + 'static,
+        format_dropped: impl Fn(u64) -> String + Send + 'static,
     ) -> io::Result<Self> {
         let shared = Arc::new(OutputState {
             queue: Mutex::default(),
-            filled: Condvar::new(),
+            not_empty: Condvar::new(),
             dropped: AtomicU64::new(0),
             is_closed: AtomicBool::new(false),
         });
         let writer = OutputWriter {
             shared: shared.clone(),
             stream,
-            report,
+            format_dropped,
             unreported: 0,
-            torn: false,
+            has_partial_line: false,
         };
         std::thread::Builder::new()
             .name(name.to_owned())
@@ -87,7 +87,7 @@ impl Output {
         // Once a line is dropped, keep dropping until the queue is drained, so that the warning
         // appears exactly where the lines are missing.
         if queue.dropped > 0 || queue.lines.len() + lines.len() > QUEUE_MAX_BYTES {
-            let count = count(lines);
+            let count = count_lines(lines);
             queue.dropped += count;
             self.0.dropped.fetch_add(count, Ordering::Relaxed);
         } else {
@@ -95,7 +95,7 @@ impl Output {
         }
         drop(queue);
         if was_empty {
-            self.0.filled.notify_one();
+            self.0.not_empty.notify_one();
         }
     }
 
@@ -108,19 +108,19 @@ impl Output {
             queue.lines.extend_from_slice(line);
         }
         drop(queue);
-        self.0.filled.notify_one();
+        self.0.not_empty.notify_one();
     }
 
     /// Waits until all queued lines are written or `timeout` elapses.
-    pub(crate) fn flush(&self, time: Duration) {
-        let (done, is_done) = channel();
-        self.0.lock().flushes.push(done);
-        self.0.filled.notify_one();
+    pub(crate) fn flush(&self, timeout: Duration) {
+        let (done_tx, done_rx) = channel();
+        self.0.lock().flush_waiters.push(done_tx);
+        self.0.not_empty.notify_one();
         // The writer signals completion by dropping the sender.
-        let _ = wait::receive(&is_done, time);
+        let _ = wait::recv_timeout(&done_rx, timeout);
     }
 
-    pub(crate) fn dropped(&self) -> u64 {
+    pub(crate) fn dropped_count(&self) -> u64 {
         self.0.dropped.load(Ordering::Relaxed)
     }
 }
@@ -143,9 +143,9 @@ impl OutputState {
     }
 
     /// Blocks until the queue is non-empty, then takes its contents.
-    fn take(&self) -> LineQueue {
+    fn take_batch(&self) -> LineQueue {
         let queue = self
-            .filled
+            .not_empty
             .wait_while(self.lock(), |queue| queue.is_empty());
         std::mem::take(&mut *queue.unwrap_or_else(PoisonError::into_inner))
     }
@@ -154,9 +154,9 @@ impl OutputState {
 struct OutputWriter<W, R> {
     shared: Arc<OutputState>,
     stream: W,
-    report: R,
+    format_dropped: R,
     unreported: u64,
-    torn: bool,
+    has_partial_line: bool,
 }
 
 impl<W: Write, R: Fn(u64) -> String> OutputWriter<W, R> {
@@ -165,22 +165,22 @@ impl<W: Write, R: Fn(u64) -> String> OutputWriter<W, R> {
             let LineQueue {
                 lines,
                 dropped,
-                flushes,
-            } = self.shared.take();
+                flush_waiters,
+            } = self.shared.take_batch();
             self.write_batch(&lines, dropped);
-            drop(flushes);
-            wait::sleep_thread(GATHER);
+            drop(flush_waiters);
+            wait::sleep_thread(BATCH_DELAY);
         }
     }
 
     /// Writes `lines`, then reports how many lines were dropped after them.
     fn write_batch(&mut self, mut lines: &[u8], dropped: u64) {
         while !lines.is_empty() {
-            let (piece, rest) = lines.split_at(piece_len(lines));
+            let (chunk, rest) = lines.split_at(next_chunk_len(lines));
             let lost = if self.report_dropped() {
-                self.write(piece)
+                self.write(chunk)
             } else {
-                count(piece)
+                count_lines(chunk)
             };
             self.unreported += lost;
             self.shared.dropped.fetch_add(lost, Ordering::Relaxed);
@@ -192,7 +192,8 @@ impl<W: Write, R: Fn(u64) -> String> OutputWriter<W, R> {
 
     /// Writes a warning about any unreported dropped lines. Returns false if that write fails.
     fn report_dropped(&mut self) -> bool {
-        if self.unreported > 0 && self.write((self.report)(self.unreported).as_bytes()) == 0 {
+        if self.unreported > 0 && self.write((self.format_dropped)(self.unreported).as_bytes()) == 0
+        {
             self.unreported = 0;
         }
         self.unreported == 0
@@ -201,42 +202,45 @@ impl<W: Write, R: Fn(u64) -> String> OutputWriter<W, R> {
     /// Writes as much as the stream accepts; returns the number of lines that were not written
     /// completely.
     fn write(&mut self, lines: &[u8]) -> u64 {
-        if self.torn && self.stream.write_all(b"\n").is_err() {
-            return count(lines);
+        if self.has_partial_line && self.stream.write_all(b"\n").is_err() {
+            return count_lines(lines);
         }
-        self.torn = false;
+        self.has_partial_line = false;
         let mut written = 0;
         while written < lines.len() {
             match self.stream.write(&lines[written..]) {
                 Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
                 Ok(0) | Err(_) => break,
-                Ok(more) => written += more,
+                Ok(len) => written += len,
             }
         }
-        self.torn = written > 0 && lines[written - 1] != b'\n';
-        count(&lines[written..])
+        self.has_partial_line = written > 0 && lines[written - 1] != b'\n';
+        count_lines(&lines[written..])
     }
 }
 
-fn count(lines: &[u8]) -> u64 {
+fn count_lines(lines: &[u8]) -> u64 {
     lines.iter().map(|byte| u64::from(*byte == b'\n')).sum()
 }
 
 /// Returns the length of the next write: as many complete lines as fit in an atomic pipe write, but
 /// at least one.
-fn piece_len(lines: &[u8]) -> usize {
-    let end_of_line = |byte: &u8| *byte == b'\n';
-    let within = lines.iter().take(PIECE_MAX_BYTES).rposition(end_of_line);
-    within
-        .or_else(|| lines.iter().position(end_of_line))
-        .map_or(lines.len(), |at| at + 1)
+fn next_chunk_len(lines: &[u8]) -> usize {
+    let is_newline = |byte: &u8| *byte == b'\n';
+    let last_newline = lines
+        .iter()
+        .take(ATOMIC_WRITE_MAX_BYTES)
+        .rposition(is_newline);
+    last_newline
+        .or_else(|| lines.iter().position(is_newline))
+        .map_or(lines.len(), |index| index + 1)
 }
 
 /// Writes to a file descriptor without the locks of [`std::io`], so that a thread blocked by a
 /// stalled reader holds no lock.
-pub(crate) struct Unlocked<T>(pub(crate) T);
+pub(crate) struct UnlockedWriter<T>(pub(crate) T);
 
-impl<T: AsFd> Write for Unlocked<T> {
+impl<T: AsFd> Write for UnlockedWriter<T> {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         use rustix::event::{PollFd, PollFlags, poll};
         loop {
@@ -247,7 +251,7 @@ impl<T: AsFd> Write for Unlocked<T> {
                         poll(&mut [PollFd::new(&self.0, PollFlags::OUT)], None)
                     })?;
                 }
-                written => return Ok(written?),
+                result => return Ok(result?),
             }
         }
     }
@@ -263,14 +267,14 @@ mod tests {
     use std::fs::File;
     use std::io::{BufRead as _, BufReader, Read as _, Seek as _};
 
-    const LONG: Duration = Duration::from_secs(120);
+    const TEST_TIMEOUT: Duration = Duration::from_secs(120);
 
-    fn report(count: u64) -> String {
+    fn format_dropped(count: u64) -> String {
         format!("dropped {count}\n")
     }
 
     fn start(stream: impl Write + Send + 'static) -> Output {
-        Output::start("test-output", stream, report).unwrap()
+        Output::start("test-output", stream, format_dropped).unwrap()
     }
 
     /// Returns a 100-byte line that contains `number`.
@@ -279,17 +283,17 @@ mod tests {
     }
 
     #[test]
-    fn stalled_reader_blocks_no_caller() {
+    fn stalled_reader_does_not_block_callers() {
         // Write 5 MB. The queue, the batch in progress, and the pipe together hold at most 2.2 MB.
         const LINES: u64 = 50_000;
         let (reader, writer) = io::pipe().unwrap();
-        let output = start(Unlocked(writer));
+        let output = start(UnlockedWriter(writer));
         // Nothing reads from the pipe yet, so a blocking push would hang here.
         (0..LINES).for_each(|number| output.push(line(number).as_bytes()));
-        let dropped = output.dropped();
+        let dropped = output.dropped_count();
         assert!(
             dropped > LINES / 2,
-            "the queue has no bound: {dropped} were dropped"
+            "the queue is unbounded: only {dropped} were dropped"
         );
         let mut lines = BufReader::new(reader).lines().map(Result::unwrap);
         // The output has two gaps if the queue was already full when the writer took its first
@@ -315,28 +319,28 @@ mod tests {
     }
 
     #[test]
-    fn no_line_follows_the_last_one() {
+    fn lines_after_close_are_discarded() {
         let (reader, mut writer) = io::pipe().unwrap();
-        let output = start(Unlocked(writer.try_clone().unwrap()));
+        let output = start(UnlockedWriter(writer.try_clone().unwrap()));
         output.push(b"first\n");
         output.close_with(b"last\n");
         output.push(b"later\n");
         output.close_with(b"another\n");
-        output.flush(LONG);
+        output.flush(TEST_TIMEOUT);
         writer.write_all(b"end\n").unwrap();
         let lines = BufReader::new(reader).lines().take(3).map(Result::unwrap);
         assert_eq!(lines.collect::<Vec<_>>(), ["first", "last", "end"]);
     }
 
     #[test]
-    fn report_says_how_many_were_dropped() {
+    fn reports_number_of_dropped_lines() {
         let (reader, writer) = io::pipe().unwrap();
-        let output = start(Unlocked(writer));
+        let output = start(UnlockedWriter(writer));
         output.push(format!("{}\n", "x".repeat(QUEUE_MAX_BYTES)).as_bytes());
         assert_eq!(
             BufReader::new(reader).lines().next().unwrap().unwrap(),
             "dropped 1",
-            "also if no other line follows"
+            "reported even if no other line follows"
         );
     }
 
@@ -345,7 +349,7 @@ mod tests {
         let mut file = tempfile::tempfile().unwrap();
         let output = start(file.try_clone().unwrap());
         (0..1_000).for_each(|number| output.push(line(number).as_bytes()));
-        output.flush(LONG);
+        output.flush(TEST_TIMEOUT);
         file.rewind().unwrap();
         let mut text = String::new();
         file.read_to_string(&mut text).unwrap();
@@ -353,48 +357,58 @@ mod tests {
     }
 
     #[test]
-    fn flush_gives_up_on_a_stalled_reader() {
+    fn flush_times_out_if_reader_stalls() {
         let (_reader, writer) = io::pipe().unwrap();
-        let output = start(Unlocked(writer));
+        let output = start(UnlockedWriter(writer));
         (0..10_000).for_each(|number| output.push(line(number).as_bytes()));
-        let (returned, has_returned) = channel();
+        let (done_tx, done_rx) = channel();
         std::thread::spawn(move || {
             output.flush(Duration::from_millis(1));
-            returned.send(())
+            done_tx.send(())
         });
-        assert_eq!(has_returned.recv_timeout(LONG), Ok(()));
+        assert_eq!(done_rx.recv_timeout(TEST_TIMEOUT), Ok(()));
     }
 
     #[test]
     #[cfg(target_os = "linux")]
-    fn missing_reader_and_full_disk_are_counted() {
-        let (reader, without_reader) = io::pipe().unwrap();
+    fn failed_writes_count_as_dropped_lines() {
+        let (reader, broken_pipe) = io::pipe().unwrap();
         drop(reader);
-        let full: File = File::options().write(true).open("/dev/full").unwrap();
-        for output in [start(Unlocked(without_reader)), start(Unlocked(full))] {
+        let full_disk: File = File::options().write(true).open("/dev/full").unwrap();
+        for output in [
+            start(UnlockedWriter(broken_pipe)),
+            start(UnlockedWriter(full_disk)),
+        ] {
             output.push(b"one\ntwo\n");
-            output.flush(LONG);
+            output.flush(TEST_TIMEOUT);
             output.push(b"three\n");
-            output.flush(LONG);
-            assert_eq!(output.dropped(), 3);
+            output.flush(TEST_TIMEOUT);
+            assert_eq!(output.dropped_count(), 3);
         }
     }
 
     /// A fake disk that pops a byte limit from `write_limits` for each write. A limit of 0
     /// simulates a full disk.
-    struct FullDisk {
-        room: Vec<usize>,
-        kept: Arc<Mutex<Vec<u8>>>,
+    struct FakeDisk {
+        write_limits: Vec<usize>,
+        contents: Arc<Mutex<Vec<u8>>>,
     }
 
-    impl Write for FullDisk {
+    impl Write for FakeDisk {
         fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-            let room = self.room.pop().unwrap_or(usize::MAX).min(bytes.len());
-            if room == 0 {
+            let len = self
+                .write_limits
+                .pop()
+                .unwrap_or(usize::MAX)
+                .min(bytes.len());
+            if len == 0 {
                 return Err(io::ErrorKind::StorageFull.into());
             }
-            self.kept.lock().unwrap().extend_from_slice(&bytes[..room]);
-            Ok(room)
+            self.contents
+                .lock()
+                .unwrap()
+                .extend_from_slice(&bytes[..len]);
+            Ok(len)
         }
 
         fn flush(&mut self) -> io::Result<()> {
@@ -403,30 +417,30 @@ mod tests {
     }
 
     #[test]
-    fn writing_goes_on_after_a_full_disk() {
-        let kept = Arc::new(Mutex::default());
+    fn writing_resumes_after_disk_full_error() {
+        let contents = Arc::new(Mutex::default());
         // The disk accepts "one" and part of "two", rejects the rest and the warning, and then
         // recovers.
-        let output = start(FullDisk {
-            room: vec![0, 0, 6],
-            kept: kept.clone(),
+        let output = start(FakeDisk {
+            write_limits: vec![0, 0, 6],
+            contents: contents.clone(),
         });
         for line in ["one\ntwo\n", "three\n", "four\n"] {
             output.push(line.as_bytes());
-            output.flush(LONG);
+            output.flush(TEST_TIMEOUT);
         }
         assert_eq!(
-            String::from_utf8(kept.lock().unwrap().clone()).unwrap(),
+            String::from_utf8(contents.lock().unwrap().clone()).unwrap(),
             "one\ntw\ndropped 1\nthree\nfour\n"
         );
     }
 
     #[test]
-    fn pieces_are_whole_lines() {
-        let lines = "x\n".repeat(PIECE_MAX_BYTES);
-        assert_eq!(piece_len(lines.as_bytes()), PIECE_MAX_BYTES);
-        let long = format!("{}\nnext\n", "x".repeat(PIECE_MAX_BYTES));
-        assert_eq!(piece_len(long.as_bytes()), PIECE_MAX_BYTES + 1);
-        assert_eq!(piece_len(b"no end"), 6);
+    fn chunks_end_on_line_boundaries() {
+        let lines = "x\n".repeat(ATOMIC_WRITE_MAX_BYTES);
+        assert_eq!(next_chunk_len(lines.as_bytes()), ATOMIC_WRITE_MAX_BYTES);
+        let long = format!("{}\nnext\n", "x".repeat(ATOMIC_WRITE_MAX_BYTES));
+        assert_eq!(next_chunk_len(long.as_bytes()), ATOMIC_WRITE_MAX_BYTES + 1);
+        assert_eq!(next_chunk_len(b"no end"), 6);
     }
 }

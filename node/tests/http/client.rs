@@ -1,6 +1,6 @@
 //! An HTTP client that checks every response that it receives.
 
-use crate::{documented, watch};
+use crate::{api_docs, log_scanner};
 use std::net::SocketAddr;
 use test_support::http::{self, Headers, HttpResponse};
 
@@ -8,26 +8,26 @@ use test_support::http::{self, Headers, HttpResponse};
 /// secret was logged and that `/openapi.json` declares the status.
 #[track_caller]
 pub(crate) fn send(
-    to: SocketAddr,
+    address: SocketAddr,
     method: &str,
     target: &str,
     headers: Headers<'_>,
     body: &[u8],
 ) -> HttpResponse {
-    http::retry_not_applied(|| send_once(to, method, target, headers, body))
+    http::retry_while_unavailable(|| send_once(address, method, target, headers, body))
 }
 
 /// Like [`send`], but without retries.
 pub(crate) fn send_once(
-    to: SocketAddr,
+    address: SocketAddr,
     method: &str,
     target: &str,
     headers: Headers<'_>,
     body: &[u8],
 ) -> HttpResponse {
-    let mark = watch::mark();
-    let response = http::send_once(to, method, target, headers, body);
-    watch::learn_from(headers, &response, mark);
-    documented::must_be_declared(method, target, &response);
+    let log_offset = log_scanner::current_offset();
+    let response = http::send_once(address, method, target, headers, body);
+    log_scanner::register_http_secrets(headers, &response, log_offset);
+    api_docs::assert_documented(method, target, &response);
     response
 }

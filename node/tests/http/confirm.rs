@@ -1,14 +1,14 @@
 //! `confirm=everywhere` over HTTP: which verifiers are included, which leases must expire first,
 //! and which requests are rejected without making changes.
 
-use crate::feed::Events;
-use crate::node::{HttpNode, KEY, start_with_default_timers};
+use crate::feed::EventStream;
+use crate::node::{HttpNode, ROOT_KEY, start_with_default_timers};
 use serde_json::{Value, json};
 use test_support::http::HttpResponse;
 use test_support::wait_until;
 
 impl HttpNode {
-    fn everywhere(&self, user: &str) -> HttpResponse {
+    fn revoke_everywhere(&self, user: &str) -> HttpResponse {
         self.post(
             "/v1/sessions/revoke",
             &json!({"user_id": user, "confirm": "everywhere"}),
@@ -16,60 +16,60 @@ impl HttpNode {
     }
 
     /// Waits until the node can account for every lease, which it can't right after startup.
-    fn settled(&self) {
+    fn wait_for_known_leases(&self) {
         wait_until("an early confirmation", || {
-            self.everywhere("nobody").expect(200, "").body["confirmed"]["early"] == true
+            self.revoke_everywhere("nobody").expect(200, "").body["confirmed"]["early"] == true
         });
     }
 
     /// Spawns a verifier that acknowledges every event until the process exits.
-    fn verifier(&self, key: &str, query: &str) {
+    fn spawn_verifier(&self, key: &str, query: &str) {
         let node = *self;
-        let (key, mut events) = (key.to_owned(), Events::open_as(key, node, query, ""));
+        let (key, mut events) = (key.to_owned(), EventStream::open_as(key, node, query, ""));
         let subscriber = events.next_named("hello").data["subscriber"].clone();
         std::thread::spawn(move || {
             loop {
-                let event = events.next_of(&["revocation", "confirm"]);
+                let event = events.next_matching(&["revocation", "confirm"]);
                 let body =
                     json!({"subscriber": subscriber, "index": event.data["index"], "held_ms": 0});
-                node.ask_as(&key, "POST", "/v1/revocations/ack", Some(&body))
+                node.request_as(&key, "POST", "/v1/revocations/ack", Some(&body))
                     .expect(200, "");
             }
         });
     }
 
-    fn metric(&self, line: &str) -> f64 {
+    fn metric(&self, series: &str) -> f64 {
         let text = self.get("/metrics").text;
         let value = text
             .lines()
-            .find_map(|it| it.strip_prefix(line)?.trim().parse().ok());
-        value.unwrap_or_else(|| panic!("no {line} in {text}"))
+            .find_map(|line| line.strip_prefix(series)?.trim().parse().ok());
+        value.unwrap_or_else(|| panic!("no {series} in {text}"))
     }
 }
 
-fn parts(confirmed: &Value) -> (Value, Value) {
+fn ack_counts(confirmed: &Value) -> (Value, Value) {
     (confirmed["nodes"].clone(), confirmed["verifiers"].clone())
 }
 
 #[test]
-fn confirmation_is_early_when_all_have_acknowledged() {
+fn confirmation_completes_early_when_all_verifiers_acknowledge() {
     let (node, _stopper) = start_with_default_timers("http-confirm");
-    node.settled();
-    node.verifier(KEY, "?ack=1");
-    let billing = node.api_key("billing", &["revocations:read"]);
-    node.verifier(&billing.key, "?ack=1&stale=accept&accept_seconds=60");
-    let _plain = Events::open(node, "", "");
-    let session = node.start("ada");
-    let reply = node.everywhere("ada").expect(200, "");
-    let confirmed = &reply.body["confirmed"];
-    let all = (
+    node.wait_for_known_leases();
+    node.spawn_verifier(ROOT_KEY, "?ack=1");
+    let billing = node.create_api_key("billing", &["revocations:read"]);
+    node.spawn_verifier(&billing.key, "?ack=1&stale=accept&accept_seconds=60");
+    let _non_acking = EventStream::open(node, "", "");
+    let session = node.create_session("ada");
+    let response = node.revoke_everywhere("ada").expect(200, "");
+    let confirmed = &response.body["confirmed"];
+    let expected = (
         json!({"acked": 1, "lease_expired": 0, "total": 1}),
         json!({"acked": 2, "lease_expired": 0, "unbounded": 0, "total": 2}),
     );
     assert_eq!(
-        (reply.body["revoked"].as_u64(), parts(confirmed)),
-        (Some(1), all.clone()),
-        "{reply:?}"
+        (response.body["revoked"].as_u64(), ack_counts(confirmed)),
+        (Some(1), expected.clone()),
+        "{response:?}"
     );
     assert_eq!(
         (
@@ -79,11 +79,11 @@ fn confirmation_is_early_when_all_have_acknowledged() {
         ),
         (&json!(true), &json!([]), &json!([]))
     );
-    assert!(reply.body["elapsed_ms"].is_u64());
+    assert!(response.body["elapsed_ms"].is_u64());
 
     // Every kind of revocation can be confirmed, even if the session is already revoked.
-    let again = node
-        .ask(
+    let via_query = node
+        .request(
             "DELETE",
             &format!("/v1/sessions/{}?confirm=everywhere", session.id),
             None,
@@ -91,40 +91,44 @@ fn confirmation_is_early_when_all_have_acknowledged() {
         .expect(200, "");
     assert_eq!(
         (
-            again.body["revoked"].as_u64(),
-            parts(&again.body["confirmed"])
+            via_query.body["revoked"].as_u64(),
+            ack_counts(&via_query.body["confirmed"])
         ),
-        (Some(0), all.clone())
+        (Some(0), expected.clone())
     );
-    let in_body = node
-        .ask(
+    let via_body = node
+        .request(
             "DELETE",
             &format!("/v1/sessions/{}", session.id),
             Some(&json!({"confirm": "everywhere"})),
         )
         .expect(200, "");
-    assert_eq!(parts(&in_body.body["confirmed"]), all);
-    let later = node.get("/v1/revocations").body["now"].clone();
-    let before = node
+    assert_eq!(ack_counts(&via_body.body["confirmed"]), expected);
+    let now = node.get("/v1/revocations").body["now"].clone();
+    let cutoff_response = node
         .post(
             "/v1/sessions/revoke",
-            &json!({"issued_before": later, "confirm": "everywhere"}),
+            &json!({"issued_before": now, "confirm": "everywhere"}),
         )
         .expect(200, "");
-    assert_eq!(parts(&before.body["confirmed"]), all);
+    assert_eq!(ack_counts(&cutoff_response.body["confirmed"]), expected);
     let kid = node.get("/admin/v1/keys").body["keys"][0]["kid"]
         .as_str()
         .expect("a key")
         .to_owned();
-    let withdrawn = node
+    let withdrawal = node
         .post(
             &format!("/admin/v1/keys/{kid}/withdraw"),
             &json!({"confirm": "everywhere"}),
         )
         .expect(200, "");
-    assert_eq!(parts(&withdrawn.body["confirmed"]), all, "{withdrawn:?}");
+    assert_eq!(
+        ack_counts(&withdrawal.body["confirmed"]),
+        expected,
+        "{withdrawal:?}"
+    );
     // Without `confirm=everywhere`, the node doesn't wait for verifiers.
-    node.start("ada");
+    node.create_session("ada");
     let quorum = node
         .post(
             "/v1/sessions/revoke",
@@ -139,39 +143,40 @@ fn confirmation_is_early_when_all_have_acknowledged() {
 }
 
 #[test]
-fn confirmation_names_verifiers_that_did_not_acknowledge() {
+fn confirmation_lists_verifiers_that_did_not_acknowledge() {
     let (node, _stopper) = start_with_default_timers("http-confirm-timer");
-    node.settled();
-    let billing = node.api_key("billing", &["revocations:read"]);
-    let _silent = Events::open_as(&billing.key, node, "?ack=1&stale=ask", "");
-    let edge = node.api_key("edge", &["revocations:read"]);
-    let _accepting = Events::open_as(&edge.key, node, "?ack=1&stale=accept&accept_seconds=60", "");
-    node.start("ada");
-    let reply = node.everywhere("ada").expect(200, "");
-    let confirmed = &reply.body["confirmed"];
+    node.wait_for_known_leases();
+    let billing = node.create_api_key("billing", &["revocations:read"]);
+    let _unresponsive = EventStream::open_as(&billing.key, node, "?ack=1&stale=ask", "");
+    let edge = node.create_api_key("edge", &["revocations:read"]);
+    let _accepting =
+        EventStream::open_as(&edge.key, node, "?ack=1&stale=accept&accept_seconds=60", "");
+    node.create_session("ada");
+    let response = node.revoke_everywhere("ada").expect(200, "");
+    let confirmed = &response.body["confirmed"];
     let verifiers = json!({"acked": 0, "lease_expired": 1, "unbounded": 1, "total": 2});
     assert_eq!(
         (&confirmed["early"], &confirmed["verifiers"]),
         (&json!(false), &verifiers),
-        "{reply:?}"
+        "{response:?}"
     );
     assert_eq!(
         confirmed["waited_for"],
         json!([{"node_id": 1, "why": "not_acknowledged", "api_key": "billing", "verifiers": 1}])
     );
-    let counted = json!({"node_id": 1, "why": "not_acknowledged", "api_key": "edge", "verifiers": 1, "accept_seconds": 60});
-    assert_eq!(confirmed["unbounded"], json!([counted]));
+    let expected = json!({"node_id": 1, "why": "not_acknowledged", "api_key": "edge", "verifiers": 1, "accept_seconds": 60});
+    assert_eq!(confirmed["unbounded"], json!([expected]));
     assert!(node.metric(r#"curfew_revocation_confirms_total{path="timer"}"#) >= 1.0);
 }
 
 /// Parses a Server-Sent Events response into event names and data.
-fn events(reply: &HttpResponse) -> Vec<(&str, Value)> {
+fn parse_events(response: &HttpResponse) -> Vec<(&str, Value)> {
     assert_eq!(
-        reply.header("content-type"),
+        response.header("content-type"),
         Some("text/event-stream"),
-        "{reply:?}"
+        "{response:?}"
     );
-    let parts = reply
+    let parts = response
         .text
         .split_terminator("\n\n")
         .map(|event| event.split_once("\ndata: ").expect("an event"));
@@ -186,15 +191,15 @@ fn events(reply: &HttpResponse) -> Vec<(&str, Value)> {
 }
 
 #[test]
-fn watched_confirmation_tells_each_report() {
+fn streamed_confirmation_emits_progress_events() {
     let (node, _stopper) = start_with_default_timers("http-confirm-watched");
-    node.settled();
-    node.verifier(KEY, "?ack=1");
-    let billing = node.api_key("billing", &["revocations:read"]);
-    let _silent = Events::open_as(&billing.key, node, "?ack=1&stale=ask", "");
-    node.start("ada");
+    node.wait_for_known_leases();
+    node.spawn_verifier(ROOT_KEY, "?ack=1");
+    let billing = node.create_api_key("billing", &["revocations:read"]);
+    let _unresponsive = EventStream::open_as(&billing.key, node, "?ack=1&stale=ask", "");
+    node.create_session("ada");
     let revoke = |body: &Value| {
-        node.ask_with(
+        node.request_with_headers(
             "POST",
             "/v1/sessions/revoke",
             &[("Accept", "text/event-stream"), ("Idempotency-Key", "w")],
@@ -202,9 +207,9 @@ fn watched_confirmation_tells_each_report() {
         )
     };
     let body = json!({"user_id": "ada", "confirm": "everywhere"});
-    let reply = revoke(&body).expect(200, "");
-    let reported = events(&reply);
-    let ((last, ended), progress) = reported.split_last().expect("events");
+    let response = revoke(&body).expect(200, "");
+    let events = parse_events(&response);
+    let ((last_event, result), progress) = events.split_last().expect("events");
     let reports: Vec<&Value> = progress
         .iter()
         .map(|(name, data)| {
@@ -216,33 +221,40 @@ fn watched_confirmation_tells_each_report() {
         })
         .collect();
     let verifiers = json!({"acked": 1, "waiting": 1, "lease_expired": 0, "unbounded": 0, "api_keys": ["billing"]});
-    let applied_after_us = ended["nodes"][0]["applied_after_us"]
+    let applied_after_us = result["nodes"][0]["applied_after_us"]
         .as_u64()
         .expect("a time");
     let waiting = json!({"node_id": 1, "applied": true, "verifiers": verifiers,
         "applied_after_us": applied_after_us, "refused_after_us": null});
     assert!(reports.contains(&&waiting), "{reports:?}");
-    assert_eq!(ended["receipt"], ended["position"]);
+    assert_eq!(result["receipt"], result["position"]);
     assert_eq!(
-        (*last, &ended["revoked"], &ended["confirmed"]["early"]),
+        (
+            *last_event,
+            &result["revoked"],
+            &result["confirmed"]["early"]
+        ),
         ("ended", &json!(1), &json!(false))
     );
     assert_eq!(
-        ended["confirmed"]["verifiers"],
+        result["confirmed"]["verifiers"],
         json!({"acked": 1, "lease_expired": 1, "unbounded": 0, "total": 2})
     );
-    assert_eq!(reply.header("curfew-position"), ended["position"].as_str());
+    assert_eq!(
+        response.header("curfew-position"),
+        result["position"].as_str()
+    );
 
-    let again = revoke(&body).expect(200, "");
+    let retry = revoke(&body).expect(200, "");
     assert_eq!(
         (
-            again.header("idempotency-replayed"),
-            &events(&again).last().expect("events").1["revoked"]
+            retry.header("idempotency-replayed"),
+            &parse_events(&retry).last().expect("events").1["revoked"]
         ),
         (Some("true"), &json!(1))
     );
     // Errors and requests without `confirm=everywhere` get a regular response.
-    let quorum = node.ask_with(
+    let quorum = node.request_with_headers(
         "POST",
         "/v1/sessions/revoke",
         &[("Accept", "text/event-stream")],
@@ -254,12 +266,12 @@ fn watched_confirmation_tells_each_report() {
 }
 
 #[test]
-fn repeated_revocation_is_confirmed_again() {
+fn retried_revocation_is_confirmed_again() {
     let (node, _stopper) = start_with_default_timers("http-confirm-again");
-    node.settled();
-    let session = node.start("ada");
+    node.wait_for_known_leases();
+    let session = node.create_session("ada");
     let revoke = |body: &Value| {
-        node.ask_with(
+        node.request_with_headers(
             "POST",
             "/v1/sessions/revoke",
             &[("Idempotency-Key", "k")],
@@ -268,7 +280,7 @@ fn repeated_revocation_is_confirmed_again() {
     };
     let body = json!({"session_id": session.id, "confirm": "everywhere"});
     let first = revoke(&body).expect(200, "");
-    node.verifier(KEY, "?ack=1");
+    node.spawn_verifier(ROOT_KEY, "?ack=1");
     let second = revoke(&body).expect(200, "");
     assert_eq!(second.header("idempotency-replayed"), Some("true"));
     assert_eq!(
@@ -280,7 +292,7 @@ fn repeated_revocation_is_confirmed_again() {
         "{second:?}"
     );
     let delete = |key| {
-        node.ask_with(
+        node.request_with_headers(
             "DELETE",
             &format!("/v1/sessions/{}?confirm=everywhere", session.id),
             &[("Idempotency-Key", key)],
@@ -297,7 +309,7 @@ fn repeated_revocation_is_confirmed_again() {
         .expect("a key")
         .to_owned();
     let withdraw = || {
-        node.ask_with(
+        node.request_with_headers(
             "POST",
             &format!("/admin/v1/keys/{kid}/withdraw"),
             &[("Idempotency-Key", "w")],
@@ -312,29 +324,29 @@ fn repeated_revocation_is_confirmed_again() {
 }
 
 #[test]
-fn invalid_confirmation_is_refused_before_the_write() {
+fn invalid_confirm_option_is_rejected_without_revoking() {
     let (node, _stopper) = start_with_default_timers("http-confirm-refused");
-    let session = node.start("ada");
-    let refused = |body: Value| {
+    let session = node.create_session("ada");
+    let expect_rejection = |body: Value| {
         node.post("/v1/sessions/revoke", &body)
             .expect(400, "invalid_field")
     };
     assert!(
-        refused(json!({"user_id": "ada", "confirm": "everywhere", "dry_run": true}))
+        expect_rejection(json!({"user_id": "ada", "confirm": "everywhere", "dry_run": true}))
             .detail()
             .contains("dry_run")
     );
     assert!(
-        refused(json!({"user_id": "ada", "confirm": "all"}))
+        expect_rejection(json!({"user_id": "ada", "confirm": "all"}))
             .detail()
             .contains("confirm")
     );
     let target = format!("/v1/sessions/{}", session.id);
-    node.ask("DELETE", &format!("{target}?confirm=all"), None)
+    node.request("DELETE", &format!("{target}?confirm=all"), None)
         .expect(400, "invalid_field");
-    node.ask("DELETE", &target, Some(&json!({"confirm": "all"})))
+    node.request("DELETE", &target, Some(&json!({"confirm": "all"})))
         .expect(400, "invalid_field");
-    node.ask(
+    node.request(
         "DELETE",
         &format!("{target}?confirm=quorum"),
         Some(&json!({"confirm": "everywhere"})),

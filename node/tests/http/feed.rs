@@ -1,13 +1,13 @@
 //! Listing, streaming, and acknowledging revocations over HTTP.
 
-use crate::node::{HttpNode, KEY, node};
+use crate::node::{HttpNode, ROOT_KEY, node};
 use serde_json::{Value, json};
 use std::io::{BufRead as _, BufReader, Read as _, Write as _};
 use std::net::TcpStream;
 use test_support::http::{HttpResponse, read_head};
 
-pub(crate) struct Events {
-    lines: BufReader<TcpStream>,
+pub(crate) struct EventStream {
+    reader: BufReader<TcpStream>,
     pub(crate) head: HttpResponse,
 }
 
@@ -18,9 +18,9 @@ pub(crate) struct FeedEvent {
     pub(crate) data: Value,
 }
 
-impl Events {
+impl EventStream {
     pub(crate) fn open(node: HttpNode, query: &str, header: &str) -> Self {
-        Self::open_as(KEY, node, query, header)
+        Self::open_as(ROOT_KEY, node, query, header)
     }
 
     pub(crate) fn open_as(key: &str, node: HttpNode, query: &str, header: &str) -> Self {
@@ -29,20 +29,20 @@ impl Events {
             "GET /v1/revocations/stream{query} HTTP/1.1\r\nHost: x\r\nAuthorization: Bearer {key}\r\n{header}\r\n"
         );
         socket.write_all(request.as_bytes()).expect("the request");
-        let mut lines = BufReader::new(socket);
-        let head = read_head(&mut lines).expect("a response head");
-        Self { lines, head }
+        let mut reader = BufReader::new(socket);
+        let head = read_head(&mut reader).expect("a response head");
+        Self { reader, head }
     }
 
     /// Reads to the end of the stream and asserts that it was not truncated.
-    pub(crate) fn end(mut self) {
+    pub(crate) fn assert_clean_end(mut self) {
         let mut rest = String::new();
-        self.lines
+        self.reader
             .read_to_string(&mut rest)
             .expect("the stream ends");
         assert!(
             rest.ends_with("0\r\n\r\n"),
-            "the body was broken off: {rest:?}"
+            "the body was truncated: {rest:?}"
         );
     }
 
@@ -56,7 +56,7 @@ impl Events {
         loop {
             let mut line = String::new();
             assert!(
-                self.lines.read_line(&mut line).expect("a line") > 0,
+                self.reader.read_line(&mut line).expect("a line") > 0,
                 "the stream ended"
             );
             match line.trim_end().split_once(": ") {
@@ -72,11 +72,11 @@ impl Events {
     }
 
     pub(crate) fn next_named(&mut self, name: &str) -> FeedEvent {
-        self.next_of(&[name])
+        self.next_matching(&[name])
     }
 
     /// Skips events until one matches any of `names`.
-    pub(crate) fn next_of(&mut self, names: &[&str]) -> FeedEvent {
+    pub(crate) fn next_matching(&mut self, names: &[&str]) -> FeedEvent {
         loop {
             let event = self.next();
             if names.contains(&event.name.as_str()) {
@@ -89,7 +89,7 @@ impl Events {
 #[test]
 fn stream_sends_hello_heartbeats_and_revocations() {
     let node = node();
-    let mut events = Events::open(node, "?ack=1&stale=fail_closed&nonce=n-1", "");
+    let mut events = EventStream::open(node, "?ack=1&stale=fail_closed&nonce=n-1", "");
     assert_eq!(events.head.status, 200);
     for (name, value) in [
         ("content-type", "text/event-stream"),
@@ -104,21 +104,21 @@ fn stream_sends_hello_heartbeats_and_revocations() {
         ("hello", &json!("n-1"))
     );
     assert!(events.next_named("heartbeat").data["fresh"].is_boolean());
-    let session = node.start("feed-1");
-    let ended = node
+    let session = node.create_session("feed-1");
+    let revoke_response = node
         .post(
             "/v1/sessions/revoke",
             &json!({"session_id": session.id, "reason": "logout"}),
         )
         .expect(200, "");
-    let reported = loop {
+    let event = loop {
         let event = events.next_named("revocation");
-        if event.data["index"] == ended.body["index"] {
+        if event.data["index"] == revoke_response.body["index"] {
             break event;
         }
     };
-    assert_eq!(reported.id, Some(ended.text_of("/position")));
-    let revocation = &reported.data["revocations"][0];
+    assert_eq!(event.id, Some(revoke_response.json_string("/position")));
+    let revocation = &event.data["revocations"][0];
     assert_eq!(
         (
             &revocation["scope"],
@@ -129,10 +129,11 @@ fn stream_sends_hello_heartbeats_and_revocations() {
     );
 
     let subscriber = hello.data["subscriber"].as_str().expect("a subscriber");
-    let ack = json!({"subscriber": subscriber, "index": ended.body["index"], "nonce": "n-2"});
-    let reply = node.post("/v1/revocations/ack", &ack).expect(200, "");
+    let ack =
+        json!({"subscriber": subscriber, "index": revoke_response.body["index"], "nonce": "n-2"});
+    let response = node.post("/v1/revocations/ack", &ack).expect(200, "");
     assert_eq!(
-        (&reply.body["nonce"], &reply.body["boot"]),
+        (&response.body["nonce"], &response.body["boot"]),
         (&json!("n-2"), &hello.data["boot"])
     );
     assert!(
@@ -145,8 +146,8 @@ fn stream_sends_hello_heartbeats_and_revocations() {
             "now"
         ]
         .iter()
-        .all(|member| !reply.body[member].is_null()),
-        "{reply:?}"
+        .all(|field| !response.body[field].is_null()),
+        "{response:?}"
     );
     node.post(
         "/v1/revocations/ack",
@@ -163,40 +164,40 @@ fn stream_sends_hello_heartbeats_and_revocations() {
 #[test]
 fn stream_resumes_after_the_given_position() {
     let node = node();
-    let (first, second) = (node.start("feed-2"), node.start("feed-2"));
-    let one = node
+    let (first, second) = (node.create_session("feed-2"), node.create_session("feed-2"));
+    let first_revocation = node
         .post("/v1/sessions/revoke", &json!({"session_id": first.id}))
         .expect(200, "");
-    let two = node
+    let second_revocation = node
         .post("/v1/sessions/revoke", &json!({"session_id": second.id}))
         .expect(200, "");
-    let after = one.text_of("/position");
-    let is_second = |mut events: Events| {
+    let after = first_revocation.json_string("/position");
+    let assert_resumes = |mut events: EventStream| {
         loop {
             let event = events.next_named("revocation");
             assert_ne!(
-                event.data["index"], one.body["index"],
-                "what was seen came again"
+                event.data["index"], first_revocation.body["index"],
+                "an earlier event was redelivered"
             );
-            if event.data["index"] == two.body["index"] {
+            if event.data["index"] == second_revocation.body["index"] {
                 return;
             }
         }
     };
-    is_second(Events::open(node, &format!("?after={after}"), ""));
-    is_second(Events::open(
+    assert_resumes(EventStream::open(node, &format!("?after={after}"), ""));
+    assert_resumes(EventStream::open(
         node,
         "",
         &format!("Last-Event-ID: {after}\r\n"),
     ));
     // Browsers reconnect with the original URL, so the header takes precedence over the parameter.
-    is_second(Events::open(
+    assert_resumes(EventStream::open(
         node,
         &format!("?after={}", first.position),
         &format!("Last-Event-ID: {after}\r\n"),
     ));
     assert_eq!(
-        Events::open(node, "?after=00000001.1", "")
+        EventStream::open(node, "?after=00000001.1", "")
             .next_named("resync")
             .name,
         "resync"
@@ -204,7 +205,7 @@ fn stream_resumes_after_the_given_position() {
 }
 
 #[test]
-fn stream_with_invalid_parameters_is_refused() {
+fn stream_with_invalid_parameters_is_rejected() {
     let node = node();
     for query in [
         "after=x",
@@ -218,7 +219,7 @@ fn stream_with_invalid_parameters_is_refused() {
         node.get(&format!("/v1/revocations/stream?{query}"))
             .expect(400, "invalid_field");
     }
-    node.ask_with(
+    node.request_with_headers(
         "GET",
         "/v1/revocations/stream",
         &[("Last-Event-ID", "x")],
@@ -226,33 +227,33 @@ fn stream_with_invalid_parameters_is_refused() {
     )
     .expect(400, "invalid_field");
     assert_eq!(
-        node.ask("HEAD", "/v1/revocations/stream", None)
+        node.request("HEAD", "/v1/revocations/stream", None)
             .header("content-type"),
         Some("text/event-stream"),
-        "a head, and no stream behind it"
+        "HEAD returns only the stream's headers"
     );
 }
 
 #[test]
-fn revocation_list_has_what_a_verifier_needs() {
+fn revocation_list_includes_entries_and_freshness() {
     let node = node();
-    let session = node.start("feed-3");
-    let ended = node
+    let session = node.create_session("feed-3");
+    let revoke_response = node
         .post(
             "/v1/sessions/revoke",
             &json!({"session_id": session.id, "reason": "stolen"}),
         )
         .expect(200, "");
     let mut cursor = None::<String>;
-    let found = loop {
-        let page = cursor
+    let revocation = loop {
+        let cursor_param = cursor
             .as_ref()
             .map(|cursor| format!("&cursor={cursor}"))
             .unwrap_or_default();
-        let reply = node
-            .get(&format!("/v1/revocations?limit=2&nonce=n{page}"))
+        let response = node
+            .get(&format!("/v1/revocations?limit=2&nonce=n{cursor_param}"))
             .expect(200, "");
-        assert_eq!(reply.body["nonce"], "n");
+        assert_eq!(response.body["nonce"], "n");
         assert!(
             [
                 "position",
@@ -264,32 +265,45 @@ fn revocation_list_has_what_a_verifier_needs() {
                 "max_staleness_ms"
             ]
             .iter()
-            .all(|member| !reply.body[member].is_null())
+            .all(|field| !response.body[field].is_null())
         );
-        let listed = reply.body["revocations"]
+        let revocations = response.body["revocations"]
             .as_array()
             .expect("revocations")
             .clone();
-        if let Some(found) = listed
+        if let Some(revocation) = revocations
             .into_iter()
-            .find(|one| one["session_id"] == *session.id)
+            .find(|entry| entry["session_id"] == *session.id)
         {
-            break found;
+            break revocation;
         }
-        cursor = Some(reply.text_of("/next_cursor"));
+        cursor = Some(response.json_string("/next_cursor"));
     };
     assert_eq!(
-        (&found["index"], &found["reason"], &found["user_id"]),
-        (&ended.body["index"], &json!("stolen"), &json!("feed-3"))
+        (
+            &revocation["index"],
+            &revocation["reason"],
+            &revocation["user_id"]
+        ),
+        (
+            &revoke_response.body["index"],
+            &json!("stolen"),
+            &json!("feed-3")
+        )
     );
-    let later = node
+    let next_page = node
         .get(&format!(
             "/v1/revocations?after={}",
-            ended.text_of("/position")
+            revoke_response.json_string("/position")
         ))
         .expect(200, "");
-    assert!(later.body["revocations"].as_array().is_some_and(|all| {
-        all.iter()
-            .all(|one| one["index"].as_u64() > ended.body["index"].as_u64())
-    }));
+    assert!(
+        next_page.body["revocations"]
+            .as_array()
+            .is_some_and(|entries| {
+                entries
+                    .iter()
+                    .all(|entry| entry["index"].as_u64() > revoke_response.body["index"].as_u64())
+            })
+    );
 }

@@ -5,15 +5,15 @@ use crate::node::{HttpNode, node};
 use serde_json::json;
 use test_support::http::HttpResponse;
 
-fn ask(node: HttpNode, method: &str, path: &str, headers: &[(&str, &str)]) -> HttpResponse {
+fn request(node: HttpNode, method: &str, path: &str, headers: &[(&str, &str)]) -> HttpResponse {
     send(node.api, method, path, headers, b"")
 }
 
 #[test]
-fn proxy_learns_the_user_of_a_request() {
+fn forward_auth_returns_user_and_session_headers() {
     let node = node();
-    let proxy = node.api_key("forward proxy", &["sessions:read"]);
-    let session = node.start("forward/ü");
+    let proxy = node.create_api_key("forward proxy", &["sessions:read"]);
+    let session = node.create_session("forward/ü");
     let key = ("Curfew-Api-Key", proxy.key.as_str());
     let forged = [("X-Session-User", "root"), ("X-Session-Id", "ses_forged")];
     for token in [&session.jwt, &session.token] {
@@ -21,7 +21,7 @@ fn proxy_learns_the_user_of_a_request() {
             format!("Bearer {token}"),
             format!("x=1; __Host-session={token}"),
         );
-        for proof in [
+        for credentials in [
             [("Authorization", bearer.as_str()), ("X", "1")],
             [("Cookie", &cookie), ("Curfew-Cookie", "__Host-session")],
         ] {
@@ -31,47 +31,47 @@ fn proxy_learns_the_user_of_a_request() {
                 ("POST", "/app/x?access_token=y"),
                 ("BREW", "/"),
             ] {
-                let passed = ask(
+                let response = request(
                     node,
                     method,
                     &format!("/v1/forward-auth{path}"),
-                    &[&[key][..], &proof, &forged].concat(),
+                    &[&[key][..], &credentials, &forged].concat(),
                 )
                 .expect(200, "");
                 assert_eq!(
-                    (passed.header("x-session-user"), passed.text.as_str()),
+                    (response.header("x-session-user"), response.text.as_str()),
                     (Some("forward%2F%C3%BC"), "")
                 );
                 assert_eq!(
                     (
-                        passed.header("x-session-id"),
-                        passed.header("cache-control")
+                        response.header("x-session-id"),
+                        response.header("cache-control")
                     ),
                     (Some(session.id.as_str()), Some("no-store"))
                 );
             }
         }
     }
-    ask(node, "GET", "/v1/forward-authority", &[key]).expect(404, "not_found");
+    request(node, "GET", "/v1/forward-authority", &[key]).expect(404, "not_found");
 }
 
 /// A Flask application's unrelated cookie with the same name.
-const FLASK: &str = "session=eyJfZnJlc2giOmZhbHNlfQ.aUvVxQ.k0x";
+const FLASK_COOKIE: &str = "session=eyJfZnJlc2giOmZhbHNlfQ.aUvVxQ.k0x";
 
 #[test]
-fn other_applications_credentials_lock_nobody_out() {
+fn unrelated_credentials_are_ignored() {
     let node = node();
-    let proxy = node.api_key("forward proxy 3", &["sessions:read"]);
+    let proxy = node.create_api_key("forward proxy 3", &["sessions:read"]);
     let (ann, bob, old) = (
-        node.start("forward-ann"),
-        node.start("forward-bob"),
-        node.start("forward-ann"),
+        node.create_session("forward-ann"),
+        node.create_session("forward-bob"),
+        node.create_session("forward-ann"),
     );
     node.post("/v1/sessions/revoke", &json!({"session_id": old.id}))
         .expect(200, "");
     let cookie = |token: &str| format!("session={token}");
-    let ask = |headers: &[(&str, &str)]| {
-        ask(
+    let forward_auth = |headers: &[(&str, &str)]| {
+        request(
             node,
             "GET",
             "/v1/forward-auth",
@@ -85,109 +85,115 @@ fn other_applications_credentials_lock_nobody_out() {
             .concat(),
         )
     };
-    let (own, ended, bobs) = (cookie(&ann.token), cookie(&old.token), cookie(&bob.token));
+    let (ann_cookie, revoked_cookie, bob_cookie) =
+        (cookie(&ann.token), cookie(&old.token), cookie(&bob.token));
     let foreign_jwt = "Bearer eyJhbGciOiJIUzI1NiIsInR5cCI6IkpXVCJ9.eyJzdWIiOiJ4In0.c2ln";
-    let ended_bearer = format!("Bearer {}", old.token);
+    let revoked_bearer = format!("Bearer {}", old.token);
     for (name, value) in [
-        ("Cookie", FLASK),
-        ("Cookie", &ended),
-        ("Cookie", &own),
+        ("Cookie", FLASK_COOKIE),
+        ("Cookie", &revoked_cookie),
+        ("Cookie", &ann_cookie),
         ("Cookie", &cookie(&ann.jwt)),
         ("Cookie", "session="),
         ("Authorization", "Basic dXNlcjpwYXNz"),
         ("Authorization", foreign_jwt),
         ("Authorization", "Bearer of another application"),
-        ("Authorization", &ended_bearer),
+        ("Authorization", &revoked_bearer),
     ] {
         for headers in [
-            [("Cookie", own.as_str()), (name, value)],
-            [(name, value), ("Cookie", &own)],
+            [("Cookie", ann_cookie.as_str()), (name, value)],
+            [(name, value), ("Cookie", &ann_cookie)],
         ] {
-            let passed = ask(&headers).expect(200, "");
+            let response = forward_auth(&headers).expect(200, "");
             assert_eq!(
-                passed.header("x-session-user"),
+                response.header("x-session-user"),
                 Some("forward-ann"),
                 "{name}: {value}"
             );
         }
         if name == "Cookie" {
-            ask(&[("Cookie", &format!("{value}; {own}"))]).expect(200, "");
-            ask(&[("Cookie", &format!("{own}; {value}"))]).expect(200, "");
+            forward_auth(&[("Cookie", &format!("{value}; {ann_cookie}"))]).expect(200, "");
+            forward_auth(&[("Cookie", &format!("{ann_cookie}; {value}"))]).expect(200, "");
         }
     }
-    let refused = ask(&[("Cookie", &format!("{own}; {bobs}"))]).expect(401, "invalid_request");
+    let rejection = forward_auth(&[("Cookie", &format!("{ann_cookie}; {bob_cookie}"))])
+        .expect(401, "invalid_request");
     assert!(
-        refused.detail().contains("two users")
-            && refused.header("curfew-error") == Some("invalid_request"),
-        "{refused:?}"
+        rejection.detail().contains("two users")
+            && rejection.header("curfew-error") == Some("invalid_request"),
+        "{rejection:?}"
     );
-    ask(&[
-        ("Cookie", &own),
+    forward_auth(&[
+        ("Cookie", &ann_cookie),
         ("Authorization", &format!("Bearer {}", bob.jwt)),
     ])
     .expect(401, "invalid_request");
-    ask(&[("Cookie", &format!("{FLASK}; {ended}"))]).expect(401, "session_revoked");
-    ask(&[("Cookie", FLASK)]).expect(401, "token_missing");
+    forward_auth(&[("Cookie", &format!("{FLASK_COOKIE}; {revoked_cookie}"))])
+        .expect(401, "session_revoked");
+    forward_auth(&[("Cookie", FLASK_COOKIE)]).expect(401, "token_missing");
 }
 
 #[test]
-fn missing_login_differs_from_a_misconfigured_proxy() {
+fn status_distinguishes_user_errors_from_proxy_errors() {
     let node = node();
     let (proxy, writer) = (
-        node.api_key("forward proxy 2", &["sessions:read"]),
-        node.api_key("forward writer", &["sessions:write"]),
+        node.create_api_key("forward proxy 2", &["sessions:read"]),
+        node.create_api_key("forward writer", &["sessions:write"]),
     );
-    let session = node.start_with(&json!({"user_id": "forward-2", "audience": ["shop"]}));
+    let session = node.create_session_with(&json!({"user_id": "forward-2", "audience": ["shop"]}));
     let bearer = format!("Bearer {}", session.token);
     let user = ("Authorization", bearer.as_str());
     fn key(key: &str) -> (&str, &str) {
         ("Curfew-Api-Key", key)
     }
-    let refused = |headers: &[(&str, &str)], status, code: &str| {
-        let reply = ask(node, "GET", "/v1/forward-auth", headers).expect(status, code);
+    let assert_rejected = |headers: &[(&str, &str)], status, code: &str| {
+        let response = request(node, "GET", "/v1/forward-auth", headers).expect(status, code);
         assert_eq!(
-            (reply.header("curfew-error"), reply.header("x-session-user")),
+            (
+                response.header("curfew-error"),
+                response.header("x-session-user")
+            ),
             (Some(code), None)
         );
         assert_eq!(
-            reply.header("www-authenticate").is_some(),
+            response.header("www-authenticate").is_some(),
             status == 401 || code == "insufficient_scope",
-            "{reply:?}"
+            "{response:?}"
         );
     };
-    refused(&[key(&proxy.key)], 401, "token_missing");
-    refused(
+    assert_rejected(&[key(&proxy.key)], 401, "token_missing");
+    assert_rejected(
         &[key(&proxy.key), ("Authorization", "Bearer a.b.c")],
         401,
         "token_invalid",
     );
-    refused(
+    assert_rejected(
         &[key(&proxy.key), ("Authorization", "Bearer cft_x")],
         401,
         "token_invalid",
     );
-    refused(&[key(&proxy.key), user, user], 401, "invalid_request");
-    refused(&[user], 403, "api_key_missing");
-    refused(&[user, key("wrong")], 403, "api_key_invalid");
-    refused(&[user, key(&writer.key)], 403, "insufficient_scope");
-    refused(
+    assert_rejected(&[key(&proxy.key), user, user], 401, "invalid_request");
+    assert_rejected(&[user], 403, "api_key_missing");
+    assert_rejected(&[user, key("wrong")], 403, "api_key_invalid");
+    assert_rejected(&[user, key(&writer.key)], 403, "insufficient_scope");
+    assert_rejected(
         &[user, key("wrong"), ("Curfew-Unavailable-Status", "503")],
         503,
         "api_key_invalid",
     );
-    refused(
+    assert_rejected(
         &[user, key(&proxy.key), ("Curfew-Audience", "mail")],
         401,
         "token_invalid",
     );
-    ask(
+    request(
         node,
         "GET",
         "/v1/forward-auth",
         &[user, key(&proxy.key), ("Curfew-Audience", "shop")],
     )
     .expect(200, "");
-    node.ask("DELETE", &format!("/v1/sessions/{}", session.id), None)
+    node.request("DELETE", &format!("/v1/sessions/{}", session.id), None)
         .expect(200, "");
-    refused(&[key(&proxy.key), user], 401, "session_revoked");
+    assert_rejected(&[key(&proxy.key), user], 401, "session_revoked");
 }

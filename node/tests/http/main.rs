@@ -1,22 +1,22 @@
 //! Tests the HTTP API over raw sockets against an in-process node with a real log and store.
-#![allow(missing_docs, clippy::unwrap_used)]
+#![allow(clippy::unwrap_used)]
 
 mod admin;
+mod admission;
+mod api_docs;
 mod client;
+mod client_quirks;
+mod compatibility;
 mod confirm;
-mod documented;
-mod doors;
 mod feed;
 mod forward_auth;
-mod fronts;
+mod log_scanner;
 mod node;
 mod oauth;
-mod odd_clients;
-mod public;
+mod public_routes;
 mod redis;
-mod released;
+mod reverse_proxy;
 mod scopes;
 mod sessions;
+mod shutdown;
 mod sidecar;
-mod stopping;
-mod watch;

@@ -1,11 +1,11 @@
 //! An in-process node that the tests share. Each test uses different users.
 
 use crate::client::send;
-use crate::watch;
+use crate::log_scanner;
 use base64::Engine as _;
 use base64::engine::general_purpose::{STANDARD_NO_PAD, URL_SAFE_NO_PAD};
 use curfew_crypto::secret::{ClusterSecret, SecretRing};
-use curfew_server::config::{Config, Listen};
+use curfew_server::config::{Config, ListenAddress};
 use curfew_state::View;
 use curfew_telemetry::Telemetry;
 use serde_json::Value;
@@ -19,7 +19,7 @@ use test_support::redis::RedisClient;
 use test_support::{DEADLINE, wait_until};
 use tokio::sync::mpsc::{UnboundedSender, unbounded_channel};
 
-pub(crate) const KEY: &str = "a-root-key-for-the-stories-of-http";
+pub(crate) const ROOT_KEY: &str = "a-root-key-for-the-stories-of-http";
 
 const CLUSTER_SECRET: &str = "a-cluster-secret-for-the-stories-of-http";
 
@@ -39,81 +39,85 @@ pub(crate) fn node() -> HttpNode {
 }
 
 /// Starts a node that lives as long as the process.
-pub(crate) fn start_shared(name: &str, change: impl FnOnce(&mut Config)) -> HttpNode {
-    let (node, stopper) = start_with(name, change);
+pub(crate) fn start_shared(name: &str, configure: impl FnOnce(&mut Config)) -> HttpNode {
+    let (node, stopper) = start_node_with(name, configure);
     std::mem::forget(stopper);
     node
 }
 
 thread_local! {
     /// Keeps a test's nodes running until its thread exits.
-    static RUNNING: RefCell<Vec<UnboundedSender<()>>> = RefCell::default();
+    static STOP_SENDERS: RefCell<Vec<UnboundedSender<()>>> = RefCell::default();
 }
 
 /// Stops a node explicitly. Otherwise, the node stops when its test finishes.
-pub(crate) struct Stopper {
-    stop: UnboundedSender<()>,
-    stopped: mpsc::Receiver<Result<(), String>>,
+pub(crate) struct StopHandle {
+    stop_tx: UnboundedSender<()>,
+    result_rx: mpsc::Receiver<Result<(), String>>,
 }
 
-impl Stopper {
+impl StopHandle {
     pub(crate) fn stop(self) -> Result<(), String> {
-        self.stop.send(()).expect("the node runs");
-        self.stopped
+        self.stop_tx.send(()).expect("the node is running");
+        self.result_rx
             .recv_timeout(DEADLINE)
             .expect("the node stopped")
     }
 }
 
 /// Starts a node on free ports, with an empty data directory called `name`.
-pub(crate) fn start_in(name: &str) -> (HttpNode, Stopper) {
-    start_with(name, |_| {})
+pub(crate) fn start_node(name: &str) -> (HttpNode, StopHandle) {
+    start_node_with(name, |_| {})
 }
 
 /// Like [`start_node`], but with the default timers. On a new node, a confirmed revocation waits
 /// for `max_staleness_ms`, which is five times longer with the relaxed timers.
-pub(crate) fn start_with_default_timers(name: &str) -> (HttpNode, Stopper) {
-    start_with(name, |config| {
+pub(crate) fn start_with_default_timers(name: &str) -> (HttpNode, StopHandle) {
+    start_node_with(name, |config| {
         let default = Config::default();
         (config.raft, config.policy) = (default.raft, default.policy);
     })
 }
 
 /// Like [`start_node`], but with custom settings.
-pub(crate) fn start_with(name: &str, change: impl FnOnce(&mut Config)) -> (HttpNode, Stopper) {
-    watch::listen();
-    let (mut config, mark) = (config(&fresh_dir(name)), watch::mark());
-    change(&mut config);
+pub(crate) fn start_node_with(
+    name: &str,
+    configure: impl FnOnce(&mut Config),
+) -> (HttpNode, StopHandle) {
+    log_scanner::init();
+    let (mut config, log_offset) = (config(&fresh_dir(name)), log_scanner::current_offset());
+    configure(&mut config);
     let (node, view, stopper) = run(config);
-    watch::learn(
+    log_scanner::register_secrets(
         private_keys(&view)
             .iter()
             .map(String::as_str)
-            .chain([KEY, CLUSTER_SECRET]),
-        mark,
+            .chain([ROOT_KEY, CLUSTER_SECRET]),
+        log_offset,
     );
     (node, stopper)
 }
 
 /// Starts a node and waits until it is ready.
-pub(crate) fn run(config: Config) -> (HttpNode, View, Stopper) {
-    let (tell, addresses) = mpsc::channel();
-    let (stop, mut reported) = unbounded_channel();
-    RUNNING.with_borrow_mut(|running| running.push(stop.clone()));
-    let (ended, stopped) = mpsc::channel();
+pub(crate) fn run(config: Config) -> (HttpNode, View, StopHandle) {
+    let (started_tx, started_rx) = mpsc::channel();
+    let (stop_tx, mut stop_rx) = unbounded_channel();
+    STOP_SENDERS.with_borrow_mut(|senders| senders.push(stop_tx.clone()));
+    let (result_tx, result_rx) = mpsc::channel();
     std::thread::spawn(move || {
         actix_web::rt::System::new().block_on(async move {
             let telemetry = Telemetry::metrics_only().expect("the only recorder of this process");
-            let running = curfew_server::boot::Node::start(config, telemetry)
+            let node = curfew_server::boot::Node::start(config, telemetry)
                 .await
                 .expect("the node starts");
-            tell.send((running.addresses(), running.cluster().view().clone()))
+            started_tx
+                .send((node.addresses(), node.cluster().view().clone()))
                 .expect("the test is waiting");
-            reported.recv().await;
-            let _ = ended.send(running.stop().await);
+            stop_rx.recv().await;
+            let _ = result_tx.send(node.stop().await);
         });
     });
-    let (addresses, view) = addresses.recv_timeout(DEADLINE).expect("the node started");
+    let (addresses, view) = started_rx.recv_timeout(DEADLINE).expect("the node started");
     let node = HttpNode {
         api: addresses.api,
         admin: addresses.admin,
@@ -122,7 +126,7 @@ pub(crate) fn run(config: Config) -> (HttpNode, View, Stopper) {
     wait_until("the node is ready", || {
         send(node.api, "GET", "/readyz", &[], b"").status == 200
     });
-    (node, view, Stopper { stop, stopped })
+    (node, view, StopHandle { stop_tx, result_rx })
 }
 
 /// Returns the node's private keys in every encoding that could appear in a log.
@@ -135,49 +139,49 @@ fn private_keys(view: &View) -> Vec<String> {
     assert!(keyring.keys.len() >= 2, "a signing key and the next one");
     let unwrapped = keyring.keys.iter().map(|key| {
         ring.unwrap(&key.kid, &key.wrapped)
-            .expect("the ring has wrapped it")
+            .expect("the key is wrapped with this ring")
     });
-    unwrapped.flat_map(|pkcs8| forms(&pkcs8)).collect()
+    unwrapped.flat_map(|pkcs8| encodings(&pkcs8)).collect()
 }
 
 /// Encodes a private key as Base64, hexadecimal, and a list of numbers.
 ///
 /// Base64 output depends on alignment, so all three offsets are included. The PKCS #8 prefix is
 /// skipped, because it is the same for every key.
-fn forms(pkcs8: &[u8]) -> Vec<String> {
-    const HEAD: usize = 36;
-    let secret = &pkcs8[HEAD..HEAD + 30];
-    let mut forms: Vec<String> = (0..3)
-        .flat_map(|at| {
+fn encodings(pkcs8: &[u8]) -> Vec<String> {
+    const PREFIX_LEN: usize = 36;
+    let secret = &pkcs8[PREFIX_LEN..PREFIX_LEN + 30];
+    let mut encodings: Vec<String> = (0..3)
+        .flat_map(|offset| {
             [
-                STANDARD_NO_PAD.encode(&secret[at..at + 27]),
-                URL_SAFE_NO_PAD.encode(&secret[at..at + 27]),
+                STANDARD_NO_PAD.encode(&secret[offset..offset + 27]),
+                URL_SAFE_NO_PAD.encode(&secret[offset..offset + 27]),
             ]
         })
         .collect();
     let hex: String = secret.iter().map(|byte| format!("{byte:02x}")).collect();
     let numbers: Vec<String> = secret.iter().map(u8::to_string).collect();
-    forms.extend([hex.to_uppercase(), hex, numbers.join(", ")]);
-    forms
+    encodings.extend([hex.to_uppercase(), hex, numbers.join(", ")]);
+    encodings
 }
 
 fn config(dir: &Path) -> Config {
     let key_file = dir.join("root.key");
-    std::fs::write(&key_file, KEY).expect("the key is written");
+    std::fs::write(&key_file, ROOT_KEY).expect("the key is written");
     std::fs::set_permissions(&key_file, std::fs::Permissions::from_mode(0o600))
-        .expect("the key is closed");
+        .expect("permissions are set");
     let mut config = Config::default();
     config.node.data_dir = dir.join("data");
     config.cluster.root_key_file = Some(key_file);
     let secret_file = dir.join("cluster.secret");
     std::fs::write(&secret_file, CLUSTER_SECRET).expect("the secret is written");
     std::fs::set_permissions(&secret_file, std::fs::Permissions::from_mode(0o600))
-        .expect("the secret is closed");
+        .expect("permissions are set");
     config.cluster.secret_file = Some(secret_file);
     for listen in [&mut config.api.listen, &mut config.admin.listen] {
-        *listen = Listen::loopback(0);
+        *listen = ListenAddress::loopback(0);
     }
-    config.peer.listen = Some(Listen::loopback(0));
+    config.peer.listen = Some(ListenAddress::loopback(0));
     config.store.ballast_bytes = 0;
     // With relaxed timers, a node on a busy machine stays fresh.
     config.raft.heartbeat_ms = 250;
@@ -199,42 +203,42 @@ pub(crate) fn fresh_dir(name: &str) -> PathBuf {
 
 impl HttpNode {
     /// Sends a request with the root key and an optional JSON body.
-    pub(crate) fn ask(&self, method: &str, target: &str, body: Option<&Value>) -> HttpResponse {
-        self.ask_with(method, target, &[], body)
+    pub(crate) fn request(&self, method: &str, target: &str, body: Option<&Value>) -> HttpResponse {
+        self.request_with_headers(method, target, &[], body)
     }
 
-    pub(crate) fn ask_with(
+    pub(crate) fn request_with_headers(
         &self,
         method: &str,
         target: &str,
-        more: &[(&str, &str)],
+        extra_headers: &[(&str, &str)],
         body: Option<&Value>,
     ) -> HttpResponse {
-        self.ask_by(KEY, method, target, more, body)
+        self.send_json(ROOT_KEY, method, target, extra_headers, body)
     }
 
     /// Like `request`, but authenticates with `key`.
-    pub(crate) fn ask_as(
+    pub(crate) fn request_as(
         &self,
         key: &str,
         method: &str,
         target: &str,
         body: Option<&Value>,
     ) -> HttpResponse {
-        self.ask_by(key, method, target, &[], body)
+        self.send_json(key, method, target, &[], body)
     }
 
-    fn ask_by(
+    fn send_json(
         &self,
         key: &str,
         method: &str,
         target: &str,
-        more: &[(&str, &str)],
+        extra_headers: &[(&str, &str)],
         body: Option<&Value>,
     ) -> HttpResponse {
-        let to = if ["/admin", "/metrics", "/console"]
+        let address = if ["/admin", "/metrics", "/console"]
             .iter()
-            .any(|start| target.starts_with(start))
+            .any(|prefix| target.starts_with(prefix))
         {
             self.admin
         } else {
@@ -244,22 +248,22 @@ impl HttpNode {
         let mut headers = vec![("Authorization", bearer.as_str())];
         let text = body.map(Value::to_string).unwrap_or_default();
         if body.is_some()
-            && !more
+            && !extra_headers
                 .iter()
                 .any(|(name, _)| name.eq_ignore_ascii_case("content-type"))
         {
             headers.push(("Content-Type", "application/json"));
         }
-        headers.extend_from_slice(more);
-        send(to, method, target, &headers, text.as_bytes())
+        headers.extend_from_slice(extra_headers);
+        send(address, method, target, &headers, text.as_bytes())
     }
 
     pub(crate) fn post(&self, target: &str, body: &Value) -> HttpResponse {
-        self.ask("POST", target, Some(body))
+        self.request("POST", target, Some(body))
     }
 
     pub(crate) fn get(&self, target: &str) -> HttpResponse {
-        self.ask("GET", target, None)
+        self.request("GET", target, None)
     }
 
     /// Connects to the `redis` listener without logging in.
@@ -274,35 +278,35 @@ impl HttpNode {
     }
 
     #[track_caller]
-    pub(crate) fn api_key(&self, name: &str, scopes: &[&str]) -> NewApiKey {
-        let reply = self
+    pub(crate) fn create_api_key(&self, name: &str, scopes: &[&str]) -> NewApiKey {
+        let response = self
             .post(
                 "/admin/v1/api-keys",
                 &serde_json::json!({"name": name, "scopes": scopes}),
             )
             .expect(201, "");
         NewApiKey {
-            id: reply.text_of("/api_key/id"),
-            key: reply.text_of("/key"),
+            id: response.json_string("/api_key/id"),
+            key: response.json_string("/key"),
         }
     }
 
     #[track_caller]
-    pub(crate) fn start(&self, user: &str) -> HttpSession {
-        self.start_with(&serde_json::json!({ "user_id": user }))
+    pub(crate) fn create_session(&self, user: &str) -> HttpSession {
+        self.create_session_with(&serde_json::json!({ "user_id": user }))
     }
 
     #[track_caller]
-    pub(crate) fn start_with(&self, body: &Value) -> HttpSession {
-        let reply = self.post("/v1/sessions", body).expect(201, "");
-        let position = reply
+    pub(crate) fn create_session_with(&self, body: &Value) -> HttpSession {
+        let response = self.post("/v1/sessions", body).expect(201, "");
+        let position = response
             .header("curfew-position")
-            .expect("a write says where it stands")
+            .expect("a write returns its position")
             .to_owned();
         HttpSession {
-            id: reply.text_of("/session/session_id"),
-            token: reply.text_of("/session_token"),
-            jwt: reply.text_of("/session_jwt"),
+            id: response.json_string("/session/session_id"),
+            token: response.json_string("/session_token"),
+            jwt: response.json_string("/session_jwt"),
             position,
         }
     }

@@ -1,7 +1,7 @@
 //! OAuth clients that know only the issuer: metadata, introspection and revocation.
 
 use crate::client::send;
-use crate::node::{HttpNode, HttpSession, KEY, NewApiKey, node};
+use crate::node::{HttpNode, HttpSession, NewApiKey, ROOT_KEY, node};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use serde_json::{Value, json};
@@ -9,7 +9,7 @@ use test_support::http::HttpResponse;
 
 const FORM: (&str, &str) = ("Content-Type", "application/x-www-form-urlencoded");
 
-fn ask(node: HttpNode, path: &str, headers: &[(&str, &str)], form: &str) -> HttpResponse {
+fn post_form(node: HttpNode, path: &str, headers: &[(&str, &str)], form: &str) -> HttpResponse {
     send(
         node.api,
         "POST",
@@ -20,7 +20,7 @@ fn ask(node: HttpNode, path: &str, headers: &[(&str, &str)], form: &str) -> Http
 }
 
 fn introspect(node: HttpNode, key: &str, token: &str) -> HttpResponse {
-    ask(
+    post_form(
         node,
         "/oauth2/introspect",
         &[("Authorization", &format!("Bearer {key}"))],
@@ -28,79 +28,85 @@ fn introspect(node: HttpNode, key: &str, token: &str) -> HttpResponse {
     )
 }
 
-fn start(node: HttpNode, by: &NewApiKey, body: &Value) -> HttpSession {
-    let reply = node
-        .ask_as(&by.key, "POST", "/v1/sessions", Some(body))
+fn create_session(node: HttpNode, api_key: &NewApiKey, body: &Value) -> HttpSession {
+    let response = node
+        .request_as(&api_key.key, "POST", "/v1/sessions", Some(body))
         .expect(201, "");
-    let position = reply
+    let position = response
         .header("curfew-position")
         .expect("a position")
         .to_owned();
     HttpSession {
-        id: reply.text_of("/session/session_id"),
-        token: reply.text_of("/session_token"),
-        jwt: reply.text_of("/session_jwt"),
+        id: response.json_string("/session/session_id"),
+        token: response.json_string("/session_token"),
+        jwt: response.json_string("/session_jwt"),
         position,
     }
 }
 
 #[test]
-fn metadata_leads_to_keys_and_endpoints() {
+fn metadata_lists_jwks_and_endpoint_urls() {
     let node = node();
-    let session = node.start("oauth-1");
-    let issuer = introspect(node, KEY, &session.jwt)
+    let session = node.create_session("oauth-1");
+    let issuer = introspect(node, ROOT_KEY, &session.jwt)
         .expect(200, "")
-        .text_of("/iss");
+        .json_string("/iss");
     for path in [
         "/.well-known/oauth-authorization-server",
         "/.well-known/openid-configuration",
     ] {
-        let found = send(node.api, "GET", path, &[], b"").expect(200, "");
+        let metadata = send(node.api, "GET", path, &[], b"").expect(200, "");
         assert_eq!(
-            (found.header("content-type"), found.text_of("/issuer")),
+            (
+                metadata.header("content-type"),
+                metadata.json_string("/issuer")
+            ),
             (Some("application/json"), issuer.clone())
         );
-        for (member, path) in [
+        for (field, path) in [
             ("jwks_uri", "/.well-known/jwks.json"),
             ("introspection_endpoint", "/oauth2/introspect"),
             ("revocation_endpoint", "/oauth2/revoke"),
         ] {
-            assert_eq!(found.body[member], format!("{issuer}{path}"));
+            assert_eq!(metadata.body[field], format!("{issuer}{path}"));
         }
         assert_eq!(
-            found.body["id_token_signing_alg_values_supported"],
+            metadata.body["id_token_signing_alg_values_supported"],
             json!(["ES256"])
         );
     }
 }
 
 #[test]
-fn introspection_answers_only_client_and_audience() {
+fn introspection_is_limited_to_client_and_audience() {
     let node = node();
     let (shop, billing) = (
-        node.api_key("oauth shop", &["sessions:read", "sessions:write"]),
-        node.api_key("oauth billing", &["sessions:read"]),
+        node.create_api_key("oauth shop", &["sessions:read", "sessions:write"]),
+        node.create_api_key("oauth billing", &["sessions:read"]),
     );
-    let stranger = node.api_key("oauth stranger", &["sessions:read"]);
+    let other_client = node.create_api_key("oauth stranger", &["sessions:read"]);
     let body = json!({"user_id": "oauth-2", "audience": ["oauth billing"], "claims": {"scope": "read", "active": false}});
-    let session = start(node, &shop, &body);
+    let session = create_session(node, &shop, &body);
     for token in [&session.jwt, &session.token] {
-        for reader in [&shop.key, &billing.key, &KEY.to_owned()] {
-            let said = introspect(node, reader, token).expect(200, "");
+        for reader in [&shop.key, &billing.key, &ROOT_KEY.to_owned()] {
+            let response = introspect(node, reader, token).expect(200, "");
             assert_eq!(
-                (said.header("content-type"), said.header("cache-control")),
+                (
+                    response.header("content-type"),
+                    response.header("cache-control")
+                ),
                 (Some("application/json"), Some("no-store"))
             );
-            let facts = json!([
-                said.body["active"],
-                said.body["sub"],
-                said.body["sid"],
-                said.body["client_id"],
-                said.body["aud"],
-                said.body["scope"]
+            let claims = json!([
+                response.body["active"],
+                response.body["sub"],
+                response.body["sid"],
+                response.body["client_id"],
+                response.body["aud"],
+                response.body["scope"]
             ]);
             assert_eq!(
-                facts,
+                claims,
                 json!([
                     true,
                     "oauth-2",
@@ -109,20 +115,22 @@ fn introspection_answers_only_client_and_audience() {
                     "oauth billing",
                     "read"
                 ]),
-                "{said:?}"
+                "{response:?}"
             );
             assert!(
-                said.body["exp"].as_u64() > said.body["iat"].as_u64()
-                    && said.text.matches("\"active\"").count() == 1,
-                "{said:?}"
+                response.body["exp"].as_u64() > response.body["iat"].as_u64()
+                    && response.text.matches("\"active\"").count() == 1,
+                "{response:?}"
             );
             assert!(
-                !said.text.contains(&session.token) && !said.text.contains(&session.jwt),
-                "a credential was given out"
+                !response.text.contains(&session.token) && !response.text.contains(&session.jwt),
+                "a credential was leaked"
             );
         }
         assert_eq!(
-            introspect(node, &stranger.key, token).expect(200, "").body,
+            introspect(node, &other_client.key, token)
+                .expect(200, "")
+                .body,
             json!({"active": false})
         );
     }
@@ -135,26 +143,29 @@ fn introspection_answers_only_client_and_audience() {
 }
 
 #[test]
-fn client_authenticates_in_every_standard_way() {
+fn client_can_use_every_standard_auth_method() {
     let node = node();
-    let client = node.api_key("oauth 50% client", &["sessions:read", "sessions:write"]);
-    let session = start(node, &client, &json!({"user_id": "oauth-3"}));
+    let client = node.create_api_key("oauth 50% client", &["sessions:read", "sessions:write"]);
+    let session = create_session(node, &client, &json!({"user_id": "oauth-3"}));
     let token = format!("token={}", session.token);
     let basic = |id: &str, key: &str| format!("Basic {}", STANDARD.encode(format!("{id}:{key}")));
-    let encoded = |text: &str| {
+    let percent_encode = |text: &str| {
         text.bytes()
             .map(|byte| format!("%{byte:02X}"))
             .collect::<String>()
     };
     for header in [
         basic("oauth 50% client", &client.key),
-        basic(&encoded("oauth 50% client"), &encoded(&client.key)),
+        basic(
+            &percent_encode("oauth 50% client"),
+            &percent_encode(&client.key),
+        ),
         basic("oauth+50%25+client", &client.key),
         basic(&client.id, &client.key),
         format!("bearer {}", client.key),
     ] {
         assert_eq!(
-            ask(
+            post_form(
                 node,
                 "/oauth2/introspect",
                 &[("Authorization", &header)],
@@ -166,79 +177,80 @@ fn client_authenticates_in_every_standard_way() {
             "{header}"
         );
     }
-    let in_form = format!(
+    let form_with_credentials = format!(
         "{token}&client_id={}&client_secret={}",
         client.id, client.key
     );
     assert_eq!(
-        ask(node, "/oauth2/introspect", &[], &in_form)
+        post_form(node, "/oauth2/introspect", &[], &form_with_credentials)
             .expect(200, "")
             .body["active"],
         true
     );
-    let refused = |headers: &[(&str, &str)], form: &str, status, error: &str| {
-        let reply = ask(node, "/oauth2/introspect", headers, form);
+    let assert_rejected = |headers: &[(&str, &str)], form: &str, status, error: &str| {
+        let response = post_form(node, "/oauth2/introspect", headers, form);
         assert_eq!(
             (
-                reply.status,
-                reply.text_of("/error"),
-                reply.header("content-type")
+                response.status,
+                response.json_string("/error"),
+                response.header("content-type")
             ),
             (status, error.to_owned(), Some("application/json"))
         );
-        assert!(!reply.text.contains(&client.key) && !reply.text.contains(&session.token));
-        reply
+        assert!(!response.text.contains(&client.key) && !response.text.contains(&session.token));
+        response
     };
-    let by_other_name = basic("another", &client.key);
-    let wrong = refused(
-        &[("Authorization", &by_other_name)],
+    let wrong_name = basic("another", &client.key);
+    let rejection = assert_rejected(
+        &[("Authorization", &wrong_name)],
         &token,
         401,
         "invalid_client",
     );
     assert_eq!(
-        wrong.header("www-authenticate"),
+        rejection.header("www-authenticate"),
         Some("Basic realm=\"curfew\"")
     );
-    refused(
+    assert_rejected(
         &[("Authorization", &basic("oauth 50% client", "wrong"))],
         &token,
         401,
         "invalid_client",
     );
-    let wrong = refused(
+    let rejection = assert_rejected(
         &[("Authorization", "Bearer wrong")],
         &token,
         401,
         "invalid_client",
     );
     assert!(
-        wrong
+        rejection
             .header("www-authenticate")
-            .is_some_and(|it| it.starts_with("Bearer realm=\"curfew\", error=\"invalid_token\"")),
-        "{wrong:?}"
+            .is_some_and(|challenge| challenge
+                .starts_with("Bearer realm=\"curfew\", error=\"invalid_token\"")),
+        "{rejection:?}"
     );
-    refused(&[], &token, 401, "invalid_client");
-    refused(
+    assert_rejected(&[], &token, 401, "invalid_client");
+    assert_rejected(
         &[("Authorization", &basic(&client.id, &client.key))],
-        &in_form,
+        &form_with_credentials,
         400,
         "invalid_request",
     );
-    refused(
+    assert_rejected(
         &[("Authorization", &basic(&client.id, &client.key))],
         "",
         400,
         "invalid_request",
     );
-    refused(
+    assert_rejected(
         &[("Authorization", &basic(&client.id, &client.key))],
         &format!("{token}&{token}"),
         400,
         "invalid_request",
     );
-    let writer = node.api_key("oauth writer", &["sessions:write"]);
-    refused(
+    let writer = node.create_api_key("oauth writer", &["sessions:write"]);
+    assert_rejected(
         &[("Authorization", &basic("oauth writer", &writer.key))],
         &token,
         403,
@@ -250,34 +262,38 @@ fn client_authenticates_in_every_standard_way() {
 fn client_revokes_only_its_own_sessions() {
     let node = node();
     let scopes = ["sessions:read", "sessions:write", "sessions:revoke"];
-    let (shop, stranger) = (
-        node.api_key("oauth shop 2", &scopes),
-        node.api_key("oauth stranger 2", &scopes),
+    let (shop, other_client) = (
+        node.create_api_key("oauth shop 2", &scopes),
+        node.create_api_key("oauth stranger 2", &scopes),
     );
-    let revoke = |key: &str, token: &str, more: &[(&str, &str)]| {
+    let revoke = |key: &str, token: &str, extra_headers: &[(&str, &str)]| {
         let bearer = format!("Bearer {key}");
-        ask(
+        post_form(
             node,
             "/oauth2/revoke",
-            &[&[("Authorization", bearer.as_str())], more].concat(),
+            &[&[("Authorization", bearer.as_str())], extra_headers].concat(),
             &format!("token={token}"),
         )
     };
-    for by_jwt in [false, true] {
-        let session = start(node, &shop, &json!({"user_id": "oauth-4"}));
-        let token = if by_jwt { &session.jwt } else { &session.token };
-        let refused = revoke(&stranger.key, token, &[]);
+    for use_jwt in [false, true] {
+        let session = create_session(node, &shop, &json!({"user_id": "oauth-4"}));
+        let token = if use_jwt {
+            &session.jwt
+        } else {
+            &session.token
+        };
+        let rejection = revoke(&other_client.key, token, &[]);
         assert_eq!(
-            (refused.status, refused.text_of("/error")),
+            (rejection.status, rejection.json_string("/error")),
             (400, "unauthorized_client".to_owned())
         );
         node.authenticate(&json!({"session_token": session.token}))
             .expect(200, "");
-        let keyed = [("Idempotency-Key", session.id.as_str())];
-        let ended = revoke(&shop.key, token, &keyed).expect(200, "");
-        assert!(ended.header("curfew-position").is_some(), "{ended:?}");
+        let idempotency_header = [("Idempotency-Key", session.id.as_str())];
+        let response = revoke(&shop.key, token, &idempotency_header).expect(200, "");
+        assert!(response.header("curfew-position").is_some(), "{response:?}");
         assert_eq!(
-            revoke(&shop.key, token, &keyed)
+            revoke(&shop.key, token, &idempotency_header)
                 .expect(200, "")
                 .header("idempotency-replayed"),
             Some("true")
@@ -291,7 +307,7 @@ fn client_revokes_only_its_own_sessions() {
         revoke(&shop.key, token, &[]).expect(200, "");
     }
     assert_eq!(
-        revoke(&shop.key, "x", &[("Idempotency-Key", "a b")]).text_of("/error"),
+        revoke(&shop.key, "x", &[("Idempotency-Key", "a b")]).json_string("/error"),
         "invalid_request"
     );
     for unknown in ["x", "cft_x", "a.b.c"] {

@@ -1,7 +1,7 @@
 //! Checks the scope of every route on a real node. A key with all other scopes is rejected with an
 //! error that names the missing scope, and a key with only that scope is accepted.
 
-use crate::doors::path;
+use crate::admission::sample_path;
 use crate::node::{HttpNode, NewApiKey, node};
 use curfew_http::{ROUTES, Route, RouteAccess};
 use curfew_service::scope::ApiScope;
@@ -13,13 +13,13 @@ use test_support::http::HttpResponse;
 struct ScopeKeys(BTreeMap<&'static str, (NewApiKey, NewApiKey)>);
 
 impl ScopeKeys {
-    fn made(node: HttpNode, scenario: &str) -> Self {
+    fn create(node: HttpNode, scenario: &str) -> Self {
         let names = ApiScope::ALL.map(ApiScope::name);
         let pair = |scope: &'static str| {
             let others: Vec<&str> = names.into_iter().filter(|name| *name != scope).collect();
             (
-                node.api_key(&format!("{scenario} only {scope}"), &[scope]),
-                node.api_key(&format!("{scenario} all but {scope}"), &others),
+                node.create_api_key(&format!("{scenario} only {scope}"), &[scope]),
+                node.create_api_key(&format!("{scenario} all but {scope}"), &others),
             )
         };
         Self(
@@ -40,7 +40,7 @@ impl ScopeKeys {
 }
 
 /// Returns the scope that a route requires of a bearer API key, if any.
-fn scope_of(route: &Route) -> Option<&'static str> {
+fn required_scope(route: &Route) -> Option<&'static str> {
     match route.access {
         // Client, proxy, and user routes authenticate differently and are tested separately.
         RouteAccess::Open | RouteAccess::Client(_) | RouteAccess::Proxy(_) | RouteAccess::User => {
@@ -53,23 +53,23 @@ fn scope_of(route: &Route) -> Option<&'static str> {
 }
 
 #[track_caller]
-fn assert_lacks(reply: HttpResponse, scope: &str, what: &str) {
-    let reply = reply.expect(403, "insufficient_scope");
-    assert!(reply.detail().contains(scope), "{what}: {reply:?}");
+fn assert_missing_scope(response: HttpResponse, scope: &str, context: &str) {
+    let response = response.expect(403, "insufficient_scope");
+    assert!(response.detail().contains(scope), "{context}: {response:?}");
     let challenge =
         format!("Bearer realm=\"curfew\", error=\"insufficient_scope\", scope=\"{scope}\"");
     assert_eq!(
-        reply.header("www-authenticate"),
+        response.header("www-authenticate"),
         Some(challenge.as_str()),
-        "{what}"
+        "{context}"
     );
 }
 
 /// Inviting a member requires every scope, because members have full access.
-const EVERY_SCOPE: (&str, &str) = ("POST", "/admin/v1/cluster/invitations");
+const ALL_SCOPES_ROUTE: (&str, &str) = ("POST", "/admin/v1/cluster/invitations");
 
 /// Admin routes that always expose sessions or user IDs.
-const SHOW_SESSIONS: [&str; 3] = [
+const SESSION_EXPOSING_ROUTES: [&str; 3] = [
     "/admin/v1/search",
     "/admin/v1/sessions",
     "/admin/v1/sessions/{session_id}",
@@ -78,13 +78,13 @@ const SHOW_SESSIONS: [&str; 3] = [
 #[test]
 fn every_route_needs_exactly_its_own_scope() {
     let node = node();
-    let keys = ScopeKeys::made(node, "routes");
-    let reader = node.api_key(
+    let keys = ScopeKeys::create(node, "routes");
+    let reader = node.create_api_key(
         "routes that show sessions",
         &["admin:read", "sessions:read"],
     );
     for route in ROUTES {
-        let Some(scope) = scope_of(route) else {
+        let Some(scope) = required_scope(route) else {
             continue;
         };
         // HEAD returns the same status without starting an endless stream.
@@ -95,33 +95,33 @@ fn every_route_needs_exactly_its_own_scope() {
         };
         // The node would wait ten seconds for node 9 to appear, but rejects a malformed ID
         // immediately.
-        let target = path(route).replace("/9/admit", "/x/admit");
-        let what = format!("{method} {}", route.pattern);
-        let refused = node.ask_as(keys.all_but(scope), method, &target, None);
+        let target = sample_path(route).replace("/9/admit", "/x/admit");
+        let context = format!("{method} {}", route.pattern);
+        let rejection = node.request_as(keys.all_but(scope), method, &target, None);
         if method == "HEAD" {
-            assert_eq!(refused.status, 403, "{what}");
+            assert_eq!(rejection.status, 403, "{context}");
         } else {
-            assert_lacks(refused, scope, &what);
+            assert_missing_scope(rejection, scope, &context);
         }
-        let shows_sessions = SHOW_SESSIONS.contains(&route.pattern);
-        if shows_sessions || (method, route.pattern) == EVERY_SCOPE {
-            assert_lacks(
-                node.ask_as(keys.all_but("sessions:read"), method, &target, None),
+        let shows_sessions = SESSION_EXPOSING_ROUTES.contains(&route.pattern);
+        if shows_sessions || (method, route.pattern) == ALL_SCOPES_ROUTE {
+            assert_missing_scope(
+                node.request_as(keys.all_but("sessions:read"), method, &target, None),
                 "sessions:read",
-                &what,
+                &context,
             );
         }
-        if (method, route.pattern) == EVERY_SCOPE {
+        if (method, route.pattern) == ALL_SCOPES_ROUTE {
             continue;
         }
         let shows_revocations = ["rotate", "next"]
             .iter()
-            .any(|it| route.pattern == format!("/admin/v1/webhooks/{{webhook}}/{it}"));
+            .any(|action| route.pattern == format!("/admin/v1/webhooks/{{webhook}}/{action}"));
         if shows_revocations {
-            assert_lacks(
-                node.ask_as(keys.only(scope), method, &target, None),
+            assert_missing_scope(
+                node.request_as(keys.only(scope), method, &target, None),
                 "revocations:read",
-                &what,
+                &context,
             );
             continue;
         }
@@ -130,22 +130,22 @@ fn every_route_needs_exactly_its_own_scope() {
         } else {
             keys.only(scope)
         };
-        let let_in = node.ask_as(key, method, &target, None);
+        let response = node.request_as(key, method, &target, None);
         assert!(
-            !matches!(let_in.status, 401 | 403 | 500),
-            "{what}: {let_in:?}"
+            !matches!(response.status, 401 | 403 | 500),
+            "{context}: {response:?}"
         );
     }
 }
 
 /// Returns the method, path, body, and scopes of requests that need an additional scope. The bulk
 /// revocation is a dry run, because other tests share this node.
-fn more_than_the_route(
+fn requests_needing_extra_scope(
     node: HttpNode,
 ) -> Vec<(&'static str, &'static str, Value, [&'static str; 2])> {
-    let session = node.start("scopes-1");
+    let session = node.create_session("scopes-1");
     let extend = json!({"session_token": session.token, "extend_seconds": 60});
-    let end_all = json!({"issued_before": "2026-01-01T00:00:00.000Z", "dry_run": true});
+    let revoke_all = json!({"issued_before": "2026-01-01T00:00:00.000Z", "dry_run": true});
     vec![
         (
             "POST",
@@ -156,29 +156,33 @@ fn more_than_the_route(
         (
             "POST",
             "/v1/sessions/revoke",
-            end_all,
+            revoke_all,
             ["sessions:revoke", "admin:write"],
         ),
     ]
 }
 
 #[test]
-fn powerful_requests_need_a_second_scope() {
+fn privileged_requests_need_a_second_scope() {
     let node = node();
-    for (method, target, body, [of_route, more]) in more_than_the_route(node) {
-        let enough = node.api_key(&format!("{target} {more}"), &[of_route, more]);
+    for (method, target, body, [route_scope, extra_scope]) in requests_needing_extra_scope(node) {
+        let authorized_key = node.create_api_key(
+            &format!("{target} {extra_scope}"),
+            &[route_scope, extra_scope],
+        );
         let others: Vec<&str> = ApiScope::ALL
             .into_iter()
             .map(ApiScope::name)
-            .filter(|name| *name != more)
+            .filter(|name| *name != extra_scope)
             .collect();
-        let too_little = node.api_key(&format!("{target} without {more}"), &others);
-        assert_lacks(
-            node.ask_as(&too_little.key, method, target, Some(&body)),
-            more,
+        let unauthorized_key =
+            node.create_api_key(&format!("{target} without {extra_scope}"), &others);
+        assert_missing_scope(
+            node.request_as(&unauthorized_key.key, method, target, Some(&body)),
+            extra_scope,
             target,
         );
-        node.ask_as(&enough.key, method, target, Some(&body))
+        node.request_as(&authorized_key.key, method, target, Some(&body))
             .expect(200, "");
     }
 }

@@ -1,8 +1,8 @@
 //! Tests the sidecar's five routes against a real node.
 
 use crate::client::send;
+use crate::log_scanner;
 use crate::node::{HttpNode, HttpSession, node};
-use crate::watch;
 use curfew_server::sidecar::{Sidecar, SidecarSettings};
 use curfew_telemetry::Telemetry;
 use curfew_verifier::StaleMode;
@@ -21,7 +21,7 @@ fn sidecar() -> (HttpNode, SocketAddr) {
     let address = *SIDECAR.get_or_init(|| {
         start(
             vec![format!("http://{}", node.api)],
-            &node.api_key("sidecar", &["revocations:read"]).key,
+            &node.create_api_key("sidecar", &["revocations:read"]).key,
         )
     });
     wait_until("the sidecar is ready", || {
@@ -31,11 +31,11 @@ fn sidecar() -> (HttpNode, SocketAddr) {
 }
 
 fn start(nodes: Vec<String>, api_key: &str) -> SocketAddr {
-    start_as(StaleMode::FailClosed, nodes, api_key)
+    start_with_mode(StaleMode::FailClosed, nodes, api_key)
 }
 
-fn start_as(stale: StaleMode, nodes: Vec<String>, api_key: &str) -> SocketAddr {
-    watch::listen();
+fn start_with_mode(stale: StaleMode, nodes: Vec<String>, api_key: &str) -> SocketAddr {
+    log_scanner::init();
     let settings = SidecarSettings {
         listen: "127.0.0.1:0".parse().expect("an address"),
         nodes,
@@ -47,17 +47,19 @@ fn start_as(stale: StaleMode, nodes: Vec<String>, api_key: &str) -> SocketAddr {
         stale,
         carrier: Carrier::bearer_or_cookie("__Host-session").expect("a name"),
     };
-    let (tell, address) = mpsc::channel();
+    let (address_tx, address_rx) = mpsc::channel();
     std::thread::spawn(move || {
         actix_web::rt::System::new().block_on(async move {
             let telemetry = Telemetry::metrics_only().expect("the only recorder of this process");
-            let running = Sidecar::start(settings, telemetry).expect("the sidecar starts");
-            tell.send(running.address()).expect("the test is waiting");
+            let sidecar = Sidecar::start(settings, telemetry).expect("the sidecar starts");
+            address_tx
+                .send(sidecar.address())
+                .expect("the test is waiting");
             // The sidecar runs until the process exits.
             std::future::pending::<()>().await;
         });
     });
-    address
+    address_rx
         .recv_timeout(test_support::DEADLINE)
         .expect("the sidecar started")
 }
@@ -74,9 +76,10 @@ fn verify(sidecar: SocketAddr, body: &Value) -> HttpResponse {
 
 /// Creates a session and waits until the sidecar accepts its JWT, which may require fetching the
 /// keys.
-fn known(node: HttpNode, sidecar: SocketAddr, user: &str) -> HttpSession {
-    let session =
-        node.start_with(&json!({"user_id": user, "claims": {"active": false, "role": "admin"}}));
+fn create_verified_session(node: HttpNode, sidecar: SocketAddr, user: &str) -> HttpSession {
+    let session = node.create_session_with(
+        &json!({"user_id": user, "claims": {"active": false, "role": "admin"}}),
+    );
     wait_until("the JWT is accepted", || {
         verify(sidecar, &json!({ "jwt": session.jwt })).status == 200
     });
@@ -86,58 +89,61 @@ fn known(node: HttpNode, sidecar: SocketAddr, user: &str) -> HttpSession {
 #[test]
 fn jwt_is_accepted_until_its_session_is_revoked() {
     let (node, sidecar) = sidecar();
-    let session = known(node, sidecar, "sidecar-1");
-    let said = verify(sidecar, &json!({ "jwt": session.jwt })).expect(200, "");
-    assert_eq!(said.header("cache-control"), Some("no-store"));
+    let session = create_verified_session(node, sidecar, "sidecar-1");
+    let response = verify(sidecar, &json!({ "jwt": session.jwt })).expect(200, "");
+    assert_eq!(response.header("cache-control"), Some("no-store"));
     assert_eq!(
-        (&said.body["active"], &said.body["user_id"]),
+        (&response.body["active"], &response.body["user_id"]),
         (&json!(true), &json!("sidecar-1"))
     );
     assert_eq!(
-        (&said.body["session_id"], &said.body["claims"]["sid"]),
+        (
+            &response.body["session_id"],
+            &response.body["claims"]["sid"]
+        ),
         (&json!(session.id), &json!(session.id))
     );
     assert_eq!(
-        (&said.body["claims"]["role"], &said.body["claims"]["active"]),
+        (
+            &response.body["claims"]["role"],
+            &response.body["claims"]["active"]
+        ),
         (&json!("admin"), &json!(false))
     );
-    assert_eq!(said.body["exp"], said.body["claims"]["exp"]);
+    assert_eq!(response.body["exp"], response.body["claims"]["exp"]);
 
     node.post("/v1/sessions/revoke", &json!({"session_id": session.id}))
         .expect(200, "");
-    wait_until("it is refused", || {
+    wait_until("the JWT is rejected", || {
         verify(sidecar, &json!({ "jwt": session.jwt })).status == 401
     });
-    let refused = verify(sidecar, &json!({ "jwt": session.jwt })).expect(401, "session_revoked");
+    let rejection = verify(sidecar, &json!({ "jwt": session.jwt })).expect(401, "session_revoked");
     assert_eq!(
-        refused.header("content-type"),
+        rejection.header("content-type"),
         Some("application/problem+json")
     );
     assert_eq!(
-        refused.header("x-request-id"),
-        refused.body["request_id"].as_str()
+        rejection.header("x-request-id"),
+        rejection.body["request_id"].as_str()
     );
     assert!(
-        refused
+        rejection
             .header("www-authenticate")
-            .is_some_and(|it| it.contains("error=\"invalid_token\"")),
-        "{refused:?}"
+            .is_some_and(|challenge| challenge.contains("error=\"invalid_token\"")),
+        "{rejection:?}"
     );
-    for (forged, why) in [
-        (
-            session.jwt.replace('.', ".x"),
-            "a signature of something else",
-        ),
-        ("a.b.c".to_owned(), "no JWT"),
-        (session.token, "no JWT"),
+    for (forged, case) in [
+        (session.jwt.replace('.', ".x"), "signature mismatch"),
+        ("a.b.c".to_owned(), "not a JWT"),
+        (session.token, "not a JWT"),
     ] {
-        let refused = verify(sidecar, &json!({ "jwt": forged })).expect(401, "token_invalid");
-        assert!(!refused.text.contains(&forged), "{why}");
+        let rejection = verify(sidecar, &json!({ "jwt": forged })).expect(401, "token_invalid");
+        assert!(!rejection.text.contains(&forged), "{case}");
     }
 }
 
 #[test]
-fn invalid_body_is_refused() {
+fn invalid_body_is_rejected() {
     let (_, sidecar) = sidecar();
     for (body, code) in [
         ("", "invalid_json"),
@@ -148,7 +154,7 @@ fn invalid_body_is_refused() {
         (r#"{"jwt":7}"#, "invalid_field"),
         (r#"{"jwt":"a","session_token":"b"}"#, "unknown_field"),
     ] {
-        let reply = send(
+        let response = send(
             sidecar,
             "POST",
             "/verify",
@@ -157,8 +163,8 @@ fn invalid_body_is_refused() {
         )
         .expect(400, code);
         assert!(
-            reply.header("x-request-id").is_some() && reply.body["request_id"].is_string(),
-            "{reply:?}"
+            response.header("x-request-id").is_some() && response.body["request_id"].is_string(),
+            "{response:?}"
         );
     }
     send(
@@ -181,7 +187,7 @@ fn invalid_body_is_refused() {
 }
 
 #[test]
-fn unknown_paths_and_methods_are_refused() {
+fn unknown_paths_and_methods_are_rejected() {
     let (_, sidecar) = sidecar();
     for path in ["/", "/verify/x", "/v1/sessions", "/forward-authority"] {
         send(sidecar, "GET", path, &[], b"").expect(404, "not_found");
@@ -203,7 +209,7 @@ fn unknown_paths_and_methods_are_refused() {
 #[test]
 fn proxy_gets_200_or_401_for_any_request() {
     let (node, sidecar) = sidecar();
-    let session = known(node, sidecar, "sidecar/ü");
+    let session = create_verified_session(node, sidecar, "sidecar/ü");
     let (bearer, cookie) = (
         format!("Bearer {}", session.jwt),
         format!("x=1; __Host-session={}", session.jwt),
@@ -219,33 +225,33 @@ fn proxy_gets_200_or_401_for_any_request() {
         ("POST", "/forward-auth/app?session_token=x"),
         ("BREW", "/forward-auth"),
     ] {
-        for proof in [
+        for credential in [
             ("Authorization", bearer.as_str()),
             ("Cookie", cookie.as_str()),
         ] {
-            let passed = send(
+            let response = send(
                 sidecar,
                 method,
                 path,
-                &[&[proof][..], &forged].concat(),
+                &[&[credential][..], &forged].concat(),
                 b"",
             )
             .expect(200, "");
             assert_eq!(
-                passed.header("x-session-user"),
+                response.header("x-session-user"),
                 Some("sidecar%2F%C3%BC"),
                 "{method} {path}"
             );
-            assert_eq!(passed.header("x-session-id"), Some(session.id.as_str()));
+            assert_eq!(response.header("x-session-id"), Some(session.id.as_str()));
             assert_eq!(
                 (
-                    passed.header("cache-control"),
-                    passed.header("x-session-jwt")
+                    response.header("cache-control"),
+                    response.header("x-session-jwt")
                 ),
                 (Some("no-store"), None)
             );
             assert_eq!(
-                (passed.text.as_str(), passed.header("content-length")),
+                (response.text.as_str(), response.header("content-length")),
                 ("", Some("0"))
             );
         }
@@ -272,7 +278,7 @@ fn proxy_gets_200_or_401_for_any_request() {
             "token_missing",
         ),
     ] {
-        let refused = send(
+        let rejection = send(
             sidecar,
             "GET",
             "/forward-auth",
@@ -280,48 +286,54 @@ fn proxy_gets_200_or_401_for_any_request() {
             b"",
         )
         .expect(401, code);
-        assert_eq!(refused.header("curfew-error"), Some(code));
+        assert_eq!(rejection.header("curfew-error"), Some(code));
         assert_eq!(
-            refused.header("x-request-id"),
-            refused.body["request_id"].as_str()
+            rejection.header("x-request-id"),
+            rejection.body["request_id"].as_str()
         );
         assert!(
-            refused.header("www-authenticate").is_some()
-                && refused.header("x-session-user").is_none(),
-            "{refused:?}"
+            rejection.header("www-authenticate").is_some()
+                && rejection.header("x-session-user").is_none(),
+            "{rejection:?}"
         );
     }
 }
 
 #[test]
-fn other_applications_credentials_do_no_harm() {
+fn unrelated_credentials_are_ignored() {
     let (node, sidecar) = sidecar();
     let (ann, bob) = (
-        known(node, sidecar, "sidecar-ann"),
-        known(node, sidecar, "sidecar-bob"),
+        create_verified_session(node, sidecar, "sidecar-ann"),
+        create_verified_session(node, sidecar, "sidecar-bob"),
     );
-    let (own, bobs) = (
+    let (ann_cookie, bob_cookie) = (
         format!("__Host-session={}", ann.jwt),
         format!("__Host-session={}", bob.jwt),
     );
-    let ask = |headers: &[(&str, &str)]| send(sidecar, "GET", "/forward-auth", headers, b"");
-    for other in [
+    let forward_auth =
+        |headers: &[(&str, &str)]| send(sidecar, "GET", "/forward-auth", headers, b"");
+    for extra_header in [
         ("Cookie", "__Host-session=eyJfZnJlc2giOmZhbHNlfQ.aUvVxQ.k0x"),
-        ("Cookie", own.as_str()),
+        ("Cookie", ann_cookie.as_str()),
         ("Cookie", &format!("__Host-session={}", ann.token)),
         ("Authorization", "Basic dXNlcjpwYXNz"),
         ("Authorization", "Bearer a.b.c"),
     ] {
-        for headers in [[other, ("Cookie", &own)], [("Cookie", &own), other]] {
+        for headers in [
+            [extra_header, ("Cookie", &ann_cookie)],
+            [("Cookie", &ann_cookie), extra_header],
+        ] {
             assert_eq!(
-                ask(&headers).expect(200, "").header("x-session-user"),
+                forward_auth(&headers)
+                    .expect(200, "")
+                    .header("x-session-user"),
                 Some("sidecar-ann"),
-                "{other:?}"
+                "{extra_header:?}"
             );
         }
     }
     assert!(
-        ask(&[("Cookie", &format!("{own}; {bobs}"))])
+        forward_auth(&[("Cookie", &format!("{ann_cookie}; {bob_cookie}"))])
             .expect(401, "invalid_request")
             .detail()
             .contains("two users")
@@ -329,34 +341,35 @@ fn other_applications_credentials_do_no_harm() {
 }
 
 #[test]
-fn session_token_instead_of_jwt_is_named() {
+fn error_explains_that_a_session_token_is_not_a_jwt() {
     let (node, sidecar) = sidecar();
-    let session = known(node, sidecar, "sidecar-5");
-    let refused = verify(sidecar, &json!({"jwt": session.token})).expect(401, "token_invalid");
+    let session = create_verified_session(node, sidecar, "sidecar-5");
+    let rejection = verify(sidecar, &json!({"jwt": session.token})).expect(401, "token_invalid");
     assert!(
-        refused.detail().contains("this is a session token")
-            && !refused.text.contains(&session.token),
-        "{refused:?}"
+        rejection.detail().contains("this is a session token")
+            && !rejection.text.contains(&session.token),
+        "{rejection:?}"
     );
 }
 
 #[test]
-fn stale_sidecar_judges_no_token() {
+fn stale_sidecar_fails_closed() {
     let (node, _) = sidecar();
-    let session = node.start("sidecar-2");
+    let session = node.create_session("sidecar-2");
     // Nothing listens at this address.
-    let lonely = start(
+    let stale_sidecar = start(
         vec![format!("http://{}", test_support::free_address())],
         "no-key-at-all",
     );
-    let stale = verify(lonely, &json!({ "jwt": session.jwt })).expect(503, "verifier_stale");
+    let response =
+        verify(stale_sidecar, &json!({ "jwt": session.jwt })).expect(503, "verifier_stale");
     assert!(
-        stale.header("retry-after").is_some() && stale.header("www-authenticate").is_none(),
-        "{stale:?}"
+        response.header("retry-after").is_some() && response.header("www-authenticate").is_none(),
+        "{response:?}"
     );
     let bearer = format!("Bearer {}", session.jwt);
-    let stale = send(
-        lonely,
+    let response = send(
+        stale_sidecar,
         "GET",
         "/forward-auth",
         &[("Authorization", &bearer)],
@@ -364,51 +377,54 @@ fn stale_sidecar_judges_no_token() {
     )
     .expect(403, "verifier_stale");
     assert_eq!(
-        (stale.header("curfew-error"), stale.header("retry-after")),
+        (
+            response.header("curfew-error"),
+            response.header("retry-after")
+        ),
         (Some("verifier_stale"), None)
     );
-    let takes_503 = ("Curfew-Unavailable-Status", "503");
-    let stale = send(
-        lonely,
+    let prefer_503 = ("Curfew-Unavailable-Status", "503");
+    let response = send(
+        stale_sidecar,
         "GET",
         "/forward-auth",
-        &[("Authorization", &bearer), takes_503],
+        &[("Authorization", &bearer), prefer_503],
         b"",
     )
     .expect(503, "verifier_stale");
     assert!(
-        stale.header("retry-after").is_some()
-            && stale.header("curfew-error") == Some("verifier_stale"),
-        "{stale:?}"
+        response.header("retry-after").is_some()
+            && response.header("curfew-error") == Some("verifier_stale"),
+        "{response:?}"
     );
-    send(lonely, "GET", "/forward-auth", &[takes_503], b"").expect(401, "token_missing");
-    send(lonely, "GET", "/forward-auth", &[], b"").expect(401, "token_missing");
-    assert_eq!(send(lonely, "GET", "/livez", &[], b"").status, 200);
-    let ready = send(lonely, "GET", "/readyz?verbose", &[], b"");
+    send(stale_sidecar, "GET", "/forward-auth", &[prefer_503], b"").expect(401, "token_missing");
+    send(stale_sidecar, "GET", "/forward-auth", &[], b"").expect(401, "token_missing");
+    assert_eq!(send(stale_sidecar, "GET", "/livez", &[], b"").status, 200);
+    let readiness = send(stale_sidecar, "GET", "/readyz?verbose", &[], b"");
     assert_eq!(
-        (ready.status, &ready.body["failing"]),
+        (readiness.status, &readiness.body["failing"]),
         (503, &json!(["fresh", "keys"]))
     );
 }
 
 #[test]
-fn stale_sidecar_asks_a_node_if_configured() {
+fn stale_sidecar_falls_back_to_a_node_if_configured() {
     let (node, _) = sidecar();
     // This key can validate sessions but can't read the feed, so the sidecar is never fresh.
-    let key = node.api_key("asks", &["sessions:read"]);
-    let asking = start_as(
+    let key = node.create_api_key("asks", &["sessions:read"]);
+    let stale_sidecar = start_with_mode(
         StaleMode::AskANode,
         vec![format!("http://{}", node.api)],
         &key.key,
     );
-    let session = known(node, asking, "sidecar-4");
-    assert_eq!(send(asking, "GET", "/readyz", &[], b"").status, 503);
+    let session = create_verified_session(node, stale_sidecar, "sidecar-4");
+    assert_eq!(send(stale_sidecar, "GET", "/readyz", &[], b"").status, 503);
     node.post("/v1/sessions/revoke", &json!({"session_id": session.id}))
         .expect(200, "");
-    verify(asking, &json!({ "jwt": session.jwt })).expect(401, "session_revoked");
+    verify(stale_sidecar, &json!({ "jwt": session.jwt })).expect(401, "session_revoked");
     let bearer = format!("Bearer {}", session.jwt);
     send(
-        asking,
+        stale_sidecar,
         "GET",
         "/forward-auth",
         &[("Authorization", &bearer)],
@@ -420,7 +436,7 @@ fn stale_sidecar_asks_a_node_if_configured() {
 #[test]
 fn sidecar_reports_its_metrics() {
     let (node, sidecar) = sidecar();
-    known(node, sidecar, "sidecar-3");
+    create_verified_session(node, sidecar, "sidecar-3");
     for needle in [
         "curfew_verifier_fresh ",
         "curfew_verifier_staleness_seconds ",
@@ -431,17 +447,19 @@ fn sidecar_reports_its_metrics() {
     ] {
         // Retry, because all sidecars in this process share these gauges and overwrite them when
         // scraped.
-        wait_until(&format!("{needle} is measured"), || {
+        wait_until(&format!("{needle} is reported"), || {
             send(sidecar, "GET", "/metrics", &[], b"")
                 .text
                 .contains(needle)
         });
     }
-    let ready = send(sidecar, "GET", "/readyz?verbose", &[], b"").expect(200, "");
+    let readiness = send(sidecar, "GET", "/readyz?verbose", &[], b"").expect(200, "");
     assert!(
-        ready.body["conditions"].as_array().is_some_and(|all| all
-            .iter()
-            .any(|it| it["name"] == "fresh" && it["ok"] == true)),
-        "{ready:?}"
+        readiness.body["conditions"]
+            .as_array()
+            .is_some_and(|conditions| conditions
+                .iter()
+                .any(|condition| condition["name"] == "fresh" && condition["ok"] == true)),
+        "{readiness:?}"
     );
 }

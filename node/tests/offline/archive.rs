@@ -4,13 +4,14 @@
 
 use crate::replay::log::{ReplayEntry, apply, logs, replay};
 use curfew_archive::{
-    Archive, ArchiveError, ArchivedState, Archiver, ArchiverSettings, Gaps, Storage, WriteContent,
+    Archive, ArchiveError, ArchivedState, Archiver, ArchiverSettings, GapPolicy, Storage,
+    WriteContent,
 };
 use curfew_crypto::secret::{ClusterSecret, SecretRing};
-use curfew_crypto::tokens::first_keyring;
+use curfew_crypto::tokens::initial_keyring;
 use curfew_model::codec;
 use curfew_model::domain::{AuditRecord, ClusterId, Policy, SecretHash, Session, Timestamp};
-use curfew_state::{ChangeTracker, NewCluster, OldSessions, State, StateWriter};
+use curfew_state::{ChangeTracker, NewCluster, SessionRestoreMode, State, StateWriter};
 use proptest::prelude::*;
 use proptest::sample::Index;
 use proptest::strategy::ValueTree as _;
@@ -42,24 +43,24 @@ struct Files {
 }
 
 #[derive(Default)]
-struct Memory(Mutex<Files>);
+struct MemoryStorage(Mutex<Files>);
 
-impl Memory {
+impl MemoryStorage {
     fn files(&self) -> MutexGuard<'_, Files> {
         self.0.lock().expect("no thread panicked")
     }
 
-    fn request<T>(&self, act: impl FnOnce(&mut Files, Option<Fault>) -> T) -> io::Result<T> {
+    fn request<T>(&self, operation: impl FnOnce(&mut Files, Option<Fault>) -> T) -> io::Result<T> {
         let mut files = self.files();
         let fault = files.faults.pop().flatten();
-        let result = (fault != Some(Fault::Rejected)).then(|| act(&mut files, fault));
+        let result = (fault != Some(Fault::Rejected)).then(|| operation(&mut files, fault));
         result
             .filter(|_| fault.is_none())
             .ok_or(io::ErrorKind::TimedOut.into())
     }
 }
 
-impl Storage for Memory {
+impl Storage for MemoryStorage {
     fn list(&self, directory: &Path) -> io::Result<Vec<(String, u64)>> {
         let entry = |(path, bytes): (&PathBuf, &Vec<u8>)| {
             Some((
@@ -166,49 +167,49 @@ impl Node {
     }
 }
 
-struct World {
+struct Simulation {
     log: Vec<ReplayEntry>,
     committed: usize,
     now_ms: u64,
     rows_max: usize,
-    storage: Arc<Memory>,
+    storage: Arc<MemoryStorage>,
     nodes: Vec<Node>,
     /// The latest time that any node has reported as archived.
-    reported: Option<Timestamp>,
+    archived_until: Option<Timestamp>,
 }
 
-impl World {
+impl Simulation {
     fn new(log: Vec<ReplayEntry>, rows_max: usize) -> Self {
         let committed = 1 + log
             .iter()
             .position(|entry| entry.request.is_some())
             .expect("a first command");
-        let mut world = Self {
+        let mut sim = Self {
             log,
             committed,
             now_ms: 0,
             rows_max,
             storage: Arc::default(),
             nodes: Vec::new(),
-            reported: None,
+            archived_until: None,
         };
-        world.nodes = (0..3)
-            .map(|id| world.start(id, committed, &[1, 2]))
+        sim.nodes = (0..3)
+            .map(|id| sim.start_node(id, committed, &[1, 2]))
             .collect();
-        world
+        sim
     }
 
     /// Uses a fixed log of at least 40 entries, the first 10 of which are archived.
-    fn archived() -> Self {
+    fn with_initial_archive() -> Self {
         let mut runner = TestRunner::deterministic();
-        let mut generated =
+        let mut candidates =
             std::iter::repeat_with(|| logs(60).new_tree(&mut runner).expect("a log").current());
-        let mut world = Self::new(
-            generated.find(|log| log.len() >= 40).expect("a long log"),
+        let mut sim = Self::new(
+            candidates.find(|log| log.len() >= 40).expect("a long log"),
             usize::MAX,
         );
-        world.settle(10);
-        world
+        sim.settle(10);
+        sim
     }
 
     fn archive(&self, cluster: ClusterId, ring: &[u8]) -> Archive {
@@ -220,7 +221,7 @@ impl World {
         )
     }
 
-    fn start(&self, id: usize, applied: usize, ring: &[u8]) -> Node {
+    fn start_node(&self, id: usize, applied: usize, ring: &[u8]) -> Node {
         let state = replay(&self.log[..applied]);
         let (tracker, state) = (
             ChangeTracker::new(&state, self.rows_max),
@@ -245,9 +246,9 @@ impl World {
         }
     }
 
-    fn act(&mut self, id: usize, action: &Action) -> Result<(), ArchiveError> {
+    fn step(&mut self, id: usize, action: &Action) -> Result<(), ArchiveError> {
         let (node, committed) = (&mut self.nodes[id], &self.log[..self.committed]);
-        self.reported = self.reported.max(node.archiver.status().until);
+        self.archived_until = self.archived_until.max(node.archiver.status().until);
         match *action {
             Action::Commit(count) => self.committed = self.log.len().min(self.committed + count),
             Action::Apply => node.apply_up_to(committed),
@@ -271,10 +272,11 @@ impl World {
                 replayed,
                 secrets,
             } => {
-                let (flushed, applied) = (is_clean.then(|| node.archiver.flush()), node.applied);
-                self.nodes[id] = self.start(id, applied.saturating_sub(replayed), &secrets);
+                let (flush_result, applied) =
+                    (is_clean.then(|| node.archiver.flush()), node.applied);
+                self.nodes[id] = self.start_node(id, applied.saturating_sub(replayed), &secrets);
                 self.nodes[id].apply_up_to(&self.log[..applied]);
-                flushed.transpose()?;
+                flush_result.transpose()?;
             }
             Action::DeliverDelayedWrite => {
                 let mut files = self.storage.files();
@@ -282,9 +284,9 @@ impl World {
                 files.stored.extend(delayed);
             }
             Action::Restore => {
-                if let Some(reported) = self.reported {
+                if let Some(archived_until) = self.archived_until {
                     let restored = self.restore().expect("the archive has a base");
-                    self.assert_contains(&restored.state, reported);
+                    self.assert_contains(&restored.state, archived_until);
                 }
             }
         }
@@ -297,7 +299,7 @@ impl World {
         self.storage.files().faults.clear();
         for id in (0..3).cycle().take(15) {
             for action in [Action::Round { has_quorum: true }, Action::Maintain] {
-                self.act(id, &action).expect("the destination works");
+                self.step(id, &action).expect("the destination works");
             }
         }
         let restored = self.restore().expect("the archive is complete");
@@ -308,7 +310,9 @@ impl World {
     /// Loads the archive and compares the result with the log.
     fn restore(&self) -> Result<ArchivedState, ArchiveError> {
         self.storage.files().faults.clear();
-        let restored = self.archive(CLUSTER, &[1, 2]).load(&[], Gaps::Refuse)?;
+        let restored = self
+            .archive(CLUSTER, &[1, 2])
+            .load(&[], GapPolicy::Reject)?;
         let count = self
             .log
             .partition_point(|entry| entry.index <= restored.state.last_applied());
@@ -328,35 +332,35 @@ impl World {
         );
     }
 
-    fn paths(&self, ending: &str) -> Vec<PathBuf> {
+    fn paths(&self, suffix: &str) -> Vec<PathBuf> {
         let paths: Vec<_> = self.storage.files().stored.keys().cloned().collect();
         paths
             .into_iter()
-            .filter(|path| path.to_string_lossy().ends_with(ending))
+            .filter(|path| path.to_string_lossy().ends_with(suffix))
             .collect()
     }
 }
 
 /// Checks that starting a new cluster changes only what the manual lists.
-fn assert_restore_keeps_the_rest(mut state: State) {
+fn assert_restore_preserves_state(mut state: State) {
     /// Cluster identity, signing keys, the root key, the feed, expiring outcomes, retired nodes, time,
     /// invitations, the audit log, imports, reindexing, webhooks, and non-session values.
     const CHANGED_TAGS: [u8; 18] = [
         1, 3, 4, 6, 8, 9, 10, 11, 13, 15, 18, 19, 22, 26, 28, 33, 34, 36,
     ];
     const SESSION_TAG: u8 = 5;
-    let kept = |state: &State| {
+    let preserved_state = |state: &State| {
         let rows: Vec<_> = state
             .rows()
             .filter(|(key, _)| !CHANGED_TAGS.contains(&key[0]))
             .collect();
         (
             rows,
-            state.count_active_at(state.last_at()),
-            state.permanent_plain_values().unwrap_or(0),
+            state.count_active_at(state.last_applied_at()),
+            state.count_permanent_values().unwrap_or(0),
         )
     };
-    let (mut before, now) = (kept(&state), state.last_at());
+    let (mut before, now) = (preserved_state(&state), state.last_applied_at());
     for (_, row) in before.0.iter_mut().filter(|(key, _)| key[0] == SESSION_TAG) {
         let mut session: Session = codec::decode(row).expect("a session");
         if let (Some(rotation), None) = (&mut session.rotation, &session.ended) {
@@ -364,17 +368,17 @@ fn assert_restore_keeps_the_rest(mut state: State) {
             *row = codec::encode(&session);
         }
     }
-    let keyring = first_keyring(&secrets(&[1]), now, &Policy::default(), [[1; 12], [2; 12]]);
+    let keyring = initial_keyring(&secrets(&[1]), now, &Policy::default(), [[1; 12], [2; 12]]);
     state
         .restore(new_cluster(
             now,
-            OldSessions::Keep(keyring, SecretHash([9; 32])),
+            SessionRestoreMode::Keep(keyring, SecretHash([9; 32])),
         ))
         .expect("a formed cluster");
-    assert_eq!(kept(&state), before);
+    assert_eq!(preserved_state(&state), before);
 }
 
-pub(crate) fn new_cluster(now: Timestamp, sessions: OldSessions) -> NewCluster {
+pub(crate) fn new_cluster(now: Timestamp, sessions: SessionRestoreMode) -> NewCluster {
     let record = AuditRecord {
         at: now,
         key_name: "operator".to_owned(),
@@ -399,7 +403,7 @@ pub(crate) fn new_cluster(now: Timestamp, sessions: OldSessions) -> NewCluster {
 }
 
 proptest! {
-    #![proptest_config(crate::replay::some_cases())]
+    #![proptest_config(crate::replay::default_proptest_config())]
 
     #[test]
     fn restore_reproduces_the_state_at_any_point(
@@ -408,122 +412,120 @@ proptest! {
         rows_max in prop::sample::select(&[12, 60, usize::MAX]),
         damage in prop::collection::vec(any::<(Index, Option<Index>)>(), 3),
     ) {
-        let mut world = World::new(log, rows_max);
+        let mut sim = Simulation::new(log, rows_max);
         for (id, action, faults) in steps {
             let has_faults = faults.iter().any(Option::is_some);
-            world.storage.files().faults = faults;
-            match world.act(id, &action) {
+            sim.storage.files().faults = faults;
+            match sim.step(id, &action) {
                 Err(ArchiveError::File(..) | ArchiveError::Prune(_)) if has_faults => {}
                 result => result?,
             }
         }
-        let state = world.settle(world.log.len());
+        let state = sim.settle(sim.log.len());
 
         // `head` and the last file both record where the archive ends, so losing one is detected.
-        let paths = world.paths("");
-        let intact = world.storage.files().stored.clone();
+        let paths = sim.paths("");
+        let intact = sim.storage.files().stored.clone();
         for (file, flipped) in damage {
-            let (mut damaged, path) = (intact.clone(), file.get(&paths));
+            let (mut corrupt_files, path) = (intact.clone(), file.get(&paths));
             match flipped {
-                Some(byte) => *byte.get_mut(damaged.get_mut(path).expect("a stored file")) ^= 1,
-                None => drop(damaged.remove(path)),
+                Some(byte) => *byte.get_mut(corrupt_files.get_mut(path).expect("a stored file")) ^= 1,
+                None => drop(corrupt_files.remove(path)),
             }
-            world.storage.files().stored = damaged;
-            prop_assert!(world.restore().ok().is_none_or(|restored| restored.state.digest() == state.digest()));
+            sim.storage.files().stored = corrupt_files;
+            prop_assert!(sim.restore().ok().is_none_or(|restored| restored.state.digest() == state.digest()));
         }
-        assert_restore_keeps_the_rest(state);
+        assert_restore_preserves_state(state);
     }
 }
 
 #[test]
 fn writer_repairs_a_gap_and_keeps_two_bases() {
-    let mut world = World::archived();
+    let mut sim = Simulation::with_initial_archive();
     for committed in [20, 30, 40] {
-        let before_gap = world.restore().unwrap().state.digest();
-        world.settle(committed);
-        let newest = world.paths(".segment").pop().unwrap();
-        world.storage.files().stored.remove(&newest);
-        assert!(matches!(world.restore(), Err(error) if error.to_string().contains("has a gap")));
-        let partial = world
+        let before_gap = sim.restore().unwrap().state.digest();
+        sim.settle(committed);
+        let newest = sim.paths(".segment").pop().unwrap();
+        sim.storage.files().stored.remove(&newest);
+        assert!(matches!(sim.restore(), Err(error) if error.to_string().contains("has a gap")));
+        let partial = sim
             .archive(CLUSTER, &[1])
-            .load(&[], Gaps::Accept)
+            .load(&[], GapPolicy::Accept)
             .unwrap();
         assert_eq!(
             (partial.state.digest(), partial.warnings.len()),
             (before_gap, 1)
         );
-        world.settle(committed);
+        sim.settle(committed);
     }
-    assert_eq!(world.paths(".base").len(), 2);
-    assert_eq!(world.nodes[0].archiver.status().gaps_found, 3);
-    world.storage.files().stored.clear();
-    world.settle(40);
+    assert_eq!(sim.paths(".base").len(), 2);
+    assert_eq!(sim.nodes[0].archiver.status().gaps_found, 3);
+    sim.storage.files().stored.clear();
+    sim.settle(40);
 }
 
 #[test]
 fn standby_without_quorum_archives_what_it_has_applied() {
-    let mut world = World::archived();
-    let writers: Vec<_> = world
+    let mut sim = Simulation::with_initial_archive();
+    let writers: Vec<_> = sim
         .nodes
         .iter()
         .map(|node| node.archiver.status().is_writer)
         .collect();
     assert_eq!(writers, [true, false, false]);
-    world.committed = 20;
-    world.act(2, &Action::Apply).unwrap();
-    (0..8).for_each(|_| world.act(2, &Action::Round { has_quorum: false }).unwrap());
-    let restored = world.restore().unwrap();
-    assert_eq!(restored.state.last_applied(), world.log[19].index);
+    sim.committed = 20;
+    sim.step(2, &Action::Apply).unwrap();
+    (0..8).for_each(|_| sim.step(2, &Action::Round { has_quorum: false }).unwrap());
+    let restored = sim.restore().unwrap();
+    assert_eq!(restored.state.last_applied(), sim.log[19].index);
     assert_eq!(restored.until, Timestamp(BARRIER_EPOCH + 10));
 }
 
 #[test]
 fn rolled_back_cluster_does_not_overwrite_the_archive() {
-    let mut world = World::archived();
-    world.settle(20);
-    let before = world.storage.files().stored.clone();
-    world.nodes[0] = world.start(0, 10, &[1, 2]);
+    let mut sim = Simulation::with_initial_archive();
+    sim.settle(20);
+    let before = sim.storage.files().stored.clone();
+    sim.nodes[0] = sim.start_node(0, 10, &[1, 2]);
     for committed in [10, 30] {
-        world.committed = committed;
-        let round = world.act(0, &Action::Round { has_quorum: true });
+        sim.committed = committed;
+        let round = sim.step(0, &Action::Round { has_quorum: true });
         assert!(matches!(round, Err(ArchiveError::AheadOfCluster)));
-        world.act(0, &Action::Maintain).unwrap();
-        world.nodes[0].archiver.flush().unwrap();
+        sim.step(0, &Action::Maintain).unwrap();
+        sim.nodes[0].archiver.flush().unwrap();
     }
-    assert!(world.storage.files().stored == before);
+    assert!(sim.storage.files().stored == before);
 }
 
 #[test]
 fn segment_from_a_diverged_node_fails_the_digest_check() {
-    let mut world = World::archived();
-    let node = &mut world.nodes[0];
-    let state = replay(&world.log[..40]);
+    let mut sim = Simulation::with_initial_archive();
+    let node = &mut sim.nodes[0];
+    let state = replay(&sim.log[..40]);
     node.tracker.record(&state, &[]);
     node.archiver.flush().unwrap();
-    assert!(matches!(world.restore(), Err(error) if error.to_string().contains("digest differs")));
+    assert!(matches!(sim.restore(), Err(error) if error.to_string().contains("digest differs")));
 }
 
 #[test]
 fn only_an_authentic_marker_fences_a_cluster() {
-    let world = World::archived();
-    let (archive, successor) = (world.archive(CLUSTER, &[1]), ClusterId(2));
+    let sim = Simulation::with_initial_archive();
+    let (archive, successor) = (sim.archive(CLUSTER, &[1]), ClusterId(2));
     assert_eq!(archive.replaced_by().unwrap(), None);
     let latest = archive.latest_header().unwrap().unwrap();
-    let other = world.archive(ClusterId(3), &[1]);
+    let other = sim.archive(ClusterId(3), &[1]);
     other.mark_replaced(successor, &latest).unwrap();
-    for source in [other.marker_path(), world.paths("head").remove(0)] {
-        let copy = world.storage.files().stored[&source].clone();
-        world
-            .storage
+    for source in [other.fence_marker_path(), sim.paths("head").remove(0)] {
+        let copy = sim.storage.files().stored[&source].clone();
+        sim.storage
             .files()
             .stored
-            .insert(archive.marker_path(), copy);
+            .insert(archive.fence_marker_path(), copy);
         assert!(archive.replaced_by().is_err(), "{source:?}");
     }
 
     // The restored cluster has a new first secret, which the old nodes lack.
-    world
-        .archive(CLUSTER, &[9, 1])
+    sim.archive(CLUSTER, &[9, 1])
         .mark_replaced(successor, &latest)
         .unwrap();
     archive.delete().unwrap();

@@ -15,8 +15,8 @@ use std::sync::Arc;
 /// Compares `lines` with the golden file, printing the new content on a mismatch.
 fn assert_golden(name: &str, lines: &[(String, Vec<u8>)]) {
     let mut text = String::new();
-    for (what, bytes) in lines {
-        writeln!(text, "{what} = {}", hex(bytes)).expect("a string takes all");
+    for (label, bytes) in lines {
+        writeln!(text, "{label} = {}", hex(bytes)).expect("writing to a string can't fail");
     }
     let path = Path::new(env!("CARGO_MANIFEST_DIR"))
         .join("tests/golden")
@@ -24,7 +24,7 @@ fn assert_golden(name: &str, lines: &[(String, Vec<u8>)]) {
     let golden = std::fs::read_to_string(&path).unwrap_or_default();
     assert!(
         golden == text,
-        "{} does not hold any more; the bytes are now:\n{text}",
+        "{} no longer matches; the bytes are now:\n{text}",
         path.display()
     );
 }
@@ -38,38 +38,43 @@ fn hex(bytes: &[u8]) -> String {
 fn unhex(text: &str) -> Vec<u8> {
     (0..text.len())
         .step_by(2)
-        .map(|at| u8::from_str_radix(&text[at..at + 2], 16).expect("hexadecimal digits"))
+        .map(|offset| {
+            u8::from_str_radix(&text[offset..offset + 2], 16).expect("hexadecimal digits")
+        })
         .collect()
 }
 
-fn line<T: Serialize + DeserializeOwned + PartialEq + Debug>(
-    what: &str,
+fn golden_line<T: Serialize + DeserializeOwned + PartialEq + Debug>(
+    label: &str,
     value: &T,
 ) -> (String, Vec<u8>) {
     let bytes = codec::encode(value);
-    let back: T = codec::decode(&bytes).expect("what was encoded is decoded");
-    assert_eq!(&back, value);
-    (what.to_owned(), bytes)
+    let decoded: T = codec::decode(&bytes).expect("the value round-trips");
+    assert_eq!(&decoded, value);
+    (label.to_owned(), bytes)
 }
 
 /// Asserts that the samples cover every variant, by checking that each missing tag, up to one past
 /// the highest, is unknown to the decoder.
-fn assert_complete<T: DeserializeOwned>(what: &str, tags: impl IntoIterator<Item = u8>) {
+fn assert_covers_all_variants<T: DeserializeOwned>(
+    label: &str,
+    tags: impl IntoIterator<Item = u8>,
+) {
     let tags: BTreeSet<u8> = tags.into_iter().collect();
     let last = *tags.last().expect("there are samples");
     for tag in (1..=last + 1).filter(|tag| !tags.contains(tag)) {
         let error = codec::decode::<T>(&[codec::VERSION, tag])
             .err()
-            .expect("a tag without a body is no value")
+            .expect("a tag without a body fails to decode")
             .to_string();
         assert!(
             error.contains("unknown tag"),
-            "the samples lack the {what} {tag}: {error}"
+            "the samples lack the {label} {tag}: {error}"
         );
     }
 }
 
-fn session(ended: Option<Ending>) -> Session {
+fn session(ended: Option<SessionEnd>) -> Session {
     Session {
         id: SessionId([1; 16]),
         rev: 4711,
@@ -89,27 +94,27 @@ fn session(ended: Option<Ending>) -> Session {
         audience: vec!["billing".to_owned()],
         version: 3,
         ended,
-        own_key: None,
+        stored_key: None,
         changed_at: 0,
         actor: None,
         rotation: None,
     }
 }
 
-fn endings() -> Vec<Ending> {
+fn session_ends() -> Vec<SessionEnd> {
     let causes = [
-        Cause::Revoked(Revoked {
+        EndCause::Revoked(RevocationDetails {
             by: "root".to_owned(),
             reason: Some("logout".to_owned()),
         }),
-        Cause::Expired(Expired { idle: true }),
-        Cause::Evicted(Evicted {
-            by: SessionId([3; 16]),
+        EndCause::Expired(ExpiryDetails { idle: true }),
+        EndCause::Evicted(EvictionDetails {
+            replaced_by: SessionId([3; 16]),
         }),
     ];
     causes
         .into_iter()
-        .map(|cause| Ending {
+        .map(|cause| SessionEnd {
             at: Timestamp(1_767_261_700_000),
             index: 4712,
             cause,
@@ -119,7 +124,7 @@ fn endings() -> Vec<Ending> {
 
 fn policies() -> Vec<Policy> {
     let limit = |mode| Some(SessionLimit { max: 5, mode });
-    let aal2 = Policy::preset(Preset::Aal2);
+    let aal2 = Policy::from_preset(Preset::Aal2);
     vec![
         Policy::default(),
         Policy {
@@ -131,7 +136,7 @@ fn policies() -> Vec<Policy> {
         Policy {
             refresh_by_expired_jwt: RefreshByExpiredJwt::On(()),
             jwt_alg: Alg::EdDsa(()),
-            sessions_per_user: limit(LimitMode::Refuse(())),
+            sessions_per_user: limit(LimitMode::Reject(())),
             ..aal2
         },
     ]
@@ -173,7 +178,7 @@ fn next_key() -> SigningKeyRecord {
     keyring().keys.remove(1)
 }
 
-fn sealed() -> SealedSecret {
+fn sealed_secret() -> SealedSecret {
     SealedSecret {
         secret_id: [5; 8],
         nonce: [6; 12],
@@ -208,9 +213,9 @@ fn start(n: u8, user: &str) -> Start {
             at: Timestamp(1_767_261_600_000),
         }],
         audience: vec!["curfew".to_owned()],
-        own_token: false,
-        visitor: None,
-        earlier: None,
+        has_custom_token: false,
+        anonymous_token: None,
+        previous_login: None,
         link: None,
         data: None,
         actor: None,
@@ -240,8 +245,8 @@ fn invitation() -> CreateInvitation {
         id: InvitationId([1; 12]),
         hash: SecretHash([8; 32]),
         uses: 2,
-        life_ms: 1_800_000,
-        by: "root".to_owned(),
+        ttl_ms: 1_800_000,
+        created_by: "root".to_owned(),
     }
 }
 
@@ -262,7 +267,7 @@ fn audit_record() -> AuditRecord {
     }
 }
 
-fn end_stolen() -> RevokeExposed {
+fn revoke_exposed() -> RevokeExposed {
     let keys = keyring()
         .keys
         .into_iter()
@@ -280,12 +285,12 @@ fn end_stolen() -> RevokeExposed {
         },
         root_key: SecretHash([3; 32]),
         keep_sessions: false,
-        api_key_filler: Some(SecretHash([2; 32])),
-        given_away: None,
+        api_key_hash_seed: Some(SecretHash([2; 32])),
+        exposed: None,
     }
 }
 
-fn commands_of_level_16() -> Vec<Command> {
+fn level_16_commands() -> Vec<Command> {
     let put = |lifetime, condition, writer| {
         Command::StoreSession(StoreSession {
             session_id: SessionId([5; 16]),
@@ -294,11 +299,11 @@ fn commands_of_level_16() -> Vec<Command> {
             client_id: "shop".to_owned(),
             lifetime,
             data: Blob(b"data".as_slice().into()),
-            name: Some(sealed()),
+            encrypted_key: Some(sealed_secret()),
             condition,
             writer,
-            read: 4711,
-            facts: WriteFacts::default(),
+            last_read: 4711,
+            metadata: WriteMetadata::default(),
         })
     };
     let remove = |condition| {
@@ -306,27 +311,27 @@ fn commands_of_level_16() -> Vec<Command> {
             token: TokenHash([2; 32]),
             condition,
             client_id: "shop".to_owned(),
-            by: "shop-1".to_owned(),
+            revoked_by: "shop-1".to_owned(),
         })
     };
     vec![
         put(
-            AskedLifetime::Any(()),
+            RequestedLifetime::Unspecified(()),
             PutCondition::Always(()),
-            SessionWriter::ReadsOnItsConnection(()),
+            SessionWriter::ReadsBeforeWrite(()),
         ),
         put(
-            AskedLifetime::Ms(86_400_000),
+            RequestedLifetime::Ms(86_400_000),
             PutCondition::IfAbsent(()),
             SessionWriter::NewKeyIfEmpty(()),
         ),
         put(
-            AskedLifetime::Keep(()),
+            RequestedLifetime::Keep(()),
             PutCondition::IfPresent(()),
             SessionWriter::Unknown(()),
         ),
         put(
-            AskedLifetime::Any(()),
+            RequestedLifetime::Unspecified(()),
             PutCondition::Import(()),
             SessionWriter::NewKeyAtLogin(()),
         ),
@@ -361,7 +366,7 @@ fn commands() -> Vec<Command> {
                 at: Timestamp(1_767_261_600_000),
             }),
             token: Some(TokenHash([2; 32])),
-            at_once: false,
+            revoke_old_jwts: false,
         }),
         Command::Extend(Extend {
             session_id: SessionId([1; 16]),
@@ -414,7 +419,7 @@ fn commands() -> Vec<Command> {
             scopes: 5,
             hash: SecretHash([8; 32]),
             expires_at: Some(Timestamp(1_769_853_600_000)),
-            by: "root".to_owned(),
+            created_by: "root".to_owned(),
         }),
         Command::RotateApiKey(RotateApiKey {
             id: ApiKeyId([1; 12]),
@@ -425,7 +430,7 @@ fn commands() -> Vec<Command> {
             id: ApiKeyId([1; 12]),
         }),
         Command::NoteApiKeys(NoteApiKeys {
-            used: vec![(ApiKeyId([1; 12]), Timestamp(1_767_261_600_000))],
+            last_used: vec![(ApiKeyId([1; 12]), Timestamp(1_767_261_600_000))],
         }),
         Command::RecoverClock(RecoverClock {
             to: Timestamp(1_767_261_600_000),
@@ -455,7 +460,7 @@ fn commands() -> Vec<Command> {
             expected_version: 1,
             max: 5_000,
         }),
-        Command::RevokeExposed(end_stolen()),
+        Command::RevokeExposed(revoke_exposed()),
         Command::BoundSessionBytes(1_024),
         Command::SetSettings(SetSettings {
             policy: SetPolicy {
@@ -471,12 +476,12 @@ fn commands() -> Vec<Command> {
         Command::ShareAuditLog(()),
         Command::RaiseLevel(15),
     ];
-    commands.extend(commands_of_level_16());
+    commands.extend(level_16_commands());
     let revoke = |selector| {
         Command::Revoke(Revoke {
             selector,
             reason: Some("logout".to_owned()),
-            by: "root".to_owned(),
+            revoked_by: "root".to_owned(),
         })
     };
     commands.extend(selectors().into_iter().map(revoke));
@@ -484,30 +489,32 @@ fn commands() -> Vec<Command> {
 }
 
 #[test]
-fn every_command_has_its_golden_bytes() {
+fn commands_match_golden_bytes() {
     let commands = commands();
     let lines: Vec<_> = commands
         .iter()
         .filter(|command| command.tag() < 35)
-        .map(|command| line(&format!("command {}", command.tag()), command))
+        .map(|command| golden_line(&format!("command {}", command.tag()), command))
         .collect();
     let request = |idempotency| Request {
         id: CommandId([1; 16]),
-        drawn_at: Timestamp(1_767_261_600_000),
+        created_at: Timestamp(1_767_261_600_000),
         command: Command::FinalizeEndings(FinalizeEndings { max: 7 }),
         idempotency,
         sequence_id: None,
     };
-    let keyed = Idempotency {
+    let idempotency = Idempotency {
         scope: [1; 32],
         body: [2; 32],
-        sealed: Some(sealed()),
+        sealed: Some(sealed_secret()),
     };
     let requests = [
-        line("request", &request(None)),
-        line("request, keyed", &request(Some(keyed))),
+        golden_line("request", &request(None)),
+        golden_line("request, keyed", &request(Some(idempotency))),
     ];
-    let policies = policies().into_iter().map(|policy| line("policy", &policy));
+    let policies = policies()
+        .into_iter()
+        .map(|policy| golden_line("policy", &policy));
     assert_golden(
         "commands.txt",
         &lines
@@ -517,40 +524,46 @@ fn every_command_has_its_golden_bytes() {
             .collect::<Vec<_>>(),
     );
     // Newer commands are compared in the test for their format level.
-    let all = commands
+    let all_commands = commands
         .into_iter()
-        .chain(commands_of_level_21())
-        .chain(commands_of_level_22())
-        .chain(commands_of_level_23(0));
-    assert_complete::<Command>("command", all.map(|command| command.tag()).chain([42]));
-    assert_complete::<Selector>("selector", selectors().iter().map(Selector::tag).chain([7]));
-    assert_complete::<SigningKeyState>(
+        .chain(level_21_commands())
+        .chain(level_22_commands())
+        .chain(level_23_commands(0));
+    assert_covers_all_variants::<Command>(
+        "command",
+        all_commands.map(|command| command.tag()).chain([42]),
+    );
+    assert_covers_all_variants::<Selector>(
+        "selector",
+        selectors().iter().map(Selector::tag).chain([7]),
+    );
+    assert_covers_all_variants::<SigningKeyState>(
         "key state",
         keyring().keys.iter().map(|key| key.state.tag()),
     );
-    assert_complete::<Alg>(
+    assert_covers_all_variants::<Alg>(
         "algorithm",
-        self::policies().iter().map(|it| it.jwt_alg.tag()),
+        self::policies().iter().map(|policy| policy.jwt_alg.tag()),
     );
-    assert_complete::<RefreshByExpiredJwt>(
+    assert_covers_all_variants::<RefreshByExpiredJwt>(
         "refresh rule",
         self::policies()
             .iter()
-            .map(|it| it.refresh_by_expired_jwt.tag()),
+            .map(|policy| policy.refresh_by_expired_jwt.tag()),
     );
-    assert_complete::<LimitMode>(
+    assert_covers_all_variants::<LimitMode>(
         "limit mode",
         self::policies()
             .iter()
-            .filter_map(|it| it.sessions_per_user)
-            .map(|it| it.mode.tag()),
+            .filter_map(|policy| policy.sessions_per_user)
+            .map(|limit| limit.mode.tag()),
     );
 }
 
 /// Covers every record that gained fields in level 15.
 #[test]
-fn level_15_has_its_golden_bytes() {
-    let visitor = Session {
+fn level_15_matches_golden_bytes() {
+    let anonymous = Session {
         user_id: None,
         ..session(None)
     };
@@ -558,13 +571,13 @@ fn level_15_has_its_golden_bytes() {
         session_data_max_bytes: 1_024,
         ..Policy::default()
     };
-    let mut state = eventful();
+    let mut state = populated_state();
     state.apply(
         state.last_applied() + 1,
-        state.last_at(),
+        state.last_applied_at(),
         Request {
             id: CommandId([0xef; 16]),
-            drawn_at: state.last_at(),
+            created_at: state.last_applied_at(),
             command: Command::RaiseLevel(15),
             idempotency: None,
             sequence_id: None,
@@ -577,19 +590,22 @@ fn level_15_has_its_golden_bytes() {
         user_id: None,
         ..start(1, "")
     });
-    let old = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/golden/level-15.txt");
-    let old = std::fs::read_to_string(old).expect("the golden bytes");
-    let old = old
+    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/golden/level-15.txt");
+    let golden = std::fs::read_to_string(path).expect("the golden bytes");
+    let old_bytes = golden
         .lines()
         .find_map(|line| line.strip_prefix("start without a user = "))
         .map(unhex)
         .expect("a start");
-    assert_eq!(codec::decode::<Command>(&old).expect("a command"), start);
+    assert_eq!(
+        codec::decode::<Command>(&old_bytes).expect("a command"),
+        start
+    );
     let lines = [
-        line("command 35", &Command::RaiseLevel(15)),
-        ("start without a user".to_owned(), old),
-        line("session without a user", &visitor),
-        line("policy", &policy),
+        golden_line("command 35", &Command::RaiseLevel(15)),
+        ("start without a user".to_owned(), old_bytes),
+        golden_line("session without a user", &anonymous),
+        golden_line("policy", &policy),
         ("cluster".to_owned(), cluster),
     ];
     assert_golden("level-15.txt", &lines);
@@ -599,15 +615,15 @@ fn level_15_has_its_golden_bytes() {
 
 /// Level 16 adds sessions that are stored under application-chosen keys.
 #[test]
-fn level_16_has_its_golden_bytes() {
-    let key = |writer, refused_at| StoredSessionKey {
+fn level_16_matches_golden_bytes() {
+    let key = |writer, rejected_at| StoredSessionKey {
         writer,
         was_read: true,
-        refused_at,
-        notes: KeyNotes::default(),
+        rejected_at,
+        metadata: KeyMetadata::default(),
     };
-    let own_key = Session {
-        own_key: Some(key(
+    let stored_session = Session {
+        stored_key: Some(key(
             SessionWriter::Unknown(()),
             Some(Timestamp(1_767_261_600_000)),
         )),
@@ -621,20 +637,20 @@ fn level_16_has_its_golden_bytes() {
     };
     let start = Start {
         user_id: None,
-        own_token: true,
-        visitor: Some(TokenHash([3; 32])),
+        has_custom_token: true,
+        anonymous_token: Some(TokenHash([3; 32])),
         data: Some(Blob(b"data".as_slice().into())),
         ..start(1, "")
     };
-    let mut state = eventful();
-    let (index, at) = (state.last_applied() + 1, state.last_at());
-    let commands = commands_of_level_16();
+    let mut state = populated_state();
+    let (index, at) = (state.last_applied() + 1, state.last_applied_at());
+    let commands = level_16_commands();
     state.apply(
         index,
         at,
         Request {
             id: CommandId([0xee; 16]),
-            drawn_at: at,
+            created_at: at,
             command: commands[0].clone(),
             idempotency: None,
             sequence_id: None,
@@ -644,12 +660,12 @@ fn level_16_has_its_golden_bytes() {
     let (_, data) = data.expect("the row of the data");
     let samples = commands
         .iter()
-        .map(|command| line(&format!("command {}", command.tag()), command));
+        .map(|command| golden_line(&format!("command {}", command.tag()), command));
     let lines: Vec<_> = samples
         .chain([
-            line("start", &Command::Start(start)),
-            line("session", &own_key),
-            line("policy", &policy),
+            golden_line("start", &Command::Start(start)),
+            golden_line("session", &stored_session),
+            golden_line("policy", &policy),
             ("data".to_owned(), data),
         ])
         .collect();
@@ -663,8 +679,8 @@ fn level_16_has_its_golden_bytes() {
 
 /// Level 17 adds session changes that apply immediately.
 #[test]
-fn level_17_has_its_golden_bytes() {
-    let changed = Session {
+fn level_17_matches_golden_bytes() {
+    let changed_session = Session {
         changed_at: 4712,
         ..session(None)
     };
@@ -675,16 +691,16 @@ fn level_17_has_its_golden_bytes() {
         claims: Some(r#"{"role":"guest"}"#.to_owned()),
         add_factor: None,
         token: None,
-        at_once: true,
+        revoke_old_jwts: true,
     };
     let scope = RevocationScope::Change(ChangeScope {
         session_id: SessionId([1; 16]),
         user_id: "ann".to_owned(),
     });
     let lines = [
-        line("session", &changed),
-        line("patch", &Command::Patch(patch)),
-        line("scope", &scope),
+        golden_line("session", &changed_session),
+        golden_line("patch", &Command::Patch(patch)),
+        golden_line("scope", &scope),
     ];
     assert_golden("level-17.txt", &lines);
     assert!(lines.iter().all(|(_, bytes)| bytes[0] == 17));
@@ -692,7 +708,7 @@ fn level_17_has_its_golden_bytes() {
 
 /// Level 18 adds impersonation.
 #[test]
-fn level_18_has_its_golden_bytes() {
+fn level_18_matches_golden_bytes() {
     let (session_id, reason) = (SessionId([3; 16]), "ticket 4711".to_owned());
     let actor = Actor {
         rev: 4700,
@@ -700,17 +716,17 @@ fn level_18_has_its_golden_bytes() {
         user_id: "support-1".to_owned(),
         reason: reason.clone(),
     };
-    let acting = Session {
+    let impersonation = Session {
         actor: Some(actor),
         ..session(None)
     };
     let start = Start {
-        actor: Some(StartActor { session_id, reason }),
+        actor: Some(ImpersonationRequest { session_id, reason }),
         ..start(1, "user-123")
     };
     let lines = [
-        line("session", &acting),
-        line("start", &Command::Start(start)),
+        golden_line("session", &impersonation),
+        golden_line("start", &Command::Start(start)),
     ];
     assert_golden("level-18.txt", &lines);
     assert!(lines.iter().all(|(_, bytes)| bytes[0] == 18));
@@ -718,18 +734,18 @@ fn level_18_has_its_golden_bytes() {
 
 /// Level 20 adds receipts.
 #[test]
-fn level_20_has_its_golden_bytes() {
+fn level_20_matches_golden_bytes() {
     let text = |text: &str| Some(text.to_owned());
-    let mut state = eventful();
-    let (index, at) = (state.last_applied() + 1, state.last_at());
+    let mut state = populated_state();
+    let (index, at) = (state.last_applied() + 1, state.last_applied_at());
     let receipt = Receipt {
         cluster: ClusterId(0x7f3a_c210),
         index: 3,
         first_index: 2,
         at: Timestamp(1_767_261_600_000),
         node_id: 1,
-        is_of_admin: true,
-        revoked: Revoked {
+        is_admin: true,
+        details: RevocationDetails {
             by: "root".to_owned(),
             reason: text("stolen"),
         },
@@ -743,7 +759,7 @@ fn level_20_has_its_golden_bytes() {
             browser: text("Chrome"),
             system: text("macOS"),
             ip_address: text("192.0.2.7"),
-            place: None,
+            location: None,
         }),
         elapsed_ms: 13,
         confirmed: "{}".to_owned(),
@@ -756,18 +772,18 @@ fn level_20_has_its_golden_bytes() {
         ReceiptScope::Application(()),
     ];
     let command = Command::KeepReceipt(Box::new(receipt));
-    let mut lines = vec![line("command 42", &command)];
+    let mut lines = vec![golden_line("command 42", &command)];
     lines.extend(
         scopes
             .iter()
-            .map(|scope| line(&format!("scope {}", scope.tag()), scope)),
+            .map(|scope| golden_line(&format!("scope {}", scope.tag()), scope)),
     );
     state.apply(
         index,
         at,
         Request {
             id: CommandId([0xee; 16]),
-            drawn_at: at,
+            created_at: at,
             command,
             idempotency: None,
             sequence_id: None,
@@ -777,54 +793,54 @@ fn level_20_has_its_golden_bytes() {
     lines.extend(rows.map(|(key, value)| (format!("row {}", hex(&key)), value)));
     assert_golden("level-20.txt", &lines);
     assert!(lines.iter().all(|(_, bytes)| bytes[0] == 20));
-    assert_complete::<ReceiptScope>("scope", scopes.iter().map(ReceiptScope::tag));
+    assert_covers_all_variants::<ReceiptScope>("scope", scopes.iter().map(ReceiptScope::tag));
 }
 
-fn commands_of_level_21() -> Vec<Command> {
+fn level_21_commands() -> Vec<Command> {
     let reseal = |kind: &EncryptedKind| {
-        let value = Resealed {
-            place: 7,
+        let value = ResealedValue {
+            slot: 7,
             old_nonce: [1; 12],
-            sealed: sealed(),
+            sealed: sealed_secret(),
         };
         Command::Reseal(Reseal {
             kind: *kind,
             values: vec![value],
         })
     };
-    let theft = Command::RevokeExposed(RevokeExposed {
+    let revoke_command = Command::RevokeExposed(RevokeExposed {
         keep_sessions: true,
-        given_away: Some(GivenAway {
+        exposed: Some(ExposedSessions {
             rev_below: 2,
             listed: vec![5, 3],
-            counts: GivenAwayCounts {
+            counts: ExposedSessionCounts {
                 session_keys: 4,
-                shown_tokens: 3,
+                cached_tokens: 3,
             },
         }),
-        ..end_stolen()
+        ..revoke_exposed()
     });
     let reseals = EncryptedKind::ALL[..5].iter().map(reseal);
     let mut commands: Vec<_> = reseals
-        .chain([theft])
-        .chain(commands_of_applications())
-        .chain(commands_of_stores())
+        .chain([revoke_command])
+        .chain(application_commands())
+        .chain(stored_session_commands())
         .chain([Command::Start(Start {
-            earlier: Some(curfew_model::command::EarlierLogin {
+            previous_login: Some(curfew_model::command::PreviousLogin {
                 token: TokenHash([3; 32]),
-                is_of_any_application: true,
+                allow_any_application: true,
             }),
             ..start(1, "user-123")
         })])
-        .chain(commands_of_cas())
+        .chain(ca_commands())
         .collect();
-    let index = eventful().last_applied() + commands.len() as u64 + 3;
-    commands.extend(commands_of_providers(index));
+    let index = populated_state().last_applied() + commands.len() as u64 + 3;
+    commands.extend(provider_commands(index));
     commands
 }
 
 /// `index` is the log index of the second command.
-fn commands_of_providers(index: u64) -> Vec<Command> {
+fn provider_commands(index: u64) -> Vec<Command> {
     use curfew_model::command::{
         ChangeWebhook, NewWebhook, NoteDelivery, NoteProvider, WebhookChange,
     };
@@ -867,21 +883,21 @@ fn commands_of_providers(index: u64) -> Vec<Command> {
         webhook(WebhookChange::Add(NewWebhook {
             url: text("https://crm.test/"),
             application: None,
-            secret: sealed(),
-            by: text("root"),
+            secret: sealed_secret(),
+            created_by: text("root"),
         })),
-        webhook(WebhookChange::Rotate(sealed())),
+        webhook(WebhookChange::Rotate(sealed_secret())),
         webhook(WebhookChange::Resume(())),
         login(0xa1, "kept"),
         login(0xa2, "ended"),
         Command::LogOut(ProviderLogout {
             provider: index,
-            subjects: provider.logged_out(Some("ada"), Some("ended")),
+            subjects: provider.logout_subjects(Some("ada"), Some("ended")),
             issued_at: Timestamp(2_000),
             unlinked: Some(UnlinkedSessions {
                 application: text("shop"),
                 user_id: text("ada"),
-                started_by: Timestamp(3_000),
+                started_at_max: Timestamp(3_000),
             }),
             reason: text("logout"),
             sid: None,
@@ -903,9 +919,9 @@ fn commands_of_providers(index: u64) -> Vec<Command> {
     ]
 }
 
-fn commands_of_cas() -> Vec<Command> {
-    use curfew_model::domain::{Ca, CaChange, OtherCa};
-    let secret_id = end_stolen()
+fn ca_commands() -> Vec<Command> {
+    use curfew_model::domain::{Ca, CaChange, SecondaryCa};
+    let secret_id = revoke_exposed()
         .keyring
         .signing()
         .expect("a signer")
@@ -919,12 +935,12 @@ fn commands_of_cas() -> Vec<Command> {
         expires_at: Timestamp(2),
         key: SealedSecret {
             secret_id,
-            ..sealed()
+            ..sealed_secret()
         },
         first_secret_id: [3; 8],
     };
     let add = |signer, n| {
-        let next = OtherCa {
+        let next = SecondaryCa {
             ca: ca(n),
             is_next: true,
             issued_pem: "issued".to_owned(),
@@ -941,11 +957,11 @@ fn commands_of_cas() -> Vec<Command> {
         CaChange::Retire([3; 32]),
         add(3, 4),
     ];
-    assert_complete::<CaChange>("change of the CA", changes.iter().map(CaChange::tag));
+    assert_covers_all_variants::<CaChange>("change of the CA", changes.iter().map(CaChange::tag));
     changes.map(Command::ChangeCa).into()
 }
 
-fn commands_of_applications() -> Vec<Command> {
+fn application_commands() -> Vec<Command> {
     let (token, client_id) = (TokenHash([0x21; 32]), || "forum".to_owned());
     let add = AddApplication {
         api_key: CreateApiKey {
@@ -955,7 +971,7 @@ fn commands_of_applications() -> Vec<Command> {
             scopes: 15,
             hash: SecretHash([0x21; 32]),
             expires_at: None,
-            by: "root".to_owned(),
+            created_by: "root".to_owned(),
         },
         audience: "https://forum.example".to_owned(),
         shares_users_with: None,
@@ -966,26 +982,26 @@ fn commands_of_applications() -> Vec<Command> {
             token,
             user_id: Some(user.to_owned()),
             client_id: client_id(),
-            lifetime: AskedLifetime::Ms(60_000),
+            lifetime: RequestedLifetime::Ms(60_000),
             data: Blob([1, 2].into()),
-            name: None,
+            encrypted_key: None,
             condition: PutCondition::Always(()),
             writer: SessionWriter::Unknown(()),
-            read: 0,
-            facts: WriteFacts::default(),
+            last_read: 0,
+            metadata: WriteMetadata::default(),
         })
     };
     let end = StoredWrite::End(EndStoredSession {
         token,
         condition: RemoveCondition::Always(()),
         client_id: client_id(),
-        by: client_id(),
+        revoked_by: client_id(),
     });
     let renew = StoredWrite::Renew(RenewStoredSession {
         rev: 1,
         ttl_ms: None,
     });
-    let transaction = |read, writes| Command::Transaction(Transaction { read, writes });
+    let transaction = |read_set, writes| Command::Transaction(Transaction { read_set, writes });
     let version = StoredVersion::new(&session(None), 3);
     vec![
         Command::AddApplication(add),
@@ -1000,26 +1016,26 @@ fn commands_of_applications() -> Vec<Command> {
     ]
 }
 
-fn commands_of_stores() -> Vec<Command> {
+fn stored_session_commands() -> Vec<Command> {
     let application = || "forum".to_owned();
-    let moved = StoreSession {
+    let moved_session = StoreSession {
         session_id: SessionId([0x23; 16]),
         token: TokenHash([0x23; 32]),
         user_id: Some("9".to_owned()),
         client_id: application(),
-        lifetime: AskedLifetime::Ms(u64::MAX),
+        lifetime: RequestedLifetime::Ms(u64::MAX),
         data: Blob([3].into()),
-        name: None,
+        encrypted_key: None,
         condition: PutCondition::Moved(()),
         writer: SessionWriter::Unknown(()),
-        read: 0,
-        facts: WriteFacts {
+        last_read: 0,
+        metadata: WriteMetadata {
             link: None,
             database: 2,
             is_unreadable: true,
             fields_version: 0,
             read_after: 1,
-            reread: 2,
+            reindexed_rev: 2,
             has_new_key_at_login: true,
             device: Some(r#"{"user_agent":"curl"}"#.to_owned()),
             origin: Some(ImportOrigin {
@@ -1030,7 +1046,7 @@ fn commands_of_stores() -> Vec<Command> {
             value_digest: None,
         },
     };
-    let session = RereadSession {
+    let session = ReindexedSession {
         link: None,
         rev: 7,
         versions: (1, 2),
@@ -1039,7 +1055,7 @@ fn commands_of_stores() -> Vec<Command> {
         attributes: "{}".to_owned(),
     };
     vec![
-        Command::StoreSession(moved),
+        Command::StoreSession(moved_session),
         Command::SetFields(SetFields {
             application: application(),
             user: Some(vec!["uid".to_owned()]),
@@ -1054,14 +1070,14 @@ fn commands_of_stores() -> Vec<Command> {
         }),
         Command::OpenImport(OpenImport {
             application: application(),
-            anew: true,
+            restart: true,
         }),
         Command::Exclude(Exclude {
             applications: vec![application()],
             subjects: vec![
-                Excluded::User("6".to_owned()),
-                Excluded::Key(TokenHash([6; 32])),
-                Excluded::All(()),
+                ExclusionTarget::User("6".to_owned()),
+                ExclusionTarget::Key(TokenHash([6; 32])),
+                ExclusionTarget::All(()),
             ],
             before: Some(Timestamp(4)),
         }),
@@ -1069,18 +1085,18 @@ fn commands_of_stores() -> Vec<Command> {
 }
 
 #[test]
-fn level_21_has_its_golden_bytes() {
-    let commands = commands_of_level_21();
+fn level_21_matches_golden_bytes() {
+    let commands = level_21_commands();
     let mut lines: Vec<_> = commands
         .iter()
-        .map(|command| line(&format!("command {}", command.tag()), command))
+        .map(|command| golden_line(&format!("command {}", command.tag()), command))
         .collect();
-    let mut state = eventful();
+    let mut state = populated_state();
     for (id, command) in (0xc0..).zip([Command::RaiseLevel(21)].into_iter().chain(commands)) {
-        let (index, at) = (state.last_applied() + 1, state.last_at());
+        let (index, at) = (state.last_applied() + 1, state.last_applied_at());
         let request = Request {
             id: CommandId([id; 16]),
-            drawn_at: at,
+            created_at: at,
             command,
             idempotency: None,
             sequence_id: None,
@@ -1093,54 +1109,54 @@ fn level_21_has_its_golden_bytes() {
     lines.extend(rows.map(|(key, value)| (format!("row {}", hex(&key)), value)));
     assert_golden("level-21.txt", &lines);
     // New row types don't need to carry the format level.
-    let has_level = |(what, bytes): &(String, Vec<u8>)| {
-        bytes[0] == 21 || ("row 19".."row 23").contains(&what.as_str())
+    let has_level = |(label, bytes): &(String, Vec<u8>)| {
+        bytes[0] == 21 || ("row 19".."row 23").contains(&label.as_str())
     };
     assert!(lines.iter().all(has_level));
 }
 
 /// Level 22 adds sequence IDs to requests, and a row for each proposer.
 #[test]
-fn level_22_has_its_golden_bytes() {
-    let mut state = eventful();
+fn level_22_matches_golden_bytes() {
+    let mut state = populated_state();
     let request = Request {
         id: CommandId([0xd0; 16]),
-        drawn_at: state.last_at(),
+        created_at: state.last_applied_at(),
         command: Command::Note(1),
         idempotency: None,
         sequence_id: Some(WriteSequenceId {
             proposer: 7,
             number: 5,
-            oldest_open: 3,
+            oldest_pending: 3,
         }),
     };
-    let mut lines = vec![line("request", &request)];
-    let applied = state.apply(state.last_applied() + 1, state.last_at(), request);
+    let mut lines = vec![golden_line("request", &request)];
+    let applied = state.apply(state.last_applied() + 1, state.last_applied_at(), request);
     let rows = applied
         .rows
         .into_iter()
         .filter_map(|row| Some((row.key, row.value?)));
     lines.extend(rows.map(|(key, value)| (format!("row {}", hex(&key)), value.to_vec())));
-    let mut commands = commands_of_level_22();
+    let mut commands = level_22_commands();
     let index = state.last_applied() + commands.len() as u64 + 2;
-    commands.extend(commands_of_watched_providers(index));
-    lines.extend(applied_lines(&mut state, commands));
+    commands.extend(level_22_provider_commands(index));
+    lines.extend(apply_and_encode(&mut state, commands));
     assert_golden("level-22.txt", &lines);
 }
 
 /// Applies commands, and returns the bytes of each request and of the rows that it writes.
-fn applied_lines(state: &mut State, commands: Vec<Command>) -> Vec<(String, Vec<u8>)> {
+fn apply_and_encode(state: &mut State, commands: Vec<Command>) -> Vec<(String, Vec<u8>)> {
     let mut lines = Vec::new();
     for (number, command) in (0xd1..).zip(commands) {
         let request = Request {
             id: CommandId([number; 16]),
-            drawn_at: state.last_at(),
+            created_at: state.last_applied_at(),
             command,
             idempotency: None,
             sequence_id: None,
         };
-        lines.push(line(request.command.variant(), &request));
-        let applied = state.apply(state.last_applied() + 1, state.last_at(), request);
+        lines.push(golden_line(request.command.variant(), &request));
+        let applied = state.apply(state.last_applied() + 1, state.last_applied_at(), request);
         let rows = applied
             .rows
             .into_iter()
@@ -1150,13 +1166,13 @@ fn applied_lines(state: &mut State, commands: Vec<Command>) -> Vec<(String, Vec<
     lines
 }
 
-fn commands_of_level_22() -> Vec<Command> {
+fn level_22_commands() -> Vec<Command> {
     let (application, token) = (|| "shop".to_owned(), TokenHash([0xe1; 32]));
-    let write = |change| PlainWrite {
+    let write = |change| NonSessionWrite {
         application: application(),
         fields_version: 0,
         token,
-        name: Some(SealedSecret {
+        encrypted_key: Some(SealedSecret {
             secret_id: [1; 8],
             nonce: [2; 12],
             ciphertext: vec![3; 20],
@@ -1166,34 +1182,38 @@ fn commands_of_level_22() -> Vec<Command> {
     };
     let value = || Blob(b"41".as_slice().into());
     let changes = [
-        PlainChange::Import((
+        NonSessionChange::Import((
             value(),
             ImportOrigin {
                 source: 9,
                 expires_at: None,
             },
         )),
-        PlainChange::DeleteImported(()),
-        PlainChange::Delete(()),
-        PlainChange::Set(SetPlain {
+        NonSessionChange::DeleteImported(()),
+        NonSessionChange::Delete(()),
+        NonSessionChange::Set(SetValue {
             value: value(),
-            lifetime: AskedLifetime::Ms(9_000),
+            lifetime: RequestedLifetime::Ms(9_000),
             must_exist: Some(false),
         }),
-        PlainChange::Add(AddToCounter {
+        NonSessionChange::Add(CounterIncrement {
             amount: -2,
-            first_ttl_ms: Some(5),
-            restarts: false,
+            initial_ttl_ms: Some(5),
+            reset_if_no_ttl: false,
         }),
     ];
-    assert_complete::<PlainChange>(
+    assert_covers_all_variants::<NonSessionChange>(
         "plain change",
-        changes.iter().map(PlainChange::tag).chain([3, 7]),
+        changes.iter().map(NonSessionChange::tag).chain([3, 7]),
     );
-    let mut commands = changes.map(|it| Command::WritePlain(write(it))).to_vec();
+    let mut commands = changes
+        .map(|change| Command::WritePlain(write(change)))
+        .to_vec();
     commands.push(Command::Transaction(Transaction {
-        read: Vec::new(),
-        writes: vec![StoredWrite::Plain(write(PlainChange::Expire(None)))],
+        read_set: Vec::new(),
+        writes: vec![StoredWrite::NonSession(write(NonSessionChange::Expire(
+            None,
+        )))],
     }));
     commands.push(Command::SetFields(SetFields {
         application: application(),
@@ -1201,25 +1221,25 @@ fn commands_of_level_22() -> Vec<Command> {
         browser: None,
         address: None,
         keys: SetKeyRules {
-            plain: Some(PlainKeys {
+            non_session: Some(NonSessionPatterns {
                 patterns: vec!["a*".to_owned()],
                 exceptions: vec!["ab*".to_owned()],
             }),
-            ends_logins: true,
+            revoke_logins: true,
             plain_quota_bytes: Some(4_096),
             new_key_at_login: Some(true),
             quarantine_ms: None,
         },
     }));
-    let moved = MovedValue {
+    let conversion = SessionConversion {
         token,
         session_id: SessionId([0xe2; 16]),
         user_id: Some("ann".to_owned()),
         is_unreadable: false,
     };
     let steps = [
-        MoveStep::ToPlain(vec![3]),
-        MoveStep::ToSession(moved),
+        MoveStep::ToNonSession(vec![3]),
+        MoveStep::ToSession(conversion),
         MoveStep::Done(()),
     ];
     commands.extend(steps.map(|step| {
@@ -1237,10 +1257,10 @@ fn commands_of_level_22() -> Vec<Command> {
 }
 
 /// `index` is the log index of the second command.
-fn commands_of_watched_providers(index: u64) -> Vec<Command> {
+fn level_22_provider_commands(index: u64) -> Vec<Command> {
     use curfew_model::command::{ChangeWebhook, WebhookChange};
     use curfew_model::domain::{StreamStatus, Subject, WebhookHeaders};
-    let mut commands = commands_of_providers(index);
+    let mut commands = provider_commands(index);
     for command in &mut commands {
         match command {
             Command::AddProvider(provider) => {
@@ -1267,7 +1287,7 @@ fn commands_of_watched_providers(index: u64) -> Vec<Command> {
     }
     let headers = WebhookChange::SetHeaders(WebhookHeaders {
         names: vec!["authorization".to_owned()],
-        values: Some(sealed()),
+        values: Some(sealed_secret()),
     });
     let changes = [headers, WebhookChange::Skip(3), WebhookChange::SkipGap(2)];
     commands.extend(changes.map(|change| {
@@ -1279,13 +1299,15 @@ fn commands_of_watched_providers(index: u64) -> Vec<Command> {
 
 /// Level 23 adds the ancestors and the drill flag to the cluster's row.
 #[test]
-fn level_23_has_its_golden_bytes() {
+fn level_23_matches_golden_bytes() {
     let lines = [("restored", false), ("drill", true)].map(|(name, is_drill)| {
-        let mut state = eventful();
-        let mut new =
-            crate::archive::new_cluster(state.last_at(), curfew_state::OldSessions::Resurrect);
-        new.is_drill = is_drill;
-        state.restore(new).expect("a formed cluster");
+        let mut state = populated_state();
+        let mut cluster = crate::archive::new_cluster(
+            state.last_applied_at(),
+            curfew_state::SessionRestoreMode::Resurrect,
+        );
+        cluster.is_drill = is_drill;
+        state.restore(cluster).expect("a formed cluster");
         (
             name.to_owned(),
             state.rows().next().expect("the cluster's row").1,
@@ -1295,7 +1317,7 @@ fn level_23_has_its_golden_bytes() {
 }
 
 /// `index` is the log index of the first command.
-fn commands_of_level_23(index: u64) -> Vec<Command> {
+fn level_23_commands(index: u64) -> Vec<Command> {
     use curfew_model::command::{HashUpdate, Refresh};
     use curfew_model::domain::HashedRefreshToken;
     let (application, blob) = (|| "shop".to_owned(), |byte| Blob([byte].into()));
@@ -1325,7 +1347,7 @@ fn commands_of_level_23(index: u64) -> Vec<Command> {
         Command::Start(login),
         Command::Refresh(Refresh {
             token,
-            by: application(),
+            caller: application(),
         }),
     ];
     // A login, a logout that keeps its key, and a late save.
@@ -1336,17 +1358,17 @@ fn commands_of_level_23(index: u64) -> Vec<Command> {
                 token: TokenHash([0xf5; 32]),
                 user_id: has_user.then(|| "eve".to_owned()),
                 client_id: application(),
-                lifetime: AskedLifetime::Ms(60_000),
+                lifetime: RequestedLifetime::Ms(60_000),
                 data: blob(id),
-                name: None,
+                encrypted_key: None,
                 condition: PutCondition::Always(()),
                 writer: SessionWriter::Unknown(()),
-                read: 0,
-                facts: WriteFacts {
+                last_read: 0,
+                metadata: WriteMetadata {
                     fields_version: index + 1,
                     value_digest: (!has_user).then_some(9),
                     is_remembered: has_user,
-                    ..WriteFacts::default()
+                    ..WriteMetadata::default()
                 },
             })
         }),
@@ -1357,29 +1379,29 @@ fn commands_of_level_23(index: u64) -> Vec<Command> {
         HashUpdate::Add((blob(5), -6)),
         HashUpdate::Delete(vec![blob(1)]),
     ];
-    assert_complete::<HashUpdate>("hash update", updates.iter().map(HashUpdate::tag));
-    let restart = PlainChange::Add(AddToCounter {
+    assert_covers_all_variants::<HashUpdate>("hash update", updates.iter().map(HashUpdate::tag));
+    let restart = NonSessionChange::Add(CounterIncrement {
         amount: 1,
-        first_ttl_ms: Some(5),
-        restarts: true,
+        initial_ttl_ms: Some(5),
+        reset_if_no_ttl: true,
     });
     commands.extend(
         updates
-            .map(PlainChange::UpdateHash)
+            .map(NonSessionChange::UpdateHash)
             .into_iter()
             .chain([restart])
             .map(|change| {
-                Command::WritePlain(PlainWrite {
+                Command::WritePlain(NonSessionWrite {
                     application: application(),
                     fields_version: index + 1,
                     token: TokenHash([0xf6; 32]),
-                    name: Some(sealed()),
+                    encrypted_key: Some(sealed_secret()),
                     database: 0,
                     change,
                 })
             }),
     );
-    commands.extend(commands_of_providers(index + commands.len() as u64 + 1));
+    commands.extend(provider_commands(index + commands.len() as u64 + 1));
     for command in &mut commands {
         if let Command::AddProvider(provider) = command {
             provider.max_session_lifetime_ms = Some(60_000);
@@ -1389,18 +1411,18 @@ fn commands_of_level_23(index: u64) -> Vec<Command> {
 }
 
 #[test]
-fn commands_of_level_23_have_their_golden_bytes() {
-    let mut state = eventful();
-    let commands = commands_of_level_23(state.last_applied() + 1);
+fn level_23_commands_match_golden_bytes() {
+    let mut state = populated_state();
+    let commands = level_23_commands(state.last_applied() + 1);
     assert_golden(
         "level-23-commands.txt",
-        &applied_lines(&mut state, commands),
+        &apply_and_encode(&mut state, commands),
     );
 }
 
 #[test]
-fn commands_of_level_24_have_their_golden_bytes() {
-    let lines = applied_lines(&mut eventful(), vec![Command::RaiseLevel(24)]);
+fn level_24_commands_match_golden_bytes() {
+    let lines = apply_and_encode(&mut populated_state(), vec![Command::RaiseLevel(24)]);
     assert_golden("level-24-commands.txt", &lines);
 }
 
@@ -1411,79 +1433,79 @@ fn newest_level_has_a_sample() {
     assert_eq!(
         codec::NEWEST_LEVEL,
         24,
-        "a new level needs a test with samples of its own"
+        "a new level needs its own golden test"
     );
 }
 
 #[test]
-fn every_outcome_has_its_golden_bytes() {
-    let ended = Arc::new(session(endings().into_iter().next()));
-    let refusals = [
-        Refusal::SessionNotFound(()),
-        Refusal::SessionEnded(ended),
-        Refusal::VersionConflict(7),
-        Refusal::SessionLimit(5),
-        Refusal::Overloaded(StateLimit::Sessions),
-        Refusal::CommandTooOld(()),
-        Refusal::WrongPhase(()),
-        Refusal::AboveCap(86_400_000),
-        Refusal::Taken(()),
-        Refusal::KeyringChanged(3),
-        Refusal::NextKeyTooYoung(Timestamp(1_767_261_600_000)),
-        Refusal::UnknownSigningKey(()),
-        Refusal::PolicyChanged(2),
-        Refusal::UnknownApiKey(()),
-        Refusal::NameTaken(()),
-        Refusal::InFuture(Timestamp(1_767_261_600_000)),
-        Refusal::OtherBody(()),
-        Refusal::TooManyIdempotentWrites(()),
-        Refusal::ClockIsSound(Timestamp(1_767_261_600_000)),
-        Refusal::UnknownInvitation(()),
-        Refusal::InvitationClosed(()),
-        Refusal::UnknownApplication(()),
-        Refusal::ApplicationExists(()),
-        Refusal::AudienceTaken(()),
-        Refusal::ApplicationHasApiKeys(()),
-        Refusal::ImportForgotten(Timestamp(1_767_261_600_000)),
-        Refusal::CaChanged(()),
-        Refusal::UnknownProvider(()),
-        Refusal::ProviderExists("id".to_owned()),
-        Refusal::LoggedOut(()),
-        Refusal::UnknownWebhook(()),
-        Refusal::WebhookExists(()),
-        Refusal::WebhookLacksSecret(()),
-        Refusal::ApplicationInUse(()),
-        Refusal::SequenceIdClosed(()),
-        Refusal::BadValue(ValueFault::NoInteger(())),
-        Refusal::BadValue(ValueFault::Overflow(())),
+fn outcomes_match_golden_bytes() {
+    let ended_session = Arc::new(session(session_ends().into_iter().next()));
+    let rejections = [
+        Rejection::SessionNotFound(()),
+        Rejection::SessionEnded(ended_session),
+        Rejection::VersionConflict(7),
+        Rejection::SessionLimit(5),
+        Rejection::Overloaded(StateLimit::Sessions),
+        Rejection::CommandTooOld(()),
+        Rejection::WrongPhase(()),
+        Rejection::AboveCap(86_400_000),
+        Rejection::AlreadyInUse(()),
+        Rejection::KeyringChanged(3),
+        Rejection::NextKeyTooYoung(Timestamp(1_767_261_600_000)),
+        Rejection::UnknownSigningKey(()),
+        Rejection::PolicyChanged(2),
+        Rejection::UnknownApiKey(()),
+        Rejection::NameTaken(()),
+        Rejection::InFuture(Timestamp(1_767_261_600_000)),
+        Rejection::BodyMismatch(()),
+        Rejection::TooManyIdempotentWrites(()),
+        Rejection::ClockNotAhead(Timestamp(1_767_261_600_000)),
+        Rejection::UnknownInvitation(()),
+        Rejection::InvitationClosed(()),
+        Rejection::UnknownApplication(()),
+        Rejection::ApplicationExists(()),
+        Rejection::AudienceTaken(()),
+        Rejection::ApplicationHasApiKeys(()),
+        Rejection::ImportExpired(Timestamp(1_767_261_600_000)),
+        Rejection::CaChanged(()),
+        Rejection::UnknownProvider(()),
+        Rejection::ProviderExists("id".to_owned()),
+        Rejection::LoggedOut(()),
+        Rejection::UnknownWebhook(()),
+        Rejection::WebhookExists(()),
+        Rejection::WebhookSecretMissing(()),
+        Rejection::ApplicationInUse(()),
+        Rejection::SequenceIdClosed(()),
+        Rejection::BadValue(ValueError::NotAnInteger(())),
+        Rejection::BadValue(ValueError::Overflow(())),
     ];
-    let replayed = Replayed {
+    let replayed = ReplayedWrite {
         index: 7,
         session: Some(Arc::new(session(None))),
         count: Some(3),
-        sealed: Some(sealed()),
+        sealed: Some(sealed_secret()),
     };
-    let done = [
+    let successes = [
         Outcome::Done(()),
         Outcome::Session(Arc::new(session(None))),
         Outcome::Count(3),
         Outcome::Replayed(replayed),
     ];
-    let outcomes: Vec<Outcome> = done
+    let outcomes: Vec<Outcome> = successes
         .into_iter()
-        .chain(refusals.iter().cloned().map(Outcome::Refused))
+        .chain(rejections.iter().cloned().map(Outcome::Rejected))
         .collect();
     let lines: Vec<_> = outcomes
         .iter()
-        .map(|outcome| line(&format!("outcome {}", outcome.tag()), outcome))
+        .map(|outcome| golden_line(&format!("outcome {}", outcome.tag()), outcome))
         .collect();
     assert_golden("outcomes.txt", &lines);
-    assert_complete::<Outcome>("outcome", outcomes.iter().map(Outcome::tag));
-    assert_complete::<Refusal>("refusal", refusals.iter().map(Refusal::tag));
+    assert_covers_all_variants::<Outcome>("outcome", outcomes.iter().map(Outcome::tag));
+    assert_covers_all_variants::<Rejection>("rejection", rejections.iter().map(Rejection::tag));
 }
 
 #[test]
-fn parts_of_rows_have_their_golden_bytes() {
+fn end_causes_and_scopes_match_golden_bytes() {
     let scopes = [
         RevocationScope::Session(SessionScope {
             session_id: SessionId([1; 16]),
@@ -1500,38 +1522,38 @@ fn parts_of_rows_have_their_golden_bytes() {
         }),
     ];
     // Newer scopes are compared in the test for their format level.
-    let later = [5];
-    let endings = endings();
-    let lines = endings.iter().map(|ending| {
-        line(
-            &format!("session ended {}", ending.cause.tag()),
-            &session(Some(ending.clone())),
+    let newer_tags = [5];
+    let ends = session_ends();
+    let lines = ends.iter().map(|end| {
+        golden_line(
+            &format!("session ended {}", end.cause.tag()),
+            &session(Some(end.clone())),
         )
     });
-    let scopes_lines = scopes
+    let scope_lines = scopes
         .iter()
-        .map(|scope| line(&format!("scope {}", scope.tag()), scope));
-    assert_golden("parts.txt", &lines.chain(scopes_lines).collect::<Vec<_>>());
-    assert_complete::<RevocationScope>(
+        .map(|scope| golden_line(&format!("scope {}", scope.tag()), scope));
+    assert_golden("parts.txt", &lines.chain(scope_lines).collect::<Vec<_>>());
+    assert_covers_all_variants::<RevocationScope>(
         "scope",
-        scopes.iter().map(RevocationScope::tag).chain(later),
+        scopes.iter().map(RevocationScope::tag).chain(newer_tags),
     );
-    assert_complete::<Cause>("cause", endings.iter().map(|ending| ending.cause.tag()));
+    assert_covers_all_variants::<EndCause>("cause", ends.iter().map(|end| end.cause.tag()));
 }
 
 /// Builds a state with a row of each basic type by applying a short history.
-fn eventful() -> State {
+fn populated_state() -> State {
     let mut state = State::default();
     let mut at = Timestamp(1_767_261_600_000);
     let revoke = |selector| {
         Command::Revoke(Revoke {
             selector,
             reason: Some("logout".to_owned()),
-            by: "root".to_owned(),
+            revoked_by: "root".to_owned(),
         })
     };
-    let retained =
-        PolicyInForce::default().retention_ms(at, 300) + 2 * Policy::default().max_staleness_ms;
+    let retention_ms =
+        ActivePolicy::default().retention_ms(at, 300) + 2 * Policy::default().max_staleness_ms;
     let user = UserSelector {
         user_id: "ann".to_owned(),
         except_session_id: Some(SessionId([2; 16])),
@@ -1541,7 +1563,7 @@ fn eventful() -> State {
         (1, Command::Start(start(1, "bob"))),
         (1, revoke(Selector::SessionId(SessionId([1; 16])))),
         (
-            retained,
+            retention_ms,
             Command::DeleteExpired(DeleteExpired {
                 max: SWEEP_ENTRY_MAX,
             }),
@@ -1576,24 +1598,24 @@ fn eventful() -> State {
         ),
         (1, revoke(Selector::User(user))),
     ];
-    for (index, (later_ms, command)) in (1..).zip(scenario) {
-        at = at.plus_ms(later_ms);
+    for (index, (delay_ms, command)) in (1..).zip(scenario) {
+        at = at.plus_ms(delay_ms);
         state.apply(
             index,
             at,
             Request {
                 id: CommandId([index as u8; 16]),
-                drawn_at: at,
+                created_at: at,
                 command,
                 idempotency: None,
                 sequence_id: None,
             },
         );
     }
-    let keyed = Idempotency {
+    let idempotency = Idempotency {
         scope: [1; 32],
         body: [2; 32],
-        sealed: Some(sealed()),
+        sealed: Some(sealed_secret()),
     };
     let index = state.last_applied() + 1;
     let command = Command::Start(start(4, "cid"));
@@ -1602,9 +1624,9 @@ fn eventful() -> State {
         at,
         Request {
             id: CommandId([index as u8; 16]),
-            drawn_at: at,
+            created_at: at,
             command,
-            idempotency: Some(keyed),
+            idempotency: Some(idempotency),
             sequence_id: None,
         },
     );
@@ -1617,22 +1639,22 @@ fn eventful() -> State {
         at,
         Request {
             id: CommandId([index as u8 + 1; 16]),
-            drawn_at: at,
+            created_at: at,
             command,
             idempotency: None,
             sequence_id: None,
         },
     );
-    let used = UseInvitation {
+    let use_invitation = UseInvitation {
         id: invitation().id,
         store_uuid: StoreUuid([9; 16]),
     };
     let issuer = Command::SetIssuer(SetIssuer {
-        expected_version: state.policy_in_force().version,
+        expected_version: state.active_policy().version,
         issuer: "https://id.example".to_owned(),
     });
     let typ = Command::SetJwtTyp(SetJwtTyp {
-        expected_version: state.policy_in_force().version + 1,
+        expected_version: state.active_policy().version + 1,
         typ: JwtTyp::Plain(()),
     });
     let api_key = ApiKeyId([1; 12]);
@@ -1643,11 +1665,11 @@ fn eventful() -> State {
         scopes: 5,
         hash: SecretHash([7; 32]),
         expires_at: Some(Timestamp(1_769_853_600_000)),
-        by: "root".to_owned(),
+        created_by: "root".to_owned(),
     };
-    let last = [
+    let final_commands = [
         Command::CreateInvitation(invitation()),
-        Command::UseInvitation(used),
+        Command::UseInvitation(use_invitation),
         issuer,
         typ,
         Command::CreateApiKey(create),
@@ -1657,16 +1679,16 @@ fn eventful() -> State {
             overlap_ms: 3_600_000,
         }),
         Command::NoteApiKeys(NoteApiKeys {
-            used: vec![(api_key, at)],
+            last_used: vec![(api_key, at)],
         }),
     ];
-    for (n, command) in (2..).zip(last) {
+    for (n, command) in (2..).zip(final_commands) {
         state.apply(
             index + n,
             at,
             Request {
                 id: CommandId([(index + n) as u8; 16]),
-                drawn_at: at,
+                created_at: at,
                 command,
                 idempotency: None,
                 sequence_id: None,
@@ -1677,13 +1699,17 @@ fn eventful() -> State {
 }
 
 #[test]
-fn rows_have_their_golden_bytes() {
-    let mut state = eventful();
+fn rows_match_golden_bytes() {
+    let mut state = populated_state();
     let line = |(key, value): (Vec<u8>, Vec<u8>)| (format!("row {}", hex(&key)), value);
     let mut lines: Vec<_> = state.rows().map(line).collect();
     lines.push(("digest".to_owned(), state.digest().to_vec()));
 
-    let (index, at, first) = (state.last_applied() + 1, state.last_at(), audit_record());
+    let (index, at, first) = (
+        state.last_applied() + 1,
+        state.last_applied_at(),
+        audit_record(),
+    );
     let command = Command::Audit(vec![
         AuditRecord {
             key_id: None,
@@ -1699,7 +1725,7 @@ fn rows_have_their_golden_bytes() {
         at,
         Request {
             id: CommandId([0xee; 16]),
-            drawn_at: at,
+            created_at: at,
             command,
             idempotency: None,
             sequence_id: None,
@@ -1712,13 +1738,13 @@ fn rows_have_their_golden_bytes() {
     ));
 
     let mut kinds: BTreeSet<u8> = state.rows().map(|(key, _)| key[0]).collect();
-    let (index, command) = (index + 1, Command::RevokeExposed(end_stolen()));
+    let (index, command) = (index + 1, Command::RevokeExposed(revoke_exposed()));
     state.apply(
         index,
         at,
         Request {
             id: CommandId([0xef; 16]),
-            drawn_at: at,
+            created_at: at,
             command,
             idempotency: None,
             sequence_id: None,
@@ -1733,7 +1759,7 @@ fn rows_have_their_golden_bytes() {
         at,
         Request {
             id: CommandId([0xf0; 16]),
-            drawn_at: at,
+            created_at: at,
             command,
             idempotency: None,
             sequence_id: None,
@@ -1746,7 +1772,7 @@ fn rows_have_their_golden_bytes() {
         at,
         Request {
             id: CommandId([0xf1; 16]),
-            drawn_at: at,
+            created_at: at,
             command: Command::ShareAuditLog(()),
             idempotency: None,
             sequence_id: None,
@@ -1760,8 +1786,8 @@ fn rows_have_their_golden_bytes() {
         "a kind of row is missing: {kinds:?}"
     );
     assert!(
-        Loader::new().row(&[23], &[]).is_err(),
-        "there is a kind of row that this test does not know"
+        Loader::new().add_row(&[23], &[]).is_err(),
+        "this test is missing a row type"
     );
     assert_golden("rows.txt", &lines);
 }

@@ -4,10 +4,10 @@ use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use test_support::repository::{files, pages, root};
 
-const PICTURE_BYTES_MAX: u64 = 200 * 1024;
+const IMAGE_MAX_BYTES: u64 = 200 * 1024;
 
 /// Returns the path and contents of every text file in the repository.
-fn texts() -> impl Iterator<Item = (String, String)> {
+fn text_files() -> impl Iterator<Item = (String, String)> {
     files().into_iter().filter_map(|file| {
         let text = std::fs::read_to_string(root().join(&file)).ok()?;
         Some((file, text))
@@ -15,7 +15,7 @@ fn texts() -> impl Iterator<Item = (String, String)> {
 }
 
 /// Resolves a link relative to `page`, returning the target file and anchor.
-fn follow<'a>(page: &str, link: &'a str) -> (PathBuf, Option<&'a str>) {
+fn resolve_link<'a>(page: &str, link: &'a str) -> (PathBuf, Option<&'a str>) {
     let (path, anchor) = link
         .split_once('#')
         .map_or((link, None), |(path, anchor)| (path, Some(anchor)));
@@ -26,28 +26,32 @@ fn follow<'a>(page: &str, link: &'a str) -> (PathBuf, Option<&'a str>) {
     }
 }
 
-fn exists(file: &Path, anchor: Option<&str>) -> bool {
+fn target_exists(file: &Path, anchor: Option<&str>) -> bool {
     file.exists() && anchor.is_none_or(|anchor| has_heading(file, anchor))
 }
 
 /// Returns whether a Markdown page has the anchor, either as a heading or as an HTML tag.
 pub(crate) fn has_heading(page: &Path, anchor: &str) -> bool {
-    let text = std::fs::read_to_string(page).expect("the page is there");
-    let mut is_code = false;
+    let text = std::fs::read_to_string(page).expect("page exists");
+    let mut in_code_block = false;
     text.lines().map(str::trim_start).any(|line| {
-        is_code ^= line.starts_with("```");
-        let is_heading = line.starts_with('#') && anchor_of(line) == anchor;
-        !is_code && (is_heading || line == format!("<a id=\"{anchor}\"></a>"))
+        in_code_block ^= line.starts_with("```");
+        let is_heading = line.starts_with('#') && heading_anchor(line) == anchor;
+        !in_code_block && (is_heading || line == format!("<a id=\"{anchor}\"></a>"))
     })
 }
 
-fn anchor_of(heading: &str) -> String {
+fn heading_anchor(heading: &str) -> String {
     let title = heading.trim_start_matches(['#', ' ']).to_lowercase();
-    let is_kept = |sign: &char| sign.is_alphanumeric() || ['-', '_'].contains(sign);
-    title.replace(' ', "-").chars().filter(is_kept).collect()
+    let is_anchor_char = |c: &char| c.is_alphanumeric() || ['-', '_'].contains(c);
+    title
+        .replace(' ', "-")
+        .chars()
+        .filter(is_anchor_char)
+        .collect()
 }
 
-fn links(text: &str) -> impl Iterator<Item = &str> {
+fn relative_links(text: &str) -> impl Iterator<Item = &str> {
     text.split("](")
         .skip(1)
         .filter_map(|rest| Some(rest.split_once(')')?.0))
@@ -55,12 +59,12 @@ fn links(text: &str) -> impl Iterator<Item = &str> {
 }
 
 #[test]
-fn links_of_pages_lead_to_files_and_headings() {
+fn markdown_links_are_not_broken() {
     let mut broken = Vec::new();
-    for (page, text) in texts().filter(|(file, _)| file.ends_with(".md")) {
-        for link in links(&text) {
-            let (file, anchor) = follow(&page, link);
-            if !exists(&file, anchor) {
+    for (page, text) in text_files().filter(|(file, _)| file.ends_with(".md")) {
+        for link in relative_links(&text) {
+            let (file, anchor) = resolve_link(&page, link);
+            if !target_exists(&file, anchor) {
                 broken.push(format!("{page}: {link}"));
             }
         }
@@ -70,19 +74,18 @@ fn links_of_pages_lead_to_files_and_headings() {
 
 /// Error messages, comments, and alerts refer to pages by their path from the repository root.
 #[test]
-fn pages_that_other_files_name_exist() {
+fn docs_referenced_in_code_exist() {
     let (mut broken, mut count) = (Vec::new(), 0);
-    for (file, text) in texts().filter(|(file, _)| !file.ends_with(".md")) {
-        let words =
-            text.split(|sign: char| !sign.is_ascii_alphanumeric() && !"/#._-".contains(sign));
+    for (file, text) in text_files().filter(|(file, _)| !file.ends_with(".md")) {
+        let words = text.split(|c: char| !c.is_ascii_alphanumeric() && !"/#._-".contains(c));
         for word in words.map(|word| word.trim_end_matches('.')) {
-            let is_from_root = ["docs/", "verifier/docs/"]
+            let is_doc_path = ["docs/", "verifier/docs/"]
                 .iter()
-                .any(|top| word.starts_with(top));
-            if is_from_root && word.contains(".md") {
+                .any(|prefix| word.starts_with(prefix));
+            if is_doc_path && word.contains(".md") {
                 count += 1;
-                let (page, anchor) = follow("README.md", word);
-                if !exists(&page, anchor) {
+                let (page, anchor) = resolve_link("README.md", word);
+                if !target_exists(&page, anchor) {
                     broken.push(format!("{file}: {word}"));
                 }
             }
@@ -92,62 +95,64 @@ fn pages_that_other_files_name_exist() {
 }
 
 #[test]
-fn index_leads_to_every_page() {
+fn index_links_to_every_page() {
     let index = std::fs::read_to_string(root().join("docs/README.md")).expect("the index");
     for file in files() {
         let page = file
             .strip_prefix("docs/")
             .filter(|page| page.ends_with(".md"));
         assert!(
-            page.is_none_or(|page| page == "README.md" || links(&index).any(|link| link == page)),
+            page.is_none_or(
+                |page| page == "README.md" || relative_links(&index).any(|link| link == page)
+            ),
             "docs/README.md has no link to {file}"
         );
     }
 }
 
 #[test]
-fn paths_for_contributors_exist() {
+fn source_paths_in_contributor_docs_exist() {
     for page in ["ARCHITECTURE.md", "CONTRIBUTING.md"] {
-        let text = std::fs::read_to_string(root().join(page)).expect("the page is there");
+        let text = std::fs::read_to_string(root().join(page)).expect("page exists");
         let quoted = text
             .split('`')
             .filter(|part| !part.contains(char::is_whitespace));
         for path in quoted.filter(|part| part.contains('/') && part.ends_with(".rs")) {
             assert!(
                 root().join(path).exists() || root().join("node").join(path).exists(),
-                "{page} names {path}"
+                "{page} refers to missing file {path}"
             );
         }
     }
 }
 
 #[test]
-fn pictures_exist_and_are_small() {
-    let mut shown = BTreeSet::new();
+fn images_exist_and_are_within_size_limit() {
+    let mut referenced = BTreeSet::new();
     for page in pages() {
-        let text = std::fs::read_to_string(root().join(&page)).expect("the page is there");
-        for picture in text
+        let text = std::fs::read_to_string(root().join(&page)).expect("page exists");
+        for image in text
             .split("![")
             .skip(1)
             .filter_map(|rest| Some(rest.split_once("](")?.1.split_once(')')?.0))
         {
-            let file = root().join(&page).with_file_name(picture);
+            let file = root().join(&page).with_file_name(image);
             let size = std::fs::metadata(&file)
-                .unwrap_or_else(|error| panic!("{page} shows {picture}: {error}"))
+                .unwrap_or_else(|error| panic!("{page} shows {image}: {error}"))
                 .len();
             assert!(
-                size < PICTURE_BYTES_MAX,
-                "{page} shows {picture}, which has {size} bytes, not less than {PICTURE_BYTES_MAX}"
+                size < IMAGE_MAX_BYTES,
+                "{page} shows {image}, which has {size} bytes, not less than {IMAGE_MAX_BYTES}"
             );
-            shown.insert(file.file_name().expect("a name").to_owned());
+            referenced.insert(file.file_name().expect("a name").to_owned());
         }
     }
     let files = std::fs::read_dir(root().join("docs/pictures"))
-        .expect("the folder is there")
+        .expect("directory exists")
         .map(|file| file.expect("a file").file_name());
     assert_eq!(
         files.collect::<BTreeSet<_>>(),
-        shown,
-        "each picture stands in a page"
+        referenced,
+        "every image must be used by a page"
     );
 }

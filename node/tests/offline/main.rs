@@ -2,11 +2,11 @@
 //! state machine, and consistency between the code, the configuration files, and the documentation.
 
 mod archive;
+mod config_reference;
 mod golden;
+mod key_rotation;
 mod links;
 mod log_targets;
 mod monitoring;
-mod reference;
 mod replay;
-mod rotation;
 mod tidy;

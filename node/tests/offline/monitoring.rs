@@ -9,51 +9,51 @@ use std::collections::BTreeSet;
 use test_support::repository::root;
 
 /// Labels that Prometheus itself adds to series, histogram buckets, and alerts.
-const LABELS_OF_PROMETHEUS: &[&str] = &["instance", "job", "le", "alertname"];
+const PROMETHEUS_LABELS: &[&str] = &["instance", "job", "le", "alertname"];
 
 fn read(path: &str) -> String {
     std::fs::read_to_string(root().join(path)).unwrap_or_else(|error| panic!("{path}: {error}"))
 }
 
 /// Looks up a metric by series name, taking histogram suffixes into account.
-fn metric(name: &str) -> Option<&'static Metric> {
-    let is_series_of = |histogram: &Metric| {
+fn find_metric(name: &str) -> Option<&'static Metric> {
+    let is_histogram_series = |histogram: &Metric| {
         ["_bucket", "_sum", "_count"]
             .iter()
-            .any(|end| name.strip_suffix(end) == Some(histogram.name))
+            .any(|suffix| name.strip_suffix(suffix) == Some(histogram.name))
     };
     names::ALL.iter().find(|metric| {
         if metric.kind == MetricKind::Histogram {
-            is_series_of(metric)
+            is_histogram_series(metric)
         } else {
             metric.name == name
         }
     })
 }
 
-fn is_name(letter: char) -> bool {
-    letter.is_ascii_alphanumeric() || letter == '_'
+fn is_identifier_char(c: char) -> bool {
+    c.is_ascii_alphanumeric() || c == '_'
 }
 
 /// Extracts the label names from the rest of a selector, such as
 /// `route="/{id}", status=~"5.."} > 0`.
-fn labels(selector: &str) -> Vec<&str> {
+fn selector_labels(selector: &str) -> Vec<&str> {
     let mut labels = Vec::new();
-    for outside in selector.split('"').step_by(2) {
-        let (text, ends) = outside
+    for unquoted in selector.split('"').step_by(2) {
+        let (text, is_last) = unquoted
             .split_once('}')
-            .map_or((outside, false), |(text, _)| (text, true));
+            .map_or((unquoted, false), |(text, _)| (text, true));
         labels.extend(
-            Some(text.trim_matches(|letter| !is_name(letter))).filter(|label| !label.is_empty()),
+            Some(text.trim_matches(|c| !is_identifier_char(c))).filter(|label| !label.is_empty()),
         );
-        if ends {
+        if is_last {
             break;
         }
     }
     labels
 }
 
-fn between<'a>(text: &'a str, start: &str, end: &str) -> Vec<&'a str> {
+fn substrings_between<'a>(text: &'a str, start: &str, end: &str) -> Vec<&'a str> {
     text.split(start)
         .skip(1)
         .filter_map(|rest| Some(rest.split_once(end)?.0))
@@ -62,49 +62,52 @@ fn between<'a>(text: &'a str, start: &str, end: &str) -> Vec<&'a str> {
 
 /// Returns the metrics and labels that no node exports. `text` is a PromQL expression along with
 /// its message templates.
-fn unknown(text: &str) -> Vec<String> {
+fn find_unknown_names(text: &str) -> Vec<String> {
     let (mut unknown, mut known_labels) = (
         Vec::new(),
-        BTreeSet::from_iter(LABELS_OF_PROMETHEUS.iter().copied()),
+        BTreeSet::from_iter(PROMETHEUS_LABELS.iter().copied()),
     );
-    for (at, _) in text
+    for (offset, _) in text
         .match_indices("curfew_")
-        .filter(|(at, _)| !text[..*at].ends_with(is_name))
+        .filter(|(offset, _)| !text[..*offset].ends_with(is_identifier_char))
     {
-        let (name, rest) = text[at..].split_at(
-            text[at..]
-                .find(|letter| !is_name(letter))
-                .unwrap_or(text.len() - at),
+        let (name, rest) = text[offset..].split_at(
+            text[offset..]
+                .find(|c| !is_identifier_char(c))
+                .unwrap_or(text.len() - offset),
         );
-        let Some(metric) = metric(name) else {
+        let Some(metric) = find_metric(name) else {
             unknown.push(name.to_owned());
             continue;
         };
         known_labels.extend(metric.labels);
-        let named = rest.strip_prefix('{').map(labels).unwrap_or_default();
-        let wrong = named.into_iter().filter(|label| {
-            !metric.labels.contains(label) && !LABELS_OF_PROMETHEUS.contains(label)
-        });
-        unknown.extend(wrong.map(|label| format!("{name}{{{label}}}")));
+        let used_labels = rest
+            .strip_prefix('{')
+            .map(selector_labels)
+            .unwrap_or_default();
+        let unknown_labels = used_labels
+            .into_iter()
+            .filter(|label| !metric.labels.contains(label) && !PROMETHEUS_LABELS.contains(label));
+        unknown.extend(unknown_labels.map(|label| format!("{name}{{{label}}}")));
     }
-    let grouped = between(text, "by (", ")")
+    let grouping_labels = substrings_between(text, "by (", ")")
         .into_iter()
         .flat_map(|list| list.split(','))
         .map(str::trim);
-    let shown = between(text, "{{", "}}")
+    let template_labels = substrings_between(text, "{{", "}}")
         .into_iter()
         .map(|label| label.trim().trim_start_matches("$labels."))
         .filter(|label| !label.starts_with('$'));
     unknown.extend(
-        grouped
-            .chain(shown)
+        grouping_labels
+            .chain(template_labels)
             .filter(|label| !known_labels.contains(label))
             .map(str::to_owned),
     );
     unknown
 }
 
-fn targets() -> Vec<Value> {
+fn dashboard_queries() -> Vec<Value> {
     let dashboard: Value =
         serde_json::from_str(&read("configs/monitoring/dashboard.json")).unwrap();
     dashboard["panels"]
@@ -117,7 +120,7 @@ fn targets() -> Vec<Value> {
 }
 
 #[test]
-fn unknown_metrics_and_labels_are_found() {
+fn detects_unknown_metrics_and_labels() {
     for (text, expected) in [
         ("curfew_raft_fresh == 0 or my_curfew_metric", vec![]),
         (
@@ -138,7 +141,7 @@ fn unknown_metrics_and_labels_are_found() {
             vec!["node", "listener"],
         ),
     ] {
-        assert_eq!(unknown(text), expected, "{text}");
+        assert_eq!(find_unknown_names(text), expected, "{text}");
     }
 }
 
@@ -154,7 +157,7 @@ fn rules_and_dashboard_use_existing_metrics() {
         .chain(tests.lines())
         .map(str::to_owned)
         .collect();
-    texts.extend(targets().iter().map(|target| {
+    texts.extend(dashboard_queries().iter().map(|target| {
         format!(
             "{} {}",
             target["expr"].as_str().unwrap(),
@@ -162,11 +165,14 @@ fn rules_and_dashboard_use_existing_metrics() {
         )
     }));
     texts.extend(
-        between(&dashboard, "label_values(", ")")
+        substrings_between(&dashboard, "label_values(", ")")
             .into_iter()
             .map(str::to_owned),
     );
-    let unknown: BTreeSet<String> = texts.iter().flat_map(|text| unknown(text)).collect();
+    let unknown: BTreeSet<String> = texts
+        .iter()
+        .flat_map(|text| find_unknown_names(text))
+        .collect();
     assert!(
         unknown.is_empty(),
         "telemetry/names.rs does not have {unknown:?}"
@@ -174,7 +180,7 @@ fn rules_and_dashboard_use_existing_metrics() {
 }
 
 #[test]
-fn every_alert_says_what_to_do() {
+fn every_alert_has_runbook_and_test() {
     let (rules, tests) = (
         read("configs/monitoring/alerts.yaml"),
         read("configs/monitoring/alerts-test.yaml"),
@@ -183,7 +189,7 @@ fn every_alert_says_what_to_do() {
     assert!(!rules.is_empty());
     for rule in rules {
         let value = |key: &str| {
-            between(rule, key, "\n")
+            substrings_between(rule, key, "\n")
                 .first()
                 .copied()
                 .unwrap_or_else(|| panic!("no {key} in {rule}"))
@@ -201,7 +207,7 @@ fn every_alert_says_what_to_do() {
         let description = value(" description:");
         assert!(
             description.ends_with(".\"") && description.split('`').count() >= 3,
-            "{name} names no command"
+            "{name} does not suggest a command"
         );
         let (file, section) = value(" runbook:").split_once('#').unwrap();
         let has_section = has_heading(&root().join(file), section);
@@ -222,10 +228,10 @@ fn every_finding_is_documented_with_its_level() {
         .map(|(name, rest)| (name, rest.split(' ').next().unwrap().to_owned()))
         .collect();
     let checks = curfew_http::types::Check::ALL.iter();
-    let in_code: Vec<_> = checks
+    let defined: Vec<_> = checks
         .map(|check| (check.name(), format!("{:?}", check.level()).to_lowercase()))
         .collect();
-    assert_eq!(documented, in_code);
+    assert_eq!(documented, defined);
 }
 
 #[test]

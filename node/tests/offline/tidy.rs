@@ -31,7 +31,7 @@ const CRATES: &[&str] = &[
 
 /// Restricted dependencies as (crate, package, allowed modules). Cargo already rejects packages
 /// that a crate does not depend on.
-const PACKAGES: &[(&str, &str, &[&str])] = &[
+const RESTRICTED_PACKAGES: &[(&str, &str, &[&str])] = &[
     ("model/src", "bincode", &["codec"]),
     ("crypto/src", "jsonwebtoken", &["tokens"]),
     ("crypto/src", "rcgen", &["ca"]),
@@ -63,17 +63,17 @@ const PACKAGES: &[(&str, &str, &[&str])] = &[
 ];
 
 /// Only [`TIMER_MODULES`] may use these APIs, so that tests can replace the clock.
-const WAITS: &[&str] = &[
+const TIMER_APIS: &[&str] = &[
     "tokio::time",
     "std::thread::sleep",
     "actix_rt::time",
     "actix_web::rt::time",
     "actix::clock",
 ];
-const WAITING: &[(&str, &str)] = &[("platform/src", "clock"), ("../verifier/src", "client")];
+const TIMER_MODULES: &[(&str, &str)] = &[("platform/src", "clock"), ("../verifier/src", "client")];
 
 /// APIs that `curfew-model` and `curfew-state` must not use, because they must be deterministic.
-const OUTSIDE: &[&str] = &[
+const IMPURE_APIS: &[&str] = &[
     "std::time",
     "std::fs",
     "std::net",
@@ -83,7 +83,7 @@ const OUTSIDE: &[&str] = &[
     "aws_lc_rs::rand",
 ];
 
-const TANGLED: &[&str] = &[
+const DIRS_WITH_ALLOWED_CYCLES: &[&str] = &[
     "backup/src/",
     "telemetry/src/",
     "crypto/src/tokens/",
@@ -93,25 +93,28 @@ const TANGLED: &[&str] = &[
 const TEST_MODULES: &[&str] = &["tests", "wycheproof"];
 
 #[test]
-fn packages_stay_in_their_modules() {
-    for &(krate, package, modules) in PACKAGES {
-        let users = users_of(&FILES[krate], package, |file| &file.all);
-        let wrong: Vec<_> = users
+fn restricted_packages_are_used_only_in_allowed_modules() {
+    for &(krate, package, modules) in RESTRICTED_PACKAGES {
+        let users = modules_using(&FILES[krate], package, |file| &file.paths);
+        let violations: Vec<_> = users
             .iter()
             .filter(|module| !modules.contains(&module.as_str()))
             .collect();
-        assert!(wrong.is_empty(), "{wrong:?} in {krate} use {package}");
+        assert!(
+            violations.is_empty(),
+            "{violations:?} in {krate} use {package}"
+        );
     }
 }
 
 #[test]
-fn only_the_clocks_wait() {
+fn timer_apis_are_used_only_in_clock_modules() {
     for krate in CRATES {
-        for wait in WAITS {
-            for module in users_of(&FILES[krate], wait, |file| &file.all) {
+        for api in TIMER_APIS {
+            for module in modules_using(&FILES[krate], api, |file| &file.paths) {
                 assert!(
-                    WAITING.contains(&(krate, &module)),
-                    "{module} in {krate} uses {wait}"
+                    TIMER_MODULES.contains(&(krate, &module)),
+                    "{module} in {krate} uses {api}"
                 );
             }
         }
@@ -123,56 +126,58 @@ fn only_the_clocks_wait() {
 #[test]
 fn commands_do_not_index_json_by_string() {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("src");
-    let files = ["cli", "demo"].map(|folder| rust_files(&root.join(folder)));
+    let files = ["cli", "demo"].map(|dir| rust_files(&root.join(dir)));
     for path in files
         .iter()
         .flatten()
-        .filter(|it| !it.ends_with("tests.rs"))
+        .filter(|path| !path.ends_with("tests.rs"))
     {
         let text = read_text(path);
-        let product = text.lines().take_while(|line| *line != "mod tests {");
-        let wrong: Vec<_> = product.filter(|line| indexes_by_string(line)).collect();
-        assert!(wrong.is_empty(), "{}: {wrong:#?}", path.display());
+        let non_test_lines = text.lines().take_while(|line| *line != "mod tests {");
+        let violations: Vec<_> = non_test_lines
+            .filter(|line| indexes_by_string(line))
+            .collect();
+        assert!(violations.is_empty(), "{}: {violations:#?}", path.display());
     }
 }
 
 #[test]
-fn planted_string_index_is_found() {
-    for wrong in [
+fn string_index_lint_detects_violations() {
+    for line in [
         r#"a["b"]"#,
         r#"a()?["b"]"#,
         r#"a[0]["b"]"#,
         r#".get("b")"#,
         ".pointer(b)",
     ] {
-        assert!(indexes_by_string(wrong), "{wrong}");
+        assert!(indexes_by_string(line), "{line}");
     }
-    for right in [
+    for line in [
         r#"f(["b"], &["c"], vec!["d"])"#,
         r#"client.get("/v1")"#,
         r#"// a["b"]"#,
     ] {
-        assert!(!indexes_by_string(right), "{right}");
+        assert!(!indexes_by_string(line), "{line}");
     }
 }
 
 fn indexes_by_string(line: &str) -> bool {
     let code = line.split("//").next().unwrap_or_default();
-    let ends_a_value = |it| is_name(it) || ")]?".contains(it);
+    let ends_expression = |c| is_identifier_char(c) || ")]?".contains(c);
     let mut brackets = code.match_indices("[\"");
     // A string that starts with a slash is a request path.
     let mut lookups = code.split(".get(\"").skip(1);
-    brackets.any(|(at, _)| code[..at].ends_with(ends_a_value))
+    brackets.any(|(offset, _)| code[..offset].ends_with(ends_expression))
         || lookups.any(|name| !name.starts_with('/'))
         || code.contains(".pointer(")
 }
 
 #[test]
-fn core_is_pure() {
-    for outside in OUTSIDE {
+fn model_and_state_use_no_impure_apis() {
+    for api in IMPURE_APIS {
         for krate in ["model/src", "state/src"] {
-            let users = users_of(&FILES[krate], outside, |file| &file.product);
-            assert!(users.is_empty(), "{users:?} in {krate} use {outside}");
+            let users = modules_using(&FILES[krate], api, |file| &file.non_test_paths);
+            assert!(users.is_empty(), "{users:?} in {krate} use {api}");
         }
     }
 }
@@ -180,20 +185,27 @@ fn core_is_pure() {
 /// The simulator replaces the `machine` module. Real sockets or threads elsewhere would make runs
 /// nondeterministic.
 #[test]
-fn consensus_reaches_its_machine_through_one_module() {
-    for real in ["tokio::net", "tokio::task::spawn_blocking", "rustix"] {
+fn consensus_os_access_is_confined_to_one_module() {
+    for api in ["tokio::net", "tokio::task::spawn_blocking", "rustix"] {
         let files = FILES["consensus/src"].iter();
-        let uses = |file: &&File| file.product.iter().any(|it| it.path.starts_with(real));
-        let modules: Vec<_> = files.filter(uses).map(|it| it.module.join("::")).collect();
+        let uses = |file: &&SourceFile| {
+            file.non_test_paths
+                .iter()
+                .any(|reference| reference.path.starts_with(api))
+        };
+        let modules: Vec<_> = files
+            .filter(uses)
+            .map(|file| file.module.join("::"))
+            .collect();
         let is_allowed = |module: &String| ["machine", "raft::testing"].contains(&module.as_str());
-        assert!(modules.iter().all(is_allowed), "{modules:?} use {real}");
+        assert!(modules.iter().all(is_allowed), "{modules:?} use {api}");
     }
 }
 
 #[test]
-fn service_knows_no_protocol() {
+fn service_does_not_depend_on_http_framework() {
     for protocol in ["actix_web", "actix_http"] {
-        let users = users_of(&FILES["service/src"], protocol, |file| &file.all);
+        let users = modules_using(&FILES["service/src"], protocol, |file| &file.paths);
         assert!(users.is_empty(), "{users:?} in the service use {protocol}");
     }
 }
@@ -216,8 +228,8 @@ fn only_the_service_writes_sessions() {
     ];
     for command in commands {
         let users = |krate| {
-            users_of(&FILES[krate], &format!("Command::{command}"), |file| {
-                &file.product
+            modules_using(&FILES[krate], &format!("Command::{command}"), |file| {
+                &file.non_test_paths
             })
         };
         for krate in ["http/src", "redis/src"] {
@@ -234,40 +246,40 @@ fn only_the_service_writes_sessions() {
 }
 
 #[test]
-fn modules_use_each_other_in_one_direction() {
+fn modules_have_no_dependency_cycles() {
     for krate in CRATES {
-        let mut circles = circles(&FILES[krate]);
-        circles.retain(|name, _| {
-            !TANGLED
+        let mut cycles = find_cycles(&FILES[krate]);
+        cycles.retain(|name, _| {
+            !DIRS_WITH_ALLOWED_CYCLES
                 .iter()
-                .any(|it| format!("{krate}/{name}").starts_with(it))
+                .any(|dir| format!("{krate}/{name}").starts_with(dir))
         });
-        assert!(circles.is_empty(), "circles in {krate}: {circles:#?}");
+        assert!(cycles.is_empty(), "cycles in {krate}: {cycles:#?}");
     }
 }
 
 #[test]
-fn crates_and_folders_stay_small() {
+fn crates_and_directories_stay_within_size_limits() {
     let node = Path::new(env!("CARGO_MANIFEST_DIR"));
     for krate in CRATES {
         let texts = rust_files(&node.join(krate)).into_iter().map(read_text);
         let lines: usize = texts.map(|text| text.lines().count()).sum();
         assert!(lines <= 25_000, "{krate} has {lines} lines");
     }
-    let mut folders = BTreeMap::<_, usize>::new();
-    for top in [".", "../verifier", "../cluster-tests"] {
-        for file in rust_files(&node.join(top)) {
-            *folders.entry(file.with_file_name("")).or_default() += 1;
+    let mut file_counts = BTreeMap::<_, usize>::new();
+    for root in [".", "../verifier", "../cluster-tests"] {
+        for file in rust_files(&node.join(root)) {
+            *file_counts.entry(file.with_file_name("")).or_default() += 1;
         }
     }
-    folders.retain(|_, files| *files >= 20);
-    assert!(folders.is_empty(), "too many files: {folders:?}");
+    file_counts.retain(|_, files| *files >= 20);
+    assert!(file_counts.is_empty(), "too many files: {file_counts:?}");
 }
 
 /// These crates' published log targets differ from their module paths, and `log.level` settings
 /// depend on them.
 #[test]
-fn log_lines_name_their_released_targets() {
+fn log_calls_specify_explicit_target() {
     let node = Path::new(env!("CARGO_MANIFEST_DIR"));
     let crates = [
         "platform",
@@ -278,7 +290,10 @@ fn log_lines_name_their_released_targets() {
         "http",
         "server",
     ];
-    for file in crates.iter().flat_map(|it| rust_files(&node.join(it))) {
+    for file in crates
+        .iter()
+        .flat_map(|krate| rust_files(&node.join(krate)))
+    {
         let text = read_text(&file);
         for call in [
             "error!(",
@@ -291,8 +306,8 @@ fn log_lines_name_their_released_targets() {
             "enabled!(",
         ] {
             let mut calls = text.split(call).skip(1);
-            let are_named = calls.all(|it| it.trim_start().starts_with("target:"));
-            assert!(are_named, "{call}..) in {file:?} lacks a target");
+            let all_have_target = calls.all(|args| args.trim_start().starts_with("target:"));
+            assert!(all_have_target, "{call}..) in {file:?} lacks a target");
         }
     }
 }
@@ -302,21 +317,21 @@ fn read_text(file: impl AsRef<Path>) -> String {
 }
 
 #[test]
-fn no_function_is_called_of() {
+fn functions_do_not_use_banned_name() {
     let node = Path::new(env!("CARGO_MANIFEST_DIR"));
     let tests = ["tests", "../verifier/tests", "../cluster-tests"];
-    let folders = CRATES.iter().chain(&tests);
-    let mut files: Vec<_> = folders.flat_map(|it| rust_files(&node.join(it))).collect();
-    files.retain(|file| defines_of(&read_text(file)));
+    let dirs = CRATES.iter().chain(&tests);
+    let mut files: Vec<_> = dirs.flat_map(|dir| rust_files(&node.join(dir))).collect();
+    files.retain(|file| defines_banned_function(&read_text(file)));
     assert!(
         files.is_empty(),
         "a function in {files:?} is called `of`; say what it does: `new`, `parse`, `from_state`"
     );
 }
 
-fn defines_of(text: &str) -> bool {
-    let is_of = |rest: &str| matches!(rest.get(..3), Some("of(" | "of<"));
-    text.split("fn ").skip(1).any(is_of)
+fn defines_banned_function(text: &str) -> bool {
+    let is_banned = |rest: &str| matches!(rest.get(..3), Some("of(" | "of<"));
+    text.split("fn ").skip(1).any(is_banned)
 }
 
 #[test]
@@ -353,39 +368,47 @@ fn advises_deleting_data(source: &str) -> bool {
 }
 
 #[test]
-fn planted_mistakes_are_found() {
+fn lints_detect_known_violations() {
     assert!(advises_deleting_data("\"Empty its \\\n data directory\""));
     assert!(!advises_deleting_data("\"move its data directory aside\""));
 
-    let defined = |name| defines_of(&format!("pub const fn {name}() {{}}"));
-    assert!(defined("of") && defined("of<'a>") && !defined("offset") && !defined("size_of"));
+    let is_banned = |name| defines_banned_function(&format!("pub const fn {name}() {{}}"));
+    assert!(
+        is_banned("of") && is_banned("of<'a>") && !is_banned("offset") && !is_banned("size_of")
+    );
 
     let files = |files: &[(&str, &str)]| {
-        let parsed = files.iter().map(|(name, text)| File::parse(name, text));
+        let parsed = files
+            .iter()
+            .map(|(name, text)| SourceFile::parse(name, text));
         parsed.collect::<Vec<_>>()
     };
-    let used = |text| !users_of(&files(&[("a.rs", text)]), "sled::Db", |it| &it.all).is_empty();
-    assert!(used("let db: sled::Db = x;"));
-    assert!(used("use sled::{Batch, Db as Database};"));
-    assert!(used("#[cfg(test)]\nmod tests {\n    use sled::Db;"));
-    assert!(!used("// sled::Db\nuse unsled::Db; own::sled::Db"));
+    let uses_sled =
+        |text| !modules_using(&files(&[("a.rs", text)]), "sled::Db", |file| &file.paths).is_empty();
+    assert!(uses_sled("let db: sled::Db = x;"));
+    assert!(uses_sled("use sled::{Batch, Db as Database};"));
+    assert!(uses_sled("#[cfg(test)]\nmod tests {\n    use sled::Db;"));
+    assert!(!uses_sled("// sled::Db\nuse unsled::Db; own::sled::Db"));
 
-    let circle = |these: &[(&str, &str)]| !circles(&files(these)).is_empty();
-    assert!(circle(&[
+    let has_cycle = |sources: &[(&str, &str)]| !find_cycles(&files(sources)).is_empty();
+    assert!(has_cycle(&[
         ("a.rs", "use super::b::B;"),
         ("b.rs", "use crate::{a::A, c};")
     ]));
-    assert!(circle(&[
+    assert!(has_cycle(&[
         ("a.rs", "mod x; x::run()"),
         ("a/x.rs", "use super::A;")
     ]));
-    let hidden = [
+    let via_reexport = [
         ("s/mod.rs", "pub use b::B;"),
         ("s/a.rs", "use crate::s::B;"),
         ("s/b.rs", "fn a() { super::a::run() }"),
     ];
-    assert!(circle(&hidden), "an exported name leads to its module");
-    let between_folders = [
+    assert!(
+        has_cycle(&via_reexport),
+        "re-exports resolve to the defining module"
+    );
+    let across_dirs = [
         ("s/mod.rs", ""),
         ("t/mod.rs", ""),
         ("s/a.rs", "use crate::t::c;"),
@@ -393,12 +416,12 @@ fn planted_mistakes_are_found() {
         ("t/c.rs", ""),
         ("t/d.rs", "use crate::s::b;"),
     ];
-    assert!(circle(&between_folders));
-    assert!(!circle(&[
+    assert!(has_cycle(&across_dirs));
+    assert!(!has_cycle(&[
         ("s/mod.rs", "use a::A;"),
         ("s/a.rs", "pub(in crate::s) struct A;")
     ]));
-    assert!(!circle(&[
+    assert!(!has_cycle(&[
         ("a.rs", "use super::b;"),
         (
             "b.rs",
@@ -409,7 +432,7 @@ fn planted_mistakes_are_found() {
 }
 
 /// Every encrypted field in the state's records, as `file: field`.
-const ENCRYPTED_MEMBERS: &[&str] = &[
+const ENCRYPTED_FIELDS: &[&str] = &[
     // Covered by `State::encrypted_values`.
     "ca.rs: key",
     "keyring.rs: wrapped",
@@ -424,154 +447,166 @@ const ENCRYPTED_MEMBERS: &[&str] = &[
 /// The compiler catches a new kind of encrypted value, but not a new field of an existing kind that
 /// the rewrap scan never visits.
 #[test]
-fn every_encrypted_member_is_walked() {
+fn every_encrypted_field_is_covered_by_rewrap() {
     let mut found = Vec::new();
-    for folder in ["model/src/domain", "state/src/rows"] {
-        for path in rust_files(&Path::new(env!("CARGO_MANIFEST_DIR")).join(folder)) {
+    for dir in ["model/src/domain", "state/src/rows"] {
+        for path in rust_files(&Path::new(env!("CARGO_MANIFEST_DIR")).join(dir)) {
             let text = read_text(&path);
             let file = path.file_name().expect("a name").display();
-            let members = text.lines().filter_map(encrypted_member);
-            found.extend(members.map(|name| format!("{file}: {name}")));
+            let fields = text.lines().filter_map(encrypted_field_name);
+            found.extend(fields.map(|name| format!("{file}: {name}")));
         }
     }
-    let mut known = ENCRYPTED_MEMBERS.to_vec();
+    let mut known = ENCRYPTED_FIELDS.to_vec();
     found.sort();
     known.sort_unstable();
     assert_eq!(
         found, known,
-        "add its kind to model/src/domain/keys/encrypted.rs"
+        "add its kind to model/src/domain/keys/sealed_secret.rs"
     );
 }
 
 /// Returns the field or variant declared on `line` if its type is encrypted.
-fn encrypted_member(line: &str) -> Option<&str> {
+fn encrypted_field_name(line: &str) -> Option<&str> {
     let line = line.trim().strip_suffix(',')?;
     let (name, type_name) = line.split_once(": ").or(line.split_once(" => "))?;
     let is_encrypted = ["SealedSecret", "WrappedSigningKey"]
         .iter()
-        .any(|it| type_name.contains(it));
+        .any(|encrypted_type| type_name.contains(encrypted_type));
     name.rsplit(' ').next().filter(|_| is_encrypted)
 }
 
-struct File {
+struct SourceFile {
     /// The module path, relative to the crate root.
     module: Vec<String>,
-    all: Vec<NamedPath>,
-    product: Vec<NamedPath>,
+    paths: Vec<PathRef>,
+    non_test_paths: Vec<PathRef>,
 }
 
 /// A path that a source file refers to. `name` is its alias or last segment.
-struct NamedPath {
+struct PathRef {
     path: String,
     name: String,
     is_import: bool,
 }
 
-static FILES: LazyLock<BTreeMap<&str, Vec<File>>> =
-    LazyLock::new(|| CRATES.iter().map(|krate| (*krate, read(krate))).collect());
+static FILES: LazyLock<BTreeMap<&str, Vec<SourceFile>>> = LazyLock::new(|| {
+    CRATES
+        .iter()
+        .map(|krate| (*krate, parse_crate(krate)))
+        .collect()
+});
 
-fn read(krate: &str) -> Vec<File> {
+fn parse_crate(krate: &str) -> Vec<SourceFile> {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).join(krate);
     let files = rust_files(&root).into_iter().map(|path| {
         let text = read_text(&path);
-        let name = path.strip_prefix(&root).expect("found below the root");
-        File::parse(&name.to_string_lossy(), &text)
+        let name = path
+            .strip_prefix(&root)
+            .expect("path is under the crate root");
+        SourceFile::parse(&name.to_string_lossy(), &text)
     });
     files.collect()
 }
 
-fn rust_files(folder: &Path) -> Vec<PathBuf> {
-    let mut found = Vec::new();
-    for entry in std::fs::read_dir(folder).expect("the folder can be read") {
+fn rust_files(dir: &Path) -> Vec<PathBuf> {
+    let mut files = Vec::new();
+    for entry in std::fs::read_dir(dir).expect("the directory can be read") {
         let path = entry.expect("the entry can be read").path();
         if path.is_dir() {
-            found.extend(rust_files(&path));
-        } else if path.extension().is_some_and(|it| it == "rs") {
-            found.push(path);
+            files.extend(rust_files(&path));
+        } else if path.extension().is_some_and(|extension| extension == "rs") {
+            files.push(path);
         }
     }
-    found
+    files
 }
 
-impl File {
+impl SourceFile {
     /// `name` is relative to the crate root.
     fn parse(name: &str, text: &str) -> Self {
         let name = name.trim_end_matches(".rs");
         let name = name.strip_suffix("/mod").unwrap_or(name);
         let module: Vec<String> = name
             .split('/')
-            .filter(|it| !["lib", "main"].contains(it))
+            .filter(|segment| !["lib", "main"].contains(segment))
             .map(str::to_owned)
             .collect();
         let code: String = text
             .lines()
             .map(|line| line.split("//").next().unwrap_or_default().to_owned() + "\n")
             .collect();
-        let is_tests = module.iter().any(|it| TEST_MODULES.contains(&it.as_str()));
-        let tests_from = code
+        let is_test_module = module
+            .iter()
+            .any(|segment| TEST_MODULES.contains(&segment.as_str()));
+        let tests_start = code
             .find("mod tests {")
-            .filter(|_| !is_tests)
-            .unwrap_or(if is_tests { 0 } else { code.len() });
+            .filter(|_| !is_test_module)
+            .unwrap_or(if is_test_module { 0 } else { code.len() });
         Self {
             module,
-            all: paths_in(&code),
-            product: paths_in(&code[..tests_from]),
+            paths: extract_paths(&code),
+            non_test_paths: extract_paths(&code[..tests_start]),
         }
     }
 }
 
 /// Returns the paths in `code`, expanding braced groups.
-fn paths_in(code: &str) -> Vec<NamedPath> {
-    let mut found = Vec::new();
+fn extract_paths(code: &str) -> Vec<PathRef> {
+    let mut paths = Vec::new();
     let mut rest = code;
-    while let Some(start) = rest.find(is_name) {
+    while let Some(start) = rest.find(is_identifier_char) {
         let before = &code[..code.len() - rest.len() + start];
         let is_import = before.ends_with("use ");
-        let starts = !["::", "\"", "pub(in "]
+        let is_path_start = !["::", "\"", "pub(in "]
             .iter()
-            .any(|it| before.ends_with(it));
-        let first = found.len();
-        rest = read_path(&rest[start..], "", &mut found);
-        if !starts {
-            found.truncate(first);
+            .any(|prefix| before.ends_with(prefix));
+        let first = paths.len();
+        rest = parse_path(&rest[start..], "", &mut paths);
+        if !is_path_start {
+            paths.truncate(first);
         }
-        for named in &mut found[first..] {
-            named.is_import = is_import;
+        for reference in &mut paths[first..] {
+            reference.is_import = is_import;
         }
     }
-    found.retain(|it| it.is_import || it.path.contains("::"));
-    found
+    paths.retain(|reference| reference.is_import || reference.path.contains("::"));
+    paths
 }
 
-fn is_name(letter: char) -> bool {
-    letter.is_alphanumeric() || letter == '_'
+fn is_identifier_char(c: char) -> bool {
+    c.is_alphanumeric() || c == '_'
 }
 
 /// Parses the path at the start of `text` into `paths` and returns the remaining text.
-fn read_path<'a>(text: &'a str, above: &str, found: &mut Vec<NamedPath>) -> &'a str {
+fn parse_path<'a>(text: &'a str, prefix: &str, paths: &mut Vec<PathRef>) -> &'a str {
     if let Some(mut rest) = text.strip_prefix('{') {
         loop {
-            rest = rest.trim_start_matches(|it: char| it == ',' || it.is_whitespace());
-            if !rest.starts_with(is_name) {
+            rest = rest.trim_start_matches(|c: char| c == ',' || c.is_whitespace());
+            if !rest.starts_with(is_identifier_char) {
                 return rest.strip_prefix('}').unwrap_or(rest);
             }
-            rest = read_path(rest, above, found);
+            rest = parse_path(rest, prefix, paths);
         }
     }
-    let (name, rest) = text.split_at(text.find(|it| !is_name(it)).unwrap_or(text.len()));
-    let path = format!("{above}{name}");
-    if let Some(below) = rest.strip_prefix("::")
-        && below.starts_with(|it| is_name(it) || it == '{')
+    let (name, rest) = text.split_at(text.find(|c| !is_identifier_char(c)).unwrap_or(text.len()));
+    let path = format!("{prefix}{name}");
+    if let Some(tail) = rest.strip_prefix("::")
+        && tail.starts_with(|c| is_identifier_char(c) || c == '{')
     {
-        return read_path(below, &format!("{path}::"), found);
+        return parse_path(tail, &format!("{path}::"), paths);
     }
     let (name, rest) = match rest.strip_prefix(" as ") {
-        Some(alias) => alias.split_at(alias.find(|it| !is_name(it)).unwrap_or(alias.len())),
+        Some(alias) => alias.split_at(
+            alias
+                .find(|c| !is_identifier_char(c))
+                .unwrap_or(alias.len()),
+        ),
         None => (name, rest),
     };
     let name = name.to_owned();
     let is_import = false;
-    found.push(NamedPath {
+    paths.push(PathRef {
         path,
         name,
         is_import,
@@ -580,73 +615,82 @@ fn read_path<'a>(text: &'a str, above: &str, found: &mut Vec<NamedPath>) -> &'a 
 }
 
 /// Returns the top-level modules that use `package`.
-fn users_of(files: &[File], package: &str, paths: fn(&File) -> &[NamedPath]) -> BTreeSet<String> {
-    let uses = |named: &NamedPath| {
-        let below = named.path.strip_prefix(package);
-        below.is_some_and(|it| it.is_empty() || it.starts_with("::"))
+fn modules_using(
+    files: &[SourceFile],
+    package: &str,
+    paths: fn(&SourceFile) -> &[PathRef],
+) -> BTreeSet<String> {
+    let uses = |reference: &PathRef| {
+        let tail = reference.path.strip_prefix(package);
+        tail.is_some_and(|tail| tail.is_empty() || tail.starts_with("::"))
     };
     let users = files.iter().filter(|file| paths(file).iter().any(uses));
-    let module = |file: &File| file.module.first().map_or("the root", |it| it).to_owned();
+    let module = |file: &SourceFile| {
+        file.module
+            .first()
+            .map_or("the root", |name| name)
+            .to_owned()
+    };
     users.map(module).collect()
 }
 
 /// Returns the modules that are in or depend on a cycle, each with its dependencies. Only sibling
 /// modules are compared.
-fn circles(files: &[File]) -> BTreeMap<String, BTreeSet<String>> {
-    let modules: BTreeMap<&[String], &File> =
+fn find_cycles(files: &[SourceFile]) -> BTreeMap<String, BTreeSet<String>> {
+    let modules: BTreeMap<&[String], &SourceFile> =
         files.iter().map(|file| (&file.module[..], file)).collect();
-    let mut uses: BTreeMap<String, BTreeSet<String>> = BTreeMap::new();
+    let mut graph: BTreeMap<String, BTreeSet<String>> = BTreeMap::new();
     for file in files {
-        for named in &file.product {
-            let Some(used) = resolve(&file.module, &named.path, &modules) else {
+        for reference in &file.non_test_paths {
+            let Some(target) = resolve(&file.module, &reference.path, &modules) else {
                 continue;
             };
-            let shared = file.module.iter().zip(&used);
-            let shared = shared.take_while(|(one, other)| one == other).count();
-            let folder = file.module[..shared].join("/");
+            let segment_pairs = file.module.iter().zip(&target);
+            let common_len = segment_pairs.take_while(|(a, b)| a == b).count();
+            let dir = file.module[..common_len].join("/");
             // Skip the crate root, which holds shared items and re-exports.
-            let at_root = file.module.is_empty() || used.is_empty();
+            let at_root = file.module.is_empty() || target.is_empty();
             if at_root {
                 continue;
             }
-            let neighbour = |module: &[String]| {
-                let name = module.get(shared).map_or("mod", |it| it);
-                format!("{folder}/{name}").trim_matches('/').to_owned()
+            let sibling_name = |module: &[String]| {
+                let name = module.get(common_len).map_or("mod", |name| name);
+                format!("{dir}/{name}").trim_matches('/').to_owned()
             };
-            let (one, other) = (neighbour(&file.module), neighbour(&used));
-            if one != other {
-                uses.entry(one).or_default().insert(other);
+            let (from, to) = (sibling_name(&file.module), sibling_name(&target));
+            if from != to {
+                graph.entry(from).or_default().insert(to);
             }
         }
     }
     // Repeatedly remove modules with no remaining dependencies. Whatever is left leads to a cycle.
-    while let Some(done) = uses
+    while let Some(leaf) = graph
         .iter()
-        .find(|(_, used)| !used.iter().any(|it| uses.contains_key(it)))
+        .find(|(_, dependencies)| !dependencies.iter().any(|name| graph.contains_key(name)))
         .map(|(name, _)| name.clone())
     {
-        uses.remove(&done);
+        graph.remove(&leaf);
     }
-    uses
+    graph
 }
 
 /// Returns the module that defines the item at `path`, or `None` if it is in another crate.
 fn resolve(
     from: &[String],
     path: &str,
-    modules: &BTreeMap<&[String], &File>,
+    modules: &BTreeMap<&[String], &SourceFile>,
 ) -> Option<Vec<String>> {
-    let mut at = from.to_vec();
+    let mut module = from.to_vec();
     let mut names = path.split("::").peekable();
     match *names.peek()? {
-        "crate" => at.clear(),
+        "crate" => module.clear(),
         "self" => {}
         "super" => {
-            at.pop();
+            module.pop();
         }
         child => {
-            at.push(child.to_owned());
-            if !modules.contains_key(&at[..]) {
+            module.push(child.to_owned());
+            if !modules.contains_key(&module[..]) {
                 return None;
             }
         }
@@ -654,22 +698,23 @@ fn resolve(
     names.next();
     for name in names {
         if name == "super" {
-            at.pop();
+            module.pop();
             continue;
         }
-        let exported = modules.get(&at[..]).and_then(|file| {
-            let same =
-                |named: &&NamedPath| named.is_import && named.name == name && named.path != path;
-            file.product.iter().find(same)
+        let reexport = modules.get(&module[..]).and_then(|file| {
+            let is_reexport = |reference: &&PathRef| {
+                reference.is_import && reference.name == name && reference.path != path
+            };
+            file.non_test_paths.iter().find(is_reexport)
         });
-        if let Some(exported) = exported {
-            return resolve(&at, &exported.path, modules).or(Some(at));
+        if let Some(reexport) = reexport {
+            return resolve(&module, &reexport.path, modules).or(Some(module));
         }
-        at.push(name.to_owned());
-        if !modules.contains_key(&at[..]) {
-            at.pop();
+        module.push(name.to_owned());
+        if !modules.contains_key(&module[..]) {
+            module.pop();
             break;
         }
     }
-    Some(at)
+    Some(module)
 }

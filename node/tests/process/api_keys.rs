@@ -1,26 +1,26 @@
 //! Tests how `curfew api-keys` handles a failure to save the new key.
 
-use crate::node::{CommandExt as _, curfew, curfew_after, serve};
+use crate::node::{CommandExt as _, curfew, curfew_with_shell_setup, serve};
 use std::path::Path;
 use std::process::{Command, Output};
 use test_support::ServeProcess;
 
 /// Shell commands that make all file writes fail.
-const WRITES_NO_FILE: &str = "trap '' XFSZ && ulimit -f 0";
+const DISABLE_FILE_WRITES: &str = "trap '' XFSZ && ulimit -f 0";
 
-fn api_keys(node: &ServeProcess, folder: &Path, mut command: Command, args: &[&str]) -> Output {
+fn run_api_keys(node: &ServeProcess, dir: &Path, mut command: Command, args: &[&str]) -> Output {
     command
         .arg("api-keys")
         .args(args)
         .args(["--admin-url", &format!("http://{}", node.admin)]);
-    command.current_dir(folder).run()
+    command.current_dir(dir).run()
 }
 
 #[test]
-fn key_is_shown_if_its_file_fails() {
-    let folder = tempfile::tempdir().expect("a folder");
-    let node = serve(&folder.path().join("curfew-data"));
-    let run = |args: &[&str]| api_keys(&node, folder.path(), curfew(), args);
+fn key_is_printed_if_it_cannot_be_saved() {
+    let dir = tempfile::tempdir().expect("create temp directory");
+    let node = serve(&dir.path().join("curfew-data"));
+    let run = |args: &[&str]| run_api_keys(&node, dir.path(), curfew(), args);
     assert!(
         run(&[
             "create",
@@ -34,32 +34,32 @@ fn key_is_shown_if_its_file_fails() {
         .success()
     );
 
-    let rotated = api_keys(
+    let output = run_api_keys(
         &node,
-        folder.path(),
-        curfew_after(WRITES_NO_FILE),
+        dir.path(),
+        curfew_with_shell_setup(DISABLE_FILE_WRITES),
         &["rotate", "shop", "--out", "shop.key"],
     );
-    let said = String::from_utf8_lossy(&rotated.stderr);
+    let stderr = String::from_utf8_lossy(&output.stderr);
     assert!(
-        rotated.status.code() == Some(1)
-            && said.contains("shop.key cannot be written")
-            && said.contains("Save the API key above"),
-        "{said}"
+        output.status.code() == Some(1)
+            && stderr.contains("shop.key cannot be written")
+            && stderr.contains("Save the API key above"),
+        "{stderr}"
     );
-    std::fs::write(folder.path().join("shown.key"), rotated.stdout).expect("written");
-    let listed = run(&["list", "--key-file", "shown.key"]);
+    std::fs::write(dir.path().join("shown.key"), output.stdout).expect("write file");
+    let output = run(&["list", "--key-file", "shown.key"]);
     assert!(
-        listed.status.success(),
+        output.status.success(),
         "{}",
-        String::from_utf8_lossy(&listed.stderr)
+        String::from_utf8_lossy(&output.stderr)
     );
 
-    let refused = run(&["rotate", "shop", "--out", "missing/shop.key"]);
-    let said = String::from_utf8_lossy(&refused.stderr);
+    let output = run(&["rotate", "shop", "--out", "missing/shop.key"]);
+    let stderr = String::from_utf8_lossy(&output.stderr);
     assert!(
-        refused.status.code() == Some(2) && said.contains("no changes were made"),
-        "{said}"
+        output.status.code() == Some(2) && stderr.contains("no changes were made"),
+        "{stderr}"
     );
     assert!(
         run(&["list", "--key-file", "shown.key"]).status.success(),

@@ -5,35 +5,35 @@ use std::path::Path;
 use std::process::Output;
 use test_support::{ServeProcess, wait_until};
 
-struct Shell<'a> {
+struct Cli<'a> {
     node: &'a ServeProcess,
-    folder: &'a Path,
+    dir: &'a Path,
 }
 
-impl Shell<'_> {
+impl Cli<'_> {
     fn run(&self, args: &[&str]) -> Output {
         curfew()
             .args(args)
-            .at(self.node)
-            .current_dir(self.folder)
+            .target_node(self.node)
+            .current_dir(self.dir)
             .run()
     }
 
     /// Asserts that the command succeeds and returns its stdout.
     #[track_caller]
-    fn print(&self, args: &[&str]) -> String {
+    fn run_ok(&self, args: &[&str]) -> String {
         let output = self.run(args);
         assert!(
             output.status.success(),
             "{args:?}: {}",
             String::from_utf8_lossy(&output.stderr)
         );
-        String::from_utf8(output.stdout).expect("text")
+        String::from_utf8(output.stdout).expect("valid UTF-8")
     }
 
     /// Asserts that the command exits with status 1 and returns its stderr.
     #[track_caller]
-    fn fail(&self, args: &[&str]) -> String {
+    fn run_err(&self, args: &[&str]) -> String {
         let output = self.run(args);
         assert_eq!(
             output.status.code(),
@@ -41,91 +41,89 @@ impl Shell<'_> {
             "{args:?}: {}",
             String::from_utf8_lossy(&output.stdout)
         );
-        String::from_utf8(output.stderr).expect("text")
+        String::from_utf8(output.stderr).expect("valid UTF-8")
     }
 
     /// Waits until a recent audit entry contains `text`.
     fn wait_for_entry(&self, text: &str) {
         wait_until(&format!("the audit log has {text:?}"), || {
-            self.print(&["audit", "list"]).contains(text)
+            self.run_ok(&["audit", "list"]).contains(text)
         });
     }
 }
 
-fn start(folder: &Path) -> ServeProcess {
-    serve(&folder.join("curfew-data"))
+fn start_node(dir: &Path) -> ServeProcess {
+    serve(&dir.join("curfew-data"))
 }
 
 #[test]
-fn exported_audit_log_is_verified() {
-    let folder = tempfile::tempdir().expect("a folder");
-    let node = start(folder.path());
-    let shell = Shell {
+fn verify_detects_altered_and_missing_entries() {
+    let dir = tempfile::tempdir().expect("create temp directory");
+    let node = start_node(dir.path());
+    let cli = Cli {
         node: &node,
-        folder: folder.path(),
+        dir: dir.path(),
     };
     for name in ["one", "two", "three", "four"] {
-        shell.print(&["api-keys", "create", name, "--scope", "sessions:read"]);
-        shell.wait_for_entry(&format!("({name})"));
+        cli.run_ok(&["api-keys", "create", name, "--scope", "sessions:read"]);
+        cli.wait_for_entry(&format!("({name})"));
     }
-    assert!(shell.print(&["audit", "verify"]).contains("entries 1 to "));
+    assert!(cli.run_ok(&["audit", "verify"]).contains("entries 1 to "));
     assert!(
-        shell
-            .print(&["audit", "list", "--key-name", "root"])
+        cli.run_ok(&["audit", "list", "--key-name", "root"])
             .contains("(two)")
     );
     assert!(
-        !shell
-            .print(&["audit", "list", "--key-name", "two"])
+        !cli.run_ok(&["audit", "list", "--key-name", "two"])
             .contains("(two)")
     );
 
-    let exported = shell.print(&["audit", "export"]);
-    let file = folder.path().join("audit.jsonl");
-    let verify = |text: &str| {
-        std::fs::write(&file, text).expect("written");
+    let export = cli.run_ok(&["audit", "export"]);
+    let file = dir.path().join("audit.jsonl");
+    let prepare_verify = |text: &str| {
+        std::fs::write(&file, text).expect("write file");
         ["audit", "verify", "audit.jsonl"]
     };
-    let checked = shell.run(&verify(&exported));
+    let output = cli.run(&prepare_verify(&export));
     assert!(
-        checked.status.success()
-            && String::from_utf8_lossy(&checked.stderr).contains("match the cluster's audit log"),
-        "{checked:?}"
+        output.status.success()
+            && String::from_utf8_lossy(&output.stderr).contains("match the cluster's audit log"),
+        "{output:?}"
     );
 
-    let lines: Vec<&str> = exported.lines().collect();
-    let created = lines
+    let lines: Vec<&str> = export.lines().collect();
+    let line_index = lines
         .iter()
         .position(|line| line.contains("(two)"))
         .expect("the key was created");
-    let altered = exported.replacen("(two)", "(tvo)", 1);
-    let said = shell.fail(&verify(&altered));
+    let altered = export.replacen("(two)", "(tvo)", 1);
+    let stderr = cli.run_err(&prepare_verify(&altered));
     assert!(
-        said.contains(&format!("entry {} was altered", created + 1)),
-        "{said}"
+        stderr.contains(&format!("entry {} was altered", line_index + 1)),
+        "{stderr}"
     );
-    let shorter: Vec<&str> = lines
+    let remaining_lines: Vec<&str> = lines
         .iter()
         .enumerate()
-        .filter(|(at, _)| *at != created)
+        .filter(|(i, _)| *i != line_index)
         .map(|(_, line)| *line)
         .collect();
-    let said = shell.fail(&verify(&shorter.join("\n")));
+    let stderr = cli.run_err(&prepare_verify(&remaining_lines.join("\n")));
     assert!(
-        said.contains(&format!("entry {} is missing", created + 1)),
-        "{said}"
+        stderr.contains(&format!("entry {} is missing", line_index + 1)),
+        "{stderr}"
     );
 }
 
 #[test]
-fn last_calls_are_written_before_a_clean_stop() {
-    let folder = tempfile::tempdir().expect("a folder");
-    let node = start(folder.path());
-    Shell {
+fn audit_log_is_flushed_on_clean_shutdown() {
+    let dir = tempfile::tempdir().expect("create temp directory");
+    let node = start_node(dir.path());
+    Cli {
         node: &node,
-        folder: folder.path(),
+        dir: dir.path(),
     }
-    .print(&[
+    .run_ok(&[
         "session",
         "revoke",
         "--user",
@@ -135,14 +133,14 @@ fn last_calls_are_written_before_a_clean_stop() {
     ]);
     assert!(node.terminate().success());
 
-    let node = start(folder.path());
-    let shell = Shell {
+    let node = start_node(dir.path());
+    let cli = Cli {
         node: &node,
-        folder: folder.path(),
+        dir: dir.path(),
     };
-    assert!(shell.print(&["audit", "list"]).contains("last-call"));
-    let exported = shell.print(&["audit", "export"]);
-    std::fs::write(folder.path().join("audit.jsonl"), exported).expect("written");
+    assert!(cli.run_ok(&["audit", "list"]).contains("last-call"));
+    let export = cli.run_ok(&["audit", "export"]);
+    std::fs::write(dir.path().join("audit.jsonl"), export).expect("write file");
     let address = node.admin.to_string();
     assert!(node.terminate().success());
     let mut command = curfew();
@@ -154,11 +152,11 @@ fn last_calls_are_written_before_a_clean_stop() {
             "--admin-url",
             &format!("http://{address}"),
         ])
-        .current_dir(folder.path());
-    let checked = command.run();
+        .current_dir(dir.path());
+    let output = command.run();
     assert!(
-        checked.status.success()
-            && String::from_utf8_lossy(&checked.stderr).contains("was not compared"),
-        "{checked:?}"
+        output.status.success()
+            && String::from_utf8_lossy(&output.stderr).contains("was not compared"),
+        "{output:?}"
     );
 }

@@ -1,7 +1,7 @@
 //! Tests the cluster's CA with strict clients and across CA rotation, restart, secret rotation,
 //! compromise, and restore.
 
-use crate::node::{ApiClient, CommandExt as _, TestFolders, curfew, text};
+use crate::node::{ApiClient, CommandExt as _, TestDir, curfew, path_str};
 use crate::tls::handshake;
 use aws_lc_rs::signature::{Ed25519KeyPair, KeyPair as _};
 use base64::Engine as _;
@@ -18,11 +18,11 @@ use std::time::Duration;
 use test_support::http::{self, HttpConnection, HttpResponse};
 use test_support::{Process, free_address, wait_until};
 
-const OLD: &str = "the-old-cluster-secret-of-these-tests";
-const NEW: &str = "the-new-cluster-secret-of-these-tests";
-const ROOT: &str = "the-root-api-key-of-these-tests-0123";
+const OLD_SECRET: &str = "the-old-cluster-secret-of-these-tests";
+const NEW_SECRET: &str = "the-new-cluster-secret-of-these-tests";
+const ROOT_KEY: &str = "the-root-api-key-of-these-tests-0123";
 /// Text near the end of the startup banner.
-const READY: &str = "root API key";
+const READY_MARKER: &str = "root API key";
 
 /// A node whose ports stay the same across restarts. Commands find it through environment
 /// variables.
@@ -38,14 +38,14 @@ struct Node {
 }
 
 impl Node {
-    fn new(home: &TestFolders, name: &str) -> Self {
+    fn new(dir: &TestDir, name: &str) -> Self {
         let [api, admin, peer, redis, sentinel] = [0; 5].map(|_| free_address());
-        let data_dir = home.path(name);
+        let data_dir = dir.path(name);
         let settings = [
-            ("CURFEW_CLUSTER_SECRET", OLD.to_owned()),
-            ("CURFEW_ROOT_KEY", ROOT.to_owned()),
+            ("CURFEW_CLUSTER_SECRET", OLD_SECRET.to_owned()),
+            ("CURFEW_ROOT_KEY", ROOT_KEY.to_owned()),
             ("CURFEW__NODE__TLS", "true".to_owned()),
-            ("CURFEW__NODE__DATA_DIR", text(&data_dir).to_owned()),
+            ("CURFEW__NODE__DATA_DIR", path_str(&data_dir).to_owned()),
             ("CURFEW__STORE__BALLAST_BYTES", "0".to_owned()),
             ("CURFEW__ADMIN__METRICS_PUBLIC", "true".to_owned()),
             ("CURFEW__API__LISTEN", api.to_string()),
@@ -67,11 +67,11 @@ impl Node {
     }
 
     /// Configures a three-node cluster without starting it.
-    fn three(home: &TestFolders) -> [Self; 3] {
-        let mut nodes = ["1", "2", "3"].map(|name| Self::new(home, name));
+    fn new_cluster(dir: &TestDir) -> [Self; 3] {
+        let mut nodes = ["1", "2", "3"].map(|name| Self::new(dir, name));
         let peers: Vec<_> = (1..)
             .zip(&nodes)
-            .map(|(id, it)| format!("{{id={id},peer=\"{}\",api=\"{}\"}}", it.peer, it.api))
+            .map(|(id, node)| format!("{{id={id},peer=\"{}\",api=\"{}\"}}", node.peer, node.api))
             .collect();
         for (id, node) in (1..).zip(&mut nodes) {
             node.set("CURFEW__NODE__ID", &format!("{id}"));
@@ -95,24 +95,24 @@ impl Node {
         self.process = Some(Process::spawn(&mut self.command(&["serve"])));
     }
 
-    fn printed(&self, text: &str) {
+    fn wait_for_stdout(&self, text: &str) {
         self.process
             .as_ref()
-            .expect("it runs")
+            .expect("node is running")
             .wait_for_stdout(text);
     }
 
-    fn logged(&self, text: &str) {
+    fn wait_for_log(&self, text: &str) {
         self.process
             .as_ref()
-            .expect("it runs")
+            .expect("node is running")
             .wait_for_stderr(text);
     }
 
     /// Starts or restarts the node.
     fn start(&mut self) {
         self.spawn();
-        self.printed(READY);
+        self.wait_for_stdout(READY_MARKER);
     }
 
     fn kill(&mut self) {
@@ -121,13 +121,13 @@ impl Node {
 
     #[track_caller]
     fn run(&self, args: &[&str]) -> String {
-        self.command(args).printed(true)
+        self.command(args).run_checked(true)
     }
 
     #[track_caller]
-    fn refuses(&self, args: &[&str], words: &str) {
-        let error = self.command(args).printed(false);
-        assert!(error.contains(words), "{error}");
+    fn assert_fails(&self, args: &[&str], expected: &str) {
+        let error = self.command(args).run_checked(false);
+        assert!(error.contains(expected), "{error}");
     }
 
     fn ca(&self) -> String {
@@ -140,15 +140,15 @@ impl Node {
     }
 
     /// Waits until a client that trusts `ca` can connect and `ca.pem` contains it.
-    fn shows(&self, ca: &str) {
-        wait_until("the node shows a certificate of the CA", || {
-            let kept = fs::read_to_string(self.data_dir.join("ca.pem")).ok()?;
-            self.get(ca, "/livez").ok().filter(|_| kept == ca)
+    fn wait_for_ca(&self, ca: &str) {
+        wait_until("the node presents a certificate from the CA", || {
+            let stored = fs::read_to_string(self.data_dir.join("ca.pem")).ok()?;
+            self.get(ca, "/livez").ok().filter(|_| stored == ca)
         });
     }
 
     /// Waits until a client that trusts `ca` rejects the node's certificate.
-    fn drops(&self, ca: &str) {
+    fn wait_for_ca_removal(&self, ca: &str) {
         wait_until("the CA is out of the chain", || {
             let error = self.get(ca, "/livez").err()?;
             error.to_string().contains("UnknownIssuer").then_some(())
@@ -156,19 +156,19 @@ impl Node {
     }
 
     /// Waits until the node presents a certificate issued by the current signing CA.
-    fn follows_the_signer(&self) {
+    fn wait_for_reissued_certificate(&self) {
         let list: Value = serde_json::from_str(&self.run(&["ca", "show", "--json"])).expect("JSON");
         let name = list["cas"][0]["name"].as_str().expect("a name");
         wait_until("the signing CA has issued the certificate", || {
             let stream = handshake(self.api, list["cas"][0]["pem"].as_str()?).ok()?;
-            let own = stream.conn.peer_certificates()?.first()?;
-            String::from_utf8_lossy(own).contains(name).then_some(())
+            let leaf = stream.conn.peer_certificates()?.first()?;
+            String::from_utf8_lossy(leaf).contains(name).then_some(())
         });
     }
 }
 
-fn get(to: SocketAddr, ca: &str, path: &str) -> io::Result<HttpResponse> {
-    HttpConnection::new(handshake(to, ca)?).request("GET", path, b"")
+fn get(address: SocketAddr, ca: &str, path: &str) -> io::Result<HttpResponse> {
+    HttpConnection::new(handshake(address, ca)?).request("GET", path, b"")
 }
 
 const CLIENTS: [&str; 5] = ["curl", "redis-cli", "openssl", "node", "python3"];
@@ -184,14 +184,14 @@ context.wrap_socket(socket.create_connection(('127.0.0.1', int(sys.argv[1]))), s
 
 /// Runs every client with `ca` and asserts that they all connect or all reject the certificate.
 #[track_caller]
-fn assert_clients(home: &TestFolders, node: &Node, ca: &str, connect: bool) {
-    let file = home.path("trusted.pem");
-    fs::write(&file, ca).expect("written");
-    let (file, api) = (text(&file), node.api.to_string());
+fn assert_clients(dir: &TestDir, node: &Node, ca: &str, should_connect: bool) {
+    let file = dir.path("trusted.pem");
+    fs::write(&file, ca).expect("write file");
+    let (file, api) = (path_str(&file), node.api.to_string());
     let [port, redis, sentinel] =
-        [node.api, node.redis, node.sentinel].map(|it| it.port().to_string());
+        [node.api, node.redis, node.sentinel].map(|address| address.port().to_string());
     let url = format!("https://{api}/livez");
-    let strict = [
+    let strict_flags = [
         "-x509_strict",
         "-verify_return_error",
         "-verify_ip",
@@ -211,61 +211,61 @@ fn assert_clients(home: &TestFolders, node: &Node, ca: &str, connect: bool) {
         vec!["curl", "-fsS", "--noproxy", "*", "--cacert", file, &url],
         [&redis_cli[..], &[&redis, "QUIT"]].concat(),
         [&redis_cli[..], &[&sentinel, "PING"]].concat(),
-        [&openssl[..], &strict].concat(),
+        [&openssl[..], &strict_flags].concat(),
         vec!["node", "-e", NODE_CLIENT, &port, file],
         vec!["python3", "-c", PYTHON_CLIENT, &port, file],
     ];
     for command in commands {
-        let printed = Command::new(command[0])
+        let output = Command::new(command[0])
             .args(&command[1..])
-            .printed(connect);
+            .run_checked(should_connect);
         assert!(
-            connect || printed.contains("certificate"),
-            "{command:?}: {printed}"
+            should_connect || output.contains("certificate"),
+            "{command:?}: {output}"
         );
     }
 }
 
 #[test]
-fn strict_clients_accept_every_chain() {
+fn strict_clients_connect_throughout_ca_rotation() {
     if test_support::skip_unless_installed(&CLIENTS) {
         return;
     }
-    let home = TestFolders::new();
-    let mut node = Node::new(&home, "data");
+    let dir = TestDir::new();
+    let mut node = Node::new(&dir, "data");
     node.start();
-    let old = node.ca();
-    assert_clients(&home, &node, &old, true);
+    let old_ca = node.ca();
+    assert_clients(&dir, &node, &old_ca, true);
     node.run(&["ca", "add"]);
-    let new = node.ca();
-    node.shows(&new);
-    assert_clients(&home, &node, &old, true);
-    assert_clients(&home, &node, &new, true);
+    let new_ca = node.ca();
+    node.wait_for_ca(&new_ca);
+    assert_clients(&dir, &node, &old_ca, true);
+    assert_clients(&dir, &node, &new_ca, true);
     node.run(&["ca", "activate"]);
-    node.follows_the_signer();
-    assert_clients(&home, &node, &old, true);
-    assert_clients(&home, &node, &new, true);
+    node.wait_for_reissued_certificate();
+    assert_clients(&dir, &node, &old_ca, true);
+    assert_clients(&dir, &node, &new_ca, true);
     node.run(&["ca", "retire", "--yes"]);
-    node.drops(&old);
-    assert_clients(&home, &node, &old, false);
-    assert_clients(&home, &node, &new, true);
+    node.wait_for_ca_removal(&old_ca);
+    assert_clients(&dir, &node, &old_ca, false);
+    assert_clients(&dir, &node, &new_ca, true);
 }
 
 #[test]
-fn existing_cluster_gets_a_ca_and_keeps_it() {
-    let home = TestFolders::new();
-    let mut node = Node::new(&home, "data");
+fn enabling_tls_creates_persistent_ca() {
+    let dir = TestDir::new();
+    let mut node = Node::new(&dir, "data");
     node.set("CURFEW__NODE__TLS", "false");
     node.start();
-    node.refuses(&["ca", "show"], "the cluster has no CA");
-    node.refuses(&["ca", "add"], "the cluster has no CA");
+    node.assert_fails(&["ca", "show"], "the cluster has no CA");
+    node.assert_fails(&["ca", "add"], "the cluster has no CA");
     assert_eq!(HttpConnection::open(node.api).get("/ca.pem").status, 404);
 
     node.set("CURFEW__NODE__TLS", "true");
     let check = node.run(&["config", "check"]);
     assert!(check.contains("for 127.0.0.1, ::1, localhost"), "{check}");
     node.start();
-    node.printed(&format!("api    https://{}", node.api));
+    node.wait_for_stdout(&format!("api    https://{}", node.api));
     let ca = fs::read_to_string(node.data_dir.join("ca.pem")).expect("the file");
     assert!(node.get(&ca, "/ca.pem").expect("TLS").text == ca);
     let mut admin = HttpConnection::open(node.admin);
@@ -273,8 +273,8 @@ fn existing_cluster_gets_a_ca_and_keeps_it() {
     let metrics = admin.get("/metrics").text;
     let days_left = |name: &str| {
         let value = metrics.lines().find_map(|line| line.strip_prefix(name));
-        let end: u64 = value.expect(name).trim().parse().expect("a number");
-        (end - curfew_platform::clock::Clock::system().wall_ms() / 1_000 + 3_600) / 86_400
+        let expires_at: u64 = value.expect(name).trim().parse().expect("a number");
+        (expires_at - curfew_platform::clock::Clock::system().wall_ms() / 1_000 + 3_600) / 86_400
     };
     for listener in ["api", "redis"] {
         let name = "curfew_certificate_expiration_timestamp_seconds";
@@ -288,22 +288,22 @@ fn existing_cluster_gets_a_ca_and_keeps_it() {
     assert_eq!(node.ca(), ca);
     wait_until("the certificate has the new name", || {
         let stream = handshake(node.redis, &ca).expect("the same CA");
-        let own = String::from_utf8_lossy(stream.conn.peer_certificates()?.first()?);
-        own.contains("sessions.example").then_some(())
+        let leaf = String::from_utf8_lossy(stream.conn.peer_certificates()?.first()?);
+        leaf.contains("sessions.example").then_some(())
     });
 }
 
 #[test]
-fn verifier_beside_the_node_needs_no_flag() {
-    let home = TestFolders::new();
-    let mut node = Node::new(&home, "data");
+fn colocated_verifier_trusts_ca_automatically() {
+    let dir = TestDir::new();
+    let mut node = Node::new(&dir, "data");
     node.start();
     let listen = free_address();
 
     let mut command = node.command(&["verifier", "--listen", &listen.to_string()]);
-    let formed = node.data_dir.join("formed.json");
-    wait_until("the node has noted its issuer", || {
-        formed.exists().then_some(())
+    let formed_file = node.data_dir.join("formed.json");
+    wait_until("the node has recorded its issuer", || {
+        formed_file.exists().then_some(())
     });
     let _verifier = Process::spawn(&mut command);
     wait_until("the verifier is fresh", || {
@@ -318,7 +318,7 @@ fn verifier_beside_the_node_needs_no_flag() {
 }
 
 /// Serves the key as a JWKS until the test process exits, and returns the URL.
-fn publish(key: &Ed25519KeyPair) -> String {
+fn serve_jwks(key: &Ed25519KeyPair) -> String {
     let x = URL_SAFE_NO_PAD.encode(key.public_key());
     let keys = json!({"keys": [{"kty": "OKP", "crv": "Ed25519", "x": x}]});
     let listener = std::net::TcpListener::bind("127.0.0.1:0").expect("a port");
@@ -326,7 +326,7 @@ fn publish(key: &Ed25519KeyPair) -> String {
     std::thread::spawn(move || {
         for mut stream in listener.incoming().flatten() {
             let head = io::BufRead::lines(io::BufReader::new(&stream)).map_while(Result::ok);
-            head.take_while(|it| !it.is_empty()).for_each(drop);
+            head.take_while(|line| !line.is_empty()).for_each(drop);
             let _ = write!(stream, "HTTP/1.1 200 OK\r\nConnection: close\r\n\r\n{keys}");
         }
     });
@@ -335,16 +335,13 @@ fn publish(key: &Ed25519KeyPair) -> String {
 
 #[test]
 fn provider_that_distrusts_the_ca_is_reported() {
-    let (home, key) = (
-        TestFolders::new(),
-        Ed25519KeyPair::generate().expect("a key"),
-    );
-    let (mut node, url) = (Node::new(&home, "1"), publish(&key));
+    let (dir, key) = (TestDir::new(), Ed25519KeyPair::generate().expect("a key"));
+    let (mut node, url) = (Node::new(&dir, "1"), serve_jwks(&key));
     node.set("CURFEW__OUTBOUND__ALLOW_NETWORKS", "[\"127.0.0.1\"]");
     node.start();
     let ca = node.ca();
-    node.shows(&ca);
-    let added = node.run(&[
+    node.wait_for_ca(&ca);
+    let output = node.run(&[
         "providers",
         "add",
         "id",
@@ -355,30 +352,31 @@ fn provider_that_distrusts_the_ca_is_reported() {
         "--client-id",
         "root",
     ]);
-    assert!(added.contains("curfew ca show --pem"), "{added}");
+    assert!(output.contains("curfew ca show --pem"), "{output}");
     let is_reported = || {
         node.run(&["cluster", "status", "--json"])
             .contains("handshakes_failing")
     };
     drop(TcpStream::connect(node.api).expect("a connection"));
     assert!(!is_reported());
-    let other = rcgen::generate_simple_self_signed([]).expect("a certificate");
+    let unrelated_ca = rcgen::generate_simple_self_signed([]).expect("a certificate");
     wait_until("the failed handshake is reported", || {
-        node.get(&other.cert.pem(), "/livez").expect_err("no TLS");
+        node.get(&unrelated_ca.cert.pem(), "/livez")
+            .expect_err("no TLS");
         is_reported().then_some(())
     });
 
     let events = json!({"http://schemas.openid.net/event/backchannel-logout": {}});
-    wait_until("a logout has ended the finding", || {
+    wait_until("a logout clears the finding", || {
         let now = jiff::Timestamp::now();
         let sub = now.to_string();
         let claims = json!({"iss": url, "aud": "root", "iat": now.as_second(), "sub": sub, "events": events});
-        let signed = [json!({"alg": "EdDSA"}), claims]
-            .map(|it| URL_SAFE_NO_PAD.encode(it.to_string()))
+        let signing_input = [json!({"alg": "EdDSA"}), claims]
+            .map(|part| URL_SAFE_NO_PAD.encode(part.to_string()))
             .join(".");
         let form = format!(
-            "logout_token={signed}.{}",
-            URL_SAFE_NO_PAD.encode(key.sign(signed.as_bytes()))
+            "logout_token={signing_input}.{}",
+            URL_SAFE_NO_PAD.encode(key.sign(signing_input.as_bytes()))
         );
         let mut connection = HttpConnection::new(handshake(node.api, &ca).expect("TLS"));
         let response = connection.request("POST", "/v1/providers/id/logout", form.as_bytes());
@@ -388,31 +386,33 @@ fn provider_that_distrusts_the_ca_is_reported() {
 }
 
 #[test]
-fn node_without_a_certificate_refuses_and_says_why() {
-    let home = TestFolders::new();
-    let [mut alone, ..] = Node::three(&home);
-    alone.spawn();
-    alone.printed("ca.pem");
-    let other = rcgen::generate_simple_self_signed([]).expect("a certificate");
-    let error = alone.get(&other.cert.pem(), "/livez").expect_err("no TLS");
+fn node_without_certificate_rejects_clients_with_clear_error() {
+    let dir = TestDir::new();
+    let [mut node, ..] = Node::new_cluster(&dir);
+    node.spawn();
+    node.wait_for_stdout("ca.pem");
+    let unrelated_ca = rcgen::generate_simple_self_signed([]).expect("a certificate");
+    let error = node
+        .get(&unrelated_ca.cert.pem(), "/livez")
+        .expect_err("no TLS");
     assert!(error.to_string().contains("InternalError"), "{error}");
-    alone.logged("the node has no certificate yet");
-    let plain = http::send_once(alone.api, "GET", "/livez", &[], b"");
-    assert!(plain.status == 400 && plain.text.contains("this port speaks https"));
-    alone.refuses(&["session", "start", "ada"], "no certificate yet");
+    node.wait_for_log("the node has no certificate yet");
+    let response = http::send_once(node.api, "GET", "/livez", &[], b"");
+    assert!(response.status == 400 && response.text.contains("this port speaks https"));
+    node.assert_fails(&["session", "start", "ada"], "no certificate yet");
 }
 
 #[test]
-fn last_certificate_is_shown_while_the_node_loads() {
-    let home = TestFolders::new();
-    let mut node = Node::new(&home, "data");
+fn cached_certificate_is_served_during_startup() {
+    let dir = TestDir::new();
+    let mut node = Node::new(&dir, "data");
     node.start();
     let ca = node.ca();
     node.kill();
     // Replace the store header with a FIFO, so that startup blocks.
     let header = node.data_dir.join("FORMAT");
     fs::remove_file(&header).expect("removed");
-    Command::new("mkfifo").arg(&header).printed(true);
+    Command::new("mkfifo").arg(&header).run_checked(true);
     node.spawn();
     wait_until("the node listens", || TcpStream::connect(node.api).ok());
     let [live, ready] = ["/livez", "/readyz"].map(|path| node.get(&ca, path).expect("TLS"));
@@ -420,20 +420,20 @@ fn last_certificate_is_shown_while_the_node_loads() {
 }
 
 /// Asserts that new connections to each node succeed with each CA before, during, and after `step`.
-fn under_requests(nodes: &[SocketAddr], cas: &[&str], step: impl FnOnce()) {
-    struct Stop<'a>(&'a AtomicBool);
-    impl Drop for Stop<'_> {
+fn assert_available_during(nodes: &[SocketAddr], cas: &[&str], step: impl FnOnce()) {
+    struct StopOnDrop<'a>(&'a AtomicBool);
+    impl Drop for StopOnDrop<'_> {
         fn drop(&mut self) {
             self.0.store(true, Ordering::SeqCst);
         }
     }
     let (stopped, rounds) = (AtomicBool::new(false), AtomicU64::new(0));
     let round = || {
-        for (to, ca) in nodes
+        for (address, ca) in nodes
             .iter()
-            .flat_map(|to| cas.iter().map(move |ca| (to, ca)))
+            .flat_map(|address| cas.iter().map(move |ca| (address, ca)))
         {
-            let response = get(*to, ca, "/livez").expect("every client connects");
+            let response = get(*address, ca, "/livez").expect("every client connects");
             response.expect(200, "");
         }
         rounds.fetch_add(1, Ordering::SeqCst);
@@ -447,37 +447,37 @@ fn under_requests(nodes: &[SocketAddr], cas: &[&str], step: impl FnOnce()) {
             }
             round();
         });
-        let _stop = Stop(&stopped);
+        let _stop = StopOnDrop(&stopped);
         wait_until("requests run", || rounds.load(Ordering::SeqCst) > 0);
         step();
     });
 }
 
 #[test]
-fn replacement_refuses_no_client_until_the_retirement() {
-    let home = TestFolders::new();
-    let mut nodes = Node::three(&home);
+fn old_ca_keeps_working_until_retired() {
+    let dir = TestDir::new();
+    let mut nodes = Node::new_cluster(&dir);
     nodes.iter_mut().for_each(Node::spawn);
     for node in &nodes {
-        node.printed(READY);
+        node.wait_for_stdout(READY_MARKER);
     }
-    let old = nodes[0].ca();
-    nodes.iter().for_each(|node| node.shows(&old));
-    let all = nodes.each_ref().map(|node| node.api);
+    let old_ca = nodes[0].ca();
+    nodes.iter().for_each(|node| node.wait_for_ca(&old_ca));
+    let addresses = nodes.each_ref().map(|node| node.api);
     let [first, second, third] = &mut nodes;
-    first.refuses(&["ca", "activate"], "The next step is `curfew ca add`");
+    first.assert_fails(&["ca", "activate"], "The next step is `curfew ca add`");
 
-    under_requests(&all, &[&old], || {
+    assert_available_during(&addresses, &[&old_ca], || {
         first.run(&["ca", "add"]);
-        let new = first.ca();
+        let new_ca = first.ca();
         [&*first, second, third]
             .iter()
-            .for_each(|node| node.shows(&new));
+            .for_each(|node| node.wait_for_ca(&new_ca));
     });
-    let new = second.ca();
-    assert_ne!(new, old);
-    second.refuses(&["ca", "add"], "The next step is `curfew ca activate`");
-    second.refuses(&["ca", "retire", "--yes"], "has not been activated yet");
+    let new_ca = second.ca();
+    assert_ne!(new_ca, old_ca);
+    second.assert_fails(&["ca", "add"], "The next step is `curfew ca activate`");
+    second.assert_fails(&["ca", "retire", "--yes"], "has not been activated yet");
 
     third.kill();
     wait_until("two nodes have a leader", || {
@@ -487,21 +487,23 @@ fn replacement_refuses_no_client_until_the_retirement() {
             .status
             .success()
     });
-    under_requests(&all[..2], &[&old, &new], || {
+    assert_available_during(&addresses[..2], &[&old_ca, &new_ca], || {
         second.run(&["ca", "activate"]);
-        first.follows_the_signer();
-        second.follows_the_signer();
+        first.wait_for_reissued_certificate();
+        second.wait_for_reissued_certificate();
     });
-    first.refuses(&["ca", "retire"], "add --yes");
-    under_requests(&all[..2], &[&new], || {
+    first.assert_fails(&["ca", "retire"], "add --yes");
+    assert_available_during(&addresses[..2], &[&new_ca], || {
         first.run(&["ca", "retire", "--yes"]);
-        first.drops(&old);
-        second.drops(&old);
+        first.wait_for_ca_removal(&old_ca);
+        second.wait_for_ca_removal(&old_ca);
     });
 
     third.spawn();
     wait_until("the node listens", || TcpStream::connect(third.api).ok());
-    under_requests(&all, &[&new], || third.drops(&old));
+    assert_available_during(&addresses, &[&new_ca], || {
+        third.wait_for_ca_removal(&old_ca)
+    });
     wait_until("all nodes have the same state", || {
         let digests = [&*first, second, third].map(|node| {
             let status = node.run(&["cluster", "status", "--json"]);
@@ -511,45 +513,51 @@ fn replacement_refuses_no_client_until_the_retirement() {
                 .expect("a digest")
                 .to_owned()
         });
-        digests.iter().all(|it| *it == digests[0]).then_some(())
+        digests
+            .iter()
+            .all(|digest| *digest == digests[0])
+            .then_some(())
     });
     wait_until("the audit log has the steps", || {
         let log = second.run(&["audit", "list", "--json"]);
-        let has = |step| log.contains(&format!("/admin/v1/ca/{step}"));
-        ["add", "retire"].into_iter().all(has) && log.contains("Curfew CA")
+        let is_logged = |step| log.contains(&format!("/admin/v1/ca/{step}"));
+        ["add", "retire"].into_iter().all(is_logged) && log.contains("Curfew CA")
     });
 }
 
 #[test]
-fn ca_survives_a_change_of_the_secret() {
-    let home = TestFolders::new();
-    let mut node = Node::new(&home, "data");
+fn ca_survives_secret_rotation() {
+    let dir = TestDir::new();
+    let mut node = Node::new(&dir, "data");
     node.start();
-    let old = node.ca();
+    let old_ca = node.ca();
     node.run(&["ca", "add"]);
-    node.set("CURFEW_CLUSTER_SECRET", &format!("{NEW} {OLD}"));
+    node.set(
+        "CURFEW_CLUSTER_SECRET",
+        &format!("{NEW_SECRET} {OLD_SECRET}"),
+    );
     node.start();
     node.run(&["secret", "rewrap"]);
     node.kill();
     fs::remove_file(node.data_dir.join("tls.key")).expect("the last certificate");
-    node.set("CURFEW_CLUSTER_SECRET", NEW);
+    node.set("CURFEW_CLUSTER_SECRET", NEW_SECRET);
     node.start();
-    node.follows_the_signer();
+    node.wait_for_reissued_certificate();
     node.run(&["ca", "activate"]);
-    node.follows_the_signer();
-    node.get(&old, "/livez").expect("the old file works");
+    node.wait_for_reissued_certificate();
+    node.get(&old_ca, "/livez").expect("the old file works");
 }
 
 #[test]
-fn lost_secret_is_reported_and_a_reset_helps() {
-    let home = TestFolders::new();
-    let mut node = Node::new(&home, "data");
+fn ca_reset_recovers_from_lost_secret() {
+    let dir = TestDir::new();
+    let mut node = Node::new(&dir, "data");
     node.start();
-    let old = node.ca();
-    node.set("CURFEW_CLUSTER_SECRET", NEW);
+    let old_ca = node.ca();
+    node.set("CURFEW_CLUSTER_SECRET", NEW_SECRET);
     node.start();
-    node.logged("run `curfew ca reset`");
-    node.get(&old, "/livez").expect("the last certificate");
+    node.wait_for_log("run `curfew ca reset`");
+    node.get(&old_ca, "/livez").expect("the last certificate");
     for _ in 0..2 {
         let list: Value =
             serde_json::from_str(&node.run(&["keys", "list", "--json"])).expect("JSON");
@@ -566,15 +574,15 @@ fn lost_secret_is_reported_and_a_reset_helps() {
         ]);
     }
     node.run(&["ca", "reset", "--yes"]);
-    node.drops(&old);
-    node.shows(&node.ca());
+    node.wait_for_ca_removal(&old_ca);
+    node.wait_for_ca(&node.ca());
 }
 
 /// Replaces a compromised secret and switches to the new root API key. Returns the command's
 /// output.
-fn replace_secret(home: &TestFolders, node: &mut Node, flags: &[&str]) -> String {
-    let key = home.path("root.key");
-    let said = node.run(
+fn replace_secret(dir: &TestDir, node: &mut Node, flags: &[&str]) -> String {
+    let key = dir.path("root.key");
+    let output = node.run(
         &[
             &[
                 "secret",
@@ -582,7 +590,7 @@ fn replace_secret(home: &TestFolders, node: &mut Node, flags: &[&str]) -> String
                 "--leaked",
                 "--yes",
                 "--out",
-                text(&key),
+                path_str(&key),
             ],
             flags,
         ]
@@ -592,68 +600,85 @@ fn replace_secret(home: &TestFolders, node: &mut Node, flags: &[&str]) -> String
         "CURFEW_API_KEY",
         fs::read_to_string(key).expect("the key").trim(),
     );
-    said
+    output
 }
 
 #[test]
-fn theft_ends_the_ca_even_after_a_rewrap() {
-    let home = TestFolders::new();
-    let mut node = Node::new(&home, "data");
+fn compromise_recovery_replaces_ca_even_after_rewrap() {
+    let dir = TestDir::new();
+    let mut node = Node::new(&dir, "data");
     node.start();
-    let stolen = node.ca();
-    node.set("CURFEW_CLUSTER_SECRET", &format!("{NEW} {OLD}"));
+    let compromised_ca = node.ca();
+    node.set(
+        "CURFEW_CLUSTER_SECRET",
+        &format!("{NEW_SECRET} {OLD_SECRET}"),
+    );
     node.start();
     node.run(&["secret", "rewrap"]);
-    let said = replace_secret(&home, &mut node, &["--rewrapped"]);
+    let output = replace_secret(&dir, &mut node, &["--rewrapped"]);
     assert!(
-        said.contains("1 CA,") && said.contains("1. replace every client's CA file"),
-        "{said}"
+        output.contains("1 CA,") && output.contains("1. replace every client's CA file"),
+        "{output}"
     );
-    node.drops(&stolen);
-    node.shows(&node.ca());
+    node.wait_for_ca_removal(&compromised_ca);
+    node.wait_for_ca(&node.ca());
 }
 
 #[test]
-fn ca_of_the_new_secret_survives_a_theft() {
-    let home = TestFolders::new();
-    let mut node = Node::new(&home, "data");
+fn ca_created_under_new_secret_survives_compromise_recovery() {
+    let dir = TestDir::new();
+    let mut node = Node::new(&dir, "data");
     node.start();
-    let stolen = node.ca();
-    node.set("CURFEW_CLUSTER_SECRET", &format!("{NEW} {OLD}"));
+    let compromised_ca = node.ca();
+    node.set(
+        "CURFEW_CLUSTER_SECRET",
+        &format!("{NEW_SECRET} {OLD_SECRET}"),
+    );
     node.start();
     node.run(&["ca", "add"]);
-    let new = node.ca();
-    node.shows(&new);
-    under_requests(&[node.api], &[&new], || {
-        replace_secret(&home, &mut node, &[]);
-        node.drops(&stolen);
+    let new_ca = node.ca();
+    node.wait_for_ca(&new_ca);
+    assert_available_during(&[node.api], &[&new_ca], || {
+        replace_secret(&dir, &mut node, &[]);
+        node.wait_for_ca_removal(&compromised_ca);
     });
-    assert_eq!(node.ca(), new);
+    assert_eq!(node.ca(), new_ca);
 }
 
 #[test]
-fn restore_keeps_the_ca_or_says_so() {
-    let home = TestFolders::new();
-    let mut node = Node::new(&home, "data");
+fn restore_keeps_ca_only_if_it_can_be_decrypted() {
+    let dir = TestDir::new();
+    let mut node = Node::new(&dir, "data");
     node.start();
-    let (ca, backup, passphrase) = (node.ca(), home.path("backup"), home.path("passphrase"));
+    let (ca, backup, passphrase) = (node.ca(), dir.path("backup"), dir.path("passphrase"));
     fs::write(&passphrase, "a passphrase of some length").expect("a file");
-    let (backup, passphrase) = (text(&backup), text(&passphrase));
+    let (backup, passphrase) = (path_str(&backup), path_str(&passphrase));
     node.run(&["backup", "--out", backup, "--passphrase-file", passphrase]);
     node.kill();
     let restore = ["restore", backup, "--passphrase-file", passphrase];
 
-    let mut same = Node::new(&home, "same");
-    same.set("CURFEW_CLUSTER_SECRET", &format!("{NEW} {OLD}"));
-    assert!(same.run(&restore).contains("the CA is that of the backup"));
-    same.set("CURFEW_CLUSTER_SECRET", NEW);
-    same.start();
-    same.shows(&ca);
+    let mut with_old_secret = Node::new(&dir, "same");
+    with_old_secret.set(
+        "CURFEW_CLUSTER_SECRET",
+        &format!("{NEW_SECRET} {OLD_SECRET}"),
+    );
+    assert!(
+        with_old_secret
+            .run(&restore)
+            .contains("the CA is that of the backup")
+    );
+    with_old_secret.set("CURFEW_CLUSTER_SECRET", NEW_SECRET);
+    with_old_secret.start();
+    with_old_secret.wait_for_ca(&ca);
 
-    let mut other = Node::new(&home, "other");
-    other.set("CURFEW_CLUSTER_SECRET", NEW);
-    assert!(other.run(&restore).contains("do not decrypt the CA"));
-    other.start();
-    other.drops(&ca);
-    other.shows(&other.ca());
+    let mut without_old_secret = Node::new(&dir, "other");
+    without_old_secret.set("CURFEW_CLUSTER_SECRET", NEW_SECRET);
+    assert!(
+        without_old_secret
+            .run(&restore)
+            .contains("do not decrypt the CA")
+    );
+    without_old_secret.start();
+    without_old_secret.wait_for_ca_removal(&ca);
+    without_old_secret.wait_for_ca(&without_old_secret.ca());
 }

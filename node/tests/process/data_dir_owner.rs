@@ -5,14 +5,14 @@ use std::process::Command;
 
 mod recover_clock {
     #[test]
-    fn request_of_another_user_is_refused() {
+    fn fails_if_data_dir_belongs_to_another_user() {
         super::assert_rejected(&["recover", "clock", "--accept"]);
     }
 }
 
 mod reset_root {
     #[test]
-    fn request_of_another_user_is_refused() {
+    fn fails_if_data_dir_belongs_to_another_user() {
         super::assert_rejected(&["api-keys", "reset-root"]);
     }
 }

@@ -9,14 +9,14 @@ use test_support::http::{self, HttpResponse};
 use test_support::{Process, clean_command, wait_until};
 
 /// A browser window, with its own cookies.
-struct Window {
+struct BrowserWindow {
     address: SocketAddr,
     /// The demo serves each device under its own host name.
     host: String,
     cookies: String,
 }
 
-impl Window {
+impl BrowserWindow {
     fn new(url: &str) -> Self {
         let host = url.trim_start_matches("http://").trim_end_matches('/');
         let port = host
@@ -45,15 +45,15 @@ impl Window {
 
     fn post(&mut self, path: &str, body: &Value) -> HttpResponse {
         let response = self.send("POST", path, &body.to_string());
-        let set = response
+        let cookie_headers = response
             .headers
             .iter()
             .filter(|(name, _)| name == "set-cookie");
-        let set: Vec<_> = set
+        let cookies: Vec<_> = cookie_headers
             .filter_map(|(_, cookie)| cookie.split(';').next())
             .collect();
-        if !set.is_empty() {
-            self.cookies = set.join("; ");
+        if !cookies.is_empty() {
+            self.cookies = cookies.join("; ");
         }
         response
     }
@@ -71,7 +71,7 @@ impl Window {
     }
 }
 
-fn refuses_other_sites_and_wrong_paths(window: &mut Window) {
+fn assert_rejects_cross_site_and_invalid_requests(window: &mut BrowserWindow) {
     for path in [
         "/console-key",
         "/devices/laptop/logout",
@@ -102,15 +102,15 @@ fn refuses_other_sites_and_wrong_paths(window: &mut Window) {
 }
 
 #[test]
-fn logout_everywhere_reaches_the_other_window() {
-    let (folder, port) = (
-        tempfile::tempdir().expect("a folder"),
+fn global_logout_signs_out_other_device() {
+    let (dir, port) = (
+        tempfile::tempdir().expect("create temp directory"),
         test_support::free_ports(2),
     );
     let demo = Process::spawn(
         clean_command(BINARY)
             .args(["demo", "--port", &port.to_string()])
-            .env("TMPDIR", folder.path()),
+            .env("TMPDIR", dir.path()),
     );
     let banner = demo.wait_for_stderr("Ctrl-C");
     let first_words = banner
@@ -119,10 +119,10 @@ fn logout_everywhere_reaches_the_other_window() {
     let urls: Vec<_> = first_words
         .filter(|word| word.starts_with("http://"))
         .collect();
-    let [mut laptop, mut phone] = [Window::new(urls[0]), Window::new(urls[1])];
+    let [mut laptop, mut phone] = [BrowserWindow::new(urls[0]), BrowserWindow::new(urls[1])];
 
     assert_eq!(laptop.user(), Value::Null);
-    refuses_other_sites_and_wrong_paths(&mut laptop);
+    assert_rejects_cross_site_and_invalid_requests(&mut laptop);
     for window in [&mut laptop, &mut phone] {
         assert_eq!(
             window
@@ -149,15 +149,15 @@ fn logout_everywhere_reaches_the_other_window() {
     events
         .read_exact(&mut [0; 12])
         .expect("the stream has begun");
-    let ended = laptop.post("/end-everywhere", &json!({})).expect(200, "");
-    assert!(ended.body["ms"].is_number(), "{ended:?}");
+    let response = laptop.post("/end-everywhere", &json!({})).expect(200, "");
+    assert!(response.body["ms"].is_number(), "{response:?}");
     let mut event = String::new();
     events.read_to_string(&mut event).expect("the stream ends");
     assert!(event.contains("event: ended\ndata: "), "{event}");
     assert_eq!(
         (laptop.user(), phone.user()),
         (Value::Null, Value::from(401)),
-        "the browser of the phone still sends its JWT"
+        "the phone still sends its JWT"
     );
     assert_eq!(phone.post("/session/renew", &json!({})).status, 204);
     assert_eq!(phone.user(), Value::Null);
@@ -166,8 +166,8 @@ fn logout_everywhere_reaches_the_other_window() {
     demo.signal(Signal::INT);
     assert!(demo.wait().success());
     assert_eq!(
-        std::fs::read_dir(folder.path())
-            .expect("the folder")
+        std::fs::read_dir(dir.path())
+            .expect("directory exists")
             .count(),
         0,
         "the demo leaves nothing behind"

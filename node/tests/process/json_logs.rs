@@ -1,22 +1,22 @@
 //! Tests that startup failures respect the JSON log format.
 
-use crate::node::{CommandExt as _, curfew_after};
+use crate::node::{CommandExt as _, curfew_with_shell_setup};
 
 #[test]
-fn panic_before_the_start_is_json() {
+fn startup_panic_is_logged_as_json() {
     let dir = tempfile::tempdir().expect("a directory");
     // This file descriptor limit is too low to start the async runtime.
-    let ended = curfew_after("ulimit -n 8")
+    let output = curfew_with_shell_setup("ulimit -n 8")
         .args(["serve", "--data-dir"])
         .arg(dir.path())
         .env("CURFEW__LOG__FORMAT", "json")
         .run();
-    let said = String::from_utf8(ended.stderr).expect("text");
+    let stderr = String::from_utf8(output.stderr).expect("valid UTF-8");
     assert!(
-        !ended.status.success() && !said.is_empty() && ended.stdout.is_empty(),
-        "{said}"
+        !output.status.success() && !stderr.is_empty() && output.stdout.is_empty(),
+        "{stderr}"
     );
-    for line in said.lines() {
+    for line in stderr.lines() {
         let event: serde_json::Value =
             serde_json::from_str(line).unwrap_or_else(|error| panic!("{error}: {line}"));
         assert_eq!(event["level"], "ERROR", "{line}");

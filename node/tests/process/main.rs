@@ -2,25 +2,25 @@
 //! interoperability with other programs.
 
 mod api_keys;
+mod application_setup;
 mod audit;
 mod backup;
 mod ca;
-mod connect;
-mod connections;
+mod connection_limits;
 mod data_dir_owner;
 mod demo;
 mod doctor;
 mod documents;
 mod external;
-mod fields;
-mod ids;
+mod identifiers;
 mod import;
 mod json_logs;
-mod kept_sessions;
 mod node;
+mod restore_with_revocations;
+mod user_detection;
 
-mod recover;
+mod recover_clock;
 mod secrets;
-mod spans;
-mod start;
+mod startup;
 mod tls;
+mod tracing_spans;

@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Output, Stdio};
 use std::sync::LazyLock;
 use tempfile::TempDir;
-use test_support::http::{self, Headers, HttpResponse, NOT_APPLIED};
+use test_support::http::{self, Headers, HttpResponse, NOT_APPLIED_CODES};
 use test_support::{ServeProcess, clean_command, free_address, wait_until};
 
 pub(crate) const BINARY: &str = env!("CARGO_BIN_EXE_curfew");
@@ -28,7 +28,7 @@ pub(crate) fn curfew() -> Command {
 }
 
 /// Like [`curfew`], but a shell first runs `setup`, such as `ulimit -n 256`.
-pub(crate) fn curfew_after(setup: &str) -> Command {
+pub(crate) fn curfew_with_shell_setup(setup: &str) -> Command {
     let mut command = with_test_settings("sh");
     command.args(["-c", &format!("{setup} && exec \"$0\" \"$@\""), BINARY]);
     command
@@ -37,7 +37,7 @@ pub(crate) fn curfew_after(setup: &str) -> Command {
 /// Runs the binary to completion and returns its combined stdout and stderr.
 #[track_caller]
 pub(crate) fn run_curfew(args: &[&str], succeeds: bool) -> String {
-    curfew().args(args).printed(succeeds)
+    curfew().args(args).run_checked(succeeds)
 }
 
 /// Starts a node and waits until it is ready.
@@ -52,28 +52,28 @@ pub(crate) fn exit_reason(node: &ServeProcess) -> (Option<i32>, String) {
     (code, log.lines().last().unwrap_or_default().to_owned())
 }
 
-pub(crate) fn text(path: &Path) -> &str {
+pub(crate) fn path_str(path: &Path) -> &str {
     path.to_str().expect("the path is UTF-8")
 }
 
-pub(crate) fn both_streams(output: &Output) -> String {
+pub(crate) fn combined_output(output: &Output) -> String {
     String::from_utf8_lossy(&[&output.stdout[..], &output.stderr].concat()).into_owned()
 }
 
 /// Shortcuts for short-lived commands.
 pub(crate) trait CommandExt {
     /// Adds `--url` and `--admin-url` for this node.
-    fn at(&mut self, node: &ServeProcess) -> &mut Self;
+    fn target_node(&mut self, node: &ServeProcess) -> &mut Self;
 
     /// Runs the command to completion, retrying while the node reports that it was not applied.
     fn run(&mut self) -> Output;
 
     /// Like `run`, but asserts success or failure and returns the combined output.
-    fn printed(&mut self, succeeds: bool) -> String;
+    fn run_checked(&mut self, succeeds: bool) -> String;
 }
 
 impl CommandExt for Command {
-    fn at(&mut self, node: &ServeProcess) -> &mut Self {
+    fn target_node(&mut self, node: &ServeProcess) -> &mut Self {
         self.args(["--url", &format!("http://{}", node.api)])
             .args(["--admin-url", &format!("http://{}", node.admin)])
     }
@@ -81,9 +81,10 @@ impl CommandExt for Command {
     #[track_caller]
     fn run(&mut self) -> Output {
         wait_until("the node accepts the command", || {
-            let output = self.stdin(Stdio::null()).output().expect("it starts");
+            let output = self.stdin(Stdio::null()).output().expect("command starts");
             let error = String::from_utf8_lossy(&output.stderr).into_owned();
-            if !output.status.success() && NOT_APPLIED.iter().any(|code| error.contains(code)) {
+            if !output.status.success() && NOT_APPLIED_CODES.iter().any(|code| error.contains(code))
+            {
                 return Err(error);
             }
             Ok(output)
@@ -91,20 +92,20 @@ impl CommandExt for Command {
     }
 
     #[track_caller]
-    fn printed(&mut self, succeeds: bool) -> String {
+    fn run_checked(&mut self, succeeds: bool) -> String {
         let output = self.run();
-        let (printed, args) = (both_streams(&output), self.get_args());
-        assert_eq!(output.status.success(), succeeds, "{args:?}: {printed}");
-        printed
+        let (text, args) = (combined_output(&output), self.get_args());
+        assert_eq!(output.status.success(), succeeds, "{args:?}: {text}");
+        text
     }
 }
 
 /// A temporary directory for data directories and backups.
-pub(crate) struct TestFolders(TempDir);
+pub(crate) struct TestDir(TempDir);
 
-impl TestFolders {
+impl TestDir {
     pub(crate) fn new() -> Self {
-        Self(tempfile::tempdir().expect("a folder"))
+        Self(tempfile::tempdir().expect("create temp directory"))
     }
 
     pub(crate) fn path(&self, name: &str) -> PathBuf {
@@ -112,9 +113,9 @@ impl TestFolders {
     }
 
     /// Creates a data directory that contains only this cluster secret.
-    pub(crate) fn with_secret(&self, name: &str, secret: &Path) -> PathBuf {
+    pub(crate) fn data_dir_with_secret(&self, name: &str, secret: &Path) -> PathBuf {
         let (data_dir, file) = (self.path(name), self.path(name).join("cluster.secret"));
-        fs::create_dir(&data_dir).expect("a new folder");
+        fs::create_dir(&data_dir).expect("directory is created");
         fs::copy(secret, &file).expect("a copy");
         fs::set_permissions(&file, Permissions::from_mode(0o600)).expect("a private file");
         data_dir
@@ -122,21 +123,21 @@ impl TestFolders {
 }
 
 /// A node that CLI commands locate through its settings, as on an operator's machine.
-pub(crate) struct OperatedNode {
+pub(crate) struct LocalNode {
     pub(crate) node: ServeProcess,
 }
 
-impl OperatedNode {
+impl LocalNode {
     /// Starts the node without waiting for it to be ready.
-    pub(crate) fn launch(home: &TestFolders, name: &str, settings: &[(&str, &str)]) -> Self {
-        let node = ServeProcess::spawn(curfew().envs(settings.iter().copied()), &home.path(name));
+    pub(crate) fn spawn(dir: &TestDir, name: &str, settings: &[(&str, &str)]) -> Self {
+        let node = ServeProcess::spawn(curfew().envs(settings.iter().copied()), &dir.path(name));
         Self { node }
     }
 
-    pub(crate) fn start(home: &TestFolders, name: &str, settings: &[(&str, &str)]) -> Self {
-        let started = Self::launch(home, name, settings);
-        started.node.wait_for_stdout("is ready");
-        started
+    pub(crate) fn start(dir: &TestDir, name: &str, settings: &[(&str, &str)]) -> Self {
+        let local = Self::spawn(dir, name, settings);
+        local.node.wait_for_stdout("is ready");
+        local
     }
 
     pub(crate) fn root(&self) -> ApiClient {
@@ -152,9 +153,9 @@ impl OperatedNode {
             .env("CURFEW__ADMIN__LISTEN", self.node.admin.to_string())
             .env("CURFEW__NODE__DATA_DIR", &self.node.data_dir)
             .run();
-        let printed = both_streams(&output);
-        assert_eq!(output.status.code(), Some(code), "{args:?}: {printed}");
-        printed
+        let text = combined_output(&output);
+        assert_eq!(output.status.code(), Some(code), "{args:?}: {text}");
+        text
     }
 
     /// Runs `curfew doctor` and returns the finding with this name.
@@ -166,21 +167,21 @@ impl OperatedNode {
     }
 
     #[track_caller]
-    pub(crate) fn wait_without(&self, name: &str) {
-        wait_until(&format!("{name} ends"), || self.finding(name).is_none());
+    pub(crate) fn wait_until_finding_clears(&self, name: &str) {
+        wait_until(&format!("{name} clears"), || self.finding(name).is_none());
     }
 }
 
 /// Sends requests to one listener with an API key.
 pub(crate) struct ApiClient {
-    to: SocketAddr,
+    address: SocketAddr,
     pub(crate) key: String,
 }
 
 impl ApiClient {
-    pub(crate) fn new(to: SocketAddr, key: &str) -> Self {
+    pub(crate) fn new(address: SocketAddr, key: &str) -> Self {
         let key = key.trim().to_owned();
-        Self { to, key }
+        Self { address, key }
     }
 
     /// Creates a client for the API listener with the root key.
@@ -199,16 +200,22 @@ impl ApiClient {
         &self,
         method: &str,
         path: &str,
-        more: Headers<'_>,
+        extra_headers: Headers<'_>,
         body: &Value,
     ) -> HttpResponse {
         let bearer = format!("Bearer {}", self.key);
-        let mut headers = [&[("Authorization", bearer.as_str())], more].concat();
+        let mut headers = [&[("Authorization", bearer.as_str())], extra_headers].concat();
         if body.is_null() {
-            return http::send(self.to, method, path, &headers, b"");
+            return http::send(self.address, method, path, &headers, b"");
         }
         headers.push(("Content-Type", "application/json"));
-        http::send(self.to, method, path, &headers, body.to_string().as_bytes())
+        http::send(
+            self.address,
+            method,
+            path,
+            &headers,
+            body.to_string().as_bytes(),
+        )
     }
 
     pub(crate) fn get(&self, path: &str) -> HttpResponse {
@@ -227,32 +234,36 @@ impl ApiClient {
     pub(crate) fn metric(&self, name: &str) -> Option<f64> {
         let metrics = self.get("/metrics").expect(200, "").text;
         let mut series = metrics.lines().filter_map(|line| line.split_once(' '));
-        series.find(|(known, _)| *known == name)?.1.parse().ok()
+        series
+            .find(|(series_name, _)| *series_name == name)?
+            .1
+            .parse()
+            .ok()
     }
 
     /// Creates a session and returns its token and JWT.
-    pub(crate) fn start(&self, user: &str) -> [String; 2] {
-        let started = self.post("/v1/sessions", &json!({ "user_id": user }));
-        let started = started.expect(201, "");
-        ["/session_token", "/session_jwt"].map(|pointer| started.text_of(pointer))
+    pub(crate) fn create_session(&self, user: &str) -> [String; 2] {
+        let response = self.post("/v1/sessions", &json!({ "user_id": user }));
+        let response = response.expect(201, "");
+        ["/session_token", "/session_jwt"].map(|pointer| response.json_string(pointer))
     }
 
     /// Returns whether the authenticate, introspect, and forward-auth routes each accept a
     /// credential.
     pub(crate) fn accepts(&self, credential: &str) -> [bool; 3] {
-        let kind = if credential.starts_with("cft_") {
+        let field = if credential.starts_with("cft_") {
             "session_token"
         } else {
             "session_jwt"
         };
-        let authenticated = self.post("/v1/sessions/authenticate", &json!({ kind: credential }));
+        let authentication = self.post("/v1/sessions/authenticate", &json!({ field: credential }));
         let headers = [
             ("Authorization", &*format!("Bearer {}", self.key)),
             ("Content-Type", "application/x-www-form-urlencoded"),
         ];
         let form = format!("token={credential}");
-        let introspected = http::send(
-            self.to,
+        let introspection = http::send(
+            self.address,
             "POST",
             "/oauth2/introspect",
             &headers,
@@ -262,25 +273,25 @@ impl ApiClient {
             ("Curfew-Api-Key", self.key.as_str()),
             ("Authorization", &format!("Bearer {credential}")),
         ];
-        let forwarded = http::send(self.to, "GET", "/v1/forward-auth", &headers, b"");
-        for response in [&authenticated, &forwarded] {
+        let forward_auth = http::send(self.address, "GET", "/v1/forward-auth", &headers, b"");
+        for response in [&authentication, &forward_auth] {
             assert!([200, 401].contains(&response.status), "{response:?}");
         }
         [
-            authenticated.status == 200,
-            introspected.body["active"] == true,
-            forwarded.status == 200,
+            authentication.status == 200,
+            introspection.body["active"] == true,
+            forward_auth.status == 200,
         ]
     }
 }
 
 fn with_test_settings(program: &str) -> Command {
     // Unused ports replace the defaults, so that no command can reach a developer's own node.
-    static UNUSED: LazyLock<[(&str, String); 2]> = LazyLock::new(|| {
+    static UNUSED_ADDRESSES: LazyLock<[(&str, String); 2]> = LazyLock::new(|| {
         ["CURFEW__API__LISTEN", "CURFEW__ADMIN__LISTEN"]
             .map(|name| (name, free_address().to_string()))
     });
     let mut command = clean_command(program);
-    command.envs(RELAXED_TIMERS).envs(UNUSED.clone());
+    command.envs(RELAXED_TIMERS).envs(UNUSED_ADDRESSES.clone());
     command
 }

@@ -1,6 +1,6 @@
 //! Tests HTTPS on the API and admin listeners: certificates, client trust, and idle connections.
 
-use crate::node::{CommandExt as _, curfew, curfew_after};
+use crate::node::{CommandExt as _, curfew, curfew_with_shell_setup};
 use curfew_verifier::{Fact, Loss, TlsFault, Verifier};
 use rcgen::{BasicConstraints, CertificateParams, IsCa, Issuer, KeyPair, date_time_ymd};
 use rustls::pki_types::pem::PemObject as _;
@@ -18,21 +18,21 @@ use test_support::http::HttpConnection;
 use test_support::{DEADLINE, Process, ServeProcess, free_address, wait_until};
 
 /// A directory with a CA and the certificate that it issued.
-pub(crate) struct TestAuthority {
+pub(crate) struct TestPki {
     dir: tempfile::TempDir,
     ca: Issuer<'static, KeyPair>,
     ca_pem: String,
 }
 
-impl TestAuthority {
+impl TestPki {
     /// Creates a CA and a certificate for 127.0.0.1.
     pub(crate) fn new() -> Self {
         let dir = tempfile::tempdir().expect("a directory");
         let (ca, ca_pem) = new_ca();
-        let home = Self { dir, ca, ca_pem };
-        fs::write(home.path("ca.pem"), &home.ca_pem).expect("written");
-        home.issue("127.0.0.1", 2100);
-        home
+        let pki = Self { dir, ca, ca_pem };
+        fs::write(pki.path("ca.pem"), &pki.ca_pem).expect("write file");
+        pki.issue("127.0.0.1", 2100);
+        pki
     }
 
     pub(crate) fn path(&self, name: &str) -> PathBuf {
@@ -40,28 +40,29 @@ impl TestAuthority {
     }
 
     /// Issues a new certificate and renames its files into place, as ACME clients do.
-    pub(crate) fn issue(&self, name: &str, until_year: i32) {
+    pub(crate) fn issue(&self, name: &str, expiry_year: i32) {
         let mut params = CertificateParams::new([name.to_owned()]).expect("a name");
-        params.not_after = date_time_ymd(until_year, 1, 1);
-        self.issue_with(&params);
+        params.not_after = date_time_ymd(expiry_year, 1, 1);
+        self.issue_from_params(&params);
     }
 
-    pub(crate) fn issue_with(&self, params: &CertificateParams) {
+    pub(crate) fn issue_from_params(&self, params: &CertificateParams) {
         let key = KeyPair::generate().expect("a key");
         let certificate = params.signed_by(&key, &self.ca).expect("signed");
-        self.replace("server.pem", &certificate.pem());
-        self.replace("server.key", &key.serialize_pem());
+        self.replace_file("server.pem", &certificate.pem());
+        self.replace_file("server.key", &key.serialize_pem());
     }
 
-    fn replace(&self, name: &str, content: &str) {
-        let part = self.path("part");
-        fs::write(&part, content).expect("written");
-        fs::set_permissions(&part, Permissions::from_mode(0o600)).expect("closed to others");
-        fs::rename(part, self.path(name)).expect("replaced");
+    fn replace_file(&self, name: &str, content: &str) {
+        let temp_path = self.path("part");
+        fs::write(&temp_path, content).expect("write file");
+        fs::set_permissions(&temp_path, Permissions::from_mode(0o600))
+            .expect("permissions are set");
+        fs::rename(temp_path, self.path(name)).expect("replaced");
     }
 
     /// Starts a node with TLS on the API listener only.
-    pub(crate) fn start(&self, mut command: Command) -> ServeProcess {
+    pub(crate) fn start_node(&self, mut command: Command) -> ServeProcess {
         command
             .env("CURFEW__API__CERTIFICATE_FILE", self.path("server.pem"))
             .env("CURFEW__API__PRIVATE_KEY_FILE", self.path("server.key"));
@@ -87,16 +88,16 @@ impl TestAuthority {
             command.arg("--ca-file").arg(file);
         }
         let output = command.run();
-        let said: Value = serde_json::from_slice(if output.status.success() {
+        let body: Value = serde_json::from_slice(if output.status.success() {
             &output.stdout
         } else {
             &output.stderr
         })
         .expect("JSON");
         if output.status.success() {
-            Ok(said)
+            Ok(body)
         } else {
-            Err(said["detail"].as_str().expect("a sentence").to_owned())
+            Err(body["detail"].as_str().expect("error detail").to_owned())
         }
     }
 }
@@ -109,13 +110,13 @@ pub(crate) fn new_ca() -> (Issuer<'static, KeyPair>, String) {
     (Issuer::new(params, key), pem)
 }
 
-fn connect(home: &TestAuthority, to: SocketAddr) -> StreamOwned<ClientConnection, TcpStream> {
-    handshake(to, &home.ca_pem).expect("a handshake")
+fn connect(pki: &TestPki, address: SocketAddr) -> StreamOwned<ClientConnection, TcpStream> {
+    handshake(address, &pki.ca_pem).expect("a handshake")
 }
 
 /// Opens a TLS connection and completes its handshake.
 pub(crate) fn handshake(
-    to: SocketAddr,
+    address: SocketAddr,
     ca_pem: &str,
 ) -> std::io::Result<StreamOwned<ClientConnection, TcpStream>> {
     let mut roots = RootCertStore::empty();
@@ -128,21 +129,21 @@ pub(crate) fn handshake(
         .expect("versions");
     let config = config.with_root_certificates(roots).with_no_client_auth();
     let mut session =
-        ClientConnection::new(Arc::new(config), ServerName::from(to.ip())).expect("a session");
-    let mut socket = test_support::connect(to)?;
+        ClientConnection::new(Arc::new(config), ServerName::from(address.ip())).expect("a session");
+    let mut socket = test_support::connect(address)?;
     session.complete_io(&mut socket)?;
     Ok(StreamOwned::new(session, socket))
 }
 
 #[test]
-fn command_line_names_each_fault_of_tls() {
-    let home = TestAuthority::new();
-    let node = home.start(curfew());
-    let (https, ca) = (format!("https://{}", node.api), home.path("ca.pem"));
-    assert!(home.start_session(&https, Some(&ca)).expect("a session")["session_jwt"].is_string());
+fn cli_explains_each_tls_error() {
+    let pki = TestPki::new();
+    let node = pki.start_node(curfew());
+    let (https, ca) = (format!("https://{}", node.api), pki.path("ca.pem"));
+    assert!(pki.start_session(&https, Some(&ca)).expect("a session")["session_jwt"].is_string());
 
-    let other_ca = home.path("other.pem");
-    fs::write(&other_ca, new_ca().1).expect("written");
+    let other_ca = pki.path("other.pem");
+    fs::write(&other_ca, new_ca().1).expect("write file");
     for (url, ca_file, expected) in [
         (
             https.clone(),
@@ -166,11 +167,11 @@ fn command_line_names_each_fault_of_tls() {
         ),
         (
             https.clone(),
-            Some(&home.path("server.key")),
+            Some(&pki.path("server.key")),
             "contains no certificate, only a section \"PRIVATE KEY\"",
         ),
     ] {
-        let error = home
+        let error = pki
             .start_session(&url, ca_file.map(PathBuf::as_path))
             .expect_err(expected);
         assert!(error.contains(expected), "{url}: {error}");
@@ -178,28 +179,28 @@ fn command_line_names_each_fault_of_tls() {
 }
 
 /// Runs a command with the node's own environment variables.
-fn beside(
-    home: &TestAuthority,
+fn run_on_node_host(
+    pki: &TestPki,
     node: &ServeProcess,
     args: &[&str],
-    more: &[(&str, &str)],
+    extra_env: &[(&str, &str)],
 ) -> (Option<i32>, String) {
     let mut command = curfew();
     command
         .args(args)
-        .env("CURFEW__NODE__DATA_DIR", home.path("data"));
+        .env("CURFEW__NODE__DATA_DIR", pki.path("data"));
     for (section, address) in [("API", node.api), ("ADMIN", node.admin)] {
         command.env(format!("CURFEW__{section}__LISTEN"), address.to_string());
         command.env(
             format!("CURFEW__{section}__CERTIFICATE_FILE"),
-            home.path("server.pem"),
+            pki.path("server.pem"),
         );
         command.env(
             format!("CURFEW__{section}__PRIVATE_KEY_FILE"),
-            home.path("server.key"),
+            pki.path("server.key"),
         );
     }
-    let output = command.envs(more.iter().copied()).run();
+    let output = command.envs(extra_env.iter().copied()).run();
     (
         output.status.code(),
         String::from_utf8_lossy(if output.status.success() {
@@ -212,16 +213,17 @@ fn beside(
 }
 
 #[test]
-fn commands_find_the_node_by_its_settings() {
-    let home = TestAuthority::new();
+fn cli_locates_node_from_local_settings() {
+    let pki = TestPki::new();
     // The certificate does not cover the loopback address that local commands use.
-    home.issue("node-1.example.org", 2100);
+    pki.issue("node-1.example.org", 2100);
     let mut command = curfew();
     command
-        .env("CURFEW__ADMIN__CERTIFICATE_FILE", home.path("server.pem"))
-        .env("CURFEW__ADMIN__PRIVATE_KEY_FILE", home.path("server.key"));
-    let node = home.start(command);
-    let run = |args: &[&str], more: &[(&str, &str)]| beside(&home, &node, args, more);
+        .env("CURFEW__ADMIN__CERTIFICATE_FILE", pki.path("server.pem"))
+        .env("CURFEW__ADMIN__PRIVATE_KEY_FILE", pki.path("server.key"));
+    let node = pki.start_node(command);
+    let run =
+        |args: &[&str], extra_env: &[(&str, &str)]| run_on_node_host(&pki, &node, args, extra_env);
     assert_eq!(
         run(&["health"], &[]),
         (Some(0), "the node is ready\n".to_owned())
@@ -231,48 +233,48 @@ fn commands_find_the_node_by_its_settings() {
         &["session", "start", "ada"],
         &["revocations", "export", "--once", "--out", "/dev/null"],
     ] {
-        let (code, said) = run(args, &[]);
+        let (code, output) = run(args, &[]);
         assert!(
-            code == Some(0) || said.contains("/dev/null"),
-            "{args:?}: {said}"
+            code == Some(0) || output.contains("/dev/null"),
+            "{args:?}: {output}"
         );
     }
 
-    let (ca, other) = (
-        home.path("ca.pem").display().to_string(),
+    let (ca, unused_url) = (
+        pki.path("ca.pem").display().to_string(),
         &*format!("https://{}", free_address()),
     );
-    let (code, said) = run(&["health"], &[("CURFEW__ADMIN__CERTIFICATE_FILE", &ca)]);
+    let (code, output) = run(&["health"], &[("CURFEW__ADMIN__CERTIFICATE_FILE", &ca)]);
     assert!(
-        code == Some(1) && said.contains("does not match the one in the local node's settings"),
-        "{said}"
+        code == Some(1) && output.contains("does not match the one in the local node's settings"),
+        "{output}"
     );
     // Flags override environment variables, which override the node's settings.
-    let (code, said) = run(&["health"], &[("CURFEW_ADMIN_URL", other)]);
+    let (code, output) = run(&["health"], &[("CURFEW_ADMIN_URL", unused_url)]);
     assert!(
-        code == Some(1) && said.contains(other) && said.contains("CURFEW_ADMIN_URL"),
-        "{said}"
+        code == Some(1) && output.contains(unused_url) && output.contains("CURFEW_ADMIN_URL"),
+        "{output}"
     );
     let url = format!("https://{}", node.admin);
-    let (_, said) = run(
+    let (_, output) = run(
         &["health", "--admin-url", &url],
-        &[("CURFEW_ADMIN_URL", other), ("CURFEW_CA_FILE", &ca)],
+        &[("CURFEW_ADMIN_URL", unused_url), ("CURFEW_CA_FILE", &ca)],
     );
     assert!(
-        said.contains("its certificate is for node-1.example.org, not for 127.0.0.1"),
-        "{said}"
+        output.contains("its certificate is for node-1.example.org, not for 127.0.0.1"),
+        "{output}"
     );
 }
 
 #[test]
 fn new_certificate_is_used_without_a_restart() {
-    let home = TestAuthority::new();
-    let node = home.start(curfew());
-    let (https, ca) = (format!("https://{}", node.api), home.path("ca.pem"));
-    let open = connect(&home, node.api);
-    home.issue("127.0.0.1", 2020);
-    let error = wait_until("the new certificate is shown", || {
-        home.start_session(&https, Some(&ca)).err()
+    let pki = TestPki::new();
+    let node = pki.start_node(curfew());
+    let (https, ca) = (format!("https://{}", node.api), pki.path("ca.pem"));
+    let connection = connect(&pki, node.api);
+    pki.issue("127.0.0.1", 2020);
+    let error = wait_until("the new certificate is served", || {
+        pki.start_session(&https, Some(&ca)).err()
     });
     assert!(
         error.contains("its certificate expired at 2020-01-01T00:00:00Z"),
@@ -286,13 +288,15 @@ fn new_certificate_is_used_without_a_restart() {
         "{metrics}"
     );
     // Existing connections keep working.
-    HttpConnection::new(open).get("/livez").expect(200, "");
+    HttpConnection::new(connection)
+        .get("/livez")
+        .expect(200, "");
 }
 
 #[test]
-fn verifier_follows_a_node_over_https() {
-    let home = TestAuthority::new();
-    let node = home.start(curfew());
+fn verifier_connects_over_https() {
+    let pki = TestPki::new();
+    let node = pki.start_node(curfew());
     let https = format!("https://{}", node.api);
     let root_key = node.root_key();
     let builder = || {
@@ -302,32 +306,32 @@ fn verifier_follows_a_node_over_https() {
             .issuer("http://127.0.0.1:7400")
     };
     let verifier = builder()
-        .ca_pem(home.ca_pem.as_str())
+        .ca_pem(pki.ca_pem.as_str())
         .start()
         .expect("a verifier");
     let runtime = tokio::runtime::Builder::new_current_thread()
         .build()
         .expect("a runtime");
     assert!(runtime.block_on(verifier.ready()));
-    let session = home
-        .start_session(&https, Some(&home.path("ca.pem")))
+    let session = pki
+        .start_session(&https, Some(&pki.path("ca.pem")))
         .expect("a session");
     let jwt = session["session_jwt"].as_str().expect("a JWT");
     // On a busy machine the verifier may be stale for a moment.
     let verified = wait_until("the JWT is accepted", || verifier.verify(jwt).ok());
     assert_eq!(verified.claims().user_id, "ada");
 
-    let (tell, reported) = mpsc::channel();
-    let _stranger = builder()
+    let (events_tx, events_rx) = mpsc::channel();
+    let _wrong_ca_verifier = builder()
         .ca_pem(new_ca().1)
-        .observer(move |fact| drop(tell.send(fact.clone())))
+        .observer(move |event| drop(events_tx.send(event.clone())))
         .start()
         .expect("a verifier");
     // Other events, such as missing keys, may arrive first.
-    wait_until("the CA is named", || {
-        let fact = reported.recv_timeout(DEADLINE).expect("a fact");
+    wait_until("the unknown CA is reported", || {
+        let event = events_rx.recv_timeout(DEADLINE).expect("an event");
         matches!(
-            fact,
+            event,
             Fact::Lost {
                 why: Loss::Tls(TlsFault::UnknownCa),
                 ..
@@ -337,9 +341,9 @@ fn verifier_follows_a_node_over_https() {
 }
 
 #[test]
-fn sidecar_follows_a_node_over_https() {
-    let home = TestAuthority::new();
-    let node = home.start(curfew());
+fn sidecar_connects_over_https() {
+    let pki = TestPki::new();
+    let node = pki.start_node(curfew());
     let address = free_address();
     let mut command = curfew();
     command
@@ -351,8 +355,8 @@ fn sidecar_follows_a_node_over_https() {
             &address.to_string(),
             "--ca-file",
         ])
-        .arg(home.path("ca.pem"));
-    let _sidecar = Process::spawn(command.arg("--key-file").arg(home.path("data/root.key")));
+        .arg(pki.path("ca.pem"));
+    let _sidecar = Process::spawn(command.arg("--key-file").arg(pki.path("data/root.key")));
     let mut connection = HttpConnection::open(address);
     wait_until("the sidecar is ready", || {
         connection.get("/readyz").status == 200
@@ -360,32 +364,36 @@ fn sidecar_follows_a_node_over_https() {
 }
 
 #[test]
-fn idle_tls_connections_give_way() {
-    const FILES: usize = 256;
-    let home = TestAuthority::new();
-    let node = home.start(curfew_after(&format!("ulimit -n {FILES}")));
-    let mut first = connect(&home, node.api);
+fn idle_tls_connections_are_evicted_at_file_limit() {
+    const OPEN_FILES_MAX: usize = 256;
+    let pki = TestPki::new();
+    let node = pki.start_node(curfew_with_shell_setup(&format!(
+        "ulimit -n {OPEN_FILES_MAX}"
+    )));
+    let mut first = connect(&pki, node.api);
     // The node runs out of file descriptors unless it closes idle connections.
-    let _idle: Vec<_> = (0..FILES).map(|_| connect(&home, node.api)).collect();
+    let _idle: Vec<_> = (0..OPEN_FILES_MAX)
+        .map(|_| connect(&pki, node.api))
+        .collect();
     // On a slow machine, the first connection may time out before it is evicted.
     let mut received = String::new();
     let _ = first.read_to_string(&mut received);
     assert!(
         received.is_empty() || received.starts_with("HTTP/1.1 408"),
-        "an idle connection was answered: {received}"
+        "an idle connection got a response: {received}"
     );
-    HttpConnection::new(connect(&home, node.api))
+    HttpConnection::new(connect(&pki, node.api))
         .get("/readyz")
         .expect(200, "");
 }
 
 #[test]
-fn client_without_a_handshake_is_let_go() {
-    let home = TestAuthority::new();
-    let node = home.start(curfew());
-    let mut silent = test_support::connect(node.api).expect("the node listens");
+fn connection_without_handshake_times_out() {
+    let pki = TestPki::new();
+    let node = pki.start_node(curfew());
+    let mut socket = test_support::connect(node.api).expect("the node listens");
     assert_eq!(
-        silent
+        socket
             .read(&mut [0])
             .expect("the node closes the connection"),
         0
@@ -393,11 +401,11 @@ fn client_without_a_handshake_is_let_go() {
 }
 
 #[test]
-fn stop_ends_tls_connections_cleanly() {
-    let home = TestAuthority::new();
-    let node = home.start(curfew());
+fn shutdown_closes_tls_connections_cleanly() {
+    let pki = TestPki::new();
+    let node = pki.start_node(curfew());
 
-    let (mut stream, mut idle) = (connect(&home, node.api), connect(&home, node.api));
+    let (mut stream, mut idle) = (connect(&pki, node.api), connect(&pki, node.api));
     let _without_handshake = TcpStream::connect(node.api).expect("the node listens");
     write!(
         stream,
@@ -407,32 +415,34 @@ fn stop_ends_tls_connections_cleanly() {
     .expect("sent");
     let mut head = [0; 12];
     stream.read_exact(&mut head).expect("the stream is open");
-    let ends = std::thread::spawn(move || {
-        let (mut streamed, mut nothing) = (String::new(), String::new());
+    let reader = std::thread::spawn(move || {
+        let (mut stream_output, mut idle_output) = (String::new(), String::new());
         // These reads fail unless the node sends `close_notify`.
-        stream.read_to_string(&mut streamed).expect("a clean end");
-        idle.read_to_string(&mut nothing).expect("a clean end");
-        (streamed, nothing)
+        stream
+            .read_to_string(&mut stream_output)
+            .expect("clean close");
+        idle.read_to_string(&mut idle_output).expect("clean close");
+        (stream_output, idle_output)
     });
     assert!(node.terminate().success());
-    let (streamed, nothing) = ends.join().expect("both have ended");
+    let (stream_output, idle_output) = reader.join().expect("reader thread succeeds");
     assert!(
-        streamed.ends_with("\r\n0\r\n\r\n") && nothing.is_empty(),
-        "{streamed:?} {nothing:?}"
+        stream_output.ends_with("\r\n0\r\n\r\n") && idle_output.is_empty(),
+        "{stream_output:?} {idle_output:?}"
     );
 }
 
 #[test]
-fn check_warns_of_an_expired_certificate() {
-    let home = TestAuthority::new();
+fn config_check_warns_about_expired_certificate() {
+    let pki = TestPki::new();
     let check = || {
         let mut command = curfew();
         command
             .args(["config", "check", "--data-dir"])
-            .arg(home.path("data"));
+            .arg(pki.path("data"));
         command
-            .env("CURFEW__API__CERTIFICATE_FILE", home.path("server.pem"))
-            .env("CURFEW__API__PRIVATE_KEY_FILE", home.path("server.key"));
+            .env("CURFEW__API__CERTIFICATE_FILE", pki.path("server.pem"))
+            .env("CURFEW__API__PRIVATE_KEY_FILE", pki.path("server.key"));
         command.env("CURFEW__CLUSTER__ISSUER", "https://id.example.com");
         let output = command.run();
         (
@@ -444,41 +454,44 @@ fn check_warns_of_an_expired_certificate() {
         check(),
         (true, "a node can start with these settings\n".to_owned())
     );
-    home.issue("127.0.0.1", 2020);
-    let (can_start, said) = check();
+    pki.issue("127.0.0.1", 2020);
+    let (can_start, stderr) = check();
     assert!(
         can_start
-            && said.contains(
+            && stderr.contains(
                 "warning: api.certificate_file: the certificate expired at 2020-01-01T00:00:00.000Z"
             ),
-        "{said}"
+        "{stderr}"
     );
 }
 
 #[test]
-fn wrong_certificate_is_named_by_check_and_start() {
-    let home = TestAuthority::new();
-    home.replace(
+fn mismatched_private_key_fails_config_check_and_startup() {
+    let pki = TestPki::new();
+    pki.replace_file(
         "server.key",
         &KeyPair::generate().expect("a key").serialize_pem(),
     );
-    for verb in [&["config", "check"][..], &["serve"]] {
+    for subcommand in [&["config", "check"][..], &["serve"]] {
         let mut command = curfew();
-        command.args(verb).arg("--data-dir").arg(home.path("data"));
         command
-            .env("CURFEW__API__CERTIFICATE_FILE", home.path("server.pem"))
-            .env("CURFEW__API__PRIVATE_KEY_FILE", home.path("server.key"));
+            .args(subcommand)
+            .arg("--data-dir")
+            .arg(pki.path("data"));
+        command
+            .env("CURFEW__API__CERTIFICATE_FILE", pki.path("server.pem"))
+            .env("CURFEW__API__PRIVATE_KEY_FILE", pki.path("server.key"));
         let output = command.run();
-        let said = String::from_utf8_lossy(&output.stderr);
-        assert_eq!(output.status.code(), Some(2), "{said}");
+        let stderr = String::from_utf8_lossy(&output.stderr);
+        assert_eq!(output.status.code(), Some(2), "{stderr}");
         assert!(
-            said.contains("api.private_key_file (file /")
-                && said.contains("does not belong to the certificate"),
-            "{said}"
+            stderr.contains("api.private_key_file (file /")
+                && stderr.contains("does not belong to the certificate"),
+            "{stderr}"
         );
     }
     assert!(
-        !home.path("data").exists(),
-        "a start that fails writes nothing"
+        !pki.path("data").exists(),
+        "a failed startup must not write anything"
     );
 }

@@ -11,38 +11,41 @@ use test_support::http::send;
 use test_support::{ServeProcess, clean_command, connect, free_address};
 
 #[test]
-fn silent_addresses_are_tried_at_once() {
+fn doctor_probes_unresponsive_addresses_concurrently() {
     let curfew = || clean_command(env!("CARGO_BIN_EXE_curfew"));
-    let (folder, sentinel) = (tempfile::tempdir().expect("a folder"), free_address());
+    let (dir, sentinel) = (
+        tempfile::tempdir().expect("create temp directory"),
+        free_address(),
+    );
     let node = ServeProcess::start(
         curfew()
             .env("CURFEW__REDIS__LISTEN", free_address().to_string())
             .env("CURFEW__SENTINEL__LISTEN", sentinel.to_string()),
-        &folder.path().join("curfew-data"),
+        &dir.path().join("curfew-data"),
     );
     let admin = format!("http://{}", node.admin);
-    let added = curfew()
+    let add_output = curfew()
         .args(["applications", "add", "shop", "--admin-url", &admin])
-        .current_dir(&folder)
+        .current_dir(&dir)
         .output()
         .expect("the command starts");
-    assert!(added.status.success(), "{added:?}");
+    assert!(add_output.status.success(), "{add_output:?}");
 
     let listener = TcpListener::bind(free_address()).expect("a free port");
-    let silent = listener.local_addr().expect("it is bound");
+    let unresponsive = listener.local_addr().expect("local address");
     let settings = format!(
-        "{}CURFEW_URL=http://{}{}\nREDIS_SENTINELS={sentinel},{silent}\n",
-        String::from_utf8_lossy(&added.stdout),
+        "{}CURFEW_URL=http://{}{}\nREDIS_SENTINELS={sentinel},{unresponsive}\n",
+        String::from_utf8_lossy(&add_output.stdout),
         node.api,
-        format!(",http://{silent}").repeat(8),
+        format!(",http://{unresponsive}").repeat(8),
     );
-    std::fs::write(folder.path().join("shop.env"), settings).expect("written");
+    std::fs::write(dir.path().join("shop.env"), settings).expect("write file");
 
     let clock = Clock::system();
     let start = clock.boot();
     let output = curfew()
         .args(["doctor", "--json", "--env-file", "shop.env"])
-        .current_dir(&folder)
+        .current_dir(&dir)
         .output()
         .expect("the command starts");
     let elapsed_ms = clock.boot().ms_since(start);
@@ -60,7 +63,7 @@ fn silent_addresses_are_tried_at_once() {
 }
 
 #[test]
-fn large_number_does_not_multiply_the_cost() {
+fn large_number_does_not_slow_down_json_parsing() {
     let items = "\"a\",{\"b\":[]},".repeat(4_000);
     let nested = |number: &str| {
         format!(
@@ -89,12 +92,12 @@ fn parse_time_us(json: &str) -> i64 {
 fn system_clock_reports_no_jump() {
     let clock = Clock::system();
     for _ in 0..3 {
-        assert_eq!(clock.reading().jumps, 0);
+        assert_eq!(clock.read().jumps, 0);
     }
 }
 
 #[test]
-fn confirmation_waits_for_the_lease_of_a_silent_verifier() {
+fn confirmation_waits_for_unresponsive_verifier_lease_to_expire() {
     let directory = tempfile::tempdir().expect("a directory");
     let data_dir = directory.path().join("curfew-data");
     let node = ServeProcess::start(&mut clean_command(env!("CARGO_BIN_EXE_curfew")), &data_dir);

@@ -8,7 +8,7 @@ use ruzstd::decoding::{BlockDecodingStrategy, FrameDecoder};
 
 use crate::formats::php;
 use crate::reader::Reader;
-use crate::scan::{QUICK, Scan};
+use crate::scan::{QUICK_LIMITS, Scan};
 
 const LZ4_RATIO_MAX: usize = 255;
 
@@ -16,8 +16,8 @@ const LZ4_BLOCK_MAX_BYTES: usize = 4 << 20;
 
 /// Decompresses zlib data (RFC 1950), ignoring trailing bytes.
 pub(crate) fn zlib(compressed: &[u8], scan: &Scan) -> Option<Vec<u8>> {
-    let result = inflate::decompress_to_vec_zlib_with_limit(compressed, scan.bounds.content_bytes);
-    inflated(result, scan)
+    let result = inflate::decompress_to_vec_zlib_with_limit(compressed, scan.limits.content_bytes);
+    check_inflate_result(result, scan)
 }
 
 /// Decompresses gzip data (RFC 1952) that follows the signature. The only optional header supported
@@ -26,17 +26,21 @@ pub(crate) fn gzip(compressed: &[u8], scan: &Scan) -> Option<Vec<u8>> {
     let mut reader = Reader::new(compressed);
     match reader.take(7)? {
         [0, ..] => {}
-        [8, ..] => reader.until(0).map(|_| ())?,
+        [8, ..] => reader.take_until(0).map(|_| ())?,
         _ => return None,
     }
     let (stream, length) = reader.rest().split_last_chunk()?;
-    let result = inflate::decompress_to_vec_with_limit(stream, scan.bounds.content_bytes);
-    inflated(result, scan).filter(|it| u32::try_from(it.len()) == Ok(u32::from_le_bytes(*length)))
+    let result = inflate::decompress_to_vec_with_limit(stream, scan.limits.content_bytes);
+    check_inflate_result(result, scan)
+        .filter(|content| u32::try_from(content.len()) == Ok(u32::from_le_bytes(*length)))
 }
 
-fn inflated(result: Result<Vec<u8>, inflate::DecompressError>, scan: &Scan) -> Option<Vec<u8>> {
+fn check_inflate_result(
+    result: Result<Vec<u8>, inflate::DecompressError>,
+    scan: &Scan,
+) -> Option<Vec<u8>> {
     match result {
-        Err(error) if error.status == TINFLStatus::HasMoreOutput => scan.refuse_as_too_large(),
+        Err(error) if error.status == TINFLStatus::HasMoreOutput => scan.reject_too_large(),
         result => result.ok(),
     }
 }
@@ -45,13 +49,13 @@ fn inflated(result: Result<Vec<u8>, inflate::DecompressError>, scan: &Scan) -> O
 pub(crate) fn zstandard(mut compressed: &[u8], scan: &Scan) -> Option<Vec<u8>> {
     let mut decoder = FrameDecoder::new();
     match decoder.init(&mut compressed) {
-        Err(FrameDecoderError::WindowSizeTooBig { .. }) => return scan.refuse_as_too_large(),
+        Err(FrameDecoderError::WindowSizeTooBig { .. }) => return scan.reject_too_large(),
         result => result.ok()?,
     }
-    let limit = BlockDecodingStrategy::UptoBytes(scan.bounds.content_bytes + 1);
+    let limit = BlockDecodingStrategy::UptoBytes(scan.limits.content_bytes + 1);
     let is_complete = decoder.decode_blocks(&mut compressed, limit).ok()?;
-    if !is_complete || decoder.can_collect() > scan.bounds.content_bytes {
-        return scan.refuse_as_too_large();
+    if !is_complete || decoder.can_collect() > scan.limits.content_bytes {
+        return scan.reject_too_large();
     }
     compressed.is_empty().then(|| decoder.collect())?
 }
@@ -63,12 +67,12 @@ pub(crate) fn lz4(compressed: &[u8], scan: &Scan) -> Option<Vec<u8>> {
     let length_max = block.len().saturating_mul(LZ4_RATIO_MAX);
     let length = usize::try_from(u32::from_le_bytes(*length))
         .ok()
-        .filter(|it| *it <= length_max && crc8(length) == *checksum)?;
+        .filter(|size| *size <= length_max && crc8(length) == *checksum)?;
     // The checksum can match by chance, so decompress the block before reporting it as too large.
-    let mut content = vec![0; length.min(scan.bounds.content_bytes)];
+    let mut content = vec![0; length.min(scan.limits.content_bytes)];
     match decompress_into(block, &mut content) {
-        Err(DecompressError::OutputTooSmall { .. }) if length > scan.bounds.content_bytes => {
-            scan.refuse_as_too_large()
+        Err(DecompressError::OutputTooSmall { .. }) if length > scan.limits.content_bytes => {
+            scan.reject_too_large()
         }
         written => (written.ok()? == length).then_some(content),
     }
@@ -78,26 +82,26 @@ pub(crate) fn lz4(compressed: &[u8], scan: &Scan) -> Option<Vec<u8>> {
 pub(crate) fn lz4_frame(compressed: &[u8], scan: &Scan) -> Option<Vec<u8>> {
     let mut reader = Reader::new(compressed);
     // Version 1, without a dictionary.
-    let flags = reader.byte().filter(|it| it & 0xc1 == 0x40)?;
+    let flags = reader.byte().filter(|flags| flags & 0xc1 == 0x40)?;
     let optional = |flag: u8, length: usize| if flags & flag == 0 { 0 } else { length };
     // Skip the block size, content length, and header checksum.
     reader.take(1 + optional(0x08, 8) + 1)?;
     let mut content = Vec::new();
-    while let header @ 1.. = reader.little_endian(4)? {
+    while let header @ 1.. = reader.read_uint_le(4)? {
         let block = reader.take(usize::try_from(header & 0x7fff_ffff).ok()?)?;
         reader.take(optional(0x10, 4))?;
         let start = content.len();
         if header >> 31 == 1 {
             content.extend_from_slice(block);
         } else {
-            let room = LZ4_BLOCK_MAX_BYTES.min(block.len().saturating_mul(LZ4_RATIO_MAX));
-            content.resize(start + room, 0);
-            let (earlier, output) = content.split_at_mut(start);
-            let written = decompress_into_with_dict(block, output, earlier).ok()?;
+            let capacity = LZ4_BLOCK_MAX_BYTES.min(block.len().saturating_mul(LZ4_RATIO_MAX));
+            content.resize(start + capacity, 0);
+            let (dictionary, output) = content.split_at_mut(start);
+            let written = decompress_into_with_dict(block, output, dictionary).ok()?;
             content.truncate(start + written);
         }
-        if content.len() > scan.bounds.content_bytes {
-            return scan.refuse_as_too_large();
+        if content.len() > scan.limits.content_bytes {
+            return scan.reject_too_large();
         }
     }
     reader.take(optional(0x04, 4))?;
@@ -120,8 +124,8 @@ pub(crate) fn lzf(compressed: &[u8], scan: &Scan) -> Option<Vec<u8>> {
         if kind == 0 {
             content.extend_from_slice(reader.take(low_bits + 1)?);
         } else {
-            let more = if kind == 7 { reader.byte()? } else { 0 };
-            let end = content.len() + kind + usize::from(more) + 2;
+            let extra_length = if kind == 7 { reader.byte()? } else { 0 };
+            let end = content.len() + kind + usize::from(extra_length) + 2;
             let distance = (low_bits << 8) + usize::from(reader.byte()?) + 1;
             let start = content.len().checked_sub(distance)?;
             // A back reference may overlap its own output.
@@ -130,9 +134,9 @@ pub(crate) fn lzf(compressed: &[u8], scan: &Scan) -> Option<Vec<u8>> {
                 content.extend_from_within(start..start + length);
             }
         }
-        if content.len() > scan.bounds.content_bytes {
-            let may_be_php = scan.bounds == QUICK || php::has_known_start(&content);
-            return may_be_php.then(|| scan.refuse_as_too_large())?;
+        if content.len() > scan.limits.content_bytes {
+            let may_be_php = scan.limits == QUICK_LIMITS || php::looks_like_php(&content);
+            return may_be_php.then(|| scan.reject_too_large())?;
         }
     }
     Some(content)

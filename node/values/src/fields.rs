@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use crate::escapes::{unescape_java, unescape_json, unescape_pickle};
 use crate::scan::Scan;
-use crate::work;
+use crate::work_counter;
 
 /// Beyond this limit, only top-level fields are retained.
 const FIELDS_MAX: usize = 1 << 18;
@@ -50,7 +50,9 @@ pub(crate) const ROOT: GroupId = 0;
 impl<'a> Value<'a> {
     /// Parses a decimal integer, falling back to `Text`.
     pub(crate) fn from_digits(digits: &'a [u8]) -> Self {
-        let number = str::from_utf8(digits).ok().and_then(|it| it.parse().ok());
+        let number = str::from_utf8(digits)
+            .ok()
+            .and_then(|text| text.parse().ok());
         number.map_or(Value::Text(digits), Value::Integer)
     }
 
@@ -84,14 +86,14 @@ impl<'a> Value<'a> {
     }
 
     /// Returns the string or bytes without unescaping.
-    pub(crate) fn stored_bytes(self) -> Option<&'a [u8]> {
+    pub(crate) fn raw_bytes(self) -> Option<&'a [u8]> {
         match self {
             Value::EscapedJson(text) => Some(text.as_bytes()),
-            Value::Text(it)
-            | Value::EscapedPickle(it)
-            | Value::JavaText(it)
-            | Value::Bytes(it)
-            | Value::SpringAttribute(it) => Some(it),
+            Value::Text(bytes)
+            | Value::EscapedPickle(bytes)
+            | Value::JavaText(bytes)
+            | Value::Bytes(bytes)
+            | Value::SpringAttribute(bytes) => Some(bytes),
             _ => None,
         }
     }
@@ -100,12 +102,12 @@ impl<'a> Value<'a> {
     pub(crate) fn bytes(self) -> Option<Cow<'a, [u8]>> {
         match self {
             Value::Bytes(bytes) | Value::SpringAttribute(bytes) => Some(Cow::Borrowed(bytes)),
-            value => value.stored_bytes().and_then(|_| value.text()),
+            value => value.raw_bytes().and_then(|_| value.text()),
         }
     }
 
     /// Whether this could be a Unix timestamp after 2001, in seconds or milliseconds.
-    pub(crate) fn is_time(self) -> bool {
+    pub(crate) fn is_timestamp(self) -> bool {
         matches!(
             self,
             Value::Integer(1_000_000_000..) | Value::Unsigned(1_000_000_000..)
@@ -118,13 +120,13 @@ pub(crate) struct Fields<'a, 'n> {
     scan: &'n Scan<'n>,
     /// The group that contains the session's top-level fields.
     top: GroupId,
-    kept: BTreeMap<(GroupId, Cow<'a, [u8]>), Field<'a>>,
+    entries: BTreeMap<(GroupId, Cow<'a, [u8]>), Field<'a>>,
     /// The number of fields in the root group, including ignored ones.
     root_count: usize,
     /// Whether each group has any fields, including ignored ones.
-    is_filled: Vec<bool>,
+    is_nonempty: Vec<bool>,
     is_incomplete: bool,
-    parts_left: usize,
+    remaining_elements: usize,
 }
 
 struct Field<'a> {
@@ -138,61 +140,64 @@ impl<'a, 'n> Fields<'a, 'n> {
         Self {
             scan,
             top: ROOT,
-            kept: BTreeMap::new(),
+            entries: BTreeMap::new(),
             root_count: 0,
-            is_filled: Vec::new(),
+            is_nonempty: Vec::new(),
             is_incomplete: false,
-            parts_left: scan.bounds.parts,
+            remaining_elements: scan.limits.elements,
         }
     }
 
     /// Returns `None` once the element limit is exceeded.
-    pub(crate) fn count_part(&mut self) -> Option<()> {
-        let left = self.parts_left.checked_sub(1);
-        self.parts_left = left.or_else(|| self.scan.refuse_as_too_large())?;
+    pub(crate) fn count_element(&mut self) -> Option<()> {
+        let remaining = self.remaining_elements.checked_sub(1);
+        self.remaining_elements = remaining.or_else(|| self.scan.reject_too_large())?;
         Some(())
     }
 
     /// Records a field if it is relevant, and returns whether it was retained.
-    pub(crate) fn keep(&mut self, group: GroupId, name: Value<'a>, value: Value<'a>) -> bool {
+    pub(crate) fn record(&mut self, group: GroupId, name: Value<'a>, value: Value<'a>) -> bool {
         self.root_count += usize::from(group == ROOT);
-        if self.is_filled.len() <= group {
-            self.is_filled.resize(group + 1, false);
+        if self.is_nonempty.len() <= group {
+            self.is_nonempty.resize(group + 1, false);
         }
-        self.is_filled[group] = true;
+        self.is_nonempty[group] = true;
         let name = match name {
             // Only ASCII names and the first three list indexes are relevant.
             Value::Integer(..0 | 3..)
             | Value::Unsigned(3..)
             | Value::EscapedPickle(_)
             | Value::JavaText(_) => None,
-            name => name.text().filter(|it| it.len() <= NAME_MAX_BYTES),
+            name => name.text().filter(|name| name.len() <= NAME_MAX_BYTES),
         };
         name.is_some_and(|name| {
-            work::count(name.len());
-            self.scan.keeps(&name) && self.insert(group, name, value)
+            work_counter::count(name.len());
+            self.scan.is_relevant(&name) && self.insert(group, name, value)
         })
     }
 
     /// Records a PHP object property. PHP prefixes private properties with the class
     /// (`\0App\Entity\User\0id`), so they are recorded under both names.
-    pub(crate) fn keep_property(
+    pub(crate) fn record_property(
         &mut self,
         group: GroupId,
         name: Value<'a>,
         value: Value<'a>,
     ) -> bool {
         match name {
-            Value::Text(whole @ [0, ..]) if whole.len() <= NAME_MAX_BYTES => {
-                work::count(whole.len());
-                let short = whole.rsplit(|byte| *byte == 0).next().unwrap_or(whole);
-                let matters = self.keep(group, Value::Text(short), value);
-                if self.scan.keeps(short) {
-                    self.insert(group, Cow::Borrowed(whole), value);
+            Value::Text(full_name @ [0, ..]) if full_name.len() <= NAME_MAX_BYTES => {
+                work_counter::count(full_name.len());
+                let short_name = full_name
+                    .rsplit(|byte| *byte == 0)
+                    .next()
+                    .unwrap_or(full_name);
+                let is_retained = self.record(group, Value::Text(short_name), value);
+                if self.scan.is_relevant(short_name) {
+                    self.insert(group, Cow::Borrowed(full_name), value);
                 }
-                matters
+                is_retained
             }
-            name => self.keep(group, name, value),
+            name => self.record(group, name, value),
         }
     }
 
@@ -205,12 +210,12 @@ impl<'a, 'n> Fields<'a, 'n> {
     /// Replaces each nested group for which `replacement` returns a value. The callback always sees
     /// the original fields.
     pub(crate) fn replace_groups(&mut self, replacement: fn(&Self, GroupId) -> Option<Value<'a>>) {
-        let values = self.kept.values().map(|field| match field.value {
+        let values = self.entries.values().map(|field| match field.value {
             Value::Group(group) => replacement(self, group).unwrap_or(field.value),
             value => value,
         });
         let values: Vec<_> = values.collect();
-        for (field, value) in self.kept.values_mut().zip(values) {
+        for (field, value) in self.entries.values_mut().zip(values) {
             field.value = value;
         }
     }
@@ -227,7 +232,7 @@ impl<'a, 'n> Fields<'a, 'n> {
     /// Whether a value is null, false, or an empty string or group.
     pub(crate) fn is_blank(&self, value: Value) -> bool {
         match value {
-            Value::Group(group) => self.is_filled.get(group) != Some(&true),
+            Value::Group(group) => self.is_nonempty.get(group) != Some(&true),
             value => matches!(value, Value::Null | Value::Text([])),
         }
     }
@@ -252,10 +257,10 @@ impl<'a, 'n> Fields<'a, 'n> {
     }
 
     pub(crate) fn get(&self, group: GroupId, name: &str) -> Option<Value<'a>> {
-        work::count(1);
+        work_counter::count(1);
         // The annotation shortens the keys' lifetime to match `name`.
-        let kept: &BTreeMap<(GroupId, Cow<[u8]>), Field<'a>> = &self.kept;
-        let field = kept.get(&(group, Cow::Borrowed(name.as_bytes())))?;
+        let entries: &BTreeMap<(GroupId, Cow<[u8]>), Field<'a>> = &self.entries;
+        let field = entries.get(&(group, Cow::Borrowed(name.as_bytes())))?;
         Some(field.value)
     }
 
@@ -271,22 +276,24 @@ impl<'a, 'n> Fields<'a, 'n> {
     }
 
     /// Whether `name` is the first retained field in the group.
-    pub(crate) fn begins_with(&self, group: GroupId, name: &str) -> bool {
-        let first = self.with_prefix(group, "").min_by_key(|(_, it)| it.order);
+    pub(crate) fn is_first_field(&self, group: GroupId, name: &str) -> bool {
+        let first = self
+            .with_prefix(group, "")
+            .min_by_key(|(_, field)| field.order);
         first.is_some_and(|(first, _)| first == name.as_bytes())
     }
 
     /// Returns the fields whose names have the given prefix and suffix, with both stripped.
-    pub(crate) fn between<'s>(
+    pub(crate) fn matching<'s>(
         &'s self,
         group: GroupId,
-        start: &'s str,
-        end: &'s str,
+        prefix: &'s str,
+        suffix: &'s str,
     ) -> impl Iterator<Item = (&'s str, Value<'a>)> {
-        let fields = self.with_prefix(group, start);
+        let fields = self.with_prefix(group, prefix);
         fields.filter_map(move |(name, field)| {
-            let middle = str::from_utf8(&name[start.len()..]).ok()?;
-            Some((middle.strip_suffix(end)?, field.value))
+            let middle = str::from_utf8(&name[prefix.len()..]).ok()?;
+            Some((middle.strip_suffix(suffix)?, field.value))
         })
     }
 
@@ -295,11 +302,11 @@ impl<'a, 'n> Fields<'a, 'n> {
         group: GroupId,
         prefix: &'s str,
     ) -> impl Iterator<Item = (&'s [u8], &'s Field<'a>)> {
-        let kept: &'s BTreeMap<(GroupId, Cow<'s, [u8]>), Field<'a>> = &self.kept;
-        let fields = kept.range((group, Cow::Borrowed(prefix.as_bytes()))..);
-        fields.map_while(move |((in_group, name), field)| {
-            work::count(1);
-            let has_prefix = *in_group == group && name.starts_with(prefix.as_bytes());
+        let entries: &'s BTreeMap<(GroupId, Cow<'s, [u8]>), Field<'a>> = &self.entries;
+        let fields = entries.range((group, Cow::Borrowed(prefix.as_bytes()))..);
+        fields.map_while(move |((field_group, name), field)| {
+            work_counter::count(1);
+            let has_prefix = *field_group == group && name.starts_with(prefix.as_bytes());
             has_prefix.then_some((&**name, field))
         })
     }
@@ -307,15 +314,15 @@ impl<'a, 'n> Fields<'a, 'n> {
     /// Returns whether the field was added. A duplicate name invalidates the value, because
     /// frameworks never write duplicates and disagree on which one wins.
     fn insert(&mut self, group: GroupId, name: Cow<'a, [u8]>, value: Value<'a>) -> bool {
-        let order = self.kept.len();
+        let order = self.entries.len();
         if group != ROOT && order >= FIELDS_MAX {
             self.mark_incomplete();
             return false;
         }
-        let field = self.kept.entry((group, name));
+        let field = self.entries.entry((group, name));
         field
             .and_modify(|field| field.value = Value::Other)
             .or_insert(Field { order, value });
-        self.kept.len() > order
+        self.entries.len() > order
     }
 }

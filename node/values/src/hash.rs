@@ -15,7 +15,7 @@ impl<'a> StoredHash<'a> {
 
     /// Returns `None` if the value is not a hash or is damaged.
     #[must_use]
-    pub fn read(value: &'a [u8]) -> Option<Self> {
+    pub fn decode(value: &'a [u8]) -> Option<Self> {
         hash::decode(value).map(Self)
     }
 

@@ -11,47 +11,47 @@
 
 mod compression;
 mod escapes;
+mod field_names;
 mod fields;
 mod formats;
 mod frameworks;
 mod hash;
-mod names;
-mod packing;
 mod paths;
 mod reader;
 mod scan;
-mod spring_times;
+mod spring_timestamps;
 mod survey;
 #[cfg(test)]
 mod tests;
 mod tree;
-mod work;
+mod unpack;
+mod work_counter;
 
 use fields::Fields;
 use formats::Format;
 pub use hash::StoredHash;
 pub use paths::{PathError, check_path};
 use scan::Scan;
-pub use survey::{KeyShape, Survey, Surveyed, SurveyedField, id_token_paths};
+pub use survey::{KeyPatternStats, Survey, SurveyReport, SurveyedField, id_token_paths};
 
 const TEXT_MAX_BYTES: usize = 512;
 
 /// The user and framework behavior detected in a stored value.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Inspected {
+pub struct Inspection {
     pub writer: Writer,
     /// The logged-in user's ID: 1 to 255 bytes without control characters.
     pub user: Option<String>,
     /// `user` is set only if this is `Parsed`.
-    pub reading: Reading,
+    pub status: ParseStatus,
     /// Whether Spring Security or Symfony restored the login from a remember-me cookie.
     pub is_remembered: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Reading {
+pub enum ParseStatus {
     /// The value either identifies a user or is known to be anonymous.
-    Read,
+    Parsed,
     /// The value is corrupt, its format is unknown, or its login is ambiguous.
     Unreadable,
     /// The format is known, but the value exceeds 16 MiB (decompressed) or 2^21 elements.
@@ -63,7 +63,7 @@ pub enum Reading {
 pub enum Writer {
     /// PHP, Laravel, Symfony: one connection serves one request, and it reads the key before it
     /// writes.
-    ReadsOnItsConnection,
+    ReadsBeforeWrite,
     /// Express, Fastify, koa, Django, Flask-Session (msgpack or JSON), Rails, scs, Spring: a
     /// request that finds its key empty gets a new key. A login or a logout may keep the key.
     NewKeyIfEmpty,
@@ -85,56 +85,57 @@ pub enum Writer {
 ///
 /// A path can descend into a serialized field: `vars.user_id`, `sessionAttr:user.id`.
 /// `currentUser if loginOk` applies only if `loginOk` is present and truthy.
-pub fn inspect(key: &[u8], value: &[u8], paths: &[String]) -> Inspected {
-    inspect_in(value, &Scan::new(key, paths))
+pub fn inspect(key: &[u8], value: &[u8], paths: &[String]) -> Inspection {
+    inspect_with_scan(value, &Scan::new(key, paths))
 }
 
 /// Like [`inspect`], but returns `None` if parsing would take more than a few milliseconds.
-pub fn inspect_quickly(key: &[u8], value: &[u8], paths: &[String]) -> Option<Inspected> {
+pub fn inspect_quickly(key: &[u8], value: &[u8], paths: &[String]) -> Option<Inspection> {
     let mut scan = Scan::new(key, paths);
-    scan.bounds = scan::QUICK;
-    Some(inspect_in(value, &scan)).filter(|it| it.reading != Reading::TooLarge)
+    scan.limits = scan::QUICK_LIMITS;
+    Some(inspect_with_scan(value, &scan))
+        .filter(|inspection| inspection.status != ParseStatus::TooLarge)
 }
 
-fn inspect_in(value: &[u8], scan: &Scan) -> Inspected {
-    let without_user = |reading| Inspected {
+fn inspect_with_scan(value: &[u8], scan: &Scan) -> Inspection {
+    let without_user = |status| Inspection {
         writer: Writer::Unknown,
         user: None,
-        reading,
+        status,
         is_remembered: false,
     };
     if value.is_empty() {
-        return without_user(Reading::Read);
+        return without_user(ParseStatus::Parsed);
     }
-    if let Some(user) = whole_value(value, scan) {
-        return Inspected {
+    if let Some(user) = parse_bare_id(value, scan) {
+        return Inspection {
             user: Some(user),
-            ..without_user(Reading::Read)
+            ..without_user(ParseStatus::Parsed)
         };
     }
     match decode(value, scan, frameworks::inspect) {
-        _ if scan.is_too_large() => without_user(Reading::TooLarge),
-        inspected => inspected.unwrap_or(without_user(Reading::Unreadable)),
+        _ if scan.is_too_large() => without_user(ParseStatus::TooLarge),
+        inspection => inspection.unwrap_or(without_user(ParseStatus::Unreadable)),
     }
 }
 
 /// Handles the path `$`, where the entire value is the user ID (as in fastapi-users).
-fn whole_value(value: &[u8], scan: &Scan) -> Option<String> {
-    let is_of_id = |it: &u8| it.is_ascii_alphanumeric() || b"-_.@+".contains(it);
-    let is_id = || (1..=255).contains(&value.len()) && value.iter().all(is_of_id);
+fn parse_bare_id(value: &[u8], scan: &Scan) -> Option<String> {
+    let is_id_byte = |byte: &u8| byte.is_ascii_alphanumeric() || b"-_.@+".contains(byte);
+    let is_id = || (1..=255).contains(&value.len()) && value.iter().all(is_id_byte);
     (scan.paths.contains(&"$") && is_id()).then(|| String::from_utf8_lossy(value).into_owned())
 }
 
 /// Whether the framework falls back to its own database when this key is missing.
-pub fn has_copy_in_database(key: &[u8]) -> bool {
+pub fn has_database_fallback(key: &[u8]) -> bool {
     const PREFIX: &[u8] = b"django.contrib.sessions.cached_db";
-    key.windows(PREFIX.len()).any(|it| it == PREFIX)
+    key.windows(PREFIX.len()).any(|window| window == PREFIX)
 }
 
 /// Returns the string at the first path that has one, truncated to 512 bytes. Paths work as in
 /// [`inspect`]. Strings that are empty, are not UTF-8, or contain a control character are ignored.
-pub fn text_at(key: &[u8], value: &[u8], paths: &[String]) -> Option<String> {
-    let mut text = whole_text_at(key, value, paths, &[])?;
+pub fn extract_text(key: &[u8], value: &[u8], paths: &[String]) -> Option<String> {
+    let mut text = extract_full_text(key, value, paths, &[])?;
     text.truncate(text.floor_char_boundary(TEXT_MAX_BYTES));
     text.shrink_to_fit();
     Some(text)
@@ -142,40 +143,41 @@ pub fn text_at(key: &[u8], value: &[u8], paths: &[String]) -> Option<String> {
 
 /// Like [`extract_text`], but doesn't truncate. The `guessed` paths are tried last, have no key
 /// prefix, and never descend into serialized strings.
-pub fn whole_text_at(
+pub fn extract_full_text(
     key: &[u8],
     value: &[u8],
-    named: &[String],
+    configured: &[String],
     guessed: &[&str],
 ) -> Option<String> {
-    let guesses = guessed.iter().map(|it| (*it).to_owned());
-    let paths: Vec<_> = named.iter().cloned().chain(guesses).collect();
+    let guesses = guessed.iter().map(|path| (*path).to_owned());
+    let paths: Vec<_> = configured.iter().cloned().chain(guesses).collect();
     let mut scan = Scan::new(key, &paths);
     scan.guessed_paths = guessed.len();
     if scan.paths.is_empty() {
         return None;
     }
-    whole_value(value, &scan).or_else(|| decode(value, &scan, frameworks::text_at)?)
+    parse_bare_id(value, &scan).or_else(|| decode(value, &scan, frameworks::extract_text)?)
 }
 
 /// Unpacks and parses a value, and passes its fields to `visit`.
-fn decode<T>(value: &[u8], scan: &Scan, then: impl Fn(Format, Fields) -> T) -> Option<T> {
+fn decode<T>(value: &[u8], scan: &Scan, visit: impl Fn(Format, Fields) -> T) -> Option<T> {
     // xz (`lzma` in django-redis) is not supported.
     if value.starts_with(b"\xfd7zXZ\0") {
         return None;
     }
     if StoredHash::has_signature(value) {
-        return formats::hash::read(value, scan).map(|it| then(Format::Hash, it));
+        return formats::hash::read(value, scan).map(|fields| visit(Format::Hash, fields));
     }
-    if let Some(content) = packing::beaker_content(value, scan) {
-        return formats::read(&content, scan).map(|(_, it)| then(Format::PickledText, it));
+    if let Some(content) = unpack::unpack_beaker(value, scan) {
+        return formats::read(&content, scan)
+            .map(|(_, fields)| visit(Format::PickledString, fields));
     }
-    let then = |(format, fields): (Format, Fields)| then(format, fields);
-    let read_php = |content: Vec<u8>| formats::read_php(&content, scan).map(then);
+    let visit = |(format, fields): (Format, Fields)| visit(format, fields);
+    let read_php = |content: Vec<u8>| formats::read_php(&content, scan).map(visit);
     // phpredis writes LZ4 and LZF without a signature. Try LZ4 first: it starts with a length,
     // which a user could manipulate to resemble another format's signature.
     compression::lz4(value, scan)
         .and_then(read_php)
-        .or_else(|| formats::read(&packing::unpack(value, scan), scan).map(then))
+        .or_else(|| formats::read(&unpack::unpack(value, scan), scan).map(visit))
         .or_else(|| compression::lzf(value, scan).and_then(read_php))
 }

@@ -6,7 +6,7 @@ use std::fmt;
 const PATH_MAX_BYTES: usize = 255;
 
 /// The most segments that fit in `PATH_MAX_BYTES`. Parsers ignore deeper fields.
-pub(crate) const NAMES_MAX: usize = 128;
+pub(crate) const SEGMENTS_MAX: usize = 128;
 
 /// Expressions that application code uses to refer to the session.
 const SESSION_VARIABLES: &[&str] = &[
@@ -37,7 +37,7 @@ pub enum PathError {
     /// The path has brackets, quotes or arrows, or begins with a slash.
     ForeignSyntax,
     /// The path contains a comma.
-    SeveralPaths,
+    MultiplePaths,
 }
 
 impl fmt::Display for PathError {
@@ -69,7 +69,7 @@ impl fmt::Display for PathError {
                 "the path uses the syntax of another language; join the names with dots: \
                  `user.id` for `user['id']`, `user->id` or `/user/id`, and `user.0` for `user[0]`"
             }
-            Self::SeveralPaths => "the path has a comma; specify each path as a separate entry",
+            Self::MultiplePaths => "the path has a comma; specify each path as a separate entry",
         })
     }
 }
@@ -82,7 +82,7 @@ pub fn check_path(path: &str) -> Result<(), PathError> {
         _ if path.len() > PATH_MAX_BYTES => Err(PathError::TooLong),
         (field, None) => check_field(field),
         (_, Some(condition)) if condition.contains('=') => Err(PathError::MisplacedEquals),
-        (field, Some(condition)) if [split(field).1, condition].contains(&"$") => {
+        (field, Some(condition)) if [split_key_prefix(field).1, condition].contains(&"$") => {
             Err(PathError::SessionVariable)
         }
         (field, Some(condition)) => check_field(field).and(check_field(condition)),
@@ -98,56 +98,62 @@ pub(crate) fn split_condition(path: &str) -> (&str, Option<&str>) {
 
 fn check_field(path: &str) -> Result<(), PathError> {
     use PathError::*;
-    let (key_prefix, names) = split(path);
-    let any_name = |is_wrong: fn(&str) -> bool| names.split('.').any(is_wrong);
-    let has_variable = SESSION_VARIABLES.iter().any(|it| names.starts_with(it));
+    let (key_prefix, names) = split_key_prefix(path);
+    let any_name = |predicate: fn(&str) -> bool| names.split('.').any(predicate);
+    let has_variable = SESSION_VARIABLES
+        .iter()
+        .any(|variable| names.starts_with(variable));
     let is_foreign =
         names.contains(['[', ']', '"', '\'']) || names.contains("->") || names.starts_with('/');
-    let has_inner_star = |it: &str| it.strip_suffix('*').unwrap_or(it).contains('*');
+    let has_inner_star = |name: &str| name.strip_suffix('*').unwrap_or(name).contains('*');
     // Such a path could select any field, including a secret.
     let ends_in_star = names.rsplit('.').next() == Some("*");
-    let is_late_index = |it: &str| it.parse::<i64>().is_ok_and(|it| !(0..3).contains(&it));
+    let is_unsupported_index = |name: &str| {
+        name.parse::<i64>()
+            .is_ok_and(|index| !(0..3).contains(&index))
+    };
     let checks = [
         (names.is_empty(), Empty),
         (
-            !path.bytes().all(|it| it.is_ascii_graphic()),
+            !path.bytes().all(|byte| byte.is_ascii_graphic()),
             NotVisibleAscii,
         ),
         (has_variable, SessionVariable),
         (is_foreign, ForeignSyntax),
-        (names.contains(','), SeveralPaths),
+        (names.contains(','), MultiplePaths),
         (names.contains('='), MisplacedEquals),
         (any_name(str::is_empty), EmptyName),
         (
             key_prefix.contains('*') || any_name(has_inner_star) || ends_in_star,
             MisplacedStar,
         ),
-        (any_name(is_late_index), ListIndex),
+        (any_name(is_unsupported_index), ListIndex),
     ];
-    let failed = checks.into_iter().find(|(is_wrong, _)| *is_wrong);
-    failed.map_or(Ok(()), |(_, error)| Err(error))
+    let failure = checks.into_iter().find(|(is_invalid, _)| *is_invalid);
+    failure.map_or(Ok(()), |(_, error)| Err(error))
 }
 
 /// Returns `None` if the path doesn't apply to `key`.
-pub(crate) fn for_key<'n>(key: &[u8], path: &'n str) -> Option<&'n str> {
-    let (key_prefix, names) = split(path);
-    let applies = key.starts_with(key_prefix.as_bytes()) && names.split('.').count() <= NAMES_MAX;
+pub(crate) fn strip_key_prefix<'n>(key: &[u8], path: &'n str) -> Option<&'n str> {
+    let (key_prefix, names) = split_key_prefix(path);
+    let applies =
+        key.starts_with(key_prefix.as_bytes()) && names.split('.').count() <= SEGMENTS_MAX;
     applies.then_some(names)
 }
 
 /// Returns the name prefixes that precede a `*`. Names may contain dots, so `a.b*` yields both
 /// `a.b` and `b`.
-pub(crate) fn prefixes(path: &str) -> impl Iterator<Item = &str> {
+pub(crate) fn wildcard_prefixes(path: &str) -> impl Iterator<Item = &str> {
     let (field, condition) = split_condition(path);
     let paths = [field].into_iter().chain(condition);
     let parts = paths.flat_map(|path| path.split_inclusive("*."));
-    let parts = parts.filter_map(|it| it.strip_suffix("*.").or(it.strip_suffix('*')));
+    let parts = parts.filter_map(|part| part.strip_suffix("*.").or(part.strip_suffix('*')));
     parts.flat_map(|part| {
-        let ends = part.match_indices('.').map(|(at, _)| &part[at + 1..]);
-        ends.chain([part])
+        let suffixes = part.match_indices('.').map(|(index, _)| &part[index + 1..]);
+        suffixes.chain([part])
     })
 }
 
-fn split(path: &str) -> (&str, &str) {
+fn split_key_prefix(path: &str) -> (&str, &str) {
     path.split_once("*=").unwrap_or(("", path))
 }

@@ -1,6 +1,6 @@
 //! Reads bytes, numbers, and strings from the front of a value.
 
-use crate::work;
+use crate::work_counter;
 
 /// A cursor over a byte slice. Reads return `None` if the input is truncated.
 #[derive(Clone, Copy)]
@@ -10,7 +10,7 @@ pub(crate) struct Reader<'a> {
 
 impl<'a> Reader<'a> {
     pub(crate) fn new(bytes: &'a [u8]) -> Self {
-        work::count(bytes.len());
+        work_counter::count(bytes.len());
         Self { rest: bytes }
     }
 
@@ -33,17 +33,17 @@ impl<'a> Reader<'a> {
     }
 
     pub(crate) fn take(&mut self, length: usize) -> Option<&'a [u8]> {
-        let (taken, rest) = self.rest.split_at_checked(length)?;
+        let (bytes, rest) = self.rest.split_at_checked(length)?;
         self.rest = rest;
-        Some(taken)
+        Some(bytes)
     }
 
     /// Consumes the input through `delimiter`, and returns the bytes before it.
-    pub(crate) fn until(&mut self, end: u8) -> Option<&'a [u8]> {
-        let length = self.rest.iter().position(|byte| *byte == end)?;
-        let taken = self.take(length)?;
+    pub(crate) fn take_until(&mut self, delimiter: u8) -> Option<&'a [u8]> {
+        let length = self.rest.iter().position(|byte| *byte == delimiter)?;
+        let bytes = self.take(length)?;
         self.byte()?;
-        Some(taken)
+        Some(bytes)
     }
 
     /// Consumes `bytes` if the input starts with them.
@@ -53,26 +53,26 @@ impl<'a> Reader<'a> {
     }
 
     /// Reads a big-endian integer of up to 8 bytes.
-    pub(crate) fn big_endian(&mut self, length: usize) -> Option<u64> {
+    pub(crate) fn read_uint_be(&mut self, length: usize) -> Option<u64> {
         let bytes = self.take(length)?.iter();
         Some(bytes.fold(0, |number, byte| number << 8 | u64::from(*byte)))
     }
 
     /// Reads a little-endian integer of up to 8 bytes.
-    pub(crate) fn little_endian(&mut self, length: usize) -> Option<u64> {
+    pub(crate) fn read_uint_le(&mut self, length: usize) -> Option<u64> {
         let bytes = self.take(length)?.iter().rev();
         Some(bytes.fold(0, |number, byte| number << 8 | u64::from(*byte)))
     }
 
     /// Reads a byte string with a big-endian length prefix of `width` bytes.
-    pub(crate) fn counted(&mut self, length: usize) -> Option<&'a [u8]> {
-        let count = self.big_endian(length)?;
+    pub(crate) fn take_prefixed(&mut self, width: usize) -> Option<&'a [u8]> {
+        let count = self.read_uint_be(width)?;
         self.take(usize::try_from(count).ok()?)
     }
 }
 
 /// Sign-extends an integer that is `length` bytes wide.
-pub(crate) fn signed(bits: u64, length: usize) -> i64 {
+pub(crate) fn sign_extend(bits: u64, length: usize) -> i64 {
     let unused = 64 - 8 * length as u32;
     (bits << unused).cast_signed() >> unused
 }

@@ -2,32 +2,32 @@
 
 use std::cell::Cell;
 
-use crate::names::{is_framework_name, is_in_path};
+use crate::field_names::{is_framework_name, is_in_path};
 use crate::paths;
 
 #[derive(Clone, Copy, PartialEq)]
-pub(crate) struct Bounds {
+pub(crate) struct Limits {
     /// Maximum decompressed size. Also limits the total size of serialized fields.
     pub(crate) content_bytes: usize,
     /// Maximum number of names, values, and opcodes. Each takes at least one byte.
-    pub(crate) parts: usize,
+    pub(crate) elements: usize,
 }
 
 /// The byte limit is twice PHP's default request limit. Only a compressed value can reach the
 /// element limit.
-const WIDEST: Bounds = Bounds {
+const DEFAULT_LIMITS: Limits = Limits {
     content_bytes: 16 << 20,
-    parts: 1 << 21,
+    elements: 1 << 21,
 };
 
 /// Limits parsing to a few milliseconds.
-pub(crate) const QUICK: Bounds = Bounds {
+pub(crate) const QUICK_LIMITS: Limits = Limits {
     content_bytes: 1 << 18,
-    parts: 1 << 15,
+    elements: 1 << 15,
 };
 
 pub(crate) struct Scan<'n> {
-    pub(crate) bounds: Bounds,
+    pub(crate) limits: Limits,
     pub(crate) key: &'n [u8],
     /// The configured paths that apply to the key.
     pub(crate) paths: Vec<&'n str>,
@@ -36,7 +36,7 @@ pub(crate) struct Scan<'n> {
     /// The name prefixes that precede a `*` in `paths`.
     prefixes: Vec<&'n str>,
     /// The total size of the serialized fields parsed so far.
-    inner_bytes: Cell<usize>,
+    nested_bytes: Cell<usize>,
     is_too_large: Cell<bool>,
 }
 
@@ -44,15 +44,18 @@ impl<'n> Scan<'n> {
     /// Creates a scan that retains framework fields and configured fields.
     pub(crate) fn new(key: &'n [u8], settings: &'n [String]) -> Self {
         let paths: Vec<_> = (settings.iter())
-            .filter_map(|setting| paths::for_key(key, setting))
+            .filter_map(|setting| paths::strip_key_prefix(key, setting))
             .collect();
         Self {
-            prefixes: paths.iter().flat_map(|it| paths::prefixes(it)).collect(),
+            prefixes: paths
+                .iter()
+                .flat_map(|path| paths::wildcard_prefixes(path))
+                .collect(),
             paths,
             guessed_paths: 0,
             key,
-            bounds: WIDEST,
-            inner_bytes: Cell::new(0),
+            limits: DEFAULT_LIMITS,
+            nested_bytes: Cell::new(0),
             is_too_large: Cell::new(false),
         }
     }
@@ -66,36 +69,36 @@ impl<'n> Scan<'n> {
 
     /// Calls `read` with a scan that retains every field and shares this scan's limits.
     pub(crate) fn with_all_fields<T>(&self, read: impl FnOnce(&Scan) -> T) -> T {
-        let all = Self {
-            bounds: self.bounds,
-            inner_bytes: self.inner_bytes.clone(),
+        let full_scan = Self {
+            limits: self.limits,
+            nested_bytes: self.nested_bytes.clone(),
             is_too_large: self.is_too_large.clone(),
             ..Self::all_fields()
         };
-        let result = read(&all);
-        self.inner_bytes.swap(&all.inner_bytes);
-        self.is_too_large.swap(&all.is_too_large);
+        let result = read(&full_scan);
+        self.nested_bytes.swap(&full_scan.nested_bytes);
+        self.is_too_large.swap(&full_scan.is_too_large);
         result
     }
 
     /// Returns `None` once the serialized fields exceed the size limit.
-    pub(crate) fn count_inner(&self, bytes: usize) -> Option<()> {
-        self.inner_bytes
-            .set(self.inner_bytes.get().saturating_add(bytes));
-        if self.inner_bytes.get() > self.bounds.content_bytes {
-            return self.refuse_as_too_large();
+    pub(crate) fn count_nested_bytes(&self, bytes: usize) -> Option<()> {
+        self.nested_bytes
+            .set(self.nested_bytes.get().saturating_add(bytes));
+        if self.nested_bytes.get() > self.limits.content_bytes {
+            return self.reject_too_large();
         }
         Some(())
     }
 
-    pub(crate) fn keeps(&self, name: &[u8]) -> bool {
-        (self.prefixes.iter()).any(|it| name.starts_with(it.as_bytes()))
+    pub(crate) fn is_relevant(&self, name: &[u8]) -> bool {
+        (self.prefixes.iter()).any(|prefix| name.starts_with(prefix.as_bytes()))
             || is_framework_name(name)
             || self.paths.iter().any(|path| is_in_path(name, path))
     }
 
     /// Records that a limit was exceeded. Returns `None` so that the parser stops.
-    pub(crate) fn refuse_as_too_large<T>(&self) -> Option<T> {
+    pub(crate) fn reject_too_large<T>(&self) -> Option<T> {
         self.is_too_large.set(true);
         None
     }

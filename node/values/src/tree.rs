@@ -4,26 +4,26 @@
 //! list instead of on the call stack, so a deeply nested value cannot cause a stack overflow.
 
 use crate::fields::{Fields, GroupId, ROOT, Value};
-use crate::paths::NAMES_MAX;
+use crate::paths::SEGMENTS_MAX;
 use crate::scan::Scan;
 
 pub(crate) struct Tree<'a, 'n> {
     fields: Fields<'a, 'n>,
-    open: Vec<TreeGroup>,
+    open: Vec<OpenGroup>,
     /// The outermost open groups, down to the deepest one that may contain relevant fields.
-    followed: Vec<Followed<'a>>,
+    tracked: Vec<TrackedGroup<'a>>,
     root: Option<Value<'a>>,
-    next: GroupId,
+    next_id: GroupId,
 }
 
 /// A map, list, or object that is being parsed.
-struct TreeGroup {
-    kind: Kind,
+struct OpenGroup {
+    kind: GroupKind,
     /// The number of unread names and values, or `None` if the format uses an end marker.
-    left: Option<u32>,
+    remaining: Option<u32>,
 }
 
-struct Followed<'a> {
+struct TrackedGroup<'a> {
     id: GroupId,
     position: TreePosition<'a>,
 }
@@ -38,7 +38,7 @@ enum TreePosition<'a> {
 }
 
 #[derive(Clone, Copy, PartialEq)]
-pub(crate) enum Kind {
+pub(crate) enum GroupKind {
     List,
     /// Alternating names and values.
     Map,
@@ -51,65 +51,67 @@ impl<'a, 'n> Tree<'a, 'n> {
         Self {
             fields: Fields::new(scan),
             open: Vec::new(),
-            followed: Vec::new(),
+            tracked: Vec::new(),
             root: None,
-            next: ROOT,
+            next_id: ROOT,
         }
     }
 
     /// Adds a name or value. Returns `None` if no more elements are allowed.
     pub(crate) fn add(&mut self, value: Value<'a>) -> Option<()> {
-        self.place(value).map(|_| ())
+        self.append(value).map(|_| ())
     }
 
     /// Opens a nested group that contains `remaining` names and values.
-    pub(crate) fn open(&mut self, kind: Kind, left: Option<usize>) -> Option<()> {
-        let id = self.next;
-        self.next += 1;
-        if self.place(Value::Group(id))? && self.followed.len() < NAMES_MAX {
+    pub(crate) fn open(&mut self, kind: GroupKind, remaining: Option<usize>) -> Option<()> {
+        let id = self.next_id;
+        self.next_id += 1;
+        if self.append(Value::Group(id))? && self.tracked.len() < SEGMENTS_MAX {
             let position = match kind {
-                Kind::List => TreePosition::Index(0),
-                Kind::Map | Kind::Object => TreePosition::Name,
+                GroupKind::List => TreePosition::Index(0),
+                GroupKind::Map | GroupKind::Object => TreePosition::Name,
             };
-            self.followed.push(Followed { id, position });
+            self.tracked.push(TrackedGroup { id, position });
         }
-        self.push(kind, left)
+        self.push(kind, remaining)
     }
 
     /// Opens a group of metadata for the previous value. It doesn't count as an element of its
     /// parent.
-    pub(crate) fn open_appendix(&mut self, left: usize) -> Option<()> {
-        self.push(Kind::Map, Some(left))
+    pub(crate) fn open_metadata(&mut self, remaining: usize) -> Option<()> {
+        self.push(GroupKind::Map, Some(remaining))
     }
 
     /// Closes the innermost group.
     pub(crate) fn close(&mut self) -> Option<()> {
         self.open.pop()?;
-        self.followed.truncate(self.open.len());
+        self.tracked.truncate(self.open.len());
         Some(())
     }
 
     /// Whether the innermost group has reached its declared length.
     pub(crate) fn is_full(&self) -> bool {
-        self.open.last().is_some_and(|group| group.left == Some(0))
+        self.open
+            .last()
+            .is_some_and(|group| group.remaining == Some(0))
     }
 
-    pub(crate) fn close_full(&mut self) {
+    pub(crate) fn close_full_groups(&mut self) {
         while self.is_full() {
             self.close();
         }
     }
 
     /// Counts a skipped element. Returns `None` once the limit is exceeded.
-    pub(crate) fn count_part(&mut self) -> Option<()> {
-        self.fields.count_part()
+    pub(crate) fn count_element(&mut self) -> Option<()> {
+        self.fields.count_element()
     }
 
     pub(crate) fn depth(&self) -> usize {
         self.open.len()
     }
 
-    pub(crate) fn innermost(&self) -> Option<Kind> {
+    pub(crate) fn innermost_kind(&self) -> Option<GroupKind> {
         self.open.last().map(|group| group.kind)
     }
 
@@ -119,23 +121,23 @@ impl<'a, 'n> Tree<'a, 'n> {
         Some((root, self.fields))
     }
 
-    fn push(&mut self, kind: Kind, left: Option<usize>) -> Option<()> {
-        let left = left.map(u32::try_from).transpose().ok()?;
-        self.open.push(TreeGroup { kind, left });
+    fn push(&mut self, kind: GroupKind, remaining: Option<usize>) -> Option<()> {
+        let remaining = remaining.map(u32::try_from).transpose().ok()?;
+        self.open.push(OpenGroup { kind, remaining });
         Some(())
     }
 
     /// Appends a value to the innermost group, and returns whether it is relevant.
-    fn place(&mut self, value: Value<'a>) -> Option<bool> {
-        self.fields.count_part()?;
+    fn append(&mut self, value: Value<'a>) -> Option<bool> {
+        self.fields.count_element()?;
         let Some(group) = self.open.last_mut() else {
             return self.root.replace(value).is_none().then_some(true);
         };
-        if let Some(left) = &mut group.left {
-            *left = left.checked_sub(1)?;
+        if let Some(remaining) = &mut group.remaining {
+            *remaining = remaining.checked_sub(1)?;
         }
         let kind = group.kind;
-        let Some(group) = self.followed.get_mut(self.open.len() - 1) else {
+        let Some(group) = self.tracked.get_mut(self.open.len() - 1) else {
             return Some(false);
         };
         let name = match group.position {
@@ -153,8 +155,8 @@ impl<'a, 'n> Tree<'a, 'n> {
             }
         };
         Some(match kind {
-            Kind::Object => self.fields.keep_property(group.id, name, value),
-            Kind::List | Kind::Map => self.fields.keep(group.id, name, value),
+            GroupKind::Object => self.fields.record_property(group.id, name, value),
+            GroupKind::List | GroupKind::Map => self.fields.record(group.id, name, value),
         })
     }
 }

@@ -25,12 +25,12 @@ pub(crate) fn from_arguments() -> Result<(TcpListener, Verifier), Box<dyn Error>
     };
     let issuer = env::var("CURFEW_ISSUER").unwrap_or_else(|_| "http://127.0.0.1:7400".to_owned());
     // Print the verifier's events, which explain a rejected API key or a wrong issuer.
-    let tell = |fact: &Fact| eprintln!("{fact:?}");
+    let print_event = |event: &Fact| eprintln!("{event:?}");
     let verifier = Verifier::builder()
         .nodes(nodes)
         .api_key(key.trim())
         .issuer(issuer)
-        .observer(tell)
+        .observer(print_event)
         .start()?;
     // Print the real address, because the port may have been 0.
     println!("listening on http://{}", listener.local_addr()?);

@@ -1,10 +1,10 @@
 //! HTTP requests to a node. Proxies and redirects are disabled so that only the node sees the API
 //! key. Every response except the stream has a timeout and a size limit, and caching is disabled.
 
+use super::timers;
 use super::tls::tls_fault;
-use super::wait;
 use crate::BuildError;
-use crate::fact::Loss;
+use crate::events::Loss;
 use reqwest::header::{ACCEPT, AUTHORIZATION, CACHE_CONTROL, CONTENT_TYPE, HeaderValue};
 use reqwest::{Client, ClientBuilder, RequestBuilder, Response, Url};
 use std::time::Duration;
@@ -12,14 +12,14 @@ use std::time::Duration;
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 /// The initial timeout for response headers. It is short so that two unresponsive nodes cannot make
 /// the verifier stale, and it doubles after each round in which every node fails.
-pub(super) const HEAD_MIN: Duration = Duration::from_millis(500);
-pub(super) const HEAD_MAX: Duration = Duration::from_secs(4);
+pub(super) const HEADER_TIMEOUT_MIN: Duration = Duration::from_millis(500);
+pub(super) const HEADER_TIMEOUT_MAX: Duration = Duration::from_secs(4);
 /// The timeout for a response, including its body.
-const ANSWER_TIMEOUT: Duration = Duration::from_secs(5);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Lists the revocation scopes that this verifier supports. Nodes omit newer scopes, because a
 /// verifier closes a stream that it cannot parse.
-const SCOPES: (&str, &str) = ("curfew-scopes", "session, user, all, key, change");
+const SCOPES_HEADER: (&str, &str) = ("curfew-scopes", "session, user, all, key, change");
 
 /// An `Authorization` header value, marked sensitive to keep it out of logs.
 #[derive(Clone)]
@@ -27,17 +27,17 @@ pub(crate) struct ApiKeyHeader(HeaderValue);
 
 impl ApiKeyHeader {
     /// Returns `None` if the key is empty or contains anything but visible ASCII.
-    pub(crate) fn read(text: &str) -> Option<Self> {
-        let visible = !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_graphic());
+    pub(crate) fn parse(key: &str) -> Option<Self> {
+        let is_valid = !key.is_empty() && key.bytes().all(|byte| byte.is_ascii_graphic());
         let mut header =
-            visible.then(|| HeaderValue::from_str(&format!("Bearer {text}")).ok())??;
+            is_valid.then(|| HeaderValue::from_str(&format!("Bearer {key}")).ok())??;
         header.set_sensitive(true);
         Some(Self(header))
     }
 }
 
 #[derive(Clone)]
-pub(super) struct Http {
+pub(super) struct HttpClient {
     client: Client,
     api_key: ApiKeyHeader,
 }
@@ -50,12 +50,12 @@ pub(super) struct HttpResponse {
     pub(super) body: Vec<u8>,
 }
 
-impl Http {
+impl HttpClient {
     pub(super) fn new(
         api_key: ApiKeyHeader,
-        trust: impl FnOnce(ClientBuilder) -> Result<ClientBuilder, BuildError>,
+        configure_tls: impl FnOnce(ClientBuilder) -> Result<ClientBuilder, BuildError>,
     ) -> Result<Self, BuildError> {
-        let client = trust(Client::builder())?
+        let client = configure_tls(Client::builder())?
             .no_proxy()
             .redirect(reqwest::redirect::Policy::none())
             .referer(false)
@@ -77,9 +77,14 @@ impl Http {
         &self,
         url: Url,
         max_bytes: usize,
-        head: Duration,
+        header_timeout: Duration,
     ) -> Result<HttpResponse, Loss> {
-        whole(self.with_key(self.client.get(url)), max_bytes, head).await
+        fetch_with_timeout(
+            self.with_api_key(self.client.get(url)),
+            max_bytes,
+            header_timeout,
+        )
+        .await
     }
 
     /// Like `get`, but without the API key.
@@ -87,9 +92,9 @@ impl Http {
         &self,
         url: Url,
         max_bytes: usize,
-        head: Duration,
+        header_timeout: Duration,
     ) -> Result<HttpResponse, Loss> {
-        whole(self.client.get(url), max_bytes, head).await
+        fetch_with_timeout(self.client.get(url), max_bytes, header_timeout).await
     }
 
     /// Sends a POST request with a JSON body.
@@ -99,62 +104,70 @@ impl Http {
         body: String,
         max_bytes: usize,
     ) -> Result<HttpResponse, Loss> {
-        whole(
-            self.with_key(self.client.post(url))
+        fetch_with_timeout(
+            self.with_api_key(self.client.post(url))
                 .header(CONTENT_TYPE, "application/json")
                 .body(body),
             max_bytes,
-            ANSWER_TIMEOUT,
+            RESPONSE_TIMEOUT,
         )
         .await
     }
 
     /// Opens an event stream. Only the response headers have a timeout.
-    pub(super) async fn stream(&self, url: Url, head: Duration) -> Result<Response, Loss> {
+    pub(super) async fn open_stream(
+        &self,
+        url: Url,
+        header_timeout: Duration,
+    ) -> Result<Response, Loss> {
         let request = self
-            .with_key(self.client.get(url))
+            .with_api_key(self.client.get(url))
             .header(ACCEPT, "text/event-stream")
             .header(CACHE_CONTROL, "no-cache, no-store");
-        let response = wait::within(head, request.send())
+        let response = timers::timeout(header_timeout, request.send())
             .await
             .ok_or(Loss::TimedOut)?
-            .map_err(|error| lost(&error))?;
+            .map_err(|error| classify_http_error(&error))?;
         match response.status().as_u16() {
             200 => Ok(response),
             status => Err(Loss::Status(status)),
         }
     }
 
-    fn with_key(&self, request: RequestBuilder) -> RequestBuilder {
+    fn with_api_key(&self, request: RequestBuilder) -> RequestBuilder {
         request
             .header(AUTHORIZATION, self.api_key.0.clone())
-            .header(SCOPES.0, SCOPES.1)
+            .header(SCOPES_HEADER.0, SCOPES_HEADER.1)
     }
 }
 
-async fn whole(
+async fn fetch_with_timeout(
     request: RequestBuilder,
     max_bytes: usize,
-    head: Duration,
+    header_timeout: Duration,
 ) -> Result<HttpResponse, Loss> {
-    wait::within(ANSWER_TIMEOUT, read(request, max_bytes, head))
+    timers::timeout(RESPONSE_TIMEOUT, fetch(request, max_bytes, header_timeout))
         .await
         .unwrap_or(Err(Loss::TimedOut))
 }
 
-async fn read(
+async fn fetch(
     request: RequestBuilder,
     max_bytes: usize,
-    head: Duration,
+    header_timeout: Duration,
 ) -> Result<HttpResponse, Loss> {
-    let sent = request.header(CACHE_CONTROL, "no-cache, no-store").send();
-    let mut response = wait::within(head, sent)
+    let pending = request.header(CACHE_CONTROL, "no-cache, no-store").send();
+    let mut response = timers::timeout(header_timeout, pending)
         .await
         .ok_or(Loss::TimedOut)?
-        .map_err(|error| lost(&error))?;
+        .map_err(|error| classify_http_error(&error))?;
     let stale = response.headers().contains_key("Curfew-Stale");
     let mut body = Vec::new();
-    while let Some(chunk) = response.chunk().await.map_err(|error| lost(&error))? {
+    while let Some(chunk) = response
+        .chunk()
+        .await
+        .map_err(|error| classify_http_error(&error))?
+    {
         if body.len() + chunk.len() > max_bytes {
             return Err(Loss::Malformed(format!(
                 "the response is longer than {max_bytes} bytes"
@@ -170,7 +183,7 @@ async fn read(
 }
 
 /// Classifies an error. Its message is discarded because it may contain the URL.
-pub(super) fn lost(error: &reqwest::Error) -> Loss {
+pub(super) fn classify_http_error(error: &reqwest::Error) -> Loss {
     if error.is_timeout() {
         Loss::TimedOut
     } else if let Some(fault) = tls_fault(error) {

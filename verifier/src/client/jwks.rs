@@ -1,98 +1,112 @@
 //! Fetches the key set at startup, when the keys change, when a JWT specifies an unknown key, and
 //! every five minutes.
 
-use super::Shared;
-use super::http::{HEAD_MAX, HEAD_MIN};
-use super::nodes::PAUSE_MAX;
-use super::url::url;
-use super::{chance, wait};
+use super::FollowerContext;
+use super::failover::BACKOFF_MAX;
+use super::http::{HEADER_TIMEOUT_MAX, HEADER_TIMEOUT_MIN};
+use super::url::build_url;
+use super::{random, timers};
 use crate::{Fact, JWKS_MAX_BYTES, feed};
 use std::sync::Arc;
 use std::time::Duration;
 
-const AGAIN: Duration = Duration::from_secs(300);
+const REFRESH_INTERVAL: Duration = Duration::from_secs(300);
 /// The initial retry delay, which doubles after each failure.
-const RETRY_MIN: Duration = Duration::from_millis(200);
-const RETRY_MAX: Duration = Duration::from_secs(30);
+const RETRY_DELAY_MIN: Duration = Duration::from_millis(200);
+const RETRY_DELAY_MAX: Duration = Duration::from_secs(30);
 
 /// Keeps the key set up to date indefinitely. Refresh requests that arrive during a fetch are
 /// merged into one additional fetch.
-pub(super) async fn keep(shared: Shared, nodes: Arc<[Arc<str>]>) {
-    let (mut retry, mut head) = (RETRY_MIN, HEAD_MIN);
+pub(super) async fn refresh_loop(context: FollowerContext, nodes: Arc<[Arc<str>]>) {
+    let (mut backoff, mut header_timeout) = (RETRY_DELAY_MIN, HEADER_TIMEOUT_MIN);
     loop {
-        let fetched = fetch(&shared, &nodes, head).await;
-        match fetched {
-            Fetched::Keys(keys) | Fetched::OfStale(keys) => {
-                shared.common.say(&Fact::KeysFetched { keys });
-                shared.look();
+        let outcome = fetch(&context, &nodes, header_timeout).await;
+        match outcome {
+            FetchOutcome::Stored(key_count) | FetchOutcome::StoredStale(key_count) => {
+                context.state.emit(&Fact::KeysFetched { keys: key_count });
+                context.update_readiness();
             }
-            Fetched::Nothing => shared.common.say(&Fact::KeysMissing),
-            Fetched::Outdated => continue,
+            FetchOutcome::Failed => context.state.emit(&Fact::KeysMissing),
+            FetchOutcome::Outdated => continue,
         }
-        shared.common.has_looked();
-        let pause = if matches!(fetched, Fetched::Keys(_)) {
-            (retry, head) = (RETRY_MIN, HEAD_MIN);
-            AGAIN
+        context.state.notify_check_completed();
+        let delay = if matches!(outcome, FetchOutcome::Stored(_)) {
+            (backoff, header_timeout) = (RETRY_DELAY_MIN, HEADER_TIMEOUT_MIN);
+            REFRESH_INTERVAL
         } else {
-            let pause = retry;
+            let delay = backoff;
             // Retry sooner if there are no keys, because every JWT is being rejected.
-            let retry_max = if shared.common.core.keys().is_empty() {
-                PAUSE_MAX
+            let backoff_max = if context.state.core.keys().is_empty() {
+                BACKOFF_MAX
             } else {
-                RETRY_MAX
+                RETRY_DELAY_MAX
             };
-            (retry, head) = ((retry * 2).min(retry_max), (head * 2).min(HEAD_MAX));
-            pause
+            (backoff, header_timeout) = (
+                (backoff * 2).min(backoff_max),
+                (header_timeout * 2).min(HEADER_TIMEOUT_MAX),
+            );
+            delay
         };
         tokio::select! {
-            () = wait::sleep(chance::about(pause)) => {}
-            () = shared.keys_wanted.notified() => {}
+            () = timers::sleep(random::jitter(delay)) => {}
+            () = context.key_fetch_requested.notified() => {}
         }
     }
 }
 
 #[derive(Clone, Copy)]
-enum Fetched {
+enum FetchOutcome {
     /// A key set with this many keys was stored.
-    Keys(usize),
+    Stored(usize),
     /// A key set with this many keys was stored, but it came from a stale node. It may be
     /// incomplete and must be fetched again soon.
-    OfStale(usize),
+    StoredStale(usize),
     /// The keys changed during the fetch. The response may be older than the change, or come from
     /// another cluster.
     Outdated,
     /// No node returned a usable key set.
-    Nothing,
+    Failed,
 }
 
 /// Fetches the key set, trying the followed node first because it has any keys that it announced. A
 /// stale node's set may be incomplete, so it is used only if the verifier has no keys.
-async fn fetch(shared: &Shared, nodes: &[Arc<str>], head: Duration) -> Fetched {
-    let (core, mut stale) = (&shared.common.core, None);
+async fn fetch(
+    context: &FollowerContext,
+    nodes: &[Arc<str>],
+    header_timeout: Duration,
+) -> FetchOutcome {
+    let (core, mut stale_body) = (&context.state.core, None);
     let changes = core.key_changes();
-    for node in shared.order(nodes) {
+    for node in context.nodes_by_preference(nodes) {
         // Request keys for all algorithms, because old JWTs remain valid after the algorithm
         // changes.
-        let Ok(url) = url(node, "/.well-known/jwks.json", &[("alg", "all")]) else {
+        let Ok(url) = build_url(node, "/.well-known/jwks.json", &[("alg", "all")]) else {
             continue;
         };
-        let answer = shared.http.get_public(url, JWKS_MAX_BYTES, head).await;
+        let response = context
+            .http
+            .get_public(url, JWKS_MAX_BYTES, header_timeout)
+            .await;
         if core.key_changes() != changes {
-            return Fetched::Outdated;
+            return FetchOutcome::Outdated;
         }
-        match answer {
-            Ok(answer) if answer.status == 200 && answer.stale => stale = Some(answer.body),
-            Ok(answer) if answer.status == 200 => match feed::jwks(core, &answer.body) {
-                Ok(keys) => return Fetched::Keys(keys),
-                Err(why) => shared.common.say(&Fact::KeysUnusable {
-                    node: node.clone(),
-                    why,
-                }),
-            },
+        match response {
+            Ok(response) if response.status == 200 && response.stale => {
+                stale_body = Some(response.body)
+            }
+            Ok(response) if response.status == 200 => {
+                match feed::store_jwks(core, &response.body) {
+                    Ok(key_count) => return FetchOutcome::Stored(key_count),
+                    Err(error) => context.state.emit(&Fact::KeysUnusable {
+                        node: node.clone(),
+                        why: error,
+                    }),
+                }
+            }
             Ok(_) | Err(_) => {}
         }
     }
-    let stale = stale.filter(|_| core.keys().is_empty());
-    let keys = stale.and_then(|body| feed::jwks(core, &body).ok());
-    keys.map_or(Fetched::Nothing, Fetched::OfStale)
+    let stale_body = stale_body.filter(|_| core.keys().is_empty());
+    let key_count = stale_body.and_then(|body| feed::store_jwks(core, &body).ok());
+    key_count.map_or(FetchOutcome::Failed, FetchOutcome::StoredStale)
 }

@@ -1,28 +1,27 @@
 //! The I/O layer around `feed`: sockets, timers, and randomness. This layer can delay freshness,
 //! but only the core decides whether the verifier is fresh.
 
-mod ask;
-mod chance;
-mod follow;
+mod connection;
+mod context;
+mod failover;
 mod http;
 mod jwks;
-mod nodes;
-mod open;
 mod probe;
-mod seldom_woken;
-mod shared;
+mod random;
+mod remote_check;
+mod subscription;
+mod timers;
 #[cfg_attr(not(feature = "tls"), path = "no_tls.rs")]
 mod tls;
 mod url;
-mod wait;
+mod wake_filter;
 
-use crate::common::Common;
+use crate::state::VerifierState;
 use crate::{BuildError, StaleMode};
-use ask::Asks;
+use context::FollowerContext;
 pub(crate) use http::ApiKeyHeader;
-use http::Http;
-use seldom_woken::seldom_woken;
-use shared::Shared;
+use http::HttpClient;
+use remote_check::RemoteChecker;
 use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
@@ -30,7 +29,8 @@ pub(crate) use tls::Trust;
 #[cfg(feature = "tls")]
 pub use tls::{ca_certificates, tls_fault};
 use tokio::sync::{mpsc, watch};
-pub(crate) use url::{AddressError, address};
+pub(crate) use url::{AddressError, parse_address};
+use wake_filter::poll_only_when_woken;
 
 /// How often the follower checks freshness and keys while the verifier is stale, or while keys are
 /// being fetched.
@@ -46,17 +46,17 @@ const CHECK_INTERVAL_MAX: Duration = Duration::from_secs(1);
 /// [`Verifier::verify_async`](crate::Verifier::verify_async) instead.
 #[must_use = "a verifier whose follower is not run is never fresh"]
 pub struct Follower {
-    shared: Shared,
+    context: FollowerContext,
     nodes: Arc<[Arc<str>]>,
     stale: StaleMode,
-    asks: mpsc::Receiver<ask::Ask>,
+    check_requests: mpsc::Receiver<remote_check::CheckRequest>,
     alive: watch::Receiver<()>,
 }
 
 /// A verifier's handle to its follower.
-pub(crate) struct FollowerLink {
+pub(crate) struct FollowerHandle {
     /// Present only with `StaleMode::AskANode`.
-    pub(crate) asks: Option<Asks>,
+    pub(crate) remote_checker: Option<RemoteChecker>,
     pub(crate) ready: watch::Receiver<bool>,
     /// Dropping this sender stops the follower.
     pub(crate) _alive: watch::Sender<()>,
@@ -64,60 +64,60 @@ pub(crate) struct FollowerLink {
 
 impl Follower {
     pub(crate) fn new(
-        common: Arc<Common>,
+        state: Arc<VerifierState>,
         nodes: Vec<Arc<str>>,
         api_key: ApiKeyHeader,
         trust: &Trust,
         stale: StaleMode,
-    ) -> Result<(FollowerLink, Self), BuildError> {
-        let http = Http::new(api_key, |client| trust.apply(client, &nodes))?;
-        let (ready, ready_seen) = watch::channel(false);
-        let shared = Shared {
-            common,
+    ) -> Result<(FollowerHandle, Self), BuildError> {
+        let http = HttpClient::new(api_key, |client| trust.apply(client, &nodes))?;
+        let (ready, ready_rx) = watch::channel(false);
+        let context = FollowerContext {
+            state,
             http,
-            keys_wanted: Arc::default(),
+            key_fetch_requested: Arc::default(),
             ready: Arc::new(ready),
         };
-        let (way, asks) = ask::way();
-        let (alive, alive_seen) = watch::channel(());
+        let (checker, check_requests) = remote_check::channel();
+        let (alive, alive_rx) = watch::channel(());
         let follower = Self {
-            shared,
+            context,
             nodes: nodes.into(),
             stale,
-            asks,
-            alive: alive_seen,
+            check_requests,
+            alive: alive_rx,
         };
-        let link = FollowerLink {
-            asks: (stale == StaleMode::AskANode).then_some(way),
-            ready: ready_seen,
+        let handle = FollowerHandle {
+            remote_checker: (stale == StaleMode::AskANode).then_some(checker),
+            ready: ready_rx,
             _alive: alive,
         };
-        Ok((link, follower))
+        Ok((handle, follower))
     }
 
     /// Follows the feed until the last clone of the verifier is dropped. To stop earlier, drop the
     /// future.
     pub async fn run(self) {
         let Self {
-            shared,
+            context,
             nodes,
             stale,
-            asks,
+            check_requests,
             mut alive,
         } = self;
-        shared.common.begin();
-        let _end = End(shared.common.clone());
-        let beside_the_stream = async {
+        context.state.mark_running();
+        let _guard = ShutdownGuard(context.state.clone());
+        let background_tasks = async {
             tokio::select! {
                 _ = alive.changed() => {}
-                () = jwks::keep(shared.clone(), nodes.clone()) => {}
-                () = look(&shared) => {}
-                () = ask::answer_all(shared.clone(), nodes.clone(), asks) => {}
+                () = jwks::refresh_loop(context.clone(), nodes.clone()) => {}
+                () = run_periodic_checks(&context) => {}
+                () = remote_check::process_queue(context.clone(), nodes.clone(), check_requests) => {}
             }
         };
         tokio::select! {
-            () = follow::follow(shared.clone(), nodes.clone(), stale) => {}
-            () = seldom_woken(beside_the_stream) => {}
+            () = subscription::follow_feed(context.clone(), nodes.clone(), stale) => {}
+            () = poll_only_when_woken(background_tasks) => {}
         }
     }
 }
@@ -132,29 +132,29 @@ impl fmt::Debug for Follower {
 }
 
 /// Notifies waiting callers when the follower stops for any reason.
-struct End(Arc<Common>);
+struct ShutdownGuard(Arc<VerifierState>);
 
-impl Drop for End {
+impl Drop for ShutdownGuard {
     fn drop(&mut self) {
-        self.0.end();
+        self.0.shut_down();
     }
 }
 
 /// Checks freshness and pending key fetches, both periodically and on request.
-async fn look(shared: &Shared) {
+async fn run_periodic_checks(context: &FollowerContext) {
     loop {
-        shared.look();
-        shared.look_for_keys();
-        shared.common.has_looked();
-        let pause = shared
-            .common
-            .settled_for()
-            .map_or(CHECK_INTERVAL, |settled| {
-                settled.clamp(CHECK_INTERVAL, CHECK_INTERVAL_MAX)
+        context.update_readiness();
+        context.fetch_keys_if_needed();
+        context.state.notify_check_completed();
+        let delay = context
+            .state
+            .time_until_next_check()
+            .map_or(CHECK_INTERVAL, |remaining| {
+                remaining.clamp(CHECK_INTERVAL, CHECK_INTERVAL_MAX)
             });
         tokio::select! {
-            () = wait::sleep(pause) => {}
-            () = shared.common.called() => {}
+            () = timers::sleep(delay) => {}
+            () = context.state.wait_for_check_request() => {}
         }
     }
 }

@@ -4,9 +4,9 @@
 //! starved of CPU. A new stream would not help in that case, and every closed stream makes
 //! confirmed revocations wait for a full lease.
 
-use super::http::{HEAD_MAX, HEAD_MIN};
-use super::url::url;
-use super::{Shared, chance, wait};
+use super::http::{HEADER_TIMEOUT_MAX, HEADER_TIMEOUT_MIN};
+use super::url::build_url;
+use super::{FollowerContext, random, timers};
 use crate::clock::Reading;
 use crate::feed::LIST_BODY_MAX_BYTES;
 use crate::freshness::Lease;
@@ -16,10 +16,10 @@ use std::time::Duration;
 
 /// The initial delay before probing, which lets a resumed process read its buffered data first. It
 /// doubles after each round that finds no better node.
-const PAUSE_MIN: Duration = Duration::from_millis(50);
-const PAUSE_MAX: Duration = Duration::from_secs(4);
+const PROBE_DELAY_MIN: Duration = Duration::from_millis(50);
+const PROBE_DELAY_MAX: Duration = Duration::from_secs(4);
 /// If a sleep overshoots by more than this, the process is starved of CPU.
-const LATE_MAX: Duration = Duration::from_millis(100);
+const OVERSLEEP_MAX: Duration = Duration::from_millis(100);
 /// How far ahead of the verifier a node must be to count as better, and how long the stream then
 /// has to recover. The margin is needed because nodes become fresh at different times after an
 /// election.
@@ -34,55 +34,57 @@ struct NodeFreshness {
 
 /// Probes until it finds a better node, and returns its address. The current node must be last in
 /// `nodes`.
-pub(super) async fn better_node(
-    shared: Shared,
+pub(super) async fn find_better_node(
+    context: FollowerContext,
     nodes: Vec<Arc<str>>,
     position: Option<String>,
 ) -> Arc<str> {
-    let (mut pause, mut head) = (PAUSE_MIN, HEAD_MIN);
+    let (mut delay, mut header_timeout) = (PROBE_DELAY_MIN, HEADER_TIMEOUT_MIN);
     loop {
         // Even a CPU-starved process must eventually abandon a dead node.
-        let is_overdue = pause == PAUSE_MAX;
-        if wakes_in_time(&shared, chance::about(pause)).await || is_overdue {
+        let is_overdue = delay == PROBE_DELAY_MAX;
+        if sleep_is_on_time(&context, random::jitter(delay)).await || is_overdue {
             // The current address is also a candidate, because only the connection may be broken,
             // or it may be a load balancer. It is likely to hang, though, so skip it while the
             // lease is valid.
-            let spares_own = nodes.len() > 1 && shared.common.is_fresh();
-            let asked = &nodes[..nodes.len() - usize::from(spares_own)];
-            if let Some(node) = first_better(&shared, asked, position.as_deref(), head).await {
-                let left = shared.common.lease_left();
-                let margin = left.map_or(MARGIN, |left| MARGIN.min(left / 2));
-                if wakes_in_time(&shared, margin).await || is_overdue {
+            let skip_current = nodes.len() > 1 && context.state.is_fresh();
+            let candidates = &nodes[..nodes.len() - usize::from(skip_current)];
+            if let Some(node) =
+                probe_nodes(&context, candidates, position.as_deref(), header_timeout).await
+            {
+                let remaining = context.state.lease_remaining();
+                let margin = remaining.map_or(MARGIN, |remaining| MARGIN.min(remaining / 2));
+                if sleep_is_on_time(&context, margin).await || is_overdue {
                     return node.clone();
                 }
             }
-            if !spares_own {
-                head = (head * 2).min(HEAD_MAX);
+            if !skip_current {
+                header_timeout = (header_timeout * 2).min(HEADER_TIMEOUT_MAX);
             }
         }
-        pause = (pause * 2).min(PAUSE_MAX);
+        delay = (delay * 2).min(PROBE_DELAY_MAX);
     }
 }
 
 /// Sleeps and returns whether it woke up on time. If not, this process is overloaded, and more
 /// requests or a new stream would only make it slower.
-async fn wakes_in_time(shared: &Shared, pause: Duration) -> bool {
-    let now = || Duration::from_micros(shared.common.core.reading().boot_us);
-    let due = now() + pause;
-    wait::sleep(pause).await;
-    now() <= due + LATE_MAX
+async fn sleep_is_on_time(context: &FollowerContext, delay: Duration) -> bool {
+    let now = || Duration::from_micros(context.state.core.reading().boot_us);
+    let deadline = now() + delay;
+    timers::sleep(delay).await;
+    now() <= deadline + OVERSLEEP_MAX
 }
 
-async fn first_better<'a>(
-    shared: &Shared,
+async fn probe_nodes<'a>(
+    context: &FollowerContext,
     nodes: &'a [Arc<str>],
     position: Option<&str>,
-    head: Duration,
+    header_timeout: Duration,
 ) -> Option<&'a Arc<str>> {
     for node in nodes {
-        let asked = shared.common.core.reading();
-        let freshness = ask(shared, node, position, head).await;
-        if freshness.is_some_and(|freshness| is_better(shared, &freshness, asked)) {
+        let sent_at = context.state.core.reading();
+        let freshness = fetch_freshness(context, node, position, header_timeout).await;
+        if freshness.is_some_and(|freshness| is_fresher(context, &freshness, sent_at)) {
             return Some(node);
         }
     }
@@ -90,25 +92,29 @@ async fn first_better<'a>(
 }
 
 /// Reads a node's freshness from a minimal page of the revocation list.
-async fn ask(
-    shared: &Shared,
+async fn fetch_freshness(
+    context: &FollowerContext,
     node: &str,
     position: Option<&str>,
-    head: Duration,
+    header_timeout: Duration,
 ) -> Option<NodeFreshness> {
     let mut query = vec![("limit", "1")];
     query.extend(position.map(|position| ("after", position)));
-    let url = url(node, "/v1/revocations", &query).ok()?;
-    let answer = shared.http.get(url, LIST_BODY_MAX_BYTES, head).await.ok()?;
-    serde_json::from_slice(&answer.body)
+    let url = build_url(node, "/v1/revocations", &query).ok()?;
+    let response = context
+        .http
+        .get(url, LIST_BODY_MAX_BYTES, header_timeout)
+        .await
+        .ok()?;
+    serde_json::from_slice(&response.body)
         .ok()
-        .filter(|_| answer.status == 200)
+        .filter(|_| response.status == 200)
 }
 
 /// Returns whether the node is fresher than the verifier. They are compared at the time of the
 /// request, because a slow process receives the response as late as its heartbeats.
-fn is_better(shared: &Shared, node: &NodeFreshness, asked: Reading) -> bool {
+fn is_fresher(context: &FollowerContext, node: &NodeFreshness, sent_at: Reading) -> bool {
     let age = Duration::from_millis(node.staleness_ms);
-    let is_older = |lease: Lease| Duration::from_micros(lease.age_us(asked)) > age + MARGIN;
-    node.fresh && shared.common.core.lease().is_none_or(is_older)
+    let is_older = |lease: Lease| Duration::from_micros(lease.age_us(sent_at)) > age + MARGIN;
+    node.fresh && context.state.core.lease().is_none_or(is_older)
 }

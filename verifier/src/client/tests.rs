@@ -3,13 +3,13 @@
 //! The follower runs on the test's thread, and only while the test waits for something. Time stands
 //! still while a request is in flight, so the speed of the machine does not affect the results.
 
-mod node;
+mod mock_node;
 pub(super) mod virtual_time;
 
 use crate::clock::Clock;
-use crate::fixtures::{ISSUER, SetClock, Signer, claims, session};
+use crate::fixtures::{ISSUER, ManualClock, Signer, claims, session};
 use crate::{Builder, Fact, Loss, Refused, StaleMode, Verified, Verifier};
-use node::{MockHealth, MockNode};
+use mock_node::{MockHealth, MockNode};
 use serde_json::json;
 use std::io::{Read as _, Write as _};
 use std::net::{TcpListener, TcpStream};
@@ -28,28 +28,28 @@ const EVENT_TIMEOUT_MS: u64 = 20_000;
 const STEP_MS: u64 = 5;
 
 /// A verifier connected to a cluster of mock nodes.
-struct Service {
+struct TestService {
     verifier: Verifier,
-    facts: Receiver<Fact>,
+    events: Receiver<Fact>,
     nodes: Vec<MockNode>,
     signer: Arc<Signer>,
-    clock: Arc<SetClock>,
+    clock: Arc<ManualClock>,
     runtime: Runtime,
     loopback: Loopback,
 }
 
-impl Service {
+impl TestService {
     fn with_nodes(count: usize, prepare: impl Fn(&MockNode)) -> Self {
-        Self::with(count, StaleMode::FailClosed, prepare)
+        Self::with_stale_mode(count, StaleMode::FailClosed, prepare)
     }
 
-    fn with(count: usize, stale: StaleMode, prepare: impl Fn(&MockNode)) -> Self {
-        let (signer, clock) = (Arc::new(Signer::new("ES256", "k1")), SetClock::new());
+    fn with_stale_mode(count: usize, stale: StaleMode, prepare: impl Fn(&MockNode)) -> Self {
+        let (signer, clock) = (Arc::new(Signer::new("ES256", "k1")), ManualClock::new());
         let nodes: Vec<MockNode> = (0..count)
             .map(|_| MockNode::new(&signer, clock.clone()))
             .collect();
         nodes.iter().for_each(prepare);
-        let (builder, facts) = observed_builder(&nodes, clock.clone());
+        let (builder, events) = builder_with_observer(&nodes, clock.clone());
         let (verifier, follower) = builder.stale(stale).build().unwrap();
         let runtime = tokio::runtime::Builder::new_current_thread()
             .enable_all()
@@ -58,7 +58,7 @@ impl Service {
         runtime.spawn(follower.run());
         Self {
             verifier,
-            facts,
+            events,
             nodes,
             signer,
             clock,
@@ -70,17 +70,19 @@ impl Service {
     /// Runs the follower until `work` is done. No virtual time passes.
     #[expect(clippy::disallowed_methods, reason = "a hang is measured in real time")]
     fn run<T>(&self, work: impl Future<Output = T>) -> T {
-        let bounded = async { tokio::time::timeout(HANG_TIMEOUT, work).await };
-        self.runtime.block_on(bounded).expect("the follower hangs")
+        let with_timeout = async { tokio::time::timeout(HANG_TIMEOUT, work).await };
+        self.runtime
+            .block_on(with_timeout)
+            .expect("follower timed out")
     }
 
     /// Advances virtual time by one step and runs the follower.
     fn step(&self) {
-        self.clock.pass_ms(STEP_MS);
+        self.clock.advance_ms(STEP_MS);
         virtual_time::advance(Duration::from_millis(STEP_MS));
         self.nodes.iter().for_each(MockNode::send_due_heartbeat);
         self.loopback.wait_for_delivery();
-        self.run(virtual_time::settle());
+        self.run(virtual_time::run_until_idle());
     }
 
     /// Advances virtual time until `check` returns a value. Returns `None` on timeout.
@@ -94,29 +96,30 @@ impl Service {
     }
 
     /// Advances virtual time and returns all unread events.
-    fn facts_after_ms(&self, ms: u64) -> Vec<Fact> {
+    fn events_after_ms(&self, ms: u64) -> Vec<Fact> {
         (0..ms / STEP_MS).for_each(|_| self.step());
-        self.facts.try_iter().collect()
+        self.events.try_iter().collect()
     }
 
     /// Waits for an event for which `matcher` returns a value.
     #[track_caller]
-    fn wait<T>(&self, what: &str, wanted: impl Fn(&Fact) -> Option<T>) -> T {
+    fn wait_for_event<T>(&self, description: &str, matcher: impl Fn(&Fact) -> Option<T>) -> T {
         let mut seen = Vec::new();
         let found = self.step_until(|| {
-            self.facts.try_iter().find_map(|fact| {
-                seen.push(fact.clone());
-                wanted(&fact)
+            self.events.try_iter().find_map(|event| {
+                seen.push(event.clone());
+                matcher(&event)
             })
         });
-        found.unwrap_or_else(|| panic!("no {what} in {seen:?}; {:?}", self.verifier.status()))
+        found
+            .unwrap_or_else(|| panic!("no {description} in {seen:?}; {:?}", self.verifier.status()))
     }
 
     /// Waits for the next connection and returns the node's index.
     #[track_caller]
-    fn connected(&self) -> usize {
-        let address = self.wait("connection", |fact| {
-            if let Fact::Connected { node } = fact {
+    fn wait_for_connection(&self) -> usize {
+        let address = self.wait_for_event("connection", |event| {
+            if let Fact::Connected { node } = event {
                 Some(node.clone())
             } else {
                 None
@@ -129,7 +132,7 @@ impl Service {
     }
 
     #[track_caller]
-    fn fresh(&self) {
+    fn wait_until_ready(&self) {
         let mut ready = pin!(self.verifier.ready());
         let mut context = Context::from_waker(Waker::noop());
         let ready = self.step_until(|| match ready.as_mut().poll(&mut context) {
@@ -144,7 +147,7 @@ impl Service {
         jwt(&self.signer, byte)
     }
 
-    fn verdict(&self, jwt: &str) -> Result<Verified, Refused> {
+    fn verify_async(&self, jwt: &str) -> Result<Verified, Refused> {
         self.run(self.verifier.verify_async(jwt))
     }
 
@@ -155,7 +158,7 @@ impl Service {
     ) -> T {
         let (verifier, (sender, result)) = (self.verifier.clone(), tokio::sync::oneshot::channel());
         std::thread::spawn(move || sender.send(call(verifier)));
-        self.run(result).expect("the call does not panic")
+        self.run(result).expect("blocking call panicked")
     }
 }
 
@@ -178,15 +181,15 @@ impl Loopback {
 }
 
 /// Returns a builder for `nodes` and a receiver for the verifier's events.
-fn observed_builder(nodes: &[MockNode], clock: Arc<dyn Clock>) -> (Builder, Receiver<Fact>) {
-    let (sender, facts) = channel();
+fn builder_with_observer(nodes: &[MockNode], clock: Arc<dyn Clock>) -> (Builder, Receiver<Fact>) {
+    let (sender, events) = channel();
     let builder = Verifier::builder()
         .nodes(nodes.iter().map(MockNode::url))
         .api_key("cfk_test")
         .issuer(ISSUER)
         .clock(clock)
-        .observer(move |fact| drop(sender.send(fact.clone())));
-    (builder, facts)
+        .observer(move |event| drop(sender.send(event.clone())));
+    (builder, events)
 }
 
 fn jwt(signer: &Signer, byte: u8) -> String {
@@ -194,20 +197,20 @@ fn jwt(signer: &Signer, byte: u8) -> String {
 }
 
 /// Counts the requests for `path` across all nodes.
-fn asked(nodes: &[MockNode], path: &str) -> usize {
-    nodes.iter().map(|node| node.asked(path).len()).sum()
+fn request_count(nodes: &[MockNode], path: &str) -> usize {
+    nodes.iter().map(|node| node.requests(path).len()).sum()
 }
 
 #[test]
-fn verifier_starts_and_stays_with_one_node() {
-    let service = Service::with_nodes(3, |_| {});
-    let node = service.connected();
-    service.fresh();
+fn verifier_follows_a_single_node() {
+    let service = TestService::with_nodes(3, |_| {});
+    let node = service.wait_for_connection();
+    service.wait_until_ready();
     assert!(service.verifier.verify(&service.jwt(1)).is_ok());
     service.nodes[node].revoke(11, &[1]);
-    service.wait("revocation", |fact| {
+    service.wait_for_event("revocation", |event| {
         matches!(
-            fact,
+            event,
             Fact::Revoked {
                 count: 1,
                 index: 11,
@@ -220,24 +223,24 @@ fn verifier_starts_and_stays_with_one_node() {
         service.verifier.verify(&service.jwt(1)),
         Err(Refused::Revoked)
     );
-    service.wait("acknowledgement", |fact| {
-        matches!(fact, Fact::Acknowledged { index: 11 }).then_some(())
+    service.wait_for_event("acknowledgement", |event| {
+        matches!(event, Fact::Acknowledged { index: 11 }).then_some(())
     });
     let stream = service.nodes[node]
-        .asked("/v1/revocations/stream")
+        .requests("/v1/revocations/stream")
         .remove(0);
-    for part in ["ack=1", "stale=fail_closed", "after=7f3ac210.10", "nonce="] {
-        assert!(stream.line.contains(part), "{}", stream.line);
+    for param in ["ack=1", "stale=fail_closed", "after=7f3ac210.10", "nonce="] {
+        assert!(stream.line.contains(param), "{}", stream.line);
     }
-    assert!(stream.head.contains("authorization: Bearer cfk_test"));
+    assert!(stream.headers.contains("authorization: Bearer cfk_test"));
     assert!(
-        asked(&service.nodes, "/.well-known/jwks.json") > 0
-            && service.nodes.iter().all(|node| !node.leaks_key())
+        request_count(&service.nodes, "/.well-known/jwks.json") > 0
+            && service.nodes.iter().all(|node| !node.saw_leaked_api_key())
     );
     assert_eq!(
-        asked(&service.nodes, "/v1/revocations/stream"),
+        request_count(&service.nodes, "/v1/revocations/stream"),
         1,
-        "one node, one stream"
+        "only one stream should be opened"
     );
     let status = service.verifier.status();
     assert_eq!(
@@ -257,34 +260,34 @@ fn verifier_starts_and_stays_with_one_node() {
 
 #[test]
 fn verify_async_waits_for_an_unknown_key() {
-    let service = Service::with_nodes(1, |_| {});
-    service.fresh();
-    let (stranger, next) = (Signer::new("ES256", "k9"), Signer::new("ES256", "k2"));
+    let service = TestService::with_nodes(1, |_| {});
+    service.wait_until_ready();
+    let (unknown_signer, new_signer) = (Signer::new("ES256", "k9"), Signer::new("ES256", "k2"));
     assert_eq!(
-        service.verdict(&jwt(&stranger, 1)),
+        service.verify_async(&jwt(&unknown_signer, 1)),
         Err(Refused::UnknownKey)
     );
-    service.nodes[0].publishes(&[&service.signer, &next]);
+    service.nodes[0].set_keys(&[&service.signer, &new_signer]);
     service.nodes[0].write("event: keys\ndata: {}\n\n");
-    service.wait("keys", |fact| {
-        matches!(fact, Fact::KeysFetched { keys: 2 }).then_some(())
+    service.wait_for_event("keys", |event| {
+        matches!(event, Fact::KeysFetched { keys: 2 }).then_some(())
     });
-    assert!(service.verdict(&jwt(&next, 1)).is_ok());
+    assert!(service.verify_async(&jwt(&new_signer, 1)).is_ok());
 }
 
 #[test]
-fn next_node_resumes_from_the_old_position() {
-    let service = Service::with_nodes(3, |_| {});
-    let node = service.connected();
-    service.fresh();
+fn failover_resumes_from_the_last_position() {
+    let service = TestService::with_nodes(3, |_| {});
+    let node = service.wait_for_connection();
+    service.wait_until_ready();
     service.nodes[node].revoke(11, &[1]);
-    service.wait("revocation", |fact| {
-        matches!(fact, Fact::Revoked { .. }).then_some(())
+    service.wait_for_event("revocation", |event| {
+        matches!(event, Fact::Revoked { .. }).then_some(())
     });
     service.nodes[node].close();
-    service.wait("loss", |fact| {
+    service.wait_for_event("disconnect", |event| {
         matches!(
-            fact,
+            event,
             Fact::Lost {
                 why: Loss::Ended,
                 ..
@@ -292,29 +295,29 @@ fn next_node_resumes_from_the_old_position() {
         )
         .then_some(())
     });
-    let next = service.connected();
+    let next = service.wait_for_connection();
     assert_ne!(next, node);
     assert!(
-        service.nodes[next].asked("/v1/revocations/stream")[0]
+        service.nodes[next].requests("/v1/revocations/stream")[0]
             .line
             .contains("after=7f3ac210.11")
     );
     assert_eq!(
-        asked(&service.nodes, "/v1/revocations?"),
+        request_count(&service.nodes, "/v1/revocations?"),
         1,
-        "the list is told once"
+        "the list should be fetched only once"
     );
-    assert!(service.verifier.status().fresh, "all the while");
+    assert!(service.verifier.status().fresh, "should stay fresh");
 }
 
 #[test]
-fn silent_stream_is_given_up() {
-    let service = Service::with_nodes(2, |_| {});
-    let node = service.connected();
-    service.nodes[node].is(MockHealth::Silent);
-    service.wait("silence", |fact| {
+fn silent_stream_triggers_failover() {
+    let service = TestService::with_nodes(2, |_| {});
+    let node = service.wait_for_connection();
+    service.nodes[node].set_health(MockHealth::Silent);
+    service.wait_for_event("silence", |event| {
         matches!(
-            fact,
+            event,
             Fact::Lost {
                 why: Loss::Silent,
                 ..
@@ -322,73 +325,78 @@ fn silent_stream_is_given_up() {
         )
         .then_some(())
     });
-    assert_eq!(service.connected(), 1 - node);
+    assert_eq!(service.wait_for_connection(), 1 - node);
 }
 
 #[test]
-fn stream_is_kept_while_no_node_is_better() {
+fn stream_stays_open_if_no_node_is_fresher() {
     for health in [MockHealth::Silent, MockHealth::Stale] {
-        let service = Service::with_nodes(2, |_| {});
-        let node = service.connected();
-        service.fresh();
-        let comes_to = |wanted: Fact| {
-            service.wait("change of freshness", |fact| {
-                assert!(!matches!(fact, Fact::Lost { .. }), "{fact:?}");
-                (*fact == wanted).then_some(())
+        let service = TestService::with_nodes(2, |_| {});
+        let node = service.wait_for_connection();
+        service.wait_until_ready();
+        let expect_event = |expected: Fact| {
+            service.wait_for_event("change of freshness", |event| {
+                assert!(!matches!(event, Fact::Lost { .. }), "{event:?}");
+                (*event == expected).then_some(())
             });
         };
-        service.nodes.iter().for_each(|node| node.is(health));
-        comes_to(Fact::Stale);
-        service.nodes[node].is(MockHealth::Well);
-        comes_to(Fact::Fresh);
-        assert_eq!(asked(&service.nodes, "/v1/revocations/stream"), 1);
+        service
+            .nodes
+            .iter()
+            .for_each(|node| node.set_health(health));
+        expect_event(Fact::Stale);
+        service.nodes[node].set_health(MockHealth::Healthy);
+        expect_event(Fact::Fresh);
+        assert_eq!(request_count(&service.nodes, "/v1/revocations/stream"), 1);
     }
 }
 
 #[test]
-fn silent_stream_is_left_for_the_fresh_node() {
-    let service = Service::with_nodes(4, |_| {});
-    let fresh = (service.connected() + 1) % 4;
-    for node in (0..4).filter(|node| *node != fresh) {
-        service.nodes[node].is(MockHealth::Silent);
+fn failover_selects_the_fresh_node() {
+    let service = TestService::with_nodes(4, |_| {});
+    let fresh_node = (service.wait_for_connection() + 1) % 4;
+    for node in (0..4).filter(|node| *node != fresh_node) {
+        service.nodes[node].set_health(MockHealth::Silent);
     }
-    assert_eq!(service.connected(), fresh);
-    assert_eq!(asked(&service.nodes, "/v1/revocations/stream"), 2);
+    assert_eq!(service.wait_for_connection(), fresh_node);
+    assert_eq!(request_count(&service.nodes, "/v1/revocations/stream"), 2);
 }
 
 #[test]
-fn broken_connection_to_the_only_node_is_replaced() {
-    let service = Service::with_nodes(1, |_| {});
-    service.connected();
-    service.nodes[0].is(MockHealth::SilentStreams);
-    service.connected();
+fn reconnects_to_only_node_when_stream_goes_silent() {
+    let service = TestService::with_nodes(1, |_| {});
+    service.wait_for_connection();
+    service.nodes[0].set_health(MockHealth::SilentStreams);
+    service.wait_for_connection();
 }
 
 /// An unnecessary failover would make confirmed revocations wait for the verifier's lease to
 /// expire.
 #[test]
-fn node_with_rare_heartbeats_is_kept() {
-    let service = Service::with_nodes(2, |node| node.beats_every(Duration::from_millis(1_200)));
-    service.fresh();
-    let received = service.facts_after_ms(5_000);
+fn long_heartbeat_interval_does_not_trigger_failover() {
+    let service = TestService::with_nodes(2, |node| {
+        node.set_heartbeat_interval(Duration::from_millis(1_200))
+    });
+    service.wait_until_ready();
+    let events = service.events_after_ms(5_000);
     assert!(
-        !received
+        !events
             .iter()
-            .any(|fact| matches!(fact, Fact::Lost { .. } | Fact::Stale)),
-        "{received:?}"
+            .any(|event| matches!(event, Fact::Lost { .. } | Fact::Stale)),
+        "{events:?}"
     );
     assert!(service.verifier.status().fresh);
 }
 
 #[test]
-fn stale_node_is_left_for_another() {
-    let service = Service::with_nodes(2, |_| {});
-    let node = service.connected();
-    service.fresh();
-    service.nodes[node].is(MockHealth::Stale);
-    service.wait("loss", |fact| {
+fn stale_node_triggers_failover() {
+    let service = TestService::with_nodes(2, |_| {});
+    let node = service.wait_for_connection();
+    service.wait_until_ready();
+    service.nodes[node].set_health(MockHealth::Stale);
+    service.wait_for_event("disconnect", |event| {
         matches!(
-            fact,
+            event,
             Fact::Lost {
                 why: Loss::NotFresh,
                 ..
@@ -396,17 +404,17 @@ fn stale_node_is_left_for_another() {
         )
         .then_some(())
     });
-    assert_eq!(service.connected(), 1 - node);
-    assert!(service.verifier.status().fresh, "in time");
+    assert_eq!(service.wait_for_connection(), 1 - node);
+    assert!(service.verifier.status().fresh, "should stay fresh");
 }
 
 #[test]
-fn isolated_node_is_left_before_freshness_ends() {
-    let service = Service::with_nodes(2, |_| {});
-    let node = service.connected();
-    service.fresh();
-    service.nodes[node].is(MockHealth::CutOff);
-    let in_time = service.wait("loss", |fact| match fact {
+fn fails_over_from_partitioned_node_before_lease_expires() {
+    let service = TestService::with_nodes(2, |_| {});
+    let node = service.wait_for_connection();
+    service.wait_until_ready();
+    service.nodes[node].set_health(MockHealth::Partitioned);
+    let stayed_fresh = service.wait_for_event("disconnect", |event| match event {
         Fact::Lost {
             why: Loss::NotFresh,
             ..
@@ -414,40 +422,40 @@ fn isolated_node_is_left_before_freshness_ends() {
         Fact::Stale => Some(false),
         _ => None,
     });
-    assert!(in_time && service.connected() == 1 - node);
+    assert!(stayed_fresh && service.wait_for_connection() == 1 - node);
 }
 
 #[test]
-fn malformed_node_is_left_for_another() {
-    let service = Service::with_nodes(2, |_| {});
-    let node = service.connected();
+fn malformed_event_triggers_failover() {
+    let service = TestService::with_nodes(2, |_| {});
+    let node = service.wait_for_connection();
     service.nodes[node].write(
         "event: revocation\ndata: {\"index\":12,\"revocations\":[{\"scope\":\"planet\"}]}\n\n",
     );
-    let why = service.wait("loss", |fact| {
-        if let Fact::Lost { why, .. } = fact {
+    let reason = service.wait_for_event("disconnect", |event| {
+        if let Fact::Lost { why, .. } = event {
             Some(why.clone())
         } else {
             None
         }
     });
-    assert!(matches!(why, Loss::Malformed(_)), "{why:?}");
-    assert_eq!(service.connected(), 1 - node);
+    assert!(matches!(reason, Loss::Malformed(_)), "{reason:?}");
+    assert_eq!(service.wait_for_connection(), 1 - node);
 }
 
 #[test]
-fn refused_api_key_is_reported_and_retried_slowly() {
-    let service = Service::with_nodes(2, |node| node.is(MockHealth::Status(401)));
+fn rejected_api_key_is_reported_and_retried_with_backoff() {
+    let service = TestService::with_nodes(2, |node| node.set_health(MockHealth::Status(401)));
     for _ in 0..2 {
-        service.wait("refusal", |fact| {
-            matches!(fact, Fact::KeyRefused { status: 401, .. }).then_some(())
+        service.wait_for_event("rejection", |event| {
+            matches!(event, Fact::KeyRefused { status: 401, .. }).then_some(())
         });
     }
-    let again = service.facts_after_ms(4_000);
+    let events = service.events_after_ms(4_000);
     assert!(
-        !again
+        !events
             .into_iter()
-            .any(|fact| matches!(fact, Fact::KeyRefused { .. }))
+            .any(|event| matches!(event, Fact::KeyRefused { .. }))
     );
     assert!(matches!(
         service.verifier.verify(&service.jwt(1)),
@@ -456,12 +464,12 @@ fn refused_api_key_is_reported_and_retried_slowly() {
 }
 
 #[test]
-fn first_node_that_recovers_is_followed() {
-    let service = Service::with_nodes(2, |node| node.is(MockHealth::Status(503)));
+fn connects_to_first_node_that_recovers() {
+    let service = TestService::with_nodes(2, |node| node.set_health(MockHealth::Status(503)));
     for _ in 0..5 {
-        service.wait("loss", |fact| {
+        service.wait_for_event("disconnect", |event| {
             matches!(
-                fact,
+                event,
                 Fact::Lost {
                     why: Loss::Status(503),
                     ..
@@ -470,32 +478,32 @@ fn first_node_that_recovers_is_followed() {
             .then_some(())
         });
     }
-    service.nodes[1].is(MockHealth::Well);
-    assert_eq!(service.connected(), 1);
-    service.fresh();
+    service.nodes[1].set_health(MockHealth::Healthy);
+    assert_eq!(service.wait_for_connection(), 1);
+    service.wait_until_ready();
 }
 
 #[test]
 fn many_unknown_keys_cause_one_fetch() {
-    let service = Service::with_nodes(1, |_| {});
-    service.fresh();
+    let service = TestService::with_nodes(1, |_| {});
+    service.wait_until_ready();
     let node = &service.nodes[0];
-    let next = Signer::new("ES256", "k2");
-    node.publishes(&[&service.signer, &next]);
+    let new_signer = Signer::new("ES256", "k2");
+    node.set_keys(&[&service.signer, &new_signer]);
     node.write("event: keys\ndata: {}\n\n");
-    service.wait("keys", |fact| {
-        matches!(fact, Fact::KeysFetched { keys: 2 }).then_some(())
+    service.wait_for_event("keys", |event| {
+        matches!(event, Fact::KeysFetched { keys: 2 }).then_some(())
     });
-    assert!(service.verifier.verify(&jwt(&next, 1)).is_ok());
+    assert!(service.verifier.verify(&jwt(&new_signer, 1)).is_ok());
 
-    let before = asked(&service.nodes, "/.well-known/jwks.json");
-    let unknown = Signer::new("ES256", "k3");
+    let requests_before = request_count(&service.nodes, "/.well-known/jwks.json");
+    let unknown_signer = Signer::new("ES256", "k3");
     let verdicts: Vec<_> = (0..50)
-        .map(|byte| service.verifier.verify(&jwt(&unknown, byte)))
+        .map(|byte| service.verifier.verify(&jwt(&unknown_signer, byte)))
         .collect();
     assert!(
         matches!(verdicts[0], Err(Refused::Stale { .. })),
-        "they may come"
+        "the key may still be fetched"
     );
     // The keys may have arrived before the last JWT is verified.
     assert!(
@@ -504,44 +512,47 @@ fn many_unknown_keys_cause_one_fetch() {
             .all(|verdict| matches!(verdict, Err(Refused::Stale { .. } | Refused::UnknownKey))),
         "{verdicts:?}"
     );
-    service.wait("keys", |fact| {
-        matches!(fact, Fact::KeysFetched { keys: 2 }).then_some(())
+    service.wait_for_event("keys", |event| {
+        matches!(event, Fact::KeysFetched { keys: 2 }).then_some(())
     });
     (0..50).for_each(|byte| {
         assert_eq!(
-            service.verifier.verify(&jwt(&unknown, byte)),
+            service.verifier.verify(&jwt(&unknown_signer, byte)),
             Err(Refused::UnknownKey)
         )
     });
     service.nodes[0].revoke(12, &[9]);
-    service.wait("revocation", |fact| {
-        matches!(fact, Fact::Revoked { .. }).then_some(())
+    service.wait_for_event("revocation", |event| {
+        matches!(event, Fact::Revoked { .. }).then_some(())
     });
-    assert_eq!(asked(&service.nodes, "/.well-known/jwks.json"), before + 1);
+    assert_eq!(
+        request_count(&service.nodes, "/.well-known/jwks.json"),
+        requests_before + 1
+    );
 }
 
 #[test]
-fn acknowledgements_are_combined_unless_urgent() {
-    let service = Service::with_nodes(1, |_| {});
-    service.fresh();
-    service.wait("acknowledgement", |fact| {
-        matches!(fact, Fact::Acknowledged { index: 10 }).then_some(())
+fn acknowledgements_are_batched_unless_urgent() {
+    let service = TestService::with_nodes(1, |_| {});
+    service.wait_until_ready();
+    service.wait_for_event("acknowledgement", |event| {
+        matches!(event, Fact::Acknowledged { index: 10 }).then_some(())
     });
     let node = &service.nodes[0];
-    let many: String = (11..=60)
-        .map(|index| node.revocation(index, &[1]))
+    let revocations: String = (11..=60)
+        .map(|index| node.revocation_event(index, &[1]))
         .collect();
-    node.write(&many);
-    service.wait("acknowledgement", |fact| {
-        matches!(fact, Fact::Acknowledged { index: 60 }).then_some(())
+    node.write(&revocations);
+    service.wait_for_event("acknowledgement", |event| {
+        matches!(event, Fact::Acknowledged { index: 60 }).then_some(())
     });
-    let acks = node.asked("/v1/revocations/ack").len();
+    let acks = node.requests("/v1/revocations/ack").len();
     assert!(acks <= 1 + 3, "{acks} acknowledgements of 50 revocations");
     node.write("event: confirm\ndata: {\"index\":61}\n\n");
-    service.wait("acknowledgement", |fact| {
-        matches!(fact, Fact::Acknowledged { index: 61 }).then_some(())
+    service.wait_for_event("acknowledgement", |event| {
+        matches!(event, Fact::Acknowledged { index: 61 }).then_some(())
     });
-    let last = node.asked("/v1/revocations/ack").pop().unwrap();
+    let last = node.requests("/v1/revocations/ack").pop().unwrap();
     let body: serde_json::Value = serde_json::from_str(&last.body).unwrap();
     assert_eq!(
         (&body["subscriber"], &body["index"]),
@@ -551,50 +562,53 @@ fn acknowledgements_are_combined_unless_urgent() {
 }
 
 #[test]
-fn refused_acknowledgement_does_not_drop_the_node() {
-    let service = Service::with_nodes(1, |node| node.acks_with(404));
-    service.fresh();
+fn rejected_acknowledgement_does_not_close_the_stream() {
+    let service = TestService::with_nodes(1, |node| node.set_ack_status(404));
+    service.wait_until_ready();
     service.nodes[0].revoke(11, &[1]);
-    service.wait("revocation", |fact| {
-        matches!(fact, Fact::Revoked { .. }).then_some(())
+    service.wait_for_event("revocation", |event| {
+        matches!(event, Fact::Revoked { .. }).then_some(())
     });
-    let lost = service.facts_after_ms(3_000);
+    let events = service.events_after_ms(3_000);
     assert!(
-        !lost
+        !events
             .into_iter()
-            .any(|fact| matches!(fact, Fact::Lost { .. }))
+            .any(|event| matches!(event, Fact::Lost { .. }))
     );
     assert!(service.verifier.status().fresh);
 }
 
 #[test]
-fn gap_is_filled_while_the_stream_continues() {
-    let service = Service::with_nodes(1, |_| {});
-    service.fresh();
+fn resync_fetches_list_without_reopening_the_stream() {
+    let service = TestService::with_nodes(1, |_| {});
+    service.wait_until_ready();
     let node = &service.nodes[0];
-    node.lists(20, &[1]);
+    node.set_revocation_list(20, &[1]);
     node.write("event: resync\ndata: {\"position\":\"7f3ac210.20\"}\n\n");
-    service.wait("resync", |fact| (*fact == Fact::Resync).then_some(()));
-    service.wait("list", |fact| {
-        matches!(fact, Fact::Listed { count: 1 }).then_some(())
+    service.wait_for_event("resync", |event| (*event == Fact::Resync).then_some(()));
+    service.wait_for_event("list", |event| {
+        matches!(event, Fact::Listed { count: 1 }).then_some(())
     });
     assert_eq!(
         service.verifier.verify(&service.jwt(1)),
         Err(Refused::Revoked)
     );
-    assert_eq!(asked(&service.nodes, "/v1/revocations/stream"), 1);
+    assert_eq!(request_count(&service.nodes, "/v1/revocations/stream"), 1);
     assert_eq!(service.verifier.status().resyncs_total, 1);
 }
 
 #[test]
 fn dropping_the_last_clone_stops_the_follower() {
     // This follower runs on its own thread, where no virtual time passes.
-    let (signer, clock) = (Signer::new("ES256", "k1"), SetClock::new());
+    let (signer, clock) = (Signer::new("ES256", "k1"), ManualClock::new());
     let nodes = [MockNode::new(&signer, clock.clone())];
-    let (builder, facts) = observed_builder(&nodes, clock);
+    let (builder, events) = builder_with_observer(&nodes, clock);
     let verifier = builder.start().unwrap();
-    let next_fact = || super::wait::receive(&facts, HANG_TIMEOUT);
-    while !matches!(next_fact().expect("it connects"), Fact::Connected { .. }) {}
+    let next_event = || super::timers::recv_timeout(&events, HANG_TIMEOUT);
+    while !matches!(
+        next_event().expect("should connect"),
+        Fact::Connected { .. }
+    ) {}
     let runtime = tokio::runtime::Builder::new_current_thread().build();
     assert!(runtime.unwrap().block_on(verifier.ready()));
     let clone = verifier.clone();
@@ -602,67 +616,72 @@ fn dropping_the_last_clone_stops_the_follower() {
     drop(verifier);
     assert!(clone.status().fresh);
     drop(clone);
-    while next_fact().expect("it stops") != Fact::Stopped {}
+    while next_event().expect("should stop") != Fact::Stopped {}
     assert!(
-        next_fact().is_none(),
+        next_event().is_none(),
         "the observer is dropped with the thread"
     );
     assert_eq!(
         watch.has_ended().map(|ended| ended.reason),
         Some(crate::Reason::Stopped)
     );
-    nodes[0].wait_left();
+    nodes[0].wait_for_disconnect();
 }
 
 #[test]
-fn node_is_asked_only_about_genuine_jwts() {
-    let service = Service::with(2, StaleMode::AskANode, |node| node.is(MockHealth::Stale));
-    service.wait("keys", |fact| {
-        matches!(fact, Fact::KeysFetched { .. }).then_some(())
+fn only_validly_signed_jwts_are_checked_with_a_node() {
+    let service = TestService::with_stale_mode(2, StaleMode::AskANode, |node| {
+        node.set_health(MockHealth::Stale)
     });
-    let (one, other) = (&service.nodes[0], &service.nodes[1]);
-    let says = |status: u16, body: &serde_json::Value| {
-        [one, other]
+    service.wait_for_event("keys", |event| {
+        matches!(event, Fact::KeysFetched { .. }).then_some(())
+    });
+    let (first, second) = (&service.nodes[0], &service.nodes[1]);
+    let set_response = |status: u16, body: &serde_json::Value| {
+        [first, second]
             .iter()
-            .for_each(|node| node.authenticates(status, body))
+            .for_each(|node| node.set_authenticate_response(status, body))
     };
-    let active = |byte: u8| json!({"session": {"session_id": session(byte).to_string(), "user_id": "ada", "status": "active"}, "session_jwt": "x"});
+    let active_session = |byte: u8| json!({"session": {"session_id": session(byte).to_string(), "user_id": "ada", "status": "active"}, "session_jwt": "x"});
     let verify = |jwt: String| service.call_blocking(move |verifier| verifier.verify(&jwt));
 
-    says(200, &active(1));
+    set_response(200, &active_session(1));
     assert_eq!(
         verify(service.jwt(1)).unwrap().claims().session_id,
         session(1)
     );
     assert!(
         matches!(verify(service.jwt(2)), Err(Refused::Stale { .. })),
-        "it speaks of another session"
+        "the response is for a different session"
     );
-    says(401, &json!({"code": "session_revoked"}));
+    set_response(401, &json!({"code": "session_revoked"}));
     assert_eq!(verify(service.jwt(1)), Err(Refused::Revoked));
-    says(401, &json!({"code": "session_expired"}));
+    set_response(401, &json!({"code": "session_expired"}));
     assert_eq!(
         verify(service.jwt(1)),
         Err(Refused::ByNode("session_expired".to_owned()))
     );
-    says(401, &json!({"code": "api_key_invalid"}));
+    set_response(401, &json!({"code": "api_key_invalid"}));
     assert!(matches!(verify(service.jwt(1)), Err(Refused::Stale { .. })));
-    says(503, &json!({"code": "node_stale"}));
-    other.authenticates(200, &active(1));
-    assert!(verify(service.jwt(1)).is_ok(), "one of them knows");
-    let genuine = service.jwt(1);
+    set_response(503, &json!({"code": "node_stale"}));
+    second.set_authenticate_response(200, &active_session(1));
+    assert!(verify(service.jwt(1)).is_ok(), "one healthy node is enough");
+    let valid_jwt = service.jwt(1);
     let verdict = service.call_blocking(move |verifier| {
         let runtime = tokio::runtime::Builder::new_current_thread().build();
-        runtime.unwrap().block_on(verifier.verify_async(&genuine))
+        runtime.unwrap().block_on(verifier.verify_async(&valid_jwt))
     });
-    assert!(verdict.is_ok(), "whatever the runtime of the caller has");
+    assert!(
+        verdict.is_ok(),
+        "the caller's runtime needs no timers or I/O"
+    );
 
-    let before = asked(&service.nodes, "/v1/sessions/authenticate");
-    let forged = Signer::new("ES256", "k1");
-    assert!(matches!(verify(jwt(&forged, 1)), Err(Refused::Invalid(_))));
+    let requests_before = request_count(&service.nodes, "/v1/sessions/authenticate");
+    let forger = Signer::new("ES256", "k1");
+    assert!(matches!(verify(jwt(&forger, 1)), Err(Refused::Invalid(_))));
     assert_eq!(
-        asked(&service.nodes, "/v1/sessions/authenticate"),
-        before,
-        "nobody is asked about a forgery"
+        request_count(&service.nodes, "/v1/sessions/authenticate"),
+        requests_before,
+        "a forged JWT must not reach a node"
     );
 }

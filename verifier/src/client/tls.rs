@@ -17,7 +17,7 @@ const BYTE_ORDER_MARK: &[u8] = b"\xef\xbb\xbf";
 pub(crate) struct Trust(Option<Vec<u8>>);
 
 impl Trust {
-    pub(crate) fn only(ca_pem: Vec<u8>) -> Self {
+    pub(crate) fn from_pem(ca_pem: Vec<u8>) -> Self {
         Self(Some(ca_pem))
     }
 
@@ -58,34 +58,36 @@ pub fn ca_certificates(pem: &[u8]) -> Option<Vec<Certificate>> {
 /// Returns the TLS failure that caused an HTTP client error, if any.
 #[must_use]
 pub fn tls_fault(error: &(dyn std::error::Error + 'static)) -> Option<TlsFault> {
-    rustls_error(error).map(|error| match error {
-        Error::InvalidCertificate(why) => of_certificate(why),
+    find_rustls_error(error).map(|error| match error {
+        Error::InvalidCertificate(error) => classify_certificate_error(error),
         Error::InvalidMessage(InvalidMessage::InvalidContentType) => TlsFault::PlainHttp,
-        Error::General(why) if why.starts_with("No CA certificates") => TlsFault::NoSystemCa,
-        Error::General(why) => TlsFault::Other(why.clone()),
+        Error::General(message) if message.starts_with("No CA certificates") => {
+            TlsFault::NoSystemCa
+        }
+        Error::General(message) => TlsFault::Other(message.clone()),
         other => TlsFault::Other(other.to_string()),
     })
 }
 
-fn rustls_error<'a>(error: &'a (dyn std::error::Error + 'static)) -> Option<&'a Error> {
+fn find_rustls_error<'a>(error: &'a (dyn std::error::Error + 'static)) -> Option<&'a Error> {
     let mut next = Some(error);
     while let Some(error) = next {
-        if let Some(found) = error.downcast_ref() {
-            return Some(found);
+        if let Some(tls_error) = error.downcast_ref() {
+            return Some(tls_error);
         }
         // `io::Error::source` skips the wrapped error, so use `get_ref` instead.
         next = match error
             .downcast_ref::<io::Error>()
             .and_then(io::Error::get_ref)
         {
-            Some(inside) => Some(inside),
+            Some(inner) => Some(inner),
             None => error.source(),
         };
     }
     None
 }
 
-fn of_certificate(error: &CertificateError) -> TlsFault {
+fn classify_certificate_error(error: &CertificateError) -> TlsFault {
     match error {
         CertificateError::UnknownIssuer | CertificateError::BadSignature => TlsFault::UnknownCa,
         CertificateError::NotValidForNameContext {
@@ -95,15 +97,15 @@ fn of_certificate(error: &CertificateError) -> TlsFault {
             asked: expected.to_str().into_owned(),
             names: presented
                 .iter()
-                .filter_map(|name| bare(name))
+                .filter_map(|name| extract_host_name(name))
                 .take(NAMES_MAX)
                 .collect(),
         },
         CertificateError::ExpiredContext { not_after, .. } => TlsFault::Expired {
-            at: moment(not_after.as_secs()),
+            at: format_timestamp(not_after.as_secs()),
         },
         CertificateError::NotValidYetContext { not_before, .. } => TlsFault::NotYetValid {
-            from: moment(not_before.as_secs()),
+            from: format_timestamp(not_before.as_secs()),
         },
         other if other.to_string().contains("CaUsedAsEndEntity") => TlsFault::CaAsServer,
         other => TlsFault::Other(other.to_string()),
@@ -112,7 +114,7 @@ fn of_certificate(error: &CertificateError) -> TlsFault {
 
 /// Extracts `localhost` from rustls's `DnsName("localhost")` format. Returns `None` if the name
 /// contains control characters.
-fn bare(name: &str) -> Option<String> {
+fn extract_host_name(name: &str) -> Option<String> {
     let name = name
         .split_once('(')?
         .1
@@ -123,11 +125,14 @@ fn bare(name: &str) -> Option<String> {
         .then(|| name.to_owned())
 }
 
-fn moment(unix_seconds: u64) -> String {
-    let moment = i64::try_from(unix_seconds)
+fn format_timestamp(unix_seconds: u64) -> String {
+    let timestamp = i64::try_from(unix_seconds)
         .ok()
         .and_then(|seconds| jiff::Timestamp::from_second(seconds).ok());
-    moment.map_or_else(|| "an unknown time".to_owned(), |moment| moment.to_string())
+    timestamp.map_or_else(
+        || "an unknown time".to_owned(),
+        |timestamp| timestamp.to_string(),
+    )
 }
 
 #[cfg(test)]
@@ -139,16 +144,16 @@ mod tests {
     use std::time::Duration;
 
     #[test]
-    fn fault_is_found_inside_other_errors() {
-        let inside = || {
+    fn tls_error_is_found_in_nested_errors() {
+        let inner = || {
             io::Error::new(
                 io::ErrorKind::InvalidData,
                 Error::InvalidCertificate(CertificateError::UnknownIssuer),
             )
         };
-        assert_eq!(tls_fault(&inside()), Some(TlsFault::UnknownCa));
+        assert_eq!(tls_fault(&inner()), Some(TlsFault::UnknownCa));
         assert_eq!(
-            tls_fault(&io::Error::other(inside())),
+            tls_fault(&io::Error::other(inner())),
             Some(TlsFault::UnknownCa)
         );
         assert_eq!(
@@ -158,7 +163,7 @@ mod tests {
     }
 
     #[test]
-    fn ca_in_place_of_a_server_is_named() {
+    fn ca_used_as_server_certificate_is_detected() {
         let key = rcgen::KeyPair::generate().unwrap();
         let mut params = rcgen::CertificateParams::new(["localhost".to_owned()]).unwrap();
         params.is_ca = rcgen::IsCa::Ca(rcgen::BasicConstraints::Unconstrained);
@@ -180,30 +185,39 @@ mod tests {
     }
 
     #[test]
-    fn names_are_repeated_without_control_characters() {
-        assert_eq!(bare("DnsName(\"localhost\")").as_deref(), Some("localhost"));
-        assert_eq!(bare("IpAddress(127.0.0.1)").as_deref(), Some("127.0.0.1"));
+    fn host_names_with_control_characters_are_omitted() {
         assert_eq!(
-            (bare("DnsName(\"a\u{1b}[2J\")"), bare("DirectoryName")),
+            extract_host_name("DnsName(\"localhost\")").as_deref(),
+            Some("localhost")
+        );
+        assert_eq!(
+            extract_host_name("IpAddress(127.0.0.1)").as_deref(),
+            Some("127.0.0.1")
+        );
+        assert_eq!(
+            (
+                extract_host_name("DnsName(\"a\u{1b}[2J\")"),
+                extract_host_name("DirectoryName")
+            ),
             (None, None)
         );
     }
 
     #[test]
-    fn usable_ca_certificates_are_found() {
-        let good = rcgen::generate_simple_self_signed(["x".to_owned()])
+    fn corrupt_ca_certificates_are_skipped() {
+        let valid = rcgen::generate_simple_self_signed(["x".to_owned()])
             .unwrap()
             .cert
             .pem();
-        let damaged = "-----BEGIN CERTIFICATE-----\nAAAA\n-----END CERTIFICATE-----\n";
+        let corrupt = "-----BEGIN CERTIFICATE-----\nAAAA\n-----END CERTIFICATE-----\n";
         assert_eq!(
-            ca_certificates(format!("\u{feff}{good}{damaged}{good}").as_bytes())
+            ca_certificates(format!("\u{feff}{valid}{corrupt}{valid}").as_bytes())
                 .unwrap()
                 .len(),
             2
         );
-        for wrong in ["", damaged, &good[..60]] {
-            assert!(ca_certificates(wrong.as_bytes()).is_none(), "{wrong}");
+        for invalid in ["", corrupt, &valid[..60]] {
+            assert!(ca_certificates(invalid.as_bytes()).is_none(), "{invalid}");
         }
     }
 }

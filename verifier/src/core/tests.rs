@@ -2,21 +2,21 @@
 
 use super::*;
 use crate::fixtures::{
-    ISSUER, NOW_SECONDS, SetClock, Signer, claims, fresh_core, jwks, lease, session, settings,
+    ISSUER, ManualClock, NOW_SECONDS, Signer, claims, fresh_core, jwks, lease, session, settings,
 };
 use crate::memory::Scope;
 use serde_json::{Value, json};
 use std::time::Duration;
 
 struct CoreScenario {
-    clock: Arc<SetClock>,
+    clock: Arc<ManualClock>,
     signer: Signer,
     core: Core,
 }
 
 impl CoreScenario {
     fn new(settings: Settings) -> Self {
-        let (clock, signer) = (SetClock::new(), Signer::new("ES256", "k1"));
+        let (clock, signer) = (ManualClock::new(), Signer::new("ES256", "k1"));
         let core = fresh_core(&clock, &signer, settings);
         Self {
             clock,
@@ -25,15 +25,15 @@ impl CoreScenario {
         }
     }
 
-    fn beat(&self) {
+    fn renew_lease(&self) {
         self.core.renew(lease(self.core.reading(), 2_000));
     }
 
     /// Advances the clocks, renewing the lease every second.
-    fn pass_seconds(&self, seconds: u64) {
+    fn advance_seconds(&self, seconds: u64) {
         for _ in 0..seconds {
-            self.clock.pass_ms(1_000);
-            self.beat();
+            self.clock.advance_ms(1_000);
+            self.renew_lease();
         }
     }
 
@@ -41,7 +41,7 @@ impl CoreScenario {
         self.signer.jwt(&claims(session(session_byte), user, rev))
     }
 
-    fn remember(&self, scope: Scope) {
+    fn revoke(&self, scope: Scope) {
         self.core
             .remember(
                 &[Revocation {
@@ -55,9 +55,13 @@ impl CoreScenario {
     }
 
     /// Verifies a JWT twice, to check that the cache returns the same result.
-    fn verdict(&self, jwt: &str) -> Result<(), Refused> {
+    fn verify(&self, jwt: &str) -> Result<(), Refused> {
         let first = self.core.verify(jwt).map(drop);
-        assert_eq!(self.core.verify(jwt).map(drop), first, "the same JWT again");
+        assert_eq!(
+            self.core.verify(jwt).map(drop),
+            first,
+            "second result differs"
+        );
         first
     }
 }
@@ -72,33 +76,33 @@ fn accepted_jwt_has_all_its_claims() {
     let jwt = scenario.jwt(1, "user-1", 7);
     for _ in 0..2 {
         let verified = scenario.core.verify(&jwt).unwrap();
-        let said = verified.claims();
+        let claims = verified.claims();
         assert_eq!(
             (
-                said.session_id,
-                said.rev,
-                said.user_id.as_str(),
-                said.kid.as_str()
+                claims.session_id,
+                claims.rev,
+                claims.user_id.as_str(),
+                claims.kid.as_str()
             ),
             (session(1), 7, "user-1", "k1")
         );
         assert_eq!(
-            (said.get("role"), said.get("iss")),
+            (claims.get("role"), claims.get("iss")),
             (Some(&json!("admin")), Some(&json!(ISSUER)))
         );
         assert_eq!(
-            (said.issued_at, said.expires_at, said.audience.len()),
+            (claims.issued_at, claims.expires_at, claims.audience.len()),
             (NOW_SECONDS, NOW_SECONDS + 300, 1)
         );
-        assert_eq!(said.audience[0], "curfew");
+        assert_eq!(claims.audience[0], "curfew");
     }
     assert_eq!(scenario.core.seen_len(), 1);
 }
 
 #[test]
-fn revoked_jwt_is_refused_cached_or_not() {
-    type Ends = fn() -> (Scope, Refused);
-    let table: [(&str, Ends); 5] = [
+fn revoked_jwt_is_rejected_whether_or_not_cached() {
+    type BuildCase = fn() -> (Scope, Refused);
+    let cases: [(&str, BuildCase); 5] = [
         ("session", || (Scope::Session(session(1)), Refused::Revoked)),
         ("user", || {
             (
@@ -110,7 +114,7 @@ fn revoked_jwt_is_refused_cached_or_not() {
                 Refused::Revoked,
             )
         }),
-        ("user but another session", || {
+        ("user except another session", || {
             (
                 Scope::User {
                     user_id: "user-1".into(),
@@ -125,27 +129,27 @@ fn revoked_jwt_is_refused_cached_or_not() {
             (Scope::Key { kid: "k1".into() }, Refused::KeyWithdrawn)
         }),
     ];
-    for (name, ends) in table {
+    for (name, build_case) in cases {
         let scenario = CoreScenario::new(settings());
-        let (seen, unseen) = (scenario.jwt(1, "user-1", 7), scenario.jwt(1, "user-1", 7));
-        assert_eq!(scenario.verdict(&seen), Ok(()), "{name}");
-        let (scope, refused) = ends();
-        scenario.remember(scope);
+        let (cached, uncached) = (scenario.jwt(1, "user-1", 7), scenario.jwt(1, "user-1", 7));
+        assert_eq!(scenario.verify(&cached), Ok(()), "{name}");
+        let (scope, expected) = build_case();
+        scenario.revoke(scope);
         assert_eq!(
-            scenario.verdict(&seen),
-            Err(refused.clone()),
-            "{name}, seen before"
+            scenario.verify(&cached),
+            Err(expected.clone()),
+            "{name}, cached"
         );
         assert_eq!(
-            scenario.verdict(&unseen),
-            Err(refused),
-            "{name}, not seen before"
+            scenario.verify(&uncached),
+            Err(expected),
+            "{name}, uncached"
         );
     }
 }
 
 #[test]
-fn other_revocations_do_not_end_a_jwt() {
+fn unrelated_revocations_do_not_affect_a_jwt() {
     let scenario = CoreScenario::new(settings());
     let jwt = scenario.jwt(1, "user-1", 7);
     for scope in [
@@ -168,73 +172,73 @@ fn other_revocations_do_not_end_a_jwt() {
         Scope::All { rev_below: 7 },
         Scope::Key { kid: "k2".into() },
     ] {
-        scenario.remember(scope.clone());
-        assert_eq!(scenario.verdict(&jwt), Ok(()), "{scope:?}");
+        scenario.revoke(scope.clone());
+        assert_eq!(scenario.verify(&jwt), Ok(()), "{scope:?}");
     }
 }
 
 #[test]
 fn nothing_is_accepted_without_a_valid_lease() {
-    let (clock, signer) = (SetClock::new(), Signer::new("ES256", "k1"));
+    let (clock, signer) = (ManualClock::new(), Signer::new("ES256", "k1"));
     let core = Core::new(settings(), clock.clone());
     core.set_keys(Keys::from_jwks(jwks(&[&signer]).as_bytes()).unwrap());
     let jwt = signer.jwt(&claims(session(1), "u", 1));
-    assert_eq!(core.verify(&jwt).map(drop), STALE, "before the first");
+    assert_eq!(core.verify(&jwt).map(drop), STALE, "no lease yet");
     core.renew(lease(core.reading(), 2_000));
     assert_eq!(core.verify(&jwt).map(drop), Ok(()));
     // The lease lasts 2 s minus the allowance for drift.
-    clock.pass_ms(1_997);
+    clock.advance_ms(1_997);
     assert_eq!(core.verify(&jwt).map(drop), Ok(()));
-    clock.pass_ms(1);
-    assert_eq!(core.verify(&jwt).map(drop), STALE, "at its end");
+    clock.advance_ms(1);
+    assert_eq!(core.verify(&jwt).map(drop), STALE, "lease expired");
     assert_eq!(
         core.verify("nonsense").map(drop),
         STALE,
-        "nothing is said about anything"
+        "staleness takes precedence over a malformed JWT"
     );
-    clock.pass_ms(10_000);
+    clock.advance_ms(10_000);
     assert_eq!(
         core.verify(&jwt).map(drop),
         Err(Refused::Stale {
             retry_after_seconds: 5
         }),
-        "it lasts"
+        "a long outage increases the retry delay"
     );
 }
 
 #[test]
-fn wall_clock_reveals_a_paused_machine() {
+fn wall_clock_jump_invalidates_the_lease() {
     let scenario = CoreScenario::new(settings());
     let jwt = scenario.jwt(1, "u", 1);
-    assert_eq!(scenario.verdict(&jwt), Ok(()));
+    assert_eq!(scenario.verify(&jwt), Ok(()));
     scenario.clock.set_wall_ms(NOW_SECONDS * 1000 + 101);
-    assert_eq!(scenario.verdict(&jwt), STALE);
-    scenario.beat();
+    assert_eq!(scenario.verify(&jwt), STALE);
+    scenario.renew_lease();
     assert_eq!(
-        scenario.verdict(&jwt),
+        scenario.verify(&jwt),
         Ok(()),
-        "the next beat is of the new time"
+        "a lease from after the jump is valid"
     );
 }
 
 #[test]
-fn accept_until_respects_revocations_and_its_end() {
+fn accept_until_enforces_revocations_and_grace_period() {
     let scenario = CoreScenario::new(Settings {
         stale: StaleMode::AcceptUntil(Duration::from_secs(60)),
         ..settings()
     });
     let (jwt, revoked) = (scenario.jwt(1, "u", 1), scenario.jwt(2, "u", 1));
-    scenario.clock.pass_ms(1_998 + 59_999);
-    assert_eq!(scenario.verdict(&jwt), Ok(()));
-    scenario.remember(Scope::Session(session(2)));
+    scenario.clock.advance_ms(1_998 + 59_999);
+    assert_eq!(scenario.verify(&jwt), Ok(()));
+    scenario.revoke(Scope::Session(session(2)));
     assert_eq!(
-        scenario.verdict(&revoked),
+        scenario.verify(&revoked),
         Err(Refused::Revoked),
-        "what is known counts"
+        "known revocations still apply"
     );
-    scenario.clock.pass_ms(1);
+    scenario.clock.advance_ms(1);
     assert_eq!(
-        scenario.verdict(&jwt),
+        scenario.verify(&jwt),
         Err(Refused::Stale {
             retry_after_seconds: 5
         })
@@ -245,16 +249,16 @@ fn accept_until_respects_revocations_and_its_end() {
         ..settings()
     });
     let jwt = scenario.jwt(1, "u", 1);
-    scenario.clock.pass_ms(5_000);
+    scenario.clock.advance_ms(5_000);
     scenario.clock.set_wall_ms(NOW_SECONDS * 1000 + 59_000);
     assert_eq!(
-        scenario.verdict(&jwt),
+        scenario.verify(&jwt),
         Ok(()),
-        "a pause that only the wall shows counts by the wall"
+        "a VM pause is measured by the wall clock"
     );
-    scenario.clock.pass_ms(1_000);
+    scenario.clock.advance_ms(1_000);
     assert_eq!(
-        scenario.verdict(&jwt),
+        scenario.verify(&jwt),
         Err(Refused::Stale {
             retry_after_seconds: 5
         })
@@ -269,58 +273,62 @@ fn accept_until_respects_revocations_and_its_end() {
     assert_eq!(
         core.verify(&jwt).map(drop),
         STALE,
-        "who was never fresh knows nothing to go on by"
+        "there is no grace period before the first lease"
     );
 }
 
 #[test]
-fn expired_jwt_is_refused_cached_or_not() {
+fn expired_jwt_is_rejected_whether_or_not_cached() {
     let scenario = CoreScenario::new(settings());
-    let (jwt, unseen) = (scenario.jwt(1, "u", 1), scenario.jwt(1, "u", 1));
-    scenario.pass_seconds(304);
-    assert_eq!(scenario.verdict(&jwt), Ok(()), "leeway");
-    scenario.pass_seconds(1);
-    assert_eq!(scenario.verdict(&jwt), Err(Refused::Expired), "seen");
-    assert_eq!(scenario.verdict(&unseen), Err(Refused::Expired), "not seen");
-    scenario.pass_seconds(SWEEPS as u64);
-    assert_eq!(scenario.core.seen_len(), 0, "what has expired is dropped");
+    let (jwt, uncached) = (scenario.jwt(1, "u", 1), scenario.jwt(1, "u", 1));
+    scenario.advance_seconds(304);
+    assert_eq!(scenario.verify(&jwt), Ok(()), "leeway");
+    scenario.advance_seconds(1);
+    assert_eq!(scenario.verify(&jwt), Err(Refused::Expired), "cached");
+    assert_eq!(
+        scenario.verify(&uncached),
+        Err(Refused::Expired),
+        "uncached"
+    );
+    scenario.advance_seconds(SHARD_COUNT as u64);
+    assert_eq!(scenario.core.seen_len(), 0, "expired JWTs are evicted");
 }
 
 /// The wall clock is first ten minutes slow, then ten minutes fast.
 #[test]
-fn larger_of_wall_and_cluster_time_counts() {
+fn expiry_uses_later_of_wall_clock_and_cluster_time() {
     let scenario = CoreScenario::new(settings());
     let jwt = scenario.jwt(1, "u", 1);
     scenario
         .core
         .tell_time(NOW_SECONDS * 1000, scenario.core.reading());
     scenario.clock.set_wall_ms((NOW_SECONDS - 600) * 1000);
-    scenario.pass_seconds(300);
-    assert_eq!(scenario.verdict(&jwt), Ok(()));
-    scenario.pass_seconds(6);
+    scenario.advance_seconds(300);
+    assert_eq!(scenario.verify(&jwt), Ok(()));
+    scenario.advance_seconds(6);
     assert_eq!(
-        scenario.verdict(&jwt),
+        scenario.verify(&jwt),
         Err(Refused::Expired),
-        "by what was told, and the own time since"
+        "expired according to estimated cluster time"
     );
     scenario.core.forget_time();
     assert_eq!(
-        scenario.verdict(&jwt),
+        scenario.verify(&jwt),
         Err(Refused::Expired),
-        "until a node has told another, what it told holds"
+        "the old time applies until a node reports a new one"
     );
     scenario
         .core
         .tell_time((NOW_SECONDS - 700) * 1000, scenario.core.reading());
     assert!(
-        matches!(scenario.verdict(&jwt), Err(Refused::Stale { .. })),
-        "by that time much may be good that was forgotten"
+        matches!(scenario.verify(&jwt), Err(Refused::Stale { .. })),
+        "setting time back drops the lease"
     );
-    scenario.beat();
+    scenario.renew_lease();
     assert_eq!(
-        scenario.verdict(&jwt),
+        scenario.verify(&jwt),
         Err(Refused::Invalid(JwtError::IssuedInFuture)),
-        "by the wall, which is ahead of it"
+        "the wall clock applies when it is later"
     );
 
     let scenario = CoreScenario::new(settings());
@@ -329,47 +337,47 @@ fn larger_of_wall_and_cluster_time_counts() {
         .core
         .tell_time(NOW_SECONDS * 1000, scenario.core.reading());
     scenario.clock.set_wall_ms((NOW_SECONDS + 600) * 1000);
-    scenario.beat();
+    scenario.renew_lease();
     assert_eq!(
-        scenario.verdict(&jwt),
+        scenario.verify(&jwt),
         Err(Refused::Expired),
-        "too early is safe"
+        "a fast wall clock expires JWTs early"
     );
 }
 
 /// If the verifier ignored the cluster time in heartbeats, a slow wall clock would let it accept a
 /// JWT whose revocation it has already pruned.
 #[test]
-fn slow_wall_clock_revives_no_revoked_jwt() {
+fn revoked_jwt_stays_rejected_with_slow_wall_clock() {
     let scenario = CoreScenario::new(settings());
     let jwt = scenario.jwt(1, "u", 1);
     scenario.clock.set_wall_ms((NOW_SECONDS - 600) * 1000);
     scenario
         .core
         .tell_time(NOW_SECONDS * 1000, scenario.core.reading());
-    scenario.beat();
-    scenario.remember(Scope::Session(session(1)));
-    assert_eq!(scenario.verdict(&jwt), Err(Refused::Revoked));
-    let mut passed = 0;
+    scenario.renew_lease();
+    scenario.revoke(Scope::Session(session(1)));
+    assert_eq!(scenario.verify(&jwt), Err(Refused::Revoked));
+    let mut elapsed = 0;
     while !scenario.core.memory().is_empty() {
-        passed += 1;
-        scenario.clock.pass_ms(1_000);
+        elapsed += 1;
+        scenario.clock.advance_ms(1_000);
         scenario
             .core
-            .tell_time((NOW_SECONDS + passed) * 1000, scenario.core.reading());
-        scenario.beat();
-        let verdict = scenario.verdict(&jwt);
+            .tell_time((NOW_SECONDS + elapsed) * 1000, scenario.core.reading());
+        scenario.renew_lease();
+        let verdict = scenario.verify(&jwt);
         assert!(
             matches!(verdict, Err(Refused::Revoked | Refused::Expired)),
-            "after {passed} s: {verdict:?}"
+            "after {elapsed} s: {verdict:?}"
         );
     }
-    let kept = 317 + 5 + 2;
+    let retention = 317 + 5 + 2;
     assert!(
-        (kept..=kept + SWEEPS as u64).contains(&passed),
-        "forgotten after {passed} s"
+        (retention..=retention + SHARD_COUNT as u64).contains(&elapsed),
+        "pruned after {elapsed} s"
     );
-    assert_eq!(scenario.verdict(&jwt), Err(Refused::Expired));
+    assert_eq!(scenario.verify(&jwt), Err(Refused::Expired));
 }
 
 #[test]
@@ -377,61 +385,64 @@ fn late_message_does_not_set_time_back() {
     let scenario = CoreScenario::new(settings());
     scenario.clock.set_wall_ms(0);
     let jwt = scenario.jwt(1, "u", 1);
-    scenario.beat();
-    let tell = |seconds: u64| {
+    scenario.renew_lease();
+    let report_time = |seconds: u64| {
         scenario
             .core
             .tell_time(seconds * 1000, scenario.core.reading())
     };
-    tell(NOW_SECONDS + 305);
-    assert_eq!(scenario.verdict(&jwt), Err(Refused::Expired));
-    tell(NOW_SECONDS + 290);
-    assert_eq!(scenario.verdict(&jwt), Err(Refused::Expired));
-    tell(NOW_SECONDS + 100);
+    report_time(NOW_SECONDS + 305);
+    assert_eq!(scenario.verify(&jwt), Err(Refused::Expired));
+    report_time(NOW_SECONDS + 290);
+    assert_eq!(scenario.verify(&jwt), Err(Refused::Expired));
+    report_time(NOW_SECONDS + 100);
     assert!(
-        matches!(scenario.verdict(&jwt), Err(Refused::Stale { .. })),
-        "what it has forgotten may be good by this time"
+        matches!(scenario.verify(&jwt), Err(Refused::Stale { .. })),
+        "setting time back drops the lease"
     );
-    scenario.beat();
-    assert_eq!(scenario.verdict(&jwt), Ok(()));
-    tell(NOW_SECONDS + 310);
-    assert_eq!(scenario.verdict(&jwt), Err(Refused::Expired));
+    scenario.renew_lease();
+    assert_eq!(scenario.verify(&jwt), Ok(()));
+    report_time(NOW_SECONDS + 310);
+    assert_eq!(scenario.verify(&jwt), Err(Refused::Expired));
 }
 
 #[test]
-fn withdrawn_key_is_remembered_while_published() {
+fn key_withdrawal_is_retained_while_key_is_published() {
     let scenario = CoreScenario::new(settings());
-    scenario.beat();
+    scenario.renew_lease();
     let jwt = scenario.jwt(1, "u", 1);
-    let published = scenario
+    let kids = scenario
         .core
         .keys()
         .kids()
         .map(str::to_owned)
         .collect::<Vec<_>>();
-    let kid = published.first().expect("it has a key").clone();
-    scenario.remember(Scope::Key { kid });
+    let kid = kids.first().expect("key set is not empty").clone();
+    scenario.revoke(Scope::Key { kid });
     // Advance well past the revocation's retention period.
-    for _ in 0..SWEEPS + 900 {
-        scenario.clock.pass_ms(1_000);
-        scenario.beat();
+    for _ in 0..SHARD_COUNT + 900 {
+        scenario.clock.advance_ms(1_000);
+        scenario.renew_lease();
     }
-    assert_eq!(scenario.verdict(&jwt), Err(Refused::KeyWithdrawn));
+    assert_eq!(scenario.verify(&jwt), Err(Refused::KeyWithdrawn));
     scenario.core.set_keys(Keys::default());
-    for _ in 0..SWEEPS {
-        scenario.clock.pass_ms(1_000);
-        scenario.beat();
+    for _ in 0..SHARD_COUNT {
+        scenario.clock.advance_ms(1_000);
+        scenario.renew_lease();
     }
-    assert!(scenario.core.memory().is_empty(), "it is published no more");
+    assert!(
+        scenario.core.memory().is_empty(),
+        "the key is no longer published"
+    );
 }
 
 /// A thread may be suspended between the proof of freshness and the lookup. If the revocation is
 /// deleted in the meantime, the JWT must still not be accepted.
 #[test]
-fn lookup_counts_only_in_a_complete_memory() {
+fn concurrent_sweep_or_clear_invalidates_lookup() {
     let scenario = CoreScenario::new(settings());
-    scenario.beat();
-    let (memory, before, clears) = (
+    scenario.renew_lease();
+    let (memory, proof, clear_count) = (
         scenario.core.memory(),
         scenario
             .core
@@ -439,107 +450,110 @@ fn lookup_counts_only_in_a_complete_memory() {
             .unwrap()
             .check(scenario.core.reading())
             .unwrap(),
-        scenario.core.memory().clears(),
+        scenario.core.memory().clear_count(),
     );
-    assert!(memory.has_kept(&before, clears));
-    let later = |ms: u64| {
-        scenario.clock.pass_ms(ms);
+    assert!(memory.was_lookup_complete(&proof, clear_count));
+    let advance = |ms: u64| {
+        scenario.clock.advance_ms(ms);
         scenario.core.reading()
     };
-    memory.sweep(later(9_000), 0);
+    memory.sweep(advance(9_000), 0);
     assert!(
-        memory.has_kept(&before, clears),
-        "nodes have it kept for ten seconds more"
+        memory.was_lookup_complete(&proof, clear_count),
+        "within the 10 s retention margin"
     );
-    memory.sweep(later(2_000), 0);
-    assert!(!memory.has_kept(&before, clears));
-    scenario.beat();
-    let before = scenario
+    memory.sweep(advance(2_000), 0);
+    assert!(!memory.was_lookup_complete(&proof, clear_count));
+    scenario.renew_lease();
+    let proof = scenario
         .core
         .lease()
         .unwrap()
         .check(scenario.core.reading())
         .unwrap();
-    assert!(memory.has_kept(&before, clears));
+    assert!(memory.was_lookup_complete(&proof, clear_count));
     memory.clear();
-    assert!(!memory.has_kept(&before, clears) && memory.has_kept(&before, memory.clears()));
+    assert!(
+        !memory.was_lookup_complete(&proof, clear_count)
+            && memory.was_lookup_complete(&proof, memory.clear_count())
+    );
 }
 
 #[test]
-fn unknown_key_is_refused_after_one_fetch() {
+fn unknown_key_is_rejected_after_one_fetch() {
     let scenario = CoreScenario::new(settings());
-    let next = Signer::new("ES256", "k2");
-    let jwt = next.jwt(&claims(session(1), "u", 1));
+    let new_signer = Signer::new("ES256", "k2");
+    let jwt = new_signer.jwt(&claims(session(1), "u", 1));
     assert!(!scenario.core.keys_wanted());
-    assert_eq!(scenario.verdict(&jwt), STALE);
+    assert_eq!(scenario.verify(&jwt), STALE);
     // A fetch that started before the key was requested does not satisfy the request.
     scenario
         .core
         .set_keys(Keys::from_jwks(jwks(&[&scenario.signer]).as_bytes()).unwrap());
-    assert_eq!(scenario.verdict(&jwt), STALE);
+    assert_eq!(scenario.verify(&jwt), STALE);
     assert!(
         scenario.core.keys_wanted() && !scenario.core.keys_wanted(),
-        "once"
+        "only one fetch is requested"
     );
-    assert_eq!(scenario.verdict(&jwt), STALE, "it is under way");
+    assert_eq!(scenario.verify(&jwt), STALE, "fetch in progress");
     scenario
         .core
         .set_keys(Keys::from_jwks(jwks(&[&scenario.signer]).as_bytes()).unwrap());
-    assert_eq!(scenario.verdict(&jwt), Err(Refused::UnknownKey));
+    assert_eq!(scenario.verify(&jwt), Err(Refused::UnknownKey));
     assert!(!scenario.core.keys_wanted());
-    scenario.pass_seconds(30);
+    scenario.advance_seconds(30);
     assert_eq!(
-        scenario.verdict(&jwt),
+        scenario.verify(&jwt),
         STALE,
-        "after half a minute it is asked for again"
+        "the key is requested again after 30 s"
     );
     assert!(scenario.core.keys_wanted());
     scenario
         .core
-        .set_keys(Keys::from_jwks(jwks(&[&scenario.signer, &next]).as_bytes()).unwrap());
-    assert_eq!(scenario.verdict(&jwt), Ok(()));
+        .set_keys(Keys::from_jwks(jwks(&[&scenario.signer, &new_signer]).as_bytes()).unwrap());
+    assert_eq!(scenario.verify(&jwt), Ok(()));
 }
 
 /// While rotated keys are being fetched, a valid JWT must not be reported as invalid, even during
 /// the unknown-key cooldown.
 #[test]
-fn unknown_key_is_stale_until_new_keys_arrive() {
+fn unknown_key_returns_stale_until_new_keys_arrive() {
     let scenario = CoreScenario::new(settings());
-    let next = Signer::new("ES256", "k2");
-    let jwt = next.jwt(&claims(session(1), "u", 1));
-    let fetched = |signers: &[&Signer]| {
+    let new_signer = Signer::new("ES256", "k2");
+    let jwt = new_signer.jwt(&claims(session(1), "u", 1));
+    let complete_fetch = |signers: &[&Signer]| {
         assert!(scenario.core.keys_wanted());
         scenario
             .core
             .set_keys(Keys::from_jwks(jwks(signers).as_bytes()).unwrap());
     };
-    assert_eq!(scenario.verdict(&jwt), STALE);
-    fetched(&[&scenario.signer]);
-    assert_eq!(scenario.verdict(&jwt), Err(Refused::UnknownKey));
+    assert_eq!(scenario.verify(&jwt), STALE);
+    complete_fetch(&[&scenario.signer]);
+    assert_eq!(scenario.verify(&jwt), Err(Refused::UnknownKey));
     scenario.core.keys_changed();
-    assert_eq!(scenario.verdict(&jwt), STALE);
-    fetched(&[&scenario.signer, &next]);
-    assert_eq!(scenario.verdict(&jwt), Ok(()));
+    assert_eq!(scenario.verify(&jwt), STALE);
+    complete_fetch(&[&scenario.signer, &new_signer]);
+    assert_eq!(scenario.verify(&jwt), Ok(()));
     scenario.core.clear();
-    scenario.beat();
+    scenario.renew_lease();
     assert_eq!(
-        scenario.verdict(&jwt),
+        scenario.verify(&jwt),
         STALE,
-        "another cluster has other keys"
+        "the new cluster's keys must be fetched"
     );
-    fetched(&[&scenario.signer]);
-    assert_eq!(scenario.verdict(&jwt), Err(Refused::UnknownKey));
+    complete_fetch(&[&scenario.signer]);
+    assert_eq!(scenario.verify(&jwt), Err(Refused::UnknownKey));
 }
 
 #[test]
-fn withdrawn_key_comes_before_expiry() {
+fn withdrawn_key_takes_precedence_over_expiry() {
     let scenario = CoreScenario::new(settings());
-    let (seen, unseen) = (scenario.jwt(1, "u", 1), scenario.jwt(2, "u", 1));
-    assert_eq!(scenario.verdict(&seen), Ok(()));
-    scenario.remember(Scope::Key { kid: "k1".into() });
-    scenario.pass_seconds(306);
+    let (cached, uncached) = (scenario.jwt(1, "u", 1), scenario.jwt(2, "u", 1));
+    assert_eq!(scenario.verify(&cached), Ok(()));
+    scenario.revoke(Scope::Key { kid: "k1".into() });
+    scenario.advance_seconds(306);
     assert_eq!(
-        (scenario.verdict(&seen), scenario.verdict(&unseen)),
+        (scenario.verify(&cached), scenario.verify(&uncached)),
         (Err(Refused::KeyWithdrawn), Err(Refused::KeyWithdrawn))
     );
 }
@@ -548,81 +562,84 @@ fn withdrawn_key_comes_before_expiry() {
 fn removed_key_invalidates_cached_jwts() {
     let scenario = CoreScenario::new(settings());
     let jwt = scenario.jwt(1, "u", 1);
-    assert_eq!(scenario.verdict(&jwt), Ok(()));
-    let other = Signer::new("ES256", "k2");
+    assert_eq!(scenario.verify(&jwt), Ok(()));
+    let other_signer = Signer::new("ES256", "k2");
     scenario
         .core
-        .set_keys(Keys::from_jwks(jwks(&[&other]).as_bytes()).unwrap());
-    assert_eq!(scenario.verdict(&jwt), STALE, "the key may come again");
+        .set_keys(Keys::from_jwks(jwks(&[&other_signer]).as_bytes()).unwrap());
+    assert_eq!(scenario.verify(&jwt), STALE, "a key fetch is pending");
     // Publish a different key with the same `kid`.
     let impostor = Signer::new("ES256", "k1");
     scenario
         .core
         .set_keys(Keys::from_jwks(jwks(&[&impostor]).as_bytes()).unwrap());
     assert!(matches!(
-        scenario.verdict(&jwt),
+        scenario.verify(&jwt),
         Err(Refused::Invalid(JwtError::Jws(_)))
     ));
 }
 
 #[test]
-fn only_jwts_of_the_issuer_are_accepted() {
+fn only_configured_issuer_is_accepted() {
     let scenario = CoreScenario::new(Settings {
         issuer: None,
         ..settings()
     });
     let jwt = scenario.jwt(1, "u", 1);
-    assert_eq!(scenario.verdict(&jwt), STALE);
+    assert_eq!(scenario.verify(&jwt), STALE);
     scenario.core.set_issuer(ISSUER.to_owned());
-    assert_eq!(scenario.verdict(&jwt), Ok(()));
+    assert_eq!(scenario.verify(&jwt), Ok(()));
     scenario.core.set_issuer("https://other.example".to_owned());
     assert_eq!(
-        scenario.verdict(&jwt),
+        scenario.verify(&jwt),
         Err(Refused::Invalid(JwtError::Issuer))
     );
 }
 
 #[test]
-fn full_memory_has_room_after_an_expiry() {
-    let (clock, signer) = (SetClock::new(), Signer::new("ES256", "k1"));
+fn expired_revocations_free_capacity() {
+    let (clock, signer) = (ManualClock::new(), Signer::new("ES256", "k1"));
     let core = Core::with_memory(settings(), clock.clone(), Memory::new(2));
     core.set_keys(Keys::from_jwks(jwks(&[&signer]).as_bytes()).unwrap());
-    let revoked = |byte, keep_ms| Revocation {
+    let revocation = |byte, keep_ms| Revocation {
         scope: Scope::Session(session(byte)),
         reason: None,
         keep_ms,
     };
     assert_eq!(
-        core.remember(&[revoked(1, 1_000), revoked(2, 100_000)], core.reading()),
+        core.remember(
+            &[revocation(1, 1_000), revocation(2, 100_000)],
+            core.reading()
+        ),
         Ok(())
     );
     assert_eq!(
-        core.remember(&[revoked(3, 1_000)], core.reading()),
+        core.remember(&[revocation(3, 1_000)], core.reading()),
         Err(Full)
     );
     assert_eq!(
-        core.remember(&[revoked(2, 1_000)], core.reading()),
+        core.remember(&[revocation(2, 1_000)], core.reading()),
         Ok(()),
-        "what is known takes no more room"
+        "a duplicate needs no capacity"
     );
-    clock.pass_ms(6_000 + 1_000);
+    clock.advance_ms(6_000 + 1_000);
     assert_eq!(
-        core.remember(&[revoked(3, 1_000)], core.reading()),
+        core.remember(&[revocation(3, 1_000)], core.reading()),
         Ok(()),
-        "the first is over, leeway included"
+        "the first revocation has expired"
     );
     assert_eq!(core.memory().len(), 2);
 }
 
 #[test]
-fn another_cluster_starts_from_nothing() {
+fn clear_discards_all_state() {
     let scenario = CoreScenario::new(settings());
     let jwt = scenario.jwt(1, "u", 1);
-    scenario.remember(Scope::All { rev_below: 1 });
-    scenario.remember(Scope::Key { kid: "k2".into() });
-    assert_eq!(scenario.verdict(&jwt), Ok(()));
+    scenario.revoke(Scope::All { rev_below: 1 });
+    scenario.revoke(Scope::Key { kid: "k2".into() });
+    assert_eq!(scenario.verify(&jwt), Ok(()));
     scenario.core.clear();
-    assert_eq!(scenario.verdict(&jwt), STALE);
+    assert_eq!(scenario.verify(&jwt), STALE);
     assert_eq!(
         (
             scenario.core.memory().len(),
@@ -631,152 +648,156 @@ fn another_cluster_starts_from_nothing() {
         ),
         (0, 0, 0)
     );
-    scenario.beat();
-    assert_eq!(scenario.verdict(&jwt), STALE, "its keys have not come yet");
+    scenario.renew_lease();
+    assert_eq!(scenario.verify(&jwt), STALE, "keys are not fetched yet");
 }
 
 /// Covers the JWT rules in verifier/docs/feed-protocol.md. The node's tests run the full attack
 /// corpus through the same code.
 #[test]
-fn strict_rules_hold_for_each_algorithm() {
+fn invalid_jwts_are_rejected_for_each_algorithm() {
     use crate::jwt::{JsonError, JwsError};
-    let (clock, good) = (SetClock::new(), || claims(session(1), "u", 1));
-    let with = |name: &str, value: Value| {
-        let mut claims = good();
+    let (clock, valid_claims) = (ManualClock::new(), || claims(session(1), "u", 1));
+    let with_claim = |name: &str, value: Value| {
+        let mut claims = valid_claims();
         claims[name] = value;
         claims
     };
-    let without = |name: &str| {
-        let mut claims = good();
+    let without_claim = |name: &str| {
+        let mut claims = valid_claims();
         claims.as_object_mut().unwrap().remove(name);
         claims
     };
     for alg in ["ES256", "EdDSA", "RS256"] {
         let signer = Signer::new(alg, "k1");
         let core = fresh_core(&clock, &signer, settings());
-        assert!(core.verify(&signer.jwt(&good())).is_ok(), "{alg}");
-        let other = if alg == "ES256" { "RS256" } else { "ES256" };
-        let header = |more: &str| format!(r#"{{"alg":"{alg}","typ":"at+jwt","kid":"k1"{more}}}"#);
-        let text = good().to_string();
-        let table: Vec<(&str, String, JwtError)> = vec![
+        assert!(core.verify(&signer.jwt(&valid_claims())).is_ok(), "{alg}");
+        let other_alg = if alg == "ES256" { "RS256" } else { "ES256" };
+        let header = |extra: &str| format!(r#"{{"alg":"{alg}","typ":"at+jwt","kid":"k1"{extra}}}"#);
+        let payload = valid_claims().to_string();
+        let cases: Vec<(&str, String, JwtError)> = vec![
             (
                 "form",
-                format!("{}.", signer.jwt(&good())),
+                format!("{}.", signer.jwt(&valid_claims())),
                 JwtError::Jws(JwsError::NotCompact),
             ),
             ("size", "a".repeat(8_193), JwtError::Jws(JwsError::TooLong)),
             (
-                "member twice",
-                signer.sign(&header(r#","alg":"none""#), &text),
+                "duplicate header field",
+                signer.sign(&header(r#","alg":"none""#), &payload),
                 JwtError::Jws(JwsError::Header(JsonError::Duplicate)),
             ),
             (
                 "crit",
-                signer.sign(&header(r#","crit":[]"#), &text),
+                signer.sign(&header(r#","crit":[]"#), &payload),
                 JwtError::Jws(JwsError::Forbidden("crit")),
             ),
             (
                 "alg none",
-                signer.sign(&header("").replace(alg, "none"), &text),
+                signer.sign(&header("").replace(alg, "none"), &payload),
                 JwtError::Jws(JwsError::Alg),
             ),
             (
-                "alg other",
-                signer.sign(&header("").replace(alg, other), &text),
+                "wrong alg",
+                signer.sign(&header("").replace(alg, other_alg), &payload),
                 JwtError::Jws(JwsError::Alg),
             ),
             (
                 "jwk",
-                signer.sign(&header(r#","jwk":{}"#), &text),
+                signer.sign(&header(r#","jwk":{}"#), &payload),
                 JwtError::Jws(JwsError::Forbidden("jwk")),
             ),
             (
                 "kid",
-                signer.sign(&header("").replace("k1", "../k1"), &text),
+                signer.sign(&header("").replace("k1", "../k1"), &payload),
                 JwtError::Kid,
             ),
             (
                 "typ",
-                signer.sign(&header("").replace("at+jwt", "secevent+jwt"), &text),
+                signer.sign(&header("").replace("at+jwt", "secevent+jwt"), &payload),
                 JwtError::Typ,
             ),
             (
                 "malformed iss",
-                signer.jwt(&with("iss", json!([ISSUER]))),
+                signer.jwt(&with_claim("iss", json!([ISSUER]))),
                 JwtError::Claim("iss"),
             ),
             (
                 "malformed aud",
-                signer.jwt(&with("aud", json!([]))),
+                signer.jwt(&with_claim("aud", json!([]))),
                 JwtError::Claim("aud"),
             ),
             (
                 "malformed exp",
-                signer.jwt(&with("exp", json!("1"))),
+                signer.jwt(&with_claim("exp", json!("1"))),
                 JwtError::Claim("exp"),
             ),
             (
                 "malformed sub",
-                signer.jwt(&without("sub")),
+                signer.jwt(&without_claim("sub")),
                 JwtError::Claim("sub"),
             ),
             (
                 "malformed sid",
-                signer.jwt(&with("sid", json!("ses_x"))),
+                signer.jwt(&with_claim("sid", json!("ses_x"))),
                 JwtError::Claim("sid"),
             ),
             (
-                "other iss",
-                signer.jwt(&with("iss", json!("https://other.example"))),
+                "wrong iss",
+                signer.jwt(&with_claim("iss", json!("https://other.example"))),
                 JwtError::Issuer,
             ),
             (
-                "other aud",
-                signer.jwt(&with("aud", json!(["Curfew"]))),
+                "wrong aud",
+                signer.jwt(&with_claim("aud", json!(["Curfew"]))),
                 JwtError::Audience,
             ),
             (
-                "other iat",
-                signer.jwt(&with("iat", json!(NOW_SECONDS + 6))),
+                "future iat",
+                signer.jwt(&with_claim("iat", json!(NOW_SECONDS + 6))),
                 JwtError::IssuedInFuture,
             ),
             (
-                "other nbf",
-                signer.jwt(&with("nbf", json!(NOW_SECONDS + 6))),
+                "future nbf",
+                signer.jwt(&with_claim("nbf", json!(NOW_SECONDS + 6))),
                 JwtError::NotYet,
             ),
             (
-                "other life",
-                signer.jwt(&with("exp", json!(NOW_SECONDS + 3_601))),
+                "lifetime too long",
+                signer.jwt(&with_claim("exp", json!(NOW_SECONDS + 3_601))),
                 JwtError::Life,
             ),
             (
                 "cnf",
-                signer.jwt(&with("cnf", json!({"jkt": "x"}))),
+                signer.jwt(&with_claim("cnf", json!({"jkt": "x"}))),
                 JwtError::Bound,
             ),
             (
-                "claims twice",
-                signer.sign(&header(""), &text.replacen('{', r#"{"sub":"root","#, 1)),
+                "duplicate claim",
+                signer.sign(&header(""), &payload.replacen('{', r#"{"sub":"root","#, 1)),
                 JwtError::Claims(JsonError::Duplicate),
             ),
         ];
-        for (name, jwt, error) in table {
+        for (name, jwt, error) in cases {
             assert_eq!(
                 core.verify(&jwt).map(drop),
                 Err(Refused::Invalid(error)),
                 "{alg} {name}"
             );
         }
-        let mut forged = signer.jwt(&good());
-        let at = forged.rfind('.').unwrap() + 5;
-        let other = if &forged[at..=at] == "A" { "B" } else { "A" };
-        forged.replace_range(at..=at, other);
+        let mut forged = signer.jwt(&valid_claims());
+        let index = forged.rfind('.').unwrap() + 5;
+        let replacement = if &forged[index..=index] == "A" {
+            "B"
+        } else {
+            "A"
+        };
+        forged.replace_range(index..=index, replacement);
         assert_eq!(
             core.verify(&forged).map(drop),
             Err(Refused::Invalid(JwtError::Jws(JwsError::Signature))),
             "{alg}"
         );
-        assert_eq!(core.seen_len(), 1, "only the good one was kept");
+        assert_eq!(core.seen_len(), 1, "only the valid JWT is cached");
     }
 }

@@ -5,14 +5,14 @@
 //! [`Tracker`] determines what to request and processes the responses. The protocol's test vectors
 //! run against it.
 
+mod messages;
 mod position;
-mod received;
 #[doc(hidden)]
-pub mod sse;
+pub mod sse; // The Curfew CLI reads the same stream.
 mod tracker;
 
 pub use tracker::Tracker;
-pub(crate) use tracker::jwks;
+pub(crate) use tracker::store_jwks;
 
 #[doc(hidden)]
 pub use position::Position;

@@ -31,11 +31,11 @@ impl FromStr for Position {
             .rsplit_once('.')
             .filter(|(cluster, _)| !cluster.is_empty())
             .ok_or(NoPosition)?;
-        let is_plain = index == "0" || index.starts_with(|first| matches!(first, '1'..='9'));
+        let is_canonical = index == "0" || index.starts_with(|first| matches!(first, '1'..='9'));
         let index = index
             .parse()
             .ok()
-            .filter(|index| is_plain && *index <= INTEGER_MAX)
+            .filter(|index| is_canonical && *index <= INTEGER_MAX)
             .ok_or(NoPosition)?;
         Ok(Self {
             cluster: cluster.to_owned(),
@@ -56,12 +56,16 @@ mod tests {
 
     #[test]
     fn position_is_parsed_strictly() {
-        let read: Position = "7f3ac210.4711".parse().unwrap();
+        let position: Position = "7f3ac210.4711".parse().unwrap();
         assert_eq!(
-            (read.cluster.as_str(), read.index, read.to_string().as_str()),
+            (
+                position.cluster.as_str(),
+                position.index,
+                position.to_string().as_str()
+            ),
             ("7f3ac210", 4711, "7f3ac210.4711")
         );
-        for wrong in [
+        for invalid in [
             "",
             "7f3ac210",
             ".1",
@@ -73,7 +77,7 @@ mod tests {
             "a.99999999999999999999999",
             &"a".repeat(200),
         ] {
-            assert_eq!(wrong.parse::<Position>(), Err(NoPosition), "{wrong}");
+            assert_eq!(invalid.parse::<Position>(), Err(NoPosition), "{invalid}");
         }
     }
 }

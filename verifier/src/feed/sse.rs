@@ -37,9 +37,9 @@ pub struct Parser {
     /// The size of the current event so far.
     event_bytes: usize,
     /// Whether the last byte was a CR, in which case a following LF is skipped.
-    after_return: bool,
+    last_was_cr: bool,
     /// A byte order mark is stripped only from the first line.
-    begun: bool,
+    past_first_line: bool,
     name: String,
     data: String,
     id: Option<String>,
@@ -53,26 +53,26 @@ impl Parser {
     pub fn take<E: From<SseError>>(
         &mut self,
         mut bytes: &[u8],
-        mut event: impl FnMut(Event<'_>) -> Result<(), E>,
+        mut on_event: impl FnMut(Event<'_>) -> Result<(), E>,
     ) -> Result<(), E> {
         while !bytes.is_empty() {
-            if std::mem::take(&mut self.after_return) && bytes[0] == b'\n' {
+            if std::mem::take(&mut self.last_was_cr) && bytes[0] == b'\n' {
                 bytes = &bytes[1..];
                 continue;
             }
             let Some(end) = bytes.iter().position(|byte| matches!(byte, b'\n' | b'\r')) else {
-                self.keep(bytes)?;
+                self.append_to_line(bytes)?;
                 return Ok(());
             };
-            self.keep(&bytes[..end])?;
-            self.after_return = bytes[end] == b'\r';
+            self.append_to_line(&bytes[..end])?;
+            self.last_was_cr = bytes[end] == b'\r';
             bytes = &bytes[end + 1..];
-            self.end_of_line(&mut event)?;
+            self.finish_line(&mut on_event)?;
         }
         Ok(())
     }
 
-    fn keep(&mut self, bytes: &[u8]) -> Result<(), SseError> {
+    fn append_to_line(&mut self, bytes: &[u8]) -> Result<(), SseError> {
         self.event_bytes = self.event_bytes.saturating_add(bytes.len());
         if self.event_bytes > EVENT_MAX_BYTES {
             return Err(SseError::TooLong);
@@ -81,28 +81,28 @@ impl Parser {
         Ok(())
     }
 
-    fn end_of_line<E: From<SseError>>(
+    fn finish_line<E: From<SseError>>(
         &mut self,
-        event: &mut impl FnMut(Event<'_>) -> Result<(), E>,
+        on_event: &mut impl FnMut(Event<'_>) -> Result<(), E>,
     ) -> Result<(), E> {
         let mut bytes = std::mem::take(&mut self.line);
-        let text = if std::mem::replace(&mut self.begun, true) {
+        let text = if std::mem::replace(&mut self.past_first_line, true) {
             &bytes[..]
         } else {
             bytes.strip_prefix(BYTE_ORDER_MARK).unwrap_or(&bytes)
         };
         let text = std::str::from_utf8(text).map_err(|_| SseError::NotUtf8)?;
         if text.is_empty() {
-            self.complete(event)?
+            self.finish_event(on_event)?
         } else {
-            self.field(text)
+            self.parse_field(text)
         }
         bytes.clear();
         self.line = bytes;
         Ok(())
     }
 
-    fn field(&mut self, line: &str) {
+    fn parse_field(&mut self, line: &str) {
         let (field, value) = line.split_once(':').unwrap_or((line, ""));
         let value = value.strip_prefix(' ').unwrap_or(value);
         match field {
@@ -118,13 +118,13 @@ impl Parser {
     }
 
     /// Dispatches the current event unless it has no data, then resets the buffers.
-    fn complete<E: From<SseError>>(
+    fn finish_event<E: From<SseError>>(
         &mut self,
-        event: &mut impl FnMut(Event<'_>) -> Result<(), E>,
+        on_event: &mut impl FnMut(Event<'_>) -> Result<(), E>,
     ) -> Result<(), E> {
         let id = self.id.take();
-        let done = match self.data.strip_suffix('\n') {
-            Some(data) => event(Event {
+        let result = match self.data.strip_suffix('\n') {
+            Some(data) => on_event(Event {
                 name: if self.name.is_empty() {
                     "message"
                 } else {
@@ -138,7 +138,7 @@ impl Parser {
         self.name.clear();
         self.data.clear();
         self.event_bytes = 0;
-        done
+        result
     }
 }
 
@@ -147,13 +147,13 @@ mod tests {
     use super::*;
     use proptest::prelude::*;
 
-    type Received = (String, String, Option<String>);
+    type OwnedEvent = (String, String, Option<String>);
 
-    fn received(chunks: &[&[u8]]) -> Result<Vec<Received>, SseError> {
-        let (mut parser, mut received) = (Parser::default(), Vec::new());
+    fn parse_chunks(chunks: &[&[u8]]) -> Result<Vec<OwnedEvent>, SseError> {
+        let (mut parser, mut events) = (Parser::default(), Vec::new());
         for chunk in chunks {
             parser.take(chunk, |event| {
-                received.push((
+                events.push((
                     event.name.to_owned(),
                     event.data.to_owned(),
                     event.id.map(str::to_owned),
@@ -161,64 +161,74 @@ mod tests {
                 Ok::<(), SseError>(())
             })?;
         }
-        Ok(received)
+        Ok(events)
     }
 
-    fn event(name: &str, data: &str, id: Option<&str>) -> Received {
+    fn event(name: &str, data: &str, id: Option<&str>) -> OwnedEvent {
         (name.to_owned(), data.to_owned(), id.map(str::to_owned))
     }
 
     #[test]
-    fn an_event_is_complete_at_the_empty_line() {
+    fn blank_line_terminates_event() {
         let text = "\u{feff}: hello\nretry: 1000\nid: a.1\nevent: hello\ndata: {}\n\nid: a.2\r\nevent:x\r\ndata:1\r\ndata: 2\r\n\r\ndata\r\rid: a.3\ndata: lost";
-        let all = [
+        let expected = [
             event("hello", "{}", Some("a.1")),
             event("x", "1\n2", Some("a.2")),
             event("message", "", None),
         ];
-        assert_eq!(received(&[text.as_bytes()]).unwrap(), all);
+        assert_eq!(parse_chunks(&[text.as_bytes()]).unwrap(), expected);
     }
 
     #[test]
-    fn event_without_end_is_refused() {
+    fn oversized_event_is_rejected() {
         let line = format!("data: {}\n", "x".repeat(EVENT_MAX_BYTES / 4));
-        assert_eq!(received(&[line.as_bytes(); 5]), Err(SseError::TooLong));
-        let no_line = "x".repeat(EVENT_MAX_BYTES / 4);
-        assert_eq!(received(&[no_line.as_bytes(); 5]), Err(SseError::TooLong));
+        assert_eq!(parse_chunks(&[line.as_bytes(); 5]), Err(SseError::TooLong));
+        let partial_line = "x".repeat(EVENT_MAX_BYTES / 4);
+        assert_eq!(
+            parse_chunks(&[partial_line.as_bytes(); 5]),
+            Err(SseError::TooLong)
+        );
     }
 
     #[test]
-    fn limit_counts_all_lines_of_one_event() {
-        let text = |bytes: usize| format!(":{}\r\ndata:é\r\n\r\n", "x".repeat(bytes - 8));
-        let longest = text(EVENT_MAX_BYTES);
-        assert_eq!(received(&[longest.as_bytes(); 2]).map(|it| it.len()), Ok(2));
-        let longer = text(EVENT_MAX_BYTES + 1);
-        assert_eq!(received(&[longer.as_bytes()]), Err(SseError::TooLong));
+    fn size_limit_includes_all_lines_of_an_event() {
+        let event_with_size =
+            |bytes: usize| format!(":{}\r\ndata:é\r\n\r\n", "x".repeat(bytes - 8));
+        let at_limit = event_with_size(EVENT_MAX_BYTES);
+        assert_eq!(
+            parse_chunks(&[at_limit.as_bytes(); 2]).map(|events| events.len()),
+            Ok(2)
+        );
+        let over_limit = event_with_size(EVENT_MAX_BYTES + 1);
+        assert_eq!(
+            parse_chunks(&[over_limit.as_bytes()]),
+            Err(SseError::TooLong)
+        );
     }
 
     #[test]
-    fn text_that_is_not_utf8_is_refused() {
-        assert_eq!(received(&[b"data: \xff\n\n"]), Err(SseError::NotUtf8));
+    fn invalid_utf8_is_rejected() {
+        assert_eq!(parse_chunks(&[b"data: \xff\n\n"]), Err(SseError::NotUtf8));
     }
 
     proptest! {
         #[test]
-        fn cuts_do_not_change_the_events(
+        fn chunk_boundaries_do_not_affect_events(
             parts in prop::collection::vec(prop_oneof!["[a-z: ]{0,6}", Just("\r".into()), Just("\n".into()), Just("data: x".into()), Just("é€".into())], 0..40),
-            cuts in prop::collection::vec(any::<prop::sample::Index>(), 0..8),
+            splits in prop::collection::vec(any::<prop::sample::Index>(), 0..8),
         ) {
             let text: String = parts.concat();
             let bytes = text.as_bytes();
-            let mut at: Vec<usize> = cuts.iter().map(|cut| cut.index(bytes.len() + 1)).chain([0, bytes.len()]).collect();
-            at.sort_unstable();
-            let pieces: Vec<&[u8]> = at.windows(2).map(|pair| &bytes[pair[0]..pair[1]]).collect();
-            prop_assert_eq!(received(&pieces), received(&[bytes]));
+            let mut offsets: Vec<usize> = splits.iter().map(|split| split.index(bytes.len() + 1)).chain([0, bytes.len()]).collect();
+            offsets.sort_unstable();
+            let chunks: Vec<&[u8]> = offsets.windows(2).map(|pair| &bytes[pair[0]..pair[1]]).collect();
+            prop_assert_eq!(parse_chunks(&chunks), parse_chunks(&[bytes]));
         }
 
         #[test]
-        fn no_bytes_make_it_panic(chunks in prop::collection::vec(prop::collection::vec(any::<u8>(), 0..40), 0..10)) {
+        fn arbitrary_input_does_not_panic(chunks in prop::collection::vec(prop::collection::vec(any::<u8>(), 0..40), 0..10)) {
             let chunks: Vec<&[u8]> = chunks.iter().map(Vec::as_slice).collect();
-            let _ = received(&chunks);
+            let _ = parse_chunks(&chunks);
         }
     }
 }

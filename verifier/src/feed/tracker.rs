@@ -9,10 +9,11 @@
 //!   the memory was full. Until the list is complete and reaches the position where the stream
 //!   resumed, revocations are stored, but the lease is not renewed and nothing is acknowledged.
 
-use super::position::Position;
-use super::received::{
-    Acked, Confirm, Entry, FreshnessFields, Hello, List, Listed, Resync, RevocationOrChange,
+use super::messages::{
+    AckResponse, Confirm, Entry, FeedItem, FreshnessFields, Hello, ListResponse, Resync,
+    RevocationOrChange,
 };
+use super::position::Position;
 use super::sse::{EVENT_MAX_BYTES, Event, Parser, SseError};
 use crate::clock::Reading;
 use crate::core::Core;
@@ -24,7 +25,7 @@ use serde::de::DeserializeOwned;
 use std::sync::Arc;
 
 /// When more nonces than this await a response, the oldest is discarded.
-const ASKED_MAX: usize = 8;
+const PENDING_NONCES_MAX: usize = 8;
 /// The maximum nesting depth of a message, including the outer object.
 const MESSAGE_DEPTH_MAX: usize = 16;
 /// The maximum size of a list page, which contains 1,000 revocations or those of one log entry.
@@ -173,23 +174,23 @@ pub struct ListPage {
 /// Processes the event stream, the revocation list, and other node responses.
 pub struct Tracker {
     parser: Parser,
-    heard: Heard,
+    state: TrackerState,
 }
 
-struct Heard {
+struct TrackerState {
     core: Arc<Core>,
-    tell: Box<dyn FnMut(News<'_>) + Send>,
+    on_update: Box<dyn FnMut(News<'_>) + Send>,
     anchors: Anchors,
     /// The nonces awaiting a response, each with the time its request was sent.
-    asked: Vec<(String, Reading)>,
+    pending_nonces: Vec<(String, Reading)>,
     cluster: Option<String>,
     /// The most recent event ID.
     position: Option<Position>,
     /// If set, the lease is not renewed until the list has been fetched up to this log index.
-    owed: Option<u64>,
+    required_list_index: Option<u64>,
     /// The cluster ID of a partially fetched list.
-    listing: Option<String>,
-    full: bool,
+    list_cluster: Option<String>,
+    is_memory_full: bool,
     stream: Option<OpenStream>,
 }
 
@@ -199,17 +200,17 @@ struct OpenStream {
     heartbeat_ms: u64,
     boot: String,
     /// When the request for this node's newest anchor was sent.
-    anchored: Option<Reading>,
+    anchored_at: Option<Reading>,
     /// When this stream last renewed the lease.
-    renewed: Option<Reading>,
+    renewed_at: Option<Reading>,
     /// The latest log index that a confirmation may wait for, and when it took effect locally.
     applied: (u64, Reading),
     /// The latest log index in any message, and when it took effect locally.
     received: (u64, Reading),
     /// The latest log index that a confirmation is waiting for.
-    confirm: u64,
-    acked: u64,
-    acking: Option<u64>,
+    confirm_index: u64,
+    acked_index: u64,
+    pending_ack: Option<u64>,
 }
 
 #[doc(hidden)]
@@ -222,33 +223,33 @@ impl Tracker {
 
     /// Like [`new`](Self::new), but with a callback that is notified of each change immediately.
     #[must_use]
-    pub fn telling(core: Arc<Core>, tell: impl FnMut(News<'_>) + Send + 'static) -> Self {
-        let heard = Heard {
+    pub fn telling(core: Arc<Core>, on_update: impl FnMut(News<'_>) + Send + 'static) -> Self {
+        let state = TrackerState {
             core,
-            tell: Box::new(tell),
+            on_update: Box::new(on_update),
             anchors: Anchors::default(),
-            asked: Vec::new(),
+            pending_nonces: Vec::new(),
             cluster: None,
             position: None,
-            owed: Some(0),
-            listing: None,
-            full: false,
+            required_list_index: Some(0),
+            list_cluster: None,
+            is_memory_full: false,
             stream: None,
         };
         Self {
             parser: Parser::default(),
-            heard,
+            state,
         }
     }
 
     /// Call this when sending a request with this nonce. The nonce must be random and used for only
     /// one request.
     pub fn asked(&mut self, nonce: &str) {
-        let asked = &mut self.heard.asked;
-        if asked.len() >= ASKED_MAX {
-            asked.remove(0);
+        let nonces = &mut self.state.pending_nonces;
+        if nonces.len() >= PENDING_NONCES_MAX {
+            nonces.remove(0);
         }
-        asked.push((nonce.to_owned(), self.heard.core.reading()));
+        nonces.push((nonce.to_owned(), self.state.core.reading()));
     }
 
     /// Processes a page of the list. Request the first page without a cursor, and each later page
@@ -257,9 +258,9 @@ impl Tracker {
     /// # Errors
     /// See [`FeedError`].
     pub fn list(&mut self, body: &[u8]) -> Result<ListPage, FeedError> {
-        let page = self.heard.page(body);
+        let page = self.state.handle_page(body);
         if page.is_err() {
-            self.heard.listing = None;
+            self.state.list_cluster = None;
         }
         page
     }
@@ -273,10 +274,10 @@ impl Tracker {
     /// Call this when the stream has ended.
     pub fn closed(&mut self) {
         self.parser = Parser::default();
-        self.heard.stream = None;
-        if self.heard.owed.is_some() {
+        self.state.stream = None;
+        if self.state.required_list_index.is_some() {
             // The stream cannot resume from this position, because the list has not filled the gap.
-            self.heard.position = None;
+            self.state.position = None;
         }
     }
 
@@ -285,52 +286,50 @@ impl Tracker {
     /// # Errors
     /// See [`FeedError`]. The caller must close the stream.
     pub fn stream(&mut self, bytes: &[u8]) -> Result<Due, FeedError> {
-        let (parser, heard) = (&mut self.parser, &mut self.heard);
+        let (parser, state) = (&mut self.parser, &mut self.state);
         let mut due = Due::default();
-        if let Err(error) = parser.take(bytes, |event| heard.event(event, &mut due)) {
+        if let Err(error) = parser.take(bytes, |event| state.handle_event(event, &mut due)) {
             // The rest of the chunk is lost, so later events on this stream cannot be trusted.
             self.closed();
             return Err(error);
         }
-        (due.ack, due.list) = (heard.ack_due(), heard.owed.is_some());
+        (due.ack, due.list) = (state.ack_due(), state.required_list_index.is_some());
         Ok(due)
     }
 
     /// Whether the whole list must be fetched.
     #[must_use]
     pub fn owes_list(&self) -> bool {
-        self.heard.owed.is_some()
+        self.state.required_list_index.is_some()
     }
 
     /// Whether the list must be fetched because the memory was full. A short delay may free
     /// capacity.
     #[must_use]
     pub fn is_full(&self) -> bool {
-        self.heard.full
+        self.state.is_memory_full
     }
 
     /// How urgent an acknowledgement is now.
     #[must_use]
     pub fn ack_due(&self) -> AckDue {
-        self.heard.ack_due()
+        self.state.ack_due()
     }
 
     /// Starts an acknowledgement of the log index that a node is waiting for, or otherwise of the
     /// latest index in any message. Returns `None` while another acknowledgement is in progress or
     /// none is allowed.
     pub fn acknowledge(&mut self) -> Option<Acknowledgement> {
-        let (due, now) = (self.heard.ack_due(), self.heard.core.reading());
-        let stream = self
-            .heard
-            .stream
-            .as_mut()
-            .filter(|stream| stream.acking.is_none() && self.heard.owed.is_none())?;
+        let (due, now) = (self.state.ack_due(), self.state.core.reading());
+        let stream = self.state.stream.as_mut().filter(|stream| {
+            stream.pending_ack.is_none() && self.state.required_list_index.is_none()
+        })?;
         let (index, since) = if due == AckDue::No {
             stream.received
         } else {
             stream.applied
         };
-        stream.acking = Some(index);
+        stream.pending_ack = Some(index);
         let held_ms = now.boot_us.saturating_sub(since.boot_us) / 1000;
         Some(Acknowledgement {
             subscriber: stream.subscriber.clone(),
@@ -345,13 +344,13 @@ impl Tracker {
     /// # Errors
     /// See [`FeedError`]. The acknowledgement is treated as not sent.
     pub fn acknowledged(&mut self, body: &[u8]) -> Result<u64, FeedError> {
-        self.heard.acknowledged(body)
+        self.state.handle_ack_response(body)
     }
 
     /// Call this when an acknowledgement was rejected or its outcome is unknown.
     pub fn not_acknowledged(&mut self) {
-        if let Some(stream) = &mut self.heard.stream {
-            stream.acking = None;
+        if let Some(stream) = &mut self.state.stream {
+            stream.pending_ack = None;
         }
     }
 
@@ -360,88 +359,94 @@ impl Tracker {
     /// # Errors
     /// See [`KeysError`].
     pub fn jwks(&mut self, body: &[u8]) -> Result<usize, FeedError> {
-        Ok(jwks(&self.heard.core, body)?)
+        Ok(store_jwks(&self.state.core, body)?)
     }
 
     /// Returns the position to resume from, or `None` if the list must be fetched first.
     #[must_use]
     pub fn position(&self) -> Option<&Position> {
-        self.heard
+        self.state
             .position
             .as_ref()
-            .filter(|_| self.heard.owed.is_none())
+            .filter(|_| self.state.required_list_index.is_none())
     }
 
     /// Call this when a node rejects the position. The list must then be fetched again.
     pub fn forget_position(&mut self) {
-        self.heard.position = None;
-        self.heard.owed.get_or_insert(0);
+        self.state.position = None;
+        self.state.required_list_index.get_or_insert(0);
     }
 
     /// This verifier's subscriber ID on the open stream, once `hello` has arrived.
     #[must_use]
     pub fn subscriber(&self) -> Option<&Arc<str>> {
-        self.heard.stream.as_ref().map(|stream| &stream.subscriber)
+        self.state.stream.as_ref().map(|stream| &stream.subscriber)
     }
 
     /// Returns the node's heartbeat interval, once `hello` has arrived.
     #[must_use]
     pub fn heartbeat_ms(&self) -> Option<u64> {
-        self.heard.stream.as_ref().map(|stream| stream.heartbeat_ms)
+        self.state.stream.as_ref().map(|stream| stream.heartbeat_ms)
     }
 
     /// Returns when the open stream last renewed the lease.
     #[must_use]
     pub fn renewed(&self) -> Option<Reading> {
-        self.heard.stream.as_ref()?.renewed
+        self.state.stream.as_ref()?.renewed_at
     }
 
     /// Returns the age of the current node's newest anchor, or `None` if it has no valid anchor.
     #[must_use]
     pub fn anchor_age_us(&self) -> Option<u64> {
-        let (now, asked) = (
-            self.heard.core.reading(),
-            self.heard.stream.as_ref()?.anchored?,
+        let (now, sent_at) = (
+            self.state.core.reading(),
+            self.state.stream.as_ref()?.anchored_at?,
         );
-        (asked.jumps == now.jumps).then(|| now.boot_us.saturating_sub(asked.boot_us))
+        (sent_at.jumps == now.jumps).then(|| now.boot_us.saturating_sub(sent_at.boot_us))
     }
 }
 
 /// Parses and stores a key set, and returns the number of keys.
-pub(crate) fn jwks(core: &Core, body: &[u8]) -> Result<usize, KeysError> {
+pub(crate) fn store_jwks(core: &Core, body: &[u8]) -> Result<usize, KeysError> {
     let keys = Keys::from_jwks(body)?;
     let count = keys.len();
     core.set_keys(keys);
     Ok(count)
 }
 
-impl Heard {
-    fn event(&mut self, event: Event<'_>, due: &mut Due) -> Result<(), FeedError> {
+impl TrackerState {
+    fn handle_event(&mut self, event: Event<'_>, due: &mut Due) -> Result<(), FeedError> {
         due.events += 1;
         if self.stream.is_some() == (event.name == "hello") {
             return Err(FeedError::NoHello);
         }
         match event.name {
-            "hello" => self.hello(read("hello", event.data.as_bytes())?, event.id.is_some()),
-            "revocation" => self.revocation(read("a revocation", event.data.as_bytes())?),
+            "hello" => self.handle_hello(
+                parse_message("hello", event.data.as_bytes())?,
+                event.id.is_some(),
+            ),
+            "revocation" => {
+                self.handle_revocation(parse_message("a revocation", event.data.as_bytes())?)
+            }
             "heartbeat" => {
                 due.beat = true;
-                due.renewed |= self.heartbeat(read("a heartbeat", event.data.as_bytes())?);
+                due.renewed |=
+                    self.handle_heartbeat(parse_message("a heartbeat", event.data.as_bytes())?);
             }
             "keys" => {
                 due.keys = true;
                 self.core.keys_changed();
             }
-            "resync" => self.resync(read("resync", event.data.as_bytes())?)?,
-            "confirm" => self.confirm(&read("confirm", event.data.as_bytes())?),
+            "resync" => self.handle_resync(parse_message("resync", event.data.as_bytes())?)?,
+            "confirm" => self.handle_confirm(&parse_message("confirm", event.data.as_bytes())?),
             // Ignore events added in later releases.
             _ => {}
         }
-        event.id.map_or(Ok(()), |id| self.moved_to(id))
+        event.id.map_or(Ok(()), |id| self.advance_position(id))
     }
 
     /// Sets the position to an event's ID. The event's content must already be stored.
-    fn moved_to(&mut self, id: &str) -> Result<(), FeedError> {
+    fn advance_position(&mut self, id: &str) -> Result<(), FeedError> {
         let position: Position = id.parse().map_err(|_| FeedError::Position)?;
         if self
             .stream
@@ -454,9 +459,9 @@ impl Heard {
         Ok(())
     }
 
-    fn hello(&mut self, hello: Hello, follows_us: bool) {
+    fn handle_hello(&mut self, hello: Hello, has_id: bool) {
         let now = self.core.reading();
-        self.enter(&hello.cluster);
+        self.set_cluster(&hello.cluster);
         let Hello {
             subscriber,
             cluster,
@@ -464,15 +469,11 @@ impl Heard {
             heartbeat_ms,
             freshness_fields,
         } = hello;
-        let anchored = self.redeem(nonce.as_deref(), &freshness_fields);
+        let anchored_at = self.consume_nonce(nonce.as_deref(), &freshness_fields);
         // A `hello` without an ID is followed by `resync`, so entries up to its index are still
         // missing.
-        let (has, boot) = (
-            if follows_us {
-                freshness_fields.index
-            } else {
-                0
-            },
+        let (index, boot) = (
+            if has_id { freshness_fields.index } else { 0 },
             freshness_fields.boot().to_owned(),
         );
         self.stream = Some(OpenStream {
@@ -480,80 +481,80 @@ impl Heard {
             cluster,
             heartbeat_ms,
             boot,
-            anchored,
-            renewed: None,
-            applied: (has, now),
-            received: (has, now),
-            confirm: 0,
-            acked: 0,
-            acking: None,
+            anchored_at,
+            renewed_at: None,
+            applied: (index, now),
+            received: (index, now),
+            confirm_index: 0,
+            acked_index: 0,
+            pending_ack: None,
         });
-        self.beat(freshness_fields, now);
+        self.renew_lease(freshness_fields, now);
     }
 
-    fn heartbeat(&mut self, freshness_fields: FreshnessFields) -> bool {
+    fn handle_heartbeat(&mut self, freshness_fields: FreshnessFields) -> bool {
         let now = self.core.reading();
-        self.received(freshness_fields.index, now);
-        self.beat(freshness_fields, now)
+        self.record_received(freshness_fields.index, now);
+        self.renew_lease(freshness_fields, now)
     }
 
     /// Renews the lease from a node's freshness report, and returns whether the new lease is valid.
     /// A heartbeat from a node that is behind the verifier has no ID, but is still usable because
     /// everything up to its index is stored.
-    fn beat(&mut self, freshness_fields: FreshnessFields, now: Reading) -> bool {
+    fn renew_lease(&mut self, freshness_fields: FreshnessFields, now: Reading) -> bool {
         self.core.tell_time(freshness_fields.now_ms, now);
-        if self.owed.is_some() {
+        if self.required_list_index.is_some() {
             return false;
         }
-        let Some(lease) = self.anchors.gain(&freshness_fields.beat(), now) else {
+        let Some(lease) = self.anchors.gain(&freshness_fields.into_heartbeat(), now) else {
             return false;
         };
         self.core.renew(lease);
         let renewed = lease.check(now).is_some();
         if let Some(stream) = self.stream.as_mut().filter(|_| renewed) {
-            stream.renewed = Some(now);
+            stream.renewed_at = Some(now);
         }
         renewed
     }
 
-    fn revocation(&mut self, entry: Entry) {
+    fn handle_revocation(&mut self, entry: Entry) {
         let now = self.core.reading();
-        let made_ms = entry
+        let revoked_at_ms = entry
             .revocations
             .first()
             .map_or(now.wall_ms, |first| first.at_ms);
-        let (revocations, changes) = apart(entry.revocations);
-        if self.remember(&revocations, &changes, now).is_err() {
+        let (revocations, changes) = partition_items(entry.revocations);
+        if self.store(&revocations, &changes, now).is_err() {
             // Notify the watches even though the revocations could not be stored.
-            (self.tell)(News::Listed(&revocations));
-            self.owed = Some(self.owed.unwrap_or(0).max(entry.index));
+            (self.on_update)(News::Listed(&revocations));
+            self.required_list_index = Some(self.required_list_index.unwrap_or(0).max(entry.index));
             return;
         }
-        self.received(entry.index, now);
-        self.applied(entry.index, now);
-        (self.tell)(News::Revoked {
+        self.record_received(entry.index, now);
+        self.record_applied(entry.index, now);
+        (self.on_update)(News::Revoked {
             index: entry.index,
-            lag_ms: now.wall_ms.saturating_sub(made_ms),
+            lag_ms: now.wall_ms.saturating_sub(revoked_at_ms),
             revocations: &revocations,
         });
     }
 
-    fn remember(
+    fn store(
         &mut self,
         revocations: &[Revocation],
         changes: &[Change],
         now: Reading,
     ) -> Result<(), Full> {
         let core = &self.core;
-        let remembered = core.remember(revocations, now);
-        let remembered = remembered.and_then(|()| core.remember_changes(changes, now));
-        remembered.inspect_err(|_| {
-            self.full = true;
-            (self.tell)(News::Full);
+        let result = core.remember(revocations, now);
+        let result = result.and_then(|()| core.remember_changes(changes, now));
+        result.inspect_err(|_| {
+            self.is_memory_full = true;
+            (self.on_update)(News::Full);
         })
     }
 
-    fn received(&mut self, index: u64, now: Reading) {
+    fn record_received(&mut self, index: u64, now: Reading) {
         if let Some(stream) = self
             .stream
             .as_mut()
@@ -563,7 +564,7 @@ impl Heard {
         }
     }
 
-    fn applied(&mut self, index: u64, now: Reading) {
+    fn record_applied(&mut self, index: u64, now: Reading) {
         if let Some(stream) = self
             .stream
             .as_mut()
@@ -573,70 +574,79 @@ impl Heard {
         }
     }
 
-    fn confirm(&mut self, confirm: &Confirm) {
+    fn handle_confirm(&mut self, confirm: &Confirm) {
         let now = self.core.reading();
-        self.received(confirm.index, now);
-        self.applied(confirm.index, now);
+        self.record_received(confirm.index, now);
+        self.record_applied(confirm.index, now);
         if let Some(stream) = &mut self.stream {
-            stream.confirm = stream.confirm.max(confirm.index);
+            stream.confirm_index = stream.confirm_index.max(confirm.index);
         }
     }
 
-    fn resync(&mut self, resync: Resync) -> Result<(), FeedError> {
+    fn handle_resync(&mut self, resync: Resync) -> Result<(), FeedError> {
         if self.cluster.as_ref() != Some(&resync.position.cluster) {
             return Err(FeedError::TwoClusters);
         }
         // Cluster time may have been set back. The response to an earlier request may still contain
         // the old time, so drop its nonce.
         self.core.forget_time();
-        self.asked.clear();
-        (self.position, self.listing) = (None, None);
-        self.owed = Some(self.owed.unwrap_or(0).max(resync.position.index));
-        (self.tell)(News::Resync);
+        self.pending_nonces.clear();
+        (self.position, self.list_cluster) = (None, None);
+        self.required_list_index = Some(
+            self.required_list_index
+                .unwrap_or(0)
+                .max(resync.position.index),
+        );
+        (self.on_update)(News::Resync);
         Ok(())
     }
 
     /// Records the cluster ID, and discards all state if the cluster has changed.
-    fn enter(&mut self, cluster: &str) {
-        let before = self.cluster.replace(cluster.to_owned());
-        if before.is_none_or(|before| before == cluster) {
+    fn set_cluster(&mut self, cluster: &str) {
+        let previous = self.cluster.replace(cluster.to_owned());
+        if previous.is_none_or(|previous| previous == cluster) {
             return;
         }
         self.core.clear();
-        (self.position, self.listing, self.owed, self.full) = (None, None, Some(0), false);
-        (self.tell)(News::AnotherCluster);
+        (
+            self.position,
+            self.list_cluster,
+            self.required_list_index,
+            self.is_memory_full,
+        ) = (None, None, Some(0), false);
+        (self.on_update)(News::AnotherCluster);
     }
 
-    fn page(&mut self, body: &[u8]) -> Result<ListPage, FeedError> {
-        let List {
+    fn handle_page(&mut self, body: &[u8]) -> Result<ListPage, FeedError> {
+        let ListResponse {
             revocations,
             position,
             nonce,
             freshness_fields,
             next_cursor,
-        } = read("the list", body)?;
-        self.redeem(nonce.as_deref(), &freshness_fields)
+        } = parse_message("the list", body)?;
+        self.consume_nonce(nonce.as_deref(), &freshness_fields)
             .ok_or(FeedError::NotAsked)?;
-        let elsewhere = |cluster: &String| *cluster != position.cluster;
+        let is_other_cluster = |cluster: &String| *cluster != position.cluster;
         if self
             .stream
             .as_ref()
-            .is_some_and(|stream| elsewhere(&stream.cluster))
-            || self.listing.as_ref().is_some_and(elsewhere)
+            .is_some_and(|stream| is_other_cluster(&stream.cluster))
+            || self.list_cluster.as_ref().is_some_and(is_other_cluster)
         {
             return Err(FeedError::TwoClusters);
         }
-        self.enter(&position.cluster);
+        self.set_cluster(&position.cluster);
         let now = self.core.reading();
-        let (revocations, changes) = apart(revocations);
-        let remembered = self.remember(&revocations, &changes, now);
-        (self.tell)(News::Listed(&revocations));
-        remembered?;
+        let (revocations, changes) = partition_items(revocations);
+        let result = self.store(&revocations, &changes, now);
+        (self.on_update)(News::Listed(&revocations));
+        result?;
         self.core.tell_time(freshness_fields.now_ms, now);
         if next_cursor.is_some() {
-            self.listing = Some(position.cluster);
+            self.list_cluster = Some(position.cluster);
         } else {
-            self.listed(position)?;
+            self.finish_list(position)?;
         }
         Ok(ListPage {
             revocations: revocations.len() + changes.len(),
@@ -646,82 +656,91 @@ impl Heard {
 
     /// Completes the list. Everything up to `position` is now stored, as is everything streamed
     /// since the gap.
-    fn listed(&mut self, position: Position) -> Result<(), FeedError> {
-        let needed = self.owed.unwrap_or(0);
+    fn finish_list(&mut self, position: Position) -> Result<(), FeedError> {
+        let needed = self.required_list_index.unwrap_or(0);
         if position.index < needed {
             return Err(FeedError::Behind {
                 listed: position.index,
                 needed,
             });
         }
-        (self.owed, self.listing, self.full) = (None, None, false);
-        (self.tell)(News::Whole);
+        (
+            self.required_list_index,
+            self.list_cluster,
+            self.is_memory_full,
+        ) = (None, None, false);
+        (self.on_update)(News::Whole);
         if let Some(stream) = &mut self.stream {
             // Entries streamed after the gap count as applied only now that the gap is filled.
             let now = self.core.reading();
             (stream.applied.1, stream.received.1) = (now, now);
         }
         self.position = Some(match self.position.take() {
-            Some(streamed) if streamed.index >= position.index => streamed,
+            Some(stream_position) if stream_position.index >= position.index => stream_position,
             _ => position,
         });
         Ok(())
     }
 
-    fn acknowledged(&mut self, body: &[u8]) -> Result<u64, FeedError> {
-        let acking = self.stream.as_mut().and_then(|stream| stream.acking.take());
-        let Acked {
+    fn handle_ack_response(&mut self, body: &[u8]) -> Result<u64, FeedError> {
+        let pending_ack = self
+            .stream
+            .as_mut()
+            .and_then(|stream| stream.pending_ack.take());
+        let AckResponse {
             nonce,
             freshness_fields,
-        } = read("an acknowledgement response", body)?;
-        let asked = self
-            .redeem(nonce.as_deref(), &freshness_fields)
+        } = parse_message("an acknowledgement response", body)?;
+        let sent_at = self
+            .consume_nonce(nonce.as_deref(), &freshness_fields)
             .ok_or(FeedError::NotAsked)?;
-        let (Some(stream), Some(index)) = (&mut self.stream, acking) else {
+        let (Some(stream), Some(index)) = (&mut self.stream, pending_ack) else {
             return Err(FeedError::NotAsked);
         };
         if stream.boot == freshness_fields.boot() {
-            stream.anchored = Some(asked);
+            stream.anchored_at = Some(sent_at);
         }
-        stream.acked = stream.acked.max(index);
+        stream.acked_index = stream.acked_index.max(index);
         Ok(index)
     }
 
     fn ack_due(&self) -> AckDue {
         match &self.stream {
-            Some(stream) if self.owed.is_none() && stream.acking.is_none() => stream.ack_due(),
+            Some(stream) if self.required_list_index.is_none() && stream.pending_ack.is_none() => {
+                stream.ack_due()
+            }
             _ => AckDue::No,
         }
     }
 
     /// Consumes a pending nonce and stores the response as an anchor. Returns when the request was
     /// sent.
-    fn redeem(
+    fn consume_nonce(
         &mut self,
         nonce: Option<&str>,
         freshness_fields: &FreshnessFields,
     ) -> Option<Reading> {
-        let place = self
-            .asked
+        let index = self
+            .pending_nonces
             .iter()
-            .position(|(asked, _)| Some(asked.as_str()) == nonce)?;
-        let (_, asked) = self.asked.remove(place);
-        if asked.jumps != self.core.reading().jumps {
+            .position(|(pending, _)| Some(pending.as_str()) == nonce)?;
+        let (_, sent_at) = self.pending_nonces.remove(index);
+        if sent_at.jumps != self.core.reading().jumps {
             // The request was sent before a wall clock jump, so its response is not an anchor and
             // must not replace the anchors from after the jump.
             return None;
         }
         self.anchors
-            .note(asked, freshness_fields.boot(), freshness_fields.t_ms());
-        Some(asked)
+            .note(sent_at, freshness_fields.boot(), freshness_fields.t_ms());
+        Some(sent_at)
     }
 }
 
 impl OpenStream {
     fn ack_due(&self) -> AckDue {
-        if self.confirm > self.acked {
+        if self.confirm_index > self.acked_index {
             AckDue::Now
-        } else if self.applied.0 > self.acked {
+        } else if self.applied.0 > self.acked_index {
             AckDue::Lazily
         } else {
             AckDue::No
@@ -729,10 +748,10 @@ impl OpenStream {
     }
 }
 
-fn apart(listed: Vec<Listed>) -> (Vec<Revocation>, Vec<Change>) {
+fn partition_items(items: Vec<FeedItem>) -> (Vec<Revocation>, Vec<Change>) {
     let (mut revocations, mut changes) = (Vec::new(), Vec::new());
-    for listed in listed {
-        match listed.what {
+    for item in items {
+        match item.kind {
             RevocationOrChange::Revocation(revocation) => revocations.push(revocation),
             RevocationOrChange::Change(change) => changes.push(change),
         }
@@ -740,11 +759,12 @@ fn apart(listed: Vec<Listed>) -> (Vec<Revocation>, Vec<Change>) {
     (revocations, changes)
 }
 
-fn read<T: DeserializeOwned>(what: &'static str, body: &[u8]) -> Result<T, FeedError> {
+fn parse_message<T: DeserializeOwned>(what: &'static str, body: &[u8]) -> Result<T, FeedError> {
     let message = serde_json::from_slice(body).map_err(|error| FeedError::Unreadable {
         what,
         column: error.column(),
     })?;
-    jwt::check_object(body, MESSAGE_DEPTH_MAX).map_err(|why| FeedError::Ambiguous { what, why })?;
+    jwt::check_object(body, MESSAGE_DEPTH_MAX)
+        .map_err(|error| FeedError::Ambiguous { what, why: error })?;
     Ok(message)
 }

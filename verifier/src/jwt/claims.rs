@@ -46,7 +46,7 @@ impl Claims {
 
 /// Returns the log index of the last session change reflected in these claims, or 0 if the claim is
 /// missing or invalid.
-pub(crate) fn last_change(claims: &Map<String, Value>) -> u64 {
+pub(crate) fn last_change_index(claims: &Map<String, Value>) -> u64 {
     let index = claims.get("curfew_change").and_then(Value::as_u64);
     index.filter(|index| *index <= INTEGER_MAX).unwrap_or(0)
 }
@@ -57,8 +57,8 @@ pub(crate) fn last_change(claims: &Map<String, Value>) -> u64 {
 #[derive(Clone, Default)]
 pub struct AllClaims {
     /// The JSON payload, optionally followed by the encoded JWT.
-    whole: Arc<str>,
-    payload_bytes: usize,
+    buffer: Arc<str>,
+    payload_len: usize,
     map: OnceLock<Map<String, Value>>,
 }
 
@@ -66,34 +66,34 @@ impl AllClaims {
     /// Wraps a payload of `payload_len` bytes, optionally followed by the encoded JWT. Returns
     /// `None` if the buffer is not UTF-8. The caller must validate the payload before the claims
     /// are read.
-    pub(crate) fn from_decoded(whole: Vec<u8>, payload_bytes: usize) -> Option<Self> {
-        let whole = String::from_utf8(whole)
+    pub(crate) fn from_decoded(buffer: Vec<u8>, payload_len: usize) -> Option<Self> {
+        let buffer = String::from_utf8(buffer)
             .ok()
-            .filter(|whole| whole.is_char_boundary(payload_bytes))?;
+            .filter(|buffer| buffer.is_char_boundary(payload_len))?;
         Some(Self {
-            whole: whole.into(),
-            payload_bytes,
+            buffer: buffer.into(),
+            payload_len,
             map: OnceLock::new(),
         })
     }
 
     pub(super) fn payload(&self) -> &str {
-        &self.whole[..self.payload_bytes]
+        &self.buffer[..self.payload_len]
     }
 
     /// Returns the encoded JWT, which is a secret, or an empty string if it was not retained.
     pub(crate) fn jwt(&self) -> &str {
-        &self.whole[self.payload_bytes..]
+        &self.buffer[self.payload_len..]
     }
 
     /// Returns `text` as a shared slice of the payload, or as a copy if it had to be unescaped.
-    pub(super) fn text(&self, text: &str) -> Text {
-        let from = text
+    pub(super) fn slice_or_copy(&self, text: &str) -> Text {
+        let offset = text
             .as_ptr()
             .addr()
-            .wrapping_sub(self.whole.as_ptr().addr());
-        if from < self.payload_bytes {
-            Text::piece(&self.whole, from..from + text.len())
+            .wrapping_sub(self.buffer.as_ptr().addr());
+        if offset < self.payload_len {
+            Text::slice(&self.buffer, offset..offset + text.len())
         } else {
             text.into()
         }

@@ -46,7 +46,7 @@ pub enum JwtError {
 
 impl JwtError {
     /// Returns whether the error concerns the claims, which implies that the signature was valid.
-    pub(crate) fn is_of_signed(&self) -> bool {
+    pub(crate) fn is_claims_error(&self) -> bool {
         !matches!(self, Self::Jws(_) | Self::Typ | Self::Kid)
     }
 }

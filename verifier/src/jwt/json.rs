@@ -31,74 +31,77 @@ pub enum JsonError {
 /// # Errors
 /// See [`JsonError`].
 pub fn object(bytes: &[u8], depth_max: usize) -> Result<Map<String, Value>, JsonError> {
-    let fault = Fault::default();
+    let errors = ErrorState::default();
     let mut reader = serde_json::Deserializer::from_slice(bytes);
-    let value = Strict {
-        depth_left: depth_max,
-        fault: &fault,
+    let value = StrictVisitor {
+        remaining_depth: depth_max,
+        errors: &errors,
     }
     .deserialize(&mut reader)
-    .map_err(|_| fault.get())?;
+    .map_err(|_| errors.get())?;
     reader.end().map_err(|_| JsonError::Malformed)?;
     match value {
-        Value::Object(members) => Ok(members),
+        Value::Object(fields) => Ok(fields),
         _ => Err(JsonError::NotAnObject),
     }
 }
 
 /// Records which rule was violated, because serde errors carry only a message.
-pub(super) struct Fault {
-    broken: Cell<JsonError>,
-    doubt: Cell<bool>,
+pub(super) struct ErrorState {
+    error: Cell<JsonError>,
+    possible_duplicate: Cell<bool>,
 }
 
-impl Default for Fault {
+impl Default for ErrorState {
     fn default() -> Self {
         Self {
-            broken: Cell::new(JsonError::Malformed),
-            doubt: Cell::new(false),
+            error: Cell::new(JsonError::Malformed),
+            possible_duplicate: Cell::new(false),
         }
     }
 }
 
-impl Fault {
+impl ErrorState {
     /// Returns the recorded error, which defaults to `Malformed`.
     pub(super) fn get(&self) -> JsonError {
-        self.broken.get()
+        self.error.get()
     }
 
-    pub(super) fn doubt(&self) {
-        self.doubt.set(true);
+    pub(super) fn flag_possible_duplicate(&self) {
+        self.possible_duplicate.set(true);
     }
 
-    pub(super) fn is_in_doubt(&self) -> bool {
-        self.doubt.get()
+    pub(super) fn has_possible_duplicate(&self) -> bool {
+        self.possible_duplicate.get()
     }
 
     /// Records `error` and converts it to a serde error.
-    pub(super) fn refuse<E: Error>(&self, fault: JsonError) -> E {
-        self.broken.set(fault);
-        E::custom(fault)
+    pub(super) fn record<E: Error>(&self, error: JsonError) -> E {
+        self.error.set(error);
+        E::custom(error)
     }
 }
 
 /// Parses a JSON value, rejecting duplicate names and excessive nesting.
 #[derive(Clone, Copy)]
-struct Strict<'a> {
-    depth_left: usize,
-    fault: &'a Fault,
+struct StrictVisitor<'a> {
+    remaining_depth: usize,
+    errors: &'a ErrorState,
 }
 
-impl Strict<'_> {
-    fn deeper<E: Error>(self) -> Result<Self, E> {
-        match self.depth_left.checked_sub(1) {
-            Some(depth_left) => Ok(Self { depth_left, ..self }),
-            None => Err(self.fault.refuse(JsonError::TooDeep)),
+impl StrictVisitor<'_> {
+    fn descend<E: Error>(self) -> Result<Self, E> {
+        match self.remaining_depth.checked_sub(1) {
+            Some(remaining_depth) => Ok(Self {
+                remaining_depth,
+                ..self
+            }),
+            None => Err(self.errors.record(JsonError::TooDeep)),
         }
     }
 }
 
-impl<'de> DeserializeSeed<'de> for Strict<'_> {
+impl<'de> DeserializeSeed<'de> for StrictVisitor<'_> {
     type Value = Value;
 
     fn deserialize<D: Deserializer<'de>>(self, deserializer: D) -> Result<Value, D::Error> {
@@ -106,7 +109,7 @@ impl<'de> DeserializeSeed<'de> for Strict<'_> {
     }
 }
 
-impl<'de> Visitor<'de> for Strict<'_> {
+impl<'de> Visitor<'de> for StrictVisitor<'_> {
     type Value = Value;
 
     fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -142,7 +145,7 @@ impl<'de> Visitor<'de> for Strict<'_> {
     }
 
     fn visit_seq<A: SeqAccess<'de>>(self, mut seq: A) -> Result<Value, A::Error> {
-        let inner = self.deeper()?;
+        let inner = self.descend()?;
         let mut elements = Vec::new();
         while let Some(element) = seq.next_element_seed(inner)? {
             elements.push(element);
@@ -151,15 +154,15 @@ impl<'de> Visitor<'de> for Strict<'_> {
     }
 
     fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<Value, A::Error> {
-        let inner = self.deeper()?;
-        let mut members = Map::new();
+        let inner = self.descend()?;
+        let mut fields = Map::new();
         while let Some(name) = map.next_key::<String>()? {
-            if members.contains_key(&name) {
-                return Err(self.fault.refuse(JsonError::Duplicate));
+            if fields.contains_key(&name) {
+                return Err(self.errors.record(JsonError::Duplicate));
             }
-            members.insert(name, map.next_value_seed(inner)?);
+            fields.insert(name, map.next_value_seed(inner)?);
         }
-        Ok(members.into())
+        Ok(fields.into())
     }
 }
 
@@ -169,8 +172,8 @@ mod tests {
     use proptest::prelude::*;
 
     #[test]
-    fn ambiguous_json_is_refused() {
-        let table: &[(&[u8], JsonError)] = &[
+    fn ambiguous_json_is_rejected() {
+        let cases: &[(&[u8], JsonError)] = &[
             (b"", JsonError::Malformed),
             (b"{", JsonError::Malformed),
             (b"{} {}", JsonError::Malformed),
@@ -189,7 +192,7 @@ mod tests {
             (br#"{"a":[[[]]]}"#, JsonError::TooDeep),
             (br#"{"a":{"b":{"c":{}}}}"#, JsonError::TooDeep),
         ];
-        for (bytes, expected) in table {
+        for (bytes, expected) in cases {
             assert_eq!(
                 object(bytes, 3),
                 Err(*expected),
@@ -201,7 +204,7 @@ mod tests {
     }
 
     #[test]
-    fn ten_thousand_levels_do_not_exhaust_the_stack() {
+    fn deep_nesting_does_not_overflow_the_stack() {
         for (open, close) in [("[", "]"), ("{\"a\":", "}")] {
             let deep = format!("{{\"a\":{}1{}}}", open.repeat(10_000), close.repeat(10_000));
             assert_eq!(object(deep.as_bytes(), 16), Err(JsonError::TooDeep));
@@ -210,14 +213,14 @@ mod tests {
 
     proptest! {
         #[test]
-        fn no_bytes_make_it_panic(bytes: Vec<u8>) {
+        fn arbitrary_input_does_not_panic(bytes: Vec<u8>) {
             let _ = object(&bytes, 4);
         }
 
         #[test]
-        fn plain_json_is_read_like_serde_json(text in r#"\{"a":(-?[0-9]{1,20}|[0-9]\.[0-9]{1,3}|"[a-z\\/]{0,5}"|null|true|\[1,\{"b":2\}\])\}"#) {
-            let theirs = serde_json::from_str::<Value>(&text).ok();
-            prop_assert_eq!(object(text.as_bytes(), 4).ok().map(Value::Object), theirs);
+        fn result_matches_serde_json(text in r#"\{"a":(-?[0-9]{1,20}|[0-9]\.[0-9]{1,3}|"[a-z\\/]{0,5}"|null|true|\[1,\{"b":2\}\])\}"#) {
+            let expected = serde_json::from_str::<Value>(&text).ok();
+            prop_assert_eq!(object(text.as_bytes(), 4).ok().map(Value::Object), expected);
         }
     }
 }

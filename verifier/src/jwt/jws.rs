@@ -20,7 +20,7 @@ static NO_KID: LazyLock<Text> = LazyLock::new(|| Text::from(""));
 const HEADER_DEPTH_MAX: usize = 4;
 /// Header fields that would change what the signature covers, where the key comes from, or what the
 /// payload is. A token that contains any of them is rejected.
-const FORBIDDEN: &[&str] = &[
+const FORBIDDEN_HEADER_FIELDS: &[&str] = &[
     "crit", "b64", "jwk", "jku", "x5u", "x5c", "zip", "enc", "cty", "p2c",
 ];
 
@@ -35,18 +35,21 @@ pub struct Header {
 }
 
 impl Header {
-    fn read(text: &str) -> Result<Self, JwsError> {
-        let members = json::object(&decode(text)?, HEADER_DEPTH_MAX).map_err(JwsError::Header)?;
-        if let Some(name) = FORBIDDEN.iter().find(|name| members.contains_key(**name)) {
+    fn parse(text: &str) -> Result<Self, JwsError> {
+        let fields = json::object(&decode(text)?, HEADER_DEPTH_MAX).map_err(JwsError::Header)?;
+        if let Some(name) = FORBIDDEN_HEADER_FIELDS
+            .iter()
+            .find(|name| fields.contains_key(**name))
+        {
             return Err(JwsError::Forbidden(name));
         }
-        let alg = text_member(&members, "alg")?.ok_or(JwsError::Alg)?;
-        let kid = text_member(&members, "kid")?.map(Text::from);
+        let alg = string_field(&fields, "alg")?.ok_or(JwsError::Alg)?;
+        let kid = string_field(&fields, "kid")?.map(Text::from);
         Ok(Self {
             text: text.to_owned(),
             alg,
             kid,
-            typ: text_member(&members, "typ")?,
+            typ: string_field(&fields, "typ")?,
         })
     }
 
@@ -94,16 +97,16 @@ impl<'a> Jws<'a> {
     /// See [`JwtError`].
     pub fn parse_jwt_knowing(
         text: &'a str,
-        known: impl FnOnce(&str) -> Option<&'a Header>,
+        lookup_header: impl FnOnce(&str) -> Option<&'a Header>,
     ) -> Result<Self, JwtError> {
-        let jws = Self::parse_knowing(text, known)?;
-        if !ends_canonically(jws.signature) {
+        let jws = Self::parse_with_header_cache(text, lookup_header)?;
+        if !has_canonical_tail(jws.signature) {
             return Err(JwsError::Encoding.into());
         }
         if !jws.header.typ.as_deref().is_some_and(is_access_token) {
             return Err(JwtError::Typ);
         }
-        if jws.header.kid.as_deref().is_some_and(is_kid) {
+        if jws.header.kid.as_deref().is_some_and(is_valid_kid) {
             Ok(jws)
         } else {
             Err(JwtError::Kid)
@@ -115,12 +118,12 @@ impl<'a> Jws<'a> {
     /// # Errors
     /// See [`JwsError`].
     pub fn parse(text: &'a str) -> Result<Self, JwsError> {
-        Self::parse_knowing(text, |_| None)
+        Self::parse_with_header_cache(text, |_| None)
     }
 
-    fn parse_knowing(
+    fn parse_with_header_cache(
         text: &'a str,
-        known: impl FnOnce(&str) -> Option<&'a Header>,
+        lookup_header: impl FnOnce(&str) -> Option<&'a Header>,
     ) -> Result<Self, JwsError> {
         if text.len() > JWT_MAX_BYTES {
             return Err(JwsError::TooLong);
@@ -131,10 +134,10 @@ impl<'a> Jws<'a> {
         if header.is_empty() || signature.is_empty() || !is_base64url(signature) {
             return Err(JwsError::NotCompact);
         }
-        let read = || {
-            let header = match known(header) {
-                Some(known) => Cow::Borrowed(known),
-                None => Cow::Owned(Header::read(header)?),
+        let decode_parts = || {
+            let header = match lookup_header(header) {
+                Some(cached) => Cow::Borrowed(cached),
+                None => Cow::Owned(Header::parse(header)?),
             };
             // Reserve space for the encoded JWT, which `into_buffer` appends.
             let mut bytes = Vec::with_capacity(payload.len() + text.len());
@@ -151,7 +154,7 @@ impl<'a> Jws<'a> {
         };
         // Successful decoding implies valid base64url, so check the characters only after a
         // failure. An invalid character takes precedence over other errors.
-        read().map_err(|error| {
+        decode_parts().map_err(|error| {
             if [header, payload].into_iter().all(is_base64url) {
                 error
             } else {
@@ -186,22 +189,22 @@ impl<'a> Jws<'a> {
 
     /// Returns a buffer containing the payload followed by the encoded JWS, and the payload's
     /// length.
-    pub(super) fn into_whole(mut self) -> (Vec<u8>, usize) {
-        let payload_bytes = self.payload.len();
+    pub(super) fn into_buffer(mut self) -> (Vec<u8>, usize) {
+        let payload_len = self.payload.len();
         self.payload.extend_from_slice(self.text.as_bytes());
-        (self.payload, payload_bytes)
+        (self.payload, payload_len)
     }
 }
 
 /// Avoids short-circuiting so that the loop can be vectorized.
 fn is_base64url(part: &str) -> bool {
-    part.bytes().fold(true, |all, byte| {
-        all & (byte.is_ascii_alphanumeric() | (byte == b'-') | (byte == b'_'))
+    part.bytes().fold(true, |valid, byte| {
+        valid & (byte.is_ascii_alphanumeric() | (byte == b'-') | (byte == b'_'))
     })
 }
 
 /// Returns whether the unused trailing bits of a base64url string are zero.
-fn ends_canonically(part: &str) -> bool {
+fn has_canonical_tail(part: &str) -> bool {
     let rest = &part.as_bytes()[part.len() / 4 * 4..];
     URL_SAFE_NO_PAD.decode_slice(rest, &mut [0; 3]).is_ok()
 }
@@ -211,7 +214,7 @@ fn decode(part: &str) -> Result<Vec<u8>, JwsError> {
     URL_SAFE_NO_PAD.decode(part).map_err(|_| JwsError::Encoding)
 }
 
-fn text_member(
+fn string_field(
     header: &Map<String, Value>,
     name: &'static str,
 ) -> Result<Option<String>, JwsError> {
@@ -226,10 +229,10 @@ fn text_member(
 fn is_access_token(typ: &str) -> bool {
     ["at+jwt", "application/at+jwt", "JWT"]
         .iter()
-        .any(|known| typ.eq_ignore_ascii_case(known))
+        .any(|allowed| typ.eq_ignore_ascii_case(allowed))
 }
 
 /// Whether a `kid` has the allowed form. Check this before any lookup (RFC 8725 section 3.10).
-pub(crate) fn is_kid(kid: &str) -> bool {
+pub(crate) fn is_valid_kid(kid: &str) -> bool {
     (1..=KID_MAX_BYTES).contains(&kid.len()) && is_base64url(kid)
 }

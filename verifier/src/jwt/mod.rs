@@ -9,32 +9,32 @@
 
 mod claims;
 mod error;
-mod expect;
 mod json;
 mod jws;
-mod read;
+mod raw_claims;
 mod text;
+mod validation;
 mod verifying_key;
 
 #[cfg(test)]
 mod wycheproof;
 
-pub(crate) use claims::last_change;
+pub(crate) use claims::last_change_index;
 pub use claims::{AllClaims, Claims};
 pub use error::{JWT_MAX_BYTES, JwsError, JwtError};
 pub use json::JsonError;
-pub(crate) use jws::is_kid;
-pub(crate) use read::check_object;
+pub(crate) use jws::is_valid_kid;
+pub(crate) use raw_claims::check_object;
 pub use text::{Audience, Text};
 pub use verifying_key::JwkError;
 
 #[doc(hidden)]
 pub use claims::{CLAIMS_DEPTH_MAX, INTEGER_MAX};
 #[doc(hidden)]
-pub use expect::Expect;
-#[doc(hidden)]
 pub use json::object;
 #[doc(hidden)]
 pub use jws::{Header, Jws, KID_MAX_BYTES};
+#[doc(hidden)]
+pub use validation::Expect;
 #[doc(hidden)]
 pub use verifying_key::VerifyingKey;

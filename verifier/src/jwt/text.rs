@@ -9,24 +9,24 @@ use std::sync::Arc;
 /// before storing it for a long time.
 #[derive(Clone)]
 pub struct Text {
-    whole: Arc<str>,
-    from: usize,
-    to: usize,
+    buffer: Arc<str>,
+    start: usize,
+    end: usize,
 }
 
 impl Text {
-    pub(super) fn piece(whole: &Arc<str>, range: Range<usize>) -> Self {
+    pub(super) fn slice(buffer: &Arc<str>, range: Range<usize>) -> Self {
         Self {
-            whole: whole.clone(),
-            from: range.start,
-            to: range.end,
+            buffer: buffer.clone(),
+            start: range.start,
+            end: range.end,
         }
     }
 
     /// Returns the text as a string slice.
     #[must_use]
     pub fn as_str(&self) -> &str {
-        self.whole.get(self.from..self.to).unwrap_or_default()
+        self.buffer.get(self.start..self.end).unwrap_or_default()
     }
 }
 
@@ -47,9 +47,9 @@ impl AsRef<str> for Text {
 impl From<&str> for Text {
     fn from(text: &str) -> Self {
         Self {
-            whole: text.into(),
-            from: 0,
-            to: text.len(),
+            buffer: text.into(),
+            start: 0,
+            end: text.len(),
         }
     }
 }
@@ -124,20 +124,20 @@ impl Serialize for Text {
 
 /// The values of `aud`, usually exactly one. Dereferences to a slice.
 #[derive(Clone, PartialEq, Eq)]
-pub struct Audience(Names);
+pub struct Audience(OneOrMany);
 
 #[derive(Clone, PartialEq, Eq)]
-enum Names {
+enum OneOrMany {
     One(Text),
-    Several(Vec<Text>),
+    Many(Vec<Text>),
 }
 
 impl FromIterator<Text> for Audience {
     fn from_iter<I: IntoIterator<Item = Text>>(names: I) -> Self {
         let mut names = names.into_iter();
         match (names.next(), names.next()) {
-            (Some(one), None) => Self(Names::One(one)),
-            (first, second) => Self(Names::Several(
+            (Some(name), None) => Self(OneOrMany::One(name)),
+            (first, second) => Self(OneOrMany::Many(
                 first.into_iter().chain(second).chain(names).collect(),
             )),
         }
@@ -149,8 +149,8 @@ impl Deref for Audience {
 
     fn deref(&self) -> &[Text] {
         match &self.0 {
-            Names::One(one) => std::slice::from_ref(one),
-            Names::Several(names) => names,
+            OneOrMany::One(name) => std::slice::from_ref(name),
+            OneOrMany::Many(names) => names,
         }
     }
 }
@@ -166,10 +166,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn piece_behaves_like_its_text() {
-        let whole = Arc::from("user-1 billing");
-        let (user, none) = (Text::piece(&whole, 0..6), Text::piece(&whole, 20..21));
-        assert_eq!((user.as_str(), &*none), ("user-1", ""));
+    fn slice_behaves_like_str() {
+        let buffer = Arc::from("user-1 billing");
+        let (user, out_of_range) = (Text::slice(&buffer, 0..6), Text::slice(&buffer, 20..21));
+        assert_eq!((user.as_str(), &*out_of_range), ("user-1", ""));
         let (same, other, owned) = (
             Text::from("user-1"),
             Text::from("user-2"),
@@ -188,7 +188,7 @@ mod tests {
     }
 
     #[test]
-    fn an_audience_is_one_name_or_several() {
+    fn audience_holds_any_number_of_names() {
         let audience =
             |names: &[&str]| -> Audience { names.iter().map(|name| Text::from(*name)).collect() };
         for names in [&["a"][..], &["a", "b"], &["a", "b", "c"], &[]] {

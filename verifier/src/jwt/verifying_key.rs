@@ -59,17 +59,17 @@ impl VerifyingKey {
     /// # Errors
     /// See [`JwkError`].
     pub fn from_jwk(jwk: &Jwk) -> Result<Self, JwkError> {
-        let other_use = jwk
+        let has_wrong_use = jwk
             .common
             .public_key_use
             .as_ref()
             .is_some_and(|usage| *usage != PublicKeyUse::Signature);
-        let other_operations = jwk
+        let has_wrong_operations = jwk
             .common
             .key_operations
             .as_ref()
             .is_some_and(|operations| !operations.contains(&KeyOperations::Verify));
-        if other_use || other_operations {
+        if has_wrong_use || has_wrong_operations {
             return Err(JwkError::Use);
         }
         let alg = jwk
@@ -79,7 +79,7 @@ impl VerifyingKey {
             .ok_or(JwkError::Alg)?;
         Ok(Self {
             alg,
-            key: PublicKey::read(alg, &jwk.algorithm)?,
+            key: PublicKey::parse(alg, &jwk.algorithm)?,
         })
     }
 
@@ -117,7 +117,10 @@ impl VerifyingKey {
             Err(base64::DecodeSliceError::OutputSliceTooSmall) => return Err(JwsError::Signature),
             Err(base64::DecodeSliceError::DecodeError(_)) => return Err(JwsError::Encoding),
         };
-        if self.key.has_signed(self.alg, message, &bytes[..length]) {
+        if self
+            .key
+            .is_valid_signature(self.alg, message, &bytes[..length])
+        {
             Ok(())
         } else {
             Err(JwsError::Signature)
@@ -136,18 +139,18 @@ impl fmt::Debug for VerifyingKey {
 impl PublicKey {
     /// Each algorithm requires a specific key type and curve (RFC 7518 section 3.1, RFC 8037
     /// section 3.1).
-    fn read(alg: Algorithm, parameters: &AlgorithmParameters) -> Result<Self, JwkError> {
+    fn parse(alg: Algorithm, parameters: &AlgorithmParameters) -> Result<Self, JwkError> {
         use Algorithm::{ES256, ES384, EdDSA, PS256, PS384, PS512, RS256, RS384, RS512};
         match (alg, parameters) {
             (ES256, AlgorithmParameters::EllipticCurve(key))
                 if key.curve == EllipticCurve::P256 =>
             {
-                point(&signature::ECDSA_P256_SHA256_FIXED, key, 32)
+                parse_ec_key(&signature::ECDSA_P256_SHA256_FIXED, key, 32)
             }
             (ES384, AlgorithmParameters::EllipticCurve(key))
                 if key.curve == EllipticCurve::P384 =>
             {
-                point(&signature::ECDSA_P384_SHA384_FIXED, key, 48)
+                parse_ec_key(&signature::ECDSA_P384_SHA384_FIXED, key, 48)
             }
             (EdDSA, AlgorithmParameters::OctetKeyPair(key))
                 if key.curve == EllipticCurve::Ed25519 =>
@@ -156,31 +159,31 @@ impl PublicKey {
                 let x: [u8; 32] = decode(&key.x)?
                     .try_into()
                     .map_err(|_| JwkError::Parameters)?;
-                parsed(&signature::ED25519, &x, DecodingKey::from_ed_der)
+                validate_curve_key(&signature::ED25519, &x, DecodingKey::from_ed_der)
             }
             (RS256, AlgorithmParameters::RSA(key)) => {
-                modulus(&signature::RSA_PKCS1_2048_8192_SHA256, key)
+                parse_rsa_key(&signature::RSA_PKCS1_2048_8192_SHA256, key)
             }
             (RS384, AlgorithmParameters::RSA(key)) => {
-                modulus(&signature::RSA_PKCS1_2048_8192_SHA384, key)
+                parse_rsa_key(&signature::RSA_PKCS1_2048_8192_SHA384, key)
             }
             (RS512, AlgorithmParameters::RSA(key)) => {
-                modulus(&signature::RSA_PKCS1_2048_8192_SHA512, key)
+                parse_rsa_key(&signature::RSA_PKCS1_2048_8192_SHA512, key)
             }
             (PS256, AlgorithmParameters::RSA(key)) => {
-                modulus(&signature::RSA_PSS_2048_8192_SHA256, key)
+                parse_rsa_key(&signature::RSA_PSS_2048_8192_SHA256, key)
             }
             (PS384, AlgorithmParameters::RSA(key)) => {
-                modulus(&signature::RSA_PSS_2048_8192_SHA384, key)
+                parse_rsa_key(&signature::RSA_PSS_2048_8192_SHA384, key)
             }
             (PS512, AlgorithmParameters::RSA(key)) => {
-                modulus(&signature::RSA_PSS_2048_8192_SHA512, key)
+                parse_rsa_key(&signature::RSA_PSS_2048_8192_SHA512, key)
             }
             _ => Err(JwkError::Alg),
         }
     }
 
-    fn has_signed(&self, alg: Algorithm, message: &[u8], signature: &[u8]) -> bool {
+    fn is_valid_signature(&self, alg: Algorithm, message: &[u8], signature: &[u8]) -> bool {
         match self {
             Self::Rsa(key) => key.verify_sig(message, signature).is_ok(),
             // The `jsonwebtoken` verifier is not `Send` and only copies the key bytes, so it isn't
@@ -192,7 +195,7 @@ impl PublicKey {
 }
 
 /// Validates the key up front, because `jsonwebtoken` accepts any bytes and fails only on use.
-fn parsed(
+fn validate_curve_key(
     alg: &'static dyn VerificationAlgorithm,
     bytes: &[u8],
     decoding_key: fn(&[u8]) -> DecodingKey,
@@ -202,7 +205,7 @@ fn parsed(
 }
 
 /// Parses an EC key as an uncompressed point (SEC 1 section 2.3.3).
-fn point(
+fn parse_ec_key(
     alg: &'static dyn VerificationAlgorithm,
     key: &EllipticCurveKeyParameters,
     coordinate_bytes: usize,
@@ -214,22 +217,25 @@ fn point(
     {
         return Err(JwkError::Parameters);
     }
-    parsed(alg, &[&[4][..], &x, &y].concat(), DecodingKey::from_ec_der)
+    validate_curve_key(alg, &[&[4][..], &x, &y].concat(), DecodingKey::from_ec_der)
 }
 
 /// Requires an odd modulus of 2048 to 8192 bits, an odd exponent above 1, and no leading zeros (RFC
 /// 7518 section 6.3.1).
-fn modulus(alg: &'static RsaParameters, key: &RSAKeyParameters) -> Result<PublicKey, JwkError> {
+fn parse_rsa_key(
+    alg: &'static RsaParameters,
+    key: &RSAKeyParameters,
+) -> Result<PublicKey, JwkError> {
     let (n, e) = (decode(&key.n)?, decode(&key.e)?);
     let long_enough = n.len() > MODULUS_MIN_BYTES || (n.len() == MODULUS_MIN_BYTES && n[0] >= 0x80);
-    let is_odd_within = |number: &[u8], bytes_max| {
+    let is_valid_component = |number: &[u8], bytes_max| {
         !matches!(number, [] | [0, ..] | [1])
             && number.len() <= bytes_max
             && number[number.len() - 1] % 2 == 1
     };
     if !long_enough
-        || !is_odd_within(&n, SIGNATURE_MAX_BYTES)
-        || !is_odd_within(&e, EXPONENT_MAX_BYTES)
+        || !is_valid_component(&n, SIGNATURE_MAX_BYTES)
+        || !is_valid_component(&e, EXPONENT_MAX_BYTES)
     {
         return Err(JwkError::Parameters);
     }
@@ -250,30 +256,30 @@ mod tests {
     use super::*;
     use serde_json::{Value, json};
 
-    fn key(jwk: Value) -> Result<VerifyingKey, JwkError> {
+    fn parse_key(jwk: Value) -> Result<VerifyingKey, JwkError> {
         VerifyingKey::from_jwk(&serde_json::from_value(jwk).expect("a JWK"))
     }
 
-    fn with(mut jwk: Value, name: &str, value: Value) -> Value {
+    fn with_field(mut jwk: Value, name: &str, value: Value) -> Value {
         jwk[name] = value;
         jwk
     }
 
     /// The public key of RFC 7515 appendix A.3.
-    fn ec() -> Value {
+    fn ec_jwk() -> Value {
         json!({"kty": "EC", "crv": "P-256", "alg": "ES256", "x": "f83OJ3D2xF1Bg8vub9tLe1gHMzV76e8Tus9uPHvRVEU", "y": "x_FEzRu9m36HLN_tue659LNpXW6pCyStikYjKIWI5a0"})
     }
 
     /// The public key of RFC 8037 appendix A.2.
-    fn ed() -> Value {
+    fn ed25519_jwk() -> Value {
         json!({"kty": "OKP", "crv": "Ed25519", "alg": "EdDSA", "x": "11qYAYKxCrfVS_7TyWQHOg7hcvPapiMlrwIaaPcHURo"})
     }
 
-    fn rsa() -> Value {
-        rsa_of(&[0xff; 256], &[1, 0, 1])
+    fn rsa_jwk() -> Value {
+        custom_rsa_jwk(&[0xff; 256], &[1, 0, 1])
     }
 
-    fn rsa_of(n: &[u8], e: &[u8]) -> Value {
+    fn custom_rsa_jwk(n: &[u8], e: &[u8]) -> Value {
         json!({"kty": "RSA", "alg": "RS256", "n": URL_SAFE_NO_PAD.encode(n), "e": URL_SAFE_NO_PAD.encode(e)})
     }
 
@@ -284,12 +290,16 @@ mod tests {
 
     #[test]
     fn rfc_examples_verify_only_with_their_keys() {
-        let check = |key: Value, jws| self::key(key).unwrap().check(&Jws::parse(jws).unwrap());
-        assert_eq!(check(ec(), RFC_7515_A_3), Ok(()));
-        assert_eq!(check(ed(), RFC_8037_A_4), Ok(()));
-        assert_eq!(check(ec(), RFC_8037_A_4), Err(JwsError::Alg));
+        let check = |jwk: Value, jws| {
+            self::parse_key(jwk)
+                .unwrap()
+                .check(&Jws::parse(jws).unwrap())
+        };
+        assert_eq!(check(ec_jwk(), RFC_7515_A_3), Ok(()));
+        assert_eq!(check(ed25519_jwk(), RFC_8037_A_4), Ok(()));
+        assert_eq!(check(ec_jwk(), RFC_8037_A_4), Err(JwsError::Alg));
         assert_eq!(
-            check(rsa(), RFC_7515_A_3),
+            check(rsa_jwk(), RFC_7515_A_3),
             Err(JwsError::Alg),
             "an ES256 token under an RSA key"
         );
@@ -297,56 +307,82 @@ mod tests {
 
     #[test]
     fn key_must_match_its_declared_use() {
-        assert!(key(ec()).is_ok() && key(ed()).is_ok() && key(rsa()).is_ok());
-        assert!(key(with(ec(), "use", json!("sig"))).is_ok());
-        assert!(key(with(ec(), "key_ops", json!(["verify"]))).is_ok());
+        assert!(
+            parse_key(ec_jwk()).is_ok()
+                && parse_key(ed25519_jwk()).is_ok()
+                && parse_key(rsa_jwk()).is_ok()
+        );
+        assert!(parse_key(with_field(ec_jwk(), "use", json!("sig"))).is_ok());
+        assert!(parse_key(with_field(ec_jwk(), "key_ops", json!(["verify"]))).is_ok());
         let table = [
-            (with(ec(), "use", json!("enc")), JwkError::Use),
-            (with(ec(), "use", json!("other")), JwkError::Use),
-            (with(ec(), "key_ops", json!(["encrypt"])), JwkError::Use),
-            (with(ec(), "key_ops", json!([])), JwkError::Use),
-            (with(ec(), "alg", Value::Null), JwkError::Alg),
-            (with(ec(), "alg", json!("ES521")), JwkError::Alg),
-            (with(ec(), "alg", json!("ES384")), JwkError::Alg),
-            (with(ec(), "alg", json!("RS256")), JwkError::Alg),
-            (with(ec(), "alg", json!("HS256")), JwkError::Alg),
-            (with(ec(), "alg", json!("EdDSA")), JwkError::Alg),
-            (with(ec(), "crv", json!("P-384")), JwkError::Alg),
-            (with(rsa(), "alg", json!("ES256")), JwkError::Alg),
-            (with(rsa(), "alg", json!("HS256")), JwkError::Alg),
-            (with(rsa(), "alg", json!("RSA1_5")), JwkError::Alg),
-            (with(ed(), "alg", json!("ES256")), JwkError::Alg),
-            (with(ec(), "x", json!("?")), JwkError::Parameters),
+            (with_field(ec_jwk(), "use", json!("enc")), JwkError::Use),
+            (with_field(ec_jwk(), "use", json!("other")), JwkError::Use),
             (
-                with(
-                    ec(),
+                with_field(ec_jwk(), "key_ops", json!(["encrypt"])),
+                JwkError::Use,
+            ),
+            (with_field(ec_jwk(), "key_ops", json!([])), JwkError::Use),
+            (with_field(ec_jwk(), "alg", Value::Null), JwkError::Alg),
+            (with_field(ec_jwk(), "alg", json!("ES521")), JwkError::Alg),
+            (with_field(ec_jwk(), "alg", json!("ES384")), JwkError::Alg),
+            (with_field(ec_jwk(), "alg", json!("RS256")), JwkError::Alg),
+            (with_field(ec_jwk(), "alg", json!("HS256")), JwkError::Alg),
+            (with_field(ec_jwk(), "alg", json!("EdDSA")), JwkError::Alg),
+            (with_field(ec_jwk(), "crv", json!("P-384")), JwkError::Alg),
+            (with_field(rsa_jwk(), "alg", json!("ES256")), JwkError::Alg),
+            (with_field(rsa_jwk(), "alg", json!("HS256")), JwkError::Alg),
+            (with_field(rsa_jwk(), "alg", json!("RSA1_5")), JwkError::Alg),
+            (
+                with_field(ed25519_jwk(), "alg", json!("ES256")),
+                JwkError::Alg,
+            ),
+            (with_field(ec_jwk(), "x", json!("?")), JwkError::Parameters),
+            (
+                with_field(
+                    ec_jwk(),
                     "x",
                     json!("11qYAYKxCrfVS_7TyWQHOg7hcvPapiMlrwIaaPcHURo"),
                 ),
                 JwkError::Parameters,
             ),
-            (with(ec(), "y", json!("")), JwkError::Parameters),
+            (with_field(ec_jwk(), "y", json!("")), JwkError::Parameters),
             (
-                with(ed(), "x", json!("11qYAYKxCrfVS_7TyWQHOg7hcvPapiMlrwIaaPcH")),
-                JwkError::Parameters,
-            ),
-            (with(rsa(), "n", json!("AQAB=")), JwkError::Parameters),
-            (rsa_of(&[0xff; 255], &[1, 0, 1]), JwkError::Parameters),
-            (
-                rsa_of(&[&[0x7f][..], &[0xff; 255]].concat(), &[1, 0, 1]),
+                with_field(
+                    ed25519_jwk(),
+                    "x",
+                    json!("11qYAYKxCrfVS_7TyWQHOg7hcvPapiMlrwIaaPcH"),
+                ),
                 JwkError::Parameters,
             ),
             (
-                rsa_of(&[&[0][..], &[0xff; 256]].concat(), &[1, 0, 1]),
+                with_field(rsa_jwk(), "n", json!("AQAB=")),
                 JwkError::Parameters,
             ),
-            (rsa_of(&[0xff; 256], &[1]), JwkError::Parameters),
-            (rsa_of(&[0xff; 256], &[]), JwkError::Parameters),
-            (rsa_of(&[0xff; 256], &[1, 0, 0]), JwkError::Parameters),
-            (rsa_of(&[0xff; 256], &[0, 1, 0, 1]), JwkError::Parameters),
+            (
+                custom_rsa_jwk(&[0xff; 255], &[1, 0, 1]),
+                JwkError::Parameters,
+            ),
+            (
+                custom_rsa_jwk(&[&[0x7f][..], &[0xff; 255]].concat(), &[1, 0, 1]),
+                JwkError::Parameters,
+            ),
+            (
+                custom_rsa_jwk(&[&[0][..], &[0xff; 256]].concat(), &[1, 0, 1]),
+                JwkError::Parameters,
+            ),
+            (custom_rsa_jwk(&[0xff; 256], &[1]), JwkError::Parameters),
+            (custom_rsa_jwk(&[0xff; 256], &[]), JwkError::Parameters),
+            (
+                custom_rsa_jwk(&[0xff; 256], &[1, 0, 0]),
+                JwkError::Parameters,
+            ),
+            (
+                custom_rsa_jwk(&[0xff; 256], &[0, 1, 0, 1]),
+                JwkError::Parameters,
+            ),
         ];
         for (jwk, expected) in table {
-            assert_eq!(key(jwk.clone()).unwrap_err(), expected, "{jwk}");
+            assert_eq!(parse_key(jwk.clone()).unwrap_err(), expected, "{jwk}");
         }
     }
 }

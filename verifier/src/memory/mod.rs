@@ -10,34 +10,34 @@
 //! cutoffs together take 29 to 58 bytes, plus 43 to 85 bytes if the newest one exempts a session. A
 //! test measures the actual allocations.
 
-mod kids;
-mod room;
+mod capacity;
 mod sessions;
 mod shards;
 mod users;
+mod withdrawn_keys;
 
 use crate::SessionId;
 use crate::clock::Reading;
 use crate::freshness::{DRIFT_DIVISOR, Fresh};
 use crate::jwt::Claims;
-use kids::Kids;
 #[doc(hidden)]
-pub use room::Full;
-use room::{Room, Until};
-use sessions::{LastChange, Sessions};
-pub(crate) use shards::Spread;
+pub use capacity::Full;
+use capacity::{Capacity, Expiry};
+use sessions::{LastChange, SessionTable};
+pub(crate) use shards::FastHashBuilder;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering, fence};
 use std::sync::{Mutex, MutexGuard, PoisonError};
-use users::{UserHash, Users};
+use users::{UserHash, UserTable};
+use withdrawn_keys::WithdrawnKeys;
 
 /// The maximum number of stored revocations. It exceeds a node's limit of 2,000,000 because a
 /// verifier retains each revocation slightly longer.
 pub const REVOCATIONS_MAX: usize = 3_000_000;
 /// Nodes add this margin to each revocation's retention, so its JWTs have been expired for at least
 /// this long when it is deleted.
-const KEPT_LONGER_US: u64 = 10_000_000;
+const RETENTION_MARGIN_US: u64 = 10_000_000;
 /// The number of shards, which are swept one at a time.
-pub(crate) const SWEEPS: usize = shards::SHARDS;
+pub(crate) const SHARD_COUNT: usize = shards::SHARDS;
 
 /// A revocation from the feed.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -107,37 +107,37 @@ pub enum Ending {
 
 /// The stored revocations. All methods take `&self`, and updates are serialized.
 pub struct Memory {
-    sessions: Sessions<Until>,
-    users: Users,
-    all: All,
-    kids: Kids,
-    changes: Sessions<LastChange>,
-    room: Room,
+    sessions: SessionTable<Expiry>,
+    users: UserTable,
+    global_cutoff: GlobalCutoff,
+    withdrawn_keys: WithdrawnKeys,
+    changes: SessionTable<LastChange>,
+    capacity: Capacity,
     /// Starts at 1 and is incremented after each new entry becomes visible.
-    news: AtomicU64,
+    generation: AtomicU64,
     /// Incremented before the memory is cleared.
-    clears: AtomicU64,
+    clear_count: AtomicU64,
     /// The boot time of the latest sweep. Updated before any entry is deleted.
-    swept_us: AtomicU64,
+    last_sweep_us: AtomicU64,
     /// Serializes updates but not lookups. Also guards the IDs of the currently published keys.
-    writing: Mutex<Vec<String>>,
+    write_lock: Mutex<Vec<String>>,
 }
 
 /// The reason a lookup rejected a JWT.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum Found {
-    Ending(Ending),
+pub(crate) enum Invalidation {
+    Revoked(Ending),
     /// The JWT predates a session change.
-    Change,
+    SessionChanged,
 }
 
 /// The `Memory::generation` at which a JWT was last found unrevoked, or 0 before its first lookup.
 #[derive(Default)]
-pub(crate) struct Alive(AtomicU64);
+pub(crate) struct CheckedGeneration(AtomicU64);
 
 /// The highest cutoff that applies to all sessions.
 #[derive(Default)]
-struct All {
+struct GlobalCutoff {
     rev_below: AtomicU64,
     until: AtomicU64,
 }
@@ -153,21 +153,21 @@ impl Memory {
     /// Creates an empty memory that holds up to `max` revocations.
     #[must_use]
     pub fn new(max: usize) -> Self {
-        let room = Room {
-            taken: AtomicUsize::new(0),
+        let capacity = Capacity {
+            used: AtomicUsize::new(0),
             max,
         };
         Self {
-            sessions: Sessions::default(),
-            users: Users::default(),
-            all: All::default(),
-            kids: Kids::default(),
-            changes: Sessions::default(),
-            room,
-            news: AtomicU64::new(1),
-            clears: AtomicU64::new(0),
-            swept_us: AtomicU64::new(0),
-            writing: Mutex::default(),
+            sessions: SessionTable::default(),
+            users: UserTable::default(),
+            global_cutoff: GlobalCutoff::default(),
+            withdrawn_keys: WithdrawnKeys::default(),
+            changes: SessionTable::default(),
+            capacity,
+            generation: AtomicU64::new(1),
+            clear_count: AtomicU64::new(0),
+            last_sweep_us: AtomicU64::new(0),
+            write_lock: Mutex::default(),
         }
     }
 
@@ -177,25 +177,28 @@ impl Memory {
     /// # Errors
     /// Returns [`Full`] at capacity. Existing entries are never evicted.
     pub fn remember(&self, revocation: &Revocation, now: Reading) -> Result<(), Full> {
-        let _writing = self.writing();
-        let until = until(now, revocation.keep_ms);
+        let _guard = self.lock_for_write();
+        let until = compute_expiry(now, revocation.keep_ms);
         match &revocation.scope {
-            Scope::Session(id) => self.sessions.put(id, until, &self.room)?,
+            Scope::Session(id) => self.sessions.insert(id, until, &self.capacity)?,
             Scope::User {
                 user_id,
                 rev_below,
                 except,
-            } => self.users.put(
+            } => self.users.insert(
                 &UserHash::for_user(user_id),
                 *rev_below,
                 *except,
                 until,
-                &self.room,
+                &self.capacity,
             )?,
-            Scope::All { rev_below } => self.all.put(*rev_below, until, &self.room)?,
-            Scope::Key { kid } => self.kids.put(kid, until, &self.room)?,
+            Scope::All { rev_below } => {
+                self.global_cutoff
+                    .insert(*rev_below, until, &self.capacity)?
+            }
+            Scope::Key { kid } => self.withdrawn_keys.insert(kid, until, &self.capacity)?,
         }
-        self.news.fetch_add(1, Ordering::Release);
+        self.generation.fetch_add(1, Ordering::Release);
         Ok(())
     }
 
@@ -204,13 +207,14 @@ impl Memory {
     /// # Errors
     /// Returns [`Full`] at capacity.
     pub fn remember_change(&self, change: &Change, now: Reading) -> Result<(), Full> {
-        let _writing = self.writing();
+        let _guard = self.lock_for_write();
         let last = LastChange {
             index: change.index,
-            until: until(now, change.keep_ms),
+            until: compute_expiry(now, change.keep_ms),
         };
-        self.changes.put(&change.session_id, last, &self.room)?;
-        self.news.fetch_add(1, Ordering::Release);
+        self.changes
+            .insert(&change.session_id, last, &self.capacity)?;
+        self.generation.fetch_add(1, Ordering::Release);
         Ok(())
     }
 
@@ -220,47 +224,50 @@ impl Memory {
     pub fn has_changed(&self, claims: &Claims) -> bool {
         self.changes
             .get(&claims.session_id)
-            .is_some_and(|last| crate::jwt::last_change(&claims.all) < last.index)
+            .is_some_and(|last| crate::jwt::last_change_index(&claims.all) < last.index)
     }
 
     /// Returns the revocation that covers a JWT, if any. The proof of freshness must predate this
     /// call.
     #[must_use]
-    pub fn ends(&self, _before: &Fresh, claims: &Claims) -> Option<Ending> {
+    pub fn ends(&self, _proof: &Fresh, claims: &Claims) -> Option<Ending> {
         // Check the key first, because a withdrawn key makes even the session ID untrustworthy.
-        if self.kids.contains(&claims.kid) {
+        if self.withdrawn_keys.contains(&claims.kid) {
             Some(Ending::Key)
         } else {
-            self.session_ending(claims)
+            self.find_session_revocation(claims)
         }
     }
 
     /// Combines [`ends`](Self::ends) and [`has_changed`](Self::has_changed) for a JWT that is
     /// looked up repeatedly. If nothing was stored since the last lookup, the result cannot have
     /// changed.
-    pub(crate) fn refuses_again(
+    pub(crate) fn lookup_cached(
         &self,
-        before: &Fresh,
+        proof: &Fresh,
         claims: &Claims,
-        alive: &Alive,
-    ) -> Option<Found> {
+        last_checked: &CheckedGeneration,
+    ) -> Option<Invalidation> {
         // Read the generation first, so that the next lookup covers anything stored during this
         // one.
-        let news = self.news.load(Ordering::Acquire);
-        if alive.0.load(Ordering::Relaxed) == news {
+        let generation = self.generation.load(Ordering::Acquire);
+        if last_checked.0.load(Ordering::Relaxed) == generation {
             return None;
         }
-        let found = self.ends(before, claims).map(Found::Ending);
-        let found = found.or_else(|| self.has_changed(claims).then_some(Found::Change));
-        if found.is_none() {
-            alive.0.store(news, Ordering::Relaxed);
+        let invalidation = self.ends(proof, claims).map(Invalidation::Revoked);
+        let invalidation = invalidation.or_else(|| {
+            self.has_changed(claims)
+                .then_some(Invalidation::SessionChanged)
+        });
+        if invalidation.is_none() {
+            last_checked.0.store(generation, Ordering::Relaxed);
         }
-        found
+        invalidation
     }
 
     /// Whether a key is known to be withdrawn.
-    pub(crate) fn is_withdrawn(&self, _before: &Fresh, kid: &str) -> bool {
-        self.kids.contains(kid)
+    pub(crate) fn is_withdrawn(&self, _proof: &Fresh, kid: &str) -> bool {
+        self.withdrawn_keys.contains(kid)
     }
 
     /// Returns any known revocation that covers a JWT. A revoked session takes precedence over a
@@ -268,12 +275,15 @@ impl Memory {
     /// the JWT is valid. Use it to report a revocation, never to accept a JWT.
     #[must_use]
     pub fn knows(&self, claims: &Claims) -> Option<Ending> {
-        self.session_ending(claims)
-            .or_else(|| self.kids.contains(&claims.kid).then_some(Ending::Key))
+        self.find_session_revocation(claims).or_else(|| {
+            self.withdrawn_keys
+                .contains(&claims.kid)
+                .then_some(Ending::Key)
+        })
     }
 
-    fn session_ending(&self, claims: &Claims) -> Option<Ending> {
-        if self.all.covers(claims.rev) {
+    fn find_session_revocation(&self, claims: &Claims) -> Option<Ending> {
+        if self.global_cutoff.covers(claims.rev) {
             return Some(Ending::All);
         }
         if self.sessions.get(&claims.session_id).is_some() {
@@ -286,74 +296,77 @@ impl Memory {
 
     /// Returns the counter for [`was_lookup_complete`](Self::was_lookup_complete). Read it before
     /// the lease that the lookup relies on.
-    pub(crate) fn clears(&self) -> u64 {
-        self.clears.load(Ordering::Acquire)
+    pub(crate) fn clear_count(&self) -> u64 {
+        self.clear_count.load(Ordering::Acquire)
     }
 
     /// Whether a lookup that found nothing can be trusted. If the thread was suspended after its
     /// freshness check, a clear or a much later sweep may have removed the revocation.
-    pub(crate) fn has_kept(&self, before: &Fresh, clears: u64) -> bool {
+    pub(crate) fn was_lookup_complete(&self, proof: &Fresh, clear_count: u64) -> bool {
         // The lookup must read its data before the two loads below.
         fence(Ordering::SeqCst);
-        let swept_us = self.swept_us.load(Ordering::Relaxed);
-        self.clears.load(Ordering::Relaxed) == clears
-            && swept_us <= before.at().boot_us.saturating_add(KEPT_LONGER_US)
+        let last_sweep_us = self.last_sweep_us.load(Ordering::Relaxed);
+        self.clear_count.load(Ordering::Relaxed) == clear_count
+            && last_sweep_us <= proof.at().boot_us.saturating_add(RETENTION_MARGIN_US)
     }
 
     /// Records the current key set. A withdrawal is retained for as long as the key is published,
     /// because an attacker with the key can sign JWTs with any expiration time.
-    pub(crate) fn published(&self, kids: Vec<String>) {
-        *self.writing() = kids;
+    pub(crate) fn set_published_kids(&self, kids: Vec<String>) {
+        *self.lock_for_write() = kids;
     }
 
     /// Deletes revocations that expired at least `grace_us` ago. The verifier uses the leeway plus
     /// `max_staleness` as the grace period.
-    pub fn sweep(&self, now: Reading, beyond_us: u64) {
+    pub fn sweep(&self, now: Reading, grace_us: u64) {
         for shard in 0..shards::SHARDS {
-            self.sweep_shard(shard, now, beyond_us);
+            self.sweep_shard(shard, now, grace_us);
         }
     }
 
     /// Like [`sweep`](Self::sweep), but for a single shard, so that no thread is blocked for long.
     /// Call it once per shard for a full sweep.
-    pub(crate) fn sweep_shard(&self, part: usize, now: Reading, beyond_us: u64) {
-        let published = self.writing();
-        let part = part % shards::SHARDS;
-        self.swept_us.fetch_max(now.boot_us, Ordering::Relaxed);
+    pub(crate) fn sweep_shard(&self, shard: usize, now: Reading, grace_us: u64) {
+        let published_kids = self.lock_for_write();
+        let shard = shard % shards::SHARDS;
+        self.last_sweep_us.fetch_max(now.boot_us, Ordering::Relaxed);
         fence(Ordering::SeqCst);
-        let over = Until::try_from(now.boot_us.saturating_sub(beyond_us) / 1_000_000)
-            .unwrap_or(Until::MAX - 1);
-        let mut forgotten = self.sessions.sweep(part, over)
-            + self.users.sweep(part, over)
-            + self.changes.sweep(part, over);
-        if part == 0 {
-            forgotten += self.all.sweep(over) + self.kids.sweep(over, &published);
+        let expired_until = Expiry::try_from(now.boot_us.saturating_sub(grace_us) / 1_000_000)
+            .unwrap_or(Expiry::MAX - 1);
+        let mut removed = self.sessions.sweep(shard, expired_until)
+            + self.users.sweep(shard, expired_until)
+            + self.changes.sweep(shard, expired_until);
+        if shard == 0 {
+            removed += self.global_cutoff.sweep(expired_until)
+                + self.withdrawn_keys.sweep(expired_until, &published_kids);
         }
-        self.room.give_back(forgotten);
+        self.capacity.release(removed);
     }
 
     /// Deletes all entries. Used when the cluster ID changes.
     pub fn clear(&self) {
-        let _writing = self.writing();
-        self.clears.fetch_add(1, Ordering::Release);
+        let _guard = self.lock_for_write();
+        self.clear_count.fetch_add(1, Ordering::Release);
         fence(Ordering::SeqCst);
-        let forgotten = self.sessions.clear()
+        let removed = self.sessions.clear()
             + self.users.clear()
             + self.changes.clear()
-            + self.all.sweep(Until::MAX)
-            + self.kids.sweep(Until::MAX, &[]);
-        self.room.give_back(forgotten);
+            + self.global_cutoff.sweep(Expiry::MAX)
+            + self.withdrawn_keys.sweep(Expiry::MAX, &[]);
+        self.capacity.release(removed);
     }
 
-    fn writing(&self) -> MutexGuard<'_, Vec<String>> {
-        self.writing.lock().unwrap_or_else(PoisonError::into_inner)
+    fn lock_for_write(&self) -> MutexGuard<'_, Vec<String>> {
+        self.write_lock
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Returns the number of entries. Cutoffs are merged into one entry per user and one global
     /// entry.
     #[must_use]
     pub fn len(&self) -> usize {
-        self.room.taken.load(Ordering::Relaxed)
+        self.capacity.used.load(Ordering::Relaxed)
     }
 
     /// Whether the memory is empty.
@@ -372,19 +385,19 @@ impl std::fmt::Debug for Memory {
 }
 
 /// Computes an entry's expiry, with a margin in case the local clock runs fast.
-fn until(now: Reading, keep_ms: u64) -> Until {
+fn compute_expiry(now: Reading, keep_ms: u64) -> Expiry {
     let keep_us = keep_ms.saturating_mul(1000);
     let keep_us = keep_us.saturating_add(keep_us.div_ceil(DRIFT_DIVISOR));
-    Until::try_from(now.boot_us.saturating_add(keep_us).div_ceil(1_000_000)).unwrap_or(Until::MAX)
+    Expiry::try_from(now.boot_us.saturating_add(keep_us).div_ceil(1_000_000)).unwrap_or(Expiry::MAX)
 }
 
-impl All {
-    fn put(&self, rev_below: u64, until: Until, room: &Room) -> Result<(), Full> {
+impl GlobalCutoff {
+    fn insert(&self, rev_below: u64, until: Expiry, capacity: &Capacity) -> Result<(), Full> {
         if rev_below == 0 {
             return Ok(());
         }
         if self.rev_below.load(Ordering::Relaxed) == 0 {
-            room.take()?;
+            capacity.reserve()?;
         }
         self.until.fetch_max(until.into(), Ordering::Relaxed);
         self.rev_below.fetch_max(rev_below, Ordering::Release);
@@ -395,14 +408,14 @@ impl All {
         rev < self.rev_below.load(Ordering::Acquire)
     }
 
-    fn sweep(&self, over: Until) -> usize {
-        let is_over = self.rev_below.load(Ordering::Relaxed) > 0
-            && self.until.load(Ordering::Relaxed) <= over.into();
-        if is_over {
+    fn sweep(&self, expired_until: Expiry) -> usize {
+        let is_expired = self.rev_below.load(Ordering::Relaxed) > 0
+            && self.until.load(Ordering::Relaxed) <= expired_until.into();
+        if is_expired {
             self.rev_below.store(0, Ordering::Release);
             self.until.store(0, Ordering::Relaxed);
         }
-        usize::from(is_over)
+        usize::from(is_expired)
     }
 }
 

@@ -15,54 +15,54 @@ impl<T: Default> Default for Shards<T> {
 
 impl<T> Shards<T> {
     /// Read-locks the shard selected by `key_byte`.
-    pub(super) fn read(&self, byte: u8) -> RwLockReadGuard<'_, T> {
-        self.0[usize::from(byte) % SHARDS]
+    pub(super) fn read(&self, key_byte: u8) -> RwLockReadGuard<'_, T> {
+        self.0[usize::from(key_byte) % SHARDS]
             .read()
             .unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Write-locks the shard selected by `key_byte`.
-    pub(super) fn write(&self, byte: u8) -> RwLockWriteGuard<'_, T> {
-        self.0[usize::from(byte) % SHARDS]
+    pub(super) fn write(&self, key_byte: u8) -> RwLockWriteGuard<'_, T> {
+        self.0[usize::from(key_byte) % SHARDS]
             .write()
             .unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Write-locks each shard in turn.
-    pub(super) fn each(&self) -> impl Iterator<Item = RwLockWriteGuard<'_, T>> {
+    pub(super) fn write_each(&self) -> impl Iterator<Item = RwLockWriteGuard<'_, T>> {
         self.0
             .iter()
-            .map(|part| part.write().unwrap_or_else(PoisonError::into_inner))
+            .map(|shard| shard.write().unwrap_or_else(PoisonError::into_inner))
     }
 }
 
 /// A randomly seeded multiplicative hash for keys that are already random.
 #[derive(Clone)]
-pub(crate) struct Spread(u64);
+pub(crate) struct FastHashBuilder(u64);
 
-impl Default for Spread {
+impl Default for FastHashBuilder {
     fn default() -> Self {
         Self(RandomState::new().hash_one(0) | 1)
     }
 }
 
-impl BuildHasher for Spread {
-    type Hasher = Spreading;
+impl BuildHasher for FastHashBuilder {
+    type Hasher = FastHasher;
 
-    fn build_hasher(&self) -> Spreading {
-        Spreading {
+    fn build_hasher(&self) -> FastHasher {
+        FastHasher {
             factor: self.0,
             hash: 0,
         }
     }
 }
 
-pub(crate) struct Spreading {
+pub(crate) struct FastHasher {
     factor: u64,
     hash: u64,
 }
 
-impl Hasher for Spreading {
+impl Hasher for FastHasher {
     fn write(&mut self, bytes: &[u8]) {
         for chunk in bytes.chunks(8) {
             let mut word = [0; 8];

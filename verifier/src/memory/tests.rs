@@ -47,10 +47,10 @@ fn revocation(scope: Scope, keep_ms: u64) -> Revocation {
 
 /// A reference model that stores every revocation and searches linearly.
 #[derive(Default)]
-struct Plain(Vec<(Scope, u64)>);
+struct Model(Vec<(Scope, u64)>);
 
-impl Plain {
-    fn ends(&self, claims: &Claims, now_ms: u64) -> bool {
+impl Model {
+    fn is_revoked(&self, claims: &Claims, now_ms: u64) -> bool {
         self.0
             .iter()
             .filter(|(_, until_ms)| *until_ms > now_ms)
@@ -77,14 +77,14 @@ fn any_scope() -> impl Strategy<Value = Scope> {
             Scope::User {
                 user_id: format!("user-{user}"),
                 rev_below,
-                except: except.map(|it| SessionId([it; 16])),
+                except: except.map(|id| SessionId([id; 16])),
             }
         });
     prop_oneof![
-        2 => (0u8..5).prop_map(|it| Scope::Session(SessionId([it; 16]))),
+        2 => (0u8..5).prop_map(|id| Scope::Session(SessionId([id; 16]))),
         5 => user,
         1 => (0u64..6).prop_map(|rev_below| Scope::All { rev_below }),
-        1 => (0u8..3).prop_map(|it| Scope::Key { kid: format!("kid-{it}") }),
+        1 => (0u8..3).prop_map(|id| Scope::Key { kid: format!("kid-{id}") }),
     ]
 }
 
@@ -92,13 +92,13 @@ proptest! {
     /// Before any revocation expires, the memory and the model agree on everything.
     #[test]
     fn memory_agrees_with_the_model(scopes in prop::collection::vec(any_scope(), 0..12)) {
-        let (memory, mut plain) = (Memory::default(), Plain::default());
+        let (memory, mut model) = (Memory::default(), Model::default());
         for scope in scopes {
             memory.remember(&revocation(scope.clone(), 1_000), at(0)).unwrap();
-            plain.0.push((scope, 1_000));
+            model.0.push((scope, 1_000));
             for (session, user, rev, kid) in all_jwts() {
                 let claims = claims(session, user, rev, kid);
-                prop_assert_eq!(memory.ends(&fresh(), &claims).is_some(), plain.ends(&claims, 0), "{:?} after {:?}", claims, plain.0);
+                prop_assert_eq!(memory.ends(&fresh(), &claims).is_some(), model.is_revoked(&claims, 0), "{:?} after {:?}", claims, model.0);
             }
         }
     }
@@ -106,25 +106,25 @@ proptest! {
     /// Regardless of sweep timing, the memory rejects every JWT that the model rejects, and
     /// eventually empties.
     #[test]
-    fn no_revocation_is_forgotten_too_early(
+    fn revocations_are_not_swept_early(
         steps in prop::collection::vec((any_scope(), 0u64..20_000, 0u64..5_000), 1..12),
-        beyond_ms in 0u64..3_000,
+        grace_ms in 0u64..3_000,
     ) {
-        let (memory, mut plain, mut now_ms) = (Memory::default(), Plain::default(), 0);
-        for (scope, keep_ms, pass_ms) in steps {
+        let (memory, mut model, mut now_ms) = (Memory::default(), Model::default(), 0);
+        for (scope, keep_ms, elapsed_ms) in steps {
             memory.remember(&revocation(scope.clone(), keep_ms), at(now_ms)).unwrap();
-            plain.0.push((scope, now_ms + keep_ms + beyond_ms));
-            now_ms += pass_ms;
-            memory.sweep(at(now_ms), beyond_ms * 1000);
+            model.0.push((scope, now_ms + keep_ms + grace_ms));
+            now_ms += elapsed_ms;
+            memory.sweep(at(now_ms), grace_ms * 1000);
             for (session, user, rev, kid) in all_jwts() {
                 let claims = claims(session, user, rev, kid);
-                prop_assert!(memory.ends(&fresh(), &claims).is_some() || !plain.ends(&claims, now_ms), "{:?} at {} of {:?}", claims, now_ms, plain.0);
+                prop_assert!(memory.ends(&fresh(), &claims).is_some() || !model.is_revoked(&claims, now_ms), "{:?} at {} of {:?}", claims, now_ms, model.0);
             }
         }
         // Allow for the drift margin and for rounding up to whole seconds.
-        memory.sweep(at(now_ms + 20_000 + 20 + 1_000), beyond_ms * 1000);
-        prop_assert!(memory.is_empty() || beyond_ms > 0);
-        memory.sweep(at(now_ms + 20_000 + 20 + 1_000 + beyond_ms), beyond_ms * 1000);
+        memory.sweep(at(now_ms + 20_000 + 20 + 1_000), grace_ms * 1000);
+        prop_assert!(memory.is_empty() || grace_ms > 0);
+        memory.sweep(at(now_ms + 20_000 + 20 + 1_000 + grace_ms), grace_ms * 1000);
         prop_assert_eq!(memory.len(), 0);
         for (session, user, rev, kid) in all_jwts() {
             prop_assert_eq!(memory.ends(&fresh(), &claims(session, user, rev, kid)), None);
@@ -152,7 +152,7 @@ fn all_jwts() -> impl Iterator<Item = (u8, u8, u64, u8)> {
 }
 
 #[test]
-fn memory_tells_what_ended_a_jwt() {
+fn lookup_reports_revocation_scope() {
     let memory = Memory::default();
     let jwt = claims(1, 1, 7, 1);
     let table = [
@@ -182,20 +182,20 @@ fn memory_tells_what_ended_a_jwt() {
         (Scope::All { rev_below: 8 }, Ending::Key, Ending::All),
     ];
     assert_eq!(memory.knows(&jwt), None);
-    for (scope, verdict, received) in table {
+    for (scope, verdict, watch_result) in table {
         memory.remember(&revocation(scope, 1_000), at(0)).unwrap();
         assert_eq!(
             (memory.ends(&fresh(), &jwt), memory.knows(&jwt)),
-            (Some(verdict), Some(received))
+            (Some(verdict), Some(watch_result))
         );
     }
     assert_eq!(memory.len(), 4);
 }
 
 #[test]
-fn excepted_session_may_end_by_another_cutoff() {
+fn exempt_session_can_be_revoked_by_another_cutoff() {
     let memory = Memory::default();
-    let others = |except: u8, rev_below| {
+    let revoke_all_except = |except: u8, rev_below| {
         let scope = Scope::User {
             user_id: "user-1".into(),
             rev_below,
@@ -203,26 +203,26 @@ fn excepted_session_may_end_by_another_cutoff() {
         };
         memory.remember(&revocation(scope, 1_000), at(0)).unwrap();
     };
-    let lives = |session, rev| memory.ends(&fresh(), &claims(session, 1, rev, 1)).is_none();
-    others(1, 10);
-    assert!(lives(1, 3) && !lives(2, 5) && lives(3, 12));
-    others(3, 20);
+    let is_active = |session, rev| memory.ends(&fresh(), &claims(session, 1, rev, 1)).is_none();
+    revoke_all_except(1, 10);
+    assert!(is_active(1, 3) && !is_active(2, 5) && is_active(3, 12));
+    revoke_all_except(3, 20);
     assert!(
-        !lives(1, 3) && !lives(2, 5) && lives(3, 12),
-        "session 1 is an other to session 3"
+        !is_active(1, 3) && !is_active(2, 5) && is_active(3, 12),
+        "the second cutoff does not exempt session 1"
     );
-    others(3, 30);
-    assert!(lives(3, 12), "session 3 a second time");
-    others(2, 12);
+    revoke_all_except(3, 30);
+    assert!(is_active(3, 12), "session 3 is exempt again");
+    revoke_all_except(2, 12);
     assert!(
-        lives(3, 12) && !lives(3, 11),
-        "an older cut-off that comes late"
+        is_active(3, 12) && !is_active(3, 11),
+        "a lower cutoff applies even if it arrives late"
     );
     assert_eq!(memory.len(), 1, "one user, one entry");
 }
 
 #[test]
-fn huge_keep_time_does_not_overflow() {
+fn huge_retention_does_not_overflow() {
     let memory = Memory::default();
     memory
         .remember(

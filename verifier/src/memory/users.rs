@@ -5,9 +5,9 @@
 //! is the highest of the other cutoffs that don't exempt that session. If the exempt session was
 //! created below the floor, it is revoked too.
 
-use super::sessions::forget;
-use super::shards::{Shards, Spread};
-use super::{Full, Room, Until};
+use super::sessions::remove_expired;
+use super::shards::{FastHashBuilder, Shards};
+use super::{Capacity, Expiry, Full};
 use crate::SessionId;
 use aws_lc_rs::digest::{SHA256, digest};
 use std::collections::HashMap;
@@ -33,69 +33,69 @@ impl UserHash {
 impl Hash for UserHash {
     fn hash<H: Hasher>(&self, state: &mut H) {
         state.write_u64(u64::from_le_bytes(
-            self.0[..8].try_into().expect("8 of 12 bytes are 8"),
+            self.0[..8].try_into().expect("slice has 8 bytes"),
         ));
     }
 }
 
 #[derive(Default)]
-pub(super) struct Users {
-    shards: Shards<Part>,
+pub(super) struct UserTable {
+    shards: Shards<Shard>,
     count: AtomicUsize,
 }
 
 #[derive(Default)]
-struct Part {
-    cutoffs: HashMap<UserHash, UserCutoff, Spread>,
-    exceptions: HashMap<UserHash, Exception, Spread>,
+struct Shard {
+    cutoffs: HashMap<UserHash, UserCutoff, FastHashBuilder>,
+    exemptions: HashMap<UserHash, Exemption, FastHashBuilder>,
 }
 
 /// The highest cutoff of a user.
 #[derive(Clone, Copy)]
 struct UserCutoff {
-    rev_below: Index,
-    until: Until,
+    rev_below: PackedIndex,
+    until: Expiry,
 }
 
 /// The session that is exempt from the highest cutoff.
 #[derive(Clone, Copy)]
-struct Exception {
+struct Exemption {
     session: [u8; 16],
     /// The session is still revoked if it was created below this log index.
-    floor: Index,
+    floor: PackedIndex,
 }
 
 /// A log index in two halves, so that a table row is not padded to a multiple of 8 bytes.
 #[derive(Clone, Copy)]
-struct Index([u32; 2]);
+struct PackedIndex([u32; 2]);
 
-impl From<u64> for Index {
+impl From<u64> for PackedIndex {
     fn from(index: u64) -> Self {
         Self([(index >> 32) as u32, index as u32])
     }
 }
 
-impl From<Index> for u64 {
-    fn from(Index([high, low]): Index) -> Self {
+impl From<PackedIndex> for u64 {
+    fn from(PackedIndex([high, low]): PackedIndex) -> Self {
         (Self::from(high) << 32) | Self::from(low)
     }
 }
 
-impl Users {
-    pub(super) fn put(
+impl UserTable {
+    pub(super) fn insert(
         &self,
         user: &UserHash,
         rev_below: u64,
         except: Option<SessionId>,
-        until: Until,
-        room: &Room,
+        until: Expiry,
+        capacity: &Capacity,
     ) -> Result<(), Full> {
-        let mut part = self.shards.write(user.0[11]);
-        if !part.cutoffs.contains_key(user) {
-            room.take()?;
+        let mut shard = self.shards.write(user.0[11]);
+        if !shard.cutoffs.contains_key(user) {
+            capacity.reserve()?;
             self.count.fetch_add(1, Ordering::Release);
         }
-        part.put(user, rev_below, except.map(|id| id.0), until);
+        shard.insert(user, rev_below, except.map(|id| id.0), until);
         Ok(())
     }
 
@@ -107,91 +107,100 @@ impl Users {
         self.shards.read(user.0[11]).covers(&user, &session.0, rev)
     }
 
-    pub(super) fn sweep(&self, part: usize, over: Until) -> usize {
-        let mut part = self.shards.write(part as u8);
-        let Part {
+    pub(super) fn sweep(&self, shard_index: usize, expired_until: Expiry) -> usize {
+        let mut shard = self.shards.write(shard_index as u8);
+        let Shard {
             cutoffs,
-            exceptions,
-        } = &mut *part;
-        let forgotten = forget(cutoffs, |cutoff| cutoff.until <= over);
-        exceptions.retain(|user, _| cutoffs.contains_key(user));
-        forget(exceptions, |_| false);
-        self.count.fetch_sub(forgotten, Ordering::Release);
-        forgotten
+            exemptions,
+        } = &mut *shard;
+        let removed = remove_expired(cutoffs, |cutoff| cutoff.until <= expired_until);
+        exemptions.retain(|user, _| cutoffs.contains_key(user));
+        remove_expired(exemptions, |_| false);
+        self.count.fetch_sub(removed, Ordering::Release);
+        removed
     }
 
     pub(super) fn clear(&self) -> usize {
-        let forgotten = self
+        let removed = self
             .shards
-            .each()
-            .map(|mut part| std::mem::take(&mut *part).cutoffs.len())
+            .write_each()
+            .map(|mut shard| std::mem::take(&mut *shard).cutoffs.len())
             .sum();
-        self.count.fetch_sub(forgotten, Ordering::Release);
-        forgotten
+        self.count.fetch_sub(removed, Ordering::Release);
+        removed
     }
 }
 
-impl Part {
-    fn put(&mut self, user: &UserHash, rev_below: u64, except: Option<[u8; 16]>, until: Until) {
-        let known = self.cutoffs.get(user).copied();
-        let (reach, excepted) = (
-            known.map_or(0, |it| it.rev_below.into()),
-            self.exceptions.get(user).copied(),
+impl Shard {
+    fn insert(&mut self, user: &UserHash, rev_below: u64, except: Option<[u8; 16]>, until: Expiry) {
+        let existing = self.cutoffs.get(user).copied();
+        let (highest, old_exemption) = (
+            existing.map_or(0, |cutoff| cutoff.rev_below.into()),
+            self.exemptions.get(user).copied(),
         );
-        let until = until.max(known.map_or(0, |it| it.until));
+        let until = until.max(existing.map_or(0, |cutoff| cutoff.until));
         self.cutoffs.insert(
             *user,
             UserCutoff {
-                rev_below: reach.max(rev_below).into(),
+                rev_below: highest.max(rev_below).into(),
                 until,
             },
         );
-        let exception = if rev_below > reach {
-            above(except, reach, excepted)
+        let exemption = if rev_below > highest {
+            exemption_for_new_highest(except, highest, old_exemption)
         } else {
-            excepted.and_then(|it| it.below(rev_below, reach, except))
+            old_exemption
+                .and_then(|exemption| exemption.apply_lower_cutoff(rev_below, highest, except))
         };
-        match exception {
-            Some(exception) => drop(self.exceptions.insert(*user, exception)),
-            None => drop(self.exceptions.remove(user)),
+        match exemption {
+            Some(exemption) => drop(self.exemptions.insert(*user, exemption)),
+            None => drop(self.exemptions.remove(user)),
         }
     }
 
     fn covers(&self, user: &UserHash, session: &[u8; 16], rev: u64) -> bool {
-        let below = self
+        let is_below_cutoff = self
             .cutoffs
             .get(user)
             .is_some_and(|cutoff| rev < cutoff.rev_below.into());
-        below
-            && self
-                .exceptions
-                .get(user)
-                .is_none_or(|it| it.session != *session || rev < it.floor.into())
+        is_below_cutoff
+            && self.exemptions.get(user).is_none_or(|exemption| {
+                exemption.session != *session || rev < exemption.floor.into()
+            })
     }
 }
 
 /// Returns the exemption for a new highest cutoff, given the previous highest cutoff and its
 /// exemption.
-fn above(except: Option<[u8; 16]>, reach: u64, before: Option<Exception>) -> Option<Exception> {
+fn exemption_for_new_highest(
+    except: Option<[u8; 16]>,
+    old_highest: u64,
+    old_exemption: Option<Exemption>,
+) -> Option<Exemption> {
     let session = except?;
-    let floor = before
-        .filter(|it| it.session == session)
-        .map_or(reach, |it| it.floor.into());
-    Some(Exception {
+    let floor = old_exemption
+        .filter(|exemption| exemption.session == session)
+        .map_or(old_highest, |exemption| exemption.floor.into());
+    Some(Exemption {
         session,
         floor: floor.into(),
     })
 }
 
-impl Exception {
+impl Exemption {
     /// Applies a cutoff at or below `highest`. Returns `None` if the exemption no longer has any
     /// effect.
-    fn below(self, rev_below: u64, reach: u64, except: Option<[u8; 16]>) -> Option<Self> {
+    fn apply_lower_cutoff(
+        self,
+        rev_below: u64,
+        highest: u64,
+        except: Option<[u8; 16]>,
+    ) -> Option<Self> {
         if except == Some(self.session) {
             return Some(self);
         }
         let floor = u64::from(self.floor).max(rev_below);
-        (floor < reach).then_some(Self {
+        (floor < highest).then_some(Self {
             floor: floor.into(),
             ..self
         })

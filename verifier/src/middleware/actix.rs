@@ -15,7 +15,7 @@
 //! # }
 //! ```
 
-use super::gate::Gate;
+use super::authenticator::Authenticator;
 use super::{Answer, Carrier, CrossSite, caching};
 use crate::{Verified, Verifier};
 use actix_web::body::{BoxBody, EitherBody, MessageBody};
@@ -33,13 +33,13 @@ use std::task::{Context, Poll};
 /// and rejects all others. A handler takes `Verified` as an argument, or `Option<Verified>` behind
 /// [`Verify::optional`].
 #[derive(Clone)]
-pub struct Verify(Gate);
+pub struct Verify(Authenticator);
 
 impl Verify {
     /// Requires a JWT in `Authorization: Bearer` from every request.
     #[must_use]
     pub fn new(verifier: Verifier) -> Self {
-        Self(Gate::new(verifier))
+        Self(Authenticator::new(verifier))
     }
 
     /// Sets where to look for a request's JWT.
@@ -87,9 +87,9 @@ where
     type Future = Ready<Result<VerifyService<S>, ()>>;
 
     fn new_transform(&self, inner: S) -> Self::Future {
-        self.0.warn_of_forged_requests();
+        self.0.warn_if_csrf_vulnerable();
         ready(Ok(VerifyService {
-            gate: self.0.clone(),
+            authenticator: self.0.clone(),
             inner: Rc::new(inner),
         }))
     }
@@ -97,7 +97,7 @@ where
 
 /// A service behind [`Verify`].
 pub struct VerifyService<S> {
-    gate: Gate,
+    authenticator: Authenticator,
     inner: Rc<S>,
 }
 
@@ -121,14 +121,17 @@ where
     }
 
     fn call(&self, request: ServiceRequest) -> Self::Future {
-        let (gate, inner) = (self.gate.clone(), Rc::clone(&self.inner));
+        let (authenticator, inner) = (self.authenticator.clone(), Rc::clone(&self.inner));
         Box::pin(async move {
-            let authority = request.uri().authority().map(|it| it.as_str());
+            let authority = request
+                .uri()
+                .authority()
+                .map(|authority| authority.as_str());
             let headers = request.headers();
-            let found = gate.find(request.method().as_str(), authority, |name| {
-                values(headers, HeaderName::from_static(name))
+            let tokens = authenticator.find_tokens(request.method().as_str(), authority, |name| {
+                header_values(headers, HeaderName::from_static(name))
             });
-            match gate.admit(found).await {
+            match authenticator.authenticate(tokens).await {
                 Ok(verified) => {
                     let has_user = verified.is_some();
                     if let Some(verified) = verified {
@@ -136,7 +139,8 @@ where
                     }
                     let mut response = inner.call(request).await?;
                     let headers = response.headers_mut();
-                    for (name, value) in caching::headers(has_user, values(headers, CACHE_CONTROL))
+                    for (name, value) in
+                        caching::headers(has_user, header_values(headers, CACHE_CONTROL))
                     {
                         headers.append(
                             HeaderName::from_static(name),
@@ -145,15 +149,15 @@ where
                     }
                     Ok(response.map_into_left_body())
                 }
-                Err(answer) => Ok(request
-                    .into_response(HttpResponse::from(&answer))
+                Err(rejection) => Ok(request
+                    .into_response(HttpResponse::from(&rejection))
                     .map_into_right_body()),
             }
         })
     }
 }
 
-fn values(headers: &HeaderMap, name: HeaderName) -> impl Iterator<Item = &[u8]> {
+fn header_values(headers: &HeaderMap, name: HeaderName) -> impl Iterator<Item = &[u8]> {
     headers.get_all(name).map(HeaderValue::as_bytes)
 }
 
@@ -202,12 +206,12 @@ impl FromRequest for Verified {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::middleware::gate::testing::{verifier_that_knows, verifier_that_knows_nothing};
+    use crate::middleware::authenticator::testing::{fresh_verifier, stale_verifier};
     use actix_web::test::{TestRequest, call_service, init_service, read_body_json};
     use actix_web::{App, web};
     use serde_json::Value;
 
-    async fn received(verify: Verify, request: TestRequest) -> (u16, Option<String>, Value) {
+    async fn send(verify: Verify, request: TestRequest) -> (u16, Option<String>, Value) {
         let handler = |verified: Option<Verified>| async move {
             web::Json(verified.map(|verified| verified.claims().user_id.clone()))
         };
@@ -225,9 +229,9 @@ mod tests {
     }
 
     #[actix_web::test]
-    async fn missing_stale_and_ambiguous_tokens_are_refused() {
-        let verify = Verify::new(verifier_that_knows_nothing());
-        let (status, challenge, body) = received(verify.clone(), TestRequest::default()).await;
+    async fn rejects_missing_unverifiable_and_ambiguous_tokens() {
+        let verify = Verify::new(stale_verifier());
+        let (status, challenge, body) = send(verify.clone(), TestRequest::default()).await;
         assert_eq!(
             (status, challenge.as_deref(), &body["code"]),
             (
@@ -236,7 +240,7 @@ mod tests {
                 &"token_missing".into()
             )
         );
-        let (status, challenge, body) = received(
+        let (status, challenge, body) = send(
             verify.clone(),
             TestRequest::default().insert_header(("Authorization", "Bearer a.b.c")),
         )
@@ -245,23 +249,23 @@ mod tests {
             (status, challenge, &body["code"]),
             (503, None, &"verifier_stale".into())
         );
-        let two = TestRequest::default()
+        let two_headers = TestRequest::default()
             .append_header(("Authorization", "Bearer a"))
             .append_header(("Authorization", "Bearer b"));
-        let (status, challenge, body) = received(verify, two).await;
+        let (status, challenge, body) = send(verify, two_headers).await;
         assert_eq!((status, &body["code"]), (400, &"invalid_request".into()));
         assert!(challenge.is_some_and(|challenge| challenge.contains("error=\"invalid_request\"")));
     }
 
     #[actix_web::test]
     async fn optional_allows_only_missing_tokens() {
-        let verify = Verify::new(verifier_that_knows_nothing()).optional();
+        let verify = Verify::new(stale_verifier()).optional();
         assert_eq!(
-            received(verify.clone(), TestRequest::default()).await,
+            send(verify.clone(), TestRequest::default()).await,
             (200, None, Value::Null)
         );
         assert_eq!(
-            received(
+            send(
                 verify,
                 TestRequest::default().insert_header(("Authorization", "Bearer a.b.c"))
             )
@@ -273,34 +277,34 @@ mod tests {
 
     #[actix_web::test]
     async fn only_accepted_requests_reach_the_handler() {
-        let (verifier, accepted, revoked) = verifier_that_knows();
+        let (verifier, accepted, revoked) = fresh_verifier();
         for verify in [
             Verify::new(verifier.clone()),
             Verify::new(verifier).optional(),
         ] {
-            let received = |header: &str| {
-                received(
+            let send_with_header = |header: &str| {
+                send(
                     verify.clone(),
                     TestRequest::default().insert_header(("Authorization", header)),
                 )
             };
-            assert_eq!(received(&accepted).await, (200, None, "ada".into()));
-            let (status, challenge, body) = received(&revoked).await;
+            assert_eq!(send_with_header(&accepted).await, (200, None, "ada".into()));
+            let (status, challenge, body) = send_with_header(&revoked).await;
             assert_eq!((status, &body["code"]), (401, &"session_revoked".into()));
             assert!(
                 challenge.is_some_and(|challenge| challenge.contains("error=\"invalid_token\""))
             );
-            assert_eq!(received("Bearer a.b.c").await.0, 401);
+            assert_eq!(send_with_header("Bearer a.b.c").await.0, 401);
         }
     }
 
     #[actix_web::test]
-    async fn cookie_counts_only_if_configured() {
+    async fn cookie_is_ignored_unless_configured() {
         let cookie = || TestRequest::default().insert_header(("Cookie", "session=cft_a"));
-        let verify = Verify::new(verifier_that_knows_nothing());
-        assert_eq!(received(verify.clone(), cookie()).await.0, 401);
+        let verify = Verify::new(stale_verifier());
+        assert_eq!(send(verify.clone(), cookie()).await.0, 401);
         assert_eq!(
-            received(
+            send(
                 verify.carried_by(Carrier::bearer_or_cookie("session").unwrap()),
                 cookie()
             )
@@ -311,8 +315,8 @@ mod tests {
     }
 
     #[actix_web::test]
-    async fn forged_request_counts_only_by_its_header() {
-        let (verifier, accepted, revoked) = verifier_that_knows();
+    async fn cross_site_request_uses_only_bearer_token() {
+        let (verifier, accepted, revoked) = fresh_verifier();
         let verify = Verify::new(verifier)
             .carried_by(Carrier::bearer_or_cookie("session").unwrap())
             .cross_site(CrossSite::refuse());
@@ -328,12 +332,12 @@ mod tests {
                 .insert_header(("Sec-Fetch-Site", site))
                 .insert_header(("Authorization", authorization))
                 .insert_header(("Cookie", &*cookie));
-            assert_eq!(received(verify.clone(), request).await.0, status, "{site}");
+            assert_eq!(send(verify.clone(), request).await.0, status, "{site}");
         }
     }
 
     #[actix_web::test]
-    async fn handler_without_middleware_refuses_requests() {
+    async fn handler_without_middleware_rejects_requests() {
         let app =
             init_service(App::new().route("/", web::get().to(|_: Verified| async { "in" }))).await;
         assert_eq!(

@@ -1,7 +1,7 @@
 //! Prevents shared caches from serving one user's response to other users.
 
 /// Directives that explicitly allow or forbid shared caching.
-const DECIDED: [&str; 4] = ["public", "s-maxage", "private", "no-store"];
+const EXPLICIT_DIRECTIVES: [&str; 4] = ["public", "s-maxage", "private", "no-store"];
 
 /// Returns the headers to append to a response, given the `Cache-Control` values that the service
 /// set.
@@ -10,14 +10,15 @@ pub(super) fn headers<'a>(
     cache_control: impl Iterator<Item = &'a [u8]>,
 ) -> &'static [(&'static str, &'static str)] {
     const VARY: (&str, &str) = ("vary", "Cookie, Authorization");
-    let is_decided = cache_control
+    let is_explicit = cache_control
         .flat_map(|value| value.split(|byte| *byte == b','))
         .filter_map(|directive| directive.split(|byte| *byte == b'=').next())
         .any(|name| {
-            let is_name = |it: &&str| name.trim_ascii().eq_ignore_ascii_case(it.as_bytes());
-            DECIDED.iter().any(is_name)
+            let matches_name =
+                |directive: &&str| name.trim_ascii().eq_ignore_ascii_case(directive.as_bytes());
+            EXPLICIT_DIRECTIVES.iter().any(matches_name)
         });
-    if has_user && !is_decided {
+    if has_user && !is_explicit {
         &[VARY, ("cache-control", "private")]
     } else {
         &[VARY]
@@ -29,7 +30,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn page_is_private_unless_the_service_has_decided() {
+    fn authenticated_response_is_private_by_default() {
         for (has_user, cache_control, is_private) in [
             (true, "", true),
             (true, "max-age=60", true),
@@ -38,9 +39,9 @@ mod tests {
             (true, "no-store", false),
             (false, "", false),
         ] {
-            let added = headers(has_user, [cache_control.as_bytes()].into_iter());
-            assert_eq!(added[0].0, "vary");
-            assert_eq!(added.len() == 2, is_private, "{cache_control}");
+            let extra_headers = headers(has_user, [cache_control.as_bytes()].into_iter());
+            assert_eq!(extra_headers[0].0, "vary");
+            assert_eq!(extra_headers.len() == 2, is_private, "{cache_control}");
         }
     }
 }

@@ -20,7 +20,7 @@ struct ClaimsWithSid {
 
 /// Every JWT header has an `alg` parameter.
 #[derive(Deserialize)]
-struct HeaderWithKid {
+struct HeaderWithAlg {
     #[serde(rename = "alg")]
     _alg: String,
 }
@@ -28,12 +28,12 @@ struct HeaderWithKid {
 /// Whether a string looks like a Curfew session token or JWT. It may still be forged, revoked, or
 /// expired.
 pub(super) fn is_credential(text: &str) -> bool {
-    text.starts_with(SESSION_TOKEN_PREFIX) || names_session(text).unwrap_or(false)
+    text.starts_with(SESSION_TOKEN_PREFIX) || has_session_id(text).unwrap_or(false)
 }
 
 /// Whether a JWT contains a session ID, or `None` if the string is not a JWT. If the claims are
 /// unreadable, returns whether the header contains `alg`.
-fn names_session(text: &str) -> Option<bool> {
+fn has_session_id(text: &str) -> Option<bool> {
     let mut parts = text.split('.');
     let (header, payload, signature) = (parts.next()?, parts.next()?, parts.next()?);
     if header.is_empty()
@@ -43,19 +43,19 @@ fn names_session(text: &str) -> Option<bool> {
     {
         return None;
     }
-    match decoded::<ClaimsWithSid>(payload) {
+    match decode_segment::<ClaimsWithSid>(payload) {
         Some(claims) => Some(
             claims
                 .sid
                 .as_str()
                 .is_some_and(|sid| sid.parse::<SessionId>().is_ok()),
         ),
-        None => Some(decoded::<HeaderWithKid>(header).is_some()),
+        None => Some(decode_segment::<HeaderWithAlg>(header).is_some()),
     }
 }
 
-fn decoded<T: DeserializeOwned>(part: &str) -> Option<T> {
-    serde_json::from_slice(&URL_SAFE_NO_PAD.decode(part).ok()?).ok()
+fn decode_segment<T: DeserializeOwned>(segment: &str) -> Option<T> {
+    serde_json::from_slice(&URL_SAFE_NO_PAD.decode(segment).ok()?).ok()
 }
 
 /// Combines the verification results for a request's tokens, given in the order of
@@ -75,26 +75,26 @@ pub fn one_user<T, E>(
     may_be_valid: impl Fn(&E) -> bool,
     two_users: impl FnOnce() -> E,
 ) -> Result<Option<T>, E> {
-    let (mut accepted, mut refused): (Option<T>, Option<E>) = (None, None);
+    let (mut accepted, mut rejection): (Option<T>, Option<E>) = (None, None);
     for verdict in verdicts {
         match verdict {
-            Ok(other) => match &accepted {
-                Some(first) if user(first) != user(&other) => return Err(two_users()),
+            Ok(token) => match &accepted {
+                Some(first) if user(first) != user(&token) => return Err(two_users()),
                 Some(_) => {}
-                None => accepted = Some(other),
+                None => accepted = Some(token),
             },
-            Err(other) => {
-                if refused
+            Err(error) => {
+                if rejection
                     .as_ref()
-                    .is_none_or(|first| may_be_valid(&other) && !may_be_valid(first))
+                    .is_none_or(|first| may_be_valid(&error) && !may_be_valid(first))
                 {
-                    refused = Some(other);
+                    rejection = Some(error);
                 }
             }
         }
     }
-    match (accepted, refused) {
-        (None, Some(refused)) => Err(refused),
+    match (accepted, rejection) {
+        (None, Some(rejection)) => Err(rejection),
         (accepted, _) => Ok(accepted),
     }
 }
@@ -104,7 +104,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_curfews_credentials_are_recognized() {
+    fn recognizes_only_curfew_credentials() {
         let jwt = |payload: &str| {
             format!(
                 "{}.{}.c2ln",
@@ -120,9 +120,9 @@ mod tests {
         let header = URL_SAFE_NO_PAD.encode("{\"alg\":\"ES256\"}");
         assert!(
             is_credential(&format!("{header}.xe30.c2ln")),
-            "a damaged JWT may be one of the cluster"
+            "a corrupt JWT may still come from Curfew"
         );
-        for other in [
+        for foreign in [
             "",
             "a.b.c",
             "xcft_",
@@ -131,12 +131,12 @@ mod tests {
             &jwt("{}"),
             &format!("{}.x", jwt(&format!("{{\"sid\":\"{session}\"}}"))),
         ] {
-            assert!(!is_credential(other), "{other}");
+            assert!(!is_credential(foreign), "{foreign}");
         }
     }
 
     #[test]
-    fn accepted_token_counts_beside_refused_ones() {
+    fn accepted_token_takes_precedence_over_rejected_ones() {
         let decide = |verdicts: &[Result<&'static str, &'static str>]| {
             one_user(
                 verdicts.to_vec(),
@@ -146,13 +146,13 @@ mod tests {
             )
         };
         assert_eq!(decide(&[]), Ok(None));
-        for ann in [
+        for verdicts in [
             &[Ok("ann")][..],
             &[Ok("ann"), Err("revoked")],
             &[Err("revoked"), Err("stale"), Ok("ann")],
             &[Ok("ann"), Ok("ann")],
         ] {
-            assert_eq!(decide(ann), Ok(Some("ann")), "{ann:?}");
+            assert_eq!(decide(verdicts), Ok(Some("ann")), "{verdicts:?}");
         }
         assert_eq!(
             decide(&[Ok("ann"), Err("revoked"), Ok("bob")]),

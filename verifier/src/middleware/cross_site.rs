@@ -33,16 +33,17 @@ impl CrossSite {
     pub fn refuse_except(
         origins: impl IntoIterator<Item = impl AsRef<str>>,
     ) -> Result<Self, NoOrigin> {
-        let read = |text: &str| {
+        let normalize = |text: &str| {
             let lower = text.to_ascii_lowercase();
-            let origin = place_of(lower.trim_end_matches('/')).filter(|(_, place)| {
-                let is_allowed = |it: u8| it.is_ascii_alphanumeric() || b".-_:[]".contains(&it);
-                !place.is_empty() && place.bytes().all(is_allowed)
+            let origin = split_origin(lower.trim_end_matches('/')).filter(|(_, authority)| {
+                let is_allowed =
+                    |byte: u8| byte.is_ascii_alphanumeric() || b".-_:[]".contains(&byte);
+                !authority.is_empty() && authority.bytes().all(is_allowed)
             });
-            let (scheme, place) = origin.ok_or_else(|| NoOrigin(text.to_owned()))?;
-            Ok(format!("{scheme}://{place}"))
+            let (scheme, authority) = origin.ok_or_else(|| NoOrigin(text.to_owned()))?;
+            Ok(format!("{scheme}://{authority}"))
         };
-        let origins = origins.into_iter().map(|it| read(it.as_ref()));
+        let origins = origins.into_iter().map(|origin| normalize(origin.as_ref()));
         Ok(Self {
             trusted_origins: Some(origins.collect::<Result<_, NoOrigin>>()?),
         })
@@ -67,13 +68,17 @@ impl CrossSite {
         let Some(trusted) = self.trusted_origins.as_ref().filter(|_| !is_safe) else {
             return false;
         };
-        let lower = |name| header(name).map(|it| String::from_utf8_lossy(it).to_ascii_lowercase());
-        match (lower("origin"), lower("sec-fetch-site")) {
+        let lowercase_header =
+            |name| header(name).map(|value| String::from_utf8_lossy(value).to_ascii_lowercase());
+        match (
+            lowercase_header("origin"),
+            lowercase_header("sec-fetch-site"),
+        ) {
             (Some(origin), _) if trusted.contains(&origin) => false,
             (_, Some(site)) => site != "same-origin" && site != "none",
             (Some(origin), None) => {
-                let host = lower("host").or(authority.map(str::to_ascii_lowercase));
-                !host.is_some_and(|host| is_at(&origin, &host))
+                let host = lowercase_header("host").or(authority.map(str::to_ascii_lowercase));
+                !host.is_some_and(|host| origin_matches_host(&origin, &host))
             }
             (None, None) => false,
         }
@@ -81,14 +86,15 @@ impl CrossSite {
 }
 
 /// Splits an origin into its scheme and authority, dropping the default port.
-fn place_of(origin: &str) -> Option<(&str, &str)> {
-    let (scheme, place) = origin.split_once("://")?;
+fn split_origin(origin: &str) -> Option<(&str, &str)> {
+    let (scheme, authority) = origin.split_once("://")?;
     let default_port = if scheme == "https" { ":443" } else { ":80" };
-    Some((scheme, place.trim_end_matches(default_port)))
+    Some((scheme, authority.trim_end_matches(default_port)))
 }
 
-fn is_at(origin: &str, host: &str) -> bool {
-    place_of(origin).is_some_and(|own| place_of(&format!("{}://{host}", own.0)) == Some(own))
+fn origin_matches_host(origin: &str, host: &str) -> bool {
+    split_origin(origin)
+        .is_some_and(|parts| split_origin(&format!("{}://{host}", parts.0)) == Some(parts))
 }
 
 #[cfg(test)]
@@ -96,8 +102,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_own_and_trusted_pages_may_write() {
-        let check = CrossSite::refuse_except(["HTTPS://Admin.test:443/"]).unwrap();
+    fn unsafe_requests_require_same_or_trusted_origin() {
+        let rule = CrossSite::refuse_except(["HTTPS://Admin.test:443/"]).unwrap();
         let (site, origin) = ("sec-fetch-site", "origin");
         for (method, headers, is_forged) in [
             ("POST", &[][..], false),
@@ -133,15 +139,15 @@ mod tests {
             let header = |name| {
                 headers
                     .iter()
-                    .find(|it| it.0 == name)
-                    .map(|it| it.1.as_bytes())
+                    .find(|pair| pair.0 == name)
+                    .map(|pair| pair.1.as_bytes())
             };
-            let evaluated = check.is_forged(method, Some("Shop.test:443"), header);
-            assert_eq!(evaluated, is_forged, "{method} {headers:?}");
+            let actual = rule.is_forged(method, Some("Shop.test:443"), header);
+            assert_eq!(actual, is_forged, "{method} {headers:?}");
             assert!(!CrossSite::allow().is_forged(method, None, header));
         }
-        for wrong in ["shop.test", "https://*.test", "null", "data:,x"] {
-            assert!(CrossSite::refuse_except([wrong]).is_err(), "{wrong}");
+        for invalid in ["shop.test", "https://*.test", "null", "data:,x"] {
+            assert!(CrossSite::refuse_except([invalid]).is_err(), "{invalid}");
         }
     }
 }

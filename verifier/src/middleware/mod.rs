@@ -7,20 +7,20 @@
 
 #[cfg(feature = "actix-web")]
 pub mod actix;
-mod answer;
+#[cfg(any(feature = "actix-web", feature = "tower"))]
+mod authenticator;
 #[cfg(any(feature = "actix-web", feature = "tower"))]
 mod caching;
-mod carrier;
 mod credential;
 #[cfg(any(feature = "actix-web", feature = "tower"))]
 mod cross_site;
-#[cfg(any(feature = "actix-web", feature = "tower"))]
-mod gate;
+mod response;
+mod token_source;
 #[cfg(feature = "tower")]
 pub mod tower;
 
-pub use answer::Answer;
-pub use carrier::{Carrier, Malformed, NoCookieName};
 pub use credential::one_user;
 #[cfg(any(feature = "actix-web", feature = "tower"))]
 pub use cross_site::{CrossSite, NoOrigin};
+pub use response::Answer;
+pub use token_source::{Carrier, Malformed, NoCookieName};

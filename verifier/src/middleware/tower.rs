@@ -16,7 +16,7 @@
 //! # }
 //! ```
 
-use super::gate::Gate;
+use super::authenticator::Authenticator;
 use super::{Answer, Carrier, CrossSite, caching};
 use crate::Verifier;
 use http::header::{CACHE_CONTROL, HeaderName, HeaderValue};
@@ -31,13 +31,13 @@ use tower_service::Service;
 /// A layer that forwards requests with an accepted JWT, adding [`Verified`](crate::Verified) to
 /// their extensions, and rejects all others.
 #[derive(Clone)]
-pub struct VerifyLayer(Gate);
+pub struct VerifyLayer(Authenticator);
 
 impl VerifyLayer {
     /// Requires a JWT in `Authorization: Bearer` from every request.
     #[must_use]
     pub fn new(verifier: Verifier) -> Self {
-        Self(Gate::new(verifier))
+        Self(Authenticator::new(verifier))
     }
 
     /// Sets where to look for a request's JWT.
@@ -77,9 +77,9 @@ impl<S> Layer<S> for VerifyLayer {
     type Service = Verify<S>;
 
     fn layer(&self, inner: S) -> Verify<S> {
-        self.0.warn_of_forged_requests();
+        self.0.warn_if_csrf_vulnerable();
         Verify {
-            gate: self.0.clone(),
+            authenticator: self.0.clone(),
             inner,
         }
     }
@@ -88,7 +88,7 @@ impl<S> Layer<S> for VerifyLayer {
 /// A service behind a [`VerifyLayer`].
 #[derive(Clone)]
 pub struct Verify<S> {
-    gate: Gate,
+    authenticator: Authenticator,
     inner: S,
 }
 
@@ -120,16 +120,19 @@ where
         // Use the instance that was polled ready, because its clone may not be.
         let clone = self.inner.clone();
         let mut inner = std::mem::replace(&mut self.inner, clone);
-        let gate = self.gate.clone();
+        let authenticator = self.authenticator.clone();
         Box::pin(async move {
-            let authority = request.uri().authority().map(|it| it.as_str());
+            let authority = request
+                .uri()
+                .authority()
+                .map(|authority| authority.as_str());
             let headers = request.headers();
-            let found = gate.find(request.method().as_str(), authority, |name| {
-                values(headers, HeaderName::from_static(name))
+            let tokens = authenticator.find_tokens(request.method().as_str(), authority, |name| {
+                header_values(headers, HeaderName::from_static(name))
             });
-            let verified = match gate.admit(found).await {
+            let verified = match authenticator.authenticate(tokens).await {
                 Ok(verified) => verified,
-                Err(answer) => return Ok(Response::from(&answer)),
+                Err(rejection) => return Ok(Response::from(&rejection)),
             };
             let has_user = verified.is_some();
             if let Some(verified) = verified {
@@ -137,7 +140,7 @@ where
             }
             let mut response = inner.call(request).await?;
             let headers = response.headers_mut();
-            for (name, value) in caching::headers(has_user, values(headers, CACHE_CONTROL)) {
+            for (name, value) in caching::headers(has_user, header_values(headers, CACHE_CONTROL)) {
                 headers.append(*name, HeaderValue::from_static(value));
             }
             Ok(response)
@@ -145,7 +148,7 @@ where
     }
 }
 
-fn values(headers: &HeaderMap, name: HeaderName) -> impl Iterator<Item = &[u8]> {
+fn header_values(headers: &HeaderMap, name: HeaderName) -> impl Iterator<Item = &[u8]> {
     headers.get_all(name).into_iter().map(HeaderValue::as_bytes)
 }
 
@@ -168,7 +171,7 @@ impl<R: From<String>> From<&Answer> for Response<R> {
 mod tests {
     use super::*;
     use crate::Verified;
-    use crate::middleware::gate::testing::{verifier_that_knows, verifier_that_knows_nothing};
+    use crate::middleware::authenticator::testing::{fresh_verifier, stale_verifier};
     use std::convert::Infallible;
     use std::future::{Ready, ready};
 
@@ -194,7 +197,7 @@ mod tests {
         }
     }
 
-    async fn received(
+    async fn send(
         layer: &VerifyLayer,
         headers: &[(&'static str, &str)],
     ) -> (u16, Option<String>, String) {
@@ -211,19 +214,18 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn missing_stale_and_ambiguous_tokens_are_refused() {
-        let layer = VerifyLayer::new(verifier_that_knows_nothing());
-        let (status, challenge, body) = received(&layer, &[]).await;
+    async fn rejects_missing_unverifiable_and_ambiguous_tokens() {
+        let layer = VerifyLayer::new(stale_verifier());
+        let (status, challenge, body) = send(&layer, &[]).await;
         assert_eq!(
             (status, challenge.as_deref()),
             (401, Some("Bearer realm=\"curfew\""))
         );
         assert!(body.contains("token_missing"), "{body}");
-        let (status, challenge, body) =
-            received(&layer, &[("authorization", "Bearer a.b.c")]).await;
+        let (status, challenge, body) = send(&layer, &[("authorization", "Bearer a.b.c")]).await;
         assert_eq!((status, challenge), (503, None));
         assert!(body.contains("verifier_stale"), "{body}");
-        let (status, challenge, _) = received(
+        let (status, challenge, _) = send(
             &layer,
             &[("authorization", "Bearer a"), ("authorization", "Bearer b")],
         )
@@ -234,28 +236,26 @@ mod tests {
 
     #[tokio::test]
     async fn optional_allows_only_missing_tokens() {
-        let layer = VerifyLayer::new(verifier_that_knows_nothing()).optional();
-        assert_eq!(received(&layer, &[]).await, (200, None, String::new()));
+        let layer = VerifyLayer::new(stale_verifier()).optional();
+        assert_eq!(send(&layer, &[]).await, (200, None, String::new()));
         assert_eq!(
-            received(&layer, &[("authorization", "Bearer a.b.c")])
-                .await
-                .0,
+            send(&layer, &[("authorization", "Bearer a.b.c")]).await.0,
             503
         );
     }
 
     #[tokio::test]
     async fn only_accepted_requests_reach_the_service() {
-        let (verifier, accepted, revoked) = verifier_that_knows();
+        let (verifier, accepted, revoked) = fresh_verifier();
         for layer in [
             VerifyLayer::new(verifier.clone()),
             VerifyLayer::new(verifier).optional(),
         ] {
             assert_eq!(
-                received(&layer, &[("authorization", &accepted)]).await,
+                send(&layer, &[("authorization", &accepted)]).await,
                 (200, None, "ada".to_owned())
             );
-            let (status, challenge, body) = received(&layer, &[("authorization", &revoked)]).await;
+            let (status, challenge, body) = send(&layer, &[("authorization", &revoked)]).await;
             assert!(
                 status == 401 && body.contains("session_revoked"),
                 "{status} {body}"
@@ -264,24 +264,19 @@ mod tests {
                 challenge.is_some_and(|challenge| challenge.contains("error=\"invalid_token\""))
             );
             assert_eq!(
-                received(&layer, &[("authorization", "Bearer a.b.c")])
-                    .await
-                    .0,
+                send(&layer, &[("authorization", "Bearer a.b.c")]).await.0,
                 401
             );
         }
     }
 
     #[tokio::test]
-    async fn cookie_counts_only_if_configured() {
-        let layer = VerifyLayer::new(verifier_that_knows_nothing());
-        assert_eq!(
-            received(&layer, &[("cookie", "session=cft_a")]).await.0,
-            401
-        );
+    async fn cookie_is_ignored_unless_configured() {
+        let layer = VerifyLayer::new(stale_verifier());
+        assert_eq!(send(&layer, &[("cookie", "session=cft_a")]).await.0, 401);
         let layer = layer.carried_by(Carrier::bearer_or_cookie("session").unwrap());
         assert_eq!(
-            received(&layer, &[("cookie", "x=1"), ("cookie", "session=cft_a")])
+            send(&layer, &[("cookie", "x=1"), ("cookie", "session=cft_a")])
                 .await
                 .0,
             503
@@ -289,8 +284,8 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn other_site_cannot_use_the_cookie() {
-        let (verifier, accepted, _) = verifier_that_knows();
+    async fn cross_site_cookie_request_is_rejected() {
+        let (verifier, accepted, _) = fresh_verifier();
         let layer = VerifyLayer::new(verifier)
             .carried_by(Carrier::bearer_or_cookie("session").unwrap())
             .cross_site(CrossSite::refuse());
@@ -302,13 +297,13 @@ mod tests {
                 ("origin", origin),
                 ("cookie", &cookie),
             ];
-            assert_eq!(received(&layer, &headers).await.0, status, "{origin}");
+            assert_eq!(send(&layer, &headers).await.0, status, "{origin}");
         }
     }
 
     #[tokio::test]
-    async fn tokens_of_other_applications_do_no_harm() {
-        let (verifier, accepted, revoked) = verifier_that_knows();
+    async fn tokens_from_other_applications_are_ignored() {
+        let (verifier, accepted, revoked) = fresh_verifier();
         let layer =
             VerifyLayer::new(verifier).carried_by(Carrier::bearer_or_cookie("session").unwrap());
         let cookie = |bearer: &str| format!("session={}", bearer.trim_start_matches("Bearer "));
@@ -317,36 +312,40 @@ mod tests {
             cookie(&revoked),
             "session=eyJfZnJlc2giOmZhbHNlfQ.aUvVxQ.k0x",
         );
-        for others in [
+        for extra_headers in [
             [("cookie", flask)],
             [("cookie", eve.as_str())],
             [("authorization", "Basic eDp5")],
             [("authorization", "Bearer a.b.c")],
         ] {
             assert_eq!(
-                received(&layer, &[&others[..], &[("cookie", ada.as_str())]].concat()).await,
+                send(
+                    &layer,
+                    &[&extra_headers[..], &[("cookie", ada.as_str())]].concat()
+                )
+                .await,
                 (200, None, "ada".to_owned()),
-                "{others:?}"
+                "{extra_headers:?}"
             );
         }
         assert_eq!(
-            received(&layer, &[("authorization", &revoked), ("cookie", &ada)])
+            send(&layer, &[("authorization", &revoked), ("cookie", &ada)])
                 .await
                 .0,
             200
         );
         assert!(
-            received(&layer, &[("cookie", flask), ("cookie", &eve)])
+            send(&layer, &[("cookie", flask), ("cookie", &eve)])
                 .await
                 .2
                 .contains("session_revoked")
         );
         assert_eq!(
-            received(&layer.clone().optional(), &[("cookie", flask)]).await,
+            send(&layer.clone().optional(), &[("cookie", flask)]).await,
             (200, None, String::new())
         );
         assert!(
-            received(&layer, &[("cookie", flask)])
+            send(&layer, &[("cookie", flask)])
                 .await
                 .2
                 .contains("token_missing")

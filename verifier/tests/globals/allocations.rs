@@ -15,8 +15,8 @@ fn cached_jwt_allocates_nothing() {
     let signer = Signer::new("ES256", "k1");
     let core = core(&signer, 1_024);
     let jwt = signer.jwt(&claims(1));
-    for revoked in [0, 1_000] {
-        let revocations: Vec<Revocation> = (2..2 + revoked).map(revocation).collect();
+    for revoked_count in [0, 1_000] {
+        let revocations: Vec<Revocation> = (2..2 + revoked_count).map(revocation).collect();
         core.remember(&revocations, core.reading()).unwrap();
         let user = Revocation {
             scope: Scope::User {
@@ -52,7 +52,7 @@ fn cached_jwt_allocates_nothing() {
         assert_eq!(
             (allocated.count_total, allocated.bytes_total),
             (0, 0),
-            "{revoked} revoked"
+            "{revoked_count} revoked"
         );
     }
 }
@@ -66,9 +66,9 @@ fn stored_session_takes_at_most_64_bytes() {
         7_200, 10_000, 14_400, 20_000, 28_000, 40_000, 57_000, 100_000, 114_000, 130_000, 200_000,
         229_000,
     ] {
-        let kept = measure_kept(count, |n| Scope::Session(session(n)));
-        println!("{count:>8} sessions: {kept:.1} bytes each");
-        worst = worst.max(kept);
+        let bytes_each = bytes_per_revocation(count, |n| Scope::Session(session(n)));
+        println!("{count:>8} sessions: {bytes_each:.1} bytes each");
+        worst = worst.max(bytes_each);
     }
     assert!(worst <= 64.0, "{worst}");
 }
@@ -83,21 +83,21 @@ fn stored_user_takes_at_most_64_bytes() {
             rev_below: n + 1,
             except: None,
         };
-        let kept = measure_kept(count, user);
-        println!("{count:>8} users: {kept:.1} bytes each");
-        assert!(kept <= 64.0, "{kept}");
+        let bytes_each = bytes_per_revocation(count, user);
+        println!("{count:>8} users: {bytes_each:.1} bytes each");
+        assert!(bytes_each <= 64.0, "{bytes_each}");
     }
-    let again = measure_kept(10_000, |n| Scope::User {
+    let same_user_bytes = bytes_per_revocation(10_000, |n| Scope::User {
         user_id: "one".to_owned(),
         rev_below: n + 1,
         except: Some(SessionId([n as u8; 16])),
     });
     assert!(
-        again <= 1.0,
-        "however often one user is logged out: {again}"
+        same_user_bytes <= 1.0,
+        "repeated logouts of one user must share an entry: {same_user_bytes}"
     );
-    let all = measure_kept(10_000, |n| Scope::All { rev_below: n + 1 });
-    assert!(all <= 1.0, "{all}");
+    let global_bytes = bytes_per_revocation(10_000, |n| Scope::All { rev_below: n + 1 });
+    assert!(global_bytes <= 1.0, "{global_bytes}");
 }
 
 #[test]
@@ -108,8 +108,8 @@ fn sweep_frees_memory() {
         wall_ms: 0,
         jumps: 0,
     };
-    let mut after = AllocationInfo::default();
-    let all = measure(|| {
+    let mut during_sweep = AllocationInfo::default();
+    let total = measure(|| {
         for n in 0..100_000 {
             // Nine out of ten revocations expire early.
             let keep_ms = if n % 10 == 0 { 1_000_000 } else { 10_000 };
@@ -123,20 +123,20 @@ fn sweep_frees_memory() {
                 )
                 .unwrap();
         }
-        after = measure(|| memory.sweep(at(20), 0));
+        during_sweep = measure(|| memory.sweep(at(20), 0));
     });
     assert_eq!(memory.len(), 10_000);
-    let left = all.bytes_current + after.bytes_current;
+    let remaining = total.bytes_current + during_sweep.bytes_current;
     assert!(
-        left <= 64 * 10_000,
-        "{left} bytes are left of {} that were needed",
-        all.bytes_max
+        remaining <= 64 * 10_000,
+        "{remaining} bytes are left of {} that were needed",
+        total.bytes_max
     );
 }
 
 /// Later releases may add fields to any message.
 #[test]
-fn unknown_members_take_no_memory() {
+fn unknown_fields_are_skipped_without_allocating() {
     let mut tracker = Tracker::new(core(&Signer::new("ES256", "k1"), 16));
     let now = jiff::Timestamp::from_millisecond(i64::try_from(SystemClock.wall_ms()).unwrap())
         .unwrap()
@@ -147,11 +147,11 @@ fn unknown_members_take_no_memory() {
     });
     let unknown: Vec<Value> = (0..50_000).map(|n| json!([n, {}])).collect();
     message["unknown"] = Value::from(unknown);
-    let mut read = |name: &str, read: &mut dyn FnMut(&mut Tracker, &str) -> bool| {
+    let mut allocation_ratio = |name: &str, parse: &mut dyn FnMut(&mut Tracker, &str) -> bool| {
         tracker.asked(name);
         message["nonce"] = Value::from(name);
         let text = message.to_string();
-        let allocated = measure(|| assert!(read(&mut tracker, &text), "{name}"));
+        let allocated = measure(|| assert!(parse(&mut tracker, &text), "{name}"));
         println!(
             "{name}: {} bytes for a message of {} bytes",
             allocated.bytes_max,
@@ -160,7 +160,7 @@ fn unknown_members_take_no_memory() {
         (allocated.bytes_max as f64) / (text.len() as f64)
     };
     assert!(
-        read("list", &mut |tracker, text| tracker
+        allocation_ratio("list", &mut |tracker, text| tracker
             .list(text.as_bytes())
             .is_ok())
             < 0.1
@@ -172,18 +172,18 @@ fn unknown_members_take_no_memory() {
             .stream(format!("id: 7f3ac210.7\nevent: hello\ndata: {text}\n\n").as_bytes())
             .is_ok()
     };
-    assert!(read("hello", &mut { hello }) < 8.0);
+    assert!(allocation_ratio("hello", &mut { hello }) < 8.0);
 }
 
 /// Returns the average memory use of `count` revocations.
-fn measure_kept(count: u64, scope: impl Fn(u64) -> Scope) -> f64 {
+fn bytes_per_revocation(count: u64, scope: impl Fn(u64) -> Scope) -> f64 {
     let memory = Memory::default();
     let now = Reading {
         boot_us: 0,
         wall_ms: 0,
         jumps: 0,
     };
-    let kept = measure(|| {
+    let allocations = measure(|| {
         for n in 0..count {
             memory
                 .remember(
@@ -194,8 +194,8 @@ fn measure_kept(count: u64, scope: impl Fn(u64) -> Scope) -> f64 {
                     },
                     now,
                 )
-                .expect("there is room");
+                .expect("memory is not full");
         }
     });
-    kept.bytes_current as f64 / count as f64
+    allocations.bytes_current as f64 / count as f64
 }

@@ -2,6 +2,6 @@
 //! the global allocator, and the default crypto provider of `jsonwebtoken`.
 
 mod allocations;
-mod provider;
+mod crypto_provider;
 #[path = "../support/mod.rs"]
 mod support;

@@ -62,11 +62,11 @@ struct Test {
 }
 
 /// Returns `None` if the vectors are not installed.
-fn vectors(file: &str) -> Option<Vectors> {
-    let vectors: Vectors = serde_json::from_slice(&test_support::wycheproof(file)?)
-        .expect("the vectors have their known form");
-    let found: usize = vectors.groups.iter().map(|group| group.tests.len()).sum();
-    assert_eq!(found, vectors.number_of_tests, "vectors are missing");
+fn load_vectors(file: &str) -> Option<Vectors> {
+    let vectors: Vectors = serde_json::from_slice(&test_support::read_wycheproof_vectors(file)?)
+        .expect("valid test vector JSON");
+    let count: usize = vectors.groups.iter().map(|group| group.tests.len()).sum();
+    assert_eq!(count, vectors.number_of_tests, "vectors are missing");
     Some(vectors)
 }
 
@@ -116,7 +116,7 @@ impl Key {
                 let is_authentic =
                     |tag: Vec<u8>| hmac::verify(key, message.as_bytes(), &tag).is_ok();
                 jws.alg() == alg
-                    && is_well_encoded(signature)
+                    && has_valid_encoding(signature)
                     && LENIENT_BASE64.decode(signature).is_ok_and(is_authentic)
             }
         }
@@ -128,7 +128,7 @@ fn public_key(jwk: Value) -> Option<VerifyingKey> {
 }
 
 /// Whether the verifier can decode a signature. The result is the same for every key.
-fn is_well_encoded(signature: &str) -> bool {
+fn has_valid_encoding(signature: &str) -> bool {
     let x = "11qYAYKxCrfVS_7TyWQHOg7hcvPapiMlrwIaaPcHURo";
     let key = public_key(json!({"kty": "OKP", "crv": "Ed25519", "alg": "EdDSA", "x": x}));
     let key = key.expect("the key from RFC 8037 is valid");
@@ -136,33 +136,33 @@ fn is_well_encoded(signature: &str) -> bool {
 }
 
 #[test]
-fn all_sound_jws_vectors_match() {
-    let Some(vectors) = vectors("json_web_signature_test.json") else {
+fn jws_vectors_match_with_known_exceptions() {
+    let Some(vectors) = load_vectors("json_web_signature_test.json") else {
         return;
     };
-    only_these_disagree(vectors, JWS_EXCEPTIONS);
+    assert_vectors_pass_except(vectors, JWS_EXCEPTIONS);
 }
 
 #[test]
 fn key_vectors_match_with_known_exceptions() {
-    let Some(vectors) = vectors("json_web_key_test.json") else {
+    let Some(vectors) = load_vectors("json_web_key_test.json") else {
         return;
     };
-    only_these_disagree(vectors, KEY_EXCEPTIONS);
+    assert_vectors_pass_except(vectors, KEY_EXCEPTIONS);
 }
 
 #[test]
-fn bad_key_sets_are_refused() {
-    let Some(vectors) = vectors("json_web_key_test.json") else {
+fn invalid_key_sets_are_rejected() {
+    let Some(vectors) = load_vectors("json_web_key_test.json") else {
         return;
     };
-    let sets = vectors
+    let set_count = vectors
         .groups
         .iter()
         .flat_map(|group| &group.tests)
         .filter(|test| test.id == 1 || test.id == 4)
         .count();
-    assert_eq!(sets, 2);
+    assert_eq!(set_count, 2);
     for group in vectors
         .groups
         .iter()
@@ -180,10 +180,10 @@ fn bad_key_sets_are_refused() {
     }
 }
 
-fn only_these_disagree(vectors: Vectors, exceptions: &[(u64, &str)]) {
+fn assert_vectors_pass_except(vectors: Vectors, exceptions: &[(u64, &str)]) {
     let mut disagreements = Vec::new();
     for group in vectors.groups {
-        let keys = keys_of(
+        let keys = parse_keys(
             group
                 .public
                 .or(group.private)
@@ -201,12 +201,12 @@ fn only_these_disagree(vectors: Vectors, exceptions: &[(u64, &str)]) {
         }
     }
     let expected: Vec<u64> = exceptions.iter().map(|(id, _)| *id).collect();
-    let found: Vec<u64> = disagreements.iter().map(|(id, _)| *id).collect();
-    assert_eq!(found, expected, "disagreements: {disagreements:?}");
+    let actual: Vec<u64> = disagreements.iter().map(|(id, _)| *id).collect();
+    assert_eq!(actual, expected, "disagreements: {disagreements:?}");
 }
 
 /// Returns the usable keys in a JWK or JWK Set.
-fn keys_of(mut jwk: Value) -> Vec<Key> {
+fn parse_keys(mut jwk: Value) -> Vec<Key> {
     let jwks = jwk
         .get_mut("keys")
         .map(Value::take)

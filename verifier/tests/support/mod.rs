@@ -1,6 +1,6 @@
 //! Fixtures shared by the integration tests and benchmarks.
 
-#![allow(dead_code, reason = "each of them needs only a part")]
+#![allow(dead_code, reason = "each binary uses only some fixtures")]
 
 pub(crate) mod signer;
 
@@ -34,11 +34,11 @@ pub(crate) fn session(n: u64) -> SessionId {
 }
 
 /// Returns a core that trusts `signer` and stays fresh for an hour.
-pub(crate) fn core(signer: &Signer, seen_max: usize) -> Arc<Core> {
+pub(crate) fn core(signer: &Signer, cache_capacity: usize) -> Arc<Core> {
     let core = Core::new(
         Settings {
             issuer: Some(ISSUER.to_owned()),
-            seen_max,
+            seen_max: cache_capacity,
             ..Settings::default()
         },
         Arc::new(SystemClock),

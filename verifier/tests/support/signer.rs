@@ -14,10 +14,10 @@ use serde_json::{Value, json};
 pub(crate) struct Signer {
     pub(crate) kid: String,
     pub(crate) jwk: Value,
-    pair: Pair,
+    private_key: PrivateKey,
 }
 
-enum Pair {
+enum PrivateKey {
     Es256(Box<EcdsaKeyPair>),
     EdDsa(Ed25519KeyPair),
     Rs256(RsaKeyPair),
@@ -25,30 +25,30 @@ enum Pair {
 
 impl Signer {
     pub(crate) fn new(alg: &str, kid: &str) -> Self {
-        let text = |bytes: &[u8]| URL_SAFE_NO_PAD.encode(bytes);
-        let (pair, mut jwk) = match alg {
+        let encode = |bytes: &[u8]| URL_SAFE_NO_PAD.encode(bytes);
+        let (private_key, mut jwk) = match alg {
             "ES256" => {
                 let pair = EcdsaKeyPair::generate(&ECDSA_P256_SHA256_FIXED_SIGNING).expect("a key");
                 let point = pair.public_key().as_ref().to_vec();
                 (
-                    Pair::Es256(Box::new(pair)),
-                    json!({"kty": "EC", "crv": "P-256", "x": text(&point[1..33]), "y": text(&point[33..])}),
+                    PrivateKey::Es256(Box::new(pair)),
+                    json!({"kty": "EC", "crv": "P-256", "x": encode(&point[1..33]), "y": encode(&point[33..])}),
                 )
             }
             "EdDSA" => {
                 let pair = Ed25519KeyPair::generate().expect("a key");
-                let x = text(pair.public_key().as_ref());
+                let x = encode(pair.public_key().as_ref());
                 (
-                    Pair::EdDsa(pair),
+                    PrivateKey::EdDsa(pair),
                     json!({"kty": "OKP", "crv": "Ed25519", "x": x}),
                 )
             }
             "RS256" => {
                 let pair = RsaKeyPair::generate(KeySize::Rsa2048).expect("a key");
                 let public = pair.public_key();
-                let number = |bytes: &[u8]| text(bytes);
+                let number = |bytes: &[u8]| encode(bytes);
                 let jwk = json!({"kty": "RSA", "n": number(public.modulus().big_endian_without_leading_zero()), "e": number(public.exponent().big_endian_without_leading_zero())});
-                (Pair::Rs256(pair), jwk)
+                (PrivateKey::Rs256(pair), jwk)
             }
             other => panic!("no algorithm {other}"),
         };
@@ -58,12 +58,12 @@ impl Signer {
         Self {
             kid: kid.to_owned(),
             jwk,
-            pair,
+            private_key,
         }
     }
 
     pub(crate) fn alg(&self) -> &str {
-        self.jwk["alg"].as_str().expect("a key says its algorithm")
+        self.jwk["alg"].as_str().expect("the JWK has an alg")
     }
 
     /// Signs a JWT with these claims.
@@ -81,14 +81,14 @@ impl Signer {
             URL_SAFE_NO_PAD.encode(header),
             URL_SAFE_NO_PAD.encode(payload)
         );
-        let signature = match &self.pair {
-            Pair::Es256(pair) => pair
+        let signature = match &self.private_key {
+            PrivateKey::Es256(pair) => pair
                 .sign(&SystemRandom::new(), message.as_bytes())
                 .expect("a signature")
                 .as_ref()
                 .to_vec(),
-            Pair::EdDsa(pair) => pair.sign(message.as_bytes()).as_ref().to_vec(),
-            Pair::Rs256(pair) => {
+            PrivateKey::EdDsa(pair) => pair.sign(message.as_bytes()).as_ref().to_vec(),
+            PrivateKey::Rs256(pair) => {
                 let mut signature = vec![0; pair.public_modulus_len()];
                 pair.sign(
                     &RSA_PKCS1_SHA256,

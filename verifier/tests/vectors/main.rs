@@ -4,58 +4,63 @@
 //! To regenerate the files with new temporary keys, run
 //! `CURFEW_MAKE_VECTORS=1 cargo test -p curfew-verifier --test vectors`.
 
-mod forge;
 mod node;
-mod run;
+mod runner;
 mod scenario;
 mod scenarios;
+mod signer;
 
 use curfew_verifier::Settings;
 use curfew_verifier::clock::SystemClock;
 use curfew_verifier::core::Core;
 use curfew_verifier::feed::Tracker;
-use forge::Forge;
 use scenario::Scenario;
+use signer::Signer;
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Once};
 
-fn folder() -> PathBuf {
+fn vectors_dir() -> PathBuf {
     PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("tests/vectors")
 }
 
 /// Reads the scenarios by name, regenerating the files first if `CURFEW_MAKE_VECTORS` is set.
-fn on_disk() -> BTreeMap<String, Scenario> {
-    static ANEW: Once = Once::new();
-    ANEW.call_once(|| {
+fn load_scenarios() -> BTreeMap<String, Scenario> {
+    static REGENERATE: Once = Once::new();
+    REGENERATE.call_once(|| {
         if std::env::var_os("CURFEW_MAKE_VECTORS").is_some() {
-            scenarios::all(&Forge::draw()).iter().for_each(write);
+            scenarios::build_all(&Signer::generate())
+                .iter()
+                .for_each(write_scenario);
         }
     });
-    let files = std::fs::read_dir(folder())
-        .expect("the folder of the vectors")
-        .map(|entry| entry.expect("an entry of it").path());
+    let files = std::fs::read_dir(vectors_dir())
+        .expect("vectors directory exists")
+        .map(|entry| entry.expect("directory entry is readable").path());
     files
-        .filter(|path| path.extension().is_some_and(|it| it == "json"))
-        .map(|path| read(&path))
-        .map(|it| (it.name.clone(), it))
+        .filter(|path| {
+            path.extension()
+                .is_some_and(|extension| extension == "json")
+        })
+        .map(|path| read_scenario(&path))
+        .map(|scenario| (scenario.name.clone(), scenario))
         .collect()
 }
 
-fn write(scenario: &Scenario) {
+fn write_scenario(scenario: &Scenario) {
     std::fs::write(
-        folder().join(format!("{}.json", scenario.name)),
-        scenario.to_file(),
+        vectors_dir().join(format!("{}.json", scenario.name)),
+        scenario.to_json(),
     )
-    .expect("a file of the vectors");
+    .expect("vector file is writable");
 }
 
-fn read(path: &Path) -> Scenario {
+fn read_scenario(path: &Path) -> Scenario {
     let text = std::fs::read(path).unwrap_or_else(|error| panic!("{}: {error}", path.display()));
     let scenario: Scenario =
         serde_json::from_slice(&text).unwrap_or_else(|error| panic!("{}: {error}", path.display()));
     assert_eq!(
-        path.file_stem().and_then(|it| it.to_str()),
+        path.file_stem().and_then(|stem| stem.to_str()),
         Some(scenario.name.as_str()),
         "a file is named after its scenario"
     );
@@ -63,9 +68,9 @@ fn read(path: &Path) -> Scenario {
 }
 
 #[test]
-fn files_match_the_stories_in_code() {
-    let (on_disk, received) = (on_disk(), scenarios::all(&Forge::draw()));
-    let mut names: Vec<&str> = received
+fn vector_files_are_up_to_date() {
+    let (on_disk, generated) = (load_scenarios(), scenarios::build_all(&Signer::generate()));
+    let mut names: Vec<&str> = generated
         .iter()
         .map(|scenario| scenario.name.as_str())
         .collect();
@@ -73,31 +78,31 @@ fn files_match_the_stories_in_code() {
     let files: Vec<&String> = on_disk.keys().collect();
     assert_eq!(
         files, names,
-        "CURFEW_MAKE_VECTORS=1 tells them anew; remove what is told no more"
+        "regenerate with CURFEW_MAKE_VECTORS=1 and delete obsolete files"
     );
-    for scenario in received {
+    for scenario in generated {
         let file = &on_disk[&scenario.name];
         assert_eq!(
-            file.without_chance(),
-            scenario.without_chance(),
-            "{}: CURFEW_MAKE_VECTORS=1 tells it anew",
+            file.without_random_data(),
+            scenario.without_random_data(),
+            "{}: regenerate with CURFEW_MAKE_VECTORS=1",
             scenario.name
         );
         assert_eq!(
-            serde_json::from_str::<Scenario>(&file.to_file())
+            serde_json::from_str::<Scenario>(&file.to_json())
                 .ok()
                 .as_ref(),
             Some(file),
-            "{}: the form of the files",
+            "{}: the file must round-trip",
             scenario.name
         );
     }
 }
 
 #[test]
-fn examples_in_the_documentation_are_readable() {
-    let page =
-        std::fs::read_to_string(folder().join("../../docs/feed-protocol.md")).expect("the page");
+fn documentation_examples_parse() {
+    let page = std::fs::read_to_string(vectors_dir().join("../../docs/feed-protocol.md"))
+        .expect("the page");
     let block = page
         .split("```")
         .map(|block| block.trim_start_matches("text\n"))
@@ -124,7 +129,7 @@ fn examples_in_the_documentation_are_readable() {
     );
     assert!(
         tracker.renewed().is_some(),
-        "what the hello says makes fresh"
+        "the hello must renew the lease"
     );
     assert_eq!(
         (
@@ -136,10 +141,10 @@ fn examples_in_the_documentation_are_readable() {
 }
 
 #[test]
-fn our_own_verifier_passes_every_story() {
-    for scenario in on_disk().values() {
-        for at_a_time in [1 << 20, 1, 7] {
-            run::run(scenario, at_a_time);
+fn verifier_passes_all_scenarios() {
+    for scenario in load_scenarios().values() {
+        for chunk_size in [1 << 20, 1, 7] {
+            runner::run(scenario, chunk_size);
         }
     }
 }

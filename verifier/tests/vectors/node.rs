@@ -41,12 +41,12 @@ pub(crate) const B: ScriptedNode = ScriptedNode {
 };
 
 /// Formats a time in the scenario as a feed timestamp.
-pub(crate) fn moment(ms: u64) -> String {
-    let moment = jiff::Timestamp::from_millisecond(
-        i64::try_from(WALL_MS + ms).expect("a moment of this century"),
+pub(crate) fn format_timestamp(ms: u64) -> String {
+    let timestamp = jiff::Timestamp::from_millisecond(
+        i64::try_from(WALL_MS + ms).expect("timestamp is in range"),
     )
-    .expect("a moment of this century");
-    format!("{moment:.3}")
+    .expect("timestamp is in range");
+    format!("{timestamp:.3}")
 }
 
 impl ScriptedNode {
@@ -55,7 +55,7 @@ impl ScriptedNode {
     }
 
     /// Returns a copy of this node at a different log index.
-    pub(crate) fn to(&self, index: u64) -> Self {
+    pub(crate) fn at_index(&self, index: u64) -> Self {
         Self {
             index,
             ..self.clone()
@@ -65,7 +65,7 @@ impl ScriptedNode {
     fn freshness_fields(&self, ms: u64) -> Map<String, Value> {
         let freshness_fields = json!({
             "index": self.index, "fresh": self.fresh, "staleness_ms": self.staleness_ms, "max_staleness_ms": self.max_staleness_ms,
-            "boot": self.boot, "t_ms": self.t0_ms + ms, "now": moment(ms),
+            "boot": self.boot, "t_ms": self.t0_ms + ms, "now": format_timestamp(ms),
         });
         if let Value::Object(freshness_fields) = freshness_fields {
             freshness_fields
@@ -94,12 +94,12 @@ impl ScriptedNode {
         event("hello", &Value::Object(data))
     }
 
-    pub(crate) fn beat(&self, ms: u64) -> String {
-        format!("id: {}\n{}", self.position(), self.beat_without_id(ms))
+    pub(crate) fn heartbeat(&self, ms: u64) -> String {
+        format!("id: {}\n{}", self.position(), self.heartbeat_without_id(ms))
     }
 
     /// Builds a heartbeat for a subscriber that is ahead of this node.
-    pub(crate) fn beat_without_id(&self, ms: u64) -> String {
+    pub(crate) fn heartbeat_without_id(&self, ms: u64) -> String {
         event("heartbeat", &Value::Object(self.freshness_fields(ms)))
     }
 
@@ -114,7 +114,7 @@ impl ScriptedNode {
         let mut body = self.freshness_fields(ms);
         let revocations: Vec<Value> = revocations
             .iter()
-            .map(|it| serde_json::from_str(it).expect("a revocation"))
+            .map(|json| serde_json::from_str(json).expect("a revocation"))
             .collect();
         body.insert("revocations".to_owned(), Value::Array(revocations));
         body.insert("position".to_owned(), json!(self.position()));
@@ -125,7 +125,7 @@ impl ScriptedNode {
         Value::Object(body).to_string()
     }
 
-    pub(crate) fn ack(&self, ms: u64, nonce: Option<&str>) -> String {
+    pub(crate) fn ack_response(&self, ms: u64, nonce: Option<&str>) -> String {
         let mut body = self.freshness_fields(ms);
         if let Some(nonce) = nonce {
             body.insert("nonce".to_owned(), json!(nonce));
@@ -134,7 +134,7 @@ impl ScriptedNode {
     }
 
     /// Builds a revocation event at the node's position.
-    pub(crate) fn revoked(&self, revocations: &[String]) -> String {
+    pub(crate) fn revocation_event(&self, revocations: &[String]) -> String {
         let revocations = revocations.join(",");
         format!(
             "id: {}\nevent: revocation\ndata: {{\"index\":{},\"revocations\":[{revocations}]}}\n\n",
@@ -153,19 +153,19 @@ pub(crate) fn resync(node: &ScriptedNode) -> String {
     event("resync", &json!({"position": node.position()}))
 }
 
-pub(crate) fn other(name: &str, data: &Value) -> String {
+pub(crate) fn event_without_id(name: &str, data: &Value) -> String {
     event(name, data)
 }
 
 /// Builds a revocation created at `ms` and retained for `retention_ms`.
-pub(crate) fn revocation(index: u64, ms: u64, keep_ms: u64, scope: &Value) -> String {
-    let mut members = json!({"index": index, "reason": "logout", "at": moment(ms), "until": moment(ms + keep_ms)});
-    if let (Value::Object(members), Value::Object(scope)) = (&mut members, scope) {
-        members.extend(scope.clone());
+pub(crate) fn revocation(index: u64, ms: u64, retention_ms: u64, scope: &Value) -> String {
+    let mut fields = json!({"index": index, "reason": "logout", "at": format_timestamp(ms), "until": format_timestamp(ms + retention_ms)});
+    if let (Value::Object(fields), Value::Object(scope)) = (&mut fields, scope) {
+        fields.extend(scope.clone());
     }
-    members.to_string()
+    fields.to_string()
 }
 
 /// How long scenarios retain revocations: the JWT lifetime (300 s), plus the leeway (5 s),
 /// `max_staleness` (2 s), and 10 s.
-pub(crate) const KEEP_MS: u64 = 317_000;
+pub(crate) const RETENTION_MS: u64 = 317_000;

@@ -8,11 +8,11 @@
 mod history;
 mod process;
 
-pub(crate) use history::{Census, Kill};
+pub(crate) use history::{FleetStatus, KillEvent};
 pub(crate) use process::FleetSettings;
 pub use process::serve;
 
-use super::NoFigure;
+use super::BenchError;
 use serde_json::json;
 use std::io::{BufRead as _, BufReader, Write as _};
 use std::process::{Child, ChildStdin, ChildStdout, Command, Stdio};
@@ -32,22 +32,22 @@ struct VerifierProcess {
 }
 
 impl Fleet {
-    pub(crate) fn start(processes: u64, settings: &FleetSettings) -> Result<Self, NoFigure> {
-        let started = (0..processes).map(|_| VerifierProcess::start(settings));
-        Ok(Self(started.collect::<Result<_, _>>()?))
+    pub(crate) fn start(processes: u64, settings: &FleetSettings) -> Result<Self, BenchError> {
+        let children = (0..processes).map(|_| VerifierProcess::start(settings));
+        Ok(Self(children.collect::<Result<_, _>>()?))
     }
 
-    pub(crate) fn census(&mut self, kill: Option<&Kill>) -> Result<Census, NoFigure> {
-        let mut all = Census::default();
+    pub(crate) fn status(&mut self, kill: Option<&KillEvent>) -> Result<FleetStatus, BenchError> {
+        let mut total = FleetStatus::default();
         for process in &mut self.0 {
             let mut line = String::new();
             writeln!(process.requests, "{}", json!(kill))?;
             if process.responses.read_line(&mut line)? == 0 {
-                return Err(NoFigure::because("a process with verifiers has ended"));
+                return Err(BenchError::failed("a process with verifiers has ended"));
             }
-            all = all.plus(serde_json::from_str(&line)?);
+            total = total.merge(serde_json::from_str(&line)?);
         }
-        Ok(all)
+        Ok(total)
     }
 }
 
@@ -58,10 +58,10 @@ impl VerifierProcess {
             .arg(PROCESS_ARGUMENT)
             .stdin(Stdio::piped())
             .stdout(Stdio::piped());
-        let mut child = cluster_tests::binary::start(&mut command)?;
+        let mut child = cluster_tests::binary::spawn(&mut command)?;
         let mut process = Self {
-            requests: child.stdin.take().expect("it is piped"),
-            responses: BufReader::new(child.stdout.take().expect("it is piped")),
+            requests: child.stdin.take().expect("stdin is piped"),
+            responses: BufReader::new(child.stdout.take().expect("stdout is piped")),
             child,
         };
         writeln!(process.requests, "{}", json!(settings))?;

@@ -1,8 +1,8 @@
 //! A worker process that runs verifiers.
 
-use super::history::{Census, History, Kill};
-use crate::program::allow_many_files;
-use cluster_tests::clock::{now_us, park};
+use super::history::{FleetStatus, History, KillEvent};
+use crate::child_process::raise_open_file_limit;
+use cluster_tests::clock::{now_us, sleep};
 use curfew_verifier::Verifier;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
@@ -12,9 +12,9 @@ use std::time::Duration;
 use tokio::runtime::Runtime;
 
 /// Staggers verifier startup, because real services don't all start at once.
-const START_PAUSE: Duration = Duration::from_millis(10);
+const START_INTERVAL: Duration = Duration::from_millis(10);
 /// The open files that a process needs in addition to two connections per verifier.
-const FILES_BESIDE: u64 = 64;
+const EXTRA_OPEN_FILES: u64 = 64;
 
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct FleetSettings {
@@ -36,8 +36,8 @@ struct ObservedVerifier {
 pub fn serve() -> Result<(), Box<dyn Error>> {
     let mut lines = std::io::stdin().lines();
     let settings: FleetSettings = serde_json::from_str(&lines.next().ok_or("no settings")??)?;
-    let files = 2 * settings.verifiers + FILES_BESIDE;
-    if allow_many_files() < files {
+    let files = 2 * settings.verifiers + EXTRA_OPEN_FILES;
+    if raise_open_file_limit() < files {
         return Err(format!("the verifiers need {files} open files; raise ulimit -Hn").into());
     }
     let runtime = tokio::runtime::Builder::new_multi_thread()
@@ -47,27 +47,30 @@ pub fn serve() -> Result<(), Box<dyn Error>> {
     let mut verifiers = Vec::new();
     for _ in 0..settings.verifiers {
         verifiers.push(start(&runtime, &settings)?);
-        park(START_PAUSE);
+        sleep(START_INTERVAL);
     }
     for line in lines {
-        let kill: Option<Kill> = serde_json::from_str(&line?)?;
-        let each = verifiers
+        let kill: Option<KillEvent> = serde_json::from_str(&line?)?;
+        let statuses = verifiers
             .iter()
-            .map(|it| lock(&it.history).census(kill.as_ref()));
-        println!("{}", json!(each.fold(Census::default(), Census::plus)));
+            .map(|verifier| lock(&verifier.history).status(kill.as_ref()));
+        println!(
+            "{}",
+            json!(statuses.fold(FleetStatus::default(), FleetStatus::merge))
+        );
     }
     Ok(())
 }
 
 fn start(runtime: &Runtime, settings: &FleetSettings) -> Result<ObservedVerifier, Box<dyn Error>> {
     let history = Arc::new(Mutex::new(History::default()));
-    let observed = history.clone();
+    let shared_history = history.clone();
     let (verifier, follower) = Verifier::builder()
         .nodes(&settings.nodes)
         .issuer(&settings.issuer)
         .api_key(&settings.api_key)
         .seen_max(16)
-        .observer(move |fact| lock(&observed).record(fact, now_us()))
+        .observer(move |event| lock(&shared_history).record(event, now_us()))
         .build()?;
     runtime.spawn(follower.run());
     Ok(ObservedVerifier {
@@ -77,5 +80,5 @@ fn start(runtime: &Runtime, settings: &FleetSettings) -> Result<ObservedVerifier
 }
 
 fn lock(history: &Mutex<History>) -> MutexGuard<'_, History> {
-    history.lock().expect("a history does not panic")
+    history.lock().expect("the lock is not poisoned")
 }

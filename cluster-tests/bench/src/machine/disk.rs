@@ -5,7 +5,7 @@ use rustix::fs::statfs;
 use std::path::Path;
 
 /// File system magic numbers from statfs(2).
-const KNOWN: &[(u64, &str)] = &[
+const FILE_SYSTEM_NAMES: &[(u64, &str)] = &[
     (0xef53, "ext4"),
     (0x5846_5342, "xfs"),
     (0x9123_683e, "btrfs"),
@@ -24,10 +24,10 @@ pub struct FileSystem(u64);
 ///
 /// # Errors
 /// Fails if `statfs` fails.
-pub fn kind(folder: &Path) -> Result<FileSystem, String> {
-    let received = statfs(folder).map_err(|e| format!("{}: {e}", folder.display()))?;
-    #[expect(clippy::cast_sign_loss, reason = "a magic number is bits")]
-    Ok(FileSystem(received.f_type as u64 & 0xffff_ffff))
+pub fn detect_file_system(dir: &Path) -> Result<FileSystem, String> {
+    let stats = statfs(dir).map_err(|e| format!("{}: {e}", dir.display()))?;
+    #[expect(clippy::cast_sign_loss, reason = "the magic number is a bit pattern")]
+    Ok(FileSystem(stats.f_type as u64 & 0xffff_ffff))
 }
 
 impl FileSystem {
@@ -35,7 +35,7 @@ impl FileSystem {
     ///
     /// # Errors
     /// Fails for in-memory file systems.
-    pub fn durable(self) -> Result<(), String> {
+    pub fn check_durable(self) -> Result<(), String> {
         if matches!(self.0, TMPFS | RAMFS) {
             return Err("the data would be in memory, where a sync costs nothing; TMPDIR names another place".to_owned());
         }
@@ -44,10 +44,13 @@ impl FileSystem {
 
     #[must_use]
     pub fn name(self) -> String {
-        KNOWN.iter().find(|it| it.0 == self.0).map_or_else(
-            || format!("file system {:#x}", self.0),
-            |it| it.1.to_owned(),
-        )
+        FILE_SYSTEM_NAMES
+            .iter()
+            .find(|entry| entry.0 == self.0)
+            .map_or_else(
+                || format!("file system {:#x}", self.0),
+                |entry| entry.1.to_owned(),
+            )
     }
 }
 
@@ -56,21 +59,21 @@ mod tests {
     use super::*;
 
     #[test]
-    fn memory_is_no_disk() {
-        assert!(FileSystem(TMPFS).durable().is_err());
-        assert!(FileSystem(RAMFS).durable().is_err());
-        assert!(FileSystem(0xef53).durable().is_ok());
+    fn in_memory_file_systems_are_rejected() {
+        assert!(FileSystem(TMPFS).check_durable().is_err());
+        assert!(FileSystem(RAMFS).check_durable().is_err());
+        assert!(FileSystem(0xef53).check_durable().is_ok());
     }
 
     #[test]
-    fn the_kind_of_a_directory_is_told() {
+    fn detects_file_system_type() {
         assert!(
-            !kind(Path::new(env!("CARGO_MANIFEST_DIR")))
-                .expect("it is there")
+            !detect_file_system(Path::new(env!("CARGO_MANIFEST_DIR")))
+                .expect("the directory exists")
                 .name()
                 .is_empty()
         );
-        assert!(kind(Path::new("/nowhere/at/all")).is_err());
+        assert!(detect_file_system(Path::new("/nowhere/at/all")).is_err());
         assert_eq!(FileSystem(0xef53).name(), "ext4");
         assert_eq!(FileSystem(0x1234).name(), "file system 0x1234");
     }

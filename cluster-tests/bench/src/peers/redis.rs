@@ -1,44 +1,44 @@
 //! Runs Redis with `appendfsync always`.
 
-use crate::NoFigure;
-use crate::program::{self, Program};
-use cluster_tests::redis_client::{RedisAnswer, RedisClient};
+use crate::BenchError;
+use crate::child_process::{self, ChildProcess};
+use cluster_tests::redis_client::{RedisClient, RedisReply};
 use std::net::SocketAddr;
 use std::path::Path;
 use std::process::Command;
 
 #[derive(Debug)]
 pub(crate) struct Redis {
-    pub(crate) at: SocketAddr,
-    pub(crate) program: Program,
+    pub(crate) address: SocketAddr,
+    pub(crate) process: ChildProcess,
 }
 
 impl Redis {
-    pub(crate) fn start(folder: &Path, password: &str) -> Result<Self, NoFigure> {
-        let at = program::free_addresses(1)?[0];
-        let name = format!("redis-{}", at.port());
-        std::fs::create_dir(folder.join(&name))?;
+    pub(crate) fn start(dir: &Path, password: &str) -> Result<Self, BenchError> {
+        let address = child_process::free_addresses(1)?[0];
+        let name = format!("redis-{}", address.port());
+        std::fs::create_dir(dir.join(&name))?;
         let mut command = Command::new("redis-server");
         command
-            .current_dir(folder.join(&name))
-            .args(["--bind", &at.ip().to_string()])
-            .args(["--port", &at.port().to_string()])
+            .current_dir(dir.join(&name))
+            .args(["--bind", &address.ip().to_string()])
+            .args(["--port", &address.port().to_string()])
             .args(["--requirepass", password, "--masterauth", password])
             .args(["--save", "", "--repl-diskless-sync-delay", "0"])
             .args(["--appendonly", "yes", "--appendfsync", "always"]);
-        let mut program = Program::start(&name, folder, &mut command)?;
-        program.wait_until(|| RedisClient::connect(at, password).is_ok())?;
-        Ok(Self { at, program })
+        let mut process = ChildProcess::start(&name, dir, &mut command)?;
+        process.wait_until(|| RedisClient::connect(address, password).is_ok())?;
+        Ok(Self { address, process })
     }
 
     /// Starts a replica and waits for its initial sync.
-    pub(crate) fn replica(&self, folder: &Path, password: &str) -> Result<Self, NoFigure> {
-        let mut replica = Self::start(folder, password)?;
-        let (at, ip, port) = (replica.at, self.at.ip(), self.at.port());
-        let ask = |words: &[&str]| RedisClient::connect(at, password)?.ask(words);
-        ask(&["REPLICAOF", &ip.to_string(), &port.to_string()])?;
-        replica.program.wait_until(|| {
-            matches!(ask(&["INFO", "replication"]), Ok(RedisAnswer::Value(Some(text)))
+    pub(crate) fn start_replica(&self, dir: &Path, password: &str) -> Result<Self, BenchError> {
+        let mut replica = Self::start(dir, password)?;
+        let (address, ip, port) = (replica.address, self.address.ip(), self.address.port());
+        let send = |args: &[&str]| RedisClient::connect(address, password)?.request(args);
+        send(&["REPLICAOF", &ip.to_string(), &port.to_string()])?;
+        replica.process.wait_until(|| {
+            matches!(send(&["INFO", "replication"]), Ok(RedisReply::Bulk(Some(text)))
                 if String::from_utf8_lossy(&text).contains("master_link_status:up"))
         })?;
         Ok(replica)

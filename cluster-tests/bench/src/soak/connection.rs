@@ -1,27 +1,27 @@
 //! A load client's HTTP and Redis connections to one node.
 
-use crate::nodes;
+use crate::cluster;
 use cluster_tests::cluster::TestCluster;
-use cluster_tests::load::wire::{Wire, WireReply, request};
-use cluster_tests::redis_client::{RedisAnswer, RedisClient};
+use cluster_tests::load::raw_http::{RawConnection, RawResponse, encode_request};
+use cluster_tests::redis_client::{RedisClient, RedisReply};
 use serde_json::Value;
 use std::io;
 
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum RequestError {
     /// The cluster was unavailable.
-    NotDone(String),
+    NotApplied(String),
     /// The write may have been applied, or may be applied later.
-    Unknown(String),
+    OutcomeUnknown(String),
     /// The response indicates a bug.
-    Wrong(String),
+    UnexpectedResponse(String),
 }
 
 /// Connects lazily, and reconnects after a failure.
 pub(super) struct Connections<'a> {
     cluster: &'a TestCluster,
     node: u64,
-    http: Option<Wire>,
+    http: Option<RawConnection>,
     redis: Option<RedisClient>,
 }
 
@@ -43,55 +43,55 @@ impl<'a> Connections<'a> {
         body: &str,
         expected: u16,
     ) -> Result<String, RequestError> {
-        let to = nodes::api(self.cluster, self.node);
-        let mut wire = match self.http.take() {
-            Some(wire) => wire,
-            None => Wire::open(to).map_err(not_connected)?,
+        let address = cluster::api_address(self.cluster, self.node);
+        let mut connection = match self.http.take() {
+            Some(connection) => connection,
+            None => RawConnection::open(address).map_err(connect_error)?,
         };
-        let request = request(method, to, path, Some(self.cluster.root_key()), body);
-        let reply = wire.ask(&request).map_err(lost)?;
-        self.http = Some(wire);
-        expect(expected, reply)
+        let request = encode_request(method, address, path, Some(self.cluster.root_key()), body);
+        let response = connection.request(&request).map_err(no_response_error)?;
+        self.http = Some(connection);
+        check_status(expected, response)
     }
 
-    pub(super) fn redis(&mut self, words: &[&str]) -> Result<RedisAnswer, RequestError> {
+    pub(super) fn redis(&mut self, args: &[&str]) -> Result<RedisReply, RequestError> {
         let mut client = match self.redis.take() {
             Some(client) => client,
             None => RedisClient::connect(self.cluster.redis(self.node), self.cluster.root_key())
-                .map_err(not_connected)?,
+                .map_err(connect_error)?,
         };
-        let answer = client.ask(words).map_err(lost)?;
+        let reply = client.request(args).map_err(no_response_error)?;
         self.redis = Some(client);
-        match answer {
-            RedisAnswer::Error(error) if error.starts_with("LOADING") => {
-                Err(RequestError::NotDone("LOADING".to_owned()))
+        match reply {
+            RedisReply::Error(error) if error.starts_with("LOADING") => {
+                Err(RequestError::NotApplied("LOADING".to_owned()))
             }
-            RedisAnswer::Error(error) => Err(RequestError::Wrong(error)),
-            answer => Ok(answer),
+            RedisReply::Error(error) => Err(RequestError::UnexpectedResponse(error)),
+            reply => Ok(reply),
         }
     }
 }
 
-fn expect(status: u16, reply: WireReply) -> Result<String, RequestError> {
-    if reply.status == status {
-        return Ok(reply.body);
+fn check_status(status: u16, response: RawResponse) -> Result<String, RequestError> {
+    if response.status == status {
+        return Ok(response.body);
     }
-    let problem: Value = serde_json::from_str(&reply.body).unwrap_or_default();
+    let problem: Value = serde_json::from_str(&response.body).unwrap_or_default();
     let code = problem["code"].as_str().unwrap_or_default();
-    let kind = format!("{} {code}", reply.status);
-    Err(match reply.status {
-        503 => RequestError::NotDone(kind),
-        504 => RequestError::Unknown(kind),
-        _ => RequestError::Wrong(format!("expected {status}, got {kind}")),
+    let kind = format!("{} {code}", response.status);
+    Err(match response.status {
+        503 => RequestError::NotApplied(kind),
+        504 => RequestError::OutcomeUnknown(kind),
+        _ => RequestError::UnexpectedResponse(format!("expected {status}, got {kind}")),
     })
 }
 
-fn not_connected(_: io::Error) -> RequestError {
-    RequestError::NotDone("no connection".to_owned())
+fn connect_error(_: io::Error) -> RequestError {
+    RequestError::NotApplied("no connection".to_owned())
 }
 
-fn lost(_: io::Error) -> RequestError {
-    RequestError::Unknown("no response".to_owned())
+fn no_response_error(_: io::Error) -> RequestError {
+    RequestError::OutcomeUnknown("no response".to_owned())
 }
 
 #[cfg(test)]
@@ -99,13 +99,16 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_unavailability_is_no_failed_check() {
+    fn classifies_error_statuses() {
         let respond = |status| {
             let (head, body) = (String::new(), String::new());
-            expect(200, WireReply { status, head, body })
+            check_status(200, RawResponse { status, head, body })
         };
-        assert!(matches!(respond(503), Err(RequestError::NotDone(_))));
-        assert!(matches!(respond(504), Err(RequestError::Unknown(_))));
-        assert!(matches!(respond(401), Err(RequestError::Wrong(_))));
+        assert!(matches!(respond(503), Err(RequestError::NotApplied(_))));
+        assert!(matches!(respond(504), Err(RequestError::OutcomeUnknown(_))));
+        assert!(matches!(
+            respond(401),
+            Err(RequestError::UnexpectedResponse(_))
+        ));
     }
 }

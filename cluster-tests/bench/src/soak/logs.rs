@@ -18,15 +18,15 @@ pub(super) fn rotate(file: &Path, max_bytes: u64) -> Result<()> {
     log.read_to_end(&mut bytes)?;
     log.set_len(0)?;
     let text = String::from_utf8_lossy(&bytes);
-    let kept: String = text
+    let retained: String = text
         .split_inclusive('\n')
         .filter(|line| !line.contains(" route="))
         .collect();
-    let mut earlier = OpenOptions::new()
+    let mut archive = OpenOptions::new()
         .create(true)
         .append(true)
         .open(file.with_extension("earlier"))?;
-    earlier.write_all(kept.as_bytes())
+    archive.write_all(retained.as_bytes())
 }
 
 #[cfg(test)]
@@ -34,9 +34,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn long_log_loses_only_its_requests() {
-        let folder = tempfile::tempdir().unwrap();
-        let file = folder.path().join("log");
+    fn rotation_discards_only_request_lines() {
+        let dir = tempfile::tempdir().unwrap();
+        let file = dir.path().join("log");
         let text = "elected\nrequest route=/v1/sessions\nsnapshot\n";
         std::fs::write(&file, text).unwrap();
         let read = |file: &Path| std::fs::read_to_string(file).unwrap();

@@ -9,29 +9,29 @@
 //! - `samples` measures the nodes, `limits` bounds each metric, `trend` detects growth, and
 //!   `report` contains the results.
 
-mod bounds;
+mod canaries;
 mod connection;
 mod faults;
-mod journal;
+mod limits;
 mod load;
 mod logs;
 mod options;
 mod report;
 mod samples;
 mod session;
+mod state;
 mod trend;
-mod witnesses;
 
-pub use journal::{Counts, Failures, Kill};
 pub use options::SoakOptions;
 pub use report::SoakReport;
-pub use samples::{Figure, NodeSample, Sample};
+pub use samples::{Metric, NodeSample, Sample};
+pub use state::{Counts, FailureCounts, KillEvent};
 
-use cluster_tests::client::NoAnswer;
+use cluster_tests::client::TransportError;
 use cluster_tests::cluster::TestCluster;
-use cluster_tests::http::HttpAnswer;
-use journal::{Journal, retry};
+use cluster_tests::http::HttpResponse;
 use serde_json::{Value, json};
+use state::{SoakState, retry};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
@@ -42,7 +42,7 @@ pub const NODES: u64 = 3;
 const TOMBSTONE_SECONDS: u64 = 60;
 /// How long to wait for all nodes to reach the same index. The leader keeps expiring and deleting
 /// sessions for two minutes after the load stops.
-const EQUAL_WITHIN: Duration = Duration::from_secs(300);
+const CONVERGENCE_TIMEOUT: Duration = Duration::from_secs(300);
 
 /// Runs the soak test on a cluster of [`NODES`] nodes with the `redis` listener enabled. Prints
 /// progress to standard error.
@@ -56,8 +56,8 @@ pub fn run(cluster: &TestCluster, options: &SoakOptions) -> SoakReport {
     let max_staleness_ms = policy["max_staleness_ms"]
         .as_u64()
         .expect("a policy has max_staleness_ms");
-    let spared_node = cluster.a_follower();
-    let journal = Arc::new(Journal::begin(
+    let spared_node = cluster.any_follower();
+    let state = Arc::new(SoakState::start(
         (1..=NODES).map(|node| (node, cluster.pid(node))),
     ));
     let mut report = SoakReport {
@@ -69,31 +69,34 @@ pub fn run(cluster: &TestCluster, options: &SoakOptions) -> SoakReport {
         equal_at_index: None,
         samples: Vec::new(),
     };
-    report.plan().lines().for_each(|line| journal.say(line));
+    report
+        .describe_plan()
+        .lines()
+        .for_each(|line| state.log(line));
 
-    let verifiers = witnesses::start_verifiers(cluster, &journal, options.verifiers, &policy);
-    let witnesses = std::thread::scope(|scope| {
-        scope.spawn(|| load::run(cluster, &journal, options));
-        scope.spawn(|| faults::rotate_keys(cluster, &journal, options));
-        scope.spawn(|| faults::kill_nodes(cluster, &journal, options, spared_node));
-        scope.spawn(|| sample(cluster, &journal, &mut report));
-        witnesses::collect(
+    let verifiers = canaries::start_verifiers(cluster, &state, options.verifiers, &policy);
+    let canaries = std::thread::scope(|scope| {
+        scope.spawn(|| load::run(cluster, &state, options));
+        scope.spawn(|| faults::rotate_keys(cluster, &state, options));
+        scope.spawn(|| faults::kill_nodes(cluster, &state, options, spared_node));
+        scope.spawn(|| run_sampler(cluster, &state, &mut report));
+        canaries::run(
             cluster,
-            &journal,
+            &state,
             options,
             &verifiers,
             Duration::from_millis(max_staleness_ms),
         )
     });
 
-    journal.say("the load has ended; checking sampled sessions, verifiers and digests");
-    witnesses::check_on_nodes(cluster, &journal, &witnesses);
-    witnesses::check_fresh(&journal, &verifiers);
-    report.witnesses = Some(witnesses.len());
+    state.log("the load has ended; checking sampled sessions, verifiers and digests");
+    canaries::check_on_nodes(cluster, &state, &canaries);
+    canaries::check_fresh(&state, &verifiers);
+    report.witnesses = Some(canaries.len());
     report.equal_at_index = compare_digests(cluster)
-        .map_err(|why| journal.fail(why))
+        .map_err(|error| state.fail(error))
         .ok();
-    save(&journal, &mut report);
+    save_report(&state, &mut report);
     report
 }
 
@@ -112,63 +115,65 @@ fn policy_changes() -> Value {
 /// Applies the changes and returns the resulting policy.
 fn change_policy(cluster: &TestCluster, changes: &Value) -> Value {
     let client = cluster.client("policy");
-    let changed = retry(DEADLINE, |_| {
+    let result = retry(DEADLINE, |_| {
         expect_status(
             200,
-            client.ask_admin(1, "PATCH", "/admin/v1/policy", Some(changes)),
+            client.admin_request(1, "PATCH", "/admin/v1/policy", Some(changes)),
         )
     });
-    changed
-        .unwrap_or_else(|why| panic!("the policy cannot be changed: {why}"))
+    result
+        .unwrap_or_else(|error| panic!("the policy cannot be changed: {error}"))
         .body["policy"]
         .take()
 }
 
 /// Takes the samples, rotates the logs, and prints one line each minute.
-fn sample(cluster: &TestCluster, journal: &Journal, report: &mut SoakReport) {
+fn run_sampler(cluster: &TestCluster, state: &SoakState, report: &mut SoakReport) {
     let client = cluster.client("samples");
     let (period, end) = (
-        report.options.sample_every_seconds(),
-        report.options.seconds(),
+        report.options.sample_interval_seconds(),
+        report.options.duration_seconds(),
     );
-    let mut printed: Option<Sample> = None;
+    let mut last_printed: Option<Sample> = None;
     let mut due = 0;
     while due < end {
-        due = (journal.second() + 1).next_multiple_of(period).min(end);
-        journal.wait_until(due);
-        let sample = samples::take(cluster, &client, journal);
-        for usage in sample.usages().filter(|it| it.ratio() > 1.0) {
+        due = (state.elapsed_seconds() + 1)
+            .next_multiple_of(period)
+            .min(end);
+        state.wait_until(due);
+        let sample = samples::take_sample(cluster, &client, state);
+        for usage in sample.usages().filter(|usage| usage.ratio() > 1.0) {
             let (node, name) = (usage.node, usage.figure.name());
-            journal.fail(format!("above its bound on node {node}: {name}"));
+            state.fail(format!("above its bound on node {node}: {name}"));
         }
         report.samples.push(sample);
         for node in 1..=NODES {
             logs::rotate(cluster.log_file(node), logs::LOG_MAX_BYTES)
-                .unwrap_or_else(|error| journal.fail(format!("a log cannot be rotated: {error}")));
+                .unwrap_or_else(|error| state.fail(format!("a log cannot be rotated: {error}")));
         }
-        save(journal, report);
-        if due / 60 > printed.as_ref().map_or(0, |it| it.second / 60) {
-            journal.say(&report.progress_line(printed.as_ref()));
-            printed = report.samples.last().cloned();
+        save_report(state, report);
+        if due / 60 > last_printed.as_ref().map_or(0, |sample| sample.second / 60) {
+            state.log(&report.progress_line(last_printed.as_ref()));
+            last_printed = report.samples.last().cloned();
         }
     }
 }
 
 /// Copies the counts into the report, and writes the JSON.
-fn save(journal: &Journal, report: &mut SoakReport) {
-    report.counts = journal.counts().clone();
+fn save_report(state: &SoakState, report: &mut SoakReport) {
+    report.counts = state.counts().clone();
     if let Some(file) = &report.options.json
         && let Err(error) = report.write_json(file)
     {
-        journal.fail(format!("{} cannot be written: {error}", file.display()));
-        report.counts = journal.counts().clone();
+        state.fail(format!("{} cannot be written: {error}", file.display()));
+        report.counts = state.counts().clone();
     }
 }
 
 /// Checks that all nodes report the same digest at a common index (G9), and returns that index.
 fn compare_digests(cluster: &TestCluster) -> Result<u64, String> {
     let mut seen = BTreeMap::<u64, BTreeMap<u64, String>>::new();
-    let (index, digests) = retry(EQUAL_WITHIN, |_| {
+    let (index, digests) = retry(CONVERGENCE_TIMEOUT, |_| {
         for node in 1..=NODES {
             let digest = cluster
                 .status(node)
@@ -192,10 +197,17 @@ fn compare_digests(cluster: &TestCluster) -> Result<u64, String> {
     }
 }
 
-fn expect_status(status: u16, answer: Result<HttpAnswer, NoAnswer>) -> Result<HttpAnswer, String> {
-    match answer {
-        Ok(answer) if answer.status == status => Ok(answer),
-        Ok(answer) => Err(format!("{}: {}", answer.verdict(), answer.body["detail"])),
+fn expect_status(
+    status: u16,
+    response: Result<HttpResponse, TransportError>,
+) -> Result<HttpResponse, String> {
+    match response {
+        Ok(response) if response.status == status => Ok(response),
+        Ok(response) => Err(format!(
+            "{}: {}",
+            response.verdict(),
+            response.body["detail"]
+        )),
         Err(error) => Err(error.to_string()),
     }
 }

@@ -10,7 +10,7 @@ pub(super) const SECOND_US: u64 = 1_000_000;
 /// From six seconds to a week.
 const MINUTES: RangeInclusive<f64> = 0.1..=10_080.0;
 const SAMPLES_MAX: u64 = 1_440;
-const BESIDE_THE_LOAD: Duration = Duration::from_secs(1_800);
+const SETUP_AND_TEARDOWN_TIMEOUT: Duration = Duration::from_secs(1_800);
 
 /// Runs three nodes under a steady load, and says whether anything grows. Start it with
 /// scripts/soak, which builds the programs and stops them at the end.
@@ -56,26 +56,26 @@ pub struct SoakOptions {
 impl SoakOptions {
     /// The time limit for the whole run.
     #[must_use]
-    pub fn bound(&self) -> Duration {
-        Duration::from_secs(self.seconds()) + BESIDE_THE_LOAD
+    pub fn timeout(&self) -> Duration {
+        Duration::from_secs(self.duration_seconds()) + SETUP_AND_TEARDOWN_TIMEOUT
     }
 
-    pub(super) fn seconds(&self) -> u64 {
+    pub(super) fn duration_seconds(&self) -> u64 {
         (self.minutes * 60.0).round() as u64
     }
 
     /// Returns the target requests per second, including extra logins.
-    pub(super) fn all_requests(&self) -> u64 {
+    pub(super) fn total_rate(&self) -> u64 {
         self.requests + self.rate.unwrap_or(0)
     }
 
-    pub(super) fn sample_every_seconds(&self) -> u64 {
-        self.seconds().div_ceil(SAMPLES_MAX)
+    pub(super) fn sample_interval_seconds(&self) -> u64 {
+        self.duration_seconds().div_ceil(SAMPLES_MAX)
     }
 
     /// Returns the times, in seconds, of an event that repeats every `period` seconds.
-    pub(super) fn every(&self, period: u64) -> impl Iterator<Item = u64> + use<> {
-        (1..self.seconds().div_ceil(period)).map(move |nth| nth * period)
+    pub(super) fn schedule(&self, period: u64) -> impl Iterator<Item = u64> + use<> {
+        (1..self.duration_seconds().div_ceil(period)).map(move |index| index * period)
     }
 }
 
@@ -101,17 +101,17 @@ mod tests {
     #[test]
     fn default_run_has_119_rotations_and_23_kills() {
         let options = parse(&[]).unwrap();
-        assert_eq!(options.every(options.rotate_every).count(), 119);
-        assert_eq!(options.every(options.kill_every).count(), 23);
-        assert_eq!(options.every(options.kill_every).last(), Some(6_900));
+        assert_eq!(options.schedule(options.rotate_every).count(), 119);
+        assert_eq!(options.schedule(options.kill_every).count(), 23);
+        assert_eq!(options.schedule(options.kill_every).last(), Some(6_900));
         assert_eq!(
-            (options.requests, options.sample_every_seconds()),
+            (options.requests, options.sample_interval_seconds()),
             (2_000, 5)
         );
     }
 
     #[test]
-    fn node_of_the_caller_replaces_the_release() {
+    fn last_node_argument_wins() {
         assert_eq!(
             parse(&["--node", "/other"]).unwrap().node,
             PathBuf::from("/other")
@@ -119,15 +119,19 @@ mod tests {
     }
 
     #[test]
-    fn values_out_of_range_are_wrong_usage() {
-        for wrong in [
+    fn out_of_range_values_are_usage_errors() {
+        for arguments in [
             ["--minutes", "0"],
             ["--minutes", "NaN"],
             ["--rate", "0"],
             ["--rotate-every", "1"],
             ["--kill-every", "0"],
         ] {
-            assert_eq!(parse(&wrong).unwrap_err().exit_code(), 2, "{wrong:?}");
+            assert_eq!(
+                parse(&arguments).unwrap_err().exit_code(),
+                2,
+                "{arguments:?}"
+            );
         }
     }
 }

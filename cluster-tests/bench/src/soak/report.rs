@@ -1,11 +1,11 @@
 //! Formats soak test results as text and JSON.
 
-use super::journal::Counts;
-use super::samples::{Figure, Sample, Usage};
+use super::samples::{Metric, Sample, Usage};
 use super::session::TTL_SECONDS;
+use super::state::Counts;
 use super::trend::Trend;
 use super::{NODES, SoakOptions, load};
-use crate::progress::grouped;
+use crate::progress::format_thousands;
 use serde::Serialize;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
@@ -35,7 +35,7 @@ pub struct SoakReport {
 /// A metric's trend on one node after the warm-up.
 #[derive(Debug, Serialize)]
 struct NodeTrend {
-    figure: Figure,
+    figure: Metric,
     node: u64,
     #[serde(flatten)]
     trend: Trend,
@@ -53,16 +53,19 @@ impl SoakReport {
     /// Whether the run finished with no resource growth or failed checks.
     #[must_use]
     pub fn has_passed(&self) -> bool {
-        self.witnesses.is_some() && self.reasons_to_fail().is_empty()
+        self.witnesses.is_some() && self.failure_reasons().is_empty()
     }
 
-    fn reasons_to_fail(&self) -> Vec<String> {
-        let growing = self.trends().into_iter().filter(|it| it.trend.is_growing);
+    fn failure_reasons(&self) -> Vec<String> {
+        let growing = self
+            .trends()
+            .into_iter()
+            .filter(|entry| entry.trend.is_growing);
         let mut reasons: Vec<_> = growing
-            .map(|it| format!("growing on node {}: {}", it.node, it.figure.name()))
+            .map(|entry| format!("growing on node {}: {}", entry.node, entry.figure.name()))
             .collect();
-        if self.per_second(|it| it.requests) * 100
-            < self.options.all_requests() * ACHIEVED_PERCENT_MIN
+        if self.per_second(|sample| sample.requests) * 100
+            < self.options.total_rate() * ACHIEVED_PERCENT_MIN
         {
             reasons.push(format!(
                 "the cluster acknowledged less than {ACHIEVED_PERCENT_MIN} % of the planned requests"
@@ -79,19 +82,19 @@ impl SoakReport {
     }
 
     fn trends(&self) -> Vec<NodeTrend> {
-        let of = |figure: Figure, node| {
-            let warm = self
+        let fit_trend = |figure: Metric, node| {
+            let after_warm_up = self
                 .samples
                 .iter()
-                .filter(|it| it.second >= self.options.warm_up);
-            let value = |it: &Sample| {
+                .filter(|sample| sample.second >= self.options.warm_up);
+            let value = |sample: &Sample| {
                 Some((
-                    it.second as f64,
-                    *it.nodes.get(&node)?.figures.get(&figure)?,
+                    sample.second as f64,
+                    *sample.nodes.get(&node)?.metrics.get(&figure)?,
                 ))
             };
             let trend = Trend::fit(
-                &warm.filter_map(value).collect::<Vec<_>>(),
+                &after_warm_up.filter_map(value).collect::<Vec<_>>(),
                 figure.tolerance()?,
             )?;
             Some(NodeTrend {
@@ -100,59 +103,68 @@ impl SoakReport {
                 trend,
             })
         };
-        let all = Figure::ALL
+        let series = Metric::ALL
             .into_iter()
-            .flat_map(|figure| (1..=NODES).map(move |node| (figure, node)));
-        all.filter_map(|(figure, node)| of(figure, node)).collect()
+            .flat_map(|metric| (1..=NODES).map(move |node| (metric, node)));
+        series
+            .filter_map(|(metric, node)| fit_trend(metric, node))
+            .collect()
     }
 
     /// Returns each metric's highest usage relative to its limit.
-    fn worst_usages(&self) -> Vec<Usage> {
-        let worst = |figure| {
-            let all = self.samples.iter().flat_map(Sample::usages);
-            all.filter(|it| it.figure == figure)
+    fn peak_usages(&self) -> Vec<Usage> {
+        let peak = |metric| {
+            let usages = self.samples.iter().flat_map(Sample::usages);
+            usages
+                .filter(|usage| usage.figure == metric)
                 .max_by(|a, b| a.ratio().total_cmp(&b.ratio()))
         };
-        Figure::ALL.into_iter().filter_map(worst).collect()
+        Metric::ALL.into_iter().filter_map(peak).collect()
     }
 
     fn disk_writes(&self) -> Vec<NodeWrites> {
         let last = self.samples.last();
-        let of = |node| {
+        let node_writes = |node| {
             // The counter resets on restart, so sum the last sample of each process.
-            let samples = self.samples.iter().filter_map(|it| it.nodes.get(&node));
+            let samples = self
+                .samples
+                .iter()
+                .filter_map(|sample| sample.nodes.get(&node));
             let mut by_pid = BTreeMap::new();
-            by_pid.extend(samples.filter_map(|it| Some((it.pid, it.written_bytes?))));
-            let bytes: u64 = by_pid.into_values().reduce(|sum, it| sum + it)?;
+            by_pid.extend(samples.filter_map(|sample| Some((sample.pid, sample.written_bytes?))));
+            let bytes: u64 = by_pid.into_values().reduce(|sum, bytes| sum + bytes)?;
             Some(NodeWrites {
                 node,
                 bytes_per_write: bytes.checked_div(last?.writes)?,
                 bytes_per_day: bytes.checked_div(last?.second)? * DAY_SECONDS,
             })
         };
-        (1..=NODES).filter_map(of).collect()
+        (1..=NODES).filter_map(node_writes).collect()
     }
 
     /// Replaces the file atomically, so that an interrupted run leaves valid JSON.
     pub(super) fn write_json(&self, file: &Path) -> std::io::Result<()> {
-        let mut all = json!(self);
-        all["rate"] = json!(self.options.rate.unwrap_or(0));
+        let mut document = json!(self);
+        document["rate"] = json!(self.options.rate.unwrap_or(0));
         // Retained for compatibility. The soak test doesn't measure peak throughput.
-        all["full_rate"] = Value::Null;
-        all["achieved_rate"] = json!(self.per_second(|it| it.starts));
-        all["achieved_requests"] = json!(self.per_second(|it| it.requests));
-        all["trends"] = json!(self.trends());
-        all["worst_usages"] = json!(self.worst_usages());
-        all["disk_writes"] = json!(self.disk_writes());
-        all["passed"] = json!(self.has_passed());
-        let text = format!("{all}\n");
+        document["full_rate"] = Value::Null;
+        document["achieved_rate"] = json!(self.per_second(|sample| sample.starts));
+        document["achieved_requests"] = json!(self.per_second(|sample| sample.requests));
+        document["trends"] = json!(self.trends());
+        document["worst_usages"] = json!(self.peak_usages());
+        document["disk_writes"] = json!(self.disk_writes());
+        document["passed"] = json!(self.has_passed());
+        let text = format!("{document}\n");
         // Don't replace a symlink or device.
-        if file.symlink_metadata().is_ok_and(|it| !it.is_file()) {
+        if file
+            .symlink_metadata()
+            .is_ok_and(|metadata| !metadata.is_file())
+        {
             return std::fs::write(file, text);
         }
-        let new = file.with_added_extension("new");
-        std::fs::write(&new, text)?;
-        std::fs::rename(new, file)
+        let temp_file = file.with_added_extension("new");
+        std::fs::write(&temp_file, text)?;
+        std::fs::rename(temp_file, file)
     }
 
     /// Summarizes the latest sample, with the request rate measured from `since`.
@@ -160,30 +172,30 @@ impl SoakReport {
         let Some(last) = self.samples.last() else {
             return String::new();
         };
-        let (requests, second) = since.map_or((0, 0), |it| (it.requests, it.second));
+        let (requests, second) = since.map_or((0, 0), |sample| (sample.requests, sample.second));
         let rate = (last.requests - requests) / (last.second - second).max(1);
         let failures: u64 = self
             .counts
             .failures
             .values()
-            .map(|it| it.during_kills + it.otherwise)
+            .map(|failures| failures.during_kills + failures.otherwise)
             .sum();
-        let figures = Figure::ALL.map(|figure| {
-            let value = |node| last.nodes.get(&node)?.figures.get(&figure).copied();
+        let metrics = Metric::ALL.map(|metric| {
+            let value = |node| last.nodes.get(&node)?.metrics.get(&metric).copied();
             let values: Vec<_> = (1..=NODES)
-                .map(|node| value(node).map_or("-".to_owned(), |it| format!("{it:.0}")))
+                .map(|node| value(node).map_or("-".to_owned(), |value| format!("{value:.0}")))
                 .collect();
-            format!("{} {}", figure.name(), values.join("/"))
+            format!("{} {}", metric.name(), values.join("/"))
         });
         format!(
             "{} requests/s; {} failures so far; {}",
-            grouped(rate),
-            grouped(failures),
-            figures.join("; ")
+            format_thousands(rate),
+            format_thousands(failures),
+            metrics.join("; ")
         )
     }
 
-    pub(super) fn plan(&self) -> String {
+    pub(super) fn describe_plan(&self) -> String {
         let SoakOptions {
             minutes,
             verifiers,
@@ -197,8 +209,8 @@ impl SoakReport {
              {} sessions of 500 bytes, 5 kB and 50 kB; each lives for {TTL_SECONDS} s after its last renewal.\n\
              A rotation every {rotate_every} s, a kill every {kill_every} s; node {} is never killed.\n\
              Changes of the policy: {}",
-            grouped(self.options.all_requests()),
-            grouped(load::sessions(self.options.requests)),
+            format_thousands(self.options.total_rate()),
+            format_thousands(load::session_count(self.options.requests)),
             self.spared_node,
             self.policy
         )
@@ -207,26 +219,26 @@ impl SoakReport {
     fn write_usages(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         writeln!(f, "The worst ratio to each bound:")?;
         writeln!(f, "figure       node  second    used   bound   ratio")?;
-        for it in self.worst_usages() {
+        for usage in self.peak_usages() {
             writeln!(
                 f,
                 "{:<12}{:>5}{:>8}{:>8.0}{:>8.0}{:>8.2}",
-                it.figure.name(),
-                it.node,
-                it.second,
-                it.used_mb,
-                it.bound_mb,
-                it.ratio()
+                usage.figure.name(),
+                usage.node,
+                usage.second,
+                usage.used_mb,
+                usage.bound_mb,
+                usage.ratio()
             )?;
         }
         writeln!(f)?;
-        for it in self.disk_writes() {
+        for writes in self.disk_writes() {
             writeln!(
                 f,
                 "Node {} wrote {} bytes for each write, which is {:.1} GB a day.",
-                it.node,
-                grouped(it.bytes_per_write),
-                it.bytes_per_day as f64 / 1e9
+                writes.node,
+                format_thousands(writes.bytes_per_write),
+                writes.bytes_per_day as f64 / 1e9
             )?;
         }
         writeln!(f)
@@ -279,14 +291,14 @@ impl SoakReport {
             f,
             "Achieved: {} requests a second; {} reads, {} changes, {} renewals, {} touches,\n\
              {} logins, {} logouts, {} checks of ended sessions, {} rotations.",
-            grouped(self.per_second(|it| it.requests)),
-            grouped(counts.reads),
-            grouped(counts.changes),
-            grouped(counts.renewals),
-            grouped(counts.authentications),
-            grouped(counts.starts),
-            grouped(counts.revocations),
-            grouped(counts.ended_checks),
+            format_thousands(self.per_second(|sample| sample.requests)),
+            format_thousands(counts.reads),
+            format_thousands(counts.changes),
+            format_thousands(counts.renewals),
+            format_thousands(counts.authentications),
+            format_thousands(counts.starts),
+            format_thousands(counts.revocations),
+            format_thousands(counts.ended_checks),
             counts.rotations
         )?;
         if let Some(longest_ms) = counts.kills.iter().map(|kill| kill.down_ms).max() {
@@ -295,19 +307,19 @@ impl SoakReport {
                 f,
                 "Kills: {}, {leaders} of the leader; a node was down for at most {} ms.",
                 counts.kills.len(),
-                grouped(longest_ms)
+                format_thousands(longest_ms)
             )?;
         }
         if counts.failures.is_empty() {
             return writeln!(f, "No request failed, and no stream was lost.");
         }
         writeln!(f, "\n{:>12}{:>12}  failure", "during kills", "otherwise")?;
-        counts.failures.iter().try_for_each(|(kind, it)| {
+        counts.failures.iter().try_for_each(|(kind, failures)| {
             writeln!(
                 f,
                 "{:>12}{:>12}  {kind}",
-                grouped(it.during_kills),
-                grouped(it.otherwise)
+                format_thousands(failures.during_kills),
+                format_thousands(failures.otherwise)
             )
         })
     }
@@ -315,7 +327,7 @@ impl SoakReport {
 
 impl fmt::Display for SoakReport {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        writeln!(f, "{}\n", self.plan())?;
+        writeln!(f, "{}\n", self.describe_plan())?;
         self.write_usages(f)?;
         self.write_trends(f)?;
         writeln!(f)?;
@@ -331,13 +343,13 @@ impl fmt::Display for SoakReport {
             writeln!(
                 f,
                 "The state digests are equal at index {}.",
-                grouped(index)
+                format_thousands(index)
             )?;
         }
         if self.has_passed() {
             return writeln!(f, "Passed.");
         }
-        self.reasons_to_fail()
+        self.failure_reasons()
             .iter()
             .try_for_each(|reason| writeln!(f, "Failed: {reason}"))
     }
@@ -351,12 +363,12 @@ mod tests {
 
     /// Builds a two-hour report with a target of 1,000 requests per second, in which `value`
     /// generates one metric on node 2.
-    fn report(figure: Figure, rate: u64, value: fn(u64) -> u64) -> SoakReport {
+    fn report(metric: Metric, rate: u64, value: fn(u64) -> u64) -> SoakReport {
         let sample = |second| {
-            let figures = [
-                (figure, value(second) as f64),
-                (Figure::RowsMb, 56.0),
-                (Figure::Sessions, 0.0),
+            let metrics = [
+                (metric, value(second) as f64),
+                (Metric::RowsMb, 56.0),
+                (Metric::Sessions, 0.0),
             ]
             .into();
             let nodes = [(
@@ -365,7 +377,7 @@ mod tests {
                     pid: 1,
                     cpu_us: None,
                     written_bytes: None,
-                    figures,
+                    metrics,
                 },
             )]
             .into();
@@ -391,8 +403,8 @@ mod tests {
 
     #[test]
     fn only_growth_after_the_warm_up_fails() {
-        assert!(report(Figure::OpenFiles, 1_000, |second| second.min(3_660)).has_passed());
-        let leaking = report(Figure::OpenFiles, 1_000, |second| 100 + second / 60);
+        assert!(report(Metric::OpenFiles, 1_000, |second| second.min(3_660)).has_passed());
+        let leaking = report(Metric::OpenFiles, 1_000, |second| 100 + second / 60);
         assert!(!leaking.has_passed());
         assert!(
             leaking
@@ -402,27 +414,27 @@ mod tests {
     }
 
     #[test]
-    fn large_process_hides_no_slow_leak() {
-        assert!(report(Figure::MemoryMb, 1_000, |second| 900 + second % 100).has_passed());
-        assert!(!report(Figure::MemoryMb, 1_000, |second| 900 + 33 * second / 3_600).has_passed());
+    fn detects_slow_leak_in_large_process() {
+        assert!(report(Metric::MemoryMb, 1_000, |second| 900 + second % 100).has_passed());
+        assert!(!report(Metric::MemoryMb, 1_000, |second| 900 + 33 * second / 3_600).has_passed());
     }
 
     #[test]
-    fn one_peak_gives_the_worst_ratio() {
+    fn single_spike_is_reported_as_peak_usage() {
         let report = report(
-            Figure::TablesMb,
+            Metric::TablesMb,
             1_000,
             |second| if second == 60 { 400 } else { 90 },
         );
-        let worst = &report.worst_usages()[0];
-        assert_eq!((worst.figure, worst.second), (Figure::TablesMb, 60));
+        let worst = &report.peak_usages()[0];
+        assert_eq!((worst.figure, worst.second), (Metric::TablesMb, 60));
         assert!(worst.ratio() > 1.0);
     }
 
     #[test]
-    fn missed_rate_or_failed_check_fails() {
-        assert!(!report(Figure::OpenFiles, 899, |_| 100).has_passed());
-        let mut report = report(Figure::OpenFiles, 900, |_| 100);
+    fn run_fails_on_low_throughput_or_failed_check() {
+        assert!(!report(Metric::OpenFiles, 899, |_| 100).has_passed());
+        let mut report = report(Metric::OpenFiles, 900, |_| 100);
         assert!(report.has_passed());
         report.counts.problems.push("a session was lost".to_owned());
         assert!(!report.has_passed());

@@ -1,10 +1,10 @@
 //! Measures each node's resource usage.
 
-use super::bounds::bound_mb;
-use super::journal::Journal;
+use super::limits::limit_mb;
+use super::state::SoakState;
 use super::trend::Tolerance;
-use crate::machine::footprint::{disk_use, rows_bytes, tables_bytes};
-use crate::machine::usage::{cpu_us, resident_bytes, written_bytes};
+use crate::machine::disk_usage::{measure_dirs, rows_bytes, tables_bytes};
+use crate::machine::procfs::{cpu_us, resident_bytes, written_bytes};
 use cluster_tests::client::RecordingClient;
 use cluster_tests::cluster::{TestCluster, metric_value};
 use serde::Serialize;
@@ -12,12 +12,12 @@ use std::collections::BTreeMap;
 
 const MEGABYTE: f64 = 1e6;
 /// One for the feed, and one for the acknowledgements.
-const SOCKETS_OF_A_VERIFIER: f64 = 2.0;
+const SOCKETS_PER_VERIFIER: f64 = 2.0;
 
 /// A resource that is monitored for growth.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "snake_case")]
-pub enum Figure {
+pub enum Metric {
     /// Resident memory.
     MemoryMb,
     /// Open file descriptors, excluding verifier sockets, which accumulate on the node that is
@@ -36,7 +36,7 @@ pub enum Figure {
     Sessions,
 }
 
-impl Figure {
+impl Metric {
     pub(super) const ALL: [Self; 8] = [
         Self::MemoryMb,
         Self::OpenFiles,
@@ -103,13 +103,13 @@ pub struct NodeSample {
     pub written_bytes: Option<u64>,
     /// Metrics may be missing if the node exited or didn't respond.
     #[serde(flatten)]
-    pub figures: BTreeMap<Figure, f64>,
+    pub metrics: BTreeMap<Metric, f64>,
 }
 
 /// A measurement and its upper bound.
 #[derive(Debug, Serialize)]
 pub(super) struct Usage {
-    pub(super) figure: Figure,
+    pub(super) figure: Metric,
     pub(super) node: u64,
     pub(super) second: u64,
     pub(super) used_mb: f64,
@@ -126,7 +126,7 @@ impl Sample {
     pub(super) fn usages(&self) -> impl Iterator<Item = Usage> {
         self.nodes.iter().flat_map(move |(&node, sample)| {
             sample
-                .figures
+                .metrics
                 .iter()
                 .filter_map(move |(&figure, &used_mb)| {
                     Some(Usage {
@@ -134,43 +134,48 @@ impl Sample {
                         node,
                         second: self.second,
                         used_mb,
-                        bound_mb: bound_mb(figure, sample, self.stored_mb)?,
+                        bound_mb: limit_mb(figure, sample, self.stored_mb)?,
                     })
                 })
         })
     }
 }
 
-pub(super) fn take(cluster: &TestCluster, client: &RecordingClient, journal: &Journal) -> Sample {
-    let (second, counts) = (journal.second(), journal.counts().clone());
-    let ready = journal.nodes().clone();
+pub(super) fn take_sample(
+    cluster: &TestCluster,
+    client: &RecordingClient,
+    state: &SoakState,
+) -> Sample {
+    let (second, counts) = (state.elapsed_seconds(), state.counts().clone());
+    let ready = state.nodes().clone();
     let nodes = ready.into_iter().map(|(node, ready)| {
         let pid = ready.pid;
         let data_dir = cluster.data_dir(node);
-        let (files, bytes) = disk_use(vec![data_dir.to_owned()]);
-        let metrics = client.ask_admin(node, "GET", "/metrics", None);
-        let metrics = metrics.map(|it| it.text).unwrap_or_default();
-        let gauges = gauges(&metrics);
+        let (files, bytes) = measure_dirs(vec![data_dir.to_owned()]);
+        let metrics = client.admin_request(node, "GET", "/metrics", None);
+        let metrics = metrics.map(|response| response.text).unwrap_or_default();
+        let gauges = parse_gauges(&metrics);
         let rows = gauges.map(|_| rows_bytes(&metrics, data_dir, counts.stored_bytes));
-        let open_files = entries(&format!("/proc/{pid}/fd")).zip(gauges);
-        let open_files = open_files.map(|(all, it)| all - SOCKETS_OF_A_VERIFIER * it.verifiers);
-        let figures = [
-            (Figure::MemoryMb, resident_bytes(pid).map(megabytes)),
-            (Figure::OpenFiles, open_files),
-            (Figure::Threads, entries(&format!("/proc/{pid}/task"))),
-            (Figure::DataFiles, Some(files as f64)),
-            (Figure::DiskMb, Some(megabytes(bytes))),
-            (Figure::TablesMb, Some(megabytes(tables_bytes(data_dir)))),
-            (Figure::RowsMb, rows.map(megabytes)),
-            (Figure::Sessions, gauges.map(|it| it.sessions)),
+        let open_files = count_entries(&format!("/proc/{pid}/fd")).zip(gauges);
+        let open_files =
+            open_files.map(|(total, gauges)| total - SOCKETS_PER_VERIFIER * gauges.verifiers);
+        let values = [
+            (Metric::MemoryMb, resident_bytes(pid).map(megabytes)),
+            (Metric::OpenFiles, open_files),
+            (Metric::Threads, count_entries(&format!("/proc/{pid}/task"))),
+            (Metric::DataFiles, Some(files as f64)),
+            (Metric::DiskMb, Some(megabytes(bytes))),
+            (Metric::TablesMb, Some(megabytes(tables_bytes(data_dir)))),
+            (Metric::RowsMb, rows.map(megabytes)),
+            (Metric::Sessions, gauges.map(|gauges| gauges.sessions)),
         ];
         let sample = NodeSample {
             pid,
             cpu_us: cpu_us(pid),
             written_bytes: written_bytes(pid),
-            figures: figures
+            metrics: values
                 .into_iter()
-                .filter_map(|(figure, value)| Some((figure, value?)))
+                .filter_map(|(metric, value)| Some((metric, value?)))
                 .collect(),
         };
         (node, sample)
@@ -189,8 +194,8 @@ fn megabytes(bytes: u64) -> f64 {
     bytes as f64 / MEGABYTE
 }
 
-fn entries(folder: &str) -> Option<f64> {
-    Some(std::fs::read_dir(folder).ok()?.count() as f64)
+fn count_entries(dir: &str) -> Option<f64> {
+    Some(std::fs::read_dir(dir).ok()?.count() as f64)
 }
 
 #[derive(Clone, Copy)]
@@ -199,7 +204,7 @@ struct Gauges {
     verifiers: f64,
 }
 
-fn gauges(metrics: &str) -> Option<Gauges> {
+fn parse_gauges(metrics: &str) -> Option<Gauges> {
     let value = |name| metrics.lines().find_map(|line| metric_value(line, name));
     Some(Gauges {
         sessions: value("curfew_sessions_active")? + value("curfew_sessions_tombstones")?,

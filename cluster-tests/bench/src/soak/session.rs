@@ -2,9 +2,9 @@
 
 use super::connection::{Connections, RequestError};
 use super::options::SECOND_US;
-use crate::requests::{AUTHENTICATE, Credentials, REVOKE, START, credentials};
+use crate::requests::{AUTHENTICATE, Credentials, REVOKE, START, parse_credentials};
 use cluster_tests::clock::now_us;
-use cluster_tests::redis_client::RedisAnswer;
+use cluster_tests::redis_client::RedisReply;
 use cluster_tests::rng::Rng;
 use serde_json::{Value, json};
 use std::fmt::Write as _;
@@ -41,7 +41,7 @@ pub(super) fn start(node: &mut Connections<'_>, user: u64) -> Result<Credentials
         "ttl_seconds": TTL_SECONDS,
         "idle_timeout_seconds": IDLE_TIMEOUT_SECONDS,
     });
-    Ok(credentials(&node.http(
+    Ok(parse_credentials(&node.http(
         "POST",
         START,
         &body.to_string(),
@@ -67,11 +67,11 @@ impl Session {
             attempted_us: now_us(),
         };
         if uses_http {
-            let started = start(node, user)?;
-            session.token = started.token;
-            session.data_route = Some(format!("{START}/{}/data", started.session_id));
+            let credentials = start(node, user)?;
+            session.token = credentials.token;
+            session.data_route = Some(format!("{START}/{}/data", credentials.session_id));
         }
-        session.change(node, user)?;
+        session.update(node, user)?;
         Ok(session)
     }
 
@@ -81,7 +81,7 @@ impl Session {
     }
 
     /// Returns the latest possible expiry time. A node may extend the TTL by 10%.
-    pub(super) fn expired_us(&self) -> u64 {
+    pub(super) fn expiry_deadline_us(&self) -> u64 {
         self.attempted_us + (TTL_SECONDS * 11 / 10 + MARGIN_SECONDS) * SECOND_US
     }
 
@@ -91,19 +91,19 @@ impl Session {
                 .http("GET", &format!("{route}?consistency=strict"), "", 200)?
                 .into_bytes(),
             None => match node.redis(&["GET", &self.token])? {
-                RedisAnswer::Value(Some(data)) => data,
-                _ => return require(false, "an acknowledged session is lost"),
+                RedisReply::Bulk(Some(data)) => data,
+                _ => return ensure(false, "an acknowledged session is lost"),
             },
         };
         let mut allowed = [&self.version].into_iter().chain(&self.unknown_versions);
         let is_allowed = allowed.any(|version| self.data(*version).as_bytes() == data);
-        require(
+        ensure(
             is_allowed,
             "the data is not that of the last acknowledged change",
         )
     }
 
-    pub(super) fn change(
+    pub(super) fn update(
         &mut self,
         node: &mut Connections<'_>,
         version: u64,
@@ -111,35 +111,35 @@ impl Session {
         let data = self.data(version);
         let result = match &self.data_route {
             Some(route) => node.http("PUT", route, &data, 204).map(drop),
-            None => self.renew_with(|it| {
-                node.redis(&["SET", &it.token, &data, "EX", &TTL_SECONDS.to_string()])
+            None => self.renew_with(|session| {
+                node.redis(&["SET", &session.token, &data, "EX", &TTL_SECONDS.to_string()])
                     .map(drop)
             }),
         };
         match result {
             Ok(()) => self.version = version,
-            Err(RequestError::Unknown(_)) => self.unknown_versions.push(version),
+            Err(RequestError::OutcomeUnknown(_)) => self.unknown_versions.push(version),
             Err(_) => {}
         }
         result
     }
 
     pub(super) fn renew(&mut self, node: &mut Connections<'_>) -> Result<(), RequestError> {
-        self.renew_with(|it| match it.data_route {
-            Some(_) => it.post(
+        self.renew_with(|session| match session.data_route {
+            Some(_) => session.post(
                 node,
                 AUTHENTICATE,
                 json!({"extend_seconds": TTL_SECONDS}),
                 200,
             ),
-            None => find(node, &["EXPIRE", &it.token, &TTL_SECONDS.to_string()]),
+            None => expect_one_key(node, &["EXPIRE", &session.token, &TTL_SECONDS.to_string()]),
         })
     }
 
     pub(super) fn touch(&self, node: &mut Connections<'_>) -> Result<(), RequestError> {
         match self.data_route {
             Some(_) => self.post(node, AUTHENTICATE, json!({}), 200),
-            None => find(node, &["TOUCH", &self.token]),
+            None => expect_one_key(node, &["TOUCH", &self.token]),
         }
     }
 
@@ -153,8 +153,8 @@ impl Session {
     pub(super) fn check_ended(&self, node: &mut Connections<'_>) -> Result<(), RequestError> {
         match self.data_route {
             Some(_) => self.post(node, AUTHENTICATE, json!({"consistency": "strict"}), 401),
-            None => require(
-                node.redis(&["GET", &self.token])? == RedisAnswer::Value(None),
+            None => ensure(
+                node.redis(&["GET", &self.token])? == RedisReply::Bulk(None),
                 "an ended session has a value",
             ),
         }
@@ -189,7 +189,7 @@ impl Session {
         let mut data =
             format!(r#"{{"cookie":{COOKIE},"passport":{{"user":"soak-{user:x}"}},"basket":""#);
         while data.len() < self.bytes {
-            write!(data, "{:x}", rng.bits()).expect("a string grows");
+            write!(data, "{:x}", rng.next_u64()).expect("writing to a String cannot fail");
         }
         data.truncate(self.bytes - 2);
         data + "\"}"
@@ -197,15 +197,15 @@ impl Session {
 }
 
 /// Sends a command, and checks that it matched exactly one key.
-fn find(node: &mut Connections<'_>, words: &[&str]) -> Result<(), RequestError> {
-    require(
-        node.redis(words)? == RedisAnswer::Number(1),
+fn expect_one_key(node: &mut Connections<'_>, args: &[&str]) -> Result<(), RequestError> {
+    ensure(
+        node.redis(args)? == RedisReply::Integer(1),
         "an acknowledged session is lost",
     )
 }
 
-fn require(holds: bool, problem: &str) -> Result<(), RequestError> {
-    holds
+fn ensure(condition: bool, problem: &str) -> Result<(), RequestError> {
+    condition
         .then_some(())
-        .ok_or_else(|| RequestError::Wrong(problem.to_owned()))
+        .ok_or_else(|| RequestError::UnexpectedResponse(problem.to_owned()))
 }

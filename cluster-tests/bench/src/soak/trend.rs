@@ -4,7 +4,7 @@
 //! windows that are each represented by their median. The slope is the median of the slopes between
 //! all pairs of windows (the Theil-Sen estimator).
 
-use crate::spread::RoundSpread;
+use crate::stats::Summary;
 use serde::Serialize;
 
 const WINDOWS: usize = 10;
@@ -38,24 +38,27 @@ impl Trend {
         if samples.len() < SAMPLES_MIN {
             return None;
         }
-        let window = |nth: usize| {
-            let part = &samples[nth * samples.len() / WINDOWS..(nth + 1) * samples.len() / WINDOWS];
-            let (seconds, values) = part.iter().copied().unzip();
+        let window = |index: usize| {
+            let chunk =
+                &samples[index * samples.len() / WINDOWS..(index + 1) * samples.len() / WINDOWS];
+            let (seconds, values) = chunk.iter().copied().unzip();
             Some((
-                RoundSpread::from_rounds(seconds)?.median,
-                RoundSpread::from_rounds(values)?.median,
+                Summary::from_values(seconds)?.median,
+                Summary::from_values(values)?.median,
             ))
         };
         let windows: Vec<(f64, f64)> = (0..WINDOWS).map(window).collect::<Option<_>>()?;
         let mut slopes = Vec::new();
-        for (nth, later) in windows.iter().enumerate() {
-            let earlier = windows[..nth].iter().filter(|earlier| earlier.0 < later.0);
+        for (index, later) in windows.iter().enumerate() {
+            let earlier = windows[..index]
+                .iter()
+                .filter(|earlier| earlier.0 < later.0);
             slopes.extend(earlier.map(|earlier| (later.1 - earlier.1) / (later.0 - earlier.0)));
         }
         let rising_share =
             slopes.iter().filter(|slope| **slope > 0.0).count() as f64 / slopes.len() as f64;
-        let slope = RoundSpread::from_rounds(slopes)?.median;
-        let values = RoundSpread::from_rounds(samples.iter().map(|sample| sample.1).collect())?;
+        let slope = Summary::from_values(slopes)?.median;
+        let values = Summary::from_values(samples.iter().map(|sample| sample.1).collect())?;
         let rise = slope * (samples.last()?.0 - samples.first()?.0);
         Some(Self {
             median: values.median,
@@ -81,13 +84,13 @@ mod tests {
 
     /// Fits a trend to 50 minutes of samples taken every five seconds.
     fn trend(value: impl Fn(f64) -> f64) -> Trend {
-        let seconds = (0..600).map(|nth| f64::from(nth) * 5.0);
+        let seconds = (0..600).map(|index| f64::from(index) * 5.0);
         let samples: Vec<_> = seconds.map(|second| (second, value(second))).collect();
         Trend::fit(&samples, TOLERANCE).unwrap()
     }
 
     #[test]
-    fn saw_tooth_is_flat_at_any_period() {
+    fn sawtooth_is_not_reported_as_growth() {
         for period in [35.0, 130.0, 300.0, 600.0, 900.0, 1_400.0] {
             let trend = trend(|second| 1_000.0 + 1_000.0 * (second % period) / period);
             assert!(!trend.is_growing, "{period}: {trend:?}");
@@ -95,14 +98,14 @@ mod tests {
     }
 
     #[test]
-    fn leak_under_a_saw_tooth_grows() {
+    fn detects_leak_hidden_by_sawtooth() {
         let trend = trend(|second| 1_000.0 + 10.0 * (second % 60.0) + second / 10.0);
         assert!(trend.is_growing);
         assert!((trend.per_hour - 360.0).abs() < 18.0, "{trend:?}");
     }
 
     #[test]
-    fn one_peak_does_not_tilt_the_slope() {
+    fn single_spike_does_not_affect_slope() {
         let trend = trend(|second| if second > 2_700.0 { 9_000.0 } else { 100.0 });
         assert_eq!(
             (trend.per_hour, trend.max, trend.is_growing),
@@ -111,7 +114,7 @@ mod tests {
     }
 
     #[test]
-    fn small_rise_and_fall_are_no_growth() {
+    fn only_increases_above_tolerance_count_as_growth() {
         assert!(!trend(|second| 10.0 + second / 300.0).is_growing);
         assert!(!trend(|second| 10_000.0 + second / 10.0).is_growing);
         assert!(!trend(|second| 5_000.0 - second).is_growing);
@@ -119,7 +122,7 @@ mod tests {
     }
 
     #[test]
-    fn few_samples_have_no_trend() {
+    fn fit_returns_none_with_too_few_samples() {
         assert_eq!(Trend::fit(&[(0.0, 1.0), (5.0, 900.0)], TOLERANCE), None);
     }
 }

@@ -1,6 +1,6 @@
 //! A minimal HTTP client with a cookie jar.
 
-use cluster_tests::http::{answer_of, http_client};
+use cluster_tests::http::{http_client, read_response};
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use test_support::DEADLINE;
@@ -20,7 +20,7 @@ impl CookieBrowser {
         }
     }
 
-    pub(super) fn move_to(&mut self, application: SocketAddr) {
+    pub(super) fn set_address(&mut self, application: SocketAddr) {
         self.application = application;
     }
 
@@ -34,9 +34,9 @@ impl CookieBrowser {
         let request = http_client(DEADLINE)
             .get(format!("http://{}{path}", self.application))
             .header("Cookie", cookies.join("; "));
-        let page = answer_of(request.call()).map_err(|error| format!("{path}: {error}"))?;
+        let page = read_response(request.call()).map_err(|error| format!("{path}: {error}"))?;
         for (_, cookie) in page.headers.iter().filter(|(name, _)| name == "set-cookie") {
-            self.take(cookie);
+            self.store_cookie(cookie);
         }
         if page.status == 200 {
             Ok(page.text)
@@ -45,7 +45,7 @@ impl CookieBrowser {
         }
     }
 
-    fn take(&mut self, cookie: &str) {
+    fn store_cookie(&mut self, cookie: &str) {
         let (pair, attributes) = cookie.split_once(';').unwrap_or((cookie, ""));
         let Some((name, value)) = pair.split_once('=') else {
             return;

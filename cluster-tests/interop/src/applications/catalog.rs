@@ -1,69 +1,69 @@
 //! The applications and how each one connects to the cluster.
 
-use super::programs::Runtime;
-use super::{Application, Route};
+use super::runtimes::Runtime;
+use super::{Application, ConnectionMode};
 
 /// Lists each application with a single node, and then with its failover setups.
 pub(super) const ALL: &[Application] = &[
     EXPRESS,
-    EXPRESS.by(super::IOREDIS),
+    EXPRESS.via(super::IOREDIS),
     NODE_REDIS,
-    NODE_REDIS.by(super::NODE_REDIS),
+    NODE_REDIS.via(super::NODE_REDIS),
     FASTIFY,
-    FASTIFY.by(super::IOREDIS),
+    FASTIFY.via(super::IOREDIS),
     KOA,
-    KOA.by(super::KOA),
+    KOA.via(super::KOA),
     DJANGO,
-    DJANGO.by(super::DJANGO),
+    DJANGO.via(super::DJANGO),
     DJANGO
         .with_redis_py("Django with redis-py 4", "django==5.2.* redis==4.*")
-        .by(super::DJANGO),
+        .via(super::DJANGO),
     DJANGO
         .with_redis_py("Django with redis-py 7", "django==5.2.* redis==7.*")
-        .by(super::DJANGO),
+        .via(super::DJANGO),
     DJANGO_REDIS,
-    DJANGO_REDIS.by(super::DJANGO_REDIS),
+    DJANGO_REDIS.via(super::DJANGO_REDIS),
     FLASK,
-    FLASK.by(super::FLASK),
+    FLASK.via(super::FLASK),
     STARLETTE,
-    STARLETTE.by(super::STARLETTE),
+    STARLETTE.via(super::STARLETTE),
     STARLETTE
         .with_redis_py(
             "Starlette with redis-py 4",
             "starsessions==2.* starlette uvicorn redis==4.*",
         )
-        .by(super::STARLETTE),
+        .via(super::STARLETTE),
     STARLETTE
         .with_redis_py(
             "Starlette with redis-py 7",
             "starsessions==2.* starlette uvicorn redis==7.*",
         )
-        .by(super::STARLETTE),
+        .via(super::STARLETTE),
     PHP,
-    PHP.by(Route::HaProxy),
-    PHP.by(Route::Seeds),
-    PHP.by(super::PREDIS),
-    PHP_THAT_KEEPS_ITS_ID,
-    PHP_THAT_KEEPS_ITS_ID.by(super::PREDIS),
+    PHP.via(ConnectionMode::HaProxy),
+    PHP.via(ConnectionMode::RedisCluster),
+    PHP.via(super::PREDIS),
+    PHP_WITH_ID_REUSE,
+    PHP_WITH_ID_REUSE.via(super::PREDIS),
     PHP_WITH_LOCKING,
     SYMFONY,
-    SYMFONY.by(super::SYMFONY),
+    SYMFONY.via(super::SYMFONY),
     LARAVEL,
-    LARAVEL.by(super::LARAVEL),
+    LARAVEL.via(super::LARAVEL),
     RAILS,
-    RAILS.by(super::RUBY),
+    RAILS.via(super::RUBY),
     RACK,
-    RACK.by(super::RUBY),
+    RACK.via(super::RUBY),
     SCS,
-    SCS.by(Route::HaProxy),
+    SCS.via(ConnectionMode::HaProxy),
     GORILLA,
-    GORILLA.by(Route::HaProxy),
+    GORILLA.via(ConnectionMode::HaProxy),
 ];
 
 // `scripts/install-tools` installs the packages for these two, because cluster tests run them.
 pub(super) const EXPRESS: Application = Application {
-    gives_jwts: true,
-    keeps_visitors_out: true,
+    has_jwt_route: true,
+    blocks_anonymous_late_saves: true,
     ..Application::new(
         "Express",
         "express.mjs",
@@ -77,7 +77,7 @@ const DJANGO: Application = Application::new(
 );
 
 const NODE_REDIS: Application = Application {
-    keeps_visitors_out: true,
+    blocks_anonymous_late_saves: true,
     ..Application::new(
         "Express with node-redis",
         "express-node-redis.mjs",
@@ -85,7 +85,7 @@ const NODE_REDIS: Application = Application {
     )
 };
 const FASTIFY: Application = Application {
-    keeps_visitors_out: true,
+    blocks_anonymous_late_saves: true,
     ..Application::new(
         "Fastify",
         "fastify.mjs",
@@ -95,7 +95,7 @@ const FASTIFY: Application = Application {
     )
 };
 const KOA: Application = Application {
-    keeps_visitors_out: true,
+    blocks_anonymous_late_saves: true,
     ..Application::new(
         "Koa",
         "koa.mjs",
@@ -105,9 +105,9 @@ const KOA: Application = Application {
 
 const DJANGO_REDIS: Application = Application {
     name: "Django with django-redis",
-    packages_folder: "django-redis-app.py",
+    packages_dir: "django-redis-app.py",
     runtime: Runtime::Python("django==5.2.* redis==8.* django-redis==7.*"),
-    replaces: Some((
+    replacement: Some((
         "django.core.cache.backends.redis.RedisCache",
         "django_redis.cache.RedisCache",
     )),
@@ -128,19 +128,19 @@ const STARLETTE: Application = Application {
 };
 
 const PHP: Application = Application {
-    keeps_visitors_out: true,
+    blocks_anonymous_late_saves: true,
     ..Application::new("PHP", "php.php", php("", ""))
 };
-const PHP_THAT_KEEPS_ITS_ID: Application = Application {
+const PHP_WITH_ID_REUSE: Application = Application {
     name: "PHP that keeps its id",
-    login_option: "&keep_id",
+    login_query: "&keep_id",
     ..PHP
 };
 const PHP_WITH_LOCKING: Application = Application {
     name: "PHP with locking",
     runtime: php("", "redis.session.locking_enabled = 1"),
     // A concurrent request would block on the session lock.
-    reads_between: false,
+    allows_concurrent_requests: false,
     ..PHP
 };
 const SYMFONY: Application = Application::new(
@@ -181,7 +181,7 @@ impl Application {
     const fn with_redis_py(self, name: &'static str, packages: &'static str) -> Self {
         Self {
             name,
-            packages_folder: name,
+            packages_dir: name,
             runtime: Runtime::Python(packages),
             ..self
         }

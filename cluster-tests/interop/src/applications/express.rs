@@ -1,13 +1,13 @@
 //! Writes the manual's two Express applications to a directory, for tests that start them directly.
 
-use super::{Route, installed, programs, read};
-use crate::page::code;
-use crate::{ExampleResult, printed_by, write};
+use super::{ConnectionMode, find_installed, read_file, runtimes};
+use crate::manual::code_block;
+use crate::{ExampleResult, run_command, write_file};
 use std::os::unix::fs::symlink;
 use std::path::Path;
 use std::process::Command;
 
-const PACKAGE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../clients/node");
+const NODE_SDK_DIR: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../clients/node");
 
 /// Writes `app.js` (from `docs/use/redis-clients.md`) and `shop.js` (from `docs/use/node.md`), and
 /// links their preinstalled packages.
@@ -17,37 +17,41 @@ const PACKAGE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../clients/node")
 ///
 /// # Panics
 /// If `dir` is not writable.
-pub fn install_express(folder: &Path) -> Result<(), ExampleResult> {
-    let application = installed("Express", |route| route == super::IOREDIS)?;
-    let Route::Sentinels(blocks) = application.route else {
-        unreachable!("the application was chosen by this route");
+pub fn install_express(dir: &Path) -> Result<(), ExampleResult> {
+    let application = find_installed("Express", |mode| mode == super::IOREDIS)?;
+    let ConnectionMode::Sentinels(blocks) = application.mode else {
+        unreachable!("the application uses Sentinel");
     };
-    let source = read(&programs::source(application.file));
-    write(
-        folder,
+    let source = read_file(&runtimes::source_path(application.file));
+    write_file(
+        dir,
         "app.js",
-        &programs::with_store(&source, &programs::set_up(blocks)),
+        &runtimes::replace_store(&source, &runtimes::setup_code(blocks)),
     );
-    write(folder, "shop.js", &code("node.md", "Express", "js"));
-    write(folder, "package.json", r#"{"type": "module"}"#);
+    write_file(dir, "shop.js", &code_block("node.md", "Express", "js"));
+    write_file(dir, "package.json", r#"{"type": "module"}"#);
 
-    let own = folder.join("node_modules/curfew");
-    std::fs::create_dir_all(&own).expect("there is room for a folder");
-    let others = programs::folder_of_packages(application.packages_folder).join("node_modules");
-    for package in std::fs::read_dir(others)
-        .expect("they are installed")
+    let sdk_dir = dir.join("node_modules/curfew");
+    std::fs::create_dir_all(&sdk_dir).expect("failed to create the directory");
+    let dependencies = runtimes::package_dir(application.packages_dir).join("node_modules");
+    for package in std::fs::read_dir(dependencies)
+        .expect("the packages are installed")
         .flatten()
     {
-        symlink(package.path(), own.with_file_name(package.file_name()))
-            .expect("there is room for a link");
+        symlink(package.path(), sdk_dir.with_file_name(package.file_name()))
+            .expect("failed to create the symlink");
     }
-    let package = Path::new(PACKAGE);
+    let package = Path::new(NODE_SDK_DIR);
     let compiler = package.join("node_modules/.bin/tsc");
     if !compiler.exists() {
-        let why = "the tools of clients/node are missing: run scripts/install-tools";
-        return Err(ExampleResult::Skipped(why.to_owned()));
+        let reason = "the tools of clients/node are missing: run scripts/install-tools";
+        return Err(ExampleResult::Skipped(reason.to_owned()));
     }
-    write(&own, "package.json", &read(&package.join("package.json")));
+    write_file(
+        &sdk_dir,
+        "package.json",
+        &read_file(&package.join("package.json")),
+    );
     let mut build = Command::new(compiler);
     build
         .args([
@@ -58,7 +62,7 @@ pub fn install_express(folder: &Path) -> Result<(), ExampleResult> {
             "false",
             "--outDir",
         ])
-        .arg(own.join("dist"))
+        .arg(sdk_dir.join("dist"))
         .current_dir(package);
-    printed_by(&mut build).map(drop)
+    run_command(&mut build).map(drop)
 }

@@ -5,39 +5,40 @@ mod browser;
 mod catalog;
 mod express;
 mod failover;
-mod journey;
-mod programs;
+mod lifecycle;
+mod redis_migration;
+mod runtimes;
 mod server;
-mod way_back;
 
 pub use express::install_express;
 
 use super::ExampleResult;
 use cluster_tests::cluster::{ClusterPlan, TestCluster};
-use failover::Demands;
-use journey::Journey;
-use programs::Runtime;
-use server::{ApplicationServer, ApplicationStart};
+use failover::FailoverPlan;
+use lifecycle::LifecycleTest;
+use runtimes::Runtime;
+use server::{ApplicationServer, ServerConfig};
 use std::path::Path;
 
-const PAGE: &str = "redis-clients.md";
+const MANUAL_PAGE: &str = "redis-clients.md";
 
 /// The fields in which applications without a login library keep the user.
 const USER_FIELDS: &[&str] = &["userId", "user_id"];
 
 // The manual's setups that use Sentinel.
-const NODE_REDIS: Route = Route::Sentinels(&[("With node-redis", "js")]);
-const IOREDIS: Route = Route::Sentinels(&[("Express", "js")]);
-const KOA: Route = Route::Sentinels(&[("Express", "js"), ("Koa", "js")]);
+const NODE_REDIS: ConnectionMode = ConnectionMode::Sentinels(&[("With node-redis", "js")]);
+const IOREDIS: ConnectionMode = ConnectionMode::Sentinels(&[("Express", "js")]);
+const KOA: ConnectionMode = ConnectionMode::Sentinels(&[("Express", "js"), ("Koa", "js")]);
 const REDIS_PY: (&str, &str) = ("Python", "python");
-const DJANGO: Route = Route::Sentinels(&[REDIS_PY, ("Django", "python")]);
-const DJANGO_REDIS: Route = Route::Sentinels(&[REDIS_PY, ("With django-redis", "python")]);
-const FLASK: Route = Route::Sentinels(&[REDIS_PY, ("Flask", "python")]);
-const STARLETTE: Route = Route::Sentinels(&[("Starlette and FastAPI", "python")]);
-const PREDIS: Route = Route::Sentinels(&[("PHP", "php")]);
-const SYMFONY: Route = Route::Sentinels(&[("Symfony", "yaml")]);
-const LARAVEL: Route = Route::Sentinels(&[("Laravel", "php")]);
-const RUBY: Route = Route::Sentinels(&[("Rails and Rack", "ruby")]);
+const DJANGO: ConnectionMode = ConnectionMode::Sentinels(&[REDIS_PY, ("Django", "python")]);
+const DJANGO_REDIS: ConnectionMode =
+    ConnectionMode::Sentinels(&[REDIS_PY, ("With django-redis", "python")]);
+const FLASK: ConnectionMode = ConnectionMode::Sentinels(&[REDIS_PY, ("Flask", "python")]);
+const STARLETTE: ConnectionMode = ConnectionMode::Sentinels(&[("Starlette and FastAPI", "python")]);
+const PREDIS: ConnectionMode = ConnectionMode::Sentinels(&[("PHP", "php")]);
+const SYMFONY: ConnectionMode = ConnectionMode::Sentinels(&[("Symfony", "yaml")]);
+const LARAVEL: ConnectionMode = ConnectionMode::Sentinels(&[("Laravel", "php")]);
+const RUBY: ConnectionMode = ConnectionMode::Sentinels(&[("Rails and Rack", "ruby")]);
 
 #[must_use]
 pub fn cluster_plan(scenario: &str) -> ClusterPlan {
@@ -54,11 +55,11 @@ pub fn cluster_plan(scenario: &str) -> ClusterPlan {
 /// When there is no such application.
 #[must_use]
 pub fn run(name: &str, cluster: &TestCluster) -> ExampleResult {
-    let folder = tempfile::tempdir().expect("there is room for files");
-    installed(name, |route| route == Route::OneNode)
-        .and_then(|application| application.journey(cluster, folder.path()))
+    let dir = tempfile::tempdir().expect("failed to create a temporary directory");
+    find_installed(name, |mode| mode == ConnectionMode::SingleNode)
+        .and_then(|application| application.run_lifecycle_test(cluster, dir.path()))
         .err()
-        .unwrap_or(ExampleResult::Works)
+        .unwrap_or(ExampleResult::Passed)
 }
 
 /// Runs the failover test without latency limits. Skips applications whose packages aren't
@@ -69,73 +70,90 @@ pub fn run(name: &str, cluster: &TestCluster) -> ExampleResult {
 pub fn run_failover(
     names: &[&str],
     cluster: &TestCluster,
-    tell: &mut impl FnMut(&str, &ExampleResult),
+    on_result: &mut impl FnMut(&str, &ExampleResult),
 ) {
-    let folder = tempfile::tempdir().expect("there is room for files");
+    let dir = tempfile::tempdir().expect("failed to create a temporary directory");
     let mut applications = Vec::new();
     for name in names {
-        match installed(name, |route| route != Route::OneNode) {
+        match find_installed(name, |mode| mode != ConnectionMode::SingleNode) {
             Ok(application) => applications.push(application),
-            Err(result) => tell(name, &result),
+            Err(result) => on_result(name, &result),
         }
     }
-    failover::run(cluster, folder.path(), &applications, Demands::STORY, tell);
+    failover::run(
+        cluster,
+        dir.path(),
+        &applications,
+        FailoverPlan::QUICK,
+        on_result,
+    );
 }
 
 /// Runs each selected lifecycle test, followed by a combined failover test.
 pub(crate) fn run_all(
     cluster: &TestCluster,
-    folder: &Path,
-    is_wanted: impl Fn(&str) -> bool,
-    tell: &mut impl FnMut(&str, &ExampleResult),
+    dir: &Path,
+    is_selected: impl Fn(&str) -> bool,
+    on_result: &mut impl FnMut(&str, &ExampleResult),
 ) {
     let mut report = |name: &str, run: &dyn Fn(&Path) -> Result<(), ExampleResult>| {
-        if is_wanted(name) {
-            let ran = run(&folder.join(name));
-            tell(
+        if is_selected(name) {
+            let result = run(&dir.join(name));
+            on_result(
                 &format!("{name:46}"),
-                &ran.err().unwrap_or(ExampleResult::Works),
+                &result.err().unwrap_or(ExampleResult::Passed),
             );
         }
     };
-    for application in catalog::ALL.iter().filter(|it| it.route != Route::HaProxy) {
-        report(&format!("Journey {}", application.title()), &|folder| {
-            application.journey(cluster, folder)
+    for application in catalog::ALL
+        .iter()
+        .filter(|application| application.mode != ConnectionMode::HaProxy)
+    {
+        report(&format!("Journey {}", application.title()), &|dir| {
+            application.run_lifecycle_test(cluster, dir)
         });
     }
-    report("Migrate back to Redis", &|folder| {
-        way_back::way_back(cluster, folder)
+    report("Migrate back to Redis", &|dir| {
+        redis_migration::migrate_to_redis(cluster, dir)
     });
-    let surviving: Vec<_> = catalog::ALL
+    let failover_applications: Vec<_> = catalog::ALL
         .iter()
-        .filter(|it| it.route != Route::OneNode && it.login_option.is_empty())
-        .filter(|it| is_wanted(&failover::title(it)))
+        .filter(|application| {
+            application.mode != ConnectionMode::SingleNode && application.login_query.is_empty()
+        })
+        .filter(|application| is_selected(&failover::title(application)))
         .collect();
-    failover::run(cluster, folder, &surviving, Demands::PAGE, tell);
+    failover::run(
+        cluster,
+        dir,
+        &failover_applications,
+        FailoverPlan::FULL,
+        on_result,
+    );
 }
 
-fn installed(
+fn find_installed(
     name: &str,
-    has_route: impl Fn(Route) -> bool,
+    matches_mode: impl Fn(ConnectionMode) -> bool,
 ) -> Result<&'static Application, ExampleResult> {
-    let found = catalog::ALL
+    let entry = catalog::ALL
         .iter()
-        .find(|it| it.name == name && has_route(it.route));
-    let application = found.unwrap_or_else(|| panic!("there is no application {name}"));
+        .find(|application| application.name == name && matches_mode(application.mode));
+    let application = entry.unwrap_or_else(|| panic!("there is no application {name}"));
     let missing = "its packages are missing: run scripts/install-tools";
-    programs::has_packages(application)
+    runtimes::has_packages(application)
         .then_some(application)
         .ok_or_else(|| ExampleResult::Skipped(missing.to_owned()))
 }
 
 /// How an application reaches the cluster.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Route {
-    OneNode,
+enum ConnectionMode {
+    SingleNode,
     /// Through HAProxy, using `configs/haproxy-redis.cfg`.
     HaProxy,
     /// As a Redis Cluster client, with every node as a seed.
-    Seeds,
+    RedisCluster,
     /// Through Sentinel, using the manual's code blocks with these headings and languages.
     Sentinels(&'static [(&'static str, &'static str)]),
 }
@@ -147,16 +165,16 @@ struct Application {
     file: &'static str,
     runtime: Runtime,
     /// The package directory under `target/applications`.
-    packages_folder: &'static str,
+    packages_dir: &'static str,
     /// A string in the source file, and its replacement for this application.
-    replaces: Option<(&'static str, &'static str)>,
-    route: Route,
+    replacement: Option<(&'static str, &'static str)>,
+    mode: ConnectionMode,
     /// Appended to the login URL.
-    login_option: &'static str,
-    reads_between: bool,
-    gives_jwts: bool,
+    login_query: &'static str,
+    allows_concurrent_requests: bool,
+    has_jwt_route: bool,
     /// Whether a deleted anonymous session stays deleted after a late save.
-    keeps_visitors_out: bool,
+    blocks_anonymous_late_saves: bool,
     /// Whether to register the application with `new_key_at_login`.
     new_key_at_login: bool,
 }
@@ -167,57 +185,57 @@ impl Application {
             name,
             file,
             runtime,
-            packages_folder: file,
-            replaces: None,
-            route: Route::OneNode,
-            login_option: "",
-            reads_between: true,
-            gives_jwts: false,
-            keeps_visitors_out: false,
+            packages_dir: file,
+            replacement: None,
+            mode: ConnectionMode::SingleNode,
+            login_query: "",
+            allows_concurrent_requests: true,
+            has_jwt_route: false,
+            blocks_anonymous_late_saves: false,
             new_key_at_login: false,
         }
     }
 
-    const fn by(self, route: Route) -> Self {
-        Self { route, ..self }
+    const fn via(self, mode: ConnectionMode) -> Self {
+        Self { mode, ..self }
     }
 
     fn title(&self) -> String {
-        match self.route {
-            Route::OneNode => self.name.to_owned(),
-            Route::HaProxy => format!("{}, HAProxy", self.name),
-            Route::Seeds => format!("{}, seeds", self.name),
-            Route::Sentinels(_) => format!("{}, Sentinel", self.name),
+        match self.mode {
+            ConnectionMode::SingleNode => self.name.to_owned(),
+            ConnectionMode::HaProxy => format!("{}, HAProxy", self.name),
+            ConnectionMode::RedisCluster => format!("{}, seeds", self.name),
+            ConnectionMode::Sentinels(_) => format!("{}, Sentinel", self.name),
         }
     }
 
-    fn journey(&self, cluster: &TestCluster, folder: &Path) -> Result<(), ExampleResult> {
-        let start = ApplicationStart::new(cluster, folder, self);
-        let server = ApplicationServer::start(&start)?;
-        let journey = Journey {
+    fn run_lifecycle_test(&self, cluster: &TestCluster, dir: &Path) -> Result<(), ExampleResult> {
+        let config = ServerConfig::new(cluster, dir, self);
+        let server = ApplicationServer::start(&config)?;
+        let test = LifecycleTest {
             cluster,
             application: self,
             listen: server.listen,
-            user: &start.user,
+            user: &config.user,
         };
-        journey.run().map_err(|why| start.failure(&why))
+        test.run().map_err(|error| config.failure(&error))
     }
 }
 
-fn read(file: &Path) -> String {
-    std::fs::read_to_string(file).expect("the file is there")
+fn read_file(file: &Path) -> String {
+    std::fs::read_to_string(file).expect("the file exists")
 }
 
 #[cfg(test)]
 mod tests {
     use super::server::SENTINELS_VARIABLE;
-    use super::{PAGE, Route, catalog, programs, read};
-    use crate::page::code;
+    use super::{ConnectionMode, MANUAL_PAGE, catalog, read_file, runtimes};
+    use crate::manual::code_block;
 
     /// The page, heading, language, and source file of each excerpt in the manual.
-    const SHOWN: &[(&str, &str, &str, &str)] = &[
-        (PAGE, "Fastify", "js", "fastify.mjs"),
-        (PAGE, "Go", "go", "scs.go"),
+    const EXCERPTS: &[(&str, &str, &str, &str)] = &[
+        (MANUAL_PAGE, "Fastify", "js", "fastify.mjs"),
+        (MANUAL_PAGE, "Go", "go", "scs.go"),
         ("redis.md", "JWTs for other services", "js", "express.mjs"),
         (
             "import.md",
@@ -228,27 +246,27 @@ mod tests {
     ];
 
     #[test]
-    fn page_shows_lines_of_applications() {
-        for (page, heading, language, file) in SHOWN {
-            let application = read(&programs::source(file));
+    fn manual_excerpts_match_application_sources() {
+        for (page, heading, language, file) in EXCERPTS {
+            let application = read_file(&runtimes::source_path(file));
             let lines: Vec<_> = application.lines().map(str::trim).collect();
-            let block = code(page, heading, language);
-            let shown: Vec<_> = block.lines().map(str::trim).collect();
+            let block = code_block(page, heading, language);
+            let excerpt: Vec<_> = block.lines().map(str::trim).collect();
             assert!(
-                lines.windows(shown.len()).any(|lines| lines == shown),
+                lines.windows(excerpt.len()).any(|lines| lines == excerpt),
                 "{file} does not have the lines under {heading}:\n{block}"
             );
         }
     }
 
     #[test]
-    fn each_set_up_names_three_sentinels() {
+    fn each_setup_lists_three_sentinels() {
         for application in catalog::ALL {
-            if let Route::Sentinels(blocks) = application.route {
-                let set_up = programs::set_up(blocks);
+            if let ConnectionMode::Sentinels(blocks) = application.mode {
+                let setup = runtimes::setup_code(blocks);
                 for node in ["node-1", "node-2", "node-3"] {
-                    let is_named = set_up.contains(node) || set_up.contains(SENTINELS_VARIABLE);
-                    assert!(is_named, "{node} is not in:\n{set_up}");
+                    let is_listed = setup.contains(node) || setup.contains(SENTINELS_VARIABLE);
+                    assert!(is_listed, "{node} is not in:\n{setup}");
                 }
             }
         }

@@ -12,17 +12,17 @@
 
 use cluster_interop::{ExampleResult, applications};
 use cluster_tests::cluster::TestCluster;
-use cluster_tests::facts;
+use cluster_tests::conditions;
 
 #[test]
-fn existing_applications_get_log_out_everywhere() {
-    let cluster = TestCluster::formed_as(applications::cluster_plan("existing_applications"));
+fn revocation_works_in_unmodified_applications() {
+    let cluster = TestCluster::launch_with(applications::cluster_plan("existing_applications"));
     for name in ["Express", "Django"] {
         match applications::run(name, &cluster) {
-            ExampleResult::Works => {}
-            ExampleResult::Skipped(why) => test_support::skip(&format!("{name}: {why}")),
-            ExampleResult::Failed(why) => panic!("{name}: {why}"),
+            ExampleResult::Passed => {}
+            ExampleResult::Skipped(reason) => test_support::skip(&format!("{name}: {reason}")),
+            ExampleResult::Failed(reason) => panic!("{name}: {reason}"),
         }
     }
-    facts::check_final_state(&cluster);
+    conditions::check_final_state(&cluster);
 }

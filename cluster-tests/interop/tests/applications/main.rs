@@ -1,6 +1,6 @@
 //! Cluster tests with Node.js and Python applications. Run them with `scripts/interop scenarios`.
 
-mod applications_lose_their_node;
 mod existing_applications;
+mod failover;
+mod getting_started;
 mod python_verifier;
-mod six_commands;

@@ -10,43 +10,43 @@
 //! 5. All sessions are revoked, including the console's. The receipt stays visible above the
 //!    sign-in form.
 
-use super::console::{choose, close, confirm_number, view};
+use super::helpers::{click_danger_button, close_dialog, open_view, type_confirmation_number};
 use cluster_tests::browser::Browser;
-use cluster_tests::browser::looks::Looks;
+use cluster_tests::browser::accessibility::PageChecker;
 use cluster_tests::cluster::{ClusterPlan, TestCluster};
-use cluster_tests::facts::wait_until;
+use cluster_tests::conditions::wait_until;
 use serde_json::{Value, json};
 
-const EARLIER: u64 = 13;
+const OLD_PEER_PROTOCOL: u64 = 13;
 
-fn cluster_seen_by(cluster: &TestCluster, node: u64) -> Value {
-    let answer = cluster
+fn cluster_status(cluster: &TestCluster, node: u64) -> Value {
+    let response = cluster
         .client("test")
-        .ask_admin(node, "GET", "/admin/v1/cluster", None)
-        .expect("an answer");
-    assert_eq!(answer.status, 200, "{:?}", answer.body);
-    answer.body
+        .admin_request(node, "GET", "/admin/v1/cluster", None)
+        .expect("a response");
+    assert_eq!(response.status, 200, "{:?}", response.body);
+    response.body
 }
 
 #[track_caller]
-fn shows_fresh(cluster: &TestCluster, expected: &Value) {
+fn wait_for_freshness(cluster: &TestCluster, expected: &Value) {
     for node in 1..=3 {
         wait_until(
             &format!("node {node} shows how fresh the members are"),
             || {
-                let seen = cluster_seen_by(cluster, node);
-                let fresh: Vec<&Value> = seen["members"]
+                let status = cluster_status(cluster, node);
+                let fresh: Vec<&Value> = status["members"]
                     .as_array()
                     .expect("members")
                     .iter()
                     .map(|member| &member["fresh"])
                     .collect();
                 // A node always knows its own freshness.
-                let all = expected.as_array().expect("a list").iter().enumerate();
-                let is_so = all.clone().all(|(at, wanted)| {
-                    fresh[at] == wanted || at as u64 + 1 == node && fresh[at] == true
+                let entries = expected.as_array().expect("a list").iter().enumerate();
+                let is_expected = entries.clone().all(|(index, expected)| {
+                    fresh[index] == expected || index as u64 + 1 == node && fresh[index] == true
                 });
-                if is_so {
+                if is_expected {
                     Ok(())
                 } else {
                     Err(format!("{fresh:?}"))
@@ -57,156 +57,161 @@ fn shows_fresh(cluster: &TestCluster, expected: &Value) {
 }
 
 #[track_caller]
-fn names_earlier_releases(cluster: &TestCluster, expected: &Value) {
+fn wait_for_outdated_members(cluster: &TestCluster, expected: &Value) {
     for node in [1, 2] {
-        wait_until("the node names the earlier releases", || {
-            let seen = cluster_seen_by(cluster, node);
-            let named = &seen["earlier_releases"];
-            if named == expected {
+        wait_until("the node lists the outdated members", || {
+            let status = cluster_status(cluster, node);
+            let outdated = &status["earlier_releases"];
+            if outdated == expected {
                 Ok(())
             } else {
-                Err(named.to_string())
+                Err(outdated.to_string())
             }
         });
     }
 }
 
 #[test]
-fn members_say_how_fresh_they_are() {
-    let cluster = TestCluster::planned(ClusterPlan::new("cluster_view", 3).production_timers());
-    cluster.speaks(3, EARLIER);
+fn status_reports_freshness_outdated_members_and_leaders() {
+    let cluster = TestCluster::prepare(ClusterPlan::new("cluster_view", 3).production_timers());
+    cluster.limit_protocol(3, OLD_PEER_PROTOCOL);
     cluster.start_all();
-    cluster.all_fresh();
-    shows_fresh(&cluster, &json!([true, true, true]));
-    names_earlier_releases(&cluster, &json!([3]));
+    cluster.wait_all_fresh();
+    wait_for_freshness(&cluster, &json!([true, true, true]));
+    wait_for_outdated_members(&cluster, &json!([3]));
     let client = cluster.client("test");
     let session = client.start_with_retry(3, "ada");
     client.revoke_with_retry(1, &session);
 
-    cluster.speaks_newest(3);
+    cluster.clear_protocol_limit(3);
     cluster.terminate(3);
     cluster.start(3);
-    cluster.all_fresh();
-    shows_fresh(&cluster, &json!([true, true, true]));
-    names_earlier_releases(&cluster, &Value::Null);
+    cluster.wait_all_fresh();
+    wait_for_freshness(&cluster, &json!([true, true, true]));
+    wait_for_outdated_members(&cluster, &Value::Null);
 
     let killed = cluster.wait_leader();
     cluster.kill(killed);
     let others: Vec<u64> = (1..=3).filter(|node| *node != killed).collect();
-    cluster.fresh(&others);
+    cluster.wait_fresh(&others);
     for node in others {
-        wait_until("the new leader is the first", || {
-            let seen = cluster_seen_by(&cluster, node);
-            let leaders = &seen["recent_leaders"];
-            let is_so = leaders[0]["node_id"] == seen["leader"]["node_id"]
+        wait_until("the new leader is listed first", || {
+            let status = cluster_status(&cluster, node);
+            let leaders = &status["recent_leaders"];
+            let is_expected = leaders[0]["node_id"] == status["leader"]["node_id"]
                 && leaders[1]["node_id"] == killed;
-            if is_so { Ok(()) } else { Err(seen.to_string()) }
+            if is_expected {
+                Ok(())
+            } else {
+                Err(status.to_string())
+            }
         });
     }
 }
 
 #[test]
-fn receipt_is_drawn_while_it_arrives() {
+fn revocation_receipt_updates_as_nodes_confirm() {
     let browser = match Browser::start() {
         Ok(browser) => browser,
-        Err(why) => return test_support::skip(&why),
+        Err(reason) => return test_support::skip(&reason),
     };
     let cluster =
-        TestCluster::formed_as(ClusterPlan::new("cluster_view-receipt", 3).production_timers());
+        TestCluster::launch_with(ClusterPlan::new("cluster_view-receipt", 3).production_timers());
     let client = cluster.client("receipt");
-    browser.go(&format!("http://{}/console", cluster.admin(1)));
+    browser.navigate(&format!("http://{}/console", cluster.admin(1)));
     // Retry the sign-in, because the cluster may briefly have no leader on a busy machine.
     wait_until("the console opens", || {
         if browser.run("return document.querySelector('.signin button')?.disabled ?? null")
             == json!(false)
         {
-            browser.types("key", &format!("{}\n", cluster.root_key()));
+            browser.type_text("key", &format!("{}\n", cluster.root_key()));
         }
-        let shown = browser.run("return document.body.innerText");
-        if shown
-            .as_str()
-            .is_some_and(|shown| shown.contains("Sign out"))
-        {
+        let text = browser.run("return document.body.innerText");
+        if text.as_str().is_some_and(|text| text.contains("Sign out")) {
             Ok(())
         } else {
-            Err(shown.to_string())
+            Err(text.to_string())
         }
     });
 
     client.start_with_retry(1, "ada");
     let paused = if cluster.wait_leader() == 3 { 2 } else { 3 };
-    view(&browser, "sessions/ada", "1 active session");
-    browser.clicks("Revoke all");
-    browser.sees("This will revoke 1 session");
+    open_view(&browser, "sessions/ada", "1 active session");
+    browser.click("Revoke all");
+    browser.wait_for_text("This will revoke 1 session");
     // Record every intermediate state of the receipt.
     let _ = browser.run(
-        "window.said = '';
-         new MutationObserver(() => { window.said += document.querySelector('dialog')?.innerText ?? '' })
+        "window.receiptLog = '';
+         new MutationObserver(() => { window.receiptLog += document.querySelector('dialog')?.innerText ?? '' })
            .observe(document.body, {subtree: true, childList: true, characterData: true})",
     );
     cluster.pause(paused);
-    browser.clicks("Revoke 1 session");
-    browser.sees(&format!(
+    browser.click("Revoke 1 session");
+    browser.wait_for_text(&format!(
         "Node {paused} did not respond; its lease has expired"
     ));
     cluster.resume(paused);
-    browser.sees("Rejected everywhere after");
-    browser.sees("Rejected on 2 of 3 nodes after");
-    let said = browser.run("return window.said");
-    let said = said.as_str().expect("a text");
-    let before_the_end = said.split("Rejected everywhere").next().expect("a text");
-    for words in [
+    browser.wait_for_text("Rejected everywhere after");
+    browser.wait_for_text("Rejected on 2 of 3 nodes after");
+    let receipt_log = browser.run("return window.receiptLog");
+    let receipt_log = receipt_log.as_str().expect("a string");
+    let in_progress = receipt_log
+        .split("Rejected everywhere")
+        .next()
+        .expect("a string");
+    for expected in [
         "has not responded yet",
         "Rejected on 2 of 3 nodes after",
         "Waiting for the rest",
     ] {
-        assert!(before_the_end.contains(words), "{words}: {said}");
+        assert!(in_progress.contains(expected), "{expected}: {receipt_log}");
     }
-    close(&browser);
-    cluster.all_fresh();
+    close_dialog(&browser);
+    cluster.wait_all_fresh();
 
-    is_cut_off_and_back(&browser, &cluster);
+    check_partition_and_recovery(&browser, &cluster);
 
     client.start_with_retry(1, "eve");
-    view(&browser, "sessions", "Respond to a leak");
-    browser.clicks("Revoke older sessions for all users");
-    browser.clicks("Now");
-    browser.clicks("Count sessions");
-    browser.sees("Earlier console sessions are also revoked");
-    confirm_number(&browser);
-    choose(&browser);
-    browser.sees("Your console session has ended");
-    browser.sees("Rejected everywhere after");
+    open_view(&browser, "sessions", "Respond to a leak");
+    browser.click("Revoke older sessions for all users");
+    browser.click("Now");
+    browser.click("Count sessions");
+    browser.wait_for_text("Earlier console sessions are also revoked");
+    type_confirmation_number(&browser);
+    click_danger_button(&browser);
+    browser.wait_for_text("Your console session has ended");
+    browser.wait_for_text("Rejected everywhere after");
 }
 
-fn is_cut_off_and_back(browser: &Browser, cluster: &TestCluster) {
-    view(browser, "cluster", "Healthy: 3 of 3 nodes, 1 may fail");
-    cluster.cut_off(1);
-    browser.sees("Node 1 has been without a quorum since");
-    browser.sees("nodes 2 and 3 are not responding");
-    browser.sees("Restart node 2");
-    browser.sees("Out of date");
+fn check_partition_and_recovery(browser: &Browser, cluster: &TestCluster) {
+    open_view(browser, "cluster", "Healthy: 3 of 3 nodes, 1 may fail");
+    cluster.isolate(1);
+    browser.wait_for_text("Node 1 has been without a quorum since");
+    browser.wait_for_text("nodes 2 and 3 are not responding");
+    browser.wait_for_text("Restart node 2");
+    browser.wait_for_text("Out of date");
     let page = browser.run("return document.querySelector('main').textContent");
-    let page = page.as_str().expect("a text");
-    for old_news in ["Up to date", "fresh", "Leader", "Healthy"] {
-        assert!(!page.contains(old_news), "{old_news}: {page}");
+    let page = page.as_str().expect("a string");
+    for stale_text in ["Up to date", "fresh", "Leader", "Healthy"] {
+        assert!(!page.contains(stale_text), "{stale_text}: {page}");
     }
-    let states = "return [...document.querySelectorAll('tbody .badge')].map((it) => it.innerText)";
+    let states =
+        "return [...document.querySelectorAll('tbody .badge')].map((badge) => badge.innerText)";
     assert_eq!(
         browser.run(states),
         json!(["Partitioned", "Unknown", "Unknown"])
     );
-    Looks::load().check(browser, "a node that is cut off");
+    PageChecker::load().check(browser, "a partitioned node");
 
     browser.reload();
-    browser.sees("Node 1 has been without a quorum since");
-    browser.sees("Connected to node 1");
+    browser.wait_for_text("Node 1 has been without a quorum since");
+    browser.wait_for_text("Connected to node 1");
     let has_form = "return document.querySelector('.signin') !== null";
     assert_eq!(browser.run(has_form), json!(false));
-    view(browser, "sessions/ada", "This page is unavailable");
+    open_view(browser, "sessions/ada", "This page is unavailable");
 
     cluster.heal();
-    cluster.all_fresh();
-    browser.sees("This user has no active sessions.");
-    browser.sees("Healthy");
+    cluster.wait_all_fresh();
+    browser.wait_for_text("This user has no active sessions.");
+    browser.wait_for_text("Healthy");
 }

@@ -12,130 +12,130 @@
 //! 6. Ctrl-C leaves no process and no file behind, and the page says that the demo has ended.
 
 use cluster_tests::browser::Browser;
+use cluster_tests::browser::accessibility::{self, PageChecker};
 use cluster_tests::browser::demo::{DemoPage, DemoProcess};
-use cluster_tests::browser::looks::{self, Looks};
-use cluster_tests::browser::pictures;
-use cluster_tests::facts::wait_for;
+use cluster_tests::browser::screenshots;
+use cluster_tests::conditions::wait_for;
 use serde_json::{Value, json};
 
 /// Sets `sawFigureFirst` if the latency appears while confirmation is still pending.
-const WATCH_FIGURE: &str = "const measure = document.getElementById('measure');
+const WATCH_LATENCY_SCRIPT: &str = "const measure = document.getElementById('measure');
     window.sawFigureFirst = false;
     new MutationObserver(() => (sawFigureFirst ||= /Rejected after.*still waiting/s.test(measure.textContent)))
         .observe(measure, { childList: true, subtree: true })";
 
 #[test]
-fn demo_tells_its_story_on_one_page() {
+fn demo_works_end_to_end() {
     let browser = match Browser::start() {
         Ok(browser) => browser,
-        Err(why) => return test_support::skip(&why),
+        Err(reason) => return test_support::skip(&reason),
     };
-    let (page, looks) = (DemoPage(&browser), Looks::load());
-    let (demo, [first, second]) = DemoProcess::start();
-    browser.go(&first);
-    page.offers("Log out everywhere");
-    page.is_on_one_screen("at the start");
-    looks.check(&browser, "the demo at the start");
-    first_click(page);
+    let (page, checker) = (DemoPage(&browser), PageChecker::load());
+    let (demo, [first_url, second_url]) = DemoProcess::start();
+    browser.navigate(&first_url);
+    page.wait_for_step("Log out everywhere");
+    page.assert_fits_screen("at the start");
+    checker.check(&browser, "the demo at the start");
+    check_first_logout(page);
 
-    page.takes_step("Kill the leader");
-    let killed = logs_in_and_out(page, "Down");
-    page.takes_step(&format!("Start node {killed} again"));
-    page.offers("Pull the leader’s cable");
+    page.run_step("Kill the leader");
+    let killed = check_login_after_failover(page, "Down");
+    page.run_step(&format!("Start node {killed} again"));
+    page.wait_for_step("Pull the leader’s cable");
 
-    browser.opens_window();
-    browser.go(&second);
-    page.offers("Pull the leader’s cable");
-    page.shows("#measure", "with one node down");
+    browser.open_window();
+    browser.navigate(&second_url);
+    page.wait_for_step("Pull the leader’s cable");
+    page.wait_for_text("#measure", "with one node down");
     // Tab past the header link.
-    browser.presses("\t\t");
-    page.takes_step("Pull the leader’s cable");
-    let cut = logs_in_and_out(page, "Stale");
-    page.is_on_one_screen("with a node that is cut off");
-    looks.check(&browser, "the demo with a node that is cut off");
-    page.takes_step(&format!("Plug node {cut} in again"));
-    page.takes_step("Use it in your application");
+    browser.send_keys("\t\t");
+    page.run_step("Pull the leader’s cable");
+    let partitioned = check_login_after_failover(page, "Stale");
+    page.assert_fits_screen("with a partitioned node");
+    checker.check(&browser, "the demo with a partitioned node");
+    page.run_step(&format!("Plug node {partitioned} in again"));
+    page.run_step("Use it in your application");
     assert_eq!(browser.run("return document.activeElement.id"), "next");
 
-    two_nodes_fail(page);
-    programs_are_those_of_the_document(page);
-    key_opens_the_console(page);
-    assert_eq!(browser.foreign(), json!([]));
+    check_quorum_loss(page);
+    check_examples_match_manual(page);
+    check_console_api_key(page);
+    assert_eq!(browser.cross_origin_requests(), json!([]));
     // The demo returns 503 for a login or logout that coincides with an election.
-    let mut complaints = browser.complaints();
-    complaints.retain(|line| !(line.contains("/devices/") && line.contains("status of 503")));
-    assert_eq!(complaints, Vec::<String>::new());
+    let mut errors = browser.console_errors();
+    errors.retain(|line| !(line.contains("/devices/") && line.contains("status of 503")));
+    assert_eq!(errors, Vec::<String>::new());
     demo.interrupt();
-    browser.sees("The demo has ended.");
+    browser.wait_for_text("The demo has ended.");
 }
 
-fn first_click(page: DemoPage<'_>) {
-    both_devices_show(page, "200 accepted");
-    page.shows("#ordinary", "Accepts the phone’s JWT");
-    page.clicks_step("Log out everywhere");
-    both_devices_show(page, "401 revoked");
-    page.shows(
+fn check_first_logout(page: DemoPage<'_>) {
+    wait_for_device_status(page, "200 accepted");
+    page.wait_for_text("#ordinary", "Accepts the phone’s JWT");
+    page.click_step("Log out everywhere");
+    wait_for_device_status(page, "401 revoked");
+    page.wait_for_text(
         "#measure",
         "Measured on both devices, with all three nodes.",
     );
-    page.shows("#measure .note", " after ");
-    shows_the_measured_figure(page);
+    page.wait_for_text("#measure .note", " after ");
+    check_displayed_latency(page);
 
-    page.shows("#ordinary", "Still accepts for");
-    let left = page.scenario()["ordinary"]["seconds_left"]
+    page.wait_for_text("#ordinary", "Still accepts for");
+    let seconds_left = page.scenario()["ordinary"]["seconds_left"]
         .as_u64()
         .expect("the library accepts");
-    assert!((140..=300).contains(&left), "{left}");
-    let shown = page.shows("#ordinary .number", ":");
+    assert!((140..=300).contains(&seconds_left), "{seconds_left}");
+    let displayed = page.wait_for_text("#ordinary .number", ":");
     wait_for("the countdown", || {
-        (page.shows("#ordinary .number", ":") < shown).then_some(())
+        (page.wait_for_text("#ordinary .number", ":") < displayed).then_some(())
     });
-    pictures::save(page.0, (1280, 800), "demo");
+    screenshots::save(page.0, (1280, 800), "demo");
 }
 
 /// Checks that login and logout work without the failed leader, and returns its ID.
-fn logs_in_and_out(page: DemoPage<'_>, state: &str) -> u64 {
-    let gone = node_id(page, ":is([data-state=dead], [data-state=cut])");
-    page.completes_step("Log in again");
-    both_devices_show(page, "200 accepted");
-    assert_ne!(node_id(page, ":has(.leader:not([hidden]))"), gone);
-    let _ = page.0.run(WATCH_FIGURE);
-    page.completes_step("Log out everywhere");
-    both_devices_show(page, "401 revoked");
-    page.shows("#measure .note", &format!("Node {gone} was silent."));
+fn check_login_after_failover(page: DemoPage<'_>, state: &str) -> u64 {
+    let failed_node = node_id(page, ":is([data-state=dead], [data-state=cut])");
+    page.complete_step("Log in again");
+    wait_for_device_status(page, "200 accepted");
+    assert_ne!(node_id(page, ":has(.leader:not([hidden]))"), failed_node);
+    let _ = page.0.run(WATCH_LATENCY_SCRIPT);
+    page.complete_step("Log out everywhere");
+    wait_for_device_status(page, "401 revoked");
+    page.wait_for_text("#measure .note", &format!("Node {failed_node} was silent."));
     assert_eq!(page.0.run("return sawFigureFirst"), true);
-    shows_the_measured_figure(page);
-    page.shows(&format!("#nodes li:nth-child({gone})"), state);
-    page.shows("#verdict", "2 of 3 nodes are healthy.");
-    gone
+    check_displayed_latency(page);
+    page.wait_for_text(&format!("#nodes li:nth-child({failed_node})"), state);
+    page.wait_for_text("#verdict", "2 of 3 nodes are healthy.");
+    failed_node
 }
 
-fn two_nodes_fail(page: DemoPage<'_>) {
+fn check_quorum_loss(page: DemoPage<'_>) {
     for device in ["laptop", "phone"] {
-        page.presses(&format!("#{device} button"), "Log in");
-        page.shows(&format!("#{device}"), "200 accepted");
+        page.press_button(&format!("#{device} button"), "Log in");
+        page.wait_for_text(&format!("#{device}"), "200 accepted");
     }
-    page.presses("[aria-label='Kill: node 1']", "Kill");
-    page.presses("[aria-label='Pull cable: node 2']", "Pull cable");
-    page.shows("#story", "Two nodes are unavailable");
-    both_devices_show(page, "503 stale");
-    page.shows("#nodes li:nth-child(3)", "Not ready");
-    page.is_on_one_screen("with two nodes gone");
-    looks::fits(page.0, "the demo with two nodes gone");
-    page.presses("#go", "Start node 1 again");
-    both_devices_show(page, "200 accepted");
-    page.presses("[aria-label='Plug in: node 2']", "Plug in");
-    page.shows("#verdict", "3 of 3 nodes are healthy.");
+    page.press_button("[aria-label='Kill: node 1']", "Kill");
+    page.press_button("[aria-label='Pull cable: node 2']", "Pull cable");
+    page.wait_for_text("#story", "Two nodes are unavailable");
+    wait_for_device_status(page, "503 stale");
+    page.wait_for_text("#nodes li:nth-child(3)", "Not ready");
+    page.assert_fits_screen("with two nodes gone");
+    accessibility::check_layout(page.0, "the demo with two nodes gone");
+    page.press_button("#go", "Start node 1 again");
+    wait_for_device_status(page, "200 accepted");
+    page.press_button("[aria-label='Plug in: node 2']", "Plug in");
+    page.wait_for_text("#verdict", "3 of 3 nodes are healthy.");
 }
 
-fn programs_are_those_of_the_document(page: DemoPage<'_>) {
+fn check_examples_match_manual(page: DemoPage<'_>) {
     let document = concat!(
         include_str!("../../../../docs/use/node.md"),
         include_str!("../../../../docs/use/python.md")
     );
     for (framework, import) in [("Express", "curfew/express"), ("Flask", "curfew.flask")] {
-        page.0.clicks(framework);
-        let program = page.shows("#program", import);
+        page.0.click(framework);
+        let program = page.wait_for_text("#program", import);
         assert!(
             document.contains(&format!("\n{}\n```", program.trim_end())),
             "{program}"
@@ -143,13 +143,13 @@ fn programs_are_those_of_the_document(page: DemoPage<'_>) {
     }
 }
 
-fn key_opens_the_console(page: DemoPage<'_>) {
-    let text = |script| page.0.run(script).as_str().expect("a text").to_owned();
+fn check_console_api_key(page: DemoPage<'_>) {
+    let text = |script| page.0.run(script).as_str().expect("a string").to_owned();
     let key = text("return document.getElementById('key').value");
     let console = text("return document.getElementById('console').href");
     let admin = console
         .strip_suffix("/console")
-        .expect("the link has nothing else");
+        .expect("the link ends with /console");
     let config = ureq::Agent::config_builder().proxy(None);
     let (agent, bearer) = (config.build().new_agent(), format!("Bearer {key}"));
     agent.get(&console).call().expect("the console loads");
@@ -160,13 +160,13 @@ fn key_opens_the_console(page: DemoPage<'_>) {
         .header("Authorization", &bearer)
         .send_empty()
         .expect("the key signs in");
-    let rotated = agent
+    let rotation = agent
         .post(format!("{admin}/admin/v1/keys/rotate"))
         .header("Authorization", &bearer)
         .send_empty();
     assert!(
-        matches!(rotated, Err(ureq::Error::StatusCode(403))),
-        "{rotated:?}"
+        matches!(rotation, Err(ureq::Error::StatusCode(403))),
+        "{rotation:?}"
     );
 
     let request = agent
@@ -179,17 +179,17 @@ fn key_opens_the_console(page: DemoPage<'_>) {
         .read_json()
         .expect("JSON");
     let sessions = list["sessions"].as_array().expect("a list");
-    let session_of = |name: &str| {
-        let found = sessions
-            .iter()
-            .find(|it| it["attributes"]["device_name"] == name && it["status"] == "active");
-        found.unwrap_or_else(|| panic!("no session of {name} in {list}"))
+    let find_session = |name: &str| {
+        let session = sessions.iter().find(|session| {
+            session["attributes"]["device_name"] == name && session["status"] == "active"
+        });
+        session.unwrap_or_else(|| panic!("no session of {name} in {list}"))
     };
     assert_eq!(
-        session_of("MacBook Air")["attributes"]["ip_address"],
+        find_session("MacBook Air")["attributes"]["ip_address"],
         "203.0.113.69"
     );
-    let phone = session_of("iPhone");
+    let phone = find_session("iPhone");
     assert!(
         phone["attributes"]["user_agent"]
             .to_string()
@@ -200,33 +200,33 @@ fn key_opens_the_console(page: DemoPage<'_>) {
         .header("Authorization", &bearer);
     request
         .send_json(json!({"session_id": phone["session_id"]}))
-        .expect("the key ends a session");
-    page.shows("#phone", "401 revoked");
-    page.shows("#laptop", "200 accepted");
+        .expect("the key revokes a session");
+    page.wait_for_text("#phone", "401 revoked");
+    page.wait_for_text("#laptop", "200 accepted");
 }
 
-fn shows_the_measured_figure(page: DemoPage<'_>) {
+fn check_displayed_latency(page: DemoPage<'_>) {
     let measured = page.scenario()["logouts"]["last"]["ms"]
         .as_f64()
-        .expect("a figure");
-    let shown: f64 = page
-        .shows("#measure .number", "")
+        .expect("a number");
+    let displayed: f64 = page
+        .wait_for_text("#measure .number", "")
         .parse()
         .expect("a number");
     assert!(
-        measured > 0.0 && (shown - measured).abs() <= 0.5,
-        "{shown}, {measured}"
+        measured > 0.0 && (displayed - measured).abs() <= 0.5,
+        "{displayed}, {measured}"
     );
 }
 
-fn both_devices_show(page: DemoPage<'_>, answer: &str) {
-    page.shows("#laptop", answer);
-    page.shows("#phone", answer);
+fn wait_for_device_status(page: DemoPage<'_>, status: &str) {
+    page.wait_for_text("#laptop", status);
+    page.wait_for_text("#phone", status);
 }
 
 /// Returns the ID of the node whose list item matches `selector`.
 fn node_id(page: DemoPage<'_>, selector: &str) -> u64 {
-    let name = page.shows(&format!("#nodes li{selector} h3"), "Node");
+    let name = page.wait_for_text(&format!("#nodes li{selector} h3"), "Node");
     name.trim_start_matches("Node ")
         .parse()
         .expect("the id of a node")

@@ -10,7 +10,10 @@
 //!
 //! The test first checks that the console warns about stored sessions with no identifiable user.
 
-use super::console::{ENTER, ESCAPE, choose, close, confirm_number, has_dialog, sign_in, view};
+use super::helpers::{
+    ENTER, ESCAPE, click_danger_button, close_dialog, open_view, sign_in, type_confirmation_number,
+    wait_for_dialog,
+};
 use cluster_tests::browser::Browser;
 use cluster_tests::cluster::{ClusterPlan, TestCluster};
 use cluster_tests::redis_client::RedisClient;
@@ -20,12 +23,12 @@ const USERS: usize = 3;
 
 /// Focuses the page's first destructive button, and presses Enter several times.
 #[track_caller]
-fn press_enter_again_and_again(browser: &Browser) {
+fn press_enter_repeatedly(browser: &Browser) {
     let _ = browser.run("document.querySelector('main button.danger').focus()");
-    browser.presses(ENTER);
-    has_dialog(browser, true);
+    browser.send_keys(ENTER);
+    wait_for_dialog(browser, true);
     for _ in 0..4 {
-        browser.presses(ENTER);
+        browser.send_keys(ENTER);
         // Make a round trip so that any request from the dialog completes first.
         let _ = browser.run(
             "return fetch('/livez').then(() => new Promise((resolve) => setTimeout(resolve)))",
@@ -34,12 +37,12 @@ fn press_enter_again_and_again(browser: &Browser) {
 }
 
 #[test]
-fn dangerous_dialogs_need_more_than_enter() {
+fn destructive_actions_require_explicit_confirmation() {
     let browser = match Browser::start() {
         Ok(browser) => browser,
-        Err(why) => return test_support::skip(&why),
+        Err(reason) => return test_support::skip(&reason),
     };
-    let cluster = TestCluster::formed_as(
+    let cluster = TestCluster::launch_with(
         ClusterPlan::new("dialogs", 1)
             .redis(&[])
             .settings(cluster_tests::cluster::LONG_TIMEOUT_SETTINGS),
@@ -57,55 +60,55 @@ fn dangerous_dialogs_need_more_than_enter() {
         "admin:write",
         "admin:keys"
     ]);
-    let made = client
-        .admin(
+    let key_response = client
+        .admin_write(
             1,
             "POST",
             "/admin/v1/api-keys",
             Some(&json!({"name": "operator", "scopes": scopes})),
         )
-        .done("an API key");
-    let view = |name: &str, text: &str| view(&browser, name, text);
+        .expect_applied("an API key");
+    let view = |name: &str, text: &str| open_view(&browser, name, text);
     let is_active = |session: &str| {
         client
-            .ask_admin(1, "GET", &format!("/v1/sessions/{session}"), None)
-            .expect("an answer")
+            .admin_request(1, "GET", &format!("/v1/sessions/{session}"), None)
+            .expect("a response")
             .body["session"]["status"]
             == "active"
     };
 
-    browser.go(&format!("http://{}/console", cluster.admin(1)));
+    browser.navigate(&format!("http://{}/console", cluster.admin(1)));
     sign_in(
         &browser,
-        made.body["key"].as_str().expect("the API key"),
+        key_response.body["key"].as_str().expect("the API key"),
         "Sign out",
     );
     let mut redis =
         RedisClient::connect(cluster.redis(1), cluster.root_key()).expect("a connection");
-    redis.ask_until_applied(&["SET", "sess:unseen", r#"{"userId":"ann"}"#]);
+    redis.request_with_retry(&["SET", "sess:unseen", r#"{"userId":"ann"}"#]);
     view("overview", "root: 1 session, 0 with a user");
     view("sessions/ann", "root: 1 session, 0 with a user");
     view(
         "overview?dialog=end&dialog.user=ann",
         "No sessions were found for this user, but Curfew may not have identified all of them.",
     );
-    close(&browser);
-    redis.ask_until_applied(&["DEL", "sess:unseen"]);
+    close_dialog(&browser);
+    redis.request_with_retry(&["DEL", "sess:unseen"]);
 
     view("sessions", "Respond to a leak");
-    press_enter_again_and_again(&browser);
-    has_dialog(&browser, true);
+    press_enter_repeatedly(&browser);
+    wait_for_dialog(&browser, true);
     assert!(
-        sessions.iter().all(|session| is_active(&session.session)),
-        "Enter has ended sessions"
+        sessions.iter().all(|session| is_active(&session.id)),
+        "Enter revoked sessions"
     );
 
     view("keys", "Withdraw");
-    has_dialog(&browser, false);
-    press_enter_again_and_again(&browser);
+    wait_for_dialog(&browser, false);
+    press_enter_repeatedly(&browser);
     let keys = client
-        .ask_admin(1, "GET", "/admin/v1/keys", None)
-        .expect("an answer")
+        .admin_request(1, "GET", "/admin/v1/keys", None)
+        .expect("a response")
         .body;
     assert!(
         !keys.to_string().contains("withdrawn"),
@@ -113,24 +116,24 @@ fn dangerous_dialogs_need_more_than_enter() {
     );
 
     view("api-keys", "created by root");
-    browser.clicks("Rotate");
-    has_dialog(&browser, true);
+    browser.click("Rotate");
+    wait_for_dialog(&browser, true);
     // With no overlap period, the console's session ends immediately.
     let _ = browser.run("document.querySelector('[name=minutes]').value = 0");
     // Press Escape while the request is pending.
     cluster.pause(1);
-    choose(&browser);
-    browser.presses(ESCAPE);
+    click_danger_button(&browser);
+    browser.send_keys(ESCAPE);
     cluster.resume(1);
-    browser.sees("Your console session has ended");
+    browser.wait_for_text("Your console session has ended");
     for _ in 0..2 {
-        browser.presses(ENTER);
-        browser.presses(ESCAPE);
+        browser.send_keys(ENTER);
+        browser.send_keys(ESCAPE);
     }
     let secret = browser.run("return document.querySelector('dialog pre').innerText");
-    browser.clicks("I have saved it");
-    has_dialog(&browser, false);
-    browser.waits("!location.hash.includes('dialog')");
+    browser.click("I have saved it");
+    wait_for_dialog(&browser, false);
+    browser.wait_for_js("!location.hash.includes('dialog')");
     sign_in(
         &browser,
         secret.as_str().expect("the new secret"),
@@ -138,25 +141,25 @@ fn dangerous_dialogs_need_more_than_enter() {
     );
 
     view("sessions", "Respond to a leak");
-    browser.clicks("Revoke older sessions for all users");
-    browser.clicks("Now");
-    browser.clicks("Count sessions");
-    browser.types("typed", "7");
-    choose(&browser);
+    browser.click("Revoke older sessions for all users");
+    browser.click("Now");
+    browser.click("Count sessions");
+    browser.type_text("typed", "7");
+    click_danger_button(&browser);
     assert!(
-        is_active(&sessions[0].session),
-        "a wrong number has ended sessions"
+        is_active(&sessions[0].id),
+        "a wrong number revoked sessions"
     );
     let _ = browser.run("document.querySelector('[name=typed]').value = ''");
-    confirm_number(&browser);
-    choose(&browser);
-    browser.sees("Rejected everywhere after");
-    browser.sees("Node 1 confirmed");
-    assert!(!sessions.iter().any(|session| is_active(&session.session)));
-    let complaints: Vec<String> = browser
-        .complaints()
+    type_confirmation_number(&browser);
+    click_danger_button(&browser);
+    browser.wait_for_text("Rejected everywhere after");
+    browser.wait_for_text("Node 1 confirmed");
+    assert!(!sessions.iter().any(|session| is_active(&session.id)));
+    let errors: Vec<String> = browser
+        .console_errors()
         .into_iter()
         .filter(|line| !line.contains("401"))
         .collect();
-    assert_eq!(complaints, Vec::<String>::new());
+    assert_eq!(errors, Vec::<String>::new());
 }

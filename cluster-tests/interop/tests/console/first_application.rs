@@ -11,131 +11,134 @@
 //! 6. On a phone, the header takes at most a tenth of the screen, and the menu is behind a button.
 //! 7. The node is killed, and the tab's title reports it.
 
-use super::console::{ESCAPE, close, sign_in, view};
+use super::helpers::{ESCAPE, close_dialog, open_view, sign_in};
 use cluster_tests::browser::Browser;
-use cluster_tests::browser::looks::Looks;
+use cluster_tests::browser::accessibility::PageChecker;
 use cluster_tests::client::ReadLevel;
 use cluster_tests::cluster::{ClusterPlan, TestCluster};
-use cluster_tests::facts::wait_until;
-use cluster_tests::redis_client::{RedisAnswer, RedisClient};
-use cluster_tests::stored::login_value;
+use cluster_tests::conditions::wait_until;
+use cluster_tests::redis_client::{RedisClient, RedisReply};
+use cluster_tests::stored_sessions::login_value;
 use serde_json::{Value, json};
 
-const PHONE: (u32, u32) = (360, 640);
+const PHONE_VIEWPORT: (u32, u32) = (360, 640);
 
 #[test]
 fn console_connects_the_first_application() {
     let browser = match Browser::start() {
         Ok(browser) => browser,
-        Err(why) => return test_support::skip(&why),
+        Err(reason) => return test_support::skip(&reason),
     };
     let plan = ClusterPlan::new("first_application", 1)
         .redis(&[])
         .sentinels();
     let cluster =
-        TestCluster::formed_as(plan.settings(cluster_tests::cluster::LONG_TIMEOUT_SETTINGS));
-    let looks = Looks::load();
+        TestCluster::launch_with(plan.settings(cluster_tests::cluster::LONG_TIMEOUT_SETTINGS));
+    let checker = PageChecker::load();
     let zone = json!({"timezoneId": "Asia/Tokyo"});
     browser.devtools("Emulation.setTimezoneOverride", &zone);
-    browser.go(&format!("http://{}/console", cluster.admin(1)));
+    browser.navigate(&format!("http://{}/console", cluster.admin(1)));
     sign_in(
         &browser,
         cluster.root_key(),
         "Connect your first application",
     );
-    looks.check(&browser, "an empty cluster");
+    checker.check(&browser, "an empty cluster");
 
-    browser.clicks("Add an application");
-    browser.types("name", "shop\n");
-    browser.sees("Save these lines as shop.env");
-    browser.sees("needs 3 nodes to survive the loss of one");
+    browser.click("Add an application");
+    browser.type_text("name", "shop\n");
+    browser.wait_for_text("Save these lines as shop.env");
+    browser.wait_for_text("needs 3 nodes to survive the loss of one");
     let lines = browser.run("return document.querySelector('dialog pre').innerText");
     let mut lines = lines.as_str().expect("the lines").lines();
     let url = lines.find_map(|line| line.strip_prefix("REDIS_URL=redis://:"));
-    let (key, address) = url.and_then(|it| it.split_once('@')).expect("a URL");
-    browser.clicks("I have saved it");
-    browser.sees("Waiting for the first session");
-    browser.sees("CURFEW_API_KEY=YOUR_API_KEY");
-    view(&browser, "overview", "shop has no users yet");
-    browser.clicks("Connect it");
-    browser.sees("Waiting for the first user");
-    has_the_programs_of_the_documents(&browser);
-    saves_a_ca(&browser);
+    let (key, address) = url.and_then(|url| url.split_once('@')).expect("a URL");
+    browser.click("I have saved it");
+    browser.wait_for_text("Waiting for the first session");
+    browser.wait_for_text("CURFEW_API_KEY=YOUR_API_KEY");
+    open_view(&browser, "overview", "shop has no users yet");
+    browser.click("Connect it");
+    browser.wait_for_text("Waiting for the first user");
+    check_examples_match_manual(&browser);
+    check_ca_download(&browser);
 
     let address = address.parse().expect("an address");
     let mut redis = RedisClient::connect(address, key).expect("the pasted URL works");
     let mut save = |key, value: Value| {
-        let answer = redis.ask_until_applied(&["SET", key, &value.to_string(), "EX", "600"]);
-        assert_eq!(answer, RedisAnswer::Word("OK".to_owned()));
+        let reply = redis.request_with_retry(&["SET", key, &value.to_string(), "EX", "600"]);
+        assert_eq!(reply, RedisReply::Simple("OK".to_owned()));
     };
     save("sess:1", json!({"cart": 1}));
-    browser.sees("The first session has arrived");
-    browser.sees("curfew applications fields shop");
-    looks.check(&browser, "an application");
+    browser.wait_for_text("The first session has arrived");
+    browser.wait_for_text("curfew applications fields shop");
+    checker.check(&browser, "an application");
     save("sess:2", login_value("ann", 1));
     save("sess:3", json!({"cart": 2}));
-    browser.sees("The first user has arrived");
-    browser.waits("!document.body.innerText.includes('applications fields')");
+    browser.wait_for_text("The first user has arrived");
+    browser.wait_for_js("!document.body.innerText.includes('applications fields')");
 
-    counts_visitors_apart(&browser);
-    shows_escapes(&browser, &looks, &cluster);
-    leaves_room_on_a_phone(&browser);
-    assert_eq!(browser.complaints(), Vec::<String>::new());
+    check_anonymous_session_count(&browser);
+    check_invisible_characters_are_escaped(&browser, &checker, &cluster);
+    check_mobile_layout(&browser);
+    assert_eq!(browser.console_errors(), Vec::<String>::new());
 
     cluster.kill(1);
-    browser.waits("document.title === '✕ Connection lost – Live – Curfew'");
+    browser.wait_for_js("document.title === '✕ Connection lost – Live – Curfew'");
 }
 
-fn has_the_programs_of_the_documents(browser: &Browser) {
-    let links = "return [...document.querySelectorAll('main nav a')].map((it) => [it.hash.slice(2), it.innerText])";
+fn check_examples_match_manual(browser: &Browser) {
+    let links = "return [...document.querySelectorAll('main nav a')].map((a) => [a.hash.slice(2), a.innerText])";
     let links: Vec<(String, String)> = serde_json::from_value(browser.run(links)).expect("links");
     assert_eq!(links.len(), 10);
     let _ = browser.run("scrollTo(0, 100)");
-    for (address, framework) in links {
+    for (route, framework) in links {
         let page = match &*framework {
-            _ if address.contains("code=redis-") => "use/redis-clients.md",
+            _ if route.contains("code=redis-") => "use/redis-clients.md",
             "Express" | "Fastify" | "Next.js" => "use/node.md",
             _ => "use/python.md",
         };
         let path = format!("{}/../../docs/{page}", env!("CARGO_MANIFEST_DIR"));
         let text = std::fs::read_to_string(path).expect("the page");
-        view(browser, &address, "Code");
+        open_view(browser, &route, "Code");
         assert_eq!(browser.run("return scrollY"), json!(100));
-        let shown = "return [...document.querySelectorAll('[data-key=Code] pre')].map((it) => it.textContent)";
-        let shown: Vec<String> = serde_json::from_value(browser.run(shown)).expect("programs");
-        let has = |text: &str, program: &String| {
-            let mut blocks = text.split("```").filter_map(|it| it.split_once('\n'));
-            blocks.any(|(_, block)| block.trim_end() == program)
+        let script = "return [...document.querySelectorAll('[data-key=Code] pre')].map((pre) => pre.textContent)";
+        let examples: Vec<String> = serde_json::from_value(browser.run(script)).expect("programs");
+        let contains_block = |text: &str, example: &String| {
+            let mut blocks = text.split("```").filter_map(|block| block.split_once('\n'));
+            blocks.any(|(_, block)| block.trim_end() == example)
         };
-        for program in &shown {
+        for example in &examples {
             assert!(
-                has(&text, program),
-                "node/http/console/access/programs.js differs from docs/{page}:\n{program}"
+                contains_block(&text, example),
+                "node/http/console/access/programs.js differs from docs/{page}:\n{example}"
             );
         }
         let text = text.replace("\n### ", "\n## ");
         let mut sections = text.split("\n## ");
-        let own = sections.find(|it| it.lines().next() == Some(&framework));
-        let last = shown.last().expect("a program");
-        assert!(has(own.expect("a section"), last), "{address}:\n{last}");
+        let section = sections.find(|section| section.lines().next() == Some(&framework));
+        let last = examples.last().expect("a program");
+        assert!(
+            contains_block(section.expect("a section"), last),
+            "{route}:\n{last}"
+        );
     }
 }
 
 /// This cluster has no CA because the harness doesn't support TLS, so the test adds the link
 /// itself.
-fn saves_a_ca(browser: &Browser) {
+fn check_ca_download(browser: &Browser) {
     let pem = "-----BEGIN CERTIFICATE-----\na+b/c==\n-----END CERTIFICATE-----\n";
     let variable = json!({"name": "CURFEW_CA_FILE", "value": "curfew-ca.pem"});
     let connection = json!({"environment": [variable], "ca_pem": pem});
-    let folder = tempfile::tempdir().expect("a folder");
-    let allowed = json!({"behavior": "allow", "downloadPath": folder.path()});
-    browser.devtools("Browser.setDownloadBehavior", &allowed);
+    let dir = tempfile::tempdir().expect("a temporary directory");
+    let download_settings = json!({"behavior": "allow", "downloadPath": dir.path()});
+    browser.devtools("Browser.setDownloadBehavior", &download_settings);
     let _ = browser.run(&format!(
         "return import('/console/connection.js').then(({{ caDownload }}) => document.body.prepend(caDownload({connection})))"
     ));
-    browser.clicks("Download curfew-ca.pem");
+    browser.click("Download curfew-ca.pem");
     wait_until("the file has the CA", || {
-        match std::fs::read_to_string(folder.path().join("curfew-ca.pem")) {
+        match std::fs::read_to_string(dir.path().join("curfew-ca.pem")) {
             Ok(text) if text == pem => Ok(()),
             other => Err(format!("{other:?}")),
         }
@@ -143,63 +146,71 @@ fn saves_a_ca(browser: &Browser) {
     let _ = browser.run("document.querySelector('.download').remove()");
 }
 
-fn counts_visitors_apart(browser: &Browser) {
-    view(browser, "overview", "Anonymous sessions");
-    for (at, name, count) in [(0, "User", 1), (1, "Anonymous", 2)] {
-        let tile = format!("document.querySelectorAll('.tile')[{at}]");
-        browser.waits(&format!(
+fn check_anonymous_session_count(browser: &Browser) {
+    open_view(browser, "overview", "Anonymous sessions");
+    for (index, name, count) in [(0, "User", 1), (1, "Anonymous", 2)] {
+        let tile = format!("document.querySelectorAll('.tile')[{index}]");
+        browser.wait_for_js(&format!(
             "{tile}.innerText.startsWith('{name} sessions\\n{count}\\n')
              && [...{tile}.querySelectorAll('title')].at(-1).textContent.endsWith(' GMT+9: {count} active')"
         ));
     }
-    browser.waits(r"/Logins since [^\n]*\d\d:\d\d GMT\+9\n/.test(document.body.innerText)");
-    browser.waits("document.querySelector('main time').title.includes('GMT+9')");
-    browser.waits("!document.querySelector('.invitation')");
+    browser.wait_for_js(r"/Logins since [^\n]*\d\d:\d\d GMT\+9\n/.test(document.body.innerText)");
+    browser.wait_for_js("document.querySelector('main time').title.includes('GMT+9')");
+    browser.wait_for_js("!document.querySelector('.invitation')");
 }
 
-fn shows_escapes(browser: &Browser, looks: &Looks, cluster: &TestCluster) {
+fn check_invisible_characters_are_escaped(
+    browser: &Browser,
+    checker: &PageChecker,
+    cluster: &TestCluster,
+) {
     let cases = include_str!("../../../../node/tests/visible.json");
-    let wrong = browser.run(&format!(
+    let mismatches = browser.run(&format!(
         "return import('/console/parts.js').then(({{ named }}) =>
            {cases}.filter(([, sent, shown]) => named(sent).textContent !== (shown ?? sent)))"
     ));
-    assert_eq!(wrong, json!([]));
+    assert_eq!(mismatches, json!([]));
 
     let client = cluster.client("test");
     let device =
         json!({"attributes": {"device_name": "Mac\u{200b}Book", "a\u{2066}": "b\u{3164}"}});
     let evil = client.start_with(1, "evil\u{202e}gnp.exe", device);
-    let evil = evil.done("a login");
-    browser.types("what", "GNP\n");
-    browser.waits("document.querySelector('h1').innerText === 'evil<U+202E>gnp.exe'");
-    browser.clicks("Details");
-    looks.check(browser, "escapes");
+    let evil = evil.expect_applied("a login");
+    browser.type_text("what", "GNP\n");
+    browser.wait_for_js("document.querySelector('h1').innerText === 'evil<U+202E>gnp.exe'");
+    browser.click("Details");
+    checker.check(browser, "escapes");
     let _ =
         browser.run("document.querySelector('[aria-label=\"Revoke Mac<U+200B>Book\"]').click()");
-    browser.sees("Revoke the session for evil<U+202E>gnp.exe on Mac<U+200B>Book?");
-    browser.waits(r"!/[\u202e\u200b\u2066\u3164]/.test(document.body.outerHTML)");
-    close(browser);
-    browser.clicks("Revoke all");
-    browser.clicks("Revoke 1 session");
-    browser.sees("Rejected everywhere after");
-    assert_eq!(client.look(1, &evil.session, ReadLevel::Strict), Ok(false));
-    close(browser);
+    browser.wait_for_text("Revoke the session for evil<U+202E>gnp.exe on Mac<U+200B>Book?");
+    browser.wait_for_js(r"!/[\u202e\u200b\u2066\u3164]/.test(document.body.outerHTML)");
+    close_dialog(browser);
+    browser.click("Revoke all");
+    browser.click("Revoke 1 session");
+    browser.wait_for_text("Rejected everywhere after");
+    assert_eq!(
+        client.is_session_active(1, &evil.id, ReadLevel::Strict),
+        Ok(false)
+    );
+    close_dialog(browser);
 }
 
-fn leaves_room_on_a_phone(browser: &Browser) {
+fn check_mobile_layout(browser: &Browser) {
     let is_closed =
         "document.querySelector('main').getBoundingClientRect().top + scrollY <= innerHeight / 10";
-    let opens = || {
-        browser.waits(is_closed);
-        let _ = browser
-            .run("const it = document.querySelector('[aria-label=Menu]'); it.focus(); it.click()");
-        browser.sees("Sign out");
+    let open_menu = || {
+        browser.wait_for_js(is_closed);
+        let _ = browser.run(
+            "const menu = document.querySelector('[aria-label=Menu]'); menu.focus(); menu.click()",
+        );
+        browser.wait_for_text("Sign out");
     };
-    browser.looks(PHONE.0, PHONE.1, "light");
-    opens();
-    browser.presses(ESCAPE);
-    opens();
-    browser.clicks("Live");
-    browser.sees("Revocations");
-    browser.waits(is_closed);
+    browser.set_viewport(PHONE_VIEWPORT.0, PHONE_VIEWPORT.1, "light");
+    open_menu();
+    browser.send_keys(ESCAPE);
+    open_menu();
+    browser.click("Live");
+    browser.wait_for_text("Revocations");
+    browser.wait_for_js(is_closed);
 }

@@ -1,10 +1,10 @@
 //! Tests of the console and the demo in a real browser. Run them with `scripts/interop console`.
 
-mod addresses;
 mod cluster_view;
-mod console;
 mod demo;
 mod dialogs;
 mod first_application;
+mod helpers;
 mod many_sessions;
+mod navigation;
 mod tour;

@@ -7,7 +7,7 @@
 //! 3. The key can see every view, and no view has a control that changes anything.
 //! 4. The root key revokes all 10,000 sessions at once.
 
-use super::console::{ENTER, UP, close, sign_in, view};
+use super::helpers::{ENTER, UP, close_dialog, open_view, sign_in};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use cluster_tests::browser::Browser;
@@ -16,70 +16,71 @@ use cluster_tests::cluster::{ClusterPlan, TestCluster};
 use serde_json::{Value, json};
 use std::time::Duration;
 
-const IMPORTED_AT_ONCE: usize = 1_000;
+const IMPORT_BATCH_SIZE: usize = 1_000;
 const USERS: usize = 100_000;
-const SESSIONS_OF_ADA: usize = 10_000;
+const ADA_SESSIONS: usize = 10_000;
 const PAGES: usize = 5;
 /// Rendering a page takes about 50 ms of CPU time, but would take far longer without pagination.
-const WORK_OF_A_PAGE_MAX: Duration = Duration::from_millis(300);
+const PAGE_CPU_TIME_MAX: Duration = Duration::from_millis(300);
 
-const HARMLESS: [&str; 1] = ["Search"];
+const READ_ONLY_CONTROLS: [&str; 1] = ["Search"];
 /// Lists the view's buttons and inputs, excluding filters.
-const CONTROLS: &str =
+const LIST_CONTROLS_SCRIPT: &str =
     "return [...document.querySelectorAll('main :is(button, input, select, textarea)')]
-    .filter((it) => !it.closest('[role=search]')).map((it) => it.innerText || it.name)";
+    .filter((el) => !el.closest('[role=search]')).map((el) => el.innerText || el.name)";
 
 #[test]
-fn readers_see_100000_users_and_change_none() {
+fn read_only_key_can_browse_100000_users() {
     let browser = match Browser::start() {
         Ok(browser) => browser,
-        Err(why) => return test_support::skip(&why),
+        Err(reason) => return test_support::skip(&reason),
     };
-    let cluster = TestCluster::formed_as(
+    let cluster = TestCluster::launch_with(
         ClusterPlan::new("many_sessions", 1)
             .settings(cluster_tests::cluster::LONG_TIMEOUT_SETTINGS),
     );
     let client = cluster.client("test");
     let shop = json!({"name": "shop", "scopes": ["sessions:read", "sessions:write"]});
     client
-        .admin(1, "POST", "/admin/v1/api-keys", Some(&shop))
-        .done("an application");
-    import_many(&client, USERS, |at| format!("User-{at:06}"));
-    import_many(&client, SESSIONS_OF_ADA, |_| "ada".to_owned());
+        .admin_write(1, "POST", "/admin/v1/api-keys", Some(&shop))
+        .expect_applied("an application");
+    import_sessions(&client, USERS, |index| format!("User-{index:06}"));
+    import_sessions(&client, ADA_SESSIONS, |_| "ada".to_owned());
     let reader =
         json!({"name": "support", "scopes": ["sessions:read", "revocations:read", "admin:read"]});
     let reader = client
-        .admin(1, "POST", "/admin/v1/api-keys", Some(&reader))
-        .done("an API key");
+        .admin_write(1, "POST", "/admin/v1/api-keys", Some(&reader))
+        .expect_applied("an API key");
 
-    browser.go(&format!("http://{}/console", cluster.admin(1)));
+    browser.navigate(&format!("http://{}/console", cluster.admin(1)));
     sign_in(
         &browser,
         reader.body["key"].as_str().expect("the API key"),
         "Sign out",
     );
-    browser.sees("110,000");
-    finds_one_of_many(&browser);
+    browser.wait_for_text("110,000");
+    check_user_search(&browser);
 
-    view(&browser, "sessions/ada", "Page 1");
+    open_view(&browser, "sessions/ada", "Page 1");
     browser.devtools("Performance.enable", &json!({"timeDomain": "threadTicks"}));
-    let before = work(&browser);
+    let before = page_cpu_time(&browser);
     for page in 2..=PAGES {
-        browser.clicks("Next");
-        browser.sees(&format!("Page {page}"));
+        browser.click("Next");
+        browser.wait_for_text(&format!("Page {page}"));
         assert_eq!(
             browser.run("return document.querySelectorAll('.devices > li').length"),
             json!(50)
         );
     }
-    let each = (work(&browser) - before) / u32::try_from(PAGES - 1).expect("few");
-    println!("each page of sessions takes the browser {each:?}");
+    let per_page =
+        (page_cpu_time(&browser) - before) / u32::try_from(PAGES - 1).expect("fits in a u32");
+    println!("each page of sessions takes the browser {per_page:?}");
     assert!(
-        each < WORK_OF_A_PAGE_MAX,
-        "each page of sessions takes the browser {each:?}"
+        per_page < PAGE_CPU_TIME_MAX,
+        "each page of sessions takes the browser {per_page:?}"
     );
 
-    keeps_the_page(&browser);
+    check_pagination_is_preserved(&browser);
 
     for (name, text) in [
         ("overview", "Recent logins"),
@@ -93,79 +94,79 @@ fn readers_see_100000_users_and_change_none() {
         ("api-keys", "created by root"),
         ("audit", "POST /console/session"),
     ] {
-        view(&browser, name, text);
-        only_shows(&browser, name);
+        open_view(&browser, name, text);
+        assert_read_only(&browser, name);
     }
     // A link cannot open a dialog that the API key may not use.
-    view(
+    open_view(
         &browser,
         "sessions/ada?dialog=end&dialog.user=ada",
         "Page 1",
     );
-    browser.waits("location.hash === '#/sessions/ada' && !document.querySelector('dialog')");
+    browser.wait_for_js("location.hash === '#/sessions/ada' && !document.querySelector('dialog')");
 
-    browser.clicks("Sign out");
-    browser.sees("You have signed out.");
+    browser.click("Sign out");
+    browser.wait_for_text("You have signed out.");
     sign_in(&browser, cluster.root_key(), "Sign out");
-    browser.clicks("Revoke all");
-    browser.sees("This will revoke 10,000 sessions");
-    browser.clicks("Revoke 10,000 sessions");
-    browser.sees("Rejected everywhere after");
-    browser.sees("Node 1 confirmed");
-    close(&browser);
-    browser.sees("This user has no active sessions.");
-    assert_eq!(browser.complaints(), Vec::<String>::new());
+    browser.click("Revoke all");
+    browser.wait_for_text("This will revoke 10,000 sessions");
+    browser.click("Revoke 10,000 sessions");
+    browser.wait_for_text("Rejected everywhere after");
+    browser.wait_for_text("Node 1 confirmed");
+    close_dialog(&browser);
+    browser.wait_for_text("This user has no active sessions.");
+    assert_eq!(browser.console_errors(), Vec::<String>::new());
 }
 
-fn finds_one_of_many(browser: &Browser) {
-    browser.types("what", "user-0");
-    browser.sees("More users");
-    browser.presses(&format!("{UP}{ENTER}"));
-    browser.sees("Showing the first 100.");
-    browser.types("what", "uSER-09999");
-    browser.sees("User-099997");
-    browser.presses("9\n");
-    browser.waits("document.querySelector('h1').innerText === 'User-099999'");
-    browser.types("what", "user-1\n");
-    browser.sees("No such user");
+fn check_user_search(browser: &Browser) {
+    browser.type_text("what", "user-0");
+    browser.wait_for_text("More users");
+    browser.send_keys(&format!("{UP}{ENTER}"));
+    browser.wait_for_text("Showing the first 100.");
+    browser.type_text("what", "uSER-09999");
+    browser.wait_for_text("User-099997");
+    browser.send_keys("9\n");
+    browser.wait_for_js("document.querySelector('h1').innerText === 'User-099999'");
+    browser.type_text("what", "user-1\n");
+    browser.wait_for_text("No such user");
 }
 
 /// Expects the browser to be on page `PAGES`.
-fn keeps_the_page(browser: &Browser) {
+fn check_pagination_is_preserved(browser: &Browser) {
     let first = "return document.querySelector('.devices > li').dataset.key";
     let before = browser.run(first);
-    browser.clicks("Details");
-    browser.clicks("ses_");
-    browser.sees("Expires if idle");
-    only_shows(browser, "a session");
+    browser.click("Details");
+    browser.click("ses_");
+    browser.wait_for_text("Expires if idle");
+    assert_read_only(browser, "a session");
     browser.back();
-    browser.sees(&format!("Page {PAGES}"));
+    browser.wait_for_text(&format!("Page {PAGES}"));
     browser.reload();
-    browser.sees(&format!("Page {PAGES}"));
+    browser.wait_for_text(&format!("Page {PAGES}"));
     assert_eq!(browser.run(first), before);
-    browser.clicks("Previous");
-    browser.sees(&format!("Page {}", PAGES - 1));
+    browser.click("Previous");
+    browser.wait_for_text(&format!("Page {}", PAGES - 1));
 }
 
 /// Importing is faster than starting sessions, because no JWTs are signed.
-fn import_many(client: &RecordingClient, sessions: usize, user: fn(usize) -> String) {
-    let session = |at: usize| {
-        let (user, encode) = (user(at), |text: String| STANDARD.encode(text));
+fn import_sessions(client: &RecordingClient, sessions: usize, user: fn(usize) -> String) {
+    let session = |index: usize| {
+        let (user, encode) = (user(index), |text: String| STANDARD.encode(text));
         let value = json!({"cookie": {"path": "/"}, "passport": {"user": user}});
-        json!({"key": encode(format!("sess:{user}-{at:020}")), "value": encode(value.to_string())})
+        json!({"key": encode(format!("sess:{user}-{index:020}")), "value": encode(value.to_string())})
     };
-    for first in (0..sessions).step_by(IMPORTED_AT_ONCE) {
-        let part: Vec<Value> = (first..first + IMPORTED_AT_ONCE).map(session).collect();
-        let body = json!({"application": "shop", "sessions": part});
-        let imported = client.admin(1, "POST", "/admin/v1/sessions/import", Some(&body));
-        let words = &imported.done("an import").body["sessions"];
-        assert_eq!(*words, json!(vec!["stored"; IMPORTED_AT_ONCE]));
+    for first in (0..sessions).step_by(IMPORT_BATCH_SIZE) {
+        let batch: Vec<Value> = (first..first + IMPORT_BATCH_SIZE).map(session).collect();
+        let body = json!({"application": "shop", "sessions": batch});
+        let outcome = client.admin_write(1, "POST", "/admin/v1/sessions/import", Some(&body));
+        let statuses = &outcome.expect_applied("an import").body["sessions"];
+        assert_eq!(*statuses, json!(vec!["stored"; IMPORT_BATCH_SIZE]));
     }
 }
 
 #[track_caller]
-fn only_shows(browser: &Browser, view: &str) {
-    let controls = browser.run(CONTROLS);
+fn assert_read_only(browser: &Browser, view: &str) {
+    let controls = browser.run(LIST_CONTROLS_SCRIPT);
     let controls: Vec<&str> = controls
         .as_array()
         .into_iter()
@@ -173,20 +174,23 @@ fn only_shows(browser: &Browser, view: &str) {
         .filter_map(Value::as_str)
         .collect();
     assert!(
-        controls.iter().all(|control| HARMLESS.contains(control)),
-        "{view} offers a reader more than to read: {controls:?}"
+        controls
+            .iter()
+            .all(|control| READ_ONLY_CONTROLS.contains(control)),
+        "{view} is not read-only: {controls:?}"
     );
 }
 
-fn work(browser: &Browser) -> Duration {
+fn page_cpu_time(browser: &Browser) -> Duration {
     let metrics = browser.devtools("Performance.getMetrics", &json!({}));
-    let work = metrics["metrics"]
+    let task_duration = metrics["metrics"]
         .as_array()
         .into_iter()
         .flatten()
         .find(|metric| metric["name"] == "TaskDuration");
     Duration::from_secs_f64(
-        work.and_then(|metric| metric["value"].as_f64())
+        task_duration
+            .and_then(|metric| metric["value"].as_f64())
             .expect("a time"),
     )
 }

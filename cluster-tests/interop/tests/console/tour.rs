@@ -13,21 +13,21 @@
 //! 8. Node 1 is killed. The page reports the lost connection, and recovers after a restart.
 //! 9. The console's session is revoked, and the page asks for a new sign-in.
 
-use super::console::{ENTER, TAB, close, has_dialog, sign_in, view};
-use cluster_tests::acking::AckingSubscriber;
+use super::helpers::{ENTER, TAB, close_dialog, open_view, sign_in, wait_for_dialog};
+use cluster_tests::acking_subscriber::AckingSubscriber;
 use cluster_tests::browser::Browser;
-use cluster_tests::browser::looks::Looks;
-use cluster_tests::browser::pictures;
+use cluster_tests::browser::accessibility::PageChecker;
+use cluster_tests::browser::screenshots;
 use cluster_tests::client::{ReadLevel, RecordingClient, StartedSession, WriteOutcome};
-use cluster_tests::clock::park;
+use cluster_tests::clock::sleep;
 use cluster_tests::cluster::{ClusterPlan, TestCluster};
-use cluster_tests::facts::wait_until;
-use cluster_tests::lateness::Lateness;
+use cluster_tests::conditions::wait_until;
+use cluster_tests::scheduling_latency::LatencyMonitor;
 use serde_json::{Value, json};
 use std::time::Duration;
 use test_support::DEADLINE;
 
-const HTML: &str = "<img src=x onerror=document.title='owned'>";
+const XSS_USER_ID: &str = "<img src=x onerror=document.title='owned'>";
 
 const MAC: &str = "Mozilla/5.0 (Macintosh; Intel Mac OS X 10_15_7) AppleWebKit/537.36 \
                    (KHTML, like Gecko) Chrome/131.0.0.0 Safari/537.36";
@@ -36,15 +36,15 @@ const IPHONE: &str = "Mozilla/5.0 (iPhone; CPU iPhone OS 18_1 like Mac OS X) App
 const WINDOWS: &str =
     "Mozilla/5.0 (Windows NT 10.0; Win64; x64; rv:133.0) Gecko/20100101 Firefox/133.0";
 
-const PICTURE: (u32, u32) = (1280, 800);
+const SCREENSHOT_SIZE: (u32, u32) = (1280, 800);
 
 /// How soon the page must report a killed node.
-const MARKED_WITHIN: Duration = Duration::from_secs(2);
+const DETECTION_TIME_MAX: Duration = Duration::from_secs(2);
 /// The number of thread handoffs between the kill and the page update. Each may have to wait for a
 /// CPU.
-const HAND_OVERS: u32 = 10;
+const THREAD_HANDOFFS: u32 = 10;
 /// Measures the time until the page reports an unresponsive node.
-const MEASURE: &str = "const began = performance.now();
+const DETECTION_TIMER_SCRIPT: &str = "const began = performance.now();
     window.marked = new Promise((resolve) => new MutationObserver((_, observer) => {
       if (!document.body.textContent.includes('not responding')) return;
       observer.disconnect();
@@ -57,7 +57,7 @@ fn log_in(client: &RecordingClient, user: &str, attributes: &Value) -> StartedSe
     let body = json!({"attributes": attributes, "factors": [{"method": "pwd"}, {"method": "otp"}]});
     wait_until("an acknowledged start", || {
         match client.start_with(1, user, body.clone()) {
-            WriteOutcome::Done(session) => Ok(session),
+            WriteOutcome::Applied(session) => Ok(session),
             other => Err(format!("{other:?}")),
         }
     })
@@ -68,70 +68,75 @@ fn log_in(client: &RecordingClient, user: &str, attributes: &Value) -> StartedSe
 fn tab_to(browser: &Browser, name: &str) {
     let focused = "return document.activeElement.ariaLabel ?? document.activeElement.innerText";
     let is_reached = (0..20).any(|_| {
-        browser.presses(TAB);
+        browser.send_keys(TAB);
         browser.run(focused) == json!(name)
     });
     assert!(is_reached, "Tab does not reach {name}");
 }
 
 #[test]
-fn console_shows_and_ends_sessions() {
+fn console_lists_and_revokes_sessions() {
     let browser = match Browser::start() {
         Ok(browser) => browser,
-        Err(why) => return test_support::skip(&why),
+        Err(reason) => return test_support::skip(&reason),
     };
-    let looks = Looks::load();
-    let cluster = TestCluster::formed_as(
+    let checker = PageChecker::load();
+    let cluster = TestCluster::launch_with(
         ClusterPlan::new("tour", 3).settings(cluster_tests::cluster::LONG_TIMEOUT_SETTINGS),
     );
     let client = cluster.client("test");
 
-    browser.go(&format!("http://{}/console", cluster.admin(1)));
-    browser.sees("Sign in");
-    looks.check(&browser, "the sign-in");
-    let wrong = "a-wrong-root-key-of-32-characters-or-more";
-    sign_in(&browser, wrong, "curfew api-keys reset-root");
-    let refused = browser.complaints();
+    browser.navigate(&format!("http://{}/console", cluster.admin(1)));
+    browser.wait_for_text("Sign in");
+    checker.check(&browser, "the sign-in");
+    let wrong_key = "a-wrong-root-key-of-32-characters-or-more";
+    sign_in(&browser, wrong_key, "curfew api-keys reset-root");
+    let errors = browser.console_errors();
     assert!(
-        refused.iter().all(|line| line.contains("/console/session")),
-        "only refusals are reported: {refused:?}"
+        errors.iter().all(|line| line.contains("/console/session")),
+        "expected only sign-in errors: {errors:?}"
     );
     sign_in(
         &browser,
         cluster.root_key(),
         "Healthy: 3 of 3 nodes, 1 may fail",
     );
-    browser.sees("Connected to node 1");
+    browser.wait_for_text("Connected to node 1");
 
-    shows_odd_texts(&browser, &looks, &client);
-    opens_every_view(&browser, &looks, &client);
-    ends_a_stolen_laptop(&browser, &looks, &cluster);
-    marks_a_killed_node(&browser, &looks, &cluster);
-    has_no_reads_in_the_audit_log(&client);
-    assert_eq!(browser.foreign(), json!([]));
-    assert_eq!(browser.complaints(), Vec::<String>::new());
+    check_unusual_user_ids(&browser, &checker, &client);
+    check_all_views(&browser, &checker, &client);
+    check_device_revocation(&browser, &checker, &cluster);
+    check_node_failure_is_reported(&browser, &checker, &cluster);
+    check_reads_are_not_audited(&client);
+    assert_eq!(browser.cross_origin_requests(), json!([]));
+    assert_eq!(browser.console_errors(), Vec::<String>::new());
 
-    view(&browser, "audit?text=laptop", "Laptop stolen");
+    open_view(&browser, "audit?text=laptop", "Laptop stolen");
     cluster.kill(1);
-    browser.sees("Connection lost");
-    browser.sees("Laptop stolen");
+    browser.wait_for_text("Connection lost");
+    browser.wait_for_text("Laptop stolen");
     cluster.start(1);
-    cluster.all_fresh();
-    browser.waits("document.querySelector('#connection').innerText === ''");
+    cluster.wait_all_fresh();
+    browser.wait_for_js("document.querySelector('#connection').innerText === ''");
 
     client
         .revoke_user(2, "console:root", None)
-        .done("the console's session is revoked");
-    browser.sees("Your console session has ended");
+        .expect_applied("the console's session is revoked");
+    browser.wait_for_text("Your console session has ended");
 }
 
-fn ends_a_stolen_laptop(browser: &Browser, looks: &Looks, cluster: &TestCluster) {
+fn check_device_revocation(browser: &Browser, checker: &PageChecker, cluster: &TestCluster) {
     let client = cluster.client("laptop");
     // A newly started node delays its first confirmation by one lease duration.
-    let first = cluster.client("first").everywhere().time_limit(DEADLINE);
-    first.revoke_user(1, "nobody", None).done("a confirmation");
-    let verifiers = [1, 2, 2, 3].map(|node| AckingSubscriber::on(cluster, node));
-    verifiers.iter().for_each(AckingSubscriber::wait_counted);
+    let warm_up = cluster
+        .client("first")
+        .confirm_everywhere()
+        .with_timeout(DEADLINE);
+    warm_up
+        .revoke_user(1, "nobody", None)
+        .expect_applied("a confirmation");
+    let verifiers = [1, 2, 2, 3].map(|node| AckingSubscriber::subscribe(cluster, node));
+    verifiers.iter().for_each(AckingSubscriber::wait_registered);
     let device = |user, agent, ip, place| {
         let attributes = json!({"user_agent": agent, "ip_address": ip, "place": place});
         log_in(&client, user, &attributes)
@@ -144,28 +149,29 @@ fn ends_a_stolen_laptop(browser: &Browser, looks: &Looks, cluster: &TestCluster)
         json!({"device_name": "MacBook Air", "user_agent": MAC, "ip_address": "203.0.113.69"});
     let laptop = log_in(&client, "ada", &laptop);
 
-    browser.presses("/");
-    browser.presses(&format!("AD{ENTER}"));
-    browser.sees("3 active sessions");
-    browser.sees("Chrome on macOS · 203.0.113.69 · just now");
-    browser.waits(
+    browser.send_keys("/");
+    browser.send_keys(&format!("AD{ENTER}"));
+    browser.wait_for_text("3 active sessions");
+    browser.wait_for_text("Chrome on macOS · 203.0.113.69 · just now");
+    browser.wait_for_js(
         "document.activeElement.matches('h1') && document.activeElement.innerText === 'ada'",
     );
-    pictures::save(browser, (1280, 560), "console-sessions");
+    screenshots::save(browser, (1280, 560), "console-sessions");
     tab_to(browser, "Revoke MacBook Air");
-    browser.presses(ENTER);
-    browser.sees("Revoke the session for ada on MacBook Air?");
-    looks.check(browser, "a dialog");
-    browser.presses("Laptop stolen");
+    browser.send_keys(ENTER);
+    browser.wait_for_text("Revoke the session for ada on MacBook Air?");
+    checker.check(browser, "a dialog");
+    browser.send_keys("Laptop stolen");
     tab_to(browser, "Revoke 1 session");
-    browser.presses(ENTER);
-    browser.sees("Rejected everywhere after");
-    browser.sees("3 nodes and 4 verifiers confirmed it.");
-    browser.sees("Node 2 confirmed, along with 2 verifiers");
+    browser.send_keys(ENTER);
+    browser.wait_for_text("Rejected everywhere after");
+    browser.wait_for_text("3 nodes and 4 verifiers confirmed it.");
+    browser.wait_for_text("Node 2 confirmed, along with 2 verifiers");
     drop(verifiers);
-    pictures::save(browser, PICTURE, "console-receipt");
-    looks.check(browser, "a receipt");
-    let is_active = |session: &StartedSession| client.look(2, &session.session, ReadLevel::Strict);
+    screenshots::save(browser, SCREENSHOT_SIZE, "console-receipt");
+    checker.check(browser, "a receipt");
+    let is_active =
+        |session: &StartedSession| client.is_session_active(2, &session.id, ReadLevel::Strict);
     assert_eq!(
         (is_active(&laptop), is_active(&phone)),
         (Ok(false), Ok(true))
@@ -173,66 +179,66 @@ fn ends_a_stolen_laptop(browser: &Browser, looks: &Looks, cluster: &TestCluster)
 
     let receipt = "return document.querySelector('.receipt').innerText.split('Revoked by')[0]";
     let link = browser.run("return document.querySelector('.share a').hash");
-    let received = browser.run(receipt);
-    browser.presses(ENTER);
-    has_dialog(browser, false);
-    browser.sees("2 active sessions");
-    browser.waits("document.activeElement.matches('h1')");
+    let receipt_text = browser.run(receipt);
+    browser.send_keys(ENTER);
+    wait_for_dialog(browser, false);
+    browser.wait_for_text("2 active sessions");
+    browser.wait_for_js("document.activeElement.matches('h1')");
 
-    browser.opens_window();
+    browser.open_window();
     let link = link.as_str().expect("a link");
-    browser.go(&format!("http://{}/console{link}", cluster.admin(2)));
+    browser.navigate(&format!("http://{}/console{link}", cluster.admin(2)));
     sign_in(browser, cluster.root_key(), "“Laptop stolen”");
-    assert_eq!(browser.run(receipt), received);
-    looks.check(browser, "a kept receipt");
-    browser.clicks("View session");
-    browser.sees("Session for ada");
-    browser.sees("Rejected everywhere after");
-    looks.check(browser, "a session");
-    browser.clicks("Revoke all other sessions");
-    browser.sees("This will revoke 2 sessions");
-    browser.clicks("Revoke 2 sessions");
-    browser.waits("document.querySelector('dialog .share')");
-    browser.sees("2 sessions for ada");
-    close(browser);
-    browser.go("about:blank");
-    browser.turns();
-    browser.sees("This user has no active sessions.");
-    view(browser, "sessions/ada?status=ended", "Receipt");
+    assert_eq!(browser.run(receipt), receipt_text);
+    checker.check(browser, "a stored receipt");
+    browser.click("View session");
+    browser.wait_for_text("Session for ada");
+    browser.wait_for_text("Rejected everywhere after");
+    checker.check(browser, "a session");
+    browser.click("Revoke all other sessions");
+    browser.wait_for_text("This will revoke 2 sessions");
+    browser.click("Revoke 2 sessions");
+    browser.wait_for_js("document.querySelector('dialog .share')");
+    browser.wait_for_text("2 sessions for ada");
+    close_dialog(browser);
+    browser.navigate("about:blank");
+    browser.switch_window();
+    browser.wait_for_text("This user has no active sessions.");
+    open_view(browser, "sessions/ada?status=ended", "Receipt");
 
-    view(browser, "overview", "Laptop stolen");
-    browser.waits("[...document.querySelectorAll('.tile .figure')].map((it) => it.innerText).join() === '3,7,4,None yet'");
-    if pictures::are_wanted() {
-        fill_the_plots(cluster);
-        pictures::save(browser, PICTURE, "console-overview");
+    open_view(browser, "overview", "Laptop stolen");
+    browser.wait_for_js("[...document.querySelectorAll('.tile .figure')].map((el) => el.innerText).join() === '3,7,4,None yet'");
+    if screenshots::is_enabled() {
+        populate_charts(cluster);
+        screenshots::save(browser, SCREENSHOT_SIZE, "console-overview");
     }
 }
 
 /// Generates three minutes of logins and logouts for the screenshots.
-fn fill_the_plots(cluster: &TestCluster) {
+fn populate_charts(cluster: &TestCluster) {
     let client = cluster.client("plots");
-    for turn in 1..=360_usize {
-        let number = turn * turn % 997;
+    for step in 1..=360_usize {
+        let number = step * step % 997;
         let agent = [MAC, IPHONE, WINDOWS][number % 3];
         let ip = format!("198.51.100.{}", number % 250);
         let attributes = json!({"user_agent": agent, "ip_address": ip});
         let session = log_in(&client, &format!("user-{number}"), &attributes);
         if number % 4 == 0 {
-            let logout = json!({"session_id": session.session, "confirm": "everywhere"});
+            let logout = json!({"session_id": session.id, "confirm": "everywhere"});
             client
-                .admin(1, "POST", "/v1/sessions/revoke", Some(&logout))
-                .done("a logout");
+                .admin_write(1, "POST", "/v1/sessions/revoke", Some(&logout))
+                .expect_applied("a logout");
         }
-        park(Duration::from_millis(number as u64));
+        sleep(Duration::from_millis(number as u64));
     }
 }
 
-fn shows_odd_texts(browser: &Browser, looks: &Looks, client: &RecordingClient) {
-    client.start_with_retry(1, HTML);
-    browser.types("what", &format!("{HTML}\n"));
-    browser.waits(&format!(
+fn check_unusual_user_ids(browser: &Browser, checker: &PageChecker, client: &RecordingClient) {
+    client.start_with_retry(1, XSS_USER_ID);
+    browser.type_text("what", &format!("{XSS_USER_ID}\n"));
+    browser.wait_for_js(&format!(
         "document.querySelector('h1').innerText === {}",
-        json!(HTML)
+        json!(XSS_USER_ID)
     ));
     assert_eq!(
         browser.run("return document.title"),
@@ -245,60 +251,66 @@ fn shows_odd_texts(browser: &Browser, looks: &Looks, client: &RecordingClient) {
         &user,
         &json!({"user_agent": agent, "device_name": "m".repeat(200), "ip": "192.0.2.1"}),
     );
-    browser.types("what", "WWW");
-    browser.sees("1 active session");
-    browser.waits("document.querySelector('[role=option]')?.checkVisibility()");
-    looks.check(browser, "the hits of the search");
-    browser.presses(ENTER);
-    browser.sees("mmm");
-    browser.clicks("Details");
-    browser.sees(&agent);
-    looks.check(browser, "a long user id");
-    client.revoke_user(1, &user, None).done("a logout");
+    browser.type_text("what", "WWW");
+    browser.wait_for_text("1 active session");
+    browser.wait_for_js("document.querySelector('[role=option]')?.checkVisibility()");
+    checker.check(browser, "search results");
+    browser.send_keys(ENTER);
+    browser.wait_for_text("mmm");
+    browser.click("Details");
+    browser.wait_for_text(&agent);
+    checker.check(browser, "a long user id");
+    client
+        .revoke_user(1, &user, None)
+        .expect_applied("a logout");
 }
 
-fn marks_a_killed_node(browser: &Browser, looks: &Looks, cluster: &TestCluster) {
-    view(browser, "cluster", "Healthy: 3 of 3 nodes");
+fn check_node_failure_is_reported(browser: &Browser, checker: &PageChecker, cluster: &TestCluster) {
+    open_view(browser, "cluster", "Healthy: 3 of 3 nodes");
     if cluster.wait_leader() == 3 {
-        let (path, to) = ("/admin/v1/cluster/leader/transfer", json!({"node_id": 1}));
+        let (path, body) = ("/admin/v1/cluster/leader/transfer", json!({"node_id": 1}));
         let client = cluster.client("leader");
         client
-            .admin(1, "POST", path, Some(&to))
-            .done("another leader");
-        browser.waits("!document.querySelector('tr[data-key=\"3\"]').innerText.includes('Leader')");
+            .admin_write(1, "POST", path, Some(&body))
+            .expect_applied("another leader");
+        browser.wait_for_js(
+            "!document.querySelector('tr[data-key=\"3\"]').innerText.includes('Leader')",
+        );
     }
-    let lateness = Lateness::begin();
-    let _ = browser.run(MEASURE);
+    let monitor = LatencyMonitor::start();
+    let _ = browser.run(DETECTION_TIMER_SCRIPT);
     cluster.kill(3);
-    let took = Duration::from_millis(browser.run("return marked").as_u64().expect("a number"));
-    let late = lateness.worst();
-    println!("the killed node was marked after {took:?}; the machine was late by {late:?}");
-    assert!(
-        took <= MARKED_WITHIN + late * HAND_OVERS,
-        "marked after {took:?}, while the machine was late by {late:?}"
+    let elapsed = Duration::from_millis(browser.run("return marked").as_u64().expect("a number"));
+    let scheduling_delay = monitor.finish();
+    println!(
+        "the killed node was marked after {elapsed:?}; the machine was late by {scheduling_delay:?}"
     );
-    let states = "return [...document.querySelectorAll('tr[data-key=\"3\"] .badge')].map((it) => it.className)";
+    assert!(
+        elapsed <= DETECTION_TIME_MAX + scheduling_delay * THREAD_HANDOFFS,
+        "marked after {elapsed:?}, while the machine was late by {scheduling_delay:?}"
+    );
+    let states = "return [...document.querySelectorAll('tr[data-key=\"3\"] .badge')].map((el) => el.className)";
     assert_eq!(browser.run(states), json!(["badge bad"]));
-    looks.check(browser, "the cluster");
+    checker.check(browser, "the cluster");
 
-    view(browser, "overview", "Node 3 is down since");
-    browser.sees("Logins continue to work, but one more node failure would stop them.");
-    browser.sees("Restart node 3");
-    looks.check(browser, "the overview with a node that is down");
+    open_view(browser, "overview", "Node 3 is down since");
+    browser.wait_for_text("Logins continue to work, but one more node failure would stop them.");
+    browser.wait_for_text("Restart node 3");
+    checker.check(browser, "the overview with a node that is down");
     cluster.start(3);
-    cluster.all_fresh();
-    browser.sees("Healthy: 3 of 3 nodes");
+    cluster.wait_all_fresh();
+    browser.wait_for_text("Healthy: 3 of 3 nodes");
 }
 
-fn opens_every_view(browser: &Browser, looks: &Looks, client: &RecordingClient) {
+fn check_all_views(browser: &Browser, checker: &PageChecker, client: &RecordingClient) {
     let force = json!({"force": true});
     client
-        .admin(1, "POST", "/admin/v1/keys/rotate", Some(&force))
-        .done("a key that only verifies");
+        .admin_write(1, "POST", "/admin/v1/keys/rotate", Some(&force))
+        .expect_applied("a key that only verifies");
     let key = json!({"name": "n".repeat(64), "scopes": ["revocations:read"]});
     client
-        .admin(1, "POST", "/admin/v1/api-keys", Some(&key))
-        .done("an API key");
+        .admin_write(1, "POST", "/admin/v1/api-keys", Some(&key))
+        .expect_applied("an API key");
     for (name, text) in [
         ("sessions", "Respond to a leak"),
         ("overview", "Recent logouts"),
@@ -310,19 +322,19 @@ fn opens_every_view(browser: &Browser, looks: &Looks, client: &RecordingClient) 
         ("api-keys", "Verifier"),
         ("audit", "POST /admin/v1/api-keys"),
     ] {
-        view(browser, name, text);
-        looks.check(browser, name);
+        open_view(browser, name, text);
+        checker.check(browser, name);
         if name == "keys" {
             let dates = "const next = [...document.querySelectorAll('.signer')].at(-1);
-                return [...next.querySelectorAll('time')].map((it) => it.innerText)";
+                return [...next.querySelectorAll('time')].map((el) => el.innerText)";
             assert_eq!(browser.run(dates), json!(["in 30 days"]));
         }
     }
 }
 
-fn has_no_reads_in_the_audit_log(client: &RecordingClient) {
-    let log = client.ask_admin(1, "GET", "/admin/v1/audit?limit=1000", None);
-    let log = log.expect("an answer").body["entries"].to_string();
+fn check_reads_are_not_audited(client: &RecordingClient) {
+    let log = client.admin_request(1, "GET", "/admin/v1/audit?limit=1000", None);
+    let log = log.expect("a response").body["entries"].to_string();
     assert!(log.contains("Laptop stolen"), "{log}");
     for read in [
         "/admin/v1/activity",

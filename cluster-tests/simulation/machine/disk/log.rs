@@ -1,7 +1,7 @@
 //! The log. A change is visible to readers immediately, and is durable after the next sync.
 
 use super::{Disk, index};
-use crate::chance;
+use crate::rng;
 use bytes::Bytes;
 use curfew_store::{LogEntry, LogPos, Payload, StoreError, Vote};
 use std::collections::{VecDeque, vec_deque};
@@ -9,7 +9,7 @@ use std::ops::Range;
 use std::sync::Arc;
 use tokio::sync::{Notify, oneshot, watch};
 
-type OnSynced = Box<dyn FnOnce(Result<(), StoreError>) + Send>;
+type WriteCallback = Box<dyn FnOnce(Result<(), StoreError>) + Send>;
 
 #[derive(Clone)]
 enum LogChange {
@@ -39,24 +39,25 @@ struct LogContent {
 
 impl LogContent {
     fn last(&self) -> Option<LogPos> {
-        self.entries.back().map(|entry| entry.at).or(self.purged)
+        self.entries.back().map(|entry| entry.pos).or(self.purged)
     }
 
-    fn change(&mut self, change: LogChange) {
+    fn apply(&mut self, change: LogChange) {
         match change {
             LogChange::Append(entries) => {
                 for entry in entries {
                     let next = self.last().map_or(0, |last| last.index + 1);
-                    assert_eq!(entry.at.index, next, "the log gets a gap");
+                    assert_eq!(entry.pos.index, next, "log entries must be contiguous");
                     self.entries.push_back(entry);
                 }
             }
             LogChange::Vote(vote) => self.vote = Some(vote),
             LogChange::TruncateAfter(last) => {
-                self.entries.retain(|it| Some(it.at.index) <= index(last));
+                self.entries
+                    .retain(|entry| Some(entry.pos.index) <= index(last));
             }
             LogChange::Purge(upto) if Some(upto.index) > index(self.purged) => {
-                self.entries.retain(|it| it.at.index > upto.index);
+                self.entries.retain(|entry| entry.pos.index > upto.index);
                 self.purged = Some(upto);
             }
             LogChange::Purge(_) => {}
@@ -64,9 +65,9 @@ impl LogContent {
     }
 
     fn range(&self, range: &Range<u64>) -> vec_deque::Iter<'_, LogEntry> {
-        let first = self.entries.front().map_or(0, |entry| entry.at.index);
-        let place = |index: u64| index.saturating_sub(first).min(self.entries.len() as u64);
-        let (start, end) = (place(range.start) as usize, place(range.end) as usize);
+        let first = self.entries.front().map_or(0, |entry| entry.pos.index);
+        let offset = |index: u64| index.saturating_sub(first).min(self.entries.len() as u64);
+        let (start, end) = (offset(range.start) as usize, offset(range.end) as usize);
         self.entries.range(start..end.max(start))
     }
 }
@@ -75,15 +76,15 @@ impl LogContent {
 pub(super) struct LogFile {
     visible: LogContent,
     durable: LogContent,
-    unsynced: VecDeque<(LogChange, OnSynced)>,
-    promised: Option<LogPos>,
+    unsynced: VecDeque<(LogChange, WriteCallback)>,
+    durable_committed: Option<LogPos>,
     pub(super) events: Vec<LogEvent>,
 }
 
 impl LogFile {
     pub(super) fn has_synced(&self, position: LogPos) -> bool {
         let mut entries = self.durable.range(&(position.index..u64::MAX));
-        entries.next().is_some_and(|entry| entry.at == position)
+        entries.next().is_some_and(|entry| entry.pos == position)
     }
 
     pub(super) fn bounds(&self) -> LogBounds {
@@ -99,22 +100,22 @@ impl LogFile {
 
     /// Simulates a crash, in which a random prefix of the unsynced changes survives.
     pub(super) fn crash(&mut self) {
-        let kept = chance::below(2) * chance::within(0..=self.unsynced.len() as u64);
-        self.write(kept as usize, None);
+        let surviving_count = rng::below(2) * rng::uniform(0..=self.unsynced.len() as u64);
+        self.write(surviving_count as usize, None);
         self.unsynced.clear();
     }
 
     /// Checks the log against the tables at startup and skips ahead if they are newer, as
     /// `curfew-store` does.
-    pub(super) fn join(&mut self, tables: Option<LogPos>) {
-        if let Some(tables) = tables {
-            let next = self.durable.range(&(tables.index..u64::MAX)).next();
-            match next.map(|entry| entry.at) {
-                Some(own) if own.index == tables.index => {
-                    assert_eq!(own, tables, "the log and the tables differ");
+    pub(super) fn reconcile_with_tables(&mut self, applied: Option<LogPos>) {
+        if let Some(applied) = applied {
+            let next = self.durable.range(&(applied.index..u64::MAX)).next();
+            match next.map(|entry| entry.pos) {
+                Some(log_pos) if log_pos.index == applied.index => {
+                    assert_eq!(log_pos, applied, "the log and the tables differ");
                 }
                 Some(_) => {}
-                None => self.durable.change(LogChange::Purge(tables)),
+                None => self.durable.apply(LogChange::Purge(applied)),
             }
         }
         self.visible = self.durable.clone();
@@ -122,21 +123,21 @@ impl LogFile {
 
     /// Persists the oldest `count` changes. `applied` is the last entry that is durable in the
     /// tables.
-    fn write(&mut self, count: usize, tables: Option<LogPos>) -> Vec<OnSynced> {
-        let mut waiting = Vec::new();
-        for (change, on_synced) in self.unsynced.drain(..count) {
-            let needs_tables = matches!(change, LogChange::Purge(upto)
-                if (index(tables).map_or(0, |it| it + 1)..=index(self.durable.last()).unwrap_or(0))
+    fn write(&mut self, count: usize, applied: Option<LogPos>) -> Vec<WriteCallback> {
+        let mut callbacks = Vec::new();
+        for (change, callback) in self.unsynced.drain(..count) {
+            let is_purge_deferred = matches!(change, LogChange::Purge(upto)
+                if (index(applied).map_or(0, |applied_index| applied_index + 1)..=index(self.durable.last()).unwrap_or(0))
                     .contains(&upto.index));
             if let LogChange::Vote(vote) = change {
                 self.events.push(LogEvent::VoteSynced(vote));
             }
-            if !needs_tables {
-                self.durable.change(change);
+            if !is_purge_deferred {
+                self.durable.apply(change);
             }
-            waiting.push(on_synced);
+            callbacks.push(callback);
         }
-        waiting
+        callbacks
     }
 
     /// Persists the committed position if its entry is durable, and occasionally updates the
@@ -145,8 +146,8 @@ impl LogFile {
         if index(self.visible.committed) <= index(self.durable.last()) {
             self.durable.committed = self.visible.committed;
         }
-        if chance::one_in(20) {
-            self.promised = self.promised.max(self.durable.committed);
+        if rng::one_in(20) {
+            self.durable_committed = self.durable_committed.max(self.durable.committed);
         }
     }
 }
@@ -165,10 +166,9 @@ pub struct Log {
     synced: watch::Sender<Option<LogPos>>,
 }
 
-#[expect(missing_docs, reason = "`curfew-store` describes them")]
 impl Log {
     pub(super) fn start(disk: Disk) -> Self {
-        let synced = watch::Sender::new(disk.content().log.durable.last());
+        let synced = watch::Sender::new(disk.state().log.durable.last());
         let log = Self {
             disk,
             changed: Arc::default(),
@@ -181,66 +181,66 @@ impl Log {
     async fn sync_changes(self) {
         loop {
             self.changed.notified().await;
-            let count = self.disk.content().log.unsynced.len();
+            let count = self.disk.state().log.unsynced.len();
             self.disk.wait_for_sync().await;
-            let mut content = self.disk.content();
-            let tables = content.tables.applied();
-            let waiting = content.log.write(count, tables);
-            content.log.write_committed();
-            let last = content.log.durable.last();
-            if chance::one_in(100) {
-                content.tables.checkpoint(last);
+            let mut state = self.disk.state();
+            let applied = state.tables.applied();
+            let callbacks = state.log.write(count, applied);
+            state.log.write_committed();
+            let last = state.log.durable.last();
+            if rng::one_in(100) {
+                state.tables.checkpoint(last);
             }
-            drop(content);
+            drop(state);
             self.synced.send_replace(last);
-            waiting.into_iter().for_each(|on_synced| on_synced(Ok(())));
+            callbacks.into_iter().for_each(|callback| callback(Ok(())));
         }
     }
 
-    fn change(&self, change: LogChange, on_synced: OnSynced) {
-        let log = &mut self.disk.content().log;
+    fn submit(&self, change: LogChange, callback: WriteCallback) {
+        let log = &mut self.disk.state().log;
         match &change {
             LogChange::Vote(vote) => log.events.push(LogEvent::VoteWritten(*vote)),
             LogChange::Append(entries) => {
                 for entry in entries {
                     if let Payload::Membership(bytes) = &entry.payload {
                         log.events
-                            .push(LogEvent::MembershipAppended(entry.at, bytes.clone()));
+                            .push(LogEvent::MembershipAppended(entry.pos, bytes.clone()));
                     }
                 }
             }
             LogChange::TruncateAfter(_) | LogChange::Purge(_) => {}
         }
-        log.visible.change(change.clone());
-        log.unsynced.push_back((change, on_synced));
+        log.visible.apply(change.clone());
+        log.unsynced.push_back((change, callback));
         self.changed.notify_one();
     }
 
-    async fn change_durably(&self, change: LogChange) -> Result<(), StoreError> {
-        let (done, synced) = oneshot::channel();
-        self.change(change, Box::new(|result| drop(done.send(result))));
-        synced.await.unwrap_or(Err(StoreError::Closed))
+    async fn submit_and_wait(&self, change: LogChange) -> Result<(), StoreError> {
+        let (tx, rx) = oneshot::channel();
+        self.submit(change, Box::new(|result| drop(tx.send(result))));
+        rx.await.unwrap_or(Err(StoreError::Closed))
     }
 
     pub async fn append(
         &self,
         entries: Vec<LogEntry>,
-        done: impl FnOnce(Result<(), StoreError>) + Send + 'static,
+        callback: impl FnOnce(Result<(), StoreError>) + Send + 'static,
     ) -> Result<(), StoreError> {
-        self.change(LogChange::Append(entries), Box::new(done));
+        self.submit(LogChange::Append(entries), Box::new(callback));
         Ok(())
     }
 
     pub async fn save_vote(&self, vote: Vote) -> Result<(), StoreError> {
-        self.change_durably(LogChange::Vote(vote)).await
+        self.submit_and_wait(LogChange::Vote(vote)).await
     }
 
     pub async fn truncate_after(&self, last: Option<LogPos>) -> Result<(), StoreError> {
-        self.change_durably(LogChange::TruncateAfter(last)).await
+        self.submit_and_wait(LogChange::TruncateAfter(last)).await
     }
 
     pub async fn purge(&self, upto: LogPos) -> Result<(), StoreError> {
-        self.change(LogChange::Purge(upto), Box::new(drop));
+        self.submit(LogChange::Purge(upto), Box::new(drop));
         Ok(())
     }
 
@@ -249,26 +249,26 @@ impl Log {
     }
 
     pub fn vote(&self) -> Option<Vote> {
-        self.disk.content().log.durable.vote
+        self.disk.state().log.durable.vote
     }
 
     pub fn save_committed(&self, committed: Option<LogPos>) {
-        self.disk.content().log.visible.committed = committed;
+        self.disk.state().log.visible.committed = committed;
     }
 
     pub fn committed(&self) -> Option<LogPos> {
-        self.disk.content().log.visible.committed
+        self.disk.state().log.visible.committed
     }
 
-    pub fn promised(&self) -> Option<LogPos> {
-        self.disk.content().log.promised
+    pub fn durable_committed(&self) -> Option<LogPos> {
+        self.disk.state().log.durable_committed
     }
 
-    pub fn state(&self) -> LogBounds {
-        self.disk.content().log.bounds()
+    pub fn bounds(&self) -> LogBounds {
+        self.disk.state().log.bounds()
     }
 
-    pub fn synced(&self) -> watch::Receiver<Option<LogPos>> {
+    pub fn watch_synced(&self) -> watch::Receiver<Option<LogPos>> {
         self.synced.subscribe()
     }
 
@@ -277,12 +277,12 @@ impl Log {
     }
 
     /// Randomly returns fewer entries than requested, to simulate large entries.
-    pub async fn read_some(
+    pub async fn read_limited(
         &self,
         range: Range<u64>,
         bytes_max: usize,
     ) -> Result<Vec<LogEntry>, StoreError> {
-        let count = chance::magnitude(1..=1 << 20);
+        let count = rng::log_uniform(1..=1 << 20);
         self.read_blocking(
             &(range.start..range.end.min(range.start + count)),
             bytes_max,
@@ -294,12 +294,12 @@ impl Log {
         range: &Range<u64>,
         bytes_max: usize,
     ) -> Result<Vec<LogEntry>, StoreError> {
-        let content = self.disk.content();
+        let state = self.disk.state();
         let mut bytes = 0;
-        let entries = content.log.visible.range(range).take_while(|entry| {
-            let has_room = bytes < bytes_max;
+        let entries = state.log.visible.range(range).take_while(|entry| {
+            let has_budget = bytes < bytes_max;
             bytes += entry.payload.len();
-            has_room
+            has_budget
         });
         Ok(entries.cloned().collect())
     }
@@ -309,7 +309,7 @@ impl Log {
         0
     }
 
-    pub fn last_within(&self, _: u64) -> u64 {
+    pub fn tail_start_index(&self, _: u64) -> u64 {
         0
     }
 }

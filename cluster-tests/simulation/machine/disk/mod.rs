@@ -6,7 +6,7 @@ pub(crate) mod log;
 pub(crate) mod snapshots;
 pub(crate) mod tables;
 
-use curfew_model::domain::{ClusterId, KnownDisk, NodeId, Starts, StoreUuid};
+use curfew_model::domain::{ClusterId, KnownDisk, NodeId, StartHistory, StoreUuid};
 use curfew_platform::clock::wait::sleep;
 use curfew_platform::random;
 use curfew_store::{LogPos, Stats, StoreError};
@@ -19,18 +19,18 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 use tables::{Tables, TablesFile};
 
-/// Below this many free bytes, a node takes no write that adds data.
+/// Below this much free space, a node rejects writes that add data.
 const FLOOR_BYTES: u64 = 64 << 20;
 /// The free space that a snapshot needs.
 const SNAPSHOT_BYTES: u64 = 32 << 20;
 
-/// The disk of a host. It outlasts the processes. Clones are the same disk.
+/// A shared handle to a host's disk, which survives process restarts.
 #[derive(Clone)]
-pub struct Disk(Arc<Mutex<DiskContent>>);
+pub struct Disk(Arc<Mutex<DiskState>>);
 
-struct DiskContent {
-    store: StoreUuid,
-    cluster: Option<ClusterId>,
+struct DiskState {
+    store_id: StoreUuid,
+    cluster_id: Option<ClusterId>,
     history: DiskHistory,
     log: LogFile,
     tables: TablesFile,
@@ -41,12 +41,12 @@ struct DiskContent {
 }
 
 impl Disk {
-    /// An empty disk, which is fast and has room.
+    /// Creates an empty disk with fast syncs and unlimited space.
     #[must_use]
     pub fn empty() -> Self {
-        Self(Arc::new(Mutex::new(DiskContent {
-            store: random::store_uuid(),
-            cluster: None,
+        Self(Arc::new(Mutex::new(DiskState {
+            store_id: random::store_uuid(),
+            cluster_id: None,
             history: DiskHistory::default(),
             log: LogFile::default(),
             tables: TablesFile::default(),
@@ -57,27 +57,26 @@ impl Disk {
         })))
     }
 
-    /// Sets how many bytes are free.
     pub fn set_free_bytes(&self, bytes: u64) {
-        self.content().free_bytes = bytes;
+        self.state().free_bytes = bytes;
     }
 
     /// Sets how long a sync takes.
     pub fn set_sync_ms(&self, ms: u64) {
-        self.content().sync_ms = ms;
+        self.state().sync_ms = ms;
     }
 
     /// Damages the snapshot file, unless the tables still depend on it. Returns whether it did.
     pub fn damage_snapshot(&self) -> bool {
-        let content = self.content();
-        let is_installed = |file: &&SnapshotFile| file.meta().last <= content.tables.applied();
-        let file = content.snapshot.as_ref().filter(is_installed);
+        let state = self.state();
+        let is_installed = |file: &&SnapshotFile| file.meta().last <= state.tables.applied();
+        let file = state.snapshot.as_ref().filter(is_installed);
         file.map(SnapshotFile::damage).is_some()
     }
 
     /// Passes each row's value to `corrupt` until it returns true. No checksum reveals the change.
     pub fn corrupt_row(&self, corrupt: impl Fn(&mut [u8]) -> bool) -> bool {
-        self.content()
+        self.state()
             .tables
             .rows
             .values_mut()
@@ -87,48 +86,49 @@ impl Disk {
     /// Returns the number of snapshot chunks that were read since the last call.
     #[must_use]
     pub fn take_snapshot_reads(&self) -> u64 {
-        self.content().snapshot_reads.swap(0, Ordering::Relaxed)
+        self.state().snapshot_reads.swap(0, Ordering::Relaxed)
     }
 
     /// Returns the log's events since the last call.
     #[must_use]
     pub fn take_log_events(&self) -> Vec<LogEvent> {
-        std::mem::take(&mut self.content().log.events)
+        std::mem::take(&mut self.state().log.events)
     }
 
-    /// Where the log begins and ends, including changes that are not synced.
+    /// Returns the log's bounds, including unsynced changes.
     #[must_use]
     pub fn log_bounds(&self) -> LogBounds {
-        self.content().log.bounds()
+        self.state().log.bounds()
     }
 
     /// Whether a committed entry, or a state that includes it, would survive a power failure.
     #[must_use]
     pub fn is_durable(&self, position: LogPos) -> bool {
-        let content = self.content();
-        let compacted = content.tables.applied().max(content.log.last_purged());
-        content.log.has_synced(position) || Some(position.index) <= index(compacted)
+        let state = self.state();
+        let compacted = state.tables.applied().max(state.log.last_purged());
+        state.log.has_synced(position) || Some(position.index) <= index(compacted)
     }
 
-    /// Opens the disk for a new process, on its runtime. The last process has crashed.
+    /// Opens the disk as if the previous process had crashed. Call this on the new process's
+    /// runtime.
     #[must_use]
-    pub fn open(&self) -> Opened {
-        let mut guard = self.content();
-        let content = &mut *guard;
-        content.log.crash();
-        content.tables.crash();
-        content
+    pub fn open(&self) -> OpenStore {
+        let mut guard = self.state();
+        let state = &mut *guard;
+        state.log.crash();
+        state.tables.crash();
+        state
             .snapshot
             .take_if(|file| file.verify_checksum().is_err());
-        if index(content.tables.applied()) < index(content.log.last_purged()) {
-            let snapshot = content.snapshot.as_ref();
+        if index(state.tables.applied()) < index(state.log.last_purged()) {
+            let snapshot = state.snapshot.as_ref();
             let snapshot = snapshot.expect("the tables end before the log begins");
-            content.tables.load(snapshot);
+            state.tables.load(snapshot);
         }
-        content.log.join(content.tables.applied());
+        state.log.reconcile_with_tables(state.tables.applied());
         drop(guard);
         let log = Log::start(self.clone());
-        Opened {
+        OpenStore {
             identity: Identity(self.clone()),
             history: HistoryFile(self.clone()),
             tables: Tables::new(self.clone(), log.clone()),
@@ -138,15 +138,15 @@ impl Disk {
         }
     }
 
-    fn content(&self) -> MutexGuard<'_, DiskContent> {
+    fn state(&self) -> MutexGuard<'_, DiskState> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Takes as long as a sync.
+    /// Sleeps for the duration of one sync.
     async fn wait_for_sync(&self) {
         let mut waited_ms = 0;
-        // A disk that becomes fast again ends its slow sync.
-        while waited_ms < self.content().sync_ms {
+        // Poll so that lowering `sync_ms` also shortens a sync in progress.
+        while waited_ms < self.state().sync_ms {
             sleep(Duration::from_millis(1)).await;
             waited_ms += 1;
         }
@@ -157,9 +157,7 @@ fn index(pos: Option<LogPos>) -> Option<u64> {
     pos.map(|pos| pos.index)
 }
 
-/// The parts of an open disk.
-#[expect(missing_docs, reason = "`curfew-store` describes them")]
-pub struct Opened {
+pub struct OpenStore {
     pub identity: Identity,
     pub history: HistoryFile,
     pub log: Log,
@@ -168,92 +166,89 @@ pub struct Opened {
     pub health: Health,
 }
 
-impl Opened {
-    /// Does nothing: tables in memory have no outdated part.
+impl OpenStore {
+    /// Does nothing, because in-memory tables never need compaction.
     pub fn shrink_tables<Rows>(&self, _: Rows) -> Result<(), StoreError> {
         Ok(())
     }
 }
 
-/// The ids of the disk and of its cluster.
+/// The IDs of the store and its cluster.
 #[derive(Clone)]
 pub struct Identity(Disk);
 
 impl Identity {
     pub fn store_uuid(&self) -> StoreUuid {
-        self.0.content().store
+        self.0.state().store_id
     }
 
     pub fn cluster_id(&self) -> Option<ClusterId> {
-        self.0.content().cluster
+        self.0.state().cluster_id
     }
 
     pub fn set_cluster_id(&self, id: ClusterId) -> io::Result<()> {
-        match *self.0.content().cluster.get_or_insert(id) == id {
+        match *self.0.state().cluster_id.get_or_insert(id) == id {
             true => Ok(()),
             false => Err(io::ErrorKind::AlreadyExists.into()),
         }
     }
 }
 
-/// The starts of the node, and what it remembers about other disks.
+/// The node's startups and what it knows about other members' disks.
 #[derive(Clone, Default)]
 pub struct DiskHistory {
-    pub starts: Starts,
+    pub starts: StartHistory,
     pub members: BTreeMap<NodeId, KnownDisk>,
     pub contradiction: Option<String>,
     pub disputed_by: BTreeMap<NodeId, u64>,
     pub replaces: Vec<ClusterId>,
 }
 
-/// The file with the history of the disk.
 #[derive(Clone)]
 pub struct HistoryFile(Disk);
 
-#[expect(missing_docs, reason = "`curfew-store` describes them")]
 impl HistoryFile {
     pub fn read(&self) -> DiskHistory {
-        self.0.content().history.clone()
+        self.0.state().history.clone()
     }
 
-    pub fn change(&self, change: impl FnOnce(&mut DiskHistory)) -> io::Result<()> {
-        let mut content = self.0.content();
-        if content.free_bytes == 0 {
+    pub fn update(&self, change: impl FnOnce(&mut DiskHistory)) -> io::Result<()> {
+        let mut state = self.0.state();
+        if state.free_bytes == 0 {
             return Err(io::ErrorKind::StorageFull.into());
         }
-        change(&mut content.history);
+        change(&mut state.history);
         Ok(())
     }
 }
 
-/// The free space of the disk.
+/// Reports free disk space and statistics.
 #[derive(Clone)]
 pub struct Health(Disk, Arc<Stats>);
 
-#[expect(missing_docs, reason = "`curfew-store` describes them")]
 impl Health {
     pub fn free_space(&self) -> u64 {
-        self.0.content().free_bytes
+        self.0.state().free_bytes
     }
 
-    pub fn writable(&self) -> bool {
+    pub fn is_writable(&self) -> bool {
         self.free_space() >= FLOOR_BYTES
     }
 
-    pub fn try_claim(&self, bytes: u64, keep_free: u64) -> bool {
+    pub fn try_reserve(&self, bytes: u64, keep_free: u64) -> bool {
         // The simulated reserve never runs out.
         keep_free < curfew_store::RESERVED_BYTES || self.free_space() >= bytes
     }
 
-    pub fn snapshot_room(&self) -> u64 {
+    pub fn required_snapshot_space(&self) -> u64 {
         SNAPSHOT_BYTES
     }
 
-    pub fn has_room_for_snapshot(&self) -> bool {
+    pub fn has_space_for_snapshot(&self) -> bool {
         self.free_space() >= SNAPSHOT_BYTES
     }
 
-    pub fn is_space_scarce(&self) -> bool {
+    pub fn is_space_low(&self) -> bool {
         self.free_space() < 2 * FLOOR_BYTES
     }
 

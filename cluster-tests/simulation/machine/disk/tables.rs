@@ -39,18 +39,20 @@ impl TablesFile {
         let meta = snapshot.meta();
         self.meta = TablesMeta {
             last_applied: meta.last,
-            membership: Some((meta.membership_at, meta.membership.clone())),
+            membership: Some((meta.membership_pos, meta.membership.clone())),
         };
         self.rows = snapshot.rows().flatten().collect();
         self.queued.clear();
     }
 
     pub(super) fn checkpoint(&mut self, synced: Option<LogPos>) {
-        let is_synced = |at: &LogPos| Some(at.index) <= index(synced);
-        while let Some((at, membership, rows)) = self.queued.pop_front_if(|it| is_synced(&it.0)) {
-            self.meta.last_applied = Some(at);
-            if let Some((at, members)) = membership {
-                self.meta.membership = Some((Some(at), members));
+        let is_synced = |pos: &LogPos| Some(pos.index) <= index(synced);
+        while let Some((pos, membership, rows)) =
+            self.queued.pop_front_if(|change| is_synced(&change.0))
+        {
+            self.meta.last_applied = Some(pos);
+            if let Some((pos, members)) = membership {
+                self.meta.membership = Some((Some(pos), members));
             }
             for Row { key, value, .. } in rows {
                 match value {
@@ -68,7 +70,6 @@ pub struct Tables {
     log: Log,
 }
 
-#[expect(missing_docs, reason = "`curfew-store` describes them")]
 impl Tables {
     pub(super) fn new(disk: Disk, log: Log) -> Self {
         Self { disk, log }
@@ -80,8 +81,8 @@ impl Tables {
         membership: Membership,
         rows: Vec<Row>,
     ) -> Result<(), StoreError> {
-        let needed = applied.index.checked_sub(UNSYNCED_ENTRIES_MAX);
-        self.wait_for_log(needed).await;
+        let required_index = applied.index.checked_sub(UNSYNCED_ENTRIES_MAX);
+        self.wait_for_log(required_index).await;
         self.queue(applied, membership, rows)
     }
 
@@ -92,9 +93,11 @@ impl Tables {
         rows: Vec<Row>,
     ) -> Result<(), StoreError> {
         if self.last_queued() >= Some(applied.index) {
-            return Err(StoreError::Refused("the tables already have these entries"));
+            return Err(StoreError::Rejected(
+                "the tables already have these entries",
+            ));
         }
-        let tables = &mut self.disk.content().tables;
+        let tables = &mut self.disk.state().tables;
         tables.queued.push_back((applied, membership, rows));
         Ok(())
     }
@@ -102,28 +105,33 @@ impl Tables {
     pub async fn sync(&self) -> Result<Option<LogPos>, StoreError> {
         self.wait_for_log(self.last_queued()).await;
         self.disk.wait_for_sync().await;
-        let (synced, tables) = (*self.log.synced().borrow(), &mut self.disk.content().tables);
+        let (synced, tables) = (
+            *self.log.watch_synced().borrow(),
+            &mut self.disk.state().tables,
+        );
         tables.checkpoint(synced);
         Ok(tables.applied())
     }
 
     pub async fn replace(&self, snapshot: SnapshotFile) -> Result<(), StoreError> {
         if self.last_queued() > index(snapshot.meta().last) {
-            return Err(StoreError::Refused("the snapshot is older than the tables"));
+            return Err(StoreError::Rejected(
+                "the snapshot is older than the tables",
+            ));
         }
-        self.disk.content().tables.queued.clear();
+        self.disk.state().tables.queued.clear();
         self.disk.wait_for_sync().await;
-        self.disk.content().tables.load(&snapshot);
+        self.disk.state().tables.load(&snapshot);
         Ok(())
     }
 
     pub fn load(
         &self,
-        each: &mut impl FnMut(&[u8], &[u8]) -> Result<(), String>,
+        visit: &mut impl FnMut(&[u8], &[u8]) -> Result<(), String>,
     ) -> Result<TablesMeta, String> {
-        let tables = &self.disk.content().tables;
+        let tables = &self.disk.state().tables;
         let mut rows = tables.rows.iter();
-        rows.try_for_each(|(key, value)| each(key, value))?;
+        rows.try_for_each(|(key, value)| visit(key, value))?;
         Ok(tables.meta.clone())
     }
 
@@ -134,15 +142,23 @@ impl Tables {
     pub fn stop_compacting(&self) {}
 
     fn last_queued(&self) -> Option<u64> {
-        let tables = &self.disk.content().tables;
-        index(tables.queued.back().map(|it| it.0).or(tables.applied()))
+        let tables = &self.disk.state().tables;
+        index(
+            tables
+                .queued
+                .back()
+                .map(|change| change.0)
+                .or(tables.applied()),
+        )
     }
 
     /// Waits until the log has synced `required_index` or its last entry, whichever is lower.
-    async fn wait_for_log(&self, needed: Option<u64>) {
-        let needed = needed.min(index(self.log.state().last));
-        let mut synced = self.log.synced();
-        let reached = synced.wait_for(|synced| index(*synced) >= needed).await;
-        reached.expect("the log has the sender");
+    async fn wait_for_log(&self, required_index: Option<u64>) {
+        let required_index = required_index.min(index(self.log.bounds().last));
+        let mut synced = self.log.watch_synced();
+        let result = synced
+            .wait_for(|synced| index(*synced) >= required_index)
+            .await;
+        result.expect("the log owns the sender");
     }
 }

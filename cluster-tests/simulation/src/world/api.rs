@@ -22,7 +22,7 @@ const PAGE_LIMIT: usize = 200;
 
 pub(super) type Connection = Framed<TcpStream, LengthDelimitedCodec>;
 /// A node's decrypted signing keys, or `None` until they are loaded.
-pub(super) type OpenKeys = Arc<Mutex<Option<Arc<SigningKeys>>>>;
+pub(super) type SharedSigningKeys = Arc<Mutex<Option<Arc<SigningKeys>>>>;
 
 #[derive(Serialize, Deserialize)]
 pub(super) enum ApiRequest {
@@ -46,12 +46,12 @@ pub(super) enum ApiRequest {
 pub(super) async fn send(node: Host, request: &ApiRequest) -> Option<Connection> {
     let stream = TcpStream::connect(network::address(node, PORT)).await;
     let mut connection = Framed::new(stream.ok()?, LengthDelimitedCodec::new());
-    let request = serde_json::to_vec(request).expect("it has only texts and numbers");
+    let request = serde_json::to_vec(request).expect("the request is serializable");
     connection.send(Bytes::from(request)).await.ok()?;
     Some(connection)
 }
 
-pub(super) async fn serve(cluster: Cluster, hub: Hub, keys: OpenKeys) {
+pub(super) async fn serve(cluster: Cluster, hub: Hub, keys: SharedSigningKeys) {
     let listener = TcpListener::bind(PORT);
     while let Ok((stream, _)) = listener.accept().await {
         let connection = Framed::new(stream, LengthDelimitedCodec::new());
@@ -64,11 +64,16 @@ pub(super) async fn serve(cluster: Cluster, hub: Hub, keys: OpenKeys) {
     }
 }
 
-async fn respond(cluster: Cluster, hub: Hub, keys: OpenKeys, mut to: Connection) -> Option<()> {
-    let request = serde_json::from_slice(&to.next().await?.ok()?);
-    let body = match request.expect("the verifier has written it") {
+async fn respond(
+    cluster: Cluster,
+    hub: Hub,
+    keys: SharedSigningKeys,
+    mut connection: Connection,
+) -> Option<()> {
+    let request = serde_json::from_slice(&connection.next().await?.ok()?);
+    let body = match request.expect("a well-formed request") {
         ApiRequest::Keys if !cluster.freshness().fresh => return None,
-        ApiRequest::Keys => keys.lock().ok()?.as_ref()?.jwks_of_all().to_owned(),
+        ApiRequest::Keys => keys.lock().ok()?.as_ref()?.combined_jwks().to_owned(),
         ApiRequest::List { nonce, after } => {
             let page = hub.list(after, page_size(PAGE_LIMIT), true, None)?;
             let count_after =
@@ -80,13 +85,13 @@ async fn respond(cluster: Cluster, hub: Hub, keys: OpenKeys, mut to: Connection)
                     "the list skips or repeats revocations between two pages (G3)"
                 );
             }
-            let members = json!({
+            let fields = json!({
                 "nonce": nonce,
                 "revocations": page.revocations,
                 "position": page.position.to_string(),
                 "next_cursor": page.next_after.map(|after| after.to_string()),
             });
-            merged(members, json!(page.freshness_fields))
+            merge_json(fields, json!(page.freshness_fields))
         }
         ApiRequest::Ack {
             nonce,
@@ -94,39 +99,46 @@ async fn respond(cluster: Cluster, hub: Hub, keys: OpenKeys, mut to: Connection)
             index,
         } => {
             let freshness_fields = cluster.ack(subscriber, ROOT_KEY_NAME.to_owned(), index, 0);
-            merged(json!({"nonce": nonce}), json!(freshness_fields.await.ok()?))
+            merge_json(json!({"nonce": nonce}), json!(freshness_fields.await.ok()?))
         }
-        ApiRequest::Stream { nonce, after } => return stream(&hub, nonce, after, to).await,
+        ApiRequest::Stream { nonce, after } => {
+            return stream_feed(&hub, nonce, after, connection).await;
+        }
     };
-    to.send(Bytes::from(body)).await.ok()
+    connection.send(Bytes::from(body)).await.ok()
 }
 
-async fn stream(hub: &Hub, nonce: String, after: Option<String>, mut to: Connection) -> Option<()> {
+async fn stream_feed(
+    hub: &Hub,
+    nonce: String,
+    after: Option<String>,
+    mut connection: Connection,
+) -> Option<()> {
     let mut signals = hub.signals();
     let subscription = Subscription {
-        after: after.map(|after| after.parse().expect("a node has named it")),
+        after: after.map(|after| after.parse().expect("a valid position")),
         key_name: ROOT_KEY_NAME.to_owned(),
         key: ROOT_KEY,
         verifier: Some(StaleMode::FailClosed),
-        knows_changes: true,
+        supports_changes: true,
         users: None,
         nonce: Some(nonce),
     };
     let mut events = hub.subscribe(subscription).ok()?;
     loop {
         match events.try_next() {
-            Poll::Ready(event) => to.send(event?).await.ok()?,
+            Poll::Ready(event) => connection.send(event?).await.ok()?,
             Poll::Pending => tokio::select! {
                 signal = signals.next() => drop(signal?),
-                _ = to.next() => return None,
+                _ = connection.next() => return None,
             },
         }
     }
 }
 
-fn merged(mut members: Value, freshness_fields: Value) -> String {
+fn merge_json(mut fields: Value, freshness_fields: Value) -> String {
     for (name, value) in freshness_fields.as_object().into_iter().flatten() {
-        members[name] = value.clone();
+        fields[name] = value.clone();
     }
-    members.to_string()
+    fields.to_string()
 }

@@ -4,15 +4,15 @@
 //! timers, including openraft's, therefore follow the host's boot clock. Dropping the runtime kills
 //! the process.
 
-use super::own_build::{advance, paused_runtime};
+use super::shims::{advance, paused_runtime};
 use curfew_platform::clock::{BootTime, Clock, DRIFT_PPM, ManualClock, wait};
-use simulated_machine::chance::within;
 use simulated_machine::network::{self, Host, now_ms};
+use simulated_machine::rng::uniform;
 use std::time::Duration;
 use tokio::runtime::Runtime;
 
 /// Simulated time starts at 2026-01-01T10:00:00Z.
-pub(super) const WALL_MS_AT_START: u64 = 1_767_261_600_000;
+pub(super) const START_WALL_MS: u64 = 1_767_261_600_000;
 const NS_PER_MS: u64 = 1_000_000;
 /// The smallest wall clock jump that is reliably detected. The guarantees don't cover shorter
 /// freezes.
@@ -35,13 +35,13 @@ pub(super) struct Machine {
 
 struct Process {
     runtime: Runtime,
-    hands: ManualClock,
+    manual_clock: ManualClock,
     /// The boot time that the runtime's timers have been advanced to.
     timers_ms: u64,
     /// Samples the process's clocks so that it can detect jumps.
     read_clocks: Box<dyn Fn()>,
     /// The wall clock offset when the process last ran.
-    seen_offset_ms: i64,
+    last_offset_ms: i64,
     frozen_ms: i64,
 }
 
@@ -49,15 +49,15 @@ impl Process {
     /// Whether changing the wall clock offset to `offset_ms` would make a freeze undetectable,
     /// which the guarantees don't cover.
     fn is_freeze_hidden(&self, offset_ms: i64) -> bool {
-        let step_ms = self.frozen_ms + offset_ms - self.seen_offset_ms;
+        let step_ms = self.frozen_ms + offset_ms - self.last_offset_ms;
         let is_jump = step_ms.unsigned_abs() >= JUMP_MIN_MS
-            && (step_ms > 0 || self.seen_offset_ms > AHEAD_MIN_MS);
+            && (step_ms > 0 || self.last_offset_ms > AHEAD_MIN_MS);
         self.frozen_ms > 0 && !is_jump
     }
 
-    fn show(&self, boot: BootTime, offset_ms: i64) {
-        let wall_ms = (WALL_MS_AT_START + now_ms()).saturating_add_signed(offset_ms);
-        self.hands.show(boot, wall_ms);
+    fn set_clocks(&self, boot: BootTime, offset_ms: i64) {
+        let wall_ms = (START_WALL_MS + now_ms()).saturating_add_signed(offset_ms);
+        self.manual_clock.set(boot, wall_ms);
     }
 }
 
@@ -68,8 +68,8 @@ impl Machine {
             pauses: 0,
             freezes: 0,
             wall_offset_ms: 0,
-            boot_ns: within(100_000..=10_000_000) * NS_PER_MS,
-            ns_per_tick: NS_PER_MS - DRIFT_PPM + DRIFT_PPM * within(0..=2),
+            boot_ns: uniform(100_000..=10_000_000) * NS_PER_MS,
+            ns_per_tick: NS_PER_MS - DRIFT_PPM + DRIFT_PPM * uniform(0..=2),
             process: None,
         }
     }
@@ -84,24 +84,27 @@ impl Machine {
 
     /// Starts a process, and returns its clock.
     pub(super) fn start(&mut self) -> Clock {
-        let (clock, hands) = Clock::manual();
+        let (clock, manual_clock) = Clock::manual();
         let reader = clock.clone();
         self.process = Some(Process {
             runtime: paused_runtime(),
-            hands,
+            manual_clock,
             timers_ms: self.boot_ns / NS_PER_MS,
-            read_clocks: Box::new(move || _ = reader.reading()),
-            seen_offset_ms: self.wall_offset_ms,
+            read_clocks: Box::new(move || _ = reader.read()),
+            last_offset_ms: self.wall_offset_ms,
             frozen_ms: 0,
         });
         network::with(|network| network.power_on(self.host));
-        self.set_hands();
+        self.update_clocks();
         clock
     }
 
     /// Overrides how the clocks are sampled, for a process with its own jump detection.
-    pub(super) fn read_clocks_by(&mut self, read: impl Fn() + 'static) {
-        self.process.as_mut().expect("it has started").read_clocks = Box::new(read);
+    pub(super) fn set_clock_reader(&mut self, read: impl Fn() + 'static) {
+        self.process
+            .as_mut()
+            .expect("the process has started")
+            .read_clocks = Box::new(read);
     }
 
     pub(super) fn kill(&mut self) {
@@ -125,17 +128,17 @@ impl Machine {
         if !self.is_running() {
             return;
         }
-        self.set_hands();
-        network::with(|network| network.current = self.host);
-        let process = self.process.as_mut().expect("it is running");
+        self.update_clocks();
+        network::with(|network| network.current_host = self.host);
+        let process = self.process.as_mut().expect("the process is running");
         let now_ms = self.boot_ns / NS_PER_MS;
-        let owed_ms = now_ms - std::mem::replace(&mut process.timers_ms, now_ms);
+        let elapsed_ms = now_ms - std::mem::replace(&mut process.timers_ms, now_ms);
         process.runtime.block_on(async {
-            if owed_ms > 1 {
-                advance(Duration::from_millis(owed_ms - 1)).await;
+            if elapsed_ms > 1 {
+                advance(Duration::from_millis(elapsed_ms - 1)).await;
             }
             // Paused time advances only when no task can run.
-            if owed_ms > 0 {
+            if elapsed_ms > 0 {
                 wait::sleep(Duration::from_millis(1)).await;
             }
         });
@@ -143,16 +146,16 @@ impl Machine {
 
     /// Updates the process's clocks. If a clock step would mask a freeze, the process observes the
     /// freeze first.
-    fn set_hands(&mut self) {
+    fn update_clocks(&mut self) {
         let (boot, offset_ms) = (BootTime(self.boot_ns / 1000), self.wall_offset_ms);
-        let process = self.process.as_mut().expect("it is running");
+        let process = self.process.as_mut().expect("the process is running");
         if process.is_freeze_hidden(offset_ms) {
-            process.show(boot, process.seen_offset_ms);
+            process.set_clocks(boot, process.last_offset_ms);
             (process.read_clocks)();
         }
-        process.show(boot, offset_ms);
-        if (process.frozen_ms, process.seen_offset_ms) != (0, offset_ms) {
-            (process.frozen_ms, process.seen_offset_ms) = (0, offset_ms);
+        process.set_clocks(boot, offset_ms);
+        if (process.frozen_ms, process.last_offset_ms) != (0, offset_ms) {
+            (process.frozen_ms, process.last_offset_ms) = (0, offset_ms);
             (process.read_clocks)();
         }
     }

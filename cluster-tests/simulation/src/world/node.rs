@@ -1,17 +1,17 @@
 //! A simulated node: the real consensus, state, and feed code, wired together as in
 //! `curfew-server`.
 
-use super::faults::wrong_row;
+use super::faults::corruption;
 use super::hosts::NODES;
 use super::machine::Machine;
-use super::own_build::for_consensus;
 use super::plan::{HEARTBEAT_MS, Plan};
-use super::{api, duties, notes};
-use crate::history::ShownDigest;
-use curfew_consensus::feed::{FeedLimits, Hub};
+use super::shims::cast_io;
+use super::{api, maintenance, recorder};
+use crate::history::NodeDigest;
+use curfew_consensus::feed::{FeedSettings, Hub};
 use curfew_consensus::raft::{
-    Advertised, ClientEndpoints, Cluster, ConsensusSettings, Encryption, Endpoint, Inherited,
-    Listener, NodeKey, Parts, Peer, recover,
+    AdvertisedAddresses, ClientEndpoints, Cluster, ClusterParams, ConsensusSettings, Encryption,
+    Endpoint, InheritedSettings, Listener, NodeKey, Peer, recover,
 };
 use curfew_crypto::secret::{ClusterSecret, SecretRing};
 use curfew_crypto::tokens::{self, SigningKeys};
@@ -55,10 +55,10 @@ pub(super) struct Node {
     pub(super) id: Host,
     pub(super) cluster: Cluster,
     pub(super) hub: Hub,
-    pub(super) ring: Arc<SecretRing>,
+    pub(super) secrets: Arc<SecretRing>,
     pub(super) plan: Plan,
-    pub(super) has_loaded_wrong_row: bool,
-    events: Arc<EventListener>,
+    pub(super) has_loaded_corrupt_row: bool,
+    listener: Arc<EventListener>,
 }
 
 impl NodeHost {
@@ -82,13 +82,13 @@ impl NodeHost {
         let (plan, disk, key) = (self.plan.clone(), self.disk.clone(), self.key.clone());
         self.machine.spawn(async move {
             let node = Arc::new(Node::start(id, plan, &disk, key, clock).await);
-            tokio::spawn(node.cluster.clone().beat(node.hub.clone()));
+            tokio::spawn(node.cluster.clone().run_feed_heartbeats(node.hub.clone()));
             tokio::spawn(api::serve(
                 node.cluster.clone(),
                 node.hub.clone(),
-                node.events.keys.clone(),
+                node.listener.keys.clone(),
             ));
-            tokio::spawn(duties::run(node.clone()));
+            tokio::spawn(maintenance::run(node.clone()));
             assert!(slot.set(node.clone()).is_ok(), "a process starts once");
             node.watch_for_exit().await;
         });
@@ -109,20 +109,20 @@ impl NodeHost {
             at_ms: network::now_ms(),
             is_full: free_bytes.is_some(),
         };
-        notes::probe(|probes| probes.disk_changes.push(change));
+        recorder::with_probes(|probes| probes.disk_changes.push(change));
     }
 
-    pub(super) fn serving(&self) -> Option<Arc<Node>> {
+    pub(super) fn started_node(&self) -> Option<Arc<Node>> {
         self.node.get().cloned()
     }
 
     /// Whether the node is stopped or has disabled itself.
     pub(super) fn is_out_of_service(&self) -> bool {
-        !self.machine.has_process() || self.serving().is_some_and(|node| node.is_disabled())
+        !self.machine.has_process() || self.started_node().is_some_and(|node| node.is_disabled())
     }
 
     /// Waits until the current process has finished starting.
-    pub(super) fn started(&self) -> impl Future<Output = Arc<Node>> + use<> {
+    pub(super) fn wait_started(&self) -> impl Future<Output = Arc<Node>> + use<> {
         let slot = self.node.clone();
         async move { slot.wait().await.clone() }
     }
@@ -132,16 +132,16 @@ impl NodeHost {
     where
         F: Future<Output = ()> + Send + 'static,
     {
-        if let Some(call) = self.serving().map(call) {
-            let under_way = self.calls.clone();
+        if let Some(call) = self.started_node().map(call) {
+            let guard = self.calls.clone();
             self.machine.spawn(async move {
                 call.await;
-                drop(under_way);
+                drop(guard);
             });
         }
     }
 
-    pub(super) fn calls_under_way(&self) -> usize {
+    pub(super) fn calls_in_flight(&self) -> usize {
         Arc::strong_count(&self.calls) - 1
     }
 }
@@ -150,40 +150,40 @@ impl Node {
     async fn start(id: Host, plan: Plan, disk: &Disk, node_key: NodeKey, clock: Clock) -> Self {
         let opened = disk.open();
         let log = opened.log.clone();
-        let opened = for_consensus(opened);
-        let recovered = recover(&opened).expect("a crash damages no data");
-        let has_loaded_wrong_row = wrong_row::is_in(&recovered.view.read());
+        let store = cast_io(opened);
+        let recovered = recover(&store).expect("a crash must not corrupt data");
+        let has_loaded_corrupt_row = corruption::has_corrupt_row(&recovered.view.read());
         let secret = ClusterSecret::from_bytes(b"the-cluster-secret-of-all-simulations");
-        let ring = SecretRing::new(vec![secret.expect("it is long enough")]);
-        let ring = Arc::new(ring.expect("it has one secret"));
-        let limits = FeedLimits {
+        let secrets = SecretRing::new(vec![secret.expect("the secret is long enough")]);
+        let secrets = Arc::new(secrets.expect("the ring is not empty"));
+        let feed_settings = FeedSettings {
             node_id: id.into(),
             heartbeat_ms: FEED_HEARTBEAT_MS,
             subscriber_queue_max: plan.feed_ring_len,
             subscribers_max: 100,
             streams_per_key_max: 100,
         };
-        let hub = Hub::new(recovered.view.clone(), clock.clone(), limits);
-        let events = Arc::new(EventListener {
+        let hub = Hub::new(recovered.view.clone(), clock.clone(), feed_settings);
+        let listener = Arc::new(EventListener {
             id,
             log,
             view: recovered.view.clone(),
             hub: hub.clone(),
-            ring: ring.clone(),
+            secrets: secrets.clone(),
             keys: Arc::default(),
         });
-        events.open_keys();
-        events.show_digest();
-        let (policy, init_ring) = (plan.initial_policy.clone(), ring.clone());
-        let parts = Parts {
-            settings: settings(id, &plan),
-            opened,
+        listener.load_signing_keys();
+        listener.record_digest();
+        let (policy, init_secrets) = (plan.initial_policy.clone(), secrets.clone());
+        let params = ClusterParams {
+            settings: consensus_settings(id, &plan),
+            store,
             recovered,
-            secret: ring.clone(),
+            secret: secrets.clone(),
             node_key,
             time: ClusterClock::new(clock.clone()),
             clock,
-            listener: events.clone(),
+            listener: listener.clone(),
             hub: hub.clone(),
             init: Arc::new(move |cluster_id, now| {
                 let nonces = [random::bytes(), random::bytes()];
@@ -192,28 +192,28 @@ impl Node {
                     issuer: ISSUER.to_owned(),
                     default_audience: "curfew".to_owned(),
                     format_level: NEWEST_LEVEL,
-                    keyring: tokens::first_keyring(&init_ring, now, &policy, nonces),
+                    keyring: tokens::initial_keyring(&init_secrets, now, &policy, nonces),
                     policy: policy.clone(),
                     root_key: api::ROOT_KEY,
                 })
             }),
-            peer_listener: for_consensus(TcpListener::bind(PEER_PORT)),
-            handshakes: tokio::runtime::Handle::current(),
+            peer_listener: cast_io(TcpListener::bind(PEER_PORT)),
+            handshake_runtime: tokio::runtime::Handle::current(),
         };
-        let cluster = Cluster::start(parts).await.expect("the node starts");
+        let cluster = Cluster::start(params).await.expect("the node starts");
         Self {
             id,
             cluster,
             hub,
-            ring,
+            secrets,
             plan,
-            has_loaded_wrong_row,
-            events,
+            has_loaded_corrupt_row,
+            listener,
         }
     }
 
     pub(super) fn keys(&self) -> Option<Arc<SigningKeys>> {
-        self.events.keys.lock().expect("no panic").clone()
+        self.listener.keys.lock().expect("lock poisoned").clone()
     }
 
     pub(super) fn is_disabled(&self) -> bool {
@@ -226,12 +226,12 @@ impl Node {
             "node {}: term {}, leader {:?}, applied {}, members {:?}, voters {:?}, clock {:?}, refusals {:?}, data problem {:?}, replication problem {:?}",
             self.id,
             cluster.term(),
-            cluster.leader_heard(),
-            cluster.applied(),
+            cluster.leader_if_fresh(),
+            cluster.last_applied(),
             cluster.member_addresses().keys(),
-            cluster.voters(),
-            cluster.clock_disbelief(),
-            cluster.refusals(),
+            cluster.voter_counts(),
+            cluster.clock_rejection(),
+            cluster.peer_problem(),
             cluster.data_problem(),
             cluster.replication_problem(),
         )
@@ -239,12 +239,12 @@ impl Node {
 
     /// Reports a violation if Raft stops. Disabled nodes are left to [`corruption::check`].
     async fn watch_for_exit(&self) {
-        let reason = self.cluster.died().await;
+        let reason = self.cluster.wait_for_fatal_error().await;
         if self.is_disabled() {
             return;
         }
-        notes::with(|notes| {
-            notes.violation = Some(Violation {
+        recorder::with(|recorder| {
+            recorder.violation = Some(Violation {
                 rule: "a node has stopped serving",
                 evidence: vec![format!("node {}: {reason}", self.id)],
             });
@@ -253,21 +253,21 @@ impl Node {
 }
 
 /// Builds the node's settings, using the default timers.
-fn settings(id: Host, plan: &Plan) -> ConsensusSettings {
+fn consensus_settings(id: Host, plan: &Plan) -> ConsensusSettings {
     let api = |id| network::address(id, api::PORT).to_string();
-    let founders = (1..=plan.founders).map(|id| Peer {
+    let initial_peers = (1..=plan.initial_nodes).map(|id| Peer {
         node_id: id.into(),
         peer: peer_address(id),
         api: api(id),
     });
-    let (peers, join) = match id <= plan.founders {
-        true => (founders.collect(), Vec::new()),
+    let (peers, join) = match id <= plan.initial_nodes {
+        true => (initial_peers.collect(), Vec::new()),
         false => (Vec::new(), (1..id).map(peer_address).collect()),
     };
     ConsensusSettings {
         node_id: id.into(),
         commit: "simulated",
-        advertised: Advertised {
+        advertised: AdvertisedAddresses {
             peer: peer_address(id),
             api: api(id),
         },
@@ -279,14 +279,14 @@ fn settings(id: Host, plan: &Plan) -> ConsensusSettings {
             redis: None,
             sentinel: None,
         },
-        inherited: Inherited::default(),
+        inherited: InheritedSettings::default(),
         peers,
         join,
-        listening_ms: 0,
+        discovery_timeout_ms: 0,
         heartbeat_ms: HEARTBEAT_MS,
         election_min_ms: 150,
         election_max_ms: 300,
-        elections_follow_distance: true,
+        adaptive_election_timeouts: true,
         leader_priority: 0,
         refresh_interval_ms: 100,
         snapshot_min_entries: plan.snapshot_min_entries,
@@ -302,29 +302,31 @@ struct EventListener {
     log: Log,
     view: View,
     hub: Hub,
-    ring: Arc<SecretRing>,
-    keys: api::OpenKeys,
+    secrets: Arc<SecretRing>,
+    keys: api::SharedSigningKeys,
 }
 
 impl EventListener {
-    fn open_keys(&self) {
+    fn load_signing_keys(&self) {
         let keyring = self.view.read().keyring().clone();
         if !keyring.keys.is_empty() {
-            let keys = SigningKeys::open(&keyring, &self.ring).expect("the secret is the same");
-            *self.keys.lock().expect("no panic") = Some(Arc::new(keys));
+            let keys = SigningKeys::load(&keyring, &self.secrets).expect("the secret is the same");
+            *self.keys.lock().expect("lock poisoned") = Some(Arc::new(keys));
         }
     }
 
     /// Records the timestamp, term, and leader of newly applied entries.
-    fn probe_entries(&self) {
+    fn record_entries(&self) {
         let state = self.view.read();
         let applied = state.last_applied();
-        notes::probe(|probes| {
-            probes.stamps_ms.insert(applied, state.last_at().0);
+        recorder::with_probes(|probes| {
+            probes
+                .timestamps_ms
+                .insert(applied, state.last_applied_at().0);
             let next = probes.terms.keys().next_back().map_or(0, |index| index + 1);
             let entries = self.log.read_blocking(&(next..applied + 1), usize::MAX);
             for entry in entries.expect("a simulated log is always readable") {
-                probes.terms.insert(entry.at.index, entry.at.term);
+                probes.terms.insert(entry.pos.index, entry.pos.term);
             }
             if let Some(vote) = self.log.vote().filter(|vote| vote.committed) {
                 probes.leaders.insert(vote.term, vote.node);
@@ -332,39 +334,39 @@ impl EventListener {
         });
     }
 
-    fn show_digest(&self) {
+    fn record_digest(&self) {
         let state = self.view.read();
-        let shown = ShownDigest {
+        let digest = NodeDigest {
             node: self.id,
             index: state.last_applied(),
             digest: state.digest(),
         };
-        let is_wrong = wrong_row::is_in(&state);
-        notes::with(|notes| {
-            notes.applied.note(shown.index);
-            if is_wrong {
-                notes.wrong_row.holders.insert(self.id);
+        let is_corrupt = corruption::has_corrupt_row(&state);
+        recorder::with(|recorder| {
+            recorder.applied.record(digest.index);
+            if is_corrupt {
+                recorder.corruption.holders.insert(self.id);
             } else {
-                notes.history.digests.push(shown);
+                recorder.history.digests.push(digest);
             }
         });
     }
 }
 
 impl Listener for EventListener {
-    fn applied(&self, applied: LogIndex, events: &[Event]) {
+    fn on_applied(&self, applied: LogIndex, events: &[Event]) {
         if events.contains(&Event::SigningKeys) {
-            self.open_keys();
+            self.load_signing_keys();
         }
         self.hub.publish(applied, events);
-        self.probe_entries();
-        self.show_digest();
+        self.record_entries();
+        self.record_digest();
     }
 
-    fn installed(&self, applied: LogIndex) {
-        self.open_keys();
-        self.hub.installed(applied);
-        self.show_digest();
-        notes::reach("snapshots installed");
+    fn on_snapshot_installed(&self, applied: LogIndex) {
+        self.load_signing_keys();
+        self.hub.publish_snapshot(applied);
+        self.record_digest();
+        recorder::count_event("snapshots installed");
     }
 }

@@ -2,11 +2,11 @@
 //! lower than an operator may set, so that a short run reaches them.
 
 use super::node::Node;
-use super::writes::{next_key, propose_other};
+use super::writes::{generate_next_key, propose_opaque};
 use curfew_model::command::{Command, SetPolicy};
 use curfew_model::domain::{Alg, LimitMode, Policy, RefreshByExpiredJwt, Session, SessionLimit};
 use curfew_state::State;
-use simulated_machine::chance::{below, magnitude, one_in, pick, within};
+use simulated_machine::rng::{below, log_uniform, one_in, pick, uniform};
 use std::ops::RangeInclusive;
 use std::sync::Arc;
 
@@ -26,27 +26,27 @@ pub(super) struct PolicyRanges {
 }
 
 impl PolicyRanges {
-    pub(super) fn generate(least_staleness_ms: u64) -> Self {
-        let spread_ms = pick(&[0, 0, 1_000, 4_000]).expect("there are choices");
+    pub(super) fn generate(staleness_min_ms: u64) -> Self {
+        let spread_ms = pick(&[0, 0, 1_000, 4_000]).expect("the list is not empty");
         Self {
-            max_staleness_ms: least_staleness_ms..=least_staleness_ms + spread_ms,
+            max_staleness_ms: staleness_min_ms..=staleness_min_ms + spread_ms,
             may_evict: one_in(3),
             has_short_lifetimes: one_in(6),
         }
     }
 
-    pub(super) fn any_policy(&self) -> Policy {
-        let long_ms = || magnitude(LONG_LIFETIME_MS..=720 * LONG_LIFETIME_MS);
+    pub(super) fn random_policy(&self) -> Policy {
+        let long_ms = || log_uniform(LONG_LIFETIME_MS..=720 * LONG_LIFETIME_MS);
         let lifetime_ms = || match self.has_short_lifetimes {
-            true => magnitude(LIFETIME_MIN_MS..=30_000),
+            true => log_uniform(LIFETIME_MIN_MS..=30_000),
             false => long_ms(),
         };
         let session_ttl_ms = lifetime_ms();
         let limit = SessionLimit {
-            max: within(1..=4),
+            max: uniform(1..=4),
             mode: match self.may_evict && !one_in(4) {
                 true => LimitMode::EvictOldest(()),
-                false => LimitMode::Refuse(()),
+                false => LimitMode::Reject(()),
             },
         };
         let defaults = Policy::default();
@@ -56,22 +56,26 @@ impl PolicyRanges {
             idle_timeout_ms: one_in(2).then(lifetime_ms),
             idle_timeout_max_ms: one_in(2).then(long_ms),
             visitor_ttl_ms: lifetime_ms(),
-            jwt_ttl_seconds: magnitude(10..=300),
-            leeway_seconds: magnitude(1..=31) - 1,
-            max_staleness_ms: within(self.max_staleness_ms.clone()),
+            jwt_ttl_seconds: log_uniform(10..=300),
+            leeway_seconds: log_uniform(1..=31) - 1,
+            max_staleness_ms: uniform(self.max_staleness_ms.clone()),
             refresh_by_expired_jwt: match below(3) {
                 0 => RefreshByExpiredJwt::Off(()),
-                1 => RefreshByExpiredJwt::Within(one_in(2).then(|| within(1_000..=60_000))),
+                1 => RefreshByExpiredJwt::Within(one_in(2).then(|| uniform(1_000..=60_000))),
                 _ => RefreshByExpiredJwt::On(()),
             },
             tombstone_retention_ms: 60_000 + below(2) * below(30_000),
-            idempotency_retention_ms: within(600_000..=LONG_LIFETIME_MS),
-            sessions_max: if one_in(6) { within(30..=300) } else { 100_000 },
+            idempotency_retention_ms: uniform(600_000..=LONG_LIFETIME_MS),
+            sessions_max: if one_in(6) {
+                uniform(30..=300)
+            } else {
+                100_000
+            },
             sessions_per_user: (self.may_evict || one_in(4)).then_some(limit),
-            visitors_max: magnitude(1..=16),
-            session_data_max_bytes: magnitude(64..=1 << 20),
-            data_total_max_bytes: magnitude(1 << 10..=1 << 30),
-            key_lead_ms: within(10_000..=20_000),
+            visitors_max: log_uniform(1..=16),
+            session_data_max_bytes: log_uniform(64..=1 << 20),
+            data_total_max_bytes: log_uniform(1 << 10..=1 << 30),
+            key_lead_ms: uniform(10_000..=20_000),
             // RSA keys are slow to generate, and their encoded length doesn't depend on the seed.
             jwt_alg: if one_in(4) {
                 Alg::EdDsa(())
@@ -86,16 +90,17 @@ impl PolicyRanges {
     }
 }
 
-pub(super) async fn change(node: Arc<Node>) {
-    let policy = node.plan.policies.any_policy();
-    let change = command(&node, &node.cluster.view().read(), policy);
-    propose_other(&node, change).await;
+pub(super) async fn propose_random(node: Arc<Node>) {
+    let policy = node.plan.policies.random_policy();
+    let change = build_command(&node, &node.cluster.view().read(), policy);
+    propose_opaque(&node, change).await;
 }
 
-pub(super) fn command(node: &Node, state: &State, policy: Policy) -> Command {
+pub(super) fn build_command(node: &Node, state: &State, policy: Policy) -> Command {
     Command::SetPolicy(SetPolicy {
-        expected_version: state.policy_in_force().version,
-        next: (policy.jwt_alg != state.policy().jwt_alg).then(|| next_key(node, policy.jwt_alg)),
+        expected_version: state.active_policy().version,
+        next: (policy.jwt_alg != state.policy().jwt_alg)
+            .then(|| generate_next_key(node, policy.jwt_alg)),
         policy,
     })
 }

@@ -7,25 +7,25 @@
 use super::hosts::Hosts;
 use super::invariants::require;
 use super::node::Node;
-use super::notes::{self, session_id};
 use super::plan::Plan;
 use super::reads;
+use super::recorder::{self, session_id};
 use super::writes::{self, FIRST_ROTATING_USER, token_hash};
-use crate::history::{CallNumber, NewSession, Place, Reach, Request, Response, Verdict};
+use crate::history::{CallNumber, Endpoint, NewSession, Request, Response, RevokeScope, Verdict};
 use curfew_crypto::tokens::RefreshToken;
 use curfew_model::command::{Command, Outcome, Refresh};
 use curfew_model::domain::{
-    Cause, HashedRefreshToken, ROTATION_AGE_MIN_MS, RefreshAction, Session, Timestamp,
+    EndCause, HashedRefreshToken, ROTATION_AGE_MIN_MS, RefreshAction, Session, Timestamp,
 };
 use curfew_platform::random;
-use simulated_machine::chance::{below, magnitude, one_in, pick};
 use simulated_machine::network::now_ms;
+use simulated_machine::rng::{below, log_uniform, one_in, pick};
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-const FALSE_ALARM: &str = "rotation: an honest client was accused of reuse";
-const ACCESS_KEPT: &str = "rotation: two clients kept access to one session";
+const FALSE_REUSE_DETECTION: &str = "rotation: an honest client was accused of reuse";
+const UNDETECTED_SHARING: &str = "rotation: two clients kept access to one session";
 
 /// The documented time within which concurrent refreshes must finish, on the clients' clock.
 const REQUEST_MAX_MS: u64 = 180_000;
@@ -33,7 +33,7 @@ const REQUEST_MAX_MS: u64 = 180_000;
 const SESSIONS_MAX: usize = 3;
 /// A refresh uses this prefix and its send time as its API key name, so that a revocation identifies
 /// the request that caused it even if the response is lost.
-const SENT_AT: &str = "refresh sent at ";
+const SENT_AT_PREFIX: &str = "refresh sent at ";
 
 thread_local! {
     /// The clients of each session: first the owner, and then an attacker if the token was copied.
@@ -46,17 +46,17 @@ struct Client {
     /// Rotated tokens in transit to the client, keyed by arrival time.
     responses: BTreeMap<u64, Token>,
     /// Set once two clients share the session.
-    theft: Option<Theft>,
+    compromise: Option<Compromise>,
     /// The age that this client claims for every token, if it forges timestamps.
     forged_age_ms: Option<u64>,
 }
 
 #[derive(Clone, Copy)]
-struct Theft {
+struct Compromise {
     /// The generation of the copied token.
     generation: u64,
     /// When the other client rotated for the second time, which must lock this client out.
-    outpaced_ms: Option<u64>,
+    superseded_at_ms: Option<u64>,
 }
 
 #[derive(Clone)]
@@ -82,20 +82,20 @@ impl Client {
         Self {
             token,
             responses: BTreeMap::new(),
-            theft: None,
+            compromise: None,
             forged_age_ms: None,
         }
     }
 
     /// Returns an attacker who has a copy of this client's token.
     fn steal_token(&mut self) -> Self {
-        notes::reach("refresh tokens stolen");
-        self.theft = Some(Theft {
+        recorder::count_event("refresh tokens stolen");
+        self.compromise = Some(Compromise {
             generation: self.token.generation,
-            outpaced_ms: None,
+            superseded_at_ms: None,
         });
         Self {
-            theft: self.theft,
+            compromise: self.compromise,
             forged_age_ms: one_in(2).then(|| below(2 * ROTATION_AGE_MIN_MS)),
             ..Self::new(self.token.clone())
         }
@@ -104,7 +104,7 @@ impl Client {
     fn receive_response(&mut self) {
         if let Some(successor) = self.responses.remove(&now_ms()) {
             if successor.generation == self.token.generation {
-                notes::reach("refresh tokens overwritten by a racing tab");
+                recorder::count_event("refresh tokens overwritten by a racing tab");
             }
             self.token = successor;
         }
@@ -118,10 +118,10 @@ impl Client {
 
 /// Runs the clients for one millisecond.
 pub(super) fn tick(plan: &Plan, hosts: &Hosts) {
-    let any_node = || pick(&hosts.nodes).expect("there are nodes");
+    let random_node = || pick(&hosts.nodes).expect("there are nodes");
     SESSIONS.with_borrow_mut(|sessions| {
         if sessions.len() < SESSIONS_MAX && one_in(timeout_ms(plan)) {
-            any_node().call(log_in);
+            random_node().call(log_in);
         }
         for (&session, clients) in sessions {
             if clients.len() == 1 && one_in(30 * timeout_ms(plan)) {
@@ -138,9 +138,9 @@ pub(super) fn tick(plan: &Plan, hosts: &Hosts) {
                         age_ms: client.claimed_age_ms(plan),
                         sent_ms: now_ms(),
                     };
-                    any_node().call(async move |node| {
+                    random_node().call(async move |node| {
                         refresh(&node, &request).await;
-                        check_ending(&node, session);
+                        check_session_end(&node, session);
                     });
                 }
             }
@@ -160,13 +160,13 @@ fn client_ms(plan: &Plan, simulated_ms: u64) -> u64 {
 
 /// Starts a session that the main workload can also read, update, and revoke.
 async fn log_in(node: Arc<Node>) {
-    let session = notes::with(|notes| notes.history.calls.len());
-    let new = NewSession {
+    let session = recorder::with(|recorder| recorder.history.calls.len());
+    let params = NewSession {
         user: Some(FIRST_ROTATING_USER + session as u64),
         ..NewSession::default()
     };
-    writes::write(node.clone(), Request::Start(new)).await;
-    if notes::with(|notes| notes.history.calls[session].is_acknowledged()) {
+    writes::write(node.clone(), Request::Start(params)).await;
+    if recorder::with(|recorder| recorder.history.calls[session].is_acknowledged()) {
         let owner = Client::new(Token {
             value: Arc::new(RefreshToken::first(random::bytes(), node.cluster.now())),
             issued_ms: now_ms(),
@@ -197,7 +197,7 @@ async fn refresh(node: &Node, request: &RefreshRequest) -> Option<()> {
     if let local @ (RefreshAction::Rotate | RefreshAction::Revoke) = action(&session) {
         session = propose(node, request, token).await?;
         if local == RefreshAction::Revoke {
-            notes::reach("refreshes that looked like reuse to a lagging node");
+            recorder::count_event("refreshes that looked like reuse to a lagging node");
         }
     }
     let successor = (action(&session) == RefreshAction::IssueSuccessor).then(|| Token {
@@ -205,7 +205,7 @@ async fn refresh(node: &Node, request: &RefreshRequest) -> Option<()> {
         issued_ms: now_ms(),
         generation: request.token.generation + 1,
     });
-    notes::reach("refreshes accepted");
+    recorder::count_event("refreshes accepted");
     SESSIONS.with_borrow_mut(|sessions| {
         if let Some(clients) = sessions.get_mut(&request.session) {
             check_access(node, request, &clients[request.client], successor.is_some());
@@ -225,37 +225,38 @@ async fn propose(
     request: &RefreshRequest,
     token: HashedRefreshToken,
 ) -> Option<Arc<Session>> {
-    let revocation = Request::Revoke(Reach::Session(request.session));
-    let call = notes::begin_call(Place::Node(node.id.into()), revocation);
-    let by = format!("{SENT_AT}{}", request.sent_ms);
-    let command = Command::Refresh(Refresh { token, by });
+    let revocation = Request::Revoke(RevokeScope::Session(request.session));
+    let call = recorder::begin_call(Endpoint::Node(node.id.into()), revocation);
+    let caller = format!("{SENT_AT_PREFIX}{}", request.sent_ms);
+    let command = Command::Refresh(Refresh { token, caller });
     let result = node.cluster.propose(random::command_id(), command).await;
-    let session = notes::with(|notes| match &result.as_ref().ok()?.outcome {
+    let session = recorder::with(|recorder| match &result.as_ref().ok()?.outcome {
         Outcome::Session(session) => {
-            notes.history.calls[call].request = Request::Other("Refresh");
+            recorder.history.calls[call].request = Request::Other("Refresh");
             Some(session.clone())
         }
         _ => {
-            notes.targets.push(request.session);
+            recorder.targets.push(request.session);
             None
         }
     });
-    notes::end_call(call, writes::response(&result));
+    recorder::end_call(call, writes::to_response(&result));
     session
 }
 
 /// Delays or loses the response. A client ignores a response that arrives after its timeout.
 fn send_successor(plan: &Plan, request: &RefreshRequest, clients: &mut [Client], successor: Token) {
     if let Some(Client {
-        theft: Some(theft), ..
+        compromise: Some(compromise),
+        ..
     }) = clients.get_mut(1 - request.client)
-        && successor.generation >= theft.generation + 2
+        && successor.generation >= compromise.generation + 2
     {
-        theft.outpaced_ms.get_or_insert(now_ms());
+        compromise.superseded_at_ms.get_or_insert(now_ms());
     }
-    let arrival_ms = now_ms() + magnitude(1..=timeout_ms(plan));
+    let arrival_ms = now_ms() + log_uniform(1..=timeout_ms(plan));
     if one_in(4) || arrival_ms > request.sent_ms + timeout_ms(plan) {
-        notes::reach("refresh responses lost");
+        recorder::count_event("refresh responses lost");
     } else {
         clients[request.client]
             .responses
@@ -272,18 +273,21 @@ fn check_access(node: &Node, request: &RefreshRequest, client: &Client, has_succ
         age_ms,
         ..
     } = *request;
-    if let Some(outpaced_ms) = client.theft.and_then(|theft| theft.outpaced_ms) {
-        let deadline_ms = outpaced_ms + node.plan.policies.max_staleness_ms.end();
-        require(sent_ms <= deadline_ms, ACCESS_KEPT, node, || {
+    if let Some(superseded_at_ms) = client
+        .compromise
+        .and_then(|compromise| compromise.superseded_at_ms)
+    {
+        let deadline_ms = superseded_at_ms + node.plan.policies.max_staleness_ms.end();
+        require(sent_ms <= deadline_ms, UNDETECTED_SHARING, node, || {
             format!(
                 "session {session} accepted a refresh sent at {sent_ms} ms, \
-                 although its other client had rotated twice by {outpaced_ms} ms"
+                 although its other client had rotated twice by {superseded_at_ms} ms"
             )
         });
     }
     // The factor leaves a margin for clock errors.
     let must_rotate = age_ms >= 2 * ROTATION_AGE_MIN_MS
-        && client.theft.is_none()
+        && client.compromise.is_none()
         && now_ms() <= sent_ms + timeout_ms(&node.plan);
     require(
         has_successor || !must_rotate,
@@ -295,30 +299,31 @@ fn check_access(node: &Node, request: &RefreshRequest, client: &Client, has_succ
 
 /// Stops the clients of an ended session. A revocation for reuse is correct only if a token was
 /// copied or a request took longer than [`REQUEST_MAX_MS`].
-fn check_ending(node: &Node, session: CallNumber) -> Option<()> {
+fn check_session_end(node: &Node, session: CallNumber) -> Option<()> {
     let record = node.cluster.view().read().session(&session_id(session))?;
-    let ending = record.ended.as_ref()?;
+    let end = record.ended.as_ref()?;
     let clients = SESSIONS.with_borrow_mut(|sessions| sessions.remove(&session))?;
-    let Cause::Revoked(revoked) = &ending.cause else {
+    let EndCause::Revoked(revoked) = &end.cause else {
         return None;
     };
     let sent_ms: u64 = revoked
         .by
-        .strip_prefix(SENT_AT)?
+        .strip_prefix(SENT_AT_PREFIX)?
         .parse()
         .expect("a time follows the prefix");
-    if clients[0].theft.is_some() {
-        notes::reach("refresh token thefts detected");
+    if clients[0].compromise.is_some() {
+        recorder::count_event("refresh token thefts detected");
     } else {
         let deadline_ms = sent_ms + timeout_ms(&node.plan);
-        let is_late = notes::with(|notes| notes.applied.before(deadline_ms)) < ending.index;
-        require(is_late, FALSE_ALARM, node, || {
+        let is_late =
+            recorder::with(|recorder| recorder.applied.index_before(deadline_ms)) < end.index;
+        require(is_late, FALSE_REUSE_DETECTION, node, || {
             format!(
                 "the owner's refresh at {sent_ms} ms revoked session {session} in entry {}",
-                ending.index
+                end.index
             )
         });
-        notes::reach("refreshes so slow that they looked like reuse");
+        recorder::count_event("refreshes so slow that they looked like reuse");
     }
     Some(())
 }

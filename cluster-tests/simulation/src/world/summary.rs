@@ -1,6 +1,6 @@
 //! Statistics for simulations that passed.
 
-use super::notes::Reached;
+use super::recorder::Coverage;
 use crate::history::{History, Request, Response};
 use serde::{Deserialize, Serialize};
 use simulated_machine::network;
@@ -19,20 +19,20 @@ pub(crate) struct Summary {
 }
 
 impl Summary {
-    pub(super) fn new(history: &History, mut reached: Reached) -> Self {
+    pub(super) fn new(history: &History, mut coverage: Coverage) -> Self {
         for call in &history.calls {
-            let what = match call.response {
-                Response::Done { count: 0, .. } if matches!(call.request, Request::Save(_)) => {
+            let event = match call.response {
+                Response::Applied { count: 0, .. } if matches!(call.request, Request::Save(_)) => {
                     "late saves dropped"
                 }
-                Response::Refused if history.probes.watches.contains_key(&call.number) => {
+                Response::Rejected if history.probes.watches.contains_key(&call.number) => {
                     "transactions rejected"
                 }
                 Response::Unavailable if history.probes.disk_rejections.contains(&call.number) => {
                     "writes rejected by a full disk"
                 }
-                Response::Done { .. } | Response::Acknowledged => "writes done",
-                Response::Refused => "writes refused",
+                Response::Applied { .. } | Response::Acknowledged => "writes applied",
+                Response::Rejected => "writes rejected",
                 Response::Replayed(_) => "writes replayed",
                 Response::Unknown => "calls with an unknown outcome",
                 Response::Unavailable => "calls while unavailable",
@@ -41,23 +41,23 @@ impl Summary {
                     "reads and verifications"
                 }
             };
-            *reached.entry(what).or_default() += 1;
+            *coverage.entry(event).or_default() += 1;
         }
-        let mut trace = DefaultHasher::new();
-        let packets = network::with(|network| network.trace());
-        (packets, &history.calls).hash(&mut trace);
+        let mut hasher = DefaultHasher::new();
+        let packets = network::with(|network| network.trace_hash());
+        (packets, &history.calls).hash(&mut hasher);
         // An event's data can contain random values that the seed does not determine.
         for event in history.streams.iter().flatten() {
-            (event.position, event.revocation.is_some(), &event.origin).hash(&mut trace);
+            (event.position, event.revocation.is_some(), &event.origin).hash(&mut hasher);
         }
         Self {
             seeds: 1,
             simulated_ms: network::now_ms(),
             calls: history.calls.len() as u64,
-            trace: trace.finish(),
-            reached: reached
+            trace: hasher.finish(),
+            reached: coverage
                 .into_iter()
-                .map(|(what, count)| (what.to_owned(), count))
+                .map(|(event, count)| (event.to_owned(), count))
                 .collect(),
         }
     }
@@ -67,16 +67,16 @@ impl Summary {
         self.simulated_ms += other.simulated_ms;
         self.calls += other.calls;
         self.trace = self.trace.wrapping_add(other.trace);
-        for (what, count) in &other.reached {
-            *self.reached.entry(what.clone()).or_default() += count;
+        for (event, count) in &other.reached {
+            *self.reached.entry(event.clone()).or_default() += count;
         }
     }
 }
 
 impl fmt::Display for Summary {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        for (what, count) in &self.reached {
-            writeln!(f, "{count:>10} {what}")?;
+        for (event, count) in &self.reached {
+            writeln!(f, "{count:>10} {event}")?;
         }
         writeln!(
             f,

@@ -3,10 +3,10 @@
 
 use super::api::{self, ApiRequest};
 use super::hosts::NODES;
-use super::machine::{Machine, WALL_MS_AT_START};
+use super::machine::{Machine, START_WALL_MS};
 use super::node::ISSUER;
-use super::notes::{self, HeldJwt};
-use crate::history::{FeedEvent, JwtFacts, Place, Request, Response, Verdict};
+use super::recorder::{self, IssuedJwt};
+use crate::history::{Endpoint, FeedEvent, JwtInfo, Request, Response, Verdict};
 use bytes::BytesMut;
 use curfew_platform::clock::Clock;
 use curfew_platform::clock::wait::{Deadline, sleep, timeout, timeout_at};
@@ -17,15 +17,15 @@ use curfew_verifier::Settings;
 use curfew_verifier::core::Core;
 use curfew_verifier::feed::{AckDue, Tracker};
 use futures::StreamExt as _;
-use simulated_machine::chance::{magnitude, one_in, within};
 use simulated_machine::network::{Host, now_ms};
+use simulated_machine::rng::{log_uniform, one_in, uniform};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(3);
-const RETRY: Duration = Duration::from_millis(20);
+const RETRY_DELAY: Duration = Duration::from_millis(20);
 /// A JWT this close to expiry may already have expired according to a node's clock.
-const YOUNG_MS: u64 = 15_000;
+const EXPIRY_MARGIN_MS: u64 = 15_000;
 
 pub(super) struct VerifierHost {
     pub(super) machine: Machine,
@@ -70,10 +70,10 @@ impl VerifierHost {
         };
         let core = Arc::new(Core::new(settings, Arc::new(HostClock(machine.start()))));
         let reader = core.clone();
-        machine.read_clocks_by(move || _ = reader.reading());
-        let followed = Arc::new(Mutex::new(any_node()));
-        machine.spawn(follow(core.clone(), followed.clone()));
-        machine.spawn(keep_keys(core.clone(), followed));
+        machine.set_clock_reader(move || _ = reader.reading());
+        let upstream = Arc::new(Mutex::new(random_node()));
+        machine.spawn(follow_feed(core.clone(), upstream.clone()));
+        machine.spawn(sync_keys(core.clone(), upstream));
         core
     }
 
@@ -81,76 +81,78 @@ impl VerifierHost {
         self.core.lease().is_some() && !self.core.keys().is_empty()
     }
 
-    pub(super) fn verify(&self, jwt: HeldJwt) {
-        let (place, core) = (
-            Place::Verifier(self.machine.host, self.restarts),
+    pub(super) fn verify(&self, jwt: IssuedJwt) {
+        let (endpoint, core) = (
+            Endpoint::Verifier(self.machine.host, self.restarts),
             self.core.clone(),
         );
         self.machine.spawn(async move {
-            let is_young = WALL_MS_AT_START + now_ms() + YOUNG_MS < jwt.expires_at_ms;
-            let facts = JwtFacts {
-                is_young,
-                ..jwt.facts
+            let is_unexpired = START_WALL_MS + now_ms() + EXPIRY_MARGIN_MS < jwt.expires_at_ms;
+            let info = JwtInfo {
+                is_unexpired,
+                ..jwt.info
             };
-            let call = notes::begin_call(place, Request::Verify(facts));
-            let verdict = match core.verify(&jwt.text) {
+            let call = recorder::begin_call(endpoint, Request::Verify(info));
+            let verdict = match core.verify(&jwt.token) {
                 Ok(_) => Verdict::Active,
-                Err(Refused::Stale { .. }) => return notes::end_call(call, Response::Unavailable),
+                Err(Refused::Stale { .. }) => {
+                    return recorder::end_call(call, Response::Unavailable);
+                }
                 Err(Refused::Revoked) => Verdict::Revoked,
                 Err(Refused::Expired) => Verdict::Expired,
                 Err(Refused::KeyWithdrawn) => Verdict::KeyWithdrawn,
                 Err(refused) if refused.code() == Refused::SESSION_CHANGED => Verdict::Changed,
                 Err(refused) => {
-                    tracing::info!(%refused, "a JWT is called invalid");
+                    tracing::info!(%refused, "a JWT was rejected as invalid");
                     Verdict::Invalid
                 }
             };
-            notes::end_call(call, Response::Verdict(verdict, None));
+            recorder::end_call(call, Response::Verdict(verdict, None));
         });
     }
 }
 
-fn any_node() -> Host {
-    within((*NODES.start()).into()..=(*NODES.end()).into()) as Host
+fn random_node() -> Host {
+    uniform((*NODES.start()).into()..=(*NODES.end()).into()) as Host
 }
 
-async fn ask(node: Host, request: &ApiRequest) -> Option<BytesMut> {
+async fn send_request(node: Host, request: &ApiRequest) -> Option<BytesMut> {
     let response = async { api::send(node, request).await?.next().await?.ok() };
     timeout(REQUEST_TIMEOUT, response).await.ok()?
 }
 
 /// Fetches keys from the node being followed, because other nodes may not have its latest keys yet.
-async fn keep_keys(core: Arc<Core>, followed: Arc<Mutex<Host>>) {
-    let mut is_due = true;
+async fn sync_keys(core: Arc<Core>, upstream: Arc<Mutex<Host>>) {
+    let mut needs_fetch = true;
     loop {
-        is_due |= core.keys_wanted();
+        needs_fetch |= core.keys_wanted();
         let changes = core.key_changes();
-        let node = *followed.lock().expect("no holder panics");
-        if is_due
-            && let Some(body) = ask(node, &ApiRequest::Keys).await
+        let node = *upstream.lock().expect("lock poisoned");
+        if needs_fetch
+            && let Some(body) = send_request(node, &ApiRequest::Keys).await
             && changes == core.key_changes()
         {
-            core.set_keys(Keys::from_jwks(&body).expect("a node has written it"));
-            is_due = false;
+            core.set_keys(Keys::from_jwks(&body).expect("a valid JWKS"));
+            needs_fetch = false;
         }
-        sleep(RETRY).await;
+        sleep(RETRY_DELAY).await;
     }
 }
 
-async fn follow(core: Arc<Core>, followed: Arc<Mutex<Host>>) {
+async fn follow_feed(core: Arc<Core>, upstream: Arc<Mutex<Host>>) {
     let mut tracker = Tracker::new(core);
     loop {
-        let node = any_node();
-        *followed.lock().expect("no holder panics") = node;
-        attend(&mut tracker, node).await;
+        let node = random_node();
+        *upstream.lock().expect("lock poisoned") = node;
+        follow_node(&mut tracker, node).await;
         tracker.closed();
-        sleep(RETRY).await;
+        sleep(RETRY_DELAY).await;
     }
 }
 
 /// Follows a node's feed until the stream fails or stops renewing the lease.
-async fn attend(tracker: &mut Tracker, node: Host) -> Option<()> {
-    list_if_owed(tracker, node).await?;
+async fn follow_node(tracker: &mut Tracker, node: Host) -> Option<()> {
+    resync_if_needed(tracker, node).await?;
     let position = tracker.position()?.clone();
     let request = ApiRequest::Stream {
         nonce: new_nonce(tracker),
@@ -161,29 +163,29 @@ async fn attend(tracker: &mut Tracker, node: Host) -> Option<()> {
         .ok()??;
     tracker.opened();
     let mut stream = begin_stream(node, position.index);
-    let time_limit = Duration::from_millis(magnitude(1_000..=8_000));
-    let mut renewal_due = Deadline::after(time_limit);
+    let renewal_timeout = Duration::from_millis(log_uniform(1_000..=8_000));
+    let mut deadline = Deadline::after(renewal_timeout);
     loop {
-        let event = timeout_at(renewal_due, events.next()).await.ok()??.ok()?;
-        note_event(node, &mut stream, &event);
-        let due = tracker.stream(&event).expect("a node has written it");
-        if due.renewed {
-            renewal_due = Deadline::after(time_limit);
+        let event = timeout_at(deadline, events.next()).await.ok()??.ok()?;
+        record_event(node, &mut stream, &event);
+        let outcome = tracker.stream(&event).expect("a valid event");
+        if outcome.renewed {
+            deadline = Deadline::after(renewal_timeout);
         }
-        list_if_owed(tracker, node).await?;
-        if due.ack == AckDue::Now || one_in(50) {
-            acknowledge(tracker, if one_in(4) { any_node() } else { node }).await;
+        resync_if_needed(tracker, node).await?;
+        if outcome.ack == AckDue::Now || one_in(50) {
+            acknowledge(tracker, if one_in(4) { random_node() } else { node }).await;
         }
     }
 }
 
-async fn list_if_owed(tracker: &mut Tracker, node: Host) -> Option<()> {
+async fn resync_if_needed(tracker: &mut Tracker, node: Host) -> Option<()> {
     let mut after = None;
     while tracker.owes_list() {
         let nonce = new_nonce(tracker);
-        let body = ask(node, &ApiRequest::List { nonce, after }).await?;
+        let body = send_request(node, &ApiRequest::List { nonce, after }).await?;
         let cursor = tracker.list(&body).ok()?.next_cursor;
-        after = cursor.map(|cursor| cursor.parse().expect("a node has written it"));
+        after = cursor.map(|cursor| cursor.parse().expect("a valid cursor"));
     }
     Some(())
 }
@@ -197,7 +199,7 @@ async fn acknowledge(tracker: &mut Tracker, node: Host) {
         subscriber: ack.subscriber.to_string(),
         index: ack.index,
     };
-    let body = ask(node, &request).await;
+    let body = send_request(node, &request).await;
     if body.is_none_or(|body| tracker.acknowledged(&body).is_err()) {
         tracker.not_acknowledged();
     }
@@ -212,9 +214,9 @@ fn new_nonce(tracker: &mut Tracker) -> String {
 /// Returns the index of the new stream in the history.
 fn begin_stream(node: Host, after: u64) -> usize {
     let start = feed_event(node, after, None);
-    notes::with(|notes| {
-        notes.history.streams.push(vec![start]);
-        notes.history.streams.len() - 1
+    recorder::with(|recorder| {
+        recorder.history.streams.push(vec![start]);
+        recorder.history.streams.len() - 1
     })
 }
 
@@ -227,21 +229,24 @@ fn feed_event(node: Host, index: u64, revocation: Option<&str>) -> FeedEvent {
 }
 
 /// Records a feed event in the history, parsing it independently of the verifier.
-fn note_event(node: Host, stream: &mut usize, event: &[u8]) {
+fn record_event(node: Host, stream: &mut usize, event: &[u8]) {
     let event = std::str::from_utf8(event).expect("an event is text");
     let field = |name| event.lines().find_map(|line| line.strip_prefix(name));
-    let index = |position: &str| {
+    let parse_index = |position: &str| {
         let (_, index) = position.rsplit_once('.').expect("a position has a dot");
         let index = index.trim_end_matches(['"', '}']).parse::<u64>();
         index.expect("a position ends with a log index")
     };
     if field("event: ") == Some("resync") {
-        notes::reach("resyncs");
-        *stream = begin_stream(node, index(field("data: ").expect("it names a position")));
-    } else if let Some(index) = field("id: ").map(index) {
+        recorder::count_event("resyncs");
+        *stream = begin_stream(
+            node,
+            parse_index(field("data: ").expect("a resync has a position")),
+        );
+    } else if let Some(index) = field("id: ").map(parse_index) {
         let is_revocation = field("event: ") == Some("revocation");
         let data = is_revocation.then(|| field("data: ").expect("a revocation has data"));
         let event = feed_event(node, index, data);
-        notes::with(|notes| notes.history.streams[*stream].push(event));
+        recorder::with(|recorder| recorder.history.streams[*stream].push(event));
     }
 }

@@ -1,21 +1,21 @@
 //! Translates client requests into the commands that the session service would propose.
 
-use super::faults::wrong_row;
-use super::invariants::{check_retention, check_start};
-use super::machine::WALL_MS_AT_START;
+use super::faults::corruption;
+use super::invariants::{check_retention, check_start_time};
+use super::machine::START_WALL_MS;
 use super::node::Node;
-use super::notes::{self, session_id, session_number};
-use super::plain;
+use super::non_session_keys;
 use super::policy::{LIFETIME_MIN_MS, LONG_LIFETIME_MS};
-use super::reads::{key_hash, mint_if_due, seen};
-use crate::history::{CallNumber, NewSession, Place, Reach, Request, Response, StoredKey};
-use curfew_consensus::propose::{Done, NotDone, ProposeError};
-use curfew_consensus::raft::Confirmable;
+use super::reads::{issue_jwt_if_needed, key_hash, observe_session};
+use super::recorder::{self, session_id, session_number};
+use crate::history::{CallNumber, Endpoint, NewSession, Request, Response, RevokeScope, StoredKey};
+use curfew_consensus::propose::{CommittedWrite, NotApplied, ProposeError};
+use curfew_consensus::raft::ConfirmTarget;
 use curfew_crypto::tokens;
 use curfew_model::command::{
-    AskedLifetime, Command, EarlierLogin, EndStoredSession, Outcome, Patch, PutCondition,
-    RemoveCondition, Revoke, Selector, Start, StartActor, StoreSession, StoredVersion, StoredWrite,
-    Transaction, UserSelector, WithdrawSigningKey, WriteFacts,
+    Command, EndStoredSession, ImpersonationRequest, Outcome, Patch, PreviousLogin, PutCondition,
+    RemoveCondition, RequestedLifetime, Revoke, Selector, Start, StoreSession, StoredVersion,
+    StoredWrite, Transaction, UserSelector, WithdrawSigningKey, WriteMetadata,
 };
 use curfew_model::domain::{
     Alg, Blob, Idempotency, Provider, ProviderLogout, ProviderUrls, SessionWriter,
@@ -24,16 +24,16 @@ use curfew_model::domain::{
 use curfew_platform::random;
 use curfew_state::State;
 use history_checker::probes::KeyRead;
-use simulated_machine::chance::one_in;
 use simulated_machine::network::now_ms;
+use simulated_machine::rng::one_in;
 use std::sync::Arc;
 use tokio::sync::watch;
 
 /// The application that owns the stored sessions and the identity provider.
-pub(super) const WEB: &str = "web";
+pub(super) const WEB_APP: &str = "web";
 /// An application with separate users, which may be added during the run.
-pub(super) const SHOP: &str = "shop";
-pub(super) const BY: &str = "simulator";
+pub(super) const SHOP_APP: &str = "shop";
+pub(super) const OPERATOR_NAME: &str = "simulator";
 /// Users from this number up get rotating refresh tokens.
 pub(super) const FIRST_ROTATING_USER: u64 = 1_000;
 
@@ -41,123 +41,128 @@ pub(super) fn provider() -> Provider {
     Provider {
         name: "login".to_owned(),
         issuer: "https://login.test".to_owned(),
-        client_id: WEB.to_owned(),
-        application: WEB.to_owned(),
+        client_id: WEB_APP.to_owned(),
+        application: WEB_APP.to_owned(),
         sub_is_user: false,
         id_token_fields: Vec::new(),
         signals: None,
-        created_by: BY.to_owned(),
+        created_by: OPERATOR_NAME.to_owned(),
         urls: ProviderUrls::default(),
         max_session_lifetime_ms: None,
     }
 }
 
-pub(super) fn next_key(node: &Node, alg: Alg) -> SigningKeyRecord {
+pub(super) fn generate_next_key(node: &Node, alg: Alg) -> SigningKeyRecord {
     let (now, state) = (node.cluster.now(), SigningKeyState::Next(()));
-    tokens::make_key(&node.ring, now, state, random::bytes(), alg)
+    tokens::generate_signing_key(&node.secrets, now, state, random::bytes(), alg)
 }
 
 /// Proposes a command that the history checker doesn't model. Returns whether it was applied.
-pub(super) async fn propose_other(node: &Node, command: Command) -> bool {
+pub(super) async fn propose_opaque(node: &Node, command: Command) -> bool {
     let name = match &command {
         Command::SetPolicy(change) if change.next.is_some() => "ReplaceNextKey",
         _ => command.variant(),
     };
-    let call = notes::begin_call(Place::Node(node.id.into()), Request::Other(name));
-    plain::probe_write(call, &command);
-    let response = response(&node.cluster.propose(random::command_id(), command).await);
-    notes::end_call(call, response);
-    matches!(response, Response::Done { .. })
+    let call = recorder::begin_call(Endpoint::Node(node.id.into()), Request::Other(name));
+    non_session_keys::record_ttl_write(call, &command);
+    let response = to_response(&node.cluster.propose(random::command_id(), command).await);
+    recorder::end_call(call, response);
+    matches!(response, Response::Applied { .. })
 }
 
 /// Proposes the command for a request, and sometimes waits for cluster-wide confirmation.
 pub(super) async fn write(node: Arc<Node>, request: Request) {
-    let (place, began_ms) = (Place::Node(node.id.into()), now_ms());
-    let call = notes::begin_call(place, request);
+    let (endpoint, start_ms) = (Endpoint::Node(node.id.into()), now_ms());
+    let call = recorder::begin_call(endpoint, request);
     let mut idempotency = None;
-    if let Request::Start(new) = request {
-        let new = NewSession {
-            retries: new.retries.map(|first| first.min(call)),
-            ttl_ms: uses_short_defaults(&node, new)
+    if let Request::Start(params) = request {
+        let params = NewSession {
+            first_attempt: params.first_attempt.map(|first| first.min(call)),
+            ttl_ms: uses_short_defaults(&node, params)
                 .then_some(LIFETIME_MIN_MS)
-                .or(new.ttl_ms),
-            ..new
+                .or(params.ttl_ms),
+            ..params
         };
-        notes::with(|notes| {
-            notes.history.calls[call].request = Request::Start(new);
-            notes.starts.push((call, new));
+        recorder::with(|recorder| {
+            recorder.history.calls[call].request = Request::Start(params);
+            recorder.starts.push((call, params));
         });
-        idempotency = new.retries.map(|first| Idempotency {
+        idempotency = params.first_attempt.map(|first| Idempotency {
             scope: token_hash(first).0,
             body: [0; 32],
             sealed: None,
         });
     }
-    let Some(command) = command(&node, call, request) else {
-        return notes::end_call(call, Response::Refused);
+    let Some(command) = build_command(&node, call, request) else {
+        return recorder::end_call(call, Response::Rejected);
     };
     let revoked_jwts = match request {
-        Request::Revoke(Reach::Session(session)) => {
-            notes::with(|notes| notes.jwts.get(&session).cloned())
+        Request::Revoke(RevokeScope::Session(session)) => {
+            recorder::with(|recorder| recorder.jwts.get(&session).cloned())
         }
         _ => None,
     };
-    let proposed = node
+    let proposal = node
         .cluster
-        .propose_keyed(random::command_id(), command, idempotency);
-    let result = proposed.await;
-    notes::end_call(call, response(&result));
-    if matches!(result, Err(ProposeError::NotDone(NotDone::DiskFull))) {
-        notes::probe(|probes| probes.disk_rejections.insert(call));
+        .propose_idempotent(random::command_id(), command, idempotency);
+    let result = proposal.await;
+    recorder::end_call(call, to_response(&result));
+    if matches!(result, Err(ProposeError::NotApplied(NotApplied::DiskFull))) {
+        recorder::with_probes(|probes| probes.disk_rejections.insert(call));
     }
-    let Ok(done) = result else { return };
+    let Ok(committed) = result else { return };
     for jwt in revoked_jwts.iter().flatten() {
-        check_retention(&node, done.index, jwt);
+        check_retention(&node, committed.index, jwt);
     }
-    match (request, &done.outcome) {
+    match (request, &committed.outcome) {
         (Request::Start(_), Outcome::Session(session)) => {
-            check_start(&node, began_ms, session);
-            mint_if_due(&node, call, session);
+            check_start_time(&node, start_ms, session);
+            issue_jwt_if_needed(&node, call, session);
         }
-        (_, Outcome::Refused(_)) => {}
+        (_, Outcome::Rejected(_)) => {}
         (Request::Revoke(_) | Request::Change(_), _) if one_in(3) => {
-            confirm(&node, call, &done).await;
+            confirm(&node, call, &committed).await;
         }
         _ => {}
     }
 }
 
-async fn confirm(node: &Node, write: CallNumber, done: &Done) -> Option<()> {
-    let call = notes::begin_call(Place::Node(node.id.into()), Request::Confirm(write));
-    let (what, place) = (
-        Confirmable::from_done(done),
-        node.cluster.admit_confirm().await?,
+async fn confirm(node: &Node, write: CallNumber, committed: &CommittedWrite) -> Option<()> {
+    let call = recorder::begin_call(Endpoint::Node(node.id.into()), Request::Confirm(write));
+    let (target, permit) = (
+        ConfirmTarget::from_write(committed),
+        node.cluster.acquire_confirm_permit().await?,
     );
-    let confirmed = node.cluster.confirm(what, place, watch::Sender::default());
-    if confirmed.await?.early {
-        notes::reach("early confirmations");
+    let confirmation = node
+        .cluster
+        .confirm(target, permit, watch::Sender::default());
+    if confirmation.await?.completed_early {
+        recorder::count_event("early confirmations");
     }
-    notes::end_call(call, Response::Confirmed);
+    recorder::end_call(call, Response::Confirmed);
     Some(())
 }
 
-pub(super) fn response(result: &Result<Done, ProposeError>) -> Response {
-    let Done { index, outcome, .. } = match result {
-        Ok(done) => done,
-        Err(ProposeError::NotDone(_)) => return Response::Unavailable,
+pub(super) fn to_response(result: &Result<CommittedWrite, ProposeError>) -> Response {
+    let CommittedWrite { index, outcome, .. } = match result {
+        Ok(committed) => committed,
+        Err(ProposeError::NotApplied(_)) => return Response::Unavailable,
         Err(ProposeError::Unknown) => return Response::Unknown,
     };
     let (count, session) = match outcome {
-        Outcome::Refused(_) => return Response::Refused,
-        Outcome::Replayed(first) => {
-            let session = first.session.as_ref().map(|it| session_number(it.id));
-            return session.map_or(Response::Refused, Response::Replayed);
+        Outcome::Rejected(_) => return Response::Rejected,
+        Outcome::Replayed(original) => {
+            let session = original
+                .session
+                .as_ref()
+                .map(|session| session_number(session.id));
+            return session.map_or(Response::Rejected, Response::Replayed);
         }
         Outcome::Done(()) => (0, None),
         Outcome::Count(count) => (*count, None),
-        Outcome::Session(session) => (0, Some(seen(session))),
+        Outcome::Session(session) => (0, Some(observe_session(session))),
     };
-    Response::Done {
+    Response::Applied {
         index: *index,
         count,
         session,
@@ -165,10 +170,10 @@ pub(super) fn response(result: &Result<Done, ProposeError>) -> Response {
 }
 
 /// Returns `None` if the request refers to a session, provider, or key that doesn't exist yet.
-fn command(node: &Node, call: CallNumber, request: Request) -> Option<Command> {
+fn build_command(node: &Node, call: CallNumber, request: Request) -> Option<Command> {
     let (now, state) = (node.cluster.now(), node.cluster.view().read());
     Some(match request {
-        Request::Start(new) => Command::Start(start(node, call, new)),
+        Request::Start(params) => Command::Start(build_start(node, call, params)),
         Request::Change(session) => Command::Patch(Patch {
             session_id: session_id(session),
             expected_version: state.session(&session_id(session))?.version,
@@ -176,104 +181,108 @@ fn command(node: &Node, call: CallNumber, request: Request) -> Option<Command> {
             claims: Some(format!(r#"{{"change":{call}}}"#)),
             add_factor: None,
             token: None,
-            at_once: true,
+            revoke_old_jwts: true,
         }),
-        Request::Revoke(reach) => revocation(node, &state, reach)?,
-        Request::Save(key) => Command::StoreSession(save(&state, call, key)),
-        Request::Remove(key) => Command::EndStoredSession(removal(key)),
+        Request::Revoke(scope) => build_revocation(node, &state, scope)?,
+        Request::Save(key) => Command::StoreSession(build_save(&state, call, key)),
+        Request::Remove(key) => Command::EndStoredSession(build_removal(key)),
         Request::Move(from, to) => {
-            let present = state.active_by_token(&key_hash(from), now);
-            let version =
-                present.and_then(|it| Some(StoredVersion::new(&it, state.data(it.rev)?.version)));
-            plain::probe_watch(call, &state, version);
+            let current = state.active_session_by_token(&key_hash(from), now);
+            let version = current.and_then(|session| {
+                Some(StoredVersion::new(
+                    &session,
+                    state.session_data(session.rev)?.version,
+                ))
+            });
+            non_session_keys::record_watch(call, &state, version);
             Command::Transaction(Transaction {
-                read: vec![(key_hash(from), version)],
+                read_set: vec![(key_hash(from), version)],
                 writes: vec![
-                    StoredWrite::End(removal(from)),
-                    StoredWrite::Store(save(&state, call, to)),
+                    StoredWrite::End(build_removal(from)),
+                    StoredWrite::Store(build_save(&state, call, to)),
                 ],
             })
         }
-        Request::Count | Request::Lock | Request::Unlock => {
-            plain::command(node, &state, call, request)
+        Request::Increment | Request::Lock | Request::Unlock => {
+            non_session_keys::build_command(node, &state, call, request)
         }
-        _ => unreachable!("{request:?} has no command of its own"),
+        _ => unreachable!("{request:?} does not map to a command"),
     })
 }
 
 /// Whether the policy's default lifetimes make a session expire during the run. The history then
 /// contains only a lower bound for the session's TTL.
-pub(super) fn uses_short_defaults(node: &Node, new: NewSession) -> bool {
-    node.plan.policies.has_short_lifetimes && (new.ttl_ms.is_some() || new.user.is_none())
+pub(super) fn uses_short_defaults(node: &Node, params: NewSession) -> bool {
+    node.plan.policies.has_short_lifetimes && (params.ttl_ms.is_some() || params.user.is_none())
 }
 
-pub(super) fn start(node: &Node, call: CallNumber, new: NewSession) -> Start {
-    let has_own_lifetimes = !uses_short_defaults(node, new);
+pub(super) fn build_start(node: &Node, call: CallNumber, params: NewSession) -> Start {
+    let has_explicit_lifetimes = !uses_short_defaults(node, params);
     let long_ms = node
         .plan
         .policies
         .has_short_lifetimes
         .then_some(LONG_LIFETIME_MS);
-    let user_id = new.user.map(user_id);
-    let link = (user_id.as_deref().zip(new.linked_at))
-        .map(|(sub, second)| provider().link(sub, None, moment(second)));
+    let user_id = params.user.map(user_id);
+    let link = (user_id.as_deref().zip(params.linked_at))
+        .map(|(sub, seconds)| provider().link(sub, None, provider_timestamp(seconds)));
     Start {
         session_id: session_id(call),
         token: token_hash(call),
         user_id,
         client_id: if link.is_none() && one_in(4) {
-            SHOP
+            SHOP_APP
         } else {
-            WEB
+            WEB_APP
         }
         .to_owned(),
-        ttl_ms: new.ttl_ms.or(long_ms).filter(|_| has_own_lifetimes),
-        idle_timeout_ms: long_ms.filter(|_| has_own_lifetimes),
-        attributes: wrong_row::attributes(call),
+        ttl_ms: params.ttl_ms.or(long_ms).filter(|_| has_explicit_lifetimes),
+        idle_timeout_ms: long_ms.filter(|_| has_explicit_lifetimes),
+        attributes: corruption::attributes(call),
         claims: "{}".to_owned(),
         factors: Vec::new(),
         audience: vec!["curfew".to_owned()],
-        own_token: false,
-        visitor: None,
+        has_custom_token: false,
+        anonymous_token: None,
         data: None,
-        actor: new.actor.map(|actor| StartActor {
+        actor: params.actor.map(|actor| ImpersonationRequest {
             session_id: session_id(actor),
             reason: "support".to_owned(),
         }),
-        earlier: new.earlier.map(|earlier| EarlierLogin {
+        previous_login: params.replaces.map(|earlier| PreviousLogin {
             token: token_hash(earlier),
-            is_of_any_application: true,
+            allow_any_application: true,
         }),
         link,
-        rotation: new.user >= Some(FIRST_ROTATING_USER),
+        rotation: params.user >= Some(FIRST_ROTATING_USER),
     }
 }
 
-fn revocation(node: &Node, state: &State, reach: Reach) -> Option<Command> {
-    let selector = match reach {
-        Reach::Session(session) if one_in(2) => Selector::Token(token_hash(session)),
-        Reach::Session(session) => Selector::SessionId(session_id(session)),
-        Reach::User(user, except) => Selector::User(UserSelector {
+fn build_revocation(node: &Node, state: &State, scope: RevokeScope) -> Option<Command> {
+    let selector = match scope {
+        RevokeScope::Session(session) if one_in(2) => Selector::Token(token_hash(session)),
+        RevokeScope::Session(session) => Selector::SessionId(session_id(session)),
+        RevokeScope::User(user, except) => Selector::User(UserSelector {
             user_id: user_id(user),
             except_session_id: except.map(session_id),
         }),
-        Reach::Before(ms) => Selector::IssuedBefore(Timestamp(ms)),
-        Reach::Linked(user, second) => {
+        RevokeScope::Before(ms) => Selector::IssuedBefore(Timestamp(ms)),
+        RevokeScope::Linked(user, seconds) => {
             return Some(Command::LogOut(ProviderLogout {
                 provider: state.provider(&provider().name)?.index,
-                subjects: provider().logged_out(Some(&user_id(user)), None),
-                issued_at: moment(second),
+                subjects: provider().logout_subjects(Some(&user_id(user)), None),
+                issued_at: provider_timestamp(seconds),
                 unlinked: None,
                 reason: "logout".to_owned(),
                 sid: None,
                 is_signal: false,
             }));
         }
-        Reach::SigningKey(key) => {
+        RevokeScope::SigningKey(key) => {
             return Some(Command::WithdrawSigningKey(WithdrawSigningKey {
                 generation: state.keyring().generation,
-                kid: notes::with(|notes| notes.kids.get(key).cloned())?,
-                next: next_key(node, state.policy().jwt_alg),
+                kid: recorder::with(|recorder| recorder.kids.get(key).cloned())?,
+                next: generate_next_key(node, state.policy().jwt_alg),
                 reason: None,
             }));
         }
@@ -281,43 +290,45 @@ fn revocation(node: &Node, state: &State, reach: Reach) -> Option<Command> {
     Some(Command::Revoke(Revoke {
         selector,
         reason: None,
-        by: BY.to_owned(),
+        revoked_by: OPERATOR_NAME.to_owned(),
     }))
 }
 
 /// Builds a save from a client that read the key from this node's possibly stale state.
-fn save(state: &State, call: CallNumber, key: StoredKey) -> StoreSession {
+fn build_save(state: &State, call: CallNumber, key: StoredKey) -> StoreSession {
     let newest = state.session_by_token(&key_hash(key));
-    let read = newest.filter(|it| it.ended.is_none()).map(|it| it.rev);
+    let read_rev = newest
+        .filter(|session| session.ended.is_none())
+        .map(|session| session.rev);
     let key_read = KeyRead {
-        index: read.unwrap_or(state.last_applied()),
-        was_present: read.is_some(),
+        index: read_rev.unwrap_or(state.last_applied()),
+        was_present: read_rev.is_some(),
     };
-    notes::probe(|probes| probes.save_reads.insert(call, key_read));
+    recorder::with_probes(|probes| probes.save_reads.insert(call, key_read));
     StoreSession {
         session_id: session_id(call),
         token: key_hash(key),
         user_id: Some(user_id(key.user)),
-        client_id: WEB.to_owned(),
-        lifetime: AskedLifetime::Any(()),
+        client_id: WEB_APP.to_owned(),
+        lifetime: RequestedLifetime::Unspecified(()),
         data: Blob(call.to_le_bytes().into()),
-        name: None,
+        encrypted_key: None,
         condition: PutCondition::Always(()),
-        writer: SessionWriter::ReadsOnItsConnection(()),
-        read: read.unwrap_or(state.last_applied() + 1),
-        facts: WriteFacts {
-            fields_version: state.fields_version(WEB),
-            ..WriteFacts::default()
+        writer: SessionWriter::ReadsBeforeWrite(()),
+        last_read: read_rev.unwrap_or(state.last_applied() + 1),
+        metadata: WriteMetadata {
+            fields_version: state.fields_version(WEB_APP),
+            ..WriteMetadata::default()
         },
     }
 }
 
-fn removal(key: StoredKey) -> EndStoredSession {
+fn build_removal(key: StoredKey) -> EndStoredSession {
     EndStoredSession {
         token: key_hash(key),
         condition: RemoveCondition::Always(()),
-        client_id: WEB.to_owned(),
-        by: BY.to_owned(),
+        client_id: WEB_APP.to_owned(),
+        revoked_by: OPERATOR_NAME.to_owned(),
     }
 }
 
@@ -332,6 +343,6 @@ pub(super) fn token_hash(session: CallNumber) -> TokenHash {
 }
 
 /// Converts seconds since the start of the run to a timestamp. The provider's clock has no skew.
-fn moment(second: u64) -> Timestamp {
-    Timestamp(WALL_MS_AT_START + second * 1000)
+fn provider_timestamp(seconds: u64) -> Timestamp {
+    Timestamp(START_WALL_MS + seconds * 1000)
 }

@@ -18,7 +18,7 @@
 
 use cluster_tests::client::{ReadLevel, RecordingClient, WriteOutcome};
 use cluster_tests::cluster::{ClusterPlan, TestCluster};
-use cluster_tests::facts::{self, wait_until};
+use cluster_tests::conditions::{self, wait_until};
 use serde_json::{Value, json};
 
 struct IssuedApiKey {
@@ -35,25 +35,25 @@ impl ApiKeyCluster {
     #[track_caller]
     fn write(&self, node: u64, method: &str, path: &str, body: &Value) -> Value {
         wait_until(&format!("{method} {path} at node {node}"), || {
-            match self.root.admin(node, method, path, Some(body)) {
-                WriteOutcome::Done(answer) => Ok(answer.body),
+            match self.root.admin_write(node, method, path, Some(body)) {
+                WriteOutcome::Applied(response) => Ok(response.body),
                 other => Err(format!("{other:?}")),
             }
         })
     }
 
     #[track_caller]
-    fn make(&self, node: u64, name: &str) -> IssuedApiKey {
+    fn create(&self, node: u64, name: &str) -> IssuedApiKey {
         let scopes = ["sessions:read", "sessions:write", "revocations:read"];
-        let made = self.write(
+        let response = self.write(
             node,
             "POST",
             "/admin/v1/api-keys",
             &json!({"name": name, "scopes": scopes}),
         );
         IssuedApiKey {
-            id: text(&made["api_key"]["id"]),
-            secret: text(&made["key"]),
+            id: expect_string(&response["api_key"]["id"]),
+            secret: expect_string(&response["key"]),
         }
     }
 
@@ -68,7 +68,7 @@ impl ApiKeyCluster {
         );
         IssuedApiKey {
             id: key.id.clone(),
-            secret: text(&rotated["key"]),
+            secret: expect_string(&rotated["key"]),
         }
     }
 
@@ -76,18 +76,18 @@ impl ApiKeyCluster {
     fn revoke(&self, node: u64, key: &IssuedApiKey) {
         let path = format!("/admin/v1/api-keys/{}", key.id);
         self.root
-            .admin(node, "DELETE", &path, None)
-            .done("a revocation of a key");
+            .admin_write(node, "DELETE", &path, None)
+            .expect_applied("a key revocation");
     }
 
     /// Waits until each of `nodes` responds with `status` to a request that uses `key`.
     #[track_caller]
-    fn all_say(&self, nodes: &[u64], key: &IssuedApiKey, status: u16) {
+    fn wait_for_status(&self, nodes: &[u64], key: &IssuedApiKey, status: u16) {
         let client = self.cluster.client("holder").with_key(&key.secret);
         for node in nodes {
-            wait_until(&format!("node {node} answers {status}"), || {
-                match client.ask(*node, "GET", "/v1/users/ada/sessions", None) {
-                    Ok(answer) if answer.status == status => Ok(()),
+            wait_until(&format!("node {node} returns {status}"), || {
+                match client.request(*node, "GET", "/v1/users/ada/sessions", None) {
+                    Ok(response) if response.status == status => Ok(()),
                     other => Err(format!("{other:?}")),
                 }
             });
@@ -96,74 +96,74 @@ impl ApiKeyCluster {
 }
 
 #[test]
-fn every_node_knows_the_same_api_keys() {
-    let cluster = TestCluster::planned(
+fn api_keys_stay_consistent_on_all_nodes() {
+    let cluster = TestCluster::prepare(
         ClusterPlan::new("api_keys", 3)
             .spares(1)
             .settings(crate::SHORT_LOG),
     );
     cluster.start_all();
-    cluster.all_fresh();
+    cluster.wait_all_fresh();
     let root = cluster.client("test");
     let scenario = ApiKeyCluster { cluster, root };
-    let (first, second, third) = rotated_under_a_leader_kill(&scenario);
-    let streaming = revoked_with_streams(&scenario);
-    let missed = revoked_behind_the_back_of_a_node(&scenario);
+    let (first, second, third) = rotate_key_across_failover(&scenario);
+    let stream_key = revoke_key_with_open_streams(&scenario);
+    let partition_key = revoke_key_during_partition(&scenario);
 
     (1..=3).for_each(|node| scenario.cluster.kill(node));
     scenario.cluster.start_all();
-    let leader = scenario.cluster.all_fresh();
+    let leader = scenario.cluster.wait_all_fresh();
     crate::snapshot_and_purge(&scenario.cluster, &[1, 2, 3]);
     scenario.cluster.start(4);
-    cluster_tests::facts::add_member(&scenario.cluster, leader, 4);
-    scenario.cluster.fresh(&[1, 2, 3, 4]);
+    cluster_tests::conditions::add_member(&scenario.cluster, leader, 4);
+    scenario.cluster.wait_fresh(&[1, 2, 3, 4]);
     for (key, status) in [
         (&first, 401),
         (&second, 401),
         (&third, 200),
-        (&streaming, 401),
-        (&missed, 401),
+        (&stream_key, 401),
+        (&partition_key, 401),
     ] {
-        scenario.all_say(&[1, 2, 3, 4], key, status);
+        scenario.wait_for_status(&[1, 2, 3, 4], key, status);
     }
-    facts::check_final_state(&scenario.cluster);
+    conditions::check_final_state(&scenario.cluster);
 }
 
-fn rotated_under_a_leader_kill(
+fn rotate_key_across_failover(
     scenario: &ApiKeyCluster,
 ) -> (IssuedApiKey, IssuedApiKey, IssuedApiKey) {
-    let first = scenario.make(scenario.cluster.a_follower(), "app");
-    scenario.all_say(&[1, 2, 3], &first, 200);
-    let second = scenario.rotate(scenario.cluster.a_follower(), &first, 3_600);
-    scenario.all_say(&[1, 2, 3], &first, 200);
-    scenario.all_say(&[1, 2, 3], &second, 200);
+    let first = scenario.create(scenario.cluster.any_follower(), "app");
+    scenario.wait_for_status(&[1, 2, 3], &first, 200);
+    let second = scenario.rotate(scenario.cluster.any_follower(), &first, 3_600);
+    scenario.wait_for_status(&[1, 2, 3], &first, 200);
+    scenario.wait_for_status(&[1, 2, 3], &second, 200);
 
     let killed = scenario.cluster.wait_leader();
     scenario.cluster.kill(killed);
-    let rest: Vec<u64> = (1..=3).filter(|node| *node != killed).collect();
-    scenario.cluster.fresh(&rest);
-    scenario.all_say(&rest, &first, 200);
-    scenario.all_say(&rest, &second, 200);
-    let third = scenario.rotate(rest[0], &second, 0);
+    let survivors: Vec<u64> = (1..=3).filter(|node| *node != killed).collect();
+    scenario.cluster.wait_fresh(&survivors);
+    scenario.wait_for_status(&survivors, &first, 200);
+    scenario.wait_for_status(&survivors, &second, 200);
+    let third = scenario.rotate(survivors[0], &second, 0);
     scenario.cluster.start(killed);
-    scenario.cluster.all_fresh();
+    scenario.cluster.wait_all_fresh();
     for (key, status) in [(&first, 401), (&second, 401), (&third, 200)] {
-        scenario.all_say(&[1, 2, 3], key, status);
+        scenario.wait_for_status(&[1, 2, 3], key, status);
     }
     (first, second, third)
 }
 
-fn revoked_with_streams(scenario: &ApiKeyCluster) -> IssuedApiKey {
-    let key = scenario.make(1, "streams");
-    scenario.all_say(&[1, 2, 3], &key, 200);
+fn revoke_key_with_open_streams(scenario: &ApiKeyCluster) -> IssuedApiKey {
+    let key = scenario.create(1, "streams");
+    scenario.wait_for_status(&[1, 2, 3], &key, 200);
     let streams: Vec<_> = (1..=3)
-        .map(|node| scenario.cluster.follow_with_key(node, &key.secret))
+        .map(|node| scenario.cluster.subscribe_with_key(node, &key.secret))
         .collect();
     for stream in &streams {
         stream.wait("a heartbeat", |received| {
             received
                 .iter()
-                .any(|it| it.event == "heartbeat")
+                .any(|event| event.event == "heartbeat")
                 .then_some(())
         });
     }
@@ -174,148 +174,163 @@ fn revoked_with_streams(scenario: &ApiKeyCluster) -> IssuedApiKey {
             open => Err(format!("{open:?} are open")),
         }
     });
-    scenario.all_say(&[1, 2, 3], &key, 401);
+    scenario.wait_for_status(&[1, 2, 3], &key, 401);
     key
 }
 
-fn revoked_behind_the_back_of_a_node(scenario: &ApiKeyCluster) -> IssuedApiKey {
-    let lonely = scenario.cluster.a_follower();
-    let other = (1..=3).find(|node| *node != lonely).expect("another node");
-    let key = scenario.make(other, "missed");
-    scenario.all_say(&[1, 2, 3], &key, 200);
-    let holder = scenario
+fn revoke_key_during_partition(scenario: &ApiKeyCluster) -> IssuedApiKey {
+    let isolated = scenario.cluster.any_follower();
+    let connected = (1..=3)
+        .find(|node| *node != isolated)
+        .expect("another node");
+    let key = scenario.create(connected, "missed");
+    scenario.wait_for_status(&[1, 2, 3], &key, 200);
+    let client = scenario
         .cluster
         .client("holder")
         .with_key(&key.secret)
         .without_retries();
-    let session = holder.start_with_retry(lonely, "ada");
+    let session = client.start_with_retry(isolated, "ada");
 
-    scenario.cluster.cut_off(lonely);
+    scenario.cluster.isolate(isolated);
     wait_until("the key is revoked", || {
         let path = format!("/admin/v1/api-keys/{}", key.id);
         scenario
             .root
-            .admin(other, "DELETE", &path, None)
+            .admin_write(connected, "DELETE", &path, None)
             .ok()
             .map(drop)
             .ok_or_else(|| "not yet".to_owned())
     });
-    wait_until("the lonely node is stale", || {
-        match holder.authenticate(lonely, &session, ReadLevel::Local) {
-            cluster_tests::client::ReadOutcome::NotNow(code) if code == "node_stale" => Ok(()),
+    wait_until("the isolated node is stale", || {
+        match client.authenticate(isolated, &session, ReadLevel::Local) {
+            cluster_tests::client::ReadOutcome::Unavailable(code) if code == "node_stale" => Ok(()),
             other => Err(format!("{other:?}")),
         }
     });
-    let asked = holder.start(lonely, "eve");
+    let outcome = client.start(isolated, "eve");
     assert!(
-        matches!(&asked, WriteOutcome::Refused(code) if code == "no_leader"),
-        "a node that may have missed the end of a key wrote: {asked:?}"
+        matches!(&outcome, WriteOutcome::Rejected(code) if code == "no_leader"),
+        "a stale node accepted a write: {outcome:?}"
     );
     scenario.cluster.heal();
-    scenario.cluster.all_fresh();
-    scenario.all_say(&[1, 2, 3], &key, 401);
+    scenario.cluster.wait_all_fresh();
+    scenario.wait_for_status(&[1, 2, 3], &key, 401);
     key
 }
 
 /// Follower lag is under a millisecond, so it takes many attempts to hit the window.
-const TRIES: u64 = 60;
+const ATTEMPTS: u64 = 60;
 
 #[test]
-fn changes_of_api_keys_count_everywhere_at_once() {
-    let cluster = TestCluster::formed("api_keys-at-once", 3);
+fn api_key_changes_take_effect_immediately_on_all_nodes() {
+    let cluster = TestCluster::launch("api_keys-at-once", 3);
     let root = cluster.client("test");
     let scenario = ApiKeyCluster { cluster, root };
     let path = "/v1/users/ada/sessions";
-    for at in 0..TRIES {
-        let (made_by, asked) = (1 + at % 3, 1 + (at + 1) % 3);
-        let key = scenario.make(made_by, &format!("at once {at}"));
-        let holder = scenario.cluster.client("holder").with_key(&key.secret);
-        let new = holder.ask(asked, "GET", path, None).expect("an answer");
+    for attempt in 0..ATTEMPTS {
+        let (write_node, read_node) = (1 + attempt % 3, 1 + (attempt + 1) % 3);
+        let key = scenario.create(write_node, &format!("at once {attempt}"));
+        let client = scenario.cluster.client("holder").with_key(&key.secret);
+        let response = client
+            .request(read_node, "GET", path, None)
+            .expect("a response");
         assert_eq!(
-            new.status, 200,
-            "made at node {made_by}, unknown to node {asked}: {new:?}"
+            response.status, 200,
+            "created on node {write_node}, unknown to node {read_node}: {response:?}"
         );
 
         let revoked = scenario
             .root
-            .admin(
-                made_by,
+            .admin_write(
+                write_node,
                 "DELETE",
                 &format!("/admin/v1/api-keys/{}", key.id),
                 None,
             )
-            .done("a revocation of a key");
-        let position = revoked.position.expect("a write says where it stands");
-        let ended = match at % 2 {
-            0 => holder.ask(asked, "GET", &format!("{path}?consistency=strict"), None),
-            _ => holder.ask_with(asked, "GET", path, None, &[("Curfew-Position", &position)]),
+            .expect_applied("a key revocation");
+        let position = revoked.position.expect("a write has a position");
+        let response = match attempt % 2 {
+            0 => client.request(
+                read_node,
+                "GET",
+                &format!("{path}?consistency=strict"),
+                None,
+            ),
+            _ => client.request_with(
+                read_node,
+                "GET",
+                path,
+                None,
+                &[("Curfew-Position", &position)],
+            ),
         };
-        let ended = ended.expect("an answer");
+        let response = response.expect("a response");
         assert_eq!(
-            ended.status, 401,
-            "revoked at node {made_by}, good at node {asked}: {ended:?}"
+            response.status, 401,
+            "revoked at node {write_node}, still valid at node {read_node}: {response:?}"
         );
     }
-    who_cannot_know_says_so(&scenario);
-    facts::check_final_state(&scenario.cluster);
+    assert_stale_node_returns_503(&scenario);
+    conditions::check_final_state(&scenario.cluster);
 }
 
-fn who_cannot_know_says_so(scenario: &ApiKeyCluster) {
-    let key = scenario.make(1, "of the others");
+fn assert_stale_node_returns_503(scenario: &ApiKeyCluster) {
+    let key = scenario.create(1, "of the others");
     (1..=3).for_each(|node| scenario.cluster.kill(node));
     scenario.cluster.start(1);
-    let unknown = scenario
+    let unknown_key_client = scenario
         .cluster
         .client("holder")
         .with_key("cfk_a-key-that-no-node-has-ever-heard-of-so-far");
-    let answer = wait_until("an answer of the lonely node", || {
-        unknown
+    let response = wait_until("node 1 responds", || {
+        unknown_key_client
             .clone()
             .without_retries()
-            .ask(1, "GET", "/v1/users/ada/sessions", None)
+            .request(1, "GET", "/v1/users/ada/sessions", None)
             .map_err(|error| error.to_string())
     });
     assert_eq!(
-        (answer.status, answer.code().as_str()),
+        (response.status, response.code().as_str()),
         (503, "node_stale"),
-        "{answer:?}"
+        "{response:?}"
     );
-    let keyed = scenario
+    let idempotent_write = scenario
         .root
         .clone()
         .without_retries()
-        .ask_with(
+        .request_with(
             1,
             "POST",
             "/v1/sessions",
             Some(&json!({"user_id": "ada"})),
             &[("Idempotency-Key", "k")],
         )
-        .expect("an answer");
+        .expect("a response");
     assert!(
-        keyed.status == 503
-            && keyed
+        idempotent_write.status == 503
+            && idempotent_write
                 .text
                 .contains("an earlier attempt with the same Idempotency-Key may have been applied"),
-        "{keyed:?}"
+        "{idempotent_write:?}"
     );
     scenario.cluster.start(2);
     scenario.cluster.start(3);
-    scenario.cluster.all_fresh();
-    scenario.all_say(&[1, 2, 3], &key, 200);
+    scenario.cluster.wait_all_fresh();
+    scenario.wait_for_status(&[1, 2, 3], &key, 200);
     assert_eq!(
-        unknown
-            .ask(1, "GET", "/v1/users/ada/sessions", None)
-            .expect("an answer")
+        unknown_key_client
+            .request(1, "GET", "/v1/users/ada/sessions", None)
+            .expect("a response")
             .status,
         401
     );
 }
 
 #[track_caller]
-fn text(value: &Value) -> String {
+fn expect_string(value: &Value) -> String {
     value
         .as_str()
-        .unwrap_or_else(|| panic!("a text was expected, not {value}"))
+        .unwrap_or_else(|| panic!("expected a string, got {value}"))
         .to_owned()
 }

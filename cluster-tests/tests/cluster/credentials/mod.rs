@@ -1,8 +1,8 @@
 //! Tests that change signing keys, API keys, and the cluster secret on a live cluster.
 
-mod after_a_theft;
-mod another_secret;
 mod api_keys;
-mod rewrap_of_stored_sessions;
+mod key_withdrawal;
+mod leaked_secret;
 mod rotation_under_load;
-mod withdrawal;
+mod secret_rotation;
+mod session_rewrap;

@@ -14,10 +14,10 @@ use cluster_tests::client::{
     ReadLevel, ReadOutcome, RecordingClient, StartedSession, WriteOutcome,
 };
 use cluster_tests::cluster::{ClusterPlan, TestCluster};
-use cluster_tests::facts::{self, wait_until};
+use cluster_tests::conditions::{self, wait_until};
 use cluster_tests::feed::FeedSubscriber;
 use cluster_tests::load::SetOnDrop;
-use cluster_tests::verifier::{JwksVerifier, kid_of};
+use cluster_tests::verifier::{JwksVerifier, jwt_key_id};
 use serde_json::Value;
 use std::collections::BTreeMap;
 use std::sync::Mutex;
@@ -25,45 +25,45 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 /// The test runs until the new key has signed this many JWTs.
-const SEEN_AFTER: u64 = 30;
+const NEW_KEY_JWTS_MIN: u64 = 30;
 
 #[test]
-fn rotation_refuses_nobody() {
-    let cluster = TestCluster::planned(ClusterPlan::new("rotation_under_load", 3).settings(
+fn key_rotation_rejects_no_valid_jwt() {
+    let cluster = TestCluster::prepare(ClusterPlan::new("rotation_under_load", 3).settings(
         "[policy]\nkey_lead_seconds = 60\nkey_rotation_seconds = 60\nleeway_seconds = 0",
     ));
     cluster.start_all();
-    cluster.all_fresh();
-    let beginning = fetch(&cluster, 1);
-    let signer = kid_of(&cluster.client("test").start_with_retry(1, "ada").jwt);
-    let follower = cluster.follow(2, None, "");
-    let (over, seen) = (
+    cluster.wait_all_fresh();
+    let initial_verifier = fetch_jwks(&cluster, 1);
+    let old_key_id = jwt_key_id(&cluster.client("test").start_with_retry(1, "ada").jwt);
+    let subscriber = cluster.subscribe(2, None, "");
+    let (stop, jwts_per_key) = (
         AtomicBool::new(false),
         Mutex::new(BTreeMap::<String, u64>::new()),
     );
     let received = std::thread::scope(|scope| {
-        let end = SetOnDrop(&over);
+        let stop_guard = SetOnDrop(&stop);
         let clients: Vec<_> = (0..3)
             .map(|number| {
-                let (client, over, seen) = (
+                let (client, stop, jwts_per_key) = (
                     cluster
                         .client(&format!("rotation_under_load-{number}"))
                         .without_retries(),
-                    &over,
-                    &seen,
+                    &stop,
+                    &jwts_per_key,
                 );
-                let witness = JwtChecks {
+                let checks = JwtChecks {
                     cluster: &cluster,
-                    beginning: &beginning,
-                    follower: &follower,
+                    initial_verifier: &initial_verifier,
+                    subscriber: &subscriber,
                 };
-                scope.spawn(move || go_on(&client, &witness, number, over, seen))
+                scope.spawn(move || run_client(&client, &checks, number, stop, jwts_per_key))
             })
             .collect();
         let count = |new: bool| -> u64 {
-            lock(&seen)
+            lock(&jwts_per_key)
                 .iter()
-                .filter(|(kid, _)| (**kid != signer) == new)
+                .filter(|(kid, _)| (**kid != old_key_id) == new)
                 .map(|(_, count)| count)
                 .sum()
         };
@@ -72,26 +72,28 @@ fn rotation_refuses_nobody() {
             let leader = cluster.wait_leader();
             let before = count(false) + count(true);
             cluster.kill(leader);
-            cluster.all_fresh();
-            wait_until("clients go on", || {
-                enough(count(false) + count(true), before + 20)
+            cluster.wait_all_fresh();
+            wait_until("clients make progress", || {
+                check_at_least(count(false) + count(true), before + 20)
             });
             cluster.start(leader);
-            cluster.all_fresh();
-            println!("round {round}: node {leader} led, died and came back");
+            cluster.wait_all_fresh();
+            println!("round {round}: node {leader} was killed as leader and restarted");
         }
-        wait_until("the next key signs", || enough(count(true), SEEN_AFTER));
-        drop(end);
+        wait_until("the next key signs", || {
+            check_at_least(count(true), NEW_KEY_JWTS_MIN)
+        });
+        drop(stop_guard);
         clients
             .into_iter()
-            .for_each(|it| it.join().expect("no healthy JWT was refused"));
-        follower.received()
+            .for_each(|thread| thread.join().expect("no valid JWT was rejected"));
+        subscriber.received()
     });
     assert!(
-        received.iter().any(|it| it.event == "keys"),
-        "the feed told of the change"
+        received.iter().any(|event| event.event == "keys"),
+        "the feed reported the rotation"
     );
-    let keys = keys_of(&cluster, 1);
+    let keys = list_signing_keys(&cluster, 1);
     let states: Vec<&str> = keys
         .iter()
         .filter_map(|key| key["state"].as_str())
@@ -99,17 +101,21 @@ fn rotation_refuses_nobody() {
     assert_eq!(
         states,
         ["verifying", "signing", "next"],
-        "the keys took turns once: {keys:?}"
+        "the keys rotated once: {keys:?}"
     );
-    assert_eq!(lock(&seen).len(), 2, "JWTs of two signers were seen");
-    facts::check_final_state(&cluster);
+    assert_eq!(
+        lock(&jwts_per_key).len(),
+        2,
+        "JWTs of two signers were seen"
+    );
+    conditions::check_final_state(&cluster);
 }
 
-fn enough(count: u64, wanted: u64) -> Result<(), String> {
-    if count >= wanted {
+fn check_at_least(count: u64, min: u64) -> Result<(), String> {
+    if count >= min {
         Ok(())
     } else {
-        Err(format!("{count} of {wanted}"))
+        Err(format!("{count} of {min}"))
     }
 }
 
@@ -119,85 +125,87 @@ fn lock<T>(mutex: &Mutex<T>) -> std::sync::MutexGuard<'_, T> {
         .unwrap_or_else(std::sync::PoisonError::into_inner)
 }
 
-fn fetch(cluster: &TestCluster, node: u64) -> JwksVerifier {
+fn fetch_jwks(cluster: &TestCluster, node: u64) -> JwksVerifier {
     let jwks = wait_until("a JWKS", || {
-        let answer = cluster
+        let response = cluster
             .client("jwks")
-            .ask(node, "GET", "/.well-known/jwks.json", None)
+            .request(node, "GET", "/.well-known/jwks.json", None)
             .map_err(|e| e.to_string())?;
         // A node that is starting has no keys yet.
-        if answer.status == 200 {
-            Ok(answer)
+        if response.status == 200 {
+            Ok(response)
         } else {
-            Err(answer.text)
+            Err(response.text)
         }
     });
     JwksVerifier::from_jwks(&jwks.body)
 }
 
-fn keys_of(cluster: &TestCluster, node: u64) -> Vec<Value> {
-    let answer = cluster
+fn list_signing_keys(cluster: &TestCluster, node: u64) -> Vec<Value> {
+    let response = cluster
         .client("keys")
-        .ask_admin(node, "GET", "/admin/v1/keys", None)
-        .expect("the node answers");
-    answer.body["keys"].as_array().expect("keys").clone()
+        .admin_request(node, "GET", "/admin/v1/keys", None)
+        .expect("a response");
+    response.body["keys"].as_array().expect("keys").clone()
 }
 
 /// The state that clients share to check JWTs.
 struct JwtChecks<'a> {
     cluster: &'a TestCluster,
-    beginning: &'a JwksVerifier,
-    follower: &'a FeedSubscriber,
+    initial_verifier: &'a JwksVerifier,
+    subscriber: &'a FeedSubscriber,
 }
 
 /// A verifier that refetches the JWKS after each `keys` event on the feed.
 #[derive(Default)]
-struct Following {
+struct FeedVerifier {
     verifier: JwksVerifier,
-    tellings: Option<usize>,
+    key_events: Option<usize>,
 }
 
-impl Following {
-    fn keep_up(&mut self, witness: &JwtChecks<'_>) {
-        let tellings = witness
-            .follower
+impl FeedVerifier {
+    fn refresh_keys(&mut self, checks: &JwtChecks<'_>) {
+        let key_events = checks
+            .subscriber
             .received()
             .iter()
-            .filter(|it| it.event == "keys")
+            .filter(|event| event.event == "keys")
             .count();
-        if self.tellings != Some(tellings) {
+        if self.key_events != Some(key_events) {
             // Any running node will do.
-            let running = witness.cluster.running();
-            self.verifier = fetch(
-                witness.cluster,
+            let running = checks.cluster.running();
+            self.verifier = fetch_jwks(
+                checks.cluster,
                 *running.first().expect("two of three nodes run"),
             );
-            self.tellings = Some(tellings);
+            self.key_events = Some(key_events);
         }
     }
 }
 
 /// Starts sessions in a loop, checking both the new and the previous JWT each time.
-fn go_on(
+fn run_client(
     client: &RecordingClient,
-    witness: &JwtChecks<'_>,
+    checks: &JwtChecks<'_>,
     number: u64,
-    over: &AtomicBool,
-    seen: &Mutex<BTreeMap<String, u64>>,
+    stop: &AtomicBool,
+    jwts_per_key: &Mutex<BTreeMap<String, u64>>,
 ) {
-    let mut following = Following::default();
+    let mut feed_verifier = FeedVerifier::default();
     let mut last: Option<StartedSession> = None;
-    for turn in 0_u64.. {
-        if over.load(Ordering::SeqCst) {
+    for iteration in 0_u64.. {
+        if stop.load(Ordering::SeqCst) {
             return;
         }
-        let node = 1 + (turn + number) % 3;
-        if let WriteOutcome::Done(session) = client.start(node, &format!("user-{number}")) {
-            evaluate(client, witness, &mut following, &session);
-            *lock(seen).entry(kid_of(&session.jwt)).or_default() += 1;
+        let node = 1 + (iteration + number) % 3;
+        if let WriteOutcome::Applied(session) = client.start(node, &format!("user-{number}")) {
+            assert_jwt_not_rejected(client, checks, &mut feed_verifier, &session);
+            *lock(jwts_per_key)
+                .entry(jwt_key_id(&session.jwt))
+                .or_default() += 1;
             // The previous JWT must still be valid.
-            if let Some(before) = last.replace(session) {
-                evaluate(client, witness, &mut following, &before);
+            if let Some(previous) = last.replace(session) {
+                assert_jwt_not_rejected(client, checks, &mut feed_verifier, &previous);
             }
         }
         std::thread::park_timeout(Duration::from_millis(300));
@@ -205,27 +213,27 @@ fn go_on(
 }
 
 /// Panics if a node or verifier rejects the session's JWT. An unavailable node is tolerated.
-fn evaluate(
+fn assert_jwt_not_rejected(
     client: &RecordingClient,
-    witness: &JwtChecks<'_>,
-    following: &mut Following,
+    checks: &JwtChecks<'_>,
+    feed_verifier: &mut FeedVerifier,
     session: &StartedSession,
 ) {
-    witness
-        .beginning
-        .check(&session.jwt)
-        .expect("a verifier that fetched at the beginning");
-    following.keep_up(witness);
-    following
+    checks
+        .initial_verifier
+        .verify_signature(&session.jwt)
+        .expect("a verifier that fetched the keys at startup");
+    feed_verifier.refresh_keys(checks);
+    feed_verifier
         .verifier
-        .check(&session.jwt)
+        .verify_signature(&session.jwt)
         .expect("a verifier that follows the feed");
     for node in 1..=3 {
         match client.authenticate_jwt(node, session, ReadLevel::Local) {
-            ReadOutcome::Active(_) | ReadOutcome::NotNow(_) | ReadOutcome::Silence(_) => {}
-            ReadOutcome::No(code) => panic!(
-                "node {node} refused a healthy JWT of {} with {code}",
-                kid_of(&session.jwt)
+            ReadOutcome::Active(_) | ReadOutcome::Unavailable(_) | ReadOutcome::NoResponse(_) => {}
+            ReadOutcome::Rejected(code) => panic!(
+                "node {node} rejected a valid JWT signed by {} with {code}",
+                jwt_key_id(&session.jwt)
             ),
         }
     }

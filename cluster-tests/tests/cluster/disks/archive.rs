@@ -3,7 +3,7 @@
 use cluster_tests::client::ReadLevel;
 use cluster_tests::clock::now_us;
 use cluster_tests::cluster::{ClusterPlan, TestCluster};
-use cluster_tests::facts::{holds_for, wait_for, wait_until};
+use cluster_tests::conditions::{assert_holds_for, wait_for, wait_until};
 use cluster_tests::load;
 use cluster_tests::rng::Rng;
 use serde_json::Value;
@@ -12,17 +12,17 @@ use std::path::Path;
 use std::time::Duration;
 
 /// Starts three nodes, and returns them with their backup destination.
-fn archiving_cluster(name: &str) -> (TestCluster, String) {
-    let cluster = TestCluster::planned(ClusterPlan::new(name, 3).redis(&[]));
+fn start_archiving_cluster(name: &str) -> (TestCluster, String) {
+    let cluster = TestCluster::prepare(ClusterPlan::new(name, 3).redis(&[]));
     let destination = cluster
         .config_file(1)
         .with_file_name("backups")
         .display()
         .to_string();
     fs::create_dir(&destination).expect("a directory");
-    (1..=3).for_each(|id| cluster.sets(id, "CURFEW__BACKUP__DIRECTORY", &destination));
+    (1..=3).for_each(|id| cluster.set_env(id, "CURFEW__BACKUP__DIRECTORY", &destination));
     cluster.start_all();
-    cluster.all_fresh();
+    cluster.wait_all_fresh();
     wait_for("each node has made a backup", || {
         (1..=3)
             .all(|id| cluster.log(id).contains("a backup was made"))
@@ -61,13 +61,13 @@ fn assert_archive_matches(cluster: &TestCluster, destination: &str, node: u64) {
             .command(&["backup", "check", destination, "--json"])
             .output()
             .expect("the command runs");
-        let facts: Value = serde_json::from_slice(&output.stdout).unwrap_or_default();
-        let position = facts["archive_position"].as_str().unwrap_or_default();
+        let report: Value = serde_json::from_slice(&output.stdout).unwrap_or_default();
+        let position = report["archive_position"].as_str().unwrap_or_default();
         let same_index = observed
             .iter()
             .find(|digest| position.ends_with(&format!(".{}", digest.index)));
         assert_eq!(
-            facts["archive_digest"],
+            report["archive_digest"],
             same_index.ok_or(format!("{output:?}"))?.sha256
         );
         Ok(())
@@ -75,8 +75,8 @@ fn assert_archive_matches(cluster: &TestCluster, destination: &str, node: u64) {
 }
 
 #[test]
-fn loss_of_one_writer_leaves_no_gap() {
-    let (cluster, destination) = archiving_cluster("archive_takeover");
+fn archive_has_no_gap_after_writer_failover() {
+    let (cluster, destination) = start_archiving_cluster("archive_takeover");
     let others = |id: u64| (1..=3).filter(|other| *other != id).collect::<Vec<_>>();
     let next_writer = |nodes: &[u64]| {
         let before = newest_segment(&destination);
@@ -89,7 +89,7 @@ fn loss_of_one_writer_leaves_no_gap() {
     let mut partitioned = 0;
     load::with_clients(
         &cluster,
-        &Rng::of_this_run("archive_takeover"),
+        &Rng::from_env("archive_takeover"),
         2,
         &[1, 2, 3],
         || {
@@ -97,12 +97,12 @@ fn loss_of_one_writer_leaves_no_gap() {
             cluster.kill(killed);
             partitioned = next_writer(&others(killed));
             cluster.start(killed);
-            cluster.all_fresh();
-            cluster.cut_off(partitioned);
+            cluster.wait_all_fresh();
+            cluster.isolate(partitioned);
             next_writer(&others(partitioned));
         },
     );
-    let leader = cluster.fresh(&others(partitioned));
+    let leader = cluster.wait_fresh(&others(partitioned));
     assert_archive_matches(&cluster, &destination, leader);
 
     others(partitioned)
@@ -110,15 +110,19 @@ fn loss_of_one_writer_leaves_no_gap() {
         .for_each(|id| cluster.kill(id));
     // The window is long enough for the partitioned node to become the writer.
     let killed_us = now_us();
-    holds_for("it claims no later time", Duration::from_secs(15), || {
-        let elapsed_seconds = (now_us() - killed_us) as f64 / 1e6;
-        cluster.metric(partitioned, "curfew_backup_lag_seconds") > elapsed_seconds - 1.0
-    });
+    assert_holds_for(
+        "the backup lag keeps growing",
+        Duration::from_secs(15),
+        || {
+            let elapsed_seconds = (now_us() - killed_us) as f64 / 1e6;
+            cluster.metric(partitioned, "curfew_backup_lag_seconds") > elapsed_seconds - 1.0
+        },
+    );
 }
 
 #[test]
-fn old_majority_stops_when_it_meets_its_successor_but_not_a_drill() {
-    let (cluster, destination) = archiving_cluster("old_majority");
+fn old_cluster_stops_after_restore_but_not_after_drill() {
+    let (cluster, destination) = start_archiving_cluster("old_majority");
     let client = cluster.client("test");
     let session = client.start_with_retry(1, "ada");
     assert_archive_matches(&cluster, &destination, 1);
@@ -135,7 +139,7 @@ fn old_majority_stops_when_it_meets_its_successor_but_not_a_drill() {
             &cluster.config_file(3).to_string_lossy(),
         ]);
         cluster.start(3);
-        cluster.fresh(&[3]);
+        cluster.wait_fresh(&[3]);
         assert!(
             client
                 .authenticate(3, &session, ReadLevel::Strict)
@@ -146,7 +150,7 @@ fn old_majority_stops_when_it_meets_its_successor_but_not_a_drill() {
         let metric = format!("curfew_other_cluster_seen{{old=\"{old}\"}} 1");
         wait_for(&metric, || {
             client
-                .ask_admin(node, "GET", "/metrics", None)
+                .admin_request(node, "GET", "/metrics", None)
                 .ok()?
                 .text
                 .contains(&metric)
@@ -155,49 +159,54 @@ fn old_majority_stops_when_it_meets_its_successor_but_not_a_drill() {
     };
 
     restore_node_3("--drill");
-    (1..=2).for_each(|old| wait_until_seen(old, "unknown"));
-    client.start_with_retry(cluster.fresh(&[1, 2]), "bob");
+    (1..=2).for_each(|old_node| wait_until_seen(old_node, "unknown"));
+    client.start_with_retry(cluster.wait_fresh(&[1, 2]), "bob");
 
-    (1..=2).for_each(|old| cluster.kill(old));
+    (1..=2).for_each(|old_node| cluster.kill(old_node));
     restore_node_3("--yes");
     client.revoke_with_retry(3, &session);
-    (1..=2).for_each(|old| cluster.start(old));
+    (1..=2).for_each(|old_node| cluster.start(old_node));
     wait_until_seen(3, "other");
-    for old in 1..=2 {
-        wait_until_seen(old, "this");
-        assert!(cluster.log(old).contains("has replaced this cluster"));
+    for old_node in 1..=2 {
+        wait_until_seen(old_node, "this");
+        assert!(cluster.log(old_node).contains("has replaced this cluster"));
         assert!(
             !client
                 .clone()
                 .without_retries()
-                .authenticate(old, &session, ReadLevel::Local)
+                .authenticate(old_node, &session, ReadLevel::Local)
                 .is_active()
         );
     }
 }
 
 #[test]
-fn end_of_an_upgrade_brings_a_backup() {
-    let cluster = TestCluster::planned(ClusterPlan::new("backup_after_upgrade", 3));
-    let place = cluster.config_file(1).with_file_name("backups");
-    fs::create_dir(&place).expect("a folder");
-    cluster.sets(1, "CURFEW__BACKUP__DIRECTORY", &place.to_string_lossy());
-    cluster.speaks(3, 22);
+fn completed_upgrade_triggers_backup() {
+    let cluster = TestCluster::prepare(ClusterPlan::new("backup_after_upgrade", 3));
+    let destination = cluster.config_file(1).with_file_name("backups");
+    fs::create_dir(&destination).expect("a directory");
+    cluster.set_env(
+        1,
+        "CURFEW__BACKUP__DIRECTORY",
+        &destination.to_string_lossy(),
+    );
+    cluster.limit_protocol(3, 22);
     cluster.start_all();
-    cluster.all_fresh();
+    cluster.wait_all_fresh();
     let wait_for_level = |level: u32| {
         // The header of a backup is not encrypted.
-        let in_header = format!("level {level}\"");
+        let header_text = format!("level {level}\"");
         wait_until(&format!("a backup has level {level}"), || {
-            let files = fs::read_dir(&place).expect("a folder").flatten();
-            let mut contents = files.filter_map(|it| fs::read(it.path()).ok());
-            let has_it = contents.any(|it| String::from_utf8_lossy(&it).contains(&in_header));
-            has_it.then_some(()).ok_or_else(|| cluster.log(1))
+            let files = fs::read_dir(&destination).expect("a directory").flatten();
+            let mut contents = files.filter_map(|file| fs::read(file.path()).ok());
+            let has_level =
+                contents.any(|bytes| String::from_utf8_lossy(&bytes).contains(&header_text));
+            has_level.then_some(()).ok_or_else(|| cluster.log(1))
         });
     };
     wait_for_level(22);
     cluster.kill(3);
-    cluster.speaks_newest(3);
+    cluster.clear_protocol_limit(3);
     cluster.start(3);
     wait_for_level(24);
 }

@@ -7,7 +7,7 @@
 
 use cluster_tests::binary;
 use cluster_tests::cluster::{ClusterPlan, TestCluster};
-use cluster_tests::facts::{self, wait_until};
+use cluster_tests::conditions::{self, wait_until};
 use cluster_tests::load;
 use cluster_tests::rng::Rng;
 use serde_json::Value;
@@ -17,7 +17,7 @@ use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 /// Runs `curfew backup` and returns its output.
-fn backup(cluster: &TestCluster, arguments: &[&str]) -> Result<String, String> {
+fn run_backup_command(cluster: &TestCluster, arguments: &[&str]) -> Result<String, String> {
     let mut command = Command::new(binary::with_faults());
     command
         .arg("backup")
@@ -27,7 +27,7 @@ fn backup(cluster: &TestCluster, arguments: &[&str]) -> Result<String, String> {
         .stdin(Stdio::null())
         .stdout(Stdio::piped())
         .stderr(Stdio::piped());
-    let output = binary::start(&mut command)
+    let output = binary::spawn(&mut command)
         .and_then(std::process::Child::wait_with_output)
         .expect("the command can be run");
     if output.status.success() {
@@ -37,54 +37,54 @@ fn backup(cluster: &TestCluster, arguments: &[&str]) -> Result<String, String> {
     }
 }
 
-fn text(path: &Path) -> &str {
-    path.to_str().expect("the path is text")
+fn path_str(path: &Path) -> &str {
+    path.to_str().expect("a UTF-8 path")
 }
 
-fn save(cluster: &TestCluster, node: u64, file: &Path) -> Result<String, String> {
-    backup(
+fn save_backup(cluster: &TestCluster, node: u64, file: &Path) -> Result<String, String> {
+    run_backup_command(
         cluster,
         &[
             "--admin-url",
             &format!("http://{}", cluster.admin(node)),
             "--out",
-            text(file),
+            path_str(file),
         ],
     )
 }
 
 /// Returns the JSON report from `curfew backup check`.
-fn check(cluster: &TestCluster, file: &Path) -> Value {
-    let said = backup(
+fn check_backup(cluster: &TestCluster, file: &Path) -> Value {
+    let output = run_backup_command(
         cluster,
         &[
             "check",
-            text(file),
+            path_str(file),
             "--json",
             "--config",
-            text(cluster.config_file(1)),
+            path_str(cluster.config_file(1)),
         ],
     )
-    .expect("the backup is whole");
-    serde_json::from_str(&said).expect("it prints JSON")
+    .expect("the backup is intact");
+    serde_json::from_str(&output).expect("valid JSON")
 }
 
 #[test]
-fn backup_has_the_state_of_one_moment() {
-    let rng = Rng::of_this_run("backup_under_load");
-    let cluster = TestCluster::formed_as(ClusterPlan::new("backup_under_load", 3).redis(&[]));
+fn backup_under_load_is_consistent() {
+    let rng = Rng::from_env("backup_under_load");
+    let cluster = TestCluster::launch_with(ClusterPlan::new("backup_under_load", 3).redis(&[]));
     let saved: Mutex<Vec<PathBuf>> = Mutex::default();
-    let back_up = |number: u64, over: &AtomicBool| {
-        for at in 0.. {
+    let back_up = |number: u64, stop: &AtomicBool| {
+        for attempt in 0.. {
             let (file, is_last) = (
                 cluster
                     .data_dir(number + 1)
-                    .with_extension(format!("{at}.backup")),
-                over.load(Ordering::SeqCst),
+                    .with_extension(format!("{attempt}.backup")),
+                stop.load(Ordering::SeqCst),
             );
-            match save(&cluster, number + 1, &file) {
+            match save_backup(&cluster, number + 1, &file) {
                 Ok(_) => saved.lock().expect("no thread panicked").push(file),
-                Err(why) => assert!(!is_last && !file.exists(), "{why}"),
+                Err(error) => assert!(!is_last && !file.exists(), "{error}"),
             }
             if is_last {
                 return;
@@ -92,33 +92,35 @@ fn backup_has_the_state_of_one_moment() {
         }
     };
     load::with_clients(&cluster, &rng, 3, &[1, 2, 3], || {
-        load::beside(3, back_up, || {
+        load::with_workers(3, back_up, || {
             for _ in 0..2 {
                 let leader = cluster.wait_leader();
                 cluster.kill(leader);
-                cluster.all_fresh();
+                cluster.wait_all_fresh();
                 cluster.start(leader);
-                cluster.all_fresh();
+                cluster.wait_all_fresh();
             }
         });
     });
-    facts::check_final_state(&cluster);
+    conditions::check_final_state(&cluster);
 
     let saved = saved.into_inner().expect("no thread panicked");
     assert!(saved.len() > 3, "only the last backups succeeded");
-    saved.iter().for_each(|file| drop(check(&cluster, file)));
+    saved
+        .iter()
+        .for_each(|file| drop(check_backup(&cluster, file)));
     for node in 1..=3 {
         wait_until("a backup at the index of the node's digest", || {
             let file = cluster.data_dir(node).with_extension("last.backup");
             let _ = std::fs::remove_file(&file);
             let digest = cluster.status(node).ok_or("no status")?.node.digest;
-            save(&cluster, node, &file)?;
-            let found = check(&cluster, &file);
-            let position = found["position"].as_str().unwrap_or_default();
+            save_backup(&cluster, node, &file)?;
+            let report = check_backup(&cluster, &file);
+            let position = report["position"].as_str().unwrap_or_default();
             if !position.ends_with(&format!(".{}", digest.index)) {
                 return Err(format!("{position} is not {}", digest.index));
             }
-            assert_eq!(found["digest"], digest.sha256, "node {node} at {position}");
+            assert_eq!(report["digest"], digest.sha256, "node {node} at {position}");
             Ok(())
         });
     }

@@ -1,8 +1,8 @@
 //! A member catches up whenever its link and disk allow it, and a stall is reported with its cause.
 
-use super::full_disk::{has_small_disk, resize_disk};
+use super::full_disk::{resize_disk, try_mount_small_disk};
 use cluster_tests::cluster::{ClusterPlan, TestCluster};
-use cluster_tests::facts::{self, finding_ends, wait_for, wait_until};
+use cluster_tests::conditions::{self, wait_finding_cleared, wait_for, wait_until};
 use cluster_tests::proxy::LinkState;
 use serde_json::json;
 use std::fs;
@@ -11,7 +11,7 @@ use std::fs;
 const SLOW_LINK: LinkState = LinkState::ThrottleUp(20);
 
 #[test]
-fn log_entries_cross_a_slow_link() {
+fn log_replicates_over_slow_link() {
     let cluster = leader_with_data("slow_link_log");
     cluster.set_link(1, 2, SLOW_LINK);
     add_node_2(&cluster);
@@ -22,7 +22,7 @@ fn log_entries_cross_a_slow_link() {
 }
 
 #[test]
-fn snapshot_crosses_a_slow_link_in_one_attempt() {
+fn snapshot_transfers_over_slow_link_without_retry() {
     let cluster = leader_with_data("slow_link_snapshot");
     crate::snapshot_and_purge(&cluster, &[1]);
     cluster.set_link(1, 2, SLOW_LINK);
@@ -55,14 +55,14 @@ fn leader_rebuilds_its_damaged_snapshot() {
 #[test]
 fn member_waits_for_space_before_it_accepts_a_snapshot() {
     let cluster = leader_with_data("snapshot_without_space");
-    if !has_small_disk(&cluster, 2) {
+    if !try_mount_small_disk(&cluster, 2) {
         return;
     }
     crate::snapshot_and_purge(&cluster, &[1]);
     cluster.start(2);
     wait_for("node 2 has started", || cluster.readyz(2));
     resize_disk(&cluster, 2, 10);
-    facts::add_member(&cluster, 1, 2);
+    conditions::add_member(&cluster, 1, 2);
     for node in [1, 2] {
         wait_until("the stall is reported", || {
             let text = cluster.readyz(node).ok_or("no response")?.text;
@@ -70,7 +70,7 @@ fn member_waits_for_space_before_it_accepts_a_snapshot() {
             text.contains(cause).then_some(()).ok_or(text)
         });
     }
-    facts::finding_begins(&cluster, 1, "node_behind");
+    conditions::wait_for_finding(&cluster, 1, "node_behind");
     assert_eq!(snapshots_sent(&cluster), 0);
     resize_disk(&cluster, 2, 1_000);
     assert_caught_up(&cluster);
@@ -79,26 +79,26 @@ fn member_waits_for_space_before_it_accepts_a_snapshot() {
 /// Starts node 1 with about 300 kB of sessions.
 fn leader_with_data(scenario: &str) -> TestCluster {
     let plan = ClusterPlan::new(scenario, 1).spares(1);
-    let cluster = TestCluster::formed_as(plan.settings(crate::SHORT_LOG));
+    let cluster = TestCluster::launch_with(plan.settings(crate::SHORT_LOG));
     let client = cluster.client("test");
     for number in 0..130 {
         let body = json!({"claims": {"note": format!("{number:2000}")}});
         client
             .start_with(1, &format!("user-{number}"), body)
-            .done("a login");
+            .expect_applied("a login");
     }
     cluster
 }
 
 fn add_node_2(cluster: &TestCluster) {
     cluster.start(2);
-    facts::add_member(cluster, 1, 2);
+    conditions::add_member(cluster, 1, 2);
 }
 
 fn assert_caught_up(cluster: &TestCluster) {
-    cluster.fresh(&[1, 2]);
-    facts::equal_digests(cluster);
-    finding_ends(cluster, 1, "node_behind");
+    cluster.wait_fresh(&[1, 2]);
+    conditions::assert_equal_digests(cluster);
+    wait_finding_cleared(cluster, 1, "node_behind");
 }
 
 fn snapshots_sent(cluster: &TestCluster) -> usize {

@@ -1,14 +1,16 @@
 //! G9: if one node's state is wrong, the majority decides, whichever node is the leader.
 
-use super::disk_copies::{LONG_ENOUGH, copy, copy_dir, is_refused, place, serves_not};
+use super::disk_rollback::{
+    OBSERVATION_WINDOW, copy_dir, copy_disk, disk_copy_path, is_out_of_service, wait_for_not_ready,
+};
 use cluster_tests::client::{ReadLevel, StartedSession};
 use cluster_tests::cluster::{ClusterPlan, TestCluster};
-use cluster_tests::facts::{self, finding_begins, holds_for, wait_for};
+use cluster_tests::conditions::{self, assert_holds_for, wait_for, wait_for_finding};
 use serde_json::json;
 use std::fs;
 
 const USER: &str = "user-with-a-corrupted-token";
-const OUTVOTED: &str = "differs from that of a majority of the voters (node 2 and node 3)";
+const OUTVOTED_MESSAGE: &str = "differs from that of a majority of the voters (node 2 and node 3)";
 
 #[test]
 fn follower_with_a_corrupted_row_stops_serving() {
@@ -33,10 +35,10 @@ fn corrupted_leader_is_disputed_until_a_majority_outvotes_it() {
     cluster.start(2);
 
     let client = client.without_retries();
-    for (node, opponent) in [(1, 2), (2, 1)] {
-        let reason = format!("differs from that of node {opponent}");
-        is_refused(&cluster, node, &reason);
-        let backup = client.ask_admin(node, "POST", "/admin/v1/backup", Some(&json!({})));
+    for (node, peer) in [(1, 2), (2, 1)] {
+        let reason = format!("differs from that of node {peer}");
+        wait_for_not_ready(&cluster, node, &reason);
+        let backup = client.admin_request(node, "POST", "/admin/v1/backup", Some(&json!({})));
         let backup = backup.expect("a response");
         assert!(
             backup.status >= 500 && backup.text.contains(&reason),
@@ -44,13 +46,17 @@ fn corrupted_leader_is_disputed_until_a_majority_outvotes_it() {
             backup.text
         );
     }
-    let finding = finding_begins(&cluster, 2, "node_not_ready").to_string();
+    let finding = wait_for_finding(&cluster, 2, "node_not_ready").to_string();
     assert!(finding.contains("differs from that of node"), "{finding}");
-    holds_for("both nodes are stale but not disabled", LONG_ENOUGH, || {
-        (1..=2).all(|node| {
-            serves_not(&cluster, &client, node, &session) && !is_disabled(&cluster, node)
-        })
-    });
+    assert_holds_for(
+        "both nodes are stale but not disabled",
+        OBSERVATION_WINDOW,
+        || {
+            (1..=2).all(|node| {
+                is_out_of_service(&cluster, &client, node, &session) && !is_disabled(&cluster, node)
+            })
+        },
+    );
 
     cluster.start(3);
     assert_majority_wins(&cluster, &session);
@@ -65,11 +71,11 @@ fn disputed_leader_sends_no_snapshot() {
         client.start_with_retry(1, &format!("user-{user}"));
     }
     let index = crate::snapshot_and_purge(&cluster, &[2]);
-    cluster.applied(1, index);
+    cluster.wait_applied(1, index);
     corrupt_node_1(&cluster);
     cluster.kill(2);
     // Either node may win the election, so both must have purged the entries that node 3 lacks.
-    cluster.sets(1, "CURFEW__RAFT__SNAPSHOT_MIN_ENTRIES", "100");
+    cluster.set_env(1, "CURFEW__RAFT__SNAPSHOT_MIN_ENTRIES", "100");
     cluster.start(1);
     wait_for("node 1 has started", || cluster.status(1));
     wait_for("node 1 has purged its log", || {
@@ -77,7 +83,7 @@ fn disputed_leader_sends_no_snapshot() {
     });
     cluster.start(2);
     for node in [1, 2] {
-        is_refused(&cluster, node, "differs from that of node");
+        wait_for_not_ready(&cluster, node, "differs from that of node");
     }
 
     cluster.start(3);
@@ -89,16 +95,18 @@ fn disputed_leader_sends_no_snapshot() {
 
     // Restarting without the disputing node must not let the corrupt state spread.
     wait_for("the dispute is durable", || {
-        history(&cluster, 1).contains("disputed_by").then_some(())
+        read_history(&cluster, 1)
+            .contains("disputed_by")
+            .then_some(())
     });
     cluster.kill(1);
     cluster.kill(2);
-    let withheld = || cluster.log(1).matches("node 1, is disputed").count();
-    let before = withheld();
+    let withheld_count = || cluster.log(1).matches("node 1, is disputed").count();
+    let before = withheld_count();
     cluster.start(1);
-    is_refused(&cluster, 1, "differs from that of node 2");
+    wait_for_not_ready(&cluster, 1, "differs from that of node 2");
     wait_for("node 1 leads and withholds its snapshot", || {
-        (withheld() > before).then_some(())
+        (withheld_count() > before).then_some(())
     });
     assert!(!has_logged("sending a snapshot"));
 
@@ -110,7 +118,7 @@ fn disputed_leader_sends_no_snapshot() {
     let recover = ["recover", "quorum", "--yes", "--accept-resurrection"];
     cluster.run_command(&[recover, ["--config", &config, "--data-dir", &data]].concat());
     cluster.start(2);
-    cluster.fresh(&[2]);
+    cluster.wait_fresh(&[2]);
     assert!(
         client
             .authenticate(2, &session, ReadLevel::Strict)
@@ -119,12 +127,13 @@ fn disputed_leader_sends_no_snapshot() {
 }
 
 fn cluster_with_session(scenario: &str) -> (TestCluster, StartedSession) {
-    let cluster = TestCluster::formed_as(ClusterPlan::new(scenario, 3).settings(crate::SHORT_LOG));
+    let cluster =
+        TestCluster::launch_with(ClusterPlan::new(scenario, 3).settings(crate::SHORT_LOG));
     cluster.kill(1);
-    copy(&cluster, 1, "old");
+    copy_disk(&cluster, 1, "old");
     cluster.start(1);
     let session = cluster.client("test").start_with_retry(2, USER);
-    facts::equal_digests(&cluster);
+    conditions::assert_equal_digests(&cluster);
     (cluster, session)
 }
 
@@ -136,15 +145,15 @@ fn corrupt_node_1(cluster: &TestCluster) {
     // With its earlier tables, the node has to rebuild the session from its log.
     let tables = cluster.data_dir(1).join("tables");
     fs::remove_dir_all(&tables).expect("the tables exist");
-    copy_dir(&place(cluster, 1, "old").join("tables"), &tables);
+    copy_dir(&disk_copy_path(cluster, 1, "old").join("tables"), &tables);
     let mut corrupted = 0;
     for segment in fs::read_dir(cluster.data_dir(1).join("log/segments")).expect("a directory") {
         let path = segment.expect("a segment").path();
         let mut bytes = fs::read(&path).expect("a readable segment");
-        for at in 0..bytes.len() {
-            if bytes[at..].starts_with(USER.as_bytes()) {
+        for offset in 0..bytes.len() {
+            if bytes[offset..].starts_with(USER.as_bytes()) {
                 // The token's hash precedes the user ID.
-                (bytes[at - 16..].iter_mut().zip(POLYNOMIAL))
+                (bytes[offset - 16..].iter_mut().zip(POLYNOMIAL))
                     .for_each(|(byte, mask)| *byte ^= mask);
                 corrupted += 1;
             }
@@ -155,8 +164,8 @@ fn corrupt_node_1(cluster: &TestCluster) {
 }
 
 fn assert_majority_wins(cluster: &TestCluster, session: &StartedSession) {
-    is_refused(cluster, 1, OUTVOTED);
-    cluster.fresh(&[2, 3]);
+    wait_for_not_ready(cluster, 1, OUTVOTED_MESSAGE);
+    cluster.wait_fresh(&[2, 3]);
     let client = cluster.client("test");
     for node in [2, 3] {
         assert!(
@@ -171,13 +180,13 @@ fn assert_majority_wins(cluster: &TestCluster, session: &StartedSession) {
     });
     cluster.kill(1);
     cluster.start(1);
-    is_refused(cluster, 1, OUTVOTED);
+    wait_for_not_ready(cluster, 1, OUTVOTED_MESSAGE);
 }
 
 fn is_disabled(cluster: &TestCluster, node: u64) -> bool {
-    history(cluster, node).contains("contradiction")
+    read_history(cluster, node).contains("contradiction")
 }
 
-fn history(cluster: &TestCluster, node: u64) -> String {
+fn read_history(cluster: &TestCluster, node: u64) -> String {
     fs::read_to_string(cluster.data_dir(node).join("history")).expect("a history")
 }

@@ -23,23 +23,23 @@
 use cluster_tests::binary;
 use cluster_tests::client::{ReadLevel, ReadOutcome, StartedSession};
 use cluster_tests::cluster::{ClusterPlan, LONG_TIMEOUT_SETTINGS, TestCluster};
-use cluster_tests::facts::{self, holds_for, wait_for};
+use cluster_tests::conditions::{self, assert_holds_for, wait_for};
 use serde_json::json;
 use std::io::Write as _;
 use std::net::TcpListener;
 use std::process::{Child, Stdio};
 use std::time::Duration;
 
-const PAGE: &str = include_str!("../../../../docs/run/failed-entry.md");
-const REFERENCE: &str = include_str!("../../../../docs/reference/command-line.md");
+const RUNBOOK: &str = include_str!("../../../../docs/run/failed-entry.md");
+const CLI_REFERENCE: &str = include_str!("../../../../docs/reference/command-line.md");
 /// The log index used in the runbook's examples.
-const PAGE_INDEX: &str = "4711";
-const PANIC: &str = "CURFEW_FAULT_PANIC";
+const EXAMPLE_INDEX: &str = "4711";
+const PANIC_FAULT: &str = "CURFEW_FAULT_PANIC";
 
-fn page_line(start: &str) -> &'static str {
-    let mut lines = PAGE.lines().map(str::trim);
-    let line = lines.find(|line| line.starts_with(start));
-    line.unwrap_or_else(|| panic!("the page has no line with {start:?}"))
+fn find_runbook_line(prefix: &str) -> &'static str {
+    let mut lines = RUNBOOK.lines().map(str::trim);
+    let line = lines.find(|line| line.starts_with(prefix));
+    line.unwrap_or_else(|| panic!("the page has no line with {prefix:?}"))
 }
 
 /// A cluster with an injected bug.
@@ -51,71 +51,73 @@ struct Scenario {
 
 impl Scenario {
     fn new(plan: ClusterPlan, nodes: u64, fault: (&'static str, &'static str)) -> Self {
-        let cluster = TestCluster::planned(plan);
-        (1..=nodes).for_each(|node| cluster.sets(node, fault.0, fault.1));
+        let cluster = TestCluster::prepare(plan);
+        (1..=nodes).for_each(|node| cluster.set_env(node, fault.0, fault.1));
         Self { cluster, fault }
     }
 
     /// Disables the tasks that run in a new cluster, so that the test controls every new entry.
-    fn write_only_on_request(&self) {
+    fn disable_background_writes(&self) {
         let tasks = "[audit, touch, note_api_keys, raise_level, share_audit_log]";
         for node in 1..=3 {
             self.cluster
-                .sets(node, "CURFEW__NODE__DISABLED_TASKS", tasks);
+                .set_env(node, "CURFEW__NODE__DISABLED_TASKS", tasks);
         }
     }
 
-    fn form(&self) -> u64 {
+    fn start_cluster(&self) -> u64 {
         self.cluster.start_all();
-        self.cluster.all_fresh()
+        self.cluster.wait_all_fresh()
     }
 
     /// Waits for the node to exit. Returns its last log line and the index of the failed entry.
     #[track_caller]
-    fn last_line(&self, node: u64, exit_code: i32) -> (String, u64) {
-        let status = self.cluster.exit(node);
+    fn wait_for_crash(&self, node: u64, exit_code: i32) -> (String, u64) {
+        let status = self.cluster.wait_for_exit(node);
         let log = self.cluster.log(node);
         assert_eq!(status.code(), Some(exit_code), "{log}");
-        let line = log.lines().last().expect("it has logged");
+        let line = log.lines().last().expect("a log line");
         let rest = line.strip_prefix("curfew: log entry ");
         let index = rest.and_then(|rest| rest.split(' ').next()?.parse().ok());
         (line.to_owned(), index.unwrap_or_else(|| panic!("{log}")))
     }
 
     /// Starts the runbook's recovery command for `node` and enters `input` at the prompt.
-    fn start_recovery(&self, node: u64, index: u64, answer: &str, more: &[&str]) -> Child {
+    fn start_recovery(&self, node: u64, index: u64, input: &str, extra_args: &[&str]) -> Child {
         let (index, data_dir) = (index.to_string(), self.cluster.data_dir(node));
-        let words = page_line("curfew recover quorum").split(' ').skip(1);
-        let words = words.map(|word| match word {
-            PAGE_INDEX => &index,
-            "/var/lib/curfew" => data_dir.to_str().expect("the path is text"),
-            word => word,
+        let args = find_runbook_line("curfew recover quorum")
+            .split(' ')
+            .skip(1);
+        let args = args.map(|arg| match arg {
+            EXAMPLE_INDEX => &index,
+            "/var/lib/curfew" => data_dir.to_str().expect("a UTF-8 path"),
+            arg => arg,
         });
-        let mut command = self.cluster.command(&words.collect::<Vec<_>>());
+        let mut command = self.cluster.command(&args.collect::<Vec<_>>());
         command
-            .args(more)
+            .args(extra_args)
             .env("CURFEW_CONFIG", self.cluster.config_file(node))
             .env(self.fault.0, self.fault.1)
             .stdin(Stdio::piped());
-        let mut child = binary::start(&mut command).expect("the command can be run");
+        let mut child = binary::spawn(&mut command).expect("the command can be run");
         // The command may exit without reading its input.
-        let _ = (child.stdin.take().expect("a pipe")).write_all(answer.as_bytes());
+        let _ = (child.stdin.take().expect("a pipe")).write_all(input.as_bytes());
         child
     }
 
     /// Returns whether the command succeeded, along with its output.
-    fn recover(&self, node: u64, index: u64, answer: &str, more: &[&str]) -> (bool, String) {
-        let child = self.start_recovery(node, index, answer, more);
-        let output = child.wait_with_output().expect("it is our child");
-        let said = [output.stdout, output.stderr].concat();
-        let said = String::from_utf8_lossy(&said).into_owned();
-        (output.status.success(), said)
+    fn recover(&self, node: u64, index: u64, input: &str, extra_args: &[&str]) -> (bool, String) {
+        let child = self.start_recovery(node, index, input, extra_args);
+        let output = child.wait_with_output().expect("a child process");
+        let bytes = [output.stdout, output.stderr].concat();
+        let text = String::from_utf8_lossy(&bytes).into_owned();
+        (output.status.success(), text)
     }
 
     #[track_caller]
-    fn must_refuse(&self, node: u64, index: u64, answer: &str, why: &str) {
-        let (done, said) = self.recover(node, index, answer, &[]);
-        assert!(!done && said.contains(why), "{said}");
+    fn assert_recovery_fails(&self, node: u64, index: u64, input: &str, reason: &str) {
+        let (success, output) = self.recover(node, index, input, &[]);
+        assert!(!success && output.contains(reason), "{output}");
         assert!(!self.cluster.data_dir(node).join("before-recovery").exists());
     }
 
@@ -133,78 +135,92 @@ impl Scenario {
     fn create_key(&self, node: u64) -> (String, String) {
         let body = json!({"name": "billing", "scopes": ["sessions:read"]});
         let client = self.cluster.client("keys");
-        let made = client.admin(node, "POST", "/admin/v1/api-keys", Some(&body));
-        let made = made.done("a new API key").body;
-        let text = |value: &serde_json::Value| value.as_str().expect("a text").to_owned();
-        (text(&made["api_key"]["id"]), text(&made["key"]))
+        let response = client.admin_write(node, "POST", "/admin/v1/api-keys", Some(&body));
+        let response = response.expect_applied("a new API key").body;
+        let text = |value: &serde_json::Value| value.as_str().expect("a string").to_owned();
+        (text(&response["api_key"]["id"]), text(&response["key"]))
     }
 }
 
 #[test]
-fn cluster_goes_on_without_a_failing_task() {
+fn cluster_recovers_with_failing_task_disabled() {
     let plan = ClusterPlan::new("failed_task", 3).spares(2);
-    let scenario = Scenario::new(plan, 5, (PANIC, "Expire"));
-    let (node, cluster) = (scenario.form(), &scenario.cluster);
+    let scenario = Scenario::new(plan, 5, (PANIC_FAULT, "Expire"));
+    let (node, cluster) = (scenario.start_cluster(), &scenario.cluster);
     let client = cluster.client("test");
-    let [kept, revoked] = ["ada", "bob"].map(|user| client.start_with_retry(node, user));
-    let acknowledged = client.revoke_with_retry(node, &revoked).index;
+    let [active, revoked] = ["ada", "bob"].map(|user| client.start_with_retry(node, user));
+    let revocation_index = client.revoke_with_retry(node, &revoked).index;
     let expiring = client.start_with(node, "eve", json!({"ttl_seconds": 1}));
-    let expiring = expiring.done("a short session");
+    let expiring = expiring.expect_applied("a short session");
 
     // The leader commits the entry, so it crashes first. The followers may not learn of the commit.
-    let (line, index) = scenario.last_line(node, 1);
-    let expected = page_line("curfew: log entry").replace(PAGE_INDEX, &index.to_string());
+    let (line, index) = scenario.wait_for_crash(node, 1);
+    let expected =
+        find_runbook_line("curfew: log entry").replace(EXAMPLE_INDEX, &index.to_string());
     assert_eq!(line, expected);
-    wait_for("a majority has ended", || {
+    wait_for("a majority has crashed", || {
         (cluster.running().len() <= 1).then_some(())
     });
     (1..=3).for_each(|node| cluster.kill(node));
     cluster.start(node);
-    assert_eq!(scenario.last_line(node, 2), (expected, index));
+    assert_eq!(scenario.wait_for_crash(node, 2), (expected, index));
 
-    scenario.must_refuse(node, index + 1_000, "yes\n", "has no entry");
-    let (done, said) = scenario.recover(node, acknowledged, "yes\n", &[]);
+    scenario.assert_recovery_fails(node, index + 1_000, "yes\n", "has no entry");
+    let (success, output) = scenario.recover(node, revocation_index, "yes\n", &[]);
     let causes = ["has applied entry", "this release can apply entry"];
-    assert!(!done && causes.iter().any(|it| said.contains(it)), "{said}");
-    scenario.must_refuse(node, index, "no\n", "NO member has applied");
-    scenario.must_refuse(node, index, "", "--yes");
-    let running = TcpListener::bind(cluster.peer(node % 3 + 1)).expect("that member has ended");
-    let (done, said) = scenario.recover(node, index, "", &["--yes"]);
-    assert!(!done && said.contains("stop the other members"), "{said}");
-    drop(running);
-    let (done, said) = scenario.recover(node, index, "yes\n", &[]);
-    assert!(done && said.contains("dropped revocations: 0"), "{said}");
     assert!(
-        said.contains("add \"expire\" to node.disabled_tasks"),
-        "{said}"
+        !success && causes.iter().any(|cause| output.contains(cause)),
+        "{output}"
+    );
+    scenario.assert_recovery_fails(node, index, "no\n", "NO member has applied");
+    scenario.assert_recovery_fails(node, index, "", "--yes");
+    let fake_member =
+        TcpListener::bind(cluster.peer(node % 3 + 1)).expect("the member's port is free");
+    let (success, output) = scenario.recover(node, index, "", &["--yes"]);
+    assert!(
+        !success && output.contains("stop the other members"),
+        "{output}"
+    );
+    drop(fake_member);
+    let (success, output) = scenario.recover(node, index, "yes\n", &[]);
+    assert!(
+        success && output.contains("dropped revocations: 0"),
+        "{output}"
+    );
+    assert!(
+        output.contains("add \"expire\" to node.disabled_tasks"),
+        "{output}"
     );
 
     for node in [node, 4, 5] {
         let file = cluster.config_file(node);
         let settings = std::fs::read_to_string(file).expect("the settings");
-        let section = format!("[node]\n{}\n", page_line("disabled_tasks ="));
-        std::fs::write(file, settings.replace("[node]\n", &section)).expect("they can be written");
+        let section = format!("[node]\n{}\n", find_runbook_line("disabled_tasks ="));
+        std::fs::write(file, settings.replace("[node]\n", &section))
+            .expect("the settings are writable");
     }
     cluster.start(node);
-    cluster.fresh(&[node]);
+    cluster.wait_fresh(&[node]);
     for spare in [4, 5] {
         cluster.start(spare);
-        cluster_tests::facts::add_member(cluster, node, spare);
+        cluster_tests::conditions::add_member(cluster, node, spare);
     }
-    cluster.fresh(&[node, 4, 5]);
+    cluster.wait_fresh(&[node, 4, 5]);
     for node in [node, 4, 5] {
-        assert_eq!(scenario.accepts(node, &kept), [true; 2]);
+        assert_eq!(scenario.accepts(node, &active), [true; 2]);
         assert_eq!(scenario.accepts(node, &revoked), [false; 2]);
         assert_eq!(scenario.accepts(node, &expiring), [false; 2]);
     }
     // The leader writes these tombstones after expiring sessions, in the same maintenance round.
     client.start_with_retry(4, "joe");
-    let ended = client.revoke_user(4, "joe", None).done("a revocation");
-    cluster.applied(node, ended.index);
+    let revocation = client
+        .revoke_user(4, "joe", None)
+        .expect_applied("a revocation");
+    cluster.wait_applied(node, revocation.index);
     wait_for("the leader has done a round of its tasks", || {
         (cluster.metric(node, "curfew_sessions_tombstones") >= 2.0).then_some(())
     });
-    facts::equal_digests(cluster);
+    conditions::assert_equal_digests(cluster);
 
     let log = cluster.log(node);
     assert!(
@@ -215,18 +231,18 @@ fn cluster_goes_on_without_a_failing_task() {
         log.contains("node.disabled_tasks turns off expire"),
         "{log}"
     );
-    let status = client.ask_admin(4, "GET", "/admin/v1/cluster", None);
-    let status = status.expect("an answer").text;
+    let status = client.admin_request(4, "GET", "/admin/v1/cluster", None);
+    let status = status.expect("a response").text;
     assert!(status.contains("tasks_disabled"), "{status}");
 }
 
 #[test]
-fn g5_entries_before_the_failing_one_stay() {
+fn recovery_keeps_entries_before_the_failed_entry() {
     let plan = ClusterPlan::new("failed_request", 3).settings(LONG_TIMEOUT_SETTINGS);
-    let scenario = Scenario::new(plan, 3, (PANIC, "RevokeApiKey"));
+    let scenario = Scenario::new(plan, 3, (PANIC_FAULT, "RevokeApiKey"));
     let cluster = &scenario.cluster;
-    scenario.write_only_on_request();
-    let leader = scenario.form();
+    scenario.disable_background_writes();
+    let leader = scenario.start_cluster();
     let client = cluster.client("test");
     let [before, after] = ["ada", "ann"].map(|user| client.start_with_retry(leader, user));
     let (key_id, secret) = scenario.create_key(leader);
@@ -238,123 +254,140 @@ fn g5_entries_before_the_failing_one_stay() {
     std::thread::scope(|scope| {
         let writes: [Box<dyn Fn() -> bool + Send>; 3] = [
             Box::new(|| client.revoke(leader, &before).ok().is_some()),
-            Box::new(|| client.admin(leader, "DELETE", &path, None).ok().is_some()),
+            Box::new(|| {
+                client
+                    .admin_write(leader, "DELETE", &path, None)
+                    .ok()
+                    .is_some()
+            }),
             Box::new(|| client.revoke_user(leader, "ann", None).ok().is_some()),
         ];
         let [_, failing, later] = writes.map(|write| {
             let end = log_end();
-            let sent = scope.spawn(write);
+            let handle = scope.spawn(write);
             wait_for("the leader has appended the write", || {
                 (log_end() > end).then_some(())
             });
-            sent
+            handle
         });
         followers.iter().for_each(|node| cluster.resume(*node));
         for write in [failing, later] {
-            assert!(!write.join().expect("it ends"), "it is acknowledged");
+            assert!(
+                !write.join().expect("no panic"),
+                "the write was acknowledged"
+            );
         }
     });
-    let (line, index) = scenario.last_line(leader, 1);
+    let (line, index) = scenario.wait_for_crash(leader, 1);
     assert!(
         line.contains("(RevokeApiKey)") && !line.contains("disabled_tasks"),
         "{line}"
     );
     followers.iter().for_each(|node| cluster.kill(*node));
 
-    let (done, said) = scenario.recover(leader, index + 1, "yes\n", &["--accept-resurrection"]);
+    let (success, output) =
+        scenario.recover(leader, index + 1, "yes\n", &["--accept-resurrection"]);
     assert!(
-        !done && said.contains(&format!("log entry {index} ")),
-        "{said}"
+        !success && output.contains(&format!("log entry {index} ")),
+        "{output}"
     );
-    let (done, said) = scenario.recover(leader, index, "", &["--yes"]);
-    let listed = format!(
+    let (success, output) = scenario.recover(leader, index, "", &["--yes"]);
+    let expected_list = format!(
         "dropped revocations: 2\n  entry {index}: revocation of the API key {key_id} (billing)\n  entry {}: revocation of all sessions of user ann\n",
         index + 1
     );
     assert!(
-        done && said.contains(&listed) && !said.contains(&secret),
-        "{said}"
+        success && output.contains(&expected_list) && !output.contains(&secret),
+        "{output}"
     );
     let warning = format!("entry {index} is the failing entry, so do not repeat");
-    assert!(said.contains(&warning), "{said}");
-    assert!(said.contains("`curfew cluster admit ID`"), "{said}");
+    assert!(output.contains(&warning), "{output}");
+    assert!(output.contains("`curfew cluster admit ID`"), "{output}");
     cluster.start(leader);
-    cluster.fresh(&[leader]);
+    cluster.wait_fresh(&[leader]);
     assert_eq!(scenario.accepts(leader, &before), [false; 2]);
     assert_eq!(scenario.accepts(leader, &after), [true; 2]);
     client
         .revoke_user(leader, "ann", None)
-        .done("the repeated revocation");
+        .expect_applied("the repeated revocation");
     assert_eq!(scenario.accepts(leader, &after), [false; 2]);
 
-    for old in &followers {
-        cluster.sets(*old, PANIC, "");
-        cluster.start(*old);
+    for old_node in &followers {
+        cluster.set_env(*old_node, PANIC_FAULT, "");
+        cluster.start(*old_node);
     }
     let reports = |node, text| {
-        let verdict = client.ask_admin(node, "GET", "/admin/v1/cluster", None);
-        verdict.ok().map(|it| it.text.contains(text))
+        let response = client.admin_request(node, "GET", "/admin/v1/cluster", None);
+        response.ok().map(|response| response.text.contains(text))
     };
-    let has_met_another = |node| reports(node, "other_cluster_runs");
+    let sees_other_cluster = |node| reports(node, "other_cluster_runs");
     wait_for("the new cluster reports the old one", || {
-        has_met_another(leader)?.then_some(())
+        sees_other_cluster(leader)?.then_some(())
     });
-    for old in &followers {
+    for old_node in &followers {
         wait_for("the old node has stopped serving", || {
-            reports(*old, "has replaced this cluster")?.then_some(())
+            reports(*old_node, "has replaced this cluster")?.then_some(())
         });
     }
-    wait_for("the finding has ended", || {
-        (has_met_another(leader) == Some(false)).then_some(())
+    wait_for("the finding has cleared", || {
+        (sees_other_cluster(leader) == Some(false)).then_some(())
     });
     cluster.kill(leader);
-    for old in &followers {
-        let read = client
-            .clone()
-            .without_retries()
-            .authenticate(*old, &after, ReadLevel::Local);
-        assert!(matches!(read, ReadOutcome::NotNow(_)), "{read:?}");
-        cluster.kill(*old);
+    for old_node in &followers {
+        let read =
+            client
+                .clone()
+                .without_retries()
+                .authenticate(*old_node, &after, ReadLevel::Local);
+        assert!(matches!(read, ReadOutcome::Unavailable(_)), "{read:?}");
+        cluster.kill(*old_node);
     }
-    followers.iter().for_each(|old| cluster.start(*old));
-    cluster.fresh(&followers);
+    followers
+        .iter()
+        .for_each(|old_node| cluster.start(*old_node));
+    cluster.wait_fresh(&followers);
 }
 
 #[test]
-fn single_node_gets_past_an_undecodable_entry() {
+fn single_node_recovers_from_undecodable_entry() {
     let fault = ("CURFEW_FAULT_UNDECODABLE", "RevokeApiKey");
     let plan = ClusterPlan::new("undecodable_entry", 1).settings(crate::SHORT_LOG);
     let scenario = Scenario::new(plan, 1, fault);
-    let (node, cluster) = (scenario.form(), &scenario.cluster);
+    let (node, cluster) = (scenario.start_cluster(), &scenario.cluster);
     let client = cluster.client("test");
     let session = client.start_with_retry(node, "ada");
     crate::snapshot_and_purge(cluster, &[node]);
     let path = format!("/admin/v1/api-keys/{}", scenario.create_key(node).0);
-    assert!(client.admin(node, "DELETE", &path, None).ok().is_none());
+    assert!(
+        client
+            .admin_write(node, "DELETE", &path, None)
+            .ok()
+            .is_none()
+    );
 
-    let (line, index) = scenario.last_line(node, 1);
+    let (line, index) = scenario.wait_for_crash(node, 1);
     assert!(line.contains("Start the release that wrote it"), "{line}");
     cluster.start(node);
-    assert_eq!(scenario.last_line(node, 2), (line, index));
+    assert_eq!(scenario.wait_for_crash(node, 2), (line, index));
 
-    scenario.must_refuse(node, session.index, "yes\n", "has applied entry");
-    let (done, said) = scenario.recover(node, index, "yes\n", &[]);
+    scenario.assert_recovery_fails(node, session.index, "yes\n", "has applied entry");
+    let (success, output) = scenario.recover(node, index, "yes\n", &[]);
     assert!(
-        done && said.contains(&format!("entry {index}: unknown")),
-        "{said}"
+        success && output.contains(&format!("entry {index}: unknown")),
+        "{output}"
     );
     cluster.start(node);
-    cluster.fresh(&[node]);
+    cluster.wait_fresh(&[node]);
     assert_eq!(scenario.accepts(node, &session), [true; 2]);
 }
 
 #[test]
-fn g5_uncommitted_log_is_refused() {
+fn recovery_rejects_uncommitted_entry() {
     let plan = ClusterPlan::new("uncommitted_entry", 3).settings(LONG_TIMEOUT_SETTINGS);
-    let scenario = Scenario::new(plan, 3, (PANIC, "Start"));
+    let scenario = Scenario::new(plan, 3, (PANIC_FAULT, "Start"));
     let cluster = &scenario.cluster;
-    scenario.write_only_on_request();
-    let leader = scenario.form();
+    scenario.disable_background_writes();
+    let leader = scenario.start_cluster();
     let log_end = || cluster.metric(leader, "curfew_raft_last_log_index") as u64;
     let index = log_end() + 1;
     (1..=3)
@@ -367,75 +400,83 @@ fn g5_uncommitted_log_is_refused() {
         });
         cluster.terminate(leader);
     });
-    scenario.must_refuse(leader, index, "yes\n", "is committed");
-    let (done, said) = scenario.recover(leader, index, "yes\n", &["--accept-resurrection"]);
+    scenario.assert_recovery_fails(leader, index, "yes\n", "is committed");
+    let (success, output) = scenario.recover(leader, index, "yes\n", &["--accept-resurrection"]);
     assert!(
-        done && said.contains("may also be missing earlier revocations"),
-        "{said}"
+        success && output.contains("may also be missing earlier revocations"),
+        "{output}"
     );
 }
 
 #[test]
-fn killed_recovery_loses_nothing() {
+fn interrupted_recovery_loses_no_data() {
     let plan = ClusterPlan::new("killed_recovery", 1);
-    let scenario = Scenario::new(plan, 1, (PANIC, "RevokeApiKey"));
-    let (node, cluster) = (scenario.form(), &scenario.cluster);
+    let scenario = Scenario::new(plan, 1, (PANIC_FAULT, "RevokeApiKey"));
+    let (node, cluster) = (scenario.start_cluster(), &scenario.cluster);
     let client = cluster.client("test");
-    let [kept, revoked] = ["ada", "bob"].map(|user| client.start_with_retry(node, user));
+    let [active, revoked] = ["ada", "bob"].map(|user| client.start_with_retry(node, user));
     client.revoke_with_retry(node, &revoked);
     let path = format!("/admin/v1/api-keys/{}", scenario.create_key(node).0);
-    assert!(client.admin(node, "DELETE", &path, None).ok().is_none());
-    let (_, index) = scenario.last_line(node, 1);
+    assert!(
+        client
+            .admin_write(node, "DELETE", &path, None)
+            .ok()
+            .is_none()
+    );
+    let (_, index) = scenario.wait_for_crash(node, 1);
 
     // These paths appear in order while the old store is moved aside. If the kill comes too late,
     // the new cluster already exists and the next command is refused.
-    let aside = cluster.data_dir(node).join("before-recovery");
-    for step in [aside.clone(), aside.join("FORMAT")] {
+    let old_store = cluster.data_dir(node).join("before-recovery");
+    for step in [old_store.clone(), old_store.join("FORMAT")] {
         let mut child = scenario.start_recovery(node, index, "", &["--yes"]);
-        while !step.exists() && child.try_wait().expect("it is our child").is_none() {
+        while !step.exists() && child.try_wait().expect("a child process").is_none() {
             std::thread::yield_now();
         }
-        child.kill().expect("it is our child");
-        child.wait().expect("it is our child");
+        child.kill().expect("a child process");
+        child.wait().expect("a child process");
     }
-    let (done, said) = scenario.recover(node, index, "", &["--yes"]);
-    assert!(done || said.contains("has applied entry"), "{said}");
+    let (success, output) = scenario.recover(node, index, "", &["--yes"]);
+    assert!(success || output.contains("has applied entry"), "{output}");
     cluster.start(node);
-    cluster.fresh(&[node]);
-    assert_eq!(scenario.accepts(node, &kept), [true; 2]);
+    cluster.wait_fresh(&[node]);
+    assert_eq!(scenario.accepts(node, &active), [true; 2]);
     assert_eq!(scenario.accepts(node, &revoked), [false; 2]);
 }
 
 #[test]
 fn disabled_tasks_write_nothing() {
-    let rows = REFERENCE
+    let rows = CLI_REFERENCE
         .lines()
-        .skip_while(|it| !it.starts_with("| Task |"));
+        .skip_while(|line| !line.starts_with("| Task |"));
     let rows = rows.skip(2).map_while(|row| {
         let mut names = row.split('`').skip(1).step_by(2);
         names.next().zip(names.next())
     });
     let (tasks, commands): (Vec<_>, Vec<_>) = rows.unzip();
     assert!(tasks.contains(&"expire"), "{tasks:?}");
-    let cluster = TestCluster::planned(ClusterPlan::new("disabled_tasks", 1));
+    let cluster = TestCluster::prepare(ClusterPlan::new("disabled_tasks", 1));
     let tasks = format!("[{}]", tasks.join(", "));
-    cluster.sets(1, "CURFEW__NODE__DISABLED_TASKS", &tasks);
-    cluster.sets(1, PANIC, &commands.join(","));
+    cluster.set_env(1, "CURFEW__NODE__DISABLED_TASKS", &tasks);
+    cluster.set_env(1, PANIC_FAULT, &commands.join(","));
     cluster.start_all();
-    cluster.all_fresh();
+    cluster.wait_all_fresh();
 
     // Give each task work to do: key and session activity, an expiry, a user revocation, and its
     // audit record.
     let client = cluster.client("test");
     let idle = client.start_with(1, "ada", json!({"idle_timeout_seconds": 2}));
-    let idle = idle.done("a login");
+    let idle = idle.expect_applied("a login");
     client.start_with_retry(1, "bob");
-    let index = client.revoke_user(1, "bob", None).done("a logout").index;
-    wait_for("the used session reaches its time-out", || {
+    let index = client
+        .revoke_user(1, "bob", None)
+        .expect_applied("a logout")
+        .index;
+    wait_for("the session times out", || {
         let outcome = client.authenticate(1, &idle, ReadLevel::Local);
-        outcome.is_no("session_expired").then_some(())
+        outcome.is_rejected_with("session_expired").then_some(())
     });
-    holds_for("the log has no new entry", Duration::from_secs(3), || {
+    assert_holds_for("the log has no new entry", Duration::from_secs(3), || {
         cluster.metric(1, "curfew_raft_last_log_index") as u64 == index
     });
 }

@@ -1,9 +1,9 @@
-//! Nodes whose data directory is on a small tmpfs: which writes they accept, and what they report.
+//! Tests for full disks, using a small tmpfs as the data directory.
 
-use crate::tools::findings::succeeds;
+use crate::tools::findings::shell_succeeds;
 use cluster_tests::cluster::{ClusterPlan, TestCluster};
-use cluster_tests::facts::{finding_begins, finding_ends, has_finding, wait_for};
-use cluster_tests::redis_client::{RedisAnswer, RedisClient};
+use cluster_tests::conditions::{has_finding, wait_finding_cleared, wait_for, wait_for_finding};
+use cluster_tests::redis_client::{RedisClient, RedisReply};
 use cluster_tests::{binary, clock};
 use serde_json::{Value, json};
 use std::fs::{self, Permissions};
@@ -12,26 +12,26 @@ use std::os::unix::fs::PermissionsExt as _;
 
 #[test]
 fn full_disk_rejects_growth_but_accepts_deletions() {
-    let cluster = TestCluster::planned(ClusterPlan::new("full_disk", 1).redis(&[]));
-    if !has_small_disk(&cluster, 1) {
+    let cluster = TestCluster::prepare(ClusterPlan::new("full_disk", 1).redis(&[]));
+    if !try_mount_small_disk(&cluster, 1) {
         return;
     }
     cluster.start(1);
-    cluster.all_fresh();
+    cluster.wait_all_fresh();
     resize_disk(&cluster, 1, 1_000);
-    finding_ends(&cluster, 1, "all_disks_full");
+    wait_finding_cleared(&cluster, 1, "all_disks_full");
     let client = cluster.client("operator");
-    let shop = client.admin(
+    let shop = client.admin_write(
         1,
         "POST",
         "/admin/v1/applications",
         Some(&json!({"name": "shop"})),
     );
-    let key = shop.done("a new application").text_of("/key");
+    let key = shop.expect_applied("a new application").json_string("/key");
     cluster.run_command(&["applications", "fields", "shop", "--plain", "p:*"]);
     let run = |command: &str| {
-        let words: Vec<_> = command.split(' ').collect();
-        RedisClient::log_in(cluster.redis(1), &key).ask_until_applied(&words)
+        let args: Vec<_> = command.split(' ').collect();
+        RedisClient::log_in(cluster.redis(1), &key).request_with_retry(&args)
     };
     let session = client.start_with_retry(1, "ada");
     for command in [
@@ -47,11 +47,11 @@ fn full_disk_rejects_growth_but_accepts_deletions() {
         "HSET p:hash a 1 b 2",
         &format!("SET sess:big {}", "x".repeat(60_000)),
     ] {
-        assert!(!matches!(run(command), RedisAnswer::Error(_)), "{command}");
+        assert!(!matches!(run(command), RedisReply::Error(_)), "{command}");
     }
 
     resize_disk(&cluster, 1, 60);
-    finding_begins(&cluster, 1, "all_disks_full");
+    wait_for_finding(&cluster, 1, "all_disks_full");
     for command in [
         "SET sess:new 1",
         "SET sess:new 1 GET",
@@ -64,7 +64,7 @@ fn full_disk_rejects_growth_but_accepts_deletions() {
     ] {
         let reply = run(command);
         assert!(
-            matches!(&reply, RedisAnswer::Error(error) if error.starts_with("OOM")),
+            matches!(&reply, RedisReply::Error(error) if error.starts_with("OOM")),
             "{command}: {reply:?}"
         );
     }
@@ -76,12 +76,12 @@ fn full_disk_rejects_growth_but_accepts_deletions() {
         "DEL sess:a",
         "DEL sess:hash",
     ] {
-        assert_eq!(run(command), RedisAnswer::Number(1), "{command}");
+        assert_eq!(run(command), RedisReply::Integer(1), "{command}");
     }
     for command in ["GETDEL sess:b", "GETDEL p:b"] {
         assert_eq!(
             run(command),
-            RedisAnswer::Value(Some("1".into())),
+            RedisReply::Bulk(Some("1".into())),
             "{command}"
         );
     }
@@ -89,17 +89,19 @@ fn full_disk_rejects_growth_but_accepts_deletions() {
     // Each of these writes shortens the value but adds 60 kB to the log.
     let rejection = (55_000..60_000).rev().find_map(|length| {
         match run(&format!("SET sess:big {}", "x".repeat(length))) {
-            RedisAnswer::Error(error) => Some(error),
+            RedisReply::Error(error) => Some(error),
             _ => None,
         }
     });
     assert!(
-        rejection.as_ref().is_some_and(|it| it.starts_with("OOM")),
+        rejection
+            .as_ref()
+            .is_some_and(|error| error.starts_with("OOM")),
         "{rejection:?}"
     );
 
     // Use up the space above the reserve, including any that the node frees in the meantime.
-    let is_rejected = |command: &str| matches!(run(command), RedisAnswer::Error(error) if error.starts_with("OOM"));
+    let is_rejected = |command: &str| matches!(run(command), RedisReply::Error(error) if error.starts_with("OOM"));
     let filler = format!(
         "/proc/{}/root{}/filler",
         cluster.pid(1),
@@ -136,13 +138,13 @@ fn full_disk_rejects_growth_but_accepts_deletions() {
 
     leave_free(2 << 20);
     let expiry = run("PEXPIRETIME sess:viewed");
-    let value = || RedisAnswer::Value(Some("1".into()));
+    let value = || RedisReply::Bulk(Some("1".into()));
     for (command, expected) in [
         ("GET sess:viewed", value()),
         ("GETEX sess:viewed EX 7200", value()),
         ("GETEX p:lock EX 7200", value()),
-        ("EXPIRE sess:viewed 7200", RedisAnswer::Number(1)),
-        ("EXPIRE sess:viewed 7200 GT", RedisAnswer::Number(1)),
+        ("EXPIRE sess:viewed 7200", RedisReply::Integer(1)),
+        ("EXPIRE sess:viewed 7200 GT", RedisReply::Integer(1)),
     ] {
         assert_eq!(run(command), expected, "{command}");
     }
@@ -151,24 +153,27 @@ fn full_disk_rejects_growth_but_accepts_deletions() {
     assert!(is_rejected("EXPIRE p:lock 7200"));
     assert_eq!(run("PEXPIRETIME sess:viewed"), expiry);
 
-    let refusals = || cluster.metric(1, "curfew_redis_refusals_total");
-    let before = refusals();
+    let rejections = || cluster.metric(1, "curfew_redis_refusals_total");
+    let before = rejections();
     run("EXPIRE sess:viewed 7200");
-    assert!(refusals() > before);
+    assert!(rejections() > before);
 
-    assert_eq!(run("EXPIRE sess:viewed 600"), RedisAnswer::Number(1));
+    assert_eq!(run("EXPIRE sess:viewed 600"), RedisReply::Integer(1));
     assert!(matches!(
         run("TTL sess:viewed"),
-        RedisAnswer::Number(..=600)
+        RedisReply::Integer(..=600)
     ));
     let logout = r#"{"cookie":{},"passport":{},"flash":"logged-out"}"#;
     run(&format!("SET sess:login {logout}"));
+    assert_eq!(run("GET sess:login"), RedisReply::Bulk(Some(logout.into())));
+    assert_eq!(run("DEL sess:big"), RedisReply::Integer(1));
     assert_eq!(
-        run("GET sess:login"),
-        RedisAnswer::Value(Some(logout.into()))
+        client
+            .revoke(1, &session)
+            .expect_applied("a revocation")
+            .count,
+        1
     );
-    assert_eq!(run("DEL sess:big"), RedisAnswer::Number(1));
-    assert_eq!(client.revoke(1, &session).done("a revocation").count, 1);
 
     // A shutdown requests a checkpoint, which would fit but must leave the reserve alone.
     cluster.terminate(1);
@@ -177,64 +182,64 @@ fn full_disk_rejects_growth_but_accepts_deletions() {
 }
 
 #[test]
-fn full_disk_of_another_member_is_found() {
-    let cluster = TestCluster::planned(ClusterPlan::new("findings-disk", 3));
-    if !has_small_disk(&cluster, 3) {
+fn full_disk_on_another_member_is_reported() {
+    let cluster = TestCluster::prepare(ClusterPlan::new("findings-disk", 3));
+    if !try_mount_small_disk(&cluster, 3) {
         return;
     }
     cluster.start_all();
-    cluster.all_fresh();
-    let finding = finding_begins(&cluster, 1, "disk_full");
+    cluster.wait_all_fresh();
+    let finding = wait_for_finding(&cluster, 1, "disk_full");
     assert_eq!(finding["title"], "Node 3 has a full disk");
     let status = cluster.run_command(&["cluster", "status", "--json"]);
     let status: Value = serde_json::from_str(&status).expect("JSON");
     assert_eq!(status["members"][2]["failing"], json!(["disk"]));
     resize_disk(&cluster, 3, 100_000);
-    finding_begins(&cluster, 1, "healthy");
+    wait_for_finding(&cluster, 1, "healthy");
 }
 
 #[test]
-fn findings_of_the_only_disk_end() {
-    let cluster = TestCluster::planned(ClusterPlan::new("findings-disks", 1));
-    if !has_small_disk(&cluster, 1) {
+fn disk_findings_clear_when_space_is_freed() {
+    let cluster = TestCluster::prepare(ClusterPlan::new("findings-disks", 1));
+    if !try_mount_small_disk(&cluster, 1) {
         return;
     }
     cluster.start(1);
-    finding_begins(&cluster, 1, "all_disks_full");
-    let began = clock::now_us();
+    wait_for_finding(&cluster, 1, "all_disks_full");
+    let start_us = clock::now_us();
     // The forecast needs a minute of samples.
     wait_for("the node sees its disk fill", || {
-        resize_disk(&cluster, 1, 3_000 - (clock::now_us() - began) / 100_000);
+        resize_disk(&cluster, 1, 3_000 - (clock::now_us() - start_us) / 100_000);
         has_finding(&cluster, 1, "disk_filling").then_some(())
     });
     assert!(!has_finding(&cluster, 1, "all_disks_full"));
     resize_disk(&cluster, 1, 1_000_000);
-    finding_begins(&cluster, 1, "healthy");
+    wait_for_finding(&cluster, 1, "healthy");
 }
 
 /// Gives a node a dedicated 60 MB disk, which is below a leader's minimum free space. Returns
 /// whether the current user has permission to do so.
-pub(super) fn has_small_disk(cluster: &TestCluster, node: u64) -> bool {
-    const ALONE: &str = "unshare --user --map-root-user --mount";
-    if !succeeds(&format!("{ALONE} mount -t tmpfs tmpfs /mnt")) {
+pub(super) fn try_mount_small_disk(cluster: &TestCluster, node: u64) -> bool {
+    const UNSHARE: &str = "unshare --user --map-root-user --mount";
+    if !shell_succeeds(&format!("{UNSHARE} mount -t tmpfs tmpfs /mnt")) {
         test_support::skip("this user may not mount a tmpfs in a namespace");
         return false;
     }
     // The last argument is the data directory.
-    let on_small_disk = format!(
-        "#!/bin/sh\nmkdir -p \"$5\"\nexec {ALONE} sh -c 'mount -t tmpfs -o size=60m,mode=700 tmpfs \"$5\" && exec \"$0\" \"$@\"' '{}' \"$@\"\n",
+    let wrapper = format!(
+        "#!/bin/sh\nmkdir -p \"$5\"\nexec {UNSHARE} sh -c 'mount -t tmpfs -o size=60m,mode=700 tmpfs \"$5\" && exec \"$0\" \"$@\"' '{}' \"$@\"\n",
         binary::with_faults().display()
     );
     let script = cluster.config_file(node).with_file_name("on-small-disk");
-    fs::write(&script, on_small_disk).expect("written");
-    fs::set_permissions(&script, Permissions::from_mode(0o700)).expect("a program");
-    cluster.runs(node, &script);
+    fs::write(&script, wrapper).expect("the file is writable");
+    fs::set_permissions(&script, Permissions::from_mode(0o700)).expect("an executable script");
+    cluster.set_binary(node, &script);
     true
 }
 
 pub(super) fn resize_disk(cluster: &TestCluster, node: u64, megabytes: u64) {
     let (pid, disk) = (cluster.pid(node), cluster.data_dir(node).display());
-    assert!(succeeds(&format!(
+    assert!(shell_succeeds(&format!(
         "nsenter --target {pid} --user --mount --preserve-credentials mount --options-mode ignore -o remount,size={megabytes}m '{disk}'"
     )));
 }

@@ -12,27 +12,27 @@
 use cluster_tests::client::{ReadLevel, StartedSession, WriteOutcome};
 use cluster_tests::cluster::MAX_STALENESS_MS;
 use cluster_tests::cluster::{ClusterPlan, TestCluster};
-use cluster_tests::facts::{self, holds_for, wait_until};
+use cluster_tests::conditions::{self, assert_holds_for, wait_until};
 use std::time::Duration;
 
 /// Long enough for several elections, and longer than `max_staleness`.
-const LONG_ENOUGH: Duration = Duration::from_millis(2 * MAX_STALENESS_MS);
+const OBSERVATION_WINDOW: Duration = Duration::from_millis(2 * MAX_STALENESS_MS);
 
 #[test]
-fn wiped_disk_cannot_take_part() {
-    let cluster = TestCluster::planned(ClusterPlan::new("wiped_disk", 3).spares(1));
+fn wiped_node_does_not_count_toward_quorum() {
+    let cluster = TestCluster::prepare(ClusterPlan::new("wiped_disk", 3).spares(1));
     cluster.start_all();
-    cluster.all_fresh();
+    cluster.wait_all_fresh();
     let client = cluster.client("test");
     let probe = cluster
         .client("probe")
         .without_retries()
-        .time_limit(Duration::from_millis(800));
+        .with_timeout(Duration::from_millis(800));
     let sessions: Vec<StartedSession> = (0..12)
-        .map(|at| client.start_with_retry(1 + at % 3, "ada"))
+        .map(|i| client.start_with_retry(1 + i % 3, "ada"))
         .collect();
     cluster.kill(3);
-    cluster.fresh(&[1, 2]);
+    cluster.wait_fresh(&[1, 2]);
     for session in &sessions {
         client.revoke_with_retry(1, session);
     }
@@ -42,44 +42,51 @@ fn wiped_disk_cannot_take_part() {
     cluster.wipe(2);
     cluster.start(2);
     cluster.start(3);
-    wait_until("node 3 answers", || {
+    wait_until("node 3 responds", || {
         cluster.readyz(3).ok_or_else(|| "not yet".to_owned())
     });
-    holds_for(
-        "the wiped node and the one that slept do not go on",
-        LONG_ENOUGH,
+    assert_holds_for(
+        "the wiped node and the outdated node stay unavailable",
+        OBSERVATION_WINDOW,
         || {
-            let idle = [2, 3]
-                .iter()
-                .all(|node| cluster.readyz(*node).is_none_or(|it| it.status == 503));
-            let refused = [2, 3].iter().all(|node| {
+            let not_ready = [2, 3].iter().all(|node| {
+                cluster
+                    .readyz(*node)
+                    .is_none_or(|response| response.status == 503)
+            });
+            let reads_fail = [2, 3].iter().all(|node| {
                 !probe
                     .authenticate(*node, &sessions[0], ReadLevel::Local)
                     .is_active()
             });
-            let undone = !matches!(probe.start(3, "eve"), WriteOutcome::Done(_));
-            idle && refused && undone
+            let write_fails = !matches!(probe.start(3, "eve"), WriteOutcome::Applied(_));
+            not_ready && reads_fail && write_fails
         },
     );
 
     cluster.start(1);
-    cluster.fresh(&[1, 3]);
+    cluster.wait_fresh(&[1, 3]);
     for session in &sessions {
         for node in [1, 3] {
-            let seen = client.authenticate(node, session, ReadLevel::Strict);
-            assert!(seen.is_no("session_revoked"), "node {node}: {seen:?}");
+            let outcome = client.authenticate(node, session, ReadLevel::Strict);
+            assert!(
+                outcome.is_rejected_with("session_revoked"),
+                "node {node}: {outcome:?}"
+            );
         }
     }
     assert!(
-        cluster.readyz(2).is_none_or(|it| it.status == 503),
-        "the wiped node takes no part"
+        cluster
+            .readyz(2)
+            .is_none_or(|response| response.status == 503),
+        "the wiped node stays unready"
     );
 
     cluster.kill(2);
-    let leader = cluster.fresh(&[1, 3]);
-    facts::remove_member(&client, leader, 2);
+    let leader = cluster.wait_fresh(&[1, 3]);
+    conditions::remove_member(&client, leader, 2);
     cluster.start(4);
-    cluster_tests::facts::add_member(&cluster, leader, 4);
-    cluster.fresh(&[1, 3, 4]);
-    facts::check_final_state(&cluster);
+    cluster_tests::conditions::add_member(&cluster, leader, 4);
+    cluster.wait_fresh(&[1, 3, 4]);
+    conditions::check_final_state(&cluster);
 }

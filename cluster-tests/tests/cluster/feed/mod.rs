@@ -1,5 +1,5 @@
 //! Every subscriber receives every revocation.
 
-mod ack_on_any_node;
+mod ack_forwarding;
+mod high_volume;
 mod stalled_subscriber;
-mod very_many_revocations;

@@ -9,93 +9,104 @@
 //!    also acceptable.
 
 use cluster_tests::cluster::{ClusterPlan, TestCluster};
-use cluster_tests::load::mill;
-use cluster_tests::{check, facts};
+use cluster_tests::load::revocations;
+use cluster_tests::{check, conditions};
 use serde_json::json;
 use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-const SHORT_RING: &str = "[feed]\nsubscriber_queue_max = 32\n";
+const SMALL_RING_BUFFER: &str = "[feed]\nsubscriber_queue_max = 32\n";
 /// The number of revocations between lag checks.
-const AT_A_TIME: u64 = 500;
+const BATCH_SIZE: u64 = 500;
 /// The lag, in entries, at which the subscriber counts as stalled. It exceeds the ring buffer's
 /// capacity, so in-flight events cannot account for it.
-const LAG: f64 = 300.0;
+const STALL_LAG: f64 = 300.0;
 /// Enough to fill a socket buffer of a few megabytes, at about 450 bytes per revocation.
-const MOST: usize = 30_000;
+const REVOCATIONS_MAX: usize = 30_000;
 const WORKERS: u64 = 48;
 
 #[test]
-fn a_stalled_subscriber_loses_nothing_and_delays_nobody() {
-    let cluster =
-        TestCluster::formed_as(ClusterPlan::new("stalled_subscriber", 3).settings(SHORT_RING));
-    let began = crate::change_policy(
+fn stalled_subscriber_misses_no_events_and_does_not_block_others() {
+    let cluster = TestCluster::launch_with(
+        ClusterPlan::new("stalled_subscriber", 3).settings(SMALL_RING_BUFFER),
+    );
+    let start_position = crate::change_policy(
         &cluster,
         1,
         &json!({"sessions_per_user_max": 1, "sessions_per_user_mode": "evict_oldest"}),
     );
-    let node = cluster.a_follower();
-    let others = [node, node, node, 1, 2, 3].map(|on| cluster.follow_only(on, Some(&began)));
-    let dropped_before = dropped(&cluster, node);
-    let mut stalled = cluster.stall(node, Some(&began));
+    let node = cluster.any_follower();
+    let subscribers =
+        [node, node, node, 1, 2, 3].map(|id| cluster.subscribe_pinned(id, Some(&start_position)));
+    let dropped_before = dropped_events(&cluster, node);
+    let mut stalled = cluster.subscribe_stalled(node, Some(&start_position));
 
     let mut revoked = BTreeSet::new();
-    let last = loop {
-        let keep_connected = |so_far: &AtomicU64| {
-            facts::wait_for("a batch of revocations", || {
+    let last_index = loop {
+        let keep_connected = |count: &AtomicU64| {
+            conditions::wait_for("a batch of revocations", || {
                 stalled.stay_connected();
-                (so_far.load(Ordering::SeqCst) >= AT_A_TIME).then_some(())
+                (count.load(Ordering::SeqCst) >= BATCH_SIZE).then_some(())
             });
         };
-        revoked.extend(mill::with_revocations(&cluster, WORKERS, AT_A_TIME, keep_connected).1);
-        let last = *revoked.last().expect("some were revoked");
+        revoked
+            .extend(revocations::with_revocations(&cluster, WORKERS, BATCH_SIZE, keep_connected).1);
+        let last_index = *revoked.last().expect("some were revoked");
         // Wait for the others too. If they fell behind, the ring buffer would drop their events as
         // well.
-        others.iter().for_each(|it| it.wait_index(last));
-        if cluster.metric(node, "curfew_feed_lag_entries") > LAG {
-            break last;
+        subscribers
+            .iter()
+            .for_each(|subscriber| subscriber.wait_index(last_index));
+        if cluster.metric(node, "curfew_feed_lag_entries") > STALL_LAG {
+            break last_index;
         }
         stalled.stay_connected();
         assert!(
-            revoked.len() < MOST,
+            revoked.len() < REVOCATIONS_MAX,
             "{} revocations did not fill its socket",
             revoked.len()
         );
     };
-    let received: Vec<_> = others
+    let received: Vec<_> = subscribers
         .iter()
         .map(cluster_tests::feed::FeedSubscriber::received)
         .collect();
-    check::none_of(&check::feeds(&received, &revoked));
+    check::assert_no_violations(&check::feed_violations(&received, &revoked));
 
-    let late = stalled.read_on(last);
+    let late_events = stalled.read_until(last_index);
     println!(
-        "it stalled over {} revocations, and was told {}",
+        "stalled for {} revocations, then received {}",
         revoked.len(),
-        late.iter().filter(|it| it.event == "revocation").count()
+        late_events
+            .iter()
+            .filter(|event| event.event == "revocation")
+            .count()
     );
     assert!(
-        dropped(&cluster, node) > dropped_before,
-        "the ring went over it, and it read on from the state"
+        dropped_events(&cluster, node) > dropped_before,
+        "the ring buffer never overflowed"
     );
-    check::none_of(&check::feeds(std::slice::from_ref(&late), &revoked));
-    if late.iter().all(|it| it.event != "resync") {
+    check::assert_no_violations(&check::feed_violations(
+        std::slice::from_ref(&late_events),
+        &revoked,
+    ));
+    if late_events.iter().all(|event| event.event != "resync") {
         let received = |events: &[cluster_tests::feed::ReceivedEvent]| -> Vec<_> {
             events
                 .iter()
-                .filter(|it| it.event == "revocation" && it.index() <= Some(last))
-                .map(|it| it.data.clone())
+                .filter(|event| event.event == "revocation" && event.index() <= Some(last_index))
+                .map(|event| event.data.clone())
                 .collect()
         };
         assert_eq!(
-            received(&late),
-            received(&others[0].received()),
-            "what the others were told, byte for byte"
+            received(&late_events),
+            received(&subscribers[0].received()),
+            "all subscribers receive identical events"
         );
     }
-    facts::check_final_state(&cluster);
+    conditions::check_final_state(&cluster);
 }
 
-fn dropped(cluster: &TestCluster, node: u64) -> f64 {
+fn dropped_events(cluster: &TestCluster, node: u64) -> f64 {
     cluster.metric(node, "curfew_feed_dropped_total")
 }

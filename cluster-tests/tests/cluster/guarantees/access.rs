@@ -1,12 +1,12 @@
 //! The `rights`, `limits`, and `audit` rows.
 
 use super::cells::Cells;
+use super::entry_points::{Caller, EntryPoint, Outcome, expect_string, import_entry};
+use super::fixture::{Fixture, admin_request, new_user, sign_in};
 use super::provider;
-use super::stage::{Stage, admin, new_user, sign_in};
-use super::ways::{Answer, Caller, Way, imported, text};
-use cluster_tests::facts::wait_until;
-use cluster_tests::redis_client::RedisAnswer;
-use cluster_tests::stored::{login_value, new_key};
+use cluster_tests::conditions::wait_until;
+use cluster_tests::redis_client::RedisReply;
+use cluster_tests::stored_sessions::{login_value, new_key};
 use serde_json::{Value, json};
 
 const READ: &str = "sessions:read";
@@ -24,288 +24,366 @@ struct KeyHolder {
 impl KeyHolder {
     /// Creates a key for the shop, or an operator key for the console and imports.
     #[track_caller]
-    fn new(stage: &Stage, way: Way, scopes: &[&str]) -> Self {
+    fn new(fixture: &Fixture, entry_point: EntryPoint, scopes: &[&str]) -> Self {
         let name = format!("key-of-{}", new_user());
-        let body = match way {
-            Way::Console | Way::Import => {
+        let body = match entry_point {
+            EntryPoint::Console | EntryPoint::Import => {
                 json!({"name": name, "scopes": ([scopes, &["admin:read"]].concat())})
             }
             _ => json!({"name": name, "scopes": scopes, "application": "shop"}),
         };
-        let made = admin(&stage.cluster, "POST", "/admin/v1/api-keys")
+        let response = admin_request(&fixture.cluster, "POST", "/admin/v1/api-keys")
             .json(&body)
-            .expect(201);
-        stage.cluster.recorder().secrets.learn_from(&made);
-        let (key, mut caller) = (text(&made["key"]), stage.shop.clone());
-        match way {
-            Way::Console => caller.cookie = sign_in(&stage.cluster, &key).expect("a console"),
-            Way::Import => caller.operator = key,
+            .expect_status(201);
+        fixture
+            .cluster
+            .recorder()
+            .secrets
+            .add_from_response(&response);
+        let (key, mut caller) = (expect_string(&response["key"]), fixture.shop.clone());
+        match entry_point {
+            EntryPoint::Console => {
+                caller.console_cookie = sign_in(&fixture.cluster, &key).expect("a console")
+            }
+            EntryPoint::Import => caller.operator_key = key,
             _ => caller.key = key,
         }
-        let id = text(&made["api_key"]["id"]);
+        let id = expect_string(&response["api_key"]["id"]);
         Self { caller, name, id }
     }
 
     /// Creates a key with every scope that the entry point uses except `scope`.
     #[track_caller]
-    fn lacking(stage: &Stage, way: Way, scope: &str) -> Self {
+    fn without_scope(fixture: &Fixture, entry_point: EntryPoint, scope: &str) -> Self {
         let mut scopes = vec![READ, WRITE, REVOKE];
-        scopes.extend((way == Way::Import).then_some(IMPORT));
-        scopes.retain(|it| *it != scope);
-        Self::new(stage, way, &scopes)
+        scopes.extend((entry_point == EntryPoint::Import).then_some(IMPORT));
+        scopes.retain(|candidate| *candidate != scope);
+        Self::new(fixture, entry_point, &scopes)
     }
 }
 
 /// Returns the scope that a write requires: `IMPORT` for imports, and `default` otherwise.
-fn scope_for(way: Way, usual: &'static str) -> &'static str {
-    if way == Way::Import { IMPORT } else { usual }
+fn required_scope(entry_point: EntryPoint, default: &'static str) -> &'static str {
+    if entry_point == EntryPoint::Import {
+        IMPORT
+    } else {
+        default
+    }
 }
 
 #[track_caller]
-fn assert_lacks(answer: &Answer, scope: &str) {
-    let is_for_scope = answer.is_no("403 insufficient_scope") || answer.is_no("NOPERM");
+fn assert_missing_scope(outcome: &Outcome, scope: &str) {
+    let is_scope_error =
+        outcome.is_rejected_with("403 insufficient_scope") || outcome.is_rejected_with("NOPERM");
     assert!(
-        is_for_scope && answer.is_no(scope),
-        "without {scope}: {answer:?}"
+        is_scope_error && outcome.is_rejected_with(scope),
+        "without {scope}: {outcome:?}"
     );
 }
 
-pub(super) fn rights(cells: &Cells) {
-    let stage = Stage::new("rights", 1);
-    let cases = cells.prepare(|_, origin| stage.login(origin, 1));
-    cells.check(&cases, |way, login| {
-        let via = stage.via(way, 1);
-        if way == Way::Provider {
-            return provider::needs_its_own_token(via, login);
+pub(super) fn check_permissions(cells: &Cells) {
+    let fixture = Fixture::new("rights", 1);
+    let cases = cells.prepare(|_, origin| fixture.login(origin, 1));
+    cells.check(&cases, |entry_point, login| {
+        let client = fixture.client(entry_point, 1);
+        if entry_point == EntryPoint::Provider {
+            return provider::assert_logout_requires_valid_token(client, login);
         }
-        let presenting = |token: &str| Caller {
-            device: Some(token.to_owned()),
-            ..stage.shop.clone()
+        let with_device_token = |token: &str| Caller {
+            device_token: Some(token.to_owned()),
+            ..fixture.shop.clone()
         };
-        if way == Way::Devices {
-            let stranger = presenting(&stage.login(login.origin, 1).token);
+        if entry_point == EntryPoint::Devices {
+            let other_user = with_device_token(&fixture.login(login.origin, 1).token);
             for caller in [
-                &stranger,
-                &presenting(&login.jwt),
-                &presenting(&stage.shop.key),
+                &other_user,
+                &with_device_token(&login.jwt),
+                &with_device_token(&fixture.shop.key),
             ] {
-                assert!(matches!(via.with(caller).check(login), Answer::No(_)));
                 assert!(matches!(
-                    Answer::settled(|| via.with(caller).try_end(login)),
-                    Answer::No(_)
+                    client.with_caller(caller).check(login),
+                    Outcome::Rejected(_)
+                ));
+                assert!(matches!(
+                    Outcome::retry_until_final(|| client.with_caller(caller).try_revoke(login)),
+                    Outcome::Rejected(_)
                 ));
             }
-            via.accepts(login);
-            let own = via.by(login.origin).start(&login.user);
-            via.with(&presenting(&own.token)).end(login);
-            let answer = Answer::settled(|| via.with(&presenting(&login.token)).try_end(&own));
-            assert!(answer.is_no("401 session_revoked"), "{answer:?}");
+            client.assert_accepts(login);
+            let second_login = client.via(login.origin).start(&login.user);
+            client
+                .with_caller(&with_device_token(&second_login.token))
+                .revoke(login);
+            let outcome = Outcome::retry_until_final(|| {
+                client
+                    .with_caller(&with_device_token(&login.token))
+                    .try_revoke(&second_login)
+            });
+            assert!(
+                outcome.is_rejected_with("401 session_revoked"),
+                "{outcome:?}"
+            );
             return;
         }
-        let lacking = |scope| KeyHolder::lacking(&stage, way, scope).caller;
-        let only = |scope| KeyHolder::new(&stage, way, &[scope]).caller;
-        if way != Way::Import {
-            assert_lacks(&via.with(&lacking(READ)).check(login), READ);
-            via.with(&only(READ)).accepts(login);
+        let without_scope = |scope| KeyHolder::without_scope(&fixture, entry_point, scope).caller;
+        let with_only_scope = |scope| KeyHolder::new(&fixture, entry_point, &[scope]).caller;
+        if entry_point != EntryPoint::Import {
+            assert_missing_scope(&client.with_caller(&without_scope(READ)).check(login), READ);
+            client
+                .with_caller(&with_only_scope(READ))
+                .assert_accepts(login);
         }
-        let (scope, value) = (scope_for(way, WRITE), login_value(&login.user, 1));
-        if let Some(answer) = via.with(&lacking(scope)).save(login, &value) {
-            assert_lacks(&answer, scope);
-            assert_lacks(&via.with(&lacking(scope)).try_start(&login.user).0, scope);
-            assert_eq!(via.saved(login), 0);
+        let (scope, value) = (
+            required_scope(entry_point, WRITE),
+            login_value(&login.user, 1),
+        );
+        if let Some(outcome) = client
+            .with_caller(&without_scope(scope))
+            .save(login, &value)
+        {
+            assert_missing_scope(&outcome, scope);
+            assert_missing_scope(
+                &client
+                    .with_caller(&without_scope(scope))
+                    .try_start(&login.user)
+                    .0,
+                scope,
+            );
+            assert_eq!(client.saved_version(login), 0);
             assert_eq!(
-                via.with(&only(scope)).save(login, &value),
-                Some(Answer::Yes)
+                client
+                    .with_caller(&with_only_scope(scope))
+                    .save(login, &value),
+                Some(Outcome::Accepted)
             );
         }
-        let scope = scope_for(way, REVOKE);
-        assert_lacks(
-            &Answer::settled(|| via.with(&lacking(scope)).try_end(login)),
+        let scope = required_scope(entry_point, REVOKE);
+        assert_missing_scope(
+            &Outcome::retry_until_final(|| {
+                client.with_caller(&without_scope(scope)).try_revoke(login)
+            }),
             scope,
         );
 
-        let revoked = KeyHolder::lacking(&stage, way, "");
-        let mut open = via.with(&revoked.caller).redis();
-        via.with(&revoked.caller).accepts(login);
-        admin(
-            &stage.cluster,
+        let revoked = KeyHolder::without_scope(&fixture, entry_point, "");
+        let mut connection = client.with_caller(&revoked.caller).redis();
+        client.with_caller(&revoked.caller).assert_accepts(login);
+        admin_request(
+            &fixture.cluster,
             "DELETE",
             &format!("/admin/v1/api-keys/{}", revoked.id),
         )
-        .expect(200);
-        let mut answers = vec![Answer::settled(|| via.with(&revoked.caller).try_end(login))];
-        answers.extend((way != Way::Import).then(|| via.with(&revoked.caller).check(login)));
-        for answer in answers {
+        .expect_status(200);
+        let mut outcomes = vec![Outcome::retry_until_final(|| {
+            client.with_caller(&revoked.caller).try_revoke(login)
+        })];
+        outcomes.extend(
+            (entry_point != EntryPoint::Import)
+                .then(|| client.with_caller(&revoked.caller).check(login)),
+        );
+        for outcome in outcomes {
             assert!(
-                answer.is_no("api_key_invalid") || answer.is_no("WRONGPASS"),
-                "{answer:?}"
+                outcome.is_rejected_with("api_key_invalid")
+                    || outcome.is_rejected_with("WRONGPASS"),
+                "{outcome:?}"
             );
         }
-        if way == Way::Redis {
-            let answer = open.ask_until_applied(&["DEL", &login.token]);
+        if entry_point == EntryPoint::Redis {
+            let reply = connection.request_with_retry(&["DEL", &login.token]);
             assert!(
-                matches!(&answer, RedisAnswer::Error(it) if it.starts_with("NOAUTH")),
-                "{answer:?}"
+                matches!(&reply, RedisReply::Error(error) if error.starts_with("NOAUTH")),
+                "{reply:?}"
             );
         }
-        via.accepts(login);
-        via.with(&only(scope)).end(login);
-        via.refuses(login);
+        client.assert_accepts(login);
+        client.with_caller(&with_only_scope(scope)).revoke(login);
+        client.assert_rejects(login);
     });
 }
 
-pub(super) fn limits(cells: &Cells) {
+pub(super) fn check_limits(cells: &Cells) {
     const DATA_MAX_BYTES: usize = 1_024;
     const TTL_MAX_SECONDS: i64 = 3_600;
-    let stage = Stage::new("limits", 1);
-    let policy = |change| {
-        admin(&stage.cluster, "PATCH", "/admin/v1/policy")
+    let fixture = Fixture::new("limits", 1);
+    let set_policy = |change| {
+        admin_request(&fixture.cluster, "PATCH", "/admin/v1/policy")
             .json(&change)
-            .expect(200)
+            .expect_status(200)
     };
-    policy(json!({
+    set_policy(json!({
         "sessions_per_user_max": 1, "session_data_max_bytes": DATA_MAX_BYTES,
         "session_ttl_seconds": TTL_MAX_SECONDS, "session_ttl_max_seconds": TTL_MAX_SECONDS,
     }));
-    let cases = cells.prepare(|_, origin| stage.login(origin, 1));
-    cells.check(&cases, |way, first| {
-        let via = stage.via(way, 1);
+    let cases = cells.prepare(|_, origin| fixture.login(origin, 1));
+    cells.check(&cases, |entry_point, first| {
+        let client = fixture.client(entry_point, 1);
         let mut large = login_value(&first.user, 1);
         large["cart"] = json!("x".repeat(DATA_MAX_BYTES));
-        if let Some(answer) = via.save(first, &large) {
-            assert!(answer.is_no(&DATA_MAX_BYTES.to_string()), "{answer:?}");
-            assert_eq!(via.saved(first), 0);
+        if let Some(outcome) = client.save(first, &large) {
+            assert!(
+                outcome.is_rejected_with(&DATA_MAX_BYTES.to_string()),
+                "{outcome:?}"
+            );
+            assert_eq!(client.saved_version(first), 0);
         }
         // A new session evicts the previous one, whichever entry points created them.
         let mut older = first.clone();
         for origin in [
-            Way::Http.into(),
-            Way::Redis.into(),
-            Way::Import.into(),
+            EntryPoint::Http.into(),
+            EntryPoint::Redis.into(),
+            EntryPoint::Import.into(),
             first.origin,
         ] {
-            let newer = via.by(origin).start(&first.user);
-            via.by(Way::Http).refuses(&older);
+            let newer = client.via(origin).start(&first.user);
+            client.via(EntryPoint::Http).assert_rejects(&older);
             older = newer;
         }
-        via.refuses(first);
-        via.accepts(&older);
+        client.assert_rejects(first);
+        client.assert_accepts(&older);
 
         let (key, too_long) = (new_key(), TTL_MAX_SECONDS * 10);
         let value = login_value(&new_user(), 0);
-        match way {
-            Way::Http => {
+        match entry_point {
+            EntryPoint::Http => {
                 let body = json!({"user_id": new_user(), "ttl_seconds": too_long});
-                let answer = via
+                let response = client
                     .api("POST", "/v1/sessions")
                     .json(&body)
-                    .ask_until_applied();
-                assert_eq!(answer.code(), "above_policy_cap");
+                    .send_with_retry();
+                assert_eq!(response.code(), "above_policy_cap");
                 return;
             }
-            Way::Redis => drop(via.redis().ask_until_applied(&[
+            EntryPoint::Redis => drop(client.redis().request_with_retry(&[
                 "SET",
                 &key,
                 &value.to_string(),
                 "EX",
                 &too_long.to_string(),
             ])),
-            Way::Import => {
-                let mut session = imported(&key, &value);
+            EntryPoint::Import => {
+                let mut session = import_entry(&key, &value);
                 session["ttl_ms"] = json!(too_long * 1_000);
-                via.import(json!({"sessions": [session]})).expect(200);
+                client
+                    .import(json!({"sessions": [session]}))
+                    .expect_status(200);
             }
-            Way::Console => {
+            EntryPoint::Console => {
                 // Console sessions don't count toward the per-user limit.
-                sign_in(&stage.cluster, stage.cluster.root_key()).expect("a second console");
-                return via.accepts(&older);
+                sign_in(&fixture.cluster, fixture.cluster.root_key()).expect("a second console");
+                return client.assert_accepts(&older);
             }
-            Way::ForwardAuth | Way::OAuth | Way::Devices | Way::Provider => return,
+            EntryPoint::ForwardAuth
+            | EntryPoint::OAuth
+            | EntryPoint::Devices
+            | EntryPoint::Provider => return,
         }
-        let ttl = via.redis().ask_until_applied(&["TTL", &key]);
+        let ttl = client.redis().request_with_retry(&["TTL", &key]);
         assert!(
-            matches!(ttl, RedisAnswer::Number(1..=TTL_MAX_SECONDS)),
+            matches!(ttl, RedisReply::Integer(1..=TTL_MAX_SECONDS)),
             "{ttl:?}"
         );
     });
 
-    policy(json!({"sessions_per_user_mode": "refuse"}));
-    let cases = cells.prepare(|_, origin| stage.login(origin, 1));
-    cells.check(&cases, |way, first| {
-        let via = stage.via(way, 1);
-        for origin in [Way::Http, Way::Redis, Way::Import] {
-            let answer = Answer::settled(|| via.by(origin).try_start(&first.user).0);
-            assert!(matches!(answer, Answer::No(_)), "{origin:?}: {answer:?}");
+    set_policy(json!({"sessions_per_user_mode": "refuse"}));
+    let cases = cells.prepare(|_, origin| fixture.login(origin, 1));
+    cells.check(&cases, |entry_point, first| {
+        let client = fixture.client(entry_point, 1);
+        for origin in [EntryPoint::Http, EntryPoint::Redis, EntryPoint::Import] {
+            let outcome =
+                Outcome::retry_until_final(|| client.via(origin).try_start(&first.user).0);
+            assert!(
+                matches!(outcome, Outcome::Rejected(_)),
+                "{origin:?}: {outcome:?}"
+            );
         }
-        via.end(first);
-        via.accepts(&via.by(first.origin).start(&first.user));
+        client.revoke(first);
+        client.assert_accepts(&client.via(first.origin).start(&first.user));
     });
 }
 
-pub(super) fn audit(cells: &Cells) {
-    let stage = Stage::new("audit", 1);
-    let cases = cells.prepare(|_, origin| stage.login(origin, 1));
-    cells.check(&cases, |way, login| {
-        let via = stage.via(way, 1);
-        let call = match way {
-            Way::Http | Way::Console => "POST /v1/sessions/revoke",
-            Way::Redis => "REDIS DEL",
-            Way::ForwardAuth => "GET /v1/forward-auth",
-            Way::OAuth => "POST /oauth2/revoke",
-            Way::Devices => "POST /v1/devices/end",
-            Way::Import => "POST /admin/v1/sessions/import",
-            Way::Provider => return provider::is_audited(via, login),
+pub(super) fn check_audit_log(cells: &Cells) {
+    let fixture = Fixture::new("audit", 1);
+    let cases = cells.prepare(|_, origin| fixture.login(origin, 1));
+    cells.check(&cases, |entry_point, login| {
+        let client = fixture.client(entry_point, 1);
+        let call = match entry_point {
+            EntryPoint::Http | EntryPoint::Console => "POST /v1/sessions/revoke",
+            EntryPoint::Redis => "REDIS DEL",
+            EntryPoint::ForwardAuth => "GET /v1/forward-auth",
+            EntryPoint::OAuth => "POST /oauth2/revoke",
+            EntryPoint::Devices => "POST /v1/devices/end",
+            EntryPoint::Import => "POST /admin/v1/sessions/import",
+            EntryPoint::Provider => return provider::assert_logout_is_audited(client, login),
         };
-        let entry = |name: &str, status: u16| {
+        let wait_for_entry = |name: &str, status: u16| {
             wait_until(&format!("an entry of {name} for {call}"), || {
-                let page = admin(&stage.cluster, "GET", "/admin/v1/audit?limit=1000").expect(200);
-                let shown = page.to_string();
+                let page = admin_request(&fixture.cluster, "GET", "/admin/v1/audit?limit=1000")
+                    .expect_status(200);
+                let page_text = page.to_string();
                 assert!(
-                    !shown.contains(&login.token) && !shown.contains("cfk_"),
-                    "{shown}"
+                    !page_text.contains(&login.token) && !page_text.contains("cfk_"),
+                    "{page_text}"
                 );
                 let entries = page["entries"].as_array().expect("entries").iter();
-                let of_key: Vec<&Value> = entries.filter(|it| it["key_name"] == name).collect();
-                let is_wanted = |it: &&&Value| {
-                    format!("{} {}", text(&it["method"]), text(&it["path"])) == call
-                        && it["status"] == status
+                let key_entries: Vec<&Value> =
+                    entries.filter(|entry| entry["key_name"] == name).collect();
+                let matches_call = |entry: &&&Value| {
+                    format!(
+                        "{} {}",
+                        expect_string(&entry["method"]),
+                        expect_string(&entry["path"])
+                    ) == call
+                        && entry["status"] == status
                 };
-                match of_key.iter().filter(is_wanted).collect::<Vec<_>>()[..] {
+                match key_entries.iter().filter(matches_call).collect::<Vec<_>>()[..] {
                     [entry] => Ok((*entry).clone()),
-                    _ => Err(format!("{of_key:?}")),
+                    _ => Err(format!("{key_entries:?}")),
                 }
             })
         };
-        if way == Way::ForwardAuth {
-            let refused = KeyHolder::lacking(&stage, way, READ);
-            assert_lacks(
-                &via.with(&refused.caller)
+        if entry_point == EntryPoint::ForwardAuth {
+            let unauthorized = KeyHolder::without_scope(&fixture, entry_point, READ);
+            assert_missing_scope(
+                &client
+                    .with_caller(&unauthorized.caller)
                     .try_check(login, cluster_tests::client::ReadLevel::Local),
                 READ,
             );
-            assert_eq!(entry(&refused.name, 403)["code"], "insufficient_scope");
+            assert_eq!(
+                wait_for_entry(&unauthorized.name, 403)["code"],
+                "insufficient_scope"
+            );
             return;
         }
-        let (scope, ends) = (scope_for(way, REVOKE), KeyHolder::lacking(&stage, way, ""));
+        let (scope, authorized) = (
+            required_scope(entry_point, REVOKE),
+            KeyHolder::without_scope(&fixture, entry_point, ""),
+        );
         // The device routes use no API key, so there is no rejection to audit.
-        if way != Way::Devices {
-            let refused = KeyHolder::lacking(&stage, way, scope);
-            assert_lacks(&via.with(&refused.caller).try_end(login), scope);
-            assert_eq!(entry(&refused.name, 403)["code"], "insufficient_scope");
+        if entry_point != EntryPoint::Devices {
+            let unauthorized = KeyHolder::without_scope(&fixture, entry_point, scope);
+            assert_missing_scope(
+                &client.with_caller(&unauthorized.caller).try_revoke(login),
+                scope,
+            );
+            assert_eq!(
+                wait_for_entry(&unauthorized.name, 403)["code"],
+                "insufficient_scope"
+            );
         }
-        via.with(&ends.caller).end(login);
-        let ended = entry(
-            if way == Way::Devices {
+        client.with_caller(&authorized.caller).revoke(login);
+        let entry = wait_for_entry(
+            if entry_point == EntryPoint::Devices {
                 &login.id
             } else {
-                &ends.name
+                &authorized.name
             },
             200,
         );
-        let target = match way {
-            Way::Import => "application shop".to_owned(),
+        let target = match entry_point {
+            EntryPoint::Import => "application shop".to_owned(),
             _ => format!("session_id {}", login.id),
         };
-        assert!(ended["target"] == target && ended["count"] == 1, "{ended}");
+        assert!(entry["target"] == target && entry["count"] == 1, "{entry}");
     });
 }

@@ -1,39 +1,39 @@
 //! Checks the columns against the source code. Every listener, route access type, and module that
 //! uses the session service must belong to a column or be listed as not being an entry point.
 
-use super::ways::Way;
+use super::entry_points::EntryPoint;
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
-const API: &str = "node/http/src";
+const HTTP_SOURCE_DIR: &str = "node/http/src";
 
 /// Returns the listeners, access types, and source paths that a column covers. A trailing slash
 /// marks a directory.
-fn covered_by(way: Way) -> &'static [&'static str] {
-    match way {
-        Way::Http => &[
+fn covered_items(entry_point: EntryPoint) -> &'static [&'static str] {
+    match entry_point {
+        EntryPoint::Http => &[
             "[api]",
             "ListenerName::Api",
             "RouteAccess::Scope",
-            "routes/sessions/actor.rs",
+            "routes/sessions/impersonation.rs",
             "routes/sessions/authenticate.rs",
-            "routes/sessions/change.rs",
+            "routes/sessions/update.rs",
             "routes/sessions/data.rs",
-            "routes/sessions/end.rs",
-            "routes/sessions/ended.rs",
+            "routes/sessions/revoke.rs",
+            "routes/sessions/revoke_response.rs",
             "routes/sessions/explain.rs",
-            "routes/sessions/input.rs",
-            "routes/sessions/keep_receipt.rs",
-            "routes/sessions/read.rs",
-            "routes/sessions/receipt.rs",
+            "routes/sessions/validation.rs",
+            "routes/sessions/revocation_receipt.rs",
+            "routes/sessions/lookup.rs",
+            "routes/sessions/change_receipt.rs",
             "routes/revocations/",
-            "routes/sessions/start.rs",
+            "routes/sessions/create.rs",
         ],
-        Way::Redis => &["[redis]"],
-        Way::ForwardAuth => &["RouteAccess::Proxy", "routes/forward_auth/"],
-        Way::OAuth => &["RouteAccess::Client", "routes/oauth/"],
-        Way::Devices => &["RouteAccess::User", "routes/sessions/devices.rs"],
-        Way::Console => &[
+        EntryPoint::Redis => &["[redis]"],
+        EntryPoint::ForwardAuth => &["RouteAccess::Proxy", "routes/forward_auth/"],
+        EntryPoint::OAuth => &["RouteAccess::Client", "routes/oauth/"],
+        EntryPoint::Devices => &["RouteAccess::User", "routes/sessions/devices.rs"],
+        EntryPoint::Console => &[
             "[admin]",
             "ListenerName::Admin",
             "routes/console/",
@@ -41,13 +41,13 @@ fn covered_by(way: Way) -> &'static [&'static str] {
             "routes/admin/receipts.rs",
             "routes/admin/sessions/",
         ],
-        Way::Import => &["routes/admin/import.rs"],
-        Way::Provider => &["RouteAccess::Provider", "routes/providers.rs"],
+        EntryPoint::Import => &["routes/admin/import.rs"],
+        EntryPoint::Provider => &["RouteAccess::Provider", "routes/providers.rs"],
     }
 }
 
 /// Items that give callers no access to sessions.
-const NO_WAY_IN: &[&str] = &[
+const NON_ENTRY_POINTS: &[&str] = &[
     // Only nodes connect here.
     "[peer]",
     // Exposes only addresses.
@@ -75,37 +75,38 @@ const NO_WAY_IN: &[&str] = &[
     "routes/admin/keys/keyring.rs",
     "routes/admin/policy/",
     "routes/admin/providers.rs",
-    "routes/admin/keys/secrets.rs",
-    "routes/admin/keys/stolen.rs",
+    "routes/admin/keys/rewrap.rs",
+    "routes/admin/keys/compromise_recovery.rs",
     "routes/admin/webhook_messages.rs",
     "routes/admin/webhooks.rs",
 ];
 
 /// Service modules that give no access to sessions.
-const NO_SESSIONS: &[&str] = &["actors", "error", "json", "outbound", "sessions::versions"];
+const NON_SESSION_MODULES: &[&str] = &["actors", "error", "json", "outbound", "sessions::versions"];
 
-fn root() -> PathBuf {
+fn repo_root() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("..")
 }
 
-pub(super) fn read(path: &str) -> String {
-    std::fs::read_to_string(root().join(path)).unwrap_or_else(|error| panic!("{path}: {error}"))
+pub(super) fn read_repo_file(path: &str) -> String {
+    std::fs::read_to_string(repo_root().join(path))
+        .unwrap_or_else(|error| panic!("{path}: {error}"))
 }
 
 /// Returns the settings sections that have a `listen` address.
-fn listeners(settings: &str) -> Vec<String> {
-    let (mut section, mut found) = ("", Vec::new());
+fn listener_sections(settings: &str) -> Vec<String> {
+    let (mut section, mut sections) = ("", Vec::new());
     for line in settings.lines() {
         if line.starts_with('[') {
             section = line;
         } else if line.trim_start_matches("# ").starts_with("listen = ") {
-            found.push(section.to_owned());
+            sections.push(section.to_owned());
         }
     }
-    found
+    sections
 }
 
-fn variants(source: &str, name: &str) -> Vec<String> {
+fn enum_variants(source: &str, name: &str) -> Vec<String> {
     let (_, body) = source
         .split_once(&format!("enum {name} {{\n"))
         .expect("the enum");
@@ -118,58 +119,59 @@ fn variants(source: &str, name: &str) -> Vec<String> {
 }
 
 /// Returns the files under `dir` that call or import the session service.
-fn users_of_the_service(folder: &str) -> Vec<String> {
-    let mut found = Vec::new();
-    for entry in std::fs::read_dir(root().join(API).join(folder)).expect("a folder") {
+fn files_using_service(dir: &str) -> Vec<String> {
+    let mut files = Vec::new();
+    for entry in
+        std::fs::read_dir(repo_root().join(HTTP_SOURCE_DIR).join(dir)).expect("a directory")
+    {
         let entry = entry.expect("an entry");
-        let name = format!("{folder}{}", entry.file_name().to_string_lossy());
+        let name = format!("{dir}{}", entry.file_name().to_string_lossy());
         if entry.path().is_dir() {
-            found.extend(users_of_the_service(&format!("{name}/")));
+            files.extend(files_using_service(&format!("{name}/")));
         } else {
-            let source = NO_SESSIONS
-                .iter()
-                .fold(read(&format!("{API}/{name}")), |source, part| {
-                    source.replace(&format!("curfew_service::{part}"), "")
-                });
+            let source = NON_SESSION_MODULES.iter().fold(
+                read_repo_file(&format!("{HTTP_SOURCE_DIR}/{name}")),
+                |source, module| source.replace(&format!("curfew_service::{module}"), ""),
+            );
             if source.contains("curfew_service::") || source.contains(".service()") {
-                found.push(name);
+                files.push(name);
             }
         }
     }
-    found
+    files
 }
 
-fn covers(known: &str, name: &str) -> bool {
-    known == name || known.ends_with('/') && name.starts_with(known)
+fn covers(pattern: &str, name: &str) -> bool {
+    pattern == name || pattern.ends_with('/') && name.starts_with(pattern)
 }
 
 #[test]
-fn every_way_in_has_a_column() {
-    let routes = read(&format!("{API}/request/route.rs"));
+fn every_entry_point_has_a_column() {
+    let routes = read_repo_file(&format!("{HTTP_SOURCE_DIR}/request/route.rs"));
     let found = [
-        listeners(&read("configs/reference.toml")),
-        variants(&routes, "ListenerName"),
-        variants(&routes, "RouteAccess"),
-        users_of_the_service(""),
+        listener_sections(&read_repo_file("configs/reference.toml")),
+        enum_variants(&routes, "ListenerName"),
+        enum_variants(&routes, "RouteAccess"),
+        files_using_service(""),
     ]
     .concat();
-    let known: BTreeSet<_> = Way::ALL
+    let known: BTreeSet<_> = EntryPoint::ALL
         .into_iter()
-        .flat_map(covered_by)
-        .chain(NO_WAY_IN)
+        .flat_map(covered_items)
+        .chain(NON_ENTRY_POINTS)
         .collect();
-    let new = found
+    let uncovered = found
         .iter()
-        .filter(|name| !known.iter().any(|it| covers(it, name)));
-    let new: Vec<_> = new.collect();
+        .filter(|name| !known.iter().any(|pattern| covers(pattern, name)));
+    let uncovered: Vec<_> = uncovered.collect();
     // This also catches a search above that no longer finds anything.
-    let gone = known
+    let obsolete = known
         .iter()
-        .filter(|it| !found.iter().any(|name| covers(it, name)));
-    let gone: Vec<_> = gone.collect();
+        .filter(|pattern| !found.iter().any(|name| covers(pattern, name)));
+    let obsolete: Vec<_> = obsolete.collect();
     assert!(
-        new.is_empty() && gone.is_empty(),
-        "without a column: {new:?}; add a Way, or name the column whose cells test it. \
-         Not in the product any more: {gone:?}"
+        uncovered.is_empty() && obsolete.is_empty(),
+        "without a column: {uncovered:?}; add an EntryPoint, or name the column whose cells test it. \
+         Not in the product any more: {obsolete:?}"
     );
 }

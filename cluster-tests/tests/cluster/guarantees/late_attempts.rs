@@ -1,75 +1,80 @@
 //! G7 scenarios in which a follower forwards a write to the leader twice.
 
-use super::stage::{Stage, admin};
-use super::ways::{Answer, Way};
-use cluster_tests::facts::wait_for;
+use super::entry_points::{EntryPoint, Outcome};
+use super::fixture::{Fixture, admin_request};
+use cluster_tests::conditions::wait_for;
 use cluster_tests::proxy::LinkState;
 use serde_json::json;
 
-const LATE_ATTEMPTS: &str = "curfew_raft_late_attempts_total";
+const LATE_ATTEMPTS_METRIC: &str = "curfew_raft_late_attempts_total";
 
 /// The first attempt is delayed, and the retry hits the session limit. The first attempt must not
 /// be applied when it arrives, even though the user is below the limit by then.
-pub(super) fn refused_start_does_not_happen_later(stage: &Stage) {
-    let limit = |max: Option<u64>| {
+pub(super) fn rejected_start_is_not_applied_later(fixture: &Fixture) {
+    let set_limit = |max: Option<u64>| {
         let policy = max.map_or(
             json!({"sessions_per_user_max": null}),
             |max| json!({"sessions_per_user_max": max, "sessions_per_user_mode": "refuse"}),
         );
-        admin(&stage.cluster, "PATCH", "/admin/v1/policy")
+        admin_request(&fixture.cluster, "PATCH", "/admin/v1/policy")
             .json(&policy)
-            .expect(200);
+            .expect_status(200);
     };
-    limit(Some(1));
-    let (leader, follower) = stage.roles();
-    let (login, at_leader) = (
-        stage.login(Way::Http, follower),
-        stage.via(Way::Http, leader),
+    set_limit(Some(1));
+    let (leader, follower) = fixture.leader_and_follower();
+    let (login, leader_client) = (
+        fixture.login(EntryPoint::Http, follower),
+        fixture.client(EntryPoint::Http, leader),
     );
-    let before = stage.cluster.metric(leader, LATE_ATTEMPTS);
+    let before = fixture.cluster.metric(leader, LATE_ATTEMPTS_METRIC);
 
-    stage
+    fixture
         .cluster
         .set_open_connections(follower, leader, LinkState::HoldUp);
-    let (answer, _) = stage.via(Way::Http, follower).try_start(&login.user);
-    assert!(answer.is_no("409"), "{answer:?}");
-    assert_eq!(Answer::settled(|| at_leader.try_end(&login)), Answer::Yes);
-    stage.cluster.heal();
+    let (outcome, _) = fixture
+        .client(EntryPoint::Http, follower)
+        .try_start(&login.user);
+    assert!(outcome.is_rejected_with("409"), "{outcome:?}");
+    assert_eq!(
+        Outcome::retry_until_final(|| leader_client.try_revoke(&login)),
+        Outcome::Accepted
+    );
+    fixture.cluster.heal();
     wait_for("the first attempt arrives", || {
-        (stage.cluster.metric(leader, LATE_ATTEMPTS) > before).then_some(())
+        (fixture.cluster.metric(leader, LATE_ATTEMPTS_METRIC) > before).then_some(())
     });
 
     let path = format!("/v1/users/{}/sessions?consistency=strict", login.user);
     assert_eq!(
-        at_leader.api("GET", &path).expect(200)["sessions"],
+        leader_client.api("GET", &path).expect_status(200)["sessions"],
         json!([])
     );
-    limit(None);
+    set_limit(None);
 }
 
 /// The first attempt revokes a session, but its response is lost. The retry must return the same
 /// outcome.
-pub(super) fn lost_response_keeps_the_first_outcome(stage: &Stage) {
-    let (leader, follower) = stage.roles();
+pub(super) fn retry_returns_original_outcome(fixture: &Fixture) {
+    let (leader, follower) = fixture.leader_and_follower();
     let (login, before) = (
-        stage.login(Way::Http, follower),
-        stage.cluster.metric(leader, LATE_ATTEMPTS),
+        fixture.login(EntryPoint::Http, follower),
+        fixture.cluster.metric(leader, LATE_ATTEMPTS_METRIC),
     );
-    let end = stage
-        .via(Way::Http, follower)
-        .end_request(&login)
+    let request = fixture
+        .client(EntryPoint::Http, follower)
+        .revoke_request(&login)
         .expect("a request");
 
-    stage
+    fixture
         .cluster
         .set_open_connections(follower, leader, LinkState::HoldDown);
-    let ended = end.ask();
-    stage.cluster.heal();
+    let response = request.send();
+    fixture.cluster.heal();
 
     assert_eq!(
-        (ended.status, &ended.body["revoked"]),
+        (response.status, &response.body["revoked"]),
         (200, &json!(1)),
-        "{ended:?}"
+        "{response:?}"
     );
-    assert!(stage.cluster.metric(leader, LATE_ATTEMPTS) > before);
+    assert!(fixture.cluster.metric(leader, LATE_ATTEMPTS_METRIC) > before);
 }

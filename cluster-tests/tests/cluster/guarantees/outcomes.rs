@@ -1,200 +1,217 @@
 //! Row G7: the reported outcome of a write is accurate.
 
 use super::cells::{Cases, Cells};
+use super::entry_points::{EntryPoint, Login, Outcome};
+use super::fixture::{Fixture, new_user};
 use super::request::Connection;
-use super::stage::{Stage, new_user};
-use super::ways::{Answer, Login, Way};
 use super::{late_attempts, provider};
-use cluster_tests::clock::{now_us, park};
+use cluster_tests::clock::{now_us, sleep};
 use cluster_tests::cluster::MAX_STALENESS_MS;
-use cluster_tests::facts::{holds_for, wait_for, wait_until};
+use cluster_tests::conditions::{assert_holds_for, wait_for, wait_until};
 use cluster_tests::proxy::LinkState;
-use cluster_tests::redis_client::{RedisAnswer, RedisClient};
-use cluster_tests::stored::{login_value, new_key};
+use cluster_tests::redis_client::{RedisClient, RedisReply};
+use cluster_tests::stored_sessions::{login_value, new_key};
 use std::io::ErrorKind;
 use std::sync::{Mutex, MutexGuard};
 use std::time::Duration;
 
 /// Longer than the 1.5 s deadline after which a node rejects a queued save.
-const TOO_OLD: Duration = Duration::from_secs(2);
-const RACES: usize = 20;
+const PAST_SAVE_DEADLINE: Duration = Duration::from_secs(2);
+const RACE_ROUNDS: usize = 20;
 
-pub(super) fn clear_outcomes(cells: &Cells) {
-    let stage = Stage::new("g7", 3);
-    retries_do_nothing_twice(cells, &stage);
-    refused_writes_are_not_done(cells, &stage);
-    paused_node_runs_no_old_write(cells, &stage);
-    for history in [
-        late_attempts::refused_start_does_not_happen_later,
-        late_attempts::lost_response_keeps_the_first_outcome,
-        catching_up_makes_no_write_new,
+pub(super) fn check_write_outcomes(cells: &Cells) {
+    let fixture = Fixture::new("g7", 3);
+    retries_are_idempotent(cells, &fixture);
+    rejected_writes_are_not_applied(cells, &fixture);
+    resumed_node_rejects_expired_writes(cells, &fixture);
+    for scenario in [
+        late_attempts::rejected_start_is_not_applied_later,
+        late_attempts::retry_returns_original_outcome,
+        catch_up_does_not_reset_write_deadline,
     ] {
-        cells.check(&vec![(Way::Http, history)], |_, history| history(&stage));
+        cells.check(&vec![(EntryPoint::Http, scenario)], |_, scenario| {
+            scenario(&fixture)
+        });
     }
-    let histories: [fn(&Stage); 4] = [
+    let scenarios: [fn(&Fixture); 4] = [
         unknown_outcome_closes_the_connection,
-        one_client_gets_the_value_of_getdel,
-        one_watching_transaction_runs,
-        long_pipeline_is_not_refused,
+        concurrent_getdel_has_one_winner,
+        concurrent_watch_exec_has_one_winner,
+        long_pipeline_is_not_rejected,
     ];
-    for history in histories {
-        cells.check(&vec![(Way::Redis, history)], |_, history| history(&stage));
+    for scenario in scenarios {
+        cells.check(&vec![(EntryPoint::Redis, scenario)], |_, scenario| {
+            scenario(&fixture)
+        });
     }
 }
 
-fn retries_do_nothing_twice(cells: &Cells, stage: &Stage) {
+fn retries_are_idempotent(cells: &Cells, fixture: &Fixture) {
     let cases = cells.prepare(|_, origin| {
         let user = new_user();
-        [(); 2].map(|()| stage.via(origin, 1).start(&user))
+        [(); 2].map(|()| fixture.client(origin, 1).start(&user))
     });
-    cells.check(&cases, |way, logins @ [login, other]| {
-        if way == Way::Provider {
-            return provider::replay_ends_nothing(stage, logins);
+    cells.check(&cases, |entry_point, logins @ [login, other]| {
+        if entry_point == EntryPoint::Provider {
+            return provider::assert_replay_has_no_effect(fixture, logins);
         }
-        let mut caller = stage.shop.clone();
-        caller.device = Some(other.token.clone());
-        let [first, second] = [1, 2].map(|node| stage.via(way, node).with(&caller));
-        if matches!(way, Way::Redis | Way::Import) {
+        let mut caller = fixture.shop.clone();
+        caller.device_token = Some(other.token.clone());
+        let [first, second] =
+            [1, 2].map(|node| fixture.client(entry_point, node).with_caller(&caller));
+        if matches!(entry_point, EntryPoint::Redis | EntryPoint::Import) {
             // These entry points have no idempotency key; the session key identifies the write.
-            for via in [first, second] {
+            for client in [first, second] {
                 assert_eq!(
-                    via.save(login, &login_value(&login.user, 0)),
-                    Some(Answer::Yes)
+                    client.save(login, &login_value(&login.user, 0)),
+                    Some(Outcome::Accepted)
                 );
             }
-            let listed = first
+            let listing = first
                 .api("GET", &format!("/v1/users/{}/sessions", login.user))
-                .expect(200);
+                .expect_status(200);
             assert_eq!(
-                listed["sessions"].as_array().map(Vec::len),
+                listing["sessions"].as_array().map(Vec::len),
                 Some(2),
-                "{listed}"
+                "{listing}"
             );
-            stage.via(Way::Http, 3).accepts(login);
+            fixture.client(EntryPoint::Http, 3).assert_accepts(login);
             return;
         }
-        let [done, again] = [first, second].map(|via| {
-            let request = via.end_request(login).expect("a request");
+        let [original, retry] = [first, second].map(|client| {
+            let request = client.revoke_request(login).expect("a request");
             request
                 .header("Idempotency-Key", &format!("end-{}", login.id))
-                .ask_until_applied()
+                .send_with_retry()
         });
         assert_eq!(
-            (done.status, again.status),
+            (original.status, retry.status),
             (200, 200),
-            "{done:?} {again:?}"
+            "{original:?} {retry:?}"
         );
         assert_eq!(
-            (&done.body["revoked"], &done.position),
-            (&again.body["revoked"], &again.position)
+            (&original.body["revoked"], &original.position),
+            (&retry.body["revoked"], &retry.position)
         );
-        assert_eq!(again.header("idempotency-replayed"), Some("true"));
+        assert_eq!(retry.header("idempotency-replayed"), Some("true"));
     });
 }
 
 #[derive(Debug, Clone, Copy)]
 enum Write {
-    End,
+    Revoke,
     Save,
 }
 
 /// Pauses both followers. The leader receives writes while it still believes it has a quorum, and
 /// again once it is stale. The followers then resume and commit the leader's log.
-fn refused_writes_are_not_done(cells: &Cells, stage: &Stage) {
+fn rejected_writes_are_not_applied(cells: &Cells, fixture: &Fixture) {
     let mut cases = Cases::new();
     for (write, when_stale) in [
-        (Write::End, false),
-        (Write::End, true),
+        (Write::Revoke, false),
+        (Write::Revoke, true),
         (Write::Save, false),
         (Write::Save, true),
     ] {
-        cases.extend(cells.prepare(|_, origin| (stage.login(origin, 1), write, when_stale)));
+        cases.extend(cells.prepare(|_, origin| (fixture.login(origin, 1), write, when_stale)));
     }
     let (logouts, cases): (Cases<_>, Cases<_>) = cases
         .into_iter()
-        .partition(|(way, _)| *way == Way::Provider);
-    let (leader, _) = stage.roles();
+        .partition(|(entry_point, _)| *entry_point == EntryPoint::Provider);
+    let (leader, _) = fixture.leader_and_follower();
     let send_logouts = |is_stale: bool| {
         let due = logouts.iter().filter(|(_, (_, write, when_stale))| {
-            matches!(write, Write::End) && *when_stale == is_stale
+            matches!(write, Write::Revoke) && *when_stale == is_stale
         });
-        due.map(|(way, (login, ..))| (*way, WaitingLogout::send(stage, leader, login)))
-            .collect::<Cases<_>>()
+        due.map(|(entry_point, (login, ..))| {
+            (*entry_point, PendingLogout::send(fixture, leader, login))
+        })
+        .collect::<Cases<_>>()
     };
     let mut waiting = Cases::new();
-    let answers = without_followers(stage, leader, || {
+    let outcomes = with_followers_paused(fixture, leader, || {
         waiting.extend(send_logouts(false));
         let is_stale = || {
-            stage
+            fixture
                 .cluster
                 .status(leader)
-                .is_some_and(|it| !it.node.fresh)
+                .is_some_and(|status| !status.node.fresh)
         };
-        let write = |way, (login, write, _): &(Login, Write, bool)| {
-            let via = stage.via(way, leader);
-            let answer = match write {
-                Write::End => Some(via.try_end(login)),
-                Write::Save => via.try_save(login, &login_value(&login.user, 1)),
+        let write = |entry_point, (login, write, _): &(Login, Write, bool)| {
+            let client = fixture.client(entry_point, leader);
+            let outcome = match write {
+                Write::Revoke => Some(client.try_revoke(login)),
+                Write::Save => client.try_save(login, &login_value(&login.user, 1)),
             };
-            (login.clone(), *write, answer)
+            (login.clone(), *write, outcome)
         };
         let stale = std::sync::OnceLock::new();
-        let answers = cells.step(&cases, |way, case @ (_, _, when_stale)| {
+        let outcomes = cells.step(&cases, |entry_point, case @ (_, _, when_stale)| {
             if *when_stale {
                 stale.get_or_init(|| wait_for("the leader is stale", || is_stale().then_some(())));
             }
-            let written = write(way, case);
+            let result = write(entry_point, case);
             let is_loading =
-                matches!(&written.2, Some(Answer::NotNow(said)) if said.contains("LOADING"));
+                matches!(&result.2, Some(Outcome::Unavailable(message)) if message.contains("LOADING"));
             assert!(
-                is_loading || way != Way::Redis || !when_stale,
-                "{written:?}"
+                is_loading || entry_point != EntryPoint::Redis || !when_stale,
+                "{result:?}"
             );
-            written
+            result
         });
         waiting.extend(send_logouts(true));
-        holds_for(
+        assert_holds_for(
             "the logouts wait for a majority",
             Duration::from_millis(300),
-            || waiting.iter().all(|(_, it)| it.connection().is_waiting()),
+            || {
+                waiting
+                    .iter()
+                    .all(|(_, logout)| logout.connection().is_waiting())
+            },
         );
-        answers
+        outcomes
     });
-    cells.check(&waiting, |way, logout| {
-        let answer = logout.connection().answer().expect("an answer");
-        assert_eq!(answer.status, 200, "{answer:?}");
-        stage.via(way, leader).refuses(&logout.login);
+    cells.check(&waiting, |entry_point, logout| {
+        let response = logout.connection().receive().expect("a response");
+        assert_eq!(response.status, 200, "{response:?}");
+        fixture
+            .client(entry_point, leader)
+            .assert_rejects(&logout.login);
     });
-    cells.check(&answers, |way, (login, write, answer)| {
-        let via = stage.via(way, leader);
-        match answer {
+    cells.check(&outcomes, |entry_point, (login, write, outcome)| {
+        let client = fixture.client(entry_point, leader);
+        match outcome {
             None => {}
-            Some(Answer::NotNow(_)) => {
-                assert_eq!(via.check(login), Answer::Yes, "{write:?} got {answer:?}");
-                assert_eq!(via.saved(login), 0, "{write:?} got {answer:?}");
+            Some(Outcome::Unavailable(_)) => {
+                assert_eq!(
+                    client.check(login),
+                    Outcome::Accepted,
+                    "{write:?} got {outcome:?}"
+                );
+                assert_eq!(client.saved_version(login), 0, "{write:?} got {outcome:?}");
             }
-            Some(Answer::Unknown(_)) => {
-                Answer::settled(|| via.try_end(login));
-                via.refuses(login);
+            Some(Outcome::Unknown(_)) => {
+                Outcome::retry_until_final(|| client.try_revoke(login));
+                client.assert_rejects(login);
             }
-            Some(Answer::Yes | Answer::No(_)) => {
-                panic!("{write:?} got {answer:?} without a majority")
+            Some(Outcome::Accepted | Outcome::Rejected(_)) => {
+                panic!("{write:?} got {outcome:?} without a majority")
             }
         }
     });
 }
 
 /// A provider logout that awaits a quorum. The node retries for 30 s before it responds.
-struct WaitingLogout {
+struct PendingLogout {
     login: Login,
     connection: Mutex<Connection>,
 }
 
-impl WaitingLogout {
-    fn send(stage: &Stage, node: u64, login: &Login) -> Self {
-        let request = stage
-            .via(Way::Provider, node)
-            .end_request(login)
+impl PendingLogout {
+    fn send(fixture: &Fixture, node: u64, login: &Login) -> Self {
+        let request = fixture
+            .client(EntryPoint::Provider, node)
+            .revoke_request(login)
             .expect("a request");
         let mut connection = request.connect().expect("a connection");
         connection.send(&request).expect("the request is sent");
@@ -211,32 +228,32 @@ impl WaitingLogout {
 
 /// Runs `work` with both followers paused, then waits until the leader's log is committed or
 /// replaced.
-fn without_followers<T>(stage: &Stage, leader: u64, work: impl FnOnce() -> T) -> T {
+fn with_followers_paused<T>(fixture: &Fixture, leader: u64, work: impl FnOnce() -> T) -> T {
     let followers = [1 + leader % 3, 1 + (leader + 1) % 3];
     followers
         .into_iter()
-        .for_each(|node| stage.cluster.pause(node));
+        .for_each(|node| fixture.cluster.pause(node));
     let result = work();
     followers
         .into_iter()
-        .for_each(|node| stage.cluster.resume(node));
-    stage.cluster.all_fresh();
-    stage.login(Way::Http, leader);
+        .for_each(|node| fixture.cluster.resume(node));
+    fixture.cluster.wait_all_fresh();
+    fixture.login(EntryPoint::Http, leader);
     result
 }
 
-fn unknown_outcome_closes_the_connection(stage: &Stage) {
+fn unknown_outcome_closes_the_connection(fixture: &Fixture) {
     // Retry if leadership changes just before the `SET`, because the outcome is then known.
     wait_until("a SET in the log of a leader without a majority", || {
-        let login = stage.login(Way::Redis, 1);
-        let via = stage.via(Way::Redis, stage.roles().0);
-        let (mut redis, value) = (via.redis(), login_value(&login.user, 1).to_string());
-        match without_followers(stage, via.node, || {
-            redis.ask(&["SET", &login.token, &value])
+        let login = fixture.login(EntryPoint::Redis, 1);
+        let client = fixture.client(EntryPoint::Redis, fixture.leader_and_follower().0);
+        let (mut redis, value) = (client.redis(), login_value(&login.user, 1).to_string());
+        match with_followers_paused(fixture, client.node, || {
+            redis.request(&["SET", &login.token, &value])
         }) {
             Err(error) if error.kind() == ErrorKind::UnexpectedEof => Ok(()),
-            Ok(RedisAnswer::Error(error)) if error.starts_with("LOADING") => {
-                assert_eq!(via.saved(&login), 0, "the SET got {error}");
+            Ok(RedisReply::Error(error)) if error.starts_with("LOADING") => {
+                assert_eq!(client.saved_version(&login), 0, "the SET got {error}");
                 Err(error)
             }
             other => panic!("{other:?} without a majority"),
@@ -246,100 +263,115 @@ fn unknown_outcome_closes_the_connection(stage: &Stage) {
 
 /// What a client does with its connection when it gives up.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Client {
+enum ClientBehavior {
     Waits,
     StopsSending,
     Closes,
 }
 
 /// Clients write to a paused node, give up, and save a newer value at another node.
-fn paused_node_runs_no_old_write(cells: &Cells, stage: &Stage) {
-    let (leader, sleeper) = stage.roles();
-    let (at_leader, at_sleeper) = (
-        stage.via(Way::Redis, leader),
-        stage.via(Way::Redis, sleeper),
+fn resumed_node_rejects_expired_writes(cells: &Cells, fixture: &Fixture) {
+    let (leader, paused_node) = fixture.leader_and_follower();
+    let (leader_client, paused_client) = (
+        fixture.client(EntryPoint::Redis, leader),
+        fixture.client(EntryPoint::Redis, paused_node),
     );
-    let login = || stage.login(Way::Redis, sleeper);
-    let clients = [Client::Waits, Client::StopsSending, Client::Closes];
-    let commands = clients.map(|client| {
-        ["SET", "DEL", "EXPIRE"].map(|name| (client, name, login(), at_sleeper.redis()))
+    let login = || fixture.login(EntryPoint::Redis, paused_node);
+    let behaviors = [
+        ClientBehavior::Waits,
+        ClientBehavior::StopsSending,
+        ClientBehavior::Closes,
+    ];
+    let commands = behaviors.map(|behavior| {
+        ["SET", "DEL", "EXPIRE"].map(|name| (behavior, name, login(), paused_client.redis()))
     });
-    let puts = [Client::Waits, Client::Closes]
-        .map(|client| [true, false].map(|is_kept| (client, is_kept, login())));
-    let puts = puts.into_iter().flatten().map(|(client, is_kept, login)| {
-        let request = at_sleeper.api("GET", "/livez");
-        let kept = is_kept.then(|| {
-            let mut connection = request.connect().expect("a connection");
-            connection
-                .send(&request)
-                .and_then(|()| connection.answer())
-                .expect("an answer");
-            connection
+    let puts = [ClientBehavior::Waits, ClientBehavior::Closes].map(|behavior| {
+        [true, false].map(|reuse_connection| (behavior, reuse_connection, login()))
+    });
+    let puts = puts
+        .into_iter()
+        .flatten()
+        .map(|(behavior, reuse_connection, login)| {
+            let request = paused_client.api("GET", "/livez");
+            let open_connection = reuse_connection.then(|| {
+                let mut connection = request.connect().expect("a connection");
+                connection
+                    .send(&request)
+                    .and_then(|()| connection.receive())
+                    .expect("a response");
+                connection
+            });
+            (behavior, login, open_connection)
         });
-        (client, login, kept)
-    });
     let puts: Vec<_> = puts.collect();
 
-    stage.cluster.pause(sleeper);
+    fixture.cluster.pause(paused_node);
     wait_for("all threads of the node have stopped", || {
-        is_stopped(stage.cluster.pid(sleeper)).then_some(())
+        is_stopped(fixture.cluster.pid(paused_node)).then_some(())
     });
     let (mut cases, mut waiting, mut waiting_puts) = (Cases::new(), Vec::new(), Vec::new());
-    for (client, name, login, mut redis) in commands.into_iter().flatten() {
+    for (behavior, name, login, mut redis) in commands.into_iter().flatten() {
         let value = login_value(&login.user, 1).to_string();
-        let words: &[&str] = match name {
+        let args: &[&str] = match name {
             "SET" => &[name, &login.token, &value],
             "EXPIRE" => &[name, &login.token, "600"],
             _ => &[name, &login.token],
         };
-        redis.send(words).expect("the kernel takes the command");
-        if client == Client::StopsSending {
-            redis.stop_sending().expect("the connection is open");
+        redis.send(args).expect("the kernel buffers the command");
+        if behavior == ClientBehavior::StopsSending {
+            redis.shutdown_write().expect("the connection is open");
         }
-        waiting.extend((client != Client::Closes).then_some(redis));
-        cases.push((Way::Redis, (login, name, client)));
+        waiting.extend((behavior != ClientBehavior::Closes).then_some(redis));
+        cases.push((EntryPoint::Redis, (login, name, behavior)));
     }
-    for (client, login, kept) in puts {
-        let put = at_sleeper.put_data(&login, &login_value(&login.user, 1));
-        let mut connection =
-            kept.unwrap_or_else(|| put.connect().expect("the kernel takes the connection"));
-        connection.send(&put).expect("the kernel takes the request");
-        waiting_puts.extend((client != Client::Closes).then_some(connection));
-        cases.push((Way::Http, (login, "PUT", client)));
+    for (behavior, login, open_connection) in puts {
+        let put = paused_client.put_data(&login, &login_value(&login.user, 1));
+        let mut connection = open_connection
+            .unwrap_or_else(|| put.connect().expect("the kernel accepts the connection"));
+        connection
+            .send(&put)
+            .expect("the kernel buffers the request");
+        waiting_puts.extend((behavior != ClientBehavior::Closes).then_some(connection));
+        cases.push((EntryPoint::Http, (login, "PUT", behavior)));
     }
-    park(TOO_OLD);
-    cells.step(&cases, |way, (login, ..)| {
+    sleep(PAST_SAVE_DEADLINE);
+    cells.step(&cases, |entry_point, (login, ..)| {
         assert_eq!(
-            at_leader.by(way).save(login, &login_value(&login.user, 2)),
-            Some(Answer::Yes)
+            leader_client
+                .via(entry_point)
+                .save(login, &login_value(&login.user, 2)),
+            Some(Outcome::Accepted)
         );
     });
-    stage.cluster.resume(sleeper);
+    fixture.cluster.resume(paused_node);
 
-    let answers: Vec<_> = waiting.iter_mut().map(RedisClient::answer).collect();
-    let answers_of_puts: Vec<_> = waiting_puts
+    let replies: Vec<_> = waiting.iter_mut().map(RedisClient::receive).collect();
+    let put_statuses: Vec<_> = waiting_puts
         .iter_mut()
-        .map(|it| it.answer().map(|it| it.status))
+        .map(|connection| connection.receive().map(|response| response.status))
         .collect();
-    stage.cluster.all_fresh();
-    cells.check(&cases, |_, (login, name, client)| {
-        let mut redis = at_leader.redis();
+    fixture.cluster.wait_all_fresh();
+    cells.check(&cases, |_, (login, name, behavior)| {
+        let mut redis = leader_client.redis();
         // A closed connection gets no reply, so observe the state for a while instead.
-        holds_for(
-            &format!("the old {name} of a client that {client:?} has not run"),
+        assert_holds_for(
+            &format!("the old {name} of a client that {behavior:?} has not run"),
             Duration::from_millis(500),
             || {
-                let ttl = redis.ask_until_applied(&["TTL", &login.token]);
-                at_leader.saved(login) == 2 && !matches!(ttl, RedisAnswer::Number(0..=600))
+                let ttl = redis.request_with_retry(&["TTL", &login.token]);
+                leader_client.saved_version(login) == 2
+                    && !matches!(ttl, RedisReply::Integer(0..=600))
             },
         );
     });
     let is_loading =
-        |it: &_| matches!(it, Ok(RedisAnswer::Error(error)) if error.starts_with("LOADING"));
-    assert!(answers.iter().all(is_loading), "{answers:?}");
+        |reply: &_| matches!(reply, Ok(RedisReply::Error(error)) if error.starts_with("LOADING"));
+    assert!(replies.iter().all(is_loading), "{replies:?}");
     assert!(
-        answers_of_puts.iter().all(|it| matches!(it, Ok(408 | 503))),
-        "{answers_of_puts:?}"
+        put_statuses
+            .iter()
+            .all(|status| matches!(status, Ok(408 | 503))),
+        "{put_statuses:?}"
     );
 
     // The node rejects the expired commands, but their connections stay usable.
@@ -349,42 +381,51 @@ fn paused_node_runs_no_old_write(cells: &Cells, stage: &Stage) {
         &login.token,
         &login_value(&login.user, 3).to_string(),
     ];
-    assert_eq!(waiting[0].ask_until_applied(&set), ok());
-    wait_until("an answer for a client that has stopped sending", || {
-        let mut redis = at_sleeper.redis();
-        let answer = redis
+    assert_eq!(waiting[0].request_with_retry(&set), ok());
+    wait_until("a reply for a client that has stopped sending", || {
+        let mut redis = paused_client.redis();
+        let reply = redis
             .send(&set)
-            .and_then(|()| redis.stop_sending())
-            .and_then(|()| redis.answer());
-        answer
+            .and_then(|()| redis.shutdown_write())
+            .and_then(|()| redis.receive());
+        reply
             .as_ref()
-            .is_ok_and(|it| *it == ok())
+            .is_ok_and(|reply| *reply == ok())
             .then_some(())
-            .ok_or(format!("{answer:?}"))
+            .ok_or(format!("{reply:?}"))
     });
 }
 
 /// After a long pause, a node catches up before it reads a request body. This must not reset the
 /// write's deadline.
-fn catching_up_makes_no_write_new(stage: &Stage) {
-    let (leader, sleeper) = stage.roles();
-    let login = stage.login(Way::Redis, sleeper);
-    let put = stage
-        .via(Way::Http, sleeper)
+fn catch_up_does_not_reset_write_deadline(fixture: &Fixture) {
+    let (leader, paused_node) = fixture.leader_and_follower();
+    let login = fixture.login(EntryPoint::Redis, paused_node);
+    let put = fixture
+        .client(EntryPoint::Http, paused_node)
         .put_data(&login, &login_value(&login.user, 1));
-    stage.cluster.pause(sleeper);
+    fixture.cluster.pause(paused_node);
     wait_for("all threads of the node have stopped", || {
-        is_stopped(stage.cluster.pid(sleeper)).then_some(())
+        is_stopped(fixture.cluster.pid(paused_node)).then_some(())
     });
-    let mut connection = put.connect().expect("the kernel takes the connection");
-    connection.send(&put).expect("the kernel takes the request");
-    park(Duration::from_millis(MAX_STALENESS_MS));
-    stage.cluster.set_links_of(sleeper, LinkState::Delay(60));
-    stage.cluster.resume(sleeper);
-    let status = connection.answer().map(|it| it.status);
-    stage.cluster.heal();
+    let mut connection = put.connect().expect("the kernel accepts the connection");
+    connection
+        .send(&put)
+        .expect("the kernel buffers the request");
+    sleep(Duration::from_millis(MAX_STALENESS_MS));
+    fixture
+        .cluster
+        .set_node_links(paused_node, LinkState::Delay(60));
+    fixture.cluster.resume(paused_node);
+    let status = connection.receive().map(|response| response.status);
+    fixture.cluster.heal();
     assert!(matches!(status, Ok(408 | 503)), "{status:?}");
-    assert_eq!(stage.via(Way::Redis, leader).saved(&login), 0);
+    assert_eq!(
+        fixture
+            .client(EntryPoint::Redis, leader)
+            .saved_version(&login),
+        0
+    );
 }
 
 /// Returns whether `SIGSTOP` has reached every thread. Always true if `/proc` is unavailable.
@@ -398,86 +439,97 @@ fn is_stopped(pid: u32) -> bool {
     states.all(|state| state.contains(") T "))
 }
 
-fn ok() -> RedisAnswer {
-    RedisAnswer::Word("OK".to_owned())
+fn ok() -> RedisReply {
+    RedisReply::Simple("OK".to_owned())
 }
 
 /// Races the same command on two nodes and asserts that exactly one client wins. Rounds with an
 /// unknown outcome are retried.
-fn race(stage: &Stage, ready: fn(&mut RedisClient, &str, &str), last: fn(&str) -> Vec<&str>) {
+fn assert_single_winner(
+    fixture: &Fixture,
+    prepare: fn(&mut RedisClient, &str, &str),
+    command: fn(&str) -> Vec<&str>,
+) {
     let mut round = || {
-        let (key, via) = (new_key(), stage.via(Way::Redis, 1));
+        let (key, client) = (new_key(), fixture.client(EntryPoint::Redis, 1));
         assert_eq!(
-            Answer::settled(|| via.command(&["SET", &key, "first", "EX", "600"])),
-            Answer::Yes
+            Outcome::retry_until_final(
+                || client.redis_command(&["SET", &key, "first", "EX", "600"])
+            ),
+            Outcome::Accepted
         );
         let mut clients = [2, 3].map(|node| {
-            let mut redis = stage.via(Way::Redis, node).redis();
-            ready(&mut redis, &key, &format!("of node {node}"));
+            let mut redis = fixture.client(EntryPoint::Redis, node).redis();
+            prepare(&mut redis, &key, &format!("of node {node}"));
             redis
         });
         clients
             .iter_mut()
-            .for_each(|it| it.send(&last(&key)).expect("the connection is open"));
-        let has_won = clients.map(|mut it| match it.answer() {
-            Ok(RedisAnswer::Value(value)) => Some(value.is_some()),
-            Ok(RedisAnswer::List(answers)) => Some(answers.is_some()),
+            .for_each(|redis| redis.send(&command(&key)).expect("the connection is open"));
+        let has_won = clients.map(|mut redis| match redis.receive() {
+            Ok(RedisReply::Bulk(value)) => Some(value.is_some()),
+            Ok(RedisReply::Array(replies)) => Some(replies.is_some()),
             _ => None,
         });
         let [first, second] = has_won;
-        assert_ne!(first?, second?, "both or neither won {:?}", last("the key"));
+        assert_ne!(
+            first?,
+            second?,
+            "both or neither won {:?}",
+            command("the key")
+        );
         Some(())
     };
-    for _ in 0..RACES {
+    for _ in 0..RACE_ROUNDS {
         wait_for("a race is decided", &mut round);
     }
 }
 
-fn one_client_gets_the_value_of_getdel(stage: &Stage) {
-    race(stage, |_, _, _| {}, |key| vec!["GETDEL", key]);
+fn concurrent_getdel_has_one_winner(fixture: &Fixture) {
+    assert_single_winner(fixture, |_, _, _| {}, |key| vec!["GETDEL", key]);
 }
 
-fn one_watching_transaction_runs(stage: &Stage) {
-    let ready = |redis: &mut RedisClient, key: &str, value: &str| {
-        for words in [&["WATCH", key][..], &["MULTI"], &["SET", key, value]] {
+fn concurrent_watch_exec_has_one_winner(fixture: &Fixture) {
+    let prepare = |redis: &mut RedisClient, key: &str, value: &str| {
+        for args in [&["WATCH", key][..], &["MULTI"], &["SET", key, value]] {
             assert!(
-                matches!(redis.ask_until_applied(words), RedisAnswer::Word(_)),
-                "{words:?}"
+                matches!(redis.request_with_retry(args), RedisReply::Simple(_)),
+                "{args:?}"
             );
         }
     };
-    race(stage, ready, |_| vec!["EXEC"]);
+    assert_single_winner(fixture, prepare, |_| vec!["EXEC"]);
 }
 
 /// Commands for the same key run sequentially. On slow links, the last one waits longer than the
 /// deadline for a save, even though the node is healthy.
-fn long_pipeline_is_not_refused(stage: &Stage) {
+fn long_pipeline_is_not_rejected(fixture: &Fixture) {
     const SAVES: u64 = 100;
-    (1..=3).for_each(|node| stage.cluster.set_links_of(node, LinkState::Delay(12)));
+    (1..=3).for_each(|node| fixture.cluster.set_node_links(node, LinkState::Delay(12)));
     // Retry, because a busy machine can stall the node. A real bug would fail every attempt.
-    wait_until("a pipeline without a refusal", || {
-        let (login, via) = (
-            stage.login(Way::Redis, 1),
-            stage.via(Way::Redis, stage.roles().0),
+    wait_until("a pipeline without a rejection", || {
+        let (login, client) = (
+            fixture.login(EntryPoint::Redis, 1),
+            fixture.client(EntryPoint::Redis, fixture.leader_and_follower().0),
         );
-        let (mut redis, began) = (via.redis(), now_us());
+        let (mut redis, start_us) = (client.redis(), now_us());
         for save in 1..=SAVES {
             let value = login_value(&login.user, save).to_string();
             redis
                 .send(&["SET", &login.token, &value])
-                .map_err(|it| it.to_string())?;
+                .map_err(|error| error.to_string())?;
         }
         for save in 1..=SAVES {
-            match redis.answer() {
-                Ok(answer) if answer == ok() => {}
+            match redis.receive() {
+                Ok(reply) if reply == ok() => {}
                 other => return Err(format!("save {save} got {other:?}")),
             }
         }
         assert!(
-            Duration::from_micros(now_us() - began) > TOO_OLD,
-            "the pipeline is too short to show it"
+            Duration::from_micros(now_us() - start_us) > PAST_SAVE_DEADLINE,
+            "the pipeline finished before the save deadline"
         );
-        assert_eq!(via.saved(&login), SAVES);
+        assert_eq!(client.saved_version(&login), SAVES);
         Ok(())
     });
 }

@@ -2,141 +2,172 @@
 //! and upgrades.
 
 use super::cells::{Cases, Cells};
-use super::provider::{add_provider, settings_of};
-use super::stage::{Stage, add_application, admin, sign_in, verifier_says, with_key};
-use super::ways::{Answer, Login, Origin, Way};
+use super::entry_points::{EntryPoint, Login, Origin, Outcome};
+use super::fixture::{
+    Fixture, add_application, admin_request, caller_from_response, sign_in,
+    wait_for_verifier_result,
+};
+use super::provider::{add_provider_request, provider_settings};
 use cluster_tests::binary;
 use cluster_tests::cluster::MAX_STALENESS_MS;
-use cluster_tests::cluster::{FIRST_SECRET, TestCluster};
-use cluster_tests::facts::{self, wait_until};
-use cluster_tests::redis_client::RedisAnswer;
-use cluster_tests::stored::login_value;
+use cluster_tests::cluster::{INITIAL_SECRET, TestCluster};
+use cluster_tests::conditions::{self, wait_until};
+use cluster_tests::redis_client::RedisReply;
+use cluster_tests::stored_sessions::login_value;
 use serde_json::json;
 
 pub(super) const SECOND_SECRET: &str = "second-cluster-secret-0123456789abcdef0123456789abcdef";
 pub(super) const THIRD_SECRET: &str = "third-cluster-secret-0123456789abcdef0123456789abcdef";
 /// The format level of the last release.
-const EARLIER: u64 = 20;
+const PREVIOUS_LEVEL: u64 = 20;
 
-struct Pair {
+struct SessionPair {
     active: Login,
-    ended: Login,
+    revoked: Login,
 }
 
-fn pairs(cells: &Cells, stage: &Stage, node: u64) -> Cases<Pair> {
-    cells.prepare(|way, origin| pair(stage, way, origin, node))
+fn create_pairs(cells: &Cells, fixture: &Fixture, node: u64) -> Cases<SessionPair> {
+    cells.prepare(|entry_point, origin| create_pair(fixture, entry_point, origin, node))
 }
 
-fn pair(stage: &Stage, way: Way, origin: Origin, node: u64) -> Pair {
-    let [active, ended] = [(); 2].map(|()| stage.login(origin, node));
-    stage.via(way, node).end(&ended);
-    Pair { active, ended }
+fn create_pair(
+    fixture: &Fixture,
+    entry_point: EntryPoint,
+    origin: Origin,
+    node: u64,
+) -> SessionPair {
+    let [active, revoked] = [(); 2].map(|()| fixture.login(origin, node));
+    fixture.client(entry_point, node).revoke(&revoked);
+    SessionPair { active, revoked }
 }
 
 /// Like `create_pairs`, for a cluster with no provider yet. Provider cases revoke over HTTP, and
 /// only stored sessions get an ID token.
-fn pairs_without_provider(cells: &Cells, stage: &Stage, node: u64) -> Cases<Pair> {
-    cells.prepare(|way, origin| match (way, origin.way) {
-        (Way::Provider, Way::Http) => pair(stage, Way::Http, Way::Http.into(), node),
-        (Way::Provider, _) => pair(stage, Way::Http, origin, node),
-        _ => pair(stage, way, origin, node),
-    })
+fn create_pairs_without_provider(
+    cells: &Cells,
+    fixture: &Fixture,
+    node: u64,
+) -> Cases<SessionPair> {
+    cells.prepare(
+        |entry_point, origin| match (entry_point, origin.entry_point) {
+            (EntryPoint::Provider, EntryPoint::Http) => {
+                create_pair(fixture, EntryPoint::Http, EntryPoint::Http.into(), node)
+            }
+            (EntryPoint::Provider, _) => create_pair(fixture, EntryPoint::Http, origin, node),
+            _ => create_pair(fixture, entry_point, origin, node),
+        },
+    )
 }
 
 /// Asserts that both sessions kept their status and that `KEYS` still lists a stored session.
 #[track_caller]
-fn assert_unchanged(stage: &Stage, way: Way, node: u64, Pair { active, ended }: &Pair) {
-    let via = stage.via(way, node);
-    via.accepts(active);
-    via.refuses(ended);
+fn assert_unchanged(
+    fixture: &Fixture,
+    entry_point: EntryPoint,
+    node: u64,
+    SessionPair { active, revoked }: &SessionPair,
+) {
+    let client = fixture.client(entry_point, node);
+    client.assert_accepts(active);
+    client.assert_rejects(revoked);
     if active.is_stored() {
-        let key = RedisAnswer::Value(Some(active.token.clone().into()));
+        let key = RedisReply::Bulk(Some(active.token.clone().into()));
         assert_eq!(
-            via.redis().ask_until_applied(&["KEYS", &active.token]),
-            RedisAnswer::List(Some(vec![key]))
+            client.redis().request_with_retry(&["KEYS", &active.token]),
+            RedisReply::Array(Some(vec![key]))
         );
     }
 }
 
 #[track_caller]
-fn assert_writable(stage: &Stage, way: Way, node: u64, login: &Login) {
-    let via = stage.via(way, node);
-    if let Some(answer) = via.save(login, &login_value(&login.user, 1)) {
-        assert_eq!((answer, via.saved(login)), (Answer::Yes, 1));
+fn assert_writable(fixture: &Fixture, entry_point: EntryPoint, node: u64, login: &Login) {
+    let client = fixture.client(entry_point, node);
+    if let Some(outcome) = client.save(login, &login_value(&login.user, 1)) {
+        assert_eq!(
+            (outcome, client.saved_version(login)),
+            (Outcome::Accepted, 1)
+        );
     }
-    via.end(login);
-    via.refuses(login);
+    client.revoke(login);
+    client.assert_rejects(login);
 }
 
 fn restart(cluster: &TestCluster, node: u64, change: impl FnOnce()) {
     cluster.terminate(node);
     change();
     cluster.start(node);
-    cluster.all_fresh();
+    cluster.wait_all_fresh();
 }
 
-pub(super) fn restart_with(cluster: &TestCluster, secrets: &[&str]) {
-    restart(cluster, 1, || cluster.give_secrets(1, secrets));
+pub(super) fn restart_with_secrets(cluster: &TestCluster, secrets: &[&str]) {
+    restart(cluster, 1, || cluster.set_secrets(1, secrets));
 }
 
-pub(super) fn change_of_secret(cells: &Cells) {
-    let stage = Stage::new("secret", 1);
-    let mut cases = pairs(cells, &stage, 1);
-    restart_with(&stage.cluster, &[SECOND_SECRET, FIRST_SECRET]);
-    cases.extend(pairs(cells, &stage, 1));
-    stage.cluster.run_command(&["secret", "rewrap"]);
-    restart_with(&stage.cluster, &[SECOND_SECRET]);
-    cells.check(&cases, |way, pair| {
-        assert_unchanged(&stage, way, 1, pair);
-        assert_eq!(stage.via(Way::Http, 1).check_jwt(&pair.active), Answer::Yes);
-        assert_writable(&stage, way, 1, &pair.active);
+pub(super) fn check_secret_rotation(cells: &Cells) {
+    let fixture = Fixture::new("secret", 1);
+    let mut cases = create_pairs(cells, &fixture, 1);
+    restart_with_secrets(&fixture.cluster, &[SECOND_SECRET, INITIAL_SECRET]);
+    cases.extend(create_pairs(cells, &fixture, 1));
+    fixture.cluster.run_command(&["secret", "rewrap"]);
+    restart_with_secrets(&fixture.cluster, &[SECOND_SECRET]);
+    cells.check(&cases, |entry_point, pair| {
+        assert_unchanged(&fixture, entry_point, 1, pair);
+        assert_eq!(
+            fixture.client(EntryPoint::Http, 1).check_jwt(&pair.active),
+            Outcome::Accepted
+        );
+        assert_writable(&fixture, entry_point, 1, &pair.active);
     });
 }
 
-pub(super) fn theft(cells: &Cells) {
-    let mut stage = Stage::new("theft", 1);
-    let cases = cells.prepare(|_, origin| stage.login(origin, 1));
+pub(super) fn check_compromise_recovery(cells: &Cells) {
+    let mut fixture = Fixture::new("theft", 1);
+    let cases = cells.prepare(|_, origin| fixture.login(origin, 1));
     replace_secret(
-        &mut stage,
-        [SECOND_SECRET, FIRST_SECRET],
+        &mut fixture,
+        [SECOND_SECRET, INITIAL_SECRET],
         &["--keep-sessions"],
     );
-    let verifier = stage.verifier(1);
-    cells.check(&cases, |way, login| {
-        let via = stage.via(way, 1);
+    let verifier = fixture.start_verifier(1);
+    cells.check(&cases, |entry_point, login| {
+        let client = fixture.client(entry_point, 1);
         assert!(
             verifier.verify(&login.jwt).is_err(),
-            "the thief can sign such a JWT"
+            "an attacker could forge this JWT"
         );
         if !login.is_stored() {
             // Only the token's hash is stored, so the token was not exposed.
-            via.accepts(login);
-            if way == Way::Provider {
-                assert_writable(&stage, way, 1, login);
+            client.assert_accepts(login);
+            if entry_point == EntryPoint::Provider {
+                assert_writable(&fixture, entry_point, 1, login);
             }
             return;
         }
-        via.refuses(login);
-        for late in [Way::Redis, Way::Import] {
-            via.by(late).save(login, &login_value(&login.user, 1));
-            via.refuses(login);
+        client.assert_rejects(login);
+        for writer in [EntryPoint::Redis, EntryPoint::Import] {
+            client.via(writer).save(login, &login_value(&login.user, 1));
+            client.assert_rejects(login);
         }
     });
 
-    let cases = cells.prepare(|_, origin| stage.login(origin, 1));
-    cells.step(&cases, |way, login| {
-        stage.via(way, 1).accepts(login);
-        verifier_says(&verifier, login, Ok(()));
+    let cases = cells.prepare(|_, origin| fixture.login(origin, 1));
+    cells.step(&cases, |entry_point, login| {
+        fixture.client(entry_point, 1).assert_accepts(login);
+        wait_for_verifier_result(&verifier, login, Ok(()));
     });
-    replace_secret(&mut stage, [THIRD_SECRET, SECOND_SECRET], &[]);
-    cells.check(&cases, |way, login| stage.via(way, 1).refuses(login));
+    replace_secret(&mut fixture, [THIRD_SECRET, SECOND_SECRET], &[]);
+    cells.check(&cases, |entry_point, login| {
+        fixture.client(entry_point, 1).assert_rejects(login)
+    });
 }
 
 /// Replaces a compromised secret. This revokes the old root key and its console session, so the
 /// operator continues with new ones.
-pub(super) fn replace_secret(stage: &mut Stage, secrets: [&str; 2], flags: &[&str]) {
-    restart_with(&stage.cluster, &secrets);
-    let new_root_key = stage.cluster.spare_file(&format!("{}.key", flags.len()));
+pub(super) fn replace_secret(fixture: &mut Fixture, secrets: [&str; 2], flags: &[&str]) {
+    restart_with_secrets(&fixture.cluster, &secrets);
+    let new_root_key = fixture
+        .cluster
+        .scratch_path(&format!("{}.key", flags.len()));
     let command = [
         "secret",
         "replace",
@@ -146,68 +177,82 @@ pub(super) fn replace_secret(stage: &mut Stage, secrets: [&str; 2], flags: &[&st
         "--out",
         &new_root_key,
     ];
-    stage.cluster.run_command(&[&command, flags].concat());
-    stage
-        .via(Way::Console, 1)
+    fixture.cluster.run_command(&[&command, flags].concat());
+    fixture
+        .client(EntryPoint::Console, 1)
         .console("GET", "/console/session")
-        .expect(401);
-    stage.via(Way::Import, 1).import(json!({})).expect(401);
+        .expect_status(401);
+    fixture
+        .client(EntryPoint::Import, 1)
+        .import(json!({}))
+        .expect_status(401);
     let key = std::fs::read_to_string(&new_root_key).expect("the new root key");
-    stage.cluster.use_root_key(key.trim());
-    key.trim().clone_into(&mut stage.shop.operator);
-    stage.shop.cookie = sign_in(&stage.cluster, key.trim()).expect("a console");
+    fixture.cluster.set_root_key(key.trim());
+    key.trim().clone_into(&mut fixture.shop.operator_key);
+    fixture.shop.console_cookie = sign_in(&fixture.cluster, key.trim()).expect("a console");
 }
 
-pub(super) fn backup_and_restore(cells: &Cells) {
-    let mut stage = Stage::new("backup", 1);
-    let forum = add_application(&stage.cluster, "forum");
-    let cases = pairs(cells, &stage, 1);
-    let ended_later = cells.prepare(|_, origin| stage.login(origin, 1));
+pub(super) fn check_backup_and_restore(cells: &Cells) {
+    let mut fixture = Fixture::new("backup", 1);
+    let forum = add_application(&fixture.cluster, "forum");
+    let cases = create_pairs(cells, &fixture, 1);
+    let revoked_after_backup = cells.prepare(|_, origin| fixture.login(origin, 1));
     let (backup, export) = (
-        stage.cluster.spare_file("backup"),
-        stage.cluster.spare_file("jsonl"),
+        fixture.cluster.scratch_path("backup"),
+        fixture.cluster.scratch_path("jsonl"),
     );
-    stage.cluster.run_command(&["backup", "--out", &backup]);
-    cells.step(&ended_later, |way, login| stage.via(way, 1).end(login));
-    export_revocations(&stage.cluster, &backup, &export, &ended_later);
+    fixture.cluster.run_command(&["backup", "--out", &backup]);
+    cells.step(&revoked_after_backup, |entry_point, login| {
+        fixture.client(entry_point, 1).revoke(login)
+    });
+    export_revocations(&fixture.cluster, &backup, &export, &revoked_after_backup);
 
-    restore(&mut stage, &[&backup, "--revocations", &export, "--yes"]);
-    cells.check(&ended_later, |way, login| stage.via(way, 1).refuses(login));
-    cells.check(&cases, |way, pair| {
-        let via = stage.via(way, 1);
-        assert_unchanged(&stage, way, 1, pair);
-        let jwt = via.by(Way::Http).check_jwt(&pair.active);
+    restore(&mut fixture, &[&backup, "--revocations", &export, "--yes"]);
+    cells.check(&revoked_after_backup, |entry_point, login| {
+        fixture.client(entry_point, 1).assert_rejects(login)
+    });
+    cells.check(&cases, |entry_point, pair| {
+        let client = fixture.client(entry_point, 1);
+        assert_unchanged(&fixture, entry_point, 1, pair);
+        let jwt = client.via(EntryPoint::Http).check_jwt(&pair.active);
         assert!(
-            jwt.is_no("token_invalid"),
+            jwt.is_rejected_with("token_invalid"),
             "a restore makes new signing keys: {jwt:?}"
         );
-        via.by(Way::Http).with(&forum).refuses(&pair.active);
-        assert_writable(&stage, way, 1, &pair.active);
+        client
+            .via(EntryPoint::Http)
+            .with_caller(&forum)
+            .assert_rejects(&pair.active);
+        assert_writable(&fixture, entry_point, 1, &pair.active);
     });
 
-    restore(&mut stage, &[&backup]);
-    cells.check(&cases, |way, Pair { active, .. }| {
-        let via = stage.via(way, 1);
+    restore(&mut fixture, &[&backup]);
+    cells.check(&cases, |entry_point, SessionPair { active, .. }| {
+        let client = fixture.client(entry_point, 1);
         if active.is_stored() {
-            via.by(Way::Redis)
+            client
+                .via(EntryPoint::Redis)
                 .save(active, &login_value(&active.user, 1));
         }
-        via.refuses(active);
-        via.accepts(&via.by(active.origin).start(&active.user));
+        client.assert_rejects(active);
+        client.assert_accepts(&client.via(active.origin).start(&active.user));
     });
 }
 
 /// Runs the export until it contains every session in `revoked`.
-fn export_revocations(cluster: &TestCluster, backup: &str, export: &str, ended: &Cases<Login>) {
+fn export_revocations(cluster: &TestCluster, backup: &str, export: &str, revoked: &Cases<Login>) {
     let mut command =
         cluster.command(&["revocations", "export", "--out", export, "--backup", backup]);
-    let exporting = binary::start(&mut command).expect("the command can be run");
-    let _ends_with_the_test = KillOnDrop(exporting);
-    wait_until("the export has all endings", || {
-        let written = std::fs::read_to_string(export).unwrap_or_default();
-        match ended.iter().find(|(_, login)| !written.contains(&login.id)) {
-            None if written.ends_with('\n') => Ok(()),
-            missing => Err(format!("{missing:?} is not in {written}")),
+    let child = binary::spawn(&mut command).expect("the command can be run");
+    let _guard = KillOnDrop(child);
+    wait_until("the export has all revocations", || {
+        let contents = std::fs::read_to_string(export).unwrap_or_default();
+        match revoked
+            .iter()
+            .find(|(_, login)| !contents.contains(&login.id))
+        {
+            None if contents.ends_with('\n') => Ok(()),
+            missing => Err(format!("{missing:?} is not in {contents}")),
         }
     });
 }
@@ -222,65 +267,77 @@ impl Drop for KillOnDrop {
 }
 
 /// Restores node 1 from a backup.
-pub(super) fn restore(stage: &mut Stage, arguments: &[&str]) {
-    let cluster = &stage.cluster;
+pub(super) fn restore(fixture: &mut Fixture, arguments: &[&str]) {
+    let cluster = &fixture.cluster;
     let data_dir = cluster.data_dir(1).display().to_string();
     restart(cluster, 1, || {
         cluster.wipe(1);
         cluster.run_command(&[&["restore", "--data-dir", &data_dir], arguments].concat());
     });
-    stage.shop.cookie = sign_in(cluster, cluster.root_key()).expect("a console");
+    fixture.shop.console_cookie = sign_in(cluster, cluster.root_key()).expect("a console");
 }
 
-pub(super) fn upgrade(cells: &Cells) {
-    let cluster = TestCluster::planned(Stage::plan("upgrade", 3, MAX_STALENESS_MS));
-    (1..=3).for_each(|node| cluster.speaks(node, EARLIER));
+pub(super) fn check_upgrade(cells: &Cells) {
+    let cluster = TestCluster::prepare(Fixture::plan("upgrade", 3, MAX_STALENESS_MS));
+    (1..=3).for_each(|node| cluster.limit_protocol(node, PREVIOUS_LEVEL));
     cluster.start_all();
-    cluster.all_fresh();
+    cluster.wait_all_fresh();
     let key =
         json!({"name": "shop", "scopes": ["sessions:read", "sessions:write", "sessions:revoke"]});
-    let key = admin(&cluster, "POST", "/admin/v1/api-keys")
+    let key = admin_request(&cluster, "POST", "/admin/v1/api-keys")
         .json(&key)
-        .expect(201);
-    let stage = Stage {
-        shop: with_key(&cluster, "shop", &key),
+        .expect_status(201);
+    let fixture = Fixture {
+        shop: caller_from_response(&cluster, "shop", &key),
         cluster,
     };
-    let add_forum =
-        admin(&stage.cluster, "POST", "/admin/v1/applications").json(&json!({"name": "forum"}));
-    let mut provider = settings_of(&stage.shop);
+    let add_forum = admin_request(&fixture.cluster, "POST", "/admin/v1/applications")
+        .json(&json!({"name": "forum"}));
+    let mut provider = provider_settings(&fixture.shop);
     // Make logouts also revoke sessions that have no ID token.
     provider["sub_is_user"] = json!(true);
-    let add_provider = add_provider(&stage.cluster, &provider);
+    let add_provider = add_provider_request(&fixture.cluster, &provider);
 
     let mut cases = Cases::new();
     for node in 1..=3 {
-        add_forum.expect(409);
-        add_provider.expect(409);
-        cases.extend(pairs_without_provider(cells, &stage, node));
-        cases.extend(pairs_without_provider(cells, &stage, 1));
-        restart(&stage.cluster, node, || stage.cluster.speaks_newest(node));
+        add_forum.expect_status(409);
+        add_provider.expect_status(409);
+        cases.extend(create_pairs_without_provider(cells, &fixture, node));
+        cases.extend(create_pairs_without_provider(cells, &fixture, 1));
+        restart(&fixture.cluster, node, || {
+            fixture.cluster.clear_protocol_limit(node)
+        });
     }
-    let forum = wait_until("the cluster has the new level", || match add_forum.ask() {
-        answer if answer.status == 201 => Ok(with_key(&stage.cluster, "forum", &answer.body)),
-        answer => Err(answer.text),
+    let forum = wait_until("the cluster has the new level", || match add_forum.send() {
+        response if response.status == 201 => Ok(caller_from_response(
+            &fixture.cluster,
+            "forum",
+            &response.body,
+        )),
+        response => Err(response.text),
     });
-    add_provider.expect(201);
-    let with_id_token = cases
+    add_provider.expect_status(201);
+    let linked_count = cases
         .iter()
-        .filter(|(_, it)| it.active.id_token.is_some())
+        .filter(|(_, pair)| pair.active.id_token.is_some())
         .count();
     wait_until("the stored sessions are linked", || {
-        let list = admin(&stage.cluster, "GET", "/admin/v1/providers").expect(200);
-        (list["providers"][0]["linked_sessions"] == with_id_token)
+        let list = admin_request(&fixture.cluster, "GET", "/admin/v1/providers").expect_status(200);
+        (list["providers"][0]["linked_sessions"] == linked_count)
             .then_some(())
             .ok_or(list.to_string())
     });
-    cells.check(&cases, |way, pair| {
-        assert_unchanged(&stage, way, 2, pair);
-        assert_eq!(stage.via(Way::Http, 2).check_jwt(&pair.active), Answer::Yes);
-        stage.via(Way::Http, 2).with(&forum).refuses(&pair.active);
-        assert_writable(&stage, way, 3, &pair.active);
+    cells.check(&cases, |entry_point, pair| {
+        assert_unchanged(&fixture, entry_point, 2, pair);
+        assert_eq!(
+            fixture.client(EntryPoint::Http, 2).check_jwt(&pair.active),
+            Outcome::Accepted
+        );
+        fixture
+            .client(EntryPoint::Http, 2)
+            .with_caller(&forum)
+            .assert_rejects(&pair.active);
+        assert_writable(&fixture, entry_point, 3, &pair.active);
     });
-    facts::equal_digests(&stage.cluster);
+    conditions::assert_equal_digests(&fixture.cluster);
 }

@@ -1,12 +1,12 @@
 //! The identity provider shared by all rows, and the checks specific to the `provider` column.
 
+use super::entry_points::{Caller, EntryPoint, Login, Outcome, SessionClient};
+use super::fixture::{Fixture, admin_request, new_user};
 use super::request::Request;
-use super::stage::{Stage, admin, new_user};
-use super::ways::{Answer, Caller, Login, Via, Way};
 use cluster_tests::cluster::TestCluster;
-use cluster_tests::facts::wait_until;
+use cluster_tests::conditions::wait_until;
 use cluster_tests::mock::{MockProvider, ProviderKey};
-use cluster_tests::stored::{login_value, new_key};
+use cluster_tests::stored_sessions::{login_value, new_key};
 use serde_json::{Value, json};
 use std::sync::LazyLock;
 
@@ -14,22 +14,22 @@ use std::sync::LazyLock;
 pub(super) static PROVIDER: LazyLock<MockProvider> = LazyLock::new(MockProvider::start);
 
 /// Returns the request body that registers the caller's provider.
-pub(super) fn settings_of(caller: &Caller) -> Value {
+pub(super) fn provider_settings(caller: &Caller) -> Value {
     json!({
         "name": caller.provider, "client_id": caller.provider,
         "issuer": PROVIDER.issuer(), "application": caller.application,
     })
 }
 
-pub(super) fn add_provider(cluster: &TestCluster, settings: &Value) -> Request {
-    admin(cluster, "POST", "/admin/v1/providers").json(settings)
+pub(super) fn add_provider_request(cluster: &TestCluster, settings: &Value) -> Request {
+    admin_request(cluster, "POST", "/admin/v1/providers").json(settings)
 }
 
 /// The token's signature is the credential, so removing a provider is like revoking an API key.
-pub(super) fn needs_its_own_token(via: Via<'_>, login: &Login) {
-    let (client, sid) = (&via.caller.provider, Some(login.sid.as_str()));
-    let claims = PROVIDER.logout_claims(client, &login.user, sid);
-    let with = |name: &str, value: &str| {
+pub(super) fn assert_logout_requires_valid_token(client: SessionClient<'_>, login: &Login) {
+    let (client_id, sid) = (&client.caller.provider, Some(login.sid.as_str()));
+    let claims = PROVIDER.logout_claims(client_id, &login.user, sid);
+    let sign_with_claim = |name: &str, value: &str| {
         let mut claims = claims.clone();
         claims[name] = json!(value);
         PROVIDER.key().sign("logout+jwt", &claims)
@@ -38,78 +38,91 @@ pub(super) fn needs_its_own_token(via: Via<'_>, login: &Login) {
     let other_issuer = format!("{}/other", PROVIDER.issuer());
     for (token, error) in [
         (other_key.sign("logout+jwt", &claims), "invalid_key"),
-        (with("iss", &other_issuer), "invalid_issuer"),
-        (with("aud", "other"), "invalid_audience"),
+        (sign_with_claim("iss", &other_issuer), "invalid_issuer"),
+        (sign_with_claim("aud", "other"), "invalid_audience"),
         (login.id_token.clone().expect("a link"), "invalid_request"),
-        (via.caller.key.clone(), "invalid_request"),
+        (client.caller.key.clone(), "invalid_request"),
     ] {
-        let refusal = via.logout(&token).expect(400);
-        assert_eq!(refusal["err"], error, "{refusal}");
+        let rejection = client.logout(&token).expect_status(400);
+        assert_eq!(rejection["err"], error, "{rejection}");
     }
-    via.logout(&PROVIDER.logout_token(client, &new_user(), None))
-        .expect(200);
+    client
+        .logout(&PROVIDER.logout_token(client_id, &new_user(), None))
+        .expect_status(200);
 
     let removed = Caller {
         provider: format!("provider-of-{}", login.user),
-        ..via.caller.clone()
+        ..client.caller.clone()
     };
-    add_provider(via.cluster, &settings_of(&removed)).expect(201);
-    let of_removed = via.by(login.origin).with(&removed).start(&login.user);
+    add_provider_request(client.cluster, &provider_settings(&removed)).expect_status(201);
+    let orphaned_login = client
+        .via(login.origin)
+        .with_caller(&removed)
+        .start(&login.user);
     let path = format!("/admin/v1/providers/{}", removed.provider);
-    admin(via.cluster, "DELETE", &path).expect(200);
-    let logout = via.with(&removed).end_request(&of_removed);
-    logout.expect("a request").expect(404);
+    admin_request(client.cluster, "DELETE", &path).expect_status(200);
+    let logout = client.with_caller(&removed).revoke_request(&orphaned_login);
+    logout.expect("a request").expect_status(404);
 
-    via.accepts(login);
-    via.end(login);
-    via.refuses(login);
-    via.accepts(&of_removed);
+    client.assert_accepts(login);
+    client.revoke(login);
+    client.assert_rejects(login);
+    client.assert_accepts(&orphaned_login);
 }
 
 /// A forum logout must not affect a shop session with the same `sub` and `sid`.
-pub(super) fn reaches_no_other_client(shop: Via<'_>, forum: Via<'_>, of_shop: &Login) {
-    forum.end(of_shop);
-    let token = PROVIDER.logout_token(&shop.caller.provider, &of_shop.user, None);
-    forum.logout(&token).expect(400);
-    let start = json!({"user_id": of_shop.user, "id_token": of_shop.id_token});
-    forum.api("POST", "/v1/sessions").json(&start).expect(400);
-    shop.accepts(of_shop);
+pub(super) fn assert_clients_are_isolated(
+    shop: SessionClient<'_>,
+    forum: SessionClient<'_>,
+    shop_login: &Login,
+) {
+    forum.revoke(shop_login);
+    let token = PROVIDER.logout_token(&shop.caller.provider, &shop_login.user, None);
+    forum.logout(&token).expect_status(400);
+    let start = json!({"user_id": shop_login.user, "id_token": shop_login.id_token});
+    forum
+        .api("POST", "/v1/sessions")
+        .json(&start)
+        .expect_status(400);
+    shop.assert_accepts(shop_login);
 
     let user = new_user();
-    let [in_shop, in_forum] = [shop, forum].map(|via| via.by(of_shop.origin).start(&user));
-    let of_all_logins = PROVIDER.logout_token(&forum.caller.provider, &user, None);
-    forum.logout(&of_all_logins).expect(200);
-    forum.refuses(&in_forum);
-    shop.accepts(&in_shop);
+    let [new_shop_login, forum_login] =
+        [shop, forum].map(|client| client.via(shop_login.origin).start(&user));
+    let user_logout_token = PROVIDER.logout_token(&forum.caller.provider, &user, None);
+    forum.logout(&user_logout_token).expect_status(200);
+    forum.assert_rejects(&forum_login);
+    shop.assert_accepts(&new_shop_login);
 }
 
 /// Anyone can send a token, so rejections go to the node's log instead of the audit log.
-pub(super) fn is_audited(via: Via<'_>, login: &Login) {
-    let [refused, token] = ["other", &via.caller.provider]
-        .map(|client| PROVIDER.logout_token(client, &login.user, Some(&login.sid)));
-    for token in [&refused, &token] {
-        via.learn_signature(token);
+pub(super) fn assert_logout_is_audited(client: SessionClient<'_>, login: &Login) {
+    let [invalid_token, token] = ["other", &client.caller.provider]
+        .map(|client_id| PROVIDER.logout_token(client_id, &login.user, Some(&login.sid)));
+    for token in [&invalid_token, &token] {
+        client.track_secret(token);
     }
-    via.logout(&refused).expect(400);
-    wait_until("the node's log has the refusal", || {
-        let log = via.cluster.log(via.node);
+    client.logout(&invalid_token).expect_status(400);
+    wait_until("the node's log has the rejection", || {
+        let log = client.cluster.log(client.node);
         log.contains("aud is not the client ID")
             .then_some(())
             .ok_or(log)
     });
-    via.logout(&token).expect(200);
+    client.logout(&token).expect_status(200);
     let target = format!("sub {} sid {}", login.user, login.sid);
     let entry = wait_until("one entry for the logout", || {
-        let page = admin(via.cluster, "GET", "/admin/v1/audit?limit=1000").expect(200);
-        let shown = page.to_string();
-        assert!(!shown.contains(&token), "{shown}");
+        let page =
+            admin_request(client.cluster, "GET", "/admin/v1/audit?limit=1000").expect_status(200);
+        let page_text = page.to_string();
+        assert!(!page_text.contains(&token), "{page_text}");
         let entries = page["entries"].as_array().expect("entries").iter();
         match entries
-            .filter(|it| it["target"] == target)
+            .filter(|entry| entry["target"] == target)
             .collect::<Vec<_>>()[..]
         {
             [entry] => Ok(entry.clone()),
-            _ => Err(shown),
+            _ => Err(page_text),
         }
     });
     assert_eq!(
@@ -129,35 +142,41 @@ pub(super) fn is_audited(via: Via<'_>, login: &Login) {
 }
 
 /// G5: an ID token cannot start a new session after its logout.
-pub(super) fn refuses_a_late_login(via: Via<'_>, ended: &Login) {
-    let start = json!({"user_id": ended.user, "id_token": ended.id_token});
-    let refusal = via.api("POST", "/v1/sessions").json(&start).expect(409);
-    assert_eq!(refusal["code"], "logged_out_at_provider");
+pub(super) fn assert_late_login_is_rejected(client: SessionClient<'_>, revoked: &Login) {
+    let start = json!({"user_id": revoked.user, "id_token": revoked.id_token});
+    let rejection = client
+        .api("POST", "/v1/sessions")
+        .json(&start)
+        .expect_status(409);
+    assert_eq!(rejection["code"], "logged_out_at_provider");
     // An HTTP login's ID token must never reach the disk, so don't put it in a stored value.
-    if !ended.is_stored() {
+    if !revoked.is_stored() {
         return;
     }
     let late = Login {
         token: new_key(),
-        ..ended.clone()
+        ..revoked.clone()
     };
     let mut value = login_value(&late.user, 0);
     value["id_token"] = json!(late.id_token);
-    assert_eq!(via.by(Way::Redis).save(&late, &value), Some(Answer::Yes));
-    via.by(Way::Redis).refuses(&late);
+    assert_eq!(
+        client.via(EntryPoint::Redis).save(&late, &value),
+        Some(Outcome::Accepted)
+    );
+    client.via(EntryPoint::Redis).assert_rejects(&late);
 }
 
 /// G7: a logout token identifies one login, so replaying it revokes no other session.
-pub(super) fn replay_ends_nothing(stage: &Stage, [login, other]: &[Login; 2]) {
-    let [first, second] = [1, 2].map(|node| stage.via(Way::Provider, node));
-    let token = PROVIDER.logout_token(&stage.shop.provider, &login.user, Some(&login.sid));
-    first.logout(&token).expect(200);
-    let later = first.by(login.origin).start(&login.user);
-    second.logout(&token).expect(200);
-    second.refuses(login);
-    second.accepts(other);
-    second.accepts(&later);
+pub(super) fn assert_replay_has_no_effect(fixture: &Fixture, [login, other]: &[Login; 2]) {
+    let [first, second] = [1, 2].map(|node| fixture.client(EntryPoint::Provider, node));
+    let token = PROVIDER.logout_token(&fixture.shop.provider, &login.user, Some(&login.sid));
+    first.logout(&token).expect_status(200);
+    let later = first.via(login.origin).start(&login.user);
+    second.logout(&token).expect_status(200);
+    second.assert_rejects(login);
+    second.assert_accepts(other);
+    second.assert_accepts(&later);
     let feed = second.api("GET", "/v1/revocations?limit=1000&consistency=strict");
-    let feed = feed.expect(200).to_string();
+    let feed = feed.expect_status(200).to_string();
     assert_eq!(feed.matches(&login.id).count(), 1, "{feed}");
 }

@@ -1,7 +1,7 @@
 //! A minimal HTTP client. Sending and receiving are separate so that tests can write to a paused
 //! node.
 
-use cluster_tests::http::HttpAnswer;
+use cluster_tests::http::HttpResponse;
 use serde_json::Value;
 use std::io;
 use std::net::TcpStream;
@@ -10,16 +10,16 @@ use test_support::http::HttpConnection;
 
 #[derive(Clone)]
 pub(super) struct Request {
-    to: String,
+    address: String,
     head: String,
     body: String,
 }
 
 impl Request {
-    pub(super) fn new(to: String, method: &str, path: &str) -> Self {
-        let head = format!("{method} {path} HTTP/1.1\r\nHost: {to}\r\n");
+    pub(super) fn new(address: String, method: &str, path: &str) -> Self {
+        let head = format!("{method} {path} HTTP/1.1\r\nHost: {address}\r\n");
         Self {
-            to,
+            address,
             head,
             body: String::new(),
         }
@@ -46,34 +46,34 @@ impl Request {
     }
 
     pub(super) fn connect(&self) -> io::Result<Connection> {
-        let stream = TcpStream::connect(&self.to)?;
+        let stream = TcpStream::connect(&self.address)?;
         stream.set_read_timeout(Some(DEADLINE))?;
         Ok(Connection(HttpConnection::new(stream)))
     }
 
     /// Sends the request on a new connection.
     #[track_caller]
-    pub(super) fn ask(&self) -> HttpAnswer {
+    pub(super) fn send(&self) -> HttpResponse {
         let mut connection = self.connect().expect("a connection");
         connection.send(self).expect("the request is sent");
-        connection.answer().expect("an answer")
+        connection.receive().expect("a response")
     }
 
     /// Sends the request, retrying on 503 and 504.
     #[track_caller]
-    pub(super) fn ask_until_applied(&self) -> HttpAnswer {
-        cluster_tests::facts::wait_until("a final answer", || match self.ask() {
-            answer if matches!(answer.status, 503 | 504) => Err(format!("{answer:?}")),
-            answer => Ok(answer),
+    pub(super) fn send_with_retry(&self) -> HttpResponse {
+        cluster_tests::conditions::wait_until("a final response", || match self.send() {
+            response if matches!(response.status, 503 | 504) => Err(format!("{response:?}")),
+            response => Ok(response),
         })
     }
 
     /// Sends the request with retries, asserts its status, and returns the body.
     #[track_caller]
-    pub(super) fn expect(&self, status: u16) -> Value {
-        let answer = self.ask_until_applied();
-        assert_eq!(answer.status, status, "{answer:?}");
-        answer.body
+    pub(super) fn expect_status(&self, status: u16) -> Value {
+        let response = self.send_with_retry();
+        assert_eq!(response.status, status, "{response:?}");
+        response.body
     }
 }
 
@@ -94,7 +94,7 @@ impl Connection {
         peeked.is_err_and(|error| error.kind() == io::ErrorKind::WouldBlock)
     }
 
-    pub(super) fn answer(&mut self) -> io::Result<HttpAnswer> {
+    pub(super) fn receive(&mut self) -> io::Result<HttpResponse> {
         self.0.receive()
     }
 }

@@ -1,6 +1,6 @@
 //! Tests for cluster formation, membership changes, and leader placement.
 
-mod first_start;
+mod address_change;
+mod bootstrap;
+mod peer_encryption;
 mod preferred_leader;
-mod renumbered_machines;
-mod three_machines;

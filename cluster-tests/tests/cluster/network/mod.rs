@@ -1,6 +1,6 @@
 //! Tests with paused, partitioned, or distant nodes.
 
-mod five_machines;
-mod minority;
+mod five_node_cluster;
+mod minority_partition;
 mod paused_node;
 mod paused_streams;

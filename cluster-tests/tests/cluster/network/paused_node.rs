@@ -8,41 +8,47 @@
 use cluster_tests::client::ReadLevel;
 use cluster_tests::cluster::MAX_STALENESS_MS;
 use cluster_tests::cluster::TestCluster;
-use cluster_tests::facts::{self, holds_for};
+use cluster_tests::conditions::{self, assert_holds_for};
 use std::time::Duration;
 
 #[test]
 fn resumed_node_accepts_no_revoked_session() {
-    let cluster = TestCluster::formed("paused_node", 3);
-    pause_and_revoke(&cluster, cluster.a_follower(), ReadLevel::Local);
+    let cluster = TestCluster::launch("paused_node", 3);
+    pause_and_revoke(&cluster, cluster.any_follower(), ReadLevel::Local);
     pause_and_revoke(&cluster, cluster.wait_leader(), ReadLevel::Strict);
-    facts::check_final_state(&cluster);
+    conditions::check_final_state(&cluster);
 }
 
-fn pause_and_revoke(cluster: &TestCluster, sleeper: u64, level: ReadLevel) {
+fn pause_and_revoke(cluster: &TestCluster, paused_node: u64, level: ReadLevel) {
     let client = cluster.client("test");
-    let session = client.start_with_retry(sleeper, "ada");
-    assert!(client.authenticate(sleeper, &session, level).is_active());
-
-    cluster.pause(sleeper);
-    let awake = cluster.all_fresh();
-    client.revoke_with_retry(awake, &session);
-    let longer = Duration::from_millis(MAX_STALENESS_MS + 200);
-    holds_for("the others refuse it", longer, || {
+    let session = client.start_with_retry(paused_node, "ada");
+    assert!(
         client
-            .authenticate(awake, &session, ReadLevel::Local)
-            .is_no("session_revoked")
+            .authenticate(paused_node, &session, level)
+            .is_active()
+    );
+
+    cluster.pause(paused_node);
+    let leader = cluster.wait_all_fresh();
+    client.revoke_with_retry(leader, &session);
+    let window = Duration::from_millis(MAX_STALENESS_MS + 200);
+    assert_holds_for("the others reject the session", window, || {
+        client
+            .authenticate(leader, &session, ReadLevel::Local)
+            .is_rejected_with("session_revoked")
     });
 
-    let answers = crate::common::ask_a_sleeper(cluster, sleeper, &session);
+    let responses = crate::common::read_across_resume(cluster, paused_node, &session);
     assert!(
-        answers.iter().all(crate::common::is_revoked_or_unavailable),
-        "{answers:?}"
+        responses
+            .iter()
+            .all(crate::common::is_revoked_or_unavailable),
+        "{responses:?}"
     );
-    cluster.all_fresh();
+    cluster.wait_all_fresh();
     assert!(
         client
-            .authenticate(sleeper, &session, level)
-            .is_no("session_revoked")
+            .authenticate(paused_node, &session, level)
+            .is_rejected_with("session_revoked")
     );
 }

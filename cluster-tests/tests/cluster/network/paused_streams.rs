@@ -6,89 +6,92 @@
 //!   on the same stream.
 //! - One of three nodes is paused, and the sidecar fails over to one of the fresh nodes.
 
-use crate::verifiers::sidecar::{followed, sidecar, verify};
+use crate::verifiers::sidecar::{start_sidecar, upstream_node, verify};
 use cluster_tests::client::StartedSession;
 use cluster_tests::cluster::TestCluster;
-use cluster_tests::facts::{self, wait_for};
+use cluster_tests::conditions::{self, wait_for};
 use cluster_tests::service::ServiceProcess;
 
 #[test]
 fn paused_sidecar_keeps_its_stream() {
-    let cluster = TestCluster::formed("paused_streams-s", 1);
+    let cluster = TestCluster::launch("paused_streams-s", 1);
     let client = cluster.client("test");
-    let sidecar = sidecar(&cluster, &[1]);
-    let [ended, active] = ["ada", "eve"].map(|user| client.start_with_retry(1, user));
-    accepts(&sidecar, &ended);
+    let sidecar = start_sidecar(&cluster, &[1]);
+    let [revoked, active] = ["ada", "eve"].map(|user| client.start_with_retry(1, user));
+    wait_until_accepted(&sidecar, &revoked);
 
     sidecar.pause();
     // The paused sidecar cannot acknowledge, so the response arrives when its lease expires.
-    let confirming = cluster.client("confirms").everywhere();
-    confirming.revoke_with_retry(1, &ended);
+    let confirming_client = cluster.client("confirms").confirm_everywhere();
+    confirming_client.revoke_with_retry(1, &revoked);
     sidecar.resume();
-    assert_ne!(verify(&sidecar, &ended.jwt).status, 200);
-    accepts(&sidecar, &active);
+    assert_ne!(verify(&sidecar, &revoked.jwt).status, 200);
+    wait_until_accepted(&sidecar, &active);
     assert_eq!(
-        verify(&sidecar, &ended.jwt).verdict(),
+        verify(&sidecar, &revoked.jwt).verdict(),
         "401 session_revoked"
     );
-    has_had_one_stream(&cluster, &sidecar, &active);
-    facts::check_final_state(&cluster);
+    assert_no_reconnect(&cluster, &sidecar, &active);
+    conditions::check_final_state(&cluster);
 }
 
 #[test]
 fn paused_node_keeps_its_streams() {
-    let cluster = TestCluster::formed("paused_streams-n", 1);
-    let sidecar = sidecar(&cluster, &[1]);
+    let cluster = TestCluster::launch("paused_streams-n", 1);
+    let sidecar = start_sidecar(&cluster, &[1]);
     let session = cluster.client("test").start_with_retry(1, "ada");
-    accepts(&sidecar, &session);
+    wait_until_accepted(&sidecar, &session);
 
     cluster.pause(1);
-    sidecar.wait("503 verifier_stale", |it| verify(it, &session.jwt));
+    sidecar.wait_for_verdict("503 verifier_stale", |sidecar| {
+        verify(sidecar, &session.jwt)
+    });
     cluster.resume(1);
-    accepts(&sidecar, &session);
-    has_had_one_stream(&cluster, &sidecar, &session);
-    facts::check_final_state(&cluster);
+    wait_until_accepted(&sidecar, &session);
+    assert_no_reconnect(&cluster, &sidecar, &session);
+    conditions::check_final_state(&cluster);
 }
 
 #[test]
-fn paused_node_is_left_for_a_fresh_one() {
-    let cluster = TestCluster::formed("paused_streams-f", 3);
-    let sidecar = sidecar(&cluster, &[1, 2, 3]);
+fn sidecar_fails_over_from_paused_node() {
+    let cluster = TestCluster::launch("paused_streams-f", 3);
+    let sidecar = start_sidecar(&cluster, &[1, 2, 3]);
     let session = cluster.client("test").start_with_retry(1, "ada");
-    accepts(&sidecar, &session);
+    wait_until_accepted(&sidecar, &session);
 
-    let paused = followed(&cluster, &sidecar);
+    let paused = upstream_node(&cluster, &sidecar);
     cluster.pause(paused);
-    wait_for("a second stream", || (streams(&sidecar) > 1).then_some(()));
-    accepts(&sidecar, &session);
-    assert_ne!(followed(&cluster, &sidecar), paused);
+    wait_for("a second stream", || {
+        (opened_stream_count(&sidecar) > 1).then_some(())
+    });
+    wait_until_accepted(&sidecar, &session);
+    assert_ne!(upstream_node(&cluster, &sidecar), paused);
     cluster.resume(paused);
-    facts::check_final_state(&cluster);
+    conditions::check_final_state(&cluster);
 }
 
 #[track_caller]
-fn accepts(sidecar: &ServiceProcess, session: &StartedSession) {
-    sidecar.wait("200", |it| verify(it, &session.jwt));
+fn wait_until_accepted(sidecar: &ServiceProcess, session: &StartedSession) {
+    sidecar.wait_for_verdict("200", |sidecar| verify(sidecar, &session.jwt));
 }
 
 /// Asserts that the sidecar never reconnected and still receives revocations.
 #[track_caller]
-fn has_had_one_stream(cluster: &TestCluster, sidecar: &ServiceProcess, session: &StartedSession) {
+fn assert_no_reconnect(cluster: &TestCluster, sidecar: &ServiceProcess, session: &StartedSession) {
     cluster.client("ends").revoke_with_retry(1, session);
-    sidecar.wait("401 session_revoked", |it| verify(it, &session.jwt));
-    assert_eq!(streams(sidecar), 1, "{}", sidecar.log());
+    sidecar.wait_for_verdict("401 session_revoked", |sidecar| {
+        verify(sidecar, &session.jwt)
+    });
+    assert_eq!(opened_stream_count(sidecar), 1, "{}", sidecar.log());
 }
 
 #[track_caller]
-fn streams(sidecar: &ServiceProcess) -> u64 {
+fn opened_stream_count(sidecar: &ServiceProcess) -> u64 {
     let metrics = sidecar.get("/metrics", &[]).text;
     let count = |line: &str| {
         line.strip_prefix("curfew_verifier_streams_total ")?
             .parse()
             .ok()
     };
-    metrics
-        .lines()
-        .find_map(count)
-        .expect("the metric is there")
+    metrics.lines().find_map(count).expect("the metric exists")
 }

@@ -8,13 +8,13 @@
 //!    (like PHP). Every node has the new login.
 
 use cluster_tests::cluster::{ClusterPlan, TestCluster};
-use cluster_tests::facts::{self, wait_until};
-use cluster_tests::redis_client::{RedisAnswer, RedisClient};
+use cluster_tests::conditions::{self, wait_until};
+use cluster_tests::redis_client::{RedisClient, RedisReply};
 use cluster_tests::rng::Rng;
 use serde_json::json;
 use std::thread;
 
-const LOGINS: u64 = 25;
+const LOGINS_PER_APPLICATION: u64 = 25;
 
 /// How an application stores its sessions.
 #[derive(Clone, Copy, Debug)]
@@ -45,60 +45,61 @@ impl Application {
 
 #[test]
 fn late_write_does_not_revive_a_session() {
-    let mut rng = Rng::of_this_run("late_writes");
-    let cluster = TestCluster::formed_as(ClusterPlan::new("late_writes", 3).redis(&["user_id"]));
+    let mut rng = Rng::from_env("late_writes");
+    let cluster = TestCluster::launch_with(ClusterPlan::new("late_writes", 3).redis(&["user_id"]));
     for application in [Application::Express, Application::Php] {
-        for browser in 0..LOGINS {
+        for browser in 0..LOGINS_PER_APPLICATION {
             let nodes = [(); 3].map(|()| 1 + rng.below(3));
-            revoked_while_saved(&cluster, application, browser, nodes);
+            revoke_during_save(&cluster, application, browser, nodes);
         }
     }
-    facts::check_final_state(&cluster);
+    conditions::check_final_state(&cluster);
 }
 
-fn revoked_while_saved(
+fn revoke_during_save(
     cluster: &TestCluster,
     application: Application,
     browser: u64,
-    [reads, saves, revokes]: [u64; 3],
+    [read_node, save_node, revoke_node]: [u64; 3],
 ) {
     println!(
-        "{application:?} browser {browser}: read on {reads}, save on {saves}, revoke on {revokes}"
+        "{application:?} browser {browser}: read on {read_node}, save on {save_node}, revoke on {revoke_node}"
     );
     let user = format!("user-{browser}");
     let key = application.key(browser, 1);
     let first_value = application.value(&user, 1);
-    let page = wait_until("a page has read the session", || {
-        let mut page = connect(cluster, reads)?;
-        get(&mut page, &key)?;
-        set(&mut page, &key, &first_value)?;
-        assert_eq!(get(&mut page, &key)?.as_ref(), Some(&first_value));
+    let connection = wait_until("a page has read the session", || {
+        let mut connection = connect(cluster, read_node)?;
+        get(&mut connection, &key)?;
+        set(&mut connection, &key, &first_value)?;
+        assert_eq!(get(&mut connection, &key)?.as_ref(), Some(&first_value));
         // A PHP process reads and saves on one connection. Other applications use a pool.
         match application {
-            Application::Express => connect(cluster, saves),
-            Application::Php => Ok(page),
+            Application::Express => connect(cluster, save_node),
+            Application::Php => Ok(connection),
         }
     });
 
-    let saved = thread::scope(|scope| {
+    let save_result = thread::scope(|scope| {
         // The session must stay revoked whether this save is applied, rejected, or unacknowledged.
-        let saving = scope.spawn(|| set(&mut { page }, &key, &application.value(&user, 2)));
-        revoke(cluster, revokes, &user, &key);
-        saving.join().expect("the save does not panic")
+        let save_thread =
+            scope.spawn(|| set(&mut { connection }, &key, &application.value(&user, 2)));
+        revoke(cluster, revoke_node, &user, &key);
+        save_thread.join().expect("the save does not panic")
     });
-    println!("the concurrent save returned {saved:?}");
+    println!("the concurrent save returned {save_result:?}");
     assert_value_everywhere(cluster, &key, None);
 
     let (key, value) = (application.key(browser, 2), application.value(&user, 3));
     wait_until("the user has logged in again", || {
-        let mut login = connect(cluster, saves)?;
+        let mut connection = connect(cluster, save_node)?;
         // An earlier attempt with an unknown outcome may have been applied.
-        let found = get(&mut login, &key)?;
+        let stored = get(&mut connection, &key)?;
         assert!(
-            found.as_ref().is_none_or(|found| *found == value),
-            "{found:?}"
+            stored.as_ref().is_none_or(|stored| *stored == value),
+            "{stored:?}"
         );
-        set(&mut login, &key, &value)
+        set(&mut connection, &key, &value)
     });
     assert_value_everywhere(cluster, &key, Some(&value));
 }
@@ -109,7 +110,8 @@ fn revoke(cluster: &TestCluster, node: u64, user: &str, key: &str) {
     let idempotency_key = format!("revoke-{key}");
     let headers = [("Idempotency-Key", idempotency_key.as_str())];
     wait_until("a revocation", || {
-        let response = client.ask_with(node, "POST", "/v1/sessions/revoke", Some(&body), &headers);
+        let response =
+            client.request_with(node, "POST", "/v1/sessions/revoke", Some(&body), &headers);
         let response = response.map_err(|error| error.to_string())?;
         println!(
             "the revocation returned {} {}",
@@ -121,10 +123,10 @@ fn revoke(cluster: &TestCluster, node: u64, user: &str, key: &str) {
 
 #[track_caller]
 fn assert_value_everywhere(cluster: &TestCluster, key: &str, expected: Option<&str>) {
-    let found =
+    let stored =
         [1, 2, 3].map(|node| wait_until("a read", || get(&mut connect(cluster, node)?, key)));
     assert_eq!(
-        found.each_ref().map(Option::as_deref),
+        stored.each_ref().map(Option::as_deref),
         [expected; 3],
         "{key} on nodes 1, 2, and 3"
     );
@@ -142,9 +144,9 @@ fn get(client: &mut RedisClient, key: &str) -> Result<Option<String>, String> {
 }
 
 fn set(client: &mut RedisClient, key: &str, value: &str) -> Result<(), String> {
-    match client.ask(&["SET", key, value, "EX", "86400"]) {
-        Ok(RedisAnswer::Word(word)) if word == "OK" => Ok(()),
-        Ok(RedisAnswer::Error(error)) if error.starts_with("LOADING") => Err(error),
+    match client.request(&["SET", key, value, "EX", "86400"]) {
+        Ok(RedisReply::Simple(status)) if status == "OK" => Ok(()),
+        Ok(RedisReply::Error(error)) if error.starts_with("LOADING") => Err(error),
         Ok(other) => panic!("SET returned {other:?}"),
         Err(error) => Err(format!("unknown outcome: {error}")),
     }

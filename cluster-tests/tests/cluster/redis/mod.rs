@@ -1,7 +1,7 @@
 //! Applications store their sessions over the Redis protocol.
 
-mod fields_under_a_new_leader;
+mod failover;
 mod late_writes;
-mod pages_without_a_leader;
+mod mixed_protocols;
+mod reindex_failover;
 mod sentinels;
-mod two_protocols_under_partitions;

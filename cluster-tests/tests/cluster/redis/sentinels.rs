@@ -9,30 +9,30 @@
 //!    still works.
 
 use cluster_tests::cluster::{ClusterPlan, TestCluster};
-use cluster_tests::facts::{self, wait_until};
-use cluster_tests::redis_client::{RedisAnswer, RedisClient};
+use cluster_tests::conditions::{self, wait_until};
+use cluster_tests::redis_client::{RedisClient, RedisReply};
 
-const ADDRESS: [&str; 3] = ["SENTINEL", "get-master-addr-by-name", "any"];
-const QUORUM: [&str; 3] = ["SENTINEL", "CKQUORUM", "curfew"];
+const GET_MASTER_ADDR: [&str; 3] = ["SENTINEL", "get-master-addr-by-name", "any"];
+const CHECK_QUORUM: [&str; 3] = ["SENTINEL", "CKQUORUM", "curfew"];
 
 /// Formats a reply with spaces between its elements.
-fn text(answer: RedisAnswer) -> String {
-    match answer {
-        RedisAnswer::Word(text) | RedisAnswer::Error(text) => text,
-        RedisAnswer::Number(number) => number.to_string(),
-        RedisAnswer::Value(value) => String::from_utf8(value.unwrap_or_default()).expect("text"),
-        RedisAnswer::List(parts) => parts
+fn format_reply(reply: RedisReply) -> String {
+    match reply {
+        RedisReply::Simple(text) | RedisReply::Error(text) => text,
+        RedisReply::Integer(number) => number.to_string(),
+        RedisReply::Bulk(value) => String::from_utf8(value.unwrap_or_default()).expect("text"),
+        RedisReply::Array(parts) => parts
             .into_iter()
             .flatten()
-            .map(text)
+            .map(format_reply)
             .collect::<Vec<_>>()
             .join(" "),
     }
 }
 
-struct Stage(TestCluster);
+struct Fixture(TestCluster);
 
-impl Stage {
+impl Fixture {
     fn sentinel(&self, id: u64) -> RedisClient {
         RedisClient::connect(self.0.sentinel(id), "no password is checked").expect("a connection")
     }
@@ -46,131 +46,146 @@ impl Stage {
     }
 
     /// Retries a command on new connections until its reply contains `expected`.
-    fn answers(
+    fn wait_for_reply(
         &self,
         connect: impl Fn() -> std::io::Result<RedisClient>,
-        words: &[&str],
-        wanted: &str,
+        args: &[&str],
+        expected: &str,
     ) {
-        wait_until(wanted, || {
-            match connect().and_then(|mut it| it.ask(words)).map(text) {
-                Ok(answer) if answer.contains(wanted) => Ok(()),
+        wait_until(expected, || {
+            match connect()
+                .and_then(|mut client| client.request(args))
+                .map(format_reply)
+            {
+                Ok(reply) if reply.contains(expected) => Ok(()),
                 other => Err(format!("{other:?}")),
             }
         });
     }
 
-    fn all_serve(&self) {
+    fn wait_until_all_serving(&self) {
         for id in 1..=3 {
             let sentinel = || Ok(self.sentinel(id));
-            self.answers(sentinel, &ADDRESS, &self.address(id));
-            self.answers(sentinel, &["SENTINEL", "MASTERS"], "num-other-sentinels 2");
-            self.answers(
+            self.wait_for_reply(sentinel, &GET_MASTER_ADDR, &self.address(id));
+            self.wait_for_reply(sentinel, &["SENTINEL", "MASTERS"], "num-other-sentinels 2");
+            self.wait_for_reply(
                 || self.redis(id),
                 &["CLUSTER", "SLOTS"],
                 &format!("0 16383 {}", self.address(id)),
             );
-            self.answers(|| self.redis(id), &["ROLE"], "master 0");
-            self.answers(sentinel, &QUORUM, "OK 3 usable Sentinels");
-            self.answers(sentinel, &["INFO"], "name=curfew,status=ok");
+            self.wait_for_reply(|| self.redis(id), &["ROLE"], "master 0");
+            self.wait_for_reply(sentinel, &CHECK_QUORUM, "OK 3 usable Sentinels");
+            self.wait_for_reply(sentinel, &["INFO"], "name=curfew,status=ok");
         }
     }
 
     fn subscribe(&self, id: u64) -> RedisClient {
         let mut subscriber = self.sentinel(id);
-        let subscribed = subscriber
-            .ask(&["PSUBSCRIBE", "[-+]s*"])
-            .expect("an answer");
-        assert_eq!(text(subscribed), "psubscribe [-+]s* 1");
+        let reply = subscriber
+            .request(&["PSUBSCRIBE", "[-+]s*"])
+            .expect("a reply");
+        assert_eq!(format_reply(reply), "psubscribe [-+]s* 1");
         subscriber
     }
 }
 
-fn hears(subscriber: &mut RedisClient, wanted: &str) {
-    while !text(subscriber.answer().expect(wanted)).contains(wanted) {}
+fn wait_for_event(subscriber: &mut RedisClient, expected: &str) {
+    while !format_reply(subscriber.receive().expect(expected)).contains(expected) {}
 }
 
 #[test]
 fn sentinels_send_clients_to_a_serving_node() {
-    let stage = Stage(TestCluster::formed_as(
+    let fixture = Fixture(TestCluster::launch_with(
         ClusterPlan::new("sentinels", 3).redis(&[]).sentinels(),
     ));
-    let (cluster, leader) = (&stage.0, stage.0.wait_leader());
+    let (cluster, leader) = (&fixture.0, fixture.0.wait_leader());
     let node = leader % 3 + 1;
-    stage.all_serve();
+    fixture.wait_until_all_serving();
 
-    let mut subscriber = stage.subscribe(leader);
+    let mut subscriber = fixture.subscribe(leader);
     // The Sentinel reports only a node that it has seen serving.
     cluster.kill(node);
     cluster.start(node);
-    hears(
+    wait_for_event(
         &mut subscriber,
         &format!("+sentinel sentinel {}", cluster.sentinel(node)),
     );
     cluster.pause(node);
-    hears(
+    wait_for_event(
         &mut subscriber,
-        &format!("+sdown master curfew {}", stage.address(node)),
+        &format!("+sdown master curfew {}", fixture.address(node)),
     );
-    hears(
+    wait_for_event(
         &mut subscriber,
         &format!(
             "+switch-master curfew {} {}",
-            stage.address(node),
-            stage.address(leader)
+            fixture.address(node),
+            fixture.address(leader)
         ),
     );
     cluster.resume(node);
-    stage.all_serve();
+    fixture.wait_until_all_serving();
 
-    let mut open = stage.redis(node).expect("a connection");
-    cluster.cut_off(node);
+    let mut connection = fixture.redis(node).expect("a connection");
+    cluster.isolate(node);
     assert_eq!(
-        open.answer().expect_err("it is closed").kind(),
+        connection
+            .receive()
+            .expect_err("the connection is closed")
+            .kind(),
         std::io::ErrorKind::UnexpectedEof
     );
-    stage.answers(|| Ok(stage.sentinel(node)), &ADDRESS, "IDONTKNOW");
-    stage.answers(|| Ok(stage.sentinel(node)), &QUORUM, "NOQUORUM 1 usable");
-    stage.answers(|| Ok(stage.sentinel(leader)), &QUORUM, "OK 2 usable");
+    fixture.wait_for_reply(|| Ok(fixture.sentinel(node)), &GET_MASTER_ADDR, "IDONTKNOW");
+    fixture.wait_for_reply(
+        || Ok(fixture.sentinel(node)),
+        &CHECK_QUORUM,
+        "NOQUORUM 1 usable",
+    );
+    fixture.wait_for_reply(
+        || Ok(fixture.sentinel(leader)),
+        &CHECK_QUORUM,
+        "OK 2 usable",
+    );
     let monitor = |id| {
-        let mut monitor = stage.sentinel(id);
+        let mut monitor = fixture.sentinel(id);
         monitor
-            .ask(&["CLIENT", "SETNAME", "redis_exporter"])
+            .request(&["CLIENT", "SETNAME", "redis_exporter"])
             .map(|_| monitor)
     };
-    stage.answers(
+    fixture.wait_for_reply(
         || monitor(leader),
         &["SENTINEL", "SENTINELS", "curfew"],
         "s_down",
     );
-    stage.answers(|| monitor(node), &["SENTINEL", "MASTERS"], "s_down,master");
-    for words in [&["PING"][..], &["ROLE"], &["CLUSTER", "SLOTS"]] {
-        stage.answers(
-            || stage.redis(node),
-            words,
+    fixture.wait_for_reply(|| monitor(node), &["SENTINEL", "MASTERS"], "s_down,master");
+    for args in [&["PING"][..], &["ROLE"], &["CLUSTER", "SLOTS"]] {
+        fixture.wait_for_reply(
+            || fixture.redis(node),
+            args,
             "LOADING this node has no contact with a leader",
         );
     }
-    stage.answers(|| stage.redis(node), &["INFO"], "loading:1");
-    let mut subscriber = stage.subscribe(node);
+    fixture.wait_for_reply(|| fixture.redis(node), &["INFO"], "loading:1");
+    let mut subscriber = fixture.subscribe(node);
     cluster.heal();
-    hears(&mut subscriber, "+sentinel");
-    stage.all_serve();
+    wait_for_event(&mut subscriber, "+sentinel");
+    fixture.wait_until_all_serving();
 
-    let mut open = stage.redis(node).expect("a connection");
+    let mut connection = fixture.redis(node).expect("a connection");
     std::thread::scope(|scope| {
         scope.spawn(|| assert!(cluster.terminate(node).success()));
-        hears(
+        wait_for_event(
             &mut subscriber,
-            &format!("+switch-master curfew {} ", stage.address(node)),
+            &format!("+switch-master curfew {} ", fixture.address(node)),
         );
         assert_eq!(
-            open.ask(&["SET", "key", "value"])
-                .map(text)
-                .expect("an answer"),
+            connection
+                .request(&["SET", "key", "value"])
+                .map(format_reply)
+                .expect("a reply"),
             "OK"
         );
     });
     cluster.start(node);
-    facts::check_final_state(cluster);
+    conditions::check_final_state(cluster);
 }

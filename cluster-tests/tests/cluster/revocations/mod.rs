@@ -1,7 +1,7 @@
 //! Revocations take effect on all nodes, and their confirmations are accurate.
 
-mod accepting_while_stale;
-mod confirmed_everywhere;
-mod everywhere_under_faults;
+mod confirmation;
 mod providers_and_webhooks;
+mod random_faults;
 mod receipts_and_activity;
+mod stale_verifiers;

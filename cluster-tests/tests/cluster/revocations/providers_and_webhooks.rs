@@ -20,13 +20,13 @@
 
 mod findings;
 
-use cluster_tests::client::{NoAnswer, RecordingClient};
-use cluster_tests::cluster::{ClusterPlan, FIRST_SECRET, TestCluster};
-use cluster_tests::facts::{self, holds_for, wait_until};
-use cluster_tests::http::HttpAnswer;
+use cluster_tests::client::{RecordingClient, TransportError};
+use cluster_tests::cluster::{ClusterPlan, INITIAL_SECRET, TestCluster};
+use cluster_tests::conditions::{self, assert_holds_for, wait_until};
+use cluster_tests::http::HttpResponse;
 use cluster_tests::mock::{ALLOW_LOOPBACK, MockProvider, MockReceiver, ProviderKey};
-use cluster_tests::redis_client::{RedisAnswer, RedisClient};
-use cluster_tests::stored::{login_value, new_key};
+use cluster_tests::redis_client::{RedisClient, RedisReply};
+use cluster_tests::stored_sessions::{login_value, new_key};
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::io::{ErrorKind, Read as _, Write as _};
@@ -38,7 +38,7 @@ use test_support::DEADLINE;
 /// Used as the application name, provider name, client ID, and signals audience.
 const SHOP: &str = "shop";
 /// The scenario name for tests that put no load on their nodes.
-const WAITING: &str = "waiting_provider";
+const IDLE_SCENARIO: &str = "waiting_provider";
 const NEW_SECRET: &str = "another-cluster-secret-0123456789abcdef0123456789abcdef";
 const BAD_TOKENS: u32 = 300;
 /// Enough 15 KiB tokens to overflow a node's queue of tokens waiting for keys.
@@ -46,87 +46,90 @@ const FLOOD_MAX: u32 = 3_000;
 /// The most log entries that an idle cluster writes in 10 s.
 const IDLE_ENTRIES_MAX: u64 = 10;
 /// Longer than a webhook's first retry delay of 1 s.
-const LONGER_THAN_A_RETRY: Duration = Duration::from_millis(1_500);
+const RETRY_WINDOW: Duration = Duration::from_millis(1_500);
 
 #[test]
-fn webhooks_hear_each_revocation_despite_kills() {
-    let mut shop = Shop::open();
-    let (live, dead) = (
+fn webhooks_deliver_every_revocation_across_failovers() {
+    let mut shop = Shop::launch();
+    let (healthy, failing) = (
         shop.add_webhook("live", Some(200)),
         shop.add_webhook("dead", None),
     );
 
-    let leader = shop.cluster.all_fresh();
-    shop.end_by_each_way();
+    let leader = shop.cluster.wait_all_fresh();
+    shop.revoke_with_each_method();
     shop.cluster.kill(leader);
-    shop.end_by_each_way();
+    shop.revoke_with_each_method();
     shop.cluster.start(leader);
-    shop.cluster.all_fresh();
-    shop.end_by_each_way();
-    let killed = shop.log_out_while_the_leader_dies();
-    shop.end_by_each_way();
+    shop.cluster.wait_all_fresh();
+    shop.revoke_with_each_method();
+    let killed = shop.log_out_during_failover();
+    shop.revoke_with_each_method();
     shop.cluster.start(killed);
-    shop.cluster.all_fresh();
+    shop.cluster.wait_all_fresh();
 
-    let heard = live.wait_for(&shop.ended);
-    shop.wait_for_state(&dead, |it| {
-        it["is_failing"] == true && it["backlog"] == heard.len()
+    let messages = healthy.wait_for_revocations(&shop.revoked_users);
+    shop.wait_for_webhook_state(&failing, |state| {
+        state["is_failing"] == true && state["backlog"] == messages.len()
     });
-    shop.wait_for_metric(1, "curfew_webhook_backlog", heard.len());
-    shop.repair(&dead);
-    assert_eq!(dead.wait_for(&shop.ended), heard);
-    for webhook in [&live, &dead] {
-        shop.wait_for_state(webhook, |it| it["backlog"] == 0);
+    shop.wait_for_metric(1, "curfew_webhook_backlog", messages.len());
+    shop.resume_webhook(&failing);
+    assert_eq!(failing.wait_for_revocations(&shop.revoked_users), messages);
+    for webhook in [&healthy, &failing] {
+        shop.wait_for_webhook_state(webhook, |state| state["backlog"] == 0);
     }
 
-    shop.bad_tokens_cost_little();
+    shop.assert_bad_tokens_are_throttled();
 
-    dead.receiver.respond_with(Some(410));
-    shop.end_by_each_way();
-    shop.wait_for_state(&dead, |it| it["paused"] == "gone");
+    failing.receiver.respond_with(Some(410));
+    shop.revoke_with_each_method();
+    shop.wait_for_webhook_state(&failing, |state| state["paused"] == "gone");
     shop.wait_for_metric(2, "curfew_webhook_paused", 1);
-    let attempts = dead.receiver.messages().len();
-    shop.end_by_each_way();
-    live.wait_for(&shop.ended);
-    holds_for("a paused webhook is silent", LONGER_THAN_A_RETRY, || {
-        dead.receiver.messages().len() == attempts
+    let attempts = failing.receiver.messages().len();
+    shop.revoke_with_each_method();
+    healthy.wait_for_revocations(&shop.revoked_users);
+    assert_holds_for("a paused webhook is silent", RETRY_WINDOW, || {
+        failing.receiver.messages().len() == attempts
     });
 
-    shop.change_the_secret();
-    assert_eq!(dead.receiver.messages().len(), attempts);
-    shop.end_by_each_way();
-    shop.repair(&dead);
-    assert_eq!(live.wait_for(&shop.ended), dead.wait_for(&shop.ended));
-    facts::equal_digests(&shop.cluster);
+    shop.rotate_cluster_secret();
+    assert_eq!(failing.receiver.messages().len(), attempts);
+    shop.revoke_with_each_method();
+    shop.resume_webhook(&failing);
+    assert_eq!(
+        healthy.wait_for_revocations(&shop.revoked_users),
+        failing.wait_for_revocations(&shop.revoked_users)
+    );
+    conditions::assert_equal_digests(&shop.cluster);
 }
 
 #[test]
-fn provider_learns_that_a_logout_is_not_stored() {
-    let shop = Shop::open_as(WAITING, 3);
-    let (user, old, token) = (new_user(), new_key(), new_key());
+fn provider_gets_503_when_logout_cannot_be_committed() {
+    let shop = Shop::launch_with(IDLE_SCENARIO, 3);
+    let (user, old_key, token) = (new_user(), new_key(), new_key());
     let mut value = login_value(&user, 0);
     value["id_token"] = json!(shop.provider.id_token(SHOP, &user, &user));
-    shop.command(1, &["SET", &old, &value.to_string()]);
-    shop.command(1, &["SET", &old, &login_value(&user, 1).to_string()]);
-    shop.command(1, &["RENAME", &old, &token]);
-    let moved = Login { user, token };
-    shop.authenticate(1, &moved, 200);
-    shop.push_logout(1, &shop.logout_token(&moved), 200);
-    shop.authenticate(1, &moved, 401);
+    shop.redis_command(1, &["SET", &old_key, &value.to_string()]);
+    shop.redis_command(1, &["SET", &old_key, &login_value(&user, 1).to_string()]);
+    shop.redis_command(1, &["RENAME", &old_key, &token]);
+    let renamed_login = Login { user, token };
+    shop.authenticate(1, &renamed_login, 200);
+    shop.push_logout(1, &shop.logout_token(&renamed_login), 200);
+    shop.authenticate(1, &renamed_login, 401);
 
-    let evaluated = || shop.cluster.metric(1, "curfew_provider_tokens_total");
-    let before = evaluated();
+    let token_count = || shop.cluster.metric(1, "curfew_provider_tokens_total");
+    let before = token_count();
     shop.push_logout(1, &shop.provider.id_token(SHOP, "eve", "eve"), 400);
-    facts::wait_for("the token is judged", || {
-        (evaluated() > before).then_some(())
+    conditions::wait_for("the token is checked", || {
+        (token_count() > before).then_some(())
     });
     let operator = shop.cluster.client("operator");
-    let list = settled(200, || {
-        operator.ask_admin(1, "GET", "/admin/v1/providers", None)
+    let list = expect_status(200, || {
+        operator.admin_request(1, "GET", "/admin/v1/providers", None)
     });
     assert_eq!(list["providers"][0]["is_failing"], false, "{list}");
 
-    let login = shop.start(1);
+    let login = shop.start_session(1);
     [2, 3].into_iter().for_each(|node| shop.cluster.kill(node));
     let mut response = String::new();
     let mut stream = shop.send_logout(1, &login, DEADLINE);
@@ -135,8 +138,8 @@ fn provider_learns_that_a_logout_is_not_stored() {
         response.starts_with("HTTP/1.1 503") && response.contains("Send it again"),
         "{response}"
     );
-    facts::wait_for("the log names the login", || {
-        shop.has_given_up(1, &login).then_some(())
+    conditions::wait_for("the log names the login", || {
+        shop.has_abandoned_logout(1, &login).then_some(())
     });
     shop.cluster.start(2);
     shop.push_logout(1, &shop.logout_token(&login), 200);
@@ -144,77 +147,84 @@ fn provider_learns_that_a_logout_is_not_stored() {
 }
 
 #[test]
-fn logout_waits_until_the_keys_are_back() {
-    let (shop, key) = (Shop::open_as(WAITING, 3), ProviderKey::generate("second"));
-    let (kept, lost) = (shop.start(1), shop.start(2));
+fn logout_is_applied_once_provider_keys_are_available() {
+    let (shop, key) = (
+        Shop::launch_with(IDLE_SCENARIO, 3),
+        ProviderKey::generate("second"),
+    );
+    let (pending, abandoned) = (shop.start_session(1), shop.start_session(2));
     shop.provider.publish(None);
-    for (node, login) in [(1, &kept), (2, &lost)] {
+    for (node, login) in [(1, &pending), (2, &abandoned)] {
         let (api, token) = (shop.cluster.api(node), shop.logout_signed_by(&key, login));
-        let answer = MockProvider::push_logout(&api, SHOP, &token).expect("a response");
-        assert_eq!(answer.verdict(), "503 provider_keys_missing");
+        let response = MockProvider::push_logout(&api, SHOP, &token).expect("a response");
+        assert_eq!(response.verdict(), "503 provider_keys_missing");
     }
     shop.cluster.terminate(2);
-    assert!(shop.has_given_up(2, &lost), "{}", shop.cluster.log(2));
-    shop.authenticate(3, &kept, 200);
+    assert!(
+        shop.has_abandoned_logout(2, &abandoned),
+        "{}",
+        shop.cluster.log(2)
+    );
+    shop.authenticate(3, &pending, 200);
     shop.wait_for_metric(3, "curfew_provider_failing", 1);
 
     shop.provider.publish(Some(&key));
-    shop.wait_for_the_end(3, &kept);
-    assert!(!shop.has_given_up(1, &kept));
+    shop.wait_until_revoked(3, &pending);
+    assert!(!shop.has_abandoned_logout(1, &pending));
     shop.wait_for_metric(3, "curfew_provider_failing", 0);
 }
 
 #[test]
-fn flood_for_another_provider_blocks_no_logout() {
-    let (shop, other) = (Shop::open(), MockProvider::start());
+fn token_flood_for_one_provider_does_not_block_another() {
+    let (shop, other) = (Shop::launch(), MockProvider::start());
     let body =
         json!({"name": "other", "issuer": other.issuer(), "client_id": SHOP, "application": SHOP});
-    shop.admin("providers", &body, 201);
+    shop.post_admin("providers", &body, 201);
     other.publish(None);
     // Node 1 now caches the first key and won't refresh it for an hour.
-    shop.end_by_logout(1);
+    shop.revoke_by_logout(1);
 
-    let (api, invented) = (shop.cluster.api(1), ProviderKey::generate("invented"));
+    let (api, unknown_key) = (shop.cluster.api(1), ProviderKey::generate("invented"));
     for padding in [11_000, 0] {
         let mut claims = other.logout_claims(SHOP, "eve", None);
         claims["padding"] = json!("x".repeat(padding));
-        let token = invented.sign("logout+jwt", &claims);
+        let token = unknown_key.sign("logout+jwt", &claims);
         let push = |_| MockProvider::push_logout(&api, "other", &token).expect("a response");
-        let mut verdicts = (0..FLOOD_MAX).map(push).map(|it| it.verdict());
-        let refusal = verdicts.find(|it| it != "503 provider_keys_missing");
-        assert_eq!(refusal.as_deref(), Some("503 overloaded"));
+        let mut verdicts = (0..FLOOD_MAX).map(push).map(|response| response.verdict());
+        let rejection = verdicts.find(|verdict| verdict != "503 provider_keys_missing");
+        assert_eq!(rejection.as_deref(), Some("503 overloaded"));
     }
 
     // A forged token triggers a key fetch, which delays the next fetch by 10 s.
-    let (login, key) = (shop.start(1), ProviderKey::generate("second"));
+    let (login, key) = (shop.start_session(1), ProviderKey::generate("second"));
     let push = |key| {
         let token = shop.logout_signed_by(key, &login);
-        let answer = MockProvider::push_logout(&api, SHOP, &token).expect("a response");
-        answer.status
+        let response = MockProvider::push_logout(&api, SHOP, &token).expect("a response");
+        response.status
     };
-    assert_eq!(push(&invented), 400);
+    assert_eq!(push(&unknown_key), 400);
     shop.provider.publish(Some(&key));
     assert_ne!(push(&key), 503);
-    shop.wait_for_the_end(2, &login);
+    shop.wait_until_revoked(2, &login);
 
     shop.cluster.terminate(1);
     let log = shop.cluster.log(1);
-    let named = log.matches("abandoned a logout").count();
+    let logged_count = log.matches("abandoned a logout").count();
     // Over 700 logouts were abandoned, but at most 100 are logged per minute.
-    assert!((100..=300).contains(&named), "{named} lines");
+    assert!((100..=300).contains(&logged_count), "{logged_count} lines");
     assert!(log.contains("will not log any others"));
 }
 
 #[test]
-fn provider_recovers_without_a_logout() {
-    let shop = Shop::open_as(WAITING, 3);
+fn provider_error_clears_without_another_logout() {
+    let shop = Shop::launch_with(IDLE_SCENARIO, 3);
     // Make every node cache the keys, so that none refreshes them for an hour.
     for node in 1..=3 {
-        shop.end_by_logout(node);
-        shop.end_by_signal(node);
+        shop.revoke_by_logout(node);
+        shop.revoke_by_signal(node);
     }
     shop.provider.publish(None);
-    let forged = shop.logout_signed_by(&ProviderKey::generate("invented"), &shop.start(1));
+    let forged = shop.logout_signed_by(&ProviderKey::generate("invented"), &shop.start_session(1));
     MockProvider::push_logout(&shop.cluster.api(1), SHOP, &forged).expect("a response");
     shop.wait_for_metric(2, "curfew_provider_failing", 1);
     shop.provider.publish(Some(shop.provider.key()));
@@ -222,11 +232,11 @@ fn provider_recovers_without_a_logout() {
 }
 
 #[test]
-fn receiver_hears_of_the_gap_after_a_restore() {
-    let shop = Shop::open_as(WAITING, 1);
+fn webhook_reports_dropped_events_after_restore() {
+    let shop = Shop::launch_with(IDLE_SCENARIO, 1);
     let (cluster, crm) = (&shop.cluster, shop.add_webhook("crm", Some(200)));
     let (backup, data_dir) = (
-        cluster.spare_file("backup"),
+        cluster.scratch_path("backup"),
         cluster.data_dir(1).display().to_string(),
     );
     cluster.run_command(&["backup", "--out", &backup]);
@@ -234,18 +244,22 @@ fn receiver_hears_of_the_gap_after_a_restore() {
     cluster.wipe(1);
     cluster.run_command(&["restore", "--data-dir", &data_dir, &backup]);
     cluster.start(1);
-    cluster.all_fresh();
+    cluster.wait_all_fresh();
 
-    let login = shop.end_by_logout(1);
-    shop.wait_for_state(&crm, |it| it["paused"] == "restored");
+    let login = shop.revoke_by_logout(1);
+    shop.wait_for_webhook_state(&crm, |state| state["paused"] == "restored");
     assert!(crm.receiver.messages().is_empty());
-    shop.repair(&crm);
-    let messages = facts::wait_for("the receiver has the logout", || {
+    shop.resume_webhook(&crm);
+    let messages = conditions::wait_for("the receiver has the logout", || {
         let messages = crm.receiver.messages();
         let last = messages.last()?;
         last.body.contains(&login.user).then_some(messages)
     });
-    assert!(messages.iter().all(|it| it.is_signed_with(&crm.secret)));
+    assert!(
+        messages
+            .iter()
+            .all(|message| message.is_signed_with(&crm.secret))
+    );
     let first: Value = serde_json::from_str(&messages[0].body).expect("JSON");
     assert_eq!(first["type"], "events.dropped");
     assert!(first["data"]["through_index"].is_u64(), "{first}");
@@ -261,28 +275,38 @@ impl Webhook {
     /// Waits until the receiver has accepted revocations for exactly these users, in order. Returns
     /// the deduplicated messages.
     #[track_caller]
-    fn wait_for(&self, ended: &[String]) -> Vec<Value> {
-        wait_until(&format!("{} has heard all", self.name), || {
-            let messages = self.first_copies();
-            let revocations = messages
-                .iter()
-                .flat_map(|it| it["data"]["revocations"].as_array().expect("revocations"));
-            let mut users: Vec<_> = revocations.map(|it| text(&it["user_id"])).collect();
-            // After an unknown outcome, a retry may have revoked a user again.
-            users.dedup();
-            assert!(ended.starts_with(&users), "{users:?}, not {ended:?}");
-            if users == ended {
-                Ok(messages)
-            } else {
-                Err(format!("{users:?} of {ended:?}"))
-            }
-        })
+    fn wait_for_revocations(&self, revoked_users: &[String]) -> Vec<Value> {
+        wait_until(
+            &format!("{} has received every revocation", self.name),
+            || {
+                let messages = self.unique_messages();
+                let revocations = messages.iter().flat_map(|message| {
+                    message["data"]["revocations"]
+                        .as_array()
+                        .expect("revocations")
+                });
+                let mut users: Vec<_> = revocations
+                    .map(|revocation| expect_string(&revocation["user_id"]))
+                    .collect();
+                // After an unknown outcome, a retry may have revoked a user again.
+                users.dedup();
+                assert!(
+                    revoked_users.starts_with(&users),
+                    "{users:?}, not {revoked_users:?}"
+                );
+                if users == revoked_users {
+                    Ok(messages)
+                } else {
+                    Err(format!("{users:?} of {revoked_users:?}"))
+                }
+            },
+        )
     }
 
     /// Verifies every delivery's signature and returns the accepted messages without duplicates.
     #[track_caller]
-    fn first_copies(&self) -> Vec<Value> {
-        let (mut bodies, mut first) = (BTreeMap::new(), Vec::<Value>::new());
+    fn unique_messages(&self) -> Vec<Value> {
+        let (mut bodies, mut messages) = (BTreeMap::new(), Vec::<Value>::new());
         for message in self.receiver.messages() {
             assert!(message.is_signed_with(&self.secret), "{message:?}");
             if !message.is_accepted {
@@ -290,16 +314,18 @@ impl Webhook {
             }
             match bodies.insert(message.id, message.body.clone()) {
                 Some(earlier) => assert_eq!(earlier, message.body),
-                None => first.push(serde_json::from_str(&message.body).expect("JSON")),
+                None => messages.push(serde_json::from_str(&message.body).expect("JSON")),
             }
         }
-        let index = |it: &Value| it["data"]["index"].as_u64().expect("an index");
+        let index = |message: &Value| message["data"]["index"].as_u64().expect("an index");
         assert!(
-            first.iter().all(|it| it["type"] == "session.revoked")
-                && first.is_sorted_by(|a, b| index(a) < index(b)),
-            "{first:?}"
+            messages
+                .iter()
+                .all(|message| message["type"] == "session.revoked")
+                && messages.is_sorted_by(|a, b| index(a) < index(b)),
+            "{messages:?}"
         );
-        first
+        messages
     }
 }
 
@@ -312,37 +338,38 @@ struct Login {
 struct Shop {
     cluster: TestCluster,
     provider: MockProvider,
-    key: String,
+    api_key: String,
     /// In order of revocation.
-    ended: Vec<String>,
+    revoked_users: Vec<String>,
 }
 
 impl Shop {
-    fn open() -> Self {
-        Self::open_as("providers_and_webhooks", 3)
+    fn launch() -> Self {
+        Self::launch_with("providers_and_webhooks", 3)
     }
 
-    fn open_as(scenario: &str, nodes: u64) -> Self {
+    fn launch_with(scenario: &str, nodes: u64) -> Self {
         let plan = ClusterPlan::new(scenario, nodes).redis(&[]);
         let mut shop = Self {
-            cluster: TestCluster::formed_as(plan.settings(ALLOW_LOOPBACK)),
+            cluster: TestCluster::launch_with(plan.settings(ALLOW_LOOPBACK)),
             provider: MockProvider::start(),
-            key: String::new(),
-            ended: Vec::new(),
+            api_key: String::new(),
+            revoked_users: Vec::new(),
         };
-        shop.key = text(&shop.admin("applications", &json!({"name": SHOP}), 201)["key"]);
+        shop.api_key =
+            expect_string(&shop.post_admin("applications", &json!({"name": SHOP}), 201)["key"]);
         let provider = json!({
             "name": SHOP, "issuer": shop.provider.issuer(), "client_id": SHOP, "signals_audience": SHOP,
         });
-        shop.admin("providers", &provider, 201);
+        shop.post_admin("providers", &provider, 201);
         shop
     }
 
     fn add_webhook(&self, name: &'static str, status: Option<u16>) -> Webhook {
         let receiver = MockReceiver::start(status);
         let body = json!({"name": name, "url": receiver.url(), "application": SHOP});
-        let secret = text(&self.admin("webhooks", &body, 201)["secret"]);
-        self.cluster.recorder().secrets.learn(&secret);
+        let secret = expect_string(&self.post_admin("webhooks", &body, 201)["secret"]);
+        self.cluster.recorder().secrets.add(&secret);
         Webhook {
             name,
             receiver,
@@ -350,21 +377,22 @@ impl Shop {
         }
     }
 
-    fn repair(&self, webhook: &Webhook) {
+    fn resume_webhook(&self, webhook: &Webhook) {
         webhook.receiver.respond_with(Some(200));
         let path = format!("webhooks/{}/resume", webhook.name);
-        self.admin(&path, &json!({}), 200);
+        self.post_admin(&path, &json!({}), 200);
     }
 
     #[track_caller]
-    fn wait_for_state(&self, webhook: &Webhook, is_wanted: impl Fn(&Value) -> bool) {
+    fn wait_for_webhook_state(&self, webhook: &Webhook, predicate: impl Fn(&Value) -> bool) {
         let client = self.cluster.client("operator");
         wait_until(&format!("the state of {}", webhook.name), || {
-            let list = settled(200, || {
-                client.ask_admin(1, "GET", "/admin/v1/webhooks", None)
+            let list = expect_status(200, || {
+                client.admin_request(1, "GET", "/admin/v1/webhooks", None)
             });
-            let mut all = list["webhooks"].as_array().expect("webhooks").iter();
-            all.any(|it| it["name"] == webhook.name && is_wanted(it))
+            let mut webhooks = list["webhooks"].as_array().expect("webhooks").iter();
+            webhooks
+                .any(|state| state["name"] == webhook.name && predicate(state))
                 .then_some(())
                 .ok_or(list.to_string())
         });
@@ -372,69 +400,69 @@ impl Shop {
 
     /// Waits until a gauge, summed over its labels, equals `expected`.
     #[track_caller]
-    fn wait_for_metric(&self, node: u64, name: &str, wanted: usize) {
-        wait_until(&format!("{name} is {wanted}"), || {
+    fn wait_for_metric(&self, node: u64, name: &str, expected: usize) {
+        wait_until(&format!("{name} is {expected}"), || {
             let sum = self.cluster.metric(node, name).to_string();
-            (sum == wanted.to_string()).then_some(()).ok_or(sum)
+            (sum == expected.to_string()).then_some(()).ok_or(sum)
         });
     }
 
     /// Revokes one session with each method, cycling through the running nodes.
-    fn end_by_each_way(&mut self) {
-        let ways: [fn(&Self, u64) -> Login; 5] = [
-            Self::end_by_token,
-            Self::end_by_del,
-            Self::end_by_user,
-            Self::end_by_logout,
-            Self::end_by_signal,
+    fn revoke_with_each_method(&mut self) {
+        let methods: [fn(&Self, u64) -> Login; 5] = [
+            Self::revoke_by_token,
+            Self::revoke_by_del,
+            Self::revoke_by_user,
+            Self::revoke_by_logout,
+            Self::revoke_by_signal,
         ];
         let nodes = self.cluster.running().into_iter().cycle();
-        for (way, node) in ways.into_iter().zip(nodes) {
-            let login = way(self, node);
+        for (revoke, node) in methods.into_iter().zip(nodes) {
+            let login = revoke(self, node);
             self.authenticate(node, &login, 401);
-            self.ended.push(login.user);
+            self.revoked_users.push(login.user);
         }
     }
 
-    fn end_by_token(&self, node: u64) -> Login {
-        let login = self.start(node);
+    fn revoke_by_token(&self, node: u64) -> Login {
+        let login = self.start_session(node);
         let body = json!({"session_token": login.token});
-        self.api(node, "/v1/sessions/revoke", &body, 200);
+        self.post_api(node, "/v1/sessions/revoke", &body, 200);
         login
     }
 
-    fn end_by_del(&self, node: u64) -> Login {
+    fn revoke_by_del(&self, node: u64) -> Login {
         let (user, token) = (new_user(), new_key());
-        self.command(node, &["SET", &token, &login_value(&user, 0).to_string()]);
-        self.command(node, &["DEL", &token]);
+        self.redis_command(node, &["SET", &token, &login_value(&user, 0).to_string()]);
+        self.redis_command(node, &["DEL", &token]);
         Login { user, token }
     }
 
-    fn end_by_user(&self, node: u64) -> Login {
-        let login = self.start(node);
+    fn revoke_by_user(&self, node: u64) -> Login {
+        let login = self.start_session(node);
         let body = json!({"user_id": login.user});
-        self.api(node, "/v1/sessions/revoke", &body, 200);
+        self.post_api(node, "/v1/sessions/revoke", &body, 200);
         login
     }
 
-    fn end_by_logout(&self, node: u64) -> Login {
-        let login = self.start(node);
+    fn revoke_by_logout(&self, node: u64) -> Login {
+        let login = self.start_session(node);
         self.push_logout(node, &self.logout_token(&login), 200);
         login
     }
 
-    fn end_by_signal(&self, node: u64) -> Login {
-        let (login, api) = (self.start(node), self.cluster.api(node));
-        let token = self.provider.account_disabled(SHOP, &login.user);
-        settled(202, || MockProvider::push_signal(&api, SHOP, &token));
+    fn revoke_by_signal(&self, node: u64) -> Login {
+        let (login, api) = (self.start_session(node), self.cluster.api(node));
+        let token = self.provider.account_disabled_token(SHOP, &login.user);
+        expect_status(202, || MockProvider::push_signal(&api, SHOP, &token));
         login
     }
 
     /// Pauses the third node so that no leader is elected until the provider disconnects. Returns
     /// the killed leader.
-    fn log_out_while_the_leader_dies(&mut self) -> u64 {
-        let login = self.start(1);
-        let leader = self.cluster.all_fresh();
+    fn log_out_during_failover(&mut self) -> u64 {
+        let login = self.start_session(1);
+        let leader = self.cluster.wait_all_fresh();
         let (follower, third) = (1 + leader % 3, 1 + (leader + 1) % 3);
         self.authenticate(follower, &login, 200);
         self.cluster.kill(leader);
@@ -445,29 +473,30 @@ impl Shop {
         drop(stream);
         self.cluster.resume(third);
 
-        self.wait_for_the_end(third, &login);
-        self.ended.push(login.user);
+        self.wait_until_revoked(third, &login);
+        self.revoked_users.push(login.user);
         leader
     }
 
     #[track_caller]
-    fn wait_for_the_end(&self, node: u64, login: &Login) {
+    fn wait_until_revoked(&self, node: u64, login: &Login) {
         wait_until("the session has ended", || {
             match self.try_authenticate(node, login) {
-                Ok(answer) if answer.verdict() == "401 session_revoked" => Ok(()),
+                Ok(response) if response.verdict() == "401 session_revoked" => Ok(()),
                 other => Err(format!("{other:?}")),
             }
         });
     }
 
-    fn has_given_up(&self, node: u64, login: &Login) -> bool {
+    fn has_abandoned_logout(&self, node: u64, login: &Login) -> bool {
         let sub = format!("sub {} ", login.user);
-        let names_the_login = |it: &str| it.contains("abandoned a logout") && it.contains(&sub);
-        self.cluster.log(node).lines().any(names_the_login)
+        let mentions_login =
+            |line: &str| line.contains("abandoned a logout") && line.contains(&sub);
+        self.cluster.log(node).lines().any(mentions_login)
     }
 
     /// Sends a logout and returns the connection without reading the response.
-    fn send_logout(&self, node: u64, login: &Login, wait: Duration) -> TcpStream {
+    fn send_logout(&self, node: u64, login: &Login, read_timeout: Duration) -> TcpStream {
         let (api, token) = (self.cluster.api(node), self.logout_token(login));
         let form = format!("logout_token={token}");
         let request = format!(
@@ -477,39 +506,39 @@ impl Shop {
         );
         let mut stream = TcpStream::connect(api).expect("a connection");
         stream
-            .set_read_timeout(Some(wait))
+            .set_read_timeout(Some(read_timeout))
             .and_then(|()| stream.write_all(request.as_bytes()))
             .expect("the request is sent");
         stream
     }
 
-    fn bad_tokens_cost_little(&self) {
-        let node = self.cluster.a_follower();
-        let login = self.start(node);
-        let good = self.provider.logout_token(SHOP, "gone", None);
+    fn assert_bad_tokens_are_throttled(&self) {
+        let node = self.cluster.any_follower();
+        let login = self.start_session(node);
+        let valid_token = self.provider.logout_token(SHOP, "gone", None);
         // Make every node cache the keys, so that none refreshes them for an hour.
-        (1..=3).for_each(|node| self.push_logout(node, &good, 200));
-        let evaluated = || self.cluster.metric(node, "curfew_provider_tokens_total");
+        (1..=3).for_each(|node| self.push_logout(node, &valid_token, 200));
+        let token_count = || self.cluster.metric(node, "curfew_provider_tokens_total");
         let index = || {
             let status = self.cluster.status(node).expect("a status");
             status.node.last_log_index.expect("a log")
         };
-        let (evaluated_before, fetches_before, index_before) =
-            (evaluated(), self.provider.key_fetches(), index());
+        let (tokens_before, fetches_before, index_before) =
+            (token_count(), self.provider.key_fetches(), index());
 
-        let began_us = cluster_tests::clock::now_us();
+        let start_us = cluster_tests::clock::now_us();
         let claims = self.provider.logout_claims(SHOP, &login.user, None);
         for number in 0..BAD_TOKENS {
             let key = ProviderKey::generate(&format!("invented-{number}"));
             self.push_logout(node, &key.sign("logout+jwt", &claims), 400);
         }
-        (0..BAD_TOKENS).for_each(|_| self.push_logout(node, &good, 200));
+        (0..BAD_TOKENS).for_each(|_| self.push_logout(node, &valid_token, 200));
         // Rejected tokens are counted only after the next key fetch, when the node rechecks them.
-        wait_until("the node has judged all tokens", || {
-            let count = evaluated() - evaluated_before;
+        wait_until("the node has checked all tokens", || {
+            let count = token_count() - tokens_before;
             (count >= f64::from(2 * BAD_TOKENS))
                 .then_some(())
-                .ok_or(format!("{count} are judged"))
+                .ok_or(format!("{count} checked"))
         });
         let (fetches, entries) = (
             self.provider.key_fetches() - fetches_before,
@@ -518,12 +547,12 @@ impl Shop {
         println!(
             "the bad tokens have caused {fetches} fetches; the log has {entries} more entries"
         );
-        let took_us = cluster_tests::clock::now_us() - began_us;
-        let (allowed, idle_entries) = (
-            1 + took_us / 10_000_000,
-            IDLE_ENTRIES_MAX * took_us / 10_000_000,
+        let elapsed_us = cluster_tests::clock::now_us() - start_us;
+        let (fetches_max, idle_entries) = (
+            1 + elapsed_us / 10_000_000,
+            IDLE_ENTRIES_MAX * elapsed_us / 10_000_000,
         );
-        assert!((1..=allowed).contains(&fetches), "{fetches} fetches");
+        assert!((1..=fetches_max).contains(&fetches), "{fetches} fetches");
         assert!(
             entries <= idle_entries.max(IDLE_ENTRIES_MAX),
             "{entries} entries"
@@ -531,39 +560,40 @@ impl Shop {
         self.authenticate(node, &login, 200);
     }
 
-    fn change_the_secret(&self) {
-        self.restart_with(&[NEW_SECRET, FIRST_SECRET]);
-        let rewrapped = self.admin("secrets/rewrap", &json!({}), 200);
+    fn rotate_cluster_secret(&self) {
+        self.restart_with_secrets(&[NEW_SECRET, INITIAL_SECRET]);
+        let rewrapped = self.post_admin("secrets/rewrap", &json!({}), 200);
         assert_eq!(rewrapped["complete"], true, "{rewrapped}");
-        self.restart_with(&[NEW_SECRET]);
+        self.restart_with_secrets(&[NEW_SECRET]);
     }
 
-    fn restart_with(&self, secrets: &[&str]) {
+    fn restart_with_secrets(&self, secrets: &[&str]) {
         for node in 1..=3 {
             self.cluster.terminate(node);
-            self.cluster.give_secrets(node, secrets);
+            self.cluster.set_secrets(node, secrets);
             self.cluster.start(node);
-            self.cluster.all_fresh();
+            self.cluster.wait_all_fresh();
         }
     }
 
-    fn start(&self, node: u64) -> Login {
+    fn start_session(&self, node: u64) -> Login {
         let user = new_user();
         let id_token = self.provider.id_token(SHOP, &user, &user);
         let body = json!({"user_id": user, "id_token": id_token});
-        let token = text(&self.api(node, "/v1/sessions", &body, 201)["session_token"]);
+        let token =
+            expect_string(&self.post_api(node, "/v1/sessions", &body, 201)["session_token"]);
         Login { user, token }
     }
 
-    fn try_authenticate(&self, node: u64, login: &Login) -> Result<HttpAnswer, NoAnswer> {
+    fn try_authenticate(&self, node: u64, login: &Login) -> Result<HttpResponse, TransportError> {
         let body = json!({"session_token": login.token, "consistency": "strict"});
         self.client()
-            .ask(node, "POST", "/v1/sessions/authenticate", Some(&body))
+            .request(node, "POST", "/v1/sessions/authenticate", Some(&body))
     }
 
     #[track_caller]
     fn authenticate(&self, node: u64, login: &Login, status: u16) {
-        settled(status, || self.try_authenticate(node, login));
+        expect_status(status, || self.try_authenticate(node, login));
     }
 
     fn logout_token(&self, Login { user, .. }: &Login) -> String {
@@ -578,54 +608,61 @@ impl Shop {
     #[track_caller]
     fn push_logout(&self, node: u64, token: &str, status: u16) {
         let api = self.cluster.api(node);
-        settled(status, || MockProvider::push_logout(&api, SHOP, token));
+        expect_status(status, || MockProvider::push_logout(&api, SHOP, token));
     }
 
     #[track_caller]
-    fn command(&self, node: u64, words: &[&str]) {
-        wait_until(words[0], || {
-            let redis = RedisClient::connect(self.cluster.redis(node), &self.key);
-            match redis.and_then(|mut it| it.ask(words)) {
-                Ok(RedisAnswer::Word(_) | RedisAnswer::Number(_)) => Ok(()),
+    fn redis_command(&self, node: u64, args: &[&str]) {
+        wait_until(args[0], || {
+            let redis = RedisClient::connect(self.cluster.redis(node), &self.api_key);
+            match redis.and_then(|mut client| client.request(args)) {
+                Ok(RedisReply::Simple(_) | RedisReply::Integer(_)) => Ok(()),
                 other => Err(format!("{other:?}")),
             }
         });
     }
 
     fn client(&self) -> RecordingClient {
-        self.cluster.client(SHOP).with_key(&self.key)
+        self.cluster.client(SHOP).with_key(&self.api_key)
     }
 
     #[track_caller]
-    fn api(&self, node: u64, path: &str, body: &Value, status: u16) -> Value {
-        settled(status, || self.client().ask(node, "POST", path, Some(body)))
+    fn post_api(&self, node: u64, path: &str, body: &Value, status: u16) -> Value {
+        expect_status(status, || {
+            self.client().request(node, "POST", path, Some(body))
+        })
     }
 
     #[track_caller]
-    fn admin(&self, path: &str, body: &Value, status: u16) -> Value {
+    fn post_admin(&self, path: &str, body: &Value, status: u16) -> Value {
         let client = self.cluster.client("operator");
         let path = format!("/admin/v1/{path}");
-        settled(status, || client.ask_admin(1, "POST", &path, Some(body)))
+        expect_status(status, || {
+            client.admin_request(1, "POST", &path, Some(body))
+        })
     }
 }
 
 fn new_user() -> String {
-    static LAST: AtomicU64 = AtomicU64::new(0);
-    format!("user-{}", LAST.fetch_add(1, Ordering::Relaxed))
+    static NEXT_ID: AtomicU64 = AtomicU64::new(0);
+    format!("user-{}", NEXT_ID.fetch_add(1, Ordering::Relaxed))
 }
 
 /// Retries a request until its response is final, asserts the status, and returns the body.
 #[track_caller]
-fn settled<E: std::fmt::Debug>(status: u16, ask: impl Fn() -> Result<HttpAnswer, E>) -> Value {
-    let answer = wait_until("a final response", || match ask() {
-        Ok(answer) if !matches!(answer.status, 503 | 504) => Ok(answer),
+fn expect_status<E: std::fmt::Debug>(
+    status: u16,
+    send: impl Fn() -> Result<HttpResponse, E>,
+) -> Value {
+    let response = wait_until("a final response", || match send() {
+        Ok(response) if !matches!(response.status, 503 | 504) => Ok(response),
         other => Err(format!("{other:?}")),
     });
-    assert_eq!(answer.status, status, "{answer:?}");
-    answer.body
+    assert_eq!(response.status, status, "{response:?}");
+    response.body
 }
 
 #[track_caller]
-fn text(value: &Value) -> String {
-    value.as_str().expect("a text").to_owned()
+fn expect_string(value: &Value) -> String {
+    value.as_str().expect("a string").to_owned()
 }

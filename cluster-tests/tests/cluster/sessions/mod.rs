@@ -1,11 +1,11 @@
 //! The session lifecycle is consistent across nodes.
 
-mod acting;
-mod behind_by_a_moment;
-mod idle_edge;
-mod keyed_starts;
+mod idempotency;
+mod idle_timeout;
+mod impersonation;
 mod parallel_refreshes;
 mod policy;
 mod refresh_tokens;
-mod retried_start_revives_nothing;
+mod replication_lag;
+mod retry_after_revocation;
 mod sessions_per_user;

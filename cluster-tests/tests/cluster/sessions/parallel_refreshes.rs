@@ -8,7 +8,7 @@
 
 use cluster_tests::client::RecordingClient;
 use cluster_tests::cluster::TestCluster;
-use cluster_tests::facts;
+use cluster_tests::conditions;
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
 use std::sync::Barrier;
@@ -16,77 +16,75 @@ use std::sync::Barrier;
 const REFRESHES: u64 = 200;
 
 #[test]
-fn parallel_refreshes() {
-    let cluster = TestCluster::formed("parallel_refreshes", 3);
+fn concurrent_refreshes_sign_one_jwt_per_node() {
+    let cluster = TestCluster::launch("parallel_refreshes", 3);
     let client = cluster.client("test");
     let session = client.start_with_retry(1, "ada");
-    let target = format!("/v1/sessions/{}", session.session);
+    let path = format!("/v1/sessions/{}", session.id);
     let patched = client
-        .ask(
+        .request(
             2,
             "PATCH",
-            &target,
+            &path,
             Some(&json!({"claims": {"role": "admin"}})),
         )
-        .expect("an answer");
-    let position = patched.position.expect("a write says where it stands");
+        .expect("a response");
+    let position = patched.position.expect("a write has a position");
     for node in 1..=3 {
-        let shown = client
-            .ask_with(
-                node,
-                "GET",
-                &target,
-                None,
-                &[("Curfew-Position", &position)],
-            )
-            .expect("an answer");
-        assert_eq!(shown.body["session"]["version"], 2, "{shown:?}");
+        let response = client
+            .request_with(node, "GET", &path, None, &[("Curfew-Position", &position)])
+            .expect("a response");
+        assert_eq!(response.body["session"]["version"], 2, "{response:?}");
     }
-    let before = (1..=3)
-        .map(|node| minted(&client, node))
+    let initial_counts = (1..=3)
+        .map(|node| signed_jwt_count(&client, node))
         .collect::<Vec<_>>();
 
-    let gate = Barrier::new(usize::try_from(REFRESHES).expect("few"));
+    let barrier = Barrier::new(usize::try_from(REFRESHES).expect("fits in usize"));
     let jwts: BTreeSet<String> = std::thread::scope(|scope| {
-        let (gate, client, session) = (&gate, &client, &session);
-        let refresh = move |at: u64| {
-            let body = if at.is_multiple_of(2) {
+        let (barrier, client, session) = (&barrier, &client, &session);
+        let refresh = move |i: u64| {
+            let body = if i.is_multiple_of(2) {
                 json!({"session_token": session.token})
             } else {
                 json!({"session_jwt": session.jwt})
             };
-            gate.wait();
-            let answer = client
-                .ask(1 + at % 3, "POST", "/v1/sessions/authenticate", Some(&body))
-                .expect("an answer");
-            assert_eq!(answer.status, 200, "{answer:?}");
-            answer.body["session_jwt"]
+            barrier.wait();
+            let response = client
+                .request(1 + i % 3, "POST", "/v1/sessions/authenticate", Some(&body))
+                .expect("a response");
+            assert_eq!(response.status, 200, "{response:?}");
+            response.body["session_jwt"]
                 .as_str()
                 .expect("a JWT")
                 .to_owned()
         };
         let threads: Vec<_> = (0..REFRESHES)
-            .map(|at| scope.spawn(move || refresh(at)))
+            .map(|i| scope.spawn(move || refresh(i)))
             .collect();
         threads
             .into_iter()
-            .map(|it| it.join().expect("a refresh was answered"))
+            .map(|thread| thread.join().expect("the refresh succeeded"))
             .collect()
     });
     assert_eq!(jwts.len(), 3, "one JWT for each node");
-    assert!(!jwts.contains(&session.jwt), "it says less than the record");
-    for (node, before) in (1..=3).zip(before) {
-        assert_eq!(minted(&client, node) - before, 1, "node {node} signed once");
+    assert!(!jwts.contains(&session.jwt), "the outdated JWT was reused");
+    for (node, initial_count) in (1..=3).zip(initial_counts) {
+        assert_eq!(
+            signed_jwt_count(&client, node) - initial_count,
+            1,
+            "node {node} signed once"
+        );
     }
-    facts::check_final_state(&cluster);
+    conditions::check_final_state(&cluster);
 }
 
 #[track_caller]
-fn minted(client: &RecordingClient, node: u64) -> u64 {
-    let answer = client
-        .ask_admin(node, "GET", "/admin/v1/actors", None)
-        .expect("an answer");
-    answer.body["minted"]
+fn signed_jwt_count(client: &RecordingClient, node: u64) -> u64 {
+    let response = client
+        .admin_request(node, "GET", "/admin/v1/actors", None)
+        .expect("a response");
+    response.body["minted"]
         .as_u64()
-        .unwrap_or_else(|| panic!("no counters: {}", Value::from(answer.text)))
+        .unwrap_or_else(|| panic!("no counters: {}", Value::from(response.text)))
 }

@@ -14,115 +14,119 @@
 
 use cluster_tests::client::{ReadLevel, RecordingClient};
 use cluster_tests::cluster::{ClusterPlan, TestCluster};
-use cluster_tests::facts::{self, wait_until};
+use cluster_tests::conditions::{self, wait_until};
 use serde_json::{Value, json};
 
 const DAY_SECONDS: u64 = 86_400;
 
 #[test]
-fn policy_is_state() {
-    let cluster = TestCluster::planned(
+fn policy_changes_are_replicated_and_durable() {
+    let cluster = TestCluster::prepare(
         ClusterPlan::new("policy", 3)
             .spares(1)
             .settings(crate::SHORT_LOG)
             .settings("[policy]\nmax_staleness_ms = 8000"),
     );
     cluster.start_all();
-    cluster.all_fresh();
+    cluster.wait_all_fresh();
     let client = cluster.client("test");
     let feeds: Vec<_> = (1..=3)
-        .map(|node| cluster.follow_only(node, None))
+        .map(|node| cluster.subscribe_pinned(node, None))
         .collect();
 
     let position = crate::change_policy(
         &cluster,
-        cluster.a_follower(),
+        cluster.any_follower(),
         &json!({"max_staleness_ms": 6000, "jwt_ttl_seconds": 3600}),
     );
     for node in 1..=3 {
-        let answer = client
-            .ask_admin_with(
+        let response = client
+            .admin_request_with(
                 node,
                 "GET",
                 "/admin/v1/policy",
                 None,
                 &[("Curfew-Position", &position)],
             )
-            .expect("an answer");
-        let shown = answer.body;
+            .expect("a response");
+        let policy = response.body;
         assert_eq!(
-            (&shown["version"], &shown["policy"]["max_staleness_ms"]),
+            (&policy["version"], &policy["policy"]["max_staleness_ms"]),
             (&json!(2), &json!(6000)),
-            "node {node}: {shown}"
+            "node {node}: {policy}"
         );
     }
     for feed in &feeds {
-        feed.wait("a heartbeat with the new bound", |received| {
-            received
+        feed.wait("a heartbeat with the new bound", |events| {
+            events
                 .iter()
-                .any(|it| it.event == "heartbeat" && it.json()["max_staleness_ms"] == 6000)
+                .any(|event| event.event == "heartbeat" && event.json()["max_staleness_ms"] == 6000)
                 .then_some(())
         });
     }
 
-    changes_race(&client);
+    check_concurrent_changes(&client);
 
-    let long = client.start_with_retry(1, "ada");
+    let session = client.start_with_retry(1, "ada");
     let position = crate::change_policy(&cluster, 2, &json!({"jwt_ttl_seconds": 60}));
-    let revoked = client.revoke_with_retry(3, &long);
+    let revocation = client.revoke_with_retry(3, &session);
     for node in 1..=3 {
         // The request below waits only for the policy change, which precedes the revocation.
-        cluster.applied(node, revoked.index);
-        let after = format!("/v1/revocations?after={}", long.position);
-        let listed = client
-            .ask_with(node, "GET", &after, None, &[("Curfew-Position", &position)])
+        cluster.wait_applied(node, revocation.index);
+        let path = format!("/v1/revocations?after={}", session.position);
+        let response = client
+            .request_with(node, "GET", &path, None, &[("Curfew-Position", &position)])
             .expect("a list");
-        let entry = listed.body["revocations"]
+        let entry = response.body["revocations"]
             .as_array()
-            .and_then(|all| all.iter().find(|it| it["index"] == revoked.index))
+            .and_then(|entries| {
+                entries
+                    .iter()
+                    .find(|entry| entry["index"] == revocation.index)
+            })
             .cloned();
         let entry =
-            entry.unwrap_or_else(|| panic!("node {node} has not the revocation: {listed:?}"));
-        let kept = (seconds_of_the_day(&entry["until"]) + DAY_SECONDS
-            - seconds_of_the_day(&entry["at"]))
+            entry.unwrap_or_else(|| panic!("node {node} is missing the revocation: {response:?}"));
+        let retention_seconds = (seconds_since_midnight(&entry["until"]) + DAY_SECONDS
+            - seconds_since_midnight(&entry["at"]))
             % DAY_SECONDS;
-        assert!(kept >= 3_600, "{entry}");
+        assert!(retention_seconds >= 3_600, "{entry}");
     }
 
-    a_lower_bound_binds(&cluster);
-    survives(&cluster, &client);
+    check_lower_staleness_takes_effect(&cluster);
+    check_policy_survives_restart_and_join(&cluster, &client);
 }
 
-fn a_lower_bound_binds(cluster: &TestCluster) {
+fn check_lower_staleness_takes_effect(cluster: &TestCluster) {
     let client = cluster.client("lower bound");
     crate::change_policy(cluster, 1, &json!({"max_staleness_ms": 4000}));
-    let leader = cluster.all_fresh();
-    let follower = cluster.a_follower();
+    let leader = cluster.wait_all_fresh();
+    let follower = cluster.any_follower();
     let session = client.start_with_retry(leader, "bob");
-    cluster.applied(follower, session.index);
-    cluster.cut_off(follower);
+    cluster.wait_applied(follower, session.index);
+    cluster.isolate(follower);
     client.revoke_with_retry(leader, &session);
     wait_until(
-        "the follower that is cut off stops answering",
+        "the partitioned follower stops accepting the session",
         || match client
             .clone()
             .without_retries()
             .authenticate(follower, &session, ReadLevel::Local)
         {
-            seen if seen.is_active() => Err(format!("{seen:?}")),
+            outcome if outcome.is_active() => Err(format!("{outcome:?}")),
             _ => Ok(()),
         },
     );
     // Check that the follower stopped within the new bound.
-    facts::none_later_than(cluster, 4_000);
+    conditions::assert_valid_history(cluster, 4_000);
     cluster.heal();
     crate::change_policy(cluster, leader, &json!({"max_staleness_ms": 8000}));
-    cluster.all_fresh();
+    cluster.wait_all_fresh();
 }
 
 /// Concurrent unconditional changes must all apply. A conditional change must specify the current
 /// version.
-fn changes_race(client: &RecordingClient) {
+fn check_concurrent_changes(client: &RecordingClient) {
     let settings = [
         "leeway_seconds",
         "sessions_per_user_max",
@@ -139,8 +143,8 @@ fn changes_race(client: &RecordingClient) {
                     };
                     let body = json!({ name: value });
                     wait_until(&format!("{name} is {value}"), || {
-                        match client.ask_admin(node, "PUT", "/admin/v1/policy", Some(&body)) {
-                            Ok(answer) if answer.status == 200 => Ok(()),
+                        match client.admin_request(node, "PUT", "/admin/v1/policy", Some(&body)) {
+                            Ok(response) if response.status == 200 => Ok(()),
                             other => Err(format!("{other:?}")),
                         }
                     });
@@ -148,69 +152,75 @@ fn changes_race(client: &RecordingClient) {
             });
         }
     });
-    let shown = client
-        .ask_admin(1, "GET", "/admin/v1/policy?consistency=strict", None)
-        .expect("an answer")
+    let policy = client
+        .admin_request(1, "GET", "/admin/v1/policy?consistency=strict", None)
+        .expect("a response")
         .body;
-    let got: Vec<&Value> = settings
+    let actual: Vec<&Value> = settings
         .iter()
-        .map(|name| &shown["policy"][*name])
+        .map(|name| &policy["policy"][*name])
         .collect();
     assert_eq!(
-        got,
+        actual,
         [&json!(9), &json!(9), &json!(900)],
-        "no change was lost: {shown}"
+        "no change was lost: {policy}"
     );
-    assert_eq!(shown["version"], 11, "each counts once");
+    assert_eq!(
+        policy["version"], 11,
+        "each change increments the version once"
+    );
     for (version, status) in [("\"10\"", 412), ("\"11\"", 200)] {
-        let answer = client.ask_admin_with(
+        let response = client.admin_request_with(
             2,
             "PUT",
             "/admin/v1/policy",
             Some(&json!({"leeway_seconds": 5})),
             &[("If-Match", version)],
         );
-        assert_eq!(answer.expect("an answer").status, status, "{version}");
+        assert_eq!(response.expect("a response").status, status, "{version}");
     }
 }
 
-fn survives(cluster: &TestCluster, client: &RecordingClient) {
-    let shown = |node: u64| {
-        let mut shown = client
-            .ask_admin(node, "GET", "/admin/v1/policy?consistency=strict", None)
-            .expect("an answer")
+fn check_policy_survives_restart_and_join(cluster: &TestCluster, client: &RecordingClient) {
+    let get_policy = |node: u64| {
+        let mut policy = client
+            .admin_request(node, "GET", "/admin/v1/policy?consistency=strict", None)
+            .expect("a response")
             .body;
-        shown.as_object_mut().expect("an object").remove("position");
-        shown
+        policy
+            .as_object_mut()
+            .expect("an object")
+            .remove("position");
+        policy
     };
-    let before = shown(1);
+    let expected = get_policy(1);
     assert!(
-        before["lingering"]
+        expected["lingering"]
             .as_array()
-            .is_some_and(|it| !it.is_empty()),
-        "{before}"
+            .is_some_and(|bounds| !bounds.is_empty()),
+        "{expected}"
     );
     (1..=3).for_each(|node| cluster.kill(node));
     cluster.start_all();
-    let leader = cluster.all_fresh();
+    let leader = cluster.wait_all_fresh();
     for node in 1..=3 {
-        assert_eq!(shown(node), before);
+        assert_eq!(get_policy(node), expected);
     }
     let snapshot = crate::snapshot_and_purge(cluster, &[1, 2, 3]);
     cluster.start(4);
-    cluster_tests::facts::add_member(cluster, leader, 4);
-    cluster.applied(4, snapshot);
-    cluster.fresh(&[1, 2, 3, 4]);
-    assert_eq!(shown(4), before);
-    facts::check_final_state(cluster);
+    cluster_tests::conditions::add_member(cluster, leader, 4);
+    cluster.wait_applied(4, snapshot);
+    cluster.wait_fresh(&[1, 2, 3, 4]);
+    assert_eq!(get_policy(4), expected);
+    conditions::check_final_state(cluster);
 }
 
 #[track_caller]
-fn seconds_of_the_day(moment: &Value) -> u64 {
-    let text = moment
+fn seconds_since_midnight(timestamp: &Value) -> u64 {
+    let text = timestamp
         .as_str()
-        .unwrap_or_else(|| panic!("no moment: {moment}"));
-    let time = text.split(['T', '.']).nth(1).expect("a time of the day");
+        .unwrap_or_else(|| panic!("not a timestamp: {timestamp}"));
+    let time = text.split(['T', '.']).nth(1).expect("a time of day");
     time.split(':').fold(0, |seconds, part| {
         seconds * 60 + part.parse::<u64>().expect("digits")
     })

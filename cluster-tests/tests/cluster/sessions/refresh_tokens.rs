@@ -4,11 +4,11 @@
 //! The tests backdate a token instead of waiting 10 minutes for it to rotate.
 
 use crate::common::proxied_verifier::ProxiedVerifier;
-use cluster_bench::backdated;
+use cluster_bench::backdate_token;
 use cluster_tests::client::{ReadLevel, RecordingClient, StartedSession};
 use cluster_tests::cluster::{ClusterPlan, LONG_TIMEOUT_SETTINGS, TestCluster};
-use cluster_tests::facts;
-use cluster_tests::http::HttpAnswer;
+use cluster_tests::conditions;
+use cluster_tests::http::HttpResponse;
 use cluster_tests::mock::{ALLOW_LOOPBACK, MockReceiver};
 use cluster_tests::proxy::LinkState;
 use curfew_verifier::Refused;
@@ -23,11 +23,11 @@ const USER: &str = "ada";
 const EARLIER_PROTOCOL: u64 = 22;
 
 #[test]
-fn lagging_follower_accepts_a_successor() {
+fn lagging_follower_accepts_a_newly_rotated_token() {
     let plan = ClusterPlan::new("refresh_lag", 3).settings(LONG_TIMEOUT_SETTINGS);
-    let cluster = TestCluster::formed_as(plan);
+    let cluster = TestCluster::launch_with(plan);
     let backend = Backend::new(&cluster);
-    let applied = |node| {
+    let applied_index = |node| {
         wait_until("a node reports its index", || {
             cluster.status(node)?.node.applied_index
         })
@@ -36,21 +36,21 @@ fn lagging_follower_accepts_a_successor() {
     wait_until(
         "a follower serves a refresh that arrived while it lagged",
         || {
-            let leader = cluster.all_fresh();
+            let leader = cluster.wait_all_fresh();
             let follower = leader % 3 + 1;
             let token = backend.rotate(leader, &backend.login(leader).token);
-            cluster.applied(follower, applied(leader));
+            cluster.wait_applied(follower, applied_index(leader));
 
             // The follower misses this rotation, so in its state the successor looks reused.
             cluster.set_link(leader, follower, LinkState::Hold);
             let successor = backend.rotate(leader, &token);
-            let rotated_at = applied(leader);
+            let rotated_at = applied_index(leader);
             let (response, has_lagged) = thread::scope(|scope| {
                 let request = scope.spawn(|| backend.try_refresh(follower, &successor));
-                wait_until("the follower asks the leader or responds", || {
-                    applied(leader) > rotated_at || request.is_finished()
+                wait_until("the follower contacts the leader or responds", || {
+                    applied_index(leader) > rotated_at || request.is_finished()
                 });
-                let has_lagged = applied(follower) < rotated_at;
+                let has_lagged = applied_index(follower) < rotated_at;
                 cluster.heal();
                 (request.join().expect("the request completes"), has_lagged)
             });
@@ -59,14 +59,14 @@ fn lagging_follower_accepts_a_successor() {
             response.is_ok() && has_lagged
         },
     );
-    facts::equal_digests(&cluster);
+    conditions::assert_equal_digests(&cluster);
 }
 
 #[test]
 fn rotation_racing_a_confirmed_user_revocation_yields_no_usable_jwt() {
-    let cluster = TestCluster::formed("refresh_race", 3);
-    let (backend, verifier) = (Backend::new(&cluster), ProxiedVerifier::ready(&cluster, 1));
-    let operator = cluster.client("operator").everywhere();
+    let cluster = TestCluster::launch("refresh_race", 3);
+    let (backend, verifier) = (Backend::new(&cluster), ProxiedVerifier::start(&cluster, 1));
+    let operator = cluster.client("operator").confirm_everywhere();
     for revoking_node in NODES {
         let sessions = NODES.map(|node| (node, backend.login(node)));
         thread::scope(|scope| {
@@ -78,7 +78,7 @@ fn rotation_racing_a_confirmed_user_revocation_yields_no_usable_jwt() {
                 )
             });
             // Let some rotations commit first, so that the revocation lands among them.
-            cluster.applied(revoking_node, sessions[2].1.index + 6);
+            cluster.wait_applied(revoking_node, sessions[2].1.index + 6);
             wait_until("the revocation is confirmed", || {
                 operator.revoke_user(revoking_node, USER, None).ok()
             });
@@ -94,20 +94,20 @@ fn rotation_racing_a_confirmed_user_revocation_yields_no_usable_jwt() {
             }
         });
     }
-    facts::equal_digests(&cluster);
+    conditions::assert_equal_digests(&cluster);
 }
 
 #[test]
 fn reuse_revokes_the_session_on_nodes_verifiers_and_webhooks() {
     let cluster =
-        TestCluster::formed_as(ClusterPlan::new("refresh_reuse", 3).settings(ALLOW_LOOPBACK));
-    let (backend, verifier) = (Backend::new(&cluster), ProxiedVerifier::ready(&cluster, 1));
+        TestCluster::launch_with(ClusterPlan::new("refresh_reuse", 3).settings(ALLOW_LOOPBACK));
+    let (backend, verifier) = (Backend::new(&cluster), ProxiedVerifier::start(&cluster, 1));
     let receiver = MockReceiver::start(Some(204));
     let webhook = json!({"name": "crm", "url": receiver.url()});
     backend
         .client
-        .admin(1, "POST", "/admin/v1/webhooks", Some(&webhook))
-        .done("adding the webhook");
+        .admin_write(1, "POST", "/admin/v1/webhooks", Some(&webhook))
+        .expect_applied("adding the webhook");
 
     let (mut session, other_device) = (backend.login(1), backend.login(2));
     // The attacker exchanges a copy of the first token, and then the owner rotates twice.
@@ -116,29 +116,29 @@ fn reuse_revokes_the_session_on_nodes_verifiers_and_webhooks() {
     session.token = backend.rotate(3, &session.token);
     assert_eq!(verify(&verifier, &session), Ok(()));
 
-    let reuse = backend.refresh(cluster.a_follower(), &backdated(&stolen));
+    let reuse = backend.refresh(cluster.any_follower(), &backdate_token(&stolen));
     assert_eq!(reuse.verdict(), "401 refresh_token_reused");
     backend.assert_revoked(&session, ReadLevel::Strict);
     wait_until("the verifier rejects the JWT", || {
-        verifier.try_it(&session) == Err(Refused::Revoked)
+        verifier.verify(&session) == Err(Refused::Revoked)
     });
     let message = wait_until("the webhook is delivered", || receiver.messages().pop());
     let message: Value = serde_json::from_str(&message.body).expect("the message is JSON");
     let revocation = &message["data"]["revocations"][0];
-    assert_eq!(revocation["session_id"], session.session, "{message}");
+    assert_eq!(revocation["session_id"], session.id, "{message}");
     assert_eq!(revocation["reason"], "refresh token reused", "{message}");
 
     backend.rotate(3, &other_device.token);
     assert_eq!(verify(&verifier, &other_device), Ok(()));
-    facts::equal_digests(&cluster);
+    conditions::assert_equal_digests(&cluster);
 }
 
 #[test]
-fn restore_after_rotations_raises_no_false_alarm() {
-    let cluster = TestCluster::formed("refresh_restore", 3);
+fn restore_does_not_trigger_false_reuse_detection() {
+    let cluster = TestCluster::launch("refresh_restore", 3);
     let backend = Backend::new(&cluster);
     let tokens = [1, 2].map(|node| backend.rotate(1, &backend.login(node).token));
-    let backup = cluster.spare_file("backup");
+    let backup = cluster.scratch_path("backup");
     cluster.run_command(&["backup", "--out", &backup]);
     // The backup lacks these rotations. Each of the browser's tabs gets a different successor.
     let [phone, browser] = tokens.map(|token| backend.rotate(2, &token));
@@ -153,23 +153,23 @@ fn restore_after_rotations_raises_no_false_alarm() {
     backend.assert_accepted(&successors);
     backend.rotate(1, &successors[2]);
 
-    let reuse = backend.refresh(1, &backdated(&browser));
+    let reuse = backend.refresh(1, &backdate_token(&browser));
     assert_eq!(
         reuse.verdict(),
         "401 refresh_token_reused",
         "detection resumes"
     );
-    facts::equal_digests(&cluster);
+    conditions::assert_equal_digests(&cluster);
 }
 
 #[test]
 fn rotation_is_rejected_until_every_member_is_upgraded() {
-    let cluster = TestCluster::planned(ClusterPlan::new("refresh_upgrade", 3));
+    let cluster = TestCluster::prepare(ClusterPlan::new("refresh_upgrade", 3));
     for node in NODES {
-        cluster.speaks(node, EARLIER_PROTOCOL);
+        cluster.limit_protocol(node, EARLIER_PROTOCOL);
     }
     cluster.start_all();
-    cluster.all_fresh();
+    cluster.wait_all_fresh();
     let backend = Backend::new(&cluster);
     let existing = backend.client.start_with_retry(1, USER);
     for upgraded in NODES {
@@ -181,10 +181,10 @@ fn rotation_is_rejected_until_every_member_is_upgraded() {
                 "{response:?}"
             );
         }
-        cluster.speaks_newest(upgraded);
+        cluster.clear_protocol_limit(upgraded);
         cluster.terminate(upgraded);
         cluster.start(upgraded);
-        cluster.all_fresh();
+        cluster.wait_all_fresh();
     }
     wait_until("the cluster allows rotation", || {
         backend.try_login(1).status == 201
@@ -197,7 +197,7 @@ fn rotation_is_rejected_until_every_member_is_upgraded() {
             .authenticate(node, &existing, ReadLevel::Local);
         assert!(outcome.is_active(), "{outcome:?}");
     }
-    facts::equal_digests(&cluster);
+    conditions::assert_equal_digests(&cluster);
 }
 
 /// An application's backend, which relays its clients' requests to the nodes.
@@ -213,13 +213,13 @@ impl<'a> Backend<'a> {
     }
 
     /// Sends a request once, and returns an error if it should be retried.
-    fn post(&self, node: u64, path: &str, body: &Value) -> Result<HttpAnswer, String> {
+    fn post(&self, node: u64, path: &str, body: &Value) -> Result<HttpResponse, String> {
         let client = self.client.clone().without_retries();
         let response = client
-            .ask(node, "POST", path, Some(body))
+            .request(node, "POST", path, Some(body))
             .map_err(|error| error.to_string())?;
         if let Some(token) = response.body["refresh_token"].as_str() {
-            self.cluster.recorder().secrets.learn(token);
+            self.cluster.recorder().secrets.add(token);
         }
         match response.status {
             408 | 503 | 504 => Err(response.verdict()),
@@ -227,7 +227,7 @@ impl<'a> Backend<'a> {
         }
     }
 
-    fn try_login(&self, node: u64) -> HttpAnswer {
+    fn try_login(&self, node: u64) -> HttpResponse {
         let body = json!({"user_id": USER, "rotation": true});
         wait_until("a login completes", || {
             self.post(node, "/v1/sessions", &body)
@@ -239,16 +239,16 @@ impl<'a> Backend<'a> {
     fn login(&self, node: u64) -> StartedSession {
         let response = self.try_login(node);
         StartedSession {
-            session: field(&response, "/session/session_id"),
+            id: string_field(&response, "/session/session_id"),
             user: USER.to_owned(),
-            token: field(&response, "/refresh_token"),
-            jwt: field(&response, "/session_jwt"),
+            token: string_field(&response, "/refresh_token"),
+            jwt: string_field(&response, "/session_jwt"),
             index: response.index().expect("a write has a position"),
             position: response.position.unwrap_or_default(),
         }
     }
 
-    fn try_refresh(&self, node: u64, token: &str) -> Result<HttpAnswer, String> {
+    fn try_refresh(&self, node: u64, token: &str) -> Result<HttpResponse, String> {
         self.post(
             node,
             "/v1/sessions/refresh",
@@ -256,14 +256,17 @@ impl<'a> Backend<'a> {
         )
     }
 
-    fn refresh(&self, node: u64, token: &str) -> HttpAnswer {
+    fn refresh(&self, node: u64, token: &str) -> HttpResponse {
         wait_until("a refresh completes", || self.try_refresh(node, token))
     }
 
     /// Returns the token's successor, or panics if the token is rejected.
     #[track_caller]
     fn rotate(&self, node: u64, token: &str) -> String {
-        field(&self.refresh(node, &backdated(token)), "/refresh_token")
+        string_field(
+            &self.refresh(node, &backdate_token(token)),
+            "/refresh_token",
+        )
     }
 
     /// Sends the same token to all nodes at once, as racing tabs do.
@@ -278,12 +281,12 @@ impl<'a> Backend<'a> {
     fn rotate_until_revoked(&self, node: u64, session: &StartedSession) -> BTreeSet<String> {
         let (mut token, mut jwts) = (session.token.clone(), BTreeSet::from([session.jwt.clone()]));
         let rejection = wait_until("a refresh is rejected", || {
-            let response = self.refresh(node, &backdated(&token));
+            let response = self.refresh(node, &backdate_token(&token));
             if response.status != 200 {
                 return Some(response);
             }
-            token = field(&response, "/refresh_token");
-            jwts.insert(field(&response, "/session_jwt"));
+            token = string_field(&response, "/refresh_token");
+            jwts.insert(string_field(&response, "/session_jwt"));
             None
         });
         assert_eq!(rejection.verdict(), "401 session_revoked");
@@ -304,7 +307,10 @@ impl<'a> Backend<'a> {
     fn assert_revoked(&self, session: &StartedSession, level: ReadLevel) {
         for node in NODES {
             let outcome = self.client.authenticate_jwt(node, session, level);
-            assert!(outcome.is_no("session_revoked"), "node {node}: {outcome:?}");
+            assert!(
+                outcome.is_rejected_with("session_revoked"),
+                "node {node}: {outcome:?}"
+            );
             let response = self.refresh(node, &session.token);
             assert_eq!(response.verdict(), "401 session_revoked", "node {node}");
         }
@@ -326,23 +332,23 @@ fn restore(cluster: &TestCluster, backup: &str) {
         &data_dir,
     ]);
     cluster.start_all();
-    cluster.fresh(&[1]);
+    cluster.wait_fresh(&[1]);
     for node in ["2", "3"] {
         cluster.run_command(&["cluster", "admit", node]);
     }
-    cluster.all_fresh();
+    cluster.wait_all_fresh();
 }
 
 /// Verifies the session's JWT, retrying while the verifier is stale.
 fn verify(verifier: &ProxiedVerifier<'_>, session: &StartedSession) -> Result<(), Refused> {
     wait_until("the verifier is fresh", || {
-        Some(verifier.try_it(session))
-            .filter(|verdict| !matches!(verdict, Err(Refused::Stale { .. })))
+        Some(verifier.verify(session))
+            .filter(|result| !matches!(result, Err(Refused::Stale { .. })))
     })
 }
 
 #[track_caller]
-fn field(response: &HttpAnswer, pointer: &str) -> String {
+fn string_field(response: &HttpResponse, pointer: &str) -> String {
     match response.body.pointer(pointer).and_then(Value::as_str) {
         Some(value) => value.to_owned(),
         None => panic!("the response ({}) has no {pointer}", response.verdict()),

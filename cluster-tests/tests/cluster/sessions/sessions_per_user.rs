@@ -9,126 +9,135 @@
 
 use cluster_tests::client::RecordingClient;
 use cluster_tests::cluster::TestCluster;
-use cluster_tests::facts;
-use cluster_tests::http::HttpAnswer;
+use cluster_tests::conditions;
+use cluster_tests::http::HttpResponse;
 use serde_json::{Value, json};
 use std::sync::Barrier;
 
-const STARTS: u64 = 100;
+const LOGINS: u64 = 100;
 const LIMIT: usize = 7;
 
 #[test]
-fn sessions_per_user() {
-    let cluster = TestCluster::formed("sessions_per_user", 3);
+fn per_user_limit_holds_under_concurrent_logins() {
+    let cluster = TestCluster::launch("sessions_per_user", 3);
     let client = cluster.client("test");
-    let limit = |body: Value| crate::change_policy(&cluster, cluster.a_follower(), &body);
+    let set_policy = |body: Value| crate::change_policy(&cluster, cluster.any_follower(), &body);
 
-    limit(json!({"sessions_per_user_max": LIMIT, "sessions_per_user_mode": "evict_oldest"}));
-    let started = starts_at_once(&client, "ada");
+    set_policy(json!({"sessions_per_user_max": LIMIT, "sessions_per_user_mode": "evict_oldest"}));
+    let responses = start_concurrently(&client, "ada");
     assert!(
-        started.iter().all(|it| it.status == 201),
+        responses.iter().all(|response| response.status == 201),
         "{:?}",
-        started.iter().map(HttpAnswer::code).collect::<Vec<_>>()
+        responses.iter().map(HttpResponse::code).collect::<Vec<_>>()
     );
-    let mut indexes: Vec<u64> = started
+    let mut indexes: Vec<u64> = responses
         .iter()
-        .map(|it| it.index().expect("a position"))
+        .map(|response| response.index().expect("a position"))
         .collect();
     indexes.sort_unstable();
     for node in 1..=3 {
-        let left = active(&client, node, "ada");
-        let mut of_left: Vec<u64> = left.iter().map(|id| index_of(&started, id)).collect();
-        of_left.sort_unstable();
+        let remaining = active_session_ids(&client, node, "ada");
+        let mut remaining_indexes: Vec<u64> = remaining
+            .iter()
+            .map(|id| creation_index(&responses, id))
+            .collect();
+        remaining_indexes.sort_unstable();
         assert_eq!(
-            of_left,
+            remaining_indexes,
             indexes[indexes.len() - LIMIT..],
-            "the newest are left"
+            "the newest sessions should remain"
         );
     }
 
-    limit(json!({"sessions_per_user_mode": "refuse"}));
-    let started = starts_at_once(&client, "bob");
-    let (done, refused): (Vec<_>, Vec<_>) = started.iter().partition(|it| it.status == 201);
-    assert_eq!(done.len(), LIMIT, "so many and no more");
+    set_policy(json!({"sessions_per_user_mode": "refuse"}));
+    let responses = start_concurrently(&client, "bob");
+    let (accepted, rejected): (Vec<_>, Vec<_>) = responses
+        .iter()
+        .partition(|response| response.status == 201);
+    assert_eq!(
+        accepted.len(),
+        LIMIT,
+        "logins should succeed up to the limit"
+    );
     assert!(
-        refused
+        rejected
             .iter()
-            .all(|it| it.code() == "session_limit_reached"),
-        "{refused:?}"
+            .all(|response| response.code() == "session_limit_reached"),
+        "{rejected:?}"
     );
     for node in 1..=3 {
-        assert_eq!(active(&client, node, "bob").len(), LIMIT);
+        assert_eq!(active_session_ids(&client, node, "bob").len(), LIMIT);
     }
 
-    limit(json!({"sessions_per_user_max": 2, "sessions_per_user_mode": "evict_oldest"}));
+    set_policy(json!({"sessions_per_user_max": 2, "sessions_per_user_mode": "evict_oldest"}));
     assert_eq!(
-        active(&client, 1, "bob").len(),
+        active_session_ids(&client, 1, "bob").len(),
         LIMIT,
-        "a lower limit ends nothing"
+        "lowering the limit should not evict sessions"
     );
-    start(&client, 2, "bob");
+    start_session(&client, 2, "bob");
     assert_eq!(
-        active(&client, 3, "bob").len(),
+        active_session_ids(&client, 3, "bob").len(),
         2,
-        "but with the next start"
+        "the next login should enforce the limit"
     );
-    cluster.all_fresh();
-    facts::equal_digests(&cluster);
+    cluster.wait_all_fresh();
+    conditions::assert_equal_digests(&cluster);
 }
 
-fn starts_at_once(client: &RecordingClient, user: &str) -> Vec<HttpAnswer> {
-    let gate = Barrier::new(usize::try_from(STARTS).expect("few"));
+fn start_concurrently(client: &RecordingClient, user: &str) -> Vec<HttpResponse> {
+    let barrier = Barrier::new(usize::try_from(LOGINS).expect("fits in usize"));
     std::thread::scope(|scope| {
-        let begin = |at: u64| {
-            gate.wait();
-            start(client, 1 + at % 3, user)
+        let log_in = |i: u64| {
+            barrier.wait();
+            start_session(client, 1 + i % 3, user)
         };
-        let threads: Vec<_> = (0..STARTS)
-            .map(|at| scope.spawn(move || begin(at)))
+        let threads: Vec<_> = (0..LOGINS)
+            .map(|i| scope.spawn(move || log_in(i)))
             .collect();
         threads
             .into_iter()
-            .map(|it| it.join().expect("a start was answered"))
+            .map(|thread| thread.join().expect("the login completed"))
             .collect()
     })
 }
 
 /// Starts a session without recording it, because the history checker doesn't model evictions.
-fn start(client: &RecordingClient, node: u64, user: &str) -> HttpAnswer {
+fn start_session(client: &RecordingClient, node: u64, user: &str) -> HttpResponse {
     client
-        .ask(
+        .request(
             node,
             "POST",
             "/v1/sessions",
             Some(&json!({ "user_id": user })),
         )
-        .expect("an answer")
+        .expect("a response")
 }
 
 #[track_caller]
-fn active(client: &RecordingClient, node: u64, user: &str) -> Vec<String> {
-    let answer = client
-        .ask(
+fn active_session_ids(client: &RecordingClient, node: u64, user: &str) -> Vec<String> {
+    let response = client
+        .request(
             node,
             "GET",
             &format!("/v1/users/{user}/sessions?limit=1000&consistency=strict"),
             None,
         )
-        .expect("an answer");
-    let listed = answer.body["sessions"]
+        .expect("a response");
+    let sessions = response.body["sessions"]
         .as_array()
-        .unwrap_or_else(|| panic!("no list: {answer:?}"));
-    listed
+        .unwrap_or_else(|| panic!("no list: {response:?}"));
+    sessions
         .iter()
-        .map(|it| it["session_id"].as_str().expect("an id").to_owned())
+        .map(|session| session["session_id"].as_str().expect("an id").to_owned())
         .collect()
 }
 
 #[track_caller]
-fn index_of(started: &[HttpAnswer], id: &str) -> u64 {
-    started
+fn creation_index(responses: &[HttpResponse], id: &str) -> u64 {
+    responses
         .iter()
-        .find(|it| it.body["session"]["session_id"] == id)
-        .and_then(HttpAnswer::index)
-        .expect("it was started here")
+        .find(|response| response.body["session"]["session_id"] == id)
+        .and_then(HttpResponse::index)
+        .expect("this test created the session")
 }

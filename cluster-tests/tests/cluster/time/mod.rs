@@ -1,5 +1,5 @@
 //! Tests with incorrect or jumping wall clocks.
 
+mod clock_skew;
 mod clock_steps;
 mod recover_clock;
-mod wrong_wall_clocks;

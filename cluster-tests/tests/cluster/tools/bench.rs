@@ -7,7 +7,7 @@
 //!    JSON.
 //! 4. With more verifiers than a node allows, the command reports the setting that limits them.
 
-use cluster_bench::revocations::Delays;
+use cluster_bench::revocations::PropagationLatency;
 use cluster_tests::cluster::{ClusterPlan, TestCluster};
 use serde_json::Value;
 use std::path::Path;
@@ -17,38 +17,38 @@ use std::process::{Command, Output};
 const STREAMS_MAX: u64 = 8;
 const VERIFIERS: u64 = 12;
 
-fn bench(cluster: &TestCluster, folder: &Path, arguments: &[&str]) -> Output {
-    let key_file = folder.join("key");
+fn run_bench(cluster: &TestCluster, dir: &Path, arguments: &[&str]) -> Output {
+    let key_file = dir.join("key");
     std::fs::write(&key_file, cluster.root_key()).expect("the key can be written");
     let mut command = Command::new(cluster_tests::binary::with_faults());
     command
         .args(["bench", "revocation", "--key-file"])
         .arg(&key_file)
         .args(arguments)
-        .current_dir(folder);
-    command.output().expect("the program can be started")
+        .current_dir(dir);
+    command.output().expect("the binary can be started")
 }
 
 #[test]
-fn every_verifier_refuses_and_the_figures_are_kept() {
-    let cluster = TestCluster::formed_as(
+fn revocation_bench_measures_every_verifier_and_saves_results() {
+    let cluster = TestCluster::launch_with(
         ClusterPlan::new("bench", 3)
             .settings(&format!("[feed]\nstreams_per_key_max = {STREAMS_MAX}")),
     );
-    let folder = tempfile::tempdir().expect("a temporary directory");
+    let dir = tempfile::tempdir().expect("a temporary directory");
     let nodes: Vec<String> = (1..=3)
         .map(|id| format!("http://{}", cluster.api(id)))
         .collect();
-    let spread = [
+    let node_args = [
         "--node", &nodes[0], "--node", &nodes[1], "--node", &nodes[2],
     ];
 
     let verifiers = VERIFIERS.to_string();
-    let ran = bench(
+    let output = run_bench(
         &cluster,
-        folder.path(),
+        dir.path(),
         &[
-            &spread[..],
+            &node_args[..],
             &[
                 "--subscribers",
                 &verifiers,
@@ -60,35 +60,32 @@ fn every_verifier_refuses_and_the_figures_are_kept() {
         ]
         .concat(),
     );
-    let (out, err) = (
-        String::from_utf8_lossy(&ran.stdout),
-        String::from_utf8_lossy(&ran.stderr),
+    let (stdout, stderr) = (
+        String::from_utf8_lossy(&output.stdout),
+        String::from_utf8_lossy(&output.stderr),
     );
-    assert!(ran.status.success(), "{out}\n{err}");
+    assert!(output.status.success(), "{stdout}\n{stderr}");
     assert!(
-        out.contains("12 verifiers on 3 nodes")
-            && out.contains("still accepting 0, stale 0, not asked 0; streams lost 0"),
-        "{out}"
+        stdout.contains("12 verifiers on 3 nodes")
+            && stdout.contains("still accepting 0, stale 0, not asked 0; streams lost 0"),
+        "{stdout}"
     );
 
-    let text = std::fs::read_to_string(folder.path().join("curfew-bench-revocation.json"))
-        .expect("the figures are kept");
-    let received: Value = serde_json::from_str(&text).expect("they are JSON");
-    let rounds = received["rounds"]
-        .as_array()
-        .expect("each round is told")
-        .len() as u64;
-    assert!(rounds > 0, "{received:#}");
+    let text = std::fs::read_to_string(dir.path().join("curfew-bench-revocation.json"))
+        .expect("the report was saved");
+    let report: Value = serde_json::from_str(&text).expect("valid JSON");
+    let rounds = report["rounds"].as_array().expect("a list of rounds").len() as u64;
+    assert!(rounds > 0, "{report:#}");
     assert_eq!(
-        received["acknowledged_to_each_refusal"]["count"],
+        report["acknowledged_to_each_refusal"]["count"],
         rounds * VERIFIERS,
-        "each verifier refused in each round"
+        "expected one rejection per verifier per round"
     );
-    assert_eq!(received["acknowledged_to_last_refusal"]["count"], rounds);
-    let delays = Delays::parse(&text).expect("scripts/bench can read the figures");
-    assert!(delays.p50_ms <= delays.max_ms, "{delays:?}");
-    let svg = std::fs::read_to_string(folder.path().join("curfew-bench-revocation.svg"))
-        .expect("the picture is kept");
+    assert_eq!(report["acknowledged_to_last_refusal"]["count"], rounds);
+    let latency = PropagationLatency::parse(&text).expect("scripts/bench can read the report");
+    assert!(latency.p50_ms <= latency.max_ms, "{latency:?}");
+    let svg = std::fs::read_to_string(dir.path().join("curfew-bench-revocation.svg"))
+        .expect("the chart was saved");
     assert!(
         svg.starts_with("<svg ")
             && svg.ends_with("</svg>\n")
@@ -96,22 +93,22 @@ fn every_verifier_refuses_and_the_figures_are_kept() {
         "{svg}"
     );
 
-    let many = (STREAMS_MAX + 1).to_string();
-    let refused = bench(
+    let too_many = (STREAMS_MAX + 1).to_string();
+    let output = run_bench(
         &cluster,
-        folder.path(),
+        dir.path(),
         &[
             "--node",
             &nodes[0],
             "--subscribers",
-            &many,
+            &too_many,
             "--seconds",
             "1",
         ],
     );
-    let err = String::from_utf8_lossy(&refused.stderr);
+    let stderr = String::from_utf8_lossy(&output.stderr);
     assert!(
-        !refused.status.success() && err.contains("feed.streams_per_key_max"),
-        "{err}"
+        !output.status.success() && stderr.contains("feed.streams_per_key_max"),
+        "{stderr}"
     );
 }

@@ -7,10 +7,10 @@
 //!    unauthenticated caller gets the same report without addresses.
 //! 4. In another cluster, node 3's peer port is temporarily closed.
 
-use cluster_tests::binary::{self, without_settings};
+use cluster_tests::binary::{self, clear_curfew_env};
 use cluster_tests::cluster::{ClusterPlan, TestCluster};
-use cluster_tests::facts::wait_until;
-use cluster_tests::machines::said_by;
+use cluster_tests::conditions::wait_until;
+use cluster_tests::machines::combined_output;
 use cluster_tests::proxy::LinkState;
 use serde_json::{Value, json};
 use std::fs;
@@ -18,30 +18,30 @@ use std::process::{Command, Output, Stdio};
 use test_support::redis::RedisClient;
 
 /// The default session limit would trigger a low-memory finding on small machines.
-const SMALL: &str = "[policy]\nsessions_max = 10000";
+const LOW_SESSION_LIMIT: &str = "[policy]\nsessions_max = 10000";
 
 type Environment = Vec<(&'static str, String)>;
 
-fn curfew(args: &[&str], environment: &Environment) -> Output {
-    let mut command = Command::new(binary::plain());
-    without_settings(&mut command).env_remove("REDIS_URL");
+fn run_curfew(args: &[&str], environment: &Environment) -> Output {
+    let mut command = Command::new(binary::without_faults());
+    clear_curfew_env(&mut command).env_remove("REDIS_URL");
     command.args(args).envs(environment.clone());
     command.stdout(Stdio::piped()).stderr(Stdio::piped());
-    let child = binary::start(&mut command).expect("the program starts");
-    child.wait_with_output().expect("the program ends")
+    let child = binary::spawn(&mut command).expect("the binary starts");
+    child.wait_with_output().expect("the process exits")
 }
 
 /// Returns the environment of a shell on the node's host, without an API key.
-fn beside(cluster: &TestCluster, node: u64) -> Environment {
+fn node_env(cluster: &TestCluster, node: u64) -> Environment {
     vec![(
         "CURFEW_ADMIN_URL",
         format!("http://{}", cluster.admin(node)),
     )]
 }
 
-fn operator(cluster: &TestCluster, node: u64) -> Environment {
+fn operator_env(cluster: &TestCluster, node: u64) -> Environment {
     [
-        beside(cluster, node),
+        node_env(cluster, node),
         vec![("CURFEW_API_KEY", cluster.root_key().to_owned())],
     ]
     .concat()
@@ -50,19 +50,25 @@ fn operator(cluster: &TestCluster, node: u64) -> Environment {
 /// Reruns a command until it exits with `code` and reports exactly the `expected` problems. Returns
 /// the JSON report.
 #[track_caller]
-fn finds(args: &[&str], environment: &Environment, code: i32, expected: &[&str]) -> Value {
+fn wait_for_findings(
+    args: &[&str],
+    environment: &Environment,
+    code: i32,
+    expected: &[&str],
+) -> Value {
     wait_until(&format!("{args:?} finds {expected:?}"), || {
-        let output = curfew(&[args, &["--json"]].concat(), environment);
-        let report: Value = serde_json::from_slice(&output.stdout).map_err(|_| said_by(&output))?;
+        let output = run_curfew(&[args, &["--json"]].concat(), environment);
+        let report: Value =
+            serde_json::from_slice(&output.stdout).map_err(|_| combined_output(&output))?;
         let findings = report["findings"].as_array().expect("findings").iter();
         let names: Vec<_> = findings
-            .filter(|it| it["level"] != "ok")
-            .filter_map(|it| it["name"].as_str())
+            .filter(|finding| finding["level"] != "ok")
+            .filter_map(|finding| finding["name"].as_str())
             .collect();
         if names == expected && output.status.code() == Some(code) {
             Ok(report)
         } else {
-            Err(said_by(&output))
+            Err(combined_output(&output))
         }
     })
 }
@@ -71,37 +77,41 @@ const STATUS: &[&str] = &["cluster", "status"];
 const DOCTOR: &[&str] = &["doctor"];
 
 #[test]
-fn one_node_reports_on_all() {
-    let cluster = TestCluster::planned(
+fn any_node_reports_problems_across_the_cluster() {
+    let cluster = TestCluster::prepare(
         ClusterPlan::new("doctor", 3)
-            .settings(SMALL)
+            .settings(LOW_SESSION_LIMIT)
             .redis(&[])
             .sentinels(),
     );
     let backups = cluster.config_file(2).with_file_name("doctor-backups");
-    fs::create_dir(&backups).expect("a folder");
-    cluster.sets(2, "CURFEW__BACKUP__DIRECTORY", &backups.to_string_lossy());
-    cluster.sets(2, "CURFEW__BACKUP__REVOCATIONS", "false");
+    fs::create_dir(&backups).expect("the directory is created");
+    cluster.set_env(2, "CURFEW__BACKUP__DIRECTORY", &backups.to_string_lossy());
+    cluster.set_env(2, "CURFEW__BACKUP__REVOCATIONS", "false");
     cluster.start_all();
-    cluster.all_fresh();
+    cluster.wait_all_fresh();
     let client = cluster.client("test");
     let key = wait_until("the application is added", || {
         let body = json!({"name": "shop"});
-        let answer = client.ask_admin(1, "POST", "/admin/v1/applications", Some(&body));
-        let answer = answer.map_err(|error| error.to_string())?;
-        answer.body["key"]
+        let response = client.admin_request(1, "POST", "/admin/v1/applications", Some(&body));
+        let response = response.map_err(|error| error.to_string())?;
+        response.body["key"]
             .as_str()
             .map(str::to_owned)
-            .ok_or(answer.text)
+            .ok_or(response.text)
     });
-    let list = |nodes: &[u64], at: &dyn Fn(u64) -> String| {
-        nodes.iter().map(|id| at(*id)).collect::<Vec<_>>().join(",")
+    let join_addresses = |nodes: &[u64], address: &dyn Fn(u64) -> String| {
+        nodes
+            .iter()
+            .map(|id| address(*id))
+            .collect::<Vec<_>>()
+            .join(",")
     };
-    let shop = |urls: &[u64], sentinels: &[u64]| {
+    let app_env = |urls: &[u64], sentinels: &[u64]| {
         vec![
             (
                 "CURFEW_URL",
-                list(urls, &|id| format!("http://{}", cluster.api(id))),
+                join_addresses(urls, &|id| format!("http://{}", cluster.api(id))),
             ),
             ("CURFEW_API_KEY", key.clone()),
             ("CURFEW_AUDIENCE", "shop".to_owned()),
@@ -109,129 +119,153 @@ fn one_node_reports_on_all() {
             ("REDIS_SENTINEL_NAME", "curfew".to_owned()),
             (
                 "REDIS_SENTINELS",
-                list(sentinels, &|id| cluster.sentinel(id).to_string()),
+                join_addresses(sentinels, &|id| cluster.sentinel(id).to_string()),
             ),
         ]
     };
-    let all = shop(&[1, 2, 3], &[1, 2, 3]);
-    finds(DOCTOR, &all, 0, &["logins_missing"]);
+    let full_env = app_env(&[1, 2, 3], &[1, 2, 3]);
+    wait_for_findings(DOCTOR, &full_env, 0, &["logins_missing"]);
     let login = r#"{"cookie":{"originalMaxAge":1,"path":"/"},"passport":{"user":7}}"#;
-    let saved =
+    let reply =
         RedisClient::log_in(cluster.redis(1), &key).call(&["SETEX", "sess:1", "3600", login]);
-    assert_eq!(saved, "+OK\r\n");
+    assert_eq!(reply, "+OK\r\n");
 
-    let for_operators = ["service_missing", "backup_ends_sessions", "not_checked"];
-    for (environment, lacks) in [(&all, &[][..]), (&beside(&cluster, 3), &for_operators)] {
-        let report = finds(DOCTOR, environment, 0, lacks).to_string();
+    let operator_findings = ["service_missing", "backup_ends_sessions", "not_checked"];
+    for (environment, expected) in [
+        (&full_env, &[][..]),
+        (&node_env(&cluster, 3), &operator_findings),
+    ] {
+        let report = wait_for_findings(DOCTOR, environment, 0, expected).to_string();
         assert_eq!(report.matches("address_works").count(), 9, "{report}");
     }
     // Retry, because a key's first use appends a log entry and other entries may be in flight.
-    wait_until("a check leaves the log as it is", || {
-        let logged = || cluster.metric(1, "curfew_raft_last_log_index");
-        let before = logged();
-        finds(DOCTOR, &all, 0, &[]);
-        if logged() == before {
+    wait_until("doctor appends nothing to the log", || {
+        let last_log_index = || cluster.metric(1, "curfew_raft_last_log_index");
+        let before = last_log_index();
+        wait_for_findings(DOCTOR, &full_env, 0, &[]);
+        if last_log_index() == before {
             Ok(())
         } else {
-            Err(format!("it has grown from {before}"))
+            Err(format!("the log grew from {before}"))
         }
     });
-    finds(
+    wait_for_findings(
         DOCTOR,
-        &shop(&[1], &[]),
+        &app_env(&[1], &[]),
         0,
         &["nodes_missing", "no_sentinels"],
     );
-    finds(
+    wait_for_findings(
         DOCTOR,
-        &shop(&[1, 2], &[3]),
+        &app_env(&[1, 2], &[3]),
         0,
         &["nodes_missing", "nodes_missing"],
     );
-    let with_tls = format!("rediss://:{key}@{}", cluster.redis(1));
-    let mixed_up = [shop(&[1, 2, 3], &[]), vec![("REDIS_URL", with_tls)]].concat();
-    finds(DOCTOR, &mixed_up, 1, &["scheme_wrong", "no_sentinels"]);
+    let tls_url = format!("rediss://:{key}@{}", cluster.redis(1));
+    let wrong_scheme_env = [app_env(&[1, 2, 3], &[]), vec![("REDIS_URL", tls_url)]].concat();
+    wait_for_findings(
+        DOCTOR,
+        &wrong_scheme_env,
+        1,
+        &["scheme_wrong", "no_sentinels"],
+    );
 
     cluster.kill(2);
-    fs::remove_dir_all(&backups).expect("removed");
-    finds(STATUS, &operator(&cluster, 1), 0, &["node_down"]);
+    fs::remove_dir_all(&backups).expect("the directory is removed");
+    wait_for_findings(STATUS, &operator_env(&cluster, 1), 0, &["node_down"]);
     cluster.start(2);
-    cluster.all_fresh();
+    cluster.wait_all_fresh();
     cluster.step_wall_clock(3, 3_600_000);
-    let troubles = ["clock_wrong", "backup_failed"];
-    let of_operator = finds(STATUS, &operator(&cluster, 1), 0, &troubles).to_string();
-    let of_shop = finds(DOCTOR, &all, 0, &troubles).to_string();
+    let problems = ["clock_wrong", "backup_failed"];
+    let operator_report =
+        wait_for_findings(STATUS, &operator_env(&cluster, 1), 0, &problems).to_string();
+    let app_report = wait_for_findings(DOCTOR, &full_env, 0, &problems).to_string();
     assert!(
-        of_operator.contains("doctor-backups") && !of_shop.contains("doctor-backups"),
-        "{of_shop}"
+        operator_report.contains("doctor-backups") && !app_report.contains("doctor-backups"),
+        "{app_report}"
     );
     cluster.step_wall_clock(3, 0);
-    finds(STATUS, &operator(&cluster, 1), 0, &["backup_failed"]);
-    fs::create_dir(&backups).expect("a folder");
+    wait_for_findings(STATUS, &operator_env(&cluster, 1), 0, &["backup_failed"]);
+    fs::create_dir(&backups).expect("the directory is created");
     cluster.kill(2);
     cluster.start(2);
-    finds(STATUS, &operator(&cluster, 1), 0, &[]);
+    wait_for_findings(STATUS, &operator_env(&cluster, 1), 0, &[]);
 
-    let left = cluster.all_fresh();
-    let dead: Vec<u64> = (1..=3).filter(|id| *id != left).collect();
-    let stranger = || {
-        let request = ureq::get(format!("http://{}/verdict", cluster.admin(left)))
+    let survivor = cluster.wait_all_fresh();
+    let dead: Vec<u64> = (1..=3).filter(|id| *id != survivor).collect();
+    let fetch_anonymously = || {
+        let request = ureq::get(format!("http://{}/verdict", cluster.admin(survivor)))
             .header("X-Forwarded-For", "192.0.2.1");
         request
             .call()
-            .map(|mut it| it.body_mut().read_to_string().expect("text"))
+            .map(|mut response| response.body_mut().read_to_string().expect("text"))
     };
-    assert!(matches!(stranger(), Err(ureq::Error::StatusCode(401))));
+    assert!(matches!(
+        fetch_anonymously(),
+        Err(ureq::Error::StatusCode(401))
+    ));
     dead.iter().for_each(|id| cluster.kill(*id));
-    let said = wait_until("the node has no leader", || {
-        let output = curfew(STATUS, &operator(&cluster, left));
-        let said = said_by(&output)
+    let text = wait_until("the node has no leader", || {
+        let output = run_curfew(STATUS, &operator_env(&cluster, survivor));
+        let text = combined_output(&output)
             .split_whitespace()
             .collect::<Vec<_>>()
             .join(" ");
-        if said.contains("leader none") && output.status.code() == Some(1) {
-            Ok(said)
+        if text.contains("leader none") && output.status.code() == Some(1) {
+            Ok(text)
         } else {
-            Err(said)
+            Err(text)
         }
     });
-    let silent = format!("nodes {} and {} are not responding", dead[0], dead[1]);
+    let outage_message = format!("nodes {} and {} are not responding", dead[0], dead[1]);
     assert!(
-        said.contains(&silent) && said.contains("curfew recover quorum"),
-        "{said}"
+        text.contains(&outage_message) && text.contains("curfew recover quorum"),
+        "{text}"
     );
-    assert_eq!(said.matches("leader").count(), 1, "{said}");
-    let status = curfew(&["cluster", "status", "--json"], &operator(&cluster, left));
+    assert_eq!(text.matches("leader").count(), 1, "{text}");
+    let status = run_curfew(
+        &["cluster", "status", "--json"],
+        &operator_env(&cluster, survivor),
+    );
     let status: Value = serde_json::from_slice(&status.stdout).expect("JSON");
     for member in status["members"].as_array().expect("members") {
-        assert_eq!(member["reachable"], member["node_id"] == left, "{status}");
+        assert_eq!(
+            member["reachable"],
+            member["node_id"] == survivor,
+            "{status}"
+        );
     }
-    let received = stranger().expect("the verdict");
+    let public_report = fetch_anonymously().expect("the verdict");
     assert!(
-        received.contains(&silent) && !received.contains("127.0.0."),
-        "{received}"
+        public_report.contains(&outage_message) && !public_report.contains("127.0.0."),
+        "{public_report}"
     );
-    for environment in [&all, &beside(&cluster, left)] {
-        let output = curfew(DOCTOR, environment);
+    for environment in [&full_env, &node_env(&cluster, survivor)] {
+        let output = run_curfew(DOCTOR, environment);
         assert!(
-            output.status.code() == Some(1) && said_by(&output).contains(&silent),
+            output.status.code() == Some(1) && combined_output(&output).contains(&outage_message),
             "{}",
-            said_by(&output)
+            combined_output(&output)
         );
     }
     dead.iter().for_each(|id| cluster.start(*id));
-    finds(STATUS, &operator(&cluster, left), 0, &[]);
+    wait_for_findings(STATUS, &operator_env(&cluster, survivor), 0, &[]);
 }
 
 #[test]
-fn plain_jwt_library_that_depends_on_one_node_is_reported() {
-    let cluster = TestCluster::formed("doctor-issuer", 3);
+fn doctor_warns_when_jwks_clients_depend_on_one_node() {
+    let cluster = TestCluster::launch("doctor-issuer", 3);
     let client = cluster.client("test");
-    let is_reported =
-        || said_by(&curfew(DOCTOR, &operator(&cluster, 1))).contains("issuer_at_one_node");
+    let is_reported = || {
+        combined_output(&run_curfew(DOCTOR, &operator_env(&cluster, 1)))
+            .contains("issuer_at_one_node")
+    };
     let fetch = |path| {
         assert_eq!(
-            client.ask(2, "GET", path, None).expect("a response").status,
+            client
+                .request(2, "GET", path, None)
+                .expect("a response")
+                .status,
             200
         )
     };
@@ -245,28 +279,28 @@ fn plain_jwt_library_that_depends_on_one_node_is_reported() {
 }
 
 #[test]
-fn closed_port_is_found_until_it_opens() {
-    let cluster = TestCluster::formed_as(
+fn closed_peer_port_is_reported_until_reopened() {
+    let cluster = TestCluster::launch_with(
         ClusterPlan::new("doctor-port", 3)
-            .released(&binary::plain())
+            .release_binary(&binary::without_faults())
             .behind_relays(),
     );
-    let closed = cluster.a_follower();
+    let node = cluster.any_follower();
     wait_until("the cluster has recorded the address", || {
-        let log = cluster.log(closed);
+        let log = cluster.log(node);
         log.contains("the cluster can reach this node at its address")
             .then_some(())
             .ok_or(log)
     });
-    cluster.kill(closed);
-    cluster.set_relay(closed, LinkState::Reset);
-    cluster.start(closed);
-    wait_until("the node says that it is not reached", || {
-        let said = said_by(&curfew(DOCTOR, &beside(&cluster, closed)));
-        (said.contains("is not reachable at its address") && said.contains("node_not_reached"))
+    cluster.kill(node);
+    cluster.set_relay(node, LinkState::Reset);
+    cluster.start(node);
+    wait_until("the node reports that it is unreachable", || {
+        let text = combined_output(&run_curfew(DOCTOR, &node_env(&cluster, node)));
+        (text.contains("is not reachable at its address") && text.contains("node_not_reached"))
             .then_some(())
-            .ok_or(said)
+            .ok_or(text)
     });
-    cluster.set_relay(closed, LinkState::Pass);
-    finds(STATUS, &operator(&cluster, closed), 0, &[]);
+    cluster.set_relay(node, LinkState::Pass);
+    wait_for_findings(STATUS, &operator_env(&cluster, node), 0, &[]);
 }

@@ -3,4 +3,4 @@
 mod bench;
 mod doctor;
 pub(crate) mod findings;
-mod no_faults_in_a_release;
+mod release_binary;

@@ -14,15 +14,15 @@ use cluster_tests::client::StartedSession;
 use cluster_tests::clock::now_us;
 use cluster_tests::cluster::MAX_STALENESS_MS;
 use cluster_tests::cluster::TestCluster;
-use cluster_tests::facts::{self, wait_until};
-use cluster_tests::http::HttpAnswer;
+use cluster_tests::conditions::{self, wait_until};
+use cluster_tests::http::HttpResponse;
 use cluster_tests::service::ServiceProcess;
 use std::net::TcpStream;
 use test_support::DEADLINE;
 use tungstenite::client::IntoClientRequest as _;
 use tungstenite::{Message, WebSocket};
 
-const SESSION_ENDED: u16 = 4401;
+const SESSION_ENDED_CLOSE_CODE: u16 = 4401;
 
 struct Services {
     actix: ServiceProcess,
@@ -32,7 +32,7 @@ struct Services {
 
 impl Services {
     fn start(cluster: &TestCluster) -> Self {
-        let example = |name: &str| {
+        let start_example = |name: &str| {
             let nodes = (1..=3).map(|node| format!("http://{}", cluster.api(node)));
             let arguments: Vec<String> = std::iter::once("127.0.0.1:0".to_owned())
                 .chain(nodes)
@@ -46,15 +46,15 @@ impl Services {
             )
         };
         Self {
-            actix: example("actix"),
-            axum: example("axum"),
-            websocket: example("websocket"),
+            actix: start_example("actix"),
+            axum: start_example("axum"),
+            websocket: start_example("websocket"),
         }
     }
 
     /// Queries both HTTP services, passing the JWT in a header to actix-web and in a cookie to
     /// axum.
-    fn ask(&self, path: &str, jwt: &str) -> [HttpAnswer; 2] {
+    fn get(&self, path: &str, jwt: &str) -> [HttpResponse; 2] {
         let (bearer, cookie) = (
             format!("Bearer {jwt}"),
             format!("theme=dark; __Host-session={jwt}"),
@@ -66,72 +66,79 @@ impl Services {
     }
 
     #[track_caller]
-    fn all_say(&self, jwt: &str, verdict: &str) -> [HttpAnswer; 2] {
-        wait_until(&format!("all services say {verdict}"), || {
-            let replies = self.ask("/me", jwt);
-            if replies.iter().all(|reply| reply.verdict() == verdict) {
-                Ok(replies)
+    fn wait_for_verdict(&self, jwt: &str, verdict: &str) -> [HttpResponse; 2] {
+        wait_until(&format!("all services return {verdict}"), || {
+            let responses = self.get("/me", jwt);
+            if responses
+                .iter()
+                .all(|response| response.verdict() == verdict)
+            {
+                Ok(responses)
             } else {
-                Err(format!("{replies:?}"))
+                Err(format!("{responses:?}"))
             }
         })
     }
 }
 
 #[test]
-fn example_services_refuse_revoked_sessions_in_time() {
-    let cluster = TestCluster::formed("examples", 3);
+fn example_services_reject_revoked_sessions_in_time() {
+    let cluster = TestCluster::launch("examples", 3);
     let client = cluster.client("test");
     let services = Services::start(&cluster);
 
     let session = client.start_with_retry(1, "ada");
-    accepted(&services, &session);
-    let mut socket = opened(&services.websocket, &session.jwt);
-    let revoked = client.revoke_with_retry(2, &session);
-    refused(&services, &session, revoked.t1);
-    closed(&mut socket);
+    check_authentication(&services, &session);
+    let mut socket = open_websocket(&services.websocket, &session.jwt);
+    let revocation = client.revoke_with_retry(2, &session);
+    assert_rejected_in_time(&services, &session, revocation.t1);
+    assert_closed(&mut socket);
 
-    let other = client.start_with_retry(1, "eve");
-    services.all_say(&other.jwt, "200");
-    let mut socket = opened(&services.websocket, &other.jwt);
+    let second_session = client.start_with_retry(1, "eve");
+    services.wait_for_verdict(&second_session.jwt, "200");
+    let mut socket = open_websocket(&services.websocket, &second_session.jwt);
     cluster.kill(1);
-    let revoked = client.revoke_with_retry(2, &other);
-    refused(&services, &other, revoked.t1);
-    closed(&mut socket);
+    let revocation = client.revoke_with_retry(2, &second_session);
+    assert_rejected_in_time(&services, &second_session, revocation.t1);
+    assert_closed(&mut socket);
     cluster.start(1);
-    cluster.all_fresh();
+    cluster.wait_all_fresh();
 
-    let last = client.start_with_retry(1, "joe");
-    services.all_say(&last.jwt, "200");
+    let third_session = client.start_with_retry(1, "joe");
+    services.wait_for_verdict(&third_session.jwt, "200");
     (1..=3).for_each(|node| cluster.kill(node));
-    for reply in services.all_say(&last.jwt, "503 verifier_stale") {
+    for response in services.wait_for_verdict(&third_session.jwt, "503 verifier_stale") {
         assert!(
-            reply.header("retry-after").is_some() && reply.header("www-authenticate").is_none(),
-            "{reply:?}"
+            response.header("retry-after").is_some()
+                && response.header("www-authenticate").is_none(),
+            "{response:?}"
         );
     }
     cluster.start_all();
-    services.all_say(&last.jwt, "200");
-    facts::check_final_state(&cluster);
+    services.wait_for_verdict(&third_session.jwt, "200");
+    conditions::check_final_state(&cluster);
 }
 
 #[track_caller]
-fn accepted(services: &Services, session: &StartedSession) {
-    for reply in services.all_say(&session.jwt, "200") {
-        assert_eq!(reply.text, "you are ada\n");
+fn check_authentication(services: &Services, session: &StartedSession) {
+    for response in services.wait_for_verdict(&session.jwt, "200") {
+        assert_eq!(response.text, "you are ada\n");
     }
-    let nobody = services.actix.get("/me", &[]);
+    let unauthenticated = services.actix.get("/me", &[]);
     assert_eq!(
-        (nobody.verdict().as_str(), nobody.header("cache-control")),
+        (
+            unauthenticated.verdict().as_str(),
+            unauthenticated.header("cache-control")
+        ),
         ("401 token_missing", Some("no-store")),
-        "{nobody:?}"
+        "{unauthenticated:?}"
     );
     assert_eq!(services.axum.get("/me", &[]).verdict(), "401 token_missing");
     assert_eq!(
         services.websocket.get("/ws", &[]).verdict(),
         "401 token_missing"
     );
-    for (replies, expected) in [
+    for (responses, expected) in [
         (
             [
                 services.actix.get("/hello", &[]),
@@ -139,66 +146,66 @@ fn accepted(services: &Services, session: &StartedSession) {
             ],
             "hello stranger\n",
         ),
-        (services.ask("/hello", &session.jwt), "hello ada\n"),
+        (services.get("/hello", &session.jwt), "hello ada\n"),
     ] {
         assert!(
-            replies
+            responses
                 .iter()
-                .all(|reply| (reply.status, reply.text.as_str()) == (200, expected)),
-            "{replies:?}"
+                .all(|response| (response.status, response.text.as_str()) == (200, expected)),
+            "{responses:?}"
         );
     }
     let forged = session.jwt.replace('.', ".x");
     assert!(
         services
-            .ask("/hello", &forged)
+            .get("/hello", &forged)
             .iter()
-            .all(|reply| reply.verdict() == "401 token_invalid"),
-        "optional is not open"
+            .all(|response| response.verdict() == "401 token_invalid"),
+        "optional authentication must still reject invalid JWTs"
     );
 }
 
 /// Polls until both services reject the session. Panics if either accepts it after the staleness
 /// bound.
 #[track_caller]
-fn refused(services: &Services, session: &StartedSession, acknowledged: u64) {
-    let replies = wait_until("all services refuse", || {
-        let asked = now_us();
-        let replies = services.ask("/me", &session.jwt);
-        let late = asked > acknowledged + MAX_STALENESS_MS * 1000;
+fn assert_rejected_in_time(services: &Services, session: &StartedSession, acked_us: u64) {
+    let responses = wait_until("all services reject the session", || {
+        let sent_us = now_us();
+        let responses = services.get("/me", &session.jwt);
+        let is_late = sent_us > acked_us + MAX_STALENESS_MS * 1000;
         assert!(
-            !late || replies.iter().all(|reply| reply.status != 200),
-            "accepted {} us after: {replies:?}",
-            asked - acknowledged
+            !is_late || responses.iter().all(|response| response.status != 200),
+            "accepted {} us after: {responses:?}",
+            sent_us - acked_us
         );
-        if replies
+        if responses
             .iter()
-            .all(|reply| reply.verdict() == "401 session_revoked")
+            .all(|response| response.verdict() == "401 session_revoked")
         {
-            Ok(replies)
+            Ok(responses)
         } else {
-            Err(format!("{replies:?}"))
+            Err(format!("{responses:?}"))
         }
     });
-    for reply in replies {
-        let challenge = reply.header("www-authenticate").unwrap_or_default();
+    for response in responses {
+        let challenge = response.header("www-authenticate").unwrap_or_default();
         assert!(
             challenge.starts_with("Bearer ") && challenge.contains("error=\"invalid_token\""),
-            "{reply:?}"
+            "{response:?}"
         );
         assert!(
             session
                 .jwt
                 .split('.')
-                .all(|part| !format!("{reply:?}").contains(part)),
-            "an answer repeats the token"
+                .all(|part| !format!("{response:?}").contains(part)),
+            "the response leaks the token"
         );
     }
 }
 
 /// Opens a WebSocket with the JWT, and waits for its first echo.
 #[track_caller]
-fn opened(service: &ServiceProcess, jwt: &str) -> WebSocket<TcpStream> {
+fn open_websocket(service: &ServiceProcess, jwt: &str) -> WebSocket<TcpStream> {
     wait_until("a WebSocket is opened", || {
         let mut request = format!("ws://{}/ws", service.address())
             .into_client_request()
@@ -222,11 +229,11 @@ fn opened(service: &ServiceProcess, jwt: &str) -> WebSocket<TcpStream> {
 }
 
 #[track_caller]
-fn closed(socket: &mut WebSocket<TcpStream>) {
+fn assert_closed(socket: &mut WebSocket<TcpStream>) {
     match socket.read() {
         Ok(Message::Close(Some(frame))) => {
-            assert_eq!(u16::from(frame.code), SESSION_ENDED, "{frame:?}")
+            assert_eq!(u16::from(frame.code), SESSION_ENDED_CLOSE_CODE, "{frame:?}")
         }
-        other => panic!("the WebSocket goes on: {other:?}"),
+        other => panic!("expected a close frame: {other:?}"),
     }
 }

@@ -1,6 +1,6 @@
 //! Services verify JWTs against real nodes.
 
-mod behind_a_buffer;
+mod buffering_proxy;
 mod examples;
 pub(crate) mod sidecar;
 mod verifier_library;

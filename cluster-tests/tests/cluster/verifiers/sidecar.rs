@@ -14,19 +14,19 @@ use cluster_tests::client::StartedSession;
 use cluster_tests::clock::now_us;
 use cluster_tests::cluster::MAX_STALENESS_MS;
 use cluster_tests::cluster::TestCluster;
-use cluster_tests::facts::{self, wait_until};
-use cluster_tests::http::HttpAnswer;
+use cluster_tests::conditions::{self, wait_until};
+use cluster_tests::http::HttpResponse;
 use cluster_tests::service::ServiceProcess;
 use serde_json::json;
 
-pub(crate) fn sidecar(cluster: &TestCluster, nodes: &[u64]) -> ServiceProcess {
-    let nodes = nodes.iter().flat_map(|node| {
+pub(crate) fn start_sidecar(cluster: &TestCluster, nodes: &[u64]) -> ServiceProcess {
+    let node_args = nodes.iter().flat_map(|node| {
         [
             "--node".to_owned(),
             format!("http://{}", cluster.api(*node)),
         ]
     });
-    let more = [
+    let options = [
         "--listen",
         "127.0.0.1:0",
         "--cookie",
@@ -37,9 +37,9 @@ pub(crate) fn sidecar(cluster: &TestCluster, nodes: &[u64]) -> ServiceProcess {
         "debug",
     ];
     let arguments: Vec<String> = std::iter::once("verifier")
-        .chain(more)
+        .chain(options)
         .map(str::to_owned)
-        .chain(nodes)
+        .chain(node_args)
         .collect();
     ServiceProcess::start(
         cluster,
@@ -50,11 +50,11 @@ pub(crate) fn sidecar(cluster: &TestCluster, nodes: &[u64]) -> ServiceProcess {
     )
 }
 
-pub(crate) fn verify(sidecar: &ServiceProcess, jwt: &str) -> HttpAnswer {
+pub(crate) fn verify(sidecar: &ServiceProcess, jwt: &str) -> HttpResponse {
     sidecar.post("/verify", &json!({ "jwt": jwt }))
 }
 
-fn forward(sidecar: &ServiceProcess, jwt: &str) -> HttpAnswer {
+fn forward_auth(sidecar: &ServiceProcess, jwt: &str) -> HttpResponse {
     sidecar.get(
         "/forward-auth",
         &[
@@ -66,37 +66,39 @@ fn forward(sidecar: &ServiceProcess, jwt: &str) -> HttpAnswer {
 }
 
 #[test]
-fn a_sidecar_judges_within_the_bound() {
-    let cluster = TestCluster::formed("sidecar", 3);
+fn sidecar_rejects_revoked_sessions_within_staleness_bound() {
+    let cluster = TestCluster::launch("sidecar", 3);
     let client = cluster.client("test");
-    let mut sidecar = sidecar(&cluster, &[1, 2, 3]);
-    sidecar.wait("200", |it| it.get("/readyz", &[]));
+    let mut sidecar = start_sidecar(&cluster, &[1, 2, 3]);
+    sidecar.wait_for_verdict("200", |sidecar| sidecar.get("/readyz", &[]));
 
     let session = client.start_with_retry(1, "ada/\u{e4}");
-    accepted(&sidecar, &session);
-    let revoked = client.revoke_with_retry(2, &session);
-    refused(&sidecar, &session, revoked.t1);
+    assert_accepted(&sidecar, &session);
+    let revocation = client.revoke_with_retry(2, &session);
+    assert_rejected_in_time(&sidecar, &session, revocation.t1);
 
-    let other = client.start_with_retry(1, "eve");
-    sidecar.wait("200", |it| verify(it, &other.jwt));
-    let followed = followed(&cluster, &sidecar);
-    cluster.kill(followed);
-    let alive = cluster.running()[0];
-    let revoked = client.revoke_with_retry(alive, &other);
-    refused(&sidecar, &other, revoked.t1);
-    cluster.start(followed);
-    cluster.all_fresh();
+    let second_session = client.start_with_retry(1, "eve");
+    sidecar.wait_for_verdict("200", |sidecar| verify(sidecar, &second_session.jwt));
+    let upstream = upstream_node(&cluster, &sidecar);
+    cluster.kill(upstream);
+    let survivor = cluster.running()[0];
+    let revocation = client.revoke_with_retry(survivor, &second_session);
+    assert_rejected_in_time(&sidecar, &second_session, revocation.t1);
+    cluster.start(upstream);
+    cluster.wait_all_fresh();
 
-    let last = client.start_with_retry(1, "joe");
-    sidecar.wait("200", |it| verify(it, &last.jwt));
+    let third_session = client.start_with_retry(1, "joe");
+    sidecar.wait_for_verdict("200", |sidecar| verify(sidecar, &third_session.jwt));
     (1..=3).for_each(|node| cluster.kill(node));
-    let stale = sidecar.wait("503 verifier_stale", |it| verify(it, &last.jwt));
-    assert!(stale.header("retry-after").is_some(), "{stale:?}");
-    let stale = forward(&sidecar, &last.jwt);
+    let response = sidecar.wait_for_verdict("503 verifier_stale", |sidecar| {
+        verify(sidecar, &third_session.jwt)
+    });
+    assert!(response.header("retry-after").is_some(), "{response:?}");
+    let response = forward_auth(&sidecar, &third_session.jwt);
     assert_eq!(
-        (stale.status, stale.header("curfew-error")),
+        (response.status, response.header("curfew-error")),
         (403, Some("verifier_stale")),
-        "{stale:?}"
+        "{response:?}"
     );
     assert_eq!(
         (
@@ -106,36 +108,38 @@ fn a_sidecar_judges_within_the_bound() {
         (503, 200)
     );
     cluster.start_all();
-    sidecar.wait("200", |it| it.get("/readyz", &[]));
-    sidecar.wait("200", |it| verify(it, &last.jwt));
+    sidecar.wait_for_verdict("200", |sidecar| sidecar.get("/readyz", &[]));
+    sidecar.wait_for_verdict("200", |sidecar| verify(sidecar, &third_session.jwt));
 
-    let ended = sidecar.terminate();
-    assert_eq!(ended.code(), Some(0), "{}", sidecar.log());
-    facts::check_final_state(&cluster);
+    let exit_status = sidecar.terminate();
+    assert_eq!(exit_status.code(), Some(0), "{}", sidecar.log());
+    conditions::check_final_state(&cluster);
 }
 
 #[track_caller]
-fn accepted(sidecar: &ServiceProcess, session: &StartedSession) {
-    let said = sidecar.wait("200", |it| verify(it, &session.jwt)).body;
+fn assert_accepted(sidecar: &ServiceProcess, session: &StartedSession) {
+    let body = sidecar
+        .wait_for_verdict("200", |sidecar| verify(sidecar, &session.jwt))
+        .body;
     assert_eq!(
-        (&said["active"], &said["session_id"], &said["user_id"]),
-        (&json!(true), &json!(session.session), &json!("ada/\u{e4}"))
+        (&body["active"], &body["session_id"], &body["user_id"]),
+        (&json!(true), &json!(session.id), &json!("ada/\u{e4}"))
     );
-    assert_eq!(said["claims"]["sid"], said["session_id"]);
-    for headers in [
+    assert_eq!(body["claims"]["sid"], body["session_id"]);
+    for header in [
         ("Cookie", format!("a=b; __Host-session={}", session.jwt)),
         ("Authorization", format!("bearer {}", session.jwt)),
     ] {
-        let reply = sidecar.get(
+        let response = sidecar.get(
             "/forward-auth",
-            &[(headers.0, &headers.1), ("X-Session-User", "root")],
+            &[(header.0, &header.1), ("X-Session-User", "root")],
         );
         assert_eq!(
-            (reply.status, reply.header("x-session-user")),
+            (response.status, response.header("x-session-user")),
             (200, Some("ada%2F%C3%A4")),
-            "{reply:?}"
+            "{response:?}"
         );
-        assert_eq!(reply.header("x-session-id"), Some(session.session.as_str()));
+        assert_eq!(response.header("x-session-id"), Some(session.id.as_str()));
     }
     assert_eq!(
         sidecar
@@ -148,26 +152,26 @@ fn accepted(sidecar: &ServiceProcess, session: &StartedSession) {
 /// Polls until both routes reject the session. Panics if either accepts it after the staleness
 /// bound.
 #[track_caller]
-fn refused(sidecar: &ServiceProcess, session: &StartedSession, acknowledged: u64) {
-    wait_until("the sidecar refuses", || {
-        let asked = now_us();
-        let (verified, forwarded) = (
+fn assert_rejected_in_time(sidecar: &ServiceProcess, session: &StartedSession, acked_us: u64) {
+    wait_until("the sidecar rejects the session", || {
+        let sent_us = now_us();
+        let (verify_response, proxy_response) = (
             verify(sidecar, &session.jwt),
-            forward(sidecar, &session.jwt),
+            forward_auth(sidecar, &session.jwt),
         );
-        let late = asked > acknowledged + MAX_STALENESS_MS * 1000;
+        let is_late = sent_us > acked_us + MAX_STALENESS_MS * 1000;
         assert!(
-            !late || (verified.status != 200 && forwarded.status != 200),
+            !is_late || (verify_response.status != 200 && proxy_response.status != 200),
             "accepted {} us after",
-            asked - acknowledged
+            sent_us - acked_us
         );
         assert!(
-            [200, 401, 503].contains(&verified.status)
-                && [200, 401, 403].contains(&forwarded.status),
-            "{verified:?} {forwarded:?}"
+            [200, 401, 503].contains(&verify_response.status)
+                && [200, 401, 403].contains(&proxy_response.status),
+            "{verify_response:?} {proxy_response:?}"
         );
-        let both = (verified.verdict(), forwarded.verdict());
-        if both
+        let verdicts = (verify_response.verdict(), proxy_response.verdict());
+        if verdicts
             == (
                 "401 session_revoked".to_owned(),
                 "401 session_revoked".to_owned(),
@@ -175,22 +179,22 @@ fn refused(sidecar: &ServiceProcess, session: &StartedSession, acknowledged: u64
         {
             Ok(())
         } else {
-            Err(format!("{both:?}"))
+            Err(format!("{verdicts:?}"))
         }
     });
 }
 
 /// Returns the node that the sidecar follows, according to its metrics.
 #[track_caller]
-pub(crate) fn followed(cluster: &TestCluster, sidecar: &ServiceProcess) -> u64 {
+pub(crate) fn upstream_node(cluster: &TestCluster, sidecar: &ServiceProcess) -> u64 {
     let metrics = sidecar.get("/metrics", &[]).text;
-    let follows = |node: &u64| {
+    let is_upstream = |node: &u64| {
         metrics.contains(&format!(
             "curfew_verifier_follows{{node=\"http://{}\"}} 1",
             cluster.api(*node)
         ))
     };
     (1..=3)
-        .find(follows)
-        .unwrap_or_else(|| panic!("it follows nobody:\n{metrics}"))
+        .find(is_upstream)
+        .unwrap_or_else(|| panic!("the sidecar is not following any node:\n{metrics}"))
 }

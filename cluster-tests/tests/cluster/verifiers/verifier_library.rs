@@ -8,106 +8,107 @@
 //!    withdrawn.
 //! 5. Dropping the verifier closes its stream, leaving the nodes with no subscribers.
 
-use cluster_tests::client::{RecordingClient, StartedSession, index_of};
+use cluster_tests::client::{RecordingClient, StartedSession, parse_index};
 use cluster_tests::clock::now_us;
 use cluster_tests::cluster::MAX_STALENESS_MS;
 use cluster_tests::cluster::TestCluster;
-use cluster_tests::facts::{self, wait_for, wait_until};
-use cluster_tests::verifier::kid_of;
+use cluster_tests::conditions::{self, wait_for, wait_until};
+use cluster_tests::verifier::jwt_key_id;
 use curfew_verifier::{Fact, Reason, Refused, Verifier};
 use serde_json::json;
 use std::sync::{Arc, Mutex};
 
 /// The default issuer.
 const ISSUER: &str = "http://127.0.0.1:7400";
-const BOUND_US: u64 = MAX_STALENESS_MS * 1_000;
+const MAX_STALENESS_US: u64 = MAX_STALENESS_MS * 1_000;
 
-const UNBROKEN: &str = "nothing panics while it is held";
+const LOCK_POISONED: &str = "lock poisoned";
 
 /// A verifier and the events it has emitted.
 struct ObservedVerifier {
     verifier: Verifier,
-    said: Arc<Mutex<Vec<Fact>>>,
+    events: Arc<Mutex<Vec<Fact>>>,
 }
 
 #[test]
-fn verifier_library_survives_killed_nodes() {
-    let cluster = TestCluster::formed("verifier_library", 3);
+fn verifier_handles_revocations_failover_and_key_rotation() {
+    let cluster = TestCluster::launch("verifier_library", 3);
     let client = cluster.client("verifier_library");
-    cluster.all_fresh();
-    let service = ObservedVerifier::started(&cluster);
-    service.ready();
+    cluster.wait_all_fresh();
+    let service = ObservedVerifier::start(&cluster);
+    service.wait_ready();
 
-    one_session(&service, &client);
-    wide(&service, &client);
-    kills(&service, &cluster, &client);
-    keys(&service, &cluster, &client);
+    check_session_revocation(&service, &client);
+    check_bulk_revocations(&service, &client);
+    check_failover(&service, &cluster, &client);
+    check_key_rotation_and_withdrawal(&service, &cluster, &client);
 
     assert_eq!(
         service.verifier.status().resyncs_total,
         0,
         "{:?}",
-        service.said()
+        service.events()
     );
-    let ObservedVerifier { verifier, said } = service;
+    let ObservedVerifier { verifier, events } = service;
     drop(verifier);
-    wait_for("the follower to end", || {
-        said.lock()
-            .expect(UNBROKEN)
+    wait_for("the verifier to stop", || {
+        events
+            .lock()
+            .expect(LOCK_POISONED)
             .contains(&Fact::Stopped)
             .then_some(())
     });
-    wait_for("no subscriber to be left", || {
+    wait_for("all subscribers to disconnect", || {
         (1..=3)
             .all(|node| cluster.metric(node, "curfew_feed_subscribers") == 0.0)
             .then_some(())
     });
-    facts::check_final_state(&cluster);
+    conditions::check_final_state(&cluster);
 }
 
 impl ObservedVerifier {
-    fn started(cluster: &TestCluster) -> Self {
-        let said: Arc<Mutex<Vec<Fact>>> = Arc::default();
-        let hears = said.clone();
+    fn start(cluster: &TestCluster) -> Self {
+        let events: Arc<Mutex<Vec<Fact>>> = Arc::default();
+        let sink = events.clone();
         let builder = Verifier::builder()
             .nodes((1..=3).map(|node| url(cluster, node)))
             .api_key(cluster.root_key())
             .issuer(ISSUER);
         let verifier = builder
-            .observer(move |fact| hears.lock().expect(UNBROKEN).push(fact.clone()))
+            .observer(move |event| sink.lock().expect(LOCK_POISONED).push(event.clone()))
             .start()
             .expect("a verifier");
-        Self { verifier, said }
+        Self { verifier, events }
     }
 
-    fn said(&self) -> Vec<Fact> {
-        self.said.lock().expect(UNBROKEN).clone()
+    fn events(&self) -> Vec<Fact> {
+        self.events.lock().expect(LOCK_POISONED).clone()
     }
 
     #[track_caller]
-    fn ready(&self) {
+    fn wait_ready(&self) {
         wait_until("the verifier is fresh and has keys", || {
             let status = self.verifier.status();
             if status.fresh && status.keys > 0 {
                 Ok(())
             } else {
-                Err(format!("{status:?}, {:?}", self.said()))
+                Err(format!("{status:?}, {:?}", self.events()))
             }
         });
     }
 
     #[track_caller]
-    fn accepts(&self, session: &StartedSession) {
-        let verdict = wait_for("the verifier is fresh", || {
-            let verdict = self.verifier.verify(&session.jwt);
-            (!matches!(verdict, Err(Refused::Stale { .. }))).then_some(verdict)
+    fn assert_accepts(&self, session: &StartedSession) {
+        let result = wait_for("the verifier is fresh", || {
+            let result = self.verifier.verify(&session.jwt);
+            (!matches!(result, Err(Refused::Stale { .. }))).then_some(result)
         });
-        let verified = verdict.unwrap_or_else(|refused| {
+        let verified = result.unwrap_or_else(|reason| {
             panic!(
-                "{}: {refused:?}, {:?}, {:?}",
+                "{}: {reason:?}, {:?}, {:?}",
                 session.user,
                 self.verifier.status(),
-                self.said()
+                self.events()
             )
         });
         assert_eq!(
@@ -115,140 +116,143 @@ impl ObservedVerifier {
                 verified.claims().user_id.as_str(),
                 verified.claims().session_id.to_string()
             ),
-            (session.user.as_str(), session.session.clone())
+            (session.user.as_str(), session.id.clone())
         );
     }
 
     /// Polls until the verifier rejects the JWT. Panics if it is accepted more than `max_staleness`
     /// after the acknowledgment.
     #[track_caller]
-    fn comes_to_refuse(&self, session: &StartedSession, acknowledged_us: u64, refused: &Refused) {
+    fn assert_rejects_in_time(
+        &self,
+        session: &StartedSession,
+        acknowledged_us: u64,
+        expected: &Refused,
+    ) {
         loop {
-            let began_us = now_us();
+            let start_us = now_us();
             match self.verifier.verify(&session.jwt) {
-                Err(why) if why == *refused => break,
+                Err(reason) if reason == *expected => break,
                 Err(Refused::Stale { .. }) => {}
-                Err(why) => panic!("{}: {why:?} instead of {refused:?}", session.user),
+                Err(reason) => panic!("{}: {reason:?} instead of {expected:?}", session.user),
                 Ok(_) => assert!(
-                    began_us < acknowledged_us + BOUND_US,
-                    "accepted {} us after the acknowledgement",
-                    began_us - acknowledged_us
+                    start_us < acknowledged_us + MAX_STALENESS_US,
+                    "accepted {} us after the acknowledgment",
+                    start_us - acknowledged_us
                 ),
             }
             assert!(
-                began_us < acknowledged_us + 10 * BOUND_US,
-                "never refused: {:?}",
+                start_us < acknowledged_us + 10 * MAX_STALENESS_US,
+                "never rejected: {:?}",
                 self.verifier.status()
             );
-            cluster_tests::clock::park(std::time::Duration::from_millis(1));
+            cluster_tests::clock::sleep(std::time::Duration::from_millis(1));
         }
         eprintln!(
-            "{} refused {} us after the acknowledgement",
+            "{} rejected {} us after the acknowledgment",
             session.user,
             now_us().saturating_sub(acknowledged_us)
         );
     }
 }
 
-fn one_session(service: &ObservedVerifier, client: &RecordingClient) {
+fn check_session_revocation(service: &ObservedVerifier, client: &RecordingClient) {
     let sessions: Vec<StartedSession> = (1..=3)
         .map(|node| client.start_with_retry(node, "ada"))
         .collect();
-    sessions.iter().for_each(|session| service.accepts(session));
-    let watched = service
+    sessions
+        .iter()
+        .for_each(|session| service.assert_accepts(session));
+    let victim = service
         .verifier
         .verify(&sessions[0].jwt)
-        .expect("it is active");
-    let other = service
+        .expect("the session is active");
+    let bystander = service
         .verifier
         .verify(&sessions[1].jwt)
-        .expect("it is active");
-    let (mut watch, mut others) = (
-        service.verifier.watch(&watched),
-        service.verifier.watch(&other),
+        .expect("the session is active");
+    let (mut watch, mut bystander_watch) = (
+        service.verifier.watch(&victim),
+        service.verifier.watch(&bystander),
     );
-    let revoked = client.revoke_with_retry(2, &sessions[0]);
-    service.comes_to_refuse(&sessions[0], revoked.t1, &Refused::Revoked);
+    let revocation = client.revoke_with_retry(2, &sessions[0]);
+    service.assert_rejects_in_time(&sessions[0], revocation.t1, &Refused::Revoked);
     let ended = wait_for("the watch to end", || watch.has_ended());
     assert_eq!(ended.reason, Reason::Session);
-    assert_eq!(others.has_ended(), None);
+    assert_eq!(bystander_watch.has_ended(), None);
     assert_eq!(
         service
             .verifier
-            .watch(&watched)
+            .watch(&victim)
             .has_ended()
-            .map(|it| it.reason),
+            .map(|ended| ended.reason),
         Some(Reason::Session),
-        "who watches too late is told at once"
+        "a watch on a revoked session should complete immediately"
     );
-    service.accepts(&sessions[1]);
+    service.assert_accepts(&sessions[1]);
     wait_until("the revocation is acknowledged to the node", || {
-        let acked =
-            |fact: &Fact| matches!(fact, Fact::Acknowledged { index } if *index >= revoked.index);
-        if service.said().iter().any(acked) {
+        let is_ack = |event: &Fact| matches!(event, Fact::Acknowledged { index } if *index >= revocation.index);
+        if service.events().iter().any(is_ack) {
             Ok(())
         } else {
-            Err(format!("{:?}", service.said()))
+            Err(format!("{:?}", service.events()))
         }
     });
 }
 
-fn wide(service: &ObservedVerifier, client: &RecordingClient) {
+fn check_bulk_revocations(service: &ObservedVerifier, client: &RecordingClient) {
     let sessions: Vec<StartedSession> = (1..=3)
         .map(|node| client.start_with_retry(node, "eve"))
         .collect();
-    let revoked = client
+    let revocation = client
         .revoke_user(3, "eve", Some(&sessions[1]))
-        .done("a revocation of a user");
-    service.comes_to_refuse(&sessions[0], revoked.t1, &Refused::Revoked);
-    service.comes_to_refuse(&sessions[2], revoked.t1, &Refused::Revoked);
-    service.accepts(&sessions[1]);
-    let later = client.start_with_retry(1, "eve");
-    service.accepts(&later);
+        .expect_applied("a user revocation");
+    service.assert_rejects_in_time(&sessions[0], revocation.t1, &Refused::Revoked);
+    service.assert_rejects_in_time(&sessions[2], revocation.t1, &Refused::Revoked);
+    service.assert_accepts(&sessions[1]);
+    let new_session = client.start_with_retry(1, "eve");
+    service.assert_accepts(&new_session);
 
-    let spared = client.start_with_retry(1, "spared");
-    let shown = client
-        .ask(1, "GET", &format!("/v1/sessions/{}", spared.session), None)
-        .expect("an answer");
-    let moment = shown.body["session"]["started_at"]
+    let survivor = client.start_with_retry(1, "spared");
+    let response = client
+        .request(1, "GET", &format!("/v1/sessions/{}", survivor.id), None)
+        .expect("a response");
+    let cutoff = response.body["session"]["started_at"]
         .as_str()
-        .expect("it has a start")
+        .expect("a start time")
         .to_owned();
-    let revoked = client
-        .revoke_before(1, &moment, &spared)
-        .done("a revocation of all before a moment");
-    service.comes_to_refuse(&sessions[1], revoked.t1, &Refused::Revoked);
-    service.comes_to_refuse(&later, revoked.t1, &Refused::Revoked);
-    service.accepts(&spared);
+    let revocation = client
+        .revoke_before(1, &cutoff, &survivor)
+        .expect_applied("a cutoff revocation");
+    service.assert_rejects_in_time(&sessions[1], revocation.t1, &Refused::Revoked);
+    service.assert_rejects_in_time(&new_session, revocation.t1, &Refused::Revoked);
+    service.assert_accepts(&survivor);
 }
 
-fn kills(service: &ObservedVerifier, cluster: &TestCluster, client: &RecordingClient) {
-    for victim in [followed, |_: &ObservedVerifier, cluster: &TestCluster| {
-        cluster.wait_leader()
-    }] {
-        let (lives, ends) = (
+fn check_failover(service: &ObservedVerifier, cluster: &TestCluster, client: &RecordingClient) {
+    for choose_node in [
+        upstream_node,
+        |_: &ObservedVerifier, cluster: &TestCluster| cluster.wait_leader(),
+    ] {
+        let (survivor, victim) = (
             client.start_with_retry(1, "lives"),
             client.start_with_retry(2, "ends"),
         );
-        service.accepts(&lives);
-        let killed = victim(service, cluster);
-        cluster.kill(killed);
-        let others: Vec<u64> = (1..=3).filter(|node| *node != killed).collect();
-        cluster.fresh(&others);
-        let revoked = client.revoke_with_retry(others[0], &ends);
-        service.comes_to_refuse(&ends, revoked.t1, &Refused::Revoked);
-        service.ready();
-        service.accepts(&lives);
-        assert_ne!(followed(service, cluster), killed);
-        cluster.start(killed);
-        cluster.all_fresh();
+        service.assert_accepts(&survivor);
+        let killed_node = choose_node(service, cluster);
+        cluster.kill(killed_node);
+        let live_nodes: Vec<u64> = (1..=3).filter(|node| *node != killed_node).collect();
+        cluster.wait_fresh(&live_nodes);
+        let revocation = client.revoke_with_retry(live_nodes[0], &victim);
+        service.assert_rejects_in_time(&victim, revocation.t1, &Refused::Revoked);
+        service.wait_ready();
+        service.assert_accepts(&survivor);
+        assert_ne!(upstream_node(service, cluster), killed_node);
+        cluster.start(killed_node);
+        cluster.wait_all_fresh();
     }
-    let position = service
-        .verifier
-        .status()
-        .position
-        .expect("it has a position");
-    assert!(index_of(&position).is_some(), "{position}");
+    let position = service.verifier.status().position.expect("a feed position");
+    assert!(parse_index(&position).is_some(), "{position}");
 }
 
 fn url(cluster: &TestCluster, node: u64) -> String {
@@ -256,50 +260,56 @@ fn url(cluster: &TestCluster, node: u64) -> String {
 }
 
 #[track_caller]
-fn followed(service: &ObservedVerifier, cluster: &TestCluster) -> u64 {
+fn upstream_node(service: &ObservedVerifier, cluster: &TestCluster) -> u64 {
     wait_for("the verifier to follow a node", || {
         let node = service.verifier.status().node?;
         (1..=3).find(|id| url(cluster, *id) == *node)
     })
 }
 
-fn keys(service: &ObservedVerifier, cluster: &TestCluster, client: &RecordingClient) {
-    let old = client.start_with_retry(1, "old");
-    let rotated = client
-        .admin(
+fn check_key_rotation_and_withdrawal(
+    service: &ObservedVerifier,
+    cluster: &TestCluster,
+    client: &RecordingClient,
+) {
+    let old_session = client.start_with_retry(1, "old");
+    let rotation = client
+        .admin_write(
             2,
             "POST",
             "/admin/v1/keys/rotate",
             Some(&json!({"force": true})),
         )
-        .done("a rotation");
-    (1..=3)
-        .for_each(|node| cluster.applied(node, rotated.index().expect("a write has a position")));
-    let new: Vec<StartedSession> = (1..=3)
+        .expect_applied("a rotation");
+    (1..=3).for_each(|node| {
+        cluster.wait_applied(node, rotation.index().expect("a write has a position"))
+    });
+    let new_sessions: Vec<StartedSession> = (1..=3)
         .map(|node| client.start_with_retry(node, "new"))
         .collect();
-    let kid = kid_of(&new[0].jwt);
-    assert_ne!(kid, kid_of(&old.jwt));
-    new.iter()
-        .chain([&old])
-        .for_each(|session| service.accepts(session));
-    let withdrawn = client.admin(
+    let kid = jwt_key_id(&new_sessions[0].jwt);
+    assert_ne!(kid, jwt_key_id(&old_session.jwt));
+    new_sessions
+        .iter()
+        .chain([&old_session])
+        .for_each(|session| service.assert_accepts(session));
+    let withdrawal = client.admin_write(
         3,
         "POST",
         &format!("/admin/v1/keys/{kid}/withdraw"),
         Some(&json!({"reason": "leaked"})),
     );
-    let (withdrawn, acknowledged_us) = (withdrawn.done("a withdrawal"), now_us());
-    assert!(withdrawn.index().is_some());
-    new.iter().for_each(|session| {
-        service.comes_to_refuse(session, acknowledged_us, &Refused::KeyWithdrawn)
+    let (withdrawal, acknowledged_us) = (withdrawal.expect_applied("a withdrawal"), now_us());
+    assert!(withdrawal.index().is_some());
+    new_sessions.iter().for_each(|session| {
+        service.assert_rejects_in_time(session, acknowledged_us, &Refused::KeyWithdrawn)
     });
-    service.accepts(&old);
+    service.assert_accepts(&old_session);
     let third = client.start_with_retry(1, "third");
-    wait_until("a JWT of the third key is accepted", || {
+    wait_until("a JWT signed by the third key is accepted", || {
         service
             .verifier
             .verify(&third.jwt)
-            .map_err(|why| format!("{why:?}"))
+            .map_err(|reason| format!("{reason:?}"))
     });
 }

@@ -1,7 +1,7 @@
 //! Waits until no current or former subscriber of this node can accept a revoked session (G4).
 
 use super::hub::Hub;
-use super::leases::{AckStatus, Report};
+use super::leases::{AckReport, AckStatus};
 use curfew_model::domain::LogIndex;
 use curfew_platform::clock::{BootTime, wait};
 use std::time::Duration;
@@ -13,38 +13,38 @@ impl Hub {
     pub(crate) async fn confirm(
         &self,
         index: LogIndex,
-        asked: BootTime,
-        until: BootTime,
-    ) -> Report {
+        requested_at: BootTime,
+        deadline: BootTime,
+    ) -> AckReport {
         debug_assert!(
-            self.reported() >= index,
+            self.last_published() >= index,
             "entry {index} is confirmed before it is published (G4)"
         );
-        let needed = self
+        let required_index = self
             .view()
             .read()
-            .last_revocation_upto(index)
+            .last_revocation_up_to(index)
             .map_or(0, |entry| entry.index);
-        let mut lowest = self.lowest();
+        let mut min_acked = self.watch_min_acked();
         loop {
             let now = self.clock().boot();
-            lowest.mark_unchanged();
-            let wake_at = match self.ack_status(needed, now) {
+            min_acked.mark_unchanged();
+            let wake_at = match self.ack_status(required_index, now) {
                 AckStatus::Complete => break,
-                AckStatus::Acks => {
+                AckStatus::AwaitingAcks => {
                     // Request acknowledgments even if the deadline has already passed.
-                    self.ask_for_acks(needed);
-                    until
+                    self.request_acks(required_index);
+                    deadline
                 }
-                AckStatus::Until(moment) => moment.min(until),
+                AckStatus::WaitUntil(expires_at) => expires_at.min(deadline),
             };
-            if now >= until {
+            if now >= deadline {
                 break;
             }
-            let left = Duration::from_micros(wake_at.us_since(now).saturating_add(1));
+            let remaining = Duration::from_micros(wake_at.us_since(now).saturating_add(1));
             // The result does not matter, because the loop reads the clock again.
-            let _ = wait::timeout(left, lowest.changed()).await;
+            let _ = wait::timeout(remaining, min_acked.changed()).await;
         }
-        self.report(needed, asked, self.clock().boot())
+        self.ack_report(required_index, requested_at, self.clock().boot())
     }
 }

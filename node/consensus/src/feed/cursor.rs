@@ -1,6 +1,6 @@
 //! Tracks a stream's position in the log and in the ring.
 
-use super::ring::Place;
+use super::ring::RingOffset;
 use curfew_model::domain::{ClusterId, LogIndex, Position};
 
 #[derive(PartialEq, Eq, Debug)]
@@ -11,13 +11,13 @@ pub(super) struct StreamCursor {
     /// If set, read the state up to this index before reading the ring.
     pub(super) backlog: Option<LogIndex>,
     /// The offset of the next ring item to read.
-    pub(super) place: Place,
+    pub(super) ring_offset: RingOffset,
     /// Set if the stream cannot resume from the client's position.
-    pub(super) lost: bool,
+    pub(super) needs_resync: bool,
     /// Number of heartbeats sent while the client was ahead of this node.
-    pub(super) beats_ahead: u64,
+    pub(super) heartbeats_while_ahead: u64,
     /// The index to send in a `confirm` frame once the backlog has been sent.
-    pub(super) confirm: Option<LogIndex>,
+    pub(super) pending_confirm: Option<LogIndex>,
 }
 
 impl StreamCursor {
@@ -25,60 +25,65 @@ impl StreamCursor {
     pub(super) fn new(
         after: Option<Position>,
         cluster: ClusterId,
-        reported: LogIndex,
+        last_published: LogIndex,
         floor: LogIndex,
-        place: Place,
+        ring_offset: RingOffset,
     ) -> Self {
-        let lost = after.is_some_and(|after| after.cluster != cluster || after.index < floor);
+        let needs_resync =
+            after.is_some_and(|after| after.cluster != cluster || after.index < floor);
         let position = after
-            .filter(|_| !lost)
-            .map_or(reported, |after| after.index);
+            .filter(|_| !needs_resync)
+            .map_or(last_published, |after| after.index);
         Self {
             cluster,
             position,
-            backlog: (position < reported).then_some(reported),
-            place,
-            lost,
-            beats_ahead: 0,
-            confirm: None,
+            backlog: (position < last_published).then_some(last_published),
+            ring_offset,
+            needs_resync,
+            heartbeats_while_ahead: 0,
+            pending_confirm: None,
         }
     }
 
     /// Returns whether the client has received everything published so far. Only then may `hello`
     /// report the node as fresh.
-    pub(super) fn is_live(&self) -> bool {
-        self.backlog.is_none() && !self.lost
+    pub(super) fn is_caught_up(&self) -> bool {
+        self.backlog.is_none() && !self.needs_resync
     }
 
-    pub(super) fn resumes_below(&self, index: LogIndex) -> bool {
-        !self.lost && self.backlog.is_some() && self.position < index
+    pub(super) fn resumes_before(&self, index: LogIndex) -> bool {
+        !self.needs_resync && self.backlog.is_some() && self.position < index
     }
 
     /// Returns the client's position, capped at the last published index.
-    pub(super) fn reported_to_subscriber(&self, reported: LogIndex) -> LogIndex {
-        self.position.min(reported)
+    pub(super) fn delivered_index(&self, last_published: LogIndex) -> LogIndex {
+        self.position.min(last_published)
     }
 
     /// Returns whether the node may report itself as fresh at `index`. A client that is ahead of
     /// this node must not rely on the node's freshness until the node has caught up. See also
     /// [`Hub::min_fresh_index`](super::Hub::min_fresh_index).
-    pub(super) fn may_hear_fresh(&self, fresh_from: Option<LogIndex>, index: LogIndex) -> bool {
-        self.position <= index && fresh_from.is_some_and(|from| from <= index)
+    pub(super) fn can_report_fresh(
+        &self,
+        min_fresh_index: Option<LogIndex>,
+        index: LogIndex,
+    ) -> bool {
+        self.position <= index && min_fresh_index.is_some_and(|min| min <= index)
     }
 
     /// Returns the index that the client implicitly acknowledges by resuming from it, or 0 if the
     /// client needs a `resync`.
-    pub(super) fn declared(&self, reported: LogIndex) -> LogIndex {
-        if self.lost {
+    pub(super) fn initial_acked_index(&self, last_published: LogIndex) -> LogIndex {
+        if self.needs_resync {
             0
         } else {
-            self.reported_to_subscriber(reported)
+            self.delivered_index(last_published)
         }
     }
 
     /// Returns the event ID for `hello`, or `None` if a `resync` follows. The client must keep its
     /// old position until it has read the `resync`.
-    pub(super) fn id_of_hello(&self) -> Option<LogIndex> {
-        (!self.lost).then_some(self.position)
+    pub(super) fn hello_event_id(&self) -> Option<LogIndex> {
+        (!self.needs_resync).then_some(self.position)
     }
 }

@@ -1,13 +1,13 @@
 //! Encodes feed messages as Server-Sent Events. Each revocation is a flat JSON object, regardless
 //! of its scope.
 
-use super::freshness_fields::FreshnessFields;
+use super::freshness::FreshnessFields;
 use bytes::Bytes;
-use curfew_model::as_text::AsText;
 use curfew_model::domain::{
     ClusterId, LogIndex, Position, Revocation, RevocationEntry, RevocationScope, SessionId,
     Timestamp, UserGroup,
 };
+use curfew_model::serde_string::AsText;
 use schemars::{JsonSchema, Schema, SchemaGenerator};
 use serde::ser::SerializeSeq;
 use serde::{Deserialize, Serialize, Serializer};
@@ -39,12 +39,11 @@ impl Frame {
     fn new(id: Option<Position>, event: &str, data: &impl Serialize) -> Self {
         let mut text = String::new();
         if let Some(id) = id {
-            push(&mut text, format_args!("id: {id}\n"));
+            push_fmt(&mut text, format_args!("id: {id}\n"));
         }
         let id_len = text.len();
-        let data = serde_json::to_string(data)
-            .expect("the bodies of the feed are maps of strings and numbers");
-        push(&mut text, format_args!("event: {event}\ndata: {data}\n\n"));
+        let data = serde_json::to_string(data).expect("feed payloads always serialize");
+        push_fmt(&mut text, format_args!("event: {event}\ndata: {data}\n\n"));
         Self {
             bytes: text.into(),
             id_len,
@@ -52,14 +51,14 @@ impl Frame {
     }
 }
 
-fn push(text: &mut String, what: std::fmt::Arguments<'_>) {
-    text.write_fmt(what)
+fn push_fmt(text: &mut String, args: std::fmt::Arguments<'_>) {
+    text.write_fmt(args)
         .expect("writing to a string does not fail");
 }
 
 /// Encodes an event for a stream that is not part of the feed.
 #[must_use]
-pub fn event(name: &str, data: &impl Serialize) -> Bytes {
+pub fn encode_event(name: &str, data: &impl Serialize) -> Bytes {
     Frame::new(None, name, data).with_id()
 }
 
@@ -119,9 +118,9 @@ pub(super) fn revocation(cluster: ClusterId, entry: &RevocationEntry) -> Frame {
 pub(super) struct RevocationFrames {
     cluster: ClusterId,
     entry: Arc<RevocationEntry>,
-    whole: Frame,
+    unredacted: Frame,
     /// Applications that the entry does not affect share the key `None`.
-    of_applications: Mutex<Vec<(Option<UserGroup>, Frame)>>,
+    redacted: Mutex<Vec<(Option<UserGroup>, Frame)>>,
 }
 
 impl RevocationFrames {
@@ -129,27 +128,24 @@ impl RevocationFrames {
         Self {
             cluster,
             entry: entry.clone(),
-            whole: revocation(cluster, entry),
-            of_applications: Mutex::default(),
+            unredacted: revocation(cluster, entry),
+            redacted: Mutex::default(),
         }
     }
 
     /// Returns the frame for a subscriber restricted to `users`, or the unredacted frame if `users`
     /// is `None`.
-    pub(super) fn seen_by(&self, users: Option<UserGroup>) -> Bytes {
+    pub(super) fn frame_for_users(&self, users: Option<UserGroup>) -> Bytes {
         let Some(users) = users else {
-            return self.whole.with_id();
+            return self.unredacted.with_id();
         };
-        let form = self.entry.concerns(users).then_some(users);
-        let mut frames = self
-            .of_applications
-            .lock()
-            .expect("encoding does not panic");
-        if let Some((_, frame)) = frames.iter().find(|(known, _)| *known == form) {
+        let cache_key = self.entry.affects(users).then_some(users);
+        let mut frames = self.redacted.lock().expect("encoding does not panic");
+        if let Some((_, frame)) = frames.iter().find(|(key, _)| *key == cache_key) {
             return frame.with_id();
         }
-        let frame = revocation(self.cluster, &self.entry.seen_by(users));
-        frames.push((form, frame.clone()));
+        let frame = revocation(self.cluster, &self.entry.redact(users));
+        frames.push((cache_key, frame.clone()));
         frame.with_id()
     }
 }
@@ -204,14 +200,14 @@ pub(super) fn resync(cluster: ClusterId, index: LogIndex) -> Bytes {
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct ListedRevocation {
     entry: Arc<RevocationEntry>,
-    nth: usize,
+    offset: usize,
 }
 
 impl ListedRevocation {
-    pub(super) fn all(entry: &Arc<RevocationEntry>) -> impl Iterator<Item = Self> + '_ {
-        (0..entry.revocations.len()).map(|nth| Self {
+    pub(super) fn from_entry(entry: &Arc<RevocationEntry>) -> impl Iterator<Item = Self> + '_ {
+        (0..entry.revocations.len()).map(|offset| Self {
             entry: entry.clone(),
-            nth,
+            offset,
         })
     }
 
@@ -223,7 +219,7 @@ impl ListedRevocation {
 
 impl Serialize for ListedRevocation {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        RevocationShape::new(&self.entry, &self.entry.revocations[self.nth]).serialize(serializer)
+        RevocationView::new(&self.entry, &self.entry.revocations[self.offset]).serialize(serializer)
     }
 }
 
@@ -234,7 +230,7 @@ impl Serialize for EntryRevocations<'_> {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         let mut array = serializer.serialize_seq(Some(self.0.revocations.len()))?;
         for revocation in &self.0.revocations {
-            array.serialize_element(&RevocationShape::new(self.0, revocation))?;
+            array.serialize_element(&RevocationView::new(self.0, revocation))?;
         }
         array.end()
     }
@@ -246,16 +242,12 @@ impl JsonSchema for ListedRevocation {
     }
 
     fn json_schema(generator: &mut SchemaGenerator) -> Schema {
-        RevocationShape::json_schema(generator)
+        RevocationView::json_schema(generator)
     }
 }
 
 #[derive(Serialize, Deserialize, JsonSchema)]
-#[expect(
-    missing_docs,
-    reason = "verifier/docs/feed-protocol.md describes the members"
-)]
-pub struct RevocationShape<'a> {
+pub struct RevocationView<'a> {
     pub index: LogIndex,
     pub scope: Cow<'static, str>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -274,12 +266,12 @@ pub struct RevocationShape<'a> {
     pub until: AsText<Timestamp>,
 }
 
-impl<'a> RevocationShape<'a> {
+impl<'a> RevocationView<'a> {
     #[must_use]
     pub fn new(entry: &RevocationEntry, revocation: &'a Revocation) -> Self {
         let reason = revocation.reason.as_deref();
         let (index, at, until) = (entry.index, entry.at, entry.until);
-        let bare = Self {
+        let base = Self {
             index,
             scope: "".into(),
             session_id: None,
@@ -292,37 +284,38 @@ impl<'a> RevocationShape<'a> {
             until: AsText(until),
         };
         match &revocation.scope {
-            RevocationScope::Session(s) => Self {
+            RevocationScope::Session(scope) => Self {
                 scope: "session".into(),
-                session_id: Some(AsText(s.session_id)),
-                user_id: Some(Cow::Borrowed(&s.user_id)),
-                ..bare
+                session_id: Some(AsText(scope.session_id)),
+                user_id: Some(Cow::Borrowed(&scope.user_id)),
+                ..base
             },
-            RevocationScope::User(s) => {
-                let (rev_below, except_session_id) = (Some(s.rev_below), s.except_session_id);
+            RevocationScope::User(scope) => {
+                let (rev_below, except_session_id) =
+                    (Some(scope.rev_below), scope.except_session_id);
                 Self {
                     scope: "user".into(),
-                    user_id: Some(Cow::Borrowed(&s.user_id)),
+                    user_id: Some(Cow::Borrowed(&scope.user_id)),
                     rev_below,
                     except_session_id: except_session_id.map(AsText),
-                    ..bare
+                    ..base
                 }
             }
-            RevocationScope::All(s) => Self {
+            RevocationScope::All(scope) => Self {
                 scope: "all".into(),
-                rev_below: Some(s.rev_below),
-                ..bare
+                rev_below: Some(scope.rev_below),
+                ..base
             },
-            RevocationScope::Key(s) => Self {
+            RevocationScope::Key(scope) => Self {
                 scope: "key".into(),
-                kid: Some(Cow::Borrowed(&s.kid)),
-                ..bare
+                kid: Some(Cow::Borrowed(&scope.kid)),
+                ..base
             },
-            RevocationScope::Change(s) => Self {
+            RevocationScope::Change(scope) => Self {
                 scope: "change".into(),
-                session_id: Some(AsText(s.session_id)),
-                user_id: Some(Cow::Borrowed(&s.user_id)),
-                ..bare
+                session_id: Some(AsText(scope.session_id)),
+                user_id: Some(Cow::Borrowed(&scope.user_id)),
+                ..base
             },
         }
     }
@@ -366,22 +359,22 @@ mod tests {
     }
 
     #[test]
-    fn nonce_cannot_break_the_hello_event() {
-        let hello_of = |nonce| HelloData {
+    fn hello_escapes_newlines_in_nonce() {
+        let hello_data = |nonce| HelloData {
             subscriber: "s",
             cluster: AsText(CLUSTER),
             nonce,
             heartbeat_ms: 250,
             freshness_fields: freshness_fields(),
         };
-        let bytes = hello(Some(7), &hello_of(Some("a\n\nevent: revocation")));
-        let head = "retry: 1000\nid: 7f3ac210.7\nevent: hello\ndata: {\"subscriber\":\"s\",\"cluster\":\"7f3ac210\",";
+        let bytes = hello(Some(7), &hello_data(Some("a\n\nevent: revocation")));
+        let prefix = "retry: 1000\nid: 7f3ac210.7\nevent: hello\ndata: {\"subscriber\":\"s\",\"cluster\":\"7f3ac210\",";
         assert!(text(&bytes).starts_with(&format!(
-            "{head}\"nonce\":\"a\\n\\nevent: revocation\",\"heartbeat_ms\":250,\"index\":4711,"
+            "{prefix}\"nonce\":\"a\\n\\nevent: revocation\",\"heartbeat_ms\":250,\"index\":4711,"
         )));
         assert_eq!(text(&bytes).lines().count(), 5);
         assert!(
-            text(&hello(None, &hello_of(None)))
+            text(&hello(None, &hello_data(None)))
                 .starts_with("retry: 1000\nevent: hello\ndata: {\"subscriber\":\"s\",\"cluster\":\"7f3ac210\",\"heartbeat_ms\"")
         );
     }
@@ -399,7 +392,7 @@ mod tests {
         );
     }
 
-    fn listed(scope: RevocationScope, reason: Option<&str>) -> String {
+    fn revocation_json(scope: RevocationScope, reason: Option<&str>) -> String {
         let revocations = vec![Revocation::new(scope, reason.map(str::to_owned))];
         let entry = Arc::new(RevocationEntry {
             index: 9,
@@ -407,21 +400,21 @@ mod tests {
             until: Timestamp(1_767_261_917_000),
             revocations,
         });
-        serde_json::to_string(&ListedRevocation::all(&entry).next().unwrap()).unwrap()
+        serde_json::to_string(&ListedRevocation::from_entry(&entry).next().unwrap()).unwrap()
     }
 
     #[test]
-    fn each_scope_has_its_members_and_no_others() {
+    fn each_scope_serializes_only_its_own_fields() {
         const TIMES: &str = r#""at":"2026-01-01T10:00:00.000Z","until":"2026-01-01T10:05:17.000Z""#;
         let session_id = SessionId([0; 16]);
         let session = RevocationScope::Session(SessionScope {
             session_id,
             user_id: "u\"1".into(),
         });
-        let of_session = r#"{"index":9,"scope":"session","session_id":"ses_AAAAAAAAAAAAAAAAAAAAAA","user_id":"u\"1","reason":"logout","#;
+        let session_json = r#"{"index":9,"scope":"session","session_id":"ses_AAAAAAAAAAAAAAAAAAAAAA","user_id":"u\"1","reason":"logout","#;
         assert_eq!(
-            listed(session, Some("logout")),
-            format!("{of_session}{TIMES}}}")
+            revocation_json(session, Some("logout")),
+            format!("{session_json}{TIMES}}}")
         );
         let user = |except_session_id| {
             RevocationScope::User(UserScope {
@@ -431,20 +424,20 @@ mod tests {
             })
         };
         assert_eq!(
-            listed(user(None), None),
+            revocation_json(user(None), None),
             format!(r#"{{"index":9,"scope":"user","user_id":"u","rev_below":9,{TIMES}}}"#)
         );
-        let except = r#"{"index":9,"scope":"user","user_id":"u","rev_below":9,"except_session_id":"ses_AAAAAAAAAAAAAAAAAAAAAA","#;
+        let except_json = r#"{"index":9,"scope":"user","user_id":"u","rev_below":9,"except_session_id":"ses_AAAAAAAAAAAAAAAAAAAAAA","#;
         assert_eq!(
-            listed(user(Some(session_id)), None),
-            format!("{except}{TIMES}}}")
+            revocation_json(user(Some(session_id)), None),
+            format!("{except_json}{TIMES}}}")
         );
         assert_eq!(
-            listed(RevocationScope::All(AllScope { rev_below: 3 }), None),
+            revocation_json(RevocationScope::All(AllScope { rev_below: 3 }), None),
             format!(r#"{{"index":9,"scope":"all","rev_below":3,{TIMES}}}"#)
         );
         assert_eq!(
-            listed(
+            revocation_json(
                 RevocationScope::Key(SigningKeyScope { kid: "k".into() }),
                 None
             ),

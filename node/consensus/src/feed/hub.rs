@@ -3,18 +3,18 @@
 
 use super::cursor::StreamCursor;
 use super::frame::{self, HelloData};
-use super::freshness_fields::{FreshnessFields, HeartbeatFacts};
-use super::leases::{AckStatus, GONE_MAX, Leases, Report, StalenessBounds};
-use super::ring::{Head, Overtaken, Place, Ring, RingItem};
-use super::signal::{Signal, Signals, Urgency};
+use super::freshness::{FreshnessFields, FreshnessSample};
+use super::leases::{AckReport, AckStatus, CLOSED_STREAMS_MAX, Leases, StalenessBounds};
+use super::ring::{Lagged, Ring, RingItem, RingOffset, SharedHead};
+use super::signal::{SignalReceiver, SignalSender, Urgency};
 use super::subscribers::{
     AckError, StaleMode, StreamRegistry, SubscribeError, Subscriber, Subscription,
 };
-use curfew_model::as_text::AsText;
 use curfew_model::command::Event;
 use curfew_model::domain::{
-    ClusterId, LogIndex, NodeId, PolicyInForce, Position, SecretHash, Timestamp,
+    ActivePolicy, ClusterId, LogIndex, NodeId, Position, SecretHash, Timestamp,
 };
+use curfew_model::serde_string::AsText;
 use curfew_platform::clock::{BootTime, Clock};
 use curfew_platform::random;
 use curfew_state::View;
@@ -25,7 +25,7 @@ use std::sync::{Arc, Mutex, MutexGuard, OnceLock};
 use tokio::sync::watch;
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct FeedLimits {
+pub struct FeedSettings {
     /// This node's ID. It is embedded in subscriber IDs so that any node can forward an
     /// acknowledgment to this one.
     pub node_id: NodeId,
@@ -64,34 +64,34 @@ pub struct HubStats {
 /// A cloneable handle to this node's revocation feed. The hub's lock and the view's lock are never
 /// held together, so callers must not hold a view guard.
 #[derive(Clone)]
-pub struct Hub(Arc<HubParts>);
+pub struct Hub(Arc<HubShared>);
 
-struct HubParts {
+struct HubShared {
     view: View,
     clock: Clock,
-    settings: FeedLimits,
+    settings: FeedSettings,
     /// A random ID that identifies this process.
-    boot: Arc<str>,
+    boot_id: Arc<str>,
     /// Set once the cluster has formed.
     cluster: OnceLock<ClusterId>,
     inner: Mutex<HubState>,
     closed: AtomicBool,
-    head: Head,
-    wake: Signal,
+    head: SharedHead,
+    wake: SignalSender,
     /// The lowest index acknowledged by any verifier with an open stream.
-    lowest: watch::Sender<LogIndex>,
-    counts: HubCounts,
+    min_acked: watch::Sender<LogIndex>,
+    counters: HubCounters,
 }
 
 struct HubState {
     /// Every revocation up to this index is in the ring or in the state.
-    reported: LogIndex,
+    last_published: LogIndex,
     /// The index of the last known signing key change. Changes from before this process started are
     /// unknown, so the initial value is the first published index.
-    keys_changed: LogIndex,
-    facts: HeartbeatFacts,
+    last_key_change: LogIndex,
+    freshness: FreshnessSample,
     /// When cluster time was last set back, and the time it was set to.
-    set_back: Option<(BootTime, Timestamp)>,
+    clock_rollback: Option<(BootTime, Timestamp)>,
     ring: Ring,
     stream_registry: StreamRegistry,
     leases: Leases,
@@ -101,103 +101,111 @@ struct HubState {
     has_policy: bool,
     /// The policies inherited from before this process started or from a snapshot. This process did
     /// not apply them itself, so only cluster time can tell when their leases expire.
-    inherited: Arc<PolicyInForce>,
+    inherited_policy: Arc<ActivePolicy>,
     /// The last index that the streams were asked to acknowledge.
-    confirming: LogIndex,
+    requested_ack_index: LogIndex,
     /// The published index when this process first became fresh, or `None` until then. Entries
     /// applied while catching up are excluded from the latency metrics.
-    caught_up: Option<LogIndex>,
+    caught_up_index: Option<LogIndex>,
 }
 
 impl HubState {
     /// Stores the latest sample. A sample taken before cluster time was set back still contains the
     /// later, incorrect time. It is clamped here, because the revocation list would otherwise omit
     /// revocations that verifiers still need.
-    fn know(&mut self, facts: HeartbeatFacts) {
-        self.caught_up = self.caught_up.or(facts.fresh.then_some(self.reported));
-        self.facts = match self.set_back {
-            Some((at, to)) if facts.reading.boot <= at => HeartbeatFacts {
-                now: facts.now.min(to),
-                ..facts
-            },
-            _ => facts,
+    fn update_freshness(&mut self, freshness: FreshnessSample) {
+        self.caught_up_index = self
+            .caught_up_index
+            .or(freshness.fresh.then_some(self.last_published));
+        self.freshness = match self.clock_rollback {
+            Some((rolled_back_at, new_time)) if freshness.reading.boot <= rolled_back_at => {
+                FreshnessSample {
+                    now: freshness.now.min(new_time),
+                    ..freshness
+                }
+            }
+            _ => freshness,
         };
     }
 }
 
 #[derive(Default)]
-struct HubCounts {
+struct HubCounters {
     events: AtomicU64,
     heartbeats: AtomicU64,
     dropped: AtomicU64,
     resyncs: AtomicU64,
 }
 
-pub(super) enum Look {
+pub(super) enum RingRead {
     /// The next items, or none if the stream is up to date.
     Items(Vec<RingItem>),
     /// The ring has already dropped the next items. The stream must read the state up to this
     /// index, then continue from this ring offset.
-    Overtaken(LogIndex, Place),
+    Lagged(LogIndex, RingOffset),
 }
 
 /// The initial state and first frames of a new stream.
 pub(super) struct StreamStart {
-    pub(super) me: Arc<Subscriber>,
-    pub(super) course: StreamCursor,
-    pub(super) fresh_from: Option<LogIndex>,
-    pub(super) first: [Option<bytes::Bytes>; 2],
+    pub(super) subscriber: Arc<Subscriber>,
+    pub(super) cursor: StreamCursor,
+    pub(super) min_fresh_index: Option<LogIndex>,
+    pub(super) initial_frames: [Option<bytes::Bytes>; 2],
 }
 
 impl Hub {
     /// Creates a hub over a view. Everything already in the view is treated as published.
     #[must_use]
-    pub fn new(view: View, clock: Clock, settings: FeedLimits) -> Self {
-        let reading = clock.reading();
+    pub fn new(view: View, clock: Clock, settings: FeedSettings) -> Self {
+        let reading = clock.read();
         let state = view.read();
-        let facts =
-            HeartbeatFacts::unknown(reading, state.policy().max_staleness_ms, state.last_at());
-        let staleness_bounds = StalenessBounds::new(facts.max_staleness_ms);
-        let (reported, inherited) = (state.last_applied(), state.policy_in_force().clone());
+        let freshness = FreshnessSample::initial(
+            reading,
+            state.policy().max_staleness_ms,
+            state.last_applied_at(),
+        );
+        let staleness_bounds = StalenessBounds::new(freshness.max_staleness_ms);
+        let (last_published, inherited_policy) =
+            (state.last_applied(), state.active_policy().clone());
         let has_policy = state.cluster().is_some();
         drop(state);
         let ring = Ring::new(settings.subscriber_queue_max);
-        let head = ring.head_for_all();
+        let head = ring.shared_head();
         let stream_registry =
             StreamRegistry::new(settings.subscribers_max, settings.streams_per_key_max);
-        let leases = Leases::new(reading.boot, GONE_MAX);
-        let (boot, wake, lowest) = (
+        let leases = Leases::new(reading.boot, CLOSED_STREAMS_MAX);
+        let (boot_id, wake, min_acked) = (
             random::nonce().into(),
-            Signal::default(),
-            watch::Sender::new(leases.lowest()),
+            SignalSender::default(),
+            watch::Sender::new(leases.min_acked()),
         );
         let inner = HubState {
-            reported,
-            keys_changed: reported,
-            facts,
-            set_back: None,
+            last_published,
+            last_key_change: last_published,
+            freshness,
+            clock_rollback: None,
             ring,
             stream_registry,
             leases,
             staleness_bounds,
             has_policy,
-            inherited,
-            confirming: 0,
-            caught_up: None,
+            inherited_policy,
+            requested_ack_index: 0,
+            caught_up_index: None,
         };
         let inner = Mutex::new(inner);
-        Self(Arc::new(HubParts {
+        Self(Arc::new(HubShared {
             view,
             clock,
             settings,
-            boot,
+            boot_id,
             cluster: OnceLock::new(),
             inner,
             closed: AtomicBool::new(false),
             head,
             wake,
-            lowest,
-            counts: HubCounts::default(),
+            min_acked,
+            counters: HubCounters::default(),
         }))
     }
 
@@ -208,23 +216,26 @@ impl Hub {
         let items: Vec<RingItem> = self.cluster().map_or_else(Vec::new, |cluster| {
             events
                 .iter()
-                .filter_map(|event| item(cluster, event))
+                .filter_map(|event| to_ring_item(cluster, event))
                 .collect()
         });
-        let silent = items.is_empty();
-        let set_back = events.iter().find_map(|event| {
-            if let Event::ClockRecovered(to) = event {
-                Some(*to)
+        let is_empty = items.is_empty();
+        let rollback_time = events.iter().find_map(|event| {
+            if let Event::ClockRecovered(new_time) = event {
+                Some(*new_time)
             } else {
                 None
             }
         });
         // The entry that forms the cluster installs both the first keys and the first policy.
-        let has_keys = events.iter().any(|it| matches!(it, Event::SigningKeys));
-        let policy = has_keys.then(|| self.0.view.read().policy_in_force().clone());
+        let keys_changed = events
+            .iter()
+            .any(|event| matches!(event, Event::SigningKeys));
+        let policy = keys_changed.then(|| self.0.view.read().active_policy().clone());
         let mut inner = self.lock();
-        if let Some(first) = policy.filter(|_| !inner.has_policy) {
-            inner.staleness_bounds = StalenessBounds::new(first.max_staleness_ms(first.since));
+        if let Some(initial_policy) = policy.filter(|_| !inner.has_policy) {
+            inner.staleness_bounds =
+                StalenessBounds::new(initial_policy.max_staleness_ms(initial_policy.since));
             inner.has_policy = true;
         }
         for event in events {
@@ -233,59 +244,59 @@ impl Hub {
             if let Event::Policy { max_staleness_ms } = event {
                 inner
                     .staleness_bounds
-                    .note(*max_staleness_ms, self.0.clock.boot());
+                    .update(*max_staleness_ms, self.0.clock.boot());
             }
         }
-        if let Some(to) = set_back {
-            inner.set_back = Some((self.0.clock.boot(), to));
-            let facts = inner.facts;
-            inner.know(facts);
+        if let Some(new_time) = rollback_time {
+            inner.clock_rollback = Some((self.0.clock.boot(), new_time));
+            let freshness = inner.freshness;
+            inner.update_freshness(freshness);
         }
         for item in items {
             // The log is replayed after a restart. Skip entries that the view already contained
             // when the hub was created.
-            if matches!(item, RingItem::Revocation(index, _) | RingItem::Change(index, _) if index <= inner.reported)
+            if matches!(item, RingItem::Revocation(index, _) | RingItem::Change(index, _) if index <= inner.last_published)
             {
                 continue;
             }
             if matches!(item, RingItem::SigningKeys(_)) {
-                inner.keys_changed = inner.keys_changed.max(applied);
+                inner.last_key_change = inner.last_key_change.max(applied);
             }
             if let RingItem::Revocation(index, _) | RingItem::Change(index, _) = item {
                 assert!(
                     index <= applied,
                     "entry {index} is published before it is applied (G8)"
                 );
-                self.0.counts.events.fetch_add(1, Ordering::Relaxed);
+                self.0.counters.events.fetch_add(1, Ordering::Relaxed);
                 crate::spans::feed(index);
             }
             inner.ring.push(item);
         }
-        inner.reported = inner.reported.max(applied);
-        let (facts, caught_up) = (inner.facts, inner.caught_up);
+        inner.last_published = inner.last_published.max(applied);
+        let (freshness, caught_up_index) = (inner.freshness, inner.caught_up_index);
         drop(inner);
-        if !silent {
-            self.0.wake.send(Urgency::AtOnce);
-            if caught_up.is_some() {
-                self.measure(events, facts);
+        if !is_empty {
+            self.0.wake.send(Urgency::Immediate);
+            if caught_up_index.is_some() {
+                self.record_publish_latency(events, freshness);
             }
         }
         if events
             .iter()
             .any(|event| matches!(event, Event::ApiKeyRevoked(_)))
         {
-            self.end_useless(facts.now);
+            self.close_unauthorized_streams(freshness.now);
         }
     }
 
     /// Records the latency of each revocation, from the leader's timestamp to its publication on
     /// this node, in cluster time.
-    fn measure(&self, events: &[Event], facts: HeartbeatFacts) {
-        let now = facts.now_at(self.0.clock.boot());
+    fn record_publish_latency(&self, events: &[Event], freshness: FreshnessSample) {
+        let now = freshness.cluster_time_at(self.0.clock.boot());
         for event in events {
             if let Event::Revoked(entry) = event {
                 metrics::histogram!(names::REVOCATION_APPLIED_SECONDS)
-                    .record(seconds(now.ms_since(entry.at)));
+                    .record(ms_to_seconds(now.ms_since(entry.at)));
             }
         }
     }
@@ -294,127 +305,144 @@ impl Hub {
     /// with the new index, each stream sends either the retained revocations that it has not sent
     /// yet or `resync`. Must be called after the view contains the snapshot and before the node
     /// treats it as applied.
-    pub fn installed(&self, applied: LogIndex) {
-        let inherited = self.0.view.read().policy_in_force().clone();
+    pub fn publish_snapshot(&self, applied: LogIndex) {
+        let policy = self.0.view.read().active_policy().clone();
         let mut inner = self.lock();
-        if applied <= inner.reported {
+        if applied <= inner.last_published {
             return;
         }
         inner
             .staleness_bounds
-            .note(inherited.policy.max_staleness_ms, self.0.clock.boot());
-        (inner.inherited, inner.has_policy) = (inherited, true);
-        inner.ring.push(RingItem::Installed(applied));
+            .update(policy.policy.max_staleness_ms, self.0.clock.boot());
+        (inner.inherited_policy, inner.has_policy) = (policy, true);
+        inner.ring.push(RingItem::SnapshotInstalled(applied));
         inner.ring.push(RingItem::SigningKeys(frame::keys()));
-        (inner.reported, inner.keys_changed) = (applied, applied);
+        (inner.last_published, inner.last_key_change) = (applied, applied);
         drop(inner);
-        self.0.wake.send(Urgency::AtOnce);
+        self.0.wake.send(Urgency::Immediate);
     }
 
     /// Publishes a heartbeat. Until the next heartbeat, `hello`, the revocation list, and responses
     /// to acknowledgments are based on the same data.
-    pub fn beat(&self, facts: HeartbeatFacts) {
+    pub fn publish_heartbeat(&self, freshness: FreshnessSample) {
         let cluster = self.cluster();
-        let facts = facts.within(self.max_staleness_ms());
+        let freshness = freshness.cap_max_staleness(self.max_staleness_ms());
         let mut inner = self.lock();
-        inner.know(facts);
-        let facts = inner.facts;
+        inner.update_freshness(freshness);
+        let freshness = inner.freshness;
         let Some(cluster) = cluster else { return };
-        let reported = inner.reported;
+        let last_published = inner.last_published;
         inner.ring.push(RingItem::Heartbeat(
-            reported,
-            frame::heartbeat(cluster, &facts.heartbeat(reported, &self.0.boot)),
+            last_published,
+            frame::heartbeat(
+                cluster,
+                &freshness.heartbeat_fields(last_published, &self.0.boot_id),
+            ),
         ));
         drop(inner);
-        self.0.counts.heartbeats.fetch_add(1, Ordering::Relaxed);
+        self.0.counters.heartbeats.fetch_add(1, Ordering::Relaxed);
         self.0.wake.send(Urgency::Heartbeat);
-        self.end_useless(facts.now);
+        self.close_unauthorized_streams(freshness.now);
     }
 
     /// Closes the streams whose API key has been revoked or replaced, or has expired. This also
     /// runs on every heartbeat, because neither expiration nor a snapshot produces an event.
-    fn end_useless(&self, now: Timestamp) {
+    fn close_unauthorized_streams(&self, now: Timestamp) {
         let keys = self.lock().stream_registry.keys();
-        let useless: HashSet<SecretHash> = {
+        let invalid_keys: HashSet<SecretHash> = {
             let state = self.0.view.read();
             keys.into_iter()
-                .filter(|key| !state.still_opens(key, now))
+                .filter(|key| !state.is_api_key_valid(key, now))
                 .collect()
         };
-        if !useless.is_empty() {
-            self.lock().stream_registry.end(&useless);
-            self.0.wake.send(Urgency::AtOnce);
+        if !invalid_keys.is_empty() {
+            self.lock().stream_registry.close_streams(&invalid_keys);
+            self.0.wake.send(Urgency::Immediate);
         }
     }
 
     /// Registers a subscriber on behalf of [`Hub::subscribe`].
-    pub(super) fn admit(&self, subscription: Subscription) -> Result<StreamStart, SubscribeError> {
+    pub(super) fn register_subscriber(
+        &self,
+        subscription: Subscription,
+    ) -> Result<StreamStart, SubscribeError> {
         let cluster = self.cluster().ok_or(SubscribeError::NotFormed)?;
-        let reading = self.0.clock.reading();
+        let reading = self.0.clock.read();
         // If revocations are deleted after this read, the stream detects that when it reads the
         // backlog.
         let floor = self.0.view.read().revocations_floor();
         let max_staleness_ms = self.max_staleness_ms();
-        let fresh_from = self.fresh_from(&subscription.key_name, subscription.verifier);
+        let min_fresh_index = self.min_fresh_index(&subscription.key_name, subscription.verifier);
         let mut inner = self.lock();
         if self.is_closed() {
             return Err(SubscribeError::Draining);
         }
-        inner.stream_registry.room_for(&subscription.key_name)?;
-        let place = inner.ring.head();
-        let mut course =
-            StreamCursor::new(subscription.after, cluster, inner.reported, floor, place);
-        let me = Arc::new(Subscriber::new(
-            subscriber_id(self.0.settings.node_id),
+        inner
+            .stream_registry
+            .check_capacity(&subscription.key_name)?;
+        let offset = inner.ring.head();
+        let mut cursor = StreamCursor::new(
+            subscription.after,
+            cluster,
+            inner.last_published,
+            floor,
+            offset,
+        );
+        let subscriber = Arc::new(Subscriber::new(
+            generate_subscriber_id(self.0.settings.node_id),
             &subscription,
-            place,
+            offset,
         ));
-        inner.stream_registry.enter(me.clone());
+        inner.stream_registry.insert(subscriber.clone());
         if let Some(mode) = subscription.verifier {
-            let declared = course.declared(inner.reported);
-            inner
-                .leases
-                .open(&me.id, &me.key_name, mode, declared, reading.boot);
-            self.note_lowest(&inner);
-            if self.0.lowest.receiver_count() > 0 && declared < inner.confirming {
-                course.confirm = Some(inner.confirming);
+            let acked = cursor.initial_acked_index(inner.last_published);
+            inner.leases.open(
+                &subscriber.id,
+                &subscriber.key_name,
+                mode,
+                acked,
+                reading.boot,
+            );
+            self.update_min_acked(&inner);
+            if self.0.min_acked.receiver_count() > 0 && acked < inner.requested_ack_index {
+                cursor.pending_confirm = Some(inner.requested_ack_index);
             }
         }
         // A client that was disconnected may have missed a `keys` event, and the backlog contains
         // only revocations.
-        let keys = course
-            .resumes_below(inner.keys_changed)
+        let keys = cursor
+            .resumes_before(inner.last_key_change)
             .then(|| frame::keys().with_id());
-        let facts = inner.facts.within(max_staleness_ms);
-        let mut freshness_fields = facts.at(
+        let freshness = inner.freshness.cap_max_staleness(max_staleness_ms);
+        let mut freshness_fields = freshness.fields_at(
             reading,
-            course.reported_to_subscriber(inner.reported),
-            &self.0.boot,
+            cursor.delivered_index(inner.last_published),
+            &self.0.boot_id,
         );
         freshness_fields.fresh &=
-            course.is_live() && course.may_hear_fresh(fresh_from, inner.reported);
+            cursor.is_caught_up() && cursor.can_report_fresh(min_fresh_index, inner.last_published);
         drop(inner);
         let nonce = subscription.nonce.as_deref();
         let hello = HelloData {
-            subscriber: &me.id,
+            subscriber: &subscriber.id,
             cluster: AsText(cluster),
             nonce,
             heartbeat_ms: self.0.settings.heartbeat_ms,
             freshness_fields,
         };
-        let hello = frame::hello(course.id_of_hello(), &hello);
+        let hello = frame::hello(cursor.hello_event_id(), &hello);
         Ok(StreamStart {
-            me,
-            course,
-            fresh_from,
-            first: [Some(hello), keys],
+            subscriber,
+            cursor,
+            min_fresh_index,
+            initial_frames: [Some(hello), keys],
         })
     }
 
     /// Returns a receiver that is signaled whenever streams may have something to send. Obtain it
     /// before the first [`Stream::try_next`](super::Stream::try_next) so that no signal is missed.
     #[must_use]
-    pub fn signals(&self) -> Signals {
+    pub fn signals(&self) -> SignalReceiver {
         self.0.wake.subscribe()
     }
 
@@ -427,7 +455,7 @@ impl Hub {
     /// subscriber. A verifier that accepts JWTs while stale gets no lease until the replicated
     /// state records that mode for its API key, so that every node can report it (G4). Returns
     /// `None` if the mode is not recorded yet.
-    pub(super) fn fresh_from(
+    pub(super) fn min_fresh_index(
         &self,
         key_name: &str,
         verifier: Option<StaleMode>,
@@ -437,8 +465,8 @@ impl Hub {
         };
         let state = self.0.view.read();
         state
-            .accepting_of(key_name)
-            .filter(|noted| noted.accept_seconds >= seconds)
+            .stale_acceptance(key_name)
+            .filter(|acceptance| acceptance.accept_seconds >= seconds)
             .map(|_| state.last_applied())
     }
 
@@ -452,46 +480,53 @@ impl Hub {
         subscriber: &str,
         key_name: &str,
         index: LogIndex,
-        held_ms: u64,
+        ack_delay_ms: u64,
     ) -> Result<(), AckError> {
         let mut inner = self.lock();
         inner
             .stream_registry
             .get(subscriber)
-            .filter(|found| found.key_name == key_name)
-            .ok_or(AckError::NotHere)?;
-        if index > inner.reported {
-            return Err(AckError::Ahead {
+            .filter(|stream| stream.key_name == key_name)
+            .ok_or(AckError::UnknownSubscriber)?;
+        if index > inner.last_published {
+            return Err(AckError::UnpublishedIndex {
                 acked: index,
-                reported: inner.reported,
+                last_published: inner.last_published,
             });
         }
-        let before = inner.leases.ack(subscriber, index);
-        self.note_lowest(&inner);
-        let facts = inner.facts;
+        let previous = inner.leases.ack(subscriber, index);
+        self.update_min_acked(&inner);
+        let freshness = inner.freshness;
         drop(inner);
         // 0 means that the verifier's position at the start of the stream was unknown, in which
         // case the latency is unknown too.
-        if let Some(before) = before.filter(|before| (1..index).contains(before)) {
-            self.measure_ack(before, index, held_ms, facts);
+        if let Some(previous) = previous.filter(|previous| (1..index).contains(previous)) {
+            self.record_ack_latency(previous, index, ack_delay_ms, freshness);
         }
         Ok(())
     }
 
     /// Records the latency of the newest revocation in this acknowledgment, from the leader's
     /// timestamp until the verifier applied it.
-    fn measure_ack(&self, before: LogIndex, index: LogIndex, held_ms: u64, facts: HeartbeatFacts) {
-        let now = facts.now_at(self.0.clock.boot());
-        let at = self
+    fn record_ack_latency(
+        &self,
+        previous: LogIndex,
+        index: LogIndex,
+        ack_delay_ms: u64,
+        freshness: FreshnessSample,
+    ) {
+        let now = freshness.cluster_time_at(self.0.clock.boot());
+        let revoked_at = self
             .0
             .view
             .read()
-            .last_revocation_upto(index)
-            .filter(|entry| entry.index > before)
+            .last_revocation_up_to(index)
+            .filter(|entry| entry.index > previous)
             .map(|entry| entry.at);
-        if let Some(at) = at {
-            metrics::histogram!(names::REVOCATION_ACKNOWLEDGED_SECONDS)
-                .record(seconds(now.ms_since(at).saturating_sub(held_ms)));
+        if let Some(revoked_at) = revoked_at {
+            metrics::histogram!(names::REVOCATION_ACKNOWLEDGED_SECONDS).record(ms_to_seconds(
+                now.ms_since(revoked_at).saturating_sub(ack_delay_ms),
+            ));
         }
     }
 
@@ -499,44 +534,48 @@ impl Hub {
     /// after the request has arrived.
     #[must_use]
     pub(crate) fn freshness_fields(&self) -> FreshnessFields {
-        let reading = self.0.clock.reading();
+        let reading = self.0.clock.read();
         let inner = self.lock();
-        inner.facts.at(reading, inner.reported, &self.0.boot)
+        inner
+            .freshness
+            .fields_at(reading, inner.last_published, &self.0.boot_id)
     }
 
     #[must_use]
-    pub fn reported(&self) -> LogIndex {
-        self.lock().reported
+    pub fn last_published(&self) -> LogIndex {
+        self.lock().last_published
     }
 
     #[must_use]
     pub fn stats(&self) -> HubStats {
         let inner = self.lock();
-        let count = |which: fn(&Subscriber) -> bool| {
+        let count = |predicate: fn(&Subscriber) -> bool| {
             inner
                 .stream_registry
                 .iter()
-                .filter(|subscriber| which(subscriber))
+                .filter(|subscriber| predicate(subscriber))
                 .count() as u64
         };
         let head = inner.ring.head();
-        let total = |count: &AtomicU64| count.load(Ordering::Relaxed);
-        let counts = &self.0.counts;
+        let load = |counter: &AtomicU64| counter.load(Ordering::Relaxed);
+        let counters = &self.0.counters;
         HubStats {
             subscribers: inner.stream_registry.len() as u64,
             verifiers: count(|subscriber| subscriber.verifier.is_some()),
-            unbounded: count(Subscriber::unbounded),
+            unbounded: count(Subscriber::is_unbounded),
             lag_max: inner
                 .stream_registry
                 .iter()
-                .map(|subscriber| head.saturating_sub(subscriber.place()))
+                .map(|subscriber| head.saturating_sub(subscriber.ring_offset()))
                 .max()
                 .unwrap_or(0),
-            ack_lag_max: inner.reported.saturating_sub(inner.leases.lowest()),
-            events_total: total(&counts.events),
-            heartbeats_total: total(&counts.heartbeats),
-            dropped_total: total(&counts.dropped),
-            resyncs_total: total(&counts.resyncs),
+            ack_lag_max: inner
+                .last_published
+                .saturating_sub(inner.leases.min_acked()),
+            events_total: load(&counters.events),
+            heartbeats_total: load(&counters.heartbeats),
+            dropped_total: load(&counters.dropped),
+            resyncs_total: load(&counters.resyncs),
         }
     }
 
@@ -544,7 +583,7 @@ impl Hub {
     /// from their last position on another node.
     pub fn close_all(&self) {
         self.0.closed.store(true, Ordering::SeqCst);
-        self.0.wake.send(Urgency::AtOnce);
+        self.0.wake.send(Urgency::Immediate);
     }
 
     pub(super) fn is_closed(&self) -> bool {
@@ -555,89 +594,100 @@ impl Hub {
         &self.0.view
     }
 
-    pub(super) fn leave(&self, subscriber: &Subscriber) {
+    pub(super) fn unsubscribe(&self, subscriber: &Subscriber) {
         let now = self.0.clock.boot();
         let lease_bound_ms = self.lease_bound_ms(now);
         let mut inner = self.lock();
-        inner.stream_registry.leave(subscriber);
+        inner.stream_registry.remove(subscriber);
         inner.leases.close(&subscriber.id, now, lease_bound_ms);
-        self.note_lowest(&inner);
+        self.update_min_acked(&inner);
     }
 
     /// Returns the largest `max_staleness` that a lease may rely on at `now`.
     #[must_use]
     pub(crate) fn lease_bound_ms(&self, now: BootTime) -> u64 {
-        let earlier_ms = {
+        let previous_ms = {
             let inner = self.lock();
-            inner.staleness_bounds.at(now).max(
+            inner.staleness_bounds.effective_bound(now).max(
                 inner
-                    .inherited
-                    .lingering_staleness_ms(inner.facts.now_at(now)),
+                    .inherited_policy
+                    .previous_staleness_ms(inner.freshness.cluster_time_at(now)),
             )
         };
-        self.max_staleness_ms().max(earlier_ms)
+        self.max_staleness_ms().max(previous_ms)
     }
 
     fn max_staleness_ms(&self) -> u64 {
         self.0.view.read().policy().max_staleness_ms
     }
 
-    fn note_lowest(&self, inner: &HubState) {
-        let lowest = inner.leases.lowest();
+    fn update_min_acked(&self, inner: &HubState) {
+        let min_acked = inner.leases.min_acked();
         self.0
-            .lowest
-            .send_if_modified(|known| std::mem::replace(known, lowest) != lowest);
+            .min_acked
+            .send_if_modified(|current| std::mem::replace(current, min_acked) != min_acked);
     }
 
     /// Asks all streams to acknowledge everything up to `index`, unless they were already asked.
-    pub(super) fn ask_for_acks(&self, index: LogIndex) {
+    pub(super) fn request_acks(&self, index: LogIndex) {
         let mut inner = self.lock();
-        if inner.confirming >= index {
+        if inner.requested_ack_index >= index {
             return;
         }
-        let reported = inner.reported;
-        inner.confirming = reported;
-        inner.ring.push(RingItem::Confirm(frame::confirm(reported)));
+        let last_published = inner.last_published;
+        inner.requested_ack_index = last_published;
+        inner
+            .ring
+            .push(RingItem::Confirm(frame::confirm(last_published)));
         drop(inner);
-        self.0.wake.send(Urgency::AtOnce);
+        self.0.wake.send(Urgency::Immediate);
     }
 
-    pub(super) fn ack_status(&self, needed: LogIndex, now: BootTime) -> AckStatus {
+    pub(super) fn ack_status(&self, required_index: LogIndex, now: BootTime) -> AckStatus {
         let lease_bound_ms = self.lease_bound_ms(now);
-        self.lock().leases.ack_status(needed, now, lease_bound_ms)
+        self.lock()
+            .leases
+            .ack_status(required_index, now, lease_bound_ms)
     }
 
-    pub(super) fn report(&self, needed: LogIndex, asked: BootTime, now: BootTime) -> Report {
+    pub(super) fn ack_report(
+        &self,
+        required_index: LogIndex,
+        requested_at: BootTime,
+        now: BootTime,
+    ) -> AckReport {
         let lease_bound_ms = self.lease_bound_ms(now);
         let inner = self.lock();
-        let caught_up = inner.caught_up.unwrap_or(LogIndex::MAX);
-        Report {
-            caught_up,
-            ..inner.leases.report(needed, asked, now, lease_bound_ms)
+        let caught_up_index = inner.caught_up_index.unwrap_or(LogIndex::MAX);
+        AckReport {
+            caught_up_index,
+            ..inner
+                .leases
+                .report(required_index, requested_at, now, lease_bound_ms)
         }
     }
 
     /// Counts the connected verifiers as `(bounded, unbounded)`. Unbounded verifiers accept JWTs
     /// while stale.
     #[must_use]
-    pub(crate) fn followers(&self) -> (u64, u64) {
-        self.lock().leases.followers()
+    pub(crate) fn verifier_counts(&self) -> (u64, u64) {
+        self.lock().leases.verifier_counts()
     }
 
     /// Counts the connected verifiers that do not support session changes. They keep accepting a
     /// changed session's older JWTs until those expire.
     #[must_use]
-    pub(crate) fn without_changes(&self) -> u64 {
+    pub(crate) fn legacy_verifier_count(&self) -> u64 {
         let inner = self.lock();
-        let older = inner
+        let legacy = inner
             .stream_registry
             .iter()
-            .filter(|subscriber| subscriber.verifier.is_some() && !subscriber.knows_changes);
-        older.count() as u64
+            .filter(|subscriber| subscriber.verifier.is_some() && !subscriber.supports_changes);
+        legacy.count() as u64
     }
 
-    pub(super) fn lowest(&self) -> watch::Receiver<LogIndex> {
-        self.0.lowest.subscribe()
+    pub(super) fn watch_min_acked(&self) -> watch::Receiver<LogIndex> {
+        self.0.min_acked.subscribe()
     }
 
     pub(super) fn clock(&self) -> &Clock {
@@ -646,33 +696,33 @@ impl Hub {
 
     /// Returns at most `max` items starting at `offset`. Takes no lock if there is nothing new,
     /// which is the common case because every delivery is followed by another call.
-    pub(super) fn items_from(&self, place: Place, max: usize) -> Look {
-        if self.0.head.is_at(place) {
-            return Look::Items(Vec::new());
+    pub(super) fn read_ring(&self, offset: RingOffset, max: usize) -> RingRead {
+        if self.0.head.is_at(offset) {
+            return RingRead::Items(Vec::new());
         }
         let inner = self.lock();
-        match inner.ring.read(place, max) {
-            Ok(items) => Look::Items(items.cloned().collect()),
-            Err(Overtaken) => {
-                self.0.counts.dropped.fetch_add(1, Ordering::Relaxed);
-                Look::Overtaken(inner.reported, inner.ring.head())
+        match inner.ring.read(offset, max) {
+            Ok(items) => RingRead::Items(items.cloned().collect()),
+            Err(Lagged) => {
+                self.0.counters.dropped.fetch_add(1, Ordering::Relaxed);
+                RingRead::Lagged(inner.last_published, inner.ring.head())
             }
         }
     }
 
     /// Counts a `resync` and returns the position from which the stream continues.
-    pub(super) fn resync(&self) -> (LogIndex, Place) {
-        self.0.counts.resyncs.fetch_add(1, Ordering::Relaxed);
+    pub(super) fn resync(&self) -> (LogIndex, RingOffset) {
+        self.0.counters.resyncs.fetch_add(1, Ordering::Relaxed);
         let inner = self.lock();
-        (inner.reported, inner.ring.head())
+        (inner.last_published, inner.ring.head())
     }
 
     /// Returns the index that a pending confirmation is waiting for, if any. A stream that skipped
     /// frames needs this because it may have missed the `confirm` frame.
-    pub(super) fn confirming(&self) -> Option<LogIndex> {
-        let waiting = self.0.lowest.receiver_count() > 0;
-        waiting
-            .then(|| self.lock().confirming)
+    pub(super) fn pending_confirm_index(&self) -> Option<LogIndex> {
+        let has_waiters = self.0.min_acked.receiver_count() > 0;
+        has_waiters
+            .then(|| self.lock().requested_ack_index)
             .filter(|index| *index > 0)
     }
 
@@ -689,14 +739,11 @@ impl Hub {
     }
 
     fn lock(&self) -> MutexGuard<'_, HubState> {
-        self.0
-            .inner
-            .lock()
-            .expect("nothing panics while it holds the hub")
+        self.0.inner.lock().expect("hub lock poisoned")
     }
 }
 
-fn item(cluster: ClusterId, event: &Event) -> Option<RingItem> {
+fn to_ring_item(cluster: ClusterId, event: &Event) -> Option<RingItem> {
     match event {
         Event::Revoked(entry) => {
             let frame = Arc::new(frame::RevocationFrames::new(cluster, entry));
@@ -707,23 +754,23 @@ fn item(cluster: ClusterId, event: &Event) -> Option<RingItem> {
             })
         }
         Event::SigningKeys => Some(RingItem::SigningKeys(frame::keys())),
-        Event::ClockRecovered(_) => Some(RingItem::SetBack),
+        Event::ClockRecovered(_) => Some(RingItem::ClockRollback),
         Event::SigningKeysRewrapped | Event::Policy { .. } | Event::ApiKeyRevoked(_) => None,
         Event::Changed(_) | Event::Ended(_) => None,
     }
 }
 
-#[allow(clippy::cast_precision_loss, reason = "a measure of milliseconds")]
-fn seconds(ms: u64) -> f64 {
+#[allow(clippy::cast_precision_loss, reason = "only used for metrics")]
+fn ms_to_seconds(ms: u64) -> f64 {
     ms as f64 / 1000.0
 }
 
-fn subscriber_id(node: NodeId) -> String {
+fn generate_subscriber_id(node: NodeId) -> String {
     format!("{node}-{}", random::nonce())
 }
 
 /// Returns the node that serves this subscriber's stream, or `None` if the ID is malformed.
 #[must_use]
-pub(crate) fn node_of_subscriber(subscriber: &str) -> Option<NodeId> {
+pub(crate) fn subscriber_node_id(subscriber: &str) -> Option<NodeId> {
     subscriber.split_once('-')?.0.parse().ok()
 }

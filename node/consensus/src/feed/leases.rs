@@ -17,11 +17,11 @@ use std::ops::Bound::{Excluded, Unbounded};
 
 /// The default limit on tracked closed streams. If it is exceeded, the lease table is temporarily
 /// incomplete and confirmations wait for the timer.
-pub const GONE_MAX: usize = 16_384;
+pub const CLOSED_STREAMS_MAX: usize = 16_384;
 /// The limit on tracked closed streams of unbounded verifiers, which accept JWTs while stale. If it
 /// is exceeded, the entry that expires first is evicted, and reports are incomplete until it would
 /// have expired. Confirmations never wait for these streams.
-pub(crate) const ACCEPTING_MAX: usize = 4_096;
+pub(crate) const CLOSED_UNBOUNDED_MAX: usize = 4_096;
 /// The row limit of a report, applied separately to bounded and unbounded verifiers. It does not
 /// affect the totals.
 pub(crate) const ROWS_MAX: usize = 16;
@@ -36,31 +36,31 @@ pub fn lease_ms(max_staleness_ms: u64) -> u64 {
 /// The verifiers that may hold a lease from this node.
 #[derive(Debug)]
 pub struct Leases {
-    started: BootTime,
-    gone_max: usize,
+    started_at: BootTime,
+    closed_max: usize,
     open: HashMap<String, LeaseHolder>,
     /// The number of open streams per acknowledged index.
     acked: BTreeMap<LogIndex, usize>,
     /// Closed streams of bounded verifiers, ordered by lease expiry.
-    gone: BTreeMap<LeaseEnd, LeaseHolder>,
+    closed_bounded: BTreeMap<ExpiryKey, LeaseHolder>,
     /// Closed streams of unbounded verifiers, ordered by when they stop accepting JWTs.
-    accepting: BTreeMap<LeaseEnd, LeaseHolder>,
-    closed: u64,
+    closed_unbounded: BTreeMap<ExpiryKey, LeaseHolder>,
+    close_count: u64,
     /// `closed_unbounded` is incomplete until this time because of an eviction.
-    accepting_forgotten_until: BootTime,
+    unbounded_incomplete_until: BootTime,
     /// `closed_bounded` is incomplete until this time because of an eviction.
-    forgotten_until: BootTime,
+    bounded_incomplete_until: BootTime,
 }
 
 /// A lease's expiry time, with a sequence number to break ties.
-type LeaseEnd = (BootTime, u64);
+type ExpiryKey = (BootTime, u64);
 
 #[derive(Clone, Debug)]
 struct LeaseHolder {
     key_name: String,
     accept_seconds: Option<u64>,
     acked: LogIndex,
-    opened: BootTime,
+    opened_at: BootTime,
 }
 
 /// Whether every verifier has applied an entry.
@@ -69,37 +69,37 @@ pub enum AckStatus {
     /// No current or former subscriber can still accept the revoked session.
     Complete,
     /// A verifier with an open stream has not acknowledged the entry.
-    Acks,
+    AwaitingAcks,
     /// A disconnected or unknown verifier may hold a lease until this time. Check again then,
     /// because new streams may have opened.
-    Until(BootTime),
+    WaitUntil(BootTime),
 }
 
 /// The reason a node cannot account for every lease.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum LeaseCountUnknown {
+pub enum IncompleteReason {
     /// The node started so recently that leases granted before the restart may still be valid.
-    Young,
+    RecentlyStarted,
     /// Too many streams closed at once, so some of their leases were evicted from the table.
-    Forgotten,
+    Evicted,
 }
 
 /// The status of a verifier that has not acknowledged a revocation.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
-pub enum Why {
+pub enum UnackedReason {
     /// The stream is still open.
-    Silent,
+    Unresponsive,
     /// The stream has closed, but the lease may still be valid.
-    Gone,
+    Disconnected,
     /// The stream has closed, and the lease expired during the confirmation.
     Expired,
 }
 
 /// Verifiers with a missing acknowledgment, grouped by API key and reason.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct WaitingVerifiers {
+pub struct UnackedVerifiers {
     pub key_name: String,
-    pub why: Why,
+    pub reason: UnackedReason,
     /// How long the verifiers accept JWTs while stale. If set, waiting for their leases to expire
     /// is not enough.
     pub accept_seconds: Option<u64>,
@@ -108,7 +108,7 @@ pub struct WaitingVerifiers {
 
 /// The progress of a confirmation. Each verifier is counted in only one of the four totals.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
-pub struct Report {
+pub struct AckReport {
     /// True if no verifiers remain to wait for.
     pub complete: bool,
     /// Verifiers that have applied the entry.
@@ -120,22 +120,22 @@ pub struct Report {
     /// Verifiers that have not acknowledged and keep accepting JWTs after their lease expires.
     pub unbounded: u64,
     /// Set if the totals may be missing some verifiers.
-    pub doubt: Option<LeaseCountUnknown>,
+    pub incomplete_reason: Option<IncompleteReason>,
     /// How long this node has been tracking unbounded verifiers, or 0 if an eviction has left the
     /// list incomplete.
-    pub accepting_known_ms: u64,
+    pub unbounded_tracked_ms: u64,
     /// The published index when this process first became fresh, or `LogIndex::MAX` until then. The
     /// node cannot have published a higher index before it restarted.
-    pub caught_up: LogIndex,
+    pub caught_up_index: LogIndex,
     /// The verifiers that have not acknowledged, grouped by API key and limited by `ROWS_MAX`.
-    pub rows: Vec<WaitingVerifiers>,
+    pub rows: Vec<UnackedVerifiers>,
 }
 
 impl Leases {
     /// Creates an empty table. `started_at` is the process start time.
     #[must_use]
-    pub fn new(started: BootTime, gone_max: usize) -> Self {
-        let (open, acked, gone, accepting) = (
+    pub fn new(started_at: BootTime, closed_max: usize) -> Self {
+        let (open, acked, closed_bounded, closed_unbounded) = (
             HashMap::new(),
             BTreeMap::new(),
             BTreeMap::new(),
@@ -143,15 +143,15 @@ impl Leases {
         );
         let never = BootTime(0);
         Self {
-            started,
-            gone_max,
+            started_at,
+            closed_max,
             open,
             acked,
-            gone,
-            accepting,
-            closed: 0,
-            accepting_forgotten_until: never,
-            forgotten_until: never,
+            closed_bounded,
+            closed_unbounded,
+            close_count: 0,
+            unbounded_incomplete_until: never,
+            bounded_incomplete_until: never,
         }
     }
 
@@ -162,7 +162,7 @@ impl Leases {
         subscriber: &str,
         key_name: &str,
         mode: StaleMode,
-        has: LogIndex,
+        start_index: LogIndex,
         now: BootTime,
     ) {
         let accept_seconds = if let StaleMode::Accept { seconds } = mode {
@@ -170,40 +170,40 @@ impl Leases {
         } else {
             None
         };
-        *self.acked.entry(has).or_default() += 1;
+        *self.acked.entry(start_index).or_default() += 1;
         self.open.insert(
             subscriber.to_owned(),
             LeaseHolder {
                 key_name: key_name.to_owned(),
                 accept_seconds,
-                acked: has,
-                opened: now,
+                acked: start_index,
+                opened_at: now,
             },
         );
     }
 
     /// Counts the connected verifiers as `(bounded, unbounded)`.
     #[must_use]
-    pub(crate) fn followers(&self) -> (u64, u64) {
-        let accepting = self
+    pub(crate) fn verifier_counts(&self) -> (u64, u64) {
+        let unbounded = self
             .open
             .values()
             .filter(|holder| holder.accept_seconds.is_some())
             .count();
-        ((self.open.len() - accepting) as u64, accepting as u64)
+        ((self.open.len() - unbounded) as u64, unbounded as u64)
     }
 
     /// Advances a verifier's acknowledged index, ignoring lower values. Returns the previous index,
     /// or `None` if the stream is not open.
     pub fn ack(&mut self, subscriber: &str, index: LogIndex) -> Option<LogIndex> {
         let holder = self.open.get_mut(subscriber)?;
-        let before = holder.acked;
-        if index > before {
+        let previous = holder.acked;
+        if index > previous {
             holder.acked = index;
-            one_less(&mut self.acked, before);
+            decrement_count(&mut self.acked, previous);
             *self.acked.entry(index).or_default() += 1;
         }
-        Some(before)
+        Some(previous)
     }
 
     /// Marks a stream as closed. The verifier's lease can no longer be renewed, so it expires at
@@ -212,29 +212,34 @@ impl Leases {
         let Some(holder) = self.open.remove(subscriber) else {
             return;
         };
-        one_less(&mut self.acked, holder.acked);
-        self.closed += 1;
+        decrement_count(&mut self.acked, holder.acked);
+        self.close_count += 1;
         let lease_ms = lease_ms(max_staleness_ms);
         let accept_ms = holder
             .accept_seconds
             .map(|seconds| self::lease_ms(seconds.saturating_mul(1000)));
-        let ends = (
+        let expiry = (
             now.plus_ms(lease_ms.saturating_add(accept_ms.unwrap_or(0))),
-            self.closed,
+            self.close_count,
         );
         if accept_ms.is_some() {
-            sweep(&mut self.accepting, now, 0);
-            self.accepting.insert(ends, holder);
-            if let Some(dropped) = drop_first(&mut self.accepting, ACCEPTING_MAX) {
-                self.accepting_forgotten_until = self.accepting_forgotten_until.max(dropped);
+            prune_expired(&mut self.closed_unbounded, now, 0);
+            self.closed_unbounded.insert(expiry, holder);
+            if let Some(evicted_expiry) =
+                evict_if_over_limit(&mut self.closed_unbounded, CLOSED_UNBOUNDED_MAX)
+            {
+                self.unbounded_incomplete_until =
+                    self.unbounded_incomplete_until.max(evicted_expiry);
             }
         } else {
             // Retain expired leases for one more lease duration, so that confirmations in progress
             // can still report them.
-            sweep(&mut self.gone, now, lease_ms);
-            self.gone.insert(ends, holder);
-            if let Some(dropped) = drop_first(&mut self.gone, self.gone_max) {
-                self.forgotten_until = self.forgotten_until.max(dropped);
+            prune_expired(&mut self.closed_bounded, now, lease_ms);
+            self.closed_bounded.insert(expiry, holder);
+            if let Some(evicted_expiry) =
+                evict_if_over_limit(&mut self.closed_bounded, self.closed_max)
+            {
+                self.bounded_incomplete_until = self.bounded_incomplete_until.max(evicted_expiry);
             }
         }
     }
@@ -242,7 +247,7 @@ impl Leases {
     /// Returns the lowest index acknowledged on any open stream, or `LogIndex::MAX` if none is
     /// open. Callers waiting for acknowledgments only need to wake when this changes.
     #[must_use]
-    pub(crate) fn lowest(&self) -> LogIndex {
+    pub(crate) fn min_acked(&self) -> LogIndex {
         self.acked.keys().next().copied().unwrap_or(LogIndex::MAX)
     }
 
@@ -250,16 +255,21 @@ impl Leases {
     /// `required_index`, the last revocation that the confirmation covers. `max_staleness_ms` must
     /// be the largest bound in effect.
     #[must_use]
-    pub fn ack_status(&self, needed: LogIndex, now: BootTime, max_staleness_ms: u64) -> AckStatus {
-        if self.lowest() < needed {
-            return AckStatus::Acks;
+    pub fn ack_status(
+        &self,
+        required_index: LogIndex,
+        now: BootTime,
+        max_staleness_ms: u64,
+    ) -> AckStatus {
+        if self.min_acked() < required_index {
+            return AckStatus::AwaitingAcks;
         }
-        let lacking = ending_after(&self.gone, now)
-            .rfind(|(_, holder)| holder.acked < needed)
-            .map(|(ends, _)| ends.0);
-        let known_from = self.known_from(max_staleness_ms);
-        match lacking.max((known_from > now).then_some(known_from)) {
-            Some(until) => AckStatus::Until(until),
+        let last_unacked_expiry = leases_expiring_after(&self.closed_bounded, now)
+            .rfind(|(_, holder)| holder.acked < required_index)
+            .map(|(expiry, _)| expiry.0);
+        let incomplete_until = self.incomplete_until(max_staleness_ms);
+        match last_unacked_expiry.max((incomplete_until > now).then_some(incomplete_until)) {
+            Some(until) => AckStatus::WaitUntil(until),
             None => AckStatus::Complete,
         }
     }
@@ -268,94 +278,103 @@ impl Leases {
     #[must_use]
     pub(crate) fn report(
         &self,
-        needed: LogIndex,
-        asked: BootTime,
+        required_index: LogIndex,
+        requested_at: BootTime,
         now: BootTime,
         max_staleness_ms: u64,
-    ) -> Report {
-        let open = self.open.values().map(|holder| (Why::Silent, holder));
-        let why = |ends: &LeaseEnd| {
-            if ends.0 > now {
-                Why::Gone
+    ) -> AckReport {
+        let open = self
+            .open
+            .values()
+            .map(|holder| (UnackedReason::Unresponsive, holder));
+        let closed_reason = |expiry: &ExpiryKey| {
+            if expiry.0 > now {
+                UnackedReason::Disconnected
             } else {
-                Why::Expired
+                UnackedReason::Expired
             }
         };
-        let gone = ending_after(&self.gone, asked).map(|(ends, holder)| (why(ends), holder));
-        let accepting = ending_after(&self.accepting, now).map(|(_, holder)| (Why::Gone, holder));
-        let mut report = Report {
-            complete: self.ack_status(needed, now, max_staleness_ms) == AckStatus::Complete,
-            ..Report::default()
+        let closed_bounded = leases_expiring_after(&self.closed_bounded, requested_at)
+            .map(|(expiry, holder)| (closed_reason(expiry), holder));
+        let closed_unbounded = leases_expiring_after(&self.closed_unbounded, now)
+            .map(|(_, holder)| (UnackedReason::Disconnected, holder));
+        let mut report = AckReport {
+            complete: self.ack_status(required_index, now, max_staleness_ms) == AckStatus::Complete,
+            ..AckReport::default()
         };
-        report.doubt = self.doubt(now, max_staleness_ms);
-        report.accepting_known_ms = if self.accepting_forgotten_until > now {
+        report.incomplete_reason = self.incomplete_reason(now, max_staleness_ms);
+        report.unbounded_tracked_ms = if self.unbounded_incomplete_until > now {
             0
         } else {
-            now.ms_since(self.started)
+            now.ms_since(self.started_at)
         };
-        let mut rows: BTreeMap<(&str, Why, Option<u64>), u64> = BTreeMap::new();
-        for (why, holder) in open.chain(gone).chain(accepting) {
-            if holder.acked >= needed {
+        let mut rows: BTreeMap<(&str, UnackedReason, Option<u64>), u64> = BTreeMap::new();
+        for (reason, holder) in open.chain(closed_bounded).chain(closed_unbounded) {
+            if holder.acked >= required_index {
                 // A verifier that connected after the request is already counted under its previous
                 // stream.
-                report.acked += u64::from(holder.opened <= asked);
+                report.acked += u64::from(holder.opened_at <= requested_at);
                 continue;
             }
-            match (holder.accept_seconds, why) {
+            match (holder.accept_seconds, reason) {
                 (Some(_), _) => report.unbounded += 1,
-                (None, Why::Expired) => report.expired += 1,
-                (None, Why::Silent | Why::Gone) => report.waiting += 1,
+                (None, UnackedReason::Expired) => report.expired += 1,
+                (None, UnackedReason::Unresponsive | UnackedReason::Disconnected) => {
+                    report.waiting += 1
+                }
             }
             *rows
-                .entry((&holder.key_name, why, holder.accept_seconds))
+                .entry((&holder.key_name, reason, holder.accept_seconds))
                 .or_default() += 1;
         }
-        let row =
-            |((key_name, why, accept_seconds), verifiers): ((&str, Why, Option<u64>), u64)| {
-                WaitingVerifiers {
-                    key_name: key_name.to_owned(),
-                    why,
-                    accept_seconds,
-                    verifiers,
-                }
-            };
+        let to_row = |((key_name, reason, accept_seconds), verifiers): (
+            (&str, UnackedReason, Option<u64>),
+            u64,
+        )| {
+            UnackedVerifiers {
+                key_name: key_name.to_owned(),
+                reason,
+                accept_seconds,
+                verifiers,
+            }
+        };
         // List unbounded verifiers first, with a separate limit, because waiting does not stop them
         // from accepting the session.
-        let (unbounded, others): (Vec<_>, Vec<_>) = rows
+        let (unbounded, bounded): (Vec<_>, Vec<_>) = rows
             .into_iter()
             .partition(|((_, _, accept_seconds), _)| accept_seconds.is_some());
-        report.rows = [unbounded, others]
+        report.rows = [unbounded, bounded]
             .into_iter()
             .flat_map(|rows| rows.into_iter().take(ROWS_MAX))
-            .map(row)
+            .map(to_row)
             .collect();
         report
     }
 
     /// Returns the time until which leases missing from the table may still be valid.
-    fn known_from(&self, max_staleness_ms: u64) -> BootTime {
-        self.started
+    fn incomplete_until(&self, max_staleness_ms: u64) -> BootTime {
+        self.started_at
             .plus_ms(lease_ms(max_staleness_ms))
-            .max(self.forgotten_until)
+            .max(self.bounded_incomplete_until)
     }
 
-    fn doubt(&self, now: BootTime, max_staleness_ms: u64) -> Option<LeaseCountUnknown> {
-        if self.started.plus_ms(lease_ms(max_staleness_ms)) > now {
-            Some(LeaseCountUnknown::Young)
+    fn incomplete_reason(&self, now: BootTime, max_staleness_ms: u64) -> Option<IncompleteReason> {
+        if self.started_at.plus_ms(lease_ms(max_staleness_ms)) > now {
+            Some(IncompleteReason::RecentlyStarted)
         } else {
-            (self.forgotten_until > now).then_some(LeaseCountUnknown::Forgotten)
+            (self.bounded_incomplete_until > now).then_some(IncompleteReason::Evicted)
         }
     }
 }
 
-fn ending_after(
-    gone: &BTreeMap<LeaseEnd, LeaseHolder>,
-    moment: BootTime,
-) -> impl DoubleEndedIterator<Item = (&LeaseEnd, &LeaseHolder)> {
-    gone.range((Excluded((moment, u64::MAX)), Unbounded))
+fn leases_expiring_after(
+    leases: &BTreeMap<ExpiryKey, LeaseHolder>,
+    time: BootTime,
+) -> impl DoubleEndedIterator<Item = (&ExpiryKey, &LeaseHolder)> {
+    leases.range((Excluded((time, u64::MAX)), Unbounded))
 }
 
-fn one_less(counts: &mut BTreeMap<LogIndex, usize>, index: LogIndex) {
+fn decrement_count(counts: &mut BTreeMap<LogIndex, usize>, index: LogIndex) {
     if let Some(count) = counts.get_mut(&index) {
         *count -= 1;
         if *count == 0 {
@@ -365,21 +384,24 @@ fn one_less(counts: &mut BTreeMap<LogIndex, usize>, index: LogIndex) {
 }
 
 /// Removes the leases that expired at least `retention_ms` ago.
-fn sweep(gone: &mut BTreeMap<LeaseEnd, LeaseHolder>, now: BootTime, keep_ms: u64) {
-    while gone
+fn prune_expired(leases: &mut BTreeMap<ExpiryKey, LeaseHolder>, now: BootTime, retention_ms: u64) {
+    while leases
         .first_key_value()
-        .is_some_and(|(ends, _)| ends.0.plus_ms(keep_ms) <= now)
+        .is_some_and(|(expiry, _)| expiry.0.plus_ms(retention_ms) <= now)
     {
-        gone.pop_first();
+        leases.pop_first();
     }
 }
 
 /// If there are more than `max` leases, evicts the one that expires first and returns its expiry.
-fn drop_first(gone: &mut BTreeMap<LeaseEnd, LeaseHolder>, max: usize) -> Option<BootTime> {
-    if gone.len() <= max {
+fn evict_if_over_limit(
+    leases: &mut BTreeMap<ExpiryKey, LeaseHolder>,
+    max: usize,
+) -> Option<BootTime> {
+    if leases.len() <= max {
         None
     } else {
-        gone.pop_first().map(|(ends, _)| ends.0)
+        leases.pop_first().map(|(expiry, _)| expiry.0)
     }
 }
 
@@ -389,48 +411,48 @@ fn drop_first(gone: &mut BTreeMap<LeaseEnd, LeaseHolder>, max: usize) -> Option<
 
 /// Maximum number of previous bounds to track. Beyond that, the two oldest are merged, keeping the
 /// larger bound and the later expiry.
-const PAST_MAX: usize = 16;
+const PREVIOUS_BOUNDS_MAX: usize = 16;
 
 /// The current `max_staleness`, and previous values that a lease may still rely on.
 #[derive(Clone, Debug)]
 pub struct StalenessBounds {
-    present_ms: u64,
+    current_ms: u64,
     /// Previous bounds, oldest first, each paired with the expiry of its last lease.
-    past: Vec<(u64, BootTime)>,
+    previous: Vec<(u64, BootTime)>,
 }
 
 impl StalenessBounds {
     #[must_use]
     pub fn new(max_staleness_ms: u64) -> Self {
         Self {
-            present_ms: max_staleness_ms,
-            past: Vec::new(),
+            current_ms: max_staleness_ms,
+            previous: Vec::new(),
         }
     }
 
     /// Replaces the current bound as of `now`.
-    pub fn note(&mut self, max_staleness_ms: u64, now: BootTime) {
-        self.past.retain(|(_, until)| *until > now);
-        if max_staleness_ms == self.present_ms {
+    pub fn update(&mut self, max_staleness_ms: u64, now: BootTime) {
+        self.previous.retain(|(_, until)| *until > now);
+        if max_staleness_ms == self.current_ms {
             return;
         }
-        self.past
-            .push((self.present_ms, now.plus_ms(lease_ms(self.present_ms))));
-        self.present_ms = max_staleness_ms;
-        if self.past.len() > PAST_MAX {
-            let (ms, until) = self.past.remove(0);
-            self.past[0] = (self.past[0].0.max(ms), self.past[0].1.max(until));
+        self.previous
+            .push((self.current_ms, now.plus_ms(lease_ms(self.current_ms))));
+        self.current_ms = max_staleness_ms;
+        if self.previous.len() > PREVIOUS_BOUNDS_MAX {
+            let (ms, until) = self.previous.remove(0);
+            self.previous[0] = (self.previous[0].0.max(ms), self.previous[0].1.max(until));
         }
     }
 
     /// Returns the largest bound that a lease may rely on at `now`, in milliseconds.
     #[must_use]
-    pub fn at(&self, now: BootTime) -> u64 {
-        self.past
+    pub fn effective_bound(&self, now: BootTime) -> u64 {
+        self.previous
             .iter()
             .filter(|(_, until)| *until > now)
             .map(|(ms, _)| *ms)
-            .fold(self.present_ms, u64::max)
+            .fold(self.current_ms, u64::max)
     }
 }
 
@@ -443,29 +465,29 @@ mod tests {
     }
 
     #[test]
-    fn earlier_bound_counts_until_its_leases_end() {
+    fn previous_bound_applies_until_its_leases_expire() {
         let mut staleness_bounds = StalenessBounds::new(10_000);
-        staleness_bounds.note(10_000, at(4_000));
-        staleness_bounds.note(2_000, at(5_000));
+        staleness_bounds.update(10_000, at(4_000));
+        staleness_bounds.update(2_000, at(5_000));
         assert_eq!(
             (
-                staleness_bounds.at(at(5_000)),
-                staleness_bounds.at(at(15_009)),
-                staleness_bounds.at(at(15_010))
+                staleness_bounds.effective_bound(at(5_000)),
+                staleness_bounds.effective_bound(at(15_009)),
+                staleness_bounds.effective_bound(at(15_010))
             ),
             (10_000, 10_000, 2_000)
         );
-        staleness_bounds.note(30_000, at(6_000));
-        assert_eq!(staleness_bounds.at(at(6_000)), 30_000);
+        staleness_bounds.update(30_000, at(6_000));
+        assert_eq!(staleness_bounds.effective_bound(at(6_000)), 30_000);
     }
 
     #[test]
-    fn many_changes_are_bounded_and_none_is_forgotten() {
+    fn history_overflow_preserves_largest_bound() {
         let mut staleness_bounds = StalenessBounds::new(60_000);
         for n in 1..=100 {
-            staleness_bounds.note(2_000 + n, at(n));
+            staleness_bounds.update(2_000 + n, at(n));
         }
-        assert!(staleness_bounds.past.len() <= PAST_MAX);
-        assert_eq!(staleness_bounds.at(at(60_000)), 60_000);
+        assert!(staleness_bounds.previous.len() <= PREVIOUS_BOUNDS_MAX);
+        assert_eq!(staleness_bounds.effective_bound(at(60_000)), 60_000);
     }
 }

@@ -1,7 +1,7 @@
 //! The paginated list of revocations that are still relevant. A verifier loads it at startup.
 
 use super::frame::ListedRevocation;
-use super::freshness_fields::FreshnessFields;
+use super::freshness::FreshnessFields;
 use super::hub::Hub;
 use super::stream::PAGE_ENTRIES;
 use crate::machine::page_size;
@@ -30,24 +30,24 @@ impl Hub {
         &self,
         after: Option<LogIndex>,
         limit: usize,
-        changes: bool,
+        include_changes: bool,
         users: Option<UserGroup>,
     ) -> Option<RevocationPage> {
         let freshness_fields = self.freshness_fields();
         let position = self.position(freshness_fields.index)?;
-        let kept_ms = self
+        let retention_ms = self
             .view()
             .read()
             .revocation_retention_ms(freshness_fields.now.0);
-        let mut page = Page {
+        let mut page = PageBuilder {
             revocations: Vec::new(),
             limit,
             now: freshness_fields.now.0,
-            kept_ms,
-            changes,
+            retention_ms,
+            include_changes,
             users,
         };
-        let next_after = self.fill(&mut page, after.unwrap_or(0), freshness_fields.index);
+        let next_after = self.fill_page(&mut page, after.unwrap_or(0), freshness_fields.index);
         Some(RevocationPage {
             revocations: page.revocations,
             position,
@@ -58,14 +58,20 @@ impl Hub {
 
     /// Fills the page and returns the cursor for the next one, or `None` on reaching
     /// `last_published`.
-    fn fill(&self, page: &mut Page, mut after: LogIndex, reported: LogIndex) -> Option<LogIndex> {
+    fn fill_page(
+        &self,
+        page: &mut PageBuilder,
+        mut after: LogIndex,
+        last_published: LogIndex,
+    ) -> Option<LogIndex> {
         loop {
-            let entries =
-                self.view()
-                    .read()
-                    .revocations_after(after, reported, page_size(PAGE_ENTRIES));
+            let entries = self.view().read().revocations_after(
+                after,
+                last_published,
+                page_size(PAGE_ENTRIES),
+            );
             for entry in &entries {
-                if !page.take(entry) {
+                if !page.try_push(entry) {
                     return Some(after);
                 }
                 after = entry.index;
@@ -77,33 +83,33 @@ impl Hub {
     }
 }
 
-struct Page {
+struct PageBuilder {
     revocations: Vec<ListedRevocation>,
     limit: usize,
     now: Timestamp,
     /// The retention period under the current policy.
-    kept_ms: u64,
-    changes: bool,
+    retention_ms: u64,
+    include_changes: bool,
     users: Option<UserGroup>,
 }
 
-impl Page {
+impl PageBuilder {
     /// Adds an entry, or returns `false` if it does not fit. An empty page accepts any entry, so
     /// that pagination always makes progress.
-    fn take(&mut self, entry: &Arc<RevocationEntry>) -> bool {
+    fn try_push(&mut self, entry: &Arc<RevocationEntry>) -> bool {
         // An increase in the retention period also applies to existing revocations.
-        let until = entry.until.max(entry.at.plus_ms(self.kept_ms));
-        if until < self.now || entry.is_change() && !self.changes {
+        let until = entry.until.max(entry.at.plus_ms(self.retention_ms));
+        if until < self.now || entry.is_change() && !self.include_changes {
             return true;
         }
-        let seen = self.users.map(|users| Arc::new(entry.seen_by(users)));
-        let entry = seen.as_ref().unwrap_or(entry);
+        let redacted = self.users.map(|users| Arc::new(entry.redact(users)));
+        let entry = redacted.as_ref().unwrap_or(entry);
         if !self.revocations.is_empty()
             && self.revocations.len() + entry.revocations.len() > self.limit
         {
             return false;
         }
-        let shown = if until == entry.until {
+        let listed_entry = if until == entry.until {
             entry.clone()
         } else {
             Arc::new(RevocationEntry {
@@ -111,7 +117,8 @@ impl Page {
                 ..RevocationEntry::clone(entry)
             })
         };
-        self.revocations.extend(ListedRevocation::all(&shown));
+        self.revocations
+            .extend(ListedRevocation::from_entry(&listed_entry));
         true
     }
 }

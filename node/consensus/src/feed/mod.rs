@@ -15,7 +15,7 @@
 mod confirm;
 mod cursor;
 mod frame;
-mod freshness_fields;
+mod freshness;
 mod hub;
 mod leases;
 mod list;
@@ -26,15 +26,15 @@ mod subscribers;
 #[cfg(test)]
 mod tests;
 
-pub use frame::{ListedRevocation, RevocationData, RevocationShape, event};
-pub use freshness_fields::{FreshnessFields, HeartbeatFacts};
-pub(crate) use hub::node_of_subscriber;
-pub use hub::{FeedLimits, Hub, HubStats};
+pub use frame::{ListedRevocation, RevocationData, RevocationView, encode_event};
+pub use freshness::{FreshnessFields, FreshnessSample};
+pub(crate) use hub::subscriber_node_id;
+pub use hub::{FeedSettings, Hub, HubStats};
 pub use leases::{
-    AckStatus, GONE_MAX, LeaseCountUnknown, Leases, Report, StalenessBounds, WaitingVerifiers, Why,
-    lease_ms,
+    AckReport, AckStatus, CLOSED_STREAMS_MAX, IncompleteReason, Leases, StalenessBounds,
+    UnackedReason, UnackedVerifiers, lease_ms,
 };
 pub use list::RevocationPage;
-pub use signal::{Signals, Urgency};
+pub use signal::{SignalReceiver, Urgency};
 pub use stream::Stream;
 pub use subscribers::{AckError, StaleMode, SubscribeError, Subscription};

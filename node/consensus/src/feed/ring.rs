@@ -21,76 +21,76 @@ pub(super) enum RingItem {
     /// A request for acknowledgments.
     Confirm(Frame),
     /// Cluster time was set back, so every stream must send `resync`.
-    SetBack,
+    ClockRollback,
     /// A snapshot replaced all entries up to this index; streams read its revocations from the
     /// state.
-    Installed(LogIndex),
+    SnapshotInstalled(LogIndex),
 }
 
 /// An item's sequence number, counted from process start.
-pub(super) type Place = u64;
+pub(super) type RingOffset = u64;
 
 #[derive(Debug)]
 pub(super) struct Ring {
     items: VecDeque<RingItem>,
     /// The offset of the oldest item.
-    first: Place,
-    max: usize,
-    head: Head,
+    first_offset: RingOffset,
+    capacity: usize,
+    head: SharedHead,
 }
 
 /// A shared copy of the ring's head offset that can be read without locking.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Head(Arc<AtomicU64>);
+pub(super) struct SharedHead(Arc<AtomicU64>);
 
-impl Head {
+impl SharedHead {
     /// Returns whether a reader at `offset` is caught up. To avoid missing an item, consume the
     /// wakeup signal before calling this.
-    pub(super) fn is_at(&self, place: Place) -> bool {
-        self.0.load(Ordering::Acquire) == place
+    pub(super) fn is_at(&self, offset: RingOffset) -> bool {
+        self.0.load(Ordering::Acquire) == offset
     }
 }
 
 /// The ring has already dropped items that the stream needs.
 #[derive(PartialEq, Eq, Debug)]
-pub(super) struct Overtaken;
+pub(super) struct Lagged;
 
 impl Ring {
-    pub(super) fn new(max: usize) -> Self {
+    pub(super) fn new(capacity: usize) -> Self {
         Self {
             items: VecDeque::new(),
-            first: 0,
-            max: max.max(1),
-            head: Head::default(),
+            first_offset: 0,
+            capacity: capacity.max(1),
+            head: SharedHead::default(),
         }
     }
 
     /// Appends an item, dropping the oldest one if the ring is full.
     pub(super) fn push(&mut self, item: RingItem) {
-        if self.items.len() == self.max {
+        if self.items.len() == self.capacity {
             self.items.pop_front();
-            self.first += 1;
+            self.first_offset += 1;
         }
         self.items.push_back(item);
         self.head.0.store(self.head(), Ordering::Release);
     }
 
-    pub(super) fn head_for_all(&self) -> Head {
+    pub(super) fn shared_head(&self) -> SharedHead {
         self.head.clone()
     }
 
     /// Returns the offset just past the last item.
-    pub(super) fn head(&self) -> Place {
-        self.first + self.items.len() as u64
+    pub(super) fn head(&self) -> RingOffset {
+        self.first_offset + self.items.len() as u64
     }
 
     /// Returns at most `max` items, starting at `from`.
     pub(super) fn read(
         &self,
-        from: Place,
+        from: RingOffset,
         max: usize,
-    ) -> Result<impl Iterator<Item = &RingItem>, Overtaken> {
-        let skip = from.checked_sub(self.first).ok_or(Overtaken)?;
+    ) -> Result<impl Iterator<Item = &RingItem>, Lagged> {
+        let skip = from.checked_sub(self.first_offset).ok_or(Lagged)?;
         let skip = usize::try_from(skip).unwrap_or(usize::MAX);
         Ok(self.items.iter().skip(skip).take(max))
     }
@@ -100,9 +100,9 @@ impl Ring {
 mod tests {
     use super::*;
 
-    fn indexes(ring: &Ring, from: Place, max: usize) -> Result<Vec<LogIndex>, Overtaken> {
+    fn indexes(ring: &Ring, from: RingOffset, max: usize) -> Result<Vec<LogIndex>, Lagged> {
         let index = |item: &RingItem| {
-            if let RingItem::Installed(index) = item {
+            if let RingItem::SnapshotInstalled(index) = item {
                 *index
             } else {
                 0
@@ -112,26 +112,26 @@ mod tests {
     }
 
     #[test]
-    fn reader_gets_every_item_or_an_overtaken_error() {
+    fn read_fails_only_if_items_were_dropped() {
         let mut ring = Ring::new(3);
         for index in 10..15 {
-            ring.push(RingItem::Installed(index));
+            ring.push(RingItem::SnapshotInstalled(index));
         }
         assert_eq!(ring.head(), 5);
         assert_eq!(indexes(&ring, 2, 9), Ok(vec![12, 13, 14]));
         assert_eq!(indexes(&ring, 3, 1), Ok(vec![13]));
         assert_eq!(indexes(&ring, 5, 9), Ok(vec![]));
-        assert_eq!(indexes(&ring, 1, 9), Err(Overtaken));
+        assert_eq!(indexes(&ring, 1, 9), Err(Lagged));
     }
 
     #[test]
-    fn caught_up_reader_needs_no_lock() {
+    fn shared_head_advances_on_push() {
         let mut ring = Ring::new(2);
-        let head = ring.head_for_all();
+        let head = ring.shared_head();
         assert!(head.is_at(0));
-        for place in 1..5 {
-            ring.push(RingItem::SetBack);
-            assert!(head.is_at(place) && head.is_at(ring.head()) && !head.is_at(place - 1));
+        for offset in 1..5 {
+            ring.push(RingItem::ClockRollback);
+            assert!(head.is_at(offset) && head.is_at(ring.head()) && !head.is_at(offset - 1));
         }
     }
 }

@@ -8,43 +8,44 @@ pub enum Urgency {
     /// Only heartbeats are pending. Delaying them is safe, because it only shortens leases.
     Heartbeat,
     /// A revocation or other event is pending, or streams must close.
-    AtOnce,
+    Immediate,
 }
 
 /// Wakes the ring's readers. The channel's value counts [`Urgency::Immediate`] signals.
 #[derive(Default)]
-pub(super) struct Signal(watch::Sender<u64>);
+pub(super) struct SignalSender(watch::Sender<u64>);
 
-impl Signal {
+impl SignalSender {
     pub(super) fn send(&self, urgency: Urgency) {
         self.0
-            .send_modify(|urgent| *urgent += u64::from(urgency == Urgency::AtOnce));
+            .send_modify(|urgent_count| *urgent_count += u64::from(urgency == Urgency::Immediate));
     }
 
-    pub(super) fn subscribe(&self) -> Signals {
+    pub(super) fn subscribe(&self) -> SignalReceiver {
         let mut receiver = self.0.subscribe();
-        let urgent_seen = *receiver.borrow_and_update();
-        Signals {
+        let last_urgent_count = *receiver.borrow_and_update();
+        SignalReceiver {
             receiver,
-            urgent_seen,
+            last_urgent_count,
         }
     }
 }
 
-pub struct Signals {
+pub struct SignalReceiver {
     receiver: watch::Receiver<u64>,
-    urgent_seen: u64,
+    last_urgent_count: u64,
 }
 
-impl Signals {
+impl SignalReceiver {
     /// Waits for a signal and returns the highest urgency since the last call, or `None` if the hub
     /// was dropped. This method is cancel safe.
     pub async fn next(&mut self) -> Option<Urgency> {
         self.receiver.changed().await.ok()?;
-        let urgent = *self.receiver.borrow_and_update();
-        let is_urgent = std::mem::replace(&mut self.urgent_seen, urgent) != urgent;
+        let urgent_count = *self.receiver.borrow_and_update();
+        let is_urgent =
+            std::mem::replace(&mut self.last_urgent_count, urgent_count) != urgent_count;
         Some(if is_urgent {
-            Urgency::AtOnce
+            Urgency::Immediate
         } else {
             Urgency::Heartbeat
         })
@@ -56,15 +57,15 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn later_heartbeat_hides_no_urgent_signal() {
-        let signal = Signal::default();
-        signal.send(Urgency::AtOnce);
+    async fn heartbeat_does_not_mask_urgent_signal() {
+        let signal = SignalSender::default();
+        signal.send(Urgency::Immediate);
         let mut signals = signal.subscribe();
         signal.send(Urgency::Heartbeat);
         assert_eq!(signals.next().await, Some(Urgency::Heartbeat));
-        signal.send(Urgency::AtOnce);
+        signal.send(Urgency::Immediate);
         signal.send(Urgency::Heartbeat);
-        assert_eq!(signals.next().await, Some(Urgency::AtOnce));
+        assert_eq!(signals.next().await, Some(Urgency::Immediate));
         drop(signal);
         assert_eq!(signals.next().await, None);
     }

@@ -2,9 +2,9 @@
 
 use super::cursor::StreamCursor;
 use super::frame;
-use super::freshness_fields::FreshnessFields;
-use super::hub::{Hub, Look};
-use super::ring::{Place, RingItem};
+use super::freshness::FreshnessFields;
+use super::hub::{Hub, RingRead};
+use super::ring::{RingItem, RingOffset};
 use super::subscribers::Subscriber;
 use super::subscribers::{SubscribeError, Subscription};
 use crate::machine::page_size;
@@ -16,7 +16,7 @@ use std::task::Poll;
 
 /// Maximum number of log entries to read from the state at a time.
 pub(super) const PAGE_ENTRIES: usize = 500;
-const LOOK_ITEMS: usize = 64;
+const RING_BATCH_SIZE: usize = 64;
 /// How long a client may be ahead of this node before it gets a `resync`, in milliseconds. The time
 /// is measured by counting heartbeats.
 const AHEAD_MAX_MS: u64 = 5_000;
@@ -24,10 +24,10 @@ const AHEAD_MAX_MS: u64 = 5_000;
 /// The frames for one subscriber, in order. Dropping the stream unsubscribes.
 pub struct Stream {
     hub: Hub,
-    me: Arc<Subscriber>,
-    course: StreamCursor,
+    subscriber: Arc<Subscriber>,
+    cursor: StreamCursor,
     /// The cached result of [`Hub::min_fresh_index`].
-    fresh_from: Option<LogIndex>,
+    min_fresh_index: Option<LogIndex>,
     /// Frames that are ready to send. Holds about one page at most.
     ready: VecDeque<Bytes>,
 }
@@ -38,13 +38,13 @@ impl Hub {
     /// # Errors
     /// See [`SubscribeError`].
     pub fn subscribe(&self, subscription: Subscription) -> Result<Stream, SubscribeError> {
-        let start = self.admit(subscription)?;
+        let start = self.register_subscriber(subscription)?;
         Ok(Stream {
             hub: self.clone(),
-            me: start.me,
-            course: start.course,
-            fresh_from: start.fresh_from,
-            ready: start.first.into_iter().flatten().collect(),
+            subscriber: start.subscriber,
+            cursor: start.cursor,
+            min_fresh_index: start.min_fresh_index,
+            ready: start.initial_frames.into_iter().flatten().collect(),
         })
     }
 }
@@ -52,14 +52,14 @@ impl Hub {
 impl Stream {
     #[cfg(test)]
     #[must_use]
-    pub(crate) fn subscriber(&self) -> &str {
-        &self.me.id
+    pub(crate) fn subscriber_id(&self) -> &str {
+        &self.subscriber.id
     }
 
     /// Makes the stream send `resync`. Used when the client claims a position that this cluster's
     /// log has never reached.
-    pub fn lead_back(&mut self) {
-        self.course.lost = true;
+    pub fn force_resync(&mut self) {
+        self.cursor.needs_resync = true;
     }
 
     /// Returns the next Server-Sent Event, or `None` if the node is shutting down or the stream's
@@ -67,16 +67,16 @@ impl Stream {
     /// again.
     pub fn try_next(&mut self) -> Poll<Option<Bytes>> {
         loop {
-            if self.me.is_ended() {
+            if self.subscriber.is_closed() {
                 return Poll::Ready(None);
             }
             if let Some(frame) = self.ready.pop_front() {
                 return Poll::Ready(Some(frame));
             }
             match self.refill() {
-                Refill::Again => {}
-                Refill::Nothing => return Poll::Pending,
-                Refill::Closed => return Poll::Ready(None),
+                RefillOutcome::Progress => {}
+                RefillOutcome::Idle => return Poll::Pending,
+                RefillOutcome::Closed => return Poll::Ready(None),
             }
         }
     }
@@ -92,124 +92,129 @@ impl Stream {
         }
     }
 
-    fn refill(&mut self) -> Refill {
+    fn refill(&mut self) -> RefillOutcome {
         if self.hub.is_closed() {
-            return Refill::Closed;
+            return RefillOutcome::Closed;
         }
-        if self.course.lost {
+        if self.cursor.needs_resync {
             self.resync();
-        } else if let Some(upto) = self.course.backlog {
-            self.read_state(upto);
+        } else if let Some(end_index) = self.cursor.backlog {
+            self.read_backlog(end_index);
         } else {
             return self.read_ring();
         }
-        Refill::Again
+        RefillOutcome::Progress
     }
 
     /// Reads one page of retained revocations from the state without holding the hub's lock.
     /// Concurrent deletions are detected through `revocations_floor`.
-    fn read_state(&mut self, upto: LogIndex) {
-        let after = self.course.position;
+    fn read_backlog(&mut self, end_index: LogIndex) {
+        let after = self.cursor.position;
         let page = {
             let state = self.hub.view().read();
             if state.revocations_floor() > after {
                 None
             } else {
-                Some(state.revocations_after(after, upto, page_size(PAGE_ENTRIES)))
+                Some(state.revocations_after(after, end_index, page_size(PAGE_ENTRIES)))
             }
         };
         let Some(page) = page else {
-            return self.course.lost = true;
+            return self.cursor.needs_resync = true;
         };
-        let changes = self.me.knows_changes;
-        for entry in page.iter().filter(|entry| changes || !entry.is_change()) {
+        let include_changes = self.subscriber.supports_changes;
+        for entry in page
+            .iter()
+            .filter(|entry| include_changes || !entry.is_change())
+        {
             self.push_entry(entry);
         }
         if page.len() < page_size(PAGE_ENTRIES) {
             assert!(
-                upto >= self.course.position,
-                "a backlog ends before its stream (G8)"
+                end_index >= self.cursor.position,
+                "the stream is past the end of its backlog (G8)"
             );
-            self.course.position = upto;
-            self.course.backlog = None;
-            self.tell_confirm();
+            self.cursor.position = end_index;
+            self.cursor.backlog = None;
+            self.send_pending_confirm();
         }
     }
 
     fn push_entry(&mut self, entry: &RevocationEntry) {
         assert!(
-            entry.index > self.course.position,
-            "a stream goes back, or repeats an entry (G8)"
+            entry.index > self.cursor.position,
+            "stream indexes must be strictly increasing (G8)"
         );
-        self.course.position = entry.index;
-        let seen = self.me.users.map(|users| entry.seen_by(users));
-        let frame = frame::revocation(self.course.cluster, seen.as_ref().unwrap_or(entry));
+        self.cursor.position = entry.index;
+        let redacted = self.subscriber.users.map(|users| entry.redact(users));
+        let frame = frame::revocation(self.cursor.cluster, redacted.as_ref().unwrap_or(entry));
         self.ready.push_back(frame.with_id());
     }
 
-    fn read_ring(&mut self) -> Refill {
+    fn read_ring(&mut self) -> RefillOutcome {
         match self
             .hub
-            .items_from(self.course.place, page_size(LOOK_ITEMS))
+            .read_ring(self.cursor.ring_offset, page_size(RING_BATCH_SIZE))
         {
-            Look::Items(items) if items.is_empty() => return Refill::Nothing,
-            Look::Items(items) => self.take(items),
-            Look::Overtaken(reported, head) => self.catch_up(reported, head),
+            RingRead::Items(items) if items.is_empty() => return RefillOutcome::Idle,
+            RingRead::Items(items) => self.process_items(items),
+            RingRead::Lagged(last_published, head) => self.catch_up(last_published, head),
         }
-        self.me.read_up_to(self.course.place);
-        Refill::Again
+        self.subscriber.set_ring_offset(self.cursor.ring_offset);
+        RefillOutcome::Progress
     }
 
     /// Processes ring items, stopping early if one requires a resync or a backlog read.
-    fn take(&mut self, items: Vec<RingItem>) {
+    fn process_items(&mut self, items: Vec<RingItem>) {
         for item in items {
-            self.course.place += 1;
-            match self.guarded(item) {
-                RingItem::Change(..) if !self.me.knows_changes => {}
+            self.cursor.ring_offset += 1;
+            match self.mask_freshness(item) {
+                RingItem::Change(..) if !self.subscriber.supports_changes => {}
                 RingItem::Revocation(index, frame) | RingItem::Change(index, frame)
-                    if index > self.course.position =>
+                    if index > self.cursor.position =>
                 {
-                    self.course.position = index;
-                    self.ready.push_back(frame.seen_by(self.me.users));
+                    self.cursor.position = index;
+                    self.ready
+                        .push_back(frame.frame_for_users(self.subscriber.users));
                 }
                 RingItem::Revocation(..) | RingItem::Change(..) => {}
-                RingItem::Heartbeat(index, frame) if index >= self.course.position => {
-                    self.course.position = index;
+                RingItem::Heartbeat(index, frame) if index >= self.cursor.position => {
+                    self.cursor.position = index;
                     self.ready.push_back(frame.with_id());
                 }
                 RingItem::Heartbeat(_, frame) => {
                     self.ready.push_back(frame.without_id());
-                    self.count_beat_ahead();
+                    self.resync_if_ahead_too_long();
                 }
                 RingItem::SigningKeys(frame) | RingItem::Confirm(frame) => {
                     self.ready.push_back(frame.with_id())
                 }
-                RingItem::SetBack => self.course.lost = true,
-                RingItem::Installed(upto) => {
-                    self.course.backlog = (upto > self.course.position).then_some(upto)
+                RingItem::ClockRollback => self.cursor.needs_resync = true,
+                RingItem::SnapshotInstalled(end_index) => {
+                    self.cursor.backlog = (end_index > self.cursor.position).then_some(end_index)
                 }
             }
-            if self.course.lost || self.course.backlog.is_some() {
+            if self.cursor.needs_resync || self.cursor.backlog.is_some() {
                 return;
             }
         }
     }
 
     /// Clears a heartbeat's `fresh` flag if this subscriber must not rely on it yet.
-    fn guarded(&mut self, item: RingItem) -> RingItem {
+    fn mask_freshness(&mut self, item: RingItem) -> RingItem {
         let RingItem::Heartbeat(index, _) = item else {
             return item;
         };
-        self.fresh_from = self
-            .fresh_from
-            .or_else(|| self.hub.fresh_from(&self.me.key_name, self.me.verifier));
-        if self.course.may_hear_fresh(self.fresh_from, index) {
+        self.min_fresh_index = self.min_fresh_index.or_else(|| {
+            self.hub
+                .min_fresh_index(&self.subscriber.key_name, self.subscriber.verifier)
+        });
+        if self.cursor.can_report_fresh(self.min_fresh_index, index) {
             return item;
         }
         RingItem::Heartbeat(
             index,
             frame::heartbeat(
-                self.course.cluster,
+                self.cursor.cluster,
                 &FreshnessFields {
                     index,
                     fresh: false,
@@ -219,67 +224,67 @@ impl Stream {
         )
     }
 
-    fn count_beat_ahead(&mut self) {
-        self.course.beats_ahead += 1;
+    fn resync_if_ahead_too_long(&mut self) {
+        self.cursor.heartbeats_while_ahead += 1;
         let waited_ms = self
-            .course
-            .beats_ahead
+            .cursor
+            .heartbeats_while_ahead
             .saturating_mul(self.hub.heartbeat_ms());
-        self.course.lost = waited_ms >= AHEAD_MAX_MS;
+        self.cursor.needs_resync = waited_ms >= AHEAD_MAX_MS;
     }
 
     /// Recovers from falling behind the ring by reading the missed revocations from the state.
-    fn catch_up(&mut self, reported: LogIndex, head: Place) {
-        self.course.backlog = (reported > self.course.position).then_some(reported);
-        self.course.place = head;
+    fn catch_up(&mut self, last_published: LogIndex, head: RingOffset) {
+        self.cursor.backlog = (last_published > self.cursor.position).then_some(last_published);
+        self.cursor.ring_offset = head;
         self.ready.push_back(frame::keys().with_id());
         // The dropped items may include a `confirm` frame, which must be sent after any backlog.
-        self.course.confirm = self.hub.confirming();
-        if self.course.backlog.is_none() {
-            self.tell_confirm();
+        self.cursor.pending_confirm = self.hub.pending_confirm_index();
+        if self.cursor.backlog.is_none() {
+            self.send_pending_confirm();
         }
     }
 
-    fn tell_confirm(&mut self) {
+    fn send_pending_confirm(&mut self) {
         self.ready.extend(
-            self.course
-                .confirm
+            self.cursor
+                .pending_confirm
                 .take()
                 .map(|index| frame::confirm(index).with_id()),
         );
     }
 
     fn resync(&mut self) {
-        let (reported, head) = self.hub.resync();
-        let cluster = self.course.cluster;
-        self.course = StreamCursor {
+        let (last_published, head) = self.hub.resync();
+        let cluster = self.cursor.cluster;
+        self.cursor = StreamCursor {
             cluster,
-            position: reported,
+            position: last_published,
             backlog: None,
-            place: head,
-            lost: false,
-            beats_ahead: 0,
-            confirm: self.hub.confirming(),
+            ring_offset: head,
+            needs_resync: false,
+            heartbeats_while_ahead: 0,
+            pending_confirm: self.hub.pending_confirm_index(),
         };
-        self.me.read_up_to(head);
-        self.ready.push_back(frame::resync(cluster, reported));
+        self.subscriber.set_ring_offset(head);
+        self.ready.push_back(frame::resync(cluster, last_published));
         // The skipped items may include `keys` and `confirm` frames.
         self.ready.push_back(frame::keys().with_id());
-        self.tell_confirm();
+        self.send_pending_confirm();
     }
 }
 
-enum Refill {
+enum RefillOutcome {
     /// The stream made progress, so the caller should try again.
-    Again,
+    Progress,
     /// There is nothing to send.
-    Nothing,
+    Idle,
     /// The node is shutting down.
     Closed,
 }
 
 impl Drop for Stream {
     fn drop(&mut self) {
-        self.hub.leave(&self.me);
+        self.hub.unsubscribe(&self.subscriber);
     }
 }

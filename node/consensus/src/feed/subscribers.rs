@@ -1,7 +1,7 @@
 //! Subscription parameters and the registry of open streams, which enforces the per-node and
 //! per-API-key limits.
 
-use super::ring::Place;
+use super::ring::RingOffset;
 use curfew_model::domain::{Position, SecretHash, UserGroup};
 use std::collections::{HashMap, HashSet};
 use std::hash::Hash;
@@ -16,51 +16,51 @@ pub(super) struct Subscriber {
     pub(super) key_name: String,
     key: SecretHash,
     pub(super) verifier: Option<StaleMode>,
-    pub(super) knows_changes: bool,
+    pub(super) supports_changes: bool,
     pub(super) users: Option<UserGroup>,
-    place: AtomicU64,
-    ended: AtomicBool,
+    ring_offset: AtomicU64,
+    closed: AtomicBool,
 }
 
 impl Subscriber {
-    pub(super) fn new(id: String, subscription: &Subscription, place: Place) -> Self {
+    pub(super) fn new(id: String, subscription: &Subscription, ring_offset: RingOffset) -> Self {
         let Subscription {
             key_name,
             key,
             verifier,
-            knows_changes,
+            supports_changes,
             ..
         } = subscription;
-        let (place, ended) = (AtomicU64::new(place), AtomicBool::new(false));
+        let (ring_offset, closed) = (AtomicU64::new(ring_offset), AtomicBool::new(false));
         Self {
             id,
             key_name: key_name.clone(),
             key: *key,
             verifier: *verifier,
-            knows_changes: *knows_changes,
+            supports_changes: *supports_changes,
             users: subscription.users,
-            place,
-            ended,
+            ring_offset,
+            closed,
         }
     }
 
-    pub(super) fn read_up_to(&self, place: Place) {
-        self.place.store(place, Ordering::Relaxed);
+    pub(super) fn set_ring_offset(&self, ring_offset: RingOffset) {
+        self.ring_offset.store(ring_offset, Ordering::Relaxed);
     }
 
     /// Returns how far the stream has read in the ring.
-    pub(super) fn place(&self) -> Place {
-        self.place.load(Ordering::Relaxed)
+    pub(super) fn ring_offset(&self) -> RingOffset {
+        self.ring_offset.load(Ordering::Relaxed)
     }
 
     /// Returns whether the stream was closed because its API key is no longer valid.
-    pub(super) fn is_ended(&self) -> bool {
-        self.ended.load(Ordering::Acquire)
+    pub(super) fn is_closed(&self) -> bool {
+        self.closed.load(Ordering::Acquire)
     }
 
     /// Returns whether this is a verifier that accepts JWTs while stale, in which case the bound on
     /// revocation delay does not apply.
-    pub(super) fn unbounded(&self) -> bool {
+    pub(super) fn is_unbounded(&self) -> bool {
         matches!(self.verifier, Some(StaleMode::Accept { .. }))
     }
 }
@@ -68,8 +68,8 @@ impl Subscriber {
 #[derive(Debug)]
 pub(super) struct StreamRegistry {
     subscribers: HashMap<String, Arc<Subscriber>>,
-    of_name: HashMap<String, usize>,
-    of_key: HashMap<SecretHash, usize>,
+    count_by_key_name: HashMap<String, usize>,
+    count_by_key_hash: HashMap<SecretHash, usize>,
     subscribers_max: usize,
     streams_per_key_max: usize,
 }
@@ -78,54 +78,57 @@ impl StreamRegistry {
     pub(super) fn new(subscribers_max: usize, streams_per_key_max: usize) -> Self {
         Self {
             subscribers: HashMap::new(),
-            of_name: HashMap::new(),
-            of_key: HashMap::new(),
+            count_by_key_name: HashMap::new(),
+            count_by_key_hash: HashMap::new(),
             subscribers_max,
             streams_per_key_max,
         }
     }
 
     /// Checks whether this API key may open another stream.
-    pub(super) fn room_for(&self, key_name: &str) -> Result<(), SubscribeError> {
+    pub(super) fn check_capacity(&self, key_name: &str) -> Result<(), SubscribeError> {
         if self.subscribers.len() >= self.subscribers_max {
-            return Err(SubscribeError::TooMany(self.subscribers_max));
+            return Err(SubscribeError::NodeLimitReached(self.subscribers_max));
         }
         if self
-            .of_name
+            .count_by_key_name
             .get(key_name)
             .is_some_and(|streams| *streams >= self.streams_per_key_max)
         {
-            return Err(SubscribeError::TooManyOfApiKey(self.streams_per_key_max));
+            return Err(SubscribeError::ApiKeyLimitReached(self.streams_per_key_max));
         }
         Ok(())
     }
 
-    pub(super) fn enter(&mut self, subscriber: Arc<Subscriber>) {
-        *self.of_name.entry(subscriber.key_name.clone()).or_default() += 1;
-        *self.of_key.entry(subscriber.key).or_default() += 1;
+    pub(super) fn insert(&mut self, subscriber: Arc<Subscriber>) {
+        *self
+            .count_by_key_name
+            .entry(subscriber.key_name.clone())
+            .or_default() += 1;
+        *self.count_by_key_hash.entry(subscriber.key).or_default() += 1;
         self.subscribers.insert(subscriber.id.clone(), subscriber);
     }
 
-    pub(super) fn leave(&mut self, subscriber: &Subscriber) {
+    pub(super) fn remove(&mut self, subscriber: &Subscriber) {
         if self.subscribers.remove(&subscriber.id).is_some() {
-            one_less(&mut self.of_name, &subscriber.key_name);
-            one_less(&mut self.of_key, &subscriber.key);
+            decrement_count(&mut self.count_by_key_name, &subscriber.key_name);
+            decrement_count(&mut self.count_by_key_hash, &subscriber.key);
         }
     }
 
     /// Returns the distinct API keys that have open streams.
     pub(super) fn keys(&self) -> Vec<SecretHash> {
-        self.of_key.keys().copied().collect()
+        self.count_by_key_hash.keys().copied().collect()
     }
 
     /// Marks the streams of these API keys as closed. Each stream unregisters itself when dropped.
-    pub(super) fn end(&self, keys: &HashSet<SecretHash>) {
+    pub(super) fn close_streams(&self, keys: &HashSet<SecretHash>) {
         for subscriber in self
             .subscribers
             .values()
             .filter(|subscriber| keys.contains(&subscriber.key))
         {
-            subscriber.ended.store(true, Ordering::Release);
+            subscriber.closed.store(true, Ordering::Release);
         }
     }
 
@@ -142,7 +145,7 @@ impl StreamRegistry {
     }
 }
 
-fn one_less<K: Hash + Eq + Clone>(counts: &mut HashMap<K, usize>, key: &K) {
+fn decrement_count<K: Hash + Eq + Clone>(counts: &mut HashMap<K, usize>, key: &K) {
     if let Some(count) = counts.get_mut(key) {
         *count -= 1;
         if *count == 0 {
@@ -173,7 +176,7 @@ pub struct Subscription {
     /// The stale mode, if the subscriber is a verifier that acknowledges revocations.
     pub verifier: Option<StaleMode>,
     /// Whether the subscriber supports revocations that affect only a session's older JWTs.
-    pub knows_changes: bool,
+    pub supports_changes: bool,
     /// The users visible to the subscriber, or `None` for all users.
     pub users: Option<UserGroup>,
     /// A nonce that `hello` echoes. The caller must limit its length.
@@ -188,9 +191,9 @@ pub enum SubscribeError {
     #[error("this node is shutting down")]
     Draining,
     #[error("this node has reached its limit of {0} streams")]
-    TooMany(usize),
+    NodeLimitReached(usize),
     #[error("this API key has reached its limit of {0} streams on this node")]
-    TooManyOfApiKey(usize),
+    ApiKeyLimitReached(usize),
 }
 
 /// The reason an acknowledgment was rejected. The messages are written for operators.
@@ -198,8 +201,8 @@ pub enum SubscribeError {
 pub enum AckError {
     /// There is no such stream, or it belongs to another API key.
     #[error("this API key has no open stream with this subscriber id")]
-    NotHere,
+    UnknownSubscriber,
     /// The index has not been published yet, so no subscriber can have applied it.
-    #[error("index {acked} was acknowledged, but {reported} is the last published index")]
-    Ahead { acked: u64, reported: u64 },
+    #[error("index {acked} was acknowledged, but {last_published} is the last published index")]
+    UnpublishedIndex { acked: u64, last_published: u64 },
 }

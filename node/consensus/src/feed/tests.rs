@@ -19,9 +19,9 @@ use futures::FutureExt as _;
 use proptest::prelude::*;
 
 const CLUSTER: ClusterId = ClusterId(0x7f3a_c210);
-const BEGINNING: Timestamp = Timestamp(1_767_261_600_000);
-const ROOT_KEY: SecretHash = SecretHash([0; 32]);
-const SETTINGS: FeedLimits = FeedLimits {
+const START_TIME: Timestamp = Timestamp(1_767_261_600_000);
+const ROOT_KEY_HASH: SecretHash = SecretHash([0; 32]);
+const SETTINGS: FeedSettings = FeedSettings {
     node_id: 1,
     heartbeat_ms: 250,
     subscriber_queue_max: 64,
@@ -35,41 +35,41 @@ struct FeedNode {
     view: View,
     hub: Hub,
     clock: Clock,
-    hands: ManualClock,
-    at: Timestamp,
+    manual_clock: ManualClock,
+    now: Timestamp,
 }
 
 impl FeedNode {
-    fn formed() -> Self {
-        Self::with(SETTINGS)
+    fn new() -> Self {
+        Self::with_settings(SETTINGS)
     }
 
-    fn with(settings: FeedLimits) -> Self {
+    fn with_settings(settings: FeedSettings) -> Self {
         Self::with_policy(settings, Policy::default())
     }
 
-    fn with_policy(settings: FeedLimits, policy: Policy) -> Self {
-        let mut node = Self::unformed(settings);
-        node.form(policy);
+    fn with_policy(settings: FeedSettings, policy: Policy) -> Self {
+        let mut node = Self::uninitialized(settings);
+        node.init_cluster(policy);
         node
     }
 
-    fn unformed(settings: FeedLimits) -> Self {
+    fn uninitialized(settings: FeedSettings) -> Self {
         let state = StateWriter::new(State::default());
         let view = state.view().clone();
-        let (clock, hands) = Clock::manual();
+        let (clock, manual_clock) = Clock::manual();
         let hub = Hub::new(view.clone(), clock.clone(), settings);
         Self {
             state,
             view,
             hub,
             clock,
-            hands,
-            at: BEGINNING,
+            manual_clock,
+            now: START_TIME,
         }
     }
 
-    fn form(&mut self, policy: Policy) {
+    fn init_cluster(&mut self, policy: Policy) {
         let init = Init {
             cluster_id: CLUSTER,
             issuer: "i".into(),
@@ -77,97 +77,97 @@ impl FeedNode {
             format_level: 1,
             policy,
             keyring: Keyring::default(),
-            root_key: ROOT_KEY,
+            root_key: ROOT_KEY_HASH,
         };
-        self.reported(Command::Init(init));
+        self.apply_and_publish(Command::Init(init));
     }
 
     /// Applies a command without publishing its events.
-    fn applied(&mut self, command: Command) -> (LogIndex, Outcome, Vec<Event>) {
+    fn apply(&mut self, command: Command) -> (LogIndex, Outcome, Vec<Event>) {
         let mut state = self.state.write();
         let index = state.last_applied() + 1;
         let request = Request {
             id: CommandId(u128::from(index).to_be_bytes()),
-            drawn_at: self.at,
+            created_at: self.now,
             command,
             idempotency: None,
             sequence_id: None,
         };
-        let applied = state.apply(index, self.at, request);
+        let applied = state.apply(index, self.now, request);
         (index, applied.outcome, applied.events)
     }
 
-    fn reported(&mut self, command: Command) -> LogIndex {
-        let (index, _, events) = self.applied(command);
+    fn apply_and_publish(&mut self, command: Command) -> LogIndex {
+        let (index, _, events) = self.apply(command);
         self.hub.publish(index, &events);
         index
     }
 
-    fn started(&mut self) -> SessionId {
-        let session_id = session_of(self.view.read().last_applied() + 1);
-        self.reported(start(session_id));
+    fn start_session(&mut self) -> SessionId {
+        let session_id = test_session_id(self.view.read().last_applied() + 1);
+        self.apply_and_publish(start_command(session_id));
         session_id
     }
 
     /// Starts and revokes a session, and returns the revocation's index.
-    fn revoked(&mut self) -> LogIndex {
-        let session = self.started();
-        self.reported(revoke(session))
+    fn revoke_new_session(&mut self) -> LogIndex {
+        let session = self.start_session();
+        self.apply_and_publish(revoke_command(session))
     }
 
-    fn beat(&self) {
-        let reading = self.clock.reading();
-        self.hub.beat(HeartbeatFacts {
+    fn send_heartbeat(&self) {
+        let reading = self.clock.read();
+        self.hub.publish_heartbeat(FreshnessSample {
             reading,
             fresh: true,
             staleness_ms: 3,
             max_staleness_ms: 2_000,
-            now: self.at,
+            now: self.now,
         });
     }
 
     /// Advances time and deletes all existing revocations from the state.
-    fn trimmed(&mut self) {
-        self.at = self.at.plus_ms(3_600_000);
-        self.hands.advance_ms(3_600_000);
-        self.reported(Command::DeleteExpired(DeleteExpired { max: 1_000 }));
+    fn prune_revocations(&mut self) {
+        self.now = self.now.plus_ms(3_600_000);
+        self.manual_clock.advance_ms(3_600_000);
+        self.apply_and_publish(Command::DeleteExpired(DeleteExpired { max: 1_000 }));
         assert!(
             self.view.read().revocations_floor() > 0,
-            "nothing was trimmed"
+            "nothing was pruned"
         );
     }
 
-    fn follow(&self, after: Option<LogIndex>) -> FrameReader {
-        self.follow_at(after.map(|index| Position {
+    fn subscribe(&self, after: Option<LogIndex>) -> FrameReader {
+        self.subscribe_at(after.map(|index| Position {
             cluster: CLUSTER,
             index,
         }))
     }
 
-    fn follow_at(&self, after: Option<Position>) -> FrameReader {
-        FrameReader::new(self.hub.subscribe(asked(after)).unwrap())
+    fn subscribe_at(&self, after: Option<Position>) -> FrameReader {
+        FrameReader::new(self.hub.subscribe(new_subscription(after)).unwrap())
     }
 }
 
-fn asked(after: Option<Position>) -> Subscription {
+fn new_subscription(after: Option<Position>) -> Subscription {
     Subscription {
         after,
         key_name: "app".into(),
-        key: ROOT_KEY,
+        key: ROOT_KEY_HASH,
         verifier: None,
-        knows_changes: true,
+        supports_changes: true,
         users: None,
         nonce: None,
     }
 }
 
-fn session_of(index: LogIndex) -> SessionId {
+fn test_session_id(index: LogIndex) -> SessionId {
     // The state uses the first bytes of an ID as a hash. Equal prefixes would make lookups linear.
     let prefix = index.wrapping_mul(0x9e37_79b9_7f4a_7c15);
     SessionId(((u128::from(prefix) << 64) | u128::from(index)).to_be_bytes())
 }
 
-fn start(session_id: SessionId) -> Command {
+fn start_command(session_id: SessionId) -> Command {
     let mut token = [0; 32];
     token[..16].copy_from_slice(&session_id.0);
     Command::Start(Start {
@@ -181,9 +181,9 @@ fn start(session_id: SessionId) -> Command {
         claims: "{}".into(),
         factors: vec![],
         audience: vec!["a".into()],
-        own_token: false,
-        visitor: None,
-        earlier: None,
+        has_custom_token: false,
+        anonymous_token: None,
+        previous_login: None,
         link: None,
         data: None,
         actor: None,
@@ -191,11 +191,11 @@ fn start(session_id: SessionId) -> Command {
     })
 }
 
-fn revoke(session: SessionId) -> Command {
+fn revoke_command(session: SessionId) -> Command {
     Command::Revoke(Revoke {
         selector: Selector::SessionId(session),
         reason: Some("logout".into()),
-        by: "app".into(),
+        revoked_by: "app".into(),
     })
 }
 
@@ -217,11 +217,11 @@ impl FrameReader {
         Self { stream, last_id: 0 }
     }
 
-    fn heard(&mut self, frame: &[u8]) -> ParsedFrame {
+    fn parse_frame(&mut self, frame: &[u8]) -> ParsedFrame {
         let text = std::str::from_utf8(frame).unwrap();
         assert!(
             text.ends_with("\n\n") && !text.trim_end().contains("\n\n"),
-            "not one event: {text:?}"
+            "expected exactly one event: {text:?}"
         );
         let field = |name: &str| {
             text.lines()
@@ -234,7 +234,7 @@ impl FrameReader {
         if let Some(id) = id {
             assert!(
                 id >= self.last_id,
-                "the id went back from {} to {id}",
+                "the ID decreased from {} to {id}",
                 self.last_id
             );
             self.last_id = id;
@@ -247,56 +247,56 @@ impl FrameReader {
     }
 
     /// Reads every frame that is available without waiting.
-    fn now(&mut self) -> Vec<ParsedFrame> {
-        let mut all = Vec::new();
+    fn drain(&mut self) -> Vec<ParsedFrame> {
+        let mut frames = Vec::new();
         while let Some(Some(frame)) = self.stream.next().now_or_never() {
-            all.push(self.heard(&frame));
+            frames.push(self.parse_frame(&frame));
         }
-        all
+        frames
     }
 
     /// Discards the available frames and returns whether the stream has closed.
-    fn is_over(&mut self) -> bool {
+    fn is_closed(&mut self) -> bool {
         loop {
             match self.stream.next().now_or_never() {
                 Some(Some(_)) => {}
-                ending => return ending.is_some(),
+                result => return result.is_some(),
             }
         }
     }
 
     async fn next(&mut self) -> Option<ParsedFrame> {
         let frame = self.stream.next().await?;
-        Some(self.heard(&frame))
+        Some(self.parse_frame(&frame))
     }
 }
 
-fn events(heard: &[ParsedFrame]) -> Vec<&str> {
-    heard.iter().map(|heard| heard.event.as_str()).collect()
+fn event_names(frames: &[ParsedFrame]) -> Vec<&str> {
+    frames.iter().map(|frame| frame.event.as_str()).collect()
 }
 
-fn revocations(heard: &[ParsedFrame]) -> Vec<LogIndex> {
-    heard
+fn revocation_indexes(frames: &[ParsedFrame]) -> Vec<LogIndex> {
+    frames
         .iter()
-        .filter(|heard| heard.event == "revocation")
-        .map(|heard| heard.data["index"].as_u64().unwrap())
+        .filter(|frame| frame.event == "revocation")
+        .map(|frame| frame.data["index"].as_u64().unwrap())
         .collect()
 }
 
 #[test]
 fn stream_starts_with_hello_then_new_revocations() {
-    let mut node = FeedNode::formed();
-    node.revoked();
-    let reported = node.hub.reported();
-    node.beat();
+    let mut node = FeedNode::new();
+    node.revoke_new_session();
+    let last_published = node.hub.last_published();
+    node.send_heartbeat();
     let subscription = Subscription {
         nonce: Some("n".into()),
-        ..asked(None)
+        ..new_subscription(None)
     };
     let mut reader = FrameReader::new(node.hub.subscribe(subscription).unwrap());
-    let hello = reader.now();
-    assert_eq!(events(&hello), ["hello"]);
-    assert_eq!(hello[0].id, Some(reported));
+    let hello = reader.drain();
+    assert_eq!(event_names(&hello), ["hello"]);
+    assert_eq!(hello[0].id, Some(last_published));
     let data = &hello[0].data;
     assert_eq!(
         (
@@ -308,145 +308,158 @@ fn stream_starts_with_hello_then_new_revocations() {
     );
     assert_eq!(
         (data["index"].as_u64(), data["fresh"].as_bool()),
-        (Some(reported), Some(true))
+        (Some(last_published), Some(true))
     );
-    let index = node.revoked();
-    node.beat();
-    let heard = reader.now();
-    assert_eq!(events(&heard), ["revocation", "heartbeat"]);
-    assert_eq!((heard[0].id, heard[1].id), (Some(index), Some(index)));
-    assert_eq!(heard[0].data["revocations"][0]["reason"], "logout");
+    let index = node.revoke_new_session();
+    node.send_heartbeat();
+    let frames = reader.drain();
+    assert_eq!(event_names(&frames), ["revocation", "heartbeat"]);
+    assert_eq!((frames[0].id, frames[1].id), (Some(index), Some(index)));
+    assert_eq!(frames[0].data["revocations"][0]["reason"], "logout");
 }
 
 #[test]
-fn resuming_at_any_index_gives_exactly_the_rest() {
-    let mut node = FeedNode::formed();
-    let all: Vec<LogIndex> = (0..20).map(|_| node.revoked()).collect();
-    for after in 0..=node.hub.reported() {
-        let rest: Vec<LogIndex> = all.iter().copied().filter(|index| *index > after).collect();
-        let mut reader = node.follow(Some(after));
-        let heard = reader.now();
-        assert_eq!(revocations(&heard), rest, "after {after}");
-        assert_eq!(heard[0].id, Some(after));
+fn resumed_stream_receives_all_later_revocations() {
+    let mut node = FeedNode::new();
+    let indexes: Vec<LogIndex> = (0..20).map(|_| node.revoke_new_session()).collect();
+    for after in 0..=node.hub.last_published() {
+        let expected: Vec<LogIndex> = indexes
+            .iter()
+            .copied()
+            .filter(|index| *index > after)
+            .collect();
+        let mut reader = node.subscribe(Some(after));
+        let frames = reader.drain();
+        assert_eq!(revocation_indexes(&frames), expected, "after {after}");
+        assert_eq!(frames[0].id, Some(after));
         assert_eq!(
-            heard[0].data["fresh"].as_bool(),
+            frames[0].data["fresh"].as_bool(),
             Some(false),
-            "no heartbeat has come yet"
+            "no heartbeat has been published yet"
         );
     }
 }
 
 #[test]
-fn hello_is_not_fresh_before_a_backlog() {
-    let mut node = FeedNode::formed();
-    let first = node.revoked();
-    node.revoked();
-    node.beat();
-    let hello = node.follow(Some(first)).now().remove(0);
+fn hello_is_not_fresh_while_backlog_is_pending() {
+    let mut node = FeedNode::new();
+    let first = node.revoke_new_session();
+    node.revoke_new_session();
+    node.send_heartbeat();
+    let hello = node.subscribe(Some(first)).drain().remove(0);
     assert_eq!(
         (hello.data["fresh"].as_bool(), hello.data["index"].as_u64()),
         (Some(false), Some(first))
     );
-    let hello = node.follow(Some(node.hub.reported())).now().remove(0);
+    let hello = node
+        .subscribe(Some(node.hub.last_published()))
+        .drain()
+        .remove(0);
     assert_eq!(hello.data["fresh"].as_bool(), Some(true));
 }
 
 #[test]
-fn accepting_verifier_needs_its_note_before_fresh() {
-    let mut node = FeedNode::formed();
-    node.beat();
-    let follow = |node: &FeedNode, seconds| {
+fn unbounded_verifier_gets_no_lease_until_its_mode_is_recorded() {
+    let mut node = FeedNode::new();
+    node.send_heartbeat();
+    let subscribe = |node: &FeedNode, seconds| {
         let verifier = Some(StaleMode::Accept { seconds });
         FrameReader::new(
             node.hub
                 .subscribe(Subscription {
                     verifier,
-                    ..asked(None)
+                    ..new_subscription(None)
                 })
                 .unwrap(),
         )
     };
-    let fresh = |reader: &mut FrameReader| {
+    let fresh_flags = |reader: &mut FrameReader| {
         reader
-            .now()
+            .drain()
             .iter()
-            .map(|heard| heard.data["fresh"].as_bool())
+            .map(|frame| frame.data["fresh"].as_bool())
             .collect::<Vec<_>>()
     };
-    let note = |accept_seconds| {
+    let record_mode = |accept_seconds| {
         Command::NoteAccepting(curfew_model::command::NoteAccepting {
             key_name: "app".into(),
             accept_seconds,
         })
     };
-    let mut reader = follow(&node, 60);
-    node.beat();
-    assert_eq!(fresh(&mut reader), [Some(false), Some(false)]);
-    node.reported(note(30));
-    node.beat();
+    let mut reader = subscribe(&node, 60);
+    node.send_heartbeat();
+    assert_eq!(fresh_flags(&mut reader), [Some(false), Some(false)]);
+    node.apply_and_publish(record_mode(30));
+    node.send_heartbeat();
     assert_eq!(
-        fresh(&mut reader),
+        fresh_flags(&mut reader),
         [Some(false)],
-        "for less than it declares"
+        "the recorded duration is shorter than the declared one"
     );
-    let (index, _, said) = node.applied(note(60));
-    node.beat();
+    let (index, _, events) = node.apply(record_mode(60));
+    node.send_heartbeat();
     assert_eq!(
-        (fresh(&mut reader), fresh(&mut follow(&node, 60))),
+        (
+            fresh_flags(&mut reader),
+            fresh_flags(&mut subscribe(&node, 60))
+        ),
         (vec![Some(false)], vec![Some(false)]),
-        "it is not told yet"
+        "the entry is not published yet"
     );
-    node.hub.publish(index, &said);
-    node.beat();
+    node.hub.publish(index, &events);
+    node.send_heartbeat();
     assert_eq!(
-        (fresh(&mut reader), fresh(&mut follow(&node, 60))),
+        (
+            fresh_flags(&mut reader),
+            fresh_flags(&mut subscribe(&node, 60))
+        ),
         (vec![Some(true)], vec![Some(true)])
     );
 }
 
 #[test]
 fn applied_entry_is_sent_once_after_publication() {
-    let mut node = FeedNode::formed();
-    let session = node.started();
-    let (index, _, said) = node.applied(revoke(session));
-    let mut reader = node.follow(Some(1));
-    node.beat();
-    assert_eq!(events(&reader.now()), ["hello", "heartbeat"]);
+    let mut node = FeedNode::new();
+    let session = node.start_session();
+    let (index, _, events) = node.apply(revoke_command(session));
+    let mut reader = node.subscribe(Some(1));
+    node.send_heartbeat();
+    assert_eq!(event_names(&reader.drain()), ["hello", "heartbeat"]);
     assert!(
         reader.last_id < index,
-        "a heartbeat came before what it covers"
+        "a heartbeat covered an unpublished entry"
     );
-    node.hub.publish(index, &said);
-    node.beat();
-    let heard = reader.now();
-    assert_eq!(revocations(&heard), [index]);
-    assert_eq!(heard[1].id, Some(index));
+    node.hub.publish(index, &events);
+    node.send_heartbeat();
+    let frames = reader.drain();
+    assert_eq!(revocation_indexes(&frames), [index]);
+    assert_eq!(frames[1].id, Some(index));
 }
 
 #[test]
-fn long_backlog_comes_before_the_next_heartbeat() {
-    let mut node = FeedNode::formed();
-    let all: Vec<LogIndex> = (0..stream::PAGE_ENTRIES * 2 + 3)
-        .map(|_| node.revoked())
+fn long_backlog_is_sent_before_next_heartbeat() {
+    let mut node = FeedNode::new();
+    let indexes: Vec<LogIndex> = (0..stream::PAGE_ENTRIES * 2 + 3)
+        .map(|_| node.revoke_new_session())
         .collect();
-    let mut reader = node.follow(Some(1));
-    node.beat();
-    let heard = reader.now();
-    assert_eq!(revocations(&heard), all);
+    let mut reader = node.subscribe(Some(1));
+    node.send_heartbeat();
+    let frames = reader.drain();
+    assert_eq!(revocation_indexes(&frames), indexes);
     assert_eq!(
-        heard.last().map(|last| (last.event.as_str(), last.id)),
-        Some(("heartbeat", all.last().copied()))
+        frames.last().map(|last| (last.event.as_str(), last.id)),
+        Some(("heartbeat", indexes.last().copied()))
     );
 }
 
 #[test]
-fn old_or_foreign_position_gets_a_resync() {
-    let mut node = FeedNode::formed();
-    let old = node.revoked();
-    node.trimmed();
+fn pruned_or_foreign_position_triggers_resync() {
+    let mut node = FeedNode::new();
+    let old = node.revoke_new_session();
+    node.prune_revocations();
     let foreign = Position {
         cluster: ClusterId(9),
-        index: node.hub.reported(),
+        index: node.hub.last_published(),
     };
     for after in [
         Position {
@@ -455,62 +468,65 @@ fn old_or_foreign_position_gets_a_resync() {
         },
         foreign,
     ] {
-        let reported = node.hub.reported();
-        let mut reader = node.follow_at(Some(after));
-        let heard = reader.now();
-        assert_eq!(events(&heard), ["hello", "resync", "keys"]);
+        let last_published = node.hub.last_published();
+        let mut reader = node.subscribe_at(Some(after));
+        let frames = reader.drain();
+        assert_eq!(event_names(&frames), ["hello", "resync", "keys"]);
         assert_eq!(
-            heard[0].id, None,
-            "a client cut off now must come back from where it was"
+            frames[0].id, None,
+            "a client that disconnects now must resume from its old position"
         );
-        assert_eq!(heard[1].data["position"], format!("7f3ac210.{reported}"));
-        let index = node.revoked();
-        assert_eq!(revocations(&reader.now()), [index]);
+        assert_eq!(
+            frames[1].data["position"],
+            format!("7f3ac210.{last_published}")
+        );
+        let index = node.revoke_new_session();
+        assert_eq!(revocation_indexes(&reader.drain()), [index]);
     }
     assert_eq!(node.hub.stats().resyncs_total, 2);
 }
 
 #[test]
-fn backlog_trimmed_while_reading_gets_a_resync() {
-    let mut node = FeedNode::formed();
+fn pruning_during_backlog_read_triggers_resync() {
+    let mut node = FeedNode::new();
     for _ in 0..stream::PAGE_ENTRIES + 1 {
-        node.revoked();
+        node.revoke_new_session();
     }
-    let mut reader = node.follow(Some(1));
+    let mut reader = node.subscribe(Some(1));
     for _ in 0..10 {
         reader.stream.next().now_or_never().unwrap().unwrap();
     }
-    node.at = node.at.plus_ms(3_600_000);
-    while node.view.read().has_expired_records(node.at) {
-        node.reported(Command::DeleteExpired(DeleteExpired { max: 1_000 }));
+    node.now = node.now.plus_ms(3_600_000);
+    while node.view.read().has_expired_records(node.now) {
+        node.apply_and_publish(Command::DeleteExpired(DeleteExpired { max: 1_000 }));
     }
-    assert!(events(&reader.now()).contains(&"resync"));
+    assert!(event_names(&reader.drain()).contains(&"resync"));
 }
 
 #[test]
 fn client_ahead_of_the_node_keeps_its_position() {
-    let mut node = FeedNode::formed();
-    let ahead = node.hub.reported() + 2;
-    let mut reader = node.follow(Some(ahead));
-    node.beat();
-    let heard = reader.now();
-    assert_eq!(events(&heard), ["hello", "heartbeat"]);
-    assert_eq!((heard[0].id, heard[1].id), (Some(ahead), None));
+    let mut node = FeedNode::new();
+    let ahead = node.hub.last_published() + 2;
+    let mut reader = node.subscribe(Some(ahead));
+    node.send_heartbeat();
+    let frames = reader.drain();
+    assert_eq!(event_names(&frames), ["hello", "heartbeat"]);
+    assert_eq!((frames[0].id, frames[1].id), (Some(ahead), None));
     assert!(
-        heard.iter().all(|heard| heard.data["fresh"] == false),
-        "it cannot say so of what it has not"
+        frames.iter().all(|frame| frame.data["fresh"] == false),
+        "a node that is behind the client must not report itself as fresh"
     );
     assert_eq!(
-        node.revoked(),
+        node.revoke_new_session(),
         ahead,
-        "the test needs the client to know this one"
+        "this revocation must be at the client's position"
     );
-    let next = node.revoked();
-    node.beat();
-    let heard = reader.now();
-    assert_eq!(revocations(&heard), [next]);
+    let next = node.revoke_new_session();
+    node.send_heartbeat();
+    let frames = reader.drain();
+    assert_eq!(revocation_indexes(&frames), [next]);
     assert_eq!(
-        heard
+        frames
             .last()
             .map(|last| (last.id, last.data["fresh"].as_bool())),
         Some((Some(next), Some(true)))
@@ -518,261 +534,285 @@ fn client_ahead_of_the_node_keeps_its_position() {
 }
 
 #[test]
-fn client_at_an_impossible_position_gets_a_resync() {
-    let mut node = FeedNode::formed();
-    let mut reader = node.follow(Some(node.hub.reported() + 10));
-    assert_eq!(events(&reader.now()), ["hello"]);
-    reader.stream.lead_back();
-    assert_eq!(events(&reader.now()), ["resync", "keys"]);
-    let revoked = node.revoked();
-    node.beat();
-    let heard = reader.now();
+fn forced_resync_resets_client_position() {
+    let mut node = FeedNode::new();
+    let mut reader = node.subscribe(Some(node.hub.last_published() + 10));
+    assert_eq!(event_names(&reader.drain()), ["hello"]);
+    reader.stream.force_resync();
+    assert_eq!(event_names(&reader.drain()), ["resync", "keys"]);
+    let revoked = node.revoke_new_session();
+    node.send_heartbeat();
+    let frames = reader.drain();
     assert_eq!(
-        (revocations(&heard), heard[1].data["fresh"].as_bool()),
+        (
+            revocation_indexes(&frames),
+            frames[1].data["fresh"].as_bool()
+        ),
         (vec![revoked], Some(true))
     );
 }
 
 #[test]
 fn client_that_stays_ahead_gets_a_resync() {
-    let node = FeedNode::formed();
-    let mut reader = node.follow(Some(1_000));
+    let node = FeedNode::new();
+    let mut reader = node.subscribe(Some(1_000));
     for _ in 0..19 {
-        node.beat();
+        node.send_heartbeat();
     }
-    assert!(!events(&reader.now()).contains(&"resync"));
-    node.beat();
-    let heard = reader.now();
-    assert_eq!(events(&heard), ["heartbeat", "resync", "keys"]);
+    assert!(!event_names(&reader.drain()).contains(&"resync"));
+    node.send_heartbeat();
+    let frames = reader.drain();
+    assert_eq!(event_names(&frames), ["heartbeat", "resync", "keys"]);
     assert_eq!(
-        heard[1].data["position"],
-        format!("7f3ac210.{}", node.hub.reported())
+        frames[1].data["position"],
+        format!("7f3ac210.{}", node.hub.last_published())
     );
 }
 
 #[test]
-fn slow_reader_misses_nothing_and_delays_no_other() {
-    let mut node = FeedNode::formed();
-    let mut slow = node.follow(Some(node.hub.reported()));
-    let mut quick = node.follow(Some(node.hub.reported()));
-    let all: Vec<LogIndex> = (0..3 * SETTINGS.subscriber_queue_max)
+fn slow_reader_catches_up_without_blocking_others() {
+    let mut node = FeedNode::new();
+    let mut slow = node.subscribe(Some(node.hub.last_published()));
+    let mut fast = node.subscribe(Some(node.hub.last_published()));
+    let indexes: Vec<LogIndex> = (0..3 * SETTINGS.subscriber_queue_max)
         .map(|_| {
-            let index = node.revoked();
-            assert_eq!(revocations(&quick.now()), [index]);
+            let index = node.revoke_new_session();
+            assert_eq!(revocation_indexes(&fast.drain()), [index]);
             index
         })
         .collect();
-    node.beat();
-    let heard = slow.now();
-    assert_eq!(revocations(&heard), all);
+    node.send_heartbeat();
+    let frames = slow.drain();
+    assert_eq!(revocation_indexes(&frames), indexes);
     assert!(
-        events(&heard).contains(&"keys"),
-        "what has no place in the backlog may have been passed over"
+        event_names(&frames).contains(&"keys"),
+        "a lagging reader may have missed a keys event"
     );
     assert_eq!(node.hub.stats().dropped_total, 1);
-    let next = node.revoked();
+    let next = node.revoke_new_session();
     assert_eq!(
-        (revocations(&slow.now()), revocations(&quick.now())),
+        (
+            revocation_indexes(&slow.drain()),
+            revocation_indexes(&fast.drain())
+        ),
         (vec![next], vec![next])
     );
 }
 
 #[test]
-fn slow_reader_after_a_trim_gets_a_resync() {
-    let mut node = FeedNode::formed();
-    let mut reader = node.follow(Some(node.hub.reported()));
+fn slow_reader_resyncs_if_missed_revocations_were_pruned() {
+    let mut node = FeedNode::new();
+    let mut reader = node.subscribe(Some(node.hub.last_published()));
     for _ in 0..SETTINGS.subscriber_queue_max + 1 {
-        node.revoked();
+        node.revoke_new_session();
     }
-    node.trimmed();
-    assert!(events(&reader.now()).contains(&"resync"));
+    node.prune_revocations();
+    assert!(event_names(&reader.drain()).contains(&"resync"));
 }
 
 /// Runs `make_changes` on one node and installs its snapshot on a second node that missed the
 /// changes. Returns the second node and a reader that subscribed to it beforehand.
-fn cut_off(others: impl FnOnce(&mut FeedNode)) -> (FeedNode, FrameReader) {
-    let mut ahead = FeedNode::formed();
-    ahead.revoked();
-    let behind = FeedNode::formed();
+fn catch_up_via_snapshot(make_changes: impl FnOnce(&mut FeedNode)) -> (FeedNode, FrameReader) {
+    let mut ahead = FeedNode::new();
+    ahead.revoke_new_session();
+    let behind = FeedNode::new();
     *behind.state.write() = ahead.view.read().clone();
-    behind.hub.installed(ahead.hub.reported());
-    let mut reader = behind.follow(Some(behind.hub.reported()));
-    reader.now();
-    others(&mut ahead);
+    behind.hub.publish_snapshot(ahead.hub.last_published());
+    let mut reader = behind.subscribe(Some(behind.hub.last_published()));
+    reader.drain();
+    make_changes(&mut ahead);
     *behind.state.write() = ahead.view.read().clone();
-    behind.beat();
-    let heard = reader.now();
+    behind.send_heartbeat();
+    let frames = reader.drain();
     assert_eq!(
-        events(&heard),
+        event_names(&frames),
         ["heartbeat"],
-        "nothing is installed yet as far as the hub knows"
+        "the snapshot is not published yet"
     );
-    behind.hub.installed(ahead.hub.reported());
-    behind.beat();
+    behind.hub.publish_snapshot(ahead.hub.last_published());
+    behind.send_heartbeat();
     (behind, reader)
 }
 
 #[test]
-fn streams_catch_up_after_a_snapshot_before_heartbeats() {
+fn snapshot_revocations_are_sent_before_next_heartbeat() {
     let mut missed = Vec::new();
-    let (node, mut reader) = cut_off(|ahead| missed = (0..700).map(|_| ahead.revoked()).collect());
-    let heard = reader.now();
-    assert_eq!(revocations(&heard), missed);
-    assert_eq!(events(&heard)[missed.len()..], ["keys", "heartbeat"]);
-    assert_eq!(
-        heard.last().and_then(|last| last.id),
-        Some(node.hub.reported())
-    );
-}
-
-#[test]
-fn snapshot_without_missed_revocations_causes_a_resync() {
-    let (node, mut reader) = cut_off(|ahead| {
-        ahead.revoked();
-        ahead.trimmed();
+    let (node, mut reader) = catch_up_via_snapshot(|ahead| {
+        missed = (0..700).map(|_| ahead.revoke_new_session()).collect()
     });
-    let heard = reader.now();
-    assert_eq!(events(&heard)[0], "resync");
+    let frames = reader.drain();
+    assert_eq!(revocation_indexes(&frames), missed);
+    assert_eq!(event_names(&frames)[missed.len()..], ["keys", "heartbeat"]);
     assert_eq!(
-        heard[0].data["position"],
-        format!("7f3ac210.{}", node.hub.reported())
+        frames.last().and_then(|last| last.id),
+        Some(node.hub.last_published())
     );
 }
 
 #[test]
-fn clock_set_back_causes_a_resync() {
-    let mut node = FeedNode::formed();
-    node.beat();
-    let mut live = node.follow(None);
-    node.revoked();
-    live.now();
-    let position = live.last_id;
-    let right = Timestamp(BEGINNING.0 - 86_400_000);
-    let recovered = node.reported(Command::RecoverClock(curfew_model::command::RecoverClock {
-        to: right,
-        keyring: Keyring::default(),
-    }));
+fn snapshot_triggers_resync_if_missed_revocations_were_pruned() {
+    let (node, mut reader) = catch_up_via_snapshot(|ahead| {
+        ahead.revoke_new_session();
+        ahead.prune_revocations();
+    });
+    let frames = reader.drain();
+    assert_eq!(event_names(&frames)[0], "resync");
     assert_eq!(
-        events(&live.now()),
+        frames[0].data["position"],
+        format!("7f3ac210.{}", node.hub.last_published())
+    );
+}
+
+#[test]
+fn clock_rollback_triggers_resync() {
+    let mut node = FeedNode::new();
+    node.send_heartbeat();
+    let mut live = node.subscribe(None);
+    node.revoke_new_session();
+    live.drain();
+    let position = live.last_id;
+    let correct_time = Timestamp(START_TIME.0 - 86_400_000);
+    let recovered =
+        node.apply_and_publish(Command::RecoverClock(curfew_model::command::RecoverClock {
+            to: correct_time,
+            keyring: Keyring::default(),
+        }));
+    assert_eq!(
+        event_names(&live.drain()),
         ["revocation", "keys", "resync", "keys"]
     );
     // This heartbeat still contains the wrong, later time.
-    node.beat();
+    node.send_heartbeat();
     let list = node.hub.list(None, 10, true, None).unwrap();
     assert!(
-        list.freshness_fields.now.0 < BEGINNING,
+        list.freshness_fields.now.0 < START_TIME,
         "{:?}",
         list.freshness_fields
     );
     assert!(
         list.revocations.len() > 1,
-        "what must be known is not left out"
+        "unexpired revocations must still be listed"
     );
     assert_eq!(
-        events(&node.follow(Some(position)).now()),
+        event_names(&node.subscribe(Some(position)).drain()),
         ["hello", "resync", "keys"],
-        "who comes back hears it too"
+        "a reconnecting client must also resync"
     );
-    assert_eq!(events(&node.follow(Some(recovered)).now()), ["hello"]);
+    assert_eq!(
+        event_names(&node.subscribe(Some(recovered)).drain()),
+        ["hello"]
+    );
 }
 
 #[test]
 fn replayed_log_publishes_only_new_entries() {
-    let mut node = FeedNode::formed();
-    let session = node.started();
-    let (index, _, said) = node.applied(revoke(session));
+    let mut node = FeedNode::new();
+    let session = node.start_session();
+    let (index, _, events) = node.apply(revoke_command(session));
     let restarted = Hub::new(node.view.clone(), node.clock.clone(), SETTINGS);
-    let mut reader = FrameReader::new(restarted.subscribe(asked(None)).unwrap());
-    restarted.publish(index, &said);
-    assert_eq!(events(&reader.now()), ["hello"]);
-    assert_eq!(restarted.reported(), index);
+    let mut reader = FrameReader::new(restarted.subscribe(new_subscription(None)).unwrap());
+    restarted.publish(index, &events);
+    assert_eq!(event_names(&reader.drain()), ["hello"]);
+    assert_eq!(restarted.last_published(), index);
 }
 
 #[test]
-fn stream_limits_hold_and_closing_makes_room() {
-    let settings = FeedLimits {
+fn stream_limits_count_only_open_streams() {
+    let settings = FeedSettings {
         subscribers_max: 3,
         streams_per_key_max: 2,
         ..SETTINGS
     };
-    let node = FeedNode::with(settings);
-    let of = |key: &str| {
+    let node = FeedNode::with_settings(settings);
+    let subscribe = |key: &str| {
         node.hub.subscribe(Subscription {
             key_name: key.into(),
-            ..asked(None)
+            ..new_subscription(None)
         })
     };
-    let first = of("a").unwrap();
-    let _second = of("a").unwrap();
-    assert_eq!(of("a").err(), Some(SubscribeError::TooManyOfApiKey(2)));
-    let _third = of("b").unwrap();
-    assert_eq!(of("b").err(), Some(SubscribeError::TooMany(3)));
+    let first = subscribe("a").unwrap();
+    let _second = subscribe("a").unwrap();
+    assert_eq!(
+        subscribe("a").err(),
+        Some(SubscribeError::ApiKeyLimitReached(2))
+    );
+    let _third = subscribe("b").unwrap();
+    assert_eq!(
+        subscribe("b").err(),
+        Some(SubscribeError::NodeLimitReached(3))
+    );
     drop(first);
-    assert!(of("a").is_ok());
+    assert!(subscribe("a").is_ok());
 }
 
 #[test]
-fn acknowledgement_needs_the_key_of_the_stream() {
-    let mut node = FeedNode::formed();
-    node.revoked();
+fn ack_requires_matching_api_key_and_published_index() {
+    let mut node = FeedNode::new();
+    node.revoke_new_session();
     let verifier = Some(StaleMode::Accept { seconds: 60 });
     let stream = node
         .hub
         .subscribe(Subscription {
             verifier,
-            ..asked(None)
+            ..new_subscription(None)
         })
         .unwrap();
-    let (id, reported) = (stream.subscriber().to_owned(), node.hub.reported());
+    let (id, last_published) = (stream.subscriber_id().to_owned(), node.hub.last_published());
     let before = node.hub.stats();
     assert_eq!(
         (before.verifiers, before.unbounded, before.ack_lag_max),
         (1, 1, 0)
     );
-    assert_eq!(node.hub.ack(&id, "other", 1, 0), Err(AckError::NotHere));
-    assert_eq!(node.hub.ack("nobody", "app", 1, 0), Err(AckError::NotHere));
     assert_eq!(
-        node.hub.ack(&id, "app", reported + 1, 0),
-        Err(AckError::Ahead {
-            acked: reported + 1,
-            reported
+        node.hub.ack(&id, "other", 1, 0),
+        Err(AckError::UnknownSubscriber)
+    );
+    assert_eq!(
+        node.hub.ack("nobody", "app", 1, 0),
+        Err(AckError::UnknownSubscriber)
+    );
+    assert_eq!(
+        node.hub.ack(&id, "app", last_published + 1, 0),
+        Err(AckError::UnpublishedIndex {
+            acked: last_published + 1,
+            last_published
         })
     );
-    assert_eq!(node.hub.ack(&id, "app", reported, 0), Ok(()));
+    assert_eq!(node.hub.ack(&id, "app", last_published, 0), Ok(()));
     assert_eq!(node.hub.stats().ack_lag_max, 0);
     drop(stream);
     assert_eq!(
-        node.hub.ack(&id, "app", reported, 0),
-        Err(AckError::NotHere)
+        node.hub.ack(&id, "app", last_published, 0),
+        Err(AckError::UnknownSubscriber)
     );
 }
 
 /// Creates an API key that expires in an hour and opens a stream with it.
-fn with_api_key(node: &mut FeedNode) -> FrameReader {
+fn subscribe_with_new_key(node: &mut FeedNode) -> FrameReader {
     let create = CreateApiKey {
         id: ApiKeyId([1; 12]),
         name: "app".into(),
         application: "app".into(),
         scopes: 8,
         hash: SecretHash([1; 32]),
-        expires_at: Some(node.at.plus_ms(3_600_000)),
-        by: "root".into(),
+        expires_at: Some(node.now.plus_ms(3_600_000)),
+        created_by: "root".into(),
     };
-    node.reported(Command::CreateApiKey(create));
+    node.apply_and_publish(Command::CreateApiKey(create));
     let mut reader = FrameReader::new(
         node.hub
             .subscribe(Subscription {
                 key: SecretHash([1; 32]),
-                ..asked(None)
+                ..new_subscription(None)
             })
             .unwrap(),
     );
-    assert_eq!(events(&reader.now()), ["hello"]);
+    assert_eq!(event_names(&reader.drain()), ["hello"]);
     reader
 }
 
 #[test]
-fn revoked_or_rotated_key_ends_its_streams() {
+fn revoking_or_rotating_api_key_closes_its_streams() {
     let revoke = Command::RevokeApiKey(RevokeApiKey {
         id: ApiKeyId([1; 12]),
     });
@@ -783,73 +823,82 @@ fn revoked_or_rotated_key_ends_its_streams() {
             overlap_ms,
         })
     };
-    for ending in [revoke, rotate(0)] {
-        let mut node = FeedNode::formed();
-        let (mut other, mut reader) = (node.follow(None), with_api_key(&mut node));
-        node.reported(ending);
-        assert!(reader.is_over(), "at once, without waiting for a heartbeat");
-        assert!(!other.is_over(), "the root key goes on");
+    for command in [revoke, rotate(0)] {
+        let mut node = FeedNode::new();
+        let (mut root_reader, mut reader) =
+            (node.subscribe(None), subscribe_with_new_key(&mut node));
+        node.apply_and_publish(command);
+        assert!(reader.is_closed(), "must close before the next heartbeat");
+        assert!(
+            !root_reader.is_closed(),
+            "the root key's stream must stay open"
+        );
         drop(reader);
         assert_eq!(node.hub.stats().subscribers, 1);
     }
 }
 
 #[test]
-fn expired_key_and_overlap_end_their_streams() {
-    let mut node = FeedNode::formed();
-    let mut reader = with_api_key(&mut node);
-    node.reported(Command::RotateApiKey(RotateApiKey {
+fn stream_closes_when_api_key_or_rotation_overlap_expires() {
+    let mut node = FeedNode::new();
+    let mut reader = subscribe_with_new_key(&mut node);
+    node.apply_and_publish(Command::RotateApiKey(RotateApiKey {
         id: ApiKeyId([1; 12]),
         hash: SecretHash([2; 32]),
         overlap_ms: 60_000,
     }));
-    let mut newer = FrameReader::new(
+    let mut new_key_reader = FrameReader::new(
         node.hub
             .subscribe(Subscription {
                 key: SecretHash([2; 32]),
-                ..asked(None)
+                ..new_subscription(None)
             })
             .unwrap(),
     );
-    for (later_ms, ended) in [
+    for (advance_ms, expected) in [
         (59_999, [false, false]),
         (1, [true, false]),
         (3_539_999, [true, false]),
         (1, [true, true]),
     ] {
-        node.at = node.at.plus_ms(later_ms);
-        node.beat();
-        assert_eq!([reader.is_over(), newer.is_over()], ended, "{}", node.at);
+        node.now = node.now.plus_ms(advance_ms);
+        node.send_heartbeat();
+        assert_eq!(
+            [reader.is_closed(), new_key_reader.is_closed()],
+            expected,
+            "{}",
+            node.now
+        );
     }
 }
 
 #[test]
-fn heartbeat_ends_streams_of_keys_missing_after_snapshot() {
-    let mut node = FeedNode::formed();
-    let mut reader = with_api_key(&mut node);
-    let (index, _, _) = node.applied(Command::RevokeApiKey(RevokeApiKey {
+fn stream_closes_if_snapshot_revokes_its_api_key() {
+    let mut node = FeedNode::new();
+    let mut reader = subscribe_with_new_key(&mut node);
+    let (index, _, _) = node.apply(Command::RevokeApiKey(RevokeApiKey {
         id: ApiKeyId([1; 12]),
     }));
-    node.hub.installed(index);
-    node.beat();
-    assert!(reader.is_over());
+    node.hub.publish_snapshot(index);
+    node.send_heartbeat();
+    assert!(reader.is_closed());
 }
 
 #[test]
-fn stopping_node_ends_its_streams() {
-    let node = FeedNode::formed();
-    let mut reader = node.follow(None);
-    reader.now();
+fn shutdown_closes_all_streams() {
+    let node = FeedNode::new();
+    let mut reader = node.subscribe(None);
+    reader.drain();
     node.hub.close_all();
     assert_eq!(reader.stream.next().now_or_never(), Some(None));
     assert_eq!(
-        node.hub.subscribe(asked(None)).err(),
+        node.hub.subscribe(new_subscription(None)).err(),
         Some(SubscribeError::Draining)
     );
 }
 
 #[test]
-fn unformed_cluster_has_no_feed() {
+fn feed_is_unavailable_until_cluster_forms() {
     let (clock, _) = Clock::manual();
     let hub = Hub::new(
         StateWriter::new(State::default()).view().clone(),
@@ -857,20 +906,20 @@ fn unformed_cluster_has_no_feed() {
         SETTINGS,
     );
     assert_eq!(
-        hub.subscribe(asked(None)).err(),
+        hub.subscribe(new_subscription(None)).err(),
         Some(SubscribeError::NotFormed)
     );
     assert_eq!(hub.list(None, 10, true, None), None);
 }
 
 #[test]
-fn list_pages_contain_all_needed_revocations() {
-    let mut node = FeedNode::formed();
-    node.revoked();
-    node.at = node.at.plus_ms(3_600_000);
-    node.hands.advance_ms(3_600_000);
-    let all: Vec<LogIndex> = (0..7).map(|_| node.revoked()).collect();
-    node.beat();
+fn list_paginates_unexpired_revocations() {
+    let mut node = FeedNode::new();
+    node.revoke_new_session();
+    node.now = node.now.plus_ms(3_600_000);
+    node.manual_clock.advance_ms(3_600_000);
+    let indexes: Vec<LogIndex> = (0..7).map(|_| node.revoke_new_session()).collect();
+    node.send_heartbeat();
     let (mut listed, mut after, mut pages) = (Vec::new(), None, 0);
     loop {
         let page = node.hub.list(after, 3, true, None).unwrap();
@@ -878,7 +927,7 @@ fn list_pages_contain_all_needed_revocations() {
             page.position,
             Position {
                 cluster: CLUSTER,
-                index: node.hub.reported()
+                index: node.hub.last_published()
             }
         );
         assert!(page.freshness_fields.fresh);
@@ -889,8 +938,8 @@ fn list_pages_contain_all_needed_revocations() {
     }
     assert_eq!(
         (listed, pages),
-        (all, 3),
-        "in order, without the one that is past its until"
+        (indexes, 3),
+        "expected log order, without the expired revocation"
     );
     assert_eq!(
         node.hub
@@ -899,45 +948,45 @@ fn list_pages_contain_all_needed_revocations() {
             .revocations
             .len(),
         1,
-        "every page brings the reader on"
+        "every page must make progress"
     );
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
-async fn concurrent_streams_get_everything_once_in_order() {
+async fn concurrent_streams_receive_each_revocation_once_in_order() {
     const REVOCATIONS: usize = 400;
-    let mut node = FeedNode::formed();
+    let mut node = FeedNode::new();
     let hub = node.hub.clone();
     let writer = tokio::task::spawn_blocking(move || {
-        let all: Vec<LogIndex> = (0..REVOCATIONS)
+        let indexes: Vec<LogIndex> = (0..REVOCATIONS)
             .map(|_| {
-                let index = node.revoked();
-                node.beat();
+                let index = node.revoke_new_session();
+                node.send_heartbeat();
                 index
             })
             .collect();
-        (node, all)
+        (node, indexes)
     });
     let read_all = |hub: Hub| async move {
         let after = Some(Position {
             cluster: CLUSTER,
             index: 1,
         });
-        let mut reader = FrameReader::new(hub.subscribe(asked(after)).unwrap());
-        let mut heard = Vec::new();
+        let mut reader = FrameReader::new(hub.subscribe(new_subscription(after)).unwrap());
+        let mut received = Vec::new();
         // The log contains `Init`, followed by two entries per revocation.
         while reader.last_id < 1 + 2 * REVOCATIONS as u64 {
-            let one = reader.next().await.unwrap();
-            if one.event == "heartbeat" {
+            let frame = reader.next().await.unwrap();
+            if frame.event == "heartbeat" {
                 assert!(
-                    heard
+                    received
                         .last()
-                        .is_none_or(|last| *last <= one.data["index"].as_u64().unwrap())
+                        .is_none_or(|last| *last <= frame.data["index"].as_u64().unwrap())
                 );
             }
-            heard.extend(revocations(&[one]));
+            received.extend(revocation_indexes(&[frame]));
         }
-        heard
+        received
     };
     let readers: Vec<_> = (0..32)
         .map(|_| {
@@ -948,67 +997,67 @@ async fn concurrent_streams_get_everything_once_in_order() {
             })
         })
         .collect();
-    let (_node, all) = writer.await.unwrap();
+    let (_node, indexes) = writer.await.unwrap();
     for reader in readers {
-        assert_eq!(reader.await.unwrap(), all);
+        assert_eq!(reader.await.unwrap(), indexes);
     }
 }
 
 #[derive(Clone, Copy, Debug)]
-enum Happens {
-    Revoked,
-    Started,
-    Beat,
+enum FeedAction {
+    Revoke,
+    StartSession,
+    Heartbeat,
     /// Installs a snapshot with this many new revocations.
-    Installed(u8),
-    Trimmed,
+    InstallSnapshot(u8),
+    Prune,
     /// Subscribes this many entries behind the last published index.
-    Follows(u8),
+    Subscribe(u8),
     /// Reads from a stream. The fields are the reader's index and the frame count.
-    Reads(u8, u8),
+    Read(u8, u8),
 }
 
-fn happens() -> impl Strategy<Value = Happens> {
+fn arb_action() -> impl Strategy<Value = FeedAction> {
     prop_oneof![
-        6 => Just(Happens::Revoked),
-        2 => Just(Happens::Started),
-        3 => Just(Happens::Beat),
-        1 => (1u8..9).prop_map(Happens::Installed),
-        1 => Just(Happens::Trimmed),
-        3 => any::<u8>().prop_map(Happens::Follows),
-        6 => (any::<u8>(), 0u8..6).prop_map(|(who, frames)| Happens::Reads(who, frames)),
+        6 => Just(FeedAction::Revoke),
+        2 => Just(FeedAction::StartSession),
+        3 => Just(FeedAction::Heartbeat),
+        1 => (1u8..9).prop_map(FeedAction::InstallSnapshot),
+        1 => Just(FeedAction::Prune),
+        3 => any::<u8>().prop_map(FeedAction::Subscribe),
+        6 => (any::<u8>(), 0u8..6).prop_map(|(reader_index, frames)| FeedAction::Read(reader_index, frames)),
     ]
 }
 
 /// A reader that records the revocations received since it subscribed or last resynced.
-struct Witness {
+struct RecordingReader {
     reader: FrameReader,
     since: LogIndex,
-    heard: Vec<LogIndex>,
+    received: Vec<LogIndex>,
 }
 
-impl Witness {
+impl RecordingReader {
     /// Reads a frame if one is available. Asserts that heartbeats follow all revocations that they
     /// cover.
-    fn read(&mut self, all: &[LogIndex]) -> bool {
+    fn read(&mut self, indexes: &[LogIndex]) -> bool {
         let Some(Some(frame)) = self.reader.stream.next().now_or_never() else {
             return false;
         };
-        let heard = self.reader.heard(&frame);
-        match heard.event.as_str() {
-            "revocation" => self.heard.push(heard.data["index"].as_u64().unwrap()),
+        let parsed = self.reader.parse_frame(&frame);
+        match parsed.event.as_str() {
+            "revocation" => self.received.push(parsed.data["index"].as_u64().unwrap()),
             "resync" => {
-                self.since = heard.data["position"]
+                self.since = parsed.data["position"]
                     .as_str()
                     .unwrap()
                     .parse::<Position>()
                     .unwrap()
                     .index;
-                self.heard.clear();
+                self.received.clear();
             }
             "heartbeat" => assert_eq!(
-                self.heard,
-                due(all, self.since, heard.data["index"].as_u64().unwrap())
+                self.received,
+                expected_indexes(indexes, self.since, parsed.data["index"].as_u64().unwrap())
             ),
             _ => {}
         }
@@ -1016,10 +1065,11 @@ impl Witness {
     }
 }
 
-fn due(all: &[LogIndex], since: LogIndex, upto: LogIndex) -> Vec<LogIndex> {
-    all.iter()
+fn expected_indexes(indexes: &[LogIndex], since: LogIndex, end: LogIndex) -> Vec<LogIndex> {
+    indexes
+        .iter()
         .copied()
-        .filter(|index| *index > since && *index <= upto)
+        .filter(|index| *index > since && *index <= end)
         .collect()
 }
 
@@ -1027,46 +1077,46 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(200))]
 
     #[test]
-    fn no_revocation_is_missed_repeated_or_reordered(scenario in prop::collection::vec(happens(), 1..80)) {
-        let mut node = FeedNode::with(FeedLimits { subscriber_queue_max: 4, ..SETTINGS });
-        let (mut all, mut witnesses) = (Vec::new(), Vec::<Witness>::new());
-        for event in scenario {
-            match event {
-                Happens::Revoked => all.push(node.revoked()),
-                Happens::Started => _ = node.started(),
-                Happens::Beat => node.beat(),
-                Happens::Installed(revocations) => {
+    fn no_revocation_is_missed_repeated_or_reordered(scenario in prop::collection::vec(arb_action(), 1..80)) {
+        let mut node = FeedNode::with_settings(FeedSettings { subscriber_queue_max: 4, ..SETTINGS });
+        let (mut indexes, mut recorders) = (Vec::new(), Vec::<RecordingReader>::new());
+        for action in scenario {
+            match action {
+                FeedAction::Revoke => indexes.push(node.revoke_new_session()),
+                FeedAction::StartSession => _ = node.start_session(),
+                FeedAction::Heartbeat => node.send_heartbeat(),
+                FeedAction::InstallSnapshot(revocations) => {
                     for _ in 0..revocations {
-                        let session_id = session_of(node.view.read().last_applied() + 1);
-                        node.applied(start(session_id));
-                        all.push(node.applied(revoke(session_id)).0);
+                        let session_id = test_session_id(node.view.read().last_applied() + 1);
+                        node.apply(start_command(session_id));
+                        indexes.push(node.apply(revoke_command(session_id)).0);
                     }
-                    node.hub.installed(node.view.read().last_applied());
+                    node.hub.publish_snapshot(node.view.read().last_applied());
                 }
-                Happens::Trimmed => {
-                    node.at = node.at.plus_ms(3_600_000);
-                    node.reported(Command::DeleteExpired(DeleteExpired { max: 1_000 }));
+                FeedAction::Prune => {
+                    node.now = node.now.plus_ms(3_600_000);
+                    node.apply_and_publish(Command::DeleteExpired(DeleteExpired { max: 1_000 }));
                 }
-                Happens::Follows(back) => {
-                    let since = node.hub.reported().saturating_sub(u64::from(back));
-                    witnesses.push(Witness { reader: node.follow(Some(since)), since, heard: Vec::new() });
+                FeedAction::Subscribe(lag) => {
+                    let since = node.hub.last_published().saturating_sub(u64::from(lag));
+                    recorders.push(RecordingReader { reader: node.subscribe(Some(since)), since, received: Vec::new() });
                 }
-                Happens::Reads(who, frames) => {
-                    let readers = witnesses.len().max(1);
-                    if let Some(witness) = witnesses.get_mut(usize::from(who) % readers) {
-                        let _ = (0..frames).take_while(|_| witness.read(&all)).count();
+                FeedAction::Read(reader_index, frames) => {
+                    let reader_count = recorders.len().max(1);
+                    if let Some(recorder) = recorders.get_mut(usize::from(reader_index) % reader_count) {
+                        let _ = (0..frames).take_while(|_| recorder.read(&indexes)).count();
                     }
                 }
             }
         }
-        for witness in &mut witnesses {
-            while witness.read(&all) {}
+        for recorder in &mut recorders {
+            while recorder.read(&indexes) {}
         }
-        node.beat();
-        for witness in &mut witnesses {
-            while witness.read(&all) {}
-            prop_assert_eq!(&witness.heard, &due(&all, witness.since, LogIndex::MAX));
-            prop_assert_eq!(witness.reader.last_id, node.hub.reported(), "the last heartbeat has come");
+        node.send_heartbeat();
+        for recorder in &mut recorders {
+            while recorder.read(&indexes) {}
+            prop_assert_eq!(&recorder.received, &expected_indexes(&indexes, recorder.since, LogIndex::MAX));
+            prop_assert_eq!(recorder.reader.last_id, node.hub.last_published(), "missing the last heartbeat");
         }
     }
 }

@@ -16,41 +16,44 @@ mod peers;
 #[cfg(test)]
 mod testing;
 
-pub use cluster::backup::only_member;
+pub use cluster::backup::single_node_membership;
 pub use cluster::client_endpoints::MemberEndpoints;
-pub use cluster::clock_recovery::RecoveryBlocked;
-pub use cluster::confirm::confirm_report::{
-    NodeConfirmed, NodeReply, UnboundedVerifiers, UnvouchedGroup, WhyUnvouched,
+pub use cluster::clock_recovery::ClockRecoveryError;
+pub use cluster::confirm::report::{
+    NodeConfirmStatus, NodeConfirmation, UntrackedGroup, UntrackedReason, UntrackedVerifiers,
 };
-pub use cluster::confirm::{CONFIRMS_MAX, ConfirmPlace, Confirmable, Confirmed, Reports};
-pub use cluster::core::MakeInit;
+pub use cluster::confirm::{
+    CONFIRMS_MAX, ConfirmOutcome, ConfirmPermit, ConfirmProgress, ConfirmTarget,
+};
+pub use cluster::core::InitFactory;
 pub use cluster::handle::Cluster;
-pub use cluster::leadership::LeaderSeen;
-pub use cluster::members::forming::InitError;
+pub use cluster::leadership::ObservedLeader;
+pub use cluster::members::bootstrap::InitError;
 pub use cluster::members::membership::NewMember;
 pub use cluster::membership_error::MembershipError;
-pub use cluster::reads::pair_read::{PairLeader, PairVote};
-pub use cluster::reads::{BarrierError, CatchUpError, Freshness, Lease, Question};
-pub use cluster::rewrap::{Holders, Rewrap, RewrapError};
-pub use cluster::start::Parts;
+pub use cluster::reads::pair_read::{PairLeaderState, PairVote};
+pub use cluster::reads::{BarrierError, CatchUpError, Freshness, Lease, LeaseRequest};
+pub use cluster::rewrap::{MemberSecretIds, RewrapError, RewrapPlan};
+pub use cluster::start::ClusterParams;
 pub use cluster::status::{ClusterStatus, MemberStatus, NodeStatus, Role};
-pub use engine::dropped::{DroppedEntry, RecoveryRefusal};
+pub use engine::dropped_entries::{DroppedEntry, RecoveryError};
 pub use engine::failed_entry::FailedEntry;
 pub use engine::member_history::MemberHistory;
-pub use engine::recovered::{
-    Recovered, Survivor, recover, recover_before, recover_tracking, recover_with_log,
+pub use engine::recovery::{
+    RecoveredState, SalvagedState, recover, recover_before, recover_entire_log,
+    recover_with_tracker,
 };
 pub use engine::state_machine::Listener;
 pub use engine::types::Member;
-pub use peers::addresses::{address_towards, is_loopback};
+pub use peers::addresses::{is_loopback, outbound_ip};
 pub use peers::former_cluster::{OldCluster, OtherCluster};
 pub use peers::join::invitation_code::{
     InvalidInvitation, InvitationCode, PREFIX as INVITATION_PREFIX,
 };
-pub use peers::join::{Admitted, JoinError, NewNode, join};
-pub use peers::local::{Advertised, ConsensusSettings, Peer};
+pub use peers::join::{JoinError, JoinGrant, NewNode, join};
+pub use peers::local_node::{AdvertisedAddresses, ConsensusSettings, Peer};
 pub use peers::tls::NodeKey;
 pub use peers::wire::{
-    BackupStatus, MemberHealth, PartsStatus, ProductionReadiness, RedisEndpoint,
+    ArchiveStatus, BackupStatus, MemberHealth, ProductionReadiness, RedisEndpoint,
 };
-pub use peers::wire::{ClientEndpoints, Encryption, Endpoint, Inherited, SentinelEndpoint};
+pub use peers::wire::{ClientEndpoints, Encryption, Endpoint, InheritedSettings, SentinelEndpoint};

@@ -2,15 +2,15 @@
 //!
 //! `tests/cluster` includes this file too, so it may use only the public API of the crate.
 
-#![allow(dead_code, reason = "each test binary uses only a part")]
+#![allow(dead_code, reason = "each test binary uses only some helpers")]
 
-use crate::test_store::Home;
+use crate::test_store::TestDir;
 use curfew_consensus::feed::{self, Hub};
-use curfew_consensus::propose::{NotDone, ProposeError, WriteDeadline};
+use curfew_consensus::propose::{NotApplied, ProposeError, WriteDeadline};
 use curfew_consensus::raft::{
-    Advertised, ClientEndpoints, Cluster, ConsensusSettings, Encryption, Endpoint, Inherited,
-    InvitationCode, Listener, MakeInit, MembershipError, NewMember, NewNode, NodeKey, Parts, Peer,
-    recover,
+    AdvertisedAddresses, ClientEndpoints, Cluster, ClusterParams, ConsensusSettings, Encryption,
+    Endpoint, InheritedSettings, InitFactory, InvitationCode, Listener, MembershipError, NewMember,
+    NewNode, NodeKey, Peer, recover,
 };
 use curfew_crypto::secret::{ClusterSecret, SecretRing};
 use curfew_crypto::tokens;
@@ -21,7 +21,7 @@ use curfew_model::domain::{Blob, LogIndex, NodeId, Policy, SecretHash, TokenHash
 use curfew_platform::clock::wait::Deadline;
 use curfew_platform::clock::{Clock, ClusterClock, wait};
 use curfew_platform::random;
-use curfew_store::{RealSync, Store, Syncer, is_in_use};
+use curfew_store::{DataSyncer, Store, Syncer, is_in_use};
 use std::collections::BTreeMap;
 use std::net::TcpListener;
 use std::sync::Arc;
@@ -34,40 +34,40 @@ use tokio::runtime::{Handle, Runtime};
 pub(crate) const HANG_TIMEOUT: Duration = Duration::from_secs(120);
 const POLL_INTERVAL: Duration = Duration::from_millis(5);
 
-pub(crate) struct Plan {
+pub(crate) struct NodeOptions {
     id: NodeId,
     free_space_floor_bytes: u64,
     queued_rows_max: usize,
     snapshot_min_entries: u64,
     syncer: Arc<dyn Syncer>,
-    handshakes: Option<Handle>,
+    handshake_runtime: Option<Handle>,
     can_init: Arc<AtomicBool>,
     clock: Clock,
-    listening_ms: u64,
+    discovery_ms: u64,
     advertised: Option<String>,
     runtime: Option<Handle>,
     key: NodeKey,
 }
 
-impl Plan {
+impl NodeOptions {
     pub(crate) fn new(id: NodeId) -> Self {
         Self {
             id,
             free_space_floor_bytes: 0,
             queued_rows_max: 50_000,
             snapshot_min_entries: 1_000_000,
-            syncer: Arc::new(RealSync),
-            handshakes: None,
+            syncer: Arc::new(DataSyncer),
+            handshake_runtime: None,
             can_init: Arc::new(true.into()),
             clock: Clock::system(),
-            listening_ms: 0,
+            discovery_ms: 0,
             advertised: None,
             runtime: None,
             key: NodeKey::generate(),
         }
     }
 
-    pub(crate) fn full(self) -> Self {
+    pub(crate) fn with_full_disk(self) -> Self {
         Self {
             free_space_floor_bytes: u64::MAX,
             ..self
@@ -104,9 +104,9 @@ impl Plan {
     }
 
     /// Sets how long the node listens for an existing cluster before forming its own.
-    pub(crate) fn listening_ms(self, listening_ms: u64) -> Self {
+    pub(crate) fn discovery_ms(self, discovery_ms: u64) -> Self {
         Self {
-            listening_ms,
+            discovery_ms,
             ..self
         }
     }
@@ -121,7 +121,7 @@ impl Plan {
     }
 
     /// Runs the node on a dedicated runtime, so that [`TestNode::stop`] can stop it.
-    pub(crate) fn on(self, runtime: &Runtime) -> Self {
+    pub(crate) fn with_runtime(self, runtime: &Runtime) -> Self {
         Self {
             runtime: Some(runtime.handle().clone()),
             ..self
@@ -129,9 +129,9 @@ impl Plan {
     }
 
     /// Runs connection handshakes on a separate runtime.
-    pub(crate) fn handshakes(self, runtime: Handle) -> Self {
+    pub(crate) fn handshake_runtime(self, runtime: Handle) -> Self {
         Self {
-            handshakes: Some(runtime),
+            handshake_runtime: Some(runtime),
             ..self
         }
     }
@@ -140,50 +140,50 @@ impl Plan {
 pub(crate) struct TestNode {
     pub(crate) cluster: Cluster,
     pub(crate) peer: String,
-    heard: Arc<HeardEvents>,
-    home: Home,
+    snapshot_counter: Arc<SnapshotCounter>,
+    dir: TestDir,
     key: NodeKey,
 }
 
 /// The state needed to restart a stopped node.
 pub(crate) struct StoppedNode {
     peer: String,
-    home: Home,
+    dir: TestDir,
     key: NodeKey,
 }
 
 impl StoppedNode {
     /// Restarts the node with the same data and address.
-    pub(crate) async fn start(self, plan: Plan) -> TestNode {
-        let Self { peer, home, key } = self;
+    pub(crate) async fn start(self, options: NodeOptions) -> TestNode {
+        let Self { peer, dir, key } = self;
         let listener = TcpListener::bind(&peer).expect("the address is free again");
-        let plan = Plan { key, ..plan };
-        TestNode::start(plan, listener, peer, vec![], vec![], home).await
+        let options = NodeOptions { key, ..options };
+        TestNode::start(options, listener, peer, vec![], vec![], dir).await
     }
 }
 
 #[derive(Default)]
-struct HeardEvents {
+struct SnapshotCounter {
     snapshots: AtomicU64,
 }
 
-impl Listener for HeardEvents {
-    fn applied(&self, _applied: LogIndex, _events: &[Event]) {}
+impl Listener for SnapshotCounter {
+    fn on_applied(&self, _applied: LogIndex, _events: &[Event]) {}
 
-    fn installed(&self, _applied: LogIndex) {
+    fn on_snapshot_installed(&self, _applied: LogIndex) {
         self.snapshots.fetch_add(1, Ordering::Relaxed);
     }
 }
 
 impl TestNode {
-    pub(crate) async fn alone(plan: Plan) -> Self {
-        Self::together(vec![plan]).await.remove(0)
+    pub(crate) async fn start_single(options: NodeOptions) -> Self {
+        Self::start_cluster(vec![options]).await.remove(0)
     }
 
     /// Starts the nodes and waits until they have formed a cluster.
-    pub(crate) async fn together(plans: Vec<Plan>) -> Vec<Self> {
-        let nodes = Self::forming(plans).await;
-        wait_for("all nodes know the first command", || {
+    pub(crate) async fn start_cluster(node_options: Vec<NodeOptions>) -> Vec<Self> {
+        let nodes = Self::start_nodes(node_options).await;
+        wait_for("all nodes have applied Init", || {
             nodes
                 .iter()
                 .all(|node| node.cluster.view().read().cluster().is_some())
@@ -193,35 +193,48 @@ impl TestNode {
     }
 
     /// Starts the nodes without waiting for the cluster to form.
-    pub(crate) async fn forming(plans: Vec<Plan>) -> Vec<Self> {
-        let bound: Vec<_> = plans.into_iter().map(|plan| (plan, listener())).collect();
-        let peers: Vec<_> = bound
+    pub(crate) async fn start_nodes(node_options: Vec<NodeOptions>) -> Vec<Self> {
+        let listeners: Vec<_> = node_options
+            .into_iter()
+            .map(|options| (options, bind_listener()))
+            .collect();
+        let peers: Vec<_> = listeners
             .iter()
-            .map(|(plan, (_, at))| Peer {
-                node_id: plan.id,
-                peer: at.clone(),
-                api: at.clone(),
+            .map(|(options, (_, address))| Peer {
+                node_id: options.id,
+                peer: address.clone(),
+                api: address.clone(),
             })
             .collect();
         let mut nodes = Vec::new();
-        for (plan, (listener, at)) in bound {
-            nodes.push(Self::start(plan, listener, at, peers.clone(), vec![], Home::new()).await);
+        for (options, (listener, address)) in listeners {
+            nodes.push(
+                Self::start(
+                    options,
+                    listener,
+                    address,
+                    peers.clone(),
+                    vec![],
+                    TestDir::new(),
+                )
+                .await,
+            );
         }
         nodes
     }
 
     /// Starts an empty node that waits to be added to `member`'s cluster.
-    pub(crate) async fn joining(plan: Plan, member: &Self) -> Self {
-        let (listener, at) = listener();
+    pub(crate) async fn start_joining(options: NodeOptions, member: &Self) -> Self {
+        let (listener, address) = bind_listener();
         let join = vec![member.peer.clone()];
-        Self::start(plan, listener, at, vec![], join, Home::new()).await
+        Self::start(options, listener, address, vec![], join, TestDir::new()).await
     }
 
     /// Starts an empty node configured to form a cluster with `other`.
-    pub(crate) async fn forming_with(plan: Plan, other: &Self) -> Self {
-        let (listener, at) = listener();
+    pub(crate) async fn start_with_peer(options: NodeOptions, other: &Self) -> Self {
+        let (listener, address) = bind_listener();
         let addresses = [
-            (plan.id, at.clone()),
+            (options.id, address.clone()),
             (other.cluster.node_id(), other.peer.clone()),
         ];
         let peers = addresses.map(|(node_id, peer)| Peer {
@@ -229,108 +242,121 @@ impl TestNode {
             api: peer.clone(),
             peer,
         });
-        Self::start(plan, listener, at, peers.into(), vec![], Home::new()).await
+        Self::start(
+            options,
+            listener,
+            address,
+            peers.into(),
+            vec![],
+            TestDir::new(),
+        )
+        .await
     }
 
     async fn start(
-        plan: Plan,
+        options: NodeOptions,
         listener: TcpListener,
-        at: String,
+        address: String,
         peers: Vec<Peer>,
         join: Vec<String>,
-        home: Home,
+        dir: TestDir,
     ) -> Self {
-        let runtime = plan.runtime.clone().unwrap_or_else(Handle::current);
-        let starting = runtime.spawn(Self::start_here(plan, listener, at, peers, join, home));
-        starting.await.expect("the node starts")
+        let runtime = options.runtime.clone().unwrap_or_else(Handle::current);
+        let task = runtime.spawn(Self::start_on_current_runtime(
+            options, listener, address, peers, join, dir,
+        ));
+        task.await.expect("failed to start the node")
     }
 
-    async fn start_here(
-        plan: Plan,
+    async fn start_on_current_runtime(
+        options: NodeOptions,
         peer_listener: TcpListener,
-        at: String,
+        address: String,
         peers: Vec<Peer>,
         join: Vec<String>,
-        home: Home,
+        dir: TestDir,
     ) -> Self {
-        let store = curfew_store::DataSettings {
-            free_space_floor_bytes: plan.free_space_floor_bytes,
-            queued_rows_max: plan.queued_rows_max,
-            ..home.settings()
+        let store_settings = curfew_store::DataSettings {
+            free_space_floor_bytes: options.free_space_floor_bytes,
+            queued_rows_max: options.queued_rows_max,
+            ..dir.settings()
         };
-        let opened =
-            Store::open_with(&store, random::store_uuid(), plan.syncer).expect("a sound store");
-        let recovered = recover(&opened).expect("a sound state");
-        let clock = plan.clock;
+        let store = Store::open_with_syncer(&store_settings, random::store_uuid(), options.syncer)
+            .expect("failed to open the store");
+        let recovered = recover(&store).expect("failed to recover the state");
+        let clock = options.clock;
         let secret =
             ClusterSecret::from_bytes(b"a-cluster-secret-for-nodes-in-tests").expect("long enough");
         let secret = Arc::new(SecretRing::new(vec![secret]).expect("one secret"));
-        let heard = Arc::new(HeardEvents::default());
-        let port = at.rsplit_once(':').map_or("", |(_, port)| port);
-        let advertised = plan
-            .advertised
-            .map_or_else(|| at.clone(), |address| address.replace("PORT", port));
-        let feed = feed::FeedLimits {
-            node_id: plan.id,
+        let snapshot_counter = Arc::new(SnapshotCounter::default());
+        let port = address.rsplit_once(':').map_or("", |(_, port)| port);
+        let advertised = options.advertised.map_or_else(
+            || address.clone(),
+            |template| template.replace("PORT", port),
+        );
+        let feed = feed::FeedSettings {
+            node_id: options.id,
             heartbeat_ms: 1_000,
             subscriber_queue_max: 16,
             subscribers_max: 1,
             streams_per_key_max: 1,
         };
-        let parts = Parts {
+        let parts = ClusterParams {
             settings: ConsensusSettings {
-                node_id: plan.id,
+                node_id: options.id,
                 commit: "a3d5782a",
-                advertised: Advertised {
+                advertised: AdvertisedAddresses {
                     peer: advertised,
-                    api: at.clone(),
+                    api: address.clone(),
                 },
                 endpoints: ClientEndpoints {
                     api: Endpoint {
-                        address: at.clone(),
+                        address: address.clone(),
                         encryption: Encryption::Plain(()),
                     },
                     redis: None,
                     sentinel: None,
                 },
-                inherited: Inherited::default(),
+                inherited: InheritedSettings::default(),
                 peers,
                 join,
-                listening_ms: plan.listening_ms,
+                discovery_timeout_ms: options.discovery_ms,
                 heartbeat_ms: 50,
                 // Followers wait 3.5 to 6 s for the leader, so that CPU load does not trigger
                 // elections. Longer timeouts would slow down the tests, because the first election
                 // often fails.
                 election_min_ms: 500,
                 election_max_ms: 3_000,
-                elections_follow_distance: false,
+                adaptive_election_timeouts: false,
                 leader_priority: 0,
                 refresh_interval_ms: 100,
-                snapshot_min_entries: plan.snapshot_min_entries,
+                snapshot_min_entries: options.snapshot_min_entries,
                 snapshot_state_share_percent: 0,
                 log_keep_entries: 0,
                 disabled_tasks: curfew_model::command::DisabledTasks::NONE,
                 recorded_protocols: BTreeMap::new(),
             },
             hub: Hub::new(recovered.view.clone(), clock.clone(), feed),
-            opened,
+            store,
             recovered,
             time: ClusterClock::new(clock.clone()),
             clock,
-            listener: heard.clone(),
-            init: first_command(secret.clone(), plan.id, plan.can_init),
+            listener: snapshot_counter.clone(),
+            init: init_factory(secret.clone(), options.id, options.can_init),
             secret,
-            node_key: plan.key.clone(),
+            node_key: options.key.clone(),
             peer_listener,
-            handshakes: plan.handshakes.unwrap_or_else(Handle::current),
+            handshake_runtime: options.handshake_runtime.unwrap_or_else(Handle::current),
         };
-        let cluster = Cluster::start(parts).await.expect("the node starts");
+        let cluster = Cluster::start(parts)
+            .await
+            .expect("failed to start the node");
         Self {
             cluster,
-            peer: at,
-            heard,
-            home,
-            key: plan.key,
+            peer: address,
+            snapshot_counter,
+            dir,
+            key: options.key,
         }
     }
 
@@ -340,35 +366,38 @@ impl TestNode {
         let Self {
             cluster,
             peer,
-            home,
+            dir,
             key,
             ..
         } = self;
-        let stopping = tokio::task::spawn_blocking(move || {
+        let task = tokio::task::spawn_blocking(move || {
             runtime.shutdown_timeout(HANG_TIMEOUT);
             drop(cluster);
         });
-        stopping.await.expect("the node stops");
-        let data_dir = home.settings().data_dir;
+        task.await.expect("failed to stop the node");
+        let data_dir = dir.settings().data_dir;
         wait_for("the store is closed", || !is_in_use(&data_dir)).await;
-        StoppedNode { peer, home, key }
+        StoppedNode { peer, dir, key }
     }
 
     pub(crate) async fn take_leadership(&self) {
-        let transferred = async {
+        let transfer = async {
             while !self.cluster.is_leader() {
                 // A transfer fails until a leader has been elected and has reached this node.
-                let _ = self.cluster.transfer(Some(self.cluster.node_id())).await;
+                let _ = self
+                    .cluster
+                    .transfer_leadership(Some(self.cluster.node_id()))
+                    .await;
                 wait::sleep(POLL_INTERVAL).await;
             }
         };
-        let transferred = wait::timeout(HANG_TIMEOUT, transferred).await;
-        transferred.expect("the node becomes the leader");
+        let result = wait::timeout(HANG_TIMEOUT, transfer).await;
+        result.expect("leadership transfer timed out");
     }
 
     /// Adds a learner, and waits until this node reports it as a member.
     pub(crate) async fn add_learner(&self, learner: &Self) {
-        change_membership(|| self.cluster.add_learner(learner.new_member())).await;
+        change_membership(|| self.cluster.add_learner(learner.to_new_member())).await;
         wait_for("the learner is a member", || {
             let members = self.cluster.member_addresses();
             members.contains_key(&learner.cluster.node_id())
@@ -381,7 +410,7 @@ impl TestNode {
         let deadline = Deadline::after(HANG_TIMEOUT);
         loop {
             match self.propose_once(command.clone()).await {
-                Err(ProposeError::NotDone(NotDone::NoLeader | NotDone::TooOld))
+                Err(ProposeError::NotApplied(NotApplied::NoLeader | NotApplied::TooOld))
                     if !deadline.has_passed() => {}
                 result => return result,
             }
@@ -391,17 +420,17 @@ impl TestNode {
     /// Proposes a command without retrying.
     pub(crate) async fn propose_once(&self, command: Command) -> Result<Outcome, ProposeError> {
         let deadline = WriteDeadline {
-            end_ms: HANG_TIMEOUT.as_secs() * 1000,
-            ..WriteDeadline::usual(self.cluster.clock().boot())
+            total_timeout_ms: HANG_TIMEOUT.as_secs() * 1000,
+            ..WriteDeadline::starting_at(self.cluster.clock().boot())
         };
-        let proposal = self
-            .cluster
-            .propose_until(deadline, random::command_id(), command, None);
-        proposal.await.map(|done| done.outcome)
+        let proposal =
+            self.cluster
+                .propose_with_deadline(deadline, random::command_id(), command, None);
+        proposal.await.map(|write| write.outcome)
     }
 
     /// Describes this node for a call to `add_learner`.
-    pub(crate) fn new_member(&self) -> NewMember {
+    pub(crate) fn to_new_member(&self) -> NewMember {
         NewMember {
             node_id: self.cluster.node_id(),
             peer: self.peer.clone(),
@@ -411,14 +440,14 @@ impl TestNode {
     }
 
     pub(crate) async fn start_session(&self) -> Result<Outcome, ProposeError> {
-        self.start_session_with(None).await
+        self.start_session_with_data(None).await
     }
 
-    pub(crate) async fn start_session_with(
+    pub(crate) async fn start_session_with_data(
         &self,
         data: Option<Blob>,
     ) -> Result<Outcome, ProposeError> {
-        self.propose(new_session(data)).await
+        self.propose(start_session_command(data)).await
     }
 
     /// Revokes all of the test user's sessions.
@@ -430,23 +459,25 @@ impl TestNode {
         let revoke = Revoke {
             selector,
             reason: None,
-            by: "tests".into(),
+            revoked_by: "tests".into(),
         };
         self.propose(Command::Revoke(revoke)).await
     }
 
     pub(crate) async fn start_sessions(&self, count: usize) {
         for _ in 0..count {
-            self.start_session().await.expect("a session starts");
+            self.start_session()
+                .await
+                .expect("failed to start a session");
         }
     }
 
     pub(crate) fn snapshots_installed(&self) -> u64 {
-        self.heard.snapshots.load(Ordering::Relaxed)
+        self.snapshot_counter.snapshots.load(Ordering::Relaxed)
     }
 }
 
-pub(crate) fn new_session(data: Option<Blob>) -> Command {
+pub(crate) fn start_session_command(data: Option<Blob>) -> Command {
     Command::Start(Start {
         session_id: random::session_id(),
         token: TokenHash(random::bytes()),
@@ -458,9 +489,9 @@ pub(crate) fn new_session(data: Option<Blob>) -> Command {
         claims: "{}".into(),
         factors: vec![],
         audience: vec!["tests".into()],
-        own_token: false,
-        visitor: None,
-        earlier: None,
+        has_custom_token: false,
+        anonymous_token: None,
+        previous_login: None,
         link: None,
         data,
         actor: None,
@@ -488,7 +519,7 @@ where
 }
 
 /// Creates an invitation that admits `uses` nodes.
-pub(crate) async fn invitation(member: &TestNode, uses: u64) -> InvitationCode {
+pub(crate) async fn create_invitation(member: &TestNode, uses: u64) -> InvitationCode {
     let code = member
         .cluster
         .invitation_code(random::invitation_id(), random::bytes())
@@ -497,8 +528,8 @@ pub(crate) async fn invitation(member: &TestNode, uses: u64) -> InvitationCode {
         id: code.id,
         hash: code.hash(),
         uses,
-        life_ms: 600_000,
-        by: "tests".to_owned(),
+        ttl_ms: 600_000,
+        created_by: "tests".to_owned(),
     };
     let outcome = member.propose(Command::CreateInvitation(create)).await;
     assert_eq!(outcome, Ok(Outcome::Done(())));
@@ -507,7 +538,7 @@ pub(crate) async fn invitation(member: &TestNode, uses: u64) -> InvitationCode {
 
 /// Creates the identity and peer listener for a node that is about to join.
 pub(crate) fn new_node() -> (NewNode, TcpListener) {
-    let (listener, peer) = listener();
+    let (listener, peer) = bind_listener();
     (
         NewNode {
             key: NodeKey::generate(),
@@ -519,22 +550,22 @@ pub(crate) fn new_node() -> (NewNode, TcpListener) {
     )
 }
 
-fn listener() -> (TcpListener, String) {
+fn bind_listener() -> (TcpListener, String) {
     let listener = TcpListener::bind("127.0.0.1:0").expect("a free port");
-    let at = listener.local_addr().expect("it is bound").to_string();
-    (listener, at)
+    let address = listener.local_addr().expect("no local address").to_string();
+    (listener, address)
 }
 
 /// Returns a factory for the `Init` command. The root key identifies the node that built the
 /// command.
-fn first_command(ring: Arc<SecretRing>, id: NodeId, can_init: Arc<AtomicBool>) -> MakeInit {
+fn init_factory(ring: Arc<SecretRing>, id: NodeId, can_init: Arc<AtomicBool>) -> InitFactory {
     Arc::new(move |cluster_id, now| {
         if !can_init.load(Ordering::Relaxed) {
             return Err("the test has not begun".to_owned());
         }
         let policy = Policy::default();
         let keyring =
-            tokens::first_keyring(&ring, now, &policy, [random::bytes(), random::bytes()]);
+            tokens::initial_keyring(&ring, now, &policy, [random::bytes(), random::bytes()]);
         let (issuer, default_audience) = ("http://127.0.0.1".to_owned(), "tests".to_owned());
         Ok(Init {
             cluster_id,
@@ -543,23 +574,23 @@ fn first_command(ring: Arc<SecretRing>, id: NodeId, can_init: Arc<AtomicBool>) -
             format_level: 1,
             policy,
             keyring,
-            root_key: root_key_of(id),
+            root_key: root_key_hash(id),
         })
     })
 }
 
-pub(crate) fn root_key_of(id: NodeId) -> SecretHash {
+pub(crate) fn root_key_hash(id: NodeId) -> SecretHash {
     SecretHash([u8::try_from(id).expect("a small id"); 32])
 }
 
-pub(crate) async fn wait_for(what: &str, fact: impl Fn() -> bool) {
-    let looking = async {
-        while !fact() {
+pub(crate) async fn wait_for(description: &str, condition: impl Fn() -> bool) {
+    let poll = async {
+        while !condition() {
             wait::sleep(POLL_INTERVAL).await;
         }
     };
     assert!(
-        wait::timeout(HANG_TIMEOUT, looking).await.is_ok(),
-        "waited in vain: {what}"
+        wait::timeout(HANG_TIMEOUT, poll).await.is_ok(),
+        "timed out waiting until {description}"
     );
 }

@@ -1,29 +1,29 @@
 //! The errors that a node reports when it cannot join a cluster.
 
-use crate::testing::{Plan, TestNode, invitation, new_node};
+use crate::testing::{NodeOptions, TestNode, create_invitation, new_node};
 use curfew_consensus::raft::{InvitationCode, NewNode, join};
 use curfew_model::domain::ClusterId;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn node_is_told_why_it_cannot_join() {
-    let member = TestNode::alone(Plan::new(1)).await;
-    let code = invitation(&member, 9).await;
-    let refused = async |code: &InvitationCode, node: NewNode, listener| {
+async fn join_errors_explain_the_cause() {
+    let member = TestNode::start_single(NodeOptions::new(1)).await;
+    let code = create_invitation(&member, 9).await;
+    let join_error = async |code: &InvitationCode, node: NewNode, listener| {
         join(code, &node, listener)
             .await
             .err()
-            .expect("refused")
+            .expect("an error")
             .to_string()
     };
     let (node, listener) = new_node();
-    let nowhere = NewNode {
+    let unreachable = NewNode {
         peer: "127.0.0.1:1".to_owned(),
         ..node
     };
-    let refusal = refused(&code, nowhere, listener).await;
+    let error = join_error(&code, unreachable, listener).await;
     assert!(
-        refusal.contains("cannot reach the new node at 127.0.0.1:1") && refusal.contains("port 1 "),
-        "{refusal}"
+        error.contains("cannot reach the new node at 127.0.0.1:1") && error.contains("port 1 "),
+        "{error}"
     );
     let (node, listener) = new_node();
     let foreign = InvitationCode {
@@ -31,7 +31,7 @@ async fn node_is_told_why_it_cannot_join() {
         ..code.clone()
     };
     assert!(
-        refused(&foreign, node, listener)
+        join_error(&foreign, node, listener)
             .await
             .contains("the invitation is from cluster 00000007")
     );
@@ -41,7 +41,7 @@ async fn node_is_told_why_it_cannot_join() {
         ..code
     };
     assert!(
-        refused(&forged, node, listener)
+        join_error(&forged, node, listener)
             .await
             .contains("does not know the invitation")
     );

@@ -1,6 +1,6 @@
 //! Tests with log entries of up to a megabyte.
 
-use crate::testing::{Plan, TestNode, wait_for};
+use crate::testing::{NodeOptions, TestNode, wait_for};
 use curfew_model::codec;
 use curfew_model::command::Outcome;
 use curfew_model::domain::{Blob, LogIndex};
@@ -10,7 +10,7 @@ use tokio::runtime::{Builder, Runtime};
 /// The number of concurrent writers.
 const WRITERS: usize = 16;
 
-fn own_runtime() -> Runtime {
+fn new_runtime() -> Runtime {
     Builder::new_multi_thread()
         .worker_threads(2)
         .enable_all()
@@ -19,15 +19,15 @@ fn own_runtime() -> Runtime {
 }
 
 /// Starts `count` sessions with `bytes` of data each, round-robin across the nodes.
-async fn write(nodes: &Arc<Vec<TestNode>>, count: usize, bytes: usize) {
+async fn start_sessions(nodes: &Arc<Vec<TestNode>>, count: usize, bytes: usize) {
     let data = Some(Blob(vec![7; bytes].into()));
     let writers = (0..WRITERS).map(|writer| {
         let (nodes, data) = (nodes.clone(), data.clone());
         tokio::spawn(async move {
             for number in (writer..count).step_by(WRITERS) {
                 let node = &nodes[number % nodes.len()];
-                let started = node.start_session_with(data.clone()).await;
-                assert!(matches!(started, Ok(Outcome::Session(_))), "{started:?}");
+                let result = node.start_session_with_data(data.clone()).await;
+                assert!(matches!(result, Ok(Outcome::Session(_))), "{result:?}");
             }
         })
     });
@@ -36,16 +36,16 @@ async fn write(nodes: &Arc<Vec<TestNode>>, count: usize, bytes: usize) {
     }
 }
 
-fn state_of(node: &TestNode) -> (LogIndex, [u8; 32]) {
+fn index_and_digest(node: &TestNode) -> (LogIndex, [u8; 32]) {
     let state = node.cluster.view().read();
     (state.last_applied(), state.digest())
 }
 
-async fn same_state(nodes: &[TestNode], returned: &TestNode) {
-    wait_for("the node that was away has the same state", || {
+async fn wait_for_convergence(nodes: &[TestNode], restarted: &TestNode) {
+    wait_for("the restarted node has the same state", || {
         nodes
             .iter()
-            .all(|node| state_of(node) == state_of(returned))
+            .all(|node| index_and_digest(node) == index_and_digest(restarted))
     })
     .await;
 }
@@ -55,36 +55,42 @@ async fn same_state(nodes: &[TestNode], returned: &TestNode) {
 /// 3. Node 3 stops again. The others write more, build snapshots, and purge their logs.
 /// 4. Node 3 restarts and catches up from a snapshot.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn returning_node_gets_large_entries() {
-    let runtime = own_runtime();
-    let plans = vec![Plan::new(1), Plan::new(2), Plan::new(3).on(&runtime)];
-    let mut nodes = TestNode::together(plans).await;
-    wait_for("entries may have data", || {
+async fn restarted_node_catches_up_on_large_entries() {
+    let runtime = new_runtime();
+    let plans = vec![
+        NodeOptions::new(1),
+        NodeOptions::new(2),
+        NodeOptions::new(3).with_runtime(&runtime),
+    ];
+    let mut nodes = TestNode::start_cluster(plans).await;
+    wait_for("all nodes use the newest format", || {
         nodes.iter().all(|node| {
             let state = node.cluster.view().read();
             state.has_level(codec::NEWEST_LEVEL)
         })
     })
     .await;
-    let away = nodes.pop().expect("three nodes").stop(runtime).await;
+    let stopped = nodes.pop().expect("three nodes").stop(runtime).await;
     let nodes = Arc::new(nodes);
-    write(&nodes, 400, 60 << 10).await;
-    write(&nodes, 8, 1 << 20).await;
+    start_sessions(&nodes, 400, 60 << 10).await;
+    start_sessions(&nodes, 8, 1 << 20).await;
 
-    let runtime = own_runtime();
-    let returned = away.start(Plan::new(3).on(&runtime)).await;
-    same_state(&nodes, &returned).await;
-    assert_eq!(returned.snapshots_installed(), 0);
+    let runtime = new_runtime();
+    let restarted = stopped
+        .start(NodeOptions::new(3).with_runtime(&runtime))
+        .await;
+    wait_for_convergence(&nodes, &restarted).await;
+    assert_eq!(restarted.snapshots_installed(), 0);
 
-    let away = returned.stop(runtime).await;
+    let stopped = restarted.stop(runtime).await;
     // The stopped node may have received entries that it has not applied, but none beyond this one.
     let last = (nodes
         .iter()
         .map(|node| node.cluster.node_status().last_log_index))
     .max()
     .flatten();
-    write(&nodes, 50, 60 << 10).await;
-    write(&nodes, 2, 1 << 20).await;
+    start_sessions(&nodes, 50, 60 << 10).await;
+    start_sessions(&nodes, 2, 1 << 20).await;
     for node in nodes.iter() {
         node.cluster.snapshot().await.expect("a snapshot");
     }
@@ -95,14 +101,16 @@ async fn returning_node_gets_large_entries() {
     })
     .await;
 
-    let runtime = own_runtime();
-    let returned = away.start(Plan::new(3).on(&runtime)).await;
-    same_state(&nodes, &returned).await;
+    let runtime = new_runtime();
+    let restarted = stopped
+        .start(NodeOptions::new(3).with_runtime(&runtime))
+        .await;
+    wait_for_convergence(&nodes, &restarted).await;
     // The new state is visible before the listener is notified.
     wait_for("the snapshot is reported", || {
-        returned.snapshots_installed() > 0
+        restarted.snapshots_installed() > 0
     })
     .await;
-    assert_eq!(returned.snapshots_installed(), 1);
-    returned.stop(runtime).await;
+    assert_eq!(restarted.snapshots_installed(), 1);
+    restarted.stop(runtime).await;
 }

@@ -11,21 +11,21 @@ pub const API_KEY_PREFIX: &str = "cfk_";
 
 /// Encodes random bytes as an API key.
 #[must_use]
-pub fn api_key_of(bytes: [u8; 32]) -> String {
+pub fn encode_api_key(bytes: [u8; 32]) -> String {
     format!("{API_KEY_PREFIX}{}", URL_SAFE_NO_PAD.encode(bytes))
 }
 
 /// Returns the SHA-256 hash of an API key. For a user-supplied key, the caller must check that it
 /// is at least 32 characters long.
 #[must_use]
-pub fn hash_key(key: &str) -> SecretHash {
+pub fn hash_api_key(key: &str) -> SecretHash {
     SecretHash(sha256(key.as_bytes()))
 }
 
 /// Compares two API key hashes in constant time.
 #[must_use]
-pub fn keys_equal(one: &SecretHash, other: &SecretHash) -> bool {
-    verify_slices_are_equal(&one.0, &other.0).is_ok()
+pub fn keys_equal(left: &SecretHash, right: &SecretHash) -> bool {
+    verify_slices_are_equal(&left.0, &right.0).is_ok()
 }
 
 #[cfg(test)]
@@ -33,25 +33,25 @@ mod tests {
     use super::*;
 
     #[test]
-    fn api_key_is_prefix_and_43_characters() {
-        assert_eq!(api_key_of([0; 32]), format!("cfk_{}", "A".repeat(43)));
-        assert_ne!(api_key_of([1; 32]), api_key_of([2; 32]));
+    fn api_key_has_expected_format() {
+        assert_eq!(encode_api_key([0; 32]), format!("cfk_{}", "A".repeat(43)));
+        assert_ne!(encode_api_key([1; 32]), encode_api_key([2; 32]));
     }
 
     #[test]
-    fn a_key_equals_itself_and_no_other() {
-        let key = hash_key("0123456789abcdef0123456789abcdef");
+    fn only_identical_keys_compare_equal() {
+        let key = hash_api_key("0123456789abcdef0123456789abcdef");
         assert!(keys_equal(
             &key,
-            &hash_key("0123456789abcdef0123456789abcdef")
+            &hash_api_key("0123456789abcdef0123456789abcdef")
         ));
         assert!(!keys_equal(
             &key,
-            &hash_key("0123456789abcdef0123456789abcdeF")
+            &hash_api_key("0123456789abcdef0123456789abcdeF")
         ));
-        assert!(!keys_equal(&key, &hash_key("")));
+        assert!(!keys_equal(&key, &hash_api_key("")));
         assert_eq!(
-            hash_key("abc").0[..4],
+            hash_api_key("abc").0[..4],
             [0xba, 0x78, 0x16, 0xbf],
             "SHA-256 of abc, FIPS 180-2"
         );

@@ -5,10 +5,10 @@
 mod algorithms;
 
 use super::fixtures::{
-    AUDIENCE, ISSUER, Members, NOW_SECONDS, claims, encode, expect, header_of, keyring, keys,
-    keys_of, object,
+    AUDIENCE, ISSUER, JsonFields, NOW_SECONDS, claims, encode, expectations, header_for_alg,
+    keyring, keys, keys_for_alg, to_json,
 };
-use super::fixtures::{ring, sign, sign_text, with, without};
+use super::fixtures::{secret_ring, sign, sign_text, with_field, without_field};
 use super::{JwtError, SigningKeys, VerifyError};
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
@@ -18,37 +18,37 @@ use curfew_verifier::jwt::{JsonError, JwsError};
 /// An attack's name, token, and expected error.
 type Attack = (String, String, VerifyError);
 
-const ALG: VerifyError = jws(JwsError::Alg);
-const NOT_COMPACT: VerifyError = jws(JwsError::NotCompact);
-const ENCODING: VerifyError = jws(JwsError::Encoding);
-const SIGNATURE: VerifyError = jws(JwsError::Signature);
-const TOO_LONG: VerifyError = jws(JwsError::TooLong);
+const ALG: VerifyError = jws_error(JwsError::Alg);
+const NOT_COMPACT: VerifyError = jws_error(JwsError::NotCompact);
+const ENCODING: VerifyError = jws_error(JwsError::Encoding);
+const SIGNATURE: VerifyError = jws_error(JwsError::Signature);
+const TOO_LONG: VerifyError = jws_error(JwsError::TooLong);
 
-const fn jws(error: JwsError) -> VerifyError {
+const fn jws_error(error: JwsError) -> VerifyError {
     VerifyError::Jwt(JwtError::Jws(error))
 }
 
-const fn bad_header(error: JsonError) -> VerifyError {
-    jws(JwsError::Header(error))
+const fn header_error(error: JsonError) -> VerifyError {
+    jws_error(JwsError::Header(error))
 }
 
-struct Corpus {
+struct AttackCorpus {
     keys: SigningKeys,
     alg: Alg,
     kid: String,
     attacks: Vec<Attack>,
 }
 
-impl Corpus {
+impl AttackCorpus {
     fn new() -> Self {
-        Self::with(Alg::Es256(()), keys())
+        Self::with_keys(Alg::Es256(()), keys())
     }
 
     fn for_alg(alg: Alg) -> Self {
-        Self::with(alg, keys_of(alg))
+        Self::with_keys(alg, keys_for_alg(alg))
     }
 
-    fn with(alg: Alg, keys: SigningKeys) -> Self {
+    fn with_keys(alg: Alg, keys: SigningKeys) -> Self {
         let kid = keys.signing_kid().unwrap().to_owned();
         Self {
             keys,
@@ -58,79 +58,86 @@ impl Corpus {
         }
     }
 
-    fn head(&self) -> Members {
-        header_of(self.alg, &self.kid)
+    fn valid_header(&self) -> JsonFields {
+        header_for_alg(self.alg, &self.kid)
     }
 
-    fn good(&self) -> String {
+    fn valid_token(&self) -> String {
         sign(
             &self.keys,
-            object(&self.head()).as_bytes(),
-            object(&claims()).as_bytes(),
+            to_json(&self.valid_header()).as_bytes(),
+            to_json(&claims()).as_bytes(),
         )
     }
 
-    fn token(&mut self, name: &str, token: String, reason: impl Into<VerifyError>) {
+    fn add_token(&mut self, name: &str, token: String, reason: impl Into<VerifyError>) {
         self.attacks.push((name.to_owned(), token, reason.into()));
     }
 
-    fn raw_header(&mut self, name: &str, json: &[u8], reason: impl Into<VerifyError>) {
-        self.token(
+    fn add_raw_header(&mut self, name: &str, json: &[u8], reason: impl Into<VerifyError>) {
+        self.add_token(
             name,
-            sign(&self.keys, json, object(&claims()).as_bytes()),
+            sign(&self.keys, json, to_json(&claims()).as_bytes()),
             reason,
         );
     }
 
-    fn header(&mut self, member: &'static str, json: &str, reason: impl Into<VerifyError>) {
-        let text = object(&with(self.head(), member, json));
-        self.raw_header(
-            &format!("header {member}: {json:.60}"),
+    fn add_header_field(
+        &mut self,
+        field: &'static str,
+        json: &str,
+        reason: impl Into<VerifyError>,
+    ) {
+        let text = to_json(&with_field(self.valid_header(), field, json));
+        self.add_raw_header(
+            &format!("header {field}: {json:.60}"),
             text.as_bytes(),
             reason,
         );
     }
 
-    fn raw_claims(&mut self, name: &str, json: &[u8], reason: impl Into<VerifyError>) {
-        self.token(
+    fn add_raw_claims(&mut self, name: &str, json: &[u8], reason: impl Into<VerifyError>) {
+        self.add_token(
             name,
-            sign(&self.keys, object(&self.head()).as_bytes(), json),
+            sign(&self.keys, to_json(&self.valid_header()).as_bytes(), json),
             reason,
         );
     }
 
-    fn claim(&mut self, member: &'static str, json: &str, reason: impl Into<VerifyError>) {
-        let text = object(&with(claims(), member, json));
-        self.raw_claims(&format!("claim {member}: {json}"), text.as_bytes(), reason);
+    fn add_claim(&mut self, field: &'static str, json: &str, reason: impl Into<VerifyError>) {
+        let text = to_json(&with_field(claims(), field, json));
+        self.add_raw_claims(&format!("claim {field}: {json}"), text.as_bytes(), reason);
     }
 
     /// Asserts that `verify` rejects every attack with the expected error, and that two-step
     /// verification also rejects it.
-    fn all_are_refused(self) {
+    fn assert_all_rejected(self) {
         assert!(
-            self.keys.verify(&self.good(), expect()).is_ok(),
-            "the token from which the attacks are made must be good"
+            self.keys
+                .verify(&self.valid_token(), expectations())
+                .is_ok(),
+            "the unmodified token must be valid"
         );
         for (name, token, reason) in self.attacks {
             assert_eq!(
-                self.keys.verify(&token, expect()).as_ref(),
+                self.keys.verify(&token, expectations()).as_ref(),
                 Err(&reason),
                 "{name}"
             );
-            let in_two_steps = self
+            let two_step_result = self
                 .keys
-                .inspect(&token, expect())
-                .and_then(|unproven| unproven.prove(None));
-            assert!(in_two_steps.is_err(), "{name}: accepted in two steps");
+                .inspect(&token, expectations())
+                .and_then(|unverified| unverified.verify_signature(None));
+            assert!(two_step_result.is_err(), "{name}: accepted in two steps");
         }
     }
 }
 
 #[test]
-fn group_3_kid() {
-    let mut corpus = Corpus::new();
-    let long = "a".repeat(5_000);
-    let look_alike = corpus.kid.chars().rev().collect::<String>() + "\u{430}";
+fn rejects_invalid_or_unknown_kid() {
+    let mut corpus = AttackCorpus::new();
+    let long_kid = "a".repeat(5_000);
+    let homoglyph_kid = corpus.kid.chars().rev().collect::<String>() + "\u{430}";
     for kid in [
         "../../dev/null",
         "' OR 1=1--",
@@ -139,47 +146,47 @@ fn group_3_kid() {
         " ",
         "a b",
         "kid.pem",
-        &long,
-        &look_alike,
+        &long_kid,
+        &homoglyph_kid,
         &"a".repeat(65),
     ] {
-        corpus.header("kid", &format!("\"{kid}\""), JwtError::Kid);
+        corpus.add_header_field("kid", &format!("\"{kid}\""), JwtError::Kid);
     }
-    corpus.header("kid", &format!("\"{}\"", "a".repeat(10_000)), TOO_LONG);
-    corpus.header("kid", "7", jws(JwsError::Member("kid")));
-    corpus.header("kid", "null", jws(JwsError::Member("kid")));
-    let absent = object(&without(corpus.head(), "kid"));
-    corpus.raw_header("kid absent", absent.as_bytes(), JwtError::Kid);
+    corpus.add_header_field("kid", &format!("\"{}\"", "a".repeat(10_000)), TOO_LONG);
+    corpus.add_header_field("kid", "7", jws_error(JwsError::Member("kid")));
+    corpus.add_header_field("kid", "null", jws_error(JwsError::Member("kid")));
+    let without_kid = to_json(&without_field(corpus.valid_header(), "kid"));
+    corpus.add_raw_header("kid absent", without_kid.as_bytes(), JwtError::Kid);
 
-    let stranger = keys();
-    let theirs = stranger.signing_kid().unwrap();
+    let foreign_keys = keys();
+    let foreign_kid = foreign_keys.signing_kid().unwrap();
     let token = sign(
-        &stranger,
-        object(&header_of(Alg::Es256(()), theirs)).as_bytes(),
-        object(&claims()).as_bytes(),
+        &foreign_keys,
+        to_json(&header_for_alg(Alg::Es256(()), foreign_kid)).as_bytes(),
+        to_json(&claims()).as_bytes(),
     );
-    corpus.token(
+    corpus.add_token(
         "the kid and the key of another cluster",
         token,
         VerifyError::UnknownKey,
     );
     let token = sign(
-        &stranger,
-        object(&corpus.head()).as_bytes(),
-        object(&claims()).as_bytes(),
+        &foreign_keys,
+        to_json(&corpus.valid_header()).as_bytes(),
+        to_json(&claims()).as_bytes(),
     );
-    corpus.token("our kid and the key of another cluster", token, SIGNATURE);
-    corpus.all_are_refused();
+    corpus.add_token("our kid and the key of another cluster", token, SIGNATURE);
+    corpus.assert_all_rejected();
 }
 
 #[test]
-fn group_3_kid_of_retired_or_withdrawn_key() {
-    let mut ring_of_keys = keyring();
-    let keys = SigningKeys::open(&ring_of_keys, &ring()).unwrap();
+fn rejects_retired_or_withdrawn_key() {
+    let mut keyring = keyring();
+    let keys = SigningKeys::load(&keyring, &secret_ring()).unwrap();
     let token = sign(
         &keys,
-        object(&header_of(Alg::Es256(()), keys.signing_kid().unwrap())).as_bytes(),
-        object(&claims()).as_bytes(),
+        to_json(&header_for_alg(Alg::Es256(()), keys.signing_kid().unwrap())).as_bytes(),
+        to_json(&claims()).as_bytes(),
     );
     for (state, expected) in [
         (SigningKeyState::Verifying(()), None),
@@ -189,12 +196,16 @@ fn group_3_kid_of_retired_or_withdrawn_key() {
             Some(VerifyError::WithdrawnKey),
         ),
     ] {
-        ring_of_keys.keys[0].state = state;
-        let keys = SigningKeys::open(&ring_of_keys, &ring()).unwrap();
-        assert_eq!(keys.verify(&token, expect()).err(), expected, "{state:?}");
+        keyring.keys[0].state = state;
+        let keys = SigningKeys::load(&keyring, &secret_ring()).unwrap();
+        assert_eq!(
+            keys.verify(&token, expectations()).err(),
+            expected,
+            "{state:?}"
+        );
         let for_exchange = super::Expect {
             allow_expired: true,
-            ..expect()
+            ..expectations()
         };
         assert_eq!(
             keys.verify(&token, for_exchange).err(),
@@ -205,11 +216,11 @@ fn group_3_kid_of_retired_or_withdrawn_key() {
 }
 
 #[test]
-fn groups_4_and_5_forbidden_header_members() {
-    let mut corpus = Corpus::new();
+fn rejects_forbidden_header_fields() {
+    let mut corpus = AttackCorpus::new();
     let jwk = serde_json::from_str::<serde_json::Value>(corpus.keys.jwks()).unwrap()["keys"][0]
         .to_string();
-    let members: &[(&'static str, &str)] = &[
+    let fields: &[(&'static str, &str)] = &[
         ("jwk", &jwk),
         ("jwk", "null"),
         ("jku", r#""http://attacker.example/jwks.json""#),
@@ -233,92 +244,92 @@ fn groups_4_and_5_forbidden_header_members() {
         ("enc", r#""A256GCM""#),
         ("p2c", "1000000000"),
     ];
-    for (name, json) in members {
-        corpus.header(name, json, jws(JwsError::Forbidden(name)));
+    for (name, json) in fields {
+        corpus.add_header_field(name, json, jws_error(JwsError::Forbidden(name)));
     }
     // RFC 7515 appendix E: `alg` is `none`, and `crit` is unknown.
     let appendix_e = "eyJhbGciOiJub25lIiwNCiAiY3JpdCI6WyJodHRwOi8vZXhhbXBsZS5jb20vVU5ERUZJTkVEIl0sDQogImh0dHA6Ly9leGFtcGxlLmNvbS9VTkRFRklORUQiOnRydWUNCn0.RkFJTA";
-    corpus.token("RFC 7515 appendix E", format!("{appendix_e}."), NOT_COMPACT);
-    corpus.token(
+    corpus.add_token("RFC 7515 appendix E", format!("{appendix_e}."), NOT_COMPACT);
+    corpus.add_token(
         "RFC 7515 appendix E, signed",
         sign_text(&corpus.keys, appendix_e),
-        jws(JwsError::Forbidden("crit")),
+        jws_error(JwsError::Forbidden("crit")),
     );
-    corpus.all_are_refused();
+    corpus.assert_all_rejected();
 }
 
 #[test]
-fn group_6_structure() {
-    let mut corpus = Corpus::new();
-    let good = corpus.good();
-    let parts: Vec<&str> = good.split('.').collect();
-    let (head, payload, signature) = (parts[0], parts[1], parts[2]);
+fn rejects_malformed_tokens() {
+    let mut corpus = AttackCorpus::new();
+    let valid = corpus.valid_token();
+    let parts: Vec<&str> = valid.split('.').collect();
+    let (header, payload, signature) = (parts[0], parts[1], parts[2]);
     let not_compact = [
         String::new(),
         ".".to_owned(),
         "..".to_owned(),
-        head.to_owned(),
-        format!("{head}.{payload}"),
-        format!("{head}.{payload}."),
+        header.to_owned(),
+        format!("{header}.{payload}"),
+        format!("{header}.{payload}."),
         format!(".{payload}.{signature}"),
-        format!("{good}."),
-        format!(".{good}"),
-        format!("{good}.{signature}"),
-        format!("{good}..{signature}"),
-        format!("{head}..{payload}.{signature}"),
-        format!(" {good}"),
-        format!("{good} "),
-        format!("{good}\n"),
-        format!("{good}\0"),
-        format!("\u{feff}{good}"),
-        format!("{head}=.{payload}.{signature}"),
-        format!("{good}=="),
-        good.replacen(head, &format!("{head}+"), 1),
-        good.replacen(head, &format!("{head}/"), 1),
-        format!("{head}.{payload}.{signature}%"),
+        format!("{valid}."),
+        format!(".{valid}"),
+        format!("{valid}.{signature}"),
+        format!("{valid}..{signature}"),
+        format!("{header}..{payload}.{signature}"),
+        format!(" {valid}"),
+        format!("{valid} "),
+        format!("{valid}\n"),
+        format!("{valid}\0"),
+        format!("\u{feff}{valid}"),
+        format!("{header}=.{payload}.{signature}"),
+        format!("{valid}=="),
+        valid.replacen(header, &format!("{header}+"), 1),
+        valid.replacen(header, &format!("{header}/"), 1),
+        format!("{header}.{payload}.{signature}%"),
         format!(
-            r#"{{"payload":"{payload}","signatures":[{{"protected":"{head}","signature":"{signature}"}}]}}"#
+            r#"{{"payload":"{payload}","signatures":[{{"protected":"{header}","signature":"{signature}"}}]}}"#
         ),
-        format!(r#"{{"payload":"{payload}","protected":"{head}","signature":"{signature}"}}"#),
-        format!(r#"{{"payload":"{payload}","protected":"{head}.{payload}.{signature}"}}"#),
+        format!(r#"{{"payload":"{payload}","protected":"{header}","signature":"{signature}"}}"#),
+        format!(r#"{{"payload":"{payload}","protected":"{header}.{payload}.{signature}"}}"#),
     ];
     for token in not_compact {
-        corpus.token(&format!("structure {token:.80}"), token, NOT_COMPACT);
+        corpus.add_token(&format!("structure {token:.80}"), token, NOT_COMPACT);
     }
-    corpus.token(
+    corpus.add_token(
         "an empty payload",
-        sign_text(&corpus.keys, &format!("{head}.")),
+        sign_text(&corpus.keys, &format!("{header}.")),
         JwtError::Claims(JsonError::Malformed),
     );
     // A 64-byte signature leaves four unused bits in its last base64url character.
-    corpus.token(
+    corpus.add_token(
         "unused bits of the signature",
-        last_changed(&good),
+        set_unused_bit(&valid),
         ENCODING,
     );
     let padded = (0..3)
-        .map(|spaces| encode(format!("{}{}", object(&claims()), " ".repeat(spaces)).as_bytes()))
+        .map(|spaces| encode(format!("{}{}", to_json(&claims()), " ".repeat(spaces)).as_bytes()))
         .find(|text| text.len() % 4 != 0);
-    let unused = last_changed(&padded.unwrap());
-    corpus.token(
+    let noncanonical = set_unused_bit(&padded.unwrap());
+    corpus.add_token(
         "unused bits of the payload",
-        sign_text(&corpus.keys, &format!("{head}.{unused}")),
+        sign_text(&corpus.keys, &format!("{header}.{noncanonical}")),
         ENCODING,
     );
-    corpus.token(
+    corpus.add_token(
         "a part of one character",
-        sign_text(&corpus.keys, &format!("{head}.A")),
+        sign_text(&corpus.keys, &format!("{header}.A")),
         ENCODING,
     );
-    corpus.token("1 MB", "a".repeat(1 << 20), TOO_LONG);
-    corpus.token(
+    corpus.add_token("1 MB", "a".repeat(1 << 20), TOO_LONG);
+    corpus.add_token(
         "1 MB, signed",
         sign(&corpus.keys, &b" ".repeat(1 << 20), b"{}"),
         TOO_LONG,
     );
-    corpus.token(
+    corpus.add_token(
         "8193 bytes",
-        format!("{good}{}", "A".repeat(8193 - good.len())),
+        format!("{valid}{}", "A".repeat(8193 - valid.len())),
         TOO_LONG,
     );
 
@@ -348,54 +359,54 @@ fn group_6_structure() {
         ),
     ];
     for (name, bytes, error) in headers {
-        corpus.raw_header(&format!("header: {name}"), bytes, bad_header(*error));
+        corpus.add_raw_header(&format!("header: {name}"), bytes, header_error(*error));
     }
-    let deep = format!("{{\"x\":{}1{}}}", "[".repeat(2_000), "]".repeat(2_000));
-    corpus.raw_header(
+    let deeply_nested = format!("{{\"x\":{}1{}}}", "[".repeat(2_000), "]".repeat(2_000));
+    corpus.add_raw_header(
         "header: 2,000 levels",
-        deep.as_bytes(),
-        bad_header(JsonError::TooDeep),
+        deeply_nested.as_bytes(),
+        header_error(JsonError::TooDeep),
     );
-    corpus.raw_claims(
+    corpus.add_raw_claims(
         "claims: 2,000 levels",
-        deep.as_bytes(),
+        deeply_nested.as_bytes(),
         JwtError::Claims(JsonError::TooDeep),
     );
-    corpus.raw_claims(
+    corpus.add_raw_claims(
         "claims: BOM",
-        format!("\u{feff}{}", object(&claims())).as_bytes(),
+        format!("\u{feff}{}", to_json(&claims())).as_bytes(),
         JwtError::Claims(JsonError::Malformed),
     );
-    corpus.raw_claims(
+    corpus.add_raw_claims(
         "claims: bad UTF-8",
         b"{\"iss\":\"\xc3\x28\"}",
         JwtError::Claims(JsonError::Malformed),
     );
-    corpus.raw_claims(
+    corpus.add_raw_claims(
         "claims: an array",
         b"[]",
         JwtError::Claims(JsonError::NotAnObject),
     );
-    corpus.raw_claims("claims: empty", b"{}", JwtError::Claim("iss"));
-    corpus.all_are_refused();
+    corpus.add_raw_claims("claims: empty", b"{}", JwtError::Claim("iss"));
+    corpus.assert_all_rejected();
 }
 
 /// Sets an unused bit of the last base64url character.
-fn last_changed(text: &str) -> String {
+fn set_unused_bit(text: &str) -> String {
     const ALPHABET: &[u8] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789-_";
     let (rest, last) = text.split_at(text.len() - 1);
     let value = ALPHABET
         .iter()
-        .position(|letter| *letter == last.as_bytes()[0])
+        .position(|byte| *byte == last.as_bytes()[0])
         .unwrap();
     format!("{rest}{}", char::from(ALPHABET[value | 1]))
 }
 
 #[test]
-fn group_7_duplicates() {
-    let mut corpus = Corpus::new();
-    let head = object(&corpus.head());
-    for more in [
+fn rejects_duplicate_fields() {
+    let mut corpus = AttackCorpus::new();
+    let header = to_json(&corpus.valid_header());
+    for extra_field in [
         r#""alg":"ES256""#,
         r#""alg":"none""#,
         r#""\u0061lg":"none""#,
@@ -403,35 +414,35 @@ fn group_7_duplicates() {
         r#""typ":"at+jwt""#,
         r#""a":1,"\u0061":1"#,
     ] {
-        let doubled = head.replace('}', &format!(",{more}}}"));
-        corpus.raw_header(
-            &format!("header twice {more}"),
-            doubled.as_bytes(),
-            bad_header(JsonError::Duplicate),
+        let with_duplicate = header.replace('}', &format!(",{extra_field}}}"));
+        corpus.add_raw_header(
+            &format!("header twice {extra_field}"),
+            with_duplicate.as_bytes(),
+            header_error(JsonError::Duplicate),
         );
     }
-    let body = object(&claims());
-    for more in [
+    let body = to_json(&claims());
+    for extra_field in [
         r#""exp":9999999999"#,
         r#""e\u0078p":9999999999"#,
         r#""aud":"billing""#,
         r#""sub":"root""#,
         r#""x":{"y":1,"y":2}"#,
     ] {
-        let doubled = body.replace('}', &format!(",{more}}}"));
-        corpus.raw_claims(
-            &format!("claims twice {more}"),
-            doubled.as_bytes(),
+        let with_duplicate = body.replace('}', &format!(",{extra_field}}}"));
+        corpus.add_raw_claims(
+            &format!("claims twice {extra_field}"),
+            with_duplicate.as_bytes(),
             JwtError::Claims(JsonError::Duplicate),
         );
     }
-    corpus.all_are_refused();
+    corpus.assert_all_rejected();
 }
 
 #[test]
-fn group_8_numbers() {
-    let mut corpus = Corpus::new();
-    let no_integers = [
+fn rejects_invalid_numeric_claims() {
+    let mut corpus = AttackCorpus::new();
+    let invalid_integers = [
         "\"1767261900\"",
         "1767261900.5",
         "1767261900.0",
@@ -447,42 +458,42 @@ fn group_8_numbers() {
         "{}",
     ];
     for name in ["exp", "iat", "rev", "nbf"] {
-        for json in no_integers {
-            corpus.claim(name, json, JwtError::Claim(name));
+        for json in invalid_integers {
+            corpus.add_claim(name, json, JwtError::Claim(name));
         }
-        corpus.claim(name, "1e400", JwtError::Claims(JsonError::Malformed));
-        corpus.claim(name, "01", JwtError::Claims(JsonError::Malformed));
-        corpus.claim(name, "NaN", JwtError::Claims(JsonError::Malformed));
+        corpus.add_claim(name, "1e400", JwtError::Claims(JsonError::Malformed));
+        corpus.add_claim(name, "01", JwtError::Claims(JsonError::Malformed));
+        corpus.add_claim(name, "NaN", JwtError::Claims(JsonError::Malformed));
     }
     for name in ["exp", "iat", "rev"] {
-        corpus.raw_claims(
+        corpus.add_raw_claims(
             &format!("{name} absent"),
-            object(&without(claims(), name)).as_bytes(),
+            to_json(&without_field(claims(), name)).as_bytes(),
             JwtError::Claim(name),
         );
     }
-    corpus.claim(
+    corpus.add_claim(
         "iat",
         &(NOW_SECONDS + 6).to_string(),
         JwtError::IssuedInFuture,
     );
-    corpus.claim("iat", &(NOW_SECONDS - 1).to_string(), JwtError::Life);
-    corpus.claim("iat", &(NOW_SECONDS + 300).to_string(), JwtError::Life);
-    corpus.claim("exp", &(NOW_SECONDS + 301).to_string(), JwtError::Life);
-    corpus.claim("exp", "9007199254740992", JwtError::Life);
-    corpus.claim("nbf", &(NOW_SECONDS + 6).to_string(), JwtError::NotYet);
-    let expired = with(
-        with(claims(), "iat", &(NOW_SECONDS - 300).to_string()),
+    corpus.add_claim("iat", &(NOW_SECONDS - 1).to_string(), JwtError::Life);
+    corpus.add_claim("iat", &(NOW_SECONDS + 300).to_string(), JwtError::Life);
+    corpus.add_claim("exp", &(NOW_SECONDS + 301).to_string(), JwtError::Life);
+    corpus.add_claim("exp", "9007199254740992", JwtError::Life);
+    corpus.add_claim("nbf", &(NOW_SECONDS + 6).to_string(), JwtError::NotYet);
+    let expired = with_field(
+        with_field(claims(), "iat", &(NOW_SECONDS - 300).to_string()),
         "exp",
         &(NOW_SECONDS - 5).to_string(),
     );
-    corpus.raw_claims("expired", object(&expired).as_bytes(), JwtError::Expired);
-    corpus.all_are_refused();
+    corpus.add_raw_claims("expired", to_json(&expired).as_bytes(), JwtError::Expired);
+    corpus.assert_all_rejected();
 }
 
 #[test]
-fn group_9_audience_issuer_subject() {
-    let mut corpus = Corpus::new();
+fn rejects_invalid_audience_issuer_or_subject() {
+    let mut corpus = AttackCorpus::new();
     for json in [
         "null",
         "[]",
@@ -495,7 +506,7 @@ fn group_9_audience_issuer_subject() {
         r#"{"billing":1}"#,
         "true",
     ] {
-        corpus.claim("aud", json, JwtError::Claim("aud"));
+        corpus.add_claim("aud", json, JwtError::Claim("aud"));
     }
     for json in [
         r#""bill""#,
@@ -505,10 +516,10 @@ fn group_9_audience_issuer_subject() {
         r#"["x","BILLING"]"#,
         r#""*""#,
     ] {
-        corpus.claim("aud", json, JwtError::Audience);
+        corpus.add_claim("aud", json, JwtError::Audience);
     }
     for json in ["null", "7", "\"\"", &format!("[\"{ISSUER}\"]"), "{}"] {
-        corpus.claim("iss", json, JwtError::Claim("iss"));
+        corpus.add_claim("iss", json, JwtError::Claim("iss"));
     }
     for issuer in [
         format!("{ISSUER}/"),
@@ -516,11 +527,11 @@ fn group_9_audience_issuer_subject() {
         ISSUER.replace("https", "http"),
         format!("{ISSUER}.attacker.example"),
     ] {
-        corpus.claim("iss", &format!("\"{issuer}\""), JwtError::Issuer);
+        corpus.add_claim("iss", &format!("\"{issuer}\""), JwtError::Issuer);
     }
     for name in ["sub", "client_id", "jti", "sid"] {
         for json in ["null", "7", "\"\"", "[\"a\"]", "{}"] {
-            corpus.claim(name, json, JwtError::Claim(name));
+            corpus.add_claim(name, json, JwtError::Claim(name));
         }
     }
     for sid in [
@@ -530,25 +541,25 @@ fn group_9_audience_issuer_subject() {
         "SES_AQEBAQEBAQEBAQEBAQEBAQ",
         "../../x",
     ] {
-        corpus.claim("sid", &format!("\"{sid}\""), JwtError::Claim("sid"));
+        corpus.add_claim("sid", &format!("\"{sid}\""), JwtError::Claim("sid"));
     }
     for name in ["iss", "aud", "sub", "client_id", "jti", "sid"] {
-        corpus.raw_claims(
+        corpus.add_raw_claims(
             &format!("{name} absent"),
-            object(&without(claims(), name)).as_bytes(),
+            to_json(&without_field(claims(), name)).as_bytes(),
             JwtError::Claim(name),
         );
     }
     for json in [r#"{"jkt":"x"}"#, "null", "{}"] {
-        corpus.claim("cnf", json, JwtError::Bound);
+        corpus.add_claim("cnf", json, JwtError::Bound);
     }
-    corpus.all_are_refused();
+    corpus.assert_all_rejected();
 }
 
 #[test]
-fn group_10_type() {
-    let mut corpus = Corpus::new();
-    let others = [
+fn rejects_invalid_typ_header() {
+    let mut corpus = AttackCorpus::new();
+    let invalid_types = [
         "",
         "JWS",
         "at+jwt ",
@@ -564,22 +575,22 @@ fn group_10_type() {
         "application/at+jwt;x=y",
         "application/application/at+jwt",
     ];
-    for typ in others {
-        corpus.header("typ", &format!("\"{typ}\""), JwtError::Typ);
+    for typ in invalid_types {
+        corpus.add_header_field("typ", &format!("\"{typ}\""), JwtError::Typ);
     }
     for json in ["null", "7", r#"["at+jwt"]"#] {
-        corpus.header("typ", json, jws(JwsError::Member("typ")));
+        corpus.add_header_field("typ", json, jws_error(JwsError::Member("typ")));
     }
     // Many identity providers issue ID tokens without `typ`.
-    corpus.raw_header(
+    corpus.add_raw_header(
         "typ absent",
-        object(&without(corpus.head(), "typ")).as_bytes(),
+        to_json(&without_field(corpus.valid_header(), "typ")).as_bytes(),
         JwtError::Typ,
     );
-    corpus.all_are_refused();
+    corpus.assert_all_rejected();
 }
 
-fn der(r: &[u8], s: &[u8]) -> Vec<u8> {
+fn der_signature(r: &[u8], s: &[u8]) -> Vec<u8> {
     let integer = |number: &[u8]| {
         let sign: &[u8] = if number[0] >= 0x80 { &[0] } else { &[] };
         let length = u8::try_from(sign.len() + number.len()).unwrap();
@@ -590,10 +601,10 @@ fn der(r: &[u8], s: &[u8]) -> Vec<u8> {
 }
 
 #[test]
-fn look_alikes_are_accepted() {
-    let corpus = Corpus::new();
-    let (head, body) = (corpus.head(), claims());
-    let mut good = Vec::new();
+fn accepts_unusual_but_valid_tokens() {
+    let corpus = AttackCorpus::new();
+    let (header, body) = (corpus.valid_header(), claims());
+    let mut cases = Vec::new();
     for typ in [
         "JWT",
         "at+jwt",
@@ -602,28 +613,28 @@ fn look_alikes_are_accepted() {
         "application/at+jwt",
         "Application/AT+JWT",
     ] {
-        good.push((
+        cases.push((
             format!("typ {typ}"),
-            object(&with(head.clone(), "typ", &format!("\"{typ}\""))),
-            object(&body),
+            to_json(&with_field(header.clone(), "typ", &format!("\"{typ}\""))),
+            to_json(&body),
         ));
     }
-    good.push((
-        "an unknown header member (RFC 7515 section 4)".to_owned(),
-        object(&with(head.clone(), "x", "[[1]]")),
-        object(&body),
+    cases.push((
+        "an unknown header field (RFC 7515 section 4)".to_owned(),
+        to_json(&with_field(header.clone(), "x", "[[1]]")),
+        to_json(&body),
     ));
-    good.push((
+    cases.push((
         "spaces".to_owned(),
-        object(&head).replace(',', " ,\n\t"),
-        object(&body).replace("\":", "\" : "),
+        to_json(&header).replace(',', " ,\n\t"),
+        to_json(&body).replace("\":", "\" : "),
     ));
-    good.push((
+    cases.push((
         "an escaped name".to_owned(),
-        object(&head).replace("alg", "\\u0061lg"),
-        object(&body),
+        to_json(&header).replace("alg", "\\u0061lg"),
+        to_json(&body),
     ));
-    let more = [
+    let extra_claims = [
         ("aud", r#"["billing"]"#),
         ("aud", r#"["x","billing"]"#),
         ("nbf", &NOW_SECONDS.to_string()),
@@ -633,17 +644,17 @@ fn look_alikes_are_accepted() {
         ("role", r#"{"a":[1,2.5,null]}"#),
         ("auth_time", "1"),
     ];
-    for (name, json) in more {
-        good.push((
+    for (name, json) in extra_claims {
+        cases.push((
             format!("claim {name}: {json}"),
-            object(&head),
-            object(&with(body.clone(), name, json)),
+            to_json(&header),
+            to_json(&with_field(body.clone(), name, json)),
         ));
     }
-    for (name, head, body) in good {
+    for (name, header, body) in cases {
         let verified = corpus.keys.verify(
-            &sign(&corpus.keys, head.as_bytes(), body.as_bytes()),
-            expect(),
+            &sign(&corpus.keys, header.as_bytes(), body.as_bytes()),
+            expectations(),
         );
         assert!(
             verified.is_ok_and(|verified| verified.audience.iter().any(|name| *name == *AUDIENCE)),
@@ -655,28 +666,28 @@ fn look_alikes_are_accepted() {
 /// If (r, s) is a valid ECDSA signature, so is (r, n - s), and JWS allows both. The encoded JWT
 /// must therefore never be used as a unique identifier.
 #[test]
-fn the_other_s_is_accepted() {
-    let corpus = Corpus::new();
-    let good = corpus.good();
-    let (message, signature) = good.rsplit_once('.').unwrap();
+fn accepts_ecdsa_signature_with_negated_s() {
+    let corpus = AttackCorpus::new();
+    let valid = corpus.valid_token();
+    let (message, signature) = valid.rsplit_once('.').unwrap();
     let bytes = URL_SAFE_NO_PAD.decode(signature).unwrap();
     let (r, s) = bytes.split_at(32);
-    let other = [r, &order_minus(s)].concat();
-    assert_ne!(other, bytes);
+    let negated = [r, &negate_scalar(s)].concat();
+    assert_ne!(negated, bytes);
     assert!(
         corpus
             .keys
-            .verify(&format!("{message}.{}", encode(&other)), expect())
+            .verify(&format!("{message}.{}", encode(&negated)), expectations())
             .is_ok()
     );
 }
 
-fn order_minus(s: &[u8]) -> Vec<u8> {
+fn negate_scalar(s: &[u8]) -> Vec<u8> {
     let mut borrow = 0;
     let mut difference = vec![0; 32];
-    for at in (0..32).rev() {
-        let digit = 256 + i32::from(algorithms::P256_ORDER[at]) - i32::from(s[at]) - borrow;
-        difference[at] = u8::try_from(digit % 256).unwrap();
+    for index in (0..32).rev() {
+        let digit = 256 + i32::from(algorithms::P256_ORDER[index]) - i32::from(s[index]) - borrow;
+        difference[index] = u8::try_from(digit % 256).unwrap();
         borrow = i32::from(digit < 256);
     }
     difference

@@ -16,31 +16,31 @@ impl<'a> DerReader<'a> {
 
     /// Reads the contents of the next value. Returns `None` if its tag does not match or its length
     /// is not minimally encoded.
-    pub(super) fn value(&mut self, tag: u8) -> Option<&'a [u8]> {
-        let (&found, rest) = self.0.split_first()?;
-        let (length, rest) = length(rest)?;
+    pub(super) fn read_value(&mut self, tag: u8) -> Option<&'a [u8]> {
+        let (&actual_tag, rest) = self.0.split_first()?;
+        let (length, rest) = parse_length(rest)?;
         let (content, rest) = rest.split_at_checked(length)?;
         self.0 = rest;
-        (found == tag).then_some(content)
+        (actual_tag == tag).then_some(content)
     }
 
     /// Reads a minimally encoded positive INTEGER and strips its leading zero. Returns `None` for
     /// any other value.
-    pub(super) fn positive(&mut self) -> Option<&'a [u8]> {
-        match self.value(INTEGER)? {
+    pub(super) fn read_positive_integer(&mut self) -> Option<&'a [u8]> {
+        match self.read_value(INTEGER)? {
             [0, rest @ ..] if rest.first().is_some_and(|first| *first >= 0x80) => Some(rest),
-            whole @ [1..=0x7f, ..] => Some(whole),
+            bytes @ [1..=0x7f, ..] => Some(bytes),
             _ => None,
         }
     }
 
-    pub(super) fn ended(&self) -> bool {
+    pub(super) fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
 }
 
 /// Parses a length and returns it along with the remaining bytes.
-fn length(bytes: &[u8]) -> Option<(usize, &[u8])> {
+fn parse_length(bytes: &[u8]) -> Option<(usize, &[u8])> {
     let (&first, rest) = bytes.split_first()?;
     if first < 0x80 {
         return Some((usize::from(first), rest));
@@ -52,25 +52,25 @@ fn length(bytes: &[u8]) -> Option<(usize, &[u8])> {
     let length = digits
         .iter()
         .fold(0, |length, digit| (length << 8) | usize::from(*digit));
-    let shortest = digits[0] != 0 && length >= 0x80;
-    shortest.then_some((length, rest))
+    let is_minimal = digits[0] != 0 && length >= 0x80;
+    is_minimal.then_some((length, rest))
 }
 
 /// Encodes a value whose content is the concatenation of `parts`.
 ///
 /// # Panics
 /// Panics if the content exceeds 65,535 bytes.
-pub(super) fn write(tag: u8, parts: &[&[u8]]) -> Vec<u8> {
+pub(super) fn encode(tag: u8, parts: &[&[u8]]) -> Vec<u8> {
     let content = parts.concat();
     let length = u16::try_from(content.len()).expect("a key is shorter than 64 KiB");
-    let mut written = vec![tag];
+    let mut encoded = vec![tag];
     match length.to_be_bytes() {
-        [0, low @ ..=0x7f] => written.push(low),
-        [0, low] => written.extend([0x81, low]),
-        [high, low] => written.extend([0x82, high, low]),
+        [0, low @ ..=0x7f] => encoded.push(low),
+        [0, low] => encoded.extend([0x81, low]),
+        [high, low] => encoded.extend([0x82, high, low]),
     }
-    written.extend(content);
-    written
+    encoded.extend(content);
+    encoded
 }
 
 #[cfg(test)]
@@ -79,13 +79,13 @@ mod tests {
     use proptest::prelude::*;
 
     #[test]
-    fn only_the_shortest_length_is_accepted() {
+    fn accepts_only_minimal_length_encoding() {
         // 0x04 is the OCTET STRING tag.
-        let read = |bytes: &[u8]| DerReader::new(bytes).value(0x04).map(<[u8]>::to_vec);
+        let read = |bytes: &[u8]| DerReader::new(bytes).read_value(0x04).map(<[u8]>::to_vec);
         assert_eq!(read(&[4, 1, 9]), Some(vec![9]));
         let long = [&[4, 0x81, 0x80][..], &[7; 128]].concat();
         assert_eq!(read(&long), Some(vec![7; 128]));
-        for wrong in [
+        for invalid in [
             &[][..],
             &[4],
             &[4, 2, 9],
@@ -96,32 +96,32 @@ mod tests {
             &[4, 0xff],
             &[5, 1, 9],
         ] {
-            assert_eq!(read(wrong), None, "{wrong:?}");
+            assert_eq!(read(invalid), None, "{invalid:?}");
         }
     }
 
     #[test]
-    fn only_shortest_positive_integers_are_accepted() {
+    fn accepts_only_minimal_positive_integers() {
         let read = |bytes: &[u8]| {
-            DerReader::new(&write(INTEGER, &[bytes]))
-                .positive()
+            DerReader::new(&encode(INTEGER, &[bytes]))
+                .read_positive_integer()
                 .map(<[u8]>::to_vec)
         };
         assert_eq!(read(&[1, 0, 1]), Some(vec![1, 0, 1]));
         assert_eq!(read(&[0, 0x80]), Some(vec![0x80]));
-        for wrong in [&[][..], &[0], &[0, 1], &[0x80], &[0, 0, 0x80]] {
-            assert_eq!(read(wrong), None, "{wrong:?}");
+        for invalid in [&[][..], &[0], &[0, 1], &[0x80], &[0, 0, 0x80]] {
+            assert_eq!(read(invalid), None, "{invalid:?}");
         }
     }
 
     proptest! {
         #[test]
-        fn written_values_are_read_and_noise_never_panics(content in prop::collection::vec(any::<u8>(), 0..600), noise: Vec<u8>) {
-            let written = write(SEQUENCE, &[&content]);
-            let mut reader = DerReader::new(&written);
-            prop_assert_eq!(reader.value(SEQUENCE), Some(&content[..]));
-            prop_assert!(reader.ended());
-            let _ = DerReader::new(&noise).positive();
+        fn values_round_trip_and_random_input_never_panics(content in prop::collection::vec(any::<u8>(), 0..600), noise: Vec<u8>) {
+            let encoded = encode(SEQUENCE, &[&content]);
+            let mut reader = DerReader::new(&encoded);
+            prop_assert_eq!(reader.read_value(SEQUENCE), Some(&content[..]));
+            prop_assert!(reader.is_empty());
+            let _ = DerReader::new(&noise).read_positive_integer();
         }
     }
 }

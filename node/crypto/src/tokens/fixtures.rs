@@ -1,7 +1,7 @@
 //! Test fixtures for this module: a cluster's keys, a session, and functions that sign any string
 //! with the signing key.
 
-use super::{Expect, Mint, SigningKeys, first_keyring};
+use super::{Expect, MintParams, SigningKeys, initial_keyring};
 use crate::secret::{ClusterSecret, SecretRing};
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
@@ -17,13 +17,13 @@ pub(super) const AUDIENCE: &str = "billing";
 pub(super) const NOW: Timestamp = Timestamp(1_767_261_600_500);
 pub(super) const NOW_SECONDS: u64 = 1_767_261_600;
 
-pub(super) fn ring() -> SecretRing {
+pub(super) fn secret_ring() -> SecretRing {
     SecretRing::new(vec![ClusterSecret::from_bytes(&[7; 32]).unwrap()]).unwrap()
 }
 
 pub(super) fn keyring() -> Keyring {
-    first_keyring(
-        &ring(),
+    initial_keyring(
+        &secret_ring(),
         NOW,
         &Policy::default(),
         [random::bytes(), random::bytes()],
@@ -31,23 +31,32 @@ pub(super) fn keyring() -> Keyring {
 }
 
 pub(super) fn keys() -> SigningKeys {
-    SigningKeys::open(&keyring(), &ring()).unwrap()
+    SigningKeys::load(&keyring(), &secret_ring()).unwrap()
 }
 
 /// Returns a keyring for `alg`. It is cached because RSA key generation is slow.
-pub(super) fn keyring_of(alg: Alg) -> &'static Keyring {
-    static MADE: [OnceLock<Keyring>; 3] = [const { OnceLock::new() }; 3];
-    let at = Alg::ALL.iter().position(|other| *other == alg).unwrap();
+pub(super) fn cached_keyring(alg: Alg) -> &'static Keyring {
+    static KEYRINGS: [OnceLock<Keyring>; 3] = [const { OnceLock::new() }; 3];
+    let index = Alg::ALL
+        .iter()
+        .position(|candidate| *candidate == alg)
+        .unwrap();
     let policy = Policy {
         jwt_alg: alg,
         ..Policy::default()
     };
-    MADE[at]
-        .get_or_init(|| first_keyring(&ring(), NOW, &policy, [random::bytes(), random::bytes()]))
+    KEYRINGS[index].get_or_init(|| {
+        initial_keyring(
+            &secret_ring(),
+            NOW,
+            &policy,
+            [random::bytes(), random::bytes()],
+        )
+    })
 }
 
-pub(super) fn keys_of(alg: Alg) -> SigningKeys {
-    SigningKeys::open(keyring_of(alg), &ring()).unwrap()
+pub(super) fn keys_for_alg(alg: Alg) -> SigningKeys {
+    SigningKeys::load(cached_keyring(alg), &secret_ring()).unwrap()
 }
 
 pub(super) fn session() -> Session {
@@ -67,7 +76,7 @@ pub(super) fn session() -> Session {
         audience: vec![AUDIENCE.to_owned()],
         version: 1,
         ended: None,
-        own_key: None,
+        stored_key: None,
         changed_at: 0,
         actor: None,
         rotation: None,
@@ -81,8 +90,8 @@ pub(super) fn factor(method: &str, at: Timestamp) -> Factor {
     }
 }
 
-pub(super) fn mint<'a>(session: &'a Session, policy: &'a Policy) -> Mint<'a> {
-    Mint {
+pub(super) fn mint_params<'a>(session: &'a Session, policy: &'a Policy) -> MintParams<'a> {
+    MintParams {
         issuer: ISSUER,
         session,
         policy,
@@ -91,7 +100,7 @@ pub(super) fn mint<'a>(session: &'a Session, policy: &'a Policy) -> Mint<'a> {
     }
 }
 
-pub(super) fn expect() -> Expect<'static> {
+pub(super) fn expectations() -> Expect<'static> {
     Expect {
         issuer: ISSUER,
         audience: Some(AUDIENCE),
@@ -103,13 +112,13 @@ pub(super) fn expect() -> Expect<'static> {
 }
 
 /// The names and JSON values of an object's fields, in order.
-pub(super) type Members = Vec<(&'static str, String)>;
+pub(super) type JsonFields = Vec<(&'static str, String)>;
 
-pub(super) fn header(kid: &str) -> Members {
-    header_of(Alg::Es256(()), kid)
+pub(super) fn header(kid: &str) -> JsonFields {
+    header_for_alg(Alg::Es256(()), kid)
 }
 
-pub(super) fn header_of(alg: Alg, kid: &str) -> Members {
+pub(super) fn header_for_alg(alg: Alg, kid: &str) -> JsonFields {
     vec![
         ("alg", format!("\"{}\"", alg.name())),
         ("typ", r#""at+jwt""#.to_owned()),
@@ -117,7 +126,7 @@ pub(super) fn header_of(alg: Alg, kid: &str) -> Members {
     ]
 }
 
-pub(super) fn claims() -> Members {
+pub(super) fn claims() -> JsonFields {
     vec![
         ("iss", format!("\"{ISSUER}\"")),
         ("sub", r#""user-123""#.to_owned()),
@@ -132,25 +141,28 @@ pub(super) fn claims() -> Members {
 }
 
 /// Replaces the field `name`, or appends it if it is missing.
-pub(super) fn with(mut members: Members, name: &'static str, json: &str) -> Members {
-    match members.iter_mut().find(|(present, _)| *present == name) {
-        Some((_, present)) => json.clone_into(present),
-        None => members.push((name, json.to_owned())),
+pub(super) fn with_field(mut fields: JsonFields, name: &'static str, json: &str) -> JsonFields {
+    match fields
+        .iter_mut()
+        .find(|(field_name, _)| *field_name == name)
+    {
+        Some((_, value)) => json.clone_into(value),
+        None => fields.push((name, json.to_owned())),
     }
-    members
+    fields
 }
 
-pub(super) fn without(mut members: Members, name: &str) -> Members {
-    members.retain(|(present, _)| *present != name);
-    members
+pub(super) fn without_field(mut fields: JsonFields, name: &str) -> JsonFields {
+    fields.retain(|(field_name, _)| *field_name != name);
+    fields
 }
 
-pub(super) fn object(members: &Members) -> String {
-    let members: Vec<String> = members
+pub(super) fn to_json(fields: &JsonFields) -> String {
+    let fields: Vec<String> = fields
         .iter()
         .map(|(name, json)| format!("\"{name}\":{json}"))
         .collect();
-    format!("{{{}}}", members.join(","))
+    format!("{{{}}}", fields.join(","))
 }
 
 /// Signs an arbitrary header and payload. The signature is valid, so only the validation rules can

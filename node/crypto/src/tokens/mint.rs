@@ -1,7 +1,7 @@
 //! Mints JWTs. A JWT is a signed statement that a session was active when the JWT was issued. The
 //! format is RFC 9068, plus the `sid` and `rev` claims.
 
-use super::keys::signature_chars;
+use super::signing_keys::encoded_signature_len;
 use super::{SigningKeys, VerifiedJwt};
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
@@ -14,7 +14,7 @@ use std::sync::Arc;
 
 /// The maximum length of a minted JWT, in bytes. This leaves room for a session's largest allowed
 /// claims, and still fits in one header line of common proxies (8 KiB in nginx and Apache).
-pub const MINTED_MAX_BYTES: usize = 8_000;
+pub const MINTED_JWT_MAX_BYTES: usize = 8_000;
 
 /// Claims that a session's custom claims must not override, sorted by name. These are the
 /// registered claims of RFC 7519 section 4.1, the claims that Curfew sets, and claims that would
@@ -51,7 +51,7 @@ pub enum MintError {
     #[error("the session has expired")]
     Expired,
     /// The JWT would be too long. Contains its length in bytes.
-    #[error("the JWT would be {0} bytes long; at most {MINTED_MAX_BYTES} are allowed")]
+    #[error("the JWT would be {0} bytes long; at most {MINTED_JWT_MAX_BYTES} are allowed")]
     TooLarge(usize),
     /// The session's custom claims are not a valid and unambiguous JSON object.
     #[error("the claims of the session cannot be read: {0}")]
@@ -66,7 +66,7 @@ pub enum MintError {
 }
 
 #[derive(Clone, Copy, Debug)]
-pub struct Mint<'a> {
+pub struct MintParams<'a> {
     /// The `iss` claim.
     pub issuer: &'a str,
     /// The session that the JWT represents. The caller must ensure that it is active.
@@ -80,15 +80,15 @@ pub struct Mint<'a> {
 }
 
 #[derive(Clone, Copy, Debug)]
-pub struct HeldJwt<'a> {
+pub struct PresentedJwt<'a> {
     /// The encoded JWT.
     pub jwt: &'a str,
-    pub says: &'a VerifiedJwt,
+    pub claims: &'a VerifiedJwt,
 }
 
 /// A minted JWT and the metadata needed to decide whether it can be reused.
 #[derive(Clone)]
-pub struct Minted {
+pub struct MintedJwt {
     /// The encoded JWT.
     pub jwt: Arc<str>,
     /// The `iat` claim.
@@ -101,7 +101,7 @@ pub struct Minted {
     pub version: u64,
 }
 
-impl Minted {
+impl MintedJwt {
     /// Returns true if this JWT can be reused instead of minting a new one. More than half of its
     /// lifetime must remain, and it must have been signed by the current signing key.
     ///
@@ -109,19 +109,19 @@ impl Minted {
     /// earlier version lacks the latest changes, and one from a later version exposes changes that
     /// the caller has not seen.
     #[must_use]
-    pub fn serves(&self, session: &Session, signing_kid: &str, now: Timestamp) -> bool {
-        now < self.serves_until() && &*self.kid == signing_kid && self.version == session.version
+    pub fn is_reusable(&self, session: &Session, signing_kid: &str, now: Timestamp) -> bool {
+        now < self.reusable_until() && &*self.kid == signing_kid && self.version == session.version
     }
 
     /// Returns the midpoint of the JWT's lifetime.
     #[must_use]
-    pub fn serves_until(&self) -> Timestamp {
+    pub fn reusable_until(&self) -> Timestamp {
         self.issued_at
             .plus_ms(self.expires_at.ms_since(self.issued_at) / 2)
     }
 }
 
-impl fmt::Debug for Minted {
+impl fmt::Debug for MintedJwt {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self {
             jwt: _,
@@ -132,7 +132,7 @@ impl fmt::Debug for Minted {
         } = self;
         write!(
             f,
-            "Minted {{ jwt: .., issued_at: {issued_at}, expires_at: {expires_at}, kid: {kid}, version: {version} }}"
+            "MintedJwt {{ jwt: .., issued_at: {issued_at}, expires_at: {expires_at}, kid: {kid}, version: {version} }}"
         )
     }
 }
@@ -140,23 +140,23 @@ impl fmt::Debug for Minted {
 impl SigningKeys {
     /// Mints a JWT. The policy determines its TTL, but it expires no later than the second in which
     /// the session expires.
-    pub fn mint(&self, mint: Mint<'_>) -> Result<Minted, MintError> {
+    pub fn mint(&self, params: MintParams<'_>) -> Result<MintedJwt, MintError> {
         let signer = self.signer().ok_or(MintError::NoSigningKey)?;
-        let (iat, exp) = iat_and_exp(&mint)?;
-        let payload = payload(&mint, iat, exp)?;
-        let others = signer.header.len() + 1 + signer.signature_chars();
-        let mut jwt = String::with_capacity(others + base64_len(payload.len()));
+        let (iat, exp) = iat_and_exp(&params)?;
+        let payload = build_payload(&params, iat, exp)?;
+        let overhead = signer.header.len() + 1 + signer.encoded_signature_len();
+        let mut jwt = String::with_capacity(overhead + base64_len(payload.len()));
         jwt.push_str(&signer.header);
         URL_SAFE_NO_PAD.encode_string(payload, &mut jwt);
-        check_length(jwt.len(), signer.signature_chars())?;
+        check_length(jwt.len(), signer.encoded_signature_len())?;
         let signature = signer.sign(&jwt).ok_or(MintError::Signing)?;
         jwt.push('.');
         jwt.push_str(&signature);
-        let (kid, version) = (signer.kid.clone(), mint.session.version);
-        Ok(Minted {
+        let (kid, version) = (signer.kid.clone(), params.session.version);
+        Ok(MintedJwt {
             jwt: jwt.into(),
-            issued_at: moment_of(iat),
-            expires_at: moment_of(exp),
+            issued_at: timestamp_from_seconds(iat),
+            expires_at: timestamp_from_seconds(exp),
             kid,
             version,
         })
@@ -165,28 +165,32 @@ impl SigningKeys {
     /// Converts a verified JWT into a [`MintedJwt`], as if this node had minted it. Returns `None`
     /// unless its payload is byte-for-byte what `mint` would have produced at that time.
     #[must_use]
-    pub fn recognise(&self, held: HeldJwt<'_>, mint: Mint<'_>) -> Option<Minted> {
-        let HeldJwt { jwt, says } = held;
+    pub fn reconstruct_minted(
+        &self,
+        presented: PresentedJwt<'_>,
+        params: MintParams<'_>,
+    ) -> Option<MintedJwt> {
+        let PresentedJwt { jwt, claims } = presented;
         let jti = URL_SAFE_NO_PAD
-            .decode(&*says.jwt_id)
+            .decode(&*claims.jwt_id)
             .ok()?
             .try_into()
             .ok()?;
-        let minted_at = says.issued_at.saturating_add(backdate_seconds(&mint));
-        let mint = Mint {
-            now: moment_of(minted_at),
+        let minted_at = claims.issued_at.saturating_add(backdate_seconds(&params));
+        let params = MintParams {
+            now: timestamp_from_seconds(minted_at),
             jti,
-            ..mint
+            ..params
         };
-        let (iat, exp) = iat_and_exp(&mint).ok()?;
-        let said = URL_SAFE_NO_PAD.decode(jwt.split('.').nth(1)?).ok()?;
-        let same = said == payload(&mint, iat, exp).ok()?;
-        same.then(|| Minted {
+        let (iat, exp) = iat_and_exp(&params).ok()?;
+        let actual_payload = URL_SAFE_NO_PAD.decode(jwt.split('.').nth(1)?).ok()?;
+        let is_identical = actual_payload == build_payload(&params, iat, exp).ok()?;
+        is_identical.then(|| MintedJwt {
             jwt: jwt.into(),
-            issued_at: moment_of(iat),
-            expires_at: moment_of(exp),
-            kid: says.kid.as_str().into(),
-            version: mint.session.version,
+            issued_at: timestamp_from_seconds(iat),
+            expires_at: timestamp_from_seconds(exp),
+            kid: claims.kid.as_str().into(),
+            version: params.session.version,
         })
     }
 
@@ -194,19 +198,19 @@ impl SigningKeys {
     /// creating or changing a session, with a `rev` at least as large as the one that the session
     /// will get. The check assumes the longest signature, so that switching algorithms cannot leave
     /// a session without a JWT.
-    pub fn fits(&self, mint: Mint<'_>) -> Result<(), MintError> {
+    pub fn check_jwt_size(&self, params: MintParams<'_>) -> Result<(), MintError> {
         let signer = self.signer().ok_or(MintError::NoSigningKey)?;
-        let (iat, exp) = iat_and_exp(&mint)?;
-        let fits = |payload_bytes| {
+        let (iat, exp) = iat_and_exp(&params)?;
+        let check = |payload_bytes| {
             let message_bytes = signer
                 .header
                 .len()
                 .saturating_add(base64_len(payload_bytes));
-            check_length(message_bytes, LONGEST_SIGNATURE)
+            check_length(message_bytes, SIGNATURE_MAX_CHARS)
         };
-        match payload_bytes_max(&mint).map(fits) {
+        match payload_bytes_max(&params).map(check) {
             Some(Ok(())) => Ok(()),
-            _ => fits(payload(&mint, iat, exp)?.len()),
+            _ => check(build_payload(&params, iat, exp)?.len()),
         }
     }
 }
@@ -216,49 +220,53 @@ fn base64_len(bytes: usize) -> usize {
 }
 
 /// An upper bound on the fixed part of a payload: claim names, numbers, and IDs.
-const PAYLOAD_FRAME_BYTES: usize = 400;
+const PAYLOAD_OVERHEAD_BYTES: usize = 400;
 /// The maximum size of one byte after JSON escaping, as in `\u0000`.
 const ESCAPED_BYTES_MAX: usize = 6;
 
 /// Returns an upper bound on the payload's length without serializing it, or `None` if
 /// serialization might fail.
-fn payload_bytes_max(mint: &Mint<'_>) -> Option<usize> {
-    let session = mint.session;
+fn payload_bytes_max(params: &MintParams<'_>) -> Option<usize> {
+    let session = params.session;
     if session.claims != "{}" || session.audience.is_empty() {
         return None;
     }
-    let texts = [mint.issuer, session.user_id.as_deref()?, &session.client_id]
-        .into_iter()
-        .chain(session.audience.iter().map(String::as_str))
-        .chain(session.factors.iter().map(|factor| factor.method.as_str()))
-        .chain(session.actor.iter().map(|actor| actor.user_id.as_str()));
+    let strings = [
+        params.issuer,
+        session.user_id.as_deref()?,
+        &session.client_id,
+    ]
+    .into_iter()
+    .chain(session.audience.iter().map(String::as_str))
+    .chain(session.factors.iter().map(|factor| factor.method.as_str()))
+    .chain(session.actor.iter().map(|actor| actor.user_id.as_str()));
     // Add one byte per string. Multiplied by `ESCAPED_BYTES_MAX`, it covers the quotes and the
     // comma.
-    let bytes: usize = texts.map(|text| text.len() + 1).sum();
-    Some(PAYLOAD_FRAME_BYTES + ESCAPED_BYTES_MAX * bytes)
+    let bytes: usize = strings.map(|text| text.len() + 1).sum();
+    Some(PAYLOAD_OVERHEAD_BYTES + ESCAPED_BYTES_MAX * bytes)
 }
 
 /// Returns the claims that the session's JWT would contain, except `jti`, for a caller that holds
 /// the session token. `exp` is the time at which the session expires if it is not used again.
-pub fn said_of(mint: &Mint<'_>) -> Result<Map<String, Value>, MintError> {
-    let (from, until) = (
-        mint.session.started_at.unix_seconds(),
-        mint.session.deadline().at.unix_seconds(),
+pub fn introspection_claims(params: &MintParams<'_>) -> Result<Map<String, Value>, MintError> {
+    let (iat, exp) = (
+        params.session.started_at.unix_seconds(),
+        params.session.deadline().at.unix_seconds(),
     );
-    let mut said: Map<String, Value> =
-        serde_json::from_slice(&payload(mint, from, until)?).expect("it was written as an object");
-    said.remove("jti");
-    Ok(said)
+    let mut claims: Map<String, Value> = serde_json::from_slice(&build_payload(params, iat, exp)?)
+        .expect("the payload is a JSON object");
+    claims.remove("jti");
+    Ok(claims)
 }
 
 /// The length of the longest signature. The header has the same length for every algorithm.
-const LONGEST_SIGNATURE: usize = signature_chars(Alg::Rs256(()));
+const SIGNATURE_MAX_CHARS: usize = encoded_signature_len(Alg::Rs256(()));
 
 fn check_length(message_bytes: usize, signature_chars: usize) -> Result<(), MintError> {
     let jwt_bytes = message_bytes
         .saturating_add(1)
         .saturating_add(signature_chars);
-    if jwt_bytes > MINTED_MAX_BYTES {
+    if jwt_bytes > MINTED_JWT_MAX_BYTES {
         Err(MintError::TooLarge(jwt_bytes))
     } else {
         Ok(())
@@ -267,41 +275,41 @@ fn check_length(message_bytes: usize, signature_chars: usize) -> Result<(), Mint
 
 /// Returns `iat` and `exp` in whole seconds. The lifetime is measured from the backdated `iat`,
 /// because nodes and verifiers reject a JWT whose lifetime exceeds the policy's limit.
-fn iat_and_exp(mint: &Mint<'_>) -> Result<(u64, u64), MintError> {
-    if mint.session.expires_at <= mint.now {
+fn iat_and_exp(params: &MintParams<'_>) -> Result<(u64, u64), MintError> {
+    if params.session.expires_at <= params.now {
         return Err(MintError::Expired);
     }
-    let now = mint.now.unix_seconds();
-    let iat = now.saturating_sub(backdate_seconds(mint));
+    let now = params.now.unix_seconds();
+    let iat = now.saturating_sub(backdate_seconds(params));
     // `exp` never exceeds the session's absolute expiration, except during the session's final
     // second, when it is rounded up so that the JWT is still usable.
-    let last = mint
+    let exp_max = params
         .session
         .expires_at
         .unix_seconds()
         .max(now.saturating_add(1));
-    Ok((iat, iat.saturating_add(ttl_seconds(mint)).min(last)))
+    Ok((iat, iat.saturating_add(ttl_seconds(params)).min(exp_max)))
 }
 
 /// Returns the JWT's TTL, capped at half of the idle timeout. An idle session expires without a
 /// revocation, so its JWT must not remain valid much longer. The policy's own idle timeout is at
 /// least twice the JWT TTL.
-fn ttl_seconds(mint: &Mint<'_>) -> u64 {
-    let idle = mint
+fn ttl_seconds(params: &MintParams<'_>) -> u64 {
+    let idle_cap = params
         .session
         .idle_timeout_ms
         .map_or(u64::MAX, |ms| (ms / 2_000).max(1));
-    mint.policy.jwt_ttl_seconds.min(idle)
+    params.policy.jwt_ttl_seconds.min(idle_cap)
 }
 
 /// Returns how far to backdate `iat`: the policy's leeway, capped at a quarter of the JWT's
 /// lifetime. Most JWT libraries reject an `iat` in the future, so a service with a slow clock would
 /// otherwise reject a new JWT.
-fn backdate_seconds(mint: &Mint<'_>) -> u64 {
-    mint.policy.leeway_seconds.min(ttl_seconds(mint) / 4)
+fn backdate_seconds(params: &MintParams<'_>) -> u64 {
+    params.policy.leeway_seconds.min(ttl_seconds(params) / 4)
 }
 
-fn moment_of(seconds: u64) -> Timestamp {
+fn timestamp_from_seconds(seconds: u64) -> Timestamp {
     Timestamp(0).plus_ms(seconds.saturating_mul(1000))
 }
 
@@ -328,7 +336,7 @@ struct MintedClaims<'a> {
     #[serde(skip_serializing_if = "Option::is_none")]
     act: Option<ActClaim<'a>>,
     #[serde(flatten)]
-    own: Map<String, Value>,
+    custom: Map<String, Value>,
 }
 
 #[derive(Serialize)]
@@ -340,42 +348,41 @@ struct ActClaim<'a> {
 #[derive(Serialize)]
 #[serde(untagged)]
 enum AudienceClaim<'a> {
-    One(&'a str),
-    Several(&'a [String]),
+    Single(&'a str),
+    Multiple(&'a [String]),
 }
 
-fn payload(mint: &Mint<'_>, iat: u64, exp: u64) -> Result<Vec<u8>, MintError> {
-    let session = mint.session;
+fn build_payload(params: &MintParams<'_>, iat: u64, exp: u64) -> Result<Vec<u8>, MintError> {
+    let session = params.session;
     let claims = MintedClaims {
-        iss: mint.issuer,
+        iss: params.issuer,
         sub: session.user_id.as_deref().ok_or(MintError::NoUser)?,
         aud: audience(session)?,
         client_id: &session.client_id,
         exp,
         iat,
-        jti: URL_SAFE_NO_PAD.encode(mint.jti),
+        jti: URL_SAFE_NO_PAD.encode(params.jti),
         sid: session.id.to_string(),
         rev: session.rev,
         auth_time: auth_time(session).unix_seconds(),
-        acr: mint.policy.acr.level(&session.factors),
-        amr: methods(session),
+        acr: params.policy.acr.level(&session.factors),
+        amr: auth_methods(session),
         curfew_change: (session.changed_at > 0).then_some(session.changed_at),
         act: session.actor.as_ref().map(|actor| ActClaim {
             sub: &actor.user_id,
         }),
-        own: own_claims(session)?,
+        custom: custom_claims(session)?,
     };
-    let mut payload = Vec::with_capacity(PAYLOAD_FRAME_BYTES + session.claims.len());
-    serde_json::to_writer(&mut payload, &claims)
-        .expect("claims are text, numbers and JSON values with text as names");
+    let mut payload = Vec::with_capacity(PAYLOAD_OVERHEAD_BYTES + session.claims.len());
+    serde_json::to_writer(&mut payload, &claims).expect("claims always serialize to JSON");
     Ok(payload)
 }
 
 fn audience(session: &Session) -> Result<AudienceClaim<'_>, MintError> {
     match session.audience.as_slice() {
         [] => Err(MintError::NoAudience),
-        [one] => Ok(AudienceClaim::One(one)),
-        several => Ok(AudienceClaim::Several(several)),
+        [audience] => Ok(AudienceClaim::Single(audience)),
+        audiences => Ok(AudienceClaim::Multiple(audiences)),
     }
 }
 
@@ -391,7 +398,7 @@ fn auth_time(session: &Session) -> Timestamp {
 }
 
 /// Returns the distinct authentication methods, in order of first appearance.
-fn methods(session: &Session) -> Vec<&str> {
+fn auth_methods(session: &Session) -> Vec<&str> {
     let mut methods = Vec::new();
     for factor in &session.factors {
         if !methods.contains(&factor.method.as_str()) {
@@ -403,14 +410,14 @@ fn methods(session: &Session) -> Vec<&str> {
 
 /// Returns the session's custom claims without any reserved ones. Callers reject reserved claims
 /// earlier, but the safety of a signed JWT must not depend on that.
-fn own_claims(session: &Session) -> Result<Map<String, Value>, MintError> {
+fn custom_claims(session: &Session) -> Result<Map<String, Value>, MintError> {
     if session.claims == "{}" {
         return Ok(Map::new());
     }
-    let mut own =
+    let mut claims =
         jwt::object(session.claims.as_bytes(), CLAIMS_DEPTH_MAX).map_err(MintError::Claims)?;
-    own.retain(|name, _| !RESERVED_CLAIMS.contains(&name.as_str()));
-    Ok(own)
+    claims.retain(|name, _| !RESERVED_CLAIMS.contains(&name.as_str()));
+    Ok(claims)
 }
 
 #[cfg(test)]
@@ -418,50 +425,59 @@ mod tests {
     use super::*;
     use crate::tokens::Expect;
     use crate::tokens::fixtures::{
-        ISSUER, NOW, NOW_SECONDS, expect, factor, keys, keys_of, mint, ring, session,
+        ISSUER, NOW, NOW_SECONDS, expectations, factor, keys, keys_for_alg, mint_params,
+        secret_ring, session,
     };
     use curfew_model::domain::{Keyring, SessionId};
     use serde_json::json;
 
-    fn part(jwt: &str, at: usize) -> Value {
+    fn decode_part(jwt: &str, index: usize) -> Value {
         serde_json::from_slice(
             &URL_SAFE_NO_PAD
-                .decode(jwt.split('.').nth(at).unwrap())
+                .decode(jwt.split('.').nth(index).unwrap())
                 .unwrap(),
         )
         .unwrap()
     }
 
-    fn claims_of(session: &Session) -> Value {
-        part(
-            &keys().mint(mint(session, &Policy::default())).unwrap().jwt,
+    fn minted_claims(session: &Session) -> Value {
+        decode_part(
+            &keys()
+                .mint(mint_params(session, &Policy::default()))
+                .unwrap()
+                .jwt,
             1,
         )
     }
 
     #[test]
-    fn jwt_equal_to_a_new_one_is_recognised() {
+    fn presented_jwt_is_reused_only_if_claims_match() {
         let (keys, policy, session) = (keys(), Policy::default(), session());
-        let minted = keys.mint(mint(&session, &policy)).unwrap();
-        let says = keys.verify(&minted.jwt, expect()).unwrap();
+        let minted = keys.mint(mint_params(&session, &policy)).unwrap();
+        let verified = keys.verify(&minted.jwt, expectations()).unwrap();
         let later = NOW.plus_ms(100_000);
-        let recognised = |session: &Session, policy: &Policy| {
-            let mint = Mint {
+        let reconstruct = |session: &Session, policy: &Policy| {
+            let params = MintParams {
                 now: later,
                 jti: [9; 16],
-                ..mint(session, policy)
+                ..mint_params(session, policy)
             };
-            keys.recognise(
-                HeldJwt {
+            keys.reconstruct_minted(
+                PresentedJwt {
                     jwt: &minted.jwt,
-                    says: &says,
+                    claims: &verified,
                 },
-                mint,
+                params,
             )
         };
-        let same = recognised(&session, &policy).unwrap();
+        let reconstructed = reconstruct(&session, &policy).unwrap();
         assert_eq!(
-            (&same.jwt, same.issued_at, same.expires_at, &same.kid),
+            (
+                &reconstructed.jwt,
+                reconstructed.issued_at,
+                reconstructed.expires_at,
+                &reconstructed.kid
+            ),
             (
                 &minted.jwt,
                 minted.issued_at,
@@ -469,11 +485,11 @@ mod tests {
                 &minted.kid
             )
         );
-        let signer = keys.signing_kid().unwrap();
+        let kid = keys.signing_kid().unwrap();
         assert!(
-            same.serves(&session, signer, later)
-                && !same.serves(&session, signer, NOW.plus_ms(150_000))
-                && !same.serves(&session, "x", later)
+            reconstructed.is_reusable(&session, kid, later)
+                && !reconstructed.is_reusable(&session, kid, NOW.plus_ms(150_000))
+                && !reconstructed.is_reusable(&session, "x", later)
         );
         let changed = Session {
             claims: r#"{"role":"admin"}"#.to_owned(),
@@ -481,11 +497,11 @@ mod tests {
             ..session.clone()
         };
         assert!(
-            recognised(&changed, &policy).is_none(),
-            "it says less than the record"
+            reconstruct(&changed, &policy).is_none(),
+            "the JWT lacks the session's new claims"
         );
         assert!(
-            recognised(
+            reconstruct(
                 &session,
                 &Policy {
                     jwt_ttl_seconds: 60,
@@ -493,7 +509,7 @@ mod tests {
                 }
             )
             .is_none(),
-            "it lives longer than the policy has it"
+            "the JWT's TTL exceeds the policy's"
         );
     }
 
@@ -510,9 +526,11 @@ mod tests {
             version: 3,
             ..session()
         };
-        let minted = keys.mint(mint(&session, &Policy::default())).unwrap();
+        let minted = keys
+            .mint(mint_params(&session, &Policy::default()))
+            .unwrap();
         assert_eq!(
-            part(&minted.jwt, 0),
+            decode_part(&minted.jwt, 0),
             json!({"alg": "ES256", "typ": "at+jwt", "kid": keys.signing_kid()})
         );
         let expected = json!({
@@ -520,7 +538,7 @@ mod tests {
             "jti": "AwMDAwMDAwMDAwMDAwMDAw", "sid": SessionId([1; 16]).to_string(), "rev": 4711, "auth_time": NOW_SECONDS - 7,
             "acr": "aal2", "amr": ["pwd", "otp"], "role": "admin", "teams": ["a", "b"],
         });
-        assert_eq!(part(&minted.jwt, 1), expected);
+        assert_eq!(decode_part(&minted.jwt, 1), expected);
         assert_eq!(
             (minted.issued_at, minted.expires_at),
             (
@@ -535,8 +553,8 @@ mod tests {
     }
 
     #[test]
-    fn without_factors_auth_time_is_the_session_start() {
-        let claims = claims_of(&session());
+    fn auth_time_defaults_to_session_start() {
+        let claims = minted_claims(&session());
         assert_eq!(
             (&claims["auth_time"], &claims["acr"], claims.get("amr")),
             (&json!(NOW_SECONDS), &json!("aal1"), Some(&json!([])))
@@ -544,31 +562,33 @@ mod tests {
         assert_eq!(
             claims.get("nbf"),
             None,
-            "a not-before buys nothing and costs skew failures"
+            "nbf is omitted because it would only cause clock skew failures"
         );
     }
 
     #[test]
-    fn several_audiences_are_an_array() {
+    fn multiple_audiences_serialize_as_array() {
         let session = Session {
             audience: vec!["a".to_owned(), "b".to_owned()],
             ..session()
         };
-        assert_eq!(claims_of(&session)["aud"], json!(["a", "b"]));
-        let nobody = Session {
+        assert_eq!(minted_claims(&session)["aud"], json!(["a", "b"]));
+        let without_audience = Session {
             audience: Vec::new(),
             ..session
         };
         assert_eq!(
-            keys().mint(mint(&nobody, &Policy::default())).unwrap_err(),
+            keys()
+                .mint(mint_params(&without_audience, &Policy::default()))
+                .unwrap_err(),
             MintError::NoAudience
         );
     }
 
     #[test]
-    fn jwt_lives_at_most_half_the_idle_timeout() {
+    fn jwt_ttl_is_capped_at_half_the_idle_timeout() {
         let (keys, policy) = (keys(), Policy::default());
-        for (idle_ms, life_seconds) in [
+        for (idle_ms, lifetime_seconds) in [
             (1_000, 1),
             (3_000, 1),
             (30_000, 15),
@@ -580,10 +600,10 @@ mod tests {
                 idle_timeout_ms: Some(idle_ms),
                 ..session()
             };
-            let minted = keys.mint(mint(&session, &policy)).unwrap();
+            let minted = keys.mint(mint_params(&session, &policy)).unwrap();
             assert_eq!(
                 minted.expires_at,
-                minted.issued_at.plus_ms(life_seconds * 1000),
+                minted.issued_at.plus_ms(lifetime_seconds * 1000),
                 "{idle_ms}"
             );
         }
@@ -592,9 +612,9 @@ mod tests {
     /// A verifier without leeway rejects an `iat` in its future, and its clock may be slow by up to
     /// the policy's leeway.
     #[test]
-    fn slow_clock_without_leeway_accepts_a_fresh_jwt() {
+    fn verifier_with_slow_clock_accepts_new_jwt() {
         let keys = keys();
-        for (leeway_seconds, jwt_ttl_seconds, back) in [
+        for (leeway_seconds, jwt_ttl_seconds, backdate) in [
             (5, 300, 5),
             (0, 300, 0),
             (30, 3_600, 30),
@@ -606,78 +626,81 @@ mod tests {
                 jwt_ttl_seconds,
                 ..Policy::default()
             };
-            let minted = keys.mint(mint(&session(), &policy)).unwrap();
+            let minted = keys.mint(mint_params(&session(), &policy)).unwrap();
             assert_eq!(
                 minted.issued_at,
-                Timestamp((NOW_SECONDS - back) * 1000),
+                Timestamp((NOW_SECONDS - backdate) * 1000),
                 "{leeway_seconds} {jwt_ttl_seconds}"
             );
             assert_eq!(
                 minted.expires_at,
                 minted.issued_at.plus_ms(jwt_ttl_seconds * 1000)
             );
-            let slow = Expect {
+            let slow_clock = Expect {
                 leeway_seconds: 0,
-                now_ms: NOW.0 - back * 1000,
+                now_ms: NOW.0 - backdate * 1000,
                 max_ttl_seconds: jwt_ttl_seconds,
-                ..expect()
+                ..expectations()
             };
             assert!(
-                keys.verify(&minted.jwt, slow).is_ok(),
+                keys.verify(&minted.jwt, slow_clock).is_ok(),
                 "{leeway_seconds} {jwt_ttl_seconds}"
             );
         }
     }
 
     #[test]
-    fn no_jwt_outlives_its_sessions_last_second() {
+    fn jwt_expiry_is_capped_at_session_expiry() {
         let (keys, policy) = (keys(), Policy::default());
-        let ends = |ms: u64| Session {
+        let session_with_ttl = |ms: u64| Session {
             expires_at: NOW.plus_ms(ms),
             ..session()
         };
         // `NOW` falls on a half second, so an expiry 1,499 ms later rounds down to
         // `NOW_SECONDS + 1`.
-        for (left_ms, life_seconds) in [
+        for (remaining_ms, lifetime_seconds) in [
             (86_400_000, 295),
             (295_000, 295),
             (294_499, 294),
             (1_499, 1),
             (500, 1),
         ] {
-            let session = ends(left_ms);
-            let minted = keys.mint(mint(&session, &policy)).unwrap();
+            let session = session_with_ttl(remaining_ms);
+            let minted = keys.mint(mint_params(&session, &policy)).unwrap();
             assert_eq!(
                 minted.expires_at,
-                Timestamp((NOW_SECONDS + life_seconds) * 1000),
-                "{left_ms}"
+                Timestamp((NOW_SECONDS + lifetime_seconds) * 1000),
+                "{remaining_ms}"
             );
             assert!(minted.expires_at <= session.expires_at);
         }
-        for left_ms in [499, 1] {
-            let minted = keys.mint(mint(&ends(left_ms), &policy)).unwrap();
+        for remaining_ms in [499, 1] {
+            let minted = keys
+                .mint(mint_params(&session_with_ttl(remaining_ms), &policy))
+                .unwrap();
             assert_eq!(
                 minted.expires_at,
                 Timestamp((NOW_SECONDS + 1) * 1000),
-                "{left_ms}: the second in which it expires"
+                "{remaining_ms}: exp is rounded up in the session's final second"
             );
         }
         assert_eq!(
-            keys.mint(mint(&ends(0), &policy)).unwrap_err(),
+            keys.mint(mint_params(&session_with_ttl(0), &policy))
+                .unwrap_err(),
             MintError::Expired
         );
-        let past = Session {
+        let expired = Session {
             expires_at: Timestamp(0),
             ..session()
         };
         assert_eq!(
-            keys.mint(mint(&past, &policy)).unwrap_err(),
+            keys.mint(mint_params(&expired, &policy)).unwrap_err(),
             MintError::Expired
         );
     }
 
     #[test]
-    fn session_claims_cannot_replace_reserved_ones() {
+    fn custom_claims_cannot_override_reserved_claims() {
         assert!(RESERVED_CLAIMS.is_sorted());
         let shadowed: Map<String, Value> = RESERVED_CLAIMS
             .iter()
@@ -687,34 +710,36 @@ mod tests {
             claims: serde_json::to_string(&shadowed).unwrap(),
             ..session()
         };
-        let text = claims_of(&session).to_string();
+        let text = minted_claims(&session).to_string();
         assert!(!text.contains("shadow"), "{text}");
     }
 
     #[test]
     fn ambiguous_claims_are_not_signed() {
-        let deep =
+        let nested_json =
             |levels: usize| format!("{{\"a\":{}1{}}}", "[".repeat(levels), "]".repeat(levels));
         for (claims, error) in [
             (r#"{"a":1,"a":2}"#.to_owned(), JsonError::Duplicate),
             ("[]".to_owned(), JsonError::NotAnObject),
             (String::new(), JsonError::Malformed),
-            (deep(CLAIMS_DEPTH_MAX), JsonError::TooDeep),
+            (nested_json(CLAIMS_DEPTH_MAX), JsonError::TooDeep),
         ] {
             let session = Session {
                 claims,
                 ..session()
             };
             assert_eq!(
-                keys().mint(mint(&session, &Policy::default())).unwrap_err(),
+                keys()
+                    .mint(mint_params(&session, &Policy::default()))
+                    .unwrap_err(),
                 MintError::Claims(error)
             );
         }
         assert!(
             keys()
-                .mint(mint(
+                .mint(mint_params(
                     &Session {
-                        claims: deep(CLAIMS_DEPTH_MAX - 1),
+                        claims: nested_json(CLAIMS_DEPTH_MAX - 1),
                         ..session()
                     },
                     &Policy::default()
@@ -724,30 +749,34 @@ mod tests {
     }
 
     #[test]
-    fn a_cluster_without_keys_mints_nothing() {
-        let keys = SigningKeys::open(&Keyring::default(), &ring()).unwrap();
+    fn mint_fails_without_signing_key() {
+        let keys = SigningKeys::load(&Keyring::default(), &secret_ring()).unwrap();
         assert_eq!(
-            keys.mint(mint(&session(), &Policy::default())).unwrap_err(),
+            keys.mint(mint_params(&session(), &Policy::default()))
+                .unwrap_err(),
             MintError::NoSigningKey
         );
         assert_eq!(
-            keys.fits(mint(&session(), &Policy::default())).unwrap_err(),
+            keys.check_jwt_size(mint_params(&session(), &Policy::default()))
+                .unwrap_err(),
             MintError::NoSigningKey
         );
     }
 
     #[test]
-    fn a_jwt_is_not_printed() {
-        let minted = keys().mint(mint(&session(), &Policy::default())).unwrap();
-        let printed = format!("{minted:?}");
+    fn debug_output_omits_jwt() {
+        let minted = keys()
+            .mint(mint_params(&session(), &Policy::default()))
+            .unwrap();
+        let output = format!("{minted:?}");
         assert!(
-            minted.jwt.split('.').all(|part| !printed.contains(part)),
-            "{printed}"
+            minted.jwt.split('.').all(|part| !output.contains(part)),
+            "{output}"
         );
-        assert!(printed.contains(&*minted.kid));
+        assert!(output.contains(&*minted.kid));
     }
 
-    fn with_claims(length: usize) -> Session {
+    fn session_with_claim_len(length: usize) -> Session {
         Session {
             claims: format!("{{\"a\":\"{}\"}}", "x".repeat(length)),
             ..session()
@@ -756,18 +785,21 @@ mod tests {
 
     /// A session within the size limit can still get a JWT after any change of algorithm.
     #[test]
-    fn fitting_session_gets_jwt_under_every_algorithm() {
+    fn size_check_is_valid_for_every_algorithm() {
         let policy = Policy::default();
-        let keys = Alg::ALL.map(keys_of);
+        let keys = Alg::ALL.map(keys_for_alg);
         for length in (5_000..5_700).step_by(50).chain(5_395..5_420) {
-            let session = with_claims(length);
-            let fits = keys
+            let session = session_with_claim_len(length);
+            let results = keys
                 .each_ref()
-                .map(|keys| keys.fits(mint(&session, &policy)));
-            assert!(fits.iter().all(|one| *one == fits[0]), "{length}: {fits:?}");
+                .map(|keys| keys.check_jwt_size(mint_params(&session, &policy)));
+            assert!(
+                results.iter().all(|result| *result == results[0]),
+                "{length}: {results:?}"
+            );
             for keys in &keys {
-                match (keys.mint(mint(&session, &policy)), &fits[0]) {
-                    (Ok(minted), _) => assert!(minted.jwt.len() <= MINTED_MAX_BYTES),
+                match (keys.mint(mint_params(&session, &policy)), &results[0]) {
+                    (Ok(minted), _) => assert!(minted.jwt.len() <= MINTED_JWT_MAX_BYTES),
                     (Err(error), Ok(())) => panic!("{length}: {error}"),
                     (Err(error), Err(_)) => {
                         assert!(matches!(error, MintError::TooLarge(_)), "{error}")
@@ -778,7 +810,7 @@ mod tests {
     }
 
     #[test]
-    fn payload_is_never_longer_than_its_bound() {
+    fn payload_never_exceeds_estimated_size() {
         for len in [0, 1, 200] {
             let text = "\0".repeat(len);
             let session = Session {
@@ -786,7 +818,7 @@ mod tests {
                 client_id: text.clone(),
                 audience: vec![text.clone(); 16],
                 factors: (1..=16)
-                    .map(|more| factor(&"\0".repeat(len + more), Timestamp(u64::MAX)))
+                    .map(|extra| factor(&"\0".repeat(len + extra), Timestamp(u64::MAX)))
                     .collect(),
                 rev: u64::MAX,
                 changed_at: u64::MAX,
@@ -800,53 +832,58 @@ mod tests {
                 ..session()
             };
             let policy = Policy::default();
-            let mint = Mint {
+            let params = MintParams {
                 issuer: &text,
-                ..mint(&session, &policy)
+                ..mint_params(&session, &policy)
             };
-            let bytes = payload(&mint, u64::MAX, u64::MAX).unwrap().len();
-            assert!(Some(bytes) <= payload_bytes_max(&mint), "{len}: {bytes}");
+            let bytes = build_payload(&params, u64::MAX, u64::MAX).unwrap().len();
+            assert!(Some(bytes) <= payload_bytes_max(&params), "{len}: {bytes}");
         }
     }
 
     /// The limit is exact: one more byte of claims is rejected.
     #[test]
     fn longest_jwt_reaches_the_size_limit() {
-        let (keys, policy) = (keys_of(Alg::Rs256(())), Policy::default());
+        let (keys, policy) = (keys_for_alg(Alg::Rs256(())), Policy::default());
         let longest = (5_000..8_000)
-            .take_while(|length| keys.fits(mint(&with_claims(*length), &policy)).is_ok())
+            .take_while(|length| {
+                keys.check_jwt_size(mint_params(&session_with_claim_len(*length), &policy))
+                    .is_ok()
+            })
             .last()
             .unwrap();
         let bytes = keys
-            .mint(mint(&with_claims(longest), &policy))
+            .mint(mint_params(&session_with_claim_len(longest), &policy))
             .unwrap()
             .jwt
             .len();
         assert!(
-            (MINTED_MAX_BYTES - 1..=MINTED_MAX_BYTES).contains(&bytes),
+            (MINTED_JWT_MAX_BYTES - 1..=MINTED_JWT_MAX_BYTES).contains(&bytes),
             "{bytes}"
         );
-        let refused = keys
-            .mint(mint(&with_claims(longest + 1), &policy))
+        let error = keys
+            .mint(mint_params(&session_with_claim_len(longest + 1), &policy))
             .unwrap_err();
         assert_eq!(
-            Err(refused),
-            keys.fits(mint(&with_claims(longest + 1), &policy))
+            Err(error),
+            keys.check_jwt_size(mint_params(&session_with_claim_len(longest + 1), &policy))
         );
     }
 
     #[test]
-    fn header_names_the_algorithm_of_the_key() {
+    fn header_alg_matches_signing_key() {
         for alg in Alg::ALL {
-            let keys = keys_of(alg);
-            let minted = keys.mint(mint(&session(), &Policy::default())).unwrap();
+            let keys = keys_for_alg(alg);
+            let minted = keys
+                .mint(mint_params(&session(), &Policy::default()))
+                .unwrap();
             assert_eq!(
-                part(&minted.jwt, 0),
+                decode_part(&minted.jwt, 0),
                 json!({"alg": alg.name(), "typ": "at+jwt", "kid": keys.signing_kid()})
             );
-            assert!(keys.verify(&minted.jwt, expect()).is_ok());
+            assert!(keys.verify(&minted.jwt, expectations()).is_ok());
             let signature = minted.jwt.rsplit('.').next().unwrap();
-            assert_eq!(signature.len(), signature_chars(alg));
+            assert_eq!(signature.len(), encoded_signature_len(alg));
         }
     }
 }

@@ -10,31 +10,36 @@
 
 mod api_key;
 mod der;
-mod foreign;
-mod keys;
-mod make;
+mod keygen;
 mod mint;
-mod private;
-mod public;
+mod private_key;
+mod provider_jwt;
+mod public_key;
 mod refresh_token;
 mod session_token;
+mod signing_keys;
 mod verify;
 
 #[cfg(test)]
 mod attacks;
 #[cfg(test)]
-mod differential;
+mod differential_tests;
 #[cfg(test)]
 mod fixtures;
 #[cfg(test)]
-mod vectors;
+mod test_vectors;
 
-pub use api_key::{API_KEY_PREFIX, api_key_of, hash_key, keys_equal};
+pub use api_key::{API_KEY_PREFIX, encode_api_key, hash_api_key, keys_equal};
 pub use curfew_verifier::jwt::{Expect, JwtError};
-pub use foreign::{ForeignError, ForeignJwt, ForeignKeys};
-pub use keys::{SigningKeyError, SigningKeys};
-pub use make::{first_keyring, make_key};
-pub use mint::{HeldJwt, MINTED_MAX_BYTES, Mint, MintError, Minted, RESERVED_CLAIMS, said_of};
-pub use refresh_token::{RefreshToken, hash_of_secret};
-pub use session_token::{SessionToken, hash_of_key, hash_of_presented, nobodys_id};
-pub use verify::{Unproven, VerifiedJwt, VerifyError, claimed_session};
+pub use keygen::{generate_signing_key, initial_keyring};
+pub use mint::{
+    MINTED_JWT_MAX_BYTES, MintError, MintParams, MintedJwt, PresentedJwt, RESERVED_CLAIMS,
+    introspection_claims,
+};
+pub use provider_jwt::{ProviderJwt, ProviderJwtError, ProviderKeySet};
+pub use refresh_token::{RefreshToken, hash_session_secret};
+pub use session_token::{
+    SessionToken, hash_presented_token, hash_session_key, placeholder_session_id,
+};
+pub use signing_keys::{SigningKeyError, SigningKeys};
+pub use verify::{UnverifiedJwt, VerifiedJwt, VerifyError, unverified_session_id};

@@ -69,7 +69,7 @@ impl RefreshToken {
     #[must_use]
     pub fn hashed(&self) -> HashedRefreshToken {
         HashedRefreshToken {
-            secret: hash_of_secret(&self.secret, true),
+            secret: hash_session_secret(&self.secret, true),
             parent: TokenHash(sha256(&self.parent)),
             nonce: TokenHash(sha256(&self.nonce)),
             issued_at: self.issued_at,
@@ -80,14 +80,14 @@ impl RefreshToken {
     /// nonces, so it is suitable for revoking or explaining a session, but not for authenticating.
     #[must_use]
     pub fn session_hash(text: &str) -> Option<TokenHash> {
-        Self::parse(text).map(|token| hash_of_secret(&token.secret, true))
+        Self::parse(text).map(|token| hash_session_secret(&token.secret, true))
     }
 }
 
 /// Hashes a generated session secret. A rotating session's secret is hashed with a prefix, so that
 /// a secret extracted from a refresh token cannot be used as a session token.
 #[must_use]
-pub fn hash_of_secret(secret: &[u8; 32], is_rotating: bool) -> TokenHash {
+pub fn hash_session_secret(secret: &[u8; 32], is_rotating: bool) -> TokenHash {
     TokenHash(match is_rotating {
         true => sha256(&[&[0], &secret[..]].concat()),
         false => sha256(secret),
@@ -102,20 +102,20 @@ mod tests {
 
     proptest! {
         #[test]
-        fn refresh_tokens_round_trip(secret: [u8; 32], nonce: [u8; 16], at: u64) {
+        fn refresh_tokens_round_trip(secret: [u8; 32], nonce: [u8; 16], issued_at: u64) {
             let first = RefreshToken::first(secret, Timestamp(1));
-            let text = first.successor(nonce, Timestamp(at)).reveal();
+            let text = first.successor(nonce, Timestamp(issued_at)).reveal();
             let parsed = RefreshToken::parse(&text).unwrap();
             prop_assert_eq!((text.len(), &parsed.reveal()), (100, &text));
             prop_assert_eq!(parsed.hashed().parent, first.hashed().nonce);
-            prop_assert_eq!(parsed.hashed().issued_at, Timestamp(at));
+            prop_assert_eq!(parsed.hashed().issued_at, Timestamp(issued_at));
             let session_token = SessionToken::from_bytes(secret).hash();
-            prop_assert_eq!(hash_of_secret(&secret, false), session_token);
+            prop_assert_eq!(hash_session_secret(&secret, false), session_token);
             prop_assert_ne!(parsed.hashed().secret, session_token);
         }
 
         #[test]
-        fn only_the_exact_form_parses(body in "[A-Za-z0-9_-]{93,97}\\PC?") {
+        fn parse_requires_exact_format(body in "[A-Za-z0-9_-]{93,97}\\PC?") {
             let is_base64 = |byte: u8| byte.is_ascii_alphanumeric() || b"-_".contains(&byte);
             let is_exact = body.len() == 96 && body.bytes().all(is_base64);
             prop_assert_eq!(RefreshToken::parse(&format!("cft_{body}")).is_some(), is_exact);

@@ -21,7 +21,7 @@ impl SessionToken {
     /// the key's hash, keyed with `random`. Rotating the API key invalidates the token, so the
     /// state need not record which secret was used to log in to the console.
     #[must_use]
-    pub fn standing_for(random: [u8; 16], key: &SecretHash) -> Self {
+    pub fn for_api_key(random: [u8; 16], key: &SecretHash) -> Self {
         let mac = hmac::sign(&hmac::Key::new(hmac::HMAC_SHA256, &random), &key.0);
         let mut bytes = [0; 32];
         bytes[..16].copy_from_slice(&random);
@@ -31,9 +31,9 @@ impl SessionToken {
 
     /// Returns true if the token was created by [`Self::for_api_key`] with this key.
     #[must_use]
-    pub fn stands_for(&self, key: &SecretHash) -> bool {
-        let random = std::array::from_fn(|at| self.0[at]);
-        verify_slices_are_equal(&Self::standing_for(random, key).0, &self.0).is_ok()
+    pub fn matches_api_key(&self, key: &SecretHash) -> bool {
+        let random = std::array::from_fn(|index| self.0[index]);
+        verify_slices_are_equal(&Self::for_api_key(random, key).0, &self.0).is_ok()
     }
 
     /// Returns the raw bytes, so that a retried request can receive the same token.
@@ -70,22 +70,22 @@ impl SessionToken {
 /// Returns the lookup hash for a token presented by a client. A malformed token is hashed verbatim
 /// instead of being rejected.
 #[must_use]
-pub fn hash_of_presented(text: &str) -> TokenHash {
+pub fn hash_presented_token(text: &str) -> TokenHash {
     SessionToken::parse(text)
         .map_or_else(|_| TokenHash(sha256(text.as_bytes())), |token| token.hash())
 }
 
 /// Returns the lookup hash for a session key chosen by an application.
 #[must_use]
-pub fn hash_of_key(key: &[u8]) -> TokenHash {
-    std::str::from_utf8(key).map_or_else(|_| TokenHash(sha256(key)), hash_of_presented)
+pub fn hash_session_key(key: &[u8]) -> TokenHash {
+    std::str::from_utf8(key).map_or_else(|_| TokenHash(sha256(key)), hash_presented_token)
 }
 
 /// Deterministically maps a malformed session ID to a well-formed ID that matches no session.
 #[must_use]
-pub fn nobodys_id(text: &str) -> [u8; 16] {
+pub fn placeholder_session_id(text: &str) -> [u8; 16] {
     let hash = sha256(text.as_bytes());
-    std::array::from_fn(|at| hash[at])
+    std::array::from_fn(|index| hash[index])
 }
 
 impl fmt::Debug for SessionToken {
@@ -98,7 +98,7 @@ pub(super) fn sha256(bytes: &[u8]) -> [u8; 32] {
     digest::digest(&digest::SHA256, bytes)
         .as_ref()
         .try_into()
-        .expect("SHA-256 has 32 bytes")
+        .expect("a SHA-256 hash is 32 bytes")
 }
 
 #[cfg(test)]
@@ -108,45 +108,45 @@ mod tests {
 
     proptest! {
         #[test]
-        fn token_survives_the_trip_through_text(bytes: [u8; 32]) {
+        fn token_round_trips(bytes: [u8; 32]) {
             let token = SessionToken::from_bytes(bytes);
             let text = token.reveal();
             prop_assert_eq!(text.len(), 47);
-            let read = SessionToken::parse(&text).unwrap();
-            prop_assert_eq!(read.reveal(), text);
-            prop_assert_eq!(read.hash(), token.hash());
+            let parsed = SessionToken::parse(&text).unwrap();
+            prop_assert_eq!(parsed.reveal(), text);
+            prop_assert_eq!(parsed.hash(), token.hash());
         }
 
         #[test]
-        fn two_tokens_have_two_hashes(one: [u8; 32], two: [u8; 32]) {
-            prop_assume!(one != two);
-            prop_assert_ne!(SessionToken::from_bytes(one).hash(), SessionToken::from_bytes(two).hash());
+        fn different_tokens_have_different_hashes(first: [u8; 32], second: [u8; 32]) {
+            prop_assume!(first != second);
+            prop_assert_ne!(SessionToken::from_bytes(first).hash(), SessionToken::from_bytes(second).hash());
         }
 
         #[test]
-        fn no_text_makes_parsing_panic(text in ".*") {
+        fn parse_never_panics(text in ".*") {
             let _ = SessionToken::parse(&text);
         }
     }
 
     #[test]
-    fn malformed_token_is_refused_and_not_repeated() {
-        let good = SessionToken::from_bytes([0xff; 32]).reveal();
-        let body = good.strip_prefix("cft_").unwrap();
-        let wrong = [
+    fn malformed_token_is_rejected_without_echoing_it() {
+        let valid = SessionToken::from_bytes([0xff; 32]).reveal();
+        let body = valid.strip_prefix("cft_").unwrap();
+        let malformed = [
             String::new(),
             "cft_".to_owned(),
             body.to_owned(),
             format!("CFT_{body}"),
-            format!("{good}="),
-            format!(" {good}"),
-            format!("{good}A"),
-            good[..46].to_owned(),
+            format!("{valid}="),
+            format!(" {valid}"),
+            format!("{valid}A"),
+            valid[..46].to_owned(),
             // Encoding 32 bytes leaves two unused bits in the last character, which must be zero.
-            format!("{}9", &good[..46]),
-            good.replace('_', "/"),
+            format!("{}9", &valid[..46]),
+            valid.replace('_', "/"),
         ];
-        for text in wrong {
+        for text in malformed {
             let error = SessionToken::parse(&text).expect_err(&text);
             assert_eq!(
                 error.to_string(),
@@ -156,18 +156,18 @@ mod tests {
     }
 
     #[test]
-    fn token_stands_for_one_key_only() {
-        let (key, other) = (SecretHash([1; 32]), SecretHash([2; 32]));
-        let token = SessionToken::standing_for([3; 16], &key);
-        assert!(token.stands_for(&key) && !token.stands_for(&other));
+    fn bound_token_matches_only_its_api_key() {
+        let (key, other_key) = (SecretHash([1; 32]), SecretHash([2; 32]));
+        let token = SessionToken::for_api_key([3; 16], &key);
+        assert!(token.matches_api_key(&key) && !token.matches_api_key(&other_key));
         assert!(
-            !SessionToken::from_bytes([3; 32]).stands_for(&key),
-            "a token of an application stands for no key"
+            !SessionToken::from_bytes([3; 32]).matches_api_key(&key),
+            "an ordinary token is not bound to any API key"
         );
     }
 
     #[test]
-    fn token_is_stored_as_sha256_and_never_printed() {
+    fn token_hash_is_sha256_and_debug_output_is_redacted() {
         let token = SessionToken::from_bytes([0; 32]);
         assert_eq!(
             token.hash().0[..4],

@@ -6,8 +6,8 @@
 //! the caller learns only that the token is invalid.
 
 use super::SigningKeys;
-use super::keys::KidStatus;
-use super::mint::Minted;
+use super::mint::MintedJwt;
+use super::signing_keys::KeyStatus;
 use aws_lc_rs::constant_time::verify_slices_are_equal;
 use curfew_model::domain::{Factor, LogIndex, Session, SessionId};
 use curfew_verifier::jwt::{self, CLAIMS_DEPTH_MAX, Claims, Expect, Jws, JwtError, VerifyingKey};
@@ -68,7 +68,7 @@ impl VerifiedJwt {
     /// all of them. Factors added after the JWT was minted must not be credited to its holder, who
     /// may not be the user who reauthenticated and received a new session token.
     #[must_use]
-    pub fn lesser_factors(&self, session: &Session) -> Option<Vec<Factor>> {
+    pub fn attested_factor_subset(&self, session: &Session) -> Option<Vec<Factor>> {
         if session.version == 1 {
             // Most sessions are never modified, so avoid parsing the claims.
             return None;
@@ -83,11 +83,16 @@ impl VerifiedJwt {
             .get("amr")
             .and_then(Value::as_array)
             .map_or(&[][..], Vec::as_slice);
-        let spoken_of = |factor: &&Factor| {
+        let is_attested = |factor: &&Factor| {
             factor.at.unix_seconds() <= auth_time
                 && methods.iter().any(|method| *method == *factor.method)
         };
-        let factors: Vec<Factor> = session.factors.iter().filter(spoken_of).cloned().collect();
+        let factors: Vec<Factor> = session
+            .factors
+            .iter()
+            .filter(is_attested)
+            .cloned()
+            .collect();
         (factors.len() < session.factors.len()).then_some(factors)
     }
 }
@@ -95,7 +100,7 @@ impl VerifiedJwt {
 impl SigningKeys {
     /// Verifies a JWT's signature and claims.
     pub fn verify(&self, jwt: &str, expect: Expect<'_>) -> Result<VerifiedJwt, VerifyError> {
-        let (jws, key) = self.read(jwt)?;
+        let (jws, key) = self.parse_and_find_key(jwt)?;
         key.check(&jws).map_err(JwtError::Jws)?;
         let claims = expect.check(jws.payload(), jws.kid())?;
         Ok(VerifiedJwt {
@@ -106,38 +111,39 @@ impl SigningKeys {
 
     /// Verifies a cached JWT, rechecking only its audience and timestamps. Returns `None` if the
     /// JWT is not cached for this keyring or `accepts_issuer` rejects its issuer.
-    pub fn verify_again(
+    pub fn verify_cached(
         &self,
         jwt: &str,
         expect: Expect<'_>,
-        is_issuer: impl FnOnce(&str) -> bool,
+        accepts_issuer: impl FnOnce(&str) -> bool,
     ) -> Option<Result<VerifiedJwt, VerifyError>> {
-        let found = self.seen()?.find(jwt)?;
-        let proven = found
+        let slot = self.cache()?.find(jwt)?;
+        let cached = slot
             .as_ref()
-            .filter(|it| it.epoch == self.epoch() && is_issuer(&it.issuer))?;
-        let is_for = |asker: &str| proven.claims.audience.iter().any(|name| *name == *asker);
-        let verdict = if expect.audience.is_none_or(is_for) {
-            expect.check_times(&proven.claims)
+            .filter(|entry| entry.epoch == self.epoch() && accepts_issuer(&entry.issuer))?;
+        let has_audience =
+            |audience: &str| cached.claims.audience.iter().any(|name| *name == *audience);
+        let result = if expect.audience.is_none_or(has_audience) {
+            expect.check_times(&cached.claims)
         } else {
             Err(JwtError::Audience)
         };
         let verified = || VerifiedJwt {
-            expired: expect.has_expired(&proven.claims),
-            claims: proven.claims.clone(),
+            expired: expect.has_expired(&cached.claims),
+            claims: cached.claims.clone(),
         };
-        Some(verdict.map(|()| verified()).map_err(VerifyError::Jwt))
+        Some(result.map(|()| verified()).map_err(VerifyError::Jwt))
     }
 
     /// Caches a JWT that was verified with this keyring.
-    pub fn remember(&self, jwt: Arc<str>, issuer: &str, verified: &VerifiedJwt) {
-        let proven = KnownJwt {
+    pub fn cache_jwt(&self, jwt: Arc<str>, issuer: &str, verified: &VerifiedJwt) {
+        let cached = CachedJwt {
             jwt,
             epoch: self.epoch(),
             issuer: issuer.into(),
             claims: verified.claims.clone(),
         };
-        self.seen_or_new().put(Arc::new(proven));
+        self.get_or_init_cache().put(Arc::new(cached));
     }
 
     /// Validates everything except the signature. Until [`UnverifiedJwt::verify_signature`]
@@ -146,15 +152,15 @@ impl SigningKeys {
         &'a self,
         jwt: &'a str,
         expect: Expect<'_>,
-    ) -> Result<Unproven<'a>, VerifyError> {
-        let (jws, key) = self.read(jwt)?;
+    ) -> Result<UnverifiedJwt<'a>, VerifyError> {
+        let (jws, key) = self.parse_and_find_key(jwt)?;
         key.check_alg(&jws).map_err(JwtError::Jws)?;
         let claims = expect.check(jws.payload(), jws.kid())?;
         let claims = VerifiedJwt {
             expired: expect.has_expired(&claims),
             claims: claims.into(),
         };
-        Ok(Unproven {
+        Ok(UnverifiedJwt {
             jwt,
             jws,
             key,
@@ -162,19 +168,22 @@ impl SigningKeys {
         })
     }
 
-    fn read<'a>(&self, jwt: &'a str) -> Result<(Jws<'a>, &VerifyingKey), VerifyError> {
+    fn parse_and_find_key<'a>(
+        &self,
+        jwt: &'a str,
+    ) -> Result<(Jws<'a>, &VerifyingKey), VerifyError> {
         let jws = Jws::parse_jwt(jwt)?;
-        match self.known(jws.kid()) {
-            Some(KidStatus::Verifies(key)) => Ok((jws, key)),
-            Some(KidStatus::Retired) => Err(VerifyError::RetiredKey),
-            Some(KidStatus::Withdrawn) => Err(VerifyError::WithdrawnKey),
+        match self.key_status(jws.kid()) {
+            Some(KeyStatus::Valid(key)) => Ok((jws, key)),
+            Some(KeyStatus::Retired) => Err(VerifyError::RetiredKey),
+            Some(KeyStatus::Withdrawn) => Err(VerifyError::WithdrawnKey),
             None => Err(VerifyError::UnknownKey),
         }
     }
 }
 
 /// A cached verification result, which remains valid until the keyring changes.
-pub(super) struct KnownJwt {
+pub(super) struct CachedJwt {
     jwt: Arc<str>,
     /// The epoch of the keyring that verified the JWT.
     epoch: u64,
@@ -182,7 +191,7 @@ pub(super) struct KnownJwt {
     claims: Arc<Claims>,
 }
 
-impl Kept for KnownJwt {
+impl Kept for CachedJwt {
     fn jwt(&self) -> &str {
         &self.jwt
     }
@@ -192,14 +201,14 @@ impl Kept for KnownJwt {
     }
 }
 
-pub struct Unproven<'a> {
+pub struct UnverifiedJwt<'a> {
     jwt: &'a str,
     jws: Jws<'a>,
     key: &'a VerifyingKey,
     claims: VerifiedJwt,
 }
 
-impl Unproven<'_> {
+impl UnverifiedJwt<'_> {
     /// Returns the unverified `rev` claim: the log index at which the session was created.
     #[must_use]
     pub fn rev(&self) -> LogIndex {
@@ -208,27 +217,27 @@ impl Unproven<'_> {
 
     /// Verifies the signature. The check is skipped if the JWT is identical to `minted`, which this
     /// node signed itself.
-    pub fn prove(self, known: Option<&Minted>) -> Result<VerifiedJwt, VerifyError> {
-        let recognised = known.is_some_and(|known| {
-            verify_slices_are_equal(known.jwt.as_bytes(), self.jwt.as_bytes()).is_ok()
+    pub fn verify_signature(self, minted: Option<&MintedJwt>) -> Result<VerifiedJwt, VerifyError> {
+        let matches_minted = minted.is_some_and(|minted| {
+            verify_slices_are_equal(minted.jwt.as_bytes(), self.jwt.as_bytes()).is_ok()
         });
-        if !recognised {
+        if !matches_minted {
             self.key.check(&self.jws).map_err(JwtError::Jws)?;
         }
         Ok(self.claims)
     }
 }
 
-impl fmt::Debug for Unproven<'_> {
+impl fmt::Debug for UnverifiedJwt<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("Unproven(..)")
+        f.write_str("UnverifiedJwt(..)")
     }
 }
 
 /// Extracts the session ID from a JWT without verifying it. Use this only to explain a rejection to
 /// a caller that is allowed to see all sessions.
 #[must_use]
-pub fn claimed_session(jwt: &str) -> Option<SessionId> {
+pub fn unverified_session_id(jwt: &str) -> Option<SessionId> {
     let jws = Jws::parse(jwt).ok()?;
     let claims = jwt::object(jws.payload(), CLAIMS_DEPTH_MAX).ok()?;
     claims.get("sid")?.as_str()?.parse().ok()
@@ -238,8 +247,8 @@ pub fn claimed_session(jwt: &str) -> Option<SessionId> {
 mod tests {
     use super::*;
     use crate::tokens::fixtures::{
-        NOW, NOW_SECONDS, claims, expect, header, keyring, keys, mint, object, ring, session, sign,
-        with,
+        NOW, NOW_SECONDS, claims, expectations, header, keyring, keys, mint_params, secret_ring,
+        session, sign, to_json, with_field,
     };
     use curfew_model::domain::{Factor, JwtTyp, Policy, Session, Timestamp, TokenHash};
     use curfew_verifier::jwt::AllClaims;
@@ -250,7 +259,9 @@ mod tests {
     #[test]
     fn minted_jwt_verifies_with_the_expected_claims() {
         let keys = keys();
-        let minted = keys.mint(mint(&session(), &Policy::default())).unwrap();
+        let minted = keys
+            .mint(mint_params(&session(), &Policy::default()))
+            .unwrap();
         let expected = Claims {
             session_id: curfew_verifier::SessionId(session().id.0),
             rev: 4711,
@@ -263,7 +274,7 @@ mod tests {
             jwt_id: "AwMDAwMDAwMDAwMDAwMDAw".into(),
             all: AllClaims::default(),
         };
-        let verified = keys.verify(&minted.jwt, expect()).unwrap();
+        let verified = keys.verify(&minted.jwt, expectations()).unwrap();
         assert!(!verified.expired);
         assert_eq!(
             Claims {
@@ -275,7 +286,7 @@ mod tests {
     }
 
     #[test]
-    fn caller_without_audience_learns_the_jwts_audience() {
+    fn audience_is_checked_only_when_specified() {
         let (keys, session) = (
             keys(),
             Session {
@@ -283,13 +294,15 @@ mod tests {
                 ..session()
             },
         );
-        let minted = keys.mint(mint(&session, &Policy::default())).unwrap();
-        let anyone = Expect {
+        let minted = keys
+            .mint(mint_params(&session, &Policy::default()))
+            .unwrap();
+        let any_audience = Expect {
             audience: None,
-            ..expect()
+            ..expectations()
         };
         assert!(
-            keys.verify(&minted.jwt, anyone)
+            keys.verify(&minted.jwt, any_audience)
                 .unwrap()
                 .audience
                 .iter()
@@ -300,7 +313,7 @@ mod tests {
                 &minted.jwt,
                 Expect {
                     audience: Some("b"),
-                    ..anyone
+                    ..any_audience
                 }
             )
             .map(|verified| verified.rev),
@@ -311,7 +324,7 @@ mod tests {
                 &minted.jwt,
                 Expect {
                     audience: Some("c"),
-                    ..anyone
+                    ..any_audience
                 }
             ),
             Err(VerifyError::Jwt(JwtError::Audience))
@@ -321,7 +334,7 @@ mod tests {
                 &minted.jwt,
                 Expect {
                     issuer: "https://other.example",
-                    ..anyone
+                    ..any_audience
                 }
             ),
             Err(VerifyError::Jwt(JwtError::Issuer))
@@ -329,7 +342,7 @@ mod tests {
     }
 
     #[test]
-    fn old_jwt_does_not_prove_later_factors() {
+    fn old_jwt_excludes_factors_added_later() {
         let keys = keys();
         let (pwd, otp) = (
             Factor {
@@ -341,52 +354,62 @@ mod tests {
                 at: NOW,
             },
         );
-        let of = |factors: &[&Factor], version| Session {
+        let build_session = |factors: &[&Factor], version| Session {
             factors: factors.iter().copied().cloned().collect(),
             version,
             ..session()
         };
-        let verified = |session: &Session| {
+        let mint_and_verify = |session: &Session| {
             keys.verify(
-                &keys.mint(mint(session, &Policy::default())).unwrap().jwt,
-                expect(),
+                &keys
+                    .mint(mint_params(session, &Policy::default()))
+                    .unwrap()
+                    .jwt,
+                expectations(),
             )
             .unwrap()
         };
-        let before = verified(&of(&[&pwd], 1));
-        assert_eq!(before.lesser_factors(&of(&[&pwd], 1)), None);
+        let old_jwt = mint_and_verify(&build_session(&[&pwd], 1));
         assert_eq!(
-            before.lesser_factors(&of(&[&pwd], 2)),
-            None,
-            "something else was changed"
+            old_jwt.attested_factor_subset(&build_session(&[&pwd], 1)),
+            None
         );
         assert_eq!(
-            before.lesser_factors(&of(&[&pwd, &otp], 2)),
+            old_jwt.attested_factor_subset(&build_session(&[&pwd], 2)),
+            None,
+            "the session changed but its factors did not"
+        );
+        assert_eq!(
+            old_jwt.attested_factor_subset(&build_session(&[&pwd, &otp], 2)),
             Some(vec![pwd.clone()]),
             "within the same second"
         );
-        let again = Factor {
+        let later_pwd = Factor {
             at: NOW.plus_ms(60_000),
             ..pwd.clone()
         };
         assert_eq!(
-            before.lesser_factors(&of(&[&pwd, &again], 2)),
+            old_jwt.attested_factor_subset(&build_session(&[&pwd, &later_pwd], 2)),
             Some(vec![pwd.clone()])
         );
         assert_eq!(
-            verified(&of(&[&pwd, &otp], 2)).lesser_factors(&of(&[&pwd, &otp], 2)),
+            mint_and_verify(&build_session(&[&pwd, &otp], 2))
+                .attested_factor_subset(&build_session(&[&pwd, &otp], 2)),
             None
         );
         assert_eq!(
-            verified(&of(&[], 1)).lesser_factors(&of(&[&otp], 2)),
+            mint_and_verify(&build_session(&[], 1))
+                .attested_factor_subset(&build_session(&[&otp], 2)),
             Some(Vec::new())
         );
     }
 
     #[test]
-    fn jwt_minted_here_skips_only_the_signature_check() {
+    fn locally_minted_jwt_skips_only_signature_check() {
         let keys = keys();
-        let minted = keys.mint(mint(&session(), &Policy::default())).unwrap();
+        let minted = keys
+            .mint(mint_params(&session(), &Policy::default()))
+            .unwrap();
         let unsigned = format!(
             "{}.{}",
             minted.jwt.rsplit_once('.').unwrap().0,
@@ -394,110 +417,130 @@ mod tests {
         );
         // Pretend that this node minted the unsigned JWT. Only an exact match skips the signature
         // check.
-        let slot = Minted {
+        let fake_minted = MintedJwt {
             jwt: unsigned.as_str().into(),
             ..minted.clone()
         };
-        let inspect = |jwt| keys.inspect(jwt, expect()).unwrap();
+        let inspect = |jwt| keys.inspect(jwt, expectations()).unwrap();
 
         assert_eq!(inspect(&unsigned).claims.sid(), session().id);
         assert_eq!(inspect(&unsigned).rev(), 4711);
-        assert!(inspect(&unsigned).prove(Some(&slot)).is_ok());
+        assert!(
+            inspect(&unsigned)
+                .verify_signature(Some(&fake_minted))
+                .is_ok()
+        );
         assert_eq!(
-            inspect(&unsigned).prove(Some(&minted)),
+            inspect(&unsigned).verify_signature(Some(&minted)),
             Err(VerifyError::Jwt(JwtError::Jws(JwsError::Signature)))
         );
         assert_eq!(
-            inspect(&unsigned).prove(None),
+            inspect(&unsigned).verify_signature(None),
             Err(VerifyError::Jwt(JwtError::Jws(JwsError::Signature)))
         );
         assert!(
-            inspect(&minted.jwt).prove(Some(&slot)).is_ok(),
-            "another slot only costs the signature"
+            inspect(&minted.jwt)
+                .verify_signature(Some(&fake_minted))
+                .is_ok(),
+            "a mismatch falls back to the signature check"
         );
         assert_eq!(
             keys.inspect(
                 &unsigned,
                 Expect {
                     audience: Some("x"),
-                    ..expect()
+                    ..expectations()
                 }
             )
             .unwrap_err(),
             VerifyError::Jwt(JwtError::Audience)
         );
-        let late = Expect {
+        let after_expiry = Expect {
             now_ms: NOW.0 + 400_000,
-            ..expect()
+            ..expectations()
         };
         assert_eq!(
-            keys.inspect(&minted.jwt, late).unwrap_err(),
+            keys.inspect(&minted.jwt, after_expiry).unwrap_err(),
             VerifyError::Jwt(JwtError::Expired)
         );
-        assert_eq!(format!("{:?}", inspect(&minted.jwt)), "Unproven(..)");
+        assert_eq!(format!("{:?}", inspect(&minted.jwt)), "UnverifiedJwt(..)");
     }
 
     #[test]
-    fn successor_trusts_no_remembered_jwt() {
+    fn new_keyring_ignores_previously_cached_jwts() {
         let old = keys();
-        let jwt = old.mint(mint(&session(), &Policy::default())).unwrap().jwt;
-        let verified = old.verify(&jwt, expect()).unwrap();
+        let jwt = old
+            .mint(mint_params(&session(), &Policy::default()))
+            .unwrap()
+            .jwt;
+        let verified = old.verify(&jwt, expectations()).unwrap();
         let typ = JwtTyp::AccessToken(());
-        let new = old.open_successor(&keyring(), &ring(), typ).unwrap();
+        let new = old.load_successor(&keyring(), &secret_ring(), typ).unwrap();
         // An in-flight request that still holds the old keyring may cache a JWT after the change.
-        old.remember(jwt.clone(), expect().issuer, &verified);
-        assert!(std::ptr::eq(old.seen_or_new(), new.seen_or_new()));
-        assert_eq!(new.verify_again(&jwt, expect(), |_| true), None);
-        new.remember(jwt.clone(), expect().issuer, &verified);
+        old.cache_jwt(jwt.clone(), expectations().issuer, &verified);
+        assert!(std::ptr::eq(
+            old.get_or_init_cache(),
+            new.get_or_init_cache()
+        ));
+        assert_eq!(new.verify_cached(&jwt, expectations(), |_| true), None);
+        new.cache_jwt(jwt.clone(), expectations().issuer, &verified);
         assert_eq!(
-            new.verify_again(&jwt, expect(), |_| true),
+            new.verify_cached(&jwt, expectations(), |_| true),
             Some(Ok(verified))
         );
     }
 
     #[test]
-    fn remembered_jwt_is_checked_for_audience_issuer_time() {
+    fn cached_jwt_is_checked_for_audience_issuer_and_time() {
         let keys = keys();
-        let jwt = keys.mint(mint(&session(), &Policy::default())).unwrap().jwt;
-        let again = |expect| keys.verify_again(&jwt, expect, |issuer| issuer == expect.issuer);
-        assert_eq!(again(expect()), None, "not seen yet");
-        let verified = keys.verify(&jwt, expect()).unwrap();
-        keys.remember(jwt.clone(), expect().issuer, &verified);
-        assert_eq!(again(expect()), Some(Ok(verified.clone())));
+        let jwt = keys
+            .mint(mint_params(&session(), &Policy::default()))
+            .unwrap()
+            .jwt;
+        let verify_cached =
+            |expect| keys.verify_cached(&jwt, expect, |issuer| issuer == expect.issuer);
+        assert_eq!(verify_cached(expectations()), None, "not cached yet");
+        let verified = keys.verify(&jwt, expectations()).unwrap();
+        keys.cache_jwt(jwt.clone(), expectations().issuer, &verified);
+        assert_eq!(verify_cached(expectations()), Some(Ok(verified.clone())));
         assert_eq!(
-            again(Expect {
+            verify_cached(Expect {
                 issuer: "https://other.example",
-                ..expect()
+                ..expectations()
             }),
             None
         );
-        let late = Expect {
+        let after_expiry = Expect {
             now_ms: NOW.0 + 400_000,
-            ..expect()
+            ..expectations()
         };
-        for other in [
-            late,
+        for mismatch in [
+            after_expiry,
             Expect {
                 audience: Some("c"),
-                ..expect()
+                ..expectations()
             },
             Expect {
                 max_ttl_seconds: 1,
-                ..expect()
+                ..expectations()
             },
             Expect {
                 now_ms: 0,
-                ..expect()
+                ..expectations()
             },
         ] {
-            let first = keys.verify(&jwt, other);
-            assert!(first.is_err());
-            assert_eq!(again(other), Some(first), "as when it came first");
+            let uncached = keys.verify(&jwt, mismatch);
+            assert!(uncached.is_err());
+            assert_eq!(
+                verify_cached(mismatch),
+                Some(uncached),
+                "caching must not change the result"
+            );
         }
         assert_eq!(
-            again(Expect {
+            verify_cached(Expect {
                 allow_expired: true,
-                ..late
+                ..after_expiry
             }),
             Some(Ok(VerifiedJwt {
                 expired: true,
@@ -507,48 +550,50 @@ mod tests {
     }
 
     fn any_session() -> impl Strategy<Value = Session> {
-        let texts = (
+        let strings = (
             r"[^\p{Cc}]{1,40}",
             r"[^\p{Cc}]{1,20}",
             prop::collection::vec(r"[^\p{Cc}]{1,12}", 1..6),
         );
         let factors = prop::collection::vec(("[a-z]{1,8}", 0..NOW.0), 0..6);
-        let own = prop::collection::btree_map(".{0,6}", (any::<i64>(), ".{0,10}"), 0..6);
+        let custom_claims = prop::collection::btree_map(".{0,6}", (any::<i64>(), ".{0,10}"), 0..6);
         (
             any::<[u8; 16]>(),
             0..=INTEGER_MAX,
-            texts,
+            strings,
             factors,
-            own,
+            custom_claims,
             1_000u64..1 << 42,
         )
-            .prop_map(|(id, rev, texts, factors, own, left_ms)| Session {
-                id: SessionId(id),
-                rev,
-                user_id: Some(texts.0),
-                client_id: texts.1,
-                audience: texts.2,
-                factors: factors
-                    .into_iter()
-                    .map(|(method, at)| Factor {
-                        method,
-                        at: Timestamp(at),
-                    })
-                    .collect(),
-                claims: serde_json::to_string(&own).unwrap(),
-                expires_at: NOW.plus_ms(left_ms),
-                token: TokenHash([0; 32]),
-                ..session()
-            })
+            .prop_map(
+                |(id, rev, strings, factors, custom_claims, remaining_ms)| Session {
+                    id: SessionId(id),
+                    rev,
+                    user_id: Some(strings.0),
+                    client_id: strings.1,
+                    audience: strings.2,
+                    factors: factors
+                        .into_iter()
+                        .map(|(method, at)| Factor {
+                            method,
+                            at: Timestamp(at),
+                        })
+                        .collect(),
+                    claims: serde_json::to_string(&custom_claims).unwrap(),
+                    expires_at: NOW.plus_ms(remaining_ms),
+                    token: TokenHash([0; 32]),
+                    ..session()
+                },
+            )
     }
 
     proptest! {
         #[test]
-        fn any_session_comes_back_from_its_jwt(session in any_session(), leeway_seconds in 0u64..30) {
+        fn session_fields_round_trip_through_jwt(session in any_session(), leeway_seconds in 0u64..30) {
             let keys = keys();
-            let minted = keys.mint(mint(&session, &Policy::default())).unwrap();
+            let minted = keys.mint(mint_params(&session, &Policy::default())).unwrap();
             for audience in session.audience.iter().map(|name| Some(name.as_str())).chain([None]) {
-                let verified = keys.verify(&minted.jwt, Expect { audience, leeway_seconds, ..expect() }).unwrap();
+                let verified = keys.verify(&minted.jwt, Expect { audience, leeway_seconds, ..expectations() }).unwrap();
                 prop_assert_eq!((verified.sid(), verified.rev, &*verified.user_id), (session.id, session.rev, session.user()));
                 prop_assert!(verified.audience.iter().eq(&session.audience));
                 prop_assert_eq!((Timestamp(verified.issued_at * 1000), Timestamp(verified.expires_at * 1000)), (minted.issued_at, minted.expires_at));
@@ -557,50 +602,50 @@ mod tests {
         }
 
         #[test]
-        fn no_flipped_bit_passes(session in any_session(), flip: prop::sample::Index) {
+        fn jwt_with_flipped_bit_is_rejected(session in any_session(), flip: prop::sample::Index) {
             let keys = keys();
-            let minted = keys.mint(mint(&session, &Policy::default())).unwrap();
+            let minted = keys.mint(mint_params(&session, &Policy::default())).unwrap();
             let mut bytes = minted.jwt.as_bytes().to_vec();
             let bit = flip.index(8 * bytes.len());
             bytes[bit / 8] ^= 1 << (bit % 8);
             // Flipping a byte's high bit produces invalid UTF-8, which is rejected before
             // verification.
             if let Ok(jwt) = String::from_utf8(bytes) {
-                let anyone = Expect { audience: None, ..expect() };
-                prop_assert!(keys.verify(&jwt, anyone).is_err());
-                prop_assert!(keys.inspect(&jwt, anyone).and_then(|unproven| unproven.prove(Some(&minted))).is_err());
+                let any_audience = Expect { audience: None, ..expectations() };
+                prop_assert!(keys.verify(&jwt, any_audience).is_err());
+                prop_assert!(keys.inspect(&jwt, any_audience).and_then(|unverified| unverified.verify_signature(Some(&minted))).is_err());
             }
         }
 
         #[test]
-        fn no_text_makes_verification_panic(text in ".*", head in ".*", body in ".*") {
+        fn verify_never_panics(text in ".*", header_json in ".*", body in ".*") {
             let keys = keys();
-            let _ = keys.verify(&text, expect());
-            let _ = keys.verify(&sign(&keys, head.as_bytes(), body.as_bytes()), expect());
-            let good_head = object(&header(keys.signing_kid().unwrap()));
-            prop_assert!(keys.verify(&sign(&keys, good_head.as_bytes(), body.as_bytes()), expect()).is_err());
+            let _ = keys.verify(&text, expectations());
+            let _ = keys.verify(&sign(&keys, header_json.as_bytes(), body.as_bytes()), expectations());
+            let valid_header = to_json(&header(keys.signing_kid().unwrap()));
+            prop_assert!(keys.verify(&sign(&keys, valid_header.as_bytes(), body.as_bytes()), expectations()).is_err());
         }
     }
 
     #[test]
-    fn a_refusal_repeats_nothing_of_the_token() {
+    fn errors_do_not_leak_token_contents() {
         let keys = keys();
-        let head = object(&with(header("SECRET"), "alg", "\"SECRET\""));
+        let header_json = to_json(&with_field(header("SECRET"), "alg", "\"SECRET\""));
         for token in [
-            sign(&keys, head.as_bytes(), b"SECRET"),
+            sign(&keys, header_json.as_bytes(), b"SECRET"),
             "SECRET".to_owned(),
             "SECRET.SECRET.SECRET".to_owned(),
         ] {
-            let error = keys.verify(&token, expect()).unwrap_err();
+            let error = keys.verify(&token, expectations()).unwrap_err();
             assert!(!format!("{error} {error:?}").contains("SECRET"), "{error}");
         }
         assert_eq!(
-            keys.verify("", expect()).unwrap_err().to_string(),
+            keys.verify("", expectations()).unwrap_err().to_string(),
             "the JWT is not three parts of base64url, separated by dots"
         );
     }
 
-    fn not_backdated() -> Policy {
+    fn policy_without_leeway() -> Policy {
         Policy {
             leeway_seconds: 0,
             ..Policy::default()
@@ -611,7 +656,10 @@ mod tests {
     #[test]
     fn jwt_expires_exactly_at_exp_plus_leeway() {
         let keys = keys();
-        let jwt = keys.mint(mint(&session(), &not_backdated())).unwrap().jwt;
+        let jwt = keys
+            .mint(mint_params(&session(), &policy_without_leeway()))
+            .unwrap()
+            .jwt;
         let exp_ms = (NOW_SECONDS + 300) * 1000;
         for (leeway_seconds, now_ms, expired) in [
             (0, exp_ms - 1, false),
@@ -623,11 +671,11 @@ mod tests {
             let expect = Expect {
                 leeway_seconds,
                 now_ms,
-                ..expect()
+                ..expectations()
             };
-            let verdict = keys.verify(&jwt, expect).map(|verified| verified.expired);
+            let result = keys.verify(&jwt, expect).map(|verified| verified.expired);
             assert_eq!(
-                verdict,
+                result,
                 if expired {
                     Err(VerifyError::Jwt(JwtError::Expired))
                 } else {
@@ -649,10 +697,13 @@ mod tests {
     }
 
     #[test]
-    fn jwt_from_the_future_is_refused() {
+    fn jwt_issued_in_the_future_is_rejected() {
         let keys = keys();
-        let jwt = keys.mint(mint(&session(), &not_backdated())).unwrap().jwt;
-        for (leeway_seconds, behind_ms, verdict) in [
+        let jwt = keys
+            .mint(mint_params(&session(), &policy_without_leeway()))
+            .unwrap()
+            .jwt;
+        for (leeway_seconds, behind_ms, expected) in [
             (0, 0, Ok(())),
             (0, 1, Err(VerifyError::Jwt(JwtError::IssuedInFuture))),
             (5, 5_000, Ok(())),
@@ -661,11 +712,11 @@ mod tests {
             let expect = Expect {
                 leeway_seconds,
                 now_ms: NOW_SECONDS * 1000 - behind_ms,
-                ..expect()
+                ..expectations()
             };
             assert_eq!(
                 keys.verify(&jwt, expect).map(drop),
-                verdict,
+                expected,
                 "{leeway_seconds} {behind_ms}"
             );
         }
@@ -674,18 +725,18 @@ mod tests {
     #[test]
     fn huge_leeway_does_not_overflow() {
         let keys = keys();
-        let head = object(&header(keys.signing_kid().unwrap()));
-        let body = object(&with(
-            with(claims(), "exp", "9007199254740992"),
+        let header_json = to_json(&header(keys.signing_kid().unwrap()));
+        let body = to_json(&with_field(
+            with_field(claims(), "exp", "9007199254740992"),
             "iat",
             "9007199254740991",
         ));
-        let token = sign(&keys, head.as_bytes(), body.as_bytes());
+        let token = sign(&keys, header_json.as_bytes(), body.as_bytes());
         let expect = Expect {
             leeway_seconds: u64::MAX,
             max_ttl_seconds: u64::MAX,
             now_ms: u64::MAX,
-            ..expect()
+            ..expectations()
         };
         assert_eq!(
             keys.verify(&token, expect).map(|verified| verified.expired),
@@ -704,19 +755,19 @@ mod tests {
     }
 
     #[test]
-    fn exchange_checks_everything_but_expiry() {
+    fn allow_expired_skips_only_expiry_check() {
         let keys = keys();
         let for_exchange = Expect {
             allow_expired: true,
             now_ms: NOW.0 + 86_400_000,
-            ..expect()
+            ..expectations()
         };
-        let head = object(&header(keys.signing_kid().unwrap()));
+        let header_json = to_json(&header(keys.signing_kid().unwrap()));
         let token = |claim, json| {
             sign(
                 &keys,
-                head.as_bytes(),
-                object(&with(claims(), claim, json)).as_bytes(),
+                header_json.as_bytes(),
+                to_json(&with_field(claims(), claim, json)).as_bytes(),
             )
         };
         assert_eq!(

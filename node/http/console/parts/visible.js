@@ -1,7 +1,7 @@
 // Finds invisible characters, which could reverse the direction of a line or make two user IDs look the same. The page
 // shows them as escape sequences: `evil<U+202E>gnp.exe`.
 //
-// The CLI implements the same rule in `visible.rs`. Both use the test cases in `node/tests/visible.json`.
+// The CLI implements the same rule in `escape.rs`. Both use the test cases in `node/tests/visible.json`.
 
 const { raw } = String;
 

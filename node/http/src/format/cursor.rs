@@ -7,7 +7,7 @@ use curfew_service::error::Problem;
 
 /// The list that a cursor belongs to. Other lists reject the cursor.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum List {
+pub(crate) enum CursorKind {
     /// A user's sessions, by creation index.
     Sessions = 1,
     /// Revocations, by log index.
@@ -21,25 +21,28 @@ pub(crate) enum List {
 }
 
 /// Encodes the cursor for the page after `index`.
-pub(crate) fn write(list: List, index: LogIndex) -> String {
-    let mut bytes = [list as u8; 9];
+pub(crate) fn encode(kind: CursorKind, index: LogIndex) -> String {
+    let mut bytes = [kind as u8; 9];
     bytes[1..].copy_from_slice(&index.to_be_bytes());
     URL_SAFE_NO_PAD.encode(bytes)
 }
 
 /// Decodes a cursor, rejecting it if it is malformed or of a different kind.
-pub(crate) fn read(list: List, text: &str) -> Result<LogIndex, Problem> {
-    let wrong =
-        || Problem::field("cursor must be the next_cursor value from an earlier page of this list");
-    let bytes: [u8; 9] = decode_exact(text).ok_or_else(wrong)?;
-    let (kind, index) = bytes.split_first_chunk::<1>().ok_or_else(wrong)?;
-    if kind != &[list as u8] {
-        return Err(wrong());
+pub(crate) fn decode(kind: CursorKind, text: &str) -> Result<LogIndex, Problem> {
+    let invalid = || {
+        Problem::invalid_field(
+            "cursor must be the next_cursor value from an earlier page of this list",
+        )
+    };
+    let bytes: [u8; 9] = decode_exact(text).ok_or_else(invalid)?;
+    let (tag, index) = bytes.split_first_chunk::<1>().ok_or_else(invalid)?;
+    if tag != &[kind as u8] {
+        return Err(invalid());
     }
     index
         .try_into()
         .map(LogIndex::from_be_bytes)
-        .map_err(|_| wrong())
+        .map_err(|_| invalid())
 }
 
 #[cfg(test)]
@@ -50,9 +53,9 @@ mod tests {
     proptest! {
         #[test]
         fn cursor_is_valid_only_for_its_list(index: u64, text in ".*") {
-            prop_assert_eq!(read(List::Sessions, &write(List::Sessions, index)).ok(), Some(index));
-            prop_assert!(read(List::Revocations, &write(List::Sessions, index)).is_err());
-            let _ = read(List::Sessions, &text);
+            prop_assert_eq!(decode(CursorKind::Sessions, &encode(CursorKind::Sessions, index)).ok(), Some(index));
+            prop_assert!(decode(CursorKind::Revocations, &encode(CursorKind::Sessions, index)).is_err());
+            let _ = decode(CursorKind::Sessions, &text);
         }
     }
 }

@@ -12,7 +12,7 @@ pub(crate) fn display<T: Display, S: Serializer>(
 }
 
 /// Like [`display`], but serializes `None` as `null`.
-pub(crate) fn display_if_there<T: Display, S: Serializer>(
+pub(crate) fn display_option<T: Display, S: Serializer>(
     value: &Option<T>,
     serializer: S,
 ) -> Result<S::Ok, S::Error> {

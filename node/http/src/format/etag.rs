@@ -2,9 +2,9 @@
 
 use actix_web::http::header::{HeaderMap, HeaderName, IF_MATCH, IF_NONE_MATCH};
 use curfew_service::error::Problem;
-use curfew_service::sessions::versions::Expected;
+use curfew_service::sessions::versions::ExpectedVersions;
 
-pub(crate) fn of_version(version: u64) -> String {
+pub(crate) fn from_version(version: u64) -> String {
     format!("\"{version}\"")
 }
 
@@ -12,21 +12,21 @@ pub(crate) fn of_version(version: u64) -> String {
 ///
 /// # Errors
 /// Fails if the header is not a list of tags.
-pub(crate) fn if_match(headers: &HeaderMap) -> Result<Expected, Problem> {
+pub(crate) fn if_match(headers: &HeaderMap) -> Result<ExpectedVersions, Problem> {
     let malformed =
-        || Problem::field("If-Match must contain versions in quotes, for example \"3\"");
+        || Problem::invalid_field("If-Match must contain versions in quotes, for example \"3\"");
     let mut versions = None;
-    for text in values(headers, &IF_MATCH) {
+    for text in header_values(headers, &IF_MATCH) {
         let text = text.ok_or_else(malformed)?;
         if text.trim() == "*" {
-            return Ok(Expected(None));
+            return Ok(ExpectedVersions(None));
         }
-        let tags = tags(text).ok_or_else(malformed)?;
+        let tags = parse_tags(text).ok_or_else(malformed)?;
         versions
             .get_or_insert_with(Vec::new)
             .extend(tags.iter().filter_map(Tag::version));
     }
-    Ok(Expected(versions))
+    Ok(ExpectedVersions(versions))
 }
 
 /// Like [`if_match`], but also accepts `If-None-Match: *`, which matches only a resource that
@@ -34,30 +34,35 @@ pub(crate) fn if_match(headers: &HeaderMap) -> Result<Expected, Problem> {
 ///
 /// # Errors
 /// Also fails for any other `If-None-Match` value.
-pub(crate) fn if_match_or_new(headers: &HeaderMap) -> Result<Expected, Problem> {
+pub(crate) fn parse_preconditions(headers: &HeaderMap) -> Result<ExpectedVersions, Problem> {
     let Some(tags) = headers.get(IF_NONE_MATCH) else {
         return if_match(headers);
     };
     if tags.as_bytes() == b"*" && !headers.contains_key(IF_MATCH) {
-        Ok(Expected::only(0))
+        Ok(ExpectedVersions::only(0))
     } else {
-        Err(Problem::field(
+        Err(Problem::invalid_field(
             "If-None-Match must be * and cannot be combined with If-Match; to replace a specific version, send it in If-Match",
         ))
     }
 }
 
 /// Returns whether `If-None-Match` matches `etag`, using weak comparison.
-pub(crate) fn is_known(headers: &HeaderMap, etag: &str) -> bool {
-    let names = |text: &str| {
+pub(crate) fn is_not_modified(headers: &HeaderMap, etag: &str) -> bool {
+    let matches_etag = |text: &str| {
         text.trim() == "*"
-            || tags(text)
+            || parse_tags(text)
                 .is_some_and(|tags| tags.iter().any(|tag| etag.trim_matches('"') == tag.text))
     };
-    values(headers, &IF_NONE_MATCH).flatten().any(names)
+    header_values(headers, &IF_NONE_MATCH)
+        .flatten()
+        .any(matches_etag)
 }
 
-fn values<'a>(headers: &'a HeaderMap, name: &HeaderName) -> impl Iterator<Item = Option<&'a str>> {
+fn header_values<'a>(
+    headers: &'a HeaderMap,
+    name: &HeaderName,
+) -> impl Iterator<Item = Option<&'a str>> {
     headers.get_all(name).map(|value| value.to_str().ok())
 }
 
@@ -76,8 +81,8 @@ impl Tag<'_> {
 }
 
 /// Parses a list of tags, which may contain commas. Returns `None` if it is malformed.
-fn tags(text: &str) -> Option<Vec<Tag<'_>>> {
-    const BLANK: [char; 2] = [' ', '\t'];
+fn parse_tags(text: &str) -> Option<Vec<Tag<'_>>> {
+    const WHITESPACE: [char; 2] = [' ', '\t'];
     let (mut tags, mut rest) = (Vec::new(), text);
     loop {
         rest = rest.trim_start_matches([' ', '\t', ',']);
@@ -88,7 +93,7 @@ fn tags(text: &str) -> Option<Vec<Tag<'_>>> {
             .strip_prefix("W/")
             .map_or((false, rest), |tag| (true, tag));
         let (text, after) = tag.strip_prefix('"')?.split_once('"')?;
-        rest = after.trim_start_matches(BLANK);
+        rest = after.trim_start_matches(WHITESPACE);
         if !rest.is_empty() && !rest.starts_with(',') {
             return None;
         }
@@ -114,15 +119,15 @@ mod tests {
     }
 
     #[test]
-    fn if_match_names_versions() {
-        let read = |values: &[&str]| if_match(&headers(&IF_MATCH, values));
-        let versions = |values: &[&str]| read(values).expect("tags").0;
+    fn if_match_is_parsed_into_versions() {
+        let parse = |values: &[&str]| if_match(&headers(&IF_MATCH, values));
+        let versions = |values: &[&str]| parse(values).expect("tags").0;
         assert_eq!(versions(&[]), None);
         assert_eq!((versions(&["*"]), versions(&["\"1\"", "*"])), (None, None));
         assert_eq!(versions(&["\"3\""]), Some(vec![3]));
         assert_eq!(versions(&["\"3\", \"4\",,\"a,b\""]), Some(vec![3, 4]));
         assert_eq!(versions(&["\"3\"", "\"4\""]), Some(vec![3, 4]));
-        for matches_nothing in [
+        for unmatchable_tag in [
             "W/\"3\"",
             "\"\"",
             "\"+3\"",
@@ -130,42 +135,43 @@ mod tests {
             "\"99999999999999999999\"",
             "\"abc\"",
         ] {
-            let expected = read(&[matches_nothing]).expect("a tag");
+            let expected = parse(&[unmatchable_tag]).expect("a tag");
             assert!(
-                expected.is_given() && !expected.allows(3),
-                "{matches_nothing}"
+                expected.is_specified() && !expected.allows(3),
+                "{unmatchable_tag}"
             );
         }
         for malformed in ["3", "\"3", "", ",", "\"3\" \"4\"", "w/\"3\"", "'3'"] {
-            assert!(read(&[malformed]).is_err(), "{malformed:?}");
+            assert!(parse(&[malformed]).is_err(), "{malformed:?}");
         }
     }
 
     #[test]
     fn if_none_match_accepts_weak_and_listed_tags() {
-        let knows = |values: &[&str]| is_known(&headers(&IF_NONE_MATCH, values), "\"abc\"");
+        let matches =
+            |values: &[&str]| is_not_modified(&headers(&IF_NONE_MATCH, values), "\"abc\"");
         assert!(
-            knows(&["\"abc\""])
-                && knows(&["W/\"abc\""])
-                && knows(&["\"x\", \"abc\""])
-                && knows(&["*"])
-                && knows(&["\"x\"", "\"abc\""])
+            matches(&["\"abc\""])
+                && matches(&["W/\"abc\""])
+                && matches(&["\"x\", \"abc\""])
+                && matches(&["*"])
+                && matches(&["\"x\"", "\"abc\""])
         );
-        assert!(!knows(&["\"abcd\""]) && !knows(&["abc"]) && !knows(&[""]) && !knows(&[]));
+        assert!(!matches(&["\"abcd\""]) && !matches(&["abc"]) && !matches(&[""]) && !matches(&[]));
     }
 
     proptest! {
         #[test]
-        fn tags_come_back_from_a_list(texts in proptest::collection::vec("[!#-~]{0,6}", 1..5), weak: bool) {
+        fn tag_list_round_trips(texts in proptest::collection::vec("[!#-~]{0,6}", 1..5), weak: bool) {
             let prefix = if weak { "W/" } else { "" };
             let list = texts.iter().map(|text| format!("{prefix}\"{text}\"")).collect::<Vec<_>>().join(" , ");
             let expected: Vec<Tag<'_>> = texts.iter().map(|text| Tag { is_weak: weak, text }).collect();
-            prop_assert_eq!(tags(&list), Some(expected));
+            prop_assert_eq!(parse_tags(&list), Some(expected));
         }
 
         #[test]
-        fn no_text_makes_reading_panic(text in ".*") {
-            let _ = tags(&text);
+        fn parsing_never_panics(text in ".*") {
+            let _ = parse_tags(&text);
         }
     }
 }

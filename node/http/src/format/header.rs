@@ -7,15 +7,15 @@ use curfew_service::error::{Kind, Problem};
 ///
 /// # Errors
 /// Fails if the header is repeated or is not visible ASCII.
-pub(crate) fn one_header<'a>(
+pub(crate) fn single_header<'a>(
     headers: &'a HeaderMap,
     name: &HeaderName,
 ) -> Result<Option<&'a str>, Problem> {
-    let mut sent = headers.get_all(name);
-    let Some(value) = sent.next() else {
+    let mut values = headers.get_all(name);
+    let Some(value) = values.next() else {
         return Ok(None);
     };
-    if sent.next().is_some() {
+    if values.next().is_some() {
         return Err(Problem::new(
             Kind::InvalidRequest,
             format!("the {name} header occurs more than once; send it once"),

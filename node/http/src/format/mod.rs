@@ -6,5 +6,5 @@ pub(crate) mod display;
 pub(crate) mod etag;
 pub(crate) mod form;
 pub(crate) mod header;
-pub(crate) mod page;
+pub(crate) mod pagination;
 pub(crate) mod query;

@@ -2,7 +2,7 @@
 //! credentials.
 
 use curfew_service::error::{Kind, Problem};
-use curfew_service::json::{holds_credential, printable};
+use curfew_service::json::{contains_credential, sanitize_name};
 
 /// Parameter names that are always rejected, because they usually carry credentials.
 const CREDENTIAL_NAMES: &[&str] = &[
@@ -29,7 +29,7 @@ impl Query {
     /// # Errors
     /// Fails on malformed encoding, credentials, and unknown or repeated parameters, checked in
     /// that order.
-    pub fn parse(text: &str, known: &[&str]) -> Result<Self, Problem> {
+    pub fn parse(text: &str, allowed: &[&str]) -> Result<Self, Problem> {
         let mut pairs: Vec<(String, String)> = Vec::new();
         for part in text.split('&').filter(|part| !part.is_empty()) {
             let (name, value) = part.split_once('=').unwrap_or((part, ""));
@@ -40,23 +40,23 @@ impl Query {
                 )
             };
             pairs.push((
-                decode(name, true).ok_or_else(malformed)?,
-                decode(value, true).ok_or_else(malformed)?,
+                percent_decode(name, true).ok_or_else(malformed)?,
+                percent_decode(value, true).ok_or_else(malformed)?,
             ));
         }
         if pairs.iter().any(|(name, value)| is_credential(name, value)) {
             let detail = "send credentials in the Authorization header or in the body. Replace this credential, because query strings end up in logs";
             return Err(Problem::new(Kind::CredentialInQuery, detail));
         }
-        for (at, (name, _)) in pairs.iter().enumerate() {
-            if !known.contains(&name.as_str()) {
+        for (index, (name, _)) in pairs.iter().enumerate() {
+            if !allowed.contains(&name.as_str()) {
                 return Err(Problem::new(
                     Kind::UnknownField,
-                    format!("unknown parameter {}", printable(name)),
+                    format!("unknown parameter {}", sanitize_name(name)),
                 ));
             }
-            if pairs.iter().take(at).any(|(earlier, _)| earlier == name) {
-                return Err(Problem::field(format!(
+            if pairs.iter().take(index).any(|(key, _)| key == name) {
+                return Err(Problem::invalid_field(format!(
                     "the parameter {name} occurs more than once; send it once"
                 )));
             }
@@ -67,7 +67,7 @@ impl Query {
     pub fn get(&self, name: &str) -> Option<&str> {
         self.0
             .iter()
-            .find(|(known, _)| known == name)
+            .find(|(key, _)| key == name)
             .map(|(_, value)| value.as_str())
     }
 
@@ -85,8 +85,8 @@ impl Query {
         } else {
             None
         };
-        let wrong = || {
-            Problem::field(format!(
+        let invalid = || {
+            Problem::invalid_field(format!(
                 "{name} must be a whole number from {} to {}",
                 range.start(),
                 range.end()
@@ -95,32 +95,32 @@ impl Query {
         number
             .filter(|number| range.contains(number))
             .map(Some)
-            .ok_or_else(wrong)
+            .ok_or_else(invalid)
     }
 }
 
 fn is_credential(name: &str, value: &str) -> bool {
-    let named = CREDENTIAL_NAMES
+    let has_credential_name = CREDENTIAL_NAMES
         .iter()
         .any(|known| name.eq_ignore_ascii_case(known));
-    named || holds_credential(name) || holds_credential(value)
+    has_credential_name || contains_credential(name) || contains_credential(value)
 }
 
 /// Decodes percent-encoding strictly. Returns `None` if the input is malformed or not UTF-8.
-pub(crate) fn decode(text: &str, form: bool) -> Option<String> {
+pub(crate) fn percent_decode(text: &str, plus_as_space: bool) -> Option<String> {
     let mut bytes = Vec::with_capacity(text.len());
     let mut rest = text.bytes();
     while let Some(byte) = rest.next() {
         bytes.push(match byte {
-            b'%' => hex(rest.next()?)? * 16 + hex(rest.next()?)?,
-            b'+' if form => b' ',
-            plain => plain,
+            b'%' => hex_value(rest.next()?)? * 16 + hex_value(rest.next()?)?,
+            b'+' if plus_as_space => b' ',
+            literal => literal,
         });
     }
     String::from_utf8(bytes).ok()
 }
 
-fn hex(digit: u8) -> Option<u8> {
+fn hex_value(digit: u8) -> Option<u8> {
     char::from(digit)
         .to_digit(16)
         .and_then(|value| u8::try_from(value).ok())
@@ -132,7 +132,7 @@ mod tests {
     use proptest::prelude::*;
 
     #[test]
-    fn parameters_are_read_once_and_by_name() {
+    fn parses_string_and_integer_parameters() {
         let query = Query::parse(
             "status=all&limit=10&cursor=a%2Bb+c",
             &["status", "limit", "cursor"],
@@ -159,19 +159,19 @@ mod tests {
     }
 
     #[test]
-    fn unknown_repeated_and_malformed_parameters_are_refused() {
-        let kind = |text: &str| Query::parse(text, &["limit"]).expect_err("refused").kind();
+    fn unknown_repeated_and_malformed_parameters_are_rejected() {
+        let kind = |text: &str| Query::parse(text, &["limit"]).expect_err("rejected").kind();
         assert_eq!(kind("limt=1"), Kind::UnknownField);
         assert_eq!(kind("limit=1&limit=2"), Kind::InvalidField);
         assert_eq!(kind("limit=%f"), Kind::InvalidRequest);
         assert_eq!(kind("limit=%ff"), Kind::InvalidRequest);
-        let number = |text: &str| {
+        let is_rejected = |text: &str| {
             Query::parse(text, &["limit"])
                 .expect("well-formed")
                 .number("limit", 1..=1000)
                 .is_err()
         };
-        for wrong in [
+        for invalid in [
             "limit=",
             "limit=+1",
             "limit=-1",
@@ -181,13 +181,13 @@ mod tests {
             "limit=1.0",
             "limit=a",
         ] {
-            assert!(number(wrong), "{wrong}");
+            assert!(is_rejected(invalid), "{invalid}");
         }
     }
 
     #[test]
-    fn a_credential_is_refused_wherever_it_hides() {
-        for wrong in [
+    fn credentials_are_rejected_in_names_and_values() {
+        for invalid in [
             "access_token=x",
             "Session_Token=x",
             "nonce=cft_abc",
@@ -199,15 +199,15 @@ mod tests {
             "x=1&cfk_abc=",
             "eyJh.eyJi.c",
         ] {
-            let problem = Query::parse(wrong, &["nonce", "limit"]).expect_err("a credential");
-            assert_eq!(problem.kind(), Kind::CredentialInQuery, "{wrong}");
+            let problem = Query::parse(invalid, &["nonce", "limit"]).expect_err("a credential");
+            assert_eq!(problem.kind(), Kind::CredentialInQuery, "{invalid}");
             assert!(!problem.detail().contains("cft_"));
         }
     }
 
     proptest! {
         #[test]
-        fn no_query_makes_reading_panic(text in ".*") {
+        fn parsing_never_panics(text in ".*") {
             let _ = Query::parse(&text, &["limit"]);
         }
     }

@@ -1,7 +1,7 @@
 //! Request admission. Validates the method, query string, API key, scope, and headers, and then
 //! waits until the node has reached the position that the client sent.
 //!
-//! `service/src/identify/mod.rs` identifies the caller.
+//! `service/src/auth/mod.rs` identifies the caller.
 
 use super::body::has_body;
 use super::call::{Call, Effect};
@@ -9,25 +9,25 @@ use super::console_cookie;
 use super::context::ApiContext;
 use super::oauth_client::{self, ClientApiKey};
 use super::route::{ListenerName, PathRoutes, Route, RouteAccess};
-use crate::format::header::one_header;
+use crate::format::header::single_header;
 use crate::format::query::Query;
 use actix_web::HttpRequest;
 use actix_web::dev::Payload;
 use actix_web::http::Method;
 use actix_web::http::header::{AUTHORIZATION, HeaderMap, HeaderName};
 use bytes::Bytes;
-use curfew_connection::awake::earliest_arrival;
+use curfew_connection::arrival_time::earliest_arrival;
 use curfew_crypto::tokens::{self, API_KEY_PREFIX, SessionToken};
 use curfew_model::domain::{SecretHash, TokenHash};
 use curfew_platform::clock::BootTime;
-use curfew_service::actors::Audited;
+use curfew_service::actors::AuditKind;
 use curfew_service::arrival::Arrival;
-use curfew_service::audit::AuditNote;
+use curfew_service::audit::AuditContext;
+use curfew_service::auth::{API_KEY_MAX_BYTES, is_api_key};
 use curfew_service::caller::Caller;
+use curfew_service::custom_token::{MALFORMED_TOKEN, hash_custom_token};
 use curfew_service::error::{Kind, Problem};
-use curfew_service::identify::{API_KEY_MAX_BYTES, is_api_key};
 use curfew_service::json::is_jwt;
-use curfew_service::own_token::{MALFORMED_TOKEN, hash_of_own};
 use curfew_service::scope::ApiScope;
 use std::rc::Rc;
 use std::sync::Arc;
@@ -47,39 +47,39 @@ impl Call {
         request: HttpRequest,
         payload: Payload,
         started: BootTime,
-        audit: Rc<AuditNote>,
+        audit: Rc<AuditContext>,
     ) -> Result<Self, Problem> {
         let route = path.find(request.method())?;
-        let is_of_proxy = matches!(route.access, RouteAccess::Proxy(_));
+        let is_proxy_route = matches!(route.access, RouteAccess::Proxy(_));
         // Ignore the query string on proxy routes, because it belongs to the user's original
         // request.
-        let query = if is_of_proxy {
+        let query = if is_proxy_route {
             Query::default()
         } else {
             Query::parse(request.uri().query().unwrap_or_default(), route.parameters)?
         };
-        let console = if path.listener == ListenerName::Admin {
+        let console_token = if path.listener == ListenerName::Admin {
             console_cookie::read(request.headers())
         } else {
             None
         };
         // Check freshness before reading the state. A later check wouldn't prove that the state was
         // fresh when it was read.
-        let stale_write = route.effect.changes() && !shared.cluster.freshness().fresh;
-        let arrival = Arrival::new(match route.effect.changes() {
+        let needs_catch_up = route.effect.is_write() && !shared.cluster.freshness().fresh;
+        let arrival = Arrival::new(match route.effect.is_write() {
             true => earliest_arrival(&shared.clock),
             false => started,
         });
         let mut call = Self {
             shared,
-            caller: Caller::NOBODY,
+            caller: Caller::UNAUTHENTICATED,
             query,
             started,
             is_local: path.is_local,
-            is_on_admin: path.listener == ListenerName::Admin,
+            is_admin_listener: path.listener == ListenerName::Admin,
             arrival,
             audit,
-            console,
+            console_token,
             pattern: route.pattern,
             effect: route.effect,
             body_limit: route.body_limit,
@@ -87,26 +87,31 @@ impl Call {
             request,
             payload: Some(payload),
             body: Bytes::new(),
-            name: None,
+            idempotency: None,
         };
         call.caller = call.identify(route.access).await?;
         // The service decides whether a new session is an impersonation that must be audited.
-        if let Some(kind) = route.audited().filter(|kind| *kind != Audited::Start) {
+        if let Some(kind) = route
+            .audit_kind()
+            .filter(|kind| *kind != AuditKind::Impersonation)
+        {
             call.audit.begin(kind, &call.caller);
         }
-        if route.audited() == Some(Audited::Read) {
-            call.only_reads();
+        if route.audit_kind() == Some(AuditKind::Read) {
+            call.mark_read_only();
         }
-        if !is_of_proxy {
+        if !is_proxy_route {
             check_headers(route, call.headers())?;
         }
-        if stale_write {
+        if needs_catch_up {
             call.service().catch_up().await?;
         }
         match route.effect {
             Effect::Read => call.wait_for_position().await?,
-            Effect::Write | Effect::CertainWrite | Effect::ClusterChange => call.take_key().await?,
-            Effect::Watch => {}
+            Effect::Write | Effect::StrictWrite | Effect::ClusterChange => {
+                call.read_idempotency_key().await?
+            }
+            Effect::Immediate => {}
         }
         Ok(call)
     }
@@ -115,37 +120,43 @@ impl Call {
     async fn identify(&mut self, access: RouteAccess) -> Result<Caller, Problem> {
         let shared = self.shared.clone();
         let (scope, caller) = match access {
-            RouteAccess::Open | RouteAccess::Provider => return Ok(Caller::NOBODY),
-            RouteAccess::AnyKey => return self.bearer_or_console().await,
-            RouteAccess::User => return shared.identify_user(user_token(self.headers())?).await,
-            RouteAccess::Metrics if shared.settings.metrics_public => return Ok(Caller::NOBODY),
-            RouteAccess::Metrics => (ApiScope::AdminRead, self.bearer_or_console().await?),
-            RouteAccess::Scope(scope) => (scope, self.bearer_or_console().await?),
-            RouteAccess::Proxy(scope) => {
-                (scope, shared.identify(&proxy_key(self.headers())?).await?)
+            RouteAccess::Open | RouteAccess::Provider => return Ok(Caller::UNAUTHENTICATED),
+            RouteAccess::AnyKey => return self.identify_by_key_or_cookie().await,
+            RouteAccess::User => {
+                return shared.identify_user(user_token_hash(self.headers())?).await;
             }
+            RouteAccess::Metrics if shared.settings.metrics_public => {
+                return Ok(Caller::UNAUTHENTICATED);
+            }
+            RouteAccess::Metrics => (ApiScope::AdminRead, self.identify_by_key_or_cookie().await?),
+            RouteAccess::Scope(scope) => (scope, self.identify_by_key_or_cookie().await?),
+            RouteAccess::Proxy(scope) => (
+                scope,
+                shared.identify(&proxy_key_hash(self.headers())?).await?,
+            ),
             RouteAccess::Client(scope) => {
-                let is_known = |hash: &SecretHash| shared.knows_api_key(hash);
+                let is_known = |hash: &SecretHash| shared.is_known_api_key(hash);
                 let ClientApiKey { hash, client_ids } =
-                    oauth_client::key_of(self, is_known).await?;
+                    oauth_client::extract_api_key(self, is_known).await?;
                 let caller = shared.identify(&hash).await?;
-                caller.need(scope)?;
-                if client_ids.is_empty() || client_ids.iter().any(|id| caller.is_called(id)) {
+                caller.require_scope(scope)?;
+                if client_ids.is_empty() || client_ids.iter().any(|id| caller.matches_client_id(id))
+                {
                     return Ok(caller);
                 }
                 let detail = "client_id must be the name or the id of this API key";
-                return Err(Problem::new(Kind::ApiKeyInvalid, detail).of_key(Some(hash)));
+                return Err(Problem::new(Kind::ApiKeyInvalid, detail).with_api_key_hash(Some(hash)));
             }
         };
-        caller.need(scope).map(|()| caller)
+        caller.require_scope(scope).map(|()| caller)
     }
 
-    async fn bearer_or_console(&self) -> Result<Caller, Problem> {
-        match self.checked_console()? {
+    async fn identify_by_key_or_cookie(&self) -> Result<Caller, Problem> {
+        match self.checked_console_token()? {
             Some(token) => self.shared.identify_console(token).await,
             None => {
                 self.shared
-                    .identify(&tokens::hash_key(bearer(self.headers())?))
+                    .identify(&tokens::hash_api_key(bearer_token(self.headers())?))
                     .await
             }
         }
@@ -153,34 +164,34 @@ impl Call {
 
     /// Returns the console cookie's token after checking the origin. Browsers attach cookies
     /// automatically, so the request could come from another site.
-    fn checked_console(&self) -> Result<Option<&SessionToken>, Problem> {
-        if self.console.is_some() {
-            console_cookie::must_be_from_console(
+    fn checked_console_token(&self) -> Result<Option<&SessionToken>, Problem> {
+        if self.console_token.is_some() {
+            console_cookie::require_same_origin(
                 self.headers(),
                 self.shared.settings.admin_has_tls,
             )?;
         }
-        Ok(self.console.as_ref())
+        Ok(self.console_token.as_ref())
     }
 
     /// Authenticates the caller on a public route that reveals more to callers with `scope`.
     ///
     /// # Errors
     /// Fails if the API key is missing or lacks the scope.
-    pub(crate) fn identify_for(&self, scope: ApiScope) -> Result<Caller, Problem> {
-        let caller = match self.checked_console()? {
+    pub(crate) fn identify_with_scope(&self, scope: ApiScope) -> Result<Caller, Problem> {
+        let caller = match self.checked_console_token()? {
             Some(token) => self.shared.console_caller(token)?,
             None => self
                 .shared
-                .current_caller(&tokens::hash_key(bearer(self.headers())?))?,
+                .identify_locally(&tokens::hash_api_key(bearer_token(self.headers())?))?,
         };
-        caller.need(scope).map(|()| caller)
+        caller.require_scope(scope).map(|()| caller)
     }
 }
 
 /// Returns the hash of the session token in the `Authorization` header.
-fn user_token(headers: &HeaderMap) -> Result<TokenHash, Problem> {
-    let bearer = one_header(headers, &AUTHORIZATION)?
+fn user_token_hash(headers: &HeaderMap) -> Result<TokenHash, Problem> {
+    let bearer = single_header(headers, &AUTHORIZATION)?
         .and_then(|text| text.split_once(' '))
         .filter(|(scheme, _)| scheme.eq_ignore_ascii_case("bearer"));
     let Some(text) = bearer.map(|(_, text)| text.trim()) else {
@@ -196,19 +207,19 @@ fn user_token(headers: &HeaderMap) -> Result<TokenHash, Problem> {
     if text.starts_with(API_KEY_PREFIX) {
         return invalid("this route requires the user's session token, not an API key");
     }
-    let made = SessionToken::parse(text).map(|token| token.hash());
-    made.or_else(|_| hash_of_own(text))
+    let hash = SessionToken::parse(text).map(|token| token.hash());
+    hash.or_else(|_| hash_custom_token(text))
         .or_else(|_| invalid(MALFORMED_TOKEN))
 }
 
 fn check_headers(route: &Route, headers: &HeaderMap) -> Result<(), Problem> {
-    let takes_body = match route.method {
+    let accepts_body = match route.method {
         Method::GET => false,
         // A `DELETE` that takes query parameters accepts the same values in a body.
         Method::DELETE => !route.parameters.is_empty(),
         _ => true,
     };
-    if !takes_body && has_body(headers) {
+    if !accepts_body && has_body(headers) {
         return Err(Problem::new(
             Kind::InvalidRequest,
             "this route does not accept a request body; send the request without one",
@@ -221,15 +232,15 @@ fn check_headers(route: &Route, headers: &HeaderMap) -> Result<(), Problem> {
 ///
 /// # Errors
 /// Fails if the header is missing, malformed, or repeated.
-fn bearer(headers: &HeaderMap) -> Result<&str, Problem> {
-    let mut sent = headers.get_all(AUTHORIZATION);
-    let Some(header) = sent.next() else {
+fn bearer_token(headers: &HeaderMap) -> Result<&str, Problem> {
+    let mut values = headers.get_all(AUTHORIZATION);
+    let Some(header) = values.next() else {
         return Err(Problem::new(
             Kind::ApiKeyMissing,
             "send an API key as Authorization: Bearer <key>",
         ));
     };
-    if sent.next().is_some() {
+    if values.next().is_some() {
         return Err(Problem::new(
             Kind::InvalidRequest,
             "the Authorization header occurs more than once; send it once",
@@ -270,8 +281,8 @@ fn bearer(headers: &HeaderMap) -> Result<&str, Problem> {
 ///
 /// # Errors
 /// Fails if the header is missing or repeated.
-fn proxy_key(headers: &HeaderMap) -> Result<SecretHash, Problem> {
-    let sent = one_header(headers, &PROXY_KEY)
+fn proxy_key_hash(headers: &HeaderMap) -> Result<SecretHash, Problem> {
+    let header = single_header(headers, &PROXY_KEY)
         .map_err(|problem| Problem::new(Kind::ApiKeyInvalid, problem.detail()))?;
     let missing = || {
         Problem::new(
@@ -279,7 +290,8 @@ fn proxy_key(headers: &HeaderMap) -> Result<SecretHash, Problem> {
             "the proxy must send an API key with the sessions:read scope in the Curfew-Api-Key header",
         )
     };
-    sent.map(|key| tokens::hash_key(key.trim()))
+    header
+        .map(|key| tokens::hash_api_key(key.trim()))
         .ok_or_else(missing)
 }
 
@@ -300,15 +312,15 @@ mod tests {
     }
 
     #[test]
-    fn key_is_read_from_one_bearer_header() {
+    fn api_key_requires_exactly_one_bearer_header() {
         for accepted in ["Bearer k", "bearer k", "BEARER k", "Bearer  k"] {
             assert_eq!(
-                bearer(&headers(&[accepted])).expect("a key"),
+                bearer_token(&headers(&[accepted])).expect("a key"),
                 "k",
                 "{accepted}"
             );
         }
-        let kind = |values: &[&str]| bearer(&headers(values)).expect_err("no key").kind();
+        let kind = |values: &[&str]| bearer_token(&headers(values)).expect_err("no key").kind();
         assert_eq!(kind(&[]), Kind::ApiKeyMissing);
         assert_eq!(kind(&["Basic dXNlcjpwYXNz"]), Kind::ApiKeyMissing);
         assert_eq!(kind(&["Bearer k", "Bearer k"]), Kind::InvalidRequest);

@@ -1,14 +1,14 @@
 //! Reads and strictly validates request bodies.
 
 use super::call::{BodyLimit, Call};
-use crate::format::form::{FORM, Form};
-use crate::format::header::one_header;
+use crate::format::form::{FORM_CONTENT_TYPE, Form};
+use crate::format::header::single_header;
 use actix_web::dev::Payload;
 use actix_web::http::header::{
     CONTENT_ENCODING, CONTENT_LENGTH, CONTENT_TYPE, HeaderMap, TRANSFER_ENCODING, UPGRADE,
 };
 use bytes::{Bytes, BytesMut};
-use curfew_connection::awake::earliest_arrival;
+use curfew_connection::arrival_time::earliest_arrival;
 use curfew_connection::connections::wake_soon;
 use curfew_platform::clock::wait;
 use curfew_service::error::{Kind, Problem};
@@ -21,12 +21,12 @@ use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
 /// Maximum body size for a batch of sessions.
-const MANY_SESSIONS_MAX_BYTES: usize = 4 << 20;
-const BODY_WAIT_MAX: Duration = Duration::from_secs(10);
+const BATCH_MAX_BYTES: usize = 4 << 20;
+const BODY_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The API key is checked again if the body arrives more than this many milliseconds after the
 /// headers.
-const IDENTITY_GOOD_MS: u64 = 100;
+const REVALIDATE_AFTER_MS: u64 = 100;
 
 impl Call {
     /// Reads the body as a JSON object.
@@ -35,36 +35,39 @@ impl Call {
     /// Fails if the content type is wrong, or if the body is too large, times out, or is not a JSON
     /// object.
     pub(crate) async fn body(&mut self) -> Result<JsonObject, Problem> {
-        self.body_of_type(&["application/json"]).await
+        self.body_with_content_type(&["application/json"]).await
     }
 
     /// Like [`Self::body`], but the session data in `field` doesn't count toward the regular size
     /// limit.
-    pub(crate) async fn body_with_data(&mut self, member: &str) -> Result<JsonObject, Problem> {
+    pub(crate) async fn body_with_data(&mut self, field: &str) -> Result<JsonObject, Problem> {
         let body = self.body().await;
-        let of_data = body.as_ref().map_or(0, |body| body.text_bytes(member));
+        let data_len = body.as_ref().map_or(0, |body| body.string_len(field));
         let max = self.shared.settings.body_max_bytes;
-        if self.body.len().saturating_sub(of_data) > max {
+        if self.body.len().saturating_sub(data_len) > max {
             return Err(too_large(max));
         }
         body
     }
 
     /// Reads and deserializes the JSON body.
-    pub(crate) async fn request<T: DeserializeOwned>(&mut self) -> Result<T, Problem> {
-        check_type(self.headers(), &["application/json"])?;
-        json::read(&self.bytes().await?)
+    pub(crate) async fn json<T: DeserializeOwned>(&mut self) -> Result<T, Problem> {
+        check_content_type(self.headers(), &["application/json"])?;
+        json::parse_request(&self.bytes().await?)
     }
 
     /// Like [`Self::body`], but accepts any of `content_types`.
-    pub(crate) async fn body_of_type(&mut self, types: &[&str]) -> Result<JsonObject, Problem> {
-        check_type(self.headers(), types)?;
+    pub(crate) async fn body_with_content_type(
+        &mut self,
+        content_types: &[&str],
+    ) -> Result<JsonObject, Problem> {
+        check_content_type(self.headers(), content_types)?;
         json::parse_object(&self.bytes().await?)
     }
 
     /// Reads the body as a URL-encoded form.
     pub(crate) async fn form(&mut self) -> Result<Form, Problem> {
-        check_type(self.headers(), &[FORM])?;
+        check_content_type(self.headers(), &[FORM_CONTENT_TYPE])?;
         Form::parse(&self.bytes().await?)
     }
 
@@ -74,15 +77,15 @@ impl Call {
         if has_body(self.headers()) && !self.bytes().await?.is_empty() {
             self.body().await
         } else {
-            Ok(JsonObject::none())
+            Ok(JsonObject::empty())
         }
     }
 
     /// Checks that the body is missing or an empty object.
-    pub(crate) async fn no_members(&mut self) -> Result<(), Problem> {
+    pub(crate) async fn require_empty_body(&mut self) -> Result<(), Problem> {
         self.optional_body()
             .await?
-            .read::<Nothing>()
+            .deserialize::<Nothing>()
             .map(|Nothing {}| ())
     }
 
@@ -92,26 +95,26 @@ impl Call {
     /// Fails if the body is too large, times out, or is truncated.
     pub(crate) async fn bytes(&mut self) -> Result<Bytes, Problem> {
         if let Some(payload) = self.payload.take() {
-            let began = self.shared.clock.boot();
-            let collected = collected(self.headers(), payload, self.body_max_bytes()).await;
-            self.body = collected.map_err(|problem| self.naming_the_setting(problem))?;
+            let read_start = self.shared.clock.boot();
+            let result = read_body(self.headers(), payload, self.body_max_bytes()).await;
+            self.body = result.map_err(|problem| self.add_setting_hint(problem))?;
             let now = self.shared.clock.boot();
             // Don't count a slow upload toward the write's age, unless the write was already late
             // before the body was read.
-            if now.ms_since(began) > IDENTITY_GOOD_MS && !self.arrival.is_late(began) {
+            if now.ms_since(read_start) > REVALIDATE_AFTER_MS && !self.arrival.is_late(read_start) {
                 self.arrival
-                    .not_before(earliest_arrival(&self.shared.clock));
+                    .advance_to(earliest_arrival(&self.shared.clock));
             }
-            if now.ms_since(self.started) > IDENTITY_GOOD_MS {
+            if now.ms_since(self.started) > REVALIDATE_AFTER_MS {
                 // A slow body must not allow a write with a key that was revoked in the meantime.
-                self.service().check_caller()?;
+                self.service().revalidate_caller()?;
             }
         }
         Ok(self.body.clone())
     }
 
     /// Adds the name of the limiting setting to an error about oversized session data.
-    fn naming_the_setting(&self, problem: Problem) -> Problem {
+    fn add_setting_hint(&self, problem: Problem) -> Problem {
         if problem.kind() == Kind::BodyTooLarge && self.body_limit == BodyLimit::Data {
             let detail = format!("{} (set by session_data_max_bytes)", problem.detail());
             Problem::new(Kind::BodyTooLarge, detail)
@@ -121,17 +124,17 @@ impl Call {
     }
 
     fn body_max_bytes(&self) -> usize {
-        let of_setting = self.shared.settings.body_max_bytes;
-        let of_data = || {
+        let body_limit = self.shared.settings.body_max_bytes;
+        let data_limit = || {
             let state = self.shared.cluster.view().read();
             usize::try_from(state.policy().session_data_max_bytes).unwrap_or(usize::MAX)
         };
         match self.body_limit {
-            BodyLimit::Setting => of_setting,
-            BodyLimit::Data => of_data(),
-            BodyLimit::ManySessions => MANY_SESSIONS_MAX_BYTES,
+            BodyLimit::Standard => body_limit,
+            BodyLimit::Data => data_limit(),
+            BodyLimit::Batch => BATCH_MAX_BYTES,
             // Base64 encodes three bytes as four characters.
-            BodyLimit::SettingAndData => of_setting.saturating_add(of_data().div_ceil(3) * 4),
+            BodyLimit::StandardPlusData => body_limit.saturating_add(data_limit().div_ceil(3) * 4),
         }
     }
 }
@@ -146,38 +149,41 @@ pub(crate) fn has_body(headers: &HeaderMap) -> bool {
 
 /// Checks that the body is uncompressed and has one of `content_types`. The only parameter allowed
 /// is `charset=utf-8`.
-pub(crate) fn check_type(headers: &HeaderMap, types: &[&str]) -> Result<(), Problem> {
-    let refuse = |what: &str| {
+pub(crate) fn check_content_type(
+    headers: &HeaderMap,
+    content_types: &[&str],
+) -> Result<(), Problem> {
+    let reject = |reason: &str| {
         Err(Problem::new(
             Kind::UnsupportedMediaType,
-            format!("{what}; send {}", types.join(" or ")),
+            format!("{reason}; send {}", content_types.join(" or ")),
         ))
     };
-    let Some(sent) = one_header(headers, &CONTENT_TYPE)? else {
-        return refuse("the Content-Type header is missing");
+    let Some(content_type) = single_header(headers, &CONTENT_TYPE)? else {
+        return reject("the Content-Type header is missing");
     };
-    let (essence, parameters) = sent.split_once(';').unwrap_or((sent, ""));
-    if !types
+    let (essence, parameters) = content_type.split_once(';').unwrap_or((content_type, ""));
+    if !content_types
         .iter()
-        .any(|known| essence.trim().eq_ignore_ascii_case(known))
+        .any(|allowed| essence.trim().eq_ignore_ascii_case(allowed))
     {
-        return refuse("the content type of the body is not supported");
+        return reject("the content type of the body is not supported");
     }
     let parameters = parameters.trim().to_ascii_lowercase();
     if !matches!(
         parameters.as_str(),
         "" | "charset=utf-8" | "charset=\"utf-8\""
     ) {
-        return refuse("charset=utf-8 is the only supported content type parameter");
+        return reject("charset=utf-8 is the only supported content type parameter");
     }
-    must_be_plain(headers)
+    require_uncompressed(headers)
 }
 
-pub(crate) fn must_be_plain(headers: &HeaderMap) -> Result<(), Problem> {
-    let is_plain = headers
+pub(crate) fn require_uncompressed(headers: &HeaderMap) -> Result<(), Problem> {
+    let is_uncompressed = headers
         .get(CONTENT_ENCODING)
         .is_none_or(|coding| coding.as_bytes().eq_ignore_ascii_case(b"identity"));
-    if is_plain {
+    if is_uncompressed {
         return Ok(());
     }
     Err(Problem::new(
@@ -191,73 +197,77 @@ pub(crate) fn must_be_plain(headers: &HeaderMap) -> Result<(), Problem> {
 /// # Errors
 /// Fails if the content type is wrong, or if the body is too large, times out, or is not a JSON
 /// object.
-pub async fn object_of(
+pub async fn read_json_object(
     headers: &HeaderMap,
     payload: Payload,
     max: usize,
 ) -> Result<JsonObject, Problem> {
-    check_type(headers, &["application/json"])?;
-    json::parse_object(&collected(headers, payload, max).await?)
+    check_content_type(headers, &["application/json"])?;
+    json::parse_object(&read_body(headers, payload, max).await?)
 }
 
 /// Reads an entire body of at most `max` bytes.
 ///
 /// # Errors
 /// Fails if the body is too large, times out, or is truncated.
-pub(crate) async fn collected(
+pub(crate) async fn read_body(
     headers: &HeaderMap,
     mut payload: Payload,
     max: usize,
 ) -> Result<Bytes, Problem> {
-    let announced = headers
+    let content_length = headers
         .get(CONTENT_LENGTH)
         .and_then(|length| length.to_str().ok()?.parse::<usize>().ok());
-    if announced.is_some_and(|length| length > max) {
+    if content_length.is_some_and(|length| length > max) {
         return Err(too_large(max));
     }
     // With `Upgrade: websocket`, actix treats everything after the headers as the body.
-    let end = announced.filter(|_| headers.contains_key(UPGRADE));
-    let mut collecting = pin!(collect(&mut payload, max, end));
+    let exact_len = content_length.filter(|_| headers.contains_key(UPGRADE));
+    let mut body_future = pin!(collect_chunks(&mut payload, max, exact_len));
     // Most bodies arrive with the headers. The server polls the request, decodes the body from the
     // same buffer, and immediately polls again. The first poll therefore needs no waker, and a
     // timer is needed only if the second poll is still pending.
-    let mut is_first = true;
-    let soon = poll_fn(|cx| {
-        if std::mem::take(&mut is_first) {
-            let polled = collecting
+    let mut is_first_poll = true;
+    let fast_path = poll_fn(|cx| {
+        if std::mem::take(&mut is_first_poll) {
+            let poll = body_future
                 .as_mut()
                 .poll(&mut Context::from_waker(Waker::noop()));
-            if polled.is_pending() {
+            if poll.is_pending() {
                 wake_soon(cx);
             }
-            return polled.map(Some);
+            return poll.map(Some);
         }
-        Poll::Ready(match collecting.as_mut().poll(cx) {
-            Poll::Ready(collected) => Some(collected),
+        Poll::Ready(match body_future.as_mut().poll(cx) {
+            Poll::Ready(result) => Some(result),
             Poll::Pending => None,
         })
     });
-    if let Some(collected) = soon.await {
-        return collected;
+    if let Some(result) = fast_path.await {
+        return result;
     }
-    let slow = |_| {
+    let timeout_error = |_| {
         Problem::new(
             Kind::BodyTimeout,
             format!(
                 "the body did not arrive within {} s",
-                BODY_WAIT_MAX.as_secs()
+                BODY_TIMEOUT.as_secs()
             ),
         )
     };
-    wait::timeout(BODY_WAIT_MAX, collecting)
+    wait::timeout(BODY_TIMEOUT, body_future)
         .await
-        .map_err(slow)?
+        .map_err(timeout_error)?
 }
 
 /// Reads until the body ends or `exact_len` bytes have arrived.
-async fn collect(payload: &mut Payload, max: usize, end: Option<usize>) -> Result<Bytes, Problem> {
-    let (mut first, mut all) = (Bytes::new(), BytesMut::new());
-    while end != Some(first.len() + all.len())
+async fn collect_chunks(
+    payload: &mut Payload,
+    max: usize,
+    exact_len: Option<usize>,
+) -> Result<Bytes, Problem> {
+    let (mut first, mut buffer) = (Bytes::new(), BytesMut::new());
+    while exact_len != Some(first.len() + buffer.len())
         && let Some(chunk) = payload.next().await
     {
         let mut chunk = chunk.map_err(|_| {
@@ -266,21 +276,25 @@ async fn collect(payload: &mut Payload, max: usize, end: Option<usize>) -> Resul
                 "the body ended before it was complete",
             )
         })?;
-        if let Some(end) = end {
-            chunk.truncate(end - first.len() - all.len());
+        if let Some(exact_len) = exact_len {
+            chunk.truncate(exact_len - first.len() - buffer.len());
         }
-        if first.len() + all.len() + chunk.len() > max {
+        if first.len() + buffer.len() + chunk.len() > max {
             return Err(too_large(max));
         }
-        if first.is_empty() && all.is_empty() {
+        if first.is_empty() && buffer.is_empty() {
             // Most bodies arrive in one chunk, which need not be copied.
             first = chunk;
         } else {
-            all.extend_from_slice(&std::mem::take(&mut first));
-            all.extend_from_slice(&chunk);
+            buffer.extend_from_slice(&std::mem::take(&mut first));
+            buffer.extend_from_slice(&chunk);
         }
     }
-    Ok(if all.is_empty() { first } else { all.freeze() })
+    Ok(if buffer.is_empty() {
+        first
+    } else {
+        buffer.freeze()
+    })
 }
 
 fn too_large(max: usize) -> Problem {

@@ -1,7 +1,7 @@
 //! An admitted request, with its caller and parameters.
 
 use super::context::ApiContext;
-use crate::format::header::one_header;
+use crate::format::header::single_header;
 use crate::format::query::{self, Query};
 use actix_web::dev::Payload;
 use actix_web::http::header::{HeaderMap, HeaderName};
@@ -12,7 +12,7 @@ use curfew_crypto::tokens::SessionToken;
 use curfew_model::domain::{AuditRecord, Idempotency};
 use curfew_platform::clock::BootTime;
 use curfew_service::arrival::Arrival;
-use curfew_service::audit::AuditNote;
+use curfew_service::audit::AuditContext;
 use curfew_service::call::ServiceCall;
 use curfew_service::caller::Caller;
 use curfew_service::error::Problem;
@@ -35,18 +35,18 @@ pub enum Effect {
     Write,
     /// Like [`Self::Write`], but the node catches up with a quorum first. Used for writes that
     /// grant access or depend on the current state.
-    CertainWrite,
+    StrictWrite,
     /// Changes the cluster outside its replicated state. `apply` can't detect retries of these
     /// changes, so the node checks for a recorded write first.
     ClusterChange,
     /// Runs without waiting for `Curfew-Position` or for the node to catch up.
-    Watch,
+    Immediate,
 }
 
 impl Effect {
     #[must_use]
-    pub fn changes(self) -> bool {
-        matches!(self, Self::Write | Self::CertainWrite | Self::ClusterChange)
+    pub fn is_write(self) -> bool {
+        matches!(self, Self::Write | Self::StrictWrite | Self::ClusterChange)
     }
 }
 
@@ -54,13 +54,13 @@ impl Effect {
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum BodyLimit {
     /// The `api.body_max_bytes` setting.
-    Setting,
+    Standard,
     /// The body is session data, limited by the policy's `session_data_max_bytes`.
     Data,
     /// 4 MiB, for a batch of sessions and their data.
-    ManySessions,
+    Batch,
     /// The standard limit plus space for Base64-encoded session data.
-    SettingAndData,
+    StandardPlusData,
 }
 
 /// An admitted request.
@@ -72,11 +72,11 @@ pub(crate) struct Call {
     pub(crate) started: BootTime,
     /// Whether the listener accepts connections only from this machine.
     pub(crate) is_local: bool,
-    pub(crate) is_on_admin: bool,
+    pub(crate) is_admin_listener: bool,
     pub(super) arrival: Arrival,
-    pub(super) audit: Rc<AuditNote>,
+    pub(super) audit: Rc<AuditContext>,
     /// The session token from the console cookie, if any.
-    pub(super) console: Option<SessionToken>,
+    pub(super) console_token: Option<SessionToken>,
     /// The path pattern of the route.
     pub(super) pattern: &'static str,
     pub(super) effect: Effect,
@@ -88,7 +88,7 @@ pub(crate) struct Call {
     /// The body, once it has been read.
     pub(super) body: Bytes,
     /// Identifies a write that has an `Idempotency-Key`, so that a retry is recognized.
-    pub(super) name: Option<Idempotency>,
+    pub(super) idempotency: Option<Idempotency>,
 }
 
 impl Call {
@@ -98,14 +98,14 @@ impl Call {
             service: &self.shared.service,
             caller: &self.caller,
             arrival: &self.arrival,
-            idempotency: self.name.as_ref(),
+            idempotency: self.idempotency.as_ref(),
             audit: &self.audit,
         }
     }
 
     /// Returns whether the node must catch up with a quorum before executing this request.
-    pub(crate) fn must_be_certain(&self) -> bool {
-        self.effect == Effect::CertainWrite
+    pub(crate) fn requires_catch_up(&self) -> bool {
+        self.effect == Effect::StrictWrite
     }
 
     pub(crate) fn is_head(&self) -> bool {
@@ -113,7 +113,7 @@ impl Call {
     }
 
     /// HTTP/1.0 has no chunked encoding, so a stream must end by closing the connection.
-    pub(crate) fn end_by_closing(&self, response: &mut HttpResponse) {
+    pub(crate) fn adapt_stream_for_http10(&self, response: &mut HttpResponse) {
         if self.request.version() < Version::HTTP_11 {
             response.head_mut().no_chunking(true);
             response
@@ -131,52 +131,52 @@ impl Call {
     /// # Errors
     /// Fails if the header is repeated or is not visible ASCII.
     pub(crate) fn header(&self, name: &HeaderName) -> Result<Option<&str>, Problem> {
-        one_header(self.headers(), name)
+        single_header(self.headers(), name)
     }
 
     /// Returns the decoded path parameter `name`.
     ///
     /// # Errors
     /// Fails if the value is not percent-encoded UTF-8.
-    pub(crate) fn part(&self, name: &str) -> Result<String, Problem> {
+    pub(crate) fn path_param(&self, name: &str) -> Result<String, Problem> {
         // Use the raw path: the router decodes its parameters lossily.
-        let mut parts = self
+        let mut segments = self
             .pattern
             .split('/')
             .zip(self.request.uri().path().split('/'));
-        let raw = parts.find_map(|(pattern, raw)| named_part(pattern, name, raw));
-        raw.and_then(|raw| query::decode(raw, false))
+        let raw = segments.find_map(|(pattern, raw)| extract_param(pattern, name, raw));
+        raw.and_then(|raw| query::percent_decode(raw, false))
             .ok_or_else(|| {
-                Problem::field(format!("{name} in the path must be percent-encoded UTF-8"))
+                Problem::invalid_field(format!("{name} in the path must be percent-encoded UTF-8"))
             })
     }
 
-    pub(crate) fn has_part(&self, name: &str) -> bool {
+    pub(crate) fn has_path_param(&self, name: &str) -> bool {
         self.pattern
             .split('/')
-            .any(|pattern| named_part(pattern, name, "").is_some())
+            .any(|pattern| extract_param(pattern, name, "").is_some())
     }
 
-    pub(crate) fn console(&self) -> Option<&SessionToken> {
-        self.console.as_ref()
+    pub(crate) fn console_token(&self) -> Option<&SessionToken> {
+        self.console_token.as_ref()
     }
 
     /// Records the request's target and the caller's reason. Has no effect unless the route is
     /// audited.
-    pub(crate) fn selects(&self, target: Option<String>, reason: Option<&String>) {
-        self.audit.selects(target, reason.map(String::as_str));
+    pub(crate) fn set_audit_target(&self, target: Option<String>, reason: Option<&String>) {
+        self.audit.set_target(target, reason.map(String::as_str));
     }
 
     /// Takes the audit record that was prepared for an identity provider's request.
-    pub(crate) fn audit_record(&self) -> AuditRecord {
+    pub(crate) fn take_audit_record(&self) -> AuditRecord {
         self.request.extensions_mut().remove().unwrap_or_default()
     }
 
     /// Marks the request as read-only for auditing.
-    pub(crate) fn only_reads(&self) {
-        if self.console.is_some() {
+    pub(crate) fn mark_read_only(&self) {
+        if self.console_token.is_some() {
             // The console polls every few seconds, and its sign-in is already audited.
-            self.audit.forget();
+            self.audit.discard();
         }
     }
 
@@ -191,26 +191,26 @@ impl Call {
 }
 
 /// The ID of the session, user, or key that a request concerns. Only a keyed hash of it is logged.
-pub(crate) struct About(pub(crate) Box<[u8]>);
+pub(crate) struct LogSubject(pub(crate) Box<[u8]>);
 
 /// Adds a keyed hash of `id` to the request's log line.
-pub(crate) fn about(response: &mut HttpResponse, id: &[u8]) {
-    response.extensions_mut().insert(About(id.into()));
+pub(crate) fn set_log_subject(response: &mut HttpResponse, id: &[u8]) {
+    response.extensions_mut().insert(LogSubject(id.into()));
 }
 
 /// Like [`set_log_subject`], but for reads, which are logged only at `debug`.
-pub(crate) fn read_about(response: &mut HttpResponse, id: &[u8]) {
+pub(crate) fn set_debug_log_subject(response: &mut HttpResponse, id: &[u8]) {
     if tracing::enabled!(target: LOG_TARGET, tracing::Level::DEBUG) {
-        about(response, id);
+        set_log_subject(response, id);
     }
 }
 
 /// Extracts the value of `{name}` from one path segment. The pattern may have a suffix, as in
 /// `{kid}.pem`.
-fn named_part<'a>(pattern: &str, name: &str, raw: &'a str) -> Option<&'a str> {
-    let (named, ending) = pattern.strip_prefix('{')?.split_once('}')?;
-    if named == name {
-        raw.strip_suffix(ending)
+fn extract_param<'a>(pattern: &str, name: &str, raw: &'a str) -> Option<&'a str> {
+    let (param_name, suffix) = pattern.strip_prefix('{')?.split_once('}')?;
+    if param_name == name {
+        raw.strip_suffix(suffix)
     } else {
         None
     }

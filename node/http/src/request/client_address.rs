@@ -20,15 +20,15 @@ pub(crate) fn client_address(
     if !is_trusted(client) {
         return client;
     }
-    type Read = fn(&str) -> Option<IpAddr>;
-    let (name, read): (_, Read) = if headers.contains_key(X_FORWARDED_FOR) {
-        (X_FORWARDED_FOR, address)
+    type Parser = fn(&str) -> Option<IpAddr>;
+    let (name, parse): (_, Parser) = if headers.contains_key(X_FORWARDED_FOR) {
+        (X_FORWARDED_FOR, parse_address)
     } else {
-        (FORWARDED, of_element)
+        (FORWARDED, parse_forwarded_element)
     };
-    for element in last_first(headers, &name) {
+    for element in reversed_elements(headers, &name) {
         // If an element is malformed, fall back to the last known proxy.
-        let Some(address) = read(element) else { break };
+        let Some(address) = parse(element) else { break };
         client = address;
         if !is_trusted(client) {
             break;
@@ -38,7 +38,10 @@ pub(crate) fn client_address(
 }
 
 /// Iterates over a comma-separated header in reverse.
-fn last_first<'a>(headers: &'a HeaderMap, name: &HeaderName) -> impl Iterator<Item = &'a str> {
+fn reversed_elements<'a>(
+    headers: &'a HeaderMap,
+    name: &HeaderName,
+) -> impl Iterator<Item = &'a str> {
     let values: Vec<_> = headers.get_all(name).collect();
     // Treat a non-ASCII value as a malformed element.
     let elements = values
@@ -57,26 +60,26 @@ fn split_from_end(text: &str, separator: char) -> impl Iterator<Item = &str> {
     iter::from_fn(move || {
         let text = rest?;
         let mut is_quoted = false;
-        let at = text.rfind(|c: char| {
+        let index = text.rfind(|c: char| {
             is_quoted ^= c == '"';
             c == separator && !is_quoted
         });
-        rest = at.map(|at| &text[..at]);
-        Some(at.map_or(text, |at| &text[at + separator.len_utf8()..]))
+        rest = index.map(|index| &text[..index]);
+        Some(index.map_or(text, |index| &text[index + separator.len_utf8()..]))
     })
 }
 
 /// Parses the address in a `Forwarded` element (RFC 7239), such as `for=192.0.2.60;proto=http`.
-fn of_element(element: &str) -> Option<IpAddr> {
+fn parse_forwarded_element(element: &str) -> Option<IpAddr> {
     let pairs = split_from_end(element, ';').filter_map(|pair| pair.split_once('='));
     let mut nodes = pairs
         .filter(|(name, _)| name.trim().eq_ignore_ascii_case("for"))
         .map(|(_, node)| node.trim());
-    address(nodes.next()?).filter(|_| nodes.next().is_none())
+    parse_address(nodes.next()?).filter(|_| nodes.next().is_none())
 }
 
 /// Parses an IP address with an optional port, quotes, and brackets.
-fn address(text: &str) -> Option<IpAddr> {
+fn parse_address(text: &str) -> Option<IpAddr> {
     let text = text
         .strip_prefix('"')
         .and_then(|text| text.strip_suffix('"'))
@@ -97,11 +100,11 @@ mod tests {
     use super::*;
     use actix_web::http::header::HeaderValue;
 
-    fn client(peer: &str, sent: &[(HeaderName, &str)]) -> String {
+    fn client(peer: &str, pairs: &[(HeaderName, &str)]) -> String {
         let trusted = ["127.0.0.1", "10.0.0.0/8", "fd00::/8"]
             .map(|network| network.parse().expect("a network"));
         let mut headers = HeaderMap::new();
-        for (name, value) in sent {
+        for (name, value) in pairs {
             headers.append(
                 name.clone(),
                 HeaderValue::from_bytes(value.as_bytes()).expect("a header value"),
@@ -140,7 +143,7 @@ mod tests {
     }
 
     #[test]
-    fn forwarded_header_is_read_too() {
+    fn falls_back_to_forwarded_header() {
         for (list, expected) in [
             ("for=203.0.113.9;proto=https;by=10.0.0.1", "203.0.113.9"),
             ("by=10.0.0.1; For=\"203.0.113.9:4711\"", "203.0.113.9"),
@@ -173,7 +176,7 @@ mod tests {
     }
 
     #[test]
-    fn only_a_trusted_peer_names_the_client() {
+    fn untrusted_or_malformed_forwarding_headers_are_ignored() {
         assert_eq!(
             client(
                 "203.0.113.7:5000",
@@ -201,7 +204,7 @@ mod tests {
     }
 
     #[test]
-    fn network_contains_its_addresses_only() {
+    fn network_contains_only_addresses_in_range() {
         for (network, inside, outside) in [
             ("10.0.0.7", "10.0.0.7", "10.0.0.6"),
             ("10.0.0.7", "::ffff:10.0.0.7", "::10.0.0.7"),
@@ -223,8 +226,8 @@ mod tests {
     }
 
     #[test]
-    fn text_that_is_no_network_is_refused() {
-        for wrong in [
+    fn invalid_network_is_rejected() {
+        for invalid in [
             "",
             "proxy",
             "10.0.0",
@@ -236,7 +239,7 @@ mod tests {
             "10.0.0.1:80",
             "::ffff:10.0.0.0/8",
         ] {
-            assert!(wrong.parse::<IpNetwork>().is_err(), "{wrong}");
+            assert!(invalid.parse::<IpNetwork>().is_err(), "{invalid}");
         }
         for text in ["10.0.0.7", "10.0.0.0/8", "fd00::/8"] {
             assert_eq!(text.parse::<IpNetwork>().unwrap().to_string(), text);

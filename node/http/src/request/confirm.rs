@@ -3,10 +3,10 @@
 
 use super::call::Call;
 use super::context::ApiContext;
-use curfew_consensus::feed::{LeaseCountUnknown, Report, WaitingVerifiers, Why};
+use curfew_consensus::feed::{AckReport, IncompleteReason, UnackedReason, UnackedVerifiers};
 use curfew_consensus::raft::{
-    ConfirmPlace, Confirmable, Confirmed, NodeConfirmed, NodeReply, Reports, UnvouchedGroup,
-    WhyUnvouched,
+    ConfirmOutcome, ConfirmPermit, ConfirmProgress, ConfirmTarget, NodeConfirmStatus,
+    NodeConfirmation, UntrackedGroup, UntrackedReason,
 };
 use curfew_model::domain::NodeId;
 use curfew_platform::clock::BootTime;
@@ -20,7 +20,7 @@ use tokio::sync::watch;
 
 /// Maximum number of verifier groups listed in `waited_for` or `unbounded`. The counts still
 /// include every group.
-const NAMED_MAX: usize = 64;
+const LISTED_GROUPS_MAX: usize = 64;
 
 /// How far a revocation must propagate before the node responds.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize, JsonSchema)]
@@ -42,11 +42,13 @@ impl ConfirmLevel {
         match text {
             None | Some("quorum") => Ok(Self::Quorum),
             Some("everywhere") => Ok(Self::Everywhere),
-            Some(_) => Err(Problem::field("confirm must be quorum or everywhere")),
+            Some(_) => Err(Problem::invalid_field(
+                "confirm must be quorum or everywhere",
+            )),
         }
     }
 
-    pub(crate) fn confirms(self) -> bool {
+    pub(crate) fn is_everywhere(self) -> bool {
         self == Self::Everywhere
     }
 
@@ -57,12 +59,12 @@ impl ConfirmLevel {
     pub(crate) async fn wait(
         self,
         call: &Call,
-        written: &mut AppliedWrite,
+        write: &mut AppliedWrite,
     ) -> Result<Option<Confirmation>, Problem> {
-        match self.begin(call, written).await? {
-            Some(confirming) => {
-                let result = confirming.finish(watch::Sender::default()).await?;
-                Ok(Some(result.confirmed))
+        match self.begin(call, write).await? {
+            Some(pending) => {
+                let result = pending.finish(watch::Sender::default()).await?;
+                Ok(Some(result.summary))
             }
             None => Ok(None),
         }
@@ -75,72 +77,74 @@ impl ConfirmLevel {
     pub(crate) async fn begin(
         self,
         call: &Call,
-        written: &mut AppliedWrite,
-    ) -> Result<Option<Confirming>, Problem> {
+        write: &mut AppliedWrite,
+    ) -> Result<Option<PendingConfirmation>, Problem> {
         if self == Self::Quorum {
             return Ok(None);
         }
         let shared = call.shared.clone();
-        let (place, what) = written.take_to_confirm();
-        let place = match place {
-            Some(place) => Some(place),
+        let (permit, target) = write.take_pending_confirmation();
+        let permit = match permit {
+            Some(permit) => Some(permit),
             // A retry has no permit yet, although its revocation is already applied.
-            None => call.service().confirm_place(true).await.map_err(|_| {
+            None => call.service().acquire_confirm_permit(true).await.map_err(|_| {
                 let detail = "the revocation was applied, but this node cannot confirm it now. Retry later with the same Idempotency-Key";
                 Problem::new(Kind::OutcomeUnknown, detail)
             })?,
         };
-        let Some(place) = place else { return Ok(None) };
-        let what = what.unwrap_or_else(|| shared.cluster.confirmable(written.index));
-        Ok(Some(Confirming {
+        let Some(permit) = permit else {
+            return Ok(None);
+        };
+        let target = target.unwrap_or_else(|| shared.cluster.confirm_target(write.index));
+        Ok(Some(PendingConfirmation {
             shared,
             started: call.started,
-            what,
-            place,
+            target,
+            permit,
         }))
     }
 }
 
 /// A confirmation that holds a permit and is ready to run.
-pub(crate) struct Confirming {
+pub(crate) struct PendingConfirmation {
     shared: Arc<ApiContext>,
     started: BootTime,
-    what: Confirmable,
-    place: ConfirmPlace,
+    target: ConfirmTarget,
+    permit: ConfirmPermit,
 }
 
-impl Confirming {
+impl PendingConfirmation {
     /// Waits until the revocation is confirmed, publishing the nodes' reports to `progress`.
     ///
     /// # Errors
     /// See [`ConfirmLevel::wait`].
     pub(crate) async fn finish(
         self,
-        received: watch::Sender<Reports>,
+        progress: watch::Sender<ConfirmProgress>,
     ) -> Result<ConfirmResult, Problem> {
         let Self {
             shared,
             started,
-            what,
-            place,
+            target,
+            permit,
         } = self;
-        match shared.cluster.confirm(what, place, received).await {
-            Some(confirmed) => {
-                let nodes = confirmed.nodes.iter();
+        match shared.cluster.confirm(target, permit, progress).await {
+            Some(outcome) => {
+                let nodes = outcome.nodes.iter();
                 let nodes = nodes.map(|node| NodeProgress::new(node, started)).collect();
-                let confirmed = Confirmation {
+                let summary = Confirmation {
                     elapsed_us: shared.clock.boot().us_since(started),
-                    ..Confirmation::new(shared.cluster.node_id(), confirmed)
+                    ..Confirmation::new(shared.cluster.node_id(), outcome)
                 };
-                Ok(ConfirmResult { confirmed, nodes })
+                Ok(ConfirmResult { summary, nodes })
             }
-            None => Err(shutting_down()),
+            None => Err(shutdown_error()),
         }
     }
 }
 
 /// Returns the error for a confirmation interrupted by shutdown.
-pub(crate) fn shutting_down() -> Problem {
+pub(crate) fn shutdown_error() -> Problem {
     Problem::new(
         Kind::OutcomeUnknown,
         "the revocation was applied, but not confirmed: this node is shutting down. Retry on another node",
@@ -150,24 +154,24 @@ pub(crate) fn shutting_down() -> Problem {
 /// A confirmation's summary and per-node results.
 #[derive(Clone)]
 pub(crate) struct ConfirmResult {
-    pub(crate) confirmed: Confirmation,
+    pub(crate) summary: Confirmation,
     pub(crate) nodes: Vec<NodeProgress>,
 }
 
 impl ConfirmResult {
     /// Truncates the lists of groups and API keys without changing the totals.
-    pub(crate) fn shorten(&mut self, most: usize) {
+    pub(crate) fn truncate(&mut self, max_len: usize) {
         let Confirmation {
             waited_for,
             unbounded,
             unbounded_more,
             ..
-        } = &mut self.confirmed;
-        *unbounded_more += unbounded.len().saturating_sub(most) as u64;
-        unbounded.truncate(most);
-        waited_for.truncate(most);
+        } = &mut self.summary;
+        *unbounded_more += unbounded.len().saturating_sub(max_len) as u64;
+        unbounded.truncate(max_len);
+        waited_for.truncate(max_len);
         for verifiers in self.nodes.iter_mut().flat_map(|node| &mut node.verifiers) {
-            verifiers.api_keys.truncate(most);
+            verifiers.api_keys.truncate(max_len);
         }
     }
 }
@@ -224,15 +228,15 @@ pub struct VerifierProgress {
 
 impl NodeProgress {
     /// `started` is when the request arrived.
-    pub(crate) fn new(node: &NodeConfirmed, started: BootTime) -> Self {
-        let applied = match node.reply {
-            NodeReply::Applied => Some(true),
-            NodeReply::Behind => Some(false),
-            NodeReply::Silent | NodeReply::Left => None,
+    pub(crate) fn new(node: &NodeConfirmation, started: BootTime) -> Self {
+        let applied = match node.status {
+            NodeConfirmStatus::Applied => Some(true),
+            NodeConfirmStatus::Behind => Some(false),
+            NodeConfirmStatus::Unresponsive | NodeConfirmStatus::Removed => None,
         };
-        let reported = node.verifiers.as_ref().filter(|_| applied == Some(true));
-        let verifiers = reported.map(|report| {
-            let Report {
+        let report = node.verifiers.as_ref().filter(|_| applied == Some(true));
+        let verifiers = report.map(|report| {
+            let AckReport {
                 acked,
                 waiting,
                 expired: lease_expired,
@@ -256,7 +260,7 @@ impl NodeProgress {
             applied,
             verifiers,
             applied_after_us: node.applied_at.map(|at| at.us_since(started)),
-            refused_after_us: node.refused_at.map(|at| at.us_since(started)),
+            refused_after_us: node.completed_at.map(|at| at.us_since(started)),
         }
     }
 }
@@ -306,79 +310,82 @@ pub struct Unbounded {
 impl Confirmation {
     /// Reclassifies `count` verifiers as unbounded. Older verifiers acknowledge events that they
     /// don't understand, so they may still accept the credentials.
-    pub(crate) fn with_older_verifiers(mut self, older: u64) -> Self {
-        let older = older.min(self.verifiers.acked);
-        self.verifiers.acked -= older;
-        self.verifiers.unbounded += older;
+    pub(crate) fn with_older_verifiers(mut self, count: u64) -> Self {
+        let count = count.min(self.verifiers.acked);
+        self.verifiers.acked -= count;
+        self.verifiers.unbounded += count;
         self
     }
 
-    fn new(own: NodeId, confirmed: Confirmed) -> Self {
-        let Confirmed {
-            early,
+    fn new(local_id: NodeId, outcome: ConfirmOutcome) -> Self {
+        let ConfirmOutcome {
+            completed_early,
             nodes,
-            leavers_unknown,
-            unbounded_verifiers,
-        } = confirmed;
+            removed_nodes_unknown,
+            untracked_verifiers,
+        } = outcome;
         let (waited_for, unbounded) = (Vec::new(), Vec::new());
-        let (all_nodes, verifiers) = (NodeCounts::default(), VerifierCounts::default());
-        let mut shape = Self {
-            nodes: all_nodes,
+        let (node_counts, verifiers) = (NodeCounts::default(), VerifierCounts::default());
+        let mut confirmation = Self {
+            nodes: node_counts,
             verifiers,
-            early,
+            early: completed_early,
             elapsed_us: 0,
             waited_for,
             unbounded,
-            unbounded_more: unbounded_verifiers.more,
+            unbounded_more: untracked_verifiers.omitted,
         };
-        if leavers_unknown && !early {
-            shape.waited_for.push(WaitedFor {
-                node_id: own,
+        if removed_nodes_unknown && !completed_early {
+            confirmation.waited_for.push(WaitedFor {
+                node_id: local_id,
                 why: "members_unknown".into(),
                 api_key: None,
                 verifiers: None,
             });
         }
         for node in nodes {
-            shape.add(node);
+            confirmation.add_node(node);
         }
-        shape
-            .unbounded
-            .extend(unbounded_verifiers.groups.into_iter().map(uncounted));
-        shape
+        confirmation.unbounded.extend(
+            untracked_verifiers
+                .groups
+                .into_iter()
+                .map(untracked_to_unbounded),
+        );
+        confirmation
     }
 
-    fn add(
+    fn add_node(
         &mut self,
-        NodeConfirmed {
+        NodeConfirmation {
             node_id,
-            reply,
+            status,
             verifiers,
             ..
-        }: NodeConfirmed,
+        }: NodeConfirmation,
     ) {
         self.nodes.total += 1;
-        match why_not_applied(reply) {
+        match unapplied_reason(status) {
             None => self.nodes.acked += 1,
-            Some(why) => {
+            Some(reason) => {
                 self.nodes.lease_expired += 1;
                 self.waited_for.push(WaitedFor {
                     node_id,
-                    why: why.into(),
+                    why: reason.into(),
                     api_key: None,
-                    verifiers: verifiers.as_ref().map(|it| it.waiting),
+                    verifiers: verifiers.as_ref().map(|report| report.waiting),
                 });
                 // The node didn't respond, so this group's API key is unknown. The keys are listed
                 // with the untracked verifiers.
-                let accepting = verifiers
+                let unbounded_count = verifiers
                     .as_ref()
-                    .map(|it| it.unbounded)
-                    .filter(|number| *number > 0);
-                self.unbounded.extend(accepting.map(|_| Unbounded {
+                    .map(|report| report.unbounded)
+                    .filter(|count| *count > 0);
+                self.unbounded.extend(unbounded_count.map(|_| Unbounded {
                     node_id,
-                    why: why.into(),
+                    why: reason.into(),
                     api_key: None,
-                    verifiers: accepting,
+                    verifiers: unbounded_count,
                     accept_seconds: None,
                 }));
             }
@@ -388,56 +395,60 @@ impl Confirmation {
         }
     }
 
-    fn add_verifiers(&mut self, node_id: NodeId, report: Report) {
-        let Report {
+    fn add_verifiers(&mut self, node_id: NodeId, report: AckReport) {
+        let AckReport {
             acked,
             waiting,
             expired,
             unbounded,
-            doubt,
+            incomplete_reason,
             rows,
             ..
         } = report;
-        let all = &mut self.verifiers;
-        all.acked += acked;
-        all.lease_expired += waiting + expired;
-        all.unbounded += unbounded;
-        all.total += acked + waiting + expired + unbounded;
+        let totals = &mut self.verifiers;
+        totals.acked += acked;
+        totals.lease_expired += waiting + expired;
+        totals.unbounded += unbounded;
+        totals.total += acked + waiting + expired + unbounded;
         // An early confirmation accounted for every lease, so no report remains incomplete.
-        let doubt = doubt.filter(|_| !self.early).map(|doubt| match doubt {
-            LeaseCountUnknown::Young => "restarted",
-            LeaseCountUnknown::Forgotten => "many_gone",
-        });
-        self.waited_for.extend(doubt.map(|why| WaitedFor {
-            node_id,
-            why: why.into(),
-            api_key: None,
-            verifiers: None,
-        }));
+        let incomplete_reason =
+            incomplete_reason
+                .filter(|_| !self.early)
+                .map(|reason| match reason {
+                    IncompleteReason::RecentlyStarted => "restarted",
+                    IncompleteReason::Evicted => "many_gone",
+                });
+        self.waited_for
+            .extend(incomplete_reason.map(|reason| WaitedFor {
+                node_id,
+                why: reason.into(),
+                api_key: None,
+                verifiers: None,
+            }));
         for row in rows {
-            self.name(node_id, row);
+            self.add_unacked_group(node_id, row);
         }
     }
 
-    fn name(
+    fn add_unacked_group(
         &mut self,
         node_id: NodeId,
-        WaitingVerifiers {
+        UnackedVerifiers {
             key_name,
-            why,
+            reason,
             accept_seconds,
             verifiers,
-        }: WaitingVerifiers,
+        }: UnackedVerifiers,
     ) {
-        let why = match why {
-            Why::Silent => "not_acknowledged",
-            Why::Gone | Why::Expired => "gone",
+        let reason = match reason {
+            UnackedReason::Unresponsive => "not_acknowledged",
+            UnackedReason::Disconnected | UnackedReason::Expired => "gone",
         };
         if accept_seconds.is_some() {
-            if self.unbounded.len() < NAMED_MAX {
+            if self.unbounded.len() < LISTED_GROUPS_MAX {
                 self.unbounded.push(Unbounded {
                     node_id,
-                    why: why.into(),
+                    why: reason.into(),
                     api_key: Some(key_name),
                     verifiers: Some(verifiers),
                     accept_seconds,
@@ -445,41 +456,47 @@ impl Confirmation {
             }
             return;
         }
-        if self.waited_for.len() >= NAMED_MAX {
+        if self.waited_for.len() >= LISTED_GROUPS_MAX {
             return;
         }
         self.waited_for.push(WaitedFor {
             node_id,
-            why: why.into(),
+            why: reason.into(),
             api_key: Some(key_name),
             verifiers: Some(verifiers),
         });
     }
 }
 
-fn why_not_applied(reply: NodeReply) -> Option<&'static str> {
-    match reply {
-        NodeReply::Applied => None,
-        NodeReply::Behind => Some("behind"),
-        NodeReply::Silent => Some("no_answer"),
-        NodeReply::Left => Some("removed"),
+fn unapplied_reason(status: NodeConfirmStatus) -> Option<&'static str> {
+    match status {
+        NodeConfirmStatus::Applied => None,
+        NodeConfirmStatus::Behind => Some("behind"),
+        NodeConfirmStatus::Unresponsive => Some("no_answer"),
+        NodeConfirmStatus::Removed => Some("removed"),
     }
 }
 
 /// Converts a group of verifiers that a node can't count to an `unbounded` entry.
-fn uncounted(UnvouchedGroup { node_id, key, why }: UnvouchedGroup) -> Unbounded {
-    let why = match why {
-        WhyUnvouched::Node(reply) => why_not_applied(reply).unwrap_or("unknown"),
-        WhyUnvouched::Restarted => "restarted",
-        WhyUnvouched::Forgotten => "many_gone",
-        WhyUnvouched::KeysUnknown => "keys_unknown",
+fn untracked_to_unbounded(
+    UntrackedGroup {
+        node_id,
+        key,
+        reason,
+    }: UntrackedGroup,
+) -> Unbounded {
+    let reason = match reason {
+        UntrackedReason::NodeUnconfirmed(status) => unapplied_reason(status).unwrap_or("unknown"),
+        UntrackedReason::Restarted => "restarted",
+        UntrackedReason::Evicted => "many_gone",
+        UntrackedReason::KeysUnknown => "keys_unknown",
     };
     let (api_key, accept_seconds) = key
         .map(|key| (key.key_name.clone(), key.accept_seconds))
         .unzip();
     Unbounded {
         node_id,
-        why: why.into(),
+        why: reason.into(),
         api_key,
         verifiers: None,
         accept_seconds,
@@ -488,7 +505,7 @@ fn uncounted(UnvouchedGroup { node_id, key, why }: UnvouchedGroup) -> Unbounded 
 
 #[expect(
     clippy::trivially_copy_pass_by_ref,
-    reason = "serde hands out references"
+    reason = "serde passes a reference"
 )]
 fn is_zero(number: &u64) -> bool {
     *number == 0
@@ -497,97 +514,101 @@ fn is_zero(number: &u64) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use curfew_consensus::raft::UnboundedVerifiers;
-    use curfew_state::Accepting;
+    use curfew_consensus::raft::UntrackedVerifiers;
+    use curfew_state::StaleAcceptance;
     use serde_json::json;
     use std::sync::Arc;
 
-    fn row(why: Why, accept_seconds: Option<u64>, verifiers: u64) -> WaitingVerifiers {
-        WaitingVerifiers {
+    fn row(reason: UnackedReason, accept_seconds: Option<u64>, verifiers: u64) -> UnackedVerifiers {
+        UnackedVerifiers {
             key_name: "app".into(),
-            why,
+            reason,
             accept_seconds,
             verifiers,
         }
     }
 
-    fn node(node_id: NodeId, reply: NodeReply, verifiers: Option<Report>) -> NodeConfirmed {
-        NodeConfirmed {
+    fn node(
+        node_id: NodeId,
+        status: NodeConfirmStatus,
+        verifiers: Option<AckReport>,
+    ) -> NodeConfirmation {
+        NodeConfirmation {
             node_id,
-            reply,
+            status,
             verifiers,
             applied_at: None,
-            refused_at: None,
+            completed_at: None,
         }
     }
 
     #[test]
-    fn counts_add_up_and_every_group_is_named() {
+    fn confirmation_sums_counts_and_lists_every_group() {
         let rows = vec![
-            row(Why::Silent, None, 1),
-            row(Why::Gone, Some(60), 2),
-            row(Why::Expired, None, 1),
+            row(UnackedReason::Unresponsive, None, 1),
+            row(UnackedReason::Disconnected, Some(60), 2),
+            row(UnackedReason::Expired, None, 1),
         ];
-        let report = Report {
+        let report = AckReport {
             complete: false,
             acked: 4,
             waiting: 1,
             expired: 1,
             unbounded: 2,
-            doubt: Some(LeaseCountUnknown::Young),
+            incomplete_reason: Some(IncompleteReason::RecentlyStarted),
             rows,
-            ..Report::default()
+            ..AckReport::default()
         };
-        let last_known = Report {
+        let last_known = AckReport {
             waiting: 7,
             unbounded: 1,
-            ..Report::default()
+            ..AckReport::default()
         };
         let nodes = vec![
-            node(1, NodeReply::Applied, Some(report)),
-            node(2, NodeReply::Silent, Some(last_known)),
-            node(3, NodeReply::Behind, None),
-            node(4, NodeReply::Left, None),
+            node(1, NodeConfirmStatus::Applied, Some(report)),
+            node(2, NodeConfirmStatus::Unresponsive, Some(last_known)),
+            node(3, NodeConfirmStatus::Behind, None),
+            node(4, NodeConfirmStatus::Removed, None),
         ];
-        let key = Arc::new(Accepting {
+        let key = Arc::new(StaleAcceptance {
             index: 3,
             key_name: "edge".into(),
             accept_seconds: 30,
         });
-        let group = |node_id, why| UnvouchedGroup {
+        let group = |node_id, reason| UntrackedGroup {
             node_id,
             key: Some(key.clone()),
-            why,
+            reason,
         };
-        let unknown = UnvouchedGroup {
+        let unknown = UntrackedGroup {
             node_id: 1,
             key: None,
-            why: WhyUnvouched::KeysUnknown,
+            reason: UntrackedReason::KeysUnknown,
         };
-        let silent = WhyUnvouched::Node(NodeReply::Silent);
+        let unresponsive = UntrackedReason::NodeUnconfirmed(NodeConfirmStatus::Unresponsive);
         let groups = vec![
-            group(1, WhyUnvouched::Restarted),
-            group(2, silent),
-            group(3, WhyUnvouched::Forgotten),
+            group(1, UntrackedReason::Restarted),
+            group(2, unresponsive),
+            group(3, UntrackedReason::Evicted),
             unknown,
         ];
-        let unbounded_verifiers = UnboundedVerifiers { groups, more: 5 };
-        let shape = serde_json::to_value(Confirmation::new(
+        let untracked_verifiers = UntrackedVerifiers { groups, omitted: 5 };
+        let confirmation = serde_json::to_value(Confirmation::new(
             1,
-            Confirmed {
-                early: false,
+            ConfirmOutcome {
+                completed_early: false,
                 nodes,
-                leavers_unknown: true,
-                unbounded_verifiers,
+                removed_nodes_unknown: true,
+                untracked_verifiers,
             },
         ))
         .expect("JSON");
         assert_eq!(
-            shape["nodes"],
+            confirmation["nodes"],
             json!({"acked": 1, "lease_expired": 3, "total": 4})
         );
         assert_eq!(
-            shape["verifiers"],
+            confirmation["verifiers"],
             json!({"acked": 4, "lease_expired": 9, "unbounded": 3, "total": 16})
         );
         let waited_for = json!([
@@ -599,7 +620,7 @@ mod tests {
             {"node_id": 3, "why": "behind"},
             {"node_id": 4, "why": "removed"},
         ]);
-        assert_eq!(shape["waited_for"], waited_for);
+        assert_eq!(confirmation["waited_for"], waited_for);
         let unbounded = json!([
             {"node_id": 1, "why": "gone", "api_key": "app", "verifiers": 2, "accept_seconds": 60},
             {"node_id": 2, "why": "no_answer", "verifiers": 1},
@@ -609,38 +630,40 @@ mod tests {
             {"node_id": 1, "why": "keys_unknown"},
         ]);
         assert_eq!(
-            (&shape["unbounded"], &shape["unbounded_more"]),
+            (&confirmation["unbounded"], &confirmation["unbounded_more"]),
             (&unbounded, &json!(5))
         );
     }
 
     #[test]
     fn list_is_bounded_but_counts_are_complete() {
-        let report = |n: u64| Report {
+        let report = |n: u64| AckReport {
             waiting: 16,
-            rows: (0..16).map(|_| row(Why::Silent, None, n)).collect(),
-            ..Report::default()
+            rows: (0..16)
+                .map(|_| row(UnackedReason::Unresponsive, None, n))
+                .collect(),
+            ..AckReport::default()
         };
         let nodes = (1..=32)
-            .map(|id| node(id, NodeReply::Applied, Some(report(1))))
+            .map(|id| node(id, NodeConfirmStatus::Applied, Some(report(1))))
             .collect();
-        let shape = Confirmation::new(
+        let confirmation = Confirmation::new(
             1,
-            Confirmed {
-                early: false,
+            ConfirmOutcome {
+                completed_early: false,
                 nodes,
-                leavers_unknown: false,
-                unbounded_verifiers: UnboundedVerifiers::default(),
+                removed_nodes_unknown: false,
+                untracked_verifiers: UntrackedVerifiers::default(),
             },
         );
         assert_eq!(
-            (shape.waited_for.len(), shape.verifiers.total),
-            (NAMED_MAX, 512)
+            (confirmation.waited_for.len(), confirmation.verifiers.total),
+            (LISTED_GROUPS_MAX, 512)
         );
     }
 
     #[test]
-    fn unknown_confirm_value_is_refused() {
+    fn unknown_confirm_value_is_rejected() {
         assert_eq!(
             ConfirmLevel::parse(None).expect("absent"),
             ConfirmLevel::Quorum

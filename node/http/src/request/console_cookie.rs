@@ -1,7 +1,7 @@
 //! The console's cookie. It contains a session token that represents the API key that was used to
 //! sign in.
 
-use crate::format::header::one_header;
+use crate::format::header::single_header;
 use actix_web::http::header::{AUTHORIZATION, COOKIE, HOST, HeaderMap, HeaderName, ORIGIN};
 use curfew_crypto::tokens::SessionToken;
 use curfew_service::error::{Kind, Problem};
@@ -43,23 +43,23 @@ pub(crate) fn read(headers: &HeaderMap) -> Option<SessionToken> {
 /// Returns whether an `Authorization` value could contain an API key. An authenticating proxy
 /// forwards either the browser's proxy credentials or a JWT.
 fn may_be_api_key(value: &str) -> bool {
-    let (scheme, sent) = value.split_once(' ').unwrap_or((value, ""));
-    scheme.eq_ignore_ascii_case("bearer") && !is_jwt(sent.trim_start())
+    let (scheme, credentials) = value.split_once(' ').unwrap_or((value, ""));
+    scheme.eq_ignore_ascii_case("bearer") && !is_jwt(credentials.trim_start())
 }
 
 /// Checks that the request comes from a page that this listener served.
 ///
 /// With HTTPS, the browser has verified the hostname. Without it, an attacker's domain could
 /// resolve to this machine (DNS rebinding), so the host must be `localhost` or a loopback address.
-pub(crate) fn must_be_from_console(headers: &HeaderMap, has_tls: bool) -> Result<(), Problem> {
-    let host = must_be_this_host(headers, has_tls)?;
-    let site = one_header(headers, &HeaderName::from_static("sec-fetch-site"))?;
-    let origin = one_header(headers, &ORIGIN)?.unwrap_or_default();
-    let over_http = origin
+pub(crate) fn require_same_origin(headers: &HeaderMap, has_tls: bool) -> Result<(), Problem> {
+    let host = require_allowed_host(headers, has_tls)?;
+    let site = single_header(headers, &HeaderName::from_static("sec-fetch-site"))?;
+    let origin = single_header(headers, &ORIGIN)?.unwrap_or_default();
+    let http_origin = origin
         .strip_prefix("http://")
-        .filter(|_| is_this_machine(host));
-    let is_of_this_origin = origin.strip_prefix("https://").or(over_http) == Some(host);
-    if site.map_or(is_of_this_origin, |site| site == "same-origin") {
+        .filter(|_| is_loopback_host(host));
+    let is_same_origin = origin.strip_prefix("https://").or(http_origin) == Some(host);
+    if site.map_or(is_same_origin, |site| site == "same-origin") {
         return Ok(());
     }
     Err(Problem::new(
@@ -69,16 +69,16 @@ pub(crate) fn must_be_from_console(headers: &HeaderMap, has_tls: bool) -> Result
 }
 
 /// Returns the `Host` header, or an error if the console may not be served under that name.
-pub(crate) fn must_be_this_host(headers: &HeaderMap, has_tls: bool) -> Result<&str, Problem> {
-    let host = one_header(headers, &HOST)?.unwrap_or_default();
-    if has_tls || is_this_machine(host) {
+pub(crate) fn require_allowed_host(headers: &HeaderMap, has_tls: bool) -> Result<&str, Problem> {
+    let host = single_header(headers, &HOST)?.unwrap_or_default();
+    if has_tls || is_loopback_host(host) {
         return Ok(host);
     }
     let detail = "without HTTPS, the console works only at localhost or 127.0.0.1. If this request was forwarded by a TLS proxy, set admin.behind_tls_proxy = true";
     Err(Problem::new(Kind::InvalidRequest, detail))
 }
 
-fn is_this_machine(host: &str) -> bool {
+fn is_loopback_host(host: &str) -> bool {
     let name = match host.rsplit_once(':') {
         Some((name, port)) if port.bytes().all(|byte| byte.is_ascii_digit()) => name,
         _ => host,
@@ -98,9 +98,9 @@ mod tests {
     use super::*;
     use actix_web::http::header::HeaderValue;
 
-    fn headers(sent: &[(&'static str, &str)]) -> HeaderMap {
+    fn headers(pairs: &[(&'static str, &str)]) -> HeaderMap {
         let mut headers = HeaderMap::new();
-        for (name, value) in sent {
+        for (name, value) in pairs {
             headers.append(
                 HeaderName::from_static(name),
                 HeaderValue::from_str(value).expect("a header value"),
@@ -110,9 +110,9 @@ mod tests {
     }
 
     #[test]
-    fn only_the_console_itself_may_use_the_cookie() {
-        let checked = |host: &str, other: (&'static str, &str), tls| {
-            must_be_from_console(&headers(&[("host", host), other]), tls)
+    fn cookie_requires_same_origin_request() {
+        let check = |host: &str, header: (&'static str, &str), tls| {
+            require_same_origin(&headers(&[("host", host), header]), tls)
                 .map_err(|problem| problem.kind())
         };
         for host in [
@@ -123,12 +123,12 @@ mod tests {
             "127.0.0.1",
         ] {
             assert_eq!(
-                checked(host, ("sec-fetch-site", "same-origin"), false),
+                check(host, ("sec-fetch-site", "same-origin"), false),
                 Ok(()),
                 "{host}"
             );
             assert_eq!(
-                checked(host, ("origin", &format!("http://{host}")), false),
+                check(host, ("origin", &format!("http://{host}")), false),
                 Ok(()),
                 "{host}"
             );
@@ -141,20 +141,20 @@ mod tests {
             "",
         ] {
             assert_eq!(
-                checked(host, ("sec-fetch-site", "same-origin"), false),
+                check(host, ("sec-fetch-site", "same-origin"), false),
                 Err(Kind::InvalidRequest),
                 "{host}"
             );
         }
         assert_eq!(
-            checked("curfew.example", ("sec-fetch-site", "same-origin"), true),
+            check("curfew.example", ("sec-fetch-site", "same-origin"), true),
             Ok(())
         );
         assert_eq!(
-            checked("curfew.example", ("origin", "https://curfew.example"), true),
+            check("curfew.example", ("origin", "https://curfew.example"), true),
             Ok(())
         );
-        for other in [
+        for header in [
             ("sec-fetch-site", "same-site"),
             ("sec-fetch-site", "cross-site"),
             ("sec-fetch-site", "none"),
@@ -164,36 +164,36 @@ mod tests {
             ("accept", "*/*"),
         ] {
             assert_eq!(
-                checked("curfew.example", other, true),
+                check("curfew.example", header, true),
                 Err(Kind::InvalidRequest),
-                "{other:?}"
+                "{header:?}"
             );
         }
     }
 
     #[test]
-    fn cookie_counts_only_without_an_api_key() {
+    fn api_key_takes_precedence_over_cookie() {
         let token = SessionToken::from_bytes([7; 32]);
-        let sent = format!("theme=dark; {NAME}={}; x=y", token.reveal());
-        let read = |sent: &[(&'static str, &str)]| read(&headers(sent)).map(|token| token.hash());
-        assert_eq!(read(&[("cookie", &sent)]), Some(token.hash()));
+        let cookie = format!("theme=dark; {NAME}={}; x=y", token.reveal());
+        let read = |pairs: &[(&'static str, &str)]| read(&headers(pairs)).map(|token| token.hash());
+        assert_eq!(read(&[("cookie", &cookie)]), Some(token.hash()));
         assert_eq!(
-            read(&[("cookie", &sent), ("authorization", "Bearer k")]),
+            read(&[("cookie", &cookie), ("authorization", "Bearer k")]),
             None
         );
-        for of_a_proxy in [
+        for proxy_credentials in [
             "Basic dXNlcjpwYXNz",
             "Bearer eyJh.eyJz.c2ln",
             "Negotiate YII=",
         ] {
             assert_eq!(
-                read(&[("cookie", &sent), ("authorization", of_a_proxy)]),
+                read(&[("cookie", &cookie), ("authorization", proxy_credentials)]),
                 Some(token.hash()),
-                "{of_a_proxy}"
+                "{proxy_credentials}"
             );
         }
         assert_eq!(
-            read(&[("cookie", &format!("{NAME}=; {sent}"))]),
+            read(&[("cookie", &format!("{NAME}=; {cookie}"))]),
             Some(token.hash())
         );
         assert_eq!(

@@ -1,18 +1,18 @@
 //! The node components and settings that all requests share.
 
-use super::kept_responses::KeptResponses;
 use super::receipt_quota::ReceiptQuota;
-use curfew_connection::shown::ShownCertificates;
+use super::response_cache::ResponseCache;
+use curfew_connection::certificate_tracker::CertificateTracker;
 use curfew_consensus::feed::Hub;
 use curfew_consensus::raft::Cluster;
 use curfew_crypto::secret::{LogKey, SecretRing};
 use curfew_model::domain::{NodeTiming, SecretHash};
 use curfew_platform::clock::{Clock, wait};
 use curfew_service::actors::Actors;
-use curfew_service::node::{Service, SigningKeySource};
 use curfew_service::outbound::network::IpNetwork;
-use curfew_service::outbound::{Outbound, OutboundRules};
-use curfew_service::refusals::RefusalCounts;
+use curfew_service::outbound::{OutboundClient, OutboundRules};
+use curfew_service::rejections::RejectionCounts;
+use curfew_service::service::{Service, SigningKeySource};
 use curfew_telemetry::Telemetry;
 use std::ops::Deref;
 use std::sync::atomic::{AtomicBool, AtomicU64};
@@ -63,7 +63,7 @@ pub struct ApiDeps {
     /// them again.
     pub secrets: Arc<SecretRing>,
     /// The hash of the root key in this node's settings. It is valid until the cluster has formed.
-    pub own_root: Option<SecretHash>,
+    pub configured_root_key: Option<SecretHash>,
     /// Restricts outbound requests to identity providers and webhook receivers.
     pub outbound: OutboundRules,
     pub telemetry: Telemetry,
@@ -77,11 +77,11 @@ pub(crate) struct ApiContext {
     pub(crate) log_key: LogKey,
     pub(crate) telemetry: Telemetry,
     pub(crate) settings: HttpSettings,
-    pub(crate) kept_responses: KeptResponses,
+    pub(crate) response_cache: ResponseCache,
     /// Limits concurrent scans of all sessions.
-    pub(crate) scans: Arc<Semaphore>,
+    pub(crate) scan_permits: Arc<Semaphore>,
     pub(crate) receipt_quota: ReceiptQuota,
-    pub(crate) shown: Arc<ShownCertificates>,
+    pub(crate) certificates: Arc<CertificateTracker>,
     /// When a client that cannot fail over last used this node's own address, or 0 if none has.
     pub(crate) used_directly_at: AtomicU64,
 }
@@ -95,7 +95,7 @@ impl Deref for ApiContext {
 }
 
 impl ApiContext {
-    pub(crate) fn new(deps: ApiDeps, shown: Arc<ShownCertificates>) -> Self {
+    pub(crate) fn new(deps: ApiDeps, certificates: Arc<CertificateTracker>) -> Self {
         Self {
             service: Arc::new(Service {
                 cluster: deps.cluster,
@@ -103,13 +103,13 @@ impl ApiContext {
                 keys: deps.keys,
                 clock: deps.clock,
                 secrets: deps.secrets,
-                own_root: deps.own_root,
+                configured_root_key: deps.configured_root_key,
                 user_fields: deps.settings.user_fields.clone(),
-                unknown_keys: Semaphore::new(UNKNOWN_KEYS_MAX),
-                reported_cuts: Mutex::default(),
-                refusals: RefusalCounts::default(),
+                unknown_key_permits: Semaphore::new(UNKNOWN_KEYS_MAX),
+                logged_lifetime_caps: Mutex::default(),
+                rejections: RejectionCounts::default(),
                 key_locks: Default::default(),
-                outbound: Outbound::new(deps.outbound),
+                outbound: OutboundClient::new(deps.outbound),
                 provider_keys: Default::default(),
                 provider_limits: Default::default(),
                 draining: AtomicBool::new(false),
@@ -118,20 +118,20 @@ impl ApiContext {
             log_key: deps.log_key,
             telemetry: deps.telemetry,
             settings: deps.settings,
-            kept_responses: KeptResponses::default(),
-            scans: Arc::new(Semaphore::new(SCANS_MAX)),
+            response_cache: ResponseCache::default(),
+            scan_permits: Arc::new(Semaphore::new(SCANS_MAX)),
             receipt_quota: ReceiptQuota::default(),
-            shown,
+            certificates,
             used_directly_at: AtomicU64::new(0),
         }
     }
 }
 
 /// Evicts expired responses from one cache shard per second until the node stops.
-pub(crate) async fn sweep_responses(node: Weak<ApiContext>) {
-    for part in 0.. {
+pub(crate) async fn sweep_response_cache(node: Weak<ApiContext>) {
+    for shard in 0.. {
         let Some(node) = node.upgrade() else { return };
-        node.kept_responses.sweep(part, node.cluster.now());
+        node.response_cache.sweep(shard, node.cluster.now());
         drop(node);
         wait::sleep(Duration::from_secs(1)).await;
     }

@@ -16,52 +16,53 @@ use curfew_telemetry::names;
 /// A request that only reads the state.
 pub(crate) trait ReadRequest: Sized {
     /// The result of [`Self::evaluate`].
-    type Found;
+    type Output;
 
-    const LEVEL: ReadConsistency = ReadConsistency::PreferStrict;
+    const DEFAULT_CONSISTENCY: ReadConsistency = ReadConsistency::PreferStrict;
 
     /// Parses the parameters and the body.
-    async fn read(call: &mut Call) -> Result<Self, Problem>;
+    async fn parse(call: &mut Call) -> Result<Self, Problem>;
 
     /// Looks up the result in the state. A rejection that may be based on outdated state is
     /// reevaluated after a barrier.
-    fn decide(&self, call: &Call, state: &State, now: Timestamp) -> Result<Self::Found, Problem>;
+    fn evaluate(&self, call: &Call, state: &State, now: Timestamp)
+    -> Result<Self::Output, Problem>;
 
     /// Builds the response.
-    fn answer(&self, call: &Call, found: Self::Found) -> HandlerResult;
+    fn respond(&self, call: &Call, output: Self::Output) -> HandlerResult;
 }
 
 /// A request that may change the state.
 pub(crate) trait WriteRequest: Sized {
     /// Parses the parameters and the body. Checks that depend on the state or the time belong in
     /// [`Self::execute`], which is skipped for a replay.
-    async fn read(call: &mut Call) -> Result<Self, Problem>;
+    async fn parse(call: &mut Call) -> Result<Self, Problem>;
 
     /// Performs the write. Runs again if a rejection may have been based on outdated state.
-    async fn act(&mut self, call: &Call) -> Result<AppliedWrite, Unwritten>;
+    async fn execute(&mut self, call: &Call) -> Result<AppliedWrite, EarlyReturn>;
 
     /// Builds the response, both for the original request and for retries with the same
     /// `Idempotency-Key`.
-    async fn answer(&self, call: &Call, written: AppliedWrite) -> HandlerResult;
+    async fn respond(&self, call: &Call, write: AppliedWrite) -> HandlerResult;
 }
 
 /// The reason that [`WriteRequest::execute`] returned without an applied write.
-pub(crate) enum Unwritten {
+pub(crate) enum EarlyReturn {
     /// The response to a request that needed no write.
-    Answer(Box<HttpResponse>),
+    Response(Box<HttpResponse>),
     /// The write was rejected, or its outcome is unknown.
-    Refused(Problem),
+    Error(Problem),
 }
 
-impl From<HttpResponse> for Unwritten {
+impl From<HttpResponse> for EarlyReturn {
     fn from(response: HttpResponse) -> Self {
-        Self::Answer(Box::new(response))
+        Self::Response(Box::new(response))
     }
 }
 
-impl From<Problem> for Unwritten {
+impl From<Problem> for EarlyReturn {
     fn from(problem: Problem) -> Self {
-        Self::Refused(problem)
+        Self::Error(problem)
     }
 }
 
@@ -70,14 +71,15 @@ impl From<Problem> for Unwritten {
 /// # Errors
 /// Fails if the route rejects the request or the node can't guarantee the requested consistency.
 pub(crate) async fn read<R: ReadRequest>(mut call: Call) -> HandlerResult {
-    let request = R::read(&mut call).await?;
-    let level = ReadConsistency::parse(call.query.get("consistency"), R::LEVEL)?;
-    let found = level
-        .decide(call.service(), |state, now| {
-            request.decide(&call, state, now)
+    let request = R::parse(&mut call).await?;
+    let consistency =
+        ReadConsistency::parse(call.query.get("consistency"), R::DEFAULT_CONSISTENCY)?;
+    let output = consistency
+        .run_query(call.service(), |state, now| {
+            request.evaluate(&call, state, now)
         })
         .await?;
-    request.answer(&call, found)
+    request.respond(&call, output)
 }
 
 /// Handles a write request. If a write with the same `Idempotency-Key` was already applied, replays
@@ -87,47 +89,47 @@ pub(crate) async fn read<R: ReadRequest>(mut call: Call) -> HandlerResult {
 /// Fails if the route rejects the request. If the rejection may be based on outdated state, the
 /// node first catches up and retries.
 pub(crate) async fn write<W: WriteRequest>(mut call: Call) -> HandlerResult {
-    let before = idempotency::known_before(&call).await?;
-    let mut request = W::read(&mut call).await?;
-    if let Some(written) = before {
-        return answer_again(&call, &request, written).await;
+    let previous_write = idempotency::find_recorded_write(&call).await?;
+    let mut request = W::parse(&mut call).await?;
+    if let Some(write) = previous_write {
+        return replay_response(&call, &request, write).await;
     }
-    let mut is_certain = call.must_be_certain();
-    if is_certain {
+    let mut is_caught_up = call.requires_catch_up();
+    if is_caught_up {
         call.service().catch_up().await?;
     }
     loop {
-        let (problem, may_be_behind) = match request.act(&call).await {
-            Ok(written) => match answer(&call, &request, written).await {
+        let (problem, may_be_behind) = match request.execute(&call).await {
+            Ok(write) => match build_response(&call, &request, write).await {
                 // The write is applied, but its response could not be built. With an
                 // `Idempotency-Key` it is replayed below.
                 Err(problem) if problem.kind() == Kind::OutcomeUnknown => (problem, false),
-                answer => return answer,
+                result => return result,
             },
             // The request may be a no-op only because an earlier attempt was just applied on this
             // node.
-            Err(Unwritten::Answer(response)) => {
-                return match call.service().done_before()? {
-                    Some(written) => answer_again(&call, &request, written).await,
+            Err(EarlyReturn::Response(response)) => {
+                return match call.service().find_previous_write()? {
+                    Some(write) => replay_response(&call, &request, write).await,
                     None => Ok(*response),
                 };
             }
-            Err(Unwritten::Refused(problem)) => {
-                let may_be_behind = !is_certain && problem.may_be_outdated();
+            Err(EarlyReturn::Error(problem)) => {
+                let may_be_behind = !is_caught_up && problem.may_be_outdated();
                 (problem, may_be_behind)
             }
         };
-        if !may_be_behind && !idempotency::may_be_repeated(&call, &problem) {
+        if !may_be_behind && !idempotency::may_be_retry(&call, &problem) {
             return Err(problem);
         }
         match call.service().catch_up().await {
-            Ok(()) => is_certain = true,
+            Ok(()) => is_caught_up = true,
             // The outcome is still unknown, and the original error is more informative.
             Err(_) if problem.kind() == Kind::OutcomeUnknown => return Err(problem),
-            Err(cannot_tell) => return Err(cannot_tell),
+            Err(catch_up_error) => return Err(catch_up_error),
         }
-        if let Some(written) = call.service().done_before()? {
-            return answer_again(&call, &request, written).await;
+        if let Some(write) = call.service().find_previous_write()? {
+            return replay_response(&call, &request, write).await;
         }
         if !may_be_behind {
             return Err(problem);
@@ -135,23 +137,27 @@ pub(crate) async fn write<W: WriteRequest>(mut call: Call) -> HandlerResult {
     }
 }
 
-async fn answer<W: WriteRequest>(call: &Call, request: &W, written: AppliedWrite) -> HandlerResult {
-    let index = written.index;
-    let mut response = request.answer(call, written).await?;
+async fn build_response<W: WriteRequest>(
+    call: &Call,
+    request: &W,
+    write: AppliedWrite,
+) -> HandlerResult {
+    let index = write.index;
+    let mut response = request.respond(call, write).await?;
     if !response.headers().contains_key(&position::POSITION) {
-        position::put(&mut response, position::at(&call.shared, index)?);
+        position::set_header(&mut response, position::from_index(&call.shared, index)?);
     }
     Ok(response)
 }
 
 /// Replays the response to a recorded write, and marks it as a replay.
-async fn answer_again<W: WriteRequest>(
+async fn replay_response<W: WriteRequest>(
     call: &Call,
     request: &W,
-    written: AppliedWrite,
+    write: AppliedWrite,
 ) -> HandlerResult {
     metrics::counter!(names::KEYED_WRITES_REPLAYED_TOTAL).increment(1);
-    let mut response = answer(call, request, written).await?;
-    idempotency::mark(&mut response);
+    let mut response = build_response(call, request, write).await?;
+    idempotency::mark_replayed(&mut response);
     Ok(response)
 }

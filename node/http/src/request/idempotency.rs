@@ -10,7 +10,7 @@
 //! recorded write after a barrier, because the first request may have caused the rejection.
 
 use super::call::Call;
-use crate::format::header::one_header;
+use crate::format::header::single_header;
 use actix_web::HttpResponse;
 use actix_web::http::header::{HeaderMap, HeaderName, HeaderValue};
 use aws_lc_rs::digest::{Context, SHA256};
@@ -20,7 +20,7 @@ use curfew_service::write::AppliedWrite;
 
 pub(crate) static IDEMPOTENCY_KEY: HeaderName = HeaderName::from_static("idempotency-key");
 /// The response header that marks a replay.
-const REPLAYED: &str = "idempotency-replayed";
+const REPLAYED_HEADER: &str = "idempotency-replayed";
 const KEY_MAX_BYTES: usize = 255;
 /// The domain separation prefix for idempotency hashes.
 const LABEL: &[u8] = b"curfew idempotency v1";
@@ -31,8 +31,8 @@ impl Call {
     ///
     /// # Errors
     /// Fails if the header is malformed or the body can't be read.
-    pub(crate) async fn take_key(&mut self) -> Result<(), Problem> {
-        let Some(key) = key(self.request.headers())?.map(str::to_owned) else {
+    pub(crate) async fn read_idempotency_key(&mut self) -> Result<(), Problem> {
+        let Some(key) = parse_key(self.request.headers())?.map(str::to_owned) else {
             return Ok(());
         };
         let body = self.bytes().await?;
@@ -41,7 +41,7 @@ impl Call {
             self.request.uri().path(),
             self.request.uri().query().unwrap_or_default(),
         );
-        let named = Named {
+        let identity = WriteIdentity {
             caller: self.caller.identity(),
             method,
             path,
@@ -49,7 +49,7 @@ impl Call {
             query,
             body: &body,
         };
-        self.name = Some(named.hashed());
+        self.idempotency = Some(identity.digest());
         Ok(())
     }
 }
@@ -60,42 +60,42 @@ impl Call {
 ///
 /// # Errors
 /// Fails if the write can't be replayed or no quorum responds.
-pub(crate) async fn known_before(call: &Call) -> Result<Option<AppliedWrite>, Problem> {
-    let Some(name) = &call.name else {
+pub(crate) async fn find_recorded_write(call: &Call) -> Result<Option<AppliedWrite>, Problem> {
+    let Some(idempotency) = &call.idempotency else {
         return Ok(None);
     };
-    let known_here = || {
+    let is_recorded_locally = || {
         call.shared
             .cluster
             .view()
             .read()
-            .done_before(name, call.shared.cluster.now())
+            .check_idempotency(idempotency, call.shared.cluster.now())
             .is_some()
     };
-    if !call.changes_cluster() && !known_here() {
+    if !call.changes_cluster() && !is_recorded_locally() {
         return Ok(None);
     }
     // The response contains the current session and possibly a secret, so catch up first. This also
     // revalidates the API key.
     call.service().catch_up().await?;
-    call.service().done_before()
+    call.service().find_previous_write()
 }
 
-pub(crate) fn mark(response: &mut HttpResponse) {
+pub(crate) fn mark_replayed(response: &mut HttpResponse) {
     response.headers_mut().insert(
-        HeaderName::from_static(REPLAYED),
+        HeaderName::from_static(REPLAYED_HEADER),
         HeaderValue::from_static("true"),
     );
 }
 
 /// Returns whether an earlier request with the same `Idempotency-Key` may have caused `problem`.
-pub(crate) fn may_be_repeated(call: &Call, problem: &Problem) -> bool {
-    call.name.is_some() && may_be_of_a_repetition(problem.kind())
+pub(crate) fn may_be_retry(call: &Call, problem: &Problem) -> bool {
+    call.idempotency.is_some() && may_result_from_earlier_attempt(problem.kind())
 }
 
 /// Excludes errors in the request itself, because an earlier attempt would have failed too.
-fn may_be_of_a_repetition(kind: Kind) -> bool {
-    let of_the_request = [
+fn may_result_from_earlier_attempt(kind: Kind) -> bool {
+    let request_errors = [
         Kind::InvalidRequest,
         Kind::InvalidJson,
         Kind::UnknownField,
@@ -105,7 +105,7 @@ fn may_be_of_a_repetition(kind: Kind) -> bool {
         Kind::BodyTooLarge,
         Kind::UnsupportedMediaType,
     ];
-    kind == Kind::OutcomeUnknown || (kind.status() < 500 && !of_the_request.contains(&kind))
+    kind == Kind::OutcomeUnknown || (kind.status() < 500 && !request_errors.contains(&kind))
 }
 
 /// Parses the optional `Idempotency-Key`, which must be 1 to 255 visible ASCII characters. The IETF
@@ -114,16 +114,16 @@ fn may_be_of_a_repetition(kind: Kind) -> bool {
 ///
 /// # Errors
 /// Fails if the header is repeated or malformed.
-pub(crate) fn key(headers: &HeaderMap) -> Result<Option<&str>, Problem> {
-    let Some(sent) = one_header(headers, &IDEMPOTENCY_KEY)? else {
+pub(crate) fn parse_key(headers: &HeaderMap) -> Result<Option<&str>, Problem> {
+    let Some(header) = single_header(headers, &IDEMPOTENCY_KEY)? else {
         return Ok(None);
     };
-    let quoted = sent
+    let quoted = header
         .strip_prefix('"')
         .and_then(|rest| rest.strip_suffix('"'));
-    let key = quoted.unwrap_or(sent);
-    let may_stand = |byte: u8| byte.is_ascii_graphic() || (byte == b' ' && quoted.is_some());
-    let well_formed = (1..=KEY_MAX_BYTES).contains(&key.len()) && key.bytes().all(may_stand);
+    let key = quoted.unwrap_or(header);
+    let is_allowed = |byte: u8| byte.is_ascii_graphic() || (byte == b' ' && quoted.is_some());
+    let well_formed = (1..=KEY_MAX_BYTES).contains(&key.len()) && key.bytes().all(is_allowed);
     let malformed = || {
         Problem::new(
             Kind::InvalidRequest,
@@ -141,7 +141,7 @@ pub(crate) fn key(headers: &HeaderMap) -> Result<Option<&str>, Problem> {
 
 /// A write is identified by its caller, method, path, and key. A retry must also have the same
 /// query and body.
-pub(crate) struct Named<'a> {
+pub(crate) struct WriteIdentity<'a> {
     /// The ID of the caller's API key.
     pub(crate) caller: &'a [u8],
     pub(crate) method: &'a str,
@@ -151,9 +151,9 @@ pub(crate) struct Named<'a> {
     pub(crate) body: &'a [u8],
 }
 
-impl Named<'_> {
+impl WriteIdentity<'_> {
     /// Computes the hashes that are stored in the log entry.
-    pub(crate) fn hashed(&self) -> Idempotency {
+    pub(crate) fn digest(&self) -> Idempotency {
         let scope = hash(&[
             self.caller,
             self.method.as_bytes(),
@@ -200,10 +200,10 @@ mod tests {
     }
 
     #[test]
-    fn idempotency_key_is_read_without_its_quotes() {
+    fn idempotency_key_is_unquoted_and_validated() {
         let longest = "k".repeat(KEY_MAX_BYTES);
         let quoted = format!("\"{longest}\"");
-        for (sent, key_is) in [
+        for (header, expected) in [
             ("k", "k"),
             ("\"order 1\"", "order 1"),
             ("\"8e03978e-40d5\"", "8e03978e-40d5"),
@@ -212,9 +212,12 @@ mod tests {
             ("a\"", "a\""),
             ("\"", "\""),
         ] {
-            assert_eq!(key(&headers(&[sent])).expect("a key"), Some(key_is));
+            assert_eq!(
+                parse_key(&headers(&[header])).expect("a key"),
+                Some(expected)
+            );
         }
-        assert_eq!(key(&headers(&[])).expect("no key"), None);
+        assert_eq!(parse_key(&headers(&[])).expect("no key"), None);
         for malformed in [
             vec![""],
             vec!["\"\""],
@@ -224,7 +227,9 @@ mod tests {
             vec![&*format!("{longest}k")],
         ] {
             assert_eq!(
-                key(&headers(&malformed)).expect_err("malformed").kind(),
+                parse_key(&headers(&malformed))
+                    .expect_err("malformed")
+                    .kind(),
                 Kind::InvalidRequest,
                 "{malformed:?}"
             );
@@ -232,8 +237,8 @@ mod tests {
     }
 
     #[test]
-    fn every_part_of_a_write_changes_its_hash() {
-        let named = || Named {
+    fn every_request_field_affects_the_hash() {
+        let base = || WriteIdentity {
             caller: b"root",
             method: "POST",
             path: "/v1/sessions",
@@ -241,51 +246,48 @@ mod tests {
             query: "",
             body: b"{}",
         };
-        let first = named().hashed();
-        assert_eq!(first, named().hashed());
-        for other in [
-            Named {
+        let original = base().digest();
+        assert_eq!(original, base().digest());
+        for modified in [
+            WriteIdentity {
                 caller: b"app",
-                ..named()
+                ..base()
             },
-            Named {
+            WriteIdentity {
                 method: "DELETE",
-                ..named()
+                ..base()
             },
-            Named {
+            WriteIdentity {
                 path: "/v1/session",
                 key: "sk",
-                ..named()
+                ..base()
             },
-            Named {
-                key: "K",
-                ..named()
-            },
+            WriteIdentity { key: "K", ..base() },
         ] {
-            assert_ne!(other.hashed().scope, first.scope);
+            assert_ne!(modified.digest().scope, original.scope);
         }
-        for other in [
-            Named {
+        for modified in [
+            WriteIdentity {
                 body: b"{ }",
-                ..named()
+                ..base()
             },
-            Named {
+            WriteIdentity {
                 query: "a",
-                ..named()
+                ..base()
             },
-            Named {
+            WriteIdentity {
                 query: "{",
                 body: b"}",
-                ..named()
+                ..base()
             },
         ] {
-            let other = other.hashed();
-            assert!(other.scope == first.scope && other.body != first.body);
+            let modified = modified.digest();
+            assert!(modified.scope == original.scope && modified.body != original.body);
         }
     }
 
     #[test]
-    fn refusal_by_an_earlier_run_is_recognized() {
+    fn recognizes_errors_that_an_earlier_attempt_can_cause() {
         for kind in [
             Kind::SessionEnded,
             Kind::UnknownSession,
@@ -294,7 +296,7 @@ mod tests {
             Kind::SessionLimit,
             Kind::OutcomeUnknown,
         ] {
-            assert!(may_be_of_a_repetition(kind), "{kind:?}");
+            assert!(may_result_from_earlier_attempt(kind), "{kind:?}");
         }
         for kind in [
             Kind::InvalidJson,
@@ -302,7 +304,7 @@ mod tests {
             Kind::NoLeader,
             Kind::Internal,
         ] {
-            assert!(!may_be_of_a_repetition(kind), "{kind:?}");
+            assert!(!may_result_from_earlier_attempt(kind), "{kind:?}");
         }
     }
 }

@@ -4,19 +4,19 @@
 //! Every request starts at `dispatch::handle_request`.
 
 pub(crate) mod admission;
-pub(crate) mod audit_note;
+pub(crate) mod audit_guard;
 pub(crate) mod body;
 pub(crate) mod call;
 pub(crate) mod client_address;
 pub(crate) mod confirm;
+pub(crate) mod consistency;
 pub(crate) mod console_cookie;
 pub(crate) mod context;
-pub(crate) mod enter;
-pub(crate) mod freshness;
+pub(crate) mod dispatch;
 pub(crate) mod handler;
 pub(crate) mod idempotency;
-pub(crate) mod kept_responses;
 mod oauth_client;
 pub(crate) mod position;
 pub(crate) mod receipt_quota;
+pub(crate) mod response_cache;
 pub(crate) mod route;

@@ -3,8 +3,8 @@
 
 use super::call::Call;
 use crate::format::form::Form;
-use crate::format::header::one_header;
-use crate::format::query::decode;
+use crate::format::header::single_header;
+use crate::format::query::percent_decode;
 use actix_web::http::header::AUTHORIZATION;
 use base64::Engine as _;
 use base64::alphabet::STANDARD;
@@ -32,24 +32,24 @@ pub(crate) struct ClientApiKey {
 ///
 /// # Errors
 /// Fails if the key is missing or is sent in both the header and the form.
-pub(super) async fn key_of(
+pub(super) async fn extract_api_key(
     call: &mut Call,
     is_known: impl Fn(&SecretHash) -> bool,
 ) -> Result<ClientApiKey, Problem> {
     let form = call.form().await?;
-    let header = one_header(call.headers(), &AUTHORIZATION)?;
-    let shown = match (header, form.get("client_secret")) {
+    let header = single_header(call.headers(), &AUTHORIZATION)?;
+    let candidates = match (header, form.get("client_secret")) {
         (Some(_), Some(_)) => {
             return Err(Problem::new(
                 Kind::InvalidRequest,
                 "the API key is in both the Authorization header and the form; send it only once",
             ));
         }
-        (Some(header), None) => in_header(header)?,
+        (Some(header), None) => parse_authorization(header)?,
         (None, Some(secret)) => vec![(form.get("client_id").map(str::to_owned), secret.to_owned())],
         (None, None) => return Err(missing_credentials()),
     };
-    Ok(known_one(shown, &form, is_known))
+    Ok(select_candidate(candidates, &form, is_known))
 }
 
 fn missing_credentials() -> Problem {
@@ -61,11 +61,11 @@ fn missing_credentials() -> Problem {
 
 /// Returns the possible interpretations of an `Authorization` header. The standard requires
 /// form-encoding Basic credentials, but not all clients comply.
-fn in_header(header: &str) -> Result<Vec<(Option<String>, String)>, Problem> {
-    let (scheme, sent) = header.split_once(' ').ok_or_else(missing_credentials)?;
-    let sent = sent.trim_start_matches(' ');
+fn parse_authorization(header: &str) -> Result<Vec<(Option<String>, String)>, Problem> {
+    let (scheme, credentials) = header.split_once(' ').ok_or_else(missing_credentials)?;
+    let credentials = credentials.trim_start_matches(' ');
     if scheme.eq_ignore_ascii_case("bearer") {
-        return Ok(vec![(None, sent.to_owned())]);
+        return Ok(vec![(None, credentials.to_owned())]);
     }
     if !scheme.eq_ignore_ascii_case("basic") {
         return Err(missing_credentials());
@@ -77,46 +77,56 @@ fn in_header(header: &str) -> Result<Vec<(Option<String>, String)>, Problem> {
         )
     };
     let pair = BASE64
-        .decode(sent)
+        .decode(credentials)
         .ok()
         .and_then(|bytes| String::from_utf8(bytes).ok())
         .ok_or_else(malformed)?;
     let (id, secret) = pair.split_once(':').ok_or_else(malformed)?;
-    let named = |id: String| Some(id).filter(|id| !id.is_empty());
-    let mut ways = vec![(named(id.to_owned()), secret.to_owned())];
+    let non_empty = |id: String| Some(id).filter(|id| !id.is_empty());
+    let mut candidates = vec![(non_empty(id.to_owned()), secret.to_owned())];
     // An API key's name may contain a colon, but its secret can't.
     if let Some((id, secret)) = pair.rsplit_once(':').filter(|(_, last)| *last != secret) {
-        ways.push((named(id.to_owned()), secret.to_owned()));
+        candidates.push((non_empty(id.to_owned()), secret.to_owned()));
     }
-    if let (Some(id), Some(secret)) = (decode(id, true), decode(secret, true)) {
-        ways.push((named(id), secret));
+    if let (Some(id), Some(secret)) = (percent_decode(id, true), percent_decode(secret, true)) {
+        candidates.push((non_empty(id), secret));
     }
-    Ok(ways)
+    Ok(candidates)
 }
 
 /// Selects the candidate whose key this node knows. Falls back to the last candidate, which
 /// admission looks up again after a barrier.
-fn known_one(
-    ways: Vec<(Option<String>, String)>,
+fn select_candidate(
+    candidates: Vec<(Option<String>, String)>,
     form: &Form,
     is_known: impl Fn(&SecretHash) -> bool,
 ) -> ClientApiKey {
-    let in_form = form.get("client_id").map(str::to_owned);
-    let ways: Vec<_> = ways
+    let form_client_id = form.get("client_id").map(str::to_owned);
+    let candidates: Vec<_> = candidates
         .into_iter()
-        .map(|(id, secret)| (id.or_else(|| in_form.clone()), tokens::hash_key(&secret)))
+        .map(|(id, secret)| {
+            (
+                id.or_else(|| form_client_id.clone()),
+                tokens::hash_api_key(&secret),
+            )
+        })
         .collect();
-    let hash = ways
+    let hash = candidates
         .iter()
-        .map(|way| way.1)
+        .map(|candidate| candidate.1)
         .find(|hash| is_known(hash))
-        .unwrap_or_else(|| ways.last().expect("there is at least one candidate").1);
+        .unwrap_or_else(|| {
+            candidates
+                .last()
+                .expect("there is at least one candidate")
+                .1
+        });
     ClientApiKey {
         hash,
-        client_ids: ways
+        client_ids: candidates
             .into_iter()
-            .filter(|way| way.1 == hash)
-            .filter_map(|way| way.0)
+            .filter(|candidate| candidate.1 == hash)
+            .filter_map(|candidate| candidate.0)
             .collect(),
     }
 }
@@ -125,13 +135,13 @@ fn known_one(
 mod tests {
     use super::*;
 
-    fn ways(header: &str) -> Result<Vec<(Option<String>, String)>, Kind> {
-        in_header(header).map_err(|problem| problem.kind())
+    fn parse(header: &str) -> Result<Vec<(Option<String>, String)>, Kind> {
+        parse_authorization(header).map_err(|problem| problem.kind())
     }
 
     #[test]
-    fn basic_is_read_encoded_or_not() {
-        let basic = |pair: &str| ways(&format!("Basic {}", BASE64.encode(pair))).expect("a pair");
+    fn basic_auth_is_parsed_with_or_without_form_encoding() {
+        let basic = |pair: &str| parse(&format!("Basic {}", BASE64.encode(pair))).expect("a pair");
         let pair = |id: &str, secret: &str| (Some(id.to_owned()), secret.to_owned());
         assert_eq!(
             basic("shop:cfk_a-b"),
@@ -141,24 +151,28 @@ mod tests {
             basic("my%20shop:cfk%5Fa%2Db"),
             [pair("my%20shop", "cfk%5Fa%2Db"), pair("my shop", "cfk_a-b")]
         );
-        assert_eq!(basic("50%:k"), [pair("50%", "k")], "that is no encoding");
+        assert_eq!(
+            basic("50%:k"),
+            [pair("50%", "k")],
+            "invalid percent-encoding"
+        );
         assert!(basic("my:shop:cfk_a").contains(&pair("my:shop", "cfk_a")));
         assert_eq!(basic(":k")[0], (None, "k".to_owned()));
         assert_eq!(
-            ways("basic c2hvcDpr").expect("without padding")[0],
+            parse("basic c2hvcDpr").expect("without padding")[0],
             pair("shop", "k")
         );
-        assert_eq!(ways("bearer  k"), Ok(vec![(None, "k".to_owned())]));
+        assert_eq!(parse("bearer  k"), Ok(vec![(None, "k".to_owned())]));
     }
 
     #[test]
-    fn malformed_authorization_is_refused() {
+    fn malformed_authorization_is_rejected() {
         assert_eq!(
-            (ways("Digest x"), ways("Basic")),
+            (parse("Digest x"), parse("Basic")),
             (Err(Kind::ApiKeyMissing), Err(Kind::ApiKeyMissing))
         );
         assert_eq!(
-            (ways("Basic ***"), ways("Basic a2V5")),
+            (parse("Basic ***"), parse("Basic a2V5")),
             (Err(Kind::InvalidRequest), Err(Kind::InvalidRequest))
         );
     }

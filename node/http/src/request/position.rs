@@ -17,7 +17,7 @@ pub(crate) static POSITION: HeaderName = HeaderName::from_static("curfew-positio
 ///
 /// # Errors
 /// Fails if the node has not joined a cluster.
-pub(crate) fn at(shared: &ApiContext, index: LogIndex) -> Result<Position, Problem> {
+pub(crate) fn from_index(shared: &ApiContext, index: LogIndex) -> Result<Position, Problem> {
     let cluster = shared
         .cluster
         .cluster_id()
@@ -26,7 +26,7 @@ pub(crate) fn at(shared: &ApiContext, index: LogIndex) -> Result<Position, Probl
 }
 
 /// Adds the position of a write to its response.
-pub(crate) fn put(response: &mut HttpResponse, position: Position) {
+pub(crate) fn set_header(response: &mut HttpResponse, position: Position) {
     if let Ok(value) = HeaderValue::from_str(&position.to_string()) {
         response.headers_mut().insert(POSITION.clone(), value);
     }
@@ -45,13 +45,13 @@ impl WritePosition {
     ///
     /// # Errors
     /// Fails if the node has not joined a cluster.
-    pub(crate) fn at(call: &Call, index: LogIndex) -> HandlerResult {
-        let position = at(&call.shared, index)?;
+    pub(crate) fn response(call: &Call, index: LogIndex) -> HandlerResult {
+        let position = from_index(&call.shared, index)?;
         let mut response = HttpResponse::Ok().json(Self {
             index,
             position: position.to_string(),
         });
-        put(&mut response, position);
+        set_header(&mut response, position);
         Ok(response)
     }
 }

@@ -13,15 +13,15 @@ pub(crate) struct ReceiptQuota(Mutex<[(BootTime, u32); 2]>);
 
 impl ReceiptQuota {
     /// Counts a receipt. Returns whether the node may write it.
-    pub(crate) fn take(&self, is_on_admin: bool, now: BootTime) -> bool {
-        let mut seconds = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        let (began, taken) = &mut seconds[usize::from(is_on_admin)];
-        if now.ms_since(*began) >= 1_000 {
-            (*began, *taken) = (now, 0);
+    pub(crate) fn try_acquire(&self, is_admin_listener: bool, now: BootTime) -> bool {
+        let mut windows = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let (window_start, count) = &mut windows[usize::from(is_admin_listener)];
+        if now.ms_since(*window_start) >= 1_000 {
+            (*window_start, *count) = (now, 0);
         }
-        *taken = taken.saturating_add(1);
-        *taken
-            <= if is_on_admin {
+        *count = count.saturating_add(1);
+        *count
+            <= if is_admin_listener {
                 ADMIN_PER_SECOND_MAX
             } else {
                 API_PER_SECOND_MAX
@@ -34,11 +34,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn flood_on_api_leaves_room_for_admin() {
+    fn api_and_admin_quotas_are_independent() {
         let (quota, now) = (ReceiptQuota::default(), BootTime(5_000_000));
-        assert_eq!((0..1_000).filter(|_| quota.take(false, now)).count(), 10);
-        assert!(quota.take(true, now));
-        assert!(!quota.take(false, now.plus_ms(999)));
-        assert!(quota.take(false, now.plus_ms(1_000)));
+        assert_eq!(
+            (0..1_000).filter(|_| quota.try_acquire(false, now)).count(),
+            10
+        );
+        assert!(quota.try_acquire(true, now));
+        assert!(!quota.try_acquire(false, now.plus_ms(999)));
+        assert!(quota.try_acquire(false, now.plus_ms(1_000)));
     }
 }

@@ -4,14 +4,14 @@ use super::call::{BodyLimit, Effect, RouteHandler};
 use crate::error_response::ErrorRecipient;
 use actix_web::http::Method;
 use actix_web::http::header::{AUTHORIZATION, HeaderMap, HeaderName};
-use curfew_service::actors::Audited;
+use curfew_service::actors::AuditKind;
 use curfew_service::error::{Kind, Problem};
 use curfew_service::scope::ApiScope;
 use schemars::{Schema, SchemaGenerator};
 use std::fmt;
 
 /// Lets a proxy request 503 instead of 403 when the node can't validate a credential.
-static UNAVAILABLE: HeaderName = HeaderName::from_static("curfew-unavailable-status");
+static UNAVAILABLE_STATUS: HeaderName = HeaderName::from_static("curfew-unavailable-status");
 /// Identifies one of a node's HTTP listeners.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum ListenerName {
@@ -66,7 +66,7 @@ pub struct Route {
     /// The route's tag in the OpenAPI document.
     pub(crate) group: &'static str,
     /// The route's doc comment in the table: a summary, then the details.
-    pub(crate) about: &'static str,
+    pub(crate) description: &'static str,
     /// `GET` routes also serve `HEAD`.
     pub method: Method,
     /// The path, with parameters in braces.
@@ -77,40 +77,40 @@ pub struct Route {
     /// The allowed query parameters. All others are rejected.
     pub parameters: &'static [&'static str],
     /// `None` if the route has no JSON request body.
-    pub(crate) takes: Option<SchemaOf>,
-    pub(crate) may_lack_body: bool,
+    pub(crate) request_schema: Option<SchemaFn>,
+    pub(crate) is_body_optional: bool,
     pub(crate) body_limit: BodyLimit,
     /// The status of a successful response.
     pub(crate) status: u16,
     /// `None` if the response is not JSON.
-    pub(crate) gives: Option<SchemaOf>,
+    pub(crate) response_schema: Option<SchemaFn>,
     /// Route-specific errors, in addition to the common ones.
-    pub(crate) refuses: &'static [Kind],
+    pub(crate) errors: &'static [Kind],
     pub(crate) handler: RouteHandler,
 }
 
 impl Route {
     /// Returns how admitted requests are audited, or `None` if they aren't.
-    pub(crate) fn audited(&self) -> Option<Audited> {
+    pub(crate) fn audit_kind(&self) -> Option<AuditKind> {
         use ApiScope::{
             AdminKeys, AdminMembers, AdminRead, AdminWrite, SessionsRevoke, SessionsWrite,
         };
         match self.access {
             RouteAccess::Scope(SessionsRevoke) | RouteAccess::Client(SessionsRevoke) => {
-                Some(Audited::Revocation)
+                Some(AuditKind::Revocation)
             }
             RouteAccess::Scope(SessionsWrite) if self.pattern == "/v1/sessions" => {
-                Some(Audited::Start)
+                Some(AuditKind::Impersonation)
             }
-            RouteAccess::User if self.effect.changes() => Some(Audited::Revocation),
-            RouteAccess::Scope(AdminRead) if !self.effect.changes() => Some(Audited::Read),
+            RouteAccess::User if self.effect.is_write() => Some(AuditKind::Revocation),
+            RouteAccess::Scope(AdminRead) if !self.effect.is_write() => Some(AuditKind::Read),
             RouteAccess::Scope(AdminRead | AdminWrite | AdminMembers | AdminKeys)
                 if self.method == Method::GET =>
             {
-                Some(Audited::Read)
+                Some(AuditKind::Read)
             }
             RouteAccess::Scope(AdminRead | AdminWrite | AdminMembers | AdminKeys) => {
-                Some(Audited::Change)
+                Some(AuditKind::Change)
             }
             _ => None,
         }
@@ -119,9 +119,9 @@ impl Route {
 
 /// Returns the status to send a proxy if the node can't validate a credential. The default is 403,
 /// because nginx turns errors other than 401 and 403 into 500. A proxy can request 503.
-pub fn status_unavailable(headers: &HeaderMap) -> u16 {
+pub fn unavailable_status(headers: &HeaderMap) -> u16 {
     if headers
-        .get(&UNAVAILABLE)
+        .get(&UNAVAILABLE_STATUS)
         .is_some_and(|status| status.as_bytes() == b"503")
     {
         503
@@ -131,7 +131,7 @@ pub fn status_unavailable(headers: &HeaderMap) -> u16 {
 }
 
 /// Adds the schema of a type to the OpenAPI document, and returns a reference to it.
-pub(crate) type SchemaOf = fn(&mut SchemaGenerator) -> Schema;
+pub(crate) type SchemaFn = fn(&mut SchemaGenerator) -> Schema;
 
 /// The routes that share a path on one listener.
 pub(crate) struct PathRoutes {
@@ -144,7 +144,7 @@ pub(crate) struct PathRoutes {
 
 impl PathRoutes {
     /// Groups a listener's routes by path, preserving their order.
-    pub(crate) fn all(
+    pub(crate) fn for_listener(
         routes: &'static [Route],
         listener: ListenerName,
         is_local: bool,
@@ -178,7 +178,7 @@ impl PathRoutes {
     }
 
     pub(crate) fn route(&self, method: &Method) -> Option<&'static Route> {
-        let wanted = if *method == Method::HEAD {
+        let method = if *method == Method::HEAD {
             &Method::GET
         } else {
             method
@@ -186,7 +186,7 @@ impl PathRoutes {
         self.routes
             .iter()
             .copied()
-            .find(|route| route.method == *wanted || matches!(route.access, RouteAccess::Proxy(_)))
+            .find(|route| route.method == *method || matches!(route.access, RouteAccess::Proxy(_)))
     }
 
     /// Finds the route for `method`.
@@ -200,16 +200,16 @@ impl PathRoutes {
             return Err(Problem::new(Kind::NoRoute, detail));
         }
         self.route(method)
-            .ok_or_else(|| Problem::method(self.allow()))
+            .ok_or_else(|| Problem::method_not_allowed(self.allowed_methods()))
     }
 
-    pub(crate) fn reader(&self, method: &Method, headers: &HeaderMap) -> ErrorRecipient {
+    pub(crate) fn error_recipient(&self, method: &Method, headers: &HeaderMap) -> ErrorRecipient {
         match self.route(method).map(|route| route.access) {
             Some(RouteAccess::Client(_)) => ErrorRecipient::OAuth {
-                by_bearer: sends_bearer(headers),
+                uses_bearer: has_bearer_token(headers),
             },
             Some(RouteAccess::Proxy(_)) => ErrorRecipient::Proxy {
-                unavailable: status_unavailable(headers),
+                unavailable_status: unavailable_status(headers),
             },
             Some(RouteAccess::User) => ErrorRecipient::User,
             Some(RouteAccess::Provider) => ErrorRecipient::Provider,
@@ -219,19 +219,19 @@ impl PathRoutes {
 
     /// Returns the patterns to register. Proxy routes also match subpaths, because Envoy appends
     /// the path of the user's request.
-    pub(crate) fn paths(&self) -> Vec<String> {
-        let is_of_proxy = self
+    pub(crate) fn patterns(&self) -> Vec<String> {
+        let is_proxy_route = self
             .routes
             .iter()
             .any(|route| matches!(route.access, RouteAccess::Proxy(_)));
-        let longer = is_of_proxy.then(|| format!("{}/{{rest:.*}}", self.pattern));
+        let wildcard = is_proxy_route.then(|| format!("{}/{{rest:.*}}", self.pattern));
         std::iter::once(self.pattern.to_owned())
-            .chain(longer)
+            .chain(wildcard)
             .collect()
     }
 
     /// Returns the value of the `Allow` header.
-    pub(crate) fn allow(&self) -> String {
+    pub(crate) fn allowed_methods(&self) -> String {
         let mut allowed = Vec::new();
         for route in &self.routes {
             allowed.push(route.method.as_str());
@@ -243,7 +243,7 @@ impl PathRoutes {
     }
 }
 
-pub(crate) fn sends_bearer(headers: &HeaderMap) -> bool {
+pub(crate) fn has_bearer_token(headers: &HeaderMap) -> bool {
     headers
         .get(AUTHORIZATION)
         .and_then(|value| value.as_bytes().split(|byte| *byte == b' ').next())

@@ -2,18 +2,18 @@
 //! and the information that it needs to check its own settings. They also work while the node is
 //! stale.
 
-use super::admin::applications::SCOPES;
+use super::admin::applications::APPLICATION_SCOPES;
 use super::health::{self, may_see_details};
 use super::sessions::store_report::StoreReport;
 use crate::request::call::{Call, HandlerResult};
 use actix_web::HttpResponse;
 use curfew_consensus::raft::{ClusterStatus, MemberEndpoints, is_loopback};
-use curfew_findings::application::{LogoutEvidence, without_stored_sessions};
+use curfew_findings::application::{LogoutEvidence, check_non_redis_application};
 use curfew_findings::check::{Check, Finding, Level};
-use curfew_findings::production::Production;
-use curfew_findings::{logouts, refusals};
-use curfew_model::as_text::AsText;
-use curfew_model::domain::{ClusterId, NodeId, RefusalKind, Timestamp};
+use curfew_findings::production::ProductionChecker;
+use curfew_findings::{logouts, rejections};
+use curfew_model::domain::{ClusterId, NodeId, RejectionKind, Timestamp};
+use curfew_model::serde_string::AsText;
 use curfew_service::caller::Caller;
 use curfew_service::error::{Kind, Problem};
 use curfew_service::scope::ApiScope;
@@ -76,30 +76,31 @@ pub struct KeyFacts {
 }
 
 /// `GET /v1/findings`
-pub(crate) async fn for_key(call: Call) -> HandlerResult {
-    let is_operator = call.caller.scopes.has(ApiScope::AdminRead);
-    let own = call.caller.application();
-    let (mut checkup, provisions, status) = run_checks(&call, is_operator, Some(own)).await;
-    checkup.findings.extend(provisions);
+pub(crate) async fn get_findings(call: Call) -> HandlerResult {
+    let is_operator = call.caller.scopes.contains(ApiScope::AdminRead);
+    let caller_application = call.caller.application();
+    let (mut checkup, readiness_findings, status) =
+        run_checks(&call, is_operator, Some(caller_application)).await;
+    checkup.findings.extend(readiness_findings);
     let mut names = BTreeSet::new();
     if is_operator {
         names.extend(StoreReport::all(&call.service().state()).map(|report| report.application));
     }
-    let is_application = !is_operator || call.caller.added_application().is_some();
-    names.extend(is_application.then(|| own.to_owned()));
+    let is_application = !is_operator || call.caller.scoped_application().is_some();
+    names.extend(is_application.then(|| caller_application.to_owned()));
     for name in names {
         checkup
             .findings
             .extend(check_application(&call, &name, &status).await?);
     }
-    call.service().check_caller()?;
+    call.service().revalidate_caller()?;
     let state = call.shared.cluster.view().read();
     let providers = state
         .providers()
-        .filter(|added| is_operator || added.provider.application == own);
+        .filter(|record| is_operator || record.provider.application == caller_application);
     checkup
         .findings
-        .extend(providers.filter_map(|added| logouts::last_logouts(added)));
+        .extend(providers.filter_map(|record| logouts::last_logout_finding(record)));
     checkup.key = Some(KeyFacts::new(&call.caller, &state));
     Ok(HttpResponse::Ok().json(checkup))
 }
@@ -113,53 +114,68 @@ async fn check_application(
 ) -> Result<Vec<Finding>, Problem> {
     let service = call.service();
     let report = StoreReport::new(&service.state(), name);
-    let store = service.state().store_of(name).cloned().unwrap_or_default();
+    let store = service
+        .state()
+        .application_store(name)
+        .cloned()
+        .unwrap_or_default();
     let mut findings = Vec::new();
-    let is_own = name == call.caller.application();
-    if report.sessions > 0 || is_own && store.behavior.has_stored {
-        let unmatched = service.unmatched_paths(name).await?;
-        let mut suggested = Vec::new();
+    let is_caller = name == call.caller.application();
+    if report.sessions > 0 || is_caller && store.behavior.has_stored_session {
+        let unmatched_paths = service.unmatched_paths(name).await?;
+        let mut suggested_fields = Vec::new();
         if !report.has_visible_users {
-            suggested = service.survey(name).await?.user_fields;
-            suggested.retain(|path| !store.fields.user.contains(path));
+            suggested_fields = service.survey(name).await?.user_fields;
+            suggested_fields.retain(|path| !store.fields.user.contains(path));
         }
-        findings = report.findings(service.state().stored_in(name), &unmatched, &suggested);
-    } else if is_own && call.caller.scopes.has(ApiScope::SessionsWrite) {
-        findings.push(without_stored_sessions(&service.state(), name));
+        findings = report.findings(
+            service.state().application_stored_counts(name),
+            &unmatched_paths,
+            &suggested_fields,
+        );
+    } else if is_caller && call.caller.scopes.contains(ApiScope::SessionsWrite) {
+        findings.push(check_non_redis_application(&service.state(), name));
     }
     let was_rejected = |kind| {
-        refusals::rejected(&status.members)
-            .any(|refused| refused.application == name && refused.kind == kind)
+        rejections::recent_rejections(&status.members)
+            .any(|rejection| rejection.application == name && rejection.kind == kind)
     };
-    let mut holes = Vec::from_iter(report.plain_logins(service.plain_logins(name).await?));
-    if !was_rejected(RefusalKind::Copy) && service.has_copied_sessions(name).await? {
+    let mut logout_gaps = Vec::from_iter(
+        report.misclassified_logins_finding(service.count_non_session_logins(name).await?),
+    );
+    if !was_rejected(RejectionKind::Copy) && service.has_database_backed_sessions(name).await? {
         let title = format!("{name}: Django keeps a copy of each session");
-        holes.push(refusals::copied_sessions(name, title));
+        logout_gaps.push(rejections::copied_sessions_finding(name, title));
     }
-    let is_in_doubt =
-        !holes.is_empty() || was_rejected(RefusalKind::Copy) || was_rejected(RefusalKind::OldKey);
+    let has_logout_risk = !logout_gaps.is_empty()
+        || was_rejected(RejectionKind::Copy)
+        || was_rejected(RejectionKind::OldKey);
     let verdict = LogoutEvidence::new(&service.state(), name).verdict();
-    findings.extend(verdict.filter(|verdict| verdict.level != Level::Ok || !is_in_doubt));
-    findings.extend(holes);
+    findings.extend(verdict.filter(|verdict| verdict.level != Level::Ok || !has_logout_risk));
+    findings.extend(logout_gaps);
     for token in service.unlinked_tokens(name).await? {
-        findings.push(logouts::token_unlinked(&service.state(), name, &token));
+        findings.push(logouts::unlinked_token_finding(
+            &service.state(),
+            name,
+            &token,
+        ));
     }
     Ok(findings)
 }
 
 /// `GET /verdict`. A stale node rejects all console cookies, so it explains the reason, without
 /// details, to anyone who can reach `admin`.
-pub(crate) async fn without_key(call: Call) -> HandlerResult {
+pub(crate) async fn get_verdict(call: Call) -> HandlerResult {
     let has_details = may_see_details(&call)?;
     if !has_details && call.shared.cluster.freshness().fresh {
         let detail = "send an API key with the admin:read scope as Authorization: Bearer <key>";
         return Err(Problem::new(Kind::ApiKeyMissing, detail));
     }
-    let (mut checkup, provisions, _) = run_checks(&call, has_details, None).await;
+    let (mut checkup, readiness_findings, _) = run_checks(&call, has_details, None).await;
     if !has_details {
         checkup.nodes.clear();
     } else if call.shared.cluster.freshness().fresh {
-        checkup.findings.extend(provisions);
+        checkup.findings.extend(readiness_findings);
     }
     Ok(HttpResponse::Ok().json(checkup))
 }
@@ -173,37 +189,37 @@ async fn run_checks(
 ) -> (Checkup, Vec<Finding>, ClusterStatus) {
     let cluster = &call.shared.cluster;
     let (status, members) = futures::join!(cluster.status(), cluster.client_endpoints());
-    let facts = health::checked_cluster(&call.shared, &status, has_details, application);
+    let checker = health::cluster_checker(&call.shared, &status, has_details, application);
     let checkup = Checkup {
         node_id: status.node_id,
         cluster_id: status.cluster_id.map(AsText),
         now: AsText(cluster.now()),
-        findings: facts.verdict(),
+        findings: checker.check_health(),
         nodes: members
             .into_iter()
-            .map(|it| NodeListeners::new(it, &status))
+            .map(|member| NodeListeners::new(member, &status))
             .collect(),
         key: None,
     };
-    let mut provisions = facts.provisions();
+    let mut readiness_findings = checker.check_readiness();
     if has_details && status.cluster_id.is_some() {
         let state = cluster.view().read();
-        let production = Production {
+        let production = ProductionChecker {
             members: &status.members,
             sessions_max: state.policy().sessions_max,
-            session_bytes: &|limit| state.session_bytes_when_full(limit),
+            session_bytes: &|limit| state.projected_session_bytes(limit),
         };
-        provisions.extend(production.lacks());
-        let mut all = checkup.findings.iter().chain(&provisions);
-        if all.all(|it| it.level == Level::Ok)
-            && provisions
+        readiness_findings.extend(production.check_requirements());
+        let mut findings = checkup.findings.iter().chain(&readiness_findings);
+        if findings.all(|finding| finding.level == Level::Ok)
+            && readiness_findings
                 .iter()
-                .any(|it| it.name == Check::BackupMade.name())
+                .any(|finding| finding.name == Check::BackupMade.name())
         {
-            provisions.extend(production.ready());
+            readiness_findings.extend(production.ready_finding());
         }
     }
-    (checkup, provisions, status)
+    (checkup, readiness_findings, status)
 }
 
 impl NodeListeners {
@@ -213,16 +229,20 @@ impl NodeListeners {
             recorded_api,
             reported,
         } = member;
-        let known = status.members.iter().find(|it| it.node_id == node_id);
-        let health = known.and_then(|it| it.health.as_ref());
-        let has_local_peer = known.is_some_and(|it| is_loopback(&it.peer));
+        let member_status = status
+            .members
+            .iter()
+            .find(|member| member.node_id == node_id);
+        let health = member_status.and_then(|member| member.health.as_ref());
+        let has_local_peer = member_status.is_some_and(|member| is_loopback(&member.peer));
         let reported = reported.as_ref();
         Self {
             node_id,
-            api: reported.map_or(recorded_api, |it| it.api.address.clone()),
-            redis: reported.and_then(|it| Some(it.redis.as_ref()?.address.clone())),
-            sentinel: reported.and_then(|it| Some(it.sentinel.as_ref()?.address.clone())),
-            tls: health.map(|it| it.certificates.keys().cloned().collect()),
+            api: reported.map_or(recorded_api, |endpoints| endpoints.api.address.clone()),
+            redis: reported.and_then(|endpoints| Some(endpoints.redis.as_ref()?.address.clone())),
+            sentinel: reported
+                .and_then(|endpoints| Some(endpoints.sentinel.as_ref()?.address.clone())),
+            tls: health.map(|health| health.certificates.keys().cloned().collect()),
             is_on_same_machine: node_id == status.node_id || has_local_peer,
         }
     }
@@ -230,19 +250,22 @@ impl NodeListeners {
 
 impl KeyFacts {
     fn new(caller: &Caller, state: &State) -> Self {
-        let lacks = SCOPES
+        let missing_scopes = APPLICATION_SCOPES
             .into_iter()
-            .filter(|scope| !caller.scopes.has(*scope));
+            .filter(|scope| !caller.scopes.contains(*scope));
         let expires_at = caller.api_key().and_then(|key| {
-            let replaced = key
+            let previous_secrets = key
                 .previous
                 .iter()
-                .filter(|it| Some(it.hash) == caller.presented);
-            replaced.map(|it| it.until).chain(key.expires_at).min()
+                .filter(|secret| Some(secret.hash) == caller.api_key_hash);
+            previous_secrets
+                .map(|secret| secret.until)
+                .chain(key.expires_at)
+                .min()
         });
         let application = caller
-            .added_application()
-            .and_then(|it| state.application(it));
+            .scoped_application()
+            .and_then(|name| state.application(name));
         Self {
             name: caller.name().to_owned(),
             scopes: caller
@@ -251,9 +274,11 @@ impl KeyFacts {
                 .into_iter()
                 .map(str::to_owned)
                 .collect(),
-            lacks: lacks.map(|scope| scope.name().to_owned()).collect(),
+            lacks: missing_scopes
+                .map(|scope| scope.name().to_owned())
+                .collect(),
             expires_at: expires_at.map(AsText),
-            audience: application.map(|it| it.audience.clone()),
+            audience: application.map(|application| application.audience.clone()),
             issuer: state.issuer().map(str::to_owned),
         }
     }

@@ -5,9 +5,9 @@ use crate::request::context::ApiContext;
 use actix_web::HttpResponse;
 use actix_web::http::header::{AUTHORIZATION, RETRY_AFTER};
 use curfew_consensus::raft::{Cluster, ClusterStatus, Freshness, MemberHealth};
-use curfew_findings::certificates::why_unusable;
-use curfew_findings::cluster::CheckedCluster;
-use curfew_findings::logouts::CheckedLogouts;
+use curfew_findings::certificates::readiness_error;
+use curfew_findings::cluster::ClusterChecker;
+use curfew_findings::logouts::LogoutChecker;
 use curfew_model::domain::Timestamp;
 use curfew_platform::clock::{ACCEPT_COMMAND, ClockRejection, SET_BACK_COMMAND, STEP_MS};
 use curfew_service::error::Problem;
@@ -20,7 +20,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 /// Headers that indicate a proxied request.
-const FORWARDED: [&str; 2] = ["forwarded", "x-forwarded-for"];
+const FORWARDING_HEADERS: [&str; 2] = ["forwarded", "x-forwarded-for"];
 
 /// A condition that is either required for readiness or reported for the operator's information.
 #[derive(Clone, Serialize, Deserialize, JsonSchema)]
@@ -32,25 +32,25 @@ pub struct Condition {
 }
 
 impl Condition {
-    fn new(name: &'static str, needed: bool, held: Result<String, String>) -> Self {
-        let ok = held.is_ok();
+    fn new(name: &'static str, needed: bool, result: Result<String, String>) -> Self {
+        let ok = result.is_ok();
         Self {
             name: name.to_owned(),
             ok,
             needed,
-            detail: held.unwrap_or_else(|why| why),
+            detail: result.unwrap_or_else(|reason| reason),
         }
     }
 
     /// Creates a condition that is required for readiness.
-    pub fn needed(name: &'static str, held: Result<String, String>) -> Self {
-        Self::new(name, true, held)
+    pub fn required(name: &'static str, result: Result<String, String>) -> Self {
+        Self::new(name, true, result)
     }
 
     /// Creates a condition that doesn't affect readiness. Requests that depend on it fail with a
     /// specific error.
-    pub fn wanted(name: &'static str, held: Result<String, String>) -> Self {
-        Self::new(name, false, held)
+    pub fn informational(name: &'static str, result: Result<String, String>) -> Self {
+        Self::new(name, false, result)
     }
 }
 
@@ -64,10 +64,10 @@ pub struct Readiness {
 
 /// `GET /livez`
 pub(crate) async fn livez(_: Call) -> HandlerResult {
-    Ok(alive())
+    Ok(liveness_response())
 }
 
-pub fn alive() -> HttpResponse {
+pub fn liveness_response() -> HttpResponse {
     HttpResponse::Ok().json(Readiness {
         status: "alive".to_owned(),
         failing: Vec::new(),
@@ -78,7 +78,7 @@ pub fn alive() -> HttpResponse {
 /// `GET /readyz` reports whether this node should receive traffic.
 pub(crate) async fn readyz(call: Call) -> HandlerResult {
     let verbose = call.query.get("verbose").is_some() && may_see_details(&call)?;
-    Ok(readiness(&conditions(&call.shared), verbose))
+    Ok(readiness_response(&conditions(&call.shared), verbose))
 }
 
 /// Returns whether the caller may see details on a public route. Details identify other nodes and
@@ -87,75 +87,79 @@ pub(crate) async fn readyz(call: Call) -> HandlerResult {
 /// # Errors
 /// Fails if the request's API key is rejected.
 pub(crate) fn may_see_details(call: &Call) -> Result<bool, Problem> {
-    let is_forwarded = FORWARDED
+    let is_forwarded = FORWARDING_HEADERS
         .iter()
         .any(|name| call.headers().contains_key(*name));
     if call.is_local && !is_forwarded {
         return Ok(true);
     }
-    match call.identify_for(ApiScope::AdminRead) {
+    match call.identify_with_scope(ApiScope::AdminRead) {
         Err(problem) if call.headers().contains_key(AUTHORIZATION) => Err(problem),
         // Browsers send cookies automatically, so treat a rejected cookie as absent.
-        identified => Ok(identified.is_ok()),
+        result => Ok(result.is_ok()),
     }
 }
 
 /// Shares this node's failing conditions and certificates with the other members.
-pub(crate) fn tell_members(shared: &Arc<ApiContext>) {
+pub(crate) fn register_health_source(shared: &Arc<ApiContext>) {
     let node = Arc::downgrade(shared);
-    shared.cluster.report_health(move || {
+    shared.cluster.set_health_source(move || {
         let shared = node.upgrade()?;
-        let failing = conditions(&shared).into_iter().filter(|it| !it.ok);
+        let failing = conditions(&shared)
+            .into_iter()
+            .filter(|condition| !condition.ok);
         Some(MemberHealth {
             disk_full_in_seconds: None,
-            provision: None,
-            refused: shared.refusals.recent(&shared.cluster),
-            handshakes: shared.shown.api_failures.get(),
+            production_readiness: None,
+            rejected_commands: shared.rejections.recent(&shared.cluster),
+            failed_handshakes: shared.certificates.api_failures.get(),
             used_directly_at: Some(Timestamp(shared.used_directly_at.load(Ordering::Relaxed)))
                 .filter(|at| at.0 > 0),
-            failing: failing.map(|it| (it.name, it.detail)).collect(),
-            certificates: shared.shown.by_listener(),
+            failing: failing
+                .map(|condition| (condition.name, condition.detail))
+                .collect(),
+            certificates: shared.certificates.validity_by_listener(),
         })
     });
 }
 
-pub(crate) fn checked_cluster<'a>(
+pub(crate) fn cluster_checker<'a>(
     shared: &'a ApiContext,
     status: &'a ClusterStatus,
     has_details: bool,
     application: Option<&'a str>,
-) -> CheckedCluster<'a> {
+) -> ClusterChecker<'a> {
     let cluster = &shared.cluster;
-    let (now, cluster_now) = (earliest_now(cluster), cluster.now());
+    let (now, cluster_now) = (conservative_now(cluster), cluster.now());
     let state = cluster.view().read();
-    let logouts = CheckedLogouts {
+    let logouts = LogoutChecker {
         state: &state,
         members: &status.members,
         now: cluster_now,
         has_details,
         application,
     };
-    CheckedCluster {
+    ClusterChecker {
         status,
-        stopped: shared.cluster.contradiction(),
+        stop_reason: shared.cluster.contradiction(),
         other_cluster: cluster.other_cluster().map(|other| other.to_string()),
         timing: shared.settings.timing,
         now,
         has_details,
         application,
-        logouts: logouts.troubles(),
+        logout_findings: logouts.check_health(),
         has_stored_sessions: !state.stored_counts().is_empty(),
-        last_places_for_logins: state.last_places_for_logins(cluster_now),
+        remaining_login_capacity: state.login_capacity_if_low(cluster_now),
     }
 }
 
 /// Returns the time used to check the age of certificates and backups. Either the wall clock or
 /// cluster time could be ahead, and one bad clock must not take the node out of service.
-fn earliest_now(cluster: &Cluster) -> Timestamp {
+fn conservative_now(cluster: &Cluster) -> Timestamp {
     cluster.now().min(Timestamp(cluster.clock().wall_ms()))
 }
 
-pub fn readiness(conditions: &[Condition], verbose: bool) -> HttpResponse {
+pub fn readiness_response(conditions: &[Condition], verbose: bool) -> HttpResponse {
     let failing: Vec<_> = conditions
         .iter()
         .filter(|condition| condition.needed && !condition.ok)
@@ -180,10 +184,10 @@ pub fn readiness(conditions: &[Condition], verbose: bool) -> HttpResponse {
 
 /// `GET /metrics`, in Prometheus text format 0.0.4.
 pub(crate) async fn metrics(call: Call) -> HandlerResult {
-    Ok(scraped(&call.shared.telemetry))
+    Ok(metrics_response(&call.shared.telemetry))
 }
 
-pub fn scraped(telemetry: &Telemetry) -> HttpResponse {
+pub fn metrics_response(telemetry: &Telemetry) -> HttpResponse {
     HttpResponse::Ok()
         .content_type("text/plain; version=0.0.4; charset=utf-8")
         .body(telemetry.render())
@@ -191,67 +195,71 @@ pub fn scraped(telemetry: &Telemetry) -> HttpResponse {
 
 fn conditions(shared: &ApiContext) -> Vec<Condition> {
     let (cluster, freshness) = (&shared.cluster, shared.cluster.freshness());
-    let staleness = staleness(freshness);
-    let waiting = cluster
-        .waiting_for()
+    let staleness = describe_staleness(freshness);
+    let blocker = cluster
+        .bootstrap_blocker()
         .unwrap_or_else(|| "this node has not joined a cluster yet".to_owned());
     let mut conditions = vec![
-        Condition::needed(
+        Condition::required(
             "formed",
             cluster
                 .cluster_id()
                 .map(|id| format!("cluster {id}"))
-                .ok_or(waiting),
+                .ok_or(blocker),
         ),
-        Condition::needed(
+        Condition::required(
             "keys",
-            condition_text(
+            condition_result(
                 shared.keys.load().is_some(),
                 "this node has the signing keys",
-                jwt::why_without_keys(shared),
+                jwt::missing_keys_reason(shared),
             ),
         ),
-        Condition::needed(
+        Condition::required(
             "data",
             cluster.data_problem().map_or_else(
                 || Ok("this node's data is consistent with the cluster".to_owned()),
                 Err,
             ),
         ),
-        Condition::needed(
+        Condition::required(
             "fresh",
-            condition_text(freshness.fresh, &staleness, &staleness),
+            condition_result(freshness.fresh, &staleness, &staleness),
         ),
-        Condition::needed(
+        Condition::required(
             "serving",
-            condition_text(
-                !shared.draining(),
+            condition_result(
+                !shared.is_draining(),
                 "this node is accepting requests",
                 "this node is shutting down",
             ),
         ),
-        Condition::needed(
+        Condition::required(
             "certificate",
-            why_unusable(&shared.shown.by_listener(), earliest_now(cluster)).map_or_else(
+            readiness_error(
+                &shared.certificates.validity_by_listener(),
+                conservative_now(cluster),
+            )
+            .map_or_else(
                 || Ok("no application-facing certificate is missing or expired".to_owned()),
                 Err,
             ),
         ),
-        Condition::wanted(
+        Condition::informational(
             "leader",
             cluster
-                .leader_heard()
+                .leader_if_fresh()
                 .map(|id| format!("node {id}"))
                 .ok_or_else(|| "no leader is known".to_owned()),
         ),
-        Condition::wanted(
+        Condition::informational(
             "peers",
-            cluster.refusals().map_or_else(
+            cluster.peer_problem().map_or_else(
                 || Ok("no other node is rejecting this node".to_owned()),
                 Err,
             ),
         ),
-        Condition::wanted(
+        Condition::informational(
             "address",
             cluster.address_problem().map_or_else(
                 || Ok("no other node is failing to reach this node".to_owned()),
@@ -259,30 +267,31 @@ fn conditions(shared: &ApiContext) -> Vec<Condition> {
             ),
         ),
         cluster.outage().map_or_else(
-            || Condition::wanted("clock", clock(cluster)),
-            |outage| Condition::needed("clock", Err(outage.advice())),
+            || Condition::informational("clock", check_clock(cluster)),
+            |outage| Condition::required("clock", Err(outage.advice())),
         ),
-        Condition::wanted(
+        Condition::informational(
             "disk",
-            condition_text(
-                cluster.writable(),
+            condition_result(
+                cluster.is_writable(),
                 "the disk has enough space",
                 "the disk is full: free some space; until then, another node must be the leader",
             ),
         ),
     ];
-    let disabled = shared.actors.disabled_tasks().warning();
-    conditions.extend(disabled.map(|why| Condition::wanted("tasks", Err(why))));
+    let task_warning = shared.actors.disabled_tasks().warning();
+    conditions.extend(task_warning.map(|reason| Condition::informational("tasks", Err(reason))));
     let stall = cluster.replication_problem();
-    conditions.extend(stall.map(|reason| Condition::wanted("replication", Err(reason))));
-    let other = cluster.other_cluster().map(|other| other.to_string());
-    conditions.extend(other.map(|why| Condition::wanted("one_cluster", Err(why))));
+    conditions.extend(stall.map(|reason| Condition::informational("replication", Err(reason))));
+    let other_cluster = cluster.other_cluster().map(|other| other.to_string());
+    conditions
+        .extend(other_cluster.map(|reason| Condition::informational("one_cluster", Err(reason))));
     conditions
 }
 
 /// Checks that the node follows its wall clock. A clock behind cluster time is reported first,
 /// because accepting it wouldn't move cluster time back.
-fn clock(cluster: &Cluster) -> Result<String, String> {
+fn check_clock(cluster: &Cluster) -> Result<String, String> {
     let offset_ms = cluster.clock_offset_ms();
     if offset_ms < 0 && offset_ms.unsigned_abs() > STEP_MS {
         return Err(format!(
@@ -293,26 +302,26 @@ fn clock(cluster: &Cluster) -> Result<String, String> {
             offset_ms.unsigned_abs() / 1000
         ));
     }
-    cluster.clock_disbelief().map_or_else(
+    cluster.clock_rejection().map_or_else(
         || Ok("this node follows its wall clock".to_owned()),
-        |why| Err(clock_advice(why)),
+        |reason| Err(clock_advice(reason)),
     )
 }
 
 /// Describes a clock problem and how to fix it.
-fn clock_advice(why: ClockRejection) -> String {
-    let what = match why {
+fn clock_advice(reason: ClockRejection) -> String {
+    let problem = match reason {
         ClockRejection::Stepped => "the wall clock jumped, so this node is ignoring it",
         ClockRejection::LongOutage => {
             "at startup, the wall clock was more than 30 days ahead of cluster time, so this node is ignoring it"
         }
     };
     format!(
-        "clock_stepped: {what}; correct the clock. If the clock is already correct, run `{ACCEPT_COMMAND} --data-dir DIR` on this machine"
+        "clock_stepped: {problem}; correct the clock. If the clock is already correct, run `{ACCEPT_COMMAND} --data-dir DIR` on this machine"
     )
 }
 
-fn staleness(freshness: Freshness) -> String {
+fn describe_staleness(freshness: Freshness) -> String {
     let Freshness {
         staleness_ms,
         max_staleness_ms,
@@ -324,10 +333,10 @@ fn staleness(freshness: Freshness) -> String {
     format!("staleness {staleness_ms} ms (limit {max_staleness_ms} ms)")
 }
 
-fn condition_text(ok: bool, yes: &str, no: &str) -> Result<String, String> {
+fn condition_result(ok: bool, ok_message: &str, error_message: &str) -> Result<String, String> {
     if ok {
-        Ok(yes.to_owned())
+        Ok(ok_message.to_owned())
     } else {
-        Err(no.to_owned())
+        Err(error_message.to_owned())
     }
 }

@@ -7,7 +7,7 @@
 //! Paths that are not in the table return 404. Tests call every route without a key and with a key
 //! that lacks the required scope.
 
-use super::admin::activity::ActivityShape;
+use super::admin::activity::ActivityView;
 use super::admin::api_keys::{ApiKeyShown, KeyPage, NewKeyRequest, RotateKeyRequest};
 use super::admin::applications::{ApplicationList, ApplicationRequest, ApplicationShown};
 use super::admin::audit::AuditPage;
@@ -20,12 +20,12 @@ use super::admin::fields::{FieldsRequest, FieldsShape};
 use super::admin::import::{ImportAnswer, ImportRequest, ImportedPage};
 use super::admin::invitations::{InvitationCreated, InvitationList, InviteRequest};
 use super::admin::keys::ca::CaList;
+use super::admin::keys::compromise_recovery::{ReplaceSecretRequest, SecretReplaced};
 use super::admin::keys::keyring::{KeyringChanged, KeyringShape, RotateRequest, WithdrawRequest};
-use super::admin::keys::secrets::Rewrapped;
-use super::admin::keys::stolen::{ReplaceSecretRequest, SecretReplaced};
-use super::admin::policy::{PolicyAnswer, PolicyRequest, PolicyShape, SettingList};
+use super::admin::keys::rewrap::Rewrapped;
+use super::admin::policy::{PolicyAnswer, PolicyRequest, PolicyView, SettingList};
 use super::admin::providers::{ProviderAdded, ProviderList, ProviderRequest};
-use super::admin::receipts::ReceiptShape;
+use super::admin::receipts::ReceiptView;
 use super::admin::sessions::search::{SearchRequest, SearchResult};
 use super::admin::sessions::{DeviceAnswer, DevicePage};
 use super::admin::webhook_messages::{NextMessages, SkipRequest, WebhookHeadersRequest};
@@ -61,24 +61,24 @@ const BOTH: &[ListenerName] = &[ListenerName::Api, ListenerName::Admin];
 macro_rules! routes {
     (schema) => { None };
     (schema $type:ty) => { Some(|schemas| schemas.subschema_for::<$type>()) };
-    (may_lack) => { false };
-    (may_lack $type:ty) => { true };
-    (limit) => { BodyLimit::Setting };
+    (is_optional) => { false };
+    (is_optional $type:ty) => { true };
+    (limit) => { BodyLimit::Standard };
     (limit $limit:ident) => { BodyLimit::$limit };
-    ($( $(#[doc = $about_group:literal])+ $group:literal { $(
-        $(#[doc = $about:literal])+
+    ($( $(#[doc = $group_doc:literal])+ $group:literal { $(
+        $(#[doc = $doc:literal])+
         $method:ident $pattern:literal $listeners:ident $access:expr, $effect:ident, [$($parameter:literal)*]
         => $handler:path $(, takes $takes:ty)? $(, may take $may_take:ty)? $(, up to $limit:ident)?,
-        gives $status:literal $($gives:ty)? $(, or [$($refuses:ident)+])?;
+        returns $status:literal $($response:ty)? $(, or [$($error:ident)+])?;
     )+ } )+) => {
         /// The name and the description of each group of routes.
-        pub(crate) static GROUPS: &[(&str, &str)] = &[$( ($group, concat!($($about_group, "\n"),+)) ),+];
+        pub(crate) static GROUPS: &[(&str, &str)] = &[$( ($group, concat!($($group_doc, "\n"),+)) ),+];
 
         /// All routes. If two patterns match a path, a pattern without parameters takes precedence.
         /// Otherwise, the first one wins.
         pub static ROUTES: &[Route] = &[$($( Route {
             group: $group,
-            about: concat!($($about, "\n"),+),
+            description: concat!($($doc, "\n"),+),
             method: Method::$method,
             pattern: $pattern,
             listeners: $listeners,
@@ -86,12 +86,12 @@ macro_rules! routes {
             effect: Effect::$effect,
             parameters: &[$($parameter),*],
             handler: |call| Box::pin($handler(call)),
-            takes: routes!(schema $($takes)? $($may_take)?),
-            may_lack_body: routes!(may_lack $($may_take)?),
+            request_schema: routes!(schema $($takes)? $($may_take)?),
+            is_body_optional: routes!(is_optional $($may_take)?),
             body_limit: routes!(limit $($limit)?),
             status: $status,
-            gives: routes!(schema $($gives)?),
-            refuses: &[$($(Kind::$refuses),+)?],
+            response_schema: routes!(schema $($response)?),
+            errors: &[$($(Kind::$error),+)?],
         }, )+)+];
     };
 }
@@ -112,18 +112,18 @@ routes! {
         /// If the user has reached the policy's session limit, the node either evicts the oldest
         /// session or rejects the request, depending on the policy.
         POST "/v1/sessions" API Needs(SessionsWrite), Write, []
-            => write::<sessions::StartSession>,
-            takes StartRequest, up to SettingAndData, gives 201 SessionAnswer<'static>,
-            or [AbovePolicyCap SessionLimit TokenTaken LoggedOut SigningKeysClosed TokenInvalid TokenExpired
+            => write::<sessions::CreateSession>,
+            takes StartRequest, up to StandardPlusData, returns 201 SessionAnswer<'static>,
+            or [AbovePolicyCap SessionLimit TokenTaken LoggedOut SigningKeysUnavailable TokenInvalid TokenExpired
                 SessionNotFound SessionRevoked SessionExpired SessionChanged];
 
         /// Validates a credential and returns its session and a fresh JWT.
         POST "/v1/sessions/authenticate" API Needs(SessionsRead), Read, []
             => sessions::authenticate,
-            takes AuthenticateRequest, gives 200 SessionAnswer<'static>,
+            takes AuthenticateRequest, returns 200 SessionAnswer<'static>,
             or [TokenInvalid SessionNotFound SessionRevoked SessionExpired JwtTooOld Reauthenticate
-                SessionChanged SigningKeysClosed AbovePolicyCap NoLeader OutcomeUnknown Conflict
-                IdempotencyKeyReused FirstAnswerGone TooManyIdempotentWrites];
+                SessionChanged SigningKeysUnavailable AbovePolicyCap NoLeader OutcomeUnknown Conflict
+                IdempotencyKeyReused FirstResponseGone TooManyIdempotentWrites];
 
         /// Exchanges a refresh token for a JWT.
         ///
@@ -132,9 +132,9 @@ routes! {
         /// to retry, and `Idempotency-Key` is ignored.
         POST "/v1/sessions/refresh" API Needs(SessionsWrite), Read, []
             => sessions::refresh,
-            takes RefreshRequest, gives 200 SessionAnswer<'static>,
+            takes RefreshRequest, returns 200 SessionAnswer<'static>,
             or [TokenInvalid RefreshTokenReused SessionNotFound SessionRevoked SessionExpired
-                SigningKeysClosed NoLeader OutcomeUnknown];
+                SigningKeysUnavailable NoLeader OutcomeUnknown];
 
         /// Revokes sessions.
         ///
@@ -149,43 +149,43 @@ routes! {
         /// `detail`. If neither event arrives, the connection has failed, and you should retry with
         /// the same `Idempotency-Key`.
         POST "/v1/sessions/revoke" BOTH Needs(SessionsRevoke), Write, ["consistency"]
-            => write::<sessions::RevokeSessions>, takes RevokeRequest, gives 200 SessionsEnded;
+            => write::<sessions::RevokeSessions>, takes RevokeRequest, returns 200 SessionsEnded;
 
         /// Explains why a session or credential is accepted or rejected.
         POST "/v1/sessions/explain" BOTH Needs(SessionsRead), Read, ["consistency"]
-            => read::<sessions::Explain>,
-            takes ExplainRequest, gives 200 Explained<'static>, or [UnknownSession];
+            => read::<sessions::ExplainSession>,
+            takes ExplainRequest, returns 200 Explained<'static>, or [UnknownSession];
 
         /// Returns the rule that ended or will end a session.
         GET "/v1/sessions/{session_id}/explain" BOTH Needs(SessionsRead), Read, ["consistency"]
-            => read::<sessions::Explain>, gives 200 Explained<'static>, or [UnknownSession];
+            => read::<sessions::ExplainSession>, returns 200 Explained<'static>, or [UnknownSession];
 
         /// Returns a session, even if it has ended.
         GET "/v1/sessions/{session_id}" BOTH Needs(SessionsRead), Read, ["consistency"]
-            => read::<sessions::ShowSession>, gives 200 SessionAnswer<'static>, or [UnknownSession];
+            => read::<sessions::ShowSession>, returns 200 SessionAnswer<'static>, or [UnknownSession];
 
         /// Updates a session's attributes and claims, or adds a factor.
         ///
         /// With `"apply": "now"`, the response also includes `index`, `position`, `elapsed_ms`, and
         /// `older_verifiers`. With `"confirm": "everywhere"`, it includes `confirmed` as well.
         PATCH "/v1/sessions/{session_id}" API Needs(SessionsWrite), Write, []
-            => write::<sessions::ChangeSession>,
-            takes ChangeRequest, gives 200 SessionAnswer<'static>,
+            => write::<sessions::UpdateSession>,
+            takes ChangeRequest, returns 200 SessionAnswer<'static>,
             or [UnknownSession SessionEnded VersionMismatch];
 
         /// Revokes a session.
         ///
         /// `reason`, `confirm`, and the response are the same as for `POST /v1/sessions/revoke`.
         DELETE "/v1/sessions/{session_id}" API Needs(SessionsRevoke), Write, ["confirm"]
-            => write::<sessions::EndSession>,
-            may take EndRequest, gives 200 SessionsEnded, or [VersionMismatch];
+            => write::<sessions::DeleteSession>,
+            may take EndRequest, returns 200 SessionsEnded, or [VersionMismatch];
 
         /// Returns a session's data.
         ///
         /// `ETag` contains the version of the data. If the session has no data or has ended, the
         /// node returns 404 `data_not_found`.
         GET "/v1/sessions/{session_id}/data" API Needs(SessionsRead), Read, ["consistency"]
-            => read::<sessions::ShowData>, gives 200, or [UnknownSession NoData];
+            => read::<sessions::ShowData>, returns 200, or [UnknownSession NoData];
 
         /// Stores the request body as the session's data.
         ///
@@ -198,12 +198,12 @@ routes! {
         /// the data identifies a different user, the node returns 409.
         PUT "/v1/sessions/{session_id}/data" API Needs(SessionsWrite), Write, []
             => write::<sessions::StoreData>,
-            up to Data, gives 204,
+            up to Data, returns 204,
             or [UnknownSession SessionEnded VersionMismatch UnsupportedMediaType];
 
         /// Lists a user's sessions, oldest first.
         GET "/v1/users/{user_id}/sessions" BOTH Needs(SessionsRead), Read, ["status" "limit" "cursor" "consistency"]
-            => read::<sessions::ListSessions>, gives 200 SessionPage<'static>;
+            => read::<sessions::ListSessions>, returns 200 SessionPage<'static>;
 
         /// Lists a user's sessions, with the user ID in the query string.
         ///
@@ -211,7 +211,7 @@ routes! {
         /// the user IDs `.` and `..`, which browsers, many URL libraries, and some proxies remove
         /// from paths, even when encoded as `%2E%2E`.
         GET "/v1/users/sessions" BOTH Needs(SessionsRead), Read, ["user_id" "status" "limit" "cursor" "consistency"]
-            => read::<sessions::ListSessions>, gives 200 SessionPage<'static>;
+            => read::<sessions::ListSessions>, returns 200 SessionPage<'static>;
     }
 
     /// These routes let users see where they are logged in and log out a device, such as a lost
@@ -229,7 +229,7 @@ routes! {
         /// The list is not paginated. If the user has more than 1,000 sessions, it contains a
         /// subset of the newest ones.
         GET "/v1/devices" API User, Read, ["limit" "consistency"]
-            => read::<sessions::ListDevices>, gives 200 DeviceList;
+            => read::<sessions::ListDevices>, returns 200 DeviceList;
 
         /// Logs out one device, or all devices except the caller's.
         ///
@@ -237,7 +237,7 @@ routes! {
         /// `revoked`. The revocation's reason is `ended by the user`. A session can revoke itself,
         /// in which case a retry of the request returns 401 `session_revoked`.
         POST "/v1/devices/end" API User, Write, []
-            => write::<sessions::EndDevices>, takes EndDevicesRequest, gives 200 SessionsEnded;
+            => write::<sessions::RevokeDevices>, takes EndDevicesRequest, returns 200 SessionsEnded;
     }
 
     /// To verify a JWT, a service checks its signature against the public keys and follows the
@@ -250,13 +250,13 @@ routes! {
         /// `consistency` defaults to `local`. A stale node also responds, with `fresh` set to
         /// `false`.
         GET "/v1/revocations" BOTH Needs(RevocationsRead), Read, ["after" "limit" "cursor" "nonce" "consistency"]
-            => revocations::list, gives 200 RevocationList;
+            => revocations::list, returns 200 RevocationList;
 
         /// Streams revocations as Server-Sent Events.
         ///
         /// The `Last-Event-ID` header has the same effect as `after`.
-        GET "/v1/revocations/stream" API Needs(RevocationsRead), Watch, ["after" "ack" "stale" "accept_seconds" "nonce"]
-            => revocations::stream, gives 200, or [TooManyStreams];
+        GET "/v1/revocations/stream" API Needs(RevocationsRead), Immediate, ["after" "ack" "stale" "accept_seconds" "nonce"]
+            => revocations::stream, returns 200, or [TooManyStreams];
 
         /// Lists everything that ended after a position, for use when restoring a backup.
         ///
@@ -268,28 +268,28 @@ routes! {
         /// if it does not recognize that position, or if there have been more than 100,000
         /// revocations or 500,000 changed sessions. In these cases, create a new backup.
         GET "/v1/revocations/export" API Needs(RevocationsRead), Read, ["after" "until"]
-            => admin::export::export, gives 200 ExportPart, or [Conflict];
+            => admin::export::export, returns 200 ExportPart, or [Conflict];
 
         /// Acknowledges that a verifier has applied the revocations up to an index.
-        POST "/v1/revocations/ack" API Needs(RevocationsRead), Watch, []
+        POST "/v1/revocations/ack" API Needs(RevocationsRead), Immediate, []
             => revocations::ack,
-            takes AckRequest, gives 200 AckResponse, or [UnknownSubscriber];
+            takes AckRequest, returns 200 AckResponse, or [UnknownSubscriber];
 
         /// Returns the public keys.
         ///
         /// Cross-origin requests from web pages are allowed.
-        GET "/.well-known/jwks.json" API Open, Watch, ["alg"]
-            => oauth::jwks::jwks, gives 200 Map<String, Value>, or [SigningKeysClosed];
+        GET "/.well-known/jwks.json" API Open, Immediate, ["alg"]
+            => oauth::jwks::jwks, returns 200 Map<String, Value>, or [SigningKeysUnavailable];
 
         /// Returns one public key as PEM.
-        GET "/keys/{kid}.pem" API Open, Watch, []
-            => oauth::jwks::pem, gives 200, or [UnknownSigningKey SigningKeysClosed];
+        GET "/keys/{kid}.pem" API Open, Immediate, []
+            => oauth::jwks::pem, returns 200, or [UnknownSigningKey SigningKeysUnavailable];
 
         /// Returns the cluster's CA certificate.
         ///
         /// If the cluster has no CA, the node returns 404 `ca_not_found`.
-        GET "/ca.pem" BOTH Open, Watch, []
-            => ca::pem, gives 200, or [NoCa];
+        GET "/ca.pem" BOTH Open, Immediate, []
+            => ca::pem, returns 200, or [NoCa];
     }
 
     /// Standard endpoints for clients that are configured with only the issuer. A client sends its
@@ -307,14 +307,14 @@ routes! {
         /// also served at `/.well-known/oauth-authorization-server/id` and
         /// `/id/.well-known/oauth-authorization-server`. All `api` routes are also served under
         /// `/id`, so a proxy can forward the path unchanged.
-        GET "/.well-known/oauth-authorization-server" API Open, Watch, []
-            => oauth::endpoints::metadata, gives 200 Metadata<'static>, or [NotFormed];
+        GET "/.well-known/oauth-authorization-server" API Open, Immediate, []
+            => oauth::endpoints::metadata, returns 200 Metadata<'static>, or [NotFormed];
 
         /// Returns the issuer's metadata at the OpenID Connect discovery path.
         ///
         /// This route is also served under the issuer's path.
-        GET "/.well-known/openid-configuration" API Open, Watch, []
-            => oauth::endpoints::metadata, gives 200 Metadata<'static>, or [NotFormed];
+        GET "/.well-known/openid-configuration" API Open, Immediate, []
+            => oauth::endpoints::metadata, returns 200 Metadata<'static>, or [NotFormed];
 
         /// Returns whether a JWT or session token is valid, along with its claims (RFC 7662).
         ///
@@ -326,7 +326,7 @@ routes! {
         /// created the session or be in its `audience`. A registered application must have created
         /// the session.
         POST "/oauth2/introspect" API Client(SessionsRead), Read, ["consistency"]
-            => oauth::endpoints::introspect, gives 200 Introspected;
+            => oauth::endpoints::introspect, returns 200 Introspected;
 
         /// Revokes the session that a JWT or session token belongs to (RFC 7009).
         ///
@@ -334,7 +334,7 @@ routes! {
         /// `unauthorized_client` if the session is not for your application, using the same rule as
         /// `POST /oauth2/introspect`.
         POST "/oauth2/revoke" API Client(SessionsRevoke), Write, []
-            => write::<oauth::endpoints::RevokeToken>, gives 200 Introspected, or [ForeignToken];
+            => write::<oauth::endpoints::RevokeToken>, returns 200 Introspected, or [ForeignToken];
     }
 
     /// Lets a reverse proxy authenticate each user request with a node.
@@ -361,8 +361,8 @@ routes! {
         ///
         /// `curfew verifier` serves the same route at `/forward-auth` without contacting a node for
         /// each request.
-        GET "/v1/forward-auth" API Proxy(SessionsRead), Watch, []
-            => forward_auth::ask, gives 200;
+        GET "/v1/forward-auth" API Proxy(SessionsRead), Immediate, []
+            => forward_auth::authorize, returns 200;
     }
 
     /// Logouts at your identity provider revoke sessions in Curfew, and webhooks notify other
@@ -375,95 +375,95 @@ routes! {
         /// matches the token, the node fetches the provider's keys, at most once every 10 s.
         /// Between fetches, it responds immediately and checks the token again after the next
         /// fetch.
-        POST "/v1/providers/{provider}/logout" API Provider, Watch, [] => providers::logout, gives 200;
+        POST "/v1/providers/{provider}/logout" API Provider, Immediate, [] => providers::logout, returns 200;
         /// Receives a Shared Signals Security Event Token (RFC 8935).
         ///
         /// The node handles it like a logout token. Events that do not revoke a session are also
         /// acknowledged.
-        POST "/v1/providers/{provider}/events" API Provider, Watch, [] => providers::events, gives 202;
+        POST "/v1/providers/{provider}/events" API Provider, Immediate, [] => providers::events, returns 202;
         /// Lists the providers.
         GET "/admin/v1/providers" ADMIN Needs(AdminRead), Read, ["consistency"]
-            => admin::providers::list, gives 200 ProviderList;
+            => admin::providers::list, returns 200 ProviderList;
         /// Adds a provider.
         ///
         /// Also requires the `sessions:revoke` scope. The node fetches the provider's metadata and
         /// keys, and returns 400 if it cannot. The leader then links the stored sessions that
         /// contain an ID token. If a provider with the same name, issuer, client ID, and
         /// application exists, its settings are replaced.
-        POST "/admin/v1/providers" ADMIN Needs(AdminWrite), CertainWrite, [] => write::<admin::providers::ProviderCreation>,
-            takes ProviderRequest, gives 201 ProviderAdded, or [UnknownApplication];
+        POST "/admin/v1/providers" ADMIN Needs(AdminWrite), StrictWrite, [] => write::<admin::providers::AddProvider>,
+            takes ProviderRequest, returns 201 ProviderAdded, or [UnknownApplication];
         /// Removes a provider.
         ///
         /// Sessions keep their links, which take effect again if you add a provider with the same
         /// issuer, client ID, and application.
-        DELETE "/admin/v1/providers/{provider}" ADMIN Needs(AdminWrite), CertainWrite, []
-            => write::<admin::providers::ProviderRemoval>, gives 200 WritePosition, or [UnknownProvider];
+        DELETE "/admin/v1/providers/{provider}" ADMIN Needs(AdminWrite), StrictWrite, []
+            => write::<admin::providers::RemoveProvider>, returns 200 WritePosition, or [UnknownProvider];
         /// Lists the webhooks, without their secrets.
         GET "/admin/v1/webhooks" ADMIN Needs(AdminRead), Read, ["consistency"]
-            => read::<admin::webhooks::ListWebhooks>, gives 200 WebhookList;
+            => read::<admin::webhooks::ListWebhooks>, returns 200 WebhookList;
         /// Adds a webhook.
         ///
         /// Also requires the `revocations:read` scope. The receiver is notified of all subsequent
         /// revocations.
-        POST "/admin/v1/webhooks" ADMIN Needs(AdminWrite), CertainWrite, [] => write::<admin::webhooks::WebhookCreation>,
-            takes WebhookRequest, gives 201 WebhookShown, or [UnknownApplication];
+        POST "/admin/v1/webhooks" ADMIN Needs(AdminWrite), StrictWrite, [] => write::<admin::webhooks::AddWebhook>,
+            takes WebhookRequest, returns 201 WebhookShown, or [UnknownApplication];
         /// Removes a webhook and its queued messages.
-        DELETE "/admin/v1/webhooks/{webhook}" ADMIN Needs(AdminWrite), CertainWrite, []
-            => write::<admin::webhooks::WebhookRemoval>, gives 200 WritePosition, or [UnknownWebhook];
+        DELETE "/admin/v1/webhooks/{webhook}" ADMIN Needs(AdminWrite), StrictWrite, []
+            => write::<admin::webhooks::RemoveWebhook>, returns 200 WritePosition, or [UnknownWebhook];
         /// Sends a `webhook.test` message from the node that handles the request.
-        POST "/admin/v1/webhooks/{webhook}/test" ADMIN Needs(AdminWrite), Watch, [] => admin::webhooks::test,
-            may take Nothing, gives 200 WebhookTested, or [UnknownWebhook];
+        POST "/admin/v1/webhooks/{webhook}/test" ADMIN Needs(AdminWrite), Immediate, [] => admin::webhooks::test,
+            may take Nothing, returns 200 WebhookTested, or [UnknownWebhook];
         /// Rotates a webhook's secret.
         ///
         /// Also requires the `revocations:read` scope. For one day, messages are also signed with
         /// the previous secret.
-        POST "/admin/v1/webhooks/{webhook}/rotate" ADMIN Needs(AdminWrite), CertainWrite, []
-            => write::<admin::webhooks::WebhookRotation>, may take Nothing, gives 200 WebhookShown, or [UnknownWebhook];
+        POST "/admin/v1/webhooks/{webhook}/rotate" ADMIN Needs(AdminWrite), StrictWrite, []
+            => write::<admin::webhooks::RotateWebhookSecret>, may take Nothing, returns 200 WebhookShown, or [UnknownWebhook];
         /// Replaces a webhook's custom headers, such as `Authorization`.
-        POST "/admin/v1/webhooks/{webhook}/headers" ADMIN Needs(AdminWrite), CertainWrite, []
-            => write::<admin::webhook_messages::HeadersChange>, takes WebhookHeadersRequest, gives 200 WritePosition, or [UnknownWebhook Conflict];
+        POST "/admin/v1/webhooks/{webhook}/headers" ADMIN Needs(AdminWrite), StrictWrite, []
+            => write::<admin::webhook_messages::SetWebhookHeaders>, takes WebhookHeadersRequest, returns 200 WritePosition, or [UnknownWebhook Conflict];
         /// Returns the next messages that a webhook will deliver.
         ///
         /// Also requires the `revocations:read` scope.
         GET "/admin/v1/webhooks/{webhook}/next" ADMIN Needs(AdminRead), Read, [] => admin::webhook_messages::next,
-            gives 200 NextMessages, or [UnknownWebhook];
+            returns 200 NextMessages, or [UnknownWebhook];
         /// Skips a webhook's next messages.
         ///
         /// The receiver is then sent an `events.dropped` message.
-        POST "/admin/v1/webhooks/{webhook}/skip" ADMIN Needs(AdminWrite), CertainWrite, []
-            => write::<admin::webhook_messages::MessageSkip>, takes SkipRequest, gives 200 WritePosition, or [UnknownWebhook Conflict];
+        POST "/admin/v1/webhooks/{webhook}/skip" ADMIN Needs(AdminWrite), StrictWrite, []
+            => write::<admin::webhook_messages::SkipMessage>, takes SkipRequest, returns 200 WritePosition, or [UnknownWebhook Conflict];
         /// Resumes a webhook that is paused or waiting to retry.
-        POST "/admin/v1/webhooks/{webhook}/resume" ADMIN Needs(AdminWrite), CertainWrite, []
-            => write::<admin::webhooks::WebhookResumption>, may take Nothing, gives 200 WritePosition, or [UnknownWebhook];
+        POST "/admin/v1/webhooks/{webhook}/resume" ADMIN Needs(AdminWrite), StrictWrite, []
+            => write::<admin::webhooks::ResumeWebhook>, may take Nothing, returns 200 WritePosition, or [UnknownWebhook];
     }
 
     /// Probes, findings, metrics and this document.
     "Health" {
         /// Returns this API's OpenAPI 3.1 document, for tools that generate clients.
-        GET "/openapi.json" API Open, Watch, []
-            => show_table, gives 200 Map<String, Value>;
+        GET "/openapi.json" API Open, Immediate, []
+            => get_openapi, returns 200 Map<String, Value>;
 
         /// Returns 200 while the process is running.
         ///
         /// `?verbose` has no effect.
-        GET "/livez" BOTH Open, Watch, ["verbose"]
-            => health::livez, gives 200 Readiness;
+        GET "/livez" BOTH Open, Immediate, ["verbose"]
+            => health::livez, returns 200 Readiness;
 
         /// Returns 200 if this node is ready to serve requests, and 503 otherwise.
         ///
         /// `?verbose` includes the individual conditions. If other machines can reach the listener,
         /// directly or through a proxy, the conditions are included only for an API key with the
         /// `admin:read` scope.
-        GET "/readyz" BOTH Open, Watch, ["verbose"]
-            => health::readyz, gives 200 Readiness, or [ApiKeyInvalid InsufficientScope];
+        GET "/readyz" BOTH Open, Immediate, ["verbose"]
+            => health::readyz, returns 200 Readiness, or [ApiKeyInvalid InsufficientScope];
 
         /// Returns the findings that are relevant to an API key, and the information that
         /// `curfew doctor` needs.
         ///
         /// A stale node also responds. Without `admin:read`, the response omits other applications,
         /// peer addresses, and the error messages reported by members.
-        GET "/v1/findings" BOTH AnyKey, Watch, []
-            => checkup::for_key, gives 200 Checkup;
+        GET "/v1/findings" BOTH AnyKey, Immediate, []
+            => checkup::get_findings, returns 200 Checkup;
 
         /// Returns the same response as `GET /v1/findings`, without `key` or the findings about
         /// stored sessions.
@@ -472,15 +472,15 @@ routes! {
         /// requires an API key with the `admin:read` scope. However, because a stale node rejects
         /// all console sessions, it returns its findings to any caller. That response omits `nodes`
         /// and the details that require `admin:read`.
-        GET "/verdict" ADMIN Open, Watch, []
-            => checkup::without_key,
-            gives 200 Checkup, or [ApiKeyMissing ApiKeyInvalid InsufficientScope];
+        GET "/verdict" ADMIN Open, Immediate, []
+            => checkup::get_verdict,
+            returns 200 Checkup, or [ApiKeyMissing ApiKeyInvalid InsufficientScope];
 
         /// Returns metrics in the Prometheus text format.
         ///
         /// If `admin.metrics_public` is enabled, no API key is required.
-        GET "/metrics" ADMIN Metrics, Watch, []
-            => health::metrics, gives 200;
+        GET "/metrics" ADMIN Metrics, Immediate, []
+            => health::metrics, returns 200;
     }
 
     /// The console's cookie represents the API key that was used to sign in. The node accepts the
@@ -488,26 +488,26 @@ routes! {
     /// if there is no `Authorization` header.
     "Console" {
         /// Returns the console page.
-        GET "/console" ADMIN Open, Watch, []
-            => console::page::page, gives 200;
+        GET "/console" ADMIN Open, Immediate, []
+            => console::assets::page, returns 200;
 
         /// Signs in by exchanging an API key for a cookie.
         ///
         /// Only the console page can call this route. Other clients use the API key directly.
         POST "/console/session" ADMIN Needs(AdminRead), Write, []
-            => write::<console::sign_in::SignIn>, may take Nothing, gives 201 SignedIn<'static>;
+            => write::<console::sign_in::SignIn>, may take Nothing, returns 201 SignedIn<'static>;
 
         /// Returns the API key's name, ID, and scopes.
-        GET "/console/session" ADMIN Needs(AdminRead), Watch, []
-            => console::sign_in::signed_in, gives 200 SignedIn<'static>;
+        GET "/console/session" ADMIN Needs(AdminRead), Immediate, []
+            => console::sign_in::current_session, returns 200 SignedIn<'static>;
 
         /// Signs out by revoking the cookie's session.
         DELETE "/console/session" ADMIN Needs(AdminRead), Write, []
-            => write::<console::sign_in::SignOut>, gives 200 SignedIn<'static>;
+            => write::<console::sign_in::SignOut>, returns 200 SignedIn<'static>;
 
         /// Returns one of the console's static files.
-        GET "/console/{file}" ADMIN Open, Watch, []
-            => console::page::file, gives 200, or [NoRoute];
+        GET "/console/{file}" ADMIN Open, Immediate, []
+            => console::assets::file, returns 200, or [NoRoute];
     }
 
     /// Members, invitations, the leader and snapshots.
@@ -517,36 +517,36 @@ routes! {
         /// `consistency` defaults to `local`, in which case the node responds even if there is no
         /// leader.
         GET "/admin/v1/cluster" ADMIN Needs(AdminRead), Read, ["consistency"]
-            => admin::cluster::cluster, gives 200 ClusterShape;
+            => admin::cluster::get_status, returns 200 ClusterShape;
 
         /// Immediately tries to form the cluster described in this node's settings.
         ///
         /// The node also does this automatically. If a precondition is not met, the node returns
         /// 409 with the reason.
         POST "/admin/v1/cluster/init" ADMIN Needs(AdminMembers), ClusterChange, []
-            => write::<admin::cluster::FormCluster>, may take Nothing, gives 200 ClusterShape;
+            => write::<admin::cluster::FormCluster>, may take Nothing, returns 200 ClusterShape;
 
         /// Adds a node as a learner, which does not vote.
         POST "/admin/v1/cluster/members" ADMIN Needs(AdminMembers), ClusterChange, []
             => write::<admin::cluster::AddMember>,
-            takes NewMemberRequest, gives 202 MembershipChanged;
+            takes NewMemberRequest, returns 202 MembershipChanged;
 
         /// Promotes a learner to a voter.
         POST "/admin/v1/cluster/members/{id}/promote" ADMIN Needs(AdminMembers), ClusterChange, []
             => write::<admin::cluster::PromoteMember>,
-            may take Nothing, gives 200 MembershipChanged, or [UnknownMember];
+            may take Nothing, returns 200 MembershipChanged, or [UnknownMember];
 
         /// Demotes a voter to a learner.
         POST "/admin/v1/cluster/members/{id}/demote" ADMIN Needs(AdminMembers), ClusterChange, []
             => write::<admin::cluster::DemoteMember>,
-            may take Nothing, gives 200 MembershipChanged, or [UnknownMember];
+            may take Nothing, returns 200 MembershipChanged, or [UnknownMember];
 
         /// Replaces a member with another node.
         ///
         /// The replaced member leaves the cluster.
         POST "/admin/v1/cluster/members/{id}/replace" ADMIN Needs(AdminMembers), ClusterChange, []
             => write::<admin::cluster::ReplaceMember>,
-            takes ReplaceRequest, gives 200 MembershipChanged, or [UnknownMember];
+            takes ReplaceRequest, returns 200 MembershipChanged, or [UnknownMember];
 
         /// Allows an empty node that is configured with `id` to rejoin.
         ///
@@ -555,55 +555,55 @@ routes! {
         /// within 10 s, the response is 409.
         POST "/admin/v1/cluster/members/{id}/admit" ADMIN Needs(AdminMembers), ClusterChange, []
             => write::<admin::cluster::AdmitNode>,
-            may take Nothing, gives 200 MembershipChanged, or [UnknownMember];
+            may take Nothing, returns 200 MembershipChanged, or [UnknownMember];
 
         /// Removes a member.
         ///
         /// Its ID can never be reused.
         DELETE "/admin/v1/cluster/members/{id}" ADMIN Needs(AdminMembers), ClusterChange, []
             => write::<admin::cluster::RemoveMember>,
-            gives 200 MembershipChanged, or [UnknownMember];
+            returns 200 MembershipChanged, or [UnknownMember];
 
         /// Lists the invitations.
         GET "/admin/v1/cluster/invitations" ADMIN Needs(AdminRead), Read, ["consistency"]
-            => read::<admin::invitations::ListInvitations>, gives 200 InvitationList;
+            => read::<admin::invitations::ListInvitations>, returns 200 InvitationList;
 
         /// Creates an invitation that lets new nodes join with `curfew join`.
         ///
         /// The API key must have every scope, because a member has full access to the cluster.
-        POST "/admin/v1/cluster/invitations" ADMIN Needs(AdminMembers), CertainWrite, []
-            => write::<admin::invitations::NewInvitation>,
-            may take InviteRequest, gives 201 InvitationCreated;
+        POST "/admin/v1/cluster/invitations" ADMIN Needs(AdminMembers), StrictWrite, []
+            => write::<admin::invitations::CreateInvitation>,
+            may take InviteRequest, returns 201 InvitationCreated;
 
         /// Revokes an invitation.
         DELETE "/admin/v1/cluster/invitations/{invitation_id}" ADMIN Needs(AdminMembers), Write, []
             => write::<admin::invitations::RevokeInvitation>,
-            gives 200 WritePosition, or [UnknownInvitation];
+            returns 200 WritePosition, or [UnknownInvitation];
 
         /// Transfers leadership to another voter.
         POST "/admin/v1/cluster/leader/transfer" ADMIN Needs(AdminWrite), ClusterChange, []
-            => write::<admin::cluster::TransferLead>,
-            may take TransferRequest, gives 200 MembershipChanged, or [UnknownMember];
+            => write::<admin::cluster::TransferLeadership>,
+            may take TransferRequest, returns 200 MembershipChanged, or [UnknownMember];
 
         /// Creates a snapshot on the node that handles the request.
         POST "/admin/v1/cluster/snapshots" ADMIN Needs(AdminWrite), ClusterChange, []
-            => write::<admin::cluster::BuildSnapshot>, may take Nothing, gives 200 SnapshotBuilt;
+            => write::<admin::cluster::BuildSnapshot>, may take Nothing, returns 200 SnapshotBuilt;
     }
 
     /// The settings that all nodes share. `docs/reference/policy.md` explains each of them.
     "Policy" {
         /// Returns the settings that all nodes share.
         GET "/admin/v1/policy" ADMIN Needs(AdminRead), Read, ["consistency"]
-            => read::<admin::policy::ShowPolicy>, gives 200 PolicyAnswer<PolicyShape<'static>>;
+            => read::<admin::policy::ShowPolicy>, returns 200 PolicyAnswer<PolicyView<'static>>;
 
         /// Lists each setting's purpose, unit, bounds, and whether it can be `null`.
-        GET "/admin/v1/policy/settings" ADMIN Needs(AdminRead), Watch, []
-            => admin::policy::settings, gives 200 SettingList;
+        GET "/admin/v1/policy/settings" ADMIN Needs(AdminRead), Immediate, []
+            => admin::policy::settings, returns 200 SettingList;
 
         /// An alias for `PATCH`, for older clients.
-        PUT "/admin/v1/policy" ADMIN Needs(AdminWrite), CertainWrite, []
+        PUT "/admin/v1/policy" ADMIN Needs(AdminWrite), StrictWrite, []
             => write::<admin::policy::ChangePolicy>,
-            takes PolicyRequest, gives 200 PolicyAnswer<PolicyShape<'static>>, or [VersionMismatch];
+            takes PolicyRequest, returns 200 PolicyAnswer<PolicyView<'static>>, or [VersionMismatch];
 
         /// Atomically updates the specified settings, leaving all others unchanged.
         ///
@@ -611,9 +611,9 @@ routes! {
         /// member runs an earlier release, `issuer`, `jwt_typ`, and `audit_entries_max` must each
         /// be changed in a separate request. Combining one of them with other changes returns 409
         /// `conflict`.
-        PATCH "/admin/v1/policy" ADMIN Needs(AdminWrite), CertainWrite, []
+        PATCH "/admin/v1/policy" ADMIN Needs(AdminWrite), StrictWrite, []
             => write::<admin::policy::ChangePolicy>,
-            takes PolicyRequest, gives 200 PolicyAnswer<PolicyShape<'static>>, or [VersionMismatch];
+            takes PolicyRequest, returns 200 PolicyAnswer<PolicyView<'static>>, or [VersionMismatch];
     }
 
     /// Signing keys, the CA, applications, API keys, cluster secrets, backups, imports and the
@@ -621,71 +621,71 @@ routes! {
     "Keys" {
         /// Lists the signing keys, without their private keys.
         GET "/admin/v1/keys" ADMIN Needs(AdminRead), Read, ["consistency"]
-            => read::<admin::keys::keyring::ListSigningKeys>, gives 200 KeyringShape;
+            => read::<admin::keys::keyring::ListSigningKeys>, returns 200 KeyringShape;
 
         /// Rotates to the next signing key.
-        POST "/admin/v1/keys/rotate" ADMIN Needs(AdminKeys), CertainWrite, []
-            => write::<admin::keys::keyring::SigningKeyRotation>,
-            may take RotateRequest, gives 200 KeyringChanged, or [NextKeyTooYoung];
+        POST "/admin/v1/keys/rotate" ADMIN Needs(AdminKeys), StrictWrite, []
+            => write::<admin::keys::keyring::RotateKey>,
+            may take RotateRequest, returns 200 KeyringChanged, or [NextKeyTooYoung];
 
         /// Withdraws a signing key after a leak.
         ///
         /// Nodes and verifiers then reject all JWTs signed with that key.
-        POST "/admin/v1/keys/{kid}/withdraw" ADMIN Needs(AdminKeys), CertainWrite, []
-            => write::<admin::keys::keyring::SigningKeyWithdrawal>,
-            may take WithdrawRequest, gives 200 KeyringChanged, or [UnknownSigningKey];
+        POST "/admin/v1/keys/{kid}/withdraw" ADMIN Needs(AdminKeys), StrictWrite, []
+            => write::<admin::keys::keyring::WithdrawKey>,
+            may take WithdrawRequest, returns 200 KeyringChanged, or [UnknownSigningKey];
 
         /// Lists the CAs.
         GET "/admin/v1/ca" ADMIN Needs(AdminRead), Read, ["consistency"]
-            => read::<admin::keys::ca::ShowCa>, gives 200 CaList;
+            => read::<admin::keys::ca::ShowCa>, returns 200 CaList;
 
         /// Adds the next CA and returns the list of CAs.
         ///
         /// To rotate the CA, call `add`, `activate`, and `retire`, in that order. A step that is
         /// out of order returns 409 `conflict`.
-        POST "/admin/v1/ca/add" ADMIN Needs(AdminKeys), CertainWrite, []
-            => write::<admin::keys::ca::AddCa>, may take Nothing, gives 200 CaList, or [NoCa];
+        POST "/admin/v1/ca/add" ADMIN Needs(AdminKeys), StrictWrite, []
+            => write::<admin::keys::ca::AddCa>, may take Nothing, returns 200 CaList, or [NoCa];
 
         /// Activates the next CA for signing certificates.
-        POST "/admin/v1/ca/activate" ADMIN Needs(AdminKeys), CertainWrite, []
-            => write::<admin::keys::ca::ActivateCa>, may take Nothing, gives 200 CaList, or [NoCa];
+        POST "/admin/v1/ca/activate" ADMIN Needs(AdminKeys), StrictWrite, []
+            => write::<admin::keys::ca::ActivateCa>, may take Nothing, returns 200 CaList, or [NoCa];
 
         /// Deletes the previous CA.
-        POST "/admin/v1/ca/retire" ADMIN Needs(AdminKeys), CertainWrite, []
-            => write::<admin::keys::ca::RetireCa>, may take Nothing, gives 200 CaList, or [NoCa];
+        POST "/admin/v1/ca/retire" ADMIN Needs(AdminKeys), StrictWrite, []
+            => write::<admin::keys::ca::RetireCa>, may take Nothing, returns 200 CaList, or [NoCa];
 
         /// Deletes all CAs.
         ///
         /// The nodes then create a new CA.
-        POST "/admin/v1/ca/reset" ADMIN Needs(AdminKeys), CertainWrite, []
-            => write::<admin::keys::ca::ResetCa>, may take Nothing, gives 200 CaList, or [NoCa];
+        POST "/admin/v1/ca/reset" ADMIN Needs(AdminKeys), StrictWrite, []
+            => write::<admin::keys::ca::ResetCa>, may take Nothing, returns 200 CaList, or [NoCa];
 
         /// Lists the applications.
         GET "/admin/v1/applications" ADMIN Needs(AdminRead), Read, ["consistency"]
-            => admin::applications::list, gives 200 ApplicationList;
+            => admin::applications::list, returns 200 ApplicationList;
 
         /// Registers an application and creates its first API key.
         ///
         /// Your key must also have the four scopes that are granted to the new key:
         /// `sessions:read`, `sessions:write`, `sessions:revoke`, and `revocations:read`.
-        POST "/admin/v1/applications" ADMIN Needs(AdminWrite), CertainWrite, []
-            => write::<admin::applications::ApplicationCreation>,
-            takes ApplicationRequest, gives 201 ApplicationShown, or [UnknownApplication];
+        POST "/admin/v1/applications" ADMIN Needs(AdminWrite), StrictWrite, []
+            => write::<admin::applications::CreateApplication>,
+            takes ApplicationRequest, returns 201 ApplicationShown, or [UnknownApplication];
 
         /// Returns an application.
         ///
         /// Its `connection` contains `YOUR_API_KEY` in place of the key.
         GET "/admin/v1/applications/{application}" ADMIN Needs(AdminRead), Read, ["consistency"]
             => read::<admin::applications::ShowApplication>,
-            gives 200 ApplicationShown, or [UnknownApplication];
+            returns 200 ApplicationShown, or [UnknownApplication];
 
         /// Removes an application.
         ///
         /// The response is 409 while the application has API keys, providers, webhooks or active
         /// sessions.
-        DELETE "/admin/v1/applications/{application}" ADMIN Needs(AdminWrite), CertainWrite, []
-            => write::<admin::applications::ApplicationRemoval>,
-            gives 200 WritePosition, or [UnknownApplication];
+        DELETE "/admin/v1/applications/{application}" ADMIN Needs(AdminWrite), StrictWrite, []
+            => write::<admin::applications::DeleteApplication>,
+            returns 200 WritePosition, or [UnknownApplication];
 
         /// Returns an application's field settings and the field names found in its stored
         /// sessions.
@@ -693,62 +693,62 @@ routes! {
         /// The response never includes field values. The application does not have to be
         /// registered.
         GET "/admin/v1/applications/{application}/fields" ADMIN Needs(AdminRead), Read, []
-            => admin::fields::show, gives 200 FieldsShape, or [UnknownApplication];
+            => admin::fields::show, returns 200 FieldsShape, or [UnknownApplication];
 
         /// Updates an application's field settings and how Curfew treats its keys.
         ///
         /// The leader then reindexes the stored sessions. The node waits up to 2 s for the reindex
         /// and returns the same response as `GET`.
-        POST "/admin/v1/applications/{application}/fields" ADMIN Needs(AdminWrite), CertainWrite, []
+        POST "/admin/v1/applications/{application}/fields" ADMIN Needs(AdminWrite), StrictWrite, []
             => write::<admin::fields::ChangeFields>,
-            takes FieldsRequest, gives 200 FieldsShape, or [UnknownApplication];
+            takes FieldsRequest, returns 200 FieldsShape, or [UnknownApplication];
 
         /// Lists the sessions that were imported from a source.
         GET "/admin/v1/applications/{application}/imported" ADMIN Needs(AdminWrite), Read, ["source" "cursor"]
-            => admin::import::imported, gives 200 ImportedPage, or [NoLeader];
+            => admin::import::list_imported, returns 200 ImportedPage, or [NoLeader];
 
         /// Lists the API keys.
         GET "/admin/v1/api-keys" ADMIN Needs(AdminRead), Read, ["limit" "cursor" "consistency"]
-            => read::<admin::api_keys::ListApiKeys>, gives 200 KeyPage;
+            => read::<admin::api_keys::ListApiKeys>, returns 200 KeyPage;
 
         /// Creates an API key.
         ///
         /// Your key must also have every scope that is granted to the new key. The new key is
         /// returned only in this response.
-        POST "/admin/v1/api-keys" ADMIN Needs(AdminWrite), CertainWrite, []
-            => write::<admin::api_keys::ApiKeyCreation>, takes NewKeyRequest, gives 201 ApiKeyShown;
+        POST "/admin/v1/api-keys" ADMIN Needs(AdminWrite), StrictWrite, []
+            => write::<admin::api_keys::CreateKey>, takes NewKeyRequest, returns 201 ApiKeyShown;
 
         /// Returns an API key, without its secret.
         GET "/admin/v1/api-keys/{key_id}" ADMIN Needs(AdminRead), Read, ["consistency"]
-            => read::<admin::api_keys::ShowApiKey>, gives 200 ApiKeyShown, or [UnknownApiKey];
+            => read::<admin::api_keys::ShowApiKey>, returns 200 ApiKeyShown, or [UnknownApiKey];
 
         /// Revokes an API key.
         DELETE "/admin/v1/api-keys/{key_id}" ADMIN Needs(AdminWrite), Write, []
-            => write::<admin::api_keys::ApiKeyRevocation>,
-            gives 200 WritePosition, or [UnknownApiKey];
+            => write::<admin::api_keys::RevokeKey>,
+            returns 200 WritePosition, or [UnknownApiKey];
 
         /// Rotates an API key's secret.
         ///
         /// Your key must also have every scope of the rotated key.
-        POST "/admin/v1/api-keys/{key_id}/rotate" ADMIN Needs(AdminWrite), CertainWrite, []
-            => write::<admin::api_keys::ApiKeyRotation>,
-            may take RotateKeyRequest, gives 200 ApiKeyShown, or [UnknownApiKey];
+        POST "/admin/v1/api-keys/{key_id}/rotate" ADMIN Needs(AdminWrite), StrictWrite, []
+            => write::<admin::api_keys::RotateKey>,
+            may take RotateKeyRequest, returns 200 ApiKeyShown, or [UnknownApiKey];
 
         /// Re-encrypts everything that the cluster secret protects, using this node's first secret.
         ///
         /// The node scans all stored sessions before it responds. If the request fails, retry it.
         POST "/admin/v1/secrets/rewrap" ADMIN Needs(AdminKeys), Write, []
-            => write::<admin::keys::secrets::KeyRewrap>,
-            may take Nothing, gives 200 Rewrapped, or [SecretLacking];
+            => write::<admin::keys::rewrap::RewrapSecrets>,
+            may take Nothing, returns 200 Rewrapped, or [ClusterSecretMissing];
 
         /// Replaces a compromised cluster secret and revokes the exposed credentials.
         ///
         /// This revokes everything that an attacker could use with a copy of the data and the
         /// cluster secret. The API key must have every scope. If an earlier request already did
         /// this for the same secret, the node returns that result and makes no changes.
-        POST "/admin/v1/secrets/replace" ADMIN Needs(AdminKeys), CertainWrite, []
-            => write::<admin::keys::stolen::ReplaceSecret>,
-            takes ReplaceSecretRequest, gives 200 SecretReplaced, or [SecretLacking];
+        POST "/admin/v1/secrets/replace" ADMIN Needs(AdminKeys), StrictWrite, []
+            => write::<admin::keys::compromise_recovery::ReplaceSecret>,
+            takes ReplaceSecretRequest, returns 200 SecretReplaced, or [ClusterSecretMissing];
 
         /// Streams a backup.
         ///
@@ -761,11 +761,11 @@ routes! {
         /// `POST /admin/v1/backup/stored` afterward. If it does not, the node had no quorum, and
         /// the backup is not recorded as successful.
         POST "/admin/v1/backup" ADMIN Needs(AdminKeys), Read, []
-            => admin::backup::make, may take BackupRequest, gives 200;
+            => admin::backup::create, may take BackupRequest, returns 200;
 
         /// Notifies the node that you have stored a backup.
-        POST "/admin/v1/backup/stored" ADMIN Needs(AdminKeys), Watch, []
-            => admin::backup::stored, takes StoredRequest, gives 200 BackupCounted;
+        POST "/admin/v1/backup/stored" ADMIN Needs(AdminKeys), Immediate, []
+            => admin::backup::confirm_stored, takes StoredRequest, returns 200 BackupCounted;
 
         /// Imports sessions from another store, such as those that `curfew import` reads from
         /// Redis.
@@ -778,18 +778,18 @@ routes! {
         /// without `anew` returns 409.
         POST "/admin/v1/sessions/import" ADMIN Needs(AdminWrite), Write, []
             => write::<admin::import::ImportSessions>,
-            takes ImportRequest, up to ManySessions, gives 200 ImportAnswer, or [Conflict NoLeader];
+            takes ImportRequest, up to Batch, returns 200 ImportAnswer, or [Conflict NoLeader];
 
         /// Lists audit log entries, oldest first.
         ///
         /// With `key_name`, a page may contain fewer than `limit` entries, or none. Continue until
         /// `next_cursor` is `null`.
         GET "/admin/v1/audit" ADMIN Needs(AdminRead), Read, ["after" "limit" "cursor" "key_name" "consistency"]
-            => read::<admin::audit::ListAudit>, gives 200 AuditPage;
+            => read::<admin::audit::ListAudit>, returns 200 AuditPage;
 
         /// Returns this node's session actor counters.
-        GET "/admin/v1/actors" ADMIN Needs(AdminRead), Watch, []
-            => admin::cluster::actors, gives 200 ActorsSeen;
+        GET "/admin/v1/actors" ADMIN Needs(AdminRead), Immediate, []
+            => admin::cluster::get_actor_stats, returns 200 ActorsSeen;
     }
 
     /// Routes for the console and other operator tools. They expose the sessions of all
@@ -801,14 +801,14 @@ routes! {
         /// Also requires the `sessions:read` scope. Send either `user_id` or `ip_address`. Listing
         /// by address performs a search and is as expensive as `POST /admin/v1/search`.
         GET "/admin/v1/sessions" ADMIN Needs(AdminRead), Read, ["user_id" "ip_address" "status" "limit" "cursor" "consistency"]
-            => admin::sessions::list, gives 200 DevicePage<'static>;
+            => admin::sessions::list, returns 200 DevicePage<'static>;
 
         /// Returns a session with its device.
         ///
         /// Also requires the `sessions:read` scope.
         GET "/admin/v1/sessions/{session_id}" ADMIN Needs(AdminRead), Read, ["consistency"]
             => read::<admin::sessions::ShowDevice>,
-            gives 200 DeviceAnswer<'static>, or [UnknownSession];
+            returns 200 DeviceAnswer<'static>, or [UnknownSession];
 
         /// Searches for users by partial ID, and for IP addresses.
         ///
@@ -818,13 +818,13 @@ routes! {
         /// A node runs at most two searches concurrently. Additional searches wait up to 5 s and
         /// then fail with 503, so wait for each search to finish before sending the next one.
         POST "/admin/v1/search" ADMIN Needs(AdminRead), Read, ["consistency"]
-            => admin::sessions::search::search, takes SearchRequest, gives 200 SearchResult;
+            => admin::sessions::search::search, takes SearchRequest, returns 200 SearchResult;
 
         /// Returns the logins and logouts across the cluster in the last hour.
         ///
         /// Without the `sessions:read` scope, `newest_logins` and `newest_logouts` are empty.
         GET "/admin/v1/activity" ADMIN Needs(AdminRead), Read, ["consistency"]
-            => read::<admin::activity::ShowActivity>, gives 200 ActivityShape<'static>;
+            => read::<admin::activity::ShowActivity>, returns 200 ActivityView<'static>;
 
         /// Returns the receipt of a revocation with `confirm=everywhere`, from any node.
         ///
@@ -845,13 +845,13 @@ routes! {
         /// Revocations beyond that rate have no receipt. There is also no receipt if no session was
         /// revoked or if any member runs an earlier release.
         GET "/admin/v1/receipts/{position}" ADMIN Needs(AdminRead), Read, ["consistency"]
-            => admin::receipts::show, gives 200 ReceiptShape<'static>, or [UnknownReceipt];
+            => admin::receipts::show, returns 200 ReceiptView<'static>, or [UnknownReceipt];
     }
 }
 
 /// `GET /openapi.json`
-async fn show_table(_: Call) -> HandlerResult {
-    Ok(openapi::show(ROUTES, GROUPS))
+async fn get_openapi(_: Call) -> HandlerResult {
+    Ok(openapi::serve(ROUTES, GROUPS))
 }
 
 #[cfg(test)]
@@ -863,7 +863,7 @@ mod tests {
 
     #[test]
     fn every_private_route_needs_its_scope() {
-        let open = [
+        let public_paths = [
             "/keys/{kid}.pem",
             "/ca.pem",
             "/livez",
@@ -877,7 +877,8 @@ mod tests {
             let scope = match route.access {
                 RouteAccess::Open => {
                     assert!(
-                        route.pattern.starts_with("/.well-known/") || open.contains(&route.pattern),
+                        route.pattern.starts_with("/.well-known/")
+                            || public_paths.contains(&route.pattern),
                         "{} is open",
                         route.pattern
                     );
@@ -898,17 +899,21 @@ mod tests {
                 RouteAccess::Metrics => ApiScope::AdminRead,
                 RouteAccess::Scope(scope) | Client(scope) | Proxy(scope) => scope,
             };
-            let with = Caller {
+            let with_scope = Caller {
                 scopes: ApiScopes::NONE.with(scope),
                 ..Caller::ROOT
             };
-            let without = Caller {
+            let without_scope = Caller {
                 scopes: ApiScopes::ALL.without(scope),
                 ..Caller::ROOT
             };
-            assert!(with.need(scope).is_ok(), "{}", route.pattern);
+            assert!(with_scope.require_scope(scope).is_ok(), "{}", route.pattern);
             assert_eq!(
-                without.need(scope).expect_err("lacking").kind().status(),
+                without_scope
+                    .require_scope(scope)
+                    .expect_err("missing scope")
+                    .kind()
+                    .status(),
                 403,
                 "{}",
                 route.pattern
@@ -918,44 +923,49 @@ mod tests {
 
     #[test]
     fn routes_are_unique_and_on_the_right_listener() {
-        for (at, route) in ROUTES.iter().enumerate() {
-            let admin = matches!(
+        for (index, route) in ROUTES.iter().enumerate() {
+            let is_admin = matches!(
                 route.access,
                 Metrics | Needs(AdminRead | AdminWrite | AdminMembers | AdminKeys)
             ) || route.pattern.starts_with("/console")
                 || route.pattern == "/verdict";
-            assert_eq!(route.listeners == ADMIN, admin, "{}", route.pattern);
-            let again = ROUTES[at + 1..]
+            assert_eq!(route.listeners == ADMIN, is_admin, "{}", route.pattern);
+            let is_duplicate = ROUTES[index + 1..]
                 .iter()
                 .any(|other| (&other.method, other.pattern) == (&route.method, route.pattern));
             assert!(
-                !again,
-                "{} {} stands there twice",
+                !is_duplicate,
+                "{} {} is listed twice",
                 route.method, route.pattern
             );
             // A route is unreachable if an earlier pattern matches its path.
-            let covered = |earlier: &Route| {
-                let mut parts = earlier.pattern.split('/').zip(route.pattern.split('/'));
-                let as_long =
+            let shadows_route = |earlier: &Route| {
+                let mut segments = earlier.pattern.split('/').zip(route.pattern.split('/'));
+                let has_same_depth =
                     earlier.pattern.matches('/').count() == route.pattern.matches('/').count();
                 earlier.pattern != route.pattern
-                    && as_long
-                    && parts
-                        .all(|(of, part)| of == part || of.starts_with('{') && of.ends_with('}'))
+                    && has_same_depth
+                    && segments.all(|(pattern, segment)| {
+                        pattern == segment || pattern.starts_with('{') && pattern.ends_with('}')
+                    })
             };
-            assert!(!ROUTES[..at].iter().any(covered), "{}", route.pattern);
+            assert!(
+                !ROUTES[..index].iter().any(shadows_route),
+                "{}",
+                route.pattern
+            );
         }
     }
 
     #[test]
-    fn only_changes_use_changing_methods() {
+    fn route_effect_matches_http_method() {
         for route in ROUTES {
             assert_eq!(
-                route.effect.changes(),
+                route.effect.is_write(),
                 matches!(
                     route.method,
                     Method::POST | Method::PUT | Method::PATCH | Method::DELETE
-                ) && !reads_by_post(route)
+                ) && !is_non_write_post(route)
                     // A provider's logout has no `Idempotency-Key` and must not wait for the node
                     // to be fresh.
                     && route.access != Provider
@@ -963,7 +973,7 @@ mod tests {
         }
     }
 
-    fn reads_by_post(route: &Route) -> bool {
+    fn is_non_write_post(route: &Route) -> bool {
         let patterns = [
             "/admin/v1/webhooks/{webhook}/test",
             "/v1/sessions/authenticate",
@@ -977,13 +987,13 @@ mod tests {
     }
 
     #[test]
-    fn path_lists_its_methods() {
-        let paths = PathRoutes::all(ROUTES, ListenerName::Api, true);
+    fn allow_header_lists_supported_methods() {
+        let paths = PathRoutes::for_listener(ROUTES, ListenerName::Api, true);
         let session = paths
             .iter()
             .find(|path| path.pattern == "/v1/sessions/{session_id}")
             .expect("in the table");
-        assert_eq!(session.allow(), "GET, HEAD, PATCH, DELETE");
+        assert_eq!(session.allowed_methods(), "GET, HEAD, PATCH, DELETE");
         assert!(session.route(&Method::HEAD).is_some() && session.route(&Method::PUT).is_none());
         assert!(PathRoutes::unknown(ListenerName::Api).routes.is_empty());
     }

@@ -17,13 +17,13 @@ pub(crate) struct ByteArray<const N: usize> {
 }
 
 impl<const N: usize> ByteArray<N> {
-    fn new(is_text: bool) -> Self {
+    fn new(is_human_readable: bool) -> Self {
         Self {
-            words: if is_text { 0 } else { N / 8 },
+            words: if is_human_readable { 0 } else { N / 8 },
         }
     }
 
-    fn elements(&self) -> usize {
+    fn element_count(&self) -> usize {
         self.words + (N - 8 * self.words)
     }
 
@@ -33,7 +33,7 @@ impl<const N: usize> ByteArray<N> {
     ) -> Result<S::Ok, S::Error> {
         let layout = Self::new(serializer.is_human_readable());
         let (words, rest) = bytes.split_at(8 * layout.words);
-        let mut tuple = serializer.serialize_tuple(layout.elements())?;
+        let mut tuple = serializer.serialize_tuple(layout.element_count())?;
         for word in words.as_chunks().0 {
             tuple.serialize_element(&f64::from_le_bytes(*word))?;
         }
@@ -47,7 +47,7 @@ impl<const N: usize> ByteArray<N> {
         deserializer: D,
     ) -> Result<[u8; N], D::Error> {
         let layout = Self::new(deserializer.is_human_readable());
-        deserializer.deserialize_tuple(layout.elements(), layout)
+        deserializer.deserialize_tuple(layout.element_count(), layout)
     }
 }
 
@@ -84,7 +84,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn encoding_equals_that_of_a_plain_array(mut bytes: [u8; 20]) {
+        fn encoding_matches_plain_array(mut bytes: [u8; 20]) {
             // The first word is a signaling NaN, which floating-point arithmetic would alter.
             bytes[6..8].copy_from_slice(&[0xf1, 0x7f]);
             let record = encode(&bytes);

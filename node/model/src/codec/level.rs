@@ -15,10 +15,10 @@
 //!    its default value, so the default must never change. The leader checks entries, not rows, so
 //!    a row must not require a higher level than the entry that writes it.
 //! 3. Copy the field in `state/src/apply/sessions/session.rs`. If it can change later, also extend
-//!    `Patch` and `http/src/routes/sessions/change.rs`.
-//! 4. Read it in `http/src/routes/sessions/input.rs`, pass it on in `start.rs`, and return it in
-//!    `SessionShape` (`shape.rs`). A returned value must be derivable from the record, because
-//!    `http/src/request/kept_responses.rs` replays responses.
+//!    `Patch` and `http/src/routes/sessions/update.rs`.
+//! 4. Read it in `http/src/routes/sessions/validation.rs`, pass it on in `start.rs`, and return it in
+//!    `SessionShape` (`response.rs`). A returned value must be derivable from the record, because
+//!    `http/src/request/response_cache.rs` replays responses.
 //! 5. Add a sample to the level's test in `tests/offline/golden.rs`. Describe the field in its doc
 //!    comment, and regenerate `docs/reference/openapi.json` (see CONTRIBUTING.md).
 
@@ -30,27 +30,24 @@ use std::cell::Cell;
 pub(crate) const LEVELS: &[(u32, &str)] = &[
     (
         LAST_UNRECORDED_LEVEL,
-        "commands that change several settings, and that share the audit log",
+        "atomic settings changes, audit log quotas",
     ),
-    (15, "sessions without a user, the most data of a session"),
-    (
-        16,
-        "data beside a session, sessions under keys of an application",
-    ),
-    (17, "changes of a session that end its older JWTs"),
-    (18, "sessions in which one user acts as another"),
-    (FORMAT_4_LEVEL, "data directories of format 4"),
+    (15, "anonymous sessions, the session data size limit"),
+    (16, "attached session data, stored sessions"),
+    (17, "session updates that revoke older JWTs"),
+    (18, "impersonation"),
+    (FORMAT_4_LEVEL, "data directory format 4"),
     (RECEIPTS_LEVEL, "receipts of confirmed revocations"),
     (
         APPLICATIONS_LEVEL,
-        "applications and their fields, conditions on writes under a key, keys under another cluster secret, \
+        "applications and their fields, transactions, re-encryption with a new cluster secret, \
          logins that replace a session, the CA, providers, webhooks",
     ),
     (
         SEQUENCE_IDS_LEVEL,
-        "tickets of writes, the forecast for the disk of a member, refused writes that end no visitor, \
-         plain values, hashes, logins that return, URLs of providers, headers of webhooks, the age of \
-         audit entries, what a member has for production, early ends of stored sessions",
+        "write sequence IDs, disk usage forecasts, no eviction on rejected writes, \
+         non-session keys, hashes, returned logins, provider URLs, webhook headers, \
+         audit log retention, production readiness, early expiry of stored sessions",
     ),
     (
         LINEAGE_LEVEL,
@@ -75,9 +72,9 @@ pub const APPLICATIONS_LEVEL: u32 = 21;
 /// From this level on, each write has a sequence ID.
 pub const SEQUENCE_IDS_LEVEL: u32 = 22;
 /// From this level on, an application can have non-session keys and hashes.
-pub const PLAIN_KEYS_LEVEL: u32 = 22;
+pub const NON_SESSION_KEYS_LEVEL: u32 = 22;
 /// From this level on, the cluster monitors whether identity provider logouts succeed.
-pub const WATCHED_LOGOUTS_LEVEL: u32 = 22;
+pub const LOGOUT_MONITORING_LEVEL: u32 = 22;
 /// From this level on, a restored cluster records the clusters that it replaces.
 pub const LINEAGE_LEVEL: u32 = 23;
 /// From this level on, ended keys can be quarantined, and the cluster records how applications and
@@ -109,26 +106,26 @@ thread_local! {
 
 /// Runs `f` at the given level. Returns its result and the highest level passed to
 /// [`require_level`] during the call.
-pub(super) fn run_at_level<T>(level: u32, work: impl FnOnce() -> T) -> (T, u32) {
-    struct Restore((u32, u32));
-    impl Drop for Restore {
+pub(super) fn run_at_level<T>(level: u32, f: impl FnOnce() -> T) -> (T, u32) {
+    struct RestoreGuard((u32, u32));
+    impl Drop for RestoreGuard {
         fn drop(&mut self) {
             LEVEL.set(self.0);
         }
     }
-    let _before = Restore(LEVEL.replace((level, OLDEST_LEVEL)));
-    let result = work();
-    let (_, needed) = LEVEL.get();
-    (result, needed)
+    let _guard = RestoreGuard(LEVEL.replace((level, OLDEST_LEVEL)));
+    let result = f();
+    let (_, required) = LEVEL.get();
+    (result, required)
 }
 
 /// Marks the value being encoded as requiring at least this level.
-pub fn needs(level: u32) {
-    let (at, needed) = LEVEL.get();
-    LEVEL.set((at, needed.max(level)));
+pub fn require_level(level: u32) {
+    let (current, required) = LEVEL.get();
+    LEVEL.set((current, required.max(level)));
 }
 
-fn has(level: u32) -> bool {
+fn is_level_active(level: u32) -> bool {
     LEVEL.get().0 >= level
 }
 
@@ -145,10 +142,10 @@ impl<const AT: u32> Since<AT> {
         S: Serializer,
     {
         if *value != T::default() {
-            needs(AT);
+            require_level(AT);
         }
         // Bincode writes no bytes for a unit.
-        if has(AT) {
+        if is_level_active(AT) {
             value.serialize(serializer)
         } else {
             serializer.serialize_unit()
@@ -161,7 +158,7 @@ impl<const AT: u32> Since<AT> {
         T: Deserialize<'de> + Default,
         D: Deserializer<'de>,
     {
-        if has(AT) {
+        if is_level_active(AT) {
             T::deserialize(deserializer)
         } else {
             Ok(T::default())
@@ -179,9 +176,9 @@ impl<const AT: u32, const DEFAULT: u64> SinceOr<AT, DEFAULT> {
     )]
     pub(crate) fn serialize<S: Serializer>(value: &u64, serializer: S) -> Result<S::Ok, S::Error> {
         if *value != DEFAULT {
-            needs(AT);
+            require_level(AT);
         }
-        if has(AT) {
+        if is_level_active(AT) {
             value.serialize(serializer)
         } else {
             serializer.serialize_unit()
@@ -189,7 +186,7 @@ impl<const AT: u32, const DEFAULT: u64> SinceOr<AT, DEFAULT> {
     }
 
     pub(crate) fn deserialize<'de, D: Deserializer<'de>>(deserializer: D) -> Result<u64, D::Error> {
-        if has(AT) {
+        if is_level_active(AT) {
             u64::deserialize(deserializer)
         } else {
             Ok(DEFAULT)
@@ -208,7 +205,7 @@ impl<const AT: u32> TextSince<AT> {
         serializer: S,
     ) -> Result<S::Ok, S::Error> {
         if text.is_none() {
-            needs(AT);
+            require_level(AT);
         }
         text.as_deref().unwrap_or_default().serialize(serializer)
     }
@@ -228,7 +225,7 @@ pub struct LevelNumber;
 impl LevelNumber {
     /// Serializes `level` and marks the record as requiring it.
     pub fn serialize<S: Serializer>(level: &u32, serializer: S) -> Result<S::Ok, S::Error> {
-        needs(*level);
+        require_level(*level);
         level.serialize(serializer)
     }
 
@@ -240,17 +237,17 @@ impl LevelNumber {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::codec::{DecodeError, VERSION, decode, encode, level_of, with_encoded};
+    use crate::codec::{DecodeError, VERSION, decode, encode, required_level, with_encoded};
     use proptest::prelude::*;
 
     #[derive(Serialize)]
-    struct Old {
+    struct OldRecord {
         id: u64,
         name: String,
     }
 
     #[derive(Serialize, Deserialize, PartialEq, Debug, Clone)]
-    struct New {
+    struct NewRecord {
         id: u64,
         #[serde(with = "TextSince::<15>")]
         name: Option<String>,
@@ -261,49 +258,49 @@ mod tests {
     }
 
     #[derive(Serialize, Deserialize, PartialEq, Debug, Clone)]
-    struct Around {
-        inner: Vec<New>,
+    struct OuterRecord {
+        inner: Vec<NewRecord>,
         last: u8,
     }
 
     proptest! {
         #[test]
-        fn value_without_new_members_has_its_old_bytes(id: u64, name in ".{1,9}") {
-            let new = New { id, name: Some(name.clone()), device: None, max: 64 };
-            let old = encode(&Old { id, name });
+        fn encoding_is_unchanged_when_new_fields_are_unused(id: u64, name in ".{1,9}") {
+            let new = NewRecord { id, name: Some(name.clone()), device: None, max: 64 };
+            let old = encode(&OldRecord { id, name });
             prop_assert_eq!(encode(&new), old.clone());
-            prop_assert_eq!(decode::<New>(&old).expect("an old record"), new);
+            prop_assert_eq!(decode::<NewRecord>(&old).expect("an old record"), new);
         }
 
         #[test]
-        fn every_value_is_read_back(inner in prop::collection::vec((any::<u64>(), prop::option::of(".{1,9}"), prop::option::of(".{0,9}"), any::<u64>()), 0..4), last: u8) {
-            let inner: Vec<_> = inner.into_iter().map(|(id, name, device, max)| New { id, name, device, max }).collect();
-            let is_old = inner.iter().all(|one| one.name.is_some() && one.device.is_none() && one.max == 64);
-            let value = Around { inner, last };
+        fn records_round_trip(inner in prop::collection::vec((any::<u64>(), prop::option::of(".{1,9}"), prop::option::of(".{0,9}"), any::<u64>()), 0..4), last: u8) {
+            let inner: Vec<_> = inner.into_iter().map(|(id, name, device, max)| NewRecord { id, name, device, max }).collect();
+            let is_old = inner.iter().all(|record| record.name.is_some() && record.device.is_none() && record.max == 64);
+            let value = OuterRecord { inner, last };
             let bytes = encode(&value);
             prop_assert_eq!(bytes[0], if is_old { VERSION } else { 15u8 });
-            for likely in 15..=NEWEST_LEVEL {
-                prop_assert!(with_encoded(&value, Some(likely), |hinted, _| hinted == bytes));
+            for hint in 15..=NEWEST_LEVEL {
+                prop_assert!(with_encoded(&value, Some(hint), |hinted, _| hinted == bytes));
             }
-            prop_assert_eq!(level_of(&value), if is_old { OLDEST_LEVEL } else { 15 });
-            prop_assert_eq!(decode::<Around>(&bytes).expect("read back"), value);
+            prop_assert_eq!(required_level(&value), if is_old { OLDEST_LEVEL } else { 15 });
+            prop_assert_eq!(decode::<OuterRecord>(&bytes).expect("a valid record"), value);
         }
     }
 
     #[test]
-    fn record_of_a_newer_release_names_its_level() {
-        let newer = decode::<Empty>(&[u8::try_from(NEWEST_LEVEL + 1).expect("a byte"), 1])
+    fn decode_error_reports_unsupported_level() {
+        let error = decode::<EmptyRecord>(&[u8::try_from(NEWEST_LEVEL + 1).expect("a byte"), 1])
             .expect_err("unknown level");
-        assert!(matches!(newer, DecodeError::Level(level) if level == NEWEST_LEVEL + 1));
-        assert!(newer.to_string().contains("run the release that wrote it"));
+        assert!(matches!(error, DecodeError::Level(level) if level == NEWEST_LEVEL + 1));
+        assert!(error.to_string().contains("run the release that wrote it"));
     }
 
     #[derive(Deserialize, Debug)]
-    struct Empty {}
+    struct EmptyRecord {}
 
     #[test]
-    fn json_has_every_member() {
-        let new = New {
+    fn json_includes_every_field() {
+        let new = NewRecord {
             id: 1,
             name: None,
             device: None,
@@ -314,6 +311,9 @@ mod tests {
             json,
             serde_json::json!({"id": 1, "name": "", "device": null, "max": 64})
         );
-        assert_eq!(serde_json::from_value::<New>(json).expect("the same"), new);
+        assert_eq!(
+            serde_json::from_value::<NewRecord>(json).expect("valid JSON"),
+            new
+        );
     }
 }

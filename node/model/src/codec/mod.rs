@@ -11,9 +11,9 @@ pub(crate) use byte_array::ByteArray;
 pub use level::LevelNumber;
 pub use level::{
     APPLICATIONS_LEVEL, ATOMIC_UPDATES_LEVEL, DIGEST_VOTE_LEVEL, DIRECT_USE_LEVEL,
-    FAST_DIGEST_LEVEL, FORMAT_4_LEVEL, LAST_UNRECORDED_LEVEL, LINEAGE_LEVEL, NEWEST_LEVEL,
-    OLDEST_LEVEL, PLAIN_KEYS_LEVEL, PROGRESS_LEVEL, QUARANTINE_LEVEL, RECEIPTS_LEVEL,
-    ROTATION_LEVEL, SEQUENCE_IDS_LEVEL, Since, WATCHED_LOGOUTS_LEVEL, needs,
+    FAST_DIGEST_LEVEL, FORMAT_4_LEVEL, LAST_UNRECORDED_LEVEL, LINEAGE_LEVEL,
+    LOGOUT_MONITORING_LEVEL, NEWEST_LEVEL, NON_SESSION_KEYS_LEVEL, OLDEST_LEVEL, PROGRESS_LEVEL,
+    QUARANTINE_LEVEL, RECEIPTS_LEVEL, ROTATION_LEVEL, SEQUENCE_IDS_LEVEL, Since, require_level,
 };
 pub(crate) use level::{SinceOr, TextSince};
 
@@ -25,10 +25,10 @@ use std::cell::Cell;
 /// The header byte for levels up to [`LAST_UNRECORDED_LEVEL`]. At higher levels, the header byte is
 /// the level itself.
 pub const VERSION: u8 = 2;
-const FIRST_NAMED_LEVEL: u32 = LAST_UNRECORDED_LEVEL + 1;
+const FIRST_RECORDED_LEVEL: u32 = LAST_UNRECORDED_LEVEL + 1;
 
 /// The largest encode buffer that a thread retains for reuse. It is big enough for a large session.
-const BUFFER_KEPT_BYTES: usize = 128 * 1024;
+const RETAINED_BUFFER_MAX_BYTES: usize = 128 * 1024;
 
 thread_local! {
     /// A scratch buffer. Records are encoded here and then copied, so each needs only one
@@ -77,83 +77,83 @@ pub fn encode<T: Serialize + ?Sized>(value: &T) -> Vec<u8> {
 /// See [`encode`].
 pub fn with_encoded<T: Serialize + ?Sized, R>(
     value: &T,
-    likely: Option<u32>,
-    take: impl FnOnce(&[u8], u32) -> R,
+    level_hint: Option<u32>,
+    f: impl FnOnce(&[u8], u32) -> R,
 ) -> R {
     let mut bytes = BUFFER.take();
-    let level = likely
-        .filter(|likely| encode_at(*likely, value, &mut bytes) == *likely)
-        .unwrap_or_else(|| encode_at_lowest(value, &mut bytes));
-    let taken = take(&bytes, level);
-    if bytes.capacity() <= BUFFER_KEPT_BYTES {
+    let level = level_hint
+        .filter(|hint| encode_at_level(*hint, value, &mut bytes) == *hint)
+        .unwrap_or_else(|| encode_at_lowest_level(value, &mut bytes));
+    let result = f(&bytes, level);
+    if bytes.capacity() <= RETAINED_BUFFER_MAX_BYTES {
         BUFFER.set(bytes);
     }
-    taken
+    result
 }
 
-fn encode_at_lowest<T: Serialize + ?Sized>(value: &T, bytes: &mut Vec<u8>) -> u32 {
-    let mut at = OLDEST_LEVEL;
+fn encode_at_lowest_level<T: Serialize + ?Sized>(value: &T, bytes: &mut Vec<u8>) -> u32 {
+    let mut level = OLDEST_LEVEL;
     loop {
         // Raising the level can expose nested fields that require an even higher level.
-        let needed = encode_at(at, value, bytes);
-        if needed < FIRST_NAMED_LEVEL || needed <= at {
-            return needed;
+        let required = encode_at_level(level, value, bytes);
+        if required < FIRST_RECORDED_LEVEL || required <= level {
+            return required;
         }
-        at = needed;
+        level = required;
     }
 }
 
 /// Returns the format level in a record's header, or `None` if the record needs at most
 /// [`LAST_UNRECORDED_LEVEL`].
 #[must_use]
-pub fn named_level(record: &[u8]) -> Option<u32> {
-    let first = u32::from(*record.first()?);
-    (first >= FIRST_NAMED_LEVEL).then_some(first)
+pub fn header_level(record: &[u8]) -> Option<u32> {
+    let header = u32::from(*record.first()?);
+    (header >= FIRST_RECORDED_LEVEL).then_some(header)
 }
 
 /// Returns the lowest format level that can represent the value.
-pub fn level_of<T: Serialize + ?Sized>(value: &T) -> u32 {
-    encode_at(NEWEST_LEVEL, value, &mut Vec::new())
+pub fn required_level<T: Serialize + ?Sized>(value: &T) -> u32 {
+    encode_at_level(NEWEST_LEVEL, value, &mut Vec::new())
 }
 
 /// Overwrites `bytes` with the record encoded at `level`. Returns the level that the value
 /// requires.
-fn encode_at<T: Serialize + ?Sized>(at: u32, value: &T, bytes: &mut Vec<u8>) -> u32 {
-    let first = if at < FIRST_NAMED_LEVEL {
+fn encode_at_level<T: Serialize + ?Sized>(level: u32, value: &T, bytes: &mut Vec<u8>) -> u32 {
+    let header = if level < FIRST_RECORDED_LEVEL {
         VERSION
     } else {
-        u8::try_from(at).expect("levels are small numbers")
+        u8::try_from(level).expect("format level fits in a byte")
     };
     bytes.clear();
-    bytes.push(first);
-    let (_, needed) = level::run_at_level(at, || {
+    bytes.push(header);
+    let (_, required) = level::run_at_level(level, || {
         bincode::serde::encode_into_std_write(value, bytes, config())
-            .expect("types of the log serialise without failure")
+            .expect("persisted types always serialize")
     });
-    needed
+    required
 }
 
 /// Decodes a record. Trailing bytes are an error.
 pub fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, DecodeError> {
-    let (first, body) = bytes.split_first().ok_or(DecodeError::Empty)?;
-    let level = match u32::from(*first) {
-        _ if *first == VERSION => OLDEST_LEVEL,
-        level @ FIRST_NAMED_LEVEL..=NEWEST_LEVEL => level,
+    let (header, body) = bytes.split_first().ok_or(DecodeError::Empty)?;
+    let level = match u32::from(*header) {
+        _ if *header == VERSION => OLDEST_LEVEL,
+        level @ FIRST_RECORDED_LEVEL..=NEWEST_LEVEL => level,
         unknown => return Err(DecodeError::Level(unknown)),
     };
     let (decoded, _) =
         level::run_at_level(level, || bincode::serde::decode_from_slice(body, config()));
-    let (value, read) = decoded.map_err(|error| DecodeError::Malformed(error.to_string()))?;
-    if read == body.len() {
+    let (value, consumed) = decoded.map_err(|error| DecodeError::Malformed(error.to_string()))?;
+    if consumed == body.len() {
         Ok(value)
     } else {
-        Err(DecodeError::Trailing(body.len() - read))
+        Err(DecodeError::Trailing(body.len() - consumed))
     }
 }
 
 /// Decodes only the leading fields of a record, as a tuple that borrows from the bytes. Returns
 /// `None` if the record does not start with such fields.
-pub fn decode_head<'a, T: bincode::BorrowDecode<'a, ()>>(record: &'a [u8]) -> Option<T> {
+pub fn decode_prefix<'a, T: bincode::BorrowDecode<'a, ()>>(record: &'a [u8]) -> Option<T> {
     let decoded = bincode::borrow_decode_from_slice(record.get(1..)?, bincode::config::standard());
-    decoded.ok().map(|(head, _)| head)
+    decoded.ok().map(|(prefix, _)| prefix)
 }

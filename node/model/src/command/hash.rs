@@ -1,6 +1,6 @@
 //! Updates to the fields of a Redis hash.
 
-use super::counter::{AddToCounter, ValueFault};
+use super::counter::{CounterIncrement, ValueError};
 use crate::domain::Blob;
 use crate::hash::{self, Fields};
 use crate::tagged;
@@ -26,23 +26,23 @@ impl HashUpdate {
     ///
     /// # Errors
     /// If the old value is not a hash, or a field cannot be incremented.
-    pub fn applied_to(&self, old: Option<&[u8]>) -> Result<(Option<Vec<u8>>, i64), ValueFault> {
+    pub fn apply_to(&self, old: Option<&[u8]>) -> Result<(Option<Vec<u8>>, i64), ValueError> {
         let digits;
         let fields = old.map_or(Some(Fields::new()), hash::decode);
-        let mut fields = fields.ok_or(ValueFault::NoHash(()))?;
+        let mut fields = fields.ok_or(ValueError::NotAHash(()))?;
         let result = match self {
             Self::Set(pairs) => pairs
                 .iter()
-                .map(|(name, content)| i64::from(fields.insert(&name.0, &content.0).is_none()))
+                .map(|(name, value)| i64::from(fields.insert(&name.0, &value.0).is_none()))
                 .sum(),
-            Self::SetIfAbsent((name, content)) => {
+            Self::SetIfAbsent((name, value)) => {
                 let is_new = !fields.contains_key(&*name.0);
-                fields.entry(&name.0).or_insert(&content.0);
+                fields.entry(&name.0).or_insert(&value.0);
                 is_new.into()
             }
             Self::Add((name, amount)) => {
-                let sum = match AddToCounter::sum(*amount, fields.get(&*name.0).copied()) {
-                    Err(ValueFault::NoInteger(())) => Err(ValueFault::NoIntegerField(())),
+                let sum = match CounterIncrement::sum(*amount, fields.get(&*name.0).copied()) {
+                    Err(ValueError::NotAnInteger(())) => Err(ValueError::FieldNotAnInteger(())),
                     sum => sum,
                 }?;
                 digits = sum.to_string();

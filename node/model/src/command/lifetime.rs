@@ -4,9 +4,9 @@ use crate::tagged;
 
 tagged! {
     #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-    pub enum AskedLifetime {
+    pub enum RequestedLifetime {
         /// Use the default lifetime.
-        1 => Any(()),
+        1 => Unspecified(()),
         /// Expire after this many milliseconds.
         2 => Ms(u64),
         /// Keep the current expiry.
@@ -14,13 +14,13 @@ tagged! {
     }
 }
 
-impl AskedLifetime {
+impl RequestedLifetime {
     /// Returns the lifetime in milliseconds, if one was specified.
     #[must_use]
     pub fn ms(self) -> Option<u64> {
         match self {
             Self::Ms(ms) => Some(ms),
-            Self::Any(()) | Self::Keep(()) => None,
+            Self::Unspecified(()) | Self::Keep(()) => None,
         }
     }
 }

@@ -6,26 +6,26 @@
 mod counter;
 mod hash;
 mod lifetime;
-mod plain;
-mod stored;
+mod non_session;
+mod stored_session;
 mod task;
 mod webhook;
 
 pub use counter::*;
 pub use hash::*;
 pub use lifetime::*;
-pub use plain::*;
-pub use stored::*;
+pub use non_session::*;
+pub use stored_session::*;
 pub use task::*;
 pub use webhook::*;
 
 use crate::codec::{Since, TextSince};
 use crate::domain::{
-    ApiKey, ApiKeyId, AuditRecord, Blob, CaChange, ClusterId, CommandId, EncryptedKind, Factor,
-    HashedRefreshToken, Idempotency, InvitationId, JwtTyp, Keyring, Link, LogIndex, NodeId,
-    OF_APPLICATION, OWN_SESSIONS, Policy, PreviousApiKey, Provider, ProviderLogout, Receipt,
-    RevocationEntry, SealedSecret, SecretHash, Session, SessionId, SigningKeyRecord, StateLimit,
-    StoreUuid, Timestamp, TokenHash, WrappedSigningKey,
+    APPLICATION_SCOPED, ApiKey, ApiKeyId, AuditRecord, Blob, CaChange, ClusterId, CommandId,
+    EncryptedKind, Factor, HashedRefreshToken, Idempotency, InvitationId, JwtTyp, Keyring,
+    LogIndex, NodeId, OWN_SESSIONS, Policy, PreviousApiKey, Provider, ProviderLink, ProviderLogout,
+    Receipt, RevocationEntry, SealedSecret, SecretHash, Session, SessionId, SigningKeyRecord,
+    StateLimit, StoreUuid, Timestamp, TokenHash, WrappedSigningKey,
 };
 use crate::tagged;
 use serde::{Deserialize, Serialize};
@@ -38,7 +38,7 @@ pub struct Request {
     pub id: CommandId,
     /// The cluster time at which `id` was generated. `apply` rejects IDs older than
     /// [`COMMAND_ID_TTL_MS`].
-    pub drawn_at: Timestamp,
+    pub created_at: Timestamp,
     pub command: Command,
     /// Set if the caller sent an `Idempotency-Key`.
     pub idempotency: Option<Idempotency>,
@@ -55,14 +55,14 @@ pub struct WriteSequenceId {
     pub proposer: u64,
     pub number: u64,
     /// The lowest sequence number that a caller is still waiting for.
-    pub oldest_open: u64,
+    pub oldest_pending: u64,
 }
 
 /// How long a command ID stays valid and its outcome stays cached.
-pub const COMMAND_ID_LIFE_MS: u64 = 30_000;
+pub const COMMAND_ID_TTL_MS: u64 = 30_000;
 /// The maximum number of cached outcomes. At the limit, commands whose outcome must be cached fail
 /// with [`Rejection::Overloaded`].
-pub const REMEMBERED_OUTCOMES_MAX: usize = 500_000;
+pub const CACHED_OUTCOMES_MAX: usize = 500_000;
 
 tagged! {
     /// A change to the replicated state.
@@ -178,7 +178,7 @@ tagged! {
         /// Advances the cursor of a webhook. Idempotent.
         59 => NoteDelivery(NoteDelivery) since 21,
         /// Writes a non-session key.
-        60 => WritePlain(PlainWrite) since 22,
+        60 => WritePlain(NonSessionWrite) since 22,
         /// Converts stored sessions to non-session keys, or vice versa.
         61 => MoveKeys(MoveKeys) since 22,
         /// Rotates a refresh token, or revokes its session if the token was reused.
@@ -189,10 +189,10 @@ tagged! {
 impl From<StoredWrite> for Command {
     fn from(write: StoredWrite) -> Self {
         match write {
-            StoredWrite::Store(put) => Self::StoreSession(put),
+            StoredWrite::Store(store) => Self::StoreSession(store),
             StoredWrite::End(end) => Self::EndStoredSession(end),
             StoredWrite::Renew(renew) => Self::RenewStoredSession(renew),
-            StoredWrite::Plain(write) => Self::WritePlain(write),
+            StoredWrite::NonSession(write) => Self::WritePlain(write),
         }
     }
 }
@@ -200,11 +200,11 @@ impl From<StoredWrite> for Command {
 impl PeriodicTask {
     /// Returns the tasks that can propose this command. Some commands can also come from API calls.
     #[must_use]
-    pub fn that_writes(command: &Command) -> &'static [Self] {
+    pub fn for_command(command: &Command) -> &'static [Self] {
         match command {
             Command::Touch(_) => &[Self::Touch],
-            Command::NoteApiKeys(_) => &[Self::NoteApiKeys],
-            Command::NoteProvider(_) => &[Self::NoteProviders],
+            Command::NoteApiKeys(_) => &[Self::RecordApiKeyUsage],
+            Command::NoteProvider(_) => &[Self::RecordProviderStatus],
             Command::Audit(_) => &[Self::Audit],
             Command::Expire(_) => &[Self::Expire],
             Command::FinalizeEndings(_) => &[Self::FinalizeEndings],
@@ -289,22 +289,22 @@ pub struct Start {
     /// Whether the application supplied the token, in which case an earlier session may have used
     /// it.
     #[serde(with = "Since::<16>")]
-    pub own_token: bool,
+    pub has_custom_token: bool,
     /// The token of the anonymous session that this login continues. That session ends, and the new
     /// session inherits its data.
     #[serde(with = "Since::<16>")]
-    pub visitor: Option<TokenHash>,
+    pub anonymous_token: Option<TokenHash>,
     #[serde(with = "Since::<16>")]
     pub data: Option<Blob>,
     /// Set if a staff member is impersonating the user.
     #[serde(with = "Since::<18>")]
-    pub actor: Option<StartActor>,
+    pub actor: Option<ImpersonationRequest>,
     /// The browser's previous login, which is revoked if this session starts.
     #[serde(with = "Since::<21>")]
-    pub earlier: Option<EarlierLogin>,
+    pub previous_login: Option<PreviousLogin>,
     /// The associated identity provider login, if any.
     #[serde(with = "Since::<21>")]
-    pub link: Option<Link>,
+    pub link: Option<ProviderLink>,
     /// Whether `token` is the secret of a rotating refresh token.
     #[serde(with = "Since::<23>")]
     pub rotation: bool,
@@ -316,20 +316,20 @@ pub struct Start {
 pub struct Refresh {
     pub token: HashedRefreshToken,
     /// The name of the caller's API key.
-    pub by: String,
+    pub caller: String,
 }
 
 /// The session that a login replaces.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub struct EarlierLogin {
+pub struct PreviousLogin {
     pub token: TokenHash,
     /// Whether the caller may also revoke other applications' sessions.
-    pub is_of_any_application: bool,
+    pub allow_any_application: bool,
 }
 
 /// Identifies who is starting an impersonation session, and why.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub struct StartActor {
+pub struct ImpersonationRequest {
     pub session_id: SessionId,
     pub reason: String,
 }
@@ -358,7 +358,7 @@ pub struct Patch {
     pub token: Option<TokenHash>,
     /// Whether to revoke the JWTs that were issued before this update.
     #[serde(with = "Since::<17>")]
-    pub at_once: bool,
+    pub revoke_old_jwts: bool,
 }
 
 /// Extends a session's absolute expiry. The expiry never moves earlier, unless the policy's maximum
@@ -390,7 +390,7 @@ pub struct Revoke {
     pub selector: Selector,
     pub reason: Option<String>,
     /// The name of the caller's API key.
-    pub by: String,
+    pub revoked_by: String,
 }
 
 tagged! {
@@ -418,7 +418,7 @@ pub struct SessionVersion {
 
 /// The maximum number of sessions that one revocation can list. The feed reports them all in a
 /// single event.
-pub const LISTED_MAX: usize = 250;
+pub const LISTED_SESSIONS_MAX: usize = 250;
 
 /// All sessions of a user, with at most one exception.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
@@ -503,14 +503,14 @@ pub struct RewrapSigningKeys {
 pub struct Reseal {
     pub kind: EncryptedKind,
     /// The values, at most [`SWEEP_ENTRY_MAX`].
-    pub values: Vec<Resealed>,
+    pub values: Vec<ResealedValue>,
 }
 
 /// A re-encrypted value in a [`Reseal`] command.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub struct Resealed {
+pub struct ResealedValue {
     /// Identifies the value among all values of the same kind.
-    pub place: u64,
+    pub slot: u64,
     /// The nonce that the proposer read. `apply` skips the value if its nonce has changed.
     pub old_nonce: [u8; 12],
     pub sealed: SealedSecret,
@@ -575,7 +575,7 @@ pub struct CreateApiKey {
     /// The hash of the secret that the proposer generated.
     pub hash: SecretHash,
     pub expires_at: Option<Timestamp>,
-    pub by: String,
+    pub created_by: String,
 }
 
 impl CreateApiKey {
@@ -583,14 +583,14 @@ impl CreateApiKey {
     #[must_use]
     pub fn for_application(self) -> Self {
         Self {
-            scopes: self.scopes | OF_APPLICATION | OWN_SESSIONS,
+            scopes: self.scopes | APPLICATION_SCOPED | OWN_SESSIONS,
             ..self
         }
     }
 
     /// Builds the API key record, given the log entry's index and timestamp.
     #[must_use]
-    pub fn made(self, index: LogIndex, at: Timestamp) -> ApiKey {
+    pub fn into_api_key(self, index: LogIndex, now: Timestamp) -> ApiKey {
         let Self {
             id,
             name,
@@ -598,7 +598,7 @@ impl CreateApiKey {
             scopes,
             hash,
             expires_at,
-            by,
+            created_by,
         } = self;
         let (previous, rotated_at, last_used_at) = (None, None, None);
         ApiKey {
@@ -609,11 +609,11 @@ impl CreateApiKey {
             scopes,
             hash,
             previous,
-            created_at: at,
+            created_at: now,
             rotated_at,
             expires_at,
             last_used_at,
-            created_by: by,
+            created_by: created_by,
         }
     }
 }
@@ -631,15 +631,15 @@ impl RotateApiKey {
     /// Returns `old` with the new secret. The replaced secret stays valid for the overlap period,
     /// and any older secret becomes invalid immediately.
     #[must_use]
-    pub fn rotated(&self, old: &ApiKey, at: Timestamp) -> ApiKey {
+    pub fn apply_to(&self, old: &ApiKey, now: Timestamp) -> ApiKey {
         let previous = (self.overlap_ms > 0).then(|| PreviousApiKey {
             hash: old.hash,
-            until: at.plus_ms(self.overlap_ms),
+            until: now.plus_ms(self.overlap_ms),
         });
         ApiKey {
             hash: self.hash,
             previous,
-            rotated_at: Some(at),
+            rotated_at: Some(now),
             ..old.clone()
         }
     }
@@ -653,7 +653,7 @@ pub struct RevokeApiKey {
 /// Records when API keys were last used. Each node batches these updates into one log entry.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct NoteApiKeys {
-    pub used: Vec<(ApiKeyId, Timestamp)>,
+    pub last_used: Vec<(ApiKeyId, Timestamp)>,
 }
 
 /// Records that verifiers using an API key may keep accepting JWTs while stale. This is idempotent
@@ -673,8 +673,8 @@ pub struct CreateInvitation {
     /// How many nodes may use the invitation.
     pub uses: u64,
     /// How long the invitation is valid, measured from the entry's timestamp.
-    pub life_ms: u64,
-    pub by: String,
+    pub ttl_ms: u64,
+    pub created_by: String,
 }
 
 /// Admits a new node. This is idempotent: the same data directory may use the invitation again.
@@ -711,38 +711,38 @@ pub struct RevokeExposed {
     /// Random bytes from which `apply` derives placeholder hashes for the API keys. No secret
     /// matches these hashes, so each key is rejected until it is rotated. `None` leaves the API
     /// keys unchanged.
-    pub api_key_filler: Option<SecretHash>,
+    pub api_key_hash_seed: Option<SecretHash>,
     /// The sessions to revoke even if `keep_sessions` is set.
     #[serde(with = "Since::<21>")]
-    pub given_away: Option<GivenAway>,
+    pub exposed: Option<ExposedSessions>,
 }
 
 /// The exposed sessions, whose credentials an attacker can decrypt. These are all stored sessions,
 /// plus the sessions selected by the fields below, whose tokens were retained in the response to an
 /// idempotent write.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub struct GivenAway {
+pub struct ExposedSessions {
     /// All sessions with a lower start index.
     pub rev_below: LogIndex,
     /// The sessions with these start indexes, at most [`LISTED_SESSIONS_MAX`].
     pub listed: Vec<LogIndex>,
     /// Computed by the proposer, so that `apply` doesn't have to scan all sessions.
-    pub counts: GivenAwayCounts,
+    pub counts: ExposedSessionCounts,
 }
 
 /// The number of exposed sessions, by cause.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug, Serialize, Deserialize)]
-pub struct GivenAwayCounts {
+pub struct ExposedSessionCounts {
     /// Stored sessions, whose keys can be decrypted.
     pub session_keys: u64,
     /// Other sessions, whose tokens were retained in cached responses.
-    pub shown_tokens: u64,
+    pub cached_tokens: u64,
 }
 
-impl GivenAwayCounts {
+impl ExposedSessionCounts {
     #[must_use]
     pub fn total(self) -> u64 {
-        self.session_keys.saturating_add(self.shown_tokens)
+        self.session_keys.saturating_add(self.cached_tokens)
     }
 }
 
@@ -759,15 +759,15 @@ tagged! {
         /// `NoteApiKeys`). For `Note`, it is the number in the command.
         3 => Count(u64),
         /// The command was definitely not applied.
-        4 => Refused(Refusal),
+        4 => Rejected(Rejection),
         /// A write with the same `Idempotency-Key` was already applied.
-        5 => Replayed(Replayed),
+        5 => Replayed(ReplayedWrite),
     }
 }
 
 /// The original result of an idempotent write, returned on retry.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub struct Replayed {
+pub struct ReplayedWrite {
     /// The log index of the original write.
     pub index: LogIndex,
     /// The current record of the affected session. `None` if there was no such session or it has
@@ -782,7 +782,7 @@ pub struct Replayed {
 tagged! {
     /// The reason that a command was not applied.
     #[derive(Clone, PartialEq, Eq, Debug)]
-    pub enum Refusal {
+    pub enum Rejection {
         1 => SessionNotFound(()),
         2 => SessionEnded(Arc<Session>),
         /// The record is not at the expected version. Holds the current version.
@@ -799,7 +799,7 @@ tagged! {
         /// A requested value exceeds its maximum. Holds the maximum.
         8 => AboveCap(u64),
         /// The ID or token is already in use.
-        9 => Taken(()),
+        9 => AlreadyInUse(()),
         /// The keyring is not at the generation that the command expects. Holds the current
         /// generation.
         10 => KeyringChanged(u64),
@@ -816,11 +816,11 @@ tagged! {
         /// The requested time is in the future. Holds the current cluster time.
         16 => InFuture(Timestamp),
         /// The `Idempotency-Key` was already used with a different request body.
-        17 => OtherBody(()),
+        17 => BodyMismatch(()),
         /// The state already holds the maximum number of idempotent writes.
         18 => TooManyIdempotentWrites(()),
         /// Cluster time is not ahead, so there is nothing to recover from. Holds the cluster time.
-        19 => ClockIsSound(Timestamp),
+        19 => ClockNotAhead(Timestamp),
         20 => UnknownInvitation(()),
         /// The invitation has expired or has no uses left.
         21 => InvitationClosed(()),
@@ -831,7 +831,7 @@ tagged! {
         33 => ApplicationHasApiKeys(()),
         /// The logouts recorded for the import have been pruned. Holds the time at which the import
         /// last ran.
-        34 => ImportForgotten(Timestamp),
+        34 => ImportExpired(Timestamp),
         /// The CAs changed after the command was proposed.
         35 => CaChanged(()),
         36 => UnknownProvider(()),
@@ -843,14 +843,14 @@ tagged! {
         39 => UnknownWebhook(()),
         40 => WebhookExists(()),
         /// The webhook's secret was removed after a compromise and has not been replaced.
-        41 => WebhookLacksSecret(()),
+        41 => WebhookSecretMissing(()),
         /// The application still has an identity provider, a webhook, or non-session keys.
         42 => ApplicationInUse(()),
         /// The sequence ID can no longer be used. This attempt had no effect, but an earlier one
         /// may have been applied.
         43 => SequenceIdClosed(()),
         /// The update is not valid for the non-session key's current value.
-        44 => BadValue(ValueFault),
+        44 => BadValue(ValueError),
     }
 }
 

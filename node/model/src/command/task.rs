@@ -26,8 +26,8 @@ macro_rules! tasks {
 tasks! {
     /// Records when sessions were last seen.
     Touch "touch",
-    NoteApiKeys "note_api_keys",
-    NoteProviders "note_providers",
+    RecordApiKeyUsage "note_api_keys",
+    RecordProviderStatus "note_providers",
     Audit "audit",
     /// Marks expired sessions as ended.
     Expire "expire",
@@ -77,7 +77,7 @@ impl DisabledTasks {
     #[must_use]
     pub fn warning(self) -> Option<String> {
         (self != Self::NONE).then(|| {
-            let disabled = PeriodicTask::ALL.iter().filter(|it| self.contains(**it));
+            let disabled = PeriodicTask::ALL.iter().filter(|task| self.contains(**task));
             let names: Vec<_> = disabled.map(|task| task.name()).collect();
             format!(
                 "node.disabled_tasks turns off {}; remove the setting when the nodes run a release without the bug",

@@ -38,7 +38,7 @@ pub struct NewWebhook {
     pub application: Option<String>,
     pub secret: SealedSecret,
     /// The name of the caller's API key.
-    pub by: String,
+    pub created_by: String,
 }
 
 /// Records a webhook's delivery progress. A stale report from an earlier leader never undoes

@@ -12,7 +12,7 @@ use std::fmt;
 
 /// The maximum length of a string in an entry. Longer strings are truncated with an ellipsis.
 pub(crate) const AUDIT_TEXT_MAX_BYTES: usize = 320;
-const CUT: char = '…';
+const ELLIPSIS: char = '…';
 
 /// The SHA-256 hash of an audit log entry.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Deserialize, Serialize)]
@@ -68,29 +68,29 @@ pub enum AuditKind {
     /// A read by an admin.
     Read,
     /// A call that was rejected because of its API key or scopes.
-    Refusal,
+    Rejection,
 }
 
 /// The audit code for a login that reuses the key of a revoked session.
 pub const LOGIN_RETURNED: &str = "login_returned";
 
-pub const AUDIT_KINDS: usize = 4;
+pub const AUDIT_KIND_COUNT: usize = 4;
 
 impl AuditRecord {
     /// Classifies the call. `apply` depends on the result, so it must never change for existing
     /// records.
     #[must_use]
     pub fn kind(&self) -> AuditKind {
-        let is_wide = self.target.as_deref().is_some_and(|target| {
+        let is_bulk = self.target.as_deref().is_some_and(|target| {
             target.starts_with("issued_before ") || target.starts_with("application ")
         });
         match self.code.as_deref() {
             Some("api_key_missing" | "api_key_invalid" | "insufficient_scope") => {
-                AuditKind::Refusal
+                AuditKind::Rejection
             }
             Some(LOGIN_RETURNED) => AuditKind::Revocation,
             _ if self.method == "GET" => AuditKind::Read,
-            _ if !is_wide
+            _ if !is_bulk
                 && (self.path.starts_with("/v1/") || self.path.starts_with("/oauth2/")) =>
             {
                 AuditKind::Revocation
@@ -101,22 +101,22 @@ impl AuditRecord {
 
     /// Truncates long strings and replaces control characters. This is idempotent.
     #[must_use]
-    pub(crate) fn bounded(self) -> Self {
+    pub(crate) fn sanitize(self) -> Self {
         Self {
-            key_name: bounded(self.key_name),
-            client: bounded(self.client),
-            method: bounded(self.method),
-            path: bounded(self.path),
-            target: self.target.map(bounded),
-            reason: self.reason.map(bounded),
-            request_id: bounded(self.request_id),
-            code: self.code.map(bounded),
+            key_name: sanitize(self.key_name),
+            client: sanitize(self.client),
+            method: sanitize(self.method),
+            path: sanitize(self.path),
+            target: self.target.map(sanitize),
+            reason: self.reason.map(sanitize),
+            request_id: sanitize(self.request_id),
+            code: self.code.map(sanitize),
             ..self
         }
     }
 }
 
-fn bounded(mut text: String) -> String {
+fn sanitize(mut text: String) -> String {
     if text.chars().any(char::is_control) {
         text = text
             .chars()
@@ -130,8 +130,8 @@ fn bounded(mut text: String) -> String {
             .collect();
     }
     if text.len() > AUDIT_TEXT_MAX_BYTES {
-        text.truncate(text.floor_char_boundary(AUDIT_TEXT_MAX_BYTES - CUT.len_utf8()));
-        text.push(CUT);
+        text.truncate(text.floor_char_boundary(AUDIT_TEXT_MAX_BYTES - ELLIPSIS.len_utf8()));
+        text.push(ELLIPSIS);
     }
     text
 }
@@ -149,27 +149,27 @@ pub struct AuditEntry {
 impl AuditEntry {
     /// Creates the entry that follows the one with the given index and hash.
     #[must_use]
-    pub fn after(index: u64, previous: AuditHash, record: AuditRecord) -> Self {
+    pub fn chain_after(index: u64, previous: AuditHash, record: AuditRecord) -> Self {
         let mut entry = Self {
             index: index + 1,
             previous,
             hash: AuditHash::default(),
-            record: record.bounded(),
+            record: record.sanitize(),
         };
-        entry.hash = AuditHash::from_text(&entry.text());
+        entry.hash = AuditHash::from_text(&entry.canonical_json());
         entry
     }
 
     /// Returns the JSON from which the entry's hash is computed.
     #[must_use]
-    pub fn text(&self) -> String {
+    pub fn canonical_json(&self) -> String {
         let Self {
             index,
             previous,
             record,
             ..
         } = self;
-        let text = HashedEntry {
+        let entry = HashedEntry {
             at: &record.at,
             client: &record.client,
             code: record.code.as_deref(),
@@ -185,7 +185,7 @@ impl AuditEntry {
             status: record.status,
             target: record.target.as_deref(),
         };
-        serde_json::to_string(&text).expect("strings and numbers always serialize")
+        serde_json::to_string(&entry).expect("strings and numbers always serialize")
     }
 }
 
@@ -204,18 +204,18 @@ impl AuditHash {
 /// The hashed fields of an entry. They must stay in alphabetical order.
 #[derive(Serialize)]
 struct HashedEntry<'a> {
-    #[serde(serialize_with = "shown")]
+    #[serde(serialize_with = "serialize_display")]
     at: &'a Timestamp,
     client: &'a str,
     code: Option<&'a str>,
     count: u64,
     index: u64,
-    #[serde(serialize_with = "shown_if_there")]
+    #[serde(serialize_with = "serialize_optional_display")]
     key_id: Option<&'a ApiKeyId>,
     key_name: &'a str,
     method: &'a str,
     path: &'a str,
-    #[serde(serialize_with = "shown")]
+    #[serde(serialize_with = "serialize_display")]
     previous: &'a AuditHash,
     reason: Option<&'a str>,
     request_id: &'a str,
@@ -223,11 +223,14 @@ struct HashedEntry<'a> {
     target: Option<&'a str>,
 }
 
-fn shown<S: Serializer>(value: &impl fmt::Display, serializer: S) -> Result<S::Ok, S::Error> {
+fn serialize_display<S: Serializer>(
+    value: &impl fmt::Display,
+    serializer: S,
+) -> Result<S::Ok, S::Error> {
     serializer.collect_str(value)
 }
 
-fn shown_if_there<S: Serializer>(
+fn serialize_optional_display<S: Serializer>(
     value: &Option<&ApiKeyId>,
     serializer: S,
 ) -> Result<S::Ok, S::Error> {
@@ -261,9 +264,9 @@ mod tests {
     /// The expected hash can be reproduced with `sha256sum`.
     #[test]
     fn entry_is_hashed_as_sorted_json() {
-        let entry = AuditEntry::after(0, AuditHash::default(), record());
+        let entry = AuditEntry::chain_after(0, AuditHash::default(), record());
         let expected = r#"{"at":"2026-01-01T10:00:00.000Z","client":"127.0.0.1","code":null,"count":1,"index":1,"key_id":null,"key_name":"root","method":"POST","path":"/v1/sessions/revoke","previous":"0000000000000000000000000000000000000000000000000000000000000000","reason":null,"request_id":"r-1","status":200,"target":"user_id \"ann\""}"#;
-        assert_eq!(entry.text(), expected);
+        assert_eq!(entry.canonical_json(), expected);
         assert_eq!(
             entry.hash.to_string(),
             "6a41f9bdf50ef4a5a158b1b69a804779b6561767130dcc56e2b6b4ccaeca97ab"
@@ -271,7 +274,7 @@ mod tests {
     }
 
     #[test]
-    fn kind_follows_from_the_call() {
+    fn classifies_calls_by_kind() {
         let kind = |method: &str, path: &str, target: Option<&str>, code: Option<&str>| {
             let (target, code) = (target.map(str::to_owned), code.map(str::to_owned));
             AuditRecord {
@@ -291,7 +294,7 @@ mod tests {
         assert_eq!(kind("GET", "/admin/v1/policy", None, None), AuditKind::Read);
         assert_eq!(
             kind("GET", "/admin/v1/policy", None, Some("insufficient_scope")),
-            AuditKind::Refusal
+            AuditKind::Rejection
         );
         for path in [
             "/v1/sessions/revoke",
@@ -303,29 +306,29 @@ mod tests {
                 AuditKind::Revocation
             );
         }
-        for wide in ["issued_before 2026-01-01T10:00:00.000Z", "application shop"] {
+        for bulk_target in ["issued_before 2026-01-01T10:00:00.000Z", "application shop"] {
             assert_eq!(
-                kind("POST", "/v1/sessions/revoke", Some(wide), None),
+                kind("POST", "/v1/sessions/revoke", Some(bulk_target), None),
                 AuditKind::Change
             );
         }
     }
 
     #[test]
-    fn long_and_odd_texts_are_bounded_once() {
-        let long = AuditRecord {
+    fn sanitize_truncates_and_replaces_control_characters() {
+        let sanitized = AuditRecord {
             path: "ü".repeat(400),
             reason: Some("a\nb".to_owned()),
             ..record()
         }
-        .bounded();
+        .sanitize();
         assert!(
-            long.path.len() <= AUDIT_TEXT_MAX_BYTES && long.path.ends_with("ü…"),
+            sanitized.path.len() <= AUDIT_TEXT_MAX_BYTES && sanitized.path.ends_with("ü…"),
             "{}",
-            long.path
+            sanitized.path
         );
-        assert_eq!(long.reason.as_deref(), Some("a\u{fffd}b"));
-        assert_eq!(long.clone().bounded(), long);
-        assert_eq!(record().bounded(), record());
+        assert_eq!(sanitized.reason.as_deref(), Some("a\u{fffd}b"));
+        assert_eq!(sanitized.clone().sanitize(), sanitized);
+        assert_eq!(record().sanitize(), record());
     }
 }

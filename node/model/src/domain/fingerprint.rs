@@ -18,13 +18,13 @@ public_id!(
 impl Fingerprint {
     /// Computes a fingerprint that changes with the session's token or claims.
     #[must_use]
-    pub fn of_session(session: &Session) -> Self {
+    pub fn from_session(session: &Session) -> Self {
         Self::from_bytes(&[&session.token.0[..], session.claims.as_bytes()].concat())
     }
 
     /// Computes a fingerprint that changes with the API key's secret.
     #[must_use]
-    pub fn of_api_key(key: &ApiKey) -> Self {
+    pub fn from_api_key(key: &ApiKey) -> Self {
         Self::from_bytes(&key.hash.0)
     }
 

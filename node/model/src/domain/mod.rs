@@ -3,29 +3,28 @@
 //! This module does not depend on clocks, randomness, disks, the network, or wire formats. Any
 //! other module may use it, and it uses none of them.
 
-mod actor;
 mod application;
 mod audit;
 pub(crate) mod basic;
-mod disk;
+mod client_errors;
+mod disk_rollback;
 mod fingerprint;
 mod idempotency;
+mod impersonation;
 pub(crate) mod keys;
-mod own_key;
-mod plain;
+mod non_session;
 mod provider;
 mod receipt;
-mod refused;
+mod refresh_token;
 mod revocation;
-mod rotation;
 pub(crate) mod rules;
 mod session;
 mod state_limit;
+mod stored_session;
 mod webhook;
 
-pub use actor::{ACTING_MS_MAX, Actor};
 pub use application::{Application, UserGroup};
-pub use audit::{AUDIT_KINDS, AuditKind, LOGIN_RETURNED};
+pub use audit::{AUDIT_KIND_COUNT, AuditKind, LOGIN_RETURNED};
 pub use audit::{AuditEntry, AuditHash, AuditRecord};
 pub use basic::blob::Blob;
 pub use basic::ids::{
@@ -33,50 +32,56 @@ pub use basic::ids::{
     SESSION_TOKEN_PREFIX, SecretHash, SessionId, StoreUuid, TokenHash, decode_exact,
 };
 pub use basic::pattern::matches_pattern;
-pub use basic::text::{InvalidText, check_issuer, check_name, check_reason, check_user_id};
 pub use basic::timestamp::{Stamp, Timestamp};
-pub use disk::{DiskFacts, DiskMemory, DiskVerdict, KnownDisk, Starts};
+pub use basic::validation::{InvalidText, check_issuer, check_name, check_reason, check_user_id};
+pub use client_errors::{FailedHandshakes, RejectedCommands, RejectionKind};
+pub use disk_rollback::{DiskState, DiskTracker, DiskVerdict, KnownDisk, StartHistory};
 pub use fingerprint::Fingerprint;
 pub use idempotency::Idempotency;
+pub use impersonation::{Actor, IMPERSONATION_TTL_MAX_MS};
 pub use keys::api_key::{
-    ApiKey, ApiKeyId, ApiKeyStatus, NEW_KEY_AT_LOGIN, OF_APPLICATION, OWN_SESSIONS, PreviousApiKey,
-    ROOT_KEY_NAME,
+    APPLICATION_SCOPED, ApiKey, ApiKeyId, ApiKeyStatus, NEW_KEY_AT_LOGIN, OWN_SESSIONS,
+    PreviousApiKey, ROOT_KEY_NAME,
 };
-pub use keys::ca::{Ca, CaChange, CaFingerprint, CaRing, OtherCa, Validity};
-pub use keys::encrypted::{EncryptedKind, Owner, SealedSecret};
-pub use keys::invitation::{Invitation, InvitationId, InvitationRefusal};
+pub use keys::ca::{Ca, CaChange, CaFingerprint, CaRing, SecondaryCa, Validity};
+pub use keys::invitation::{Invitation, InvitationId, InvitationRejection};
 pub use keys::keyring::{
     Alg, JwtTyp, Keyring, SigningKeyRecord, SigningKeyState, WrappedSigningKey,
 };
-pub use own_key::{
-    DropReason, ImportOrigin, KeyNotes, SESSION_KEY_MAX_BYTES, SUGGESTED_QUARANTINE_MS,
-    SessionFields, SessionWriter, StoredSessionKey, has_condition,
+pub use keys::sealed_secret::{EncryptedKind, Owner, SealedSecret};
+pub use non_session::{
+    NON_SESSION_QUOTA_DEFAULT_BYTES, NonSessionContent, NonSessionPatterns, non_session_slot,
+    parse_strict_integer,
 };
-pub use plain::{PLAIN_QUOTA_DEFAULT_BYTES, PlainContent, PlainKeys, exact_integer, plain_slot};
 pub use provider::{
-    Attempts, ID_TOKEN_AGE_MAX_MS, Link, PROVIDER_LEEWAY_MS, Provider, ProviderLogout,
-    ProviderUrls, SignalStream, StreamStatus, Subject, UnlinkedSessions,
+    AttemptHistory, ID_TOKEN_AGE_MAX_MS, PROVIDER_LEEWAY_MS, Provider, ProviderLink,
+    ProviderLogout, ProviderUrls, SignalStream, StreamStatus, Subject, UnlinkedSessions,
 };
 pub use receipt::{Receipt, ReceiptDevice, ReceiptScope};
-pub use refused::{FailedHandshakes, RefusalKind, RefusedCommands};
+pub use refresh_token::{HashedRefreshToken, ROTATION_AGE_MIN_MS, RefreshAction, Rotation};
 pub use revocation::{
-    AllScope, ChangeScope, OTHER_USER, Revocation, RevocationEntry, RevocationScope,
+    AllScope, ChangeScope, REDACTED_USER, Revocation, RevocationEntry, RevocationScope,
     RevokedSession, SessionScope, SigningKeyScope, UserScope,
 };
-pub use rotation::{HashedRefreshToken, ROTATION_AGE_MIN_MS, RefreshAction, Rotation};
-pub use rules::in_force::{Lingering, PolicyInForce};
+pub use rules::active_policy::{ActivePolicy, PreviousBound};
 pub use rules::key_lifetime::StoredLifetime;
 pub use rules::policy::{
     Acr, AcrTable, LimitMode, Policy, Preset, RefreshByExpiredJwt, SessionLimit,
 };
-pub use rules::policy_rules::{ACR_SETS_MAX, BrokenRule, METHOD_MAX_CHARS, NodeTiming, is_method};
 pub use rules::settings::{
-    AUDIT_RETENTION_SECONDS, NumberSetting, SETTINGS, SETTINGS_BESIDE, Setting, SettingUnit,
-    setting,
+    AUDIT_RETENTION_SECONDS, EXTRA_SETTINGS, NumberSetting, SETTINGS, Setting, SettingUnit,
+    find_setting,
+};
+pub use rules::validation::{
+    ACR_SETS_MAX, METHOD_MAX_CHARS, NodeTiming, PolicyViolation, is_valid_method,
 };
 pub use session::{
-    CONSOLE_CLIENT_ID, Cause, Ending, Evicted, Expired, Factor, Revoked, Session, SessionDeadline,
-    SessionStatus,
+    CONSOLE_CLIENT_ID, EndCause, EvictionDetails, ExpiryDetails, Factor, RevocationDetails,
+    Session, SessionDeadline, SessionEnd, SessionStatus,
 };
 pub use state_limit::StateLimit;
+pub use stored_session::{
+    DropReason, ImportOrigin, KeyMetadata, SESSION_KEY_MAX_BYTES, SUGGESTED_QUARANTINE_MS,
+    SessionFields, SessionWriter, StoredSessionKey, has_condition,
+};
 pub use webhook::{Webhook, WebhookHeaders, WebhookPause, WebhookSecret};

@@ -79,7 +79,7 @@ pub struct Subject(pub [u8; 16]);
 
 /// Associates a session with a login at an identity provider.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub struct Link {
+pub struct ProviderLink {
     /// See [`Provider::client_subject`].
     pub client: Subject,
     /// Derived from the `sub` claim.
@@ -91,7 +91,7 @@ pub struct Link {
     pub issued_at: Timestamp,
 }
 
-impl Link {
+impl ProviderLink {
     /// Returns the subjects whose logout revokes the session.
     #[must_use]
     pub fn subjects(&self) -> [Subject; 2] {
@@ -100,9 +100,9 @@ impl Link {
 
     /// Combines a session's existing link with the link found in newly written data.
     #[must_use]
-    pub fn after_write(old: Option<Self>, new: Option<Self>) -> Option<Self> {
+    pub fn merge_optional(old: Option<Self>, new: Option<Self>) -> Option<Self> {
         old.zip(new)
-            .map(|(old, new)| old.replaced_by(new))
+            .map(|(old, new)| old.merge(new))
             .or(old)
             .or(new)
     }
@@ -111,7 +111,7 @@ impl Link {
     /// to the same login, the earliest `iat` is kept so that a logout in transit still applies. A
     /// refreshed token may omit `sid`.
     #[must_use]
-    pub fn replaced_by(self, new: Self) -> Self {
+    pub fn merge(self, new: Self) -> Self {
         if new.user != self.user || new.has_sid && new.session != self.session {
             return new;
         }
@@ -126,18 +126,18 @@ impl Provider {
     /// Returns a hash of the issuer, client ID, and application. Links use this hash so that they
     /// stay valid if the provider is removed and added again.
     #[must_use]
-    pub fn client(&self) -> Subject {
+    pub fn client_subject(&self) -> Subject {
         self.subject("client", "")
     }
 
     /// Builds a link from the claims of an ID token.
     #[must_use]
-    pub fn link(&self, sub: &str, sid: Option<&str>, issued_at: Timestamp) -> Link {
-        Link {
-            client: self.client(),
+    pub fn link(&self, sub: &str, sid: Option<&str>, issued_at: Timestamp) -> ProviderLink {
+        ProviderLink {
+            client: self.client_subject(),
             user: self.subject("sub", sub),
             session: match sid {
-                Some(sid) => self.session(sid),
+                Some(sid) => self.session_subject(sid),
                 None => self.subject("no sid", sub),
             },
             has_sid: sid.is_some(),
@@ -149,15 +149,15 @@ impl Provider {
     /// Returns the subjects that a logout covers. A logout with a `sid` also covers the user's
     /// logins without a `sid`, because it could refer to any of them.
     #[must_use]
-    pub fn logged_out(&self, sub: Option<&str>, sid: Option<&str>) -> Vec<Subject> {
-        let of_user = if sid.is_some() { "no sid" } else { "sub" };
-        let session = sid.map(|sid| self.session(sid));
-        let user = sub.map(|sub| self.subject(of_user, sub));
+    pub fn logout_subjects(&self, sub: Option<&str>, sid: Option<&str>) -> Vec<Subject> {
+        let user_kind = if sid.is_some() { "no sid" } else { "sub" };
+        let session = sid.map(|sid| self.session_subject(sid));
+        let user = sub.map(|sub| self.subject(user_kind, sub));
         session.into_iter().chain(user).collect()
     }
 
     #[must_use]
-    pub fn session(&self, sid: &str) -> Subject {
+    pub fn session_subject(&self, sid: &str) -> Subject {
         self.subject("sid", sid)
     }
 
@@ -200,25 +200,25 @@ pub struct UnlinkedSessions {
     pub application: String,
     pub user_id: String,
     /// Matches only sessions that started at or before this time.
-    pub started_by: Timestamp,
+    pub started_at_max: Timestamp,
 }
 
 /// The most recent success and failure in communicating with a provider or webhook receiver.
 #[derive(Clone, PartialEq, Eq, Default, Debug, Serialize, Deserialize)]
-pub struct Attempts {
+pub struct AttemptHistory {
     pub succeeded_at: Option<Timestamp>,
     /// The time and error message of the last failure.
-    pub failed: Option<(Timestamp, String)>,
+    pub last_failure: Option<(Timestamp, String)>,
     /// Whether the most recent attempt failed.
     pub is_failing: bool,
 }
 
-impl Attempts {
+impl AttemptHistory {
     /// Records a failure if `error` is set, and a success otherwise.
-    pub fn note(&mut self, at: Timestamp, error: Option<String>) {
+    pub fn record(&mut self, at: Timestamp, error: Option<String>) {
         self.is_failing = error.is_some();
         match error {
-            Some(error) => self.failed = Some((at, error)),
+            Some(error) => self.last_failure = Some((at, error)),
             None => self.succeeded_at = Some(at),
         }
     }

@@ -1,7 +1,8 @@
 //! The receipt of a confirmed revocation: what it revoked, and when each node began rejecting it.
 
 use super::{
-    Cause, ClusterId, Ending, LogIndex, NodeId, Position, Revoked, Session, SessionId, Timestamp,
+    ClusterId, EndCause, LogIndex, NodeId, Position, RevocationDetails, Session, SessionEnd,
+    SessionId, Timestamp,
 };
 use crate::tagged;
 use serde::{Deserialize, Serialize};
@@ -23,8 +24,8 @@ pub struct Receipt {
     pub node_id: NodeId,
     /// Whether the request arrived on the `admin` listener. Each listener has its own receipt
     /// quota.
-    pub is_of_admin: bool,
-    pub revoked: Revoked,
+    pub is_admin: bool,
+    pub details: RevocationDetails,
     /// The number of revoked sessions.
     pub sessions: u64,
     pub scope: ReceiptScope,
@@ -65,7 +66,7 @@ pub struct ReceiptDevice {
     pub system: Option<String>,
     pub ip_address: Option<String>,
     /// The client's geographic location.
-    pub place: Option<String>,
+    pub location: Option<String>,
 }
 
 impl Receipt {
@@ -79,20 +80,20 @@ impl Receipt {
     }
 
     /// Returns whether this revocation is the one that ended the session.
-    pub fn has_ended(&self, session: &Session, ending: &Ending) -> bool {
-        let Cause::Revoked(revoked) = &ending.cause else {
+    pub fn covers(&self, session: &Session, end: &SessionEnd) -> bool {
+        let EndCause::Revoked(details) = &end.cause else {
             return false;
         };
         // Entries of other revocations may be interleaved with this one's.
         let is_selected = || {
-            *revoked == self.revoked
+            *details == self.details
                 && (self.user_id.is_none() || self.user_id == session.user_id)
                 && self
                     .application
                     .as_ref()
-                    .is_none_or(|it| *it == session.client_id)
+                    .is_none_or(|application| *application == session.client_id)
         };
-        ending.index == self.index
-            || ((self.first_index..self.index).contains(&ending.index) && is_selected())
+        end.index == self.index
+            || ((self.first_index..self.index).contains(&end.index) && is_selected())
     }
 }

@@ -97,18 +97,18 @@ pub struct RevocationEntry {
 }
 
 /// The placeholder that subscribers see instead of another application's user ID.
-pub const OTHER_USER: &str = "(another application)";
+pub const REDACTED_USER: &str = "(another application)";
 
 impl Revocation {
     /// Redacts the details that the given user group must not see. The result still covers the same
     /// JWTs.
-    fn seen_by(&self, users: UserGroup) -> Vec<Self> {
-        let is_own = |session: &RevokedSession| session.users == users;
-        let shown = |is_own: bool, user_id: &str| match is_own {
+    fn redact(&self, users: UserGroup) -> Vec<Self> {
+        let is_visible = |session: &RevokedSession| session.users == users;
+        let visible_fields = |is_visible: bool, user_id: &str| match is_visible {
             true => (user_id.to_owned(), self.reason.clone()),
-            false => (OTHER_USER.to_owned(), None),
+            false => (REDACTED_USER.to_owned(), None),
         };
-        let session = |session_id, (user_id, reason)| {
+        let session_revocation = |session_id, (user_id, reason)| {
             Self::new(
                 RevocationScope::Session(SessionScope {
                     session_id,
@@ -118,14 +118,15 @@ impl Revocation {
             )
         };
         match &self.scope {
-            RevocationScope::Session(it) => {
-                let shown = shown(self.sessions.iter().any(is_own), &it.user_id);
-                vec![session(it.session_id, shown)]
+            RevocationScope::Session(scope) => {
+                let fields = visible_fields(self.sessions.iter().any(is_visible), &scope.user_id);
+                vec![session_revocation(scope.session_id, fields)]
             }
-            RevocationScope::Change(it) => {
-                let (user_id, reason) = shown(self.sessions.iter().any(is_own), &it.user_id);
+            RevocationScope::Change(change) => {
+                let (user_id, reason) =
+                    visible_fields(self.sessions.iter().any(is_visible), &change.user_id);
                 let scope = ChangeScope {
-                    session_id: it.session_id,
+                    session_id: change.session_id,
                     user_id,
                 };
                 vec![Self::new(RevocationScope::Change(scope), reason)]
@@ -134,8 +135,13 @@ impl Revocation {
             RevocationScope::User(_) if self.sessions.is_empty() => {
                 vec![Self::new(self.scope.clone(), None)]
             }
-            RevocationScope::User(it) => (self.sessions.iter())
-                .map(|one| session(one.session_id, shown(is_own(one), &it.user_id)))
+            RevocationScope::User(scope) => (self.sessions.iter())
+                .map(|session| {
+                    session_revocation(
+                        session.session_id,
+                        visible_fields(is_visible(session), &scope.user_id),
+                    )
+                })
                 .collect(),
             RevocationScope::All(_) | RevocationScope::Key(_) => vec![self.clone()],
         }
@@ -145,12 +151,12 @@ impl Revocation {
 impl RevocationEntry {
     /// Returns the entry as it is sent to subscribers in the given user group.
     #[must_use]
-    pub fn seen_by(&self, users: UserGroup) -> Self {
+    pub fn redact(&self, users: UserGroup) -> Self {
         Self {
             revocations: self
                 .revocations
                 .iter()
-                .flat_map(|it| it.seen_by(users))
+                .flat_map(|revocation| revocation.redact(users))
                 .collect(),
             ..*self
         }
@@ -159,8 +165,11 @@ impl RevocationEntry {
     /// Returns whether the entry lists a session in the given user group. All unaffected groups see
     /// the same redacted entry.
     #[must_use]
-    pub fn concerns(&self, users: UserGroup) -> bool {
-        let mut sessions = self.revocations.iter().flat_map(|it| &it.sessions);
+    pub fn affects(&self, users: UserGroup) -> bool {
+        let mut sessions = self
+            .revocations
+            .iter()
+            .flat_map(|revocation| &revocation.sessions);
         sessions.any(|session| session.users == users)
     }
 

@@ -1,6 +1,6 @@
 //! The session record, and queries on it that need no clock or I/O.
 
-use super::basic::text::NAME_MAX_BYTES;
+use super::basic::validation::NAME_MAX_BYTES;
 use super::{Actor, LogIndex, Rotation, SessionId, StoredSessionKey, Timestamp, TokenHash};
 use crate::codec::{Since, TextSince};
 use crate::tagged;
@@ -44,10 +44,10 @@ pub struct Session {
     /// Starts at 1 and increases with each update.
     pub version: u64,
     /// How the session ended. `None` until a log entry marks this record as ended.
-    pub ended: Option<Ending>,
+    pub ended: Option<SessionEnd>,
     /// For a stored session, the information used to detect late saves to its key.
     #[serde(with = "Since::<16>")]
-    pub own_key: Option<StoredSessionKey>,
+    pub stored_key: Option<StoredSessionKey>,
     /// The log index of the last update that revoked the session's older JWTs, or 0 if there was
     /// none.
     #[serde(with = "Since::<17>")]
@@ -62,44 +62,44 @@ pub struct Session {
 
 /// Describes when and why a session ended.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub struct Ending {
+pub struct SessionEnd {
     /// When the session ended, in cluster time. For an expired session, this is when the expiry was
     /// recorded, because the retention period starts then. [`Session::status_from_record`] returns
     /// the deadline instead.
     pub at: Timestamp,
     /// The index of the log entry that ended the session.
     pub index: LogIndex,
-    pub cause: Cause,
+    pub cause: EndCause,
 }
 
 tagged! {
     /// Why a session ended.
     #[derive(Clone, PartialEq, Eq, Debug)]
-    pub enum Cause {
-        1 => Revoked(Revoked),
+    pub enum EndCause {
+        1 => Revoked(RevocationDetails),
         /// The session reached its idle timeout or its absolute lifetime.
-        2 => Expired(Expired),
+        2 => Expired(ExpiryDetails),
         /// A newer session replaced this one because the user reached the session limit.
-        3 => Evicted(Evicted),
+        3 => Evicted(EvictionDetails),
     }
 }
 
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub struct Revoked {
+pub struct RevocationDetails {
     /// The name of the API key that revoked the session.
     pub by: String,
     pub reason: Option<String>,
 }
 
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub struct Expired {
+pub struct ExpiryDetails {
     /// `true` if the session reached its idle timeout, `false` if it reached its absolute lifetime.
     pub idle: bool,
 }
 
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub struct Evicted {
-    pub by: SessionId,
+pub struct EvictionDetails {
+    pub replaced_by: SessionId,
 }
 
 /// The time at which a session expires unless it is used or extended.
@@ -115,7 +115,7 @@ pub struct SessionDeadline {
 pub enum SessionStatus {
     Active,
     /// Ended by a log entry.
-    Ended(Ending),
+    Ended(SessionEnd),
     /// Expired, but no log entry has recorded that yet.
     Expired(SessionDeadline),
 }
@@ -129,7 +129,7 @@ const _: () = assert!(CONSOLE_CLIENT_ID.len() > NAME_MAX_BYTES);
 impl Session {
     /// Returns whether this is an operator's console session.
     #[must_use]
-    pub fn is_of_console(&self) -> bool {
+    pub fn is_console(&self) -> bool {
         self.client_id == CONSOLE_CLIENT_ID
     }
 
@@ -142,10 +142,10 @@ impl Session {
     /// Returns the combined JSON size of the attributes and claims, ignoring empty objects.
     #[must_use]
     pub fn data_bytes(&self) -> u64 {
-        let texts = [&self.attributes, &self.claims].into_iter();
-        texts
-            .filter(|text| *text != "{}")
-            .map(|text| text.len() as u64)
+        let objects = [&self.attributes, &self.claims].into_iter();
+        objects
+            .filter(|json| *json != "{}")
+            .map(|json| json.len() as u64)
             .sum()
     }
 
@@ -170,16 +170,16 @@ impl Session {
     /// Returns the status at `now` based only on this record, without checking the cutoffs of bulk
     /// revocations.
     #[must_use]
-    pub fn status_by_record(&self, now: Timestamp) -> SessionStatus {
+    pub fn status_from_record(&self, now: Timestamp) -> SessionStatus {
         let deadline = self.deadline();
         match &self.ended {
-            Some(ending) if matches!(ending.cause, Cause::Expired(_)) => {
-                return SessionStatus::Ended(Ending {
+            Some(end) if matches!(end.cause, EndCause::Expired(_)) => {
+                return SessionStatus::Ended(SessionEnd {
                     at: deadline.at,
-                    ..ending.clone()
+                    ..end.clone()
                 });
             }
-            Some(ending) => return SessionStatus::Ended(ending.clone()),
+            Some(end) => return SessionStatus::Ended(end.clone()),
             None => {}
         }
         if now >= deadline.at {
@@ -193,17 +193,17 @@ impl Session {
     /// factors, the oldest one with the same method is removed, or `None` is returned if no factor
     /// has that method.
     #[must_use]
-    pub fn factors_with(&self, one_more: Factor, max: usize) -> Option<Vec<Factor>> {
+    pub fn factors_after_adding(&self, new_factor: Factor, max: usize) -> Option<Vec<Factor>> {
         let mut factors = self.factors.clone();
         if factors.len() >= max {
-            let same = factors
+            let same_method = factors
                 .iter()
                 .enumerate()
-                .filter(|(_, factor)| factor.method == one_more.method);
-            let (earliest, _) = same.min_by_key(|(_, factor)| factor.at)?;
+                .filter(|(_, factor)| factor.method == new_factor.method);
+            let (earliest, _) = same_method.min_by_key(|(_, factor)| factor.at)?;
             factors.remove(earliest);
         }
-        factors.push(one_more);
+        factors.push(new_factor);
         Some(factors)
     }
 

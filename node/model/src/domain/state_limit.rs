@@ -45,9 +45,9 @@ limits! {
     /// The total size of the data attached to all sessions.
     DataBytes = "data_total_max_bytes",
     /// The total size of one application's non-session values.
-    PlainBytes = "plain_quota_bytes",
-    Visitors = "visitors_max",
-    ActingSessions = "acting_sessions_max",
+    NonSessionBytes = "plain_quota_bytes",
+    AnonymousSessions = "visitors_max",
+    ImpersonationSessions = "acting_sessions_max",
     /// The number of retained revocations.
     Revocations = "revocations_max",
     /// The number of cached command outcomes.
@@ -68,7 +68,7 @@ limits! {
     ClockRecoveries = "clock_recoveries_max",
     /// A session cannot become a stored session while stored sessions are being revoked after a
     /// compromise.
-    PendingTheft = "pending_theft",
+    PendingCompromise = "pending_theft",
 }
 
 impl From<StateLimit> for String {
@@ -83,9 +83,9 @@ mod tests {
     use crate::codec::{decode, encode};
 
     #[test]
-    fn limit_travels_as_its_name() {
+    fn limit_is_encoded_by_name() {
         for (name, limit) in [
-            ("visitors_max", StateLimit::Visitors),
+            ("visitors_max", StateLimit::AnonymousSessions),
             ("later_max", StateLimit::Other("later_max".to_owned())),
         ] {
             let bytes = encode(&name.to_owned());

@@ -1,7 +1,7 @@
 //! Webhooks: the leader posts each revocation to a receiver.
 
 use super::{
-    Attempts, LogIndex, RevocationEntry, RevocationScope, SealedSecret, Timestamp, UserGroup,
+    AttemptHistory, LogIndex, RevocationEntry, RevocationScope, SealedSecret, Timestamp, UserGroup,
 };
 use crate::codec::Since;
 use crate::tagged;
@@ -27,7 +27,7 @@ pub struct Webhook {
     pub pause: Option<WebhookPause>,
     /// The log index of the last change by an operator. Any change resets the retry backoff.
     pub changed_at: LogIndex,
-    pub attempts: Attempts,
+    pub attempts: AttemptHistory,
     pub created_at: Timestamp,
     /// The name of the API key that added the webhook.
     pub created_by: String,
@@ -60,47 +60,49 @@ tagged! {
         /// The cluster was restored from a backup, so it may be a test copy.
         2 => Restored(()),
         /// The webhook's secrets were deleted after a compromise.
-        3 => Stolen(()),
+        3 => Compromised(()),
     }
 }
 
 impl Webhook {
     /// Returns the signing secrets that are valid at `now`.
-    pub fn secrets_at(&self, now: Timestamp) -> impl Iterator<Item = &SealedSecret> {
+    pub fn active_secrets(&self, now: Timestamp) -> impl Iterator<Item = &SealedSecret> {
         let secrets = self.secrets.iter();
         secrets
-            .filter(move |it| it.until.is_none_or(|until| now < until))
-            .map(|it| &it.sealed)
+            .filter(move |secret| secret.until.is_none_or(|until| now < until))
+            .map(|secret| &secret.sealed)
     }
 
     /// Returns whether this entry should be delivered to the receiver.
     #[must_use]
-    pub fn hears(&self, entry: &RevocationEntry) -> bool {
+    pub fn should_deliver(&self, entry: &RevocationEntry) -> bool {
         self.application.as_ref().is_none_or(|(_, users)| {
-            let mut all = entry.revocations.iter();
-            entry.concerns(*users) || all.any(|it| it.sessions.is_empty())
+            let mut revocations = entry.revocations.iter();
+            entry.affects(*users) || revocations.any(|revocation| revocation.sessions.is_empty())
         })
     }
 
     /// Filters an entry down to the revocations that can affect the receiver's users.
     #[must_use]
-    pub fn heard(&self, entry: &RevocationEntry) -> RevocationEntry {
+    pub fn filter_entry(&self, entry: &RevocationEntry) -> RevocationEntry {
         let Some((_, users)) = &self.application else {
             return entry.clone();
         };
-        let mut own = entry.clone();
-        own.revocations.retain_mut(|revocation| {
-            let was_listed = !revocation.sessions.is_empty();
-            revocation.sessions.retain(|it| it.users == *users);
-            !was_listed || !revocation.sessions.is_empty()
+        let mut filtered = entry.clone();
+        filtered.revocations.retain_mut(|revocation| {
+            let had_sessions = !revocation.sessions.is_empty();
+            revocation
+                .sessions
+                .retain(|session| session.users == *users);
+            !had_sessions || !revocation.sessions.is_empty()
         });
-        own.seen_by(*users)
+        filtered.redact(*users)
     }
 }
 
 impl RevocationScope {
     /// Returns whether this scope revokes sessions rather than only JWTs.
-    pub fn ends_logins(&self) -> bool {
+    pub fn revokes_sessions(&self) -> bool {
         matches!(self, Self::Session(_) | Self::User(_) | Self::All(_))
     }
 }

@@ -1,7 +1,7 @@
 //! Cluster time, which determines when sessions expire and is recorded in every log entry.
 
 use super::fence::{
-    ACCEPT_COMMAND, CLOCKS_MIN, ClockRejection, Fence, FenceChange, MAX_OUTAGE_MS, STEP_MS,
+    ACCEPT_COMMAND, CLOCKS_MIN, ClockRejection, Fence, FenceChange, OUTAGE_MAX_MS, STEP_MS,
     lower_median, signed_diff,
 };
 use super::{BootTime, Clock, ClockReading};
@@ -12,10 +12,10 @@ use tracing::{info, warn};
 const LOG_TARGET: &str = "curfew_base::clock::cluster";
 
 /// How long a sample of the members' wall clocks stays valid.
-const HEARD_LIFE_MS: u64 = 1_000;
+const SAMPLE_TTL_MS: u64 = 1_000;
 /// How long an outage report from the leader stays valid. The leader renews it in each round until
 /// it knows the time.
-const OUTAGE_LIFE_MS: u64 = 2_000;
+const OUTAGE_TTL_MS: u64 = 2_000;
 
 /// This node's view of cluster time (G5). Clones share the same state.
 ///
@@ -34,26 +34,26 @@ const OUTAGE_LIFE_MS: u64 = 2_000;
 #[derive(Clone, Debug)]
 pub struct ClusterClock {
     clock: Clock,
-    face: Arc<Mutex<Face>>,
+    state: Arc<Mutex<ClockState>>,
 }
 
 #[derive(Debug)]
-struct Face {
+struct ClockState {
     fence: Fence,
     /// The time from the last entry or from the leader, and when this node learned it.
     known: KnownTime,
     /// The latest timestamp that `now` returned.
-    shown: Timestamp,
+    last_returned: Timestamp,
     /// The number of clock recoveries that this node has applied.
     recoveries: u16,
     /// The latest sample of the members' wall clocks.
-    heard: Option<HeardTime>,
+    sample: Option<ClockSample>,
     /// Whether this node has compared its wall clock with the other members since startup.
-    settled: bool,
+    is_settled: bool,
     /// When this node, as leader, started waiting to adopt the members' median time.
-    waits_since: Option<BootTime>,
+    waiting_since: Option<BootTime>,
     /// Set while the cluster does not know the time after an outage.
-    unconfirmed: Option<Unconfirmed>,
+    unconfirmed: Option<UnconfirmedPeriod>,
 }
 
 /// An outage of unknown length. Either it appears to have lasted more than 30 days, or only two
@@ -70,7 +70,7 @@ impl Outage {
     /// Returns a message for the operator that explains the problem and how to fix it.
     #[must_use]
     pub fn advice(self) -> String {
-        let (why, remedy) = if self.wall.ms_since(self.last_at) > MAX_OUTAGE_MS {
+        let (reason, remedy) = if self.wall.ms_since(self.last_at) > OUTAGE_MAX_MS {
             ("it appears to have been down for more than 30 days", "")
         } else {
             (
@@ -79,7 +79,7 @@ impl Outage {
             )
         };
         format!(
-            "clock_unconfirmed: the cluster serves no sessions until it knows the time: {why}. \
+            "clock_unconfirmed: the cluster serves no sessions until it knows the time: {reason}. \
              Its last entry is from {}, and this wall clock shows {}.{remedy} Correct all clocks \
              and run NTP. If this clock is correct, you can also run `{ACCEPT_COMMAND} \
              --data-dir DIR` on this machine",
@@ -90,7 +90,7 @@ impl Outage {
 
 /// Tracks when this node first and last saw that the clocks were unconfirmed.
 #[derive(Clone, Copy, Debug)]
-struct Unconfirmed {
+struct UnconfirmedPeriod {
     since: BootTime,
     last: BootTime,
     is_logged: bool,
@@ -108,38 +108,41 @@ pub enum LeaderTime {
     /// that carries the new time.
     Ahead,
     /// The leader's time matches cluster time.
-    Common,
+    InSync,
 }
 
 #[derive(Clone, Copy, Debug)]
 struct KnownTime {
-    moment: Timestamp,
-    at: BootTime,
+    time: Timestamp,
+    learned_at: BootTime,
 }
 
 #[derive(Debug)]
-struct HeardTime {
+struct ClockSample {
     at: BootTime,
     /// Each member's wall clock minus this node's raw wall clock at `at`, in milliseconds. Includes
     /// 0 for this node.
     offsets_ms: Vec<i64>,
     /// The raw wall clock of this node at `at`.
-    own_ms: u64,
+    local_wall_ms: u64,
 }
 
 impl KnownTime {
     /// Returns whether this node has yet to learn a time from an entry or a leader.
-    fn is_nothing(self) -> bool {
-        self.moment == Timestamp(0)
+    fn is_unset(self) -> bool {
+        self.time == Timestamp(0)
     }
 
-    fn at(self, boot: BootTime) -> Timestamp {
-        self.moment.plus_ms(boot.ms_since(self.at))
+    fn extrapolate(self, boot: BootTime) -> Timestamp {
+        self.time.plus_ms(boot.ms_since(self.learned_at))
     }
 
-    fn raise(&mut self, moment: Timestamp, boot: BootTime) {
-        if moment > self.at(boot) {
-            *self = Self { moment, at: boot };
+    fn advance_to(&mut self, time: Timestamp, boot: BootTime) {
+        if time > self.extrapolate(boot) {
+            *self = Self {
+                time,
+                learned_at: boot,
+            };
         }
     }
 }
@@ -151,41 +154,41 @@ impl ClusterClock {
     /// members.
     #[must_use]
     pub fn new(clock: Clock) -> Self {
-        let reading = clock.reading();
+        let reading = clock.read();
         let fence = Fence::new(reading.boot, reading.wall_ms);
         let known = KnownTime {
-            moment: Timestamp(0),
-            at: reading.boot,
+            time: Timestamp(0),
+            learned_at: reading.boot,
         };
-        let face = Face {
+        let state = ClockState {
             fence,
             known,
-            shown: Timestamp(0),
+            last_returned: Timestamp(0),
             recoveries: 0,
-            heard: None,
-            settled: false,
-            waits_since: None,
+            sample: None,
+            is_settled: false,
+            waiting_since: None,
             unconfirmed: None,
         };
         Self {
             clock,
-            face: Arc::new(Mutex::new(face)),
+            state: Arc::new(Mutex::new(state)),
         }
     }
 
     /// Returns the current cluster time.
     #[must_use]
     pub fn now(&self) -> Timestamp {
-        self.reported().at
+        self.current_stamp().at
     }
 
     /// Returns cluster time and the recovery count, as the leader sends them to other nodes.
     #[must_use]
-    pub fn reported(&self) -> Stamp {
-        let (mut face, ClockReading { boot, .. }) = self.read();
+    pub fn current_stamp(&self) -> Stamp {
+        let (mut state, ClockReading { boot, .. }) = self.read();
         Stamp {
-            recoveries: face.recoveries,
-            at: face.now(boot),
+            recoveries: state.recoveries,
+            at: state.now(boot),
         }
     }
 
@@ -198,18 +201,18 @@ impl ClusterClock {
     /// [`Self::is_settled`].
     #[must_use]
     pub fn can_stamp(&self) -> bool {
-        let (face, now) = self.read();
-        face.settled || face.outage(now).is_some() && !face.known.is_nothing()
+        let (state, now) = self.read();
+        state.is_settled || state.outage(now).is_some() && !state.known.is_unset()
     }
 
     /// Returns the stamp for a new log entry. It may be far ahead of cluster time, in which case
     /// applying the entry advances cluster time.
     #[must_use]
-    pub fn stamp(&self) -> Stamp {
-        let (face, ClockReading { boot, .. }) = self.read();
+    pub fn entry_stamp(&self) -> Stamp {
+        let (state, ClockReading { boot, .. }) = self.read();
         Stamp {
-            recoveries: face.recoveries,
-            at: face.own(boot).max(face.shown),
+            recoveries: state.recoveries,
+            at: state.local_time(boot).max(state.last_returned),
         }
     }
 
@@ -217,30 +220,30 @@ impl ClusterClock {
     /// time continues from the last entry, which may be old.
     #[must_use]
     pub fn is_settled(&self) -> bool {
-        self.read().0.settled
+        self.read().0.is_settled
     }
 
     /// Returns whether this node's clock is settled and matches cluster time. Only then may a
     /// leader send its time to other nodes.
     #[must_use]
-    pub fn is_common(&self) -> bool {
-        let (face, ClockReading { boot, .. }) = self.read();
-        face.is_common(boot)
+    pub fn is_in_sync(&self) -> bool {
+        let (state, ClockReading { boot, .. }) = self.read();
+        state.is_in_sync(boot)
     }
 
     /// Records the timestamp and recovery count of the last applied entry. The state machine calls
     /// this after each batch, before readers can see the new state. The entry is committed, so its
     /// time is always accepted.
-    pub fn applied(&self, last_at: Timestamp, recoveries: u16) {
-        let (mut face, ClockReading { boot, .. }) = self.read();
-        if recoveries > face.recoveries {
-            face.recoveries = recoveries;
-            if !face.known.is_nothing() {
-                log_change(face.set_back(last_at, boot), "recovered");
+    pub fn record_applied(&self, last_at: Timestamp, recoveries: u16) {
+        let (mut state, ClockReading { boot, .. }) = self.read();
+        if recoveries > state.recoveries {
+            state.recoveries = recoveries;
+            if !state.known.is_unset() {
+                log_change(state.set_back(last_at, boot), "recovered");
             }
         }
-        face.known.raise(last_at, boot);
-        log_change(face.fence.hear_committed(last_at.0), "committed");
+        state.known.advance_to(last_at, boot);
+        log_change(state.fence.record_committed_time(last_at.0), "committed");
     }
 
     /// Adopts the leader's time from a read-index response. A time more than 5 s ahead of this
@@ -249,16 +252,16 @@ impl ClusterClock {
     ///
     /// A node that has just started continues from the leader's time, and follows its own wall
     /// clock only if the two agree.
-    pub fn adopt(&self, leader: Stamp) {
-        let (mut face, ClockReading { boot, .. }) = self.read();
-        if leader.recoveries != face.recoveries {
+    pub fn adopt_leader_time(&self, leader: Stamp) {
+        let (mut state, ClockReading { boot, .. }) = self.read();
+        if leader.recoveries != state.recoveries {
             return;
         }
-        if !face.settled {
-            face.begin(leader.at);
+        if !state.is_settled {
+            state.settle(leader.at);
         }
-        if leader.at.ms_since(face.own(boot)) <= STEP_MS {
-            face.known.raise(leader.at, boot);
+        if leader.at.ms_since(state.local_time(boot)) <= STEP_MS {
+            state.known.advance_to(leader.at, boot);
         }
     }
 
@@ -276,53 +279,53 @@ impl ClusterClock {
     /// After that, the leader adopts the median only if more than half of the `voters` have agreed
     /// on it for a second and it is ahead of the leader's own time. This corrects a wall clock that
     /// was wrong when there was nothing to compare it with.
-    pub fn lead(&self, voters: usize) -> LeaderTime {
-        let (mut face, now) = self.read();
-        face.compare(voters, now);
-        if !face.settled {
-            return if face.outage(now).is_some() {
+    pub fn check_leader_time(&self, voters: usize) -> LeaderTime {
+        let (mut state, now) = self.read();
+        state.maybe_adopt_median(voters, now);
+        if !state.is_settled {
+            return if state.outage(now).is_some() {
                 LeaderTime::Unconfirmed
             } else {
                 LeaderTime::Unknown
             };
         }
-        if !face.is_common(now.boot) {
+        if !state.is_in_sync(now.boot) {
             return LeaderTime::Ahead;
         }
-        let own = face.own(now.boot).max(face.shown);
-        face.known.raise(own, now.boot);
-        LeaderTime::Common
+        let local_time = state.local_time(now.boot).max(state.last_returned);
+        state.known.advance_to(local_time, now.boot);
+        LeaderTime::InSync
     }
 
     /// Returns the outage that prevents the cluster from knowing the time. Returns `None` if the
     /// time is known, or if only this node has yet to learn it.
     #[must_use]
     pub fn outage(&self) -> Option<Outage> {
-        let (face, now) = self.read();
-        face.outage(now)
+        let (state, now) = self.read();
+        state.outage(now)
     }
 
     /// Records that the leader queried this node's clocks because it doesn't know the time after an
     /// outage.
-    pub fn note_outage(&self) {
-        let (mut face, now) = self.read();
-        if !face.settled {
-            face.note_outage(now);
+    pub fn record_outage(&self) {
+        let (mut state, now) = self.read();
+        if !state.is_settled {
+            state.record_outage(now);
         }
     }
 
     /// Resumes cluster time on the leader after an outage, if a majority of the `voters` have
     /// synchronized clocks that agree. `synchronized_ms` contains the offsets of those clocks from
     /// this node's raw wall clock at `sampled_at`.
-    pub fn resume(&self, voters: usize, taken: ClockReading, synchronised_ms: &[i64]) {
-        let (mut face, now) = self.read();
-        let offsets = HeardTime {
-            at: taken.boot,
-            own_ms: taken.wall_ms,
-            offsets_ms: synchronised_ms.to_vec(),
+    pub fn resume(&self, voters: usize, sampled_at: ClockReading, synchronized_ms: &[i64]) {
+        let (mut state, now) = self.read();
+        let offsets = ClockSample {
+            at: sampled_at.boot,
+            local_wall_ms: sampled_at.wall_ms,
+            offsets_ms: synchronized_ms.to_vec(),
         }
         .offsets_at(now);
-        let Some(median) = lower_median(&offsets).filter(|_| !face.settled) else {
+        let Some(median) = lower_median(&offsets).filter(|_| !state.is_settled) else {
             return;
         };
         if offsets
@@ -331,15 +334,15 @@ impl ClusterClock {
             .count()
             > voters / 2
         {
-            face.begin(Timestamp(now.wall_ms.saturating_add_signed(median)));
+            state.settle(Timestamp(now.wall_ms.saturating_add_signed(median)));
         }
     }
 
     /// Resumes cluster time on the leader from a member that still knows the time.
-    pub fn resume_from(&self, member: Stamp) {
-        let (mut face, _) = self.read();
-        if !face.settled && member.recoveries == face.recoveries {
-            face.begin(member.at);
+    pub fn resume_from_member(&self, member: Stamp) {
+        let (mut state, _) = self.read();
+        if !state.is_settled && member.recoveries == state.recoveries {
+            state.settle(member.at);
         }
     }
 
@@ -350,42 +353,42 @@ impl ClusterClock {
     ///
     /// If the local wall clock has stepped since `sampled_at`, the offsets are adjusted so that
     /// they cannot falsely confirm that step.
-    pub fn members(&self, taken: ClockReading, offsets_ms: &[i64]) {
-        let (mut face, now) = self.read();
-        let heard = HeardTime {
-            at: taken.boot,
-            own_ms: taken.wall_ms,
+    pub fn record_member_offsets(&self, sampled_at: ClockReading, offsets_ms: &[i64]) {
+        let (mut state, now) = self.read();
+        let sample = ClockSample {
+            at: sampled_at.boot,
+            local_wall_ms: sampled_at.wall_ms,
             offsets_ms: offsets_ms.to_vec(),
         };
-        let change = face.fence.ask(&heard.offsets_at(now));
-        face.heard = Some(heard);
+        let change = state.fence.record_member_offsets(&sample.offsets_at(now));
+        state.sample = Some(sample);
         log_change(change, "members");
     }
 
     /// Replaces [`Self::record_member_offsets`] in a single-node cluster. A wall clock step is
     /// accepted once the kernel has reported a synchronized clock for a minute. Call this at least
     /// every few seconds.
-    pub fn alone(&self) {
-        let (mut face, now) = self.read();
-        face.heard = Some(HeardTime {
+    pub fn update_single_node(&self) {
+        let (mut state, now) = self.read();
+        state.sample = Some(ClockSample {
             at: now.boot,
-            own_ms: now.wall_ms,
+            local_wall_ms: now.wall_ms,
             offsets_ms: vec![0],
         });
-        let synchronised = face.fence.stepped() && self.clock.synchronised();
-        log_change(face.fence.ask_kernel(synchronised), "kernel");
+        let is_synchronized = state.fence.has_stepped() && self.clock.is_synchronized();
+        log_change(state.fence.record_kernel_status(is_synchronized), "kernel");
     }
 
     /// Returns how far each member's wall clock is ahead of this node's raw wall clock, including 0
     /// for this node. The result is empty if the last sample is more than a second old.
     #[must_use]
-    pub fn walls_ahead_ms(&self) -> Vec<i64> {
-        let (face, now) = self.read();
-        let heard = face
-            .heard
+    pub fn member_offsets_ms(&self) -> Vec<i64> {
+        let (state, now) = self.read();
+        let sample = state
+            .sample
             .as_ref()
-            .filter(|heard| now.boot.ms_since(heard.at) <= HEARD_LIFE_MS);
-        heard.map_or_else(Vec::new, |heard| heard.offsets_at(now))
+            .filter(|sample| now.boot.ms_since(sample.at) <= SAMPLE_TTL_MS);
+        sample.map_or_else(Vec::new, |sample| sample.offsets_at(now))
     }
 
     /// Accepts the raw wall clock as correct, at an operator's request. This also ends an outage.
@@ -393,54 +396,51 @@ impl ClusterClock {
     /// following the raw wall clock.
     #[must_use]
     pub fn accept(&self) -> Option<i64> {
-        let (mut face, now) = self.read();
-        if let Some(Outage { last_at, wall }) = face.outage(now) {
-            face.begin(wall);
+        let (mut state, now) = self.read();
+        if let Some(Outage { last_at, wall }) = state.outage(now) {
+            state.settle(wall);
             return Some(signed_diff(wall.0, last_at.0));
         }
-        let moved_ms = signed_diff(face.fence.real_ms(), face.fence.wall_ms());
-        let stepped = face.fence.stepped();
-        log_change(face.fence.accept(), "operator");
-        stepped.then_some(moved_ms)
+        let moved_ms = signed_diff(state.fence.raw_ms(), state.fence.wall_ms());
+        let has_stepped = state.fence.has_stepped();
+        log_change(state.fence.accept(), "operator");
+        has_stepped.then_some(moved_ms)
     }
 
     /// Returns the reason that the raw wall clock is being ignored (`clock_stepped`), if it differs
     /// from the fenced clock by more than 5 s.
     #[must_use]
-    pub fn disbelief(&self) -> Option<ClockRejection> {
-        let (face, _) = self.read();
-        face.fence.disbelief()
+    pub fn rejection(&self) -> Option<ClockRejection> {
+        let (state, _) = self.read();
+        state.fence.rejection()
     }
 
     /// Returns how far the raw wall clock is ahead of cluster time. The result is negative if it is
     /// behind.
     #[must_use]
     pub fn offset_ms(&self) -> i64 {
-        let (mut face, ClockReading { boot, wall_ms, .. }) = self.read();
-        signed_diff(wall_ms, face.now(boot).0)
+        let (mut state, ClockReading { boot, wall_ms, .. }) = self.read();
+        signed_diff(wall_ms, state.now(boot).0)
     }
 
     /// Reads the clock and passes the reading to the fence. Reads under the lock, so that readings
     /// arrive in order.
-    fn read(&self) -> (MutexGuard<'_, Face>, ClockReading) {
-        let mut face = self
-            .face
-            .lock()
-            .expect("nothing panics while it holds the clock's face");
-        let reading = self.clock.reading();
+    fn read(&self) -> (MutexGuard<'_, ClockState>, ClockReading) {
+        let mut state = self.state.lock().expect("clock state lock poisoned");
+        let reading = self.clock.read();
         log_change(
-            face.fence.read(reading.boot, reading.wall_ms),
+            state.fence.update(reading.boot, reading.wall_ms),
             "it agrees again",
         );
-        (face, reading)
+        (state, reading)
     }
 }
 
-impl HeardTime {
+impl ClockSample {
     /// Returns the offsets relative to this node's current wall clock.
     fn offsets_at(&self, now: ClockReading) -> Vec<i64> {
         let elapsed_ms = i64::try_from(now.boot.ms_since(self.at)).unwrap_or(i64::MAX);
-        let stepped_ms = signed_diff(now.wall_ms, self.own_ms).saturating_sub(elapsed_ms);
+        let stepped_ms = signed_diff(now.wall_ms, self.local_wall_ms).saturating_sub(elapsed_ms);
         self.offsets_ms
             .iter()
             .map(|offset| offset.saturating_sub(stepped_ms))
@@ -448,63 +448,64 @@ impl HeardTime {
     }
 }
 
-impl Face {
+impl ClockState {
     fn now(&mut self, boot: BootTime) -> Timestamp {
-        let own = self.own(boot);
-        if self.known.is_nothing() {
+        let local_time = self.local_time(boot);
+        if self.known.is_unset() {
             // There is no cluster time yet, so monotonicity doesn't apply.
-            return own;
+            return local_time;
         }
-        self.shown = self
-            .shown
-            .max(own.min(self.known.at(boot).plus_ms(STEP_MS)));
-        self.shown
+        self.last_returned = self
+            .last_returned
+            .max(local_time.min(self.known.extrapolate(boot).plus_ms(STEP_MS)));
+        self.last_returned
     }
 
     /// Returns this node's own estimate of the time, which may be far ahead of cluster time.
-    fn own(&self, boot: BootTime) -> Timestamp {
-        let counts = self.settled || self.known.is_nothing();
-        let fenced = if counts {
+    fn local_time(&self, boot: BootTime) -> Timestamp {
+        let use_wall_clock = self.is_settled || self.known.is_unset();
+        let fenced = if use_wall_clock {
             Timestamp(0).plus_ms(self.fence.wall_ms())
         } else {
             Timestamp(0)
         };
-        fenced.max(self.known.at(boot))
+        fenced.max(self.known.extrapolate(boot))
     }
 
-    fn is_common(&self, boot: BootTime) -> bool {
-        self.settled
-            && (self.known.is_nothing() || self.own(boot).ms_since(self.known.at(boot)) <= STEP_MS)
+    fn is_in_sync(&self, boot: BootTime) -> bool {
+        self.is_settled
+            && (self.known.is_unset()
+                || self.local_time(boot).ms_since(self.known.extrapolate(boot)) <= STEP_MS)
     }
 
     fn outage(&self, now: ClockReading) -> Option<Outage> {
         let is_recent = self
             .unconfirmed
-            .is_some_and(|it| now.boot.ms_since(it.last) <= OUTAGE_LIFE_MS);
-        (is_recent && !self.settled).then(|| self.outage_at(now))
+            .is_some_and(|period| now.boot.ms_since(period.last) <= OUTAGE_TTL_MS);
+        (is_recent && !self.is_settled).then(|| self.outage_at(now))
     }
 
     fn outage_at(&self, now: ClockReading) -> Outage {
         Outage {
-            last_at: self.known.moment,
+            last_at: self.known.time,
             wall: Timestamp(now.wall_ms),
         }
     }
 
     /// Logs the outage only after a delay, because synchronized clocks confirm the time quickly.
-    fn note_outage(&mut self, now: ClockReading) {
+    fn record_outage(&mut self, now: ClockReading) {
         let outage = self.outage_at(now);
-        let mut it = self.unconfirmed.unwrap_or(Unconfirmed {
+        let mut period = self.unconfirmed.unwrap_or(UnconfirmedPeriod {
             since: now.boot,
             last: now.boot,
             is_logged: false,
         });
-        it.last = now.boot;
-        if !it.is_logged && now.boot.ms_since(it.since) >= HEARD_LIFE_MS {
-            it.is_logged = true;
+        period.last = now.boot;
+        if !period.is_logged && now.boot.ms_since(period.since) >= SAMPLE_TTL_MS {
+            period.is_logged = true;
             warn!(target: LOG_TARGET, last_entry = %outage.last_at, wall = %outage.wall, command = ACCEPT_COMMAND, "{}", outage.advice());
         }
-        self.unconfirmed = Some(it);
+        self.unconfirmed = Some(period);
     }
 
     /// Returns whether the length of the downtime is uncertain. `has_majority` means that most
@@ -513,60 +514,60 @@ impl Face {
     fn is_outage(
         &self,
         now: ClockReading,
-        shown: Timestamp,
-        majority: bool,
+        median_time: Timestamp,
+        has_majority: bool,
         offsets: &[i64],
     ) -> bool {
         let latest = offsets
             .iter()
             .max()
-            .filter(|_| !majority)
-            .map_or(shown, |offset| {
+            .filter(|_| !has_majority)
+            .map_or(median_time, |offset| {
                 Timestamp(now.wall_ms.saturating_add_signed(*offset))
             });
-        let is_long = latest.ms_since(self.known.at(now.boot)) > MAX_OUTAGE_MS;
-        let is_undecided = !majority && offsets.len() < CLOCKS_MIN;
-        !self.known.is_nothing() && (is_long || is_undecided)
+        let is_long = latest.ms_since(self.known.extrapolate(now.boot)) > OUTAGE_MAX_MS;
+        let is_undecided = !has_majority && offsets.len() < CLOCKS_MIN;
+        !self.known.is_unset() && (is_long || is_undecided)
     }
 
     /// Adopts the members' median time if the conditions in [`ClusterClock::check_leader_time`] are
     /// met.
-    fn compare(&mut self, voters: usize, now: ClockReading) {
+    fn maybe_adopt_median(&mut self, voters: usize, now: ClockReading) {
         let offsets = self
-            .heard
+            .sample
             .as_ref()
-            .map(|heard| heard.offsets_at(now))
+            .map(|sample| sample.offsets_at(now))
             .unwrap_or_default();
         let Some(median) = lower_median(&offsets).filter(|_| offsets.len() > voters / 2) else {
-            self.waits_since = self.waits_since.filter(|_| !self.settled);
+            self.waiting_since = self.waiting_since.filter(|_| !self.is_settled);
             return;
         };
         let agreeing = offsets
             .iter()
             .filter(|offset| offset.abs_diff(median) <= STEP_MS)
             .count();
-        let majority = agreeing > voters / 2;
+        let has_majority = agreeing > voters / 2;
         // A single node is a majority by itself, but cannot confirm that its own clock stepped
         // correctly.
-        let is_confirmed = majority && agreeing >= 2;
-        let shown = Timestamp(now.wall_ms.saturating_add_signed(median));
-        let behind_ms = shown.ms_since(self.own(now.boot));
-        if self.settled && !(is_confirmed && behind_ms > STEP_MS && behind_ms <= MAX_OUTAGE_MS) {
-            self.waits_since = None;
+        let is_confirmed = has_majority && agreeing >= 2;
+        let median_time = Timestamp(now.wall_ms.saturating_add_signed(median));
+        let behind_ms = median_time.ms_since(self.local_time(now.boot));
+        if self.is_settled && !(is_confirmed && behind_ms > STEP_MS && behind_ms <= OUTAGE_MAX_MS) {
+            self.waiting_since = None;
             return;
         }
-        let since = *self.waits_since.get_or_insert(now.boot);
-        let at_once = majority && !self.settled;
-        if !at_once && now.boot.ms_since(since) < HEARD_LIFE_MS {
+        let since = *self.waiting_since.get_or_insert(now.boot);
+        let skip_wait = has_majority && !self.is_settled;
+        if !skip_wait && now.boot.ms_since(since) < SAMPLE_TTL_MS {
             return;
         }
-        if !self.settled && self.is_outage(now, shown, majority, &offsets) {
-            return self.note_outage(now);
+        if !self.is_settled && self.is_outage(now, median_time, has_majority, &offsets) {
+            return self.record_outage(now);
         }
-        if !majority {
-            warn!(target: LOG_TARGET, time = %shown, walls_ahead_ms = ?offsets, "the clocks of the members disagree; the cluster follows their lower median");
+        if !has_majority {
+            warn!(target: LOG_TARGET, time = %median_time, walls_ahead_ms = ?offsets, "the clocks of the members disagree; the cluster follows their lower median");
         }
-        self.begin(shown);
+        self.settle(median_time);
     }
 
     /// Resets cluster time to `to`, discarding any later time that was returned, committed, or
@@ -574,22 +575,26 @@ impl Face {
     fn set_back(&mut self, to: Timestamp, boot: BootTime) -> FenceChange {
         warn!(target: LOG_TARGET, from = %self.now(boot), %to, "cluster time was set back");
         self.known = KnownTime {
-            moment: to,
-            at: boot,
+            time: to,
+            learned_at: boot,
         };
-        (self.shown, self.waits_since) = (Timestamp(0), None);
+        (self.last_returned, self.waiting_since) = (Timestamp(0), None);
         self.fence.set_back(to.0)
     }
 
     /// Marks the clock as settled and continues from `at`, ignoring earlier wall clock readings.
-    fn begin(&mut self, at: Timestamp) {
-        (self.settled, self.waits_since) = (true, None);
-        if self.unconfirmed.take().is_some_and(|it| it.is_logged) {
+    fn settle(&mut self, at: Timestamp) {
+        (self.is_settled, self.waiting_since) = (true, None);
+        if self
+            .unconfirmed
+            .take()
+            .is_some_and(|period| period.is_logged)
+        {
             info!(target: LOG_TARGET, time = %at, "the cluster knows the time again");
         }
-        let change = self.fence.begin(at.0);
-        if self.fence.disbelief() == Some(ClockRejection::LongOutage) {
-            warn!(target: LOG_TARGET, time = %at, wall = %Timestamp(self.fence.real_ms()), command = ACCEPT_COMMAND,
+        let change = self.fence.reset(at.0);
+        if self.fence.rejection() == Some(ClockRejection::LongOutage) {
+            warn!(target: LOG_TARGET, time = %at, wall = %Timestamp(self.fence.raw_ms()), command = ACCEPT_COMMAND,
                 "clock_stepped: the wall clock is more than 30 days ahead of cluster time, so \
                  this node is ignoring it; if the clock is correct, run the command shown"
             );
@@ -620,189 +625,193 @@ mod tests {
     const HOUR_MS: i64 = 3_600_000;
     const DAY_MS: u64 = 86_400_000;
 
-    fn stepped(clock: &ClusterClock) -> bool {
-        clock.disbelief().is_some()
+    fn has_stepped(clock: &ClusterClock) -> bool {
+        clock.rejection().is_some()
     }
 
-    fn reported(at: Timestamp) -> Stamp {
+    fn stamp_at(at: Timestamp) -> Stamp {
         Stamp { recoveries: 0, at }
     }
 
     /// Returns the clock of a newly started node, its manual control, and its wall clock time.
-    fn started() -> (ClusterClock, ManualClock, Timestamp) {
-        let (clock, hands) = Clock::manual();
+    fn unsettled_clock() -> (ClusterClock, ManualClock, Timestamp) {
+        let (clock, manual) = Clock::manual();
         let start = Timestamp(clock.wall_ms());
-        (ClusterClock::new(clock), hands, start)
+        (ClusterClock::new(clock), manual, start)
     }
 
     /// Returns the clock of a running node that has just applied an entry.
-    fn cluster_clock() -> (ClusterClock, ManualClock, Timestamp) {
-        let (clock, hands, start) = started();
-        clock.applied(start, 0);
-        settled_alone(&clock);
-        (clock, hands, start)
+    fn settled_clock() -> (ClusterClock, ManualClock, Timestamp) {
+        let (clock, manual, start) = unsettled_clock();
+        clock.record_applied(start, 0);
+        run_single_node_round(&clock);
+        (clock, manual, start)
     }
 
-    fn settled_alone(clock: &ClusterClock) {
-        clock.alone();
-        clock.lead(1);
+    fn run_single_node_round(clock: &ClusterClock) {
+        clock.update_single_node();
+        clock.check_leader_time(1);
     }
 
     /// Runs a round on the leader of three voters, given the clock offsets of its peers.
-    fn hears(clock: &ClusterClock, others: &[i64]) {
-        let offsets: Vec<i64> = others.iter().copied().chain([0]).collect();
-        clock.members(clock.clock.reading(), &offsets);
-        clock.lead(3);
+    fn run_leader_round(clock: &ClusterClock, peer_offsets: &[i64]) {
+        let offsets: Vec<i64> = peer_offsets.iter().copied().chain([0]).collect();
+        clock.record_member_offsets(clock.clock.read(), &offsets);
+        clock.check_leader_time(3);
     }
 
     /// Commits an entry, as the leader does when its time is ahead of cluster time.
-    fn carry(clock: &ClusterClock) {
-        clock.applied(clock.stamp().at, 0);
+    fn commit_entry(clock: &ClusterClock) {
+        clock.record_applied(clock.entry_stamp().at, 0);
     }
 
     #[test]
-    fn cluster_time_follows_a_correct_wall() {
-        let (clock, hands, start) = cluster_clock();
+    fn cluster_time_follows_correct_wall_clock() {
+        let (clock, manual, start) = settled_clock();
         assert_eq!(clock.now(), start);
-        hands.advance_ms(90_000);
+        manual.advance_ms(90_000);
         assert_eq!(clock.now(), start.plus_ms(90_000));
-        assert_eq!((stepped(&clock), clock.offset_ms()), (false, 0));
+        assert_eq!((has_stepped(&clock), clock.offset_ms()), (false, 0));
     }
 
     #[test]
-    fn a_jump_to_another_decade_is_not_followed() {
-        let (clock, hands, start) = cluster_clock();
-        hands.step_wall_ms(10 * 365 * 24 * HOUR_MS);
-        hands.advance_ms(1_000);
+    fn ignores_large_forward_jump() {
+        let (clock, manual, start) = settled_clock();
+        manual.step_wall_ms(10 * 365 * 24 * HOUR_MS);
+        manual.advance_ms(1_000);
         assert_eq!(clock.now(), start.plus_ms(1_000));
-        assert!(stepped(&clock));
+        assert!(has_stepped(&clock));
         assert_eq!(clock.offset_ms(), 10 * 365 * 24 * HOUR_MS);
     }
 
     #[test]
-    fn small_steps_of_one_clock_do_not_add_up() {
-        for (step_ms, others, moved_ms) in [
+    fn small_steps_on_one_clock_do_not_accumulate() {
+        for (step_ms, peer_count, moved_ms) in [
             (10, 2, 2_000),
             (4_000, 2, 2_000),
             (10, 1, 5_000),
             (4_000, 1, 4_000),
         ] {
-            let (clock, hands, start) = cluster_clock();
+            let (clock, manual, start) = settled_clock();
             let mut ahead_ms = 0;
             while ahead_ms < 60_000 {
-                hears(&clock, &[-ahead_ms; 2][..others]);
-                carry(&clock);
-                hands.step_wall_ms(step_ms);
+                run_leader_round(&clock, &[-ahead_ms; 2][..peer_count]);
+                commit_entry(&clock);
+                manual.step_wall_ms(step_ms);
                 ahead_ms += step_ms;
             }
             assert_eq!(
-                (clock.now(), stepped(&clock)),
+                (clock.now(), has_stepped(&clock)),
                 (start.plus_ms(moved_ms), true)
             );
-            hands.step_wall_ms(-ahead_ms);
-            assert!(!stepped(&clock));
+            manual.step_wall_ms(-ahead_ms);
+            assert!(!has_stepped(&clock));
         }
     }
 
     #[test]
-    fn restart_adds_nothing_to_the_lead_of_a_clock() {
-        for others in [&[-8_000, 0][..], &[-8_000, -8_000, 0]] {
-            let (clock, hands, start) = started();
+    fn restart_with_fast_clock_does_not_advance_cluster_time() {
+        for peer_offsets in [&[-8_000, 0][..], &[-8_000, -8_000, 0]] {
+            let (clock, manual, start) = unsettled_clock();
             let cluster_time = Timestamp(start.0 - 4_000);
-            clock.applied(cluster_time, 0);
+            clock.record_applied(cluster_time, 0);
             for _ in 0..3 {
-                clock.members(clock.clock.reading(), others);
-                clock.adopt(reported(cluster_time));
-                hands.advance_ms(100);
+                clock.record_member_offsets(clock.clock.read(), peer_offsets);
+                clock.adopt_leader_time(stamp_at(cluster_time));
+                manual.advance_ms(100);
             }
-            assert_eq!(clock.stamp().at, cluster_time.plus_ms(300), "{others:?}");
+            assert_eq!(
+                clock.entry_stamp().at,
+                cluster_time.plus_ms(300),
+                "{peer_offsets:?}"
+            );
         }
     }
 
     #[test]
-    fn other_of_two_clocks_holds_back_no_time() {
-        let (clock, hands, start) = cluster_clock();
+    fn single_slow_peer_does_not_slow_cluster_time() {
+        let (clock, manual, start) = settled_clock();
         for second in 0..60 {
-            hears(&clock, &[-second * 1_000]);
-            carry(&clock);
-            hands.advance_ms(1_000);
+            run_leader_round(&clock, &[-second * 1_000]);
+            commit_entry(&clock);
+            manual.advance_ms(1_000);
         }
         assert_eq!(
-            (clock.now(), stepped(&clock)),
+            (clock.now(), has_stepped(&clock)),
             (start.plus_ms(60_000), false)
         );
     }
 
     #[test]
-    fn small_steps_of_all_clocks_are_followed() {
-        let (clock, hands, start) = cluster_clock();
+    fn follows_small_steps_when_all_clocks_agree() {
+        let (clock, manual, start) = settled_clock();
         for _ in 0..10 {
-            hands.step_wall_ms(4_000);
-            hears(&clock, &[0, 0]);
+            manual.step_wall_ms(4_000);
+            run_leader_round(&clock, &[0, 0]);
         }
         assert_eq!(
-            (clock.now(), stepped(&clock)),
+            (clock.now(), has_stepped(&clock)),
             (start.plus_ms(40_000), false)
         );
     }
 
     #[test]
-    fn operator_overrules_members_that_are_behind() {
-        let (clock, hands, start) = cluster_clock();
-        hears(&clock, &[0, 0]);
-        hands.step_wall_ms(HOUR_MS);
-        hears(&clock, &[-HOUR_MS, -HOUR_MS]);
+    fn operator_can_accept_step_despite_lagging_members() {
+        let (clock, manual, start) = settled_clock();
+        run_leader_round(&clock, &[0, 0]);
+        manual.step_wall_ms(HOUR_MS);
+        run_leader_round(&clock, &[-HOUR_MS, -HOUR_MS]);
         assert_eq!(clock.accept(), Some(HOUR_MS));
-        hears(&clock, &[-HOUR_MS, -HOUR_MS]);
-        assert_eq!(clock.stamp().at, start.plus_ms(3_600_000));
+        run_leader_round(&clock, &[-HOUR_MS, -HOUR_MS]);
+        assert_eq!(clock.entry_stamp().at, start.plus_ms(3_600_000));
     }
 
     #[test]
-    fn a_step_back_neither_stops_nor_reverses_time() {
-        let (clock, hands, start) = cluster_clock();
-        hands.step_wall_ms(-HOUR_MS);
-        hands.advance_ms(1_000);
+    fn backward_step_does_not_stop_or_reverse_time() {
+        let (clock, manual, start) = settled_clock();
+        manual.step_wall_ms(-HOUR_MS);
+        manual.advance_ms(1_000);
         assert_eq!(clock.now(), start.plus_ms(1_000));
-        assert!(stepped(&clock));
-        clock.members(clock.clock.reading(), &[0, 0, 12]);
-        assert!(!stepped(&clock), "the others agree with the new wall");
+        assert!(has_stepped(&clock));
+        clock.record_member_offsets(clock.clock.read(), &[0, 0, 12]);
+        assert!(!has_stepped(&clock), "the peers agree with the new time");
         assert_eq!(
             clock.now(),
             start.plus_ms(1_000),
-            "time stands rather than go back"
+            "time must not go backward"
         );
     }
 
     #[test]
-    fn offsets_from_before_a_step_confirm_nothing() {
-        let (clock, hands, start) = cluster_clock();
-        let before = clock.clock.reading();
-        hands.step_wall_ms(10 * 365 * 24 * HOUR_MS);
-        clock.members(before, &[0, 0, 12]);
-        assert!(stepped(&clock));
+    fn stale_offsets_do_not_confirm_step() {
+        let (clock, manual, start) = settled_clock();
+        let before = clock.clock.read();
+        manual.step_wall_ms(10 * 365 * 24 * HOUR_MS);
+        clock.record_member_offsets(before, &[0, 0, 12]);
+        assert!(has_stepped(&clock));
         assert_eq!(clock.now(), start);
     }
 
     #[test]
-    fn suspended_time_counts() {
-        let (clock, hands, start) = cluster_clock();
-        hands.advance_ms(3 * 3_600_000);
+    fn time_advances_during_suspend() {
+        let (clock, manual, start) = settled_clock();
+        manual.advance_ms(3 * 3_600_000);
         assert_eq!(clock.now(), start.plus_ms(3 * 3_600_000));
-        assert!(!stepped(&clock));
+        assert!(!has_stepped(&clock));
     }
 
     #[test]
-    fn committed_time_is_accepted_and_continues() {
-        let (clock, hands, start) = cluster_clock();
-        clock.applied(start.plus_ms(DAY_MS), 0);
+    fn time_continues_from_committed_entry() {
+        let (clock, manual, start) = settled_clock();
+        clock.record_applied(start.plus_ms(DAY_MS), 0);
         assert_eq!(clock.now(), start.plus_ms(DAY_MS));
-        hands.advance_ms(5_000);
+        manual.advance_ms(5_000);
         assert_eq!(clock.now(), start.plus_ms(DAY_MS + 5_000));
         assert!(
             clock.offset_ms() < 0,
-            "the wall is behind, and that is said"
+            "the offset shows that the wall clock is behind"
         );
-        clock.applied(start.plus_ms(7), 0);
+        clock.record_applied(start.plus_ms(7), 0);
         assert_eq!(
             clock.now(),
             start.plus_ms(DAY_MS + 5_000),
@@ -812,74 +821,78 @@ mod tests {
 
     #[test]
     fn leader_time_over_five_seconds_ahead_is_ignored() {
-        let (clock, _, start) = cluster_clock();
-        clock.adopt(reported(start.plus_ms(5_001)));
+        let (clock, _, start) = settled_clock();
+        clock.adopt_leader_time(stamp_at(start.plus_ms(5_001)));
         assert_eq!(clock.now(), start);
-        clock.adopt(reported(start.plus_ms(5_000)));
+        clock.adopt_leader_time(stamp_at(start.plus_ms(5_000)));
         assert_eq!(clock.now(), start.plus_ms(5_000));
     }
 
     #[test]
-    fn g5_start_with_wrong_wall_uses_leader_time() {
-        for wrong_ms in [HOUR_MS, -HOUR_MS, 3_650 * DAY_MS as i64] {
-            let (clock, hands, start) = started();
-            let right = Timestamp(start.0.saturating_add_signed(-wrong_ms));
-            clock.applied(Timestamp(right.0 - 7_200_000), 0);
+    fn node_started_with_wrong_clock_adopts_leader_time() {
+        for skew_ms in [HOUR_MS, -HOUR_MS, 3_650 * DAY_MS as i64] {
+            let (clock, manual, start) = unsettled_clock();
+            let true_time = Timestamp(start.0.saturating_add_signed(-skew_ms));
+            clock.record_applied(Timestamp(true_time.0 - 7_200_000), 0);
             assert_eq!(
                 (clock.now(), clock.is_settled()),
-                (Timestamp(right.0 - 7_200_000), false),
-                "the wall counts for nothing yet"
+                (Timestamp(true_time.0 - 7_200_000), false),
+                "the wall clock is not trusted yet"
             );
             assert!(!clock.can_stamp(), "an entry would be two hours old");
-            clock.adopt(reported(right));
-            hands.advance_ms(2_000);
+            clock.adopt_leader_time(stamp_at(true_time));
+            manual.advance_ms(2_000);
             assert_eq!(
-                (clock.now(), stepped(&clock)),
-                (right.plus_ms(2_000), true),
-                "{wrong_ms}"
+                (clock.now(), has_stepped(&clock)),
+                (true_time.plus_ms(2_000), true),
+                "{skew_ms}"
             );
-            assert_eq!(clock.stamp().at, right.plus_ms(2_000), "should it lead now");
-            hands.step_wall_ms(-wrong_ms);
-            assert!(!stepped(&clock));
+            assert_eq!(
+                clock.entry_stamp().at,
+                true_time.plus_ms(2_000),
+                "if it becomes leader"
+            );
+            manual.step_wall_ms(-skew_ms);
+            assert!(!has_stepped(&clock));
         }
     }
 
     #[test]
-    fn g5_cluster_forms_at_the_majority_time() {
+    fn new_cluster_adopts_majority_time() {
         let decade = 3_650 * DAY_MS as i64;
-        for (others, off_by) in [
+        for (peer_offsets, expected_offset) in [
             ([3, -20], 0),
             ([-decade, 12 - decade], -decade),
             ([decade, 5], 0),
             ([7, -decade], 0),
         ] {
-            let (clock, _, start) = started();
-            hears(&clock, &others[..0]);
-            assert!(!clock.is_settled(), "nobody else was heard");
-            hears(&clock, &others);
-            assert!(clock.is_settled() && clock.is_common(), "{others:?}");
+            let (clock, _, start) = unsettled_clock();
+            run_leader_round(&clock, &peer_offsets[..0]);
+            assert!(!clock.is_settled(), "no peer has reported yet");
+            run_leader_round(&clock, &peer_offsets);
+            assert!(clock.is_settled() && clock.is_in_sync(), "{peer_offsets:?}");
             assert!(
                 clock
-                    .stamp()
+                    .entry_stamp()
                     .at
                     .0
-                    .abs_diff(start.0.saturating_add_signed(off_by))
+                    .abs_diff(start.0.saturating_add_signed(expected_offset))
                     < 20,
-                "{others:?}"
+                "{peer_offsets:?}"
             );
-            assert_eq!(stepped(&clock), off_by != 0);
+            assert_eq!(has_stepped(&clock), expected_offset != 0);
         }
     }
 
     #[test]
     fn new_cluster_takes_the_earlier_of_two_clocks() {
-        let (clock, hands, start) = started();
-        hears(&clock, &[-11_000]);
-        hands.advance_ms(999);
-        hears(&clock, &[-11_000]);
+        let (clock, manual, start) = unsettled_clock();
+        run_leader_round(&clock, &[-11_000]);
+        manual.advance_ms(999);
+        run_leader_round(&clock, &[-11_000]);
         assert!(!clock.is_settled());
-        hands.advance_ms(1);
-        hears(&clock, &[-11_000]);
+        manual.advance_ms(1);
+        run_leader_round(&clock, &[-11_000]);
         assert_eq!(
             (clock.now(), clock.is_settled()),
             (Timestamp(start.0 + 1_000 - 11_000), true)
@@ -887,121 +900,124 @@ mod tests {
     }
 
     #[test]
-    fn g5_far_future_time_waits_for_an_entry() {
-        let (clock, hands, start) = cluster_clock();
-        hands.step_wall_ms(60 * DAY_MS as i64);
+    fn large_jump_takes_effect_only_after_commit() {
+        let (clock, manual, start) = settled_clock();
+        manual.step_wall_ms(60 * DAY_MS as i64);
         assert!(clock.accept().is_some());
         assert_eq!(
-            (clock.now(), clock.is_common()),
+            (clock.now(), clock.is_in_sync()),
             (start.plus_ms(STEP_MS), false),
-            "another may lead before that entry comes"
+            "the leader may change before the entry commits"
         );
-        carry(&clock);
+        commit_entry(&clock);
         assert_eq!(
-            (clock.now(), clock.is_common()),
+            (clock.now(), clock.is_in_sync()),
             (start.plus_ms(60 * DAY_MS), true)
         );
     }
 
     /// Returns the clock of a leader that starts 31 days after the last entry.
-    fn after_long_outage() -> (ClusterClock, ManualClock, Timestamp) {
-        let (clock, hands, start) = started();
-        clock.applied(Timestamp(start.0 - 31 * DAY_MS), 0);
-        (clock, hands, start)
+    fn clock_after_long_outage() -> (ClusterClock, ManualClock, Timestamp) {
+        let (clock, manual, start) = unsettled_clock();
+        clock.record_applied(Timestamp(start.0 - 31 * DAY_MS), 0);
+        (clock, manual, start)
     }
 
     #[test]
     fn time_is_unknown_after_a_long_outage() {
-        let (clock, hands, start) = after_long_outage();
+        let (clock, manual, start) = clock_after_long_outage();
         for _ in 0..30 {
-            hears(&clock, &[-3, 5]);
-            hands.advance_ms(100);
+            run_leader_round(&clock, &[-3, 5]);
+            manual.advance_ms(100);
         }
         let outage = clock.outage().expect("nobody has confirmed the clocks");
         assert_eq!(
-            (outage.wall, clock.is_settled(), clock.is_common()),
+            (outage.wall, clock.is_settled(), clock.is_in_sync()),
             (start.plus_ms(3_000), false, false)
         );
         assert_eq!(clock.accept(), Some(31 * DAY_MS as i64 + 3_000));
         assert_eq!(
-            (clock.outage(), clock.is_common()),
+            (clock.outage(), clock.is_in_sync()),
             (None, false),
             "an entry must carry the time first"
         );
-        carry(&clock);
+        commit_entry(&clock);
         assert_eq!(
-            (clock.now(), clock.disbelief(), clock.accept()),
+            (clock.now(), clock.rejection(), clock.accept()),
             (start.plus_ms(3_000), None, None)
         );
     }
 
     #[test]
-    fn synchronised_majority_ends_a_long_outage() {
+    fn synchronized_majority_resumes_time_after_long_outage() {
         let month = 31 * DAY_MS as i64;
-        for (synchronised, off_by) in [
+        for (synchronized_offsets, expected_offset) in [
             (&[0, 7][..], Some(0)),
             (&[0], None),
             (&[], None),
             (&[0, -month], None),
             (&[-month, 12 - month], Some(-month)),
         ] {
-            let (clock, _, start) = after_long_outage();
-            hears(&clock, &[4, 9]);
-            clock.resume(3, clock.clock.reading(), synchronised);
+            let (clock, _, start) = clock_after_long_outage();
+            run_leader_round(&clock, &[4, 9]);
+            clock.resume(3, clock.clock.read(), synchronized_offsets);
             let resumed = clock
                 .is_settled()
-                .then(|| clock.stamp().at.0.cast_signed() - start.0.cast_signed());
-            assert_eq!(resumed, off_by, "{synchronised:?}");
+                .then(|| clock.entry_stamp().at.0.cast_signed() - start.0.cast_signed());
+            assert_eq!(resumed, expected_offset, "{synchronized_offsets:?}");
         }
     }
 
     #[test]
-    fn running_member_knows_the_time() {
-        let (clock, _, start) = after_long_outage();
-        hears(&clock, &[-(DAY_MS as i64)]);
-        clock.resume_from(Stamp {
+    fn leader_resumes_time_from_running_member() {
+        let (clock, _, start) = clock_after_long_outage();
+        run_leader_round(&clock, &[-(DAY_MS as i64)]);
+        clock.resume_from_member(Stamp {
             recoveries: 1,
             at: start,
         });
         assert!(
             !clock.is_settled(),
-            "this node has yet to set its time back"
+            "this node has not applied the recovery yet"
         );
-        clock.resume_from(reported(Timestamp(start.0 - DAY_MS)));
+        clock.resume_from_member(stamp_at(Timestamp(start.0 - DAY_MS)));
         assert_eq!(
-            (clock.stamp().at, clock.is_common()),
+            (clock.entry_stamp().at, clock.is_in_sync()),
             (Timestamp(start.0 - DAY_MS), false)
         );
     }
 
     #[test]
-    fn corrected_clock_ends_a_long_outage() {
-        let (clock, hands, start) = after_long_outage();
-        settled_alone(&clock);
+    fn correcting_wall_clock_clears_outage() {
+        let (clock, manual, start) = clock_after_long_outage();
+        run_single_node_round(&clock);
         assert!(clock.outage().is_some());
-        hands.step_wall_ms(-31 * DAY_MS as i64 + HOUR_MS);
-        settled_alone(&clock);
+        manual.step_wall_ms(-31 * DAY_MS as i64 + HOUR_MS);
+        run_single_node_round(&clock);
         assert_eq!(
-            (clock.outage(), clock.stamp().at),
+            (clock.outage(), clock.entry_stamp().at),
             (None, Timestamp(start.0 - 31 * DAY_MS + HOUR_MS as u64))
         );
     }
 
     /// A machine without a clock battery boots with an old time, which makes the outage look short.
     #[test]
-    fn two_clocks_a_month_apart_confirm_nothing() {
+    fn time_stays_unknown_when_two_clocks_differ_by_a_month() {
         let month = 31 * DAY_MS as i64;
-        for own_ms in [0, -month] {
-            let (clock, hands, start) = after_long_outage();
-            hands.step_wall_ms(own_ms);
+        for local_skew_ms in [0, -month] {
+            let (clock, manual, start) = clock_after_long_outage();
+            manual.step_wall_ms(local_skew_ms);
             for _ in 0..20 {
-                hears(&clock, &[-month - 2 * own_ms]);
-                hands.advance_ms(100);
+                run_leader_round(&clock, &[-month - 2 * local_skew_ms]);
+                manual.advance_ms(100);
             }
-            assert!(clock.outage().is_some(), "{own_ms}");
-            hears(&clock, &[-month - 2 * own_ms, -month - own_ms]);
+            assert!(clock.outage().is_some(), "{local_skew_ms}");
+            run_leader_round(
+                &clock,
+                &[-month - 2 * local_skew_ms, -month - local_skew_ms],
+            );
             assert_eq!(
-                (clock.outage(), clock.stamp().at),
+                (clock.outage(), clock.entry_stamp().at),
                 (None, Timestamp(start.0 - month as u64).plus_ms(2_000)),
                 "two of three agree"
             );
@@ -1010,220 +1026,234 @@ mod tests {
 
     /// Returns the clock of a leader that starts two hours after the last entry and has a report
     /// from only one peer. One of the two clocks is off by `skew_ms`.
-    fn with_two_clocks(own_is_wrong: bool, wrong_ms: i64) -> (ClusterClock, i64, Timestamp) {
-        let (clock, hands, start) = started();
-        clock.applied(Timestamp(start.0 - 7_200_000), 0);
-        let own_ms = if own_is_wrong { wrong_ms } else { 0 };
-        hands.step_wall_ms(own_ms);
+    fn leader_with_one_peer(
+        is_leader_skewed: bool,
+        skew_ms: i64,
+    ) -> (ClusterClock, i64, Timestamp) {
+        let (clock, manual, start) = unsettled_clock();
+        clock.record_applied(Timestamp(start.0 - 7_200_000), 0);
+        let local_skew_ms = if is_leader_skewed { skew_ms } else { 0 };
+        manual.step_wall_ms(local_skew_ms);
         for _ in 0..20 {
-            hears(&clock, &[wrong_ms - 2 * own_ms]);
-            hands.advance_ms(100);
+            run_leader_round(&clock, &[skew_ms - 2 * local_skew_ms]);
+            manual.advance_ms(100);
         }
-        (clock, own_ms, start.plus_ms(2_000))
+        (clock, local_skew_ms, start.plus_ms(2_000))
     }
 
     #[test]
-    fn g5_third_clock_decides_between_two_after_an_outage() {
-        for wrong_ms in [-3 * HOUR_MS, -HOUR_MS, -5_001, 5_001, HOUR_MS] {
-            for own_is_wrong in [true, false] {
-                let (clock, own_ms, right) = with_two_clocks(own_is_wrong, wrong_ms);
+    fn third_clock_breaks_tie_after_outage() {
+        for skew_ms in [-3 * HOUR_MS, -HOUR_MS, -5_001, 5_001, HOUR_MS] {
+            for is_leader_skewed in [true, false] {
+                let (clock, local_skew_ms, true_time) =
+                    leader_with_one_peer(is_leader_skewed, skew_ms);
                 let outage = clock.outage().expect("either clock may be the wrong one");
                 assert!(outage.advice().contains("disagree"), "{outage:?}");
                 assert!(!clock.is_settled());
-                hears(&clock, &[wrong_ms - 2 * own_ms, -own_ms]);
-                assert_eq!((clock.outage(), clock.stamp().at), (None, right));
+                run_leader_round(&clock, &[skew_ms - 2 * local_skew_ms, -local_skew_ms]);
+                assert_eq!((clock.outage(), clock.entry_stamp().at), (None, true_time));
             }
         }
     }
 
     #[test]
-    fn two_clocks_within_five_seconds_end_an_outage() {
-        for wrong_ms in [-5_000, 5_000] {
-            assert!(with_two_clocks(false, wrong_ms).0.is_settled());
+    fn time_resumes_when_two_clocks_agree_within_five_seconds() {
+        for skew_ms in [-5_000, 5_000] {
+            assert!(leader_with_one_peer(false, skew_ms).0.is_settled());
         }
     }
 
     #[test]
-    fn three_disagreeing_clocks_settle_on_the_middle_one() {
-        let (clock, _, right) = with_two_clocks(false, -HOUR_MS);
-        hears(&clock, &[-HOUR_MS, HOUR_MS]);
-        assert_eq!((clock.outage(), clock.stamp().at), (None, right));
+    fn uses_median_when_three_clocks_disagree() {
+        let (clock, _, true_time) = leader_with_one_peer(false, -HOUR_MS);
+        run_leader_round(&clock, &[-HOUR_MS, HOUR_MS]);
+        assert_eq!((clock.outage(), clock.entry_stamp().at), (None, true_time));
     }
 
     #[test]
-    fn committed_time_ends_distrust_of_the_wall() {
-        let (clock, hands, start) = started();
-        clock.applied(Timestamp(start.0 - 60 * DAY_MS), 0);
-        clock.adopt(reported(Timestamp(start.0 - 60 * DAY_MS)));
-        hands.advance_ms(1_000);
-        assert!(stepped(&clock));
-        clock.applied(Timestamp(start.0 - DAY_MS), 0);
-        assert!(stepped(&clock));
-        clock.applied(Timestamp(start.0 - 2_000), 0);
+    fn wall_clock_is_trusted_once_committed_time_catches_up() {
+        let (clock, manual, start) = unsettled_clock();
+        clock.record_applied(Timestamp(start.0 - 60 * DAY_MS), 0);
+        clock.adopt_leader_time(stamp_at(Timestamp(start.0 - 60 * DAY_MS)));
+        manual.advance_ms(1_000);
+        assert!(has_stepped(&clock));
+        clock.record_applied(Timestamp(start.0 - DAY_MS), 0);
+        assert!(has_stepped(&clock));
+        clock.record_applied(Timestamp(start.0 - 2_000), 0);
         assert_eq!(
-            (clock.now(), stepped(&clock)),
+            (clock.now(), has_stepped(&clock)),
             (start.plus_ms(1_000), false)
         );
     }
 
     #[test]
-    fn single_node_trusts_the_kernel_after_a_minute() {
-        let (clock, hands, start) = cluster_clock();
-        hands.step_wall_ms(HOUR_MS);
-        let waits = |seconds| {
+    fn single_node_accepts_step_after_a_minute_of_ntp_sync() {
+        let (clock, manual, start) = settled_clock();
+        manual.step_wall_ms(HOUR_MS);
+        let run_seconds = |seconds| {
             (0..seconds).for_each(|_| {
-                hands.advance_ms(1_000);
-                settled_alone(&clock);
+                manual.advance_ms(1_000);
+                run_single_node_round(&clock);
             });
-            carry(&clock);
+            commit_entry(&clock);
             clock.now()
         };
         assert_eq!(
-            waits(300),
+            run_seconds(300),
             start.plus_ms(300_000),
-            "nobody keeps that clock"
+            "the clock is not synchronized"
         );
-        hands.synchronise(true);
-        assert_eq!(waits(60), start.plus_ms(360_000));
-        assert_eq!(waits(1), start.plus_ms(361_000).plus_ms(HOUR_MS as u64));
-        assert!(!stepped(&clock));
+        manual.set_synchronized(true);
+        assert_eq!(run_seconds(60), start.plus_ms(360_000));
+        assert_eq!(
+            run_seconds(1),
+            start.plus_ms(361_000).plus_ms(HOUR_MS as u64)
+        );
+        assert!(!has_stepped(&clock));
     }
 
     #[test]
-    fn time_continues_from_where_it_was_set_back() {
-        let (clock, hands, start) = cluster_clock();
+    fn time_continues_from_recovery_timestamp() {
+        let (clock, manual, start) = settled_clock();
         let decade = 10 * 365 * DAY_MS;
-        hands.step_wall_ms(-(decade as i64));
-        clock.applied(start, 0);
-        clock.adopt(reported(start.plus_ms(40)));
+        manual.step_wall_ms(-(decade as i64));
+        clock.record_applied(start, 0);
+        clock.adopt_leader_time(stamp_at(start.plus_ms(40)));
         assert_eq!(clock.now(), start.plus_ms(40));
-        let right = Timestamp(start.0 - decade);
-        clock.applied(right, 1);
-        assert_eq!((clock.now(), stepped(&clock)), (right, false));
-        clock.adopt(reported(start.plus_ms(80)));
-        clock.applied(right, 1);
-        hands.advance_ms(500);
+        let true_time = Timestamp(start.0 - decade);
+        clock.record_applied(true_time, 1);
+        assert_eq!((clock.now(), has_stepped(&clock)), (true_time, false));
+        clock.adopt_leader_time(stamp_at(start.plus_ms(80)));
+        clock.record_applied(true_time, 1);
+        manual.advance_ms(500);
         assert_eq!(
             clock.now(),
-            right.plus_ms(500),
-            "a leader that has not heard of it yet says the time that was wrong"
+            true_time.plus_ms(500),
+            "a leader that has not applied the recovery is ignored"
         );
         assert_eq!(
-            clock.stamp(),
+            clock.entry_stamp(),
             Stamp {
                 recoveries: 1,
-                at: right.plus_ms(500)
+                at: true_time.plus_ms(500)
             }
         );
     }
 
     #[test]
-    fn wrong_wall_is_ignored_after_a_set_back() {
-        let (clock, hands, start) = cluster_clock();
-        clock.applied(start, 0);
+    fn wrong_wall_clock_is_ignored_after_recovery() {
+        let (clock, manual, start) = settled_clock();
+        clock.record_applied(start, 0);
         assert_eq!(clock.now(), start);
-        let right = Timestamp(start.0 - 400 * DAY_MS);
-        clock.applied(right, 1);
-        hands.advance_ms(3_000);
+        let true_time = Timestamp(start.0 - 400 * DAY_MS);
+        clock.record_applied(true_time, 1);
+        manual.advance_ms(3_000);
         assert_eq!(
-            (clock.now(), clock.disbelief()),
-            (right.plus_ms(3_000), Some(ClockRejection::Stepped))
+            (clock.now(), clock.rejection()),
+            (true_time.plus_ms(3_000), Some(ClockRejection::Stepped))
         );
     }
 
     #[test]
     fn restart_does_not_set_time_back_again() {
-        let (clock, _, start) = started();
-        clock.applied(Timestamp(start.0 - 1_000), 3);
-        settled_alone(&clock);
+        let (clock, _, start) = unsettled_clock();
+        clock.record_applied(Timestamp(start.0 - 1_000), 3);
+        run_single_node_round(&clock);
         assert_eq!(
-            clock.stamp(),
+            clock.entry_stamp(),
             Stamp {
                 recoveries: 3,
                 at: start
             }
         );
-        clock.applied(Timestamp(start.0 - 500), 3);
+        clock.record_applied(Timestamp(start.0 - 500), 3);
         assert_eq!(clock.now(), start);
     }
 
     #[test]
-    fn member_walls_older_than_a_second_are_dropped() {
-        let (clock, hands, _) = cluster_clock();
-        clock.members(clock.clock.reading(), &[0, 700, -(DAY_MS as i64)]);
-        assert_eq!(clock.walls_ahead_ms(), [0, 700, -(DAY_MS as i64)]);
-        hands.step_wall_ms(HOUR_MS);
+    fn member_offsets_expire_after_one_second() {
+        let (clock, manual, _) = settled_clock();
+        clock.record_member_offsets(clock.clock.read(), &[0, 700, -(DAY_MS as i64)]);
+        assert_eq!(clock.member_offsets_ms(), [0, 700, -(DAY_MS as i64)]);
+        manual.step_wall_ms(HOUR_MS);
         assert_eq!(
-            clock.walls_ahead_ms()[1],
+            clock.member_offsets_ms()[1],
             700 - HOUR_MS,
-            "the own wall is another since"
+            "offsets account for the local step"
         );
-        hands.advance_ms(1_001);
-        assert!(clock.walls_ahead_ms().is_empty());
+        manual.advance_ms(1_001);
+        assert!(clock.member_offsets_ms().is_empty());
     }
 
     #[test]
-    fn joining_node_has_leader_time_during_catch_up() {
-        let (clock, hands, start) = started();
-        clock.adopt(reported(start.plus_ms(40)));
-        clock.applied(Timestamp(start.0 - 60 * DAY_MS), 0);
-        hands.advance_ms(10);
-        assert_eq!((clock.now(), stepped(&clock)), (start.plus_ms(50), false));
+    fn joining_node_uses_leader_time_while_catching_up() {
+        let (clock, manual, start) = unsettled_clock();
+        clock.adopt_leader_time(stamp_at(start.plus_ms(40)));
+        clock.record_applied(Timestamp(start.0 - 60 * DAY_MS), 0);
+        manual.advance_ms(10);
+        assert_eq!(
+            (clock.now(), has_stepped(&clock)),
+            (start.plus_ms(50), false)
+        );
     }
 
     #[test]
     fn week_long_outage_is_accepted_at_start() {
-        let (clock, _, start) = started();
-        clock.applied(Timestamp(start.0 - 7 * DAY_MS), 0);
-        hears(&clock, &[200, -90]);
+        let (clock, _, start) = unsettled_clock();
+        clock.record_applied(Timestamp(start.0 - 7 * DAY_MS), 0);
+        run_leader_round(&clock, &[200, -90]);
         assert_eq!(
-            (clock.stamp().at, clock.is_common(), stepped(&clock)),
+            (
+                clock.entry_stamp().at,
+                clock.is_in_sync(),
+                has_stepped(&clock)
+            ),
             (start, false, false)
         );
-        carry(&clock);
+        commit_entry(&clock);
         assert_eq!(clock.now(), start);
     }
 
     #[derive(Clone, Debug)]
-    enum ClockAct {
+    enum ClockAction {
         Advance(u64),
         Step(i64),
-        Applied(i64),
+        Apply(i64),
         Adopt(i64),
-        Members(Vec<i64>),
-        Alone(bool),
+        RecordOffsets(Vec<i64>),
+        UpdateSingleNode(bool),
         Accept,
     }
 
-    fn act() -> impl Strategy<Value = ClockAct> {
+    fn any_action() -> impl Strategy<Value = ClockAction> {
         prop_oneof![
-            (0u64..100_000).prop_map(ClockAct::Advance),
-            (-100 * HOUR_MS..100 * HOUR_MS).prop_map(ClockAct::Step),
-            (-60_000i64..60_000).prop_map(ClockAct::Applied),
-            (-60_000i64..60_000).prop_map(ClockAct::Adopt),
-            prop::collection::vec(-10_000i64..10_000, 0..6).prop_map(ClockAct::Members),
-            any::<bool>().prop_map(ClockAct::Alone),
-            Just(ClockAct::Accept),
+            (0u64..100_000).prop_map(ClockAction::Advance),
+            (-100 * HOUR_MS..100 * HOUR_MS).prop_map(ClockAction::Step),
+            (-60_000i64..60_000).prop_map(ClockAction::Apply),
+            (-60_000i64..60_000).prop_map(ClockAction::Adopt),
+            prop::collection::vec(-10_000i64..10_000, 0..6).prop_map(ClockAction::RecordOffsets),
+            any::<bool>().prop_map(ClockAction::UpdateSingleNode),
+            Just(ClockAction::Accept),
         ]
     }
 
     proptest! {
         #[test]
-        fn time_never_goes_back_and_never_stops(acts in prop::collection::vec(act(), 1..80)) {
-            let (clock, hands, _) = cluster_clock();
+        fn cluster_time_is_monotonic(actions in prop::collection::vec(any_action(), 1..80)) {
+            let (clock, manual, _) = settled_clock();
             let mut before = clock.now();
-            for act in acts {
-                match act {
-                    ClockAct::Advance(ms) => hands.advance_ms(ms),
-                    ClockAct::Step(ms) => hands.step_wall_ms(ms),
-                    ClockAct::Applied(ms) => clock.applied(Timestamp(before.0.saturating_add_signed(ms)), 0),
-                    ClockAct::Adopt(ms) => clock.adopt(reported(Timestamp(before.0.saturating_add_signed(ms)))),
-                    ClockAct::Members(offsets) => clock.members(clock.clock.reading(), &offsets),
-                    ClockAct::Alone(synchronised) => {
-                        hands.synchronise(synchronised);
-                        clock.alone();
+            for action in actions {
+                match action {
+                    ClockAction::Advance(ms) => manual.advance_ms(ms),
+                    ClockAction::Step(ms) => manual.step_wall_ms(ms),
+                    ClockAction::Apply(ms) => clock.record_applied(Timestamp(before.0.saturating_add_signed(ms)), 0),
+                    ClockAction::Adopt(ms) => clock.adopt_leader_time(stamp_at(Timestamp(before.0.saturating_add_signed(ms)))),
+                    ClockAction::RecordOffsets(offsets) => clock.record_member_offsets(clock.clock.read(), &offsets),
+                    ClockAction::UpdateSingleNode(is_synchronized) => {
+                        manual.set_synchronized(is_synchronized);
+                        clock.update_single_node();
                     }
-                    ClockAct::Accept => drop(clock.accept()),
+                    ClockAction::Accept => drop(clock.accept()),
                 }
                 let now = clock.now();
                 prop_assert!(now >= before);
@@ -1232,12 +1262,12 @@ mod tests {
         }
 
         #[test]
-        fn unconfirmed_steps_do_not_move_time(plays in prop::collection::vec((1u64..60_000, 5_001i64..100 * HOUR_MS), 1..40)) {
-            let (clock, hands, start) = cluster_clock();
+        fn unconfirmed_steps_do_not_move_time(steps in prop::collection::vec((1u64..60_000, 5_001i64..100 * HOUR_MS), 1..40)) {
+            let (clock, manual, start) = settled_clock();
             let mut elapsed = 0;
-            for (ms, step) in plays {
-                hands.step_wall_ms(step);
-                hands.advance_ms(ms);
+            for (ms, step) in steps {
+                manual.step_wall_ms(step);
+                manual.advance_ms(ms);
                 elapsed += ms;
                 prop_assert_eq!(clock.now(), start.plus_ms(elapsed));
             }

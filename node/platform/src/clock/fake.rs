@@ -7,28 +7,28 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU8, AtomicU64, Ordering};
 
 /// Nonzero, so that tests catch code that treats a boot time of zero as "never".
-const BOOT_AT_FIRST: BootTime = BootTime(1_000_000_000);
+const INITIAL_BOOT_TIME: BootTime = BootTime(1_000_000_000);
 /// 2026-01-01T10:00:00Z.
-const WALL_MS_AT_FIRST: i64 = 1_767_261_600_000;
+const INITIAL_WALL_MS: i64 = 1_767_261_600_000;
 
 /// Controls a clock created by [`Clock::manual`](super::Clock::manual). Clones control the same
 /// clock.
 #[derive(Clone, Debug)]
-pub struct ManualClock(Arc<Hands>);
+pub struct ManualClock(Arc<ManualClockState>);
 
 #[derive(Debug)]
-struct Hands {
+struct ManualClockState {
     boot_us: AtomicU64,
     wall_ms: AtomicI64,
-    synchronised: AtomicBool,
+    is_synchronized: AtomicBool,
 }
 
 impl ManualClock {
     pub(super) fn new() -> Self {
-        Self(Arc::new(Hands {
-            boot_us: AtomicU64::new(BOOT_AT_FIRST.0),
-            wall_ms: AtomicI64::new(WALL_MS_AT_FIRST),
-            synchronised: AtomicBool::new(false),
+        Self(Arc::new(ManualClockState {
+            boot_us: AtomicU64::new(INITIAL_BOOT_TIME.0),
+            wall_ms: AtomicI64::new(INITIAL_WALL_MS),
+            is_synchronized: AtomicBool::new(false),
         }))
     }
 
@@ -46,7 +46,7 @@ impl ManualClock {
     }
 
     /// Sets both clocks, for simulations that manage time themselves.
-    pub fn show(&self, boot: BootTime, wall_ms: u64) {
+    pub fn set(&self, boot: BootTime, wall_ms: u64) {
         self.0.boot_us.store(boot.0, Ordering::SeqCst);
         self.0
             .wall_ms
@@ -55,12 +55,14 @@ impl ManualClock {
 
     /// Sets whether the kernel reports a synchronized clock.
     #[cfg(test)]
-    pub(crate) fn synchronise(&self, synchronised: bool) {
-        self.0.synchronised.store(synchronised, Ordering::SeqCst);
+    pub(crate) fn set_synchronized(&self, is_synchronized: bool) {
+        self.0
+            .is_synchronized
+            .store(is_synchronized, Ordering::SeqCst);
     }
 
-    pub(super) fn synchronised(&self) -> bool {
-        self.0.synchronised.load(Ordering::SeqCst)
+    pub(super) fn is_synchronized(&self) -> bool {
+        self.0.is_synchronized.load(Ordering::SeqCst)
     }
 
     pub(super) fn boot(&self) -> BootTime {
@@ -73,7 +75,7 @@ impl ManualClock {
 }
 
 /// How long the offset is cached before the file is read again.
-const OFFSET_LIFE_US: u64 = 10_000;
+const OFFSET_TTL_US: u64 = 10_000;
 
 /// The offset that a test applies to the wall clock. The file contains signed milliseconds,
 /// optionally followed by the word `synchronised` or `unsynchronised`, which overrides the kernel's
@@ -82,38 +84,38 @@ const OFFSET_LIFE_US: u64 = 10_000;
 pub(super) struct WallOffset {
     file: PathBuf,
     ms: AtomicI64,
-    synchronised: AtomicU8,
+    sync_override: AtomicU8,
     read_at_us: AtomicU64,
 }
 
 impl WallOffset {
-    pub(super) fn in_file(file: PathBuf) -> Self {
+    pub(super) fn from_file(file: PathBuf) -> Self {
         Self {
             file,
             ms: AtomicI64::new(0),
-            synchronised: AtomicU8::new(AS_IT_IS),
+            sync_override: AtomicU8::new(NO_OVERRIDE),
             read_at_us: AtomicU64::new(0),
         }
     }
 
     /// Returns the current offset, or the last known one if the file cannot be read.
-    pub(super) fn ms(&self, now: BootTime) -> i64 {
-        self.read_if_due(now);
+    pub(super) fn offset_ms(&self, now: BootTime) -> i64 {
+        self.reload_if_stale(now);
         self.ms.load(Ordering::Relaxed)
     }
 
     /// Returns the override for the kernel's synchronization status, if any.
-    pub(super) fn synchronised(&self, now: BootTime) -> Option<bool> {
-        self.read_if_due(now);
-        match self.synchronised.load(Ordering::Relaxed) {
-            AS_IT_IS => None,
-            word => Some(word == SYNCHRONISED),
+    pub(super) fn sync_override(&self, now: BootTime) -> Option<bool> {
+        self.reload_if_stale(now);
+        match self.sync_override.load(Ordering::Relaxed) {
+            NO_OVERRIDE => None,
+            status => Some(status == SYNCHRONIZED),
         }
     }
 
-    fn read_if_due(&self, now: BootTime) {
+    fn reload_if_stale(&self, now: BootTime) {
         let read_at = BootTime(self.read_at_us.load(Ordering::Relaxed));
-        if now.us_since(read_at) < OFFSET_LIFE_US {
+        if now.us_since(read_at) < OFFSET_TTL_US {
             return;
         }
         self.read_at_us.store(now.0, Ordering::Relaxed);
@@ -121,47 +123,47 @@ impl WallOffset {
         let mut words = text.split_whitespace();
         if let Some(ms) = words.next().and_then(|ms| ms.parse().ok()) {
             self.ms.store(ms, Ordering::Relaxed);
-            let word = match words.next() {
-                Some("synchronised") => SYNCHRONISED,
-                Some("unsynchronised") => UNSYNCHRONISED,
-                _ => AS_IT_IS,
+            let status = match words.next() {
+                Some("synchronised") => SYNCHRONIZED,
+                Some("unsynchronised") => UNSYNCHRONIZED,
+                _ => NO_OVERRIDE,
             };
-            self.synchronised.store(word, Ordering::Relaxed);
+            self.sync_override.store(status, Ordering::Relaxed);
         }
     }
 }
 
-const AS_IT_IS: u8 = 0;
-const SYNCHRONISED: u8 = 1;
-const UNSYNCHRONISED: u8 = 2;
+const NO_OVERRIDE: u8 = 0;
+const SYNCHRONIZED: u8 = 1;
+const UNSYNCHRONIZED: u8 = 2;
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
     #[test]
-    fn offset_follows_its_file_and_survives_its_loss() {
+    fn offset_reloads_from_file_and_survives_file_deletion() {
         let dir = tempfile::tempdir().unwrap();
         let file = dir.path().join("offset");
-        let offset = WallOffset::in_file(file.clone());
+        let offset = WallOffset::from_file(file.clone());
         std::fs::write(&file, "-90000\n").unwrap();
-        assert_eq!(offset.ms(BootTime(50_000)), -90_000);
+        assert_eq!(offset.offset_ms(BootTime(50_000)), -90_000);
         std::fs::write(&file, "5").unwrap();
         assert_eq!(
-            offset.ms(BootTime(59_999)),
+            offset.offset_ms(BootTime(59_999)),
             -90_000,
-            "read again before its time"
+            "the cached offset is still valid"
         );
         assert_eq!(
             (
-                offset.ms(BootTime(60_000)),
-                offset.synchronised(BootTime(60_000))
+                offset.offset_ms(BootTime(60_000)),
+                offset.sync_override(BootTime(60_000))
             ),
             (5, None)
         );
         std::fs::write(&file, "5 synchronised").unwrap();
-        assert_eq!(offset.synchronised(BootTime(75_000)), Some(true));
+        assert_eq!(offset.sync_override(BootTime(75_000)), Some(true));
         std::fs::remove_file(&file).unwrap();
-        assert_eq!(offset.ms(BootTime(90_000)), 5);
+        assert_eq!(offset.offset_ms(BootTime(90_000)), 5);
     }
 }

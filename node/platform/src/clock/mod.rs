@@ -11,7 +11,7 @@
 mod cluster;
 mod fake;
 mod fence;
-mod reading;
+mod local;
 mod system;
 #[cfg(test)]
 mod tests;
@@ -22,5 +22,5 @@ pub use fake::ManualClock;
 pub use fence::{
     ACCEPT_COMMAND, ClockRejection, SET_BACK_COMMAND, STEP_MS, WALL_FLOOR_MS, lower_median,
 };
-pub use reading::{Clock, ClockReading};
+pub use local::{Clock, ClockReading};
 pub use system::{BootTime, DRIFT_PPM};

@@ -18,7 +18,7 @@ pub(super) fn wall_ms() -> u64 {
 /// Returns whether the kernel considers its wall clock synchronized. This becomes `false` when the
 /// clock is set manually or has not been adjusted for a long time.
 #[cfg(target_os = "linux")]
-pub(super) fn synchronised() -> bool {
+pub(super) fn is_synchronized() -> bool {
     use rtime_clock::adjtime::{Timex, adjtimex};
     // adjtimex(2): "5 TIME_ERROR: the system clock is not synchronized to a reliable server". With
     // no mode bits set, the call is read-only.
@@ -28,7 +28,7 @@ pub(super) fn synchronised() -> bool {
 
 /// Always returns `false`, because macOS is supported only for development.
 #[cfg(not(target_os = "linux"))]
-pub(super) fn synchronised() -> bool {
+pub(super) fn is_synchronized() -> bool {
     false
 }
 
@@ -62,11 +62,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn difference_to_a_later_moment_is_zero() {
-        let then = BootTime(5_000_000);
-        assert_eq!(then.plus_ms(1500).ms_since(then), 1500);
-        assert_eq!(then.plus_ms(1500).us_since(then), 1_500_000);
-        assert_eq!(then.ms_since(then.plus_ms(1)), 0);
-        assert_eq!(then.plus_ms(u64::MAX), BootTime(u64::MAX));
+    fn boot_time_arithmetic_saturates() {
+        let start = BootTime(5_000_000);
+        assert_eq!(start.plus_ms(1500).ms_since(start), 1500);
+        assert_eq!(start.plus_ms(1500).us_since(start), 1_500_000);
+        assert_eq!(start.ms_since(start.plus_ms(1)), 0);
+        assert_eq!(start.plus_ms(u64::MAX), BootTime(u64::MAX));
     }
 }

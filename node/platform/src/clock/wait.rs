@@ -4,7 +4,10 @@
 //! while the machine is suspended. To measure elapsed time, read the [`Clock`](super::Clock). A
 //! rule that must hold after a suspension must not depend on a wait alone.
 
-#![allow(clippy::disallowed_methods, reason = "this is the door")]
+#![allow(
+    clippy::disallowed_methods,
+    reason = "this module wraps the timer APIs"
+)]
 
 use std::future::{Future, IntoFuture};
 use std::sync::mpsc::{Receiver, RecvTimeoutError};
@@ -23,8 +26,8 @@ pub struct Deadline(Instant);
 impl Deadline {
     /// Creates a deadline `duration` from now.
     #[must_use]
-    pub fn after(time: Duration) -> Self {
-        Self(Instant::now() + time)
+    pub fn after(duration: Duration) -> Self {
+        Self(Instant::now() + duration)
     }
 
     #[must_use]
@@ -33,49 +36,54 @@ impl Deadline {
     }
 }
 
-pub fn sleep(time: Duration) -> impl Future<Output = ()> + Send {
-    tokio::time::sleep(time)
+pub fn sleep(duration: Duration) -> impl Future<Output = ()> + Send {
+    tokio::time::sleep(duration)
 }
 
 /// Blocks the current thread. Do not call this on an async runtime thread.
-pub fn sleep_thread(time: Duration) {
-    std::thread::sleep(time);
+pub fn sleep_thread(duration: Duration) {
+    std::thread::sleep(duration);
 }
 
 /// Receives the next message from a channel, blocking for at most `duration`.
 ///
 /// # Errors
 /// If the wait times out or all senders have been dropped.
-pub fn receive<T>(from: &Receiver<T>, time: Duration) -> Result<T, RecvTimeoutError> {
-    from.recv_timeout(time)
+pub fn recv_timeout<T>(receiver: &Receiver<T>, duration: Duration) -> Result<T, RecvTimeoutError> {
+    receiver.recv_timeout(duration)
 }
 
 /// Awaits `future` for at most `duration`.
-pub async fn timeout<W: IntoFuture>(time: Duration, work: W) -> Result<W::Output, TimedOut> {
-    tokio::time::timeout(time, work).await.map_err(|_| TimedOut)
+pub async fn timeout<W: IntoFuture>(duration: Duration, future: W) -> Result<W::Output, TimedOut> {
+    tokio::time::timeout(duration, future)
+        .await
+        .map_err(|_| TimedOut)
 }
 
 /// Awaits `future` until it completes or `deadline` passes.
-pub async fn timeout_at<W: IntoFuture>(deadline: Deadline, work: W) -> Result<W::Output, TimedOut> {
-    tokio::time::timeout_at(deadline.0, work)
+pub async fn timeout_at<W: IntoFuture>(
+    deadline: Deadline,
+    future: W,
+) -> Result<W::Output, TimedOut> {
+    tokio::time::timeout_at(deadline.0, future)
         .await
         .map_err(|_| TimedOut)
 }
 
 /// A periodic timer.
 #[derive(Debug)]
-pub struct Ticks(Interval);
+pub struct Ticker(Interval);
 
 /// Creates a timer that ticks immediately and then every `period`, which must be nonzero. It does
 /// not catch up on missed ticks.
 #[must_use]
-pub fn ticks(period: Duration) -> Ticks {
+pub fn ticker(period: Duration) -> Ticker {
     let mut interval = tokio::time::interval(period);
     interval.set_missed_tick_behavior(MissedTickBehavior::Delay);
-    Ticks(interval)
+    Ticker(interval)
 }
 
-impl Ticks {
+impl Ticker {
     /// Waits for the next tick. This method is cancel safe.
     pub async fn next(&mut self) {
         self.0.tick().await;
@@ -87,7 +95,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn unfinished_work_is_dropped_at_the_deadline() {
+    async fn pending_future_times_out_at_deadline() {
         let deadline = Deadline::after(Duration::from_millis(1));
         assert_eq!(
             timeout_at(deadline, std::future::pending::<()>()).await,

@@ -13,109 +13,109 @@ const NO_EXPIRY: i64 = -1;
 
 /// `EXPIRE key s [NX | XX | GT | LT]`
 pub(crate) async fn expire(call: CommandCall<'_>) -> CommandReply {
-    change(call, TimeUnit::Seconds).await
+    set_expiry(call, TimeUnit::Seconds).await
 }
 
 /// `PEXPIRE key ms [..]`
 pub(crate) async fn expire_ms(call: CommandCall<'_>) -> CommandReply {
-    change(call, TimeUnit::Milliseconds).await
+    set_expiry(call, TimeUnit::Milliseconds).await
 }
 
 /// `EXPIREAT key s [..]`
 pub(crate) async fn expire_at(call: CommandCall<'_>) -> CommandReply {
-    change(call, TimeUnit::UnixSeconds).await
+    set_expiry(call, TimeUnit::UnixSeconds).await
 }
 
 /// `PEXPIREAT key ms [..]`
 pub(crate) async fn expire_at_ms(call: CommandCall<'_>) -> CommandReply {
-    change(call, TimeUnit::UnixMilliseconds).await
+    set_expiry(call, TimeUnit::UnixMilliseconds).await
 }
 
 /// `PERSIST key`
 pub(crate) async fn persist(call: CommandCall<'_>) -> CommandReply {
     let is_changed = call.store.atomically(async |store| {
-        let has_expiry = store.ttl_to_change(call.key()).await?.flatten().is_some();
+        let has_expiry = store.ttl_for_update(call.key()).await?.flatten().is_some();
         CommandResult::Ok(has_expiry && store.expire(call.key(), Lifetime::Policy).await?)
     });
     Ok(is_changed.await?.into())
 }
 
 /// `TTL key`
-pub(crate) async fn seconds_left(call: CommandCall<'_>) -> CommandReply {
-    expiry(call, TimeUnit::Seconds).await
+pub(crate) async fn ttl(call: CommandCall<'_>) -> CommandReply {
+    get_expiry(call, TimeUnit::Seconds).await
 }
 
 /// `PTTL key`
-pub(crate) async fn ms_left(call: CommandCall<'_>) -> CommandReply {
-    expiry(call, TimeUnit::Milliseconds).await
+pub(crate) async fn ttl_ms(call: CommandCall<'_>) -> CommandReply {
+    get_expiry(call, TimeUnit::Milliseconds).await
 }
 
 /// `EXPIRETIME key`
-pub(crate) async fn end_in_seconds(call: CommandCall<'_>) -> CommandReply {
-    expiry(call, TimeUnit::UnixSeconds).await
+pub(crate) async fn expire_time(call: CommandCall<'_>) -> CommandReply {
+    get_expiry(call, TimeUnit::UnixSeconds).await
 }
 
 /// `PEXPIRETIME key`
-pub(crate) async fn end_in_ms(call: CommandCall<'_>) -> CommandReply {
-    expiry(call, TimeUnit::UnixMilliseconds).await
+pub(crate) async fn expire_time_ms(call: CommandCall<'_>) -> CommandReply {
+    get_expiry(call, TimeUnit::UnixMilliseconds).await
 }
 
-async fn expiry(call: CommandCall<'_>, unit: TimeUnit) -> CommandReply {
-    let Some(found) = call.store.get(call.key()).await? else {
+async fn get_expiry(call: CommandCall<'_>, unit: TimeUnit) -> CommandReply {
+    let Some(stored) = call.store.get(call.key()).await? else {
         return Ok(Reply::Integer(NO_KEY));
     };
-    let Some(left_ms) = found.ttl_ms else {
+    let Some(remaining_ms) = stored.ttl_ms else {
         return Ok(Reply::Integer(NO_EXPIRY));
     };
     // Redis rounds to the nearest second.
     let seconds = |ms: u64| ms.saturating_add(500) / 1000;
     let time = match unit {
-        TimeUnit::Seconds => seconds(left_ms),
-        TimeUnit::Milliseconds => left_ms.max(1),
-        TimeUnit::UnixSeconds => seconds(found.at.plus_ms(left_ms).0),
-        TimeUnit::UnixMilliseconds => found.at.plus_ms(left_ms).0,
+        TimeUnit::Seconds => seconds(remaining_ms),
+        TimeUnit::Milliseconds => remaining_ms.max(1),
+        TimeUnit::UnixSeconds => seconds(stored.read_at.plus_ms(remaining_ms).0),
+        TimeUnit::UnixMilliseconds => stored.read_at.plus_ms(remaining_ms).0,
     };
     Ok(Reply::Integer(i64::try_from(time).unwrap_or(i64::MAX)))
 }
 
-async fn change(call: CommandCall<'_>, unit: TimeUnit) -> CommandReply {
-    let rules = call
-        .words
-        .from(3)
-        .map(ExpiryRule::read)
+async fn set_expiry(call: CommandCall<'_>, unit: TimeUnit) -> CommandReply {
+    let conditions = call
+        .args
+        .iter_from(3)
+        .map(ExpireCondition::parse)
         .collect::<CommandResult<Vec<_>>>()?;
-    ExpiryRule::must_fit(&rules)?;
-    let (now, command) = (call.now(), String::from_utf8_lossy(call.words.name()));
-    let time = unit.read(call.words.get(2).unwrap_or_default(), now, &command)?;
-    let change = async |store: StoredSessions<'_>| match time.lifetime() {
+    ExpireCondition::ensure_compatible(&conditions)?;
+    let (now, command) = (call.now(), String::from_utf8_lossy(call.args.name()));
+    let time = unit.parse(call.args.get(2).unwrap_or_default(), now, &command)?;
+    let apply = async |store: StoredSessions<'_>| match time.lifetime() {
         Some(lifetime) => store.expire(call.key(), lifetime).await,
         None => Ok(store.remove(&[call.key()]).await? > 0),
     };
-    if rules.is_empty() {
-        return Ok(change(call.store).await?.into());
+    if conditions.is_empty() {
+        return Ok(apply(call.store).await?.into());
     }
     let is_changed = call.store.atomically(async |store| {
-        if !store.is_plain(call.key()) {
+        if !store.is_non_session_key(call.key()) {
             store.allow_skipped_renewal();
         }
         let is_allowed = |current| {
-            rules
+            conditions
                 .iter()
-                .all(|rule| rule.allows(current, time.ms_from(now)))
+                .all(|condition| condition.allows(current, time.remaining_ms(now)))
         };
         CommandResult::Ok(
             store
-                .ttl_to_change(call.key())
+                .ttl_for_update(call.key())
                 .await?
                 .is_some_and(is_allowed)
-                && change(store).await?,
+                && apply(store).await?,
         )
     });
     Ok(is_changed.await?.into())
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-enum ExpiryRule {
+enum ExpireCondition {
     /// `NX`: the key has no expiration time.
     WithoutExpiry,
     /// `XX`: the key has an expiration time.
@@ -126,8 +126,8 @@ enum ExpiryRule {
     Earlier,
 }
 
-impl ExpiryRule {
-    fn read(word: &[u8]) -> CommandResult<Self> {
+impl ExpireCondition {
+    fn parse(arg: &[u8]) -> CommandResult<Self> {
         [
             ("NX", Self::WithoutExpiry),
             ("XX", Self::WithExpiry),
@@ -135,23 +135,26 @@ impl ExpiryRule {
             ("LT", Self::Earlier),
         ]
         .into_iter()
-        .find_map(|(option, rule)| is_option(word, option).then_some(rule))
+        .find_map(|(option, condition)| is_option(arg, option).then_some(condition))
         .ok_or_else(|| {
-            let option = String::from_utf8_lossy(&word[..word.len().min(32)]);
+            let option = String::from_utf8_lossy(&arg[..arg.len().min(32)]);
             CommandError::new(format!("ERR Unsupported option {option}"))
         })
     }
 
-    fn must_fit(rules: &[Self]) -> CommandResult<()> {
-        let has = |rule| rules.contains(&rule);
-        let options =
-            if has(Self::WithoutExpiry) && rules.iter().any(|it| *it != Self::WithoutExpiry) {
-                "NX and XX, GT or LT"
-            } else if has(Self::Later) && has(Self::Earlier) {
-                "GT and LT"
-            } else {
-                return Ok(());
-            };
+    fn ensure_compatible(conditions: &[Self]) -> CommandResult<()> {
+        let has = |condition| conditions.contains(&condition);
+        let options = if has(Self::WithoutExpiry)
+            && conditions
+                .iter()
+                .any(|condition| *condition != Self::WithoutExpiry)
+        {
+            "NX and XX, GT or LT"
+        } else if has(Self::Later) && has(Self::Earlier) {
+            "GT and LT"
+        } else {
+            return Ok(());
+        };
         Err(CommandError::new(format!(
             "ERR {options} options at the same time are not compatible"
         )))

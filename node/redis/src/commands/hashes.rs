@@ -1,6 +1,6 @@
 //! Commands for hashes, in which Spring Session and some other stores keep a session.
 
-use super::call::{CommandCall, CommandReply, integer, is_option};
+use super::call::{CommandCall, CommandReply, is_option, parse_integer};
 use crate::error::{CommandError, CommandResult};
 use crate::reply::Reply;
 use bytes::Bytes;
@@ -9,16 +9,16 @@ use curfew_model::domain::Blob;
 use curfew_values::StoredHash;
 
 /// The maximum size of an `HMGET` reply. The command can request the same field many times.
-const ANSWER_MAX_BYTES: usize = 32 * 1024 * 1024;
+const REPLY_MAX_BYTES: usize = 32 * 1024 * 1024;
 
 /// `HSET key field value ..` and `HMSET key field value ..`
 pub(crate) async fn set(call: CommandCall<'_>) -> CommandReply {
-    let name = call.words.name();
-    if call.words.len() % 2 == 1 {
-        return Err(CommandError::wrong_number(&String::from_utf8_lossy(name)));
+    let name = call.args.name();
+    if call.args.len() % 2 == 1 {
+        return Err(CommandError::wrong_arity(&String::from_utf8_lossy(name)));
     }
-    let pairs =
-        (call.words.from(2).step_by(2).map(blob)).zip(call.words.from(3).step_by(2).map(blob));
+    let pairs = (call.args.iter_from(2).step_by(2).map(to_blob))
+        .zip(call.args.iter_from(3).step_by(2).map(to_blob));
     let added = update(call, HashUpdate::Set(pairs.collect())).await?;
     Ok(if is_option(name, "HMSET") {
         Reply::OK
@@ -29,46 +29,53 @@ pub(crate) async fn set(call: CommandCall<'_>) -> CommandReply {
 
 /// `HSETNX key field value`
 pub(crate) async fn set_if_absent(call: CommandCall<'_>) -> CommandReply {
-    let content = blob(call.words.get(3).unwrap_or_default());
-    update(call, HashUpdate::SetIfAbsent((blob(field(call)), content))).await
+    let value = to_blob(call.args.get(3).unwrap_or_default());
+    update(
+        call,
+        HashUpdate::SetIfAbsent((to_blob(field_name(call)), value)),
+    )
+    .await
 }
 
 /// `HINCRBY key field n`
-pub(crate) async fn add(call: CommandCall<'_>) -> CommandReply {
-    let amount = integer(call.words.get(3).unwrap_or_default())?;
-    update(call, HashUpdate::Add((blob(field(call)), amount))).await
+pub(crate) async fn increment(call: CommandCall<'_>) -> CommandReply {
+    let amount = parse_integer(call.args.get(3).unwrap_or_default())?;
+    update(call, HashUpdate::Add((to_blob(field_name(call)), amount))).await
 }
 
 /// `HDEL key field ..`
 pub(crate) async fn delete(call: CommandCall<'_>) -> CommandReply {
-    let names = call.words.from(2).map(blob);
+    let names = call.args.iter_from(2).map(to_blob);
     update(call, HashUpdate::Delete(names.collect())).await
 }
 
 /// `HGET key field`
 pub(crate) async fn get(call: CommandCall<'_>) -> CommandReply {
-    read(call, |hash| Ok(content(hash, field(call)))).await
+    read(call, |hash| Ok(field_reply(hash, field_name(call)))).await
 }
 
 /// `HMGET key field ..`
 pub(crate) async fn get_many(call: CommandCall<'_>) -> CommandReply {
-    let answer = |hash: &StoredHash<'_>| {
-        let found = call.words.from(2).filter_map(|it| hash.0.get(it));
-        if found.map(|it| it.len()).sum::<usize>() > ANSWER_MAX_BYTES {
+    let build_reply = |hash: &StoredHash<'_>| {
+        let values = call.args.iter_from(2).filter_map(|name| hash.0.get(name));
+        if values.map(|value| value.len()).sum::<usize>() > REPLY_MAX_BYTES {
             return Err(CommandError::new(
                 "ERR these fields are too large for one response; request fewer fields",
             ));
         }
         Ok(Reply::Array(
-            call.words.from(2).map(|it| content(hash, it)).collect(),
+            call.args
+                .iter_from(2)
+                .map(|name| field_reply(hash, name))
+                .collect(),
         ))
     };
-    read(call, answer).await
+    read(call, build_reply).await
 }
 
 /// `HGETALL key`
 pub(crate) async fn get_all(call: CommandCall<'_>) -> CommandReply {
-    let pair = |(name, content): (&&[u8], &&[u8])| (Bytes::copy_from_slice(name), copy(content));
+    let pair = |(name, value): (&&[u8], &&[u8])| (Bytes::copy_from_slice(name), bulk_reply(value));
     read(call, |hash| {
         Ok(Reply::Pairs(hash.0.iter().map(pair).collect()))
     })
@@ -77,7 +84,10 @@ pub(crate) async fn get_all(call: CommandCall<'_>) -> CommandReply {
 
 /// `HEXISTS key field`
 pub(crate) async fn exists(call: CommandCall<'_>) -> CommandReply {
-    read(call, |hash| Ok(hash.0.contains_key(field(call)).into())).await
+    read(call, |hash| {
+        Ok(hash.0.contains_key(field_name(call)).into())
+    })
+    .await
 }
 
 /// `HLEN key`
@@ -86,17 +96,21 @@ pub(crate) async fn count(call: CommandCall<'_>) -> CommandReply {
 }
 
 /// `HKEYS key`
-pub(crate) async fn names(call: CommandCall<'_>) -> CommandReply {
+pub(crate) async fn keys(call: CommandCall<'_>) -> CommandReply {
     read(call, |hash| {
-        Ok(Reply::Array(hash.0.keys().map(|it| copy(it)).collect()))
+        Ok(Reply::Array(
+            hash.0.keys().map(|name| bulk_reply(name)).collect(),
+        ))
     })
     .await
 }
 
 /// `HVALS key`
-pub(crate) async fn contents(call: CommandCall<'_>) -> CommandReply {
+pub(crate) async fn values(call: CommandCall<'_>) -> CommandReply {
     read(call, |hash| {
-        Ok(Reply::Array(hash.0.values().map(|it| copy(it)).collect()))
+        Ok(Reply::Array(
+            hash.0.values().map(|value| bulk_reply(value)).collect(),
+        ))
     })
     .await
 }
@@ -107,25 +121,27 @@ async fn update(call: CommandCall<'_>, update: HashUpdate) -> CommandReply {
     ))
 }
 
-fn blob(bytes: &[u8]) -> Blob {
+fn to_blob(bytes: &[u8]) -> Blob {
     Blob(bytes.into())
 }
 
 async fn read(
     call: CommandCall<'_>,
-    answer: impl FnOnce(&StoredHash<'_>) -> CommandResult<Reply>,
+    build_reply: impl FnOnce(&StoredHash<'_>) -> CommandResult<Reply>,
 ) -> CommandReply {
-    call.store.read_hash(call.key(), answer).await?
+    call.store.read_hash(call.key(), build_reply).await?
 }
 
-fn field(call: CommandCall<'_>) -> &[u8] {
-    call.words.get(2).unwrap_or_default()
+fn field_name(call: CommandCall<'_>) -> &[u8] {
+    call.args.get(2).unwrap_or_default()
 }
 
-fn content(hash: &StoredHash<'_>, name: &[u8]) -> Reply {
-    hash.0.get(name).map_or(Reply::Nil, |it| copy(it))
+fn field_reply(hash: &StoredHash<'_>, name: &[u8]) -> Reply {
+    hash.0
+        .get(name)
+        .map_or(Reply::Nil, |value| bulk_reply(value))
 }
 
-fn copy(bytes: &[u8]) -> Reply {
+fn bulk_reply(bytes: &[u8]) -> Reply {
     Reply::Bytes(Bytes::copy_from_slice(bytes))
 }

@@ -3,33 +3,41 @@
 use super::call::{CommandCall, CommandReply, is_option};
 use super::server::REDIS_VERSION;
 use crate::availability::{host_and_port, run_id};
-use crate::figures;
 use crate::reply::Reply;
+use crate::stats;
 use curfew_service::scope::ApiScope;
 use curfew_telemetry::resident_memory_bytes;
 
 /// `INFO [section ..]`. Keys are counted only for `keyspace` or `all`, so that a plain `INFO` works
 /// without a leader.
 pub(crate) async fn info(call: CommandCall<'_>) -> CommandReply {
-    let names = |section: &str| call.words.from(1).any(|word| is_option(word, section));
-    let names_all = names("all") || names("everything");
-    let mut sections = usual_sections(call);
-    if names_all || names("commandstats") {
-        sections.push(("Commandstats", figures::by_command()));
+    let is_requested = |section: &str| call.args.iter_from(1).any(|arg| is_option(arg, section));
+    let wants_all = is_requested("all") || is_requested("everything");
+    let mut sections = default_sections(call);
+    if wants_all || is_requested("commandstats") {
+        sections.push(("Commandstats", stats::format_command_stats()));
     }
-    if names("keyspace") || names_all && call.store.call.caller.scopes.has(ApiScope::SessionsRead) {
+    if is_requested("keyspace")
+        || wants_all
+            && call
+                .store
+                .call
+                .caller
+                .scopes
+                .contains(ApiScope::SessionsRead)
+    {
         let keys = call.store.count().await?;
         let expiring = keys.saturating_sub(call.store.count_permanent());
         let line = (keys > 0).then(|| format!("db0:keys={keys},expires={expiring},avg_ttl=0\r\n"));
         sections.push(("Keyspace", line.unwrap_or_default()));
     }
-    let texts = sections
+    let formatted = sections
         .iter()
         .map(|(name, lines)| format!("# {name}\r\n{lines}"));
-    Ok(Reply::text(texts.collect::<Vec<_>>().join("\r\n")))
+    Ok(Reply::text(formatted.collect::<Vec<_>>().join("\r\n")))
 }
 
-fn usual_sections(call: CommandCall<'_>) -> Vec<(&'static str, String)> {
+fn default_sections(call: CommandCall<'_>) -> Vec<(&'static str, String)> {
     let (availability, node) = (&call.connection.availability, call.store.call.service);
     let loading = match availability.has_leader(node) {
         true => "0",
@@ -49,9 +57,9 @@ fn usual_sections(call: CommandCall<'_>) -> Vec<(&'static str, String)> {
         host_and_port(&availability.address).1,
         node.cluster.uptime_seconds(),
     );
-    let used =
-        resident_memory_bytes().map(|it| format!("used_memory:{it}\r\nused_memory_rss:{it}\r\n"));
-    let (open, ever) = availability.connections();
+    let memory = resident_memory_bytes()
+        .map(|bytes| format!("used_memory:{bytes}\r\nused_memory_rss:{bytes}\r\n"));
+    let (open, total) = availability.connection_counts();
     vec![
         ("Server", server),
         (
@@ -60,12 +68,15 @@ fn usual_sections(call: CommandCall<'_>) -> Vec<(&'static str, String)> {
         ),
         (
             "Memory",
-            format!("{}maxmemory:0\r\n", used.unwrap_or_default()),
+            format!("{}maxmemory:0\r\n", memory.unwrap_or_default()),
         ),
         ("Persistence", format!("loading:{loading}\r\n")),
         (
             "Stats",
-            format!("total_connections_received:{ever}\r\n{}", figures::totals()),
+            format!(
+                "total_connections_received:{total}\r\n{}",
+                stats::format_totals()
+            ),
         ),
         (
             "Replication",

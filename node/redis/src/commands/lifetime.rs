@@ -1,6 +1,6 @@
 //! Expiration arguments: seconds or milliseconds, either relative or since the epoch.
 
-use super::call::{integer, is_option};
+use super::call::{is_option, parse_integer};
 use crate::error::{CommandError, CommandResult};
 use curfew_model::domain::Timestamp;
 use curfew_service::stored::Lifetime;
@@ -27,7 +27,7 @@ pub(crate) enum ExpiryTime {
 
 impl TimeUnit {
     /// Returns the unit of a `SET` or `GETEX` option.
-    pub(crate) fn of_option(word: &[u8]) -> Option<Self> {
+    pub(crate) fn from_option(arg: &[u8]) -> Option<Self> {
         [
             ("EX", Self::Seconds),
             ("PX", Self::Milliseconds),
@@ -35,11 +35,11 @@ impl TimeUnit {
             ("PXAT", Self::UnixMilliseconds),
         ]
         .into_iter()
-        .find_map(|(option, unit)| is_option(word, option).then_some(unit))
+        .find_map(|(option, unit)| is_option(arg, option).then_some(unit))
     }
 
     /// Returns the unit of a command such as `EXPIRE`.
-    pub(crate) fn of_command(name: &str) -> Option<Self> {
+    pub(crate) fn from_command(name: &str) -> Option<Self> {
         match name {
             "EXPIRE" => Some(Self::Seconds),
             "PEXPIRE" => Some(Self::Milliseconds),
@@ -53,13 +53,13 @@ impl TimeUnit {
     ///
     /// # Errors
     /// If the argument is not a number, or is out of range in milliseconds.
-    pub(crate) fn read(
+    pub(crate) fn parse(
         self,
-        word: &[u8],
+        arg: &[u8],
         now: Timestamp,
         command: &str,
     ) -> CommandResult<ExpiryTime> {
-        let number = integer(word)?;
+        let number = parse_integer(arg)?;
         let factor = match self {
             Self::Seconds | Self::UnixSeconds => 1000,
             Self::Milliseconds | Self::UnixMilliseconds => 1,
@@ -71,7 +71,7 @@ impl TimeUnit {
         let ms = number
             .checked_mul(factor)
             .filter(|ms| ms.checked_add_unsigned(base).is_some());
-        let ms = ms.ok_or_else(|| invalid_time(command))?;
+        let ms = ms.ok_or_else(|| invalid_expiry_error(command))?;
         let Some(ms) = u64::try_from(ms).ok().filter(|ms| *ms > 0) else {
             return Ok(ExpiryTime::Past);
         };
@@ -93,7 +93,7 @@ impl ExpiryTime {
         }
     }
 
-    pub(crate) fn ms_from(self, now: Timestamp) -> u64 {
+    pub(crate) fn remaining_ms(self, now: Timestamp) -> u64 {
         match self {
             Self::Past => 0,
             Self::After(ms) => ms,
@@ -102,7 +102,7 @@ impl ExpiryTime {
     }
 }
 
-pub(crate) fn invalid_time(command: &str) -> CommandError {
+pub(crate) fn invalid_expiry_error(command: &str) -> CommandError {
     let command = command.to_ascii_lowercase();
     CommandError::new(format!("ERR invalid expire time in '{command}' command"))
 }
@@ -112,9 +112,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn times_are_read_in_their_unit() {
+    fn parses_expiry_in_each_unit() {
         let now = Timestamp(10_000);
-        for (unit, word, expected) in [
+        for (unit, arg, expected) in [
             (TimeUnit::Seconds, "7", Ok(ExpiryTime::After(7_000))),
             (TimeUnit::Milliseconds, "7", Ok(ExpiryTime::After(7))),
             (TimeUnit::UnixSeconds, "11", Ok(ExpiryTime::At(11_000))),
@@ -125,14 +125,14 @@ mod tests {
             (
                 TimeUnit::Seconds,
                 "9223372036854775807",
-                Err(invalid_time("expire")),
+                Err(invalid_expiry_error("expire")),
             ),
-            (TimeUnit::Seconds, "1.5", Err(CommandError::NO_INTEGER)),
+            (TimeUnit::Seconds, "1.5", Err(CommandError::NOT_AN_INTEGER)),
         ] {
             assert_eq!(
-                unit.read(word.as_bytes(), now, "EXPIRE"),
+                unit.parse(arg.as_bytes(), now, "EXPIRE"),
                 expected,
-                "{unit:?} {word}"
+                "{unit:?} {arg}"
             );
         }
     }

@@ -9,5 +9,5 @@ mod keys;
 pub(crate) mod lifetime;
 mod scripts;
 pub(crate) mod server;
+pub(crate) mod strings;
 pub(crate) mod table;
-pub(crate) mod values;

@@ -1,6 +1,6 @@
 //! Server commands, which clients send when they connect or inspect the server.
 
-use super::call::{CommandCall, CommandReply, integer, is_option};
+use super::call::{CommandCall, CommandReply, is_option, parse_integer};
 use crate::availability::{host_and_port, run_id};
 use crate::error::CommandError;
 use crate::reply::Reply;
@@ -14,7 +14,7 @@ pub(crate) const REDIS_VERSION: &str = "7.2.0";
 const LAST_SLOT: i64 = 16_383;
 
 /// Parameters that clients and tools read with `CONFIG GET` at startup.
-const PARAMETERS: [(&str, &str); 7] = [
+const CONFIG_PARAMETERS: [(&str, &str); 7] = [
     ("appendfsync", "always"),
     ("appendonly", "yes"),
     ("databases", "16"),
@@ -27,10 +27,10 @@ const PARAMETERS: [(&str, &str); 7] = [
 /// `PING [text]`. Load balancers and connection pools use this as a health check.
 pub(crate) async fn ping(call: CommandCall<'_>) -> CommandReply {
     call.check_availability()?;
-    match call.words.get(1) {
+    match call.args.get(1) {
         None => Ok(Reply::Status("PONG")),
-        Some(text) if call.words.len() == 2 => Ok(Reply::Bytes(Bytes::copy_from_slice(text))),
-        Some(_) => Err(CommandError::wrong_number("ping")),
+        Some(text) if call.args.len() == 2 => Ok(Reply::Bytes(Bytes::copy_from_slice(text))),
+        Some(_) => Err(CommandError::wrong_arity("ping")),
     }
 }
 
@@ -41,7 +41,7 @@ pub(crate) async fn echo(call: CommandCall<'_>) -> CommandReply {
 
 /// `SELECT n`. All databases share the same keys; the number only labels later writes.
 pub(crate) async fn select(call: CommandCall<'_>) -> CommandReply {
-    let number = u16::try_from(integer(call.key())?);
+    let number = u16::try_from(parse_integer(call.key())?);
     let number = number.map_err(|_| CommandError::new("ERR DB index is out of range"))?;
     call.connection.database.set(number);
     Ok(Reply::OK)
@@ -77,7 +77,7 @@ pub(crate) async fn cluster(call: CommandCall<'_>) -> CommandReply {
     let (host, port) = host_and_port(address);
     let node = vec![
         Reply::text(host),
-        Reply::Integer(integer(port.as_bytes())?),
+        Reply::Integer(parse_integer(port.as_bytes())?),
         Reply::text(run_id(address)),
     ];
     let range = vec![
@@ -89,7 +89,7 @@ pub(crate) async fn cluster(call: CommandCall<'_>) -> CommandReply {
 }
 
 /// `READONLY` and `READWRITE`, which clients send to replicas.
-pub(crate) async fn accept(_: CommandCall<'_>) -> CommandReply {
+pub(crate) async fn no_op(_: CommandCall<'_>) -> CommandReply {
     Ok(Reply::OK)
 }
 
@@ -106,27 +106,29 @@ pub(crate) async fn time(call: CommandCall<'_>) -> CommandReply {
 pub(crate) async fn config(call: CommandCall<'_>) -> CommandReply {
     if !is_option(call.key(), "GET") {
         if call
-            .words
-            .from(2)
-            .any(|it| is_option(it, "notify-keyspace-events"))
+            .args
+            .iter_from(2)
+            .any(|arg| is_option(arg, "notify-keyspace-events"))
         {
-            return Err(CommandError::no_events());
+            return Err(CommandError::keyspace_events_unsupported());
         }
         return Err(CommandError::new(
             "ERR settings cannot be changed here; use `curfew policy set` or the node's configuration file",
         ));
     }
-    let is_asked = |name: &str| {
-        let mut patterns = call.words.from(2);
+    let is_requested = |name: &str| {
+        let mut patterns = call.args.iter_from(2);
         patterns.any(|pattern| matches_pattern(&pattern.to_ascii_lowercase(), name.as_bytes()))
     };
-    let found = PARAMETERS.iter().filter(|(name, _)| is_asked(name));
-    let members = found.map(|(name, value)| (*name, Reply::text(*value)));
-    Ok(Reply::Map(members.collect()))
+    let matches = CONFIG_PARAMETERS
+        .iter()
+        .filter(|(name, _)| is_requested(name));
+    let entries = matches.map(|(name, value)| (*name, Reply::text(*value)));
+    Ok(Reply::Map(entries.collect()))
 }
 
 /// `MODULE LIST`, `LATENCY LATEST`, and `SLOWLOG GET`, which are always empty.
-pub(crate) async fn none(_: CommandCall<'_>) -> CommandReply {
+pub(crate) async fn empty_list(_: CommandCall<'_>) -> CommandReply {
     Ok(Reply::Array(Vec::new()))
 }
 

@@ -2,153 +2,160 @@ use super::*;
 use proptest::prelude::*;
 
 const LIMITS: RequestLimits = RequestLimits {
-    word_max_bytes: 100,
+    arg_max_bytes: 100,
     request_max_bytes: 400,
-    words_max: 8,
+    args_max: 8,
 };
 
 /// A request's arguments and the limit that it exceeds, if any.
-type Read = (Vec<Vec<u8>>, Option<TooLarge>);
+type ParsedRequest = (Vec<Vec<u8>>, Option<LimitExceeded>);
 
-fn read(sent: &[u8], piece: usize) -> Result<Vec<Read>, ProtocolError> {
-    let (mut reader, mut found) = (RequestReader::default(), Vec::new());
-    for piece in sent.chunks(piece) {
-        reader.space().extend_from_slice(piece);
-        while let Some(words) = reader.next(&LIMITS)? {
-            let copies = words.from(0).map(<[u8]>::to_vec).collect();
-            found.push((copies, words.refused()));
+fn parse_in_chunks(input: &[u8], chunk_size: usize) -> Result<Vec<ParsedRequest>, ProtocolError> {
+    let (mut reader, mut requests) = (RequestReader::default(), Vec::new());
+    for chunk in input.chunks(chunk_size) {
+        reader.read_buffer().extend_from_slice(chunk);
+        while let Some(args) = reader.next(&LIMITS)? {
+            let copies = args.iter_from(0).map(<[u8]>::to_vec).collect();
+            requests.push((copies, args.exceeded_limit()));
         }
     }
-    Ok(found)
+    Ok(requests)
 }
 
-fn encode(words: &[impl AsRef<[u8]>]) -> Vec<u8> {
-    let mut sent = format!("*{}\r\n", words.len()).into_bytes();
-    for word in words.iter().map(AsRef::as_ref) {
-        sent.extend_from_slice(format!("${}\r\n", word.len()).as_bytes());
-        sent.extend_from_slice(word);
-        sent.extend_from_slice(b"\r\n");
+fn encode(args: &[impl AsRef<[u8]>]) -> Vec<u8> {
+    let mut input = format!("*{}\r\n", args.len()).into_bytes();
+    for arg in args.iter().map(AsRef::as_ref) {
+        input.extend_from_slice(format!("${}\r\n", arg.len()).as_bytes());
+        input.extend_from_slice(arg);
+        input.extend_from_slice(b"\r\n");
     }
-    sent
+    input
 }
 
-fn accepted(words: &[&str]) -> Read {
-    let words = words.iter().map(|word| word.as_bytes().to_vec());
-    (words.collect(), None)
+fn valid_request(args: &[&str]) -> ParsedRequest {
+    let args = args.iter().map(|arg| arg.as_bytes().to_vec());
+    (args.collect(), None)
 }
 
 #[test]
-fn typed_lines_are_split_into_words() {
-    let sent = b"\r\nPING\n  set  key 'a \"b\" c' \"\"\r\n*0\r\n*-1\r\nGET key\r\n";
+fn inline_commands_are_split_into_arguments() {
+    let input = b"\r\nPING\n  set  key 'a \"b\" c' \"\"\r\n*0\r\n*-1\r\nGET key\r\n";
     let expected = vec![
-        accepted(&["PING"]),
-        accepted(&["set", "key", "a \"b\" c", ""]),
-        accepted(&["GET", "key"]),
+        valid_request(&["PING"]),
+        valid_request(&["set", "key", "a \"b\" c", ""]),
+        valid_request(&["GET", "key"]),
     ];
-    for piece in 1..sent.len() {
-        assert_eq!(read(sent, piece), Ok(expected.clone()), "{piece}");
+    for chunk_size in 1..input.len() {
+        assert_eq!(
+            parse_in_chunks(input, chunk_size),
+            Ok(expected.clone()),
+            "{chunk_size}"
+        );
     }
 }
 
 #[test]
-fn request_after_a_refused_one_is_read() {
+fn parsing_resumes_after_oversized_request() {
     let long = "x".repeat(101);
     let filler = "y".repeat(90);
-    for (words, exceeded) in [
-        (vec!["SET", "key", &long, "EX", "9"], TooLarge::Word(101)),
+    for (args, exceeded) in [
+        (
+            vec!["SET", "key", &long, "EX", "9"],
+            LimitExceeded::ArgSize(101),
+        ),
         (
             vec!["DEL", &filler, &filler, &filler, &filler, &filler],
-            TooLarge::Request,
+            LimitExceeded::RequestSize,
         ),
-        (vec!["DEL"; 9], TooLarge::Words(9)),
+        (vec!["DEL"; 9], LimitExceeded::ArgCount(9)),
     ] {
-        let mut sent = encode(&words);
-        sent.extend_from_slice(&encode(&["GET", "key"]));
-        for piece in [1, 7, 100, sent.len()] {
-            let found = read(&sent, piece).unwrap();
-            let (refused, next) = (&found[0], &found[1]);
-            assert_eq!(found.len(), 2);
+        let mut input = encode(&args);
+        input.extend_from_slice(&encode(&["GET", "key"]));
+        for chunk_size in [1, 7, 100, input.len()] {
+            let requests = parse_in_chunks(&input, chunk_size).unwrap();
+            let (rejected, next) = (&requests[0], &requests[1]);
+            assert_eq!(requests.len(), 2);
             assert!(
-                refused
+                rejected
                     .0
                     .iter()
-                    .zip(&words)
-                    .all(|(read, sent)| read == sent.as_bytes())
+                    .zip(&args)
+                    .all(|(actual, expected)| actual == expected.as_bytes())
             );
-            assert_eq!(refused.1, Some(exceeded));
-            assert_eq!(next, &accepted(&["GET", "key"]));
+            assert_eq!(rejected.1, Some(exceeded));
+            assert_eq!(next, &valid_request(&["GET", "key"]));
         }
     }
 }
 
 #[test]
-fn word_after_a_long_name_is_no_command() {
-    let sent = encode(&["x".repeat(101), "FLUSHALL".to_owned()]);
+fn argument_of_rejected_request_is_not_parsed_as_command() {
+    let input = encode(&["x".repeat(101), "FLUSHALL".to_owned()]);
     assert_eq!(
-        read(&sent, 7),
-        Ok(vec![(Vec::new(), Some(TooLarge::Word(101)))])
+        parse_in_chunks(&input, 7),
+        Ok(vec![(Vec::new(), Some(LimitExceeded::ArgSize(101)))])
     );
 }
 
 #[test]
-fn refused_word_takes_no_memory() {
+fn oversized_argument_is_not_buffered() {
     let mut reader = RequestReader::default();
     reader
-        .space()
+        .read_buffer()
         .extend_from_slice(b"*3\r\n$3\r\nSET\r\n$1\r\nk\r\n$500000000\r\n");
-    let refused = reader
+    let exceeded = reader
         .next(&LIMITS)
         .unwrap()
-        .and_then(|words| words.refused());
-    assert_eq!(refused, Some(TooLarge::Word(500_000_000)));
+        .and_then(|args| args.exceeded_limit());
+    assert_eq!(exceeded, Some(LimitExceeded::ArgSize(500_000_000)));
     for _ in 0..10_000 {
         assert!(reader.next(&LIMITS).unwrap().is_none());
-        reader.space().extend_from_slice(&[b'x'; 1000]);
+        reader.read_buffer().extend_from_slice(&[b'x'; 1000]);
     }
-    assert!(reader.buffer.capacity() <= 4 * READ_BYTES);
+    assert!(reader.buffer.capacity() <= 4 * READ_MIN_BYTES);
 }
 
 #[test]
-fn other_protocols_are_recognised() {
-    for (sent, error) in [
+fn malformed_input_returns_protocol_error() {
+    for (input, error) in [
         (
             &b"GET / HTTP/1.1\r\nHost: x\r\n\r\n"[..],
             ProtocolError::Http,
         ),
         (b"\x16\x03\x01\x02\x00", ProtocolError::Tls),
-        (b"*1\r\n:3\r\n", ProtocolError::BulkString),
-        (b"*1\r\n$-1\r\n", ProtocolError::Length),
-        (b"*1\r\n$3\r\nabcde", ProtocolError::BulkString),
-        (b"*1\r\n$600000000\r\n", ProtocolError::Length),
-        (b"*x\r\n", ProtocolError::Length),
-        (b"*1\n", ProtocolError::Length),
+        (b"*1\r\n:3\r\n", ProtocolError::InvalidBulkString),
+        (b"*1\r\n$-1\r\n", ProtocolError::InvalidLength),
+        (b"*1\r\n$3\r\nabcde", ProtocolError::InvalidBulkString),
+        (b"*1\r\n$600000000\r\n", ProtocolError::InvalidLength),
+        (b"*x\r\n", ProtocolError::InvalidLength),
+        (b"*1\n", ProtocolError::InvalidLength),
         (
             b"*111111111111111111111111111111111111",
-            ProtocolError::Length,
+            ProtocolError::InvalidLength,
         ),
-        (&[b'a'; INLINE_MAX_BYTES], ProtocolError::Line),
+        (&[b'a'; INLINE_MAX_BYTES], ProtocolError::InlineTooLong),
     ] {
-        assert_eq!(read(sent, sent.len()), Err(error));
+        assert_eq!(parse_in_chunks(input, input.len()), Err(error));
     }
 }
 
 proptest! {
     #[test]
-    fn requests_are_read_from_any_pieces(
+    fn requests_parse_with_any_chunk_size(
         requests in prop::collection::vec(
             prop::collection::vec(prop::collection::vec(any::<u8>(), 0..40), 1..6),
             1..6,
         ),
-        piece in 1_usize..200,
+        chunk_size in 1_usize..200,
     ) {
-        let sent: Vec<u8> = requests.iter().flat_map(|words| encode(words)).collect();
-        let expected: Vec<Read> = requests.into_iter().map(|words| (words, None)).collect();
-        prop_assert_eq!(read(&sent, piece), Ok(expected));
+        let input: Vec<u8> = requests.iter().flat_map(|args| encode(args)).collect();
+        let expected: Vec<ParsedRequest> = requests.into_iter().map(|args| (args, None)).collect();
+        prop_assert_eq!(parse_in_chunks(&input, chunk_size), Ok(expected));
     }
 
     #[test]
-    fn any_bytes_give_the_same_result_in_pieces(
-        sent in prop::collection::vec(
+    fn chunking_does_not_change_parse_result(
+        input in prop::collection::vec(
             prop_oneof![
                 Just(&b"*2\r\n"[..]), Just(&b"*9\r\n"[..]), Just(&b"$3\r\n"[..]),
                 Just(&b"abc\r\n"[..]), Just(&b"$101\r\n"[..]), Just(&b"\r\n"[..]),
@@ -157,10 +164,10 @@ proptest! {
             ],
             0..30,
         ),
-        piece in 1_usize..50,
+        chunk_size in 1_usize..50,
     ) {
-        let sent = sent.concat();
-        let (whole, pieces) = (read(&sent, sent.len().max(1)), read(&sent, piece));
-        prop_assert_eq!(whole, pieces);
+        let input = input.concat();
+        let (unchunked, chunked) = (parse_in_chunks(&input, input.len().max(1)), parse_in_chunks(&input, chunk_size));
+        prop_assert_eq!(unchunked, chunked);
     }
 }

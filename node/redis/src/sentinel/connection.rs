@@ -1,17 +1,17 @@
 //! Serves one connection to a Sentinel: its commands, and the events that it has subscribed to.
 
 use super::members::{Sentinel, SentinelEvent};
-use crate::client::shown;
+use crate::client::sanitize_name;
 use crate::commands::call::{CommandReply, is_option};
 use crate::commands::server::REDIS_VERSION;
 use crate::error::CommandError;
 use crate::limits::RequestLimits;
 use crate::reply::{ProtocolVersion, Reply};
-use crate::request::{RequestReader, Words};
-use crate::socket::{AcceptedClient, RespService};
+use crate::request::{Args, RequestReader};
+use crate::socket::{PeerInfo, RespService};
 use bytes::{Bytes, BytesMut};
-use curfew_connection::connections::InRequest;
-use curfew_connection::refusal::refuse;
+use curfew_connection::connections::RequestGuard;
+use curfew_connection::rejection::reject_connection;
 use curfew_model::domain::matches_pattern;
 use std::collections::BTreeSet;
 use std::io;
@@ -21,8 +21,8 @@ use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
 /// Maximum channels and patterns per connection.
 const SUBSCRIPTIONS_MAX: usize = 64;
 const LIMITS: RequestLimits = RequestLimits {
-    words_max: SUBSCRIPTIONS_MAX + 1,
-    ..RequestLimits::WITHOUT_KEY
+    args_max: SUBSCRIPTIONS_MAX + 1,
+    ..RequestLimits::UNAUTHENTICATED
 };
 
 impl RespService for Sentinel {
@@ -31,7 +31,7 @@ impl RespService for Sentinel {
     async fn serve(
         &self,
         mut stream: impl AsyncRead + AsyncWrite + Unpin,
-        accepted: AcceptedClient,
+        peer: PeerInfo,
         stopped: impl Future<Output = ()>,
     ) -> io::Result<()> {
         let (mut stopped, mut events) = (pin!(stopped), self.events.subscribe());
@@ -44,16 +44,18 @@ impl RespService for Sentinel {
                     // The client has missed events, so make it reconnect and query again.
                     Err(_) => break,
                 },
-                read = stream.read_buf(requests.space()) => if read? == 0 {
+                read = stream.read_buf(requests.read_buffer()) => if read? == 0 {
                     break;
                 },
                 () = &mut stopped => break,
             }
             while !client.has_quit {
                 match requests.next(&LIMITS) {
-                    Ok(Some(words)) => client.answer(self, accepted.id, words),
+                    Ok(Some(args)) => client.execute(self, peer.id, args),
                     Ok(None) => break,
-                    Err(error) => return refuse(stream, &client.out, &error.last_answer()).await,
+                    Err(error) => {
+                        return reject_connection(stream, &client.out, &error.to_reply()).await;
+                    }
                 }
             }
             stream.write_all(&client.out.split()).await?;
@@ -75,25 +77,25 @@ struct SentinelClient {
 }
 
 impl SentinelClient {
-    fn answer(&mut self, sentinel: &Sentinel, id: i64, words: Words<'_>) {
+    fn execute(&mut self, sentinel: &Sentinel, id: i64, args: Args<'_>) {
         // Mark the connection as used, so that it is not closed as idle.
-        drop(InRequest::begin());
-        let reply = match &*words.name().to_ascii_uppercase() {
-            _ if words.refused().is_some() => Err(CommandError::new(
+        drop(RequestGuard::begin());
+        let reply = match &*args.name().to_ascii_uppercase() {
+            _ if args.exceeded_limit().is_some() => Err(CommandError::new(
                 "ERR the command is too large for a Sentinel",
             )),
-            b"SUBSCRIBE" if words.len() > 1 => return self.subscribe("subscribe", words),
-            b"PSUBSCRIBE" if words.len() > 1 => return self.subscribe("psubscribe", words),
-            b"UNSUBSCRIBE" => return self.unsubscribe("unsubscribe", words),
-            b"PUNSUBSCRIBE" => return self.unsubscribe("punsubscribe", words),
-            b"SENTINEL" => sentinel.answer(words, self.is_monitor),
-            b"HELLO" => self.hello(id, words),
-            b"PING" => Ok(self.pong(words.get(1))),
+            b"SUBSCRIBE" if args.len() > 1 => return self.subscribe("subscribe", args),
+            b"PSUBSCRIBE" if args.len() > 1 => return self.subscribe("psubscribe", args),
+            b"UNSUBSCRIBE" => return self.unsubscribe("unsubscribe", args),
+            b"PUNSUBSCRIBE" => return self.unsubscribe("punsubscribe", args),
+            b"SENTINEL" => sentinel.execute(args, self.is_monitor),
+            b"HELLO" => self.hello(id, args),
+            b"PING" => Ok(self.pong(args.get(1))),
             // A Sentinel reveals only addresses, so it does not check passwords.
             b"AUTH" | b"SELECT" => Ok(Reply::OK),
             b"CLIENT" => {
-                self.is_monitor |= words.get(2) == Some(b"redis_exporter");
-                client(id, words.get(1).unwrap_or_default())
+                self.is_monitor |= args.get(2) == Some(b"redis_exporter");
+                client_command(id, args.get(1).unwrap_or_default())
             }
             b"ROLE" => {
                 let names = sentinel.names.iter().map(Reply::text).collect();
@@ -109,7 +111,7 @@ impl SentinelClient {
             }
             _ => Err(CommandError::new(format!(
                 "ERR unknown command '{}'. This port is a Sentinel; the sessions are at the address in redis.listen",
-                shown(words.name())
+                sanitize_name(args.name())
             ))),
         };
         self.send(&reply.unwrap_or_else(Reply::Error));
@@ -119,8 +121,8 @@ impl SentinelClient {
         reply.write(self.version, &mut self.out);
     }
 
-    fn hello(&mut self, id: i64, words: Words<'_>) -> CommandReply {
-        self.version = self.version.asked(words.get(1))?;
+    fn hello(&mut self, id: i64, args: Args<'_>) -> CommandReply {
+        self.version = self.version.negotiate(args.get(1))?;
         Ok(Reply::Map(vec![
             ("server", Reply::text("redis")),
             ("version", Reply::text(REDIS_VERSION)),
@@ -142,8 +144,8 @@ impl SentinelClient {
         text.map_or(Reply::Status("PONG"), Reply::Bytes)
     }
 
-    fn subscribe(&mut self, command: &str, words: Words<'_>) {
-        for name in words.from(1).map(Bytes::copy_from_slice) {
+    fn subscribe(&mut self, command: &str, args: Args<'_>) {
+        for name in args.iter_from(1).map(Bytes::copy_from_slice) {
             if self.subscriptions.len() == SUBSCRIPTIONS_MAX {
                 let error =
                     format!("ERR a connection may have at most {SUBSCRIPTIONS_MAX} subscriptions");
@@ -155,12 +157,15 @@ impl SentinelClient {
         }
     }
 
-    fn unsubscribe(&mut self, command: &str, words: Words<'_>) {
+    fn unsubscribe(&mut self, command: &str, args: Args<'_>) {
         let is_pattern = command.starts_with('p');
-        let mut names: Vec<_> = words.from(1).map(Bytes::copy_from_slice).collect();
+        let mut names: Vec<_> = args.iter_from(1).map(Bytes::copy_from_slice).collect();
         if names.is_empty() {
-            let all = self.subscriptions.iter().filter(|it| it.0 == is_pattern);
-            names.extend(all.map(|(_, name)| name.clone()));
+            let subscriptions = self
+                .subscriptions
+                .iter()
+                .filter(|entry| entry.0 == is_pattern);
+            names.extend(subscriptions.map(|(_, name)| name.clone()));
         }
         if names.is_empty() {
             self.confirm(command, None);
@@ -175,7 +180,7 @@ impl SentinelClient {
         let count = Reply::count(self.subscriptions.len());
         self.send(&Reply::Push(vec![
             Reply::text(command),
-            Reply::value(name),
+            Reply::bytes_or_nil(name),
             count,
         ]));
     }
@@ -190,7 +195,7 @@ impl SentinelClient {
                 false if name == channel => vec![Reply::text("message")],
                 _ => continue,
             };
-            message.extend([Reply::text(event.channel), Reply::text(&event.text)]);
+            message.extend([Reply::text(event.channel), Reply::text(&event.payload)]);
             Reply::Push(message).write(self.version, &mut self.out);
         }
     }
@@ -198,7 +203,7 @@ impl SentinelClient {
 
 /// `CLIENT subcommand`. Unknown subcommands must fail, because some clients would expect push
 /// messages after `OK`.
-fn client(id: i64, subcommand: &[u8]) -> CommandReply {
+fn client_command(id: i64, subcommand: &[u8]) -> CommandReply {
     if is_option(subcommand, "SETNAME") || is_option(subcommand, "SETINFO") {
         Ok(Reply::OK)
     } else if is_option(subcommand, "ID") {
@@ -206,7 +211,7 @@ fn client(id: i64, subcommand: &[u8]) -> CommandReply {
     } else {
         Err(CommandError::new(format!(
             "ERR unknown subcommand '{}'",
-            shown(subcommand)
+            sanitize_name(subcommand)
         )))
     }
 }

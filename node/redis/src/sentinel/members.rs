@@ -15,7 +15,7 @@ const EVENTS_MAX: usize = 1_024;
 #[derive(Clone)]
 pub(super) struct SentinelEvent {
     pub(super) channel: &'static str,
-    pub(super) text: String,
+    pub(super) payload: String,
 }
 
 /// State shared by a Sentinel's connections.
@@ -47,35 +47,38 @@ impl Sentinel {
     }
 
     /// Returns an error if clients should not use this node.
-    pub(super) fn check(&self) -> CommandResult<()> {
+    pub(super) fn check_availability(&self) -> CommandResult<()> {
         let node = self.redis.node.get().ok_or(CommandError::STARTING)?;
         self.redis.availability.check(node)
     }
 
     /// Returns this node's address if it is serving, and otherwise that of any member that is.
-    pub(super) fn master(&self) -> CommandResult<String> {
-        let own = self
-            .check()
+    pub(super) fn master_address(&self) -> CommandResult<String> {
+        let local = self
+            .check_availability()
             .map(|()| self.redis.availability.address.clone());
-        own.or_else(|why| {
+        local.or_else(|error| {
             let members = self.members();
             let serving = members.values().find(|member| member.is_serving);
-            serving.map(|member| member.redis.clone()).ok_or(why)
+            serving.map(|member| member.redis.clone()).ok_or(error)
         })
     }
 
     /// Records the result of polling a member. `None` means that it did not respond.
-    pub(super) fn note(&self, id: NodeId, answer: Option<RedisEndpoint>) {
-        let before = self.members().get(&id).cloned();
-        let silent = before.clone().map(|member| RedisEndpoint {
+    pub(super) fn update_member(&self, id: NodeId, response: Option<RedisEndpoint>) {
+        let previous = self.members().get(&id).cloned();
+        let unresponsive = previous.clone().map(|member| RedisEndpoint {
             is_serving: false,
             ..member
         });
-        let Some(member) = answer.or(silent) else {
+        let Some(member) = response.or(unresponsive) else {
             return;
         };
         self.members().insert(id, member.clone());
-        match (before.is_some_and(|it| it.is_serving), member.is_serving) {
+        match (
+            previous.is_some_and(|endpoint| endpoint.is_serving),
+            member.is_serving,
+        ) {
             (true, false) => self.report_down(&member.redis),
             (false, true) => self.report_up(&member),
             _ => {}
@@ -86,7 +89,7 @@ impl Sentinel {
     pub(super) fn report_down(&self, address: &str) {
         let (host, port) = host_and_port(address);
         self.publish("+sdown", |name| format!("master {name} {host} {port}"));
-        if let Ok(master) = self.master() {
+        if let Ok(master) = self.master_address() {
             let (new_host, new_port) = host_and_port(&master);
             self.publish("+switch-master", |name| {
                 format!("{name} {host} {port} {new_host} {new_port}")
@@ -100,17 +103,17 @@ impl Sentinel {
             return;
         };
         let (host, port) = host_and_port(sentinel);
-        let (own_host, own_port) = host_and_port(&self.redis.availability.address);
+        let (local_host, local_port) = host_and_port(&self.redis.availability.address);
         self.publish("+sentinel", |name| {
-            format!("sentinel {sentinel} {host} {port} @ {name} {own_host} {own_port}")
+            format!("sentinel {sentinel} {host} {port} @ {name} {local_host} {local_port}")
         });
     }
 
-    fn publish(&self, channel: &'static str, text: impl Fn(&str) -> String) {
+    fn publish(&self, channel: &'static str, format_payload: impl Fn(&str) -> String) {
         for name in &self.names {
-            let text = text(name);
+            let payload = format_payload(name);
             // There may be no subscriber.
-            let _ = self.events.send(SentinelEvent { channel, text });
+            let _ = self.events.send(SentinelEvent { channel, payload });
         }
     }
 }

@@ -5,7 +5,7 @@
 //! local Sentinel knows best whether its node is available. It lists no replicas, because PHP must
 //! read and write on the same connection.
 
-mod answers;
+mod commands;
 mod connection;
 mod members;
 mod watch;

@@ -9,64 +9,64 @@ use std::collections::BTreeSet;
 use std::sync::Weak;
 use std::time::Duration;
 
-const ROUND: Duration = Duration::from_millis(50);
+const LOCAL_CHECK_INTERVAL: Duration = Duration::from_millis(50);
 /// The delay between a member's response and the next poll.
-const MEMBER_PAUSE: Duration = Duration::from_millis(200);
+const POLL_DELAY: Duration = Duration::from_millis(200);
 /// How long a member can be unresponsive before it is considered down.
-const SILENCE_MAX_MS: u64 = 1_000;
+const POLL_TIMEOUT_MS: u64 = 1_000;
 /// How often a leaderless node disconnects its clients.
-const DISMISSAL_INTERVAL: Duration = Duration::from_secs(1);
+const DISCONNECT_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Runs until the Sentinel has stopped.
 pub(crate) async fn watch(sentinel: Weak<Sentinel>, cluster: Cluster) {
-    let (mut rounds, mut own) = (wait::ticks(ROUND), OwnNode::default());
-    let (mut questions, mut asked) = (FuturesUnordered::new(), BTreeSet::new());
-    let ask = async |id, pause| {
-        wait::sleep(pause).await;
-        (id, cluster.redis_of(id, SILENCE_MAX_MS).await)
+    let (mut ticker, mut local) = (wait::ticker(LOCAL_CHECK_INTERVAL), LocalNode::default());
+    let (mut polls, mut polled_members) = (FuturesUnordered::new(), BTreeSet::new());
+    let poll = async |id, delay| {
+        wait::sleep(delay).await;
+        (id, cluster.fetch_redis_endpoint(id, POLL_TIMEOUT_MS).await)
     };
     loop {
-        let answer = tokio::select! {
-            () = rounds.next() => None,
-            Some(answer) = questions.next() => Some(answer),
+        let response = tokio::select! {
+            () = ticker.next() => None,
+            Some(response) = polls.next() => Some(response),
         };
         let Some(sentinel) = sentinel.upgrade() else {
             return;
         };
         let mut members = cluster.member_addresses();
         members.remove(&cluster.node_id());
-        match answer {
-            Some((id, answer)) if members.contains_key(&id) => {
-                sentinel.note(id, answer);
-                questions.push(ask(id, MEMBER_PAUSE));
+        match response {
+            Some((id, response)) if members.contains_key(&id) => {
+                sentinel.update_member(id, response);
+                polls.push(poll(id, POLL_DELAY));
             }
             Some((removed, _)) => {
-                sentinel.note(removed, None);
+                sentinel.update_member(removed, None);
                 sentinel.members().remove(&removed);
-                asked.remove(&removed);
+                polled_members.remove(&removed);
             }
             None => {
-                own.publish_availability(&sentinel, &cluster);
-                let new = members.into_keys().filter(|id| asked.insert(*id));
-                questions.extend(new.map(|id| ask(id, Duration::ZERO)));
+                local.publish_availability(&sentinel, &cluster);
+                let new_members = members.into_keys().filter(|id| polled_members.insert(*id));
+                polls.extend(new_members.map(|id| poll(id, Duration::ZERO)));
             }
         }
     }
 }
 
 #[derive(Default)]
-struct OwnNode {
+struct LocalNode {
     had_leader: bool,
     was_serving: bool,
-    next_dismissal: Option<Deadline>,
+    next_disconnect: Option<Deadline>,
 }
 
-impl OwnNode {
+impl LocalNode {
     fn publish_availability(&mut self, sentinel: &Sentinel, cluster: &Cluster) {
         let (availability, node) = (&sentinel.redis.availability, sentinel.redis.node.get());
         let has_leader = node.is_some_and(|node| availability.has_leader(node));
-        let is_serving = sentinel.check().is_ok();
-        cluster.offer_redis(RedisEndpoint {
+        let is_serving = sentinel.check_availability().is_ok();
+        cluster.set_redis_endpoint(RedisEndpoint {
             redis: availability.address.clone(),
             sentinel: Some(sentinel.address.clone()),
             is_serving,
@@ -78,13 +78,13 @@ impl OwnNode {
             sentinel.report_down(&availability.address);
         }
         // Most clients query a Sentinel again only after losing their connection.
-        let is_cut_off = node.is_some() && !has_leader;
-        if is_cut_off
+        let is_partitioned = node.is_some() && !has_leader;
+        if is_partitioned
             && cluster.has_other_members() == Some(true)
-            && self.next_dismissal.is_none_or(Deadline::has_passed)
+            && self.next_disconnect.is_none_or(Deadline::has_passed)
         {
-            availability.dismiss_clients();
-            self.next_dismissal = Some(Deadline::after(DISMISSAL_INTERVAL));
+            availability.disconnect_clients();
+            self.next_disconnect = Some(Deadline::after(DISCONNECT_INTERVAL));
         }
     }
 }

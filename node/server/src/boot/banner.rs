@@ -2,8 +2,8 @@
 //! emitted as two log events.
 
 use super::ListenAddresses;
-use super::issuing::is_published;
-use super::secrets::OwnRootKey;
+use super::certificate_issuer::is_ca_published;
+use super::secrets::LocalRootKey;
 use crate::config::{CA_FILE, Config};
 use curfew_consensus::raft::Cluster;
 use curfew_platform::clock::wait;
@@ -17,7 +17,7 @@ use std::time::Duration;
 
 const LOG_TARGET: &str = "curfew_node::boot::banner";
 
-const CHECK_INTERVAL_MS: u64 = 20;
+const READY_POLL_INTERVAL_MS: u64 = 20;
 
 /// The listeners' URL schemes.
 #[derive(Clone, Copy)]
@@ -43,13 +43,13 @@ impl Schemes {
     }
 }
 
-pub(super) async fn when_ready(
+pub(super) async fn print(
     cluster: Cluster,
     addresses: ListenAddresses,
     schemes: Schemes,
     data_dir: PathBuf,
     resumed: bool,
-    root_key: Arc<OwnRootKey>,
+    root_key: Arc<LocalRootKey>,
 ) {
     let json = telemetry::log_format() == LogFormat::Json;
     if json {
@@ -60,7 +60,8 @@ pub(super) async fn when_ready(
             redis,
             sentinel,
         } = addresses;
-        let [redis, sentinel] = [redis, sentinel].map(|it| it.map(tracing::field::display));
+        let [redis, sentinel] =
+            [redis, sentinel].map(|address| address.map(tracing::field::display));
         let (version, node, data_dir) = (
             env!("CARGO_PKG_VERSION"),
             cluster.node_id(),
@@ -80,38 +81,42 @@ pub(super) async fn when_ready(
             "the node has started"
         );
     } else {
-        telemetry::print(&started(&cluster, addresses, schemes, &data_dir, resumed));
+        telemetry::print(&startup_message(
+            &cluster, addresses, schemes, &data_dir, resumed,
+        ));
     }
     while !is_serving(&cluster).await {
-        wait::sleep(Duration::from_millis(CHECK_INTERVAL_MS)).await;
+        wait::sleep(Duration::from_millis(READY_POLL_INTERVAL_MS)).await;
     }
-    while schemes.uses_ca && !is_published(&cluster, &data_dir) {
-        wait::sleep(Duration::from_millis(CHECK_INTERVAL_MS)).await;
+    while schemes.uses_ca && !is_ca_published(&cluster, &data_dir) {
+        wait::sleep(Duration::from_millis(READY_POLL_INTERVAL_MS)).await;
     }
     if json {
         let id = cluster.cluster_id().map(|id| id.to_string());
-        let root_key = holds_root_key(&cluster, &root_key).then(|| root_key.place());
+        let root_key = holds_root_key(&cluster, &root_key).then(|| root_key.location());
         tracing::info!(target: LOG_TARGET, cluster = id, root_key, "the node is ready");
     } else {
-        telemetry::print(&ready(&cluster, addresses, schemes, &root_key, resumed));
+        telemetry::print(&ready_message(
+            &cluster, addresses, schemes, &root_key, resumed,
+        ));
     }
 }
 
 /// A new cluster appears in the state shortly before its signing keys are decrypted. A single
 /// node's barrier doesn't wait for the keys, so this also waits until the entry is fully applied.
 async fn is_serving(cluster: &Cluster) -> bool {
-    let shown = {
+    let visible_index = {
         let state = cluster.view().read();
         state.cluster().map(|_| state.last_applied())
     };
-    let Some(index) = shown.filter(|_| cluster.freshness().fresh) else {
+    let Some(index) = visible_index.filter(|_| cluster.freshness().fresh) else {
         return false;
     };
-    let time_limit = Duration::from_millis(CHECK_INTERVAL_MS);
-    cluster.barrier().await.is_ok() && cluster.caught_up(index, time_limit).await.is_ok()
+    let timeout = Duration::from_millis(READY_POLL_INTERVAL_MS);
+    cluster.barrier().await.is_ok() && cluster.wait_for_applied(index, timeout).await.is_ok()
 }
 
-fn started(
+fn startup_message(
     cluster: &Cluster,
     addresses: ListenAddresses,
     schemes: Schemes,
@@ -135,7 +140,7 @@ fn started(
         sentinel,
     } = addresses;
     // An operator who exposed the peer port probably expects the API to be reachable too.
-    let why = |listener: SocketAddr| {
+    let loopback_hint = |listener: SocketAddr| {
         if !peer.ip().is_loopback() && listener.ip().is_loopback() {
             "  (this machine only: TLS is off; use --tls for remote access)"
         } else {
@@ -146,11 +151,16 @@ fn started(
         text,
         "  api    {}://{api}{}\n  admin  {}://{admin}\n  peer   {peer}",
         schemes.api,
-        why(api),
+        loopback_hint(api),
         schemes.admin
     );
     if let Some(redis) = redis {
-        let _ = writeln!(text, "  redis  {}://{redis}{}", schemes.redis, why(redis));
+        let _ = writeln!(
+            text,
+            "  redis  {}://{redis}{}",
+            schemes.redis,
+            loopback_hint(redis)
+        );
     }
     if let Some(sentinel) = sentinel {
         let _ = writeln!(text, "  sentinel {sentinel}");
@@ -166,15 +176,15 @@ fn started(
     text
 }
 
-fn holds_root_key(cluster: &Cluster, root_key: &OwnRootKey) -> bool {
+fn holds_root_key(cluster: &Cluster, root_key: &LocalRootKey) -> bool {
     cluster.view().read().root_key().copied() == root_key.hash_if_known()
 }
 
-fn ready(
+fn ready_message(
     cluster: &Cluster,
     addresses: ListenAddresses,
     schemes: Schemes,
-    root_key: &OwnRootKey,
+    root_key: &LocalRootKey,
     resumed: bool,
 ) -> String {
     let mut text = String::new();
@@ -194,23 +204,23 @@ fn ready(
         );
         return text + next_step(cluster, addresses);
     }
-    match root_key.take_made() {
+    match root_key.take_generated_key() {
         Some(key) if std::io::stdout().is_terminal() => {
             let _ = writeln!(
                 text,
                 "  root API key, shown once: {}\n  kept in {}",
                 key.reveal(),
-                root_key.place()
+                root_key.location()
             );
         }
         _ => {
-            let _ = writeln!(text, "  root API key in {}", root_key.place());
+            let _ = writeln!(text, "  root API key in {}", root_key.location());
         }
     }
     text += next_step(cluster, addresses);
     // With TLS, the examples would need a host name and CA that only the operator knows.
     if schemes.api == "http" {
-        text + &examples(addresses, &root_key.shell_source())
+        text + &examples(addresses, &root_key.shell_expression())
     } else {
         text
     }

@@ -32,13 +32,13 @@ pub enum BootError {
     Secret(String),
     /// A setting conflicts with the cluster's value.
     #[error(
-        "{key} is \"{own}\" in the settings, but \"{theirs}\" in the cluster: use the cluster's value, or remove the setting"
+        "{key} is \"{local_value}\" in the settings, but \"{cluster_value}\" in the cluster: use the cluster's value, or remove the setting"
     )]
-    OtherCluster {
+    SettingMismatch {
         /// The setting's name.
         key: &'static str,
-        own: String,
-        theirs: String,
+        local_value: String,
+        cluster_value: String,
     },
     /// The cluster did not admit this node.
     #[error("{0}")]
@@ -56,21 +56,21 @@ pub enum BootError {
 impl BootError {
     /// Returns the process exit code. systemd doesn't restart a node that exits with status 2.
     pub(super) fn exit_code(&self) -> u8 {
-        if self.may_pass() { 1 } else { 2 }
+        if self.is_transient() { 1 } else { 2 }
     }
 
     /// Whether a restart may succeed without operator action, for example because another process
     /// releases the port or frees disk space.
-    fn may_pass(&self) -> bool {
+    fn is_transient(&self) -> bool {
         match self {
-            Self::Port { cause, .. } | Self::Open(OpenError::Failed { cause, .. }) => !matches!(
+            Self::Port { cause, .. } | Self::Open(OpenError::Io { cause, .. }) => !matches!(
                 cause.kind(),
                 ErrorKind::PermissionDenied
                     | ErrorKind::ReadOnlyFilesystem
                     | ErrorKind::NotADirectory
                     | ErrorKind::InvalidInput
             ),
-            Self::Open(OpenError::Locked(_) | OpenError::Full(_))
+            Self::Open(OpenError::Locked(_) | OpenError::DiskFull(_))
             | Self::Raft(_)
             | Self::Runtime(_) => true,
             _ => false,
@@ -78,8 +78,8 @@ impl BootError {
     }
 }
 
-pub(super) fn fail(code: u8, why: &dyn std::fmt::Display) -> u8 {
-    telemetry::fatal(why);
+pub(super) fn fail(code: u8, reason: &dyn std::fmt::Display) -> u8 {
+    telemetry::log_fatal(reason);
     code
 }
 
@@ -89,31 +89,31 @@ mod tests {
     use std::path::PathBuf;
 
     #[test]
-    fn only_passing_errors_allow_a_restart() {
-        let port = |kind: ErrorKind| BootError::Port {
+    fn only_transient_errors_allow_restart() {
+        let port_error = |kind: ErrorKind| BootError::Port {
             key: "api.listen",
             address: String::new(),
             cause: kind.into(),
             variable: "",
         };
-        let open = |kind: ErrorKind| {
-            BootError::Open(OpenError::Failed {
-                doing: "open",
+        let open_error = |kind: ErrorKind| {
+            BootError::Open(OpenError::Io {
+                action: "open",
                 path: PathBuf::new(),
                 cause: kind.into(),
             })
         };
         for (error, code) in [
-            (port(ErrorKind::AddrInUse), 1),
-            (port(ErrorKind::AddrNotAvailable), 1),
-            (port(ErrorKind::PermissionDenied), 2),
-            (open(ErrorKind::Other), 1),
-            (open(ErrorKind::ReadOnlyFilesystem), 2),
+            (port_error(ErrorKind::AddrInUse), 1),
+            (port_error(ErrorKind::AddrNotAvailable), 1),
+            (port_error(ErrorKind::PermissionDenied), 2),
+            (open_error(ErrorKind::Other), 1),
+            (open_error(ErrorKind::ReadOnlyFilesystem), 2),
             (BootError::Open(OpenError::Locked(PathBuf::new())), 1),
             (
-                BootError::Open(OpenError::Forgot {
+                BootError::Open(OpenError::DataLost {
                     path: PathBuf::new(),
-                    what: String::new(),
+                    reason: String::new(),
                 }),
                 2,
             ),

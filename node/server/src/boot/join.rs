@@ -2,14 +2,14 @@
 //! node then starts normally.
 
 use super::ports::bind;
-use super::runtimes::aside;
-use super::settings::{note_member, store_settings};
+use super::runtimes::run_on_thread;
+use super::settings::{store_settings, update_member_file};
 use super::{BootError, secrets};
 use crate::config::{
-    CLUSTER_SECRET_FILE, Config, Flags, Joined, KeptFlags, MEMBERS_MAX, NodeAddress, Secret,
-    keep_secret_again,
+    CLUSTER_SECRET_FILE, Config, Flags, JoinSettings, MEMBERS_MAX, NodeAddress, SavedFlags, Secret,
+    replace_secret_file,
 };
-use curfew_consensus::raft::{self, Admitted, InvitationCode, NewNode};
+use curfew_consensus::raft::{self, InvitationCode, JoinGrant, NewNode};
 use curfew_platform::random;
 use curfew_store::{Identity, Store};
 use nix::ifaddrs::getifaddrs;
@@ -29,17 +29,21 @@ pub(super) async fn join(
     let data_dir =
         std::path::absolute(&config.node.data_dir).unwrap_or_else(|_| config.node.data_dir.clone());
     let settings = store_settings(&config);
-    let identity = aside(move || Ok(Store::identify(&settings, random::store_uuid())?)).await?;
-    if let Some(own) = identity.cluster_id().filter(|own| *own != code.cluster) {
+    let identity =
+        run_on_thread(move || Ok(Store::open_identity(&settings, random::store_uuid())?)).await?;
+    if let Some(local_cluster) = identity
+        .cluster_id()
+        .filter(|local_cluster| *local_cluster != code.cluster)
+    {
         return Err(BootError::Join(format!(
-            "the data directory {} belongs to cluster {own}, but the invitation is from cluster {}: choose an empty directory with --data-dir",
+            "the data directory {} belongs to cluster {local_cluster}, but the invitation is from cluster {}: choose an empty directory with --data-dir",
             data_dir.display(),
             code.cluster
         )));
     }
     let (peer, api) = (config.peer_address(), config.api_address());
     let node = NewNode {
-        key: secrets::open_node_key(&data_dir)?,
+        key: secrets::load_node_key(&data_dir)?,
         store_uuid: identity.store_uuid(),
         peer: peer.to_string(),
         api: api.to_string(),
@@ -50,12 +54,15 @@ pub(super) async fn join(
         peer = %peer,
         "asking the cluster to admit this node"
     );
-    let admitted = raft::join(&code, &node, listener)
+    let admission = raft::join(&code, &node, listener)
         .await
         .map_err(|error| BootError::Join(error.to_string()))?;
-    let node_id = admitted.node_id;
-    let own = flags.kept();
-    aside(move || keep(&data_dir, &identity, peer, &own, &code, admitted)).await?;
+    let node_id = admission.node_id;
+    let local_flags = flags.to_saved();
+    run_on_thread(move || {
+        save_admission(&data_dir, &identity, peer, &local_flags, &code, admission)
+    })
+    .await?;
     tracing::info!(target: LOG_TARGET, node = node_id, "the cluster has admitted this node");
     let config = Config::load(flags)?;
     check_secrets(&config)?;
@@ -64,69 +71,70 @@ pub(super) async fn join(
 
 /// Saves the admission, writing [`JoinSettings`] last to mark completion. A node that crashes
 /// before then repeats its request and gets the same response.
-fn keep(
+fn save_admission(
     data_dir: &Path,
     identity: &Identity,
     advertise: NodeAddress,
-    own: &KeptFlags,
+    local_flags: &SavedFlags,
     code: &InvitationCode,
-    admitted: Admitted,
+    admission: JoinGrant,
 ) -> Result<(), BootError> {
-    let failed = |path: PathBuf, error: std::io::Error| {
+    let write_error = |path: PathBuf, error: std::io::Error| {
         BootError::Join(format!(
             "{} cannot be written: {error}; fix the problem, then run `curfew join` again with the same data directory",
             path.display()
         ))
     };
-    let Admitted {
+    let JoinGrant {
         node_id,
         secrets,
         members,
         inherited,
-    } = admitted;
+    } = admission;
     let secrets: Vec<_> = secrets
         .iter()
         .map(|secret| String::from_utf8_lossy(secret).into_owned())
         .collect();
     let path = data_dir.join(CLUSTER_SECRET_FILE);
-    keep_secret_again(&path, &Secret::new(secrets.join("\n")))
-        .map_err(|error| failed(path, error))?;
+    replace_secret_file(&path, &Secret::new(secrets.join("\n")))
+        .map_err(|error| write_error(path, error))?;
     identity
         .set_cluster_id(code.cluster)
-        .map_err(|error| failed(data_dir.join("cluster"), error))?;
-    let kept = KeptFlags {
-        tls: own.tls.or(Some(inherited.tls)),
-        redis: own.redis.or(Some(inherited.redis)),
+        .map_err(|error| write_error(data_dir.join("cluster"), error))?;
+    let flags = SavedFlags {
+        tls: local_flags.tls.or(Some(inherited.tls)),
+        redis: local_flags.redis.or(Some(inherited.redis)),
         advertise: None,
     };
-    kept.keep(data_dir)
-        .map_err(|error| failed(data_dir.to_owned(), error))?;
+    flags
+        .save(data_dir)
+        .map_err(|error| write_error(data_dir.to_owned(), error))?;
     // A former member may have used this machine's address.
-    let others = members
+    let other_members = members
         .iter()
         .filter_map(|member| member.parse().ok())
         .filter(|member| *member != advertise);
-    let joined = Joined {
+    let join_settings = JoinSettings {
         node_id,
-        members: others.take(MEMBERS_MAX).collect(),
+        members: other_members.take(MEMBERS_MAX).collect(),
         advertise: Some(advertise),
     };
-    joined
-        .keep(data_dir)
-        .map_err(|error| failed(data_dir.to_owned(), error))?;
-    note_member(data_dir, Some((node_id, code.cluster)));
+    join_settings
+        .save(data_dir)
+        .map_err(|error| write_error(data_dir.to_owned(), error))?;
+    update_member_file(data_dir, Some((node_id, code.cluster)));
     Ok(())
 }
 
 /// Checks that the configured cluster secret matches the one received from the cluster, because the
 /// configured one takes precedence.
 fn check_secrets(config: &Config) -> Result<(), BootError> {
-    let given =
+    let received_secrets =
         std::fs::read_to_string(config.node.data_dir.join(CLUSTER_SECRET_FILE)).unwrap_or_default();
-    let found = config.secrets()?.cluster;
-    if found
+    let configured_secrets = config.secrets()?.cluster;
+    if configured_secrets
         .iter()
-        .any(|secret| given.lines().any(|line| line == secret.reveal()))
+        .any(|secret| received_secrets.lines().any(|line| line == secret.reveal()))
     {
         return Ok(());
     }
@@ -140,16 +148,16 @@ fn check_secrets(config: &Config) -> Result<(), BootError> {
 ///
 /// # Errors
 /// Fails unless this machine has exactly one externally reachable address.
-pub fn address_for_members(
+pub fn detect_peer_address(
     config: &Config,
     code: &InvitationCode,
 ) -> Result<Option<NodeAddress>, BootError> {
-    let is_here = code.addresses.iter().all(|address| {
+    let is_local_cluster = code.addresses.iter().all(|address| {
         address
             .parse::<NodeAddress>()
             .is_ok_and(|address| address.is_loopback())
     });
-    if config.tells_peer_address() || is_here {
+    if config.has_peer_address() || is_local_cluster {
         return Ok(None);
     }
     let addresses = machine_addresses().map_err(|error| {
@@ -158,21 +166,21 @@ pub fn address_for_members(
     let route = code
         .addresses
         .iter()
-        .find_map(|member| raft::address_towards(member));
-    choose(&addresses, route).map(Some)
+        .find_map(|member| raft::outbound_ip(member));
+    choose_address(&addresses, route).map(Some)
 }
 
-fn choose(addresses: &[IpAddr], route: Option<IpAddr>) -> Result<NodeAddress, BootError> {
-    let refuse = |why: String| Err(BootError::Join(why));
+fn choose_address(addresses: &[IpAddr], route: Option<IpAddr>) -> Result<NodeAddress, BootError> {
+    let fail = |message: String| Err(BootError::Join(message));
     match addresses {
         [] => {
-            refuse("this machine has only loopback addresses: connect it to a network, or set the address of this node with --advertise".to_owned())
+            fail("this machine has only loopback addresses: connect it to a network, or set the address of this node with --advertise".to_owned())
         }
-        [one] => Ok(NodeAddress::of_peer(*one)),
-        several => {
-            let example = route.filter(|route| several.contains(route)).unwrap_or(several[0]);
-            let list: Vec<_> = several.iter().map(ToString::to_string).collect();
-            refuse(format!(
+        [address] => Ok(NodeAddress::with_default_peer_port(*address)),
+        candidates => {
+            let example = route.filter(|route| candidates.contains(route)).unwrap_or(candidates[0]);
+            let list: Vec<_> = candidates.iter().map(ToString::to_string).collect();
+            fail(format!(
                 "this machine has several addresses ({}): choose one that the other nodes can reach, for example with --advertise {example}",
                 list.join(", ")
             ))
@@ -182,7 +190,7 @@ fn choose(addresses: &[IpAddr], route: Option<IpAddr>) -> Result<NodeAddress, Bo
 
 /// Returns this machine's routable IPv4 addresses, or its IPv6 addresses if there are none.
 fn machine_addresses() -> std::io::Result<Vec<IpAddr>> {
-    let mut found: Vec<IpAddr> = (getifaddrs().map_err(std::io::Error::from)?)
+    let mut addresses: Vec<IpAddr> = (getifaddrs().map_err(std::io::Error::from)?)
         .filter_map(|interface| {
             let address = interface.address?;
             let v4 = address
@@ -196,12 +204,12 @@ fn machine_addresses() -> std::io::Result<Vec<IpAddr>> {
         })
         .filter(|ip| !ip.is_loopback() && !is_link_local(*ip))
         .collect();
-    found.sort_unstable();
-    found.dedup();
-    if found.iter().any(IpAddr::is_ipv4) {
-        found.retain(IpAddr::is_ipv4);
+    addresses.sort_unstable();
+    addresses.dedup();
+    if addresses.iter().any(IpAddr::is_ipv4) {
+        addresses.retain(IpAddr::is_ipv4);
     }
-    Ok(found)
+    Ok(addresses)
 }
 
 fn is_link_local(ip: IpAddr) -> bool {
@@ -219,22 +227,22 @@ mod tests {
     fn join_needs_exactly_one_machine_address() {
         let ip = |text: &str| text.parse::<IpAddr>().unwrap();
         assert_eq!(
-            choose(&[ip("10.0.0.2")], None).unwrap().as_str(),
+            choose_address(&[ip("10.0.0.2")], None).unwrap().as_str(),
             "10.0.0.2:7402"
         );
         assert_eq!(
-            choose(&[ip("fd00::2")], None).unwrap().as_str(),
+            choose_address(&[ip("fd00::2")], None).unwrap().as_str(),
             "[fd00::2]:7402"
         );
-        let several = choose(&[ip("10.0.0.2"), ip("172.17.0.1")], Some(ip("172.17.0.1")))
+        let message = choose_address(&[ip("10.0.0.2"), ip("172.17.0.1")], Some(ip("172.17.0.1")))
             .unwrap_err()
             .to_string();
         assert!(
-            several.contains("10.0.0.2, 172.17.0.1") && several.contains("--advertise 172.17.0.1"),
-            "{several}"
+            message.contains("10.0.0.2, 172.17.0.1") && message.contains("--advertise 172.17.0.1"),
+            "{message}"
         );
         assert!(
-            choose(&[], None)
+            choose_address(&[], None)
                 .unwrap_err()
                 .to_string()
                 .contains("--advertise")

@@ -1,7 +1,7 @@
 //! Starts, drains, and stops the HTTP and Redis listeners together.
 
 use curfew_connection::server::RunningServer;
-use curfew_http::{ApiDeps, HttpListeners, ListenerDeps, StartProgress};
+use curfew_http::{ApiDeps, HttpListeners, ListenerDeps, StartupProgress};
 use curfew_redis::listener::{RedisListener, RunningRedis};
 use futures::future::{join, join_all};
 use std::io;
@@ -17,8 +17,11 @@ impl Listeners {
     /// Starts the listeners. Until [`Self::open`], they report that the node is starting. Must be
     /// called on an actix system.
     pub(super) fn start(http: ListenerDeps, redis: Option<RedisListener>) -> io::Result<Self> {
-        let (connections_max, clock, timing) =
-            (http.shares.redis, http.clock.clone(), http.settings.timing);
+        let (connections_max, clock, timing) = (
+            http.connection_limits.redis,
+            http.clock.clone(),
+            http.settings.timing,
+        );
         Ok(Self {
             http: HttpListeners::start(http)?,
             redis: redis
@@ -28,7 +31,7 @@ impl Listeners {
     }
 
     /// Returns a handle for reporting startup progress.
-    pub(super) fn progress(&self) -> StartProgress {
+    pub(super) fn progress(&self) -> StartupProgress {
         self.http.progress()
     }
 

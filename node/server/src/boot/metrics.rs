@@ -12,14 +12,14 @@ use std::sync::{Mutex, PoisonError};
 
 #[allow(
     clippy::cast_precision_loss,
-    reason = "a gauge is a float; indexes and counts stay exact far beyond what a node reaches"
+    reason = "indexes and counts are small enough to be exact as f64"
 )]
 fn float(n: u64) -> f64 {
     n as f64
 }
 
-fn flag(yes: bool) -> f64 {
-    if yes { 1.0 } else { 0.0 }
+fn flag(is_set: bool) -> f64 {
+    if is_set { 1.0 } else { 0.0 }
 }
 
 pub(super) fn register(
@@ -29,7 +29,7 @@ pub(super) fn register(
     actors: &Actors,
     disk: Health,
 ) {
-    let (raft, feed, seen) = (cluster.clone(), hub.clone(), actors.clone());
+    let (raft, feed, actor_pool) = (cluster.clone(), hub.clone(), actors.clone());
     // Register the counters up front so that they report 0 instead of being absent.
     for name in [
         names::SESSIONS_STARTED_TOTAL,
@@ -55,22 +55,22 @@ pub(super) fn register(
     for alg in Alg::ALL {
         counter!(names::JWT_ISSUED_TOTAL, "alg" => alg.name()).increment(0);
     }
-    let (lags_told, stores_told) = (Mutex::default(), Mutex::default());
-    let logouts_told = Mutex::default();
+    let (reported_peers, reported_applications) = (Mutex::default(), Mutex::default());
+    let reported_series = Mutex::default();
     telemetry.on_scrape(move || {
-        raft_and_state(&raft);
-        tell_lags(&raft, &lags_told);
-        tell_stores(&raft, &stores_told);
-        tell_logouts(&raft, &logouts_told);
-        store(&disk);
-        gauge!(names::REVOCATION_CONFIRMS_UNDER_WAY).set(float(raft.confirms_under_way()));
+        record_cluster_metrics(&raft);
+        record_replication_lag(&raft, &reported_peers);
+        record_stored_sessions(&raft, &reported_applications);
+        record_providers_and_webhooks(&raft, &reported_series);
+        record_store_metrics(&disk);
+        gauge!(names::REVOCATION_CONFIRMS_UNDER_WAY).set(float(raft.confirms_in_flight()));
         let hub = feed.stats();
         gauge!(names::FEED_SUBSCRIBERS).set(float(hub.subscribers));
         gauge!(names::FEED_LAG_ENTRIES).set(float(hub.lag_max));
         counter!(names::FEED_EVENTS_TOTAL).absolute(hub.events_total);
         counter!(names::FEED_RESYNCS_TOTAL).absolute(hub.resyncs_total);
         counter!(names::FEED_DROPPED_TOTAL).absolute(hub.dropped_total);
-        let actors = seen.observe();
+        let actors = actor_pool.stats();
         gauge!(names::ACTORS_LIVE).set(float(actors.live));
         counter!(names::ACTORS_WOKEN_TOTAL).absolute(actors.woken);
         counter!(names::ACTORS_SLEPT_TOTAL).absolute(actors.slept);
@@ -82,7 +82,7 @@ pub(super) fn register(
 
 /// Records each peer's replication lag. Former peers are reset to 0, because a stale gauge would
 /// keep an alert firing forever.
-fn tell_lags(cluster: &Cluster, reported: &Mutex<BTreeSet<NodeId>>) {
+fn record_replication_lag(cluster: &Cluster, reported: &Mutex<BTreeSet<NodeId>>) {
     let lags: BTreeMap<_, _> = cluster.replication_lags().into_iter().collect();
     let mut reported = reported.lock().unwrap_or_else(PoisonError::into_inner);
     reported.extend(lags.keys());
@@ -93,14 +93,14 @@ fn tell_lags(cluster: &Cluster, reported: &Mutex<BTreeSet<NodeId>>) {
 }
 
 /// Records stored session counts for every application seen since startup.
-fn tell_stores(cluster: &Cluster, reported: &Mutex<BTreeSet<String>>) {
+fn record_stored_sessions(cluster: &Cluster, reported: &Mutex<BTreeSet<String>>) {
     let (mut reported, state) = (
         reported.lock().unwrap_or_else(PoisonError::into_inner),
         cluster.view().read(),
     );
     reported.extend(state.stored_counts().keys().cloned());
     for application in &*reported {
-        let counts = state.stored_in(application);
+        let counts = state.application_stored_counts(application);
         for (name, count) in [
             (names::STORED_SESSIONS, counts.sessions),
             (names::STORED_SESSIONS_WITH_USER, counts.with_user),
@@ -117,18 +117,18 @@ fn tell_stores(cluster: &Cluster, reported: &Mutex<BTreeSet<String>>) {
 type Series = (&'static str, &'static str, String);
 
 /// Gauges of removed providers and webhooks are reset to 0 so that their alerts resolve.
-fn tell_logouts(cluster: &Cluster, reported: &Mutex<BTreeMap<Series, u64>>) {
+fn record_providers_and_webhooks(cluster: &Cluster, reported: &Mutex<BTreeMap<Series, u64>>) {
     let mut reported = reported.lock().unwrap_or_else(PoisonError::into_inner);
     reported.values_mut().for_each(|value| *value = 0);
     let (now, state) = (cluster.now(), cluster.view().read());
-    for added in state.providers() {
+    for entry in state.providers() {
         let series = (
             names::PROVIDER_FAILING,
             "provider",
-            added.provider.name.clone(),
+            entry.provider.name.clone(),
         );
-        reported.insert(series, added.attempts.is_failing.into());
-        counter!(names::PROVIDER_TOKENS_TOTAL, "provider" => added.provider.name.clone(), "result" => "failed").increment(0);
+        reported.insert(series, entry.attempts.is_failing.into());
+        counter!(names::PROVIDER_TOKENS_TOTAL, "provider" => entry.provider.name.clone(), "result" => "failed").increment(0);
     }
     for webhook in state.webhooks() {
         let (backlog, attempts) = (state.backlog(webhook), &webhook.attempts);
@@ -146,7 +146,7 @@ fn tell_logouts(cluster: &Cluster, reported: &Mutex<BTreeMap<Series, u64>>) {
             (
                 names::WEBHOOK_LAST_ERROR_TIMESTAMP_SECONDS,
                 attempts
-                    .failed
+                    .last_failure
                     .as_ref()
                     .map_or(0, |(at, _)| at.unix_seconds()),
             ),
@@ -154,12 +154,12 @@ fn tell_logouts(cluster: &Cluster, reported: &Mutex<BTreeMap<Series, u64>>) {
             reported.insert((name, "webhook", webhook.name.clone()), value);
         }
     }
-    for ((name, label, of), value) in &*reported {
-        gauge!(*name, *label => of.clone()).set(float(*value));
+    for ((name, label, label_value), value) in &*reported {
+        gauge!(*name, *label => label_value.clone()).set(float(*value));
     }
 }
 
-fn raft_and_state(cluster: &Cluster) {
+fn record_cluster_metrics(cluster: &Cluster) {
     let node = cluster.node_status();
     for (role, name) in [
         (Role::Leader, "leader"),
@@ -175,7 +175,7 @@ fn raft_and_state(cluster: &Cluster) {
     gauge!(names::RAFT_APPLIED_INDEX).set(float(node.applied_index.unwrap_or(0)));
     gauge!(names::RAFT_SNAPSHOT_INDEX).set(float(node.snapshot_index.unwrap_or(0)));
     gauge!(names::RAFT_PURGED_INDEX).set(float(node.purged_index.unwrap_or(0)));
-    let (voters, tolerance) = cluster.voters();
+    let (voters, tolerance) = cluster.voter_counts();
     gauge!(names::RAFT_VOTERS).set(float(voters as u64));
     gauge!(names::RAFT_FAILURE_TOLERANCE)
         .set(tolerance.map_or(f64::NAN, |voters| float(voters as u64)));
@@ -188,39 +188,43 @@ fn raft_and_state(cluster: &Cluster) {
     });
     #[allow(
         clippy::cast_precision_loss,
-        reason = "an offset of clocks stays exact far beyond what is possible"
+        reason = "clock offsets are small enough to be exact as f64"
     )]
     let offset = cluster.clock_offset_ms() as f64 / 1000.0;
     gauge!(names::RAFT_CLOCK_OFFSET_SECONDS).set(offset);
-    gauge!(names::RAFT_CLOCK_STEPPED).set(flag(cluster.clock_disbelief().is_some()));
+    gauge!(names::RAFT_CLOCK_STEPPED).set(flag(cluster.clock_rejection().is_some()));
     counter!(names::RAFT_LEADER_CHANGES_TOTAL).absolute(cluster.leader_changes());
     let now = cluster.now();
-    let parts = cluster.with_readiness(|it| it.parts.clone());
-    let lag_ms = parts.as_ref().map_or(0, |it| now.ms_since(it.until));
+    let archive = cluster.with_readiness(|readiness| readiness.archive.clone());
+    let lag_ms = archive
+        .as_ref()
+        .map_or(0, |status| now.ms_since(status.complete_until));
     gauge!(names::BACKUP_LAG_SECONDS).set(float(lag_ms) / 1000.0);
-    gauge!(names::BACKUP_GAP).set(flag(parts.is_some_and(|it| it.has_gap)));
-    let seen = cluster.other_cluster().map(|other| other.old);
+    gauge!(names::BACKUP_GAP).set(flag(archive.is_some_and(|status| status.has_gap)));
+    let old_cluster = cluster.other_cluster().map(|other| other.old);
     for (old, label) in [
         (OldCluster::This, "this"),
         (OldCluster::Other, "other"),
         (OldCluster::Unknown, "unknown"),
     ] {
-        gauge!(names::OTHER_CLUSTER_SEEN, "old" => label).set(flag(seen == Some(old)));
+        gauge!(names::OTHER_CLUSTER_SEEN, "old" => label).set(flag(old_cluster == Some(old)));
     }
     let state = cluster.view().read();
-    let is_almost_full = state.last_places_for_logins(now).is_some();
+    let is_almost_full = state.login_capacity_if_low(now).is_some();
     gauge!(names::SESSIONS_ALMOST_FULL).set(flag(is_almost_full));
-    gauge!(names::SESSIONS_ACTIVE).set(float(state.active_sessions()));
-    gauge!(names::SESSIONS_VISITORS).set(float(state.visitors()));
+    gauge!(names::SESSIONS_ACTIVE).set(float(state.active_session_count()));
+    gauge!(names::SESSIONS_VISITORS).set(float(state.anonymous_session_count()));
     gauge!(names::SESSION_DATA_BYTES).set(float(state.data_bytes()));
-    gauge!(names::KEYED_WRITES).set(float(state.keyed_writes()));
-    gauge!(names::SESSIONS_TOMBSTONES).set(float(state.tombstones()));
-    let ca_expiry = state.cas().map(|cas| cas.signing.expires_at.unix_seconds());
+    gauge!(names::KEYED_WRITES).set(float(state.idempotent_write_count()));
+    gauge!(names::SESSIONS_TOMBSTONES).set(float(state.tombstone_count()));
+    let ca_expiry = state
+        .ca_ring()
+        .map(|ca_ring| ca_ring.signing.expires_at.unix_seconds());
     gauge!(names::CA_EXPIRATION_TIMESTAMP_SECONDS).set(ca_expiry.map_or(f64::INFINITY, float));
-    keys(state.keyring(), now);
+    record_key_metrics(state.keyring(), now);
 }
 
-fn keys(keyring: &Keyring, now: Timestamp) {
+fn record_key_metrics(keyring: &Keyring, now: Timestamp) {
     let states = ["next", "signing", "verifying", "retired", "withdrawn"];
     for name in states {
         gauge!(names::KEYS, "state" => name).set(float(
@@ -231,19 +235,19 @@ fn keys(keyring: &Keyring, now: Timestamp) {
                 .count() as u64,
         ));
     }
-    if let Some(from) = keyring.signing().and_then(|signer| signer.signs_from) {
+    if let Some(signs_from) = keyring.signing().and_then(|signer| signer.signs_from) {
         #[allow(
             clippy::cast_precision_loss,
-            reason = "an age in milliseconds stays exact far beyond what is possible"
+            reason = "key ages are small enough to be exact as f64"
         )]
-        gauge!(names::KEYS_SIGNER_AGE_SECONDS).set(now.ms_since(from) as f64 / 1000.0);
+        gauge!(names::KEYS_SIGNER_AGE_SECONDS).set(now.ms_since(signs_from) as f64 / 1000.0);
     }
 }
 
-fn store(disk: &Health) {
+fn record_store_metrics(disk: &Health) {
     let stats = disk.stats();
     gauge!(names::STORE_FREE_BYTES).set(float(disk.free_space()));
-    gauge!(names::STORE_FULL_IN_SECONDS).set(float(Stats::get(&stats.full_in_seconds)));
+    gauge!(names::STORE_FULL_IN_SECONDS).set(float(Stats::get(&stats.seconds_until_full)));
     gauge!(names::STORE_ROWS_BYTES).set(float(Stats::get(&stats.rows_bytes)));
     gauge!(names::STORE_TABLES_BYTES).set(float(Stats::get(&stats.tables_bytes)));
     counter!(names::STORE_SYNCS_TOTAL).absolute(Stats::get(&stats.syncs));

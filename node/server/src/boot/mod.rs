@@ -11,17 +11,17 @@
 
 mod backups;
 mod banner;
+mod certificate_issuer;
 mod data_dir;
 mod error;
+mod event_listener;
 #[cfg(target_os = "linux")]
 mod huge_pages;
-mod issuing;
 mod join;
-mod listener;
 mod listeners;
 mod metrics;
 mod ports;
-mod provision;
+mod production_readiness;
 pub(crate) mod recovery;
 mod rejoin;
 mod runtimes;
@@ -30,50 +30,51 @@ pub mod serve;
 mod settings;
 
 pub use backups::directory::check_backup_directory;
-pub use backups::files::{BackupFiles, NewBackup};
+pub use backups::files::{BackupFiles, PendingBackup};
 pub use backups::inventory::{Destination, Inventory, StoredCluster};
 pub use error::BootError;
-pub use join::address_for_members;
+pub use join::detect_peer_address;
 pub use ports::ListenAddresses;
-pub use recovery::ended::Exported;
-pub use recovery::recover_clock::{ClockRequest, RECOVER_CLOCK_FILE, RecoverClockRequest};
+pub use recovery::recover_clock::{ClockAction, RECOVER_CLOCK_FILE, RecoverClockRequest};
 pub use recovery::recover_quorum::{
-    DroppedEntries, RecoveryPlan, Remains, examine, recover_quorum,
+    DroppedEntries, RecoveryPlan, SurvivorReport, inspect_survivor, recover_quorum,
 };
 pub use recovery::reset_root::ResetRootRequest;
 pub use recovery::restore::{
-    KeptState, Restored, RestoredCa, can_restore, count_encrypted, read_backup, restore,
+    RestoreSummary, RestoredCa, RetainedState, check_restore_target, count_encrypted, read_backup,
+    restore,
 };
 pub use recovery::restore_point::RestorePoint;
+pub use recovery::revocation_replay::ReplaySummary;
 
-use crate::config::{Config, TlsOfListeners};
+use crate::config::{Config, ListenerCertificates};
 use arc_swap::ArcSwapOption;
 use backups::tasks::BackupTasks;
-use curfew_connection::shown::ShownCertificates;
+use curfew_connection::certificate_tracker::CertificateTracker;
 use curfew_connection::tls::IssuedCertificate;
 use curfew_consensus::feed::Hub;
-use curfew_consensus::raft::{Cluster, MakeInit, Parts};
+use curfew_consensus::raft::{Cluster, ClusterParams, InitFactory};
 use curfew_crypto::secret::SecretRing;
 use curfew_crypto::tokens;
 use curfew_http::{ApiDeps, ListenerDeps};
 use curfew_model::command::Init;
 use curfew_model::domain::{ClusterId, Timestamp};
 use curfew_platform::clock::{Clock, ClusterClock, wait};
-use curfew_platform::open_files::Shares;
+use curfew_platform::open_files::ConnectionLimits;
 use curfew_platform::random;
 use curfew_service::actors::Actors;
-use curfew_service::node::SigningKeySource;
+use curfew_service::service::SigningKeySource;
 use curfew_state::View;
 use curfew_store::{Health, Log};
 use curfew_telemetry::{Telemetry, silence_raft};
 use data_dir::{DataDir, recover};
-use listener::{EventListener, SigningKeyWatch};
+use event_listener::{EventListener, SigningKeyWatcher};
 use listeners::Listeners;
 use ports::Ports;
-use runtimes::{OwnRuntime, aside};
+use runtimes::{DedicatedRuntime, run_on_thread};
 use settings::{
-    actors_settings, api_settings, check_cluster_settings, feed_settings, note_formed,
-    raft_settings, redis_listener, watch_identity, workers,
+    actor_settings, api_settings, check_cluster_settings, feed_settings, log_setting_mismatches,
+    persist_cluster_metadata, raft_settings, redis_listener, worker_counts,
 };
 use std::net::TcpListener;
 use std::sync::Arc;
@@ -85,11 +86,11 @@ const LOG_TARGET: &str = "curfew_node::boot";
 /// How long `/readyz` fails before the listeners stop accepting connections.
 const DRAIN_NOTICE_MS: u64 = 300;
 /// How long shutdown waits for pending audit log entries.
-const AUDIT_SECONDS: u64 = 2;
+const AUDIT_TIMEOUT_SECONDS: u64 = 2;
 /// How long shutdown waits for Raft and the store.
-const STOP_SECONDS: u64 = 3;
+const STOP_TIMEOUT_SECONDS: u64 = 3;
 /// How often a failed node checks whether its commit index is durable.
-const COMMIT_MARK_CHECK_MS: u64 = 20;
+const COMMIT_POLL_INTERVAL_MS: u64 = 20;
 
 /// A running node.
 pub struct Node {
@@ -97,12 +98,12 @@ pub struct Node {
     actors: Actors,
     listeners: Listeners,
     backups: BackupTasks,
-    runtimes: [OwnRuntime; 2],
+    runtimes: [DedicatedRuntime; 2],
     addresses: ListenAddresses,
     data_dir: DataDir,
     resumed: bool,
     shutdown_delay: Duration,
-    died: oneshot::Receiver<String>,
+    fatal_error: oneshot::Receiver<String>,
 }
 
 impl Node {
@@ -112,24 +113,24 @@ impl Node {
     /// # Errors
     /// See [`BootError`]. After an error, no part of the node is left running.
     pub async fn start(config: Config, telemetry: Telemetry) -> Result<Self, BootError> {
-        let issued = IssuedCertificate::default();
-        let tls = read_certificates(config.clone(), issued.clone()).await?;
+        let issued_certificate = IssuedCertificate::default();
+        let tls = read_certificates(config.clone(), issued_certificate.clone()).await?;
         // If a system service now runs this node, report that instead of the port conflict.
         let ports = Ports::bind(&config).or_else(|error| {
             config
-                .keeps_its_cluster()
+                .check_for_data_loss()
                 .map_err(BootError::from)
                 .and(Err(error))
         })?;
         let addresses = ports.addresses()?;
-        let shares = Shares::now(workers(&config));
-        let mut shown = ShownCertificates::default();
-        let api_tls = shown.follow("api", tls.api);
-        let admin_tls = shown.follow("admin", tls.admin);
-        let redis_tls = shown.follow("redis", tls.redis.filter(|_| ports.redis.is_some()));
+        let connection_limits = ConnectionLimits::for_current_process(worker_counts(&config));
+        let mut certificates = CertificateTracker::default();
+        let api_tls = certificates.track("api", tls.api);
+        let admin_tls = certificates.track("admin", tls.admin);
+        let redis_tls = certificates.track("redis", tls.redis.filter(|_| ports.redis.is_some()));
         let redis = redis_listener(&config, (ports.redis, ports.sentinel), redis_tls);
-        let disabled = config.disabled_tasks().warning();
-        for warning in config.field_warnings().chain(disabled) {
+        let disabled_tasks_warning = config.disabled_tasks().warning();
+        for warning in config.user_field_warnings().chain(disabled_tasks_warning) {
             tracing::warn!(target: LOG_TARGET, "{warning}");
         }
         let (settings, clock, metrics) =
@@ -139,8 +140,8 @@ impl Node {
             admin: ports.admin,
             api_tls,
             admin_tls,
-            shown,
-            shares,
+            certificates,
+            connection_limits,
             settings,
             clock,
             telemetry: metrics,
@@ -148,30 +149,30 @@ impl Node {
         let listeners =
             Listeners::start(http, redis).map_err(|error| BootError::Runtime(error.to_string()))?;
         // Boxed, because the compiler limits how deep futures may nest.
-        let started = Box::pin(Self::start_behind(
+        let result = Box::pin(Self::start_components(
             listeners.clone(),
             ports.peer,
             addresses,
-            shares,
+            connection_limits,
             config,
-            issued,
+            issued_certificate,
             telemetry,
         ))
         .await;
-        if started.is_err() {
+        if result.is_err() {
             listeners.abort().await;
         }
-        started
+        result
     }
 
     /// Starts the remaining components and connects them to the running listeners.
-    async fn start_behind(
+    async fn start_components(
         listeners: Listeners,
         peer_listener: TcpListener,
         addresses: ListenAddresses,
-        shares: Shares,
+        connection_limits: ConnectionLimits,
         config: Config,
-        issued: IssuedCertificate,
+        issued_certificate: IssuedCertificate,
         telemetry: Telemetry,
     ) -> Result<Self, BootError> {
         let progress = listeners.progress();
@@ -180,59 +181,70 @@ impl Node {
             ca_pem: config.outbound_cas()?,
         };
         progress.set("opening the store");
-        config.keeps_its_cluster()?;
-        let (data_dir, opened) = DataDir::open(&config).await?;
-        let (resumed, disk, log) = (opened.resumed, opened.health.clone(), opened.log.clone());
+        config.check_for_data_loss()?;
+        let (data_dir, store) = DataDir::open(&config).await?;
+        let (resumed, disk, log) = (
+            store.already_existed,
+            store.health.clone(),
+            store.log.clone(),
+        );
         #[cfg(target_os = "linux")]
-        tokio::spawn(huge_pages::allow_while_large(disk.clone()));
+        tokio::spawn(huge_pages::enable_for_large_state(disk.clone()));
         progress.set(disk.load_progress());
-        let (opened, recovered) = recover(opened, &config).await?;
+        let (store, recovered) = recover(store, &config).await?;
         let changes = recovered.changes.clone();
         check_cluster_settings(&config, &recovered.view.read())?;
-        config.fits_data_dir()?;
+        config.check_against_data_dir()?;
         let clock = Clock::system();
         let hub = Hub::new(
             recovered.view.clone(),
             clock.clone(),
-            feed_settings(&config, shares),
+            feed_settings(&config, connection_limits),
         );
-        let (keys, facts) = open_signing_keys(&recovered.view, &data_dir.ring, &hub);
+        let (keys, event_listener) = load_signing_keys(&recovered.view, &data_dir.ring, &hub);
         progress.set("starting Raft");
-        let (raft, handshakes) = (OwnRuntime::new("raft")?, OwnRuntime::new("handshakes")?);
-        let parts = Parts {
+        let (raft, handshakes) = (
+            DedicatedRuntime::new("raft")?,
+            DedicatedRuntime::new("handshakes")?,
+        );
+        let parts = ClusterParams {
             settings: raft_settings(&config, addresses)?,
-            opened,
+            store,
             recovered,
             secret: data_dir.ring.clone(),
             node_key: data_dir.node_key.clone(),
             clock: clock.clone(),
             time: ClusterClock::new(clock.clone()),
-            listener: facts.clone(),
+            listener: event_listener.clone(),
             hub: hub.clone(),
             init: make_init(&config, &data_dir),
             peer_listener,
-            handshakes: handshakes.runtime().handle().clone(),
+            handshake_runtime: handshakes.runtime().handle().clone(),
         };
         let cluster = start_cluster(&raft, parts).await?;
         // Log a restore only after Raft has started. If startup fails earlier, the next start logs
         // it.
-        recovery::restore::audit(&data_dir.path, cluster.cluster_id());
-        let actors = Actors::start_up(
+        recovery::restore::log_audit_message(&data_dir.path, cluster.cluster_id());
+        let actors = Actors::start(
             cluster.clone(),
             keys.clone(),
             data_dir.ring.clone(),
-            actors_settings(&config),
+            actor_settings(&config),
         );
-        facts.set_actors(actors.clone());
+        event_listener.set_actors(actors.clone());
         metrics::register(&telemetry, &cluster, &hub, &actors, disk.clone());
         if config.uses_ca() {
-            let issuer = issuing::Issuer::new(&config, data_dir.ring.clone(), issued);
+            let issuer = certificate_issuer::CertificateIssuer::new(
+                &config,
+                data_dir.ring.clone(),
+                issued_certificate,
+            );
             raft.spawn(issuer.run(cluster.clone()));
         }
         let backups = BackupTasks::start(&raft, &cluster, &config, &data_dir.ring, changes).await;
         start_tasks(&raft, &cluster, &hub, &config, &data_dir).await;
         let shutdown_delay = Duration::from_secs(config.node.shutdown_delay_seconds);
-        let died = watch_failures(&raft, &cluster, disk, log);
+        let fatal_error = watch_failures(&raft, &cluster, disk, log);
         listeners.open(ApiDeps {
             cluster: cluster.clone(),
             actors: actors.clone(),
@@ -241,7 +253,7 @@ impl Node {
             clock,
             log_key: data_dir.ring.log_key(),
             secrets: data_dir.ring.clone(),
-            own_root: data_dir.root_key.hash_if_known(),
+            configured_root_key: data_dir.root_key.hash_if_known(),
             outbound,
             telemetry,
             settings: api_settings(&config),
@@ -256,7 +268,7 @@ impl Node {
             data_dir,
             resumed,
             shutdown_delay,
-            died,
+            fatal_error,
         })
     }
 
@@ -272,7 +284,7 @@ impl Node {
 
     /// Keeps serving for the configured delay while `/readyz` fails, so that load balancers switch
     /// to another node before this one refuses connections.
-    async fn serve_on(&self) {
+    async fn delay_shutdown(&self) {
         if !self.shutdown_delay.is_zero() {
             self.listeners.drain();
             wait::sleep(self.shutdown_delay).await;
@@ -287,7 +299,7 @@ impl Node {
     pub async fn stop(self) -> Result<(), String> {
         self.listeners.drain();
         // Flush pending last-seen updates while the cluster still accepts them from this node.
-        self.actors.hurry();
+        self.actors.trigger_maintenance();
         tokio::join!(
             self.cluster.drain(),
             wait::sleep(Duration::from_millis(DRAIN_NOTICE_MS))
@@ -295,8 +307,8 @@ impl Node {
         self.listeners.hand_over().await;
         self.listeners.stop().await;
         if wait::timeout(
-            Duration::from_secs(AUDIT_SECONDS),
-            self.actors.finish_audit(),
+            Duration::from_secs(AUDIT_TIMEOUT_SECONDS),
+            self.actors.flush_audit(),
         )
         .await
             != Ok(true)
@@ -307,14 +319,17 @@ impl Node {
             );
         }
         silence_raft();
-        let stopped =
-            wait::timeout(Duration::from_secs(STOP_SECONDS), self.cluster.shutdown()).await;
+        let result = wait::timeout(
+            Duration::from_secs(STOP_TIMEOUT_SECONDS),
+            self.cluster.shutdown(),
+        )
+        .await;
         // Use the Raft runtime, because a hung upload on the current one would block process exit.
         let [raft, _] = &self.runtimes;
         let _ = raft.spawn(self.backups.flush()).await;
-        stopped.unwrap_or_else(|_| {
+        result.unwrap_or_else(|_| {
             Err(format!(
-                "Raft and the store did not stop within {STOP_SECONDS} s"
+                "Raft and the store did not stop within {STOP_TIMEOUT_SECONDS} s"
             ))
         })
     }
@@ -323,32 +338,38 @@ impl Node {
 /// Loads the listeners' initial certificates.
 async fn read_certificates(
     config: Config,
-    issued: IssuedCertificate,
-) -> Result<TlsOfListeners, BootError> {
-    aside(move || {
+    issued_certificate: IssuedCertificate,
+) -> Result<ListenerCertificates, BootError> {
+    run_on_thread(move || {
         if config.uses_ca() {
-            issuing::show_kept(&config.node.data_dir, &issued);
+            certificate_issuer::install_saved_certificate(
+                &config.node.data_dir,
+                &issued_certificate,
+            );
         }
-        Ok(config.certificates(&issued)?)
+        Ok(config.certificates(&issued_certificate)?)
     })
     .await
 }
 
 /// Decrypts the signing keys. Also returns a listener that reloads them when the keyring changes.
-fn open_signing_keys(
+fn load_signing_keys(
     view: &View,
     ring: &Arc<SecretRing>,
     hub: &Hub,
 ) -> (SigningKeySource, Arc<EventListener>) {
     let keys: SigningKeySource = Arc::new(ArcSwapOption::empty());
-    let watch = SigningKeyWatch::new(view.clone(), ring.clone(), keys.clone());
+    let watch = SigningKeyWatcher::new(view.clone(), ring.clone(), keys.clone());
     watch.reload();
     (keys, Arc::new(EventListener::new(hub.clone(), watch)))
 }
 
-async fn start_cluster(runtime: &OwnRuntime, parts: Parts) -> Result<Cluster, BootError> {
-    let started = runtime.spawn(Cluster::start(parts)).await;
-    started
+async fn start_cluster(
+    runtime: &DedicatedRuntime,
+    parts: ClusterParams,
+) -> Result<Cluster, BootError> {
+    let result = runtime.spawn(Cluster::start(parts)).await;
+    result
         .map_err(|error| BootError::Runtime(error.to_string()))?
         .map_err(BootError::Raft)
 }
@@ -356,19 +377,19 @@ async fn start_cluster(runtime: &OwnRuntime, parts: Parts) -> Result<Cluster, Bo
 /// Spawns the background tasks. If a clock recovery request is pending, waits up to a few seconds
 /// for it to complete.
 async fn start_tasks(
-    runtime: &OwnRuntime,
+    runtime: &DedicatedRuntime,
     cluster: &Cluster,
     hub: &Hub,
     config: &Config,
     data_dir: &DataDir,
 ) {
-    runtime.spawn(cluster.clone().beat(hub.clone()));
+    runtime.spawn(cluster.clone().run_feed_heartbeats(hub.clone()));
     let (ring, path) = (data_dir.ring.clone(), data_dir.path.clone());
     recovery::recover_clock::start(runtime, cluster.clone(), ring, path.clone()).await;
     runtime.spawn(recovery::reset_root::watch(cluster.clone(), path.clone()));
-    runtime.spawn(provision::watch(cluster.clone(), config));
-    runtime.spawn(note_formed(cluster.clone(), path));
-    runtime.spawn(watch_identity(
+    runtime.spawn(production_readiness::watch(cluster.clone(), config));
+    runtime.spawn(persist_cluster_metadata(cluster.clone(), path));
+    runtime.spawn(log_setting_mismatches(
         cluster.clone(),
         config.clone(),
         data_dir.root_key.clone(),
@@ -377,49 +398,49 @@ async fn start_tasks(
 
 /// Returns a channel that receives the error if openraft or the store fails.
 fn watch_failures(
-    runtime: &OwnRuntime,
+    runtime: &DedicatedRuntime,
     cluster: &Cluster,
     disk: Health,
     log: Log,
 ) -> oneshot::Receiver<String> {
-    let (tell, died) = oneshot::channel();
+    let (sender, receiver) = oneshot::channel();
     let cluster = cluster.clone();
     runtime.spawn(async move {
-        let raft_died = async {
-            let why = cluster.died().await;
-            wait_for_commit_mark(&log).await;
-            why
+        let raft_failure = async {
+            let reason = cluster.wait_for_fatal_error().await;
+            wait_for_durable_commit(&log).await;
+            reason
         };
-        let why = tokio::select! {
-            why = raft_died => why,
-            error = disk.fatal() => error.to_string(),
+        let reason = tokio::select! {
+            reason = raft_failure => reason,
+            error = disk.wait_for_failure() => error.to_string(),
         };
-        let _ = tell.send(why);
+        let _ = sender.send(reason);
     });
-    died
+    receiver
 }
 
 /// Waits until the commit index is durable. The store persists it twice a second, and
 /// `recover quorum --before` needs it to drop an entry that crashed the node.
-async fn wait_for_commit_mark(log: &Log) {
-    let written = async {
-        while log.promised() < log.committed() {
-            wait::sleep(Duration::from_millis(COMMIT_MARK_CHECK_MS)).await;
+async fn wait_for_durable_commit(log: &Log) {
+    let until_durable = async {
+        while log.durable_committed() < log.committed() {
+            wait::sleep(Duration::from_millis(COMMIT_POLL_INTERVAL_MS)).await;
         }
     };
-    let _ = wait::timeout(Duration::from_secs(STOP_SECONDS), written).await;
+    let _ = wait::timeout(Duration::from_secs(STOP_TIMEOUT_SECONDS), until_durable).await;
 }
 
 /// Returns a function that builds a new cluster's `Init` command.
-fn make_init(config: &Config, data_dir: &DataDir) -> MakeInit {
+fn make_init(config: &Config, data_dir: &DataDir) -> InitFactory {
     let (ring, root_key) = (data_dir.ring.clone(), data_dir.root_key.clone());
-    let issuer = config.issuer_at_init();
-    let default_audience = config.cluster.default_audience_at_init().to_owned();
+    let issuer = config.initial_issuer();
+    let default_audience = config.cluster.initial_default_audience().to_owned();
     let policy = config.policy.policy();
     Arc::new(move |cluster_id: ClusterId, now: Timestamp| {
-        let root = root_key.for_init()?;
+        let root = root_key.hash_or_generate()?;
         let keyring =
-            tokens::first_keyring(&ring, now, &policy, [random::bytes(), random::bytes()]);
+            tokens::initial_keyring(&ring, now, &policy, [random::bytes(), random::bytes()]);
         let (issuer, default_audience, policy) =
             (issuer.clone(), default_audience.clone(), policy.clone());
         Ok(Init {

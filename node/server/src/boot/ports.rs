@@ -58,19 +58,19 @@ pub(super) fn bind(
     address: &impl ToString,
 ) -> Result<TcpListener, BootError> {
     let address = address.to_string();
-    let refuse = |cause: io::Error| BootError::Port {
+    let port_error = |cause: io::Error| BootError::Port {
         key,
         address: address.clone(),
         cause,
         variable,
     };
     let socket: SocketAddr = address.parse().map_err(|_| {
-        refuse(io::Error::new(
+        port_error(io::Error::new(
             io::ErrorKind::InvalidInput,
             "it is not IP:port",
         ))
     })?;
-    TcpListener::bind(socket).map_err(refuse)
+    TcpListener::bind(socket).map_err(port_error)
 }
 
 /// The addresses on which a node listens.

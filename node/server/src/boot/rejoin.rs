@@ -3,8 +3,8 @@
 
 use super::Node;
 use super::error::fail;
-use crate::config::{Joined, MEMBERS_MAX};
-use curfew_consensus::raft::Admitted;
+use crate::config::{JoinSettings, MEMBERS_MAX};
+use curfew_consensus::raft::JoinGrant;
 use curfew_telemetry::{FlushOnDrop, log_format};
 use std::os::unix::process::CommandExt as _;
 use std::process::Command;
@@ -12,10 +12,10 @@ use std::process::Command;
 const LOG_TARGET: &str = "curfew_node::boot::rejoin";
 
 /// Saves the new ID, stops the node, and re-executes the current command. Returns only on failure.
-pub(super) async fn start_again(node: Node, admitted: Admitted) -> u8 {
-    let Admitted {
+pub(super) async fn restart_with_new_id(node: Node, admission: JoinGrant) -> u8 {
+    let JoinGrant {
         node_id, members, ..
-    } = admitted;
+    } = admission;
     tracing::info!(
         target: LOG_TARGET,
         node = node_id,
@@ -27,12 +27,12 @@ pub(super) async fn start_again(node: Node, admitted: Admitted) -> u8 {
         .take(MEMBERS_MAX)
         .collect();
     let path = node.data_dir.path.clone();
-    if let Err(error) = (Joined {
+    if let Err(error) = (JoinSettings {
         node_id,
         members,
         advertise: None,
     })
-    .keep(&path)
+    .save(&path)
     {
         return fail(
             1,
@@ -42,8 +42,8 @@ pub(super) async fn start_again(node: Node, admitted: Admitted) -> u8 {
             ),
         );
     }
-    if let Err(why) = node.stop().await {
-        return fail(1, &why);
+    if let Err(reason) = node.stop().await {
+        return fail(1, &reason);
     }
     drop(FlushOnDrop::new(log_format()));
     let error = match std::env::current_exe() {

@@ -6,26 +6,26 @@ use tokio::sync::oneshot;
 
 /// A single-threaded runtime for latency-sensitive work. Dropping it doesn't wait for running
 /// tasks.
-pub(crate) struct OwnRuntime(Option<Runtime>);
+pub(crate) struct DedicatedRuntime(Option<Runtime>);
 
-impl OwnRuntime {
+impl DedicatedRuntime {
     pub(super) fn new(name: &str) -> Result<Self, BootError> {
         let mut builder = tokio::runtime::Builder::new_multi_thread();
-        let built = builder
+        let result = builder
             .worker_threads(1)
             .thread_name(name)
             .enable_all()
             .build();
-        built
+        result
             .map(|runtime| Self(Some(runtime)))
             .map_err(|error| BootError::Runtime(error.to_string()))
     }
 
-    pub(super) fn spawn<F>(&self, work: F) -> tokio::task::JoinHandle<F::Output>
+    pub(super) fn spawn<F>(&self, future: F) -> tokio::task::JoinHandle<F::Output>
     where
         F: Future<Output: Send + 'static> + Send + 'static,
     {
-        self.runtime().spawn(work)
+        self.runtime().spawn(future)
     }
 
     pub(super) fn runtime(&self) -> &Runtime {
@@ -35,7 +35,7 @@ impl OwnRuntime {
     }
 }
 
-impl Drop for OwnRuntime {
+impl Drop for DedicatedRuntime {
     fn drop(&mut self) {
         if let Some(runtime) = self.0.take() {
             runtime.shutdown_background();
@@ -46,17 +46,17 @@ impl Drop for OwnRuntime {
 /// Runs blocking work on a dedicated thread, so that the node keeps responding to signals and
 /// requests. The process can exit before the work finishes, whereas a runtime's blocking task would
 /// delay the exit.
-pub(super) async fn aside<T: Send + 'static>(
+pub(super) async fn run_on_thread<T: Send + 'static>(
     work: impl FnOnce() -> Result<T, BootError> + Send + 'static,
 ) -> Result<T, BootError> {
-    let (tell, reported) = oneshot::channel();
-    let started = std::thread::Builder::new()
+    let (sender, receiver) = oneshot::channel();
+    let spawn_result = std::thread::Builder::new()
         .name("start".to_owned())
         .spawn(move || {
-            let _ = tell.send(work());
+            let _ = sender.send(work());
         });
-    started.map_err(|error| BootError::Runtime(error.to_string()))?;
-    reported.await.unwrap_or_else(|_| {
+    spawn_result.map_err(|error| BootError::Runtime(error.to_string()))?;
+    receiver.await.unwrap_or_else(|_| {
         Err(BootError::Runtime(
             "a thread panicked during the start".to_owned(),
         ))

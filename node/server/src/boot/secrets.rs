@@ -2,8 +2,8 @@
 
 use super::BootError;
 use crate::config::{
-    CLUSTER_SECRET_FILE, Config, NodeSecrets, ROOT_KEY_FILE, Secret, close_to_others, keep_secret,
-    keep_secret_again, read_kept_secret,
+    CLUSTER_SECRET_FILE, Config, NodeSecrets, ROOT_KEY_FILE, Secret, create_secret_file,
+    read_saved_secret, replace_secret_file, restrict_permissions,
 };
 use curfew_consensus::raft::NodeKey;
 use curfew_crypto::secret::{self, ClusterSecret, SecretRing};
@@ -19,49 +19,49 @@ const LOG_TARGET: &str = "curfew_node::boot::secrets";
 /// is configured.
 ///
 /// `node_secrets` must be read before anything is written to the data directory.
-pub(super) fn open(
+pub(super) fn load_or_generate(
     config: &Config,
-    found: NodeSecrets,
+    node_secrets: NodeSecrets,
     data_dir: &Path,
     has_cluster: bool,
-) -> Result<(SecretRing, OwnRootKey), BootError> {
-    found
+) -> Result<(SecretRing, LocalRootKey), BootError> {
+    node_secrets
         .warnings
         .iter()
         .for_each(|warning| tracing::warn!(target: LOG_TARGET, "{warning}"));
-    if let Some(doubt) = found.root_key_doubt {
+    if let Some(problem) = node_secrets.root_key_problem {
         if !has_cluster && config.cluster.join.is_empty() {
-            return Err(BootError::Secret(doubt.to_string()));
+            return Err(BootError::Secret(problem.to_string()));
         }
-        tracing::warn!(target: LOG_TARGET, "{doubt}");
+        tracing::warn!(target: LOG_TARGET, "{problem}");
     }
     for name in [CLUSTER_SECRET_FILE, ROOT_KEY_FILE] {
         let path = data_dir.join(name);
-        close_to_others(&path).map_err(|error| {
+        restrict_permissions(&path).map_err(|error| {
             BootError::Secret(format!(
                 "cannot restrict access to {}: {error}",
                 path.display()
             ))
         })?;
     }
-    let mut texts = found.cluster;
-    if texts.is_empty() {
+    let mut cluster_secrets = node_secrets.cluster;
+    if cluster_secrets.is_empty() {
         let path = data_dir.join(CLUSTER_SECRET_FILE);
         if has_cluster {
-            let why = "is missing, and no other secret can decrypt the signing keys: restore the file, or set CURFEW_CLUSTER_SECRET to its contents";
+            let reason = "is missing, and no other secret can decrypt the signing keys: restore the file, or set CURFEW_CLUSTER_SECRET to its contents";
             return Err(BootError::Secret(format!(
-                "the cluster secret file, {}, {why}",
+                "the cluster secret file, {}, {reason}",
                 path.display()
             )));
         }
-        let made = Secret::new(secret::new_text());
-        keep_secret(&path, &made).map_err(|error| {
+        let new_secret = Secret::new(secret::generate());
+        create_secret_file(&path, &new_secret).map_err(|error| {
             BootError::Secret(format!("{} cannot be written: {error}", path.display()))
         })?;
         tracing::info!(target: LOG_TARGET, path = %path.display(), "the node generated a cluster secret");
-        texts.push(made);
+        cluster_secrets.push(new_secret);
     }
-    let ring = ring_of(&texts)?;
+    let ring = build_ring(&cluster_secrets)?;
     let file = config
         .cluster
         .root_key_file
@@ -70,11 +70,11 @@ pub(super) fn open(
     let from_environment = std::env::var_os("CURFEW_ROOT_KEY").is_some();
     Ok((
         ring,
-        OwnRootKey {
+        LocalRootKey {
             file,
             from_environment,
-            known: Mutex::new(found.root_key),
-            made: Mutex::new(None),
+            key: Mutex::new(node_secrets.root_key),
+            generated_key: Mutex::new(None),
         },
     ))
 }
@@ -83,68 +83,72 @@ pub(super) fn open(
 ///
 /// # Errors
 /// Fails if a secret is too short or duplicated.
-pub(super) fn given(found: &NodeSecrets) -> Result<Option<SecretRing>, BootError> {
-    (!found.cluster.is_empty())
-        .then(|| ring_of(&found.cluster))
+pub(super) fn configured_ring(node_secrets: &NodeSecrets) -> Result<Option<SecretRing>, BootError> {
+    (!node_secrets.cluster.is_empty())
+        .then(|| build_ring(&node_secrets.cluster))
         .transpose()
 }
 
-fn ring_of(texts: &[Secret]) -> Result<SecretRing, BootError> {
-    let refuse = |error: &dyn std::fmt::Display| {
+fn build_ring(cluster_secrets: &[Secret]) -> Result<SecretRing, BootError> {
+    let secret_error = |error: &dyn std::fmt::Display| {
         BootError::Secret(format!("the cluster secret cannot be used: {error}"))
     };
-    let secrets = texts
+    let secrets = cluster_secrets
         .iter()
         .map(|text| ClusterSecret::from_bytes(text.reveal().as_bytes()))
         .collect::<Result<Vec<_>, _>>();
-    SecretRing::new(secrets.map_err(|error| refuse(&error))?).map_err(|error| refuse(&error))
+    SecretRing::new(secrets.map_err(|error| secret_error(&error))?)
+        .map_err(|error| secret_error(&error))
 }
 
 /// This node's copy of the root API key, if it has one. Only the node that forms the cluster
 /// generates it.
-pub(super) struct OwnRootKey {
+pub(super) struct LocalRootKey {
     file: PathBuf,
     from_environment: bool,
-    known: Mutex<Option<Secret>>,
-    made: Mutex<Option<Secret>>,
+    key: Mutex<Option<Secret>>,
+    generated_key: Mutex<Option<Secret>>,
 }
 
-impl OwnRootKey {
+impl LocalRootKey {
     /// Returns the key's hash, if the key was configured or previously generated.
     pub(super) fn hash_if_known(&self) -> Option<SecretHash> {
-        self.known
+        self.key
             .lock()
             .unwrap_or_else(PoisonError::into_inner)
             .as_ref()
-            .map(|key| tokens::hash_key(key.reveal()))
+            .map(|key| tokens::hash_api_key(key.reveal()))
     }
 
     /// Returns the key's hash, first generating and saving a key if there is none.
-    pub(super) fn for_init(&self) -> Result<SecretHash, String> {
-        let mut known = self.known.lock().unwrap_or_else(PoisonError::into_inner);
-        if known.is_none() {
-            let key = Secret::new(tokens::api_key_of(random::token_bytes()));
-            keep_secret(&self.file, &key)
+    pub(super) fn hash_or_generate(&self) -> Result<SecretHash, String> {
+        let mut current_key = self.key.lock().unwrap_or_else(PoisonError::into_inner);
+        if current_key.is_none() {
+            let key = Secret::new(tokens::encode_api_key(random::token_bytes()));
+            create_secret_file(&self.file, &key)
                 .map_err(|error| format!("{} cannot be written: {error}", self.file.display()))?;
-            *self.made.lock().unwrap_or_else(PoisonError::into_inner) = Some(key.clone());
-            *known = Some(key);
+            *self
+                .generated_key
+                .lock()
+                .unwrap_or_else(PoisonError::into_inner) = Some(key.clone());
+            *current_key = Some(key);
         }
-        known
+        current_key
             .as_ref()
-            .map(|key| tokens::hash_key(key.reveal()))
+            .map(|key| tokens::hash_api_key(key.reveal()))
             .ok_or_else(|| "there is no root API key".to_owned())
     }
 
     /// Takes the key if this process generated it. Later calls return `None`.
-    pub(super) fn take_made(&self) -> Option<Secret> {
-        self.made
+    pub(super) fn take_generated_key(&self) -> Option<Secret> {
+        self.generated_key
             .lock()
             .unwrap_or_else(PoisonError::into_inner)
             .take()
     }
 
     /// Returns a shell expression that evaluates to the key.
-    pub(super) fn shell_source(&self) -> String {
+    pub(super) fn shell_expression(&self) -> String {
         if self.from_environment {
             "$CURFEW_ROOT_KEY".to_owned()
         } else {
@@ -156,7 +160,7 @@ impl OwnRootKey {
     }
 
     /// Describes where an operator can find the key.
-    pub(super) fn place(&self) -> String {
+    pub(super) fn location(&self) -> String {
         if self.from_environment {
             "environment variable CURFEW_ROOT_KEY".to_owned()
         } else {
@@ -168,26 +172,29 @@ impl OwnRootKey {
 const NODE_KEY_FILE: &str = "node.key";
 
 /// Loads the node key from the data directory, generating it on first start.
-pub(super) fn open_node_key(data_dir: &Path) -> Result<NodeKey, BootError> {
+pub(super) fn load_node_key(data_dir: &Path) -> Result<NodeKey, BootError> {
     let path = data_dir.join(NODE_KEY_FILE);
-    let refuse = |why: &dyn std::fmt::Display| {
-        BootError::Secret(format!("the key of this node, {}, {why}", path.display()))
+    let key_error = |reason: &dyn std::fmt::Display| {
+        BootError::Secret(format!(
+            "the key of this node, {}, {reason}",
+            path.display()
+        ))
     };
-    close_to_others(&path).map_err(|error| {
+    restrict_permissions(&path).map_err(|error| {
         BootError::Secret(format!(
             "cannot restrict access to {}: {error}",
             path.display()
         ))
     })?;
     if let Some(text) =
-        read_kept_secret(&path).map_err(|error| refuse(&format!("cannot be read: {error}")))?
+        read_saved_secret(&path).map_err(|error| key_error(&format!("cannot be read: {error}")))?
     {
-        let damaged = "is damaged: restore a copy. Without a copy, remove this node from the cluster, move its data directory aside, and add it again";
-        return NodeKey::from_text(text.reveal()).ok_or_else(|| refuse(&damaged));
+        let reason = "is damaged: restore a copy. Without a copy, remove this node from the cluster, move its data directory aside, and add it again";
+        return NodeKey::from_base64(text.reveal()).ok_or_else(|| key_error(&reason));
     }
     let key = NodeKey::generate();
-    keep_secret_again(&path, &Secret::new(key.to_text()))
-        .map_err(|error| refuse(&format!("cannot be written: {error}")))?;
+    replace_secret_file(&path, &Secret::new(key.to_base64()))
+        .map_err(|error| key_error(&format!("cannot be written: {error}")))?;
     Ok(key)
 }
 
@@ -203,64 +210,71 @@ mod tests {
         let mut config = Config::default();
         config.node.data_dir = dir.path().to_owned();
         for (name, text) in [(CLUSTER_SECRET_FILE, secret), (ROOT_KEY_FILE, root_key)] {
-            keep_secret_again(&dir.path().join(name), &Secret::new(text.to_owned())).unwrap();
+            replace_secret_file(&dir.path().join(name), &Secret::new(text.to_owned())).unwrap();
         }
-        let opened = open(&config, config.secrets().unwrap(), dir.path(), has_cluster);
-        opened
+        let result = load_or_generate(&config, config.secrets().unwrap(), dir.path(), has_cluster);
+        result
             .map(|(ring, _)| ring)
             .map_err(|error| error.to_string())
     }
 
-    fn ring_of(secret: &str) -> SecretRing {
+    fn single_secret_ring(secret: &str) -> SecretRing {
         SecretRing::new(vec![ClusterSecret::from_bytes(secret.as_bytes()).unwrap()]).unwrap()
     }
 
     /// Early releases used the file's entire contents as the secret.
     #[test]
-    fn upgraded_node_accepts_old_and_clean_secrets() {
+    fn upgraded_node_accepts_raw_and_normalized_secrets() {
         for text in [
             format!("\u{feff}{SECRET}"),
             format!("\"{SECRET}\""),
             format!("CURFEW_CLUSTER_SECRET={SECRET}"),
         ] {
-            let (released, bare) = (ring_of(&text), ring_of(SECRET));
+            let (legacy, normalized) = (single_secret_ring(&text), single_secret_ring(SECRET));
             let upgraded = start(&text, SECRET, true).unwrap();
             assert_eq!(
                 upgraded
-                    .unwrap("kid", &released.wrap("kid", b"private", [1; 12]))
+                    .unwrap("kid", &legacy.wrap("kid", b"private", [1; 12]))
                     .unwrap(),
                 b"private"
             );
             assert!(
-                upgraded.peer_key(&released.ids()).is_some(),
-                "a node of an earlier release"
+                upgraded.peer_key(&legacy.ids()).is_some(),
+                "must accept a peer running an earlier release"
             );
             assert!(
-                upgraded.peer_key(&bare.ids()).is_some(),
-                "a node whose file is clean"
+                upgraded.peer_key(&normalized.ids()).is_some(),
+                "must accept a peer with the normalized secret"
             );
-            assert_eq!(upgraded.first_id(), bare.first_id(), "a rewrap ends it");
+            assert_eq!(
+                upgraded.first_id(),
+                normalized.first_id(),
+                "must rewrap with the normalized secret"
+            );
         }
     }
 
     #[test]
-    fn quoted_root_key_forms_no_new_cluster() {
+    fn quoted_root_key_is_rejected_for_new_cluster() {
         let quoted = format!("'{SECRET}'");
-        let refusal = start(SECRET, &quoted, false).unwrap_err();
+        let message = start(SECRET, &quoted, false).unwrap_err();
         assert!(
-            refusal.contains("quotes")
-                && refusal.contains(ROOT_KEY_FILE)
-                && !refusal.contains(SECRET),
-            "{refusal}"
+            message.contains("quotes")
+                && message.contains(ROOT_KEY_FILE)
+                && !message.contains(SECRET),
+            "{message}"
         );
         start(SECRET, &quoted, true).unwrap();
     }
 
     #[test]
-    fn node_keeps_its_key() {
+    fn node_key_persists_across_restarts() {
         let dir = tempfile::tempdir().unwrap();
-        let made = open_node_key(dir.path()).unwrap();
-        assert_eq!(open_node_key(dir.path()).unwrap().to_text(), made.to_text());
+        let key = load_node_key(dir.path()).unwrap();
+        assert_eq!(
+            load_node_key(dir.path()).unwrap().to_base64(),
+            key.to_base64()
+        );
         let path = dir.path().join(NODE_KEY_FILE);
         assert_eq!(
             std::fs::metadata(&path).unwrap().permissions().mode() & 0o777,
@@ -268,7 +282,7 @@ mod tests {
         );
         std::fs::write(&path, "").unwrap();
         assert!(
-            open_node_key(dir.path())
+            load_node_key(dir.path())
                 .unwrap_err()
                 .to_string()
                 .contains("is damaged")

@@ -1,8 +1,8 @@
 //! Runs a node or sidecar until it receives a shutdown signal.
 
 use super::error::fail;
-use super::rejoin::start_again;
-use super::runtimes::aside;
+use super::rejoin::restart_with_new_id;
+use super::runtimes::run_on_thread;
 use super::{BootError, DRAIN_NOTICE_MS, Node, banner, join};
 use crate::config::{Config, Flags};
 use crate::sidecar::{Sidecar, SidecarSettings};
@@ -17,7 +17,7 @@ use tokio::signal::unix::{Signal, SignalKind, signal};
 const LOG_TARGET: &str = "curfew_node::boot::serve";
 
 /// Command-line inputs that are not part of [`Config`].
-pub struct Launch {
+pub struct LaunchOptions {
     /// The flags used to load the settings.
     pub flags: Flags,
     /// The invitation, if the node must first join a cluster.
@@ -28,9 +28,9 @@ pub struct Launch {
 /// after a clean shutdown, 1 if a restart may help, or 2 if the settings or data directory prevent
 /// startup.
 #[must_use]
-pub fn serve(config: Config, launch: Launch) -> u8 {
+pub fn serve(config: Config, options: LaunchOptions) -> u8 {
     #[cfg(target_os = "linux")]
-    super::huge_pages::postpone();
+    super::huge_pages::suspend();
     actix_rt::System::new().block_on(async move {
         let mut signals = StopSignals::listen();
         let telemetry = match Telemetry::install(&config.log) {
@@ -38,8 +38,8 @@ pub fn serve(config: Config, launch: Launch) -> u8 {
             Err(error) => return fail(2, &error),
         };
         open_files::raise_limit();
-        let started = tokio::select! {
-            started = start(config, launch, telemetry) => started,
+        let result = tokio::select! {
+            result = start(config, options, telemetry) => result,
             signal = signals.next() => {
                 // Exiting is safe because nothing has been acknowledged yet and the store tolerates
                 // crashes.
@@ -47,7 +47,7 @@ pub fn serve(config: Config, launch: Launch) -> u8 {
                 return 0;
             }
         };
-        match started {
+        match result {
             Ok((node, schemes)) => run(node, signals, schemes).await,
             Err(error) => fail(error.exit_code(), &error),
         }
@@ -56,7 +56,7 @@ pub fn serve(config: Config, launch: Launch) -> u8 {
 
 async fn start(
     config: Config,
-    Launch { flags, invitation }: Launch,
+    LaunchOptions { flags, invitation }: LaunchOptions,
     telemetry: Telemetry,
 ) -> Result<(Node, banner::Schemes), BootError> {
     let config = match invitation {
@@ -65,9 +65,9 @@ async fn start(
     };
     let schemes = banner::Schemes::from_config(&config);
     let node = Node::start(config, telemetry).await?;
-    let (kept, data_dir) = (flags.kept(), node.data_dir.path.clone());
+    let (saved_flags, data_dir) = (flags.to_saved(), node.data_dir.path.clone());
     // A node with a full disk must still start.
-    if let Err(error) = aside(move || Ok(kept.keep(&data_dir))).await? {
+    if let Err(error) = run_on_thread(move || Ok(saved_flags.save(&data_dir))).await? {
         tracing::warn!(
             target: LOG_TARGET,
             %error,
@@ -79,7 +79,7 @@ async fn start(
 
 /// Runs a started node until a signal or a failure stops it. Returns the exit code.
 async fn run(mut node: Node, mut signals: StopSignals, schemes: banner::Schemes) -> u8 {
-    let banner = tokio::spawn(banner::when_ready(
+    let banner = tokio::spawn(banner::print(
         node.cluster.clone(),
         node.addresses,
         schemes,
@@ -88,23 +88,23 @@ async fn run(mut node: Node, mut signals: StopSignals, schemes: banner::Schemes)
         node.data_dir.root_key.clone(),
     ));
     let cluster = node.cluster.clone();
-    let ended = tokio::select! {
+    let outcome = tokio::select! {
         signal = signals.next() => Ok(signal),
-        admitted = cluster.admitted() => {
+        admission = cluster.wait_for_admission() => {
             banner.abort();
-            return start_again(node, admitted).await;
+            return restart_with_new_id(node, admission).await;
         }
-        why = &mut node.died => Err(why.unwrap_or_else(|_| "the Raft runtime stopped".to_owned())),
+        reason = &mut node.fatal_error => Err(reason.unwrap_or_else(|_| "the Raft runtime stopped".to_owned())),
     };
     banner.abort();
-    match ended {
+    match outcome {
         // The store can no longer be trusted, so skip the flush and the leadership transfer.
-        Err(why) => fail(1, &why),
+        Err(reason) => fail(1, &reason),
         Ok(signal) => {
             tracing::info!(target: LOG_TARGET, signal, "stopping");
             // A second signal skips the delay.
             tokio::select! {
-                () = node.serve_on() => {}
+                () = node.delay_shutdown() => {}
                 _ = signals.next() => {}
             }
             match node.stop().await {
@@ -112,7 +112,7 @@ async fn run(mut node: Node, mut signals: StopSignals, schemes: banner::Schemes)
                     tracing::info!(target: LOG_TARGET, "stopped");
                     0
                 }
-                Err(why) => fail(1, &why),
+                Err(reason) => fail(1, &reason),
             }
         }
     }
@@ -123,7 +123,7 @@ async fn run(mut node: Node, mut signals: StopSignals, schemes: banner::Schemes)
 pub struct StopSignals {
     term: Option<Signal>,
     int: Option<Signal>,
-    hang_up: Option<Signal>,
+    hangup: Option<Signal>,
 }
 
 impl StopSignals {
@@ -132,28 +132,28 @@ impl StopSignals {
         Self {
             term: signal(SignalKind::terminate()).ok(),
             int: signal(SignalKind::interrupt()).ok(),
-            hang_up: None,
+            hangup: None,
         }
     }
 
     /// Adds SIGHUP. Must be called on a runtime.
     #[must_use]
-    pub fn and_hang_up(mut self) -> Self {
-        self.hang_up = signal(SignalKind::hangup()).ok();
+    pub fn with_hangup(mut self) -> Self {
+        self.hangup = signal(SignalKind::hangup()).ok();
         self
     }
 
     /// Returns the next signal received since [`Self::listen`], waiting if necessary.
     pub async fn next(&mut self) -> &'static str {
         tokio::select! {
-            () = received(&mut self.term) => "SIGTERM",
-            () = received(&mut self.int) => "SIGINT",
-            () = received(&mut self.hang_up) => "SIGHUP",
+            () = wait_for_signal(&mut self.term) => "SIGTERM",
+            () = wait_for_signal(&mut self.int) => "SIGINT",
+            () = wait_for_signal(&mut self.hangup) => "SIGHUP",
         }
     }
 }
 
-async fn received(signal: &mut Option<Signal>) {
+async fn wait_for_signal(signal: &mut Option<Signal>) {
     match signal {
         Some(signal) => {
             signal.recv().await;

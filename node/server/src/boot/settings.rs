@@ -1,17 +1,20 @@
 //! Translates the node's settings into each module's settings, and checks them against the
 //! cluster's fixed properties.
 
-use super::secrets::OwnRootKey;
+use super::secrets::LocalRootKey;
 use super::{BootError, ListenAddresses};
-use crate::config::{CertificateSource, Config, Formed, Listen, MemberFile, NodeAddress};
+use crate::config::{
+    CertificateSource, ClusterMetadata, Config, ListenAddress, MemberFile, NodeAddress,
+};
 use curfew_connection::tls::ListenerTls;
 use curfew_consensus::feed;
 use curfew_consensus::raft::{
-    self, Advertised, ClientEndpoints, Cluster, Encryption, Endpoint, Inherited, SentinelEndpoint,
+    self, AdvertisedAddresses, ClientEndpoints, Cluster, Encryption, Endpoint, InheritedSettings,
+    SentinelEndpoint,
 };
 use curfew_model::domain::{ClusterId, NodeId};
 use curfew_platform::clock::wait;
-use curfew_platform::open_files::{Shares, Workers};
+use curfew_platform::open_files::{ConnectionLimits, WorkerCounts};
 use curfew_redis::listener::{RedisListener, SentinelListener};
 use curfew_service::actors;
 use curfew_state::State;
@@ -24,35 +27,38 @@ use std::time::Duration;
 const LOG_TARGET: &str = "curfew_node::boot::settings";
 
 pub(super) fn store_settings(config: &Config) -> curfew_store::DataSettings {
-    let from = &config.store;
+    let section = &config.store;
     curfew_store::DataSettings {
-        log_cache_bytes: from.log_cache_bytes,
-        tables_cache_bytes: from.tables_cache_bytes,
-        ballast_bytes: from.ballast_bytes,
-        free_space_floor_bytes: from.free_space_floor_bytes,
-        log_tail_entries: count(from.log_tail_entries),
-        snapshots_kept: count(from.snapshots_kept),
+        log_cache_bytes: section.log_cache_bytes,
+        tables_cache_bytes: section.tables_cache_bytes,
+        ballast_bytes: section.ballast_bytes,
+        free_space_floor_bytes: section.free_space_floor_bytes,
+        log_tail_entries: to_usize(section.log_tail_entries),
+        snapshots_kept: to_usize(section.snapshots_kept),
         data_dir: config.node.data_dir.clone(),
         ..curfew_store::DataSettings::default()
     }
 }
 
-pub(super) fn feed_settings(config: &Config, shares: Shares) -> feed::FeedLimits {
-    let from = &config.feed;
-    feed::FeedLimits {
+pub(super) fn feed_settings(
+    config: &Config,
+    connection_limits: ConnectionLimits,
+) -> feed::FeedSettings {
+    let section = &config.feed;
+    feed::FeedSettings {
         node_id: config.node.id,
-        heartbeat_ms: from.heartbeat_ms,
-        subscriber_queue_max: count(from.subscriber_queue_max),
+        heartbeat_ms: section.heartbeat_ms,
+        subscriber_queue_max: to_usize(section.subscriber_queue_max),
         // Streams are never evicted, so reserve a quarter of the connections for other clients.
-        subscribers_max: count(from.subscribers_max).min(shares.api / 4 * 3),
-        streams_per_key_max: count(from.streams_per_key_max),
+        subscribers_max: to_usize(section.subscribers_max).min(connection_limits.api / 4 * 3),
+        streams_per_key_max: to_usize(section.streams_per_key_max),
     }
 }
 
 pub(super) fn api_settings(config: &Config) -> curfew_http::HttpSettings {
     curfew_http::HttpSettings {
-        workers: count(config.api.workers),
-        body_max_bytes: count(config.api.body_max_bytes),
+        workers: to_usize(config.api.workers),
+        body_max_bytes: to_usize(config.api.body_max_bytes),
         metrics_public: config.admin.metrics_public,
         api_is_proxied: config.api.behind_tls_proxy,
         admin_is_proxied: config.admin.behind_tls_proxy,
@@ -72,7 +78,7 @@ pub(super) fn redis_listener(
 ) -> Option<RedisListener> {
     // Use the bound address, because the configured port may be 0.
     let advertised = |socket: &TcpListener, address: &Option<NodeAddress>| {
-        let bound = Listen(socket.local_addr().ok()?);
+        let bound = ListenAddress(socket.local_addr().ok()?);
         Some(
             config
                 .address_for_clients(bound, address.as_ref())
@@ -81,42 +87,42 @@ pub(super) fn redis_listener(
     };
     let sentinel = sentinel.and_then(|socket| {
         Some(SentinelListener {
-            advertised: advertised(&socket, &config.sentinel.advertise)?,
+            advertised_address: advertised(&socket, &config.sentinel.advertise)?,
             socket,
             names: config.sentinel.names.clone(),
         })
     });
     let socket = redis?;
     Some(RedisListener {
-        advertised: advertised(&socket, &config.redis.advertise)?,
+        advertised_address: advertised(&socket, &config.redis.advertise)?,
         socket,
         tls,
-        workers: count(config.redis.workers),
+        workers: to_usize(config.redis.workers),
         sentinel,
     })
 }
 
 /// Counts the worker threads, each of which needs file descriptors.
-pub(super) fn workers(config: &Config) -> Workers {
+pub(super) fn worker_counts(config: &Config) -> WorkerCounts {
     let sentinel = usize::from(config.sentinel.listen.is_some());
     let redis = config
         .redis
         .listen
-        .map(|_| count(config.redis.workers) + sentinel);
-    Workers {
-        api: count(config.api.workers),
+        .map(|_| to_usize(config.redis.workers) + sentinel);
+    WorkerCounts {
+        api: to_usize(config.api.workers),
         redis: redis.unwrap_or(0),
-        actors: count(config.actors.workers),
+        actors: to_usize(config.actors.workers),
     }
 }
 
-pub(super) fn actors_settings(config: &Config) -> actors::ActorSettings {
-    let from = &config.actors;
+pub(super) fn actor_settings(config: &Config) -> actors::ActorSettings {
+    let section = &config.actors;
     actors::ActorSettings {
-        workers: count(from.workers),
-        live_max: count(from.live_max),
-        dormant_after: Duration::from_secs(from.dormant_after_seconds),
-        mailbox_max: count(from.mailbox_max),
+        workers: to_usize(section.workers),
+        live_max: to_usize(section.live_max),
+        dormant_after: Duration::from_secs(section.dormant_after_seconds),
+        mailbox_max: to_usize(section.mailbox_max),
         disabled_tasks: config.disabled_tasks(),
     }
 }
@@ -126,15 +132,15 @@ pub(super) fn raft_settings(
     bound: ListenAddresses,
 ) -> Result<raft::ConsensusSettings, BootError> {
     // If the configured port is 0, advertise the port that the OS assigned.
-    let real = |advertised: String, bound: SocketAddr| {
+    let effective_address = |advertised: String, bound: SocketAddr| {
         if advertised.ends_with(":0") {
             bound.to_string()
         } else {
             advertised
         }
     };
-    let api = real(config.api_address().to_string(), bound.api);
-    let from = &config.raft;
+    let api = effective_address(config.api_address().to_string(), bound.api);
+    let section = &config.raft;
     let peers = config.cluster.peers.iter().map(|member| raft::Peer {
         node_id: member.id,
         peer: member.peer.to_string(),
@@ -144,34 +150,34 @@ pub(super) fn raft_settings(
         node_id: config.node.id,
         commit: env!("CURFEW_COMMIT"),
         endpoints: client_endpoints(config, api.clone(), bound),
-        inherited: Inherited {
+        inherited: InheritedSettings {
             tls: config.node.tls,
             redis: config.node.redis,
         },
-        advertised: Advertised {
-            peer: real(config.peer_address().to_string(), bound.peer),
+        advertised: AdvertisedAddresses {
+            peer: effective_address(config.peer_address().to_string(), bound.peer),
             api,
         },
         peers: peers.collect(),
-        listening_ms: listening_ms(config),
+        discovery_timeout_ms: discovery_wait_ms(config),
         join: config
             .cluster
             .join
             .iter()
             .map(ToString::to_string)
             .collect(),
-        heartbeat_ms: from.heartbeat_ms,
-        election_min_ms: from.election_min_ms,
-        election_max_ms: from.election_max_ms,
-        elections_follow_distance: from.has_default_elections(),
-        leader_priority: from.leader_priority,
-        refresh_interval_ms: from.refresh_interval_ms,
-        snapshot_min_entries: from.snapshot_min_entries,
-        snapshot_state_share_percent: from.snapshot_state_share_percent,
-        log_keep_entries: from.purge_keep_entries,
+        heartbeat_ms: section.heartbeat_ms,
+        election_min_ms: section.election_min_ms,
+        election_max_ms: section.election_max_ms,
+        adaptive_election_timeouts: section.has_default_election_timeouts(),
+        leader_priority: section.leader_priority,
+        refresh_interval_ms: section.refresh_interval_ms,
+        snapshot_min_entries: section.snapshot_min_entries,
+        snapshot_state_share_percent: section.snapshot_state_share_percent,
+        log_keep_entries: section.purge_keep_entries,
         disabled_tasks: config.disabled_tasks(),
-        recorded_protocols: Formed::read(&config.node.data_dir)
-            .map_or_else(BTreeMap::new, |formed| formed.member_protocols),
+        recorded_protocols: ClusterMetadata::read(&config.node.data_dir)
+            .map_or_else(BTreeMap::new, |metadata| metadata.member_protocols),
     })
 }
 
@@ -183,7 +189,7 @@ fn client_endpoints(config: &Config, api: String, bound: ListenAddresses) -> Cli
         (None, false) => Encryption::Plain(()),
     };
     let advertised = |bound, address: &Option<NodeAddress>| {
-        let address = config.address_for_clients(Listen(bound), address.as_ref());
+        let address = config.address_for_clients(ListenAddress(bound), address.as_ref());
         address.to_string()
     };
     let (redis, sentinel) = (&config.redis, &config.sentinel);
@@ -205,23 +211,27 @@ fn client_endpoints(config: &Config, api: String, bound: ListenAddresses) -> Cli
 
 /// Returns how long an empty node waits to be contacted by an existing cluster. A leader retries an
 /// unresponsive member every 100 ms, and an attempt can take 500 ms if the machine was off.
-fn listening_ms(config: &Config) -> u64 {
+fn discovery_wait_ms(config: &Config) -> u64 {
     let address = config.peer_address();
-    match config.tells_peer_address() && !address.as_str().ends_with(":0") {
+    match config.has_peer_address() && !address.as_str().ends_with(":0") {
         false => 0,
         true if address.is_loopback() => 300,
         true => 700,
     }
 }
 
-pub(super) fn count(n: u64) -> usize {
+pub(super) fn to_usize(n: u64) -> usize {
     usize::try_from(n).unwrap_or(usize::MAX)
 }
 
-const FORMED_CHECK_INTERVAL: Duration = Duration::from_secs(1);
+const METADATA_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Logs once if this node's issuer, audience, or root key differs from the cluster's.
-pub(super) async fn watch_identity(cluster: Cluster, config: Config, root_key: Arc<OwnRootKey>) {
+pub(super) async fn log_setting_mismatches(
+    cluster: Cluster,
+    config: Config,
+    root_key: Arc<LocalRootKey>,
+) {
     while cluster.view().read().cluster().is_none() {
         wait::sleep(Duration::from_millis(100)).await;
     }
@@ -231,9 +241,9 @@ pub(super) async fn watch_identity(cluster: Cluster, config: Config, root_key: A
     if let Some(warning) = config.issuer_warning(cluster.view().read().issuer()) {
         tracing::warn!(target: LOG_TARGET, "{warning}");
     }
-    let theirs = cluster.view().read().root_key().copied();
-    if let (Some(own), Some(theirs)) = (root_key.hash_if_known(), theirs)
-        && own != theirs
+    let cluster_hash = cluster.view().read().root_key().copied();
+    if let (Some(local_hash), Some(cluster_hash)) = (root_key.hash_if_known(), cluster_hash)
+        && local_hash != cluster_hash
     {
         tracing::warn!(
             target: LOG_TARGET,
@@ -244,37 +254,38 @@ pub(super) async fn watch_identity(cluster: Cluster, config: Config, root_key: A
 
 /// Keeps the metadata that `curfew config check` reads up to date, retrying failed writes. Also
 /// records whether this machine belongs to a multi-node cluster.
-pub(super) async fn note_formed(cluster: Cluster, data_dir: PathBuf) {
-    let (mut noted, mut has_warned, mut had_others) = (None, false, None);
+pub(super) async fn persist_cluster_metadata(cluster: Cluster, data_dir: PathBuf) {
+    let (mut last_saved, mut has_warned, mut had_peers) = (None, false, None);
     loop {
-        let has_others = cluster.has_other_members();
-        if has_others.is_some() && has_others != had_others {
+        let has_peers = cluster.has_other_members();
+        if has_peers.is_some() && has_peers != had_peers {
             let (data_dir, member) = (
                 data_dir.clone(),
                 cluster
                     .cluster_id()
-                    .filter(|_| has_others == Some(true))
+                    .filter(|_| has_peers == Some(true))
                     .map(|id| (cluster.node_id(), id)),
             );
-            let _ = tokio::task::spawn_blocking(move || note_member(&data_dir, member)).await;
-            had_others = has_others;
+            let _ =
+                tokio::task::spawn_blocking(move || update_member_file(&data_dir, member)).await;
+            had_peers = has_peers;
         }
-        let formed = {
+        let metadata = {
             let state = cluster.view().read();
             let issuers = state
                 .issuer()
                 .into_iter()
-                .chain(state.earlier_issuers())
+                .chain(state.previous_issuers())
                 .map(str::to_owned)
                 .collect();
-            let default_audience = state.cluster().map(|facts| facts.default_audience.clone());
+            let default_audience = state.cluster().map(|info| info.default_audience.clone());
             default_audience.map(|default_audience| {
                 let (node_id, member_protocols, member_addresses) = (
                     cluster.node_id(),
                     cluster.member_protocols(),
                     cluster.member_addresses(),
                 );
-                Formed {
+                ClusterMetadata {
                     node_id,
                     issuers,
                     default_audience,
@@ -283,9 +294,9 @@ pub(super) async fn note_formed(cluster: Cluster, data_dir: PathBuf) {
                 }
             })
         };
-        if let Some(formed) = formed.filter(|formed| noted.as_ref() != Some(formed)) {
-            let (new, data_dir) = (formed.clone(), data_dir.clone());
-            match tokio::task::spawn_blocking(move || new.keep(&data_dir)).await {
+        if let Some(metadata) = metadata.filter(|metadata| last_saved.as_ref() != Some(metadata)) {
+            let (new_metadata, data_dir) = (metadata.clone(), data_dir.clone());
+            match tokio::task::spawn_blocking(move || new_metadata.save(&data_dir)).await {
                 Ok(Err(error)) if !has_warned => {
                     has_warned = true;
                     tracing::warn!(
@@ -295,18 +306,18 @@ pub(super) async fn note_formed(cluster: Cluster, data_dir: PathBuf) {
                     );
                 }
                 Ok(Err(_)) => {}
-                _ => (noted, has_warned) = (Some(formed), false),
+                _ => (last_saved, has_warned) = (Some(metadata), false),
             }
         }
-        wait::sleep(FORMED_CHECK_INTERVAL).await;
+        wait::sleep(METADATA_CHECK_INTERVAL).await;
     }
 }
 
 /// Records this machine's cluster in a file next to the data directory. This is best effort: in a
 /// container, for example, only the volume may be writable.
-pub(super) fn note_member(data_dir: &Path, member: Option<(NodeId, ClusterId)>) {
-    if let Some(file) = MemberFile::in_data_dir(data_dir)
-        && let Err(error) = file.note(member)
+pub(super) fn update_member_file(data_dir: &Path, member: Option<(NodeId, ClusterId)>) {
+    if let Some(file) = MemberFile::for_data_dir(data_dir)
+        && let Err(error) = file.update(member)
     {
         tracing::debug!(target: LOG_TARGET, %error, "the node cannot write the member file next to its data directory");
     }
@@ -314,27 +325,33 @@ pub(super) fn note_member(data_dir: &Path, member: Option<(NodeId, ClusterId)>) 
 
 /// Checks the settings against the cluster's fixed properties.
 pub(super) fn check_cluster_settings(config: &Config, state: &State) -> Result<(), BootError> {
-    let Some(facts) = state.cluster() else {
+    let Some(info) = state.cluster() else {
         return Ok(());
     };
-    let differs = |key: &'static str, own: &Option<String>, theirs: &str| match own {
-        Some(own) if own != theirs => Err(BootError::OtherCluster {
-            key,
-            own: own.clone(),
-            theirs: theirs.to_owned(),
-        }),
-        _ => Ok(()),
-    };
-    let has_been = |own: &String| state.earlier_issuers().any(|earlier| earlier == own);
-    let issuer = config.cluster.issuer.clone().filter(|own| !has_been(own));
-    differs(
+    let check_matches =
+        |key: &'static str, local_value: &Option<String>, cluster_value: &str| match local_value {
+            Some(local_value) if local_value != cluster_value => Err(BootError::SettingMismatch {
+                key,
+                local_value: local_value.clone(),
+                cluster_value: cluster_value.to_owned(),
+            }),
+            _ => Ok(()),
+        };
+    let is_former_issuer =
+        |local_value: &String| state.previous_issuers().any(|former| former == local_value);
+    let issuer = config
+        .cluster
+        .issuer
+        .clone()
+        .filter(|local_value| !is_former_issuer(local_value));
+    check_matches(
         "cluster.issuer",
         &issuer,
         state.issuer().unwrap_or_default(),
     )?;
-    differs(
+    check_matches(
         "cluster.default_audience",
         &config.cluster.default_audience,
-        &facts.default_audience,
+        &info.default_audience,
     )
 }

@@ -28,7 +28,7 @@ impl S3Address {
     ///
     /// # Errors
     /// The string is not a valid address, or it does not specify an object.
-    pub fn of_object(path: &Path) -> Result<Self, BucketError> {
+    pub fn parse_object(path: &Path) -> Result<Self, BucketError> {
         let address: Self = path.to_str().unwrap_or_default().parse()?;
         if address.key.is_empty() {
             return Err(BucketError::new(format!(
@@ -44,19 +44,19 @@ impl FromStr for S3Address {
 
     fn from_str(text: &str) -> Result<Self, BucketError> {
         // Don't echo an address containing `@`, because it may include credentials.
-        let shown = if text.contains('@') {
+        let subject = if text.contains('@') {
             "this".to_owned()
         } else {
             format!("{text:?}")
         };
-        let wrong = |why: &str| {
+        let invalid = |reason: &str| {
             BucketError::new(format!(
-                "{shown} is no address such as s3://bucket/prefix: {why}"
+                "{subject} is no address such as s3://bucket/prefix: {reason}"
             ))
         };
         let rest = text
             .strip_prefix(SCHEME)
-            .ok_or_else(|| wrong("it must begin with s3://"))?;
+            .ok_or_else(|| invalid("it must begin with s3://"))?;
         let (bucket, key) = rest.split_once('/').unwrap_or((rest, ""));
         let is_allowed =
             |byte: u8| byte.is_ascii_lowercase() || byte.is_ascii_digit() || b"-.".contains(&byte);
@@ -64,17 +64,18 @@ impl FromStr for S3Address {
             || !bucket.bytes().all(is_allowed)
             || bucket.contains("..")
         {
-            return Err(wrong(
+            return Err(invalid(
                 "the name of a bucket has 3 to 63 lower-case letters, digits, hyphens and dots",
             ));
         }
         let key = key.strip_suffix('/').unwrap_or(key);
-        let is_part = |part: &str| !part.is_empty() && part != "." && part != "..";
+        let is_valid_segment =
+            |segment: &str| !segment.is_empty() && segment != "." && segment != "..";
         if key.len() > KEY_MAX_BYTES
             || key.chars().any(char::is_control)
-            || !(key.is_empty() || key.split('/').all(is_part))
+            || !(key.is_empty() || key.split('/').all(is_valid_segment))
         {
-            return Err(wrong(
+            return Err(invalid(
                 "the key has an empty part, a control character or more than 1024 bytes",
             ));
         }
@@ -98,19 +99,19 @@ mod tests {
     use proptest::prelude::*;
 
     #[test]
-    fn address_has_bucket_and_key() {
+    fn parses_bucket_and_key() {
         let address: S3Address = "s3://backups/curfew/daily/".parse().unwrap();
         assert_eq!(
             (address.bucket.as_str(), address.key.as_str()),
             ("backups", "curfew/daily")
         );
         assert!(
-            S3Address::of_object(Path::new("s3://backups/"))
+            S3Address::parse_object(Path::new("s3://backups/"))
                 .unwrap_err()
                 .to_string()
                 .contains("names no object")
         );
-        for wrong in [
+        for invalid in [
             "",
             "backups/x",
             "s3://",
@@ -120,7 +121,7 @@ mod tests {
             "s3://backups//x",
             "s3://backups/../x",
         ] {
-            assert!(wrong.parse::<S3Address>().is_err(), "{wrong}");
+            assert!(invalid.parse::<S3Address>().is_err(), "{invalid}");
         }
     }
 

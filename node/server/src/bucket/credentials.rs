@@ -5,11 +5,11 @@ use object_store::aws::AwsCredential;
 use std::io::Read as _;
 use std::path::Path;
 
-const KEY_ID: &str = "AWS_ACCESS_KEY_ID";
-const SECRET: &str = "AWS_SECRET_ACCESS_KEY";
-const TOKEN: &str = "AWS_SESSION_TOKEN";
-const PROFILE: &str = "AWS_PROFILE";
-pub(super) const FILE: &str = "AWS_SHARED_CREDENTIALS_FILE";
+const KEY_ID_VAR: &str = "AWS_ACCESS_KEY_ID";
+const SECRET_VAR: &str = "AWS_SECRET_ACCESS_KEY";
+const TOKEN_VAR: &str = "AWS_SESSION_TOKEN";
+const PROFILE_VAR: &str = "AWS_PROFILE";
+pub(super) const FILE_VAR: &str = "AWS_SHARED_CREDENTIALS_FILE";
 const FILE_MAX_BYTES: u64 = 1 << 20;
 
 /// Reads an environment variable.
@@ -19,63 +19,66 @@ pub(super) type Environment<'a> = &'a dyn Fn(&str) -> Option<String>;
 ///
 /// # Errors
 /// The credentials are missing or incomplete.
-pub(super) fn find(
+pub(super) fn load(
     file: Option<&Path>,
     environment: Environment<'_>,
 ) -> Result<AwsCredential, BucketError> {
-    let found = found(file, environment)?;
+    let credential = load_unchecked(file, environment)?;
     // These values must be valid in HTTP headers.
-    if [Some(&found.key_id), found.token.as_ref()]
+    if [Some(&credential.key_id), credential.token.as_ref()]
         .into_iter()
         .flatten()
         .any(|value| !value.bytes().all(|byte| byte.is_ascii_graphic()))
     {
         return Err(BucketError::new(format!(
-            "{KEY_ID} and {TOKEN} for S3 must be visible ASCII without blanks"
+            "{KEY_ID_VAR} and {TOKEN_VAR} for S3 must be visible ASCII without blanks"
         )));
     }
-    Ok(found)
+    Ok(credential)
 }
 
-fn found(file: Option<&Path>, environment: Environment<'_>) -> Result<AwsCredential, BucketError> {
+fn load_unchecked(
+    file: Option<&Path>,
+    environment: Environment<'_>,
+) -> Result<AwsCredential, BucketError> {
     if let Some(path) = file {
-        return in_file(
+        return read_profile(
             path,
-            &environment(PROFILE).unwrap_or_else(|| "default".to_owned()),
+            &environment(PROFILE_VAR).unwrap_or_else(|| "default".to_owned()),
         );
     }
-    let [key_id, secret_key] =
-        [KEY_ID, SECRET].map(|name| environment(name).filter(|value| !value.trim().is_empty()));
+    let [key_id, secret_key] = [KEY_ID_VAR, SECRET_VAR]
+        .map(|name| environment(name).filter(|value| !value.trim().is_empty()));
     let missing = match (key_id, secret_key) {
         (Some(key_id), Some(secret_key)) => {
             return Ok(AwsCredential {
                 key_id,
                 secret_key,
-                token: environment(TOKEN),
+                token: environment(TOKEN_VAR),
             });
         }
-        (Some(_), None) => SECRET.to_owned(),
-        (None, Some(_)) => KEY_ID.to_owned(),
-        (None, None) => format!("{KEY_ID} and {SECRET}"),
+        (Some(_), None) => SECRET_VAR.to_owned(),
+        (None, Some(_)) => KEY_ID_VAR.to_owned(),
+        (None, None) => format!("{KEY_ID_VAR} and {SECRET_VAR}"),
     };
     Err(BucketError::new(format!(
-        "there are no credentials for S3: set {missing}, or name a file with credentials in {FILE}"
+        "there are no credentials for S3: set {missing}, or name a file with credentials in {FILE_VAR}"
     )))
 }
 
 /// Reads a profile from a file in the format of `~/.aws/credentials`.
-fn in_file(path: &Path, profile: &str) -> Result<AwsCredential, BucketError> {
-    let unusable = |why: &str| {
+fn read_profile(path: &Path, profile: &str) -> Result<AwsCredential, BucketError> {
+    let file_error = |reason: &str| {
         BucketError::new(format!(
-            "the credentials for S3 in {} cannot be used: {why}",
+            "the credentials for S3 in {} cannot be used: {reason}",
             path.display()
         ))
     };
     let mut text = String::new();
-    let file = std::fs::File::open(path).map_err(|error| unusable(&error.to_string()))?;
+    let file = std::fs::File::open(path).map_err(|error| file_error(&error.to_string()))?;
     file.take(FILE_MAX_BYTES)
         .read_to_string(&mut text)
-        .map_err(|error| unusable(&error.to_string()))?;
+        .map_err(|error| file_error(&error.to_string()))?;
     let header = format!("[{profile}]");
     let section = || {
         text.lines()
@@ -92,7 +95,7 @@ fn in_file(path: &Path, profile: &str) -> Result<AwsCredential, BucketError> {
             .map(|(_, value)| value.to_owned())
     };
     let required =
-        |name: &str| value(name).ok_or_else(|| unusable(&format!("{header} has no {name}")));
+        |name: &str| value(name).ok_or_else(|| file_error(&format!("{header} has no {name}")));
     Ok(AwsCredential {
         key_id: required("aws_access_key_id")?,
         secret_key: required("aws_secret_access_key")?,
@@ -104,53 +107,61 @@ fn in_file(path: &Path, profile: &str) -> Result<AwsCredential, BucketError> {
 mod tests {
     use super::*;
 
-    fn found(variables: &[(&str, &str)], file: Option<&Path>) -> Result<[String; 2], String> {
+    fn load_with_env(
+        variables: &[(&str, &str)],
+        file: Option<&Path>,
+    ) -> Result<[String; 2], String> {
         let environment = |name: &str| {
             variables
                 .iter()
-                .find(|(known, _)| *known == name)
+                .find(|(key, _)| *key == name)
                 .map(|(_, value)| (*value).to_owned())
         };
-        find(file, &environment)
-            .map(|found| [found.key_id, found.secret_key])
+        load(file, &environment)
+            .map(|credential| [credential.key_id, credential.secret_key])
             .map_err(|error| error.to_string())
     }
 
     #[test]
-    fn error_names_missing_variables_only() {
-        let (key_id, secret) = ((KEY_ID, "id"), (SECRET, "hidden"));
-        assert_eq!(found(&[key_id, secret], None).unwrap(), ["id", "hidden"]);
-        for (variables, missing, there) in [
+    fn error_lists_only_missing_variables() {
+        let (key_id, secret) = ((KEY_ID_VAR, "id"), (SECRET_VAR, "hidden"));
+        assert_eq!(
+            load_with_env(&[key_id, secret], None).unwrap(),
+            ["id", "hidden"]
+        );
+        for (variables, missing, present) in [
             (
                 vec![],
                 "set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY",
                 "-",
             ),
-            (vec![key_id], SECRET, KEY_ID),
-            (vec![secret, (KEY_ID, "")], KEY_ID, SECRET),
+            (vec![key_id], SECRET_VAR, KEY_ID_VAR),
+            (vec![secret, (KEY_ID_VAR, "")], KEY_ID_VAR, SECRET_VAR),
         ] {
-            let said = found(&variables, None).unwrap_err();
+            let message = load_with_env(&variables, None).unwrap_err();
             assert!(
-                said.contains(missing) && !said.contains(there) && !said.contains("hidden"),
-                "{said}"
+                message.contains(missing)
+                    && !message.contains(present)
+                    && !message.contains("hidden"),
+                "{message}"
             );
         }
     }
 
     #[test]
-    fn file_has_a_profile() {
+    fn reads_selected_profile_from_file() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("credentials");
         let text = "[default]\naws_access_key_id = one\naws_secret_access_key=first\n\n[backup]\naws_access_key_id = two\n";
         std::fs::write(&path, text).unwrap();
-        assert_eq!(found(&[], Some(&path)).unwrap(), ["one", "first"]);
-        let said = found(&[(PROFILE, "backup")], Some(&path)).unwrap_err();
+        assert_eq!(load_with_env(&[], Some(&path)).unwrap(), ["one", "first"]);
+        let message = load_with_env(&[(PROFILE_VAR, "backup")], Some(&path)).unwrap_err();
         assert!(
-            said.contains("[backup] has no aws_secret_access_key"),
-            "{said}"
+            message.contains("[backup] has no aws_secret_access_key"),
+            "{message}"
         );
         assert!(
-            found(&[], Some(&dir.path().join("missing")))
+            load_with_env(&[], Some(&dir.path().join("missing")))
                 .unwrap_err()
                 .contains("missing")
         );

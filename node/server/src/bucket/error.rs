@@ -4,19 +4,19 @@ use std::io;
 
 /// An S3 error with a message for the operator.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
-#[error("{text}")]
+#[error("{message}")]
 pub struct BucketError {
-    text: String,
+    message: String,
     kind: io::ErrorKind,
 }
 
 impl BucketError {
-    pub(super) fn new(text: impl Into<String>) -> Self {
-        Self::with_kind(io::ErrorKind::Other, text.into())
+    pub(super) fn new(message: impl Into<String>) -> Self {
+        Self::with_kind(io::ErrorKind::Other, message.into())
     }
 
-    pub(super) fn with_kind(kind: io::ErrorKind, text: String) -> Self {
-        Self { text, kind }
+    pub(super) fn with_kind(kind: io::ErrorKind, message: String) -> Self {
+        Self { message, kind }
     }
 }
 

@@ -8,17 +8,17 @@
 //! without credentials.
 
 mod address;
+mod client;
 mod credentials;
 mod error;
-mod failure;
+mod request_error;
 mod requests;
 mod runtime;
 mod settings;
-mod store;
 mod upload;
 
 pub use address::{S3Address, is_s3};
+pub use client::{Bucket, BucketObject};
 pub use error::BucketError;
 pub use settings::S3Settings;
-pub use store::{Bucket, BucketObject};
 pub use upload::Upload;

@@ -69,17 +69,20 @@ impl SigningClient {
             _ => (others, RESPONSE_TIMEOUT_MS),
         };
         let upload_ms = request.body().content_length() as u64 / UPLOAD_BYTES_PER_MS;
-        let normal = Duration::from_millis(response_ms + upload_ms);
+        let base_timeout = Duration::from_millis(response_ms + upload_ms);
         let request = self.signer.sign(request).await?;
-        let (doubled, fast) = (doublings.load(Ordering::Relaxed), Deadline::after(normal));
+        let (exponent, base_deadline) = (
+            doublings.load(Ordering::Relaxed),
+            Deadline::after(base_timeout),
+        );
         let Ok(response) =
-            wait::timeout(normal * (1 << doubled), self.client.execute(request)).await
+            wait::timeout(base_timeout * (1 << exponent), self.client.execute(request)).await
         else {
-            doublings.store(DOUBLINGS_MAX.min(doubled + 1), Ordering::Relaxed);
+            doublings.store(DOUBLINGS_MAX.min(exponent + 1), Ordering::Relaxed);
             let error = std::io::Error::from(std::io::ErrorKind::TimedOut);
             return Err(HttpError::new(HttpErrorKind::Timeout, error));
         };
-        if !fast.has_passed() {
+        if !base_deadline.has_passed() {
             doublings.store(0, Ordering::Relaxed);
         }
         response
@@ -104,10 +107,10 @@ impl Connector {
     async fn sign(&self, mut request: HttpRequest) -> Result<HttpRequest, HttpError> {
         let (mut md5, mut sha256) = (Md5::new(), Context::new(&SHA256));
         let mut body = request.body().clone();
-        while let Some(part) = body.frame().await {
-            if let Some(part) = part?.data_ref() {
-                md5.update(part);
-                sha256.update(part);
+        while let Some(frame) = body.frame().await {
+            if let Some(data) = frame?.data_ref() {
+                md5.update(data);
+                sha256.update(data);
             }
         }
         if request.method() == "PUT" {
@@ -118,8 +121,8 @@ impl Connector {
             );
         }
         let authorizer = AwsAuthorizer::new(&self.credential, "s3", &self.region);
-        let signed = authorizer.try_authorize(&mut request, Some(sha256.finish().as_ref()));
-        signed
+        let result = authorizer.try_authorize(&mut request, Some(sha256.finish().as_ref()));
+        result
             .map_err(|error| HttpError::new(HttpErrorKind::Unknown, error))
             .map(|()| request)
     }
@@ -133,7 +136,7 @@ mod tests {
     use object_store::client::HttpRequestBody;
 
     #[test]
-    fn checksum_of_a_part_is_signed() {
+    fn signature_covers_part_checksum() {
         let credential = AwsCredential {
             key_id: "tester".to_owned(),
             secret_key: "of-no-value".to_owned(),

@@ -15,15 +15,15 @@ impl BucketRuntime {
             .enable_all()
             .build();
         runtime
-            .map(|it| Self(Some(it)))
+            .map(|runtime| Self(Some(runtime)))
             .map_err(|error| BucketError::new(error.to_string()))
     }
 
-    pub(super) fn block_on<F: Future>(&self, work: F) -> F::Output {
+    pub(super) fn block_on<F: Future>(&self, future: F) -> F::Output {
         let runtime = self.0.as_ref();
         runtime
-            .expect("it is taken only when it is dropped")
-            .block_on(work)
+            .expect("the runtime is only taken on drop")
+            .block_on(future)
     }
 }
 

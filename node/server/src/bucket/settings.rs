@@ -9,11 +9,11 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-const CONNECT_MAX: Duration = Duration::from_secs(10);
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 /// The upper limit for any wait. `requests.rs` sets a shorter timeout for each response.
-const SILENCE_MAX: Duration = Duration::from_secs(300);
+const READ_TIMEOUT: Duration = Duration::from_secs(300);
 const RETRIES_MAX: usize = 4;
-const RETRY_MAX: Duration = Duration::from_secs(150);
+const RETRY_TIMEOUT: Duration = Duration::from_secs(150);
 
 /// Provider-specific settings. Unset values fall back to the standard `AWS_*` variables.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
@@ -42,22 +42,22 @@ impl S3Settings {
                 .map(|value| value.trim().to_owned())
                 .filter(|value| !value.is_empty())
         };
-        let first = |names: &[&str]| names.iter().find_map(|name| environment(name));
+        let first_set = |names: &[&str]| names.iter().find_map(|name| environment(name));
         let endpoint = self
             .endpoint
             .clone()
-            .or_else(|| first(&["AWS_ENDPOINT_URL_S3", "AWS_ENDPOINT_URL"]));
+            .or_else(|| first_set(&["AWS_ENDPOINT_URL_S3", "AWS_ENDPOINT_URL"]));
         let allow_http =
-            self.allow_http || first(&["AWS_ALLOW_HTTP"]).is_some_and(|value| value == "true");
+            self.allow_http || first_set(&["AWS_ALLOW_HTTP"]).is_some_and(|value| value == "true");
         let region = self
             .region
             .clone()
-            .or_else(|| first(&["AWS_REGION", "AWS_DEFAULT_REGION"]));
+            .or_else(|| first_set(&["AWS_REGION", "AWS_DEFAULT_REGION"]));
         let file = self
             .credentials_file
             .clone()
-            .or_else(|| first(&[credentials::FILE]).map(PathBuf::from));
-        let credentials = credentials::find(file.as_deref(), &environment)?;
+            .or_else(|| first_set(&[credentials::FILE_VAR]).map(PathBuf::from));
+        let credentials = credentials::load(file.as_deref(), &environment)?;
         let region = match (region, &endpoint) {
             (Some(region), _) => region,
             (None, Some(_)) => "us-east-1".to_owned(),
@@ -79,8 +79,8 @@ impl S3Settings {
             .with_allow_http(allow_http)
             .with_timeout_disabled();
         let options = options
-            .with_connect_timeout(CONNECT_MAX)
-            .with_read_timeout(SILENCE_MAX);
+            .with_connect_timeout(CONNECT_TIMEOUT)
+            .with_read_timeout(READ_TIMEOUT);
         let builder = AmazonS3Builder::new()
             .with_region(&region)
             .with_skip_signature(true)
@@ -93,20 +93,20 @@ impl S3Settings {
             .with_client_options(options)
             .with_retry(RetryConfig {
                 max_retries: RETRIES_MAX,
-                retry_timeout: RETRY_MAX,
+                retry_timeout: RETRY_TIMEOUT,
                 ..RetryConfig::default()
             });
         match endpoint {
             Some(endpoint) => {
-                check(&endpoint, allow_http).map(|()| builder.with_endpoint(endpoint))
+                validate_endpoint(&endpoint, allow_http).map(|()| builder.with_endpoint(endpoint))
             }
             None => Ok(builder),
         }
     }
 }
 
-fn check(endpoint: &str, allow_http: bool) -> Result<(), BucketError> {
-    let (is_plain, rest) = match (
+fn validate_endpoint(endpoint: &str, allow_http: bool) -> Result<(), BucketError> {
+    let (is_http, rest) = match (
         endpoint.strip_prefix("http://"),
         endpoint.strip_prefix("https://"),
     ) {
@@ -119,9 +119,10 @@ fn check(endpoint: &str, allow_http: bool) -> Result<(), BucketError> {
     let port = authority
         .rsplit_once(':')
         .filter(|(_, port)| !port.ends_with(']'));
-    let is_port = port.is_none_or(|(host, port)| !host.is_empty() && port.parse::<u16>().is_ok());
+    let is_port_valid =
+        port.is_none_or(|(host, port)| !host.is_empty() && port.parse::<u16>().is_ok());
     if authority.is_empty()
-        || !is_port
+        || !is_port_valid
         || rest.contains(['@', '?', '#'])
         || !rest.bytes().all(|byte| byte.is_ascii_graphic())
     {
@@ -129,7 +130,7 @@ fn check(endpoint: &str, allow_http: bool) -> Result<(), BucketError> {
             "the S3 endpoint is not a URL such as https://s3.example.com: correct AWS_ENDPOINT_URL or backup.s3_endpoint",
         ));
     }
-    if is_plain && !allow_http {
+    if is_http && !allow_http {
         let advice = "use https, or set AWS_ALLOW_HTTP=true or backup.s3_allow_http = true";
         return Err(BucketError::new(format!(
             "the endpoint for S3, {endpoint}, does not encrypt the connection: {advice}"
@@ -142,7 +143,7 @@ fn check(endpoint: &str, allow_http: bool) -> Result<(), BucketError> {
 mod tests {
     use super::*;
 
-    fn refusal(settings: &S3Settings, variables: &[(&str, &str)]) -> Option<String> {
+    fn validation_error(settings: &S3Settings, variables: &[(&str, &str)]) -> Option<String> {
         let keys = [
             ("AWS_ACCESS_KEY_ID", "id"),
             ("AWS_SECRET_ACCESS_KEY", "hidden"),
@@ -151,7 +152,7 @@ mod tests {
             variables
                 .iter()
                 .chain(&keys)
-                .find(|(known, _)| *known == name)
+                .find(|(key, _)| *key == name)
                 .map(|(_, value)| (*value).to_owned())
         };
         settings
@@ -161,44 +162,54 @@ mod tests {
     }
 
     #[test]
-    fn plain_http_needs_permission() {
+    fn plain_http_requires_opt_in() {
         let mut settings = S3Settings {
             endpoint: Some("http://127.0.0.1:9000".to_owned()),
             ..S3Settings::default()
         };
         assert!(
-            refusal(&settings, &[])
+            validation_error(&settings, &[])
                 .unwrap()
                 .contains("does not encrypt")
         );
-        assert_eq!(refusal(&settings, &[("AWS_ALLOW_HTTP", "true")]), None);
+        assert_eq!(
+            validation_error(&settings, &[("AWS_ALLOW_HTTP", "true")]),
+            None
+        );
         settings.allow_http = true;
-        assert_eq!(refusal(&settings, &[]), None);
+        assert_eq!(validation_error(&settings, &[]), None);
     }
 
     #[test]
     fn region_and_endpoint_are_checked() {
-        let none = S3Settings::default();
-        assert!(refusal(&none, &[]).unwrap().contains("AWS_REGION"));
-        assert_eq!(refusal(&none, &[("AWS_REGION", "eu-central-1\n")]), None);
+        let defaults = S3Settings::default();
         assert!(
-            refusal(&none, &[("AWS_REGION", "eu\ncentral")])
+            validation_error(&defaults, &[])
+                .unwrap()
+                .contains("AWS_REGION")
+        );
+        assert_eq!(
+            validation_error(&defaults, &[("AWS_REGION", "eu-central-1\n")]),
+            None
+        );
+        assert!(
+            validation_error(&defaults, &[("AWS_REGION", "eu\ncentral")])
                 .unwrap()
                 .contains("hyphens")
         );
-        for right in [
+        for valid in [
             "https://s3.example.com",
             "https://minio:9000/path",
             "https://[::1]:9000",
             "https://[::1]",
         ] {
             assert_eq!(
-                refusal(&none, &[("AWS_ENDPOINT_URL", right)]),
+                validation_error(&defaults, &[("AWS_ENDPOINT_URL", valid)]),
                 None,
-                "{right}"
+                "{valid}"
             );
         }
-        for wrong in [
+        for invalid in [
             "s3.example.com",
             "https://",
             "https://:9000",
@@ -206,10 +217,10 @@ mod tests {
             "https://a b",
             "https://user:hidden@s3.example.com",
         ] {
-            let said = refusal(&none, &[("AWS_ENDPOINT_URL", wrong)]).unwrap();
+            let message = validation_error(&defaults, &[("AWS_ENDPOINT_URL", invalid)]).unwrap();
             assert!(
-                said.contains("is not a URL") && !said.contains("hidden"),
-                "{said}"
+                message.contains("is not a URL") && !message.contains("hidden"),
+                "{message}"
             );
         }
     }

@@ -1,6 +1,6 @@
 //! Multipart uploads. An object becomes visible only when its upload completes.
 
-use super::failure::failed;
+use super::request_error::to_bucket_error;
 use super::runtime::BucketRuntime;
 use super::{BucketError, S3Address};
 use object_store::{MultipartUpload, WriteMultipart};
@@ -10,13 +10,13 @@ use std::sync::Arc;
 /// S3 allows up to 10,000 parts per object.
 const PART_BYTES: usize = 8 << 20;
 /// Excludes the part that is still being buffered.
-const PARTS_AT_ONCE: usize = 2;
+const PARTS_IN_FLIGHT_MAX: usize = 2;
 
 /// An upload in progress. Dropping it before [`Upload::finish`] aborts it.
 pub struct Upload {
     runtime: Arc<BucketRuntime>,
     address: S3Address,
-    parts: Option<WriteMultipart>,
+    writer: Option<WriteMultipart>,
 }
 
 impl Upload {
@@ -28,7 +28,7 @@ impl Upload {
         Self {
             runtime,
             address,
-            parts: Some(WriteMultipart::new_with_chunk_size(upload, PART_BYTES)),
+            writer: Some(WriteMultipart::new_with_chunk_size(upload, PART_BYTES)),
         }
     }
 
@@ -37,27 +37,27 @@ impl Upload {
     /// # Errors
     /// Fails if the provider rejects a part or doesn't respond, in which case no object is created.
     pub fn finish(mut self) -> Result<(), BucketError> {
-        let Some(parts) = self.parts.take() else {
+        let Some(writer) = self.writer.take() else {
             return Ok(());
         };
         self.runtime
-            .block_on(parts.finish())
+            .block_on(writer.finish())
             .map(|_| ())
-            .map_err(|error| failed(&self.address, &error))
+            .map_err(|error| to_bucket_error(&self.address, &error))
     }
 }
 
 impl Write for Upload {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        let parts = self.parts.as_mut().ok_or(io::ErrorKind::BrokenPipe)?;
+        let writer = self.writer.as_mut().ok_or(io::ErrorKind::BrokenPipe)?;
         // Accept at most one part per call to bound memory use.
         let bytes = &bytes[..bytes.len().min(PART_BYTES)];
-        let sent = self.runtime.block_on(async {
-            parts.wait_for_capacity(PARTS_AT_ONCE).await?;
-            parts.write(bytes);
+        let result = self.runtime.block_on(async {
+            writer.wait_for_capacity(PARTS_IN_FLIGHT_MAX).await?;
+            writer.write(bytes);
             Ok(bytes.len())
         });
-        sent.map_err(|error| failed(&self.address, &error).into())
+        result.map_err(|error| to_bucket_error(&self.address, &error).into())
     }
 
     fn flush(&mut self) -> io::Result<()> {
@@ -67,10 +67,10 @@ impl Write for Upload {
 
 impl Drop for Upload {
     fn drop(&mut self) {
-        if let Some(parts) = self.parts.take() {
+        if let Some(writer) = self.writer.take() {
             // If the abort fails, the orphaned parts remain until a bucket lifecycle rule deletes
             // them.
-            let _ = self.runtime.block_on(parts.abort());
+            let _ = self.runtime.block_on(writer.abort());
         }
     }
 }

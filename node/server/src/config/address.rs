@@ -10,9 +10,9 @@ use std::str::FromStr;
 /// An IP address and port to listen on. Host names are not allowed because they could resolve to an
 /// unintended interface.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct Listen(pub SocketAddr);
+pub struct ListenAddress(pub SocketAddr);
 
-impl Listen {
+impl ListenAddress {
     #[must_use]
     pub const fn loopback(port: u16) -> Self {
         Self(SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST), port))
@@ -24,19 +24,19 @@ impl Listen {
     }
 }
 
-impl fmt::Display for Listen {
+impl fmt::Display for ListenAddress {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         self.0.fmt(f)
     }
 }
 
-impl Serialize for Listen {
+impl Serialize for ListenAddress {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         serializer.collect_str(self)
     }
 }
 
-impl<'de> Deserialize<'de> for Listen {
+impl<'de> Deserialize<'de> for ListenAddress {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         let text = String::deserialize(deserializer)?;
         text.parse().map(Self).map_err(|_| {
@@ -68,42 +68,42 @@ impl NodeAddress {
     }
 
     #[must_use]
-    pub fn of_peer(ip: IpAddr) -> Self {
+    pub fn with_default_peer_port(ip: IpAddr) -> Self {
         Self(SocketAddr::new(ip, PEER_PORT).to_string())
     }
 
     /// Returns the address to bind: this address if it is loopback, or all interfaces otherwise.
     #[must_use]
-    pub(super) fn listener(&self) -> Listen {
-        let (host, port) = self.parts();
-        let interface = match ip(host) {
+    pub(super) fn to_listen_address(&self) -> ListenAddress {
+        let (host, port) = self.host_and_port();
+        let interface = match parse_ip(host) {
             Some(ip) if ip.to_canonical().is_loopback() => ip,
             Some(IpAddr::V6(_)) => Ipv6Addr::UNSPECIFIED.into(),
             _ if self.is_loopback() => Ipv4Addr::LOCALHOST.into(),
             _ => Ipv4Addr::UNSPECIFIED.into(),
         };
-        Listen(SocketAddr::new(interface, port))
+        ListenAddress(SocketAddr::new(interface, port))
     }
 
     #[must_use]
     pub fn with_port(&self, port: u16) -> Self {
-        Self(format!("{}:{port}", self.parts().0))
+        Self(format!("{}:{port}", self.host_and_port().0))
     }
 
     /// Whether the address is `0.0.0.0` or `[::]`, which no other node can connect to.
     #[must_use]
     pub(super) fn is_unspecified(&self) -> bool {
-        ip(self.parts().0).is_some_and(|ip| ip.is_unspecified())
+        parse_ip(self.host_and_port().0).is_some_and(|ip| ip.is_unspecified())
     }
 
     /// Returns the host as it appears in a certificate: lowercase and without brackets.
     #[must_use]
-    pub(super) fn certified_host(&self) -> String {
-        let host = self.parts().0;
-        ip(host).map_or_else(|| host.to_ascii_lowercase(), |ip| ip.to_string())
+    pub(super) fn certificate_host(&self) -> String {
+        let host = self.host_and_port().0;
+        parse_ip(host).map_or_else(|| host.to_ascii_lowercase(), |ip| ip.to_string())
     }
 
-    fn parts(&self) -> (&str, u16) {
+    fn host_and_port(&self) -> (&str, u16) {
         let (host, port) = self.0.rsplit_once(':').unwrap_or((&self.0, ""));
         (host, port.parse().unwrap_or_default())
     }
@@ -113,9 +113,9 @@ impl FromStr for NodeAddress {
     type Err = InvalidAddress;
 
     fn from_str(text: &str) -> Result<Self, InvalidAddress> {
-        let parts = text
-            .rsplit_once(':')
-            .filter(|(host, port)| is_host(host) && port.parse::<u16>().is_ok_and(|port| port > 0));
+        let parts = text.rsplit_once(':').filter(|(host, port)| {
+            is_valid_host(host) && port.parse::<u16>().is_ok_and(|port| port > 0)
+        });
         parts
             .map(|_| Self(text.to_owned()))
             .ok_or_else(|| InvalidAddress(text.to_owned()))
@@ -123,7 +123,7 @@ impl FromStr for NodeAddress {
 }
 
 /// Parses an address whose port defaults to the peer port.
-pub(super) fn advertised(text: &str) -> Result<NodeAddress, InvalidAddress> {
+pub(super) fn parse_peer_address(text: &str) -> Result<NodeAddress, InvalidAddress> {
     let with_port = || {
         if text.parse::<Ipv6Addr>().is_ok() {
             format!("[{text}]:{PEER_PORT}")
@@ -141,7 +141,7 @@ pub(super) fn deserialize_advertised<'de, D: Deserializer<'de>>(
     deserializer: D,
 ) -> Result<Option<NodeAddress>, D::Error> {
     let text = Option::<String>::deserialize(deserializer)?;
-    text.map(|text| advertised(&text).map_err(D::Error::custom))
+    text.map(|text| parse_peer_address(&text).map_err(D::Error::custom))
         .transpose()
 }
 
@@ -152,23 +152,23 @@ pub(super) fn deserialize_members<'de, D: Deserializer<'de>>(
     let texts = Vec::<String>::deserialize(deserializer)?;
     texts
         .iter()
-        .map(|text| advertised(text).map_err(D::Error::custom))
+        .map(|text| parse_peer_address(text).map_err(D::Error::custom))
         .collect()
 }
 
-fn ip(host: &str) -> Option<IpAddr> {
+fn parse_ip(host: &str) -> Option<IpAddr> {
     host.trim_start_matches('[')
         .trim_end_matches(']')
         .parse()
         .ok()
 }
 
-fn is_host(text: &str) -> bool {
-    if let Some(inside) = text
+fn is_valid_host(text: &str) -> bool {
+    if let Some(inner) = text
         .strip_prefix('[')
         .and_then(|rest| rest.strip_suffix(']'))
     {
-        return inside.parse::<Ipv6Addr>().is_ok();
+        return inner.parse::<Ipv6Addr>().is_ok();
     }
     let is_label = |label: &str| {
         !label.is_empty()
@@ -179,8 +179,8 @@ fn is_host(text: &str) -> bool {
     text.len() <= 253 && text.split('.').all(is_label)
 }
 
-impl From<Listen> for NodeAddress {
-    fn from(listen: Listen) -> Self {
+impl From<ListenAddress> for NodeAddress {
+    fn from(listen: ListenAddress) -> Self {
         Self(listen.to_string())
     }
 }
@@ -213,7 +213,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn loopback_is_recognised_in_all_spellings() {
+    fn recognizes_all_loopback_forms() {
         for (text, loopback) in [
             ("127.0.0.1:7402", true),
             ("127.8.8.8:1", true),
@@ -233,7 +233,7 @@ mod tests {
     }
 
     #[test]
-    fn listener_answers_the_address() {
+    fn derives_listen_address_from_advertised_address() {
         for (text, listener) in [
             ("127.0.0.1:7412", "127.0.0.1:7412"),
             ("localhost:7412", "127.0.0.1:7412"),
@@ -243,7 +243,10 @@ mod tests {
             ("[fd00::4]:7402", "[::]:7402"),
         ] {
             assert_eq!(
-                text.parse::<NodeAddress>().unwrap().listener().to_string(),
+                text.parse::<NodeAddress>()
+                    .unwrap()
+                    .to_listen_address()
+                    .to_string(),
                 listener,
                 "{text}"
             );
@@ -251,7 +254,7 @@ mod tests {
     }
 
     #[test]
-    fn advertised_host_gets_the_peer_port() {
+    fn missing_port_defaults_to_peer_port() {
         for (text, address) in [
             ("10.0.0.4", "10.0.0.4:7402"),
             ("10.0.0.4:9000", "10.0.0.4:9000"),
@@ -261,19 +264,19 @@ mod tests {
             ("[fd00::4]:9000", "[fd00::4]:9000"),
         ] {
             assert_eq!(
-                advertised(text).map(|address| address.to_string()),
+                parse_peer_address(text).map(|address| address.to_string()),
                 Ok(address.to_owned()),
                 "{text}"
             );
         }
-        for wrong in ["", "http://node-4", "10.0.0.4/24", "a b", "10.0.0.4:"] {
-            assert!(advertised(wrong).is_err(), "{wrong:?}");
+        for invalid in ["", "http://node-4", "10.0.0.4/24", "a b", "10.0.0.4:"] {
+            assert!(parse_peer_address(invalid).is_err(), "{invalid:?}");
         }
     }
 
     #[test]
-    fn an_address_needs_a_host_and_a_port() {
-        for wrong in [
+    fn address_requires_host_and_port() {
+        for invalid in [
             "",
             ":",
             "7402",
@@ -290,8 +293,8 @@ mod tests {
             "a..b:1",
         ] {
             assert!(
-                wrong.parse::<NodeAddress>().is_err(),
-                "{wrong:?} was taken for an address"
+                invalid.parse::<NodeAddress>().is_err(),
+                "{invalid:?} should be rejected"
             );
         }
     }

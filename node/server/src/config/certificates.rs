@@ -13,7 +13,7 @@ use std::io::Read as _;
 use std::path::{Path, PathBuf};
 
 /// The certificates of the listeners that use TLS.
-pub struct TlsOfListeners {
+pub struct ListenerCertificates {
     pub api: Option<ListenerTls>,
     pub admin: Option<ListenerTls>,
     /// Shared by the Redis and Sentinel listeners.
@@ -26,30 +26,33 @@ impl Config {
     /// # Errors
     /// Fails if a file is missing or invalid, other users can read the private key, or the key
     /// doesn't match the certificate.
-    pub fn certificates(&self, issued: &IssuedCertificate) -> Result<TlsOfListeners, ConfigError> {
-        let api = of_listener(
+    pub fn certificates(
+        &self,
+        issued: &IssuedCertificate,
+    ) -> Result<ListenerCertificates, ConfigError> {
+        let api = load_listener_tls(
             "api",
             self.api.certificate_file.as_ref(),
             self.api.private_key_file.as_ref(),
         );
-        let admin = of_listener(
+        let admin = load_listener_tls(
             "admin",
             self.admin.certificate_file.as_ref(),
             self.admin.private_key_file.as_ref(),
         );
-        let redis = of_listener(
+        let redis = load_listener_tls(
             "redis",
             self.redis.certificate_file.as_ref(),
             self.redis.private_key_file.as_ref(),
         );
-        let of_ca = |source| {
+        let ca_certificate = |source| {
             (source == Some(CertificateSource::Ca)).then(|| ListenerTls::Issued(issued.clone()))
         };
         match (api, admin, redis) {
-            (Ok(api), Ok(admin), Ok(redis)) => Ok(TlsOfListeners {
-                api: api.or_else(|| of_ca(self.api_certificate())),
-                admin: admin.or_else(|| of_ca(self.admin_certificate())),
-                redis: redis.or_else(|| of_ca(self.redis_certificate())),
+            (Ok(api), Ok(admin), Ok(redis)) => Ok(ListenerCertificates {
+                api: api.or_else(|| ca_certificate(self.api_certificate())),
+                admin: admin.or_else(|| ca_certificate(self.admin_certificate())),
+                redis: redis.or_else(|| ca_certificate(self.redis_certificate())),
             }),
             (api, admin, redis) => Err(ConfigError {
                 problems: [api.err(), admin.err(), redis.err()]
@@ -68,12 +71,12 @@ impl Config {
     /// Fails if the file is unreadable or contains no certificate.
     pub fn outbound_cas(&self) -> Result<Option<String>, ConfigError> {
         let read = |file: &PathBuf| {
-            let pem = read_public_file(file).and_then(|it| certificates_in(&it));
-            pem.map_err(|why| {
+            let pem = read_public_file(file).and_then(|bytes| decode_certificate_pem(&bytes));
+            pem.map_err(|reason| {
                 ConfigError::for_setting(
                     "outbound.ca_file",
                     format!("file {}", file.display()),
-                    why,
+                    reason,
                 )
             })
         };
@@ -82,7 +85,7 @@ impl Config {
 }
 
 /// Returns `None` if neither file is set. [`Config::load`] rejects settings with only one.
-fn of_listener(
+fn load_listener_tls(
     section: &'static str,
     certificate: Option<&PathBuf>,
     private_key: Option<&PathBuf>,
@@ -90,74 +93,70 @@ fn of_listener(
     let (Some(certificate), Some(private_key)) = (certificate, private_key) else {
         return Ok(None);
     };
-    let mut files = Files {
+    let mut files = CertificateFiles {
         section,
         certificate: certificate.clone(),
         private_key: private_key.clone(),
-        seen: None,
+        last_read: None,
     };
-    let first = files.certificate()?;
+    let initial = files.load()?;
     Ok(Some(ListenerTls::Files {
-        certificate: first,
-        read_again: Box::new(move || files.certificate_if_changed()),
+        certificate: initial,
+        reload: Box::new(move || files.reload_if_changed()),
     }))
 }
 
-struct Files {
+struct CertificateFiles {
     section: &'static str,
     certificate: PathBuf,
     private_key: PathBuf,
     /// The content hash or error from the last read.
-    seen: Option<Result<Vec<u8>, String>>,
+    last_read: Option<Result<Vec<u8>, String>>,
 }
 
-impl Files {
-    fn certificate(&mut self) -> Result<Certificate, SettingProblem> {
+impl CertificateFiles {
+    fn load(&mut self) -> Result<Certificate, SettingProblem> {
         let (certificates, private_key) = self.read()?;
-        self.seen = Some(Ok(hash(&certificates, &private_key)));
-        self.certificate_of(&certificates, &private_key)
+        self.last_read = Some(Ok(hash(&certificates, &private_key)));
+        self.parse(&certificates, &private_key)
     }
 
-    fn certificate_if_changed(&mut self) -> Option<Result<Certificate, String>> {
-        let read = self.read().map_err(|problem| problem.to_string());
-        let seen = read
+    fn reload_if_changed(&mut self) -> Option<Result<Certificate, String>> {
+        let contents = self.read().map_err(|problem| problem.to_string());
+        let current = contents
             .as_ref()
             .map(|(certificates, private_key)| hash(certificates, private_key))
             .map_err(Clone::clone);
-        if self.seen.as_ref() == Some(&seen) {
+        if self.last_read.as_ref() == Some(&current) {
             return None;
         }
-        self.seen = Some(seen);
-        Some(read.and_then(|(certificates, key)| {
-            self.certificate_of(&certificates, &key)
+        self.last_read = Some(current);
+        Some(contents.and_then(|(certificates, key)| {
+            self.parse(&certificates, &key)
                 .map_err(|problem| problem.to_string())
         }))
     }
 
-    fn certificate_of(
-        &self,
-        certificates: &str,
-        private_key: &str,
-    ) -> Result<Certificate, SettingProblem> {
+    fn parse(&self, certificates: &str, private_key: &str) -> Result<Certificate, SettingProblem> {
         Certificate::from_pem(certificates, private_key).map_err(|error| match error {
-            CertificateError::Certificate(why) => self.wrong_certificate(why),
-            CertificateError::PrivateKey(why) => self.wrong_key(why),
+            CertificateError::Certificate(reason) => self.certificate_error(reason),
+            CertificateError::PrivateKey(reason) => self.key_error(reason),
         })
     }
 
     fn read(&self) -> Result<(String, String), SettingProblem> {
         let certificates = read_public_file(&self.certificate)
-            .and_then(|bytes| certificates_in(&bytes))
-            .map_err(|why| self.wrong_certificate(why))?;
-        let private_key = read_secret_file(&self.private_key, SecretLocation::Named)
+            .and_then(|bytes| decode_certificate_pem(&bytes))
+            .map_err(|reason| self.certificate_error(reason))?;
+        let private_key = read_secret_file(&self.private_key, SecretLocation::Configured)
             .map_err(|error| error.to_string());
         let private_key = private_key
-            .and_then(|bytes| private_key_in(&bytes))
-            .map_err(|why| self.wrong_key(why))?;
+            .and_then(|bytes| decode_private_key_pem(&bytes))
+            .map_err(|reason| self.key_error(reason))?;
         Ok((certificates, private_key))
     }
 
-    fn wrong_certificate(&self, message: String) -> SettingProblem {
+    fn certificate_error(&self, message: String) -> SettingProblem {
         SettingProblem {
             key: format!("{}.certificate_file", self.section),
             source: format!("file {}", self.certificate.display()),
@@ -165,7 +164,7 @@ impl Files {
         }
     }
 
-    fn wrong_key(&self, message: String) -> SettingProblem {
+    fn key_error(&self, message: String) -> SettingProblem {
         SettingProblem {
             key: format!("{}.private_key_file", self.section),
             source: format!("file {}", self.private_key.display()),
@@ -186,15 +185,15 @@ fn hash(certificates: &str, private_key: &str) -> Vec<u8> {
 
 /// Reads a certificate file without requiring private permissions.
 pub fn read_public_file(path: &Path) -> Result<Vec<u8>, String> {
-    let unreadable = |error: std::io::Error| format!("cannot be read: {error}");
-    let file = File::open(path).map_err(unreadable)?;
-    if !file.metadata().map_err(unreadable)?.is_file() {
+    let read_error = |error: std::io::Error| format!("cannot be read: {error}");
+    let file = File::open(path).map_err(read_error)?;
+    if !file.metadata().map_err(read_error)?.is_file() {
         return Err("is not a file".to_owned());
     }
     let mut bytes = Vec::new();
     file.take(CERTIFICATE_FILE_MAX_BYTES + 1)
         .read_to_end(&mut bytes)
-        .map_err(unreadable)?;
+        .map_err(read_error)?;
     if bytes.len() as u64 > CERTIFICATE_FILE_MAX_BYTES {
         Err(format!("is larger than {CERTIFICATE_FILE_MAX_BYTES} bytes"))
     } else {
@@ -214,9 +213,9 @@ const ENCRYPTED_HEADER: &str = "Proc-Type: 4,ENCRYPTED";
 const LABEL_MAX_BYTES: usize = 40;
 
 /// Decodes a PEM file that must contain at least one certificate.
-pub fn certificates_in(bytes: &[u8]) -> Result<String, String> {
-    let text = text(bytes, "openssl x509 -inform der -in FILE -out FILE.pem")?;
-    if labels(&text).any(|label| label == CERTIFICATE) {
+pub fn decode_certificate_pem(bytes: &[u8]) -> Result<String, String> {
+    let text = decode_pem(bytes, "openssl x509 -inform der -in FILE -out FILE.pem")?;
+    if pem_labels(&text).any(|label| label == CERTIFICATE) {
         Ok(text)
     } else {
         Err(missing_pem_message("certificate", CERTIFICATE, &text))
@@ -224,44 +223,46 @@ pub fn certificates_in(bytes: &[u8]) -> Result<String, String> {
 }
 
 /// Decodes a PEM file that must contain an unencrypted private key.
-fn private_key_in(bytes: &[u8]) -> Result<String, String> {
-    let text = text(bytes, "openssl pkey -inform der -in FILE -out FILE.pem")?;
-    if text.contains(ENCRYPTED_HEADER) || labels(&text).any(|label| label == ENCRYPTED_KEY) {
+fn decode_private_key_pem(bytes: &[u8]) -> Result<String, String> {
+    let text = decode_pem(bytes, "openssl pkey -inform der -in FILE -out FILE.pem")?;
+    if text.contains(ENCRYPTED_HEADER) || pem_labels(&text).any(|label| label == ENCRYPTED_KEY) {
         let remedy =
             "decrypt it with `openssl pkey -in FILE -out NEW` and run chmod 0600 on the new file";
         return Err(format!(
             "contains an encrypted private key, and a node cannot prompt for its passphrase: {remedy}"
         ));
     }
-    if labels(&text).any(|label| PRIVATE_KEYS.contains(&label)) {
+    if pem_labels(&text).any(|label| PRIVATE_KEYS.contains(&label)) {
         Ok(text)
     } else {
         Err(missing_pem_message("private key", PRIVATE_KEYS[0], &text))
     }
 }
 
-fn text(bytes: &[u8], conversion: &str) -> Result<String, String> {
+fn decode_pem(bytes: &[u8], convert_command: &str) -> Result<String, String> {
     // These bytes start a long ASN.1 sequence; no text file starts with them.
     if matches!(bytes, [0x30, 0x80..=0x84, ..]) {
         return Err(format!(
-            "is binary (DER or PKCS #12), not PEM: convert it, for example with `{conversion}`"
+            "is binary (DER or PKCS #12), not PEM: convert it, for example with `{convert_command}`"
         ));
     }
-    decode(bytes).map_err(|why| why.to_string())
+    decode(bytes).map_err(|reason| reason.to_string())
 }
 
-fn missing_pem_message(what: &str, label: &str, text: &str) -> String {
-    match labels(text).next() {
+fn missing_pem_message(description: &str, label: &str, text: &str) -> String {
+    match pem_labels(text).next() {
         Some(other) => format!(
-            "contains no {what}, only a section {other:?}: choose the file with the line -----BEGIN {label}-----"
+            "contains no {description}, only a section {other:?}: choose the file with the line -----BEGIN {label}-----"
         ),
         None => {
-            format!("contains no {what}: a PEM file must include the line -----BEGIN {label}-----")
+            format!(
+                "contains no {description}: a PEM file must include the line -----BEGIN {label}-----"
+            )
         }
     }
 }
 
-fn labels(text: &str) -> impl Iterator<Item = &str> {
+fn pem_labels(text: &str) -> impl Iterator<Item = &str> {
     let is_label = |label: &&str| {
         label.len() <= LABEL_MAX_BYTES
             && label
@@ -294,11 +295,11 @@ mod tests {
             let mut config = Config::default();
             config.api.certificate_file = Some(dir.path().join("api.pem"));
             config.api.private_key_file = Some(dir.path().join("api.key"));
-            let home = Self { dir, config };
-            let (certificate, key) = made();
-            home.write("api.pem", certificate.as_bytes());
-            home.write("api.key", key.as_bytes());
-            home
+            let fixture = Self { dir, config };
+            let (certificate, key) = generate_certificate();
+            fixture.write("api.pem", certificate.as_bytes());
+            fixture.write("api.key", key.as_bytes());
+            fixture
         }
 
         fn write(&self, name: &str, content: &[u8]) {
@@ -307,11 +308,11 @@ mod tests {
             fs::set_permissions(path, Permissions::from_mode(0o600)).unwrap();
         }
 
-        fn certificates(&self) -> Result<TlsOfListeners, ConfigError> {
+        fn certificates(&self) -> Result<ListenerCertificates, ConfigError> {
             self.config.certificates(&IssuedCertificate::default())
         }
 
-        fn refused(&self) -> String {
+        fn error_message(&self) -> String {
             self.certificates()
                 .err()
                 .map(|error| error.to_string())
@@ -319,7 +320,7 @@ mod tests {
         }
     }
 
-    fn made() -> (String, String) {
+    fn generate_certificate() -> (String, String) {
         let key = rcgen::KeyPair::generate().unwrap();
         (
             rcgen::CertificateParams::new(["localhost".to_owned()])
@@ -332,83 +333,79 @@ mod tests {
     }
 
     #[test]
-    fn certificates_are_read_as_editors_save_them() {
-        let home = CertificateDir::new();
-        let (certificate, key) = made();
-        home.write(
+    fn loads_certificates_with_bom_and_crlf() {
+        let fixture = CertificateDir::new();
+        let (certificate, key) = generate_certificate();
+        fixture.write(
             "api.pem",
             format!("\u{feff}{certificate}")
                 .replace('\n', "\r\n")
                 .as_bytes(),
         );
-        home.write(
+        fixture.write(
             "api.key",
             format!("\u{feff}{key}").replace('\n', "\r\n").as_bytes(),
         );
-        let found = home.certificates().unwrap();
-        assert!(found.api.is_some() && found.admin.is_none());
+        let certificates = fixture.certificates().unwrap();
+        assert!(certificates.api.is_some() && certificates.admin.is_none());
     }
 
     #[test]
-    fn wrong_files_are_named_with_setting_and_path() {
-        let home = CertificateDir::new();
-        let path = |name: &str| home.dir.path().join(name);
-        let (_, other_key) = made();
-        home.write("api.key", other_key.as_bytes());
-        let refused = home.refused();
+    fn invalid_file_error_includes_setting_and_path() {
+        let fixture = CertificateDir::new();
+        let path = |name: &str| fixture.dir.path().join(name);
+        let (_, other_key) = generate_certificate();
+        fixture.write("api.key", other_key.as_bytes());
+        let message = fixture.error_message();
         assert!(
-            refused.starts_with("api.private_key_file (file /")
-                && refused.contains("does not belong to the certificate"),
-            "{refused}"
+            message.starts_with("api.private_key_file (file /")
+                && message.contains("does not belong to the certificate"),
+            "{message}"
         );
         fs::set_permissions(path("api.key"), Permissions::from_mode(0o644)).unwrap();
         assert!(
-            home.refused()
+            fixture
+                .error_message()
                 .contains("is accessible to other users (mode 0644)")
         );
         fs::remove_file(path("api.key")).unwrap();
         assert!(
-            home.refused().contains("api.private_key_file")
-                && home.refused().contains("cannot be read")
+            fixture.error_message().contains("api.private_key_file")
+                && fixture.error_message().contains("cannot be read")
         );
-        home.write("api.pem", other_key.as_bytes());
-        let refused = home.refused();
+        fixture.write("api.pem", other_key.as_bytes());
+        let message = fixture.error_message();
         assert!(
-            refused.starts_with("api.certificate_file (file /")
-                && refused.contains("contains no certificate"),
-            "{refused}"
+            message.starts_with("api.certificate_file (file /")
+                && message.contains("contains no certificate"),
+            "{message}"
         );
-        assert!(!refused.contains(other_key.lines().nth(1).unwrap()));
+        assert!(!message.contains(other_key.lines().nth(1).unwrap()));
     }
 
     #[test]
-    fn changed_files_are_read_again() {
-        let home = CertificateDir::new();
-        let Some(ListenerTls::Files { mut read_again, .. }) = home.certificates().unwrap().api
+    fn changed_files_are_reloaded() {
+        let fixture = CertificateDir::new();
+        let Some(ListenerTls::Files { mut reload, .. }) = fixture.certificates().unwrap().api
         else {
-            panic!("the settings name files");
+            panic!("expected file-based TLS");
         };
-        assert!(read_again().is_none());
-        let (certificate, key) = made();
-        home.write("api.pem", certificate.as_bytes());
+        assert!(reload().is_none());
+        let (certificate, key) = generate_certificate();
+        fixture.write("api.pem", certificate.as_bytes());
+        assert!(reload().unwrap().unwrap_err().contains("does not belong"));
+        assert!(reload().is_none());
+        fixture.write("api.key", key.as_bytes());
+        assert!(reload().unwrap().is_ok());
+        assert!(reload().is_none());
+        fs::remove_file(fixture.dir.path().join("api.pem")).unwrap();
         assert!(
-            read_again()
-                .unwrap()
-                .unwrap_err()
-                .contains("does not belong")
-        );
-        assert!(read_again().is_none());
-        home.write("api.key", key.as_bytes());
-        assert!(read_again().unwrap().is_ok());
-        assert!(read_again().is_none());
-        fs::remove_file(home.dir.path().join("api.pem")).unwrap();
-        assert!(
-            read_again()
+            reload()
                 .unwrap()
                 .unwrap_err()
                 .contains("api.certificate_file")
         );
-        assert!(read_again().is_none());
+        assert!(reload().is_none());
     }
 
     fn section(label: &str) -> String {
@@ -416,60 +413,60 @@ mod tests {
     }
 
     #[test]
-    fn files_are_read_as_editors_save_them() {
+    fn pem_may_contain_bom_crlf_and_extra_sections() {
         let text = format!(
             "subject=CN = x\n{}{}",
             section("CERTIFICATE"),
             section("CERTIFICATE")
         );
         let windows = text.replace('\n', "\r\n");
-        assert_eq!(certificates_in(text.as_bytes()), Ok(text.clone()));
+        assert_eq!(decode_certificate_pem(text.as_bytes()), Ok(text.clone()));
         assert_eq!(
-            certificates_in(format!("\u{feff}{windows}").as_bytes()),
+            decode_certificate_pem(format!("\u{feff}{windows}").as_bytes()),
             Ok(windows)
         );
         for label in PRIVATE_KEYS {
             let text = section("EC PARAMETERS") + &section(label);
-            assert_eq!(private_key_in(text.as_bytes()), Ok(text));
+            assert_eq!(decode_private_key_pem(text.as_bytes()), Ok(text));
         }
     }
 
     #[test]
-    fn other_content_is_named() {
+    fn error_describes_unexpected_file_content() {
         let key = section("PRIVATE KEY");
-        let old = "-----BEGIN RSA PRIVATE KEY-----\nProc-Type: 4,ENCRYPTED\nDEK-Info: AES-128-CBC,00\n\nAAAA\n-----END RSA PRIVATE KEY-----\n";
-        for (refused, expected) in [
+        let legacy_key = "-----BEGIN RSA PRIVATE KEY-----\nProc-Type: 4,ENCRYPTED\nDEK-Info: AES-128-CBC,00\n\nAAAA\n-----END RSA PRIVATE KEY-----\n";
+        for (result, expected) in [
             (
-                certificates_in(key.as_bytes()),
+                decode_certificate_pem(key.as_bytes()),
                 "contains no certificate, only a section \"PRIVATE KEY\"",
             ),
             (
-                certificates_in(b""),
+                decode_certificate_pem(b""),
                 "contains no certificate: a PEM file must include the line -----BEGIN CERTIFICATE-----",
             ),
             (
-                certificates_in(&[0x30, 0x82, 1, 0]),
+                decode_certificate_pem(&[0x30, 0x82, 1, 0]),
                 "openssl x509 -inform der",
             ),
             (
-                private_key_in(&[0x30, 0x82, 1, 0]),
+                decode_private_key_pem(&[0x30, 0x82, 1, 0]),
                 "openssl pkey -inform der",
             ),
             (
-                private_key_in(section("CERTIFICATE").as_bytes()),
+                decode_private_key_pem(section("CERTIFICATE").as_bytes()),
                 "contains no private key, only a section \"CERTIFICATE\"",
             ),
             (
-                private_key_in(section("ENCRYPTED PRIVATE KEY").as_bytes()),
+                decode_private_key_pem(section("ENCRYPTED PRIVATE KEY").as_bytes()),
                 "openssl pkey -in FILE",
             ),
             (
-                private_key_in(old.as_bytes()),
+                decode_private_key_pem(legacy_key.as_bytes()),
                 "contains an encrypted private key",
             ),
         ] {
-            let refused = refused.unwrap_err();
-            assert!(refused.contains(expected), "{refused}");
+            let message = result.unwrap_err();
+            assert!(message.contains(expected), "{message}");
         }
     }
 }

@@ -1,9 +1,9 @@
 //! Collects a node's explicit settings into one file, preserving the comments of the original file.
 
-use super::KeptFlags;
+use super::SavedFlags;
 use super::error::ConfigError;
-use super::load::{Flags, config_file, given_settings};
-use super::settings_file::{refuse_file, text_of};
+use super::load::{Flags, collect_overrides, config_file};
+use super::settings_file::{file_error, read_config_file};
 use serde::Serialize;
 use std::ffi::OsString;
 use std::fmt;
@@ -21,7 +21,7 @@ impl SettingsDocument {
     ///
     /// # Errors
     /// The file cannot be read, or an environment variable is not a known setting.
-    pub fn gather(
+    pub fn from_sources(
         flags: &Flags,
         environment: &[(OsString, OsString)],
         directory: &Path,
@@ -29,11 +29,11 @@ impl SettingsDocument {
         let mut document = Self::default();
         if let Some(file) = config_file(flags, environment) {
             let path = directory.join(file);
-            let parsed = text_of(&path)?.parse::<DocumentMut>();
-            document.0 = parsed.map_err(|error| refuse_file(&path, error.to_string()))?;
+            let parsed = read_config_file(&path)?.parse::<DocumentMut>();
+            document.0 = parsed.map_err(|error| file_error(&path, error.to_string()))?;
         }
-        for given in given_settings(flags, environment)? {
-            document.set(&given.key, &given.value)?;
+        for setting in collect_overrides(flags, environment)? {
+            document.set(&setting.key, &setting.value)?;
         }
         Ok(document)
     }
@@ -42,12 +42,12 @@ impl SettingsDocument {
     ///
     /// # Errors
     /// Fails if the saved flags cannot be read.
-    pub fn add_kept_flags(&mut self, data_dir: &Path) -> Result<(), ConfigError> {
-        let kept =
-            KeptFlags::read(data_dir).map_err(|error| refuse_file(data_dir, error.to_string()))?;
-        self.set_default("node.tls", kept.tls)?;
-        self.set_default("node.redis", kept.redis)?;
-        self.set_default("node.advertise", kept.advertise)
+    pub fn add_saved_flags(&mut self, data_dir: &Path) -> Result<(), ConfigError> {
+        let saved_flags =
+            SavedFlags::read(data_dir).map_err(|error| file_error(data_dir, error.to_string()))?;
+        self.set_default("node.tls", saved_flags.tls)?;
+        self.set_default("node.redis", saved_flags.redis)?;
+        self.set_default("node.advertise", saved_flags.advertise)
     }
 
     fn set_default(&mut self, key: &str, value: Option<impl Serialize>) -> Result<(), ConfigError> {
@@ -62,7 +62,7 @@ impl SettingsDocument {
 
     /// Returns the value of `key` if it is a string.
     #[must_use]
-    pub fn text(&self, key: &str) -> Option<&str> {
+    pub fn get_str(&self, key: &str) -> Option<&str> {
         self.item(key)?.as_str()
     }
 
@@ -71,10 +71,11 @@ impl SettingsDocument {
     /// # Errors
     /// The value cannot be represented in TOML, or a prefix of the key is not a section.
     pub fn set(&mut self, key: &str, value: &(impl Serialize + ?Sized)) -> Result<(), ConfigError> {
-        let refuse = |why: String| ConfigError::for_setting(key, "the settings of the node", why);
+        let setting_error =
+            |reason: String| ConfigError::for_setting(key, "the settings of the node", reason);
         let value = value.serialize(ValueSerializer::new());
-        let value = value.map_err(|error| refuse(error.to_string()))?;
-        if value.as_str().is_some() && value.as_str() == self.text(key) {
+        let value = value.map_err(|error| setting_error(error.to_string()))?;
+        if value.as_str().is_some() && value.as_str() == self.get_str(key) {
             return Ok(());
         }
         let (sections, name) = key.rsplit_once('.').unwrap_or_default();
@@ -84,7 +85,7 @@ impl SettingsDocument {
                 .entry(section)
                 .or_insert(toml_edit::table())
                 .as_table_like_mut();
-            table = inner.ok_or_else(|| refuse(format!("{section} is not a section")))?;
+            table = inner.ok_or_else(|| setting_error(format!("{section} is not a section")))?;
         }
         *table.entry(name).or_insert(Item::None) = Item::Value(value);
         Ok(())
@@ -103,11 +104,12 @@ mod tests {
     use crate::config::Config;
 
     #[test]
-    fn one_file_gives_the_same_settings() {
-        let folder = tempfile::tempdir().unwrap();
-        let file = folder.path().join("curfew.toml");
-        let own = "\u{feff}api = { workers = 3 }\r\n[node]\r\n# Ours.\r\nid = 7\r\ntls = false\r\n";
-        std::fs::write(&file, own).unwrap();
+    fn merged_file_yields_same_settings() {
+        let dir = tempfile::tempdir().unwrap();
+        let file = dir.path().join("curfew.toml");
+        let original =
+            "\u{feff}api = { workers = 3 }\r\n[node]\r\n# Ours.\r\nid = 7\r\ntls = false\r\n";
+        std::fs::write(&file, original).unwrap();
         let environment = [
             ("CURFEW__NODE__ID", "2"),
             ("CURFEW__API__BODY_MAX_BYTES", "70000"),
@@ -125,16 +127,16 @@ mod tests {
         };
         let before = Config::load_with(&flags, environment.iter().cloned()).unwrap();
 
-        let text = SettingsDocument::gather(&flags, &environment, folder.path())
+        let text = SettingsDocument::from_sources(&flags, &environment, dir.path())
             .unwrap()
             .to_string();
         std::fs::write(&file, &text).unwrap();
-        let alone = Flags {
+        let file_only = Flags {
             config: Some(file),
             ..Flags::default()
         };
         assert_eq!(
-            Config::load_with(&alone, std::iter::empty()).unwrap(),
+            Config::load_with(&file_only, std::iter::empty()).unwrap(),
             before,
             "{text}"
         );

@@ -95,8 +95,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn interval_is_seconds_or_has_a_unit() {
-        for (text, seconds, shown) in [
+    fn parses_interval_with_optional_unit() {
+        for (text, seconds, formatted) in [
             ("1", 1, "1s"),
             ("90s", 90, "90s"),
             ("5m", 300, "5m"),
@@ -106,7 +106,7 @@ mod tests {
             let interval: Interval = text.parse().unwrap();
             assert_eq!(
                 (interval.seconds(), interval.to_string().as_str()),
-                (seconds, shown),
+                (seconds, formatted),
                 "{text}"
             );
             assert_eq!(
@@ -119,7 +119,7 @@ mod tests {
             serde_json::from_str::<Interval>("3600").unwrap().seconds(),
             3_600
         );
-        for wrong in [
+        for invalid in [
             "",
             "0",
             "d",
@@ -130,7 +130,7 @@ mod tests {
             "1 d",
             "18446744073709551615d",
         ] {
-            assert!(wrong.parse::<Interval>().is_err(), "{wrong:?}");
+            assert!(invalid.parse::<Interval>().is_err(), "{invalid:?}");
         }
         assert!(serde_json::from_str::<Interval>("-1").is_err());
     }

@@ -1,9 +1,9 @@
 //! Loads the settings in four layers: defaults, file, environment, flags.
 
 use super::error::{ConfigError, SettingProblem};
-use super::kept::formed;
-use super::settings_file::{refuse_file, text_of};
-use super::{Config, KeptFlags, MemberAddresses, NodeSettings, check, unknown};
+use super::persistence::cluster_metadata;
+use super::settings_file::{file_error, read_config_file};
+use super::{Config, MemberAddresses, NodeSettings, SavedFlags, unknown_settings, validation};
 use figment::error::Kind;
 use figment::providers::Format as _;
 use figment::providers::{Serialized, Toml};
@@ -20,7 +20,7 @@ pub(super) const CONFIG_VARIABLE: &str = "CURFEW_CONFIG";
 
 const ENV_SOURCE: &str = "environment variable";
 const FLAG_SOURCE: &str = "flag --";
-const DEFAULT: &str = "default";
+const DEFAULT_SOURCE: &str = "default";
 
 /// The settings from command-line flags.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -42,8 +42,8 @@ pub struct Flags {
 impl Flags {
     /// Returns the flags that persist across restarts.
     #[must_use]
-    pub fn kept(&self) -> KeptFlags {
-        KeptFlags {
+    pub fn to_saved(&self) -> SavedFlags {
+        SavedFlags {
             tls: self.tls,
             redis: self.redis,
             advertise: self.advertise.clone(),
@@ -68,24 +68,27 @@ impl Config {
         flags: &Flags,
         environment: impl Iterator<Item = (OsString, OsString)>,
     ) -> Result<Self, ConfigError> {
-        let layers = layers_of(flags, &environment.collect::<Vec<_>>())?;
-        let mut problems = unknown::problems(&layers, &|key| source_of(layers.find_metadata(key)));
+        let layers = build_layers(flags, &environment.collect::<Vec<_>>())?;
+        let mut problems = unknown_settings::find_problems(&layers, &|key| {
+            describe_source(layers.find_metadata(key))
+        });
         let mut config: Self = match layers.extract() {
             Ok(config) if problems.is_empty() => config,
             Ok(_) => return Err(ConfigError { problems }),
             Err(error) => {
-                let reported = problems.len();
+                let unknown_count = problems.len();
                 // Extraction stops at the first unknown setting, which `problems` already contains.
-                let others = error
-                    .into_iter()
-                    .filter(|error| reported == 0 || !matches!(error.kind, Kind::UnknownField(..)));
-                problems.extend(others.map(problem));
+                let other_errors = error.into_iter().filter(|error| {
+                    unknown_count == 0 || !matches!(error.kind, Kind::UnknownField(..))
+                });
+                problems.extend(other_errors.map(to_problem));
                 return Err(ConfigError { problems });
             }
         };
-        config.open_listeners_of(&layers);
-        config.switch_on_redis();
-        let problems = check::problems(&config, &|key| source_of(layers.find_metadata(key)));
+        config.expose_default_listeners(&layers);
+        config.apply_redis_defaults();
+        let problems =
+            validation::validate(&config, &|key| describe_source(layers.find_metadata(key)));
         if problems.is_empty() {
             Ok(config)
         } else {
@@ -94,25 +97,25 @@ impl Config {
     }
 
     /// Calls [`Self::expose_listeners`] for the listeners that `layers` leaves at their defaults.
-    pub(super) fn open_listeners_of(&mut self, layers: &Figment) {
-        self.open_listeners(|key| source_of(layers.find_metadata(key)) == DEFAULT);
+    pub(super) fn expose_default_listeners(&mut self, layers: &Figment) {
+        self.expose_listeners(|key| describe_source(layers.find_metadata(key)) == DEFAULT_SOURCE);
     }
 }
 
 /// Returns the path from `--config` or `CURFEW_CONFIG`.
 pub(super) fn config_file(flags: &Flags, environment: &[(OsString, OsString)]) -> Option<PathBuf> {
-    let named = || {
+    let from_env = || {
         environment
             .iter()
             .find(|(name, _)| name == CONFIG_VARIABLE)
             .map(|(_, path)| PathBuf::from(path))
     };
-    flags.config.clone().or_else(named)
+    flags.config.clone().or_else(from_env)
 }
 
 /// Combines all sources, from highest precedence to lowest: flags, environment, file, data
 /// directory, and defaults.
-pub(super) fn layers_of(
+pub(super) fn build_layers(
     flags: &Flags,
     environment: &[(OsString, OsString)],
 ) -> Result<Figment, ConfigError> {
@@ -127,82 +130,87 @@ pub(super) fn layers_of(
                 ),
             ));
         }
-        layers = layers.merge(file(&path)?);
+        layers = layers.merge(read_file_layer(&path)?);
     }
-    for given in given_settings(flags, environment)? {
-        layers = layers.merge(given);
+    for setting in collect_overrides(flags, environment)? {
+        layers = layers.merge(setting);
     }
     let data_dir = layers
         .extract_inner("node.data_dir")
         .unwrap_or_else(|_| NodeSettings::default().data_dir);
-    layers = with_joined(layers, &data_dir)?;
-    if let Some(path) = KeptFlags::file_in(&data_dir) {
-        let toml = Toml::string(&text_of(&path)?);
+    layers = with_join_settings(layers, &data_dir)?;
+    if let Some(path) = SavedFlags::find_file(&data_dir) {
+        let toml = Toml::string(&read_config_file(&path)?);
         layers = layers.join(FileLayer { path, toml });
     }
     Ok(layers.join(Serialized::defaults(Config::default())))
 }
 
 /// Returns the environment overrides followed by the flag overrides.
-pub(super) fn given_settings(
+pub(super) fn collect_overrides(
     flags: &Flags,
     environment: &[(OsString, OsString)],
-) -> Result<Vec<GivenSetting>, ConfigError> {
-    let mut given = variables(environment.iter().cloned())?;
-    given.extend(
+) -> Result<Vec<SettingOverride>, ConfigError> {
+    let mut overrides = env_overrides(environment.iter().cloned())?;
+    overrides.extend(
         flags
             .data_dir
             .as_deref()
-            .map(GivenSetting::data_dir)
+            .map(SettingOverride::data_dir)
             .transpose()?,
     );
     let advertise = flags.advertise.as_deref();
-    given.extend(advertise.map(|it| GivenSetting::flag("advertise", "node.advertise", it)));
+    overrides.extend(
+        advertise.map(|address| SettingOverride::flag("advertise", "node.advertise", address)),
+    );
     if !flags.members.is_empty() {
-        given.push(GivenSetting::flag(
+        overrides.push(SettingOverride::flag(
             "members",
             "cluster.join",
             flags.members.clone(),
         ));
     }
     for (name, value) in [("tls", flags.tls), ("redis", flags.redis)] {
-        given.extend(value.map(|is_on| GivenSetting::flag(name, &format!("node.{name}"), is_on)));
+        overrides
+            .extend(value.map(|is_enabled| {
+                SettingOverride::flag(name, &format!("node.{name}"), is_enabled)
+            }));
     }
-    Ok(given)
+    Ok(overrides)
 }
 
-pub(super) fn refuse_values(error: figment::Error) -> ConfigError {
+pub(super) fn to_config_error(error: figment::Error) -> ConfigError {
     ConfigError {
-        problems: error.into_iter().map(problem).collect(),
+        problems: error.into_iter().map(to_problem).collect(),
     }
 }
 
 /// Adds the settings that the node wrote to the data directory when it joined a cluster.
-fn with_joined(layers: Figment, data_dir: &Path) -> Result<Figment, ConfigError> {
-    let Some((path, toml)) = formed::layer(data_dir)? else {
+fn with_join_settings(layers: Figment, data_dir: &Path) -> Result<Figment, ConfigError> {
+    let Some((path, toml)) = cluster_metadata::read_join_layer(data_dir)? else {
         return Ok(layers);
     };
     let source = path.display().to_string();
-    let joined = Figment::from(FileLayer { path, toml });
-    let id = joined.find_value("node.id").map_err(|error| {
+    let join_layer = Figment::from(FileLayer { path, toml });
+    let id = join_layer.find_value("node.id").map_err(|error| {
         ConfigError::for_setting("node.id", format!("file {source}"), error.to_string())
     })?;
-    let given = |key: &str, value| GivenSetting {
+    let make_override = |key: &str, value| SettingOverride {
         source: format!("file {source}"),
         key: key.to_owned(),
         value,
     };
-    Ok(with_own_addresses(layers, &given)
-        .merge(given("node.id", id))
-        .join(joined))
+    Ok(replace_peer_list(layers, &make_override)
+        .merge(make_override("node.id", id))
+        .join(join_layer))
 }
 
 /// Replaces `cluster.peers` for a node that has joined, because the cluster may have assigned it a
 /// different ID from the listed one. The node's entry becomes `peer.advertise` and `api.advertise`,
 /// and the other entries become `cluster.join`.
-fn with_own_addresses(
+fn replace_peer_list(
     mut layers: Figment,
-    given: &impl Fn(&str, Value) -> GivenSetting,
+    make_override: &impl Fn(&str, Value) -> SettingOverride,
 ) -> Figment {
     let Ok(peers) = layers.extract_inner::<Vec<MemberAddresses>>("cluster.peers") else {
         return layers;
@@ -210,27 +218,27 @@ fn with_own_addresses(
     let id = layers
         .extract_inner("node.id")
         .unwrap_or_else(|_| NodeSettings::default().id);
-    let (own, others): (Vec<_>, Vec<_>) = peers.into_iter().partition(|member| member.id == id);
+    let (local, others): (Vec<_>, Vec<_>) = peers.into_iter().partition(|member| member.id == id);
     if !others.is_empty() {
         let others: Vec<_> = others
             .into_iter()
             .map(|member| member.peer.to_string())
             .collect();
-        layers = layers.join(given("cluster.join", others.into()));
+        layers = layers.join(make_override("cluster.join", others.into()));
     }
-    if let Some(MemberAddresses { peer, api, .. }) = own.into_iter().next() {
+    if let Some(MemberAddresses { peer, api, .. }) = local.into_iter().next() {
         for (key, address) in [("peer.advertise", peer), ("api.advertise", api)] {
-            layers = layers.join(given(key, address.to_string().into()));
+            layers = layers.join(make_override(key, address.to_string().into()));
         }
     }
-    layers.merge(given("cluster.peers", Vec::<String>::new().into()))
+    layers.merge(make_override("cluster.peers", Vec::<String>::new().into()))
 }
 
-fn file(path: &Path) -> Result<FileLayer, ConfigError> {
-    let text = text_of(path)?;
+fn read_file_layer(path: &Path) -> Result<FileLayer, ConfigError> {
+    let text = read_config_file(path)?;
     if text.trim().is_empty() {
         let remedy = "check the mount or the template that should populate it. To start with the defaults, omit --config, or add a comment to the file";
-        return Err(refuse_file(
+        return Err(file_error(
             path,
             format!("is empty, and a node would form a new cluster: {remedy}"),
         ));
@@ -257,10 +265,10 @@ impl Provider for FileLayer {
 }
 
 /// Parses the `CURFEW__*` environment variables.
-pub(super) fn variables(
+pub(super) fn env_overrides(
     environment: impl Iterator<Item = (OsString, OsString)>,
-) -> Result<Vec<GivenSetting>, ConfigError> {
-    let mut found = Vec::new();
+) -> Result<Vec<SettingOverride>, ConfigError> {
+    let mut overrides = Vec::new();
     for (name, value) in environment {
         let Some(key) = name.to_str().and_then(|name| name.strip_prefix(ENV_PREFIX)) else {
             continue;
@@ -279,20 +287,20 @@ pub(super) fn variables(
             .map_err(|_| ConfigError::for_setting(&key, source.clone(), "is not UTF-8"))?;
         let value = value
             .parse::<Value>()
-            .unwrap_or_else(|impossible| match impossible {});
-        found.push(GivenSetting { source, key, value });
+            .unwrap_or_else(|never| match never {});
+        overrides.push(SettingOverride { source, key, value });
     }
-    Ok(found)
+    Ok(overrides)
 }
 
 /// A single setting and its source.
-pub(super) struct GivenSetting {
+pub(super) struct SettingOverride {
     source: String,
     pub(super) key: String,
     pub(super) value: Value,
 }
 
-impl GivenSetting {
+impl SettingOverride {
     fn data_dir(path: &Path) -> Result<Self, ConfigError> {
         let text = path.to_str().ok_or_else(|| {
             ConfigError::for_setting(
@@ -313,7 +321,7 @@ impl GivenSetting {
     }
 }
 
-impl Provider for GivenSetting {
+impl Provider for SettingOverride {
     fn metadata(&self) -> Metadata {
         Metadata::named(self.source.clone())
     }
@@ -327,9 +335,9 @@ impl Provider for GivenSetting {
 }
 
 /// Describes where a value came from. Every layer except the defaults has a distinct name.
-fn source_of(metadata: Option<&Metadata>) -> String {
+fn describe_source(metadata: Option<&Metadata>) -> String {
     let Some(metadata) = metadata else {
-        return DEFAULT.to_owned();
+        return DEFAULT_SOURCE.to_owned();
     };
     match metadata
         .source
@@ -343,17 +351,19 @@ fn source_of(metadata: Option<&Metadata>) -> String {
         {
             metadata.name.to_string()
         }
-        None => DEFAULT.to_owned(),
+        None => DEFAULT_SOURCE.to_owned(),
     }
 }
 
-fn problem(error: figment::Error) -> SettingProblem {
+fn to_problem(error: figment::Error) -> SettingProblem {
     let message = match &error.kind {
-        Kind::UnknownField(name, allowed) => unknown::describe(name, allowed),
+        Kind::UnknownField(name, allowed) => unknown_settings::describe(name, allowed),
         Kind::UnknownVariant(name, allowed) => {
             format!("{name:?} is not one of {}", allowed.join(", "))
         }
-        Kind::InvalidType(found, expected) => format!("{found} is not {}", in_words(expected)),
+        Kind::InvalidType(actual, expected) => {
+            format!("{actual} is not {}", describe_type(expected))
+        }
         kind => kind.to_string().trim_end().to_owned(),
     };
     SettingProblem {
@@ -361,14 +371,14 @@ fn problem(error: figment::Error) -> SettingProblem {
         source: error
             .metadata
             .as_ref()
-            .map(|metadata| source_of(Some(metadata)))
+            .map(|metadata| describe_source(Some(metadata)))
             .unwrap_or_default(),
         message,
     }
 }
 
 /// Converts a Rust type name to a user-friendly description.
-fn in_words(expected: &str) -> &str {
+fn describe_type(expected: &str) -> &str {
     match expected {
         "u64" => "a whole number",
         "bool" | "a boolean" => "true or false",
@@ -381,7 +391,7 @@ fn in_words(expected: &str) -> &str {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::config::{Listen, LogFormat, NodeAddress};
+    use crate::config::{ListenAddress, LogFormat, NodeAddress};
     use curfew_http::{Exchange, LimitName};
     use proptest::prelude::*;
 
@@ -409,7 +419,7 @@ mod tests {
     fn every_setting_has_a_default() {
         let config = Config::load_with(&Flags::default(), std::iter::empty()).unwrap();
         assert_eq!(config, Config::default());
-        assert!(config.cluster.alone());
+        assert!(config.cluster.is_standalone());
         assert_eq!(
             (
                 config.api_address().as_str(),
@@ -424,7 +434,7 @@ mod tests {
     }
 
     #[test]
-    fn flags_win_over_environment_over_file_over_defaults() {
+    fn precedence_is_flags_then_environment_then_file() {
         let file = "[node]\ndata_dir = 'from-file'\nid = 2\n[api]\nlisten = '127.0.0.1:9000'";
         let environment = [
             ("CURFEW__NODE__DATA_DIR", "from-env"),
@@ -433,7 +443,10 @@ mod tests {
         ];
         let config = load(file, &environment, Some("from-flag")).unwrap();
         assert_eq!(config.node.data_dir, PathBuf::from("from-flag"));
-        assert_eq!(config.api.listen, Listen("[::1]:9001".parse().unwrap()));
+        assert_eq!(
+            config.api.listen,
+            ListenAddress("[::1]:9001".parse().unwrap())
+        );
         assert_eq!(config.node.id, 2);
         assert_eq!(
             load(file, &environment, None).unwrap().node.data_dir,
@@ -446,7 +459,7 @@ mod tests {
     }
 
     #[test]
-    fn every_kind_of_value_comes_through_the_environment() {
+    fn environment_supports_all_value_types() {
         let config = load(
             "",
             &[
@@ -470,7 +483,7 @@ mod tests {
             config.peer_address(),
             "127.0.0.1:7412".parse::<NodeAddress>().unwrap()
         );
-        assert_eq!(config.issuer_at_init(), "https://id.example.org/curfew");
+        assert_eq!(config.initial_issuer(), "https://id.example.org/curfew");
         assert_eq!(
             config.policy.0.refresh_by_expired_jwt,
             Some(Exchange::Within { within_seconds: 60 })
@@ -489,7 +502,7 @@ mod tests {
     }
 
     #[test]
-    fn error_names_key_source_and_allowed_values() {
+    fn error_includes_key_source_and_allowed_values() {
         for (file, environment, needles) in [
             (
                 "[api]\nlistn = 'x'",
@@ -578,28 +591,28 @@ mod tests {
                 &["cluster.peers", "api"],
             ),
         ] {
-            let refusal = load(file, environment, None).unwrap_err();
+            let message = load(file, environment, None).unwrap_err();
             for needle in needles {
                 assert!(
-                    refusal.contains(needle),
-                    "{file:?} {environment:?}: {refusal:?} lacks {needle:?}"
+                    message.contains(needle),
+                    "{file:?} {environment:?}: {message:?} lacks {needle:?}"
                 );
             }
         }
     }
 
     #[test]
-    fn missing_file_is_refused() {
+    fn missing_file_is_rejected() {
         let flags = Flags {
             config: Some(PathBuf::from("/nowhere/curfew.toml")),
             ..Flags::default()
         };
-        let refusal = Config::load_with(&flags, std::iter::empty())
+        let message = Config::load_with(&flags, std::iter::empty())
             .unwrap_err()
             .to_string();
         assert!(
-            refusal.contains("/nowhere/curfew.toml") && refusal.contains("cannot be read"),
-            "{refusal}"
+            message.contains("/nowhere/curfew.toml") && message.contains("cannot be read"),
+            "{message}"
         );
     }
     fn load_bytes(bytes: &[u8]) -> Result<Config, String> {
@@ -617,21 +630,21 @@ mod tests {
     }
 
     #[test]
-    fn empty_file_starts_no_cluster() {
+    fn empty_file_is_rejected() {
         for empty in [&b""[..], b"\n \r\n", b"\xef\xbb\xbf", b"\xff\xfe"] {
-            let refusal = load_bytes(empty).unwrap_err();
+            let message = load_bytes(empty).unwrap_err();
             assert!(
-                refusal.contains("/curfew.toml")
-                    && refusal.contains("is empty")
-                    && refusal.contains("--config"),
-                "{refusal}"
+                message.contains("/curfew.toml")
+                    && message.contains("is empty")
+                    && message.contains("--config"),
+                "{message}"
             );
         }
         assert_eq!(load_bytes(b"# all defaults\n"), Ok(Config::default()));
     }
 
     #[test]
-    fn file_is_read_in_every_unicode_encoding() {
+    fn reads_utf8_and_utf16_files() {
         let text = "# Gr\u{fc}\u{df}e\r\n[node]\r\nid = 7\r\n";
         let utf16: Vec<u8> = format!("\u{feff}{text}")
             .encode_utf16()
@@ -644,16 +657,16 @@ mod tests {
         ] {
             assert_eq!(load_bytes(bytes).unwrap().node.id, 7);
         }
-        let refusal = load_bytes(b"[node]\nid = 7 # f\xfcr\n").unwrap_err();
+        let message = load_bytes(b"[node]\nid = 7 # f\xfcr\n").unwrap_err();
         assert!(
-            refusal.contains("line 2") && refusal.contains("Windows-1252"),
-            "{refusal}"
+            message.contains("line 2") && message.contains("Windows-1252"),
+            "{message}"
         );
     }
 
     #[test]
-    fn all_unknown_settings_are_told_at_once() {
-        let refusal = load(
+    fn all_unknown_settings_are_reported_together() {
+        let message = load(
             "listen = '127.0.0.1:1'\n[node]\ndata-dir = 'x'\nid = 'one'\n[api]\nlistn = 'x'\ndata_dir = 'x'\n[polcy]\npreset = 'aal2'",
             &[("CURFEW__LOG__LEVLE", "info")],
             None,
@@ -667,21 +680,21 @@ mod tests {
             "unknown setting `polcy`. Did you mean policy",
             "(environment variable CURFEW__LOG__LEVLE): unknown setting `levle`. Did you mean level",
         ] {
-            assert!(refusal.contains(needle), "{refusal} lacks {needle:?}");
+            assert!(message.contains(needle), "{message} lacks {needle:?}");
         }
         assert!(
-            refusal.contains("/curfew.toml") && refusal.lines().count() >= 7,
-            "{refusal}"
+            message.contains("/curfew.toml") && message.lines().count() >= 7,
+            "{message}"
         );
     }
     proptest! {
         #[test]
-        fn no_file_panics(bytes: Vec<u8>, text in "[\\[\\]a-z_.='\"{}0-9#\\n -]{0,60}") {
+        fn arbitrary_file_does_not_panic(bytes: Vec<u8>, text in "[\\[\\]a-z_.='\"{}0-9#\\n -]{0,60}") {
             let _ = (load_bytes(&bytes), load_bytes(text.as_bytes()));
         }
 
         #[test]
-        fn clean_text_is_read_unchanged(name in "[A-Za-z0-9/_. \u{e4}\u{1f600}-]{1,40}") {
+        fn string_values_are_read_unchanged(name in "[A-Za-z0-9/_. \u{e4}\u{1f600}-]{1,40}") {
             prop_assert_eq!(load_bytes(format!("[node]\ndata_dir = \"{name}\"").as_bytes()).unwrap().node.data_dir, PathBuf::from(name));
         }
     }

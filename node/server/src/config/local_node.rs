@@ -1,9 +1,9 @@
 //! Locates the local node from its settings, for commands that connect to it.
 
-use super::load::{CONFIG_VARIABLE, layers_of, refuse_values};
+use super::load::{CONFIG_VARIABLE, build_layers, to_config_error};
 use super::{
     AdminSettings, ApiSettings, CA_FILE, CertificateSource, ClusterSettings, Config, ConfigError,
-    Flags, Listen, NodeAddress, NodeSettings, ROOT_KEY_FILE,
+    Flags, ListenAddress, NodeAddress, NodeSettings, ROOT_KEY_FILE,
 };
 use serde::Deserialize;
 use std::ffi::OsString;
@@ -39,7 +39,7 @@ pub struct LocalListener {
 
 /// The sections needed to connect to a node. Errors in other sections are ignored.
 #[derive(Deserialize)]
-struct Sections {
+struct ConnectionSections {
     node: NodeSettings,
     api: ApiSettings,
     admin: AdminSettings,
@@ -72,7 +72,7 @@ impl LocalNode {
             ..Flags::default()
         };
         let flags = with_system_file(flags, environment, system_file, working_dir)?;
-        settings(&flags, environment).map(Self::from_config)
+        load_connection_settings(&flags, environment).map(Self::from_config)
     }
 
     fn from_config(config: Config) -> Self {
@@ -90,13 +90,13 @@ impl LocalNode {
         } = config;
         Self {
             api: LocalListener {
-                address: reached_at(api.listen),
+                address: connect_address(api.listen),
                 certificate_file: api.certificate_file,
                 ca_file: api_ca,
             },
             api_address,
             admin: LocalListener {
-                address: reached_at(admin.listen),
+                address: connect_address(admin.listen),
                 certificate_file: admin.certificate_file,
                 ca_file: admin_ca,
             },
@@ -127,32 +127,38 @@ fn with_system_file(
     system_file: &Path,
     working_dir: &Path,
 ) -> Result<Flags, ConfigError> {
-    let names_file =
+    let has_explicit_file =
         flags.config.is_some() || environment.iter().any(|(name, _)| name == CONFIG_VARIABLE);
-    if names_file || File::open(system_file).is_err() {
+    if has_explicit_file || File::open(system_file).is_err() {
         return Ok(flags);
     }
     let config = Some(system_file.to_owned());
-    let of_system = settings(
+    let system_config = load_connection_settings(
         &Flags {
             config: config.clone(),
             ..Flags::default()
         },
         environment,
     )?;
-    let here = Some(NodeSettings::default().data_dir).filter(|it| working_dir.join(it).exists());
-    let place = |data_dir: &Path| absolute(working_dir.join(data_dir)).ok();
-    match flags.data_dir.clone().or(here) {
-        Some(other) if place(&other) != place(&of_system.node.data_dir) => Ok(flags),
+    let local_data_dir =
+        Some(NodeSettings::default().data_dir).filter(|dir| working_dir.join(dir).exists());
+    let resolve = |data_dir: &Path| absolute(working_dir.join(data_dir)).ok();
+    match flags.data_dir.clone().or(local_data_dir) {
+        Some(data_dir) if resolve(&data_dir) != resolve(&system_config.node.data_dir) => Ok(flags),
         _ => Ok(Flags { config, ..flags }),
     }
 }
 
 /// Loads the [`ConnectionSections`] and uses defaults for the rest.
-fn settings(flags: &Flags, environment: &[(OsString, OsString)]) -> Result<Config, ConfigError> {
-    let layers = layers_of(flags, environment)?;
-    let sections = layers.extract::<Sections>().map_err(refuse_values)?;
-    let Sections {
+fn load_connection_settings(
+    flags: &Flags,
+    environment: &[(OsString, OsString)],
+) -> Result<Config, ConfigError> {
+    let layers = build_layers(flags, environment)?;
+    let sections = layers
+        .extract::<ConnectionSections>()
+        .map_err(to_config_error)?;
+    let ConnectionSections {
         node,
         api,
         admin,
@@ -165,11 +171,11 @@ fn settings(flags: &Flags, environment: &[(OsString, OsString)]) -> Result<Confi
         cluster,
         ..Config::default()
     };
-    config.open_listeners_of(&layers);
+    config.expose_default_listeners(&layers);
     Ok(config)
 }
 
-fn reached_at(listen: Listen) -> SocketAddr {
+fn connect_address(listen: ListenAddress) -> SocketAddr {
     let ip = match listen.0.ip() {
         IpAddr::V4(ip) if ip.is_unspecified() => Ipv4Addr::LOCALHOST.into(),
         IpAddr::V6(ip) if ip.is_unspecified() => Ipv6Addr::LOCALHOST.into(),
@@ -194,13 +200,13 @@ mod tests {
                 .iter()
                 .map(|(name, value)| (name.into(), value.into()))
                 .collect();
-            let found = LocalNode::find_with(
+            let result = LocalNode::find_with(
                 config.map(|name| self.path(name)).as_deref(),
                 &environment,
                 &self.path("system.toml"),
                 self.0.path(),
             );
-            found.map_err(|error| error.to_string())
+            result.map_err(|error| error.to_string())
         }
 
         fn path(&self, name: &str) -> PathBuf {
@@ -213,7 +219,7 @@ mod tests {
     }
 
     #[test]
-    fn listeners_are_found_by_any_source_of_settings() {
+    fn finds_listener_from_each_config_source() {
         let machine = TestMachine(tempfile::tempdir().unwrap());
         let admin = |config: Option<&str>, variables: &[(&str, &str)]| {
             machine
@@ -258,13 +264,13 @@ mod tests {
     }
 
     #[test]
-    fn node_of_the_working_directory_comes_first() {
+    fn node_in_working_directory_takes_precedence() {
         let machine = TestMachine(tempfile::tempdir().unwrap());
         machine.write("system.toml", "[node]\ndata_dir = '/var/lib/curfew'\n[api]\nlisten = '127.0.0.1:1'\ncertificate_file = 'server.pem'");
-        let found = machine.find(None, &[]).unwrap();
-        assert_eq!(found.root_key_file, Path::new("/var/lib/curfew/root.key"));
+        let node = machine.find(None, &[]).unwrap();
+        assert_eq!(node.root_key_file, Path::new("/var/lib/curfew/root.key"));
         assert_eq!(
-            (found.api.address.port(), found.api.certificate_file),
+            (node.api.address.port(), node.api.certificate_file),
             (1, Some("server.pem".into()))
         );
         std::fs::create_dir(machine.path("curfew-data")).unwrap();

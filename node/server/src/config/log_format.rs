@@ -1,7 +1,7 @@
 //! Reads only the log format, so that a process with broken settings can report them in that
 //! format.
 
-use super::settings_file::text_of;
+use super::settings_file::read_config_file;
 use super::{Config, Flags, LogFormat, load};
 use figment::providers::{Format as _, Toml};
 use figment::{Figment, Provider as _};
@@ -25,14 +25,16 @@ fn log_format(
     path: Option<&Path>,
     environment: impl Iterator<Item = (OsString, OsString)>,
 ) -> LogFormat {
-    let text = path.and_then(|path| text_of(path).ok()).unwrap_or_default();
-    let tomls = [Toml::string(&text), Toml::string(&log_table(&text))];
-    let file = tomls
+    let text = path
+        .and_then(|path| read_config_file(path).ok())
+        .unwrap_or_default();
+    let candidates = [Toml::string(&text), Toml::string(&log_table(&text))];
+    let file = candidates
         .into_iter()
         .find(|toml| toml.data().is_ok())
         .map_or_else(Figment::new, Figment::from);
     let variables = environment
-        .filter_map(|variable| load::variables(std::iter::once(variable)).ok())
+        .filter_map(|variable| load::env_overrides(std::iter::once(variable)).ok())
         .flatten();
     variables
         .fold(file, Figment::merge)
@@ -86,7 +88,7 @@ mod tests {
                 &[]
             ),
             LogFormat::Json,
-            "the rest is no TOML"
+            "invalid TOML in other tables is ignored"
         );
         assert_eq!(format("", &[]), LogFormat::Human);
         assert_eq!(

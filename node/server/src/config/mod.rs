@@ -7,48 +7,48 @@
 
 mod address;
 mod certificates;
-mod check;
 mod document;
 mod error;
 mod interval;
-mod kept;
 mod limits;
 mod load;
 mod local_node;
 mod log_format;
 mod node_config;
-mod parts;
+mod persistence;
 mod policy;
 mod secrets;
+mod sections;
 mod settings_file;
 mod text_file;
 mod tls;
-mod unknown;
+mod unknown_settings;
+mod validation;
 
-pub use address::{Listen, NodeAddress};
-pub use certificates::{TlsOfListeners, certificates_in, read_public_file};
+pub use address::{ListenAddress, NodeAddress};
+pub use certificates::{ListenerCertificates, decode_certificate_pem, read_public_file};
 pub use curfew_telemetry::{LogFormat, LogSettings};
 pub use document::SettingsDocument;
 pub use error::{ConfigError, SettingProblem};
 pub use interval::Interval;
-pub use kept::flags::KeptFlags;
-pub use kept::formed::{Formed, Joined};
-pub use kept::member_file::MemberFile;
 pub use limits::{CONFIG_FILE_MAX_BYTES, MEMBERS_MAX, ROOT_KEY_MIN_CHARS, SECRET_FILE_MAX_BYTES};
 pub use load::Flags;
 pub use local_node::{LocalListener, LocalNode, SYSTEM_FILE};
 pub use node_config::Config;
-pub use parts::{
+pub use persistence::cluster_metadata::{ClusterMetadata, JoinSettings};
+pub use persistence::flags::SavedFlags;
+pub use persistence::member_file::MemberFile;
+pub use policy::PolicySettings;
+pub use secrets::parse_api_key;
+pub(crate) use secrets::secret_file::read_request;
+pub use secrets::secret_file::{read_saved_secret, restrict_permissions};
+pub use secrets::secret_value::Secret;
+pub use secrets::secret_writer::{SecretWriter, create_secret_file, replace_secret_file};
+pub use secrets::{CLUSTER_SECRET_FILE, CLUSTER_SECRET_VARIABLE, NodeSecrets, ROOT_KEY_FILE};
+pub use sections::{
     ActorsSettings, AdminSettings, ApiSettings, BackupSettings, ClusterSettings, FeedSettings,
     MemberAddresses, NodeSettings, OutboundSettings, PeerSettings, RaftSettings, RedisSettings,
     SentinelSettings, StoreSettings,
 };
-pub use policy::PolicySettings;
-pub use secrets::api_key_in;
-pub(crate) use secrets::secret_file::read_request;
-pub use secrets::secret_file::{close_to_others, read_kept_secret};
-pub use secrets::secret_value::Secret;
-pub use secrets::secret_writer::{SecretWriter, keep_secret, keep_secret_again};
-pub use secrets::{CLUSTER_SECRET_FILE, CLUSTER_SECRET_VARIABLE, NodeSecrets, ROOT_KEY_FILE};
-pub use text_file::{bare, decode};
+pub use text_file::{clean_value, decode};
 pub use tls::{CA_FILE, CertificateSource};

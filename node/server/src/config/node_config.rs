@@ -1,12 +1,12 @@
 //! All of a node's settings, and the addresses derived from them.
 
-use super::address::{Listen, NodeAddress, PEER_PORT};
-use super::parts::{
+use super::address::{ListenAddress, NodeAddress, PEER_PORT};
+use super::policy::PolicySettings;
+use super::sections::{
     ActorsSettings, AdminSettings, ApiSettings, BackupSettings, ClusterSettings, FeedSettings,
-    ISSUER, NodeSettings, OutboundSettings, PeerSettings, RaftSettings, RedisSettings,
+    LOOPBACK_ISSUER, NodeSettings, OutboundSettings, PeerSettings, RaftSettings, RedisSettings,
     SentinelSettings, StoreSettings,
 };
-use super::policy::PolicySettings;
 use curfew_model::command::DisabledTasks;
 use curfew_model::domain::NodeTiming;
 use curfew_telemetry::LogSettings;
@@ -63,41 +63,46 @@ impl Config {
 
     /// Whether a peer address is explicitly configured.
     #[must_use]
-    pub fn tells_peer_address(&self) -> bool {
+    pub fn has_peer_address(&self) -> bool {
         self.configured_peer_address().is_some() || self.peer.listen.is_some()
     }
 
     fn configured_peer_address(&self) -> Option<NodeAddress> {
-        self.peer_entry().or_else(|| self.node.advertise.clone())
+        self.explicit_peer_address()
+            .or_else(|| self.node.advertise.clone())
     }
 
-    fn peer_entry(&self) -> Option<NodeAddress> {
-        let own = self
+    fn explicit_peer_address(&self) -> Option<NodeAddress> {
+        let from_peer_list = self
             .cluster
             .member(self.node.id)
             .map(|member| member.peer.clone());
-        self.peer.advertise.clone().or(own)
+        self.peer.advertise.clone().or(from_peer_list)
     }
 
     /// Returns `peer.listen` if set. Otherwise, a node with a non-loopback advertised address binds
     /// that port on all interfaces, and any other node binds loopback with the `node.advertise`
     /// port or 7402.
     #[must_use]
-    pub fn peer_listen(&self) -> Listen {
-        let of_address = match self.peer_entry() {
+    pub fn peer_listen(&self) -> ListenAddress {
+        let from_advertised = match self.explicit_peer_address() {
             Some(address) if address.is_loopback() => None,
-            Some(address) => Some(address.listener()),
-            None => self.node.advertise.as_ref().map(NodeAddress::listener),
+            Some(address) => Some(address.to_listen_address()),
+            None => self
+                .node
+                .advertise
+                .as_ref()
+                .map(NodeAddress::to_listen_address),
         };
         self.peer
             .listen
-            .or(of_address)
-            .unwrap_or(Listen::loopback(PEER_PORT))
+            .or(from_advertised)
+            .unwrap_or(ListenAddress::loopback(PEER_PORT))
     }
 
     /// Binds `api` and `admin` to all interfaces if `node.advertise` is not loopback and their
     /// traffic is encrypted. Explicit listen addresses are left unchanged.
-    pub(super) fn open_listeners(&mut self, is_default: impl Fn(&str) -> bool) {
+    pub(super) fn expose_listeners(&mut self, is_default: impl Fn(&str) -> bool) {
         let Some(advertise) = self
             .node
             .advertise
@@ -109,51 +114,55 @@ impl Config {
         if (self.api.behind_tls_proxy || self.api.certificate_file.is_some() || self.node.tls)
             && is_default("api.listen")
         {
-            self.api.listen = advertise.with_port(self.api.listen.0.port()).listener();
+            self.api.listen = advertise
+                .with_port(self.api.listen.0.port())
+                .to_listen_address();
         }
         if (self.admin.behind_tls_proxy || self.admin.certificate_file.is_some())
             && is_default("admin.listen")
         {
-            self.admin.listen = advertise.with_port(self.admin.listen.0.port()).listener();
+            self.admin.listen = advertise
+                .with_port(self.admin.listen.0.port())
+                .to_listen_address();
         }
     }
 
     /// Assigns default Redis and Sentinel addresses if `node.redis` is set. The ports are offset
     /// from the peer port so that nodes on the same machine don't collide.
-    pub(super) fn switch_on_redis(&mut self) {
+    pub(super) fn apply_redis_defaults(&mut self) {
         if !self.node.redis {
             return;
         }
         let peer_port = self.peer_listen().0.port();
-        let port_like = |usual: u16| match peer_port {
+        let offset_port = |default_port: u16| match peer_port {
             0 => 0,
-            port => port.saturating_add(usual - PEER_PORT),
+            port => port.saturating_add(default_port - PEER_PORT),
         };
         let is_encrypted = self.redis_certificate().is_some() || self.redis.behind_tls_proxy;
-        let usual = match &self.node.advertise {
-            Some(address) if is_encrypted && !address.is_loopback() => {
-                address.with_port(port_like(REDIS_PORT)).listener()
-            }
-            _ => Listen::loopback(port_like(REDIS_PORT)),
+        let default_listen = match &self.node.advertise {
+            Some(address) if is_encrypted && !address.is_loopback() => address
+                .with_port(offset_port(REDIS_PORT))
+                .to_listen_address(),
+            _ => ListenAddress::loopback(offset_port(REDIS_PORT)),
         };
-        let mut sentinel = *self.redis.listen.get_or_insert(usual);
-        sentinel.0.set_port(port_like(SENTINEL_PORT));
+        let mut sentinel = *self.redis.listen.get_or_insert(default_listen);
+        sentinel.0.set_port(offset_port(SENTINEL_PORT));
         self.sentinel.listen.get_or_insert(sentinel);
     }
 
     /// Returns the issuer for a new cluster: `cluster.issuer`, or else the advertised API address.
     #[must_use]
-    pub fn issuer_at_init(&self) -> String {
+    pub fn initial_issuer(&self) -> String {
         let address = self.api_address();
-        let of_address = || {
+        let from_address = || {
             let has_ca = self.node.tls && self.api.certificate_file.is_none();
             if address.is_loopback() && (!has_ca || self.api.behind_tls_proxy) {
-                ISSUER.to_owned()
+                LOOPBACK_ISSUER.to_owned()
             } else {
                 format!("https://{}", address.as_str().trim_end_matches(":443"))
             }
         };
-        self.cluster.issuer.clone().unwrap_or_else(of_address)
+        self.cluster.issuer.clone().unwrap_or_else(from_address)
     }
 
     /// Returns the Redis or Sentinel address to give clients: `advertise` if set, otherwise
@@ -161,15 +170,15 @@ impl Config {
     #[must_use]
     pub fn address_for_clients(
         &self,
-        listen: Listen,
+        listen: ListenAddress,
         advertise: Option<&NodeAddress>,
     ) -> NodeAddress {
-        let of_machine = || {
-            let api = Some(self.api_address()).filter(|it| !it.is_loopback());
+        let machine_address = || {
+            let api = Some(self.api_address()).filter(|address| !address.is_loopback());
             api.unwrap_or_else(|| self.peer_address())
                 .with_port(listen.0.port())
         };
-        let default = || listen.0.ip().is_unspecified().then(of_machine);
+        let default = || listen.0.ip().is_unspecified().then(machine_address);
         advertise
             .cloned()
             .or_else(default)
@@ -177,7 +186,7 @@ impl Config {
     }
 
     /// Returns a warning for each path in `redis.user_fields` that cannot identify a user.
-    pub fn field_warnings(&self) -> impl Iterator<Item = String> {
+    pub fn user_field_warnings(&self) -> impl Iterator<Item = String> {
         self.redis.user_fields.iter().filter_map(|path| {
             let error = curfew_values::check_path(path).err()?;
             Some(format!(
@@ -206,11 +215,11 @@ impl Config {
     /// `api.listen` is not loopback, and `api.listen`.
     #[must_use]
     pub fn api_address(&self) -> NodeAddress {
-        let own = self
+        let from_peer_list = self
             .cluster
             .member(self.node.id)
             .map(|member| member.api.clone());
-        let of_node = || {
+        let from_node_address = || {
             self.node
                 .advertise
                 .as_ref()
@@ -220,8 +229,8 @@ impl Config {
         self.api
             .advertise
             .clone()
-            .or(own)
-            .or_else(of_node)
+            .or(from_peer_list)
+            .or_else(from_node_address)
             .unwrap_or_else(|| self.api.listen.into())
     }
 }

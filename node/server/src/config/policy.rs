@@ -1,21 +1,24 @@
 //! `[policy]`: the initial policy of a new cluster. Once the cluster has formed, only the
 //! replicated policy applies.
 
-use curfew_http::{AlgName, Exchange, LimitName, NamedSettings};
-use curfew_model::domain::{Policy, Preset, SETTINGS, setting};
+use curfew_http::{AlgName, Exchange, LimitName, PolicyOverrides};
+use curfew_model::domain::{Policy, Preset, SETTINGS, find_setting};
 use serde::de::{Deserialize, Deserializer, MapAccess, Visitor};
 use serde::ser::{Serialize, SerializeMap, Serializer};
 use std::fmt;
 
 /// `[policy]`: a preset and its overrides.
 #[derive(Clone, Debug, PartialEq)]
-pub struct PolicySettings(pub NamedSettings);
+pub struct PolicySettings(pub PolicyOverrides);
 
 impl Default for PolicySettings {
     /// Sets every value that has a default independent of the preset.
     fn default() -> Self {
-        let (policy, other) = (Policy::preset(Preset::Aal1), Policy::preset(Preset::Aal2));
-        let mut settings = NamedSettings::default();
+        let (policy, aal2_policy) = (
+            Policy::from_preset(Preset::Aal1),
+            Policy::from_preset(Preset::Aal2),
+        );
+        let mut settings = PolicyOverrides::default();
         settings.preset = Some(Preset::Aal1);
         settings.refresh_by_expired_jwt = Some(Exchange::from(policy.refresh_by_expired_jwt));
         settings.rotate_on_reauthentication = Some(policy.rotate_on_reauthentication);
@@ -26,8 +29,8 @@ impl Default for PolicySettings {
             let Some(number) = &setting.number else {
                 continue;
             };
-            let value = (number.of)(&policy);
-            if value.is_some() && value == (number.of)(&other) {
+            let value = (number.get)(&policy);
+            if value.is_some() && value == (number.get)(&aal2_policy) {
                 settings.set_number(setting.name, value);
             }
         }
@@ -35,8 +38,8 @@ impl Default for PolicySettings {
     }
 }
 
-fn is_number(name: &str) -> bool {
-    setting(name).is_some_and(|setting| setting.number.is_some())
+fn is_numeric_setting(name: &str) -> bool {
+    find_setting(name).is_some_and(|setting| setting.number.is_some())
 }
 
 impl PolicySettings {
@@ -47,7 +50,7 @@ impl PolicySettings {
 
     #[must_use]
     pub fn policy(&self) -> Policy {
-        self.0.applied_to(&Policy::default())
+        self.0.apply_to(&Policy::default())
     }
 }
 
@@ -64,13 +67,13 @@ impl<'de> Deserialize<'de> for PolicySettings {
             fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<PolicySettings, A::Error> {
                 let mut settings = PolicySettings::default();
                 while let Some(name) = map.next_key::<String>()? {
-                    if is_number(&name) {
+                    if is_numeric_setting(&name) {
                         // The defaults layer uses `None` for values that come from the preset.
                         if let Some(value) = map.next_value()? {
                             settings.0.set_number(&name, Some(value));
                         }
                     } else {
-                        settings.0.read(&name, &mut map)?;
+                        settings.0.deserialize_setting(&name, &mut map)?;
                     }
                 }
                 Ok(settings)
@@ -82,25 +85,25 @@ impl<'de> Deserialize<'de> for PolicySettings {
 
 impl Serialize for PolicySettings {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        let mut members = serializer.serialize_map(None)?;
-        members.serialize_entry("preset", &self.preset())?;
+        let mut map = serializer.serialize_map(None)?;
+        map.serialize_entry("preset", &self.preset())?;
         for setting in SETTINGS {
             let name = setting.name;
             match name {
                 "refresh_by_expired_jwt" => {
-                    members.serialize_entry(name, &self.0.refresh_by_expired_jwt)
+                    map.serialize_entry(name, &self.0.refresh_by_expired_jwt)
                 }
                 "rotate_on_reauthentication" => {
-                    members.serialize_entry(name, &self.0.rotate_on_reauthentication)
+                    map.serialize_entry(name, &self.0.rotate_on_reauthentication)
                 }
                 "sessions_per_user_mode" => {
-                    members.serialize_entry(name, &self.0.sessions_per_user_mode)
+                    map.serialize_entry(name, &self.0.sessions_per_user_mode)
                 }
-                "jwt_alg" => members.serialize_entry(name, &self.0.jwt_alg),
-                "acr" => members.serialize_entry(name, &self.0.acr),
-                number => members.serialize_entry(name, &self.0.number(number).flatten()),
+                "jwt_alg" => map.serialize_entry(name, &self.0.jwt_alg),
+                "acr" => map.serialize_entry(name, &self.0.acr),
+                number => map.serialize_entry(name, &self.0.number(number).flatten()),
             }?;
         }
-        members.end()
+        map.end()
     }
 }

@@ -7,25 +7,25 @@ use std::fs::File;
 use std::io::Read as _;
 use std::path::Path;
 
-pub(super) fn text_of(path: &Path) -> Result<String, ConfigError> {
-    let refuse = |message: String| refuse_file(path, message);
-    let unreadable = |error: std::io::Error| refuse(format!("cannot be read: {error}"));
-    let file = File::open(path).map_err(unreadable)?;
-    if !file.metadata().map_err(unreadable)?.is_file() {
-        return Err(refuse("is not a file".to_owned()));
+pub(super) fn read_config_file(path: &Path) -> Result<String, ConfigError> {
+    let to_error = |message: String| file_error(path, message);
+    let read_error = |error: std::io::Error| to_error(format!("cannot be read: {error}"));
+    let file = File::open(path).map_err(read_error)?;
+    if !file.metadata().map_err(read_error)?.is_file() {
+        return Err(to_error("is not a file".to_owned()));
     }
     let mut bytes = Vec::new();
     file.take(CONFIG_FILE_MAX_BYTES + 1)
         .read_to_end(&mut bytes)
-        .map_err(unreadable)?;
+        .map_err(read_error)?;
     if bytes.len() as u64 > CONFIG_FILE_MAX_BYTES {
-        return Err(refuse(format!(
+        return Err(to_error(format!(
             "is larger than {CONFIG_FILE_MAX_BYTES} bytes"
         )));
     }
-    decode(&bytes).map_err(|why| refuse(why.to_string()))
+    decode(&bytes).map_err(|error| to_error(error.to_string()))
 }
 
-pub(super) fn refuse_file(path: &Path, message: String) -> ConfigError {
+pub(super) fn file_error(path: &Path, message: String) -> ConfigError {
     ConfigError::for_setting("", format!("file {}", path.display()), message)
 }

@@ -5,74 +5,79 @@
 
 /// A decoding error. It gives a line number but never quotes the file, which may contain a secret.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-pub enum NotText {
+pub enum DecodeError {
     /// UTF-32, which is not supported.
     #[error("is saved as UTF-32: save it as UTF-8")]
     Utf32,
     /// The file starts as UTF-16, but is not valid UTF-16.
     #[error("is saved as UTF-16, and line {0} is damaged: save it as UTF-8")]
-    BrokenUtf16(usize),
+    InvalidUtf16(usize),
     /// A legacy encoding, or not a text file.
     #[error("is not UTF-8 from line {0} on, perhaps Windows-1252 or Latin-1: save it as UTF-8")]
-    NotUtf8(usize),
+    InvalidUtf8(usize),
     /// NUL bytes, which a crash or a full disk can leave behind.
     #[error("has NUL bytes in line {0}: it is damaged or not a text file")]
     Nul(usize),
 }
 
 /// Decodes UTF-8 or UTF-16, removing any byte-order mark.
-pub fn decode(bytes: &[u8]) -> Result<String, NotText> {
+pub fn decode(bytes: &[u8]) -> Result<String, DecodeError> {
     let text = match bytes {
-        [0xff, 0xfe, 0, 0, ..] | [0, 0, 0xfe, 0xff, ..] => return Err(NotText::Utf32),
-        [0xff, 0xfe, rest @ ..] => utf16(rest, u16::from_le_bytes)?,
-        [0xfe, 0xff, rest @ ..] => utf16(rest, u16::from_be_bytes)?,
-        [0xef, 0xbb, 0xbf, rest @ ..] => utf8(rest)?,
-        _ if is_ascii_as_utf16(bytes, 1) => utf16(bytes, u16::from_le_bytes)?,
-        _ if is_ascii_as_utf16(bytes, 0) => utf16(bytes, u16::from_be_bytes)?,
-        _ => utf8(bytes)?,
+        [0xff, 0xfe, 0, 0, ..] | [0, 0, 0xfe, 0xff, ..] => return Err(DecodeError::Utf32),
+        [0xff, 0xfe, rest @ ..] => decode_utf16(rest, u16::from_le_bytes)?,
+        [0xfe, 0xff, rest @ ..] => decode_utf16(rest, u16::from_be_bytes)?,
+        [0xef, 0xbb, 0xbf, rest @ ..] => decode_utf8(rest)?,
+        _ if is_ascii_as_utf16(bytes, 1) => decode_utf16(bytes, u16::from_le_bytes)?,
+        _ if is_ascii_as_utf16(bytes, 0) => decode_utf16(bytes, u16::from_be_bytes)?,
+        _ => decode_utf8(bytes)?,
     };
     match text.find('\0') {
-        Some(at) => Err(NotText::Nul(line_at(&text, at))),
+        Some(offset) => Err(DecodeError::Nul(line_number(&text, offset))),
         None => Ok(text),
     }
 }
 
-fn utf8(bytes: &[u8]) -> Result<String, NotText> {
+fn decode_utf8(bytes: &[u8]) -> Result<String, DecodeError> {
     let text = std::str::from_utf8(bytes).map_err(|error| {
-        let before = bytes.get(..error.valid_up_to()).unwrap_or_default();
-        NotText::NotUtf8(1 + before.iter().filter(|byte| **byte == b'\n').count())
+        let valid_prefix = bytes.get(..error.valid_up_to()).unwrap_or_default();
+        DecodeError::InvalidUtf8(1 + valid_prefix.iter().filter(|byte| **byte == b'\n').count())
     })?;
     Ok(text.to_owned())
 }
 
-fn utf16(bytes: &[u8], unit: fn([u8; 2]) -> u16) -> Result<String, NotText> {
+fn decode_utf16(bytes: &[u8], to_code_unit: fn([u8; 2]) -> u16) -> Result<String, DecodeError> {
     let (pairs, rest) = bytes.as_chunks::<2>();
     let mut text = String::with_capacity(pairs.len());
-    for decoded in char::decode_utf16(pairs.iter().copied().map(unit)) {
+    for decoded in char::decode_utf16(pairs.iter().copied().map(to_code_unit)) {
         let Ok(character) = decoded else {
-            return Err(NotText::BrokenUtf16(line_at(&text, text.len())));
+            return Err(DecodeError::InvalidUtf16(line_number(&text, text.len())));
         };
         text.push(character);
     }
     if rest.is_empty() {
         Ok(text)
     } else {
-        Err(NotText::BrokenUtf16(line_at(&text, text.len())))
+        Err(DecodeError::InvalidUtf16(line_number(&text, text.len())))
     }
 }
 
 /// Detects UTF-16 without a byte-order mark, where each byte pair is an ASCII character plus a NUL
 /// at `nul_offset`.
-fn is_ascii_as_utf16(bytes: &[u8], nul_at: usize) -> bool {
+fn is_ascii_as_utf16(bytes: &[u8], nul_offset: usize) -> bool {
     let (pairs, rest) = bytes.as_chunks::<2>();
-    let is_ascii =
-        |pair: &[u8; 2]| pair[nul_at] == 0 && pair[1 - nul_at] != 0 && pair[1 - nul_at].is_ascii();
+    let is_ascii = |pair: &[u8; 2]| {
+        pair[nul_offset] == 0 && pair[1 - nul_offset] != 0 && pair[1 - nul_offset].is_ascii()
+    };
     !pairs.is_empty() && rest.is_empty() && pairs.iter().all(is_ascii)
 }
 
 /// Returns the 1-based line number of a byte offset.
-pub(crate) fn line_at(text: &str, at: usize) -> usize {
-    1 + text.bytes().take(at).filter(|byte| *byte == b'\n').count()
+pub(crate) fn line_number(text: &str, offset: usize) -> usize {
+    1 + text
+        .bytes()
+        .take(offset)
+        .filter(|byte| *byte == b'\n')
+        .count()
 }
 
 /// A value and descriptions of the text stripped from it.
@@ -84,7 +89,7 @@ pub struct CleanedValue {
 
 /// Strips common copy-and-paste artifacts: whitespace, `export NAME=`, surrounding quotes, and
 /// invisible characters.
-pub fn bare(text: &str) -> CleanedValue {
+pub fn clean_value(text: &str) -> CleanedValue {
     let visible: String = text.chars().filter(|c| !is_invisible(*c)).collect();
     let mut removed = Vec::new();
     if visible.len() < text.len() {
@@ -92,9 +97,9 @@ pub fn bare(text: &str) -> CleanedValue {
     }
     let mut value = visible.trim();
     loop {
-        if let Some(rest) = without_name(value) {
+        if let Some(rest) = strip_assignment(value) {
             (value, _) = (rest, removed.push("the name of a variable"));
-        } else if let Some(rest) = without_quotes(value) {
+        } else if let Some(rest) = strip_quotes(value) {
             (value, _) = (rest, removed.push("quotes"));
         } else {
             return CleanedValue {
@@ -109,7 +114,7 @@ pub fn bare(text: &str) -> CleanedValue {
 const NAME_MAX_BYTES: usize = 30;
 
 /// Strips a leading `NAME=` or `export NAME=`. The name must be uppercase.
-fn without_name(text: &str) -> Option<&str> {
+fn strip_assignment(text: &str) -> Option<&str> {
     let (name, value) = text
         .strip_prefix("export ")
         .unwrap_or(text)
@@ -124,7 +129,7 @@ fn without_name(text: &str) -> Option<&str> {
 }
 
 /// Returns the text between two quotes, plain or typographic, unless it contains another quote.
-fn without_quotes(text: &str) -> Option<&str> {
+fn strip_quotes(text: &str) -> Option<&str> {
     let inner = text.strip_prefix(is_quote)?.strip_suffix(is_quote)?;
     let is_pair =
         !text.starts_with(['"', '\'', '`']) || text.chars().next() == text.chars().next_back();
@@ -149,45 +154,45 @@ mod tests {
     use super::*;
     use proptest::prelude::*;
 
-    fn utf16_bytes(text: &str, bytes_of: fn(u16) -> [u8; 2]) -> Vec<u8> {
-        text.encode_utf16().flat_map(bytes_of).collect()
+    fn utf16_bytes(text: &str, to_bytes: fn(u16) -> [u8; 2]) -> Vec<u8> {
+        text.encode_utf16().flat_map(to_bytes).collect()
     }
 
     #[test]
-    fn every_usual_encoding_gives_the_same_text() {
+    fn common_encodings_decode_to_same_text() {
         let text = "[node]\r\nid = 2 # Gr\u{fc}\u{df}e \u{1f600}\r\n";
-        let with_mark = |mark: &[u8], bytes: Vec<u8>| [mark, &bytes].concat();
+        let with_bom = |bom: &[u8], bytes: Vec<u8>| [bom, &bytes].concat();
         for bytes in [
             text.as_bytes().to_vec(),
-            with_mark(b"\xef\xbb\xbf", text.as_bytes().to_vec()),
-            with_mark(b"\xff\xfe", utf16_bytes(text, u16::to_le_bytes)),
-            with_mark(b"\xfe\xff", utf16_bytes(text, u16::to_be_bytes)),
+            with_bom(b"\xef\xbb\xbf", text.as_bytes().to_vec()),
+            with_bom(b"\xff\xfe", utf16_bytes(text, u16::to_le_bytes)),
+            with_bom(b"\xfe\xff", utf16_bytes(text, u16::to_be_bytes)),
         ] {
             assert_eq!(decode(&bytes).as_deref(), Ok(text), "{bytes:?}");
         }
         assert_eq!(
             decode(&utf16_bytes("id = 2\n", u16::to_le_bytes)).as_deref(),
             Ok("id = 2\n"),
-            "without a mark"
+            "without a BOM"
         );
         assert_eq!(
             decode(&utf16_bytes("id = 2\n", u16::to_be_bytes)).as_deref(),
             Ok("id = 2\n"),
-            "without a mark"
+            "without a BOM"
         );
         assert_eq!(decode(b"").as_deref(), Ok(""));
     }
 
     #[test]
-    fn undecodable_text_is_refused_with_its_line() {
-        for (bytes, why) in [
-            (&b"a\nb\nGr\xfc\xdfe"[..], NotText::NotUtf8(3)),
-            (b"a\nb\0\0\0", NotText::Nul(2)),
-            (b"\xff\xfea\0\n\0b", NotText::BrokenUtf16(2)),
-            (b"\xff\xfea\0\x00\xd8a\0", NotText::BrokenUtf16(1)),
-            (b"\xff\xfe\0\0a\0\0\0", NotText::Utf32),
+    fn decode_error_includes_line_number() {
+        for (bytes, expected) in [
+            (&b"a\nb\nGr\xfc\xdfe"[..], DecodeError::InvalidUtf8(3)),
+            (b"a\nb\0\0\0", DecodeError::Nul(2)),
+            (b"\xff\xfea\0\n\0b", DecodeError::InvalidUtf16(2)),
+            (b"\xff\xfea\0\x00\xd8a\0", DecodeError::InvalidUtf16(1)),
+            (b"\xff\xfe\0\0a\0\0\0", DecodeError::Utf32),
         ] {
-            assert_eq!(decode(bytes), Err(why), "{bytes:?}");
+            assert_eq!(decode(bytes), Err(expected), "{bytes:?}");
         }
     }
 
@@ -207,22 +212,22 @@ mod tests {
             "export CURFEW_API_KEY=\"value\"\n",
             "\"CURFEW_API_KEY=value\"",
         ] {
-            assert_eq!(bare(text).value, "value", "{text:?}");
+            assert_eq!(clean_value(text).value, "value", "{text:?}");
         }
         assert_eq!(
-            bare("export A_KEY=\"value\"").removed,
+            clean_value("export A_KEY=\"value\"").removed,
             ["the name of a variable", "quotes"]
         );
     }
 
     #[test]
-    fn characters_of_the_value_stay() {
+    fn cleaning_preserves_padding_and_unpaired_quotes() {
         for text in [
             "", "YWJj=", "YWJj==", "ABC=", "ABCD==", "a=b", "\"value", "value'", "\"value'",
             "it's", "'a' 'b'", "\"", "AB=c", "a,b", "a b",
         ] {
             assert_eq!(
-                bare(text),
+                clean_value(text),
                 CleanedValue {
                     value: text.to_owned(),
                     removed: vec![]
@@ -234,16 +239,16 @@ mod tests {
 
     proptest! {
         #[test]
-        fn no_bytes_panic(bytes: Vec<u8>) {
+        fn arbitrary_bytes_do_not_panic(bytes: Vec<u8>) {
             if let Ok(text) = decode(&bytes) {
-                bare(&text);
+                clean_value(&text);
             }
         }
 
         #[test]
-        fn clean_text_comes_back_unchanged(text in "[\\n -~\u{e4}\u{20ac}]{0,80}", value in "[A-Za-z0-9+/_-]{1,80}={0,2}") {
+        fn clean_text_is_unchanged(text in "[\\n -~\u{e4}\u{20ac}]{0,80}", value in "[A-Za-z0-9+/_-]{1,80}={0,2}") {
             prop_assert_eq!(decode(text.as_bytes()), Ok(text));
-            prop_assert_eq!(bare(&value), CleanedValue { value, removed: vec![] });
+            prop_assert_eq!(clean_value(&value), CleanedValue { value, removed: vec![] });
         }
     }
 }

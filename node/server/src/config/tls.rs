@@ -27,8 +27,8 @@ impl Config {
     #[must_use]
     pub fn admin_certificate(&self) -> Option<CertificateSource> {
         let admin = &self.admin;
-        let needs_one = !admin.behind_tls_proxy && !admin.listen.is_loopback();
-        self.certificate_source(&admin.certificate_file, needs_one)
+        let needs_certificate = !admin.behind_tls_proxy && !admin.listen.is_loopback();
+        self.certificate_source(&admin.certificate_file, needs_certificate)
     }
 
     /// Returns the certificate source for the Redis and Sentinel listeners.
@@ -48,18 +48,18 @@ impl Config {
     /// Returns the hosts for this node's CA-issued certificate: every advertised or bound address,
     /// plus loopback.
     #[must_use]
-    pub fn certified_hosts(&self) -> Vec<String> {
+    pub fn certificate_hosts(&self) -> Vec<String> {
         let (redis, sentinel) = (&self.redis, &self.sentinel);
-        let listens = [self.api.listen, self.admin.listen].into_iter();
-        let listens = listens.chain(redis.listen).chain(sentinel.listen);
+        let listen_addresses = [self.api.listen, self.admin.listen].into_iter();
+        let listen_addresses = listen_addresses.chain(redis.listen).chain(sentinel.listen);
         let advertised = [&self.node.advertise, &redis.advertise, &sentinel.advertise];
         let addresses = [self.api_address(), self.peer_address()]
             .into_iter()
             .chain(advertised.into_iter().flatten().cloned())
-            .chain(listens.map(NodeAddress::from));
+            .chain(listen_addresses.map(NodeAddress::from));
         let hosts: BTreeSet<_> = addresses
             .filter(|address| !address.is_unspecified())
-            .map(|address| address.certified_host())
+            .map(|address| address.certificate_host())
             .chain(["localhost", "127.0.0.1", "::1"].map(str::to_owned))
             .collect();
         hosts.into_iter().collect()
@@ -69,11 +69,11 @@ impl Config {
     fn certificate_source(
         &self,
         file: &Option<PathBuf>,
-        needs_one: bool,
+        needs_certificate: bool,
     ) -> Option<CertificateSource> {
         match file {
             Some(_) => Some(CertificateSource::Files),
-            None => (self.node.tls && needs_one).then_some(CertificateSource::Ca),
+            None => (self.node.tls && needs_certificate).then_some(CertificateSource::Ca),
         }
     }
 }
@@ -82,53 +82,54 @@ impl Config {
 mod tests {
     use super::CertificateSource::{Ca, Files};
     use super::*;
-    use crate::config::Listen;
+    use crate::config::ListenAddress;
 
-    fn advertised(change: impl FnOnce(&mut Config)) -> Config {
+    fn tls_config(change: impl FnOnce(&mut Config)) -> Config {
         let mut config = Config::default();
         config.node.tls = true;
         config.node.advertise = Some("Node-1.example:7402".parse().unwrap());
         change(&mut config);
-        config.open_listeners(|_| true);
+        config.expose_listeners(|_| true);
         config
     }
 
     #[test]
-    fn api_opens_and_admin_stays_on_loopback() {
-        let config = advertised(|_| {});
+    fn api_is_exposed_and_admin_stays_on_loopback() {
+        let config = tls_config(|_| {});
         assert_eq!(config.api.listen.to_string(), "0.0.0.0:7400");
-        assert_eq!(config.admin.listen, Listen::loopback(7401));
+        assert_eq!(config.admin.listen, ListenAddress::loopback(7401));
         assert_eq!(
             (config.api_certificate(), config.admin_certificate()),
             (Some(Ca), None)
         );
-        let config = advertised(|it| it.admin.listen = Listen("0.0.0.0:1".parse().unwrap()));
+        let config =
+            tls_config(|config| config.admin.listen = ListenAddress("0.0.0.0:1".parse().unwrap()));
         assert_eq!(config.admin_certificate(), Some(Ca));
     }
 
     #[test]
-    fn nothing_opens_without_an_advertised_address() {
-        let config = advertised(|it| it.node.advertise = None);
+    fn api_stays_on_loopback_without_advertised_address() {
+        let config = tls_config(|config| config.node.advertise = None);
         assert!(config.api.listen.is_loopback() && config.uses_ca());
-        assert_eq!(config.issuer_at_init(), "https://127.0.0.1:7400");
+        assert_eq!(config.initial_issuer(), "https://127.0.0.1:7400");
     }
 
     #[test]
-    fn files_and_proxies_win() {
-        let config = advertised(|it| it.api.certificate_file = Some("api.pem".into()));
+    fn certificate_file_or_proxy_overrides_cluster_ca() {
+        let config = tls_config(|config| config.api.certificate_file = Some("api.pem".into()));
         assert!(config.api_certificate() == Some(Files) && !config.uses_ca());
-        let config = advertised(|it| it.api.behind_tls_proxy = true);
+        let config = tls_config(|config| config.api.behind_tls_proxy = true);
         assert!(config.api_certificate().is_none() && !config.uses_ca());
     }
 
     #[test]
-    fn every_advertised_host_is_certified() {
-        let config = advertised(|it| {
-            it.redis.listen = Some(Listen("10.0.0.1:6379".parse().unwrap()));
-            it.sentinel.advertise = Some("[fd00::1]:26379".parse().unwrap());
+    fn certificate_covers_all_advertised_hosts() {
+        let config = tls_config(|config| {
+            config.redis.listen = Some(ListenAddress("10.0.0.1:6379".parse().unwrap()));
+            config.sentinel.advertise = Some("[fd00::1]:26379".parse().unwrap());
         });
         assert_eq!(
-            config.certified_hosts().join(" "),
+            config.certificate_hosts().join(" "),
             "10.0.0.1 127.0.0.1 ::1 fd00::1 localhost node-1.example"
         );
     }

@@ -3,10 +3,10 @@
 //! The sidecar serves `curfew_verifier` over HTTP. It stores nothing and is not a cluster member.
 //! It uses the same error format as the nodes, and never includes tokens in logs or responses.
 
-mod answers;
-mod measure;
+mod handlers;
 mod server;
 mod settings;
+mod telemetry;
 
 pub use server::{Sidecar, SidecarError};
 pub use settings::SidecarSettings;

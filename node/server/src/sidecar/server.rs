@@ -1,12 +1,12 @@
 //! The sidecar's HTTP server and routes.
 
-use super::answers::SidecarState;
-use super::{SidecarSettings, answers, measure};
+use super::handlers::SidecarState;
+use super::{SidecarSettings, handlers, telemetry};
 use actix_web::dev::Payload;
 use actix_web::http::{ConnectionType, Method};
 use actix_web::{HttpRequest, HttpResponse};
 use curfew_connection::server::RunningServer;
-use curfew_http::{Query, RequestIds, answering, asks_for_upgrade, seal};
+use curfew_http::{Query, RequestIds, add_common_headers, handler_service, is_upgrade_request};
 use curfew_platform::open_files;
 use curfew_service::error::{Kind, Problem};
 use curfew_telemetry::Telemetry;
@@ -19,7 +19,7 @@ const LOG_TARGET: &str = "curfew_node::sidecar::server";
 
 /// A running sidecar.
 pub struct Sidecar {
-    shared: Arc<SidecarState>,
+    state: Arc<SidecarState>,
     server: RunningServer,
     address: SocketAddr,
 }
@@ -30,25 +30,25 @@ impl Sidecar {
     /// # Errors
     /// See [`SidecarError`]; nothing is left running.
     pub fn start(settings: SidecarSettings, telemetry: Telemetry) -> Result<Self, SidecarError> {
-        let refuse = |error: std::io::Error| SidecarError::Port {
+        let port_error = |error: std::io::Error| SidecarError::Port {
             address: settings.listen,
-            why: error.to_string(),
+            reason: error.to_string(),
         };
-        let socket = TcpListener::bind(settings.listen).map_err(refuse)?;
-        let address = socket.local_addr().map_err(refuse)?;
+        let socket = TcpListener::bind(settings.listen).map_err(port_error)?;
+        let address = socket.local_addr().map_err(port_error)?;
         let carrier = settings.carrier.clone();
-        let verifier = verifier(settings)?;
-        measure::register(&telemetry, &verifier);
-        let shared = Arc::new(SidecarState {
+        let verifier = start_verifier(settings)?;
+        telemetry::register(&telemetry, &verifier);
+        let state = Arc::new(SidecarState {
             verifier,
             carrier,
             telemetry,
             draining: AtomicBool::new(false),
         });
         let server =
-            listen(socket, &shared).map_err(|error| SidecarError::Runtime(error.to_string()))?;
+            listen(socket, &state).map_err(|error| SidecarError::Runtime(error.to_string()))?;
         Ok(Self {
-            shared,
+            state,
             server,
             address,
         })
@@ -62,7 +62,7 @@ impl Sidecar {
     /// Makes `/readyz` respond with 503, so that a load balancer uses other instances. The sidecar
     /// still handles requests.
     pub fn drain(&self) {
-        self.shared.draining.store(true, Ordering::Relaxed);
+        self.state.draining.store(true, Ordering::Relaxed);
     }
 
     /// Stops accepting connections and gives in-flight requests a few seconds to finish.
@@ -72,19 +72,19 @@ impl Sidecar {
     }
 }
 
-fn verifier(settings: SidecarSettings) -> Result<Verifier, SidecarError> {
+fn start_verifier(settings: SidecarSettings) -> Result<Verifier, SidecarError> {
     let mut builder = Verifier::builder()
         .nodes(settings.nodes)
         .api_key(settings.api_key)
         .audience(settings.audience)
         .leeway(settings.leeway)
         .stale(settings.stale)
-        .observer(measure::listener());
+        .observer(telemetry::event_observer());
     if let Some(pem) = settings.ca_pem {
         builder = builder.ca_pem(pem);
     }
-    for (at, issuer) in settings.issuers.into_iter().enumerate() {
-        builder = if at == 0 {
+    for (index, issuer) in settings.issuers.into_iter().enumerate() {
+        builder = if index == 0 {
             builder.issuer(issuer)
         } else {
             builder.also_issuer(issuer)
@@ -93,10 +93,10 @@ fn verifier(settings: SidecarSettings) -> Result<Verifier, SidecarError> {
     Ok(builder.start()?)
 }
 
-fn listen(socket: TcpListener, shared: &Arc<SidecarState>) -> std::io::Result<RunningServer> {
-    let shared = shared.clone();
+fn listen(socket: TcpListener, state: &Arc<SidecarState>) -> std::io::Result<RunningServer> {
+    let state = state.clone();
     let workers = usize::try_from(open_files::default_workers()).unwrap_or(1);
-    let connections_max = open_files::of_verifier(open_files::limit(), workers);
+    let connections_max = open_files::verifier_connection_limit(open_files::limit(), workers);
     curfew_http::start_http(
         "verifier",
         socket,
@@ -104,23 +104,27 @@ fn listen(socket: TcpListener, shared: &Arc<SidecarState>) -> std::io::Result<Ru
         connections_max,
         None,
         move |routes| {
-            let shared = shared.clone();
-            routes.default_service(answering(move |request, payload| {
-                enter(shared.clone(), request, payload)
+            let state = state.clone();
+            routes.default_service(handler_service(move |request, payload| {
+                handle_request(state.clone(), request, payload)
             }));
         },
     )
 }
 
 /// Routes a request and adds the common response headers.
-async fn enter(shared: Arc<SidecarState>, request: HttpRequest, payload: Payload) -> HttpResponse {
-    let trace = RequestIds::read(request.headers());
-    let answer = route(&shared, &request, payload, &trace.request_id).await;
+async fn handle_request(
+    state: Arc<SidecarState>,
+    request: HttpRequest,
+    payload: Payload,
+) -> HttpResponse {
+    let trace = RequestIds::from_headers(request.headers());
+    let result = route(&state, &request, payload, &trace.request_id).await;
     let mut response =
-        answer.unwrap_or_else(|problem| curfew_http::problem_response(&problem, &trace.request_id));
-    seal(&mut response, &trace.request_id);
+        result.unwrap_or_else(|problem| curfew_http::problem_response(&problem, &trace.request_id));
+    add_common_headers(&mut response, &trace.request_id);
     // Close the connection, so that the client opens a new one for its next request.
-    if shared.draining() || asks_for_upgrade(&request) {
+    if state.is_draining() || is_upgrade_request(&request) {
         response
             .head_mut()
             .set_connection_type(ConnectionType::Close);
@@ -136,16 +140,16 @@ async fn enter(shared: Arc<SidecarState>, request: HttpRequest, payload: Payload
 }
 
 async fn route(
-    shared: &SidecarState,
+    state: &SidecarState,
     request: &HttpRequest,
     payload: Payload,
     request_id: &str,
 ) -> Result<HttpResponse, Problem> {
     let path = request.path();
     if is_forward_auth(path) {
-        return Ok(answers::forward_auth(shared, request.headers(), request_id).await);
+        return Ok(handlers::forward_auth(state, request.headers(), request_id).await);
     }
-    let (takes, parameters): (&[Method], &[&str]) = match path {
+    let (allowed_methods, parameters): (&[Method], &[&str]) = match path {
         "/verify" => (&[Method::POST], &[]),
         "/metrics" | "/livez" => (&[Method::GET, Method::HEAD], &[]),
         "/readyz" => (&[Method::GET, Method::HEAD], &["verbose"]),
@@ -156,9 +160,9 @@ async fn route(
             ));
         }
     };
-    if !takes.contains(request.method()) {
-        return Err(Problem::method(
-            takes
+    if !allowed_methods.contains(request.method()) {
+        return Err(Problem::method_not_allowed(
+            allowed_methods
                 .iter()
                 .map(Method::as_str)
                 .collect::<Vec<_>>()
@@ -167,10 +171,10 @@ async fn route(
     }
     let query = Query::parse(request.uri().query().unwrap_or_default(), parameters)?;
     match path {
-        "/verify" => answers::verify(shared, request.headers(), payload, request_id).await,
-        "/metrics" => Ok(curfew_http::scraped(&shared.telemetry)),
-        "/livez" => Ok(curfew_http::alive()),
-        _ => Ok(answers::readyz(shared, query.get("verbose").is_some())),
+        "/verify" => handlers::verify(state, request.headers(), payload, request_id).await,
+        "/metrics" => Ok(curfew_http::metrics_response(&state.telemetry)),
+        "/livez" => Ok(curfew_http::liveness_response()),
+        _ => Ok(handlers::readyz(state, query.get("verbose").is_some())),
     }
 }
 
@@ -186,8 +190,8 @@ fn is_forward_auth(path: &str) -> bool {
 /// A startup error, with a one-sentence message for the operator.
 #[derive(Debug, thiserror::Error)]
 pub enum SidecarError {
-    #[error("cannot listen on {address}: {why}; choose another address with --listen")]
-    Port { address: SocketAddr, why: String },
+    #[error("cannot listen on {address}: {reason}; choose another address with --listen")]
+    Port { address: SocketAddr, reason: String },
     /// The settings of the verifier are invalid.
     #[error("{0}")]
     Verifier(#[from] curfew_verifier::BuildError),

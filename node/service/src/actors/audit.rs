@@ -2,7 +2,7 @@
 //! maintenance actor flushes the queue once per second.
 
 use super::proposer::Proposer;
-use curfew_consensus::propose::{NotDone, ProposeError};
+use curfew_consensus::propose::{NotApplied, ProposeError};
 use curfew_model::command::{Command, Outcome};
 use curfew_model::domain::{AuditRecord, CommandId, Timestamp};
 use curfew_platform::random;
@@ -15,49 +15,49 @@ const LOG_TARGET: &str = "curfew_api::actors::audit";
 
 /// The maximum number of queued revocations. Any more are dropped and counted. Admin changes are
 /// always queued.
-const WAITING_MAX: usize = 10_000;
+const QUEUE_MAX: usize = 10_000;
 /// Maximum number of distinct rejections, and of distinct reads, to track. Beyond this, calls from
 /// different clients are merged.
-const REPEATED_MAX: usize = 200;
+const AGGREGATES_MAX: usize = 200;
 /// The `client` value of a record that merges several clients.
-const SEVERAL: &str = "several";
+const MULTIPLE_CLIENTS: &str = "several";
 /// Minimum time between entries for identical reads or rejections. Calls in between are only
 /// counted, so neither a dashboard nor a flood of invalid keys can fill the audit log.
-const REPEATED_MS: u64 = 600_000;
+const AGGREGATION_WINDOW_MS: u64 = 600_000;
 
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
-pub enum Audited {
+pub enum AuditKind {
     /// An admin change, which is written immediately.
     Change,
     Revocation,
     /// The start of an impersonation session. Other session starts are not audited.
-    Start,
+    Impersonation,
     /// An admin read. Identical reads are aggregated.
     Read,
     /// A call rejected because of its API key or scope. Identical rejections are aggregated.
-    Refusal,
+    Rejection,
 }
 
 #[derive(Default)]
 pub(super) struct AuditQueue {
-    waiting: Mutex<WaitingCalls>,
+    pending: Mutex<PendingRecords>,
     /// The in-flight or failed batch. Retries reuse its command ID so that the cluster can
     /// deduplicate them.
     batch: tokio::sync::Mutex<Option<(CommandId, Vec<AuditRecord>)>>,
 }
 
 #[derive(Default)]
-struct WaitingCalls {
+struct PendingRecords {
     records: Vec<AuditRecord>,
     /// Reads and rejections, keyed by the record with its time, request ID, and count cleared.
-    repeated: BTreeMap<(Audited, AuditRecord), Repeated>,
+    aggregates: BTreeMap<(AuditKind, AuditRecord), CallAggregate>,
     /// Whether all records should be flushed immediately.
     is_urgent: bool,
 }
 
 /// Identical calls counted since their last audit entry.
 #[derive(Default)]
-struct Repeated {
+struct CallAggregate {
     count: u64,
     last_at: Timestamp,
     last_request_id: String,
@@ -66,38 +66,38 @@ struct Repeated {
 
 impl AuditQueue {
     /// Queues a record. Returns whether the queue should be flushed immediately.
-    pub(super) fn add(&self, kind: Audited, record: AuditRecord) -> bool {
-        let mut waiting = self.lock();
-        let has_room = match kind {
-            Audited::Change => {
-                waiting.is_urgent = true;
+    pub(super) fn add(&self, kind: AuditKind, record: AuditRecord) -> bool {
+        let mut pending = self.lock();
+        let has_capacity = match kind {
+            AuditKind::Change => {
+                pending.is_urgent = true;
                 true
             }
-            Audited::Revocation | Audited::Start => waiting.records.len() < WAITING_MAX,
-            Audited::Read | Audited::Refusal => return waiting.count(kind, record),
+            AuditKind::Revocation | AuditKind::Impersonation => pending.records.len() < QUEUE_MAX,
+            AuditKind::Read | AuditKind::Rejection => return pending.aggregate(kind, record),
         };
-        if has_room {
-            waiting.records.push(record);
+        if has_capacity {
+            pending.records.push(record);
         } else {
-            dropped();
+            count_dropped_record();
         }
-        waiting.is_urgent
+        pending.is_urgent
     }
 
     /// Makes the next [`Self::flush`] write everything, including calls that are still being
     /// aggregated.
-    pub(super) fn hurry(&self) {
+    pub(super) fn request_full_flush(&self) {
         self.lock().is_urgent = true;
     }
 
     /// Writes pending records in batches and returns whether it succeeded. After a failure, the
     /// next flush retries the batch. Only one flush runs at a time.
-    pub(super) async fn write(&self, proposer: &dyn Proposer) -> bool {
+    pub(super) async fn flush(&self, proposer: &dyn Proposer) -> bool {
         let mut batch = self.batch.lock().await;
         loop {
             if batch.is_none() {
-                let keeps_entries = proposer.view().read().audit_chain().entries_max > 0;
-                let records = self.lock().batch(proposer.now(), keeps_entries);
+                let retains_entries = proposer.view().read().audit_chain().entries_max > 0;
+                let records = self.lock().take_batch(proposer.now(), retains_entries);
                 *batch = (!records.is_empty()).then(|| (random::command_id(), records));
             }
             let Some((id, records)) = &*batch else {
@@ -112,12 +112,12 @@ impl AuditQueue {
             let reason = match proposer
                 .propose(*id, Command::Audit(records.clone()))
                 .await
-                .map(|done| done.outcome)
+                .map(|applied| applied.outcome)
             {
-                Ok(Outcome::Refused(refusal)) => format!("{refusal:?}"),
+                Ok(Outcome::Rejected(rejection)) => format!("{rejection:?}"),
                 // The leader rejects a batch only if it records no change. Retrying it would block
                 // the records of later revocations.
-                Err(ProposeError::NotDone(NotDone::DiskFull)) => {
+                Err(ProposeError::NotApplied(NotApplied::DiskFull)) => {
                     metrics::counter!(names::AUDIT_DROPPED_TOTAL).increment(records.len() as u64);
                     *batch = None;
                     continue;
@@ -142,16 +142,14 @@ impl AuditQueue {
         }
     }
 
-    fn lock(&self) -> MutexGuard<'_, WaitingCalls> {
-        self.waiting
-            .lock()
-            .expect("nothing panics while it holds the waiting calls")
+    fn lock(&self) -> MutexGuard<'_, PendingRecords> {
+        self.pending.lock().expect("audit queue lock poisoned")
     }
 }
 
-impl WaitingCalls {
+impl PendingRecords {
     /// Counts a read or rejection. Returns whether the queue should be flushed immediately.
-    fn count(&mut self, kind: Audited, record: AuditRecord) -> bool {
+    fn aggregate(&mut self, kind: AuditKind, record: AuditRecord) -> bool {
         let (last_at, last_request_id, count) = (record.at, record.request_id, record.count);
         let mut key = (
             kind,
@@ -162,56 +160,60 @@ impl WaitingCalls {
                 ..record
             },
         );
-        let different = self
-            .repeated
+        let distinct_count = self
+            .aggregates
             .keys()
-            .filter(|(known, _)| *known == kind)
+            .filter(|(entry_kind, _)| *entry_kind == kind)
             .count();
-        if different >= REPEATED_MAX && !self.repeated.contains_key(&key) {
-            key.1.client = SEVERAL.to_owned();
-            if kind == Audited::Refusal {
+        if distinct_count >= AGGREGATES_MAX && !self.aggregates.contains_key(&key) {
+            key.1.client = MULTIPLE_CLIENTS.to_owned();
+            if kind == AuditKind::Rejection {
                 (key.1.key_name, key.1.key_id) = ("-".to_owned(), None);
             }
-            if different >= 2 * REPEATED_MAX && !self.repeated.contains_key(&key) {
-                dropped();
+            if distinct_count >= 2 * AGGREGATES_MAX && !self.aggregates.contains_key(&key) {
+                count_dropped_record();
                 return self.is_urgent;
             }
         }
-        let repeated = self.repeated.entry(key).or_default();
-        *repeated = Repeated {
-            count: repeated.count + count,
+        let aggregate = self.aggregates.entry(key).or_default();
+        *aggregate = CallAggregate {
+            count: aggregate.count + count,
             last_at,
             last_request_id,
-            written_at: repeated.written_at,
+            written_at: aggregate.written_at,
         };
         self.is_urgent
     }
 
     /// Takes the next batch, oldest records first. If audit retention is disabled, only admin calls
     /// are included, so that the audit chain still counts them.
-    fn batch(&mut self, now: Timestamp, keeps_entries: bool) -> Vec<AuditRecord> {
-        let is_past = |at: Timestamp| at <= now && now.ms_since(at) < REPEATED_MS;
+    fn take_batch(&mut self, now: Timestamp, retains_entries: bool) -> Vec<AuditRecord> {
+        let is_within_window =
+            |at: Timestamp| at <= now && now.ms_since(at) < AGGREGATION_WINDOW_MS;
         let mut batch = Vec::new();
-        for ((_, record), repeated) in &mut self.repeated {
-            if repeated.count > 0 && (self.is_urgent || !repeated.written_at.is_some_and(is_past)) {
-                let (at, count) = (repeated.last_at, std::mem::take(&mut repeated.count));
+        for ((_, record), aggregate) in &mut self.aggregates {
+            if aggregate.count > 0
+                && (self.is_urgent || !aggregate.written_at.is_some_and(is_within_window))
+            {
+                let (at, count) = (aggregate.last_at, std::mem::take(&mut aggregate.count));
                 batch.push(AuditRecord {
                     at,
-                    request_id: std::mem::take(&mut repeated.last_request_id),
+                    request_id: std::mem::take(&mut aggregate.last_request_id),
                     count,
                     ..record.clone()
                 });
-                repeated.written_at = Some(now);
+                aggregate.written_at = Some(now);
             }
         }
-        self.repeated
-            .retain(|_, repeated| repeated.count > 0 || repeated.written_at.is_some_and(is_past));
-        let room = AUDIT_BATCH_MAX
+        self.aggregates.retain(|_, aggregate| {
+            aggregate.count > 0 || aggregate.written_at.is_some_and(is_within_window)
+        });
+        let take_count = AUDIT_BATCH_MAX
             .saturating_sub(batch.len())
             .min(self.records.len());
-        batch.extend(self.records.drain(..room));
+        batch.extend(self.records.drain(..take_count));
         self.is_urgent &= !self.records.is_empty();
-        batch.retain(|record| keeps_entries || record.path.starts_with("/admin/"));
+        batch.retain(|record| retains_entries || record.path.starts_with("/admin/"));
         batch.sort_by_key(|record| record.at);
         batch
     }
@@ -222,7 +224,7 @@ impl WaitingCalls {
     }
 }
 
-pub(super) fn dropped() {
+pub(super) fn count_dropped_record() {
     metrics::counter!(names::AUDIT_DROPPED_TOTAL).increment(1);
 }
 
@@ -249,28 +251,28 @@ mod tests {
         }
     }
 
-    fn batch(queue: &AuditQueue, now: Timestamp) -> Vec<AuditRecord> {
-        queue.lock().batch(now, true)
+    fn take_batch(queue: &AuditQueue, now: Timestamp) -> Vec<AuditRecord> {
+        queue.lock().take_batch(now, true)
     }
 
     #[test]
-    fn equal_refusals_are_one_record_with_a_count() {
+    fn identical_rejections_are_aggregated() {
         let queue = AuditQueue::default();
         for n in 0..50 {
-            assert!(!queue.add(Audited::Refusal, record(n)));
+            assert!(!queue.add(AuditKind::Rejection, record(n)));
         }
         queue.add(
-            Audited::Refusal,
+            AuditKind::Rejection,
             AuditRecord {
                 client: "::1".to_owned(),
                 ..record(7)
             },
         );
-        let first = batch(&queue, NOW);
+        let first = take_batch(&queue, NOW);
         assert_eq!(
             first
                 .iter()
-                .map(|it| (it.client.as_str(), it.count, it.at))
+                .map(|record| (record.client.as_str(), record.count, record.at))
                 .collect::<Vec<_>>(),
             [
                 ("::1", 1, NOW.plus_ms(7)),
@@ -279,87 +281,90 @@ mod tests {
         );
         assert_eq!(first[1].request_id, "r-49");
 
-        queue.add(Audited::Refusal, record(60));
-        queue.add(Audited::Refusal, record(61));
+        queue.add(AuditKind::Rejection, record(60));
+        queue.add(AuditKind::Rejection, record(61));
         assert_eq!(
-            batch(&queue, NOW.plus_ms(REPEATED_MS - 1)),
+            take_batch(&queue, NOW.plus_ms(AGGREGATION_WINDOW_MS - 1)),
             [],
-            "they are still counted"
+            "the aggregation window is still open"
         );
         assert_eq!(
-            batch(&queue, NOW.plus_ms(REPEATED_MS)),
+            take_batch(&queue, NOW.plus_ms(AGGREGATION_WINDOW_MS)),
             [AuditRecord {
                 count: 2,
                 ..record(61)
             }]
         );
-        assert_eq!(batch(&queue, NOW.plus_ms(2 * REPEATED_MS)), []);
-        assert!(queue.lock().repeated.is_empty());
+        assert_eq!(
+            take_batch(&queue, NOW.plus_ms(2 * AGGREGATION_WINDOW_MS)),
+            []
+        );
+        assert!(queue.lock().aggregates.is_empty());
     }
 
     #[test]
-    fn change_by_an_admin_takes_everything_along() {
+    fn admin_change_flushes_all_pending_records() {
         let queue = AuditQueue::default();
-        queue.add(Audited::Read, record(1));
-        batch(&queue, NOW);
-        queue.add(Audited::Read, record(2));
-        assert!(!queue.add(Audited::Revocation, record(3)));
-        assert!(queue.add(Audited::Change, record(4)));
-        assert_eq!(batch(&queue, NOW), [record(2), record(3), record(4)]);
+        queue.add(AuditKind::Read, record(1));
+        take_batch(&queue, NOW);
+        queue.add(AuditKind::Read, record(2));
+        assert!(!queue.add(AuditKind::Revocation, record(3)));
+        assert!(queue.add(AuditKind::Change, record(4)));
+        assert_eq!(take_batch(&queue, NOW), [record(2), record(3), record(4)]);
         assert!(!queue.lock().has_more());
     }
 
     #[test]
-    fn full_queue_still_takes_changes_by_admins() {
+    fn full_queue_still_accepts_admin_changes() {
         let queue = AuditQueue::default();
-        for n in 0..WAITING_MAX as u64 + 5 {
-            queue.add(Audited::Revocation, record(n));
+        for n in 0..QUEUE_MAX as u64 + 5 {
+            queue.add(AuditKind::Revocation, record(n));
             queue.add(
-                Audited::Refusal,
+                AuditKind::Rejection,
                 AuditRecord {
                     client: n.to_string(),
                     ..record(n)
                 },
             );
         }
-        assert_eq!(queue.lock().records.len(), WAITING_MAX);
+        assert_eq!(queue.lock().records.len(), QUEUE_MAX);
         assert_eq!(
-            queue.lock().repeated.len(),
-            REPEATED_MAX + 1,
-            "the others are one record"
+            queue.lock().aggregates.len(),
+            AGGREGATES_MAX + 1,
+            "excess clients share one record"
         );
-        queue.add(Audited::Read, record(1));
+        queue.add(AuditKind::Read, record(1));
         assert_eq!(
-            queue.lock().repeated.len(),
-            REPEATED_MAX + 2,
-            "refusals leave room for reads"
+            queue.lock().aggregates.len(),
+            AGGREGATES_MAX + 2,
+            "reads have a separate limit"
         );
-        assert!(queue.add(Audited::Change, record(0)));
+        assert!(queue.add(AuditKind::Change, record(0)));
         let mut written = Vec::new();
         while queue.lock().has_more() {
-            let batch = batch(&queue, NOW);
+            let batch = take_batch(&queue, NOW);
             assert!(batch.len() <= AUDIT_BATCH_MAX);
             written.extend(batch);
         }
-        let others = written
+        let merged = written
             .iter()
-            .find(|record| record.client == SEVERAL)
-            .expect("the others are recorded");
-        assert_eq!(others.count, (WAITING_MAX + 5 - REPEATED_MAX) as u64);
-        assert_eq!(written.len(), WAITING_MAX + REPEATED_MAX + 3);
+            .find(|record| record.client == MULTIPLE_CLIENTS)
+            .expect("excess clients are recorded");
+        assert_eq!(merged.count, (QUEUE_MAX + 5 - AGGREGATES_MAX) as u64);
+        assert_eq!(written.len(), QUEUE_MAX + AGGREGATES_MAX + 3);
     }
 
     #[test]
-    fn empty_audit_log_takes_only_admin_calls() {
+    fn only_admin_calls_are_written_when_retention_is_disabled() {
         let queue = AuditQueue::default();
         queue.add(
-            Audited::Revocation,
+            AuditKind::Revocation,
             AuditRecord {
                 path: "/v1/sessions/revoke".to_owned(),
                 ..record(1)
             },
         );
-        queue.add(Audited::Change, record(2));
-        assert_eq!(queue.lock().batch(NOW, false), [record(2)]);
+        queue.add(AuditKind::Change, record(2));
+        assert_eq!(queue.lock().take_batch(NOW, false), [record(2)]);
     }
 }

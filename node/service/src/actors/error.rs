@@ -1,13 +1,13 @@
 //! Errors from operations on a session.
 
-use curfew_consensus::propose::{NotDone, ProposeError};
+use curfew_consensus::propose::{NotApplied, ProposeError};
 use curfew_crypto::tokens::MintError;
 
 /// Why an operation failed. The messages are intended for operators.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
-pub enum ActError {
+pub enum ActorError {
     #[error("the session ended during the request")]
-    Ended,
+    SessionEnded,
     #[error("this node has no signing keys yet")]
     NoSigningKeys,
     #[error("the JWT could not be issued: {0}")]
@@ -17,8 +17,8 @@ pub enum ActError {
     Propose(#[from] ProposeError),
 }
 
-impl From<NotDone> for ActError {
-    fn from(cause: NotDone) -> Self {
+impl From<NotApplied> for ActorError {
+    fn from(cause: NotApplied) -> Self {
         Self::Propose(cause.into())
     }
 }

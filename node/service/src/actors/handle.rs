@@ -1,26 +1,26 @@
 //! The session service's interface to the actors: issuing JWTs, serializing updates, and recording
 //! last-seen times.
 
-use super::audit::{self, AuditQueue, Audited};
-use super::error::ActError;
-use super::job::{PostedJob, SessionJob};
-use super::keys::{self, Successor};
-use super::maintenance::{self, Maintenance, NoteSeen};
+use super::api_key_usage::{self, ApiKeyUsage};
+use super::audit::{self, AuditKind, AuditQueue};
+use super::context::{ActorContext, ActorSettings};
+use super::error::ActorError;
+use super::job::{JobMessage, SessionJob};
+use super::jwt_counter::SignedJwtCounter;
+use super::keys::{self, NextSigningKey};
+use super::maintenance::{self, Maintenance, TouchSession};
 use super::mint;
 use super::proposer::Proposer;
-use super::registry::{Registry, Wake};
-use super::seen::{ActorsSeen, Counters, Posted, count};
-use super::shared::{ActorContext, ActorSettings};
-use super::signed::SignedJwts;
-use super::slots::{Live, Slots};
-use super::turn::{self, PatchError};
-use super::uses::{self, Uses};
+use super::registry::{DispatchJob, Registry};
+use super::slots::{ActorEntry, Slots};
+use super::stats::{ActorsSeen, Counters, MailboxDepthGuard, increment};
+use super::update::{self, PatchError};
 use actix::dev::channel;
 use actix::{Actor, Addr, Arbiter, Context};
 use arc_swap::ArcSwapOption;
-use curfew_consensus::propose::{Done, NotDone, ProposeError};
+use curfew_consensus::propose::{CommittedWrite, NotApplied, ProposeError};
 use curfew_crypto::secret::SecretRing;
-use curfew_crypto::tokens::{HeldJwt, Minted, SigningKeys};
+use curfew_crypto::tokens::{MintedJwt, PresentedJwt, SigningKeys};
 use curfew_model::command::{DisabledTasks, Event, Patch, PeriodicTask};
 use curfew_model::domain::{
     Alg, ApiKey, AuditRecord, Idempotency, LogIndex, RevocationScope, Session, SessionStatus,
@@ -33,7 +33,7 @@ use tokio::sync::oneshot;
 /// How long it normally takes to commit a queued last-seen time: one maintenance round, plus the
 /// same again for the proposal. If the session would expire sooner than that, the request waits for
 /// the commit.
-const NOTED_WITHIN_MS: u64 = 2_000;
+const TOUCH_COMMIT_DELAY_MS: u64 = 2_000;
 
 /// A handle to this node's actors. Clones share the same actors.
 #[derive(Clone)]
@@ -52,21 +52,21 @@ impl Actors {
     /// # Panics
     /// If called outside an actix system, or if the threads cannot be started.
     #[must_use]
-    pub fn start_up(
+    pub fn start(
         proposer: impl Proposer,
         keys: Arc<ArcSwapOption<SigningKeys>>,
         ring: Arc<SecretRing>,
         settings: ActorSettings,
     ) -> Self {
-        Self::with_rounds(Arc::new(proposer), keys, ring, settings, true)
+        Self::start_inner(Arc::new(proposer), keys, ring, settings, true)
     }
 
-    pub(super) fn with_rounds(
+    pub(super) fn start_inner(
         proposer: Arc<dyn Proposer>,
         keys: Arc<ArcSwapOption<SigningKeys>>,
         ring: Arc<SecretRing>,
         settings: ActorSettings,
-        rounds: bool,
+        timers_enabled: bool,
     ) -> Self {
         let counters = Arc::new(Counters::default());
         let slots = Slots::new(counters.clone());
@@ -75,22 +75,22 @@ impl Actors {
             keys,
             ring,
             settings,
-            rounds,
+            timers_enabled,
             slots,
             counters,
-            signed: SignedJwts::new(),
-            uses: Uses::default(),
+            signed_jwts: SignedJwtCounter::new(),
+            api_key_usage: ApiKeyUsage::default(),
             audit: AuditQueue::default(),
-            sweeps: AtomicU64::new(0),
-            revoked: tokio::sync::Notify::new(),
+            sweep_generation: AtomicU64::new(0),
+            revocation_notify: tokio::sync::Notify::new(),
         });
         let registries = (0..settings.workers.max(1))
             .map(|_| shared.clone())
             .map(|shared| start_actor(settings.mailbox_max, move || Registry::new(shared)))
             .collect();
-        let of_maintenance = shared.clone();
+        let maintenance_context = shared.clone();
         let maintenance = start_actor(settings.mailbox_max, move || {
-            Maintenance::new(of_maintenance)
+            Maintenance::new(maintenance_context)
         });
         Self {
             shared,
@@ -104,7 +104,7 @@ impl Actors {
         self.shared.settings.disabled_tasks
     }
 
-    pub(crate) fn runs(&self, task: PeriodicTask) -> bool {
+    pub(crate) fn is_task_enabled(&self, task: PeriodicTask) -> bool {
         !self.disabled_tasks().contains(task)
     }
 
@@ -118,20 +118,24 @@ impl Actors {
         &self,
         session: &Arc<Session>,
         idempotency: Option<Idempotency>,
-        wish: impl FnMut(&Session) -> Result<Patch, E> + Send + 'static,
-    ) -> Result<Done, PatchError<E>> {
-        let (turn, waiting) = turn::turn(turn::change(
+        build_patch: impl FnMut(&Session) -> Result<Patch, E> + Send + 'static,
+    ) -> Result<CommittedWrite, PatchError<E>> {
+        let (queued, handle) = update::with_handle(update::patch_with_retry(
             self.shared.proposer.clone(),
             session.clone(),
             idempotency,
-            wish,
+            build_patch,
         ));
-        self.post(session, self.shared.proposer.now(), SessionJob::Turn(turn))
-            .map_err(ProposeError::from)?;
-        match waiting.ending().await {
-            Ok(ending) => ending,
+        self.dispatch(
+            session,
+            self.shared.proposer.now(),
+            SessionJob::Update(queued),
+        )
+        .map_err(ProposeError::from)?;
+        match handle.wait().await {
+            Ok(result) => result,
             Err(true) => Err(ProposeError::Unknown.into()),
-            Err(false) => Err(ProposeError::from(NotDone::Overloaded("turns_max")).into()),
+            Err(false) => Err(ProposeError::from(NotApplied::Overloaded("turns_max")).into()),
         }
     }
 
@@ -139,17 +143,17 @@ impl Actors {
     ///
     /// # Errors
     /// Fails if the node is shutting down.
-    pub async fn successor(&self) -> Result<Successor, NotDone> {
-        keys::successor(&*self.shared.proposer, self.shared.ring.clone()).await
+    pub async fn generate_next_key(&self) -> Result<NextSigningKey, NotApplied> {
+        keys::generate_next_key(&*self.shared.proposer, self.shared.ring.clone()).await
     }
 
     /// Generates the next signing key for an algorithm that the policy is about to switch to.
     ///
     /// # Errors
     /// Fails if the node is shutting down.
-    pub async fn successor_for(&self, alg: Alg) -> Result<Successor, NotDone> {
+    pub async fn generate_next_key_with_alg(&self, alg: Alg) -> Result<NextSigningKey, NotApplied> {
         let keyring = self.shared.proposer.view().read().keyring().clone();
-        keys::successor_for(
+        keys::generate_next_key_with_alg(
             self.shared.proposer.now(),
             keyring,
             alg,
@@ -165,31 +169,31 @@ impl Actors {
     /// A new JWT's lifetime is measured from `now`, even if this call runs much later. The node may
     /// have been paused in between, and the session revoked during the pause. If the lifetime were
     /// measured from the end of the pause, the JWT could outlive the revocation record.
-    pub(crate) async fn jwt(
+    pub(crate) async fn get_or_mint_jwt(
         &self,
         session: &Arc<Session>,
-        held: Option<HeldJwt<'_>>,
+        presented: Option<PresentedJwt<'_>>,
         now: Timestamp,
-    ) -> Result<Minted, ActError> {
-        let present = self.shared.slots.get(session.rev).and_then(|live| {
-            live.slot.used(now);
-            mint::serving(&live.slot, &self.shared, session, now)
+    ) -> Result<MintedJwt, ActorError> {
+        let cached = self.shared.slots.get(session.rev).and_then(|entry| {
+            entry.slot.mark_used(now);
+            mint::reusable_jwt(&entry.slot, &self.shared, session, now)
         });
-        let kept = || mint::kept(&self.shared, session, held?, now);
-        if let Some(minted) = present {
-            let is_held = held.is_none_or(|held| *held.jwt == *minted.jwt);
-            return Ok(if is_held {
+        let try_reuse = || mint::reuse_presented_jwt(&self.shared, session, presented?, now);
+        if let Some(minted) = cached {
+            let use_cached = presented.is_none_or(|presented| *presented.jwt == *minted.jwt);
+            return Ok(if use_cached {
                 minted
             } else {
-                kept().unwrap_or(minted)
+                try_reuse().unwrap_or(minted)
             });
         }
-        if let Some(minted) = kept() {
+        if let Some(minted) = try_reuse() {
             // The JWT is valid even if this message never reaches the actor.
-            let _ = self.post(
+            let _ = self.dispatch(
                 session,
                 now,
-                SessionJob::Keep {
+                SessionJob::CacheJwt {
                     session: session.clone(),
                     now,
                     minted: minted.clone(),
@@ -197,8 +201,8 @@ impl Actors {
             );
             return Ok(minted);
         }
-        let (reply, minted) = oneshot::channel();
-        self.post(
+        let (reply, receiver) = oneshot::channel();
+        self.dispatch(
             session,
             now,
             SessionJob::Mint {
@@ -207,27 +211,30 @@ impl Actors {
                 reply,
             },
         )?;
-        minted.await.map_err(|_| NotDone::Overloaded("mailbox"))?
+        receiver
+            .await
+            .map_err(|_| NotApplied::Overloaded("mailbox"))?
     }
 
     /// Returns a JWT for `session` exactly as passed in, bypassing the actor. The session may
     /// differ from the stored record, for example in its factors. Reuses the `presented` JWT if
     /// possible, and otherwise signs a new one for this caller only.
-    pub(crate) fn jwt_apart(
+    pub(crate) fn issue_uncached_jwt(
         &self,
         session: &Session,
-        held: Option<HeldJwt<'_>>,
+        presented: Option<PresentedJwt<'_>>,
         now: Timestamp,
-    ) -> Result<Minted, ActError> {
-        let kept = held.and_then(|held| mint::kept(&self.shared, session, held, now));
-        kept.map_or_else(|| mint::mint(&self.shared, session, now), Ok)
+    ) -> Result<MintedJwt, ActorError> {
+        let reused = presented
+            .and_then(|presented| mint::reuse_presented_jwt(&self.shared, session, presented, now));
+        reused.map_or_else(|| mint::mint(&self.shared, session, now), Ok)
     }
 
     /// Returns the cached JWT of the session that started at `rev`, even if it has expired, so that
     /// callers can recognize it by comparing bytes.
     #[must_use]
-    pub(crate) fn minted(&self, rev: LogIndex) -> Option<Minted> {
-        self.shared.slots.get(rev)?.slot.minted()
+    pub(crate) fn cached_jwt(&self, rev: LogIndex) -> Option<MintedJwt> {
+        self.shared.slots.get(rev)?.slot.cached_jwt()
     }
 
     /// Records that a session was used at `now`. This returns immediately unless the session is
@@ -237,26 +244,28 @@ impl Actors {
     /// # Errors
     /// Fails if the session has ended, or a required commit fails for a reason other than a full
     /// disk.
-    pub async fn seen(
+    pub async fn touch(
         &self,
         session: &Arc<Session>,
         now: Timestamp,
-    ) -> Result<Arc<Session>, ActError> {
+    ) -> Result<Arc<Session>, ActorError> {
         let interval_ms = session.touch_interval_ms();
-        if now.ms_since(session.last_seen_at) < interval_ms || !self.runs(PeriodicTask::Touch) {
+        if now.ms_since(session.last_seen_at) < interval_ms
+            || !self.is_task_enabled(PeriodicTask::Touch)
+        {
             return Ok(session.clone());
         }
-        let near_ms = interval_ms.saturating_mul(2).max(NOTED_WITHIN_MS);
+        let margin_ms = interval_ms.saturating_mul(2).max(TOUCH_COMMIT_DELAY_MS);
         let near_expiry = session
             .idle_expires_at()
-            .is_some_and(|at| at.ms_since(now) <= near_ms);
+            .is_some_and(|at| at.ms_since(now) <= margin_ms);
         if near_expiry {
-            return self.commit_seen(session.rev, now).await;
+            return self.commit_touch(session.rev, now).await;
         }
-        let noted = self
-            .note_seen(session.rev, now, interval_ms)
+        let queued_at = self
+            .queue_touch(session.rev, now, interval_ms)
             .filter(|at| *at > session.last_seen_at);
-        Ok(noted.map_or_else(
+        Ok(queued_at.map_or_else(
             || session.clone(),
             |at| {
                 Arc::new(Session {
@@ -269,58 +278,60 @@ impl Actors {
 
     /// Records that an API key was used at `now`, unless its last-used time is already recent.
     /// Never blocks.
-    pub(crate) fn key_used(&self, key: &ApiKey, now: Timestamp) {
-        if uses::is_news(key.last_used_at, now) && self.runs(PeriodicTask::NoteApiKeys) {
-            self.shared.uses.note(key.id, now);
+    pub(crate) fn record_api_key_use(&self, key: &ApiKey, now: Timestamp) {
+        if api_key_usage::is_report_due(key.last_used_at, now)
+            && self.is_task_enabled(PeriodicTask::RecordApiKeyUsage)
+        {
+            self.shared.api_key_usage.record(key.id, now);
         }
     }
 
     /// Queues a call for the audit log. Never blocks.
-    pub fn audit(&self, kind: Audited, record: AuditRecord) {
-        if !self.runs(PeriodicTask::Audit) {
-            audit::dropped();
+    pub fn audit(&self, kind: AuditKind, record: AuditRecord) {
+        if !self.is_task_enabled(PeriodicTask::Audit) {
+            audit::count_dropped_record();
         } else if self.shared.audit.add(kind, record) {
-            let _ = self.maintenance.try_send(maintenance::WriteAudit);
+            let _ = self.maintenance.try_send(maintenance::FlushAudit);
         }
     }
 
     /// Flushes all queued calls to the audit log before the node stops. Returns whether the flush
     /// succeeded.
-    pub async fn finish_audit(&self) -> bool {
-        self.shared.audit.hurry();
-        self.shared.audit.write(&*self.shared.proposer).await
+    pub async fn flush_audit(&self) -> bool {
+        self.shared.audit.request_full_flush();
+        self.shared.audit.flush(&*self.shared.proposer).await
     }
 
     /// Resolves at the first revocation after this call.
-    pub(crate) fn revoked(&self) -> impl Future<Output = ()> {
-        self.shared.revoked.notified()
+    pub(crate) fn next_revocation(&self) -> impl Future<Output = ()> {
+        self.shared.revocation_notify.notified()
     }
 
     /// Notifies the actors of the events from newly applied entries. Never blocks. The caller
     /// notifies the feed first.
-    pub fn reported(&self, events: &[Event]) {
+    pub fn on_events(&self, events: &[Event]) {
         let slots = &self.shared.slots;
         for event in events {
             match event {
-                Event::Changed(rev) => slots.empty(*rev),
-                Event::Ended(rev) => slots.end(*rev),
-                Event::SigningKeys | Event::Policy { .. } => slots.empty_all(),
+                Event::Changed(rev) => slots.invalidate(*rev),
+                Event::Ended(rev) => slots.stop(*rev),
+                Event::SigningKeys | Event::Policy { .. } => slots.invalidate_all(),
                 Event::SigningKeysRewrapped | Event::ApiKeyRevoked(_) => {}
                 Event::ClockRecovered(_) => {
                     // Setting the clock back revokes every session and invalidates the timestamps
                     // that the actors hold. The sweep catches any actor that is just starting.
-                    slots.end_all();
-                    self.shared.sweeps.fetch_add(1, Ordering::SeqCst);
+                    slots.stop_all();
+                    self.shared.sweep_generation.fetch_add(1, Ordering::SeqCst);
                 }
                 Event::Revoked(entry) => {
-                    self.shared.revoked.notify_waiters();
+                    self.shared.revocation_notify.notify_waiters();
                     if entry.revocations.iter().any(|revocation| {
                         !matches!(
                             revocation.scope,
                             RevocationScope::Session(_) | RevocationScope::Change(_)
                         )
                     }) {
-                        self.shared.sweeps.fetch_add(1, Ordering::SeqCst);
+                        self.shared.sweep_generation.fetch_add(1, Ordering::SeqCst);
                     }
                 }
             }
@@ -329,110 +340,116 @@ impl Actors {
 
     /// Stops all session actors after a snapshot has replaced the state. They restart from the new
     /// state on demand.
-    pub fn installed(&self) {
-        self.shared.slots.end_all();
+    pub fn on_snapshot_installed(&self) {
+        self.shared.slots.stop_all();
     }
 
     #[must_use]
-    pub fn observe(&self) -> ActorsSeen {
-        self.shared.counters.seen(self.shared.settings.live_max)
+    pub fn stats(&self) -> ActorsSeen {
+        self.shared.counters.snapshot(self.shared.settings.live_max)
     }
 
     /// Returns the number of JWTs this node signed in the activity interval containing `at`.
-    pub fn signed_in_step(&self, at: Timestamp) -> u64 {
-        self.shared.signed.in_step(at)
+    pub fn signed_jwt_count(&self, at: Timestamp) -> u64 {
+        self.shared.signed_jwts.count_at(at)
     }
 
     /// Triggers a maintenance round immediately, so that pending last-seen times are proposed
     /// before the node stops.
-    pub fn hurry(&self) {
+    pub fn trigger_maintenance(&self) {
         let _ = self.maintenance.try_send(maintenance::MaintenanceRound);
     }
 
     /// Runs one round of each registry, using `now` as the time.
     #[cfg(test)]
-    pub(super) fn registry_round(&self, now: Timestamp) -> impl Future<Output = ()> + use<> {
-        let round = |registry: &Addr<Registry>| registry.send(super::registry::RegistryRound(now));
-        let asked = futures::future::try_join_all(self.registries.iter().map(round));
-        async move { drop(asked.await.expect("the registries live")) }
+    pub(super) fn run_registry_round(&self, now: Timestamp) -> impl Future<Output = ()> + use<> {
+        let send_round =
+            |registry: &Addr<Registry>| registry.send(super::registry::RegistryRound(now));
+        let requests = futures::future::try_join_all(self.registries.iter().map(send_round));
+        async move { drop(requests.await.expect("the registries are running")) }
     }
 
     #[cfg(test)]
-    pub(super) fn maintenance_round(&self) -> impl Future<Output = ()> + use<> {
-        let asked = self.maintenance.send(maintenance::MaintenanceRound);
-        async move { asked.await.expect("the actor is running") }
+    pub(super) fn run_maintenance_round(&self) -> impl Future<Output = ()> + use<> {
+        let request = self.maintenance.send(maintenance::MaintenanceRound);
+        async move { request.await.expect("the actor is running") }
     }
 
     /// Sends a job to the session's actor. If the actor is not running, the registry on its thread
     /// starts it.
-    fn post(&self, session: &Session, now: Timestamp, job: SessionJob) -> Result<(), NotDone> {
-        let (rev, posted) = (session.rev, Posted::new(&self.shared.counters));
-        let (job, posted) = match self.shared.slots.get(rev) {
-            None => (job, posted),
-            Some(live) => match post_to(&live, now, PostedJob { job, posted })? {
+    fn dispatch(
+        &self,
+        session: &Session,
+        now: Timestamp,
+        job: SessionJob,
+    ) -> Result<(), NotApplied> {
+        let (rev, depth_guard) = (session.rev, MailboxDepthGuard::new(&self.shared.counters));
+        let (job, depth_guard) = match self.shared.slots.get(rev) {
+            None => (job, depth_guard),
+            Some(entry) => match try_send_job(&entry, now, JobMessage { job, depth_guard })? {
                 None => return Ok(()),
-                Some(PostedJob { job, posted }) => (job, posted),
+                Some(JobMessage { job, depth_guard }) => (job, depth_guard),
             },
         };
         // Session IDs are random, so sessions are spread evenly across the threads.
         let thread = u128::from_be_bytes(session.id.0) % self.registries.len() as u128;
         self.registries[thread as usize]
-            .try_send(Wake {
+            .try_send(DispatchJob {
                 rev,
                 now,
                 job,
-                posted,
+                depth_guard,
             })
             .map_err(|error| match error {
-                actix::dev::SendError::Full(_) => NotDone::Overloaded("mailbox"),
-                actix::dev::SendError::Closed(_) => NotDone::Draining,
+                actix::dev::SendError::Full(_) => NotApplied::Overloaded("mailbox"),
+                actix::dev::SendError::Closed(_) => NotApplied::Draining,
             })
     }
 
     /// Queues a last-seen time. Returns the latest time reported to the maintenance actor, or
     /// `None` if that actor's mailbox is full.
-    fn note_seen(&self, rev: LogIndex, at: Timestamp, interval_ms: u64) -> Option<Timestamp> {
-        let live = self.shared.slots.get(rev);
-        if let Some(live) = live
+    fn queue_touch(&self, rev: LogIndex, at: Timestamp, interval_ms: u64) -> Option<Timestamp> {
+        let entry = self.shared.slots.get(rev);
+        if let Some(entry) = entry
             .as_ref()
-            .filter(|live| !live.slot.to_note(at, interval_ms))
+            .filter(|entry| !entry.slot.try_claim_touch(at, interval_ms))
         {
-            return Some(live.slot.noted());
+            return Some(entry.slot.last_touch());
         }
-        let posted = Posted::new(&self.shared.counters);
+        let depth_guard = MailboxDepthGuard::new(&self.shared.counters);
         if self
             .maintenance
-            .try_send(NoteSeen {
+            .try_send(TouchSession {
                 rev,
                 at,
                 reply: None,
-                posted,
+                depth_guard,
             })
             .is_ok()
         {
             return Some(at);
         }
-        count(&self.shared.counters.touches_dropped);
-        if let Some(live) = live {
-            live.slot.not_noted();
+        increment(&self.shared.counters.touches_dropped);
+        if let Some(entry) = entry {
+            entry.slot.reset_last_touch();
         }
         None
     }
 
-    async fn commit_seen(&self, rev: LogIndex, at: Timestamp) -> Result<Arc<Session>, ActError> {
+    async fn commit_touch(&self, rev: LogIndex, at: Timestamp) -> Result<Arc<Session>, ActorError> {
         let (reply, committed) = oneshot::channel();
-        let posted = Posted::new(&self.shared.counters);
+        let depth_guard = MailboxDepthGuard::new(&self.shared.counters);
         self.maintenance
-            .try_send(NoteSeen {
+            .try_send(TouchSession {
                 rev,
                 at,
                 reply: Some(reply),
-                posted,
+                depth_guard,
             })
-            .map_err(|_| NotDone::Overloaded("mailbox"))?;
-        match committed.await.map_err(|_| NotDone::Draining)? {
+            .map_err(|_| NotApplied::Overloaded("mailbox"))?;
+        match committed.await.map_err(|_| NotApplied::Draining)? {
             // A full disk must not fail a read. The session keeps its previous idle deadline.
-            Ok(()) | Err(ProposeError::NotDone(NotDone::DiskFull)) => {}
+            Ok(()) | Err(ProposeError::NotApplied(NotApplied::DiskFull)) => {}
             Err(error) => return Err(error.into()),
         }
         let now = self.shared.proposer.now();
@@ -440,28 +457,32 @@ impl Actors {
         let active = state
             .session_by_rev(rev)
             .filter(|session| state.session_status(session, now) == SessionStatus::Active);
-        active.ok_or(ActError::Ended)
+        active.ok_or(ActorError::SessionEnded)
     }
 }
 
 /// Sends a job to an actor. Returns the job if the actor has just stopped.
-fn post_to(live: &Live, now: Timestamp, act: PostedJob) -> Result<Option<PostedJob>, NotDone> {
-    live.slot.used(now);
-    match live.actor.try_send(act) {
+fn try_send_job(
+    entry: &ActorEntry,
+    now: Timestamp,
+    message: JobMessage,
+) -> Result<Option<JobMessage>, NotApplied> {
+    entry.slot.mark_used(now);
+    match entry.actor.try_send(message) {
         Ok(()) => Ok(None),
-        Err(actix::dev::SendError::Full(_)) => Err(NotDone::Overloaded("mailbox")),
-        Err(actix::dev::SendError::Closed(act)) => Ok(Some(act)),
+        Err(actix::dev::SendError::Full(_)) => Err(NotApplied::Overloaded("mailbox")),
+        Err(actix::dev::SendError::Closed(message)) => Ok(Some(message)),
     }
 }
 
 /// Starts an actor on a dedicated arbiter. The mailbox limit applies from the very first message.
 fn start_actor<A: Actor<Context = Context<A>>>(
     mailbox_max: usize,
-    make: impl FnOnce() -> A + Send + 'static,
+    create_actor: impl FnOnce() -> A + Send + 'static,
 ) -> Addr<A> {
     let (sender, receiver) = channel::channel(mailbox_max);
     Arbiter::new().spawn_fn(move || {
-        Context::with_receiver(receiver).run(make());
+        Context::with_receiver(receiver).run(create_actor());
     });
     Addr::new(sender)
 }

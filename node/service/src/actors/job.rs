@@ -1,10 +1,10 @@
 //! The jobs that a session actor runs, and the message that carries them.
 
-use super::error::ActError;
-use super::seen::Posted;
-use super::turn::QueuedUpdate;
+use super::error::ActorError;
+use super::stats::MailboxDepthGuard;
+use super::update::QueuedUpdate;
 use actix::Message;
-use curfew_crypto::tokens::Minted;
+use curfew_crypto::tokens::MintedJwt;
 use curfew_model::domain::{Session, Timestamp};
 use std::sync::Arc;
 use tokio::sync::oneshot;
@@ -14,22 +14,22 @@ pub(super) enum SessionJob {
     Mint {
         session: Arc<Session>,
         now: Timestamp,
-        reply: oneshot::Sender<Result<Minted, ActError>>,
+        reply: oneshot::Sender<Result<MintedJwt, ActorError>>,
     },
     /// Cache a JWT that another node issued, so that this node can reuse it.
-    Keep {
+    CacheJwt {
         session: Arc<Session>,
         now: Timestamp,
-        minted: Minted,
+        minted: MintedJwt,
     },
-    Turn(QueuedUpdate),
+    Update(QueuedUpdate),
 }
 
-pub(super) struct PostedJob {
+pub(super) struct JobMessage {
     pub(super) job: SessionJob,
-    pub(super) posted: Posted,
+    pub(super) depth_guard: MailboxDepthGuard,
 }
 
-impl Message for PostedJob {
+impl Message for JobMessage {
     type Result = ();
 }

@@ -1,10 +1,10 @@
 //! Issues a session's JWTs, with or without an actor.
 
-use super::error::ActError;
-use super::seen::count;
-use super::shared::ActorContext;
+use super::context::ActorContext;
+use super::error::ActorError;
 use super::slots::JwtSlot;
-use curfew_crypto::tokens::{HeldJwt, Mint, Minted, SigningKeys};
+use super::stats::increment;
+use curfew_crypto::tokens::{MintParams, MintedJwt, PresentedJwt, SigningKeys};
 use curfew_model::domain::{Policy, Session, SigningKeyRecord, Timestamp};
 use curfew_platform::random;
 use curfew_telemetry::names;
@@ -16,18 +16,18 @@ pub(super) fn mint(
     shared: &ActorContext,
     session: &Session,
     now: Timestamp,
-) -> Result<Minted, ActError> {
-    let keys = shared.keys.load_full().ok_or(ActError::NoSigningKeys)?;
-    let (issuer, policy) = issuer_and_policy(shared, &keys).ok_or(ActError::NoSigningKeys)?;
-    let minted = keys.mint(Mint {
+) -> Result<MintedJwt, ActorError> {
+    let keys = shared.keys.load_full().ok_or(ActorError::NoSigningKeys)?;
+    let (issuer, policy) = issuer_and_policy(shared, &keys).ok_or(ActorError::NoSigningKeys)?;
+    let minted = keys.mint(MintParams {
         issuer: &issuer,
         session,
         policy: &policy,
         now,
         jti: random::public_id(),
     })?;
-    count(&shared.counters.minted);
-    shared.signed.add(now);
+    increment(&shared.counters.minted);
+    shared.signed_jwts.increment(now);
     if let Some(alg) = keys.signing_alg() {
         counter!(names::JWT_ISSUED_TOTAL, "alg" => alg.name()).increment(1);
     }
@@ -35,17 +35,17 @@ pub(super) fn mint(
 }
 
 /// Returns the caller's JWT if it is still reusable, regardless of which node issued it.
-pub(super) fn kept(
+pub(super) fn reuse_presented_jwt(
     shared: &ActorContext,
     session: &Session,
-    held: HeldJwt<'_>,
+    presented: PresentedJwt<'_>,
     now: Timestamp,
-) -> Option<Minted> {
+) -> Option<MintedJwt> {
     let keys = shared.keys.load_full()?;
     let (issuer, policy) = issuer_and_policy(shared, &keys)?;
-    let minted = keys.recognise(
-        held,
-        Mint {
+    let minted = keys.reconstruct_minted(
+        presented,
+        MintParams {
             issuer: &issuer,
             session,
             policy: &policy,
@@ -54,7 +54,7 @@ pub(super) fn kept(
         },
     )?;
     minted
-        .serves(session, keys.signing_kid()?, now)
+        .is_reusable(session, keys.signing_kid()?, now)
         .then_some(minted)
 }
 
@@ -64,14 +64,14 @@ fn issuer_and_policy(shared: &ActorContext, keys: &SigningKeys) -> Option<(Strin
     let signer = keys.signing_kid().and_then(|kid| state.keyring().get(kid));
     Some((
         state.issuer()?.to_owned(),
-        within_record(state.policy(), signer),
+        cap_jwt_ttl(state.policy(), signer),
     ))
 }
 
 /// Returns the policy with its JWT TTL capped at the signing key's maximum. The loaded keys may be
 /// slightly stale, so after a rotation and a TTL increase, an uncapped JWT could remain valid after
 /// its key is unpublished.
-fn within_record(policy: &Arc<Policy>, signer: Option<&SigningKeyRecord>) -> Arc<Policy> {
+fn cap_jwt_ttl(policy: &Arc<Policy>, signer: Option<&SigningKeyRecord>) -> Arc<Policy> {
     match signer.map(|signer| signer.max_jwt_ttl_seconds) {
         Some(max) if max < policy.jwt_ttl_seconds => Arc::new(Policy {
             jwt_ttl_seconds: max,
@@ -82,29 +82,29 @@ fn within_record(policy: &Arc<Policy>, signer: Option<&SigningKeyRecord>) -> Arc
 }
 
 /// Returns the slot's JWT if it is reusable, or signs and caches a new one.
-pub(super) fn mint_into(
+pub(super) fn get_or_mint(
     slot: &JwtSlot,
     shared: &ActorContext,
     session: &Session,
     now: Timestamp,
-) -> Result<Minted, ActError> {
-    if let Some(minted) = serving(slot, shared, session, now) {
-        count(&shared.counters.shared);
+) -> Result<MintedJwt, ActorError> {
+    if let Some(minted) = reusable_jwt(slot, shared, session, now) {
+        increment(&shared.counters.jwts_shared);
         return Ok(minted);
     }
     let minted = mint(shared, session, now)?;
-    slot.fill(minted.clone());
+    slot.store(minted.clone());
     Ok(minted)
 }
 
-pub(super) fn serving(
+pub(super) fn reusable_jwt(
     slot: &JwtSlot,
     shared: &ActorContext,
     session: &Session,
     now: Timestamp,
-) -> Option<Minted> {
+) -> Option<MintedJwt> {
     let keys = shared.keys.load();
-    slot.serving(session, keys.as_ref()?.signing_kid()?, now)
+    slot.reusable_jwt(session, keys.as_ref()?.signing_kid()?, now)
 }
 
 #[cfg(test)]
@@ -113,7 +113,7 @@ mod tests {
     use curfew_model::domain::{SigningKeyState, WrappedSigningKey};
 
     #[test]
-    fn jwt_lifetime_respects_the_signing_keys_record() {
+    fn jwt_ttl_is_capped_at_signing_key_maximum() {
         let key = |max_jwt_ttl_seconds| SigningKeyRecord {
             kid: "a".to_owned(),
             alg: curfew_model::domain::Alg::Es256(()),
@@ -135,10 +135,9 @@ mod tests {
             jwt_ttl_seconds: 600,
             ..Policy::default()
         });
-        let life =
-            |signer: Option<&SigningKeyRecord>| within_record(&policy, signer).jwt_ttl_seconds;
+        let ttl = |signer: Option<&SigningKeyRecord>| cap_jwt_ttl(&policy, signer).jwt_ttl_seconds;
         assert_eq!(
-            (life(Some(&key(300))), life(Some(&key(900))), life(None)),
+            (ttl(Some(&key(300))), ttl(Some(&key(900))), ttl(None)),
             (300, 600, 600)
         );
     }

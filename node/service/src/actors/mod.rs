@@ -14,30 +14,30 @@
 //! get an actor runs without one. This module is independent of HTTP. Mailboxes are bounded, and
 //! the caller gets an error if a mailbox is full. `do_send` is banned because it ignores the bound.
 
+mod api_key_usage;
 mod audit;
+mod context;
 mod error;
 mod handle;
 mod job;
+mod jwt_counter;
 mod keys;
 mod maintenance;
 mod mint;
 mod proposer;
 mod registry;
-mod rounds;
-mod seen;
 mod session;
-mod shared;
-mod signed;
 mod slots;
+mod stats;
 #[cfg(test)]
 mod tests;
-mod turn;
-mod uses;
+mod timer;
+mod update;
 
-pub use audit::Audited;
-pub(crate) use error::ActError;
+pub use audit::AuditKind;
+pub use context::ActorSettings;
+pub(crate) use error::ActorError;
 pub use handle::Actors;
-pub use keys::Successor;
-pub use seen::ActorsSeen;
-pub use shared::ActorSettings;
-pub(crate) use turn::PatchError;
+pub use keys::NextSigningKey;
+pub use stats::ActorsSeen;
+pub(crate) use update::PatchError;

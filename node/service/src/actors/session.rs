@@ -1,25 +1,25 @@
 //! The session actor, which owns a session's current JWT and serializes this node's updates to that
 //! session.
 
-use super::job::{PostedJob, SessionJob};
-use super::mint::{mint_into, serving};
-use super::shared::ActorContext;
+use super::context::ActorContext;
+use super::job::{JobMessage, SessionJob};
+use super::mint::{get_or_mint, reusable_jwt};
 use super::slots::JwtSlot;
-use super::turn::QueuedUpdate;
+use super::update::QueuedUpdate;
 use actix::{Actor, ActorFutureExt, AsyncContext, Context, Handler, WrapFuture};
 use std::collections::VecDeque;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 /// The maximum number of queued updates per session. Any more are rejected.
-const TURNS_MAX: usize = 64;
+const QUEUED_UPDATES_MAX: usize = 64;
 
 /// The actor for one session. It runs until its address is removed from the slot map.
 pub(super) struct SessionActor {
     shared: Arc<ActorContext>,
     slot: Arc<JwtSlot>,
-    waiting: VecDeque<QueuedUpdate>,
-    running: bool,
+    queue: VecDeque<QueuedUpdate>,
+    is_updating: bool,
 }
 
 impl SessionActor {
@@ -27,34 +27,34 @@ impl SessionActor {
         Self {
             shared,
             slot,
-            waiting: VecDeque::new(),
-            running: false,
+            queue: VecDeque::new(),
+            is_updating: false,
         }
     }
 
-    fn enqueue(&mut self, turn: QueuedUpdate, ctx: &mut Context<Self>) {
-        if self.waiting.len() >= TURNS_MAX {
+    fn enqueue(&mut self, update: QueuedUpdate, ctx: &mut Context<Self>) {
+        if self.queue.len() >= QUEUED_UPDATES_MAX {
             return;
         }
-        self.slot.turns.fetch_add(1, Ordering::SeqCst);
-        self.waiting.push_back(turn);
-        self.next_turn(ctx);
+        self.slot.pending_updates.fetch_add(1, Ordering::SeqCst);
+        self.queue.push_back(update);
+        self.run_next_update(ctx);
     }
 
-    fn next_turn(&mut self, ctx: &mut Context<Self>) {
-        if self.running {
+    fn run_next_update(&mut self, ctx: &mut Context<Self>) {
+        if self.is_updating {
             return;
         }
-        let Some(turn) = self.waiting.pop_front() else {
+        let Some(update) = self.queue.pop_front() else {
             return;
         };
-        self.running = true;
-        let then = |(), actor: &mut Self, ctx: &mut Context<Self>| {
-            actor.running = false;
-            actor.slot.turns.fetch_sub(1, Ordering::SeqCst);
-            actor.next_turn(ctx);
+        self.is_updating = true;
+        let on_complete = |(), actor: &mut Self, ctx: &mut Context<Self>| {
+            actor.is_updating = false;
+            actor.slot.pending_updates.fetch_sub(1, Ordering::SeqCst);
+            actor.run_next_update(ctx);
         };
-        ctx.spawn(turn.into_actor(self).map(then));
+        ctx.spawn(update.into_actor(self).map(on_complete));
     }
 }
 
@@ -62,29 +62,29 @@ impl Actor for SessionActor {
     type Context = Context<Self>;
 }
 
-impl Handler<PostedJob> for SessionActor {
+impl Handler<JobMessage> for SessionActor {
     type Result = ();
 
-    fn handle(&mut self, PostedJob { job, posted }: PostedJob, ctx: &mut Self::Context) {
-        drop(posted);
+    fn handle(&mut self, JobMessage { job, depth_guard }: JobMessage, ctx: &mut Self::Context) {
+        drop(depth_guard);
         match job {
             SessionJob::Mint {
                 session,
                 now,
                 reply,
             } => {
-                let _ = reply.send(mint_into(&self.slot, &self.shared, &session, now));
+                let _ = reply.send(get_or_mint(&self.slot, &self.shared, &session, now));
             }
-            SessionJob::Keep {
+            SessionJob::CacheJwt {
                 session,
                 now,
                 minted,
             } => {
-                if serving(&self.slot, &self.shared, &session, now).is_none() {
-                    self.slot.fill(minted);
+                if reusable_jwt(&self.slot, &self.shared, &session, now).is_none() {
+                    self.slot.store(minted);
                 }
             }
-            SessionJob::Turn(turn) => self.enqueue(turn, ctx),
+            SessionJob::Update(update) => self.enqueue(update, ctx),
         }
     }
 }

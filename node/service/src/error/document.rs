@@ -34,7 +34,7 @@ pub fn problem_document(problem: &Problem, status: u16, request_id: &str) -> Str
 }
 
 /// Builds a raw HTTP 400 response for a client that connected to the wrong port.
-pub fn http_refusal(detail: &str) -> String {
+pub fn bad_request_response(detail: &str) -> String {
     let problem = Problem::new(Kind::InvalidRequest, detail);
     let body = problem_document(&problem, problem.kind().status(), &random::request_id());
     let head = "HTTP/1.1 400 Bad Request\r\nContent-Type: application/problem+json\r\nConnection: close\r\nContent-Length: ";

@@ -94,10 +94,10 @@ kinds! {
     Conflict = 409 "conflict" "The current state does not allow the request";
     NextKeyTooYoung = 409 "next_key_too_young" "The next signing key was published too recently to sign";
     /// A member is missing the cluster secret needed to encrypt the signing keys.
-    SecretLacking = 409 "cluster_secret_lacking" "A node is missing the cluster secret";
+    ClusterSecretMissing = 409 "cluster_secret_lacking" "A node is missing the cluster secret";
     /// The request was already applied with this `Idempotency-Key`, but its response cannot be
     /// rebuilt.
-    FirstAnswerGone = 410 "first_answer_gone" "The request was already applied, and its response is no longer available";
+    FirstResponseGone = 410 "first_answer_gone" "The request was already applied, and its response is no longer available";
     /// `If-Match` specifies a different version.
     VersionMismatch = 412 "version_mismatch" "The version does not match";
     BodyTooLarge = 413 "body_too_large" "The body is too large";
@@ -109,7 +109,7 @@ kinds! {
     /// Definitely not applied: no leader could be reached.
     NoLeader = 503 "no_leader" "The cluster has no leader";
     NotFormed = 503 "not_formed" "The node does not belong to a cluster yet";
-    SigningKeysClosed = 503 "signing_keys_closed" "The node cannot decrypt the signing keys";
+    SigningKeysUnavailable = 503 "signing_keys_closed" "The node cannot decrypt the signing keys";
     ProviderKeysMissing = 503 "provider_keys_missing" "The node cannot fetch the identity provider's keys";
     /// A provider's logout was not committed in time. Uses 503, the status that providers are most
     /// likely to retry.
@@ -150,45 +150,45 @@ pub struct Problem {
     detail: String,
     /// Whether the error would persist even if this node caught up.
     is_final: bool,
-    refused: Option<RefusedBy>,
+    cause: Option<RejectionCause>,
     /// The hash of the rejected API key, for the audit log.
-    key: Option<Box<SecretHash>>,
+    api_key_hash: Option<Box<SecretHash>>,
 }
 
 /// A more specific cause than [`Kind`] provides.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub enum RefusedBy {
+pub enum RejectionCause {
     /// The replicated state is full until sessions end or the policy changes.
     Capacity,
     /// Another session has the same token.
-    Token,
-    Size,
+    TokenInUse,
+    ValueTooLarge,
     /// The key holds a string where a hash is required, or vice versa.
-    Type,
-    Scope(&'static str),
+    WrongType,
+    MissingScope(&'static str),
     /// A provider's token is invalid. Contains the RFC 8935 error code.
     ProviderToken(&'static str),
     /// Contains the RFC 9470 challenge parameters.
-    Factors(String),
+    InsufficientFactors(String),
     /// Contains the allowed methods.
-    Method(String),
+    MethodNotAllowed(String),
 }
 
 impl Problem {
     /// Returns whether the state or disk is full, as opposed to a transient overload.
-    pub fn is_full(&self) -> bool {
-        self.refused == Some(RefusedBy::Capacity) || self.kind == Kind::DiskFull
+    pub fn is_storage_full(&self) -> bool {
+        self.cause == Some(RejectionCause::Capacity) || self.kind == Kind::DiskFull
     }
 
-    pub fn lacking_scope(&self) -> Option<&'static str> {
-        match self.refused {
-            Some(RefusedBy::Scope(scope)) => Some(scope),
+    pub fn missing_scope(&self) -> Option<&'static str> {
+        match self.cause {
+            Some(RejectionCause::MissingScope(scope)) => Some(scope),
             _ => None,
         }
     }
 
-    pub(crate) fn is_taken(&self) -> bool {
-        self.refused == Some(RefusedBy::Token)
+    pub(crate) fn is_token_in_use(&self) -> bool {
+        self.cause == Some(RejectionCause::TokenInUse)
     }
 
     /// Creates an error. `detail` is shown to the caller.
@@ -197,28 +197,28 @@ impl Problem {
             kind,
             detail: detail.into(),
             is_final: false,
-            refused: None,
-            key: None,
+            cause: None,
+            api_key_hash: None,
         }
     }
 
     /// Creates the error for a rejected provider token. `code` is the RFC 8935 error code.
-    pub fn provider_token(err: &'static str, detail: impl Into<String>) -> Self {
+    pub fn invalid_provider_token(code: &'static str, detail: impl Into<String>) -> Self {
         Self {
-            refused: Some(RefusedBy::ProviderToken(err)),
+            cause: Some(RejectionCause::ProviderToken(code)),
             ..Self::new(Kind::ProviderTokenInvalid, detail)
         }
     }
 
     /// Creates the error for an invalid value in the body, query string, or path.
-    pub fn field(detail: impl Into<String>) -> Self {
+    pub fn invalid_field(detail: impl Into<String>) -> Self {
         Self::new(Kind::InvalidField, detail)
     }
 
-    pub(crate) fn too_large(detail: impl Into<String>) -> Self {
+    pub(crate) fn value_too_large(detail: impl Into<String>) -> Self {
         Self {
-            refused: Some(RefusedBy::Size),
-            ..Self::field(detail)
+            cause: Some(RejectionCause::ValueTooLarge),
+            ..Self::invalid_field(detail)
         }
     }
 
@@ -226,27 +226,29 @@ impl Problem {
     #[must_use]
     pub fn wrong_type() -> Self {
         Self {
-            refused: Some(RefusedBy::Type),
-            ..Self::field("Operation against a key holding the wrong kind of value")
+            cause: Some(RejectionCause::WrongType),
+            ..Self::invalid_field("Operation against a key holding the wrong kind of value")
         }
     }
 
     #[must_use]
-    pub fn is_by(&self, cause: &RefusedBy) -> bool {
-        self.refused.as_ref() == Some(cause)
+    pub fn has_cause(&self, cause: &RejectionCause) -> bool {
+        self.cause.as_ref() == Some(cause)
     }
 
     /// Creates an RFC 9470 step-up error for factors that are too weak or too old.
-    pub(crate) fn reauthenticate(detail: impl Into<String>, wanted: &str) -> Self {
+    pub(crate) fn reauthenticate(detail: impl Into<String>, challenge_params: &str) -> Self {
         Self {
-            refused: Some(RefusedBy::Factors(wanted.to_owned())),
+            cause: Some(RejectionCause::InsufficientFactors(
+                challenge_params.to_owned(),
+            )),
             ..Self::new(Kind::Reauthenticate, detail)
         }
     }
 
-    pub fn scope(scope: &'static str) -> Self {
+    pub fn insufficient_scope(scope: &'static str) -> Self {
         Self {
-            refused: Some(RefusedBy::Scope(scope)),
+            cause: Some(RejectionCause::MissingScope(scope)),
             ..Self::new(
                 Kind::InsufficientScope,
                 format!("the API key lacks the scope {scope}"),
@@ -257,7 +259,7 @@ impl Problem {
     /// Appends a warning that an earlier attempt with the same `Idempotency-Key` may have been
     /// applied, even though this one was not.
     #[must_use]
-    pub fn of_one_attempt(mut self) -> Self {
+    pub fn with_earlier_attempt_warning(mut self) -> Self {
         if self.kind.status() == 503 {
             self.detail
                 .push_str(". This applies only to this attempt: an earlier attempt with the same Idempotency-Key may have been applied, or may still be applied");
@@ -277,7 +279,7 @@ impl Problem {
     /// Returns whether stale state could have caused this error. If so, the node must catch up
     /// before returning it.
     pub fn may_be_outdated(&self) -> bool {
-        let lifted = [
+        let state_dependent_kinds = [
             Kind::AbovePolicyCap,
             Kind::SessionNotFound,
             Kind::SessionExpired,
@@ -291,32 +293,32 @@ impl Problem {
             Kind::UnknownApplication,
             Kind::UnknownReceipt,
         ];
-        !self.is_final && lifted.contains(&self.kind)
+        !self.is_final && state_dependent_kinds.contains(&self.kind)
     }
 
     /// Creates a 405 error. `allow` lists the supported methods.
-    pub fn method(allow: String) -> Self {
+    pub fn method_not_allowed(allow: String) -> Self {
         let detail = format!("this path accepts only {allow}");
         Self {
-            refused: Some(RefusedBy::Method(allow)),
+            cause: Some(RejectionCause::MethodNotAllowed(allow)),
             ..Self::new(Kind::MethodNotAllowed, detail)
         }
     }
 
     /// Attaches the rejected API key's hash for the audit log. It is not included in the response.
-    pub fn of_key(self, hash: Option<SecretHash>) -> Self {
+    pub fn with_api_key_hash(self, hash: Option<SecretHash>) -> Self {
         Self {
-            key: hash.map(Box::new).or(self.key),
+            api_key_hash: hash.map(Box::new).or(self.api_key_hash),
             ..self
         }
     }
 
-    pub fn key(&self) -> Option<SecretHash> {
-        self.key.as_deref().copied()
+    pub fn api_key_hash(&self) -> Option<SecretHash> {
+        self.api_key_hash.as_deref().copied()
     }
 
-    pub fn refused(&self) -> Option<&RefusedBy> {
-        self.refused.as_ref()
+    pub fn cause(&self) -> Option<&RejectionCause> {
+        self.cause.as_ref()
     }
 
     #[must_use]
@@ -336,22 +338,26 @@ mod tests {
     use super::*;
 
     #[test]
-    fn keyed_refusal_covers_only_this_attempt() {
-        let keyed = |kind| Problem::new(kind, "no changes were made").of_one_attempt();
-        assert!(keyed(Kind::NoLeader).detail().starts_with(
+    fn only_503_errors_warn_about_earlier_attempts() {
+        let with_warning =
+            |kind| Problem::new(kind, "no changes were made").with_earlier_attempt_warning();
+        assert!(with_warning(Kind::NoLeader).detail().starts_with(
             "no changes were made. This applies only to this attempt: an earlier attempt"
         ));
-        assert_eq!(keyed(Kind::Conflict).detail(), "no changes were made");
+        assert_eq!(
+            with_warning(Kind::Conflict).detail(),
+            "no changes were made"
+        );
     }
 
     #[test]
-    fn a_code_has_one_meaning() {
-        for (at, kind) in Kind::ALL.iter().enumerate() {
-            for other in &Kind::ALL[at + 1..] {
+    fn error_codes_are_unique_and_snake_case() {
+        for (index, kind) in Kind::ALL.iter().enumerate() {
+            for other in &Kind::ALL[index + 1..] {
                 // `session_not_found` has two meanings: 401 for an unknown credential, 404 for an
                 // unknown session in the path.
-                let told_apart = kind.code() != other.code() || kind.code() == "session_not_found";
-                assert!(told_apart, "{kind:?} and {other:?} share a code");
+                let is_distinct = kind.code() != other.code() || kind.code() == "session_not_found";
+                assert!(is_distinct, "{kind:?} and {other:?} share a code");
             }
             assert!(
                 kind.code()

@@ -4,11 +4,11 @@
 //! time. Integers are either preserved exactly or rejected. This module does not interpret the
 //! fields.
 
+mod deserializer;
 mod numbers;
-mod text;
-mod typed;
+mod sanitize;
 
-pub use text::{holds_credential, is_jwt, printable};
+pub use sanitize::{contains_credential, is_jwt, sanitize_name};
 
 use crate::error::{Kind, Problem};
 use curfew_model::domain::Timestamp;
@@ -32,7 +32,7 @@ const BYTE_ORDER_MARK: &[u8] = b"\xEF\xBB\xBF";
 ///
 /// # Errors
 /// Returns the parser's error, which includes the line and column.
-pub fn read_value(bytes: &[u8]) -> serde_json::Result<Value> {
+pub fn parse_value(bytes: &[u8]) -> serde_json::Result<Value> {
     let mut reader = serde_json::Deserializer::from_slice(bytes);
     let value = StrictValue { depth: 0 }.deserialize(&mut reader)?;
     reader.end().map(|()| value)
@@ -55,20 +55,23 @@ pub fn parse_object(bytes: &[u8]) -> Result<JsonObject, Problem> {
             "the body is empty; this request needs a JSON object",
         ));
     }
-    let value = read_value(bytes).map_err(|error| {
+    let value = parse_value(bytes).map_err(|error| {
         Problem::new(
             Kind::InvalidJson,
             format!("the body cannot be read: {error}"),
         )
     })?;
-    let rounded = numbers::rounded(&value, bytes);
+    let rounding_error = numbers::find_rounding_error(&value, bytes);
     match value {
-        Value::Object(members) => Ok(JsonObject { members, rounded }),
+        Value::Object(fields) => Ok(JsonObject {
+            fields,
+            rounding_error,
+        }),
         other => Err(Problem::new(
             Kind::InvalidJson,
             format!(
                 "the body must be a JSON object, not {}",
-                typed::kind_of(&other)
+                deserializer::describe_value(&other)
             ),
         )),
     }
@@ -79,7 +82,7 @@ pub fn parse_object(bytes: &[u8]) -> Result<JsonObject, Problem> {
 ///
 /// # Errors
 /// See [`parse_object`] and [`JsonObject::deserialize`].
-pub fn read<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, Problem> {
+pub fn parse_request<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, Problem> {
     // Avoid short-circuiting so that the compiler can vectorize the scan.
     let has_nested = |rest: &[u8]| {
         rest.iter()
@@ -90,39 +93,39 @@ pub fn read<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, Problem> {
         .is_some_and(|(first, rest)| *first == b'{' && !has_nested(rest));
     match is_flat.then(|| serde_json::from_slice(bytes)) {
         Some(Ok(request)) => Ok(request),
-        _ => parse_object(bytes)?.read(),
+        _ => parse_object(bytes)?.deserialize(),
     }
 }
 
 /// A parsed but untyped JSON object.
 #[derive(Debug)]
 pub struct JsonObject {
-    members: Map<String, Value>,
+    fields: Map<String, Value>,
     /// The error for an integer that lost precision. Any other error takes precedence.
-    rounded: Option<Problem>,
+    rounding_error: Option<Problem>,
 }
 
 impl JsonObject {
-    pub fn none() -> Self {
+    pub fn empty() -> Self {
         Self {
-            members: Map::new(),
-            rounded: None,
+            fields: Map::new(),
+            rounding_error: None,
         }
     }
 
-    pub fn has(&self, member: &str) -> bool {
-        self.members.contains_key(member)
+    pub fn has_field(&self, field: &str) -> bool {
+        self.fields.contains_key(field)
     }
 
     /// Returns the byte length of a string field, or 0 if it is missing or not a string.
-    pub fn text_bytes(&self, member: &str) -> usize {
-        let text = self.members.get(member).and_then(Value::as_str);
+    pub fn string_len(&self, field: &str) -> usize {
+        let text = self.fields.get(field).and_then(Value::as_str);
         text.map_or(0, str::len)
     }
 
     /// Takes the rounding error, so that the caller can report its own validation errors first.
     pub fn take_rounding_error(&mut self) -> Option<Problem> {
-        self.rounded.take()
+        self.rounding_error.take()
     }
 
     /// Deserializes the object into a request type.
@@ -130,9 +133,9 @@ impl JsonObject {
     /// # Errors
     /// [`Kind::UnknownField`] for an unrecognized field. [`Kind::InvalidField`] for a missing or
     /// mistyped field, or an integer that exceeds 64 bits.
-    pub fn read<T: DeserializeOwned>(self) -> Result<T, Problem> {
-        let request = typed::read(self.members)?;
-        self.rounded.map_or(Ok(request), Err)
+    pub fn deserialize<T: DeserializeOwned>(self) -> Result<T, Problem> {
+        let request = deserializer::from_fields(self.fields)?;
+        self.rounding_error.map_or(Ok(request), Err)
     }
 }
 
@@ -168,7 +171,7 @@ impl<'de> Deserialize<'de> for DateTime {
 /// [`Kind::InvalidField`] if the list is too long.
 pub fn check_count(name: &str, count: usize, max: usize) -> Result<(), Problem> {
     if count > max {
-        Err(Problem::field(format!(
+        Err(Problem::invalid_field(format!(
             "{name} may have at most {max} entries"
         )))
     } else {
@@ -177,22 +180,22 @@ pub fn check_count(name: &str, count: usize, max: usize) -> Result<(), Problem> 
 }
 
 /// Serializes an object with sorted keys and no whitespace.
-pub fn canonical(members: &Map<String, Value>) -> String {
-    let mut object = Value::Object(members.clone());
+pub fn to_canonical_string(fields: &Map<String, Value>) -> String {
+    let mut object = Value::Object(fields.clone());
     // Sort explicitly, because any dependency may enable `serde_json`'s `preserve_order`.
     object.sort_all_objects();
     object.to_string()
 }
 
 /// Returns an object's nesting depth, which is 1 for a flat object.
-pub(crate) fn depth_of(members: &Map<String, Value>) -> usize {
-    1 + members.values().map(depth).max().unwrap_or(0)
+pub(crate) fn object_depth(fields: &Map<String, Value>) -> usize {
+    1 + fields.values().map(value_depth).max().unwrap_or(0)
 }
 
-fn depth(value: &Value) -> usize {
+fn value_depth(value: &Value) -> usize {
     match value {
-        Value::Array(items) => 1 + items.iter().map(depth).max().unwrap_or(0),
-        Value::Object(members) => depth_of(members),
+        Value::Array(items) => 1 + items.iter().map(value_depth).max().unwrap_or(0),
+        Value::Object(fields) => object_depth(fields),
         _ => 0,
     }
 }
@@ -203,7 +206,7 @@ struct StrictValue {
 }
 
 impl StrictValue {
-    fn deeper<E: serde::de::Error>(&self) -> Result<usize, E> {
+    fn child_depth<E: serde::de::Error>(&self) -> Result<usize, E> {
         if self.depth >= BODY_DEPTH_MAX {
             Err(E::custom(format_args!(
                 "more than {BODY_DEPTH_MAX} nested levels"
@@ -260,7 +263,7 @@ impl<'de> Visitor<'de> for StrictValue {
     }
 
     fn visit_seq<A: SeqAccess<'de>>(self, mut seq: A) -> Result<Value, A::Error> {
-        let depth = self.deeper()?;
+        let depth = self.child_depth()?;
         let mut items = Vec::new();
         while let Some(item) = seq.next_element_seed(StrictValue { depth })? {
             items.push(item);
@@ -269,19 +272,19 @@ impl<'de> Visitor<'de> for StrictValue {
     }
 
     fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<Value, A::Error> {
-        let depth = self.deeper()?;
-        let mut members = Map::new();
+        let depth = self.child_depth()?;
+        let mut fields = Map::new();
         while let Some(name) = map.next_key::<String>()? {
-            if members.contains_key(&name) {
+            if fields.contains_key(&name) {
                 return Err(A::Error::custom(format_args!(
                     "the field {} occurs more than once",
-                    printable(&name)
+                    sanitize_name(&name)
                 )));
             }
             let value = map.next_value_seed(StrictValue { depth })?;
-            members.insert(name, value);
+            fields.insert(name, value);
         }
-        Ok(Value::Object(members))
+        Ok(Value::Object(fields))
     }
 }
 
@@ -294,15 +297,15 @@ mod tests {
         parse_object(text.as_bytes()).expect("a well-formed object")
     }
 
-    fn refused(text: &str) -> String {
+    fn parse_error(text: &str) -> String {
         let problem = parse_object(text.as_bytes()).expect_err("a malformed object");
         assert_eq!(problem.kind(), Kind::InvalidJson);
         problem.detail().to_owned()
     }
 
     #[test]
-    fn what_is_not_one_object_is_refused() {
-        for wrong in [
+    fn body_must_be_a_single_json_object() {
+        for body in [
             "",
             " ",
             "[]",
@@ -316,68 +319,68 @@ mod tests {
             "{\"a\":\"\\ud800\"}",
             "\u{feff}{}",
         ] {
-            refused(wrong);
+            parse_error(body);
         }
         assert!(parse_object(b"{\"a\":\"\xff\"}").is_err());
     }
 
     #[test]
-    fn repeated_member_is_refused() {
-        assert!(refused(r#"{"user_id":"a","user_id":"b"}"#).contains("user_id"));
-        assert!(refused(r#"{"user_id":"a","\u0075ser_id":"b"}"#).contains("user_id"));
-        assert!(refused(r#"{"claims":{"a":[{"b":1,"b":2}]}}"#).contains('b'));
+    fn duplicate_field_is_rejected() {
+        assert!(parse_error(r#"{"user_id":"a","user_id":"b"}"#).contains("user_id"));
+        assert!(parse_error(r#"{"user_id":"a","\u0075ser_id":"b"}"#).contains("user_id"));
+        assert!(parse_error(r#"{"claims":{"a":[{"b":1,"b":2}]}}"#).contains('b'));
     }
 
     #[test]
     fn nesting_is_bounded() {
         let nested = |depth: usize| format!("{{\"a\":{}{}}}", "[".repeat(depth), "]".repeat(depth));
         assert!(parse_object(nested(BODY_DEPTH_MAX - 1).as_bytes()).is_ok());
-        refused(&nested(BODY_DEPTH_MAX));
-        refused(&nested(100_000));
+        parse_error(&nested(BODY_DEPTH_MAX));
+        parse_error(&nested(100_000));
     }
 
     #[test]
-    fn credential_as_member_name_is_not_repeated() {
+    fn credential_in_field_name_is_redacted() {
         for secret in [
             "cft_secret",
             "x cfk_secret",
             "eyJsecret.x.y",
             "Bearer secret",
         ] {
-            let unknown = object(&format!("{{\"{secret}\":1}}"))
-                .read::<Nothing>()
+            let problem = object(&format!("{{\"{secret}\":1}}"))
+                .deserialize::<Nothing>()
                 .err()
-                .expect("not known");
+                .expect("unknown field");
             assert_eq!(
-                unknown.detail(),
+                problem.detail(),
                 "the field (a credential) is not recognized"
             );
-            assert!(!refused(&format!("{{\"{secret}\":1,\"{secret}\":1}}")).contains("secret"));
+            assert!(!parse_error(&format!("{{\"{secret}\":1,\"{secret}\":1}}")).contains("secret"));
         }
     }
 
     #[test]
-    fn canonical_text_ignores_member_order() {
-        let object = object(r#"{"b":1,"a":{"z":[{"y":1,"x":"\u00e9"}],"k":null}}"#).members;
+    fn canonical_json_sorts_fields() {
+        let object = object(r#"{"b":1,"a":{"z":[{"y":1,"x":"\u00e9"}],"k":null}}"#).fields;
         assert_eq!(
-            canonical(&object),
+            to_canonical_string(&object),
             r#"{"a":{"k":null,"z":[{"x":"é","y":1}]},"b":1}"#
         );
-        assert_eq!(depth_of(&object), 4);
+        assert_eq!(object_depth(&object), 4);
     }
 
     proptest! {
         #[test]
-        fn no_body_makes_reading_panic(bytes: Vec<u8>, text in "[\\[\\]{}\",:0-9a-z\\\\ ]{0,64}") {
+        fn parsing_never_panics(bytes: Vec<u8>, text in "[\\[\\]{}\",:0-9a-z\\\\ ]{0,64}") {
             let _ = parse_object(&bytes);
             let _ = parse_object(text.as_bytes());
         }
 
         #[test]
-        fn canonical_text_reads_back_as_itself(names in proptest::collection::btree_map(".{0,6}", ".{0,6}", 0..6)) {
+        fn canonical_json_round_trips(names in proptest::collection::btree_map(".{0,6}", ".{0,6}", 0..6)) {
             let object: Map<String, Value> = names.into_iter().map(|(name, value)| (name, Value::from(value))).collect();
-            let text = canonical(&object);
-            prop_assert_eq!(canonical(&super::tests::object(&text).members), text);
+            let text = to_canonical_string(&object);
+            prop_assert_eq!(to_canonical_string(&super::tests::object(&text).fields), text);
         }
     }
 }

@@ -4,21 +4,21 @@
 //! contains a float that large, this module rescans the source to see whether it was written as an
 //! integer.
 
-use super::text::path_text;
+use super::sanitize::format_path;
 use crate::error::Problem;
 use serde_json::Value;
 use serde_path_to_error::Segment;
 
 /// 2^63. An integer that does not fit into 64 bits becomes a float of at least this size.
-const LARGE: f64 = 9_223_372_036_854_775_808.0;
+const LARGE_FLOAT_MIN: f64 = 9_223_372_036_854_775_808.0;
 /// Maximum number of digits quoted in an error message.
-const SHOWN_MAX_CHARS: usize = 40;
+const QUOTED_MAX_CHARS: usize = 40;
 
 /// Returns an error for the first integer in `json` that exceeds 64 bits. `value` is the parsed
 /// form of `json`.
-pub(super) fn rounded(value: &Value, json: &[u8]) -> Option<Problem> {
+pub(super) fn find_rounding_error(value: &Value, json: &[u8]) -> Option<Problem> {
     if has_large_float(value) {
-        find(json)
+        find_large_integer(json)
     } else {
         None
     }
@@ -27,20 +27,23 @@ pub(super) fn rounded(value: &Value, json: &[u8]) -> Option<Problem> {
 fn has_large_float(value: &Value) -> bool {
     match value {
         Value::Number(number) => {
-            number.is_f64() && number.as_f64().is_some_and(|float| float.abs() >= LARGE)
+            number.is_f64()
+                && number
+                    .as_f64()
+                    .is_some_and(|float| float.abs() >= LARGE_FLOAT_MIN)
         }
         Value::Array(items) => items.iter().any(has_large_float),
-        Value::Object(members) => members.values().any(has_large_float),
+        Value::Object(fields) => fields.values().any(has_large_float),
         _ => false,
     }
 }
 
 /// Scans valid JSON for the first integer that exceeds 64 bits.
-fn find(json: &[u8]) -> Option<Problem> {
-    let (mut path, mut last_string, mut at) = (Vec::new(), &json[..0], 0);
-    while let Some(byte) = json.get(at) {
-        let token = at..at + token_length(&json[at..]);
-        at = token.end;
+fn find_large_integer(json: &[u8]) -> Option<Problem> {
+    let (mut path, mut last_string, mut offset) = (Vec::new(), &json[..0], 0);
+    while let Some(byte) = json.get(offset) {
+        let token = offset..offset + token_length(&json[offset..]);
+        offset = token.end;
         match (byte, path.last_mut()) {
             (b'{', _) => path.push(Segment::Map { key: String::new() }),
             (b'[', _) => path.push(Segment::Seq { index: 0 }),
@@ -53,7 +56,7 @@ fn find(json: &[u8]) -> Option<Problem> {
             (b'-' | b'0'..=b'9', _) => {
                 let number = std::str::from_utf8(&json[token]).unwrap_or_default();
                 if is_large_integer(number) {
-                    return Some(refusal(&path, number));
+                    return Some(large_integer_error(&path, number));
                 }
             }
             _ => {}
@@ -84,16 +87,16 @@ fn token_length(json: &[u8]) -> usize {
     length.unwrap_or(json.len())
 }
 
-fn refusal(path: &[Segment], number: &str) -> Problem {
-    let place = path_text(path);
-    let cut = if number.len() > SHOWN_MAX_CHARS {
+fn large_integer_error(path: &[Segment], number: &str) -> Problem {
+    let location = format_path(path);
+    let ellipsis = if number.len() > QUOTED_MAX_CHARS {
         "..."
     } else {
         ""
     };
-    let shown: String = number.chars().take(SHOWN_MAX_CHARS).collect();
-    Problem::field(format!(
-        "{place} must not be {shown}{cut}: an integer has at most 64 bits; send it as a string"
+    let digits: String = number.chars().take(QUOTED_MAX_CHARS).collect();
+    Problem::invalid_field(format!(
+        "{location} must not be {digits}{ellipsis}: an integer has at most 64 bits; send it as a string"
     ))
 }
 
@@ -108,28 +111,29 @@ mod tests {
     use super::*;
     use proptest::prelude::*;
 
-    fn refusal(json: &str) -> Option<String> {
+    fn error_detail(json: &str) -> Option<String> {
         let value = serde_json::from_str(json).unwrap();
-        rounded(&value, json.as_bytes()).map(|problem| problem.detail().to_owned())
+        find_rounding_error(&value, json.as_bytes()).map(|problem| problem.detail().to_owned())
     }
 
     #[test]
-    fn large_integer_is_named_with_its_path() {
-        let detail = refusal(r#"{"claims":{"a":[{"b":1e30},{"c":[12345678901234567890123]}]}}"#);
+    fn large_integer_error_includes_its_path() {
+        let detail =
+            error_detail(r#"{"claims":{"a":[{"b":1e30},{"c":[12345678901234567890123]}]}}"#);
         let expected = "claims.a[1].c[0] must not be 12345678901234567890123: an integer has at most 64 bits; send it as a string";
         assert_eq!(detail.as_deref(), Some(expected));
         assert!(
-            refusal(&format!("{{\"a\":{}}}", "9".repeat(300)))
+            error_detail(&format!("{{\"a\":{}}}", "9".repeat(300)))
                 .unwrap()
                 .len()
                 < 200,
-            "an error stays short"
+            "the number is truncated"
         );
     }
 
     #[test]
-    fn limits_are_those_of_64_bits() {
-        for kept in [
+    fn only_integers_beyond_64_bits_are_rejected() {
+        for number in [
             "18446744073709551615",
             "-9223372036854775808",
             "-0",
@@ -140,51 +144,55 @@ mod tests {
             "-1E20",
             "1e-400",
         ] {
-            assert_eq!(refusal(&format!("{{\"a\":{kept}}}")), None, "{kept}");
+            assert_eq!(
+                error_detail(&format!("{{\"a\":{number}}}")),
+                None,
+                "{number}"
+            );
         }
-        for rounded in [
+        for number in [
             "18446744073709551616",
             "-9223372036854775809",
             "-123456789012345678901",
         ] {
             assert!(
-                refusal(&format!("{{\"a\":{rounded}}}"))
+                error_detail(&format!("{{\"a\":{number}}}"))
                     .unwrap()
                     .starts_with("a must not be "),
-                "{rounded}"
+                "{number}"
             );
         }
     }
 
     #[derive(Clone, Debug)]
     enum Nesting {
-        Member(String),
+        Field(String),
         Item(usize),
     }
 
     proptest! {
         #[test]
-        fn path_leads_to_the_large_integer(
-            places in prop::collection::vec(prop_oneof!["[a-z{}\\[\\]:,\"\\\\é]{1,5}".prop_map(Nesting::Member), (0_usize..3).prop_map(Nesting::Item)], 1..6),
-            before in "[a-z{}\\[\\]:,\"\\\\0-9]{0,9}",
+        fn error_path_is_correct_for_any_nesting(
+            levels in prop::collection::vec(prop_oneof!["[a-z{}\\[\\]:,\"\\\\é]{1,5}".prop_map(Nesting::Field), (0_usize..3).prop_map(Nesting::Item)], 1..6),
+            filler in "[a-z{}\\[\\]:,\"\\\\0-9]{0,9}",
         ) {
             let quoted = |text: &str| Value::from(text).to_string();
             let (mut json, mut path) = ("18446744073709551616".to_owned(), String::new());
-            for place in places.iter().rev() {
-                json = match place {
-                    Nesting::Member(name) => format!("{{\"-\":{},{} : {json}}}", quoted(&before), quoted(name)),
-                    Nesting::Item(nth) => format!("[{} {json} , 1e99]", format!("{},", quoted(&before)).repeat(*nth)),
+            for level in levels.iter().rev() {
+                json = match level {
+                    Nesting::Field(name) => format!("{{\"-\":{},{} : {json}}}", quoted(&filler), quoted(name)),
+                    Nesting::Item(nth) => format!("[{} {json} , 1e99]", format!("{},", quoted(&filler)).repeat(*nth)),
                 };
             }
-            for place in &places {
-                match place {
-                    Nesting::Member(name) if path.is_empty() => path.push_str(name),
-                    Nesting::Member(name) => path.push_str(&format!(".{name}")),
+            for level in &levels {
+                match level {
+                    Nesting::Field(name) if path.is_empty() => path.push_str(name),
+                    Nesting::Field(name) => path.push_str(&format!(".{name}")),
                     Nesting::Item(nth) => path.push_str(&format!("[{nth}]")),
                 }
             }
-            let said = refusal(&json).unwrap_or_default();
-            prop_assert!(said.starts_with(&format!("{path} must not be 18446744073709551616:")), "{}: {}", json, said);
+            let detail = error_detail(&json).unwrap_or_default();
+            prop_assert!(detail.starts_with(&format!("{path} must not be 18446744073709551616:")), "{}: {}", json, detail);
         }
     }
 }

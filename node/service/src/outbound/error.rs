@@ -4,15 +4,15 @@ pub(super) const URL_MAX_BYTES: usize = 2_048;
 pub(super) const DOCUMENT_MAX_BYTES: usize = 256 * 1024;
 
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
-pub enum CallError {
+pub enum OutboundError {
     #[error(
         "it is not an http(s) URL of at most {URL_MAX_BYTES} bytes with no username, password, or fragment"
     )]
-    Url,
+    InvalidUrl,
     #[error(
         "its host has an internal address; add that network to outbound.allow_networks on each node"
     )]
-    Internal,
+    InternalAddress,
     #[error(
         "it must use https, unless its host's network is in outbound.allow_networks on each node"
     )]

@@ -7,29 +7,29 @@ use std::net::IpAddr;
 use std::str::FromStr;
 
 /// The prefix length of an IPv4-mapped IPv6 address.
-const MAPPED_BITS: u32 = 96;
+const IPV4_MAPPED_PREFIX_LEN: u32 = 96;
 
 /// An IP network, such as `10.0.0.0/8`. A bare address denotes a single host.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct IpNetwork {
     address: IpAddr,
-    length: u32,
+    prefix_len: u32,
 }
 
 impl IpNetwork {
     #[must_use]
     pub fn contains(&self, address: IpAddr) -> bool {
-        let rest = bits(self.address).saturating_sub(self.length);
+        let host_bits = address_bits(self.address).saturating_sub(self.prefix_len);
         match (self.address, address.to_canonical()) {
-            (IpAddr::V4(own), IpAddr::V4(other)) => {
-                (own.to_bits() ^ other.to_bits())
-                    .checked_shr(rest)
+            (IpAddr::V4(network), IpAddr::V4(ip)) => {
+                (network.to_bits() ^ ip.to_bits())
+                    .checked_shr(host_bits)
                     .unwrap_or(0)
                     == 0
             }
-            (IpAddr::V6(own), IpAddr::V6(other)) => {
-                (own.to_bits() ^ other.to_bits())
-                    .checked_shr(rest)
+            (IpAddr::V6(network), IpAddr::V6(ip)) => {
+                (network.to_bits() ^ ip.to_bits())
+                    .checked_shr(host_bits)
                     .unwrap_or(0)
                     == 0
             }
@@ -38,7 +38,7 @@ impl IpNetwork {
     }
 }
 
-fn bits(address: IpAddr) -> u32 {
+fn address_bits(address: IpAddr) -> u32 {
     if address.is_ipv4() { 32 } else { 128 }
 }
 
@@ -46,32 +46,39 @@ impl FromStr for IpNetwork {
     type Err = InvalidText;
 
     fn from_str(text: &str) -> Result<Self, InvalidText> {
-        let read = || {
-            let (address, length) = text
+        let parse = || {
+            let (address, prefix_len) = text
                 .split_once('/')
-                .map_or((text, None), |(address, length)| (address, Some(length)));
-            let written: IpAddr = address.parse().ok()?;
-            let length = length
-                .map_or(Some(bits(written)), |length| length.parse().ok())
-                .filter(|length| *length <= bits(written))?;
-            let address = written.to_canonical();
-            let length = if address == written {
-                length
+                .map_or((text, None), |(address, prefix_len)| {
+                    (address, Some(prefix_len))
+                });
+            let parsed: IpAddr = address.parse().ok()?;
+            let prefix_len = prefix_len
+                .map_or(Some(address_bits(parsed)), |prefix_len| {
+                    prefix_len.parse().ok()
+                })
+                .filter(|prefix_len| *prefix_len <= address_bits(parsed))?;
+            let address = parsed.to_canonical();
+            let prefix_len = if address == parsed {
+                prefix_len
             } else {
-                length.checked_sub(MAPPED_BITS)?
+                prefix_len.checked_sub(IPV4_MAPPED_PREFIX_LEN)?
             };
-            Some(Self { address, length })
+            Some(Self {
+                address,
+                prefix_len,
+            })
         };
-        read().ok_or_else(|| InvalidText(format!("{text:?} is not an IP address or a network, such as 10.0.0.7, 10.0.0.0/8 or fd00::/8")))
+        parse().ok_or_else(|| InvalidText(format!("{text:?} is not an IP address or a network, such as 10.0.0.7, 10.0.0.0/8 or fd00::/8")))
     }
 }
 
 impl fmt::Display for IpNetwork {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        if self.length == bits(self.address) {
+        if self.prefix_len == address_bits(self.address) {
             self.address.fmt(f)
         } else {
-            write!(f, "{}/{}", self.address, self.length)
+            write!(f, "{}/{}", self.address, self.prefix_len)
         }
     }
 }

@@ -11,45 +11,51 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpListener;
 
 /// Creates a client whose DNS lookups return `addresses` in order, repeating the last one.
-fn client(listed: &[&str], addresses: &[&str]) -> Outbound {
+fn client(allowlist: &[&str], addresses: &[&str]) -> OutboundClient {
     let rules = OutboundRules {
-        allow_networks: listed.iter().map(|it| it.parse().unwrap()).collect(),
+        allow_networks: allowlist
+            .iter()
+            .map(|network| network.parse().unwrap())
+            .collect(),
         ca_pem: None,
     };
-    let addresses = addresses.iter().rev().map(|it| it.parse().unwrap());
+    let addresses = addresses
+        .iter()
+        .rev()
+        .map(|address| address.parse().unwrap());
     let addresses = Mutex::new(addresses.collect::<Vec<IpAddr>>());
-    let look_up = move |_| {
-        let mut left = addresses.lock().unwrap();
-        let next = if left.len() > 1 {
-            left.pop()
+    let dns_lookup = move |_| {
+        let mut remaining = addresses.lock().unwrap();
+        let next = if remaining.len() > 1 {
+            remaining.pop()
         } else {
-            left.last().copied()
+            remaining.last().copied()
         };
         std::future::ready(Ok(next.into_iter().collect())).boxed()
     };
-    Outbound {
-        look_up: Arc::new(look_up),
+    OutboundClient {
+        dns_lookup: Arc::new(dns_lookup),
         document_timeout: Duration::from_secs(120),
-        ..Outbound::new(rules)
+        ..OutboundClient::new(rules)
     }
 }
 
 /// Starts a server that sends `response` and keeps each connection open. Returns its port and a
 /// connection counter.
-async fn server(response: String) -> (u16, Arc<AtomicUsize>) {
+async fn start_server(response: String) -> (u16, Arc<AtomicUsize>) {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let (port, count) = (
         listener.local_addr().unwrap().port(),
         Arc::<AtomicUsize>::default(),
     );
-    let counted = count.clone();
+    let counter = count.clone();
     tokio::spawn(async move {
-        let mut open = Vec::new();
+        let mut open_streams = Vec::new();
         while let Ok((mut stream, _)) = listener.accept().await {
-            counted.fetch_add(1, Ordering::SeqCst);
+            counter.fetch_add(1, Ordering::SeqCst);
             let _ = stream.read(&mut [0; 4096]).await;
             let _ = stream.write_all(response.as_bytes()).await;
-            open.push(stream);
+            open_streams.push(stream);
         }
     });
     (port, count)
@@ -63,26 +69,26 @@ fn response(head: &str, body: &str) -> String {
 #[test]
 fn only_global_addresses_with_https_are_allowed() {
     let client = client(&["10.1.0.0/16"], &[]);
-    let evaluated = |url: String| client.parse(&url).map(drop);
+    let check = |url: String| client.parse_url(&url).map(drop);
     let internal = "0 127.1 0x7f000001 2130706433 10.2.0.1 100.100.0.1 169.254.1.1 172.31.0.1 \
         192.168.0.1 224.0.0.1 255.255.255.255 [::] [::1] [::ffff:127.0.0.1] [::127.0.0.1] \
         [64:ff9b::10.2.0.1] [64:ff9b:1::1] [2002:7f00:1::] [2001::1] [fd00::1] [fe80::1] [ff02::1]";
     for host in internal.split(' ') {
         assert_eq!(
-            evaluated(format!("https://{host}/")),
-            Err(CallError::Internal),
+            check(format!("https://{host}/")),
+            Err(OutboundError::InternalAddress),
             "{host}"
         );
     }
     for host in ["11.0.0.1", "172.32.0.1", "[2600::1]", "[64:ff9b::11.0.0.1]"] {
-        assert_eq!(evaluated(format!("https://{host}/")), Ok(()), "{host}");
+        assert_eq!(check(format!("https://{host}/")), Ok(()), "{host}");
         assert_eq!(
-            evaluated(format!("http://{host}/")),
-            Err(CallError::NotEncrypted),
+            check(format!("http://{host}/")),
+            Err(OutboundError::NotEncrypted),
             "{host}"
         );
     }
-    assert_eq!(evaluated("http://10.1.2.3/".to_owned()), Ok(()));
+    assert_eq!(check("http://10.1.2.3/".to_owned()), Ok(()));
     for url in [
         "",
         "crm",
@@ -90,22 +96,32 @@ fn only_global_addresses_with_https_are_allowed() {
         "https://a:b@crm.test/",
         "https://crm.test/#a",
     ] {
-        assert_eq!(evaluated(url.to_owned()), Err(CallError::Url), "{url}");
+        assert_eq!(
+            check(url.to_owned()),
+            Err(OutboundError::InvalidUrl),
+            "{url}"
+        );
     }
 }
 
 #[actix_rt::test]
-async fn name_is_judged_again_at_each_call() {
-    let (port, connections) = server(response("200 OK", "\u{feff}7")).await;
+async fn hostname_is_rechecked_on_every_request() {
+    let (port, connections) = start_server(response("200 OK", "\u{feff}7")).await;
     let url = format!("http://crm.test:{port}/");
-    let moving = client(&["127.0.0.2"], &["127.0.0.2", "127.0.0.1"]);
-    assert!(moving.check(&url).await.is_ok());
-    assert_eq!(moving.get(&url).await, Err(CallError::Internal));
+    let rebinding_client = client(&["127.0.0.2"], &["127.0.0.2", "127.0.0.1"]);
+    assert!(rebinding_client.check_url(&url).await.is_ok());
     assert_eq!(
-        moving.post(&url, &[], String::new()).await,
-        Err(CallError::Internal)
+        rebinding_client.get(&url).await,
+        Err(OutboundError::InternalAddress)
     );
-    assert_eq!(moving.check(&url).await, Err(CallError::Internal));
+    assert_eq!(
+        rebinding_client.post(&url, &[], String::new()).await,
+        Err(OutboundError::InternalAddress)
+    );
+    assert_eq!(
+        rebinding_client.check_url(&url).await,
+        Err(OutboundError::InternalAddress)
+    );
     assert_eq!(connections.load(Ordering::SeqCst), 0);
     assert_eq!(
         client(&["127.0.0.1"], &["127.0.0.1"]).get(&url).await,
@@ -114,55 +130,58 @@ async fn name_is_judged_again_at_each_call() {
 }
 
 #[actix_rt::test]
-async fn responses_are_bounded_and_never_followed() {
+async fn responses_are_limited_and_redirects_are_not_followed() {
     let client = client(&["127.0.0.1"], &[]);
-    let (target, connections) = server(response("200 OK", "{}")).await;
-    let moved = format!("302 Found\r\nLocation: http://127.0.0.1:{target}/");
-    let unfinished = "HTTP/1.1 200 OK\r\nContent-Length: 9\r\n\r\n{".to_owned();
-    for (sent, error) in [
-        (response(&moved, ""), CallError::Redirect(302)),
-        (response("500 secret", "secret"), CallError::Status(500)),
+    let (target, connections) = start_server(response("200 OK", "{}")).await;
+    let redirect_head = format!("302 Found\r\nLocation: http://127.0.0.1:{target}/");
+    let truncated = "HTTP/1.1 200 OK\r\nContent-Length: 9\r\n\r\n{".to_owned();
+    for (raw_response, error) in [
+        (response(&redirect_head, ""), OutboundError::Redirect(302)),
+        (response("500 secret", "secret"), OutboundError::Status(500)),
         (
             response("429 Slow\r\nRetry-After: 7", ""),
-            CallError::RetryAfter {
+            OutboundError::RetryAfter {
                 status: 429,
                 seconds: 7,
             },
         ),
         (
             response("503 Down\r\nRetry-After: soon", ""),
-            CallError::Status(503),
+            OutboundError::Status(503),
         ),
-        (response("200 OK", "secret"), CallError::NotJson),
+        (response("200 OK", "secret"), OutboundError::NotJson),
         (
             response("200 OK", &" ".repeat(DOCUMENT_MAX_BYTES + 1)),
-            CallError::TooLarge,
+            OutboundError::TooLarge,
         ),
     ] {
-        let url = format!("http://127.0.0.1:{}/", server(sent).await.0);
+        let url = format!("http://127.0.0.1:{}/", start_server(raw_response).await.0);
         assert_eq!(client.get(&url).await, Err(error));
     }
     assert_eq!(connections.load(Ordering::SeqCst), 0);
 
-    let production = Outbound::new(OutboundRules::default());
+    let production = OutboundClient::new(OutboundRules::default());
     assert_eq!(production.document_timeout, Duration::from_secs(5));
-    let impatient = Outbound {
+    let short_timeout_client = OutboundClient {
         document_timeout: Duration::from_secs(1),
         ..client
     };
-    let url = format!("http://127.0.0.1:{}/", server(unfinished).await.0);
-    assert_eq!(impatient.get(&url).await, Err(CallError::TimedOut(1)));
+    let url = format!("http://127.0.0.1:{}/", start_server(truncated).await.0);
+    assert_eq!(
+        short_timeout_client.get(&url).await,
+        Err(OutboundError::TimedOut(1))
+    );
 }
 
 #[actix_rt::test]
-async fn https_needs_a_trusted_certificate_for_the_name() {
+async fn https_requires_trusted_certificate_matching_hostname() {
     let (ca_key, key) = (KeyPair::generate().unwrap(), KeyPair::generate().unwrap());
     let mut ca = CertificateParams::default();
     ca.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
     ca.distinguished_name.push(DnType::CommonName, "CA");
     let ca = CertifiedIssuer::self_signed(ca, ca_key).unwrap();
-    let own = CertificateParams::new(["crm.test".to_owned()]).unwrap();
-    let chain = vec![own.signed_by(&key, &ca).unwrap().der().clone()];
+    let server_params = CertificateParams::new(["crm.test".to_owned()]).unwrap();
+    let chain = vec![server_params.signed_by(&key, &ca).unwrap().der().clone()];
     let provider = rustls::crypto::aws_lc_rs::default_provider();
     let config = rustls::ServerConfig::builder_with_provider(provider.into())
         .with_safe_default_protocol_versions()
@@ -185,12 +204,15 @@ async fn https_needs_a_trusted_certificate_for_the_name() {
     let get = async |name: &str, ca_pem: Option<String>| {
         let mut client = client(&["127.0.0.1"], &["127.0.0.1"]);
         client.rules.ca_pem = ca_pem;
-        let got = client.get(&format!("https://{name}:{port}/")).await;
-        got.map_err(|error| error.to_string())
+        let result = client.get(&format!("https://{name}:{port}/")).await;
+        result.map_err(|error| error.to_string())
     };
     assert_eq!(get("crm.test", Some(ca.pem())).await, Ok(7.into()));
-    let untrusted = get("crm.test", None).await.unwrap_err();
-    assert!(untrusted.contains("outbound.ca_file"), "{untrusted}");
-    let misnamed = get("erp.test", Some(ca.pem())).await.unwrap_err();
-    assert!(misnamed.contains("not valid for name"), "{misnamed}");
+    let ca_error = get("crm.test", None).await.unwrap_err();
+    assert!(ca_error.contains("outbound.ca_file"), "{ca_error}");
+    let hostname_error = get("erp.test", Some(ca.pem())).await.unwrap_err();
+    assert!(
+        hostname_error.contains("not valid for name"),
+        "{hostname_error}"
+    );
 }

@@ -1,12 +1,12 @@
 //! Links a session to its ID token. The application has already verified the signature, so a login
 //! does not wait for the provider's keys. The link contains only hashes, never the token.
 
-use super::claims::{id, is_for, time};
+use super::claims::{has_audience, parse_id, parse_timestamp};
 use crate::call::ServiceCall;
 use crate::error::Problem;
-use curfew_crypto::tokens::ForeignJwt;
+use curfew_crypto::tokens::ProviderJwt;
 use curfew_model::domain::{
-    ID_TOKEN_AGE_MAX_MS, Link, PROVIDER_LEEWAY_MS, Provider, Timestamp, check_user_id,
+    ID_TOKEN_AGE_MAX_MS, PROVIDER_LEEWAY_MS, Provider, ProviderLink, Timestamp, check_user_id,
 };
 use curfew_telemetry::names;
 use std::collections::BTreeSet;
@@ -14,7 +14,7 @@ use std::sync::Arc;
 
 /// The ID token paths used by express-openid-connect, mozilla-django-oidc, django-allauth, Spring
 /// Security, and the Authlib and openid-client guides.
-const USUAL_FIELDS: [&str; 7] = [
+const DEFAULT_ID_TOKEN_FIELDS: [&str; 7] = [
     "id_token",
     "oidc_id_token",
     "socialaccount_openid_connect_sessions.*.id_token",
@@ -25,7 +25,7 @@ const USUAL_FIELDS: [&str; 7] = [
 ];
 
 pub(crate) struct ProviderLogin {
-    pub(crate) link: Link,
+    pub(crate) link: ProviderLink,
     /// The `sub` claim, if the application uses it as the user ID.
     pub(crate) user_id: Option<String>,
 }
@@ -35,33 +35,37 @@ impl ServiceCall<'_> {
     ///
     /// # Errors
     /// Fails unless one of the application's providers issued the token within the last hour.
-    pub(crate) async fn link_for(self, id_token: &str) -> Result<Link, Problem> {
-        let refuse = |why: &str| Problem::field(format!("id_token {why}"));
-        let jwt = ForeignJwt::decode(id_token).map_err(|error| refuse(&error.to_string()))?;
+    pub(crate) async fn build_provider_link(self, id_token: &str) -> Result<ProviderLink, Problem> {
+        let reject = |reason: &str| Problem::invalid_field(format!("id_token {reason}"));
+        let jwt = ProviderJwt::decode(id_token).map_err(|error| reject(&error.to_string()))?;
         let find = || {
             let state = self.state();
-            issuer_of(state.providers_of(self.caller.application())?, &jwt).cloned()
+            find_issuing_provider(
+                state.application_providers(self.caller.application())?,
+                &jwt,
+            )
+            .cloned()
         };
         if find().is_none() {
             self.catch_up().await?;
         }
         let provider = find().ok_or_else(|| {
-            refuse(&format!(
+            reject(&format!(
                 "has an iss and aud that match no provider of the application {:?}; compare them with `curfew providers list`, or run `curfew providers add`",
                 self.caller.application()
             ))
         })?;
-        let link = login(&provider, &jwt)
-            .ok_or_else(|| refuse("must have sub and iat"))?
+        let link = parse_login(&provider, &jwt)
+            .ok_or_else(|| reject("must have sub and iat"))?
             .link;
         let now = self.now();
         if link.issued_at.ms_since(now) > PROVIDER_LEEWAY_MS {
-            return Err(refuse(
+            return Err(reject(
                 "has an iat more than 60 s in the future; compare the clocks of the provider and the cluster",
             ));
         }
         if now.ms_since(link.issued_at) > ID_TOKEN_AGE_MAX_MS {
-            return Err(refuse(
+            return Err(reject(
                 "is older than an hour, so Curfew may no longer have a record of its logout; the user must log in again",
             ));
         }
@@ -70,19 +74,22 @@ impl ServiceCall<'_> {
 }
 
 /// Extracts the provider login from the ID token in a stored value.
-pub(crate) fn stored_login(
+pub(crate) fn login_from_stored_value(
     providers: &[Arc<Provider>],
     (key, value): (&[u8], &[u8]),
     now: Timestamp,
 ) -> Option<ProviderLogin> {
-    let own: BTreeSet<_> = providers
+    let custom_fields: BTreeSet<_> = providers
         .iter()
-        .flat_map(|it| &it.id_token_fields)
+        .flat_map(|provider| &provider.id_token_fields)
         .collect();
-    let own: Vec<_> = own.into_iter().cloned().collect();
-    let text = curfew_values::whole_text_at(key, value, &own, &USUAL_FIELDS)?;
-    let jwt = ForeignJwt::decode(&text).ok();
-    let Some(mut login) = jwt.and_then(|jwt| login(issuer_of(providers, &jwt)?, &jwt)) else {
+    let custom_fields: Vec<_> = custom_fields.into_iter().cloned().collect();
+    let text =
+        curfew_values::extract_full_text(key, value, &custom_fields, &DEFAULT_ID_TOKEN_FIELDS)?;
+    let jwt = ProviderJwt::decode(&text).ok();
+    let Some(mut login) =
+        jwt.and_then(|jwt| parse_login(find_issuing_provider(providers, &jwt)?, &jwt))
+    else {
         let application = providers.first()?.application.clone();
         metrics::counter!(names::ID_TOKENS_UNLINKED_TOTAL, "application" => application)
             .increment(1);
@@ -96,7 +103,7 @@ pub(crate) fn stored_login(
 }
 
 /// These issuers do not support back-channel logout, so adding a provider for them would not help.
-const SILENT_ISSUERS: [&str; 4] = [
+const ISSUERS_WITHOUT_LOGOUT: [&str; 4] = [
     "https://accounts.google.com",
     "https://appleid.apple.com",
     "https://login.microsoftonline.com/",
@@ -114,65 +121,79 @@ pub struct UnlinkedToken {
 
 /// Finds an ID token in a stored value. Its claims are untrusted and end up in a command suggested
 /// to operators, so tokens with special characters in them are ignored.
-pub(crate) fn unlinked_token(key: &[u8], value: &[u8]) -> Option<UnlinkedToken> {
-    let read = |text: String, path| {
-        let jwt = ForeignJwt::decode(&text).ok()?;
+pub(crate) fn find_unlinked_token(key: &[u8], value: &[u8]) -> Option<UnlinkedToken> {
+    let parse = |text: String, path| {
+        let jwt = ProviderJwt::decode(&text).ok()?;
         let claims = jwt.claims();
         // Keycloak's other tokens differ from its ID token only in this claim.
-        let is_id_token = claims.get("typ").is_none_or(|it| it == "ID")
-            && jwt.typ().is_none_or(|it| it == "jwt")
+        let is_id_token = claims.get("typ").is_none_or(|typ| typ == "ID")
+            && jwt.typ().is_none_or(|typ| typ == "jwt")
             && claims.contains_key("sub");
-        let is_of_curfew = claims.contains_key("rev");
+        let is_curfew_jwt = claims.contains_key("rev");
         let audience = claims.get("azp").or(claims.get("aud"))?;
-        let is_plain = |it: &&str| {
-            let is_allowed = |it: u8| it.is_ascii_alphanumeric() || b":/._-@".contains(&it);
-            (1..=255).contains(&it.len()) && !it.starts_with('-') && it.bytes().all(is_allowed)
+        let is_shell_safe = |claim: &&str| {
+            let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || b":/._-@".contains(&byte);
+            (1..=255).contains(&claim.len())
+                && !claim.starts_with('-')
+                && claim.bytes().all(is_allowed)
         };
-        let issuer = claims.get("iss")?.as_str().filter(is_plain)?;
+        let issuer = claims.get("iss")?.as_str().filter(is_shell_safe)?;
         let client_id = audience
             .get(0)
             .unwrap_or(audience)
             .as_str()
-            .filter(is_plain)?;
-        let is_heard = !SILENT_ISSUERS.iter().any(|it| issuer.starts_with(it));
-        (is_id_token && is_heard && !is_of_curfew).then(|| UnlinkedToken {
+            .filter(is_shell_safe)?;
+        let supports_logout = !ISSUERS_WITHOUT_LOGOUT
+            .iter()
+            .any(|prefix| issuer.starts_with(prefix));
+        (is_id_token && supports_logout && !is_curfew_jwt).then(|| UnlinkedToken {
             issuer: issuer.to_owned(),
             client_id: client_id.to_owned(),
             path,
         })
     };
-    let usual = curfew_values::whole_text_at(key, value, &[], &USUAL_FIELDS);
-    usual.and_then(|text| read(text, None)).or_else(|| {
-        curfew_values::id_token_paths(value)
-            .into_iter()
-            .find_map(|path| {
-                let text =
-                    curfew_values::whole_text_at(key, value, std::slice::from_ref(&path), &[])?;
-                read(text, Some(path))
-            })
-    })
+    let default_token = curfew_values::extract_full_text(key, value, &[], &DEFAULT_ID_TOKEN_FIELDS);
+    default_token
+        .and_then(|text| parse(text, None))
+        .or_else(|| {
+            curfew_values::id_token_paths(value)
+                .into_iter()
+                .find_map(|path| {
+                    let text = curfew_values::extract_full_text(
+                        key,
+                        value,
+                        std::slice::from_ref(&path),
+                        &[],
+                    )?;
+                    parse(text, Some(path))
+                })
+        })
 }
 
 /// Finds the provider that issued `jwt`. If several audiences match, prefers the one in `azp`.
-fn issuer_of<'a>(providers: &'a [Arc<Provider>], jwt: &ForeignJwt) -> Option<&'a Arc<Provider>> {
+fn find_issuing_provider<'a>(
+    providers: &'a [Arc<Provider>],
+    jwt: &ProviderJwt,
+) -> Option<&'a Arc<Provider>> {
     let claims = jwt.claims();
-    let has = |name: &str, value: &str| claims.get(name).is_some_and(|it| it == value);
-    let fitting = providers
-        .iter()
-        .filter(|it| has("iss", &it.issuer) && is_for(claims, &it.client_id));
-    fitting.min_by_key(|it| !has("azp", &it.client_id))
+    let claim_equals =
+        |name: &str, value: &str| claims.get(name).is_some_and(|claim| claim == value);
+    let candidates = providers.iter().filter(|provider| {
+        claim_equals("iss", &provider.issuer) && has_audience(claims, &provider.client_id)
+    });
+    candidates.min_by_key(|provider| !claim_equals("azp", &provider.client_id))
 }
 
-fn login(provider: &Provider, jwt: &ForeignJwt) -> Option<ProviderLogin> {
+fn parse_login(provider: &Provider, jwt: &ProviderJwt) -> Option<ProviderLogin> {
     let claims = jwt.claims();
-    let (sub, sid) = (id(claims.get("sub"))?, id(claims.get("sid")));
+    let (sub, sid) = (parse_id(claims.get("sub"))?, parse_id(claims.get("sid")));
     Some(ProviderLogin {
-        link: provider.link(&sub, sid.as_deref(), time(claims, "iat").ok()??),
-        user_id: user_id(provider, Some(sub)),
+        link: provider.link(&sub, sid.as_deref(), parse_timestamp(claims, "iat").ok()??),
+        user_id: user_id_from_sub(provider, Some(sub)),
     })
 }
 
 /// Returns `sub` if the application uses it as the user ID and it is valid.
-pub(super) fn user_id(provider: &Provider, sub: Option<String>) -> Option<String> {
+pub(super) fn user_id_from_sub(provider: &Provider, sub: Option<String>) -> Option<String> {
     sub.filter(|sub| provider.sub_is_user && check_user_id(sub).is_ok())
 }

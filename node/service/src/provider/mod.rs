@@ -2,10 +2,10 @@
 //! reports a logout.
 
 mod claims;
-pub mod keys;
+pub mod key_refresh;
 pub mod link;
-pub mod receive;
+mod logout_guard;
+pub mod receiver;
 mod signals;
 #[cfg(test)]
 mod tests;
-mod unfinished;

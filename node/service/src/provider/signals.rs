@@ -1,8 +1,8 @@
 //! Extracts logouts from Security Event Tokens (Shared Signals, CAEP, and RISC).
 
-use super::claims::{self, ReportedLogout, id, invalid};
+use super::claims::{self, ReportedLogout, invalid_request, parse_id};
 use crate::error::Problem;
-use curfew_crypto::tokens::ForeignJwt;
+use curfew_crypto::tokens::ProviderJwt;
 use curfew_model::domain::{Provider, SignalStream, StreamStatus, Timestamp};
 use serde_json::Value;
 
@@ -10,7 +10,7 @@ const EVENT_PREFIX: &str = "https://schemas.openid.net/secevent/";
 const SESSION_REVOKED: &str = "caep/event-type/session-revoked";
 /// The events that revoke sessions. `credential-change` is excluded because it also fires when a
 /// factor is added.
-const EVENTS: [(&str, &str); 5] = [
+const LOGOUT_EVENTS: [(&str, &str); 5] = [
     (SESSION_REVOKED, "session revoked"),
     ("risc/event-type/sessions-revoked", "sessions revoked"),
     ("risc/event-type/account-disabled", "account disabled"),
@@ -22,38 +22,40 @@ const EVENTS: [(&str, &str); 5] = [
 ];
 
 /// Returns the logouts in a token, ignoring other events.
-pub(super) fn logouts(
+pub(super) fn parse_logouts(
     provider: &Provider,
     stream: &SignalStream,
-    jwt: &ForeignJwt,
+    jwt: &ProviderJwt,
     now: Timestamp,
 ) -> Result<Vec<ReportedLogout>, Problem> {
     let claims = jwt.claims();
-    if jwt.typ().is_none_or(|it| it != "secevent+jwt") {
-        return Err(invalid("typ must be secevent+jwt"));
+    if jwt.typ().is_none_or(|typ| typ != "secevent+jwt") {
+        return Err(invalid_request("typ must be secevent+jwt"));
     }
-    let issued_at = claims::issued(claims, (&stream.issuer, &stream.audience), now)?;
+    let issued_at =
+        claims::validate_standard_claims(claims, (&stream.issuer, &stream.audience), now)?;
     let events = claims.get("events").and_then(Value::as_object);
-    let events = events.ok_or_else(|| invalid("it must have events"))?;
+    let events = events.ok_or_else(|| invalid_request("it must have events"))?;
     let mut logouts = Vec::new();
-    for (name, cause) in EVENTS {
+    for (name, cause) in LOGOUT_EVENTS {
         let Some(event) = events.get(&format!("{EVENT_PREFIX}{name}")) else {
             continue;
         };
         let event = event
             .as_object()
-            .ok_or_else(|| invalid("an event must be an object"))?;
-        let at = claims::past(event, "event_timestamp", now)?.unwrap_or(issued_at);
+            .ok_or_else(|| invalid_request("an event must be an object"))?;
+        let at = claims::parse_past_timestamp(event, "event_timestamp", now)?.unwrap_or(issued_at);
         let issuers = [&*provider.issuer, &stream.issuer];
         let subjects = claims.get("sub_id").into_iter().chain(event.get("subject"));
-        let mut named = subjects.map(|it| subs_and_sids(it, &issuers, name == SESSION_REVOKED));
-        let named = named.find(|it| !it.is_empty()).ok_or_else(|| {
-            invalid(
+        let mut candidates =
+            subjects.map(|subject| parse_subject(subject, &issuers, name == SESSION_REVOKED));
+        let ids = candidates.find(|ids| !ids.is_empty()).ok_or_else(|| {
+            invalid_request(
                 "its subject does not identify a user or session of this issuer by ID; an email address is not enough. At the provider, choose the format iss_sub with the iss of its ID tokens",
             )
         })?;
-        let named = named.into_iter();
-        logouts.extend(named.map(|(sub, sid)| ReportedLogout {
+        let ids = ids.into_iter();
+        logouts.extend(ids.map(|(sub, sid)| ReportedLogout {
             sub,
             sid,
             at,
@@ -65,30 +67,30 @@ pub(super) fn logouts(
 
 /// Returns the stream status that a valid token implies. Any event other than `stream-updated`
 /// shows that the stream is running.
-pub(super) fn stream_status(jwt: &ForeignJwt) -> Option<StreamStatus> {
+pub(super) fn stream_status(jwt: &ProviderJwt) -> Option<StreamStatus> {
     let claims = jwt.claims();
     let updated = &claims.get("events")?[format!("{EVENT_PREFIX}ssf/event-type/stream-updated")];
     // Keycloak nests the status in a `status` object.
     let status = updated.pointer("/status/status").or(updated.get("status"));
     Some(StreamStatus {
-        issued_at: claims::time(claims, "iat").ok()??,
-        is_stopped: status.is_some_and(|it| it != "enabled"),
+        issued_at: claims::parse_timestamp(claims, "iat").ok()??,
+        is_stopped: status.is_some_and(|status| status != "enabled"),
     })
 }
 
 /// Returns the (`sub`, `sid`) pairs that a subject identifies.
-fn subs_and_sids(
+fn parse_subject(
     subject: &Value,
     issuers: &[&str],
-    is_of_session: bool,
+    is_session_event: bool,
 ) -> Vec<(Option<String>, Option<String>)> {
-    let member = |name: &str| simple_id(&subject[name], issuers);
+    let field_id = |name: &str| parse_subject_id(&subject[name], issuers);
     // Keycloak uses `ALL` to mean all of a user's sessions.
-    let sid = member("session").filter(|sid| is_of_session && sid != "ALL");
-    match (member("user"), sid, simple_id(subject, issuers)) {
+    let sid = field_id("session").filter(|sid| is_session_event && sid != "ALL");
+    match (field_id("user"), sid, parse_subject_id(subject, issuers)) {
         (None, None, None) => Vec::new(),
         // An `opaque` ID could refer to either a user or a session.
-        (None, None, Some(id)) if is_of_session && subject.get("id").is_some() => {
+        (None, None, Some(id)) if is_session_event && subject.get("id").is_some() => {
             vec![(Some(id.clone()), None), (None, Some(id))]
         }
         (None, None, user) => vec![(user, None)],
@@ -98,16 +100,16 @@ fn subs_and_sids(
 
 /// Extracts the ID from an `iss_sub`, `opaque`, or `aliases` subject. Ignores `format`, which Okta
 /// omits.
-fn simple_id(subject: &Value, issuers: &[&str]) -> Option<String> {
+fn parse_subject_id(subject: &Value, issuers: &[&str]) -> Option<String> {
     let aliases = subject["identifiers"].as_array().into_iter().flatten();
     std::iter::once(subject)
         .chain(aliases)
-        .find_map(|it| match it["iss"].as_str() {
-            Some(issuer) => id(it.get("sub")).filter(|_| {
+        .find_map(|identifier| match identifier["iss"].as_str() {
+            Some(issuer) => parse_id(identifier.get("sub")).filter(|_| {
                 issuers
                     .iter()
-                    .any(|it| it.trim_end_matches('/') == issuer.trim_end_matches('/'))
+                    .any(|expected| expected.trim_end_matches('/') == issuer.trim_end_matches('/'))
             }),
-            None => id(it.get("id")),
+            None => parse_id(identifier.get("id")),
         })
 }

@@ -1,7 +1,7 @@
 use super::{claims, link, signals};
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
-use curfew_crypto::tokens::{ForeignJwt, ForeignKeys};
+use curfew_crypto::tokens::{ProviderJwt, ProviderKeySet};
 use curfew_model::domain::{Provider, SignalStream, Timestamp};
 use proptest::prelude::*;
 use serde_json::{Value, json};
@@ -33,53 +33,62 @@ fn provider() -> Provider {
 }
 
 /// Builds an unsigned token from the default claims and `overrides`.
-fn token(typ: &str, changes: &Value) -> String {
+fn token(typ: &str, overrides: &Value) -> String {
     let mut claims =
         json!({"iss": ISSUER, "aud": "shop", "iat": NOW, "sub": "ada", "events": {EVENT: {}}});
     claims
         .as_object_mut()
         .unwrap()
-        .extend(changes.as_object().unwrap().clone());
-    let part = |value: Value| URL_SAFE_NO_PAD.encode(value.to_string());
+        .extend(overrides.as_object().unwrap().clone());
+    let encode = |value: Value| URL_SAFE_NO_PAD.encode(value.to_string());
     format!(
         "{}.{}.",
-        part(json!({"alg": "RS256", "typ": typ})),
-        part(claims)
+        encode(json!({"alg": "RS256", "typ": typ})),
+        encode(claims)
     )
 }
 
-fn logout(typ: &str, changes: &Value) -> Result<(), String> {
-    let jwt = ForeignJwt::decode(&token(typ, changes)).unwrap();
-    let read = claims::logout(&provider(), &jwt, Timestamp(NOW * 1000));
-    read.map(drop).map_err(|it| it.detail().to_owned())
+fn validate_logout(typ: &str, overrides: &Value) -> Result<(), String> {
+    let jwt = ProviderJwt::decode(&token(typ, overrides)).unwrap();
+    let result = claims::parse_logout(&provider(), &jwt, Timestamp(NOW * 1000));
+    result
+        .map(drop)
+        .map_err(|problem| problem.detail().to_owned())
 }
 
 /// Formats each logout as `sub/sid/age_ms`, or returns the error message.
-fn signal(changes: &Value) -> String {
+fn describe_signal(overrides: &Value) -> String {
     let (provider, now) = (provider(), Timestamp(NOW * 1000));
-    let jwt = ForeignJwt::decode(&token("application/secevent+jwt", changes)).unwrap();
-    match signals::logouts(&provider, provider.signals.as_ref().unwrap(), &jwt, now) {
-        Ok(all) => {
-            let shown = all.into_iter().map(|it| {
-                let (sub, sid) = (it.sub.unwrap_or_default(), it.sid.unwrap_or_default());
-                format!("{sub}/{sid}/{}", now.ms_since(it.at))
+    let jwt = ProviderJwt::decode(&token("application/secevent+jwt", overrides)).unwrap();
+    match signals::parse_logouts(&provider, provider.signals.as_ref().unwrap(), &jwt, now) {
+        Ok(logouts) => {
+            let descriptions = logouts.into_iter().map(|logout| {
+                let (sub, sid) = (
+                    logout.sub.unwrap_or_default(),
+                    logout.sid.unwrap_or_default(),
+                );
+                format!("{sub}/{sid}/{}", now.ms_since(logout.at))
             });
-            shown.collect::<Vec<_>>().join(" ")
+            descriptions.collect::<Vec<_>>().join(" ")
         }
         Err(problem) => problem.detail().to_owned(),
     }
 }
 
 #[test]
-fn each_rule_of_a_logout_token_holds() {
-    for good in [
+fn logout_token_claims_are_validated() {
+    for valid_claims in [
         json!({"aud": ["forum", "shop"], "iat": NOW + 60}),
         json!({"sub": null, "sid": "s", "iat": NOW - 600}),
         json!({"sub": 7, "iat": NOW - 7200, "exp": NOW - 60}),
     ] {
-        assert_eq!(logout("JWT", &good), Ok(()), "{good}");
+        assert_eq!(
+            validate_logout("JWT", &valid_claims),
+            Ok(()),
+            "{valid_claims}"
+        );
     }
-    for (bad, named) in [
+    for (invalid_claims, expected) in [
         (json!({"iss": "https://id.test/"}), "iss"),
         (json!({"aud": ["forum"]}), "aud"),
         (json!({"events": {}}), "events"),
@@ -92,22 +101,23 @@ fn each_rule_of_a_logout_token_holds() {
         (json!({"exp": NOW - 61}), "expired"),
     ] {
         assert!(
-            logout("logout+jwt", &bad).is_err_and(|it| it.contains(named)),
-            "{bad}"
+            validate_logout("logout+jwt", &invalid_claims)
+                .is_err_and(|error| error.contains(expected)),
+            "{invalid_claims}"
         );
     }
-    assert!(logout("at+jwt", &json!({})).is_err_and(|it| it.contains("typ")));
+    assert!(validate_logout("at+jwt", &json!({})).is_err_and(|error| error.contains("typ")));
 }
 
 #[test]
-fn signals_name_users_and_sessions_in_many_forms() {
+fn signal_subject_formats_are_parsed() {
     let ada = json!({"format": "iss_sub", "iss": ISSUER, "sub": "ada"});
     let session =
         |id| json!({"format": "complex", "user": ada, "session": {"format": "opaque", "id": id}});
     let email = json!({"format": "email", "email": "ada@id.test"});
-    let of_okta = json!({"subject": {"user": ada}, "event_timestamp": NOW * 1000 - 5});
-    let change = "https://schemas.openid.net/secevent/caep/event-type/credential-change";
-    for (subject, events, wanted) in [
+    let okta_event = json!({"subject": {"user": ada}, "event_timestamp": NOW * 1000 - 5});
+    let credential_change = "https://schemas.openid.net/secevent/caep/event-type/credential-change";
+    for (subject, events, expected) in [
         (
             session("s"),
             json!({REVOKED: {"event_timestamp": NOW - 2}}),
@@ -125,27 +135,28 @@ fn signals_name_users_and_sessions_in_many_forms() {
             json!({DISABLED: {}}),
             "ada//0",
         ),
-        (Value::Null, json!({REVOKED: of_okta}), "ada//5"),
-        (ada.clone(), json!({change: {}}), ""),
+        (Value::Null, json!({REVOKED: okta_event}), "ada//5"),
+        (ada.clone(), json!({credential_change: {}}), ""),
     ] {
         assert_eq!(
-            signal(&json!({"sub_id": subject, "events": events})),
-            wanted
+            describe_signal(&json!({"sub_id": subject, "events": events})),
+            expected
         );
     }
     for subject in [email, json!({"iss": "https://other.test", "sub": "ada"})] {
-        let said = signal(&json!({"sub_id": subject, "events": {DISABLED: {}}}));
-        assert!(said.contains("iss_sub"), "{said}");
+        let error = describe_signal(&json!({"sub_id": subject, "events": {DISABLED: {}}}));
+        assert!(error.contains("iss_sub"), "{error}");
     }
-    let ahead = json!({"sub_id": ada, "events": {DISABLED: {"event_timestamp": NOW + 61}}});
-    assert!(signal(&ahead).contains("in the future"));
+    let future_event = json!({"sub_id": ada, "events": {DISABLED: {"event_timestamp": NOW + 61}}});
+    assert!(describe_signal(&future_event).contains("in the future"));
 }
 
 #[test]
-fn id_token_counts_only_at_its_places() {
+fn id_token_is_read_only_from_known_paths() {
     let (providers, now) = ([Arc::new(provider())], Timestamp(NOW * 1000));
-    let found =
-        |value: Value| link::stored_login(&providers, (b"key", value.to_string().as_bytes()), now);
+    let find_login = |value: Value| {
+        link::login_from_stored_value(&providers, (b"key", value.to_string().as_bytes()), now)
+    };
     let id_token = token(
         "JWT",
         &json!({"sid": "s", "iat": NOW + 99, "groups": "g".repeat(2000)}),
@@ -154,12 +165,12 @@ fn id_token_counts_only_at_its_places() {
         json!({"oidc_id_token": id_token}),
         json!({"auth": {"raw": id_token}}),
     ] {
-        let login = found(value).unwrap();
+        let login = find_login(value).unwrap();
         assert_eq!(login.link, providers[0].link("ada", Some("s"), now));
         assert_eq!(login.user_id.as_deref(), Some("ada"));
     }
-    assert!(found(json!({"form": {"id_token": id_token}})).is_none());
-    assert!(found(json!({"id_token": token("JWT", &json!({"aud": "forum"}))})).is_none());
+    assert!(find_login(json!({"form": {"id_token": id_token}})).is_none());
+    assert!(find_login(json!({"id_token": token("JWT", &json!({"aud": "forum"}))})).is_none());
 }
 
 fn any_json() -> impl Strategy<Value = Value> {
@@ -172,50 +183,54 @@ fn any_json() -> impl Strategy<Value = Value> {
     leaf.prop_recursive(3, 24, 6, move |inner| {
         prop_oneof![
             prop::collection::vec(inner.clone(), 0..3).prop_map(Value::from),
-            prop::collection::btree_map(name, inner, 0..6).prop_map(|it| json!(it)),
+            prop::collection::btree_map(name, inner, 0..6).prop_map(|fields| json!(fields)),
         ]
     })
 }
 
 proptest! {
     #[test]
-    fn no_token_or_key_passes_by_accident(one in any_json(), other in any_json(), text in "[ey.=\\PC]{0,20}") {
-        prop_assert!(ForeignJwt::decode(&text).is_err());
-        let claims = json!({"sub_id": one, "events": {REVOKED: other}, "exp": one, "sid": other});
-        prop_assert!(logout("JWT", &claims).is_err());
-        prop_assert!(!signal(&claims).is_empty());
-        let jwt = ForeignJwt::decode(&token("JWT", &claims)).unwrap();
-        let keys = ForeignKeys::read(&json!({"keys": [one, other]}));
-        prop_assert!(!keys.is_ok_and(|it| it.have_signed(&jwt)));
+    fn random_tokens_and_keys_are_rejected(first in any_json(), second in any_json(), text in "[ey.=\\PC]{0,20}") {
+        prop_assert!(ProviderJwt::decode(&text).is_err());
+        let claims = json!({"sub_id": first, "events": {REVOKED: second}, "exp": first, "sid": second});
+        prop_assert!(validate_logout("JWT", &claims).is_err());
+        prop_assert!(!describe_signal(&claims).is_empty());
+        let jwt = ProviderJwt::decode(&token("JWT", &claims)).unwrap();
+        let keys = ProviderKeySet::from_jwks(&json!({"keys": [first, second]}));
+        prop_assert!(!keys.is_ok_and(|keys| keys.verify_signature(&jwt)));
     }
 }
 
 #[test]
-fn id_token_of_allauth_is_linked() {
+fn django_allauth_id_token_is_linked() {
     let value = json!({"_auth_user_id": "1", "socialaccount_openid_connect_sessions": {
         "keycloak": {"id_token": token("JWT", &json!({})), "sub": "ada"},
     }});
     let (value, now) = (value.to_string(), Timestamp(NOW * 1000));
-    let login = link::stored_login(&[Arc::new(provider())], (b"key", value.as_bytes()), now);
+    let login =
+        link::login_from_stored_value(&[Arc::new(provider())], (b"key", value.as_bytes()), now);
     assert_eq!(login.unwrap().link, provider().link("ada", None, now));
 }
 
 #[test]
-fn only_plain_id_tokens_outside_forms_are_proposed() {
-    let with = |changes: Value| token("JWT", &changes);
-    let good = with(json!({}));
+fn unlinked_token_search_skips_unsafe_and_unrelated_tokens() {
+    let build_token = |overrides: Value| token("JWT", &overrides);
+    let valid_token = build_token(json!({}));
     for (value, path) in [
-        (json!({"id_token": good}), Some(None)),
-        (json!({"login": {"raw": good}}), Some(Some("login.raw"))),
-        (json!({"form": {"raw": good}}), None),
-        (json!({"accessToken": good}), None),
-        (json!({"raw": with(json!({"typ": "Bearer"}))}), None),
+        (json!({"id_token": valid_token}), Some(None)),
         (
-            json!({"raw": with(json!({"iss": "https://a.test/$(id)"}))}),
+            json!({"login": {"raw": valid_token}}),
+            Some(Some("login.raw")),
+        ),
+        (json!({"form": {"raw": valid_token}}), None),
+        (json!({"accessToken": valid_token}), None),
+        (json!({"raw": build_token(json!({"typ": "Bearer"}))}), None),
+        (
+            json!({"raw": build_token(json!({"iss": "https://a.test/$(id)"}))}),
             None,
         ),
         (
-            json!({"raw": with(json!({"iss": "https://accounts.google.com"}))}),
+            json!({"raw": build_token(json!({"iss": "https://accounts.google.com"}))}),
             None,
         ),
     ] {
@@ -224,7 +239,7 @@ fn only_plain_id_tokens_outside_forms_are_proposed() {
             client_id: "shop".to_owned(),
             path: path.map(str::to_owned),
         });
-        let found = link::unlinked_token(b"key", value.to_string().as_bytes());
-        assert_eq!(found, expected, "{value}");
+        let actual = link::find_unlinked_token(b"key", value.to_string().as_bytes());
+        assert_eq!(actual, expected, "{value}");
     }
 }

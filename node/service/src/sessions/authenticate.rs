@@ -1,26 +1,26 @@
 //! Authenticates a session token or JWT: checks that its session is active, records the use, and
 //! returns a current JWT.
 
-use super::fields::above_cap;
-use crate::actors::ActError;
+use super::fields::policy_cap_error;
+use crate::actors::ActorError;
 use crate::call::ServiceCall;
 use crate::caller::Access;
 use crate::consistency::ReadConsistency;
 use crate::credential::{
-    AcceptedSession, SessionCredential, StepUp, VerifiedCredential, accept, accept_unexpired,
-    must_be_active, unknown,
+    SessionCredential, StepUp, ValidatedSession, VerifiedCredential, ensure_active, unknown,
+    validate, validate_unexpired,
 };
 use crate::error::{Kind, Problem, problems};
-use crate::node::Service;
 use crate::scope::ApiScope;
-use curfew_crypto::tokens::{HeldJwt, Minted};
-use curfew_model::command::{Command, Extend, Outcome, Refusal, Replayed};
+use crate::service::Service;
+use curfew_crypto::tokens::{MintedJwt, PresentedJwt};
+use curfew_model::command::{Command, Extend, Outcome, Rejection, ReplayedWrite};
 use curfew_model::domain::{LogIndex, Session, SessionId, SessionStatus, Timestamp};
 use curfew_state::SessionData;
 use std::sync::Arc;
 
 /// A validated request: the credential to check and any additional requirements.
-pub struct CheckedAuthenticate {
+pub struct AuthenticateParams {
     pub credential: SessionCredential,
     pub level: ReadConsistency,
     pub extend_ms: Option<u64>,
@@ -28,20 +28,20 @@ pub struct CheckedAuthenticate {
     pub with_data: bool,
 }
 
-pub struct Authenticated {
+pub struct Authentication {
     pub session: Arc<Session>,
     /// `None` for an anonymous session.
-    pub minted: Option<Minted>,
+    pub jwt: Option<MintedJwt>,
     pub data: Option<SessionData>,
     /// When the credential expires, assuming that its session stays active.
-    pub until: Timestamp,
-    pub extended: Option<Extended>,
+    pub valid_until: Timestamp,
+    pub extension: Option<SessionExtension>,
 }
 
 /// The log index at which a session was extended, and whether the call was an idempotent retry.
-pub struct Extended {
+pub struct SessionExtension {
     pub index: LogIndex,
-    pub is_repeated: bool,
+    pub is_replay: bool,
 }
 
 impl ServiceCall<'_> {
@@ -49,46 +49,52 @@ impl ServiceCall<'_> {
     ///
     /// # Errors
     /// If the credential is rejected, or this node cannot determine whether it is valid.
-    pub async fn authenticate(self, asked: &CheckedAuthenticate) -> Result<Authenticated, Problem> {
-        self.caller.need(ApiScope::SessionsRead)?;
-        if asked.extend_ms.is_some() {
-            self.caller.need(ApiScope::SessionsWrite)?;
+    pub async fn authenticate(
+        self,
+        params: &AuthenticateParams,
+    ) -> Result<Authentication, Problem> {
+        self.caller.require_scope(ApiScope::SessionsRead)?;
+        if params.extend_ms.is_some() {
+            self.caller.require_scope(ApiScope::SessionsWrite)?;
             self.catch_up_if_stale().await?;
         }
-        let presented = asked.credential.open(self.service).await?;
+        let verified = params.credential.verify(self.service).await?;
         let check = || {
-            accept(
+            validate(
                 self,
                 Access::Sessions,
-                asked.level,
-                &presented,
-                &asked.step_up,
+                params.level,
+                &verified,
+                &params.step_up,
             )
         };
-        let mut accepted = check().await?;
-        let mut extended = None;
-        if let Some(ttl_ms) = asked.extend_ms {
-            let (session, done) = self.extend(accepted.session.id, ttl_ms).await?;
-            (accepted.session, extended) = (session, Some(done));
+        let mut validated = check().await?;
+        let mut extension = None;
+        if let Some(ttl_ms) = params.extend_ms {
+            let (session, new_extension) = self.extend(validated.session.id, ttl_ms).await?;
+            (validated.session, extension) = (session, Some(new_extension));
         }
-        let served = serve(self.service, accepted, &asked.credential, &presented).await;
-        let served = served.and_then(|(session, minted)| {
-            let data = asked.with_data.then(|| data_of(self.service, &session));
-            Ok(Authenticated {
+        let result =
+            touch_and_issue_jwt(self.service, validated, &params.credential, &verified).await;
+        let result = result.and_then(|(session, jwt)| {
+            let data = params
+                .with_data
+                .then(|| read_session_data(self.service, &session));
+            Ok(Authentication {
                 data: data.transpose()?.flatten(),
                 session,
-                minted,
-                until: presented.good_until(),
-                extended,
+                jwt,
+                valid_until: verified.valid_until(),
+                extension,
             })
         });
-        match served {
+        match result {
             // The session ended after it was checked. Check again to report why it ended.
-            Err(ActError::Ended) => Err(check()
+            Err(ActorError::SessionEnded) => Err(check()
                 .await
                 .err()
-                .unwrap_or_else(|| ActError::Ended.into())),
-            served => Ok(served?),
+                .unwrap_or_else(|| ActorError::SessionEnded.into())),
+            result => Ok(result?),
         }
     }
 
@@ -102,11 +108,11 @@ impl ServiceCall<'_> {
         access: Access,
         level: ReadConsistency,
         credential: &str,
-    ) -> Result<(AcceptedSession, VerifiedCredential), Problem> {
-        self.caller.need(ApiScope::SessionsRead)?;
-        let found = accept_unexpired(self, access, level, credential).await?;
+    ) -> Result<(ValidatedSession, VerifiedCredential), Problem> {
+        self.caller.require_scope(ApiScope::SessionsRead)?;
+        let found = validate_unexpired(self, access, level, credential).await?;
         Some(found)
-            .filter(|(it, _)| it.session.user_id.is_some())
+            .filter(|(validated, _)| validated.session.user_id.is_some())
             .ok_or_else(unknown)
     }
 
@@ -116,61 +122,67 @@ impl ServiceCall<'_> {
         self,
         session_id: SessionId,
         ttl_ms: u64,
-    ) -> Result<(Arc<Session>, Extended), Problem> {
-        let done = self
+    ) -> Result<(Arc<Session>, SessionExtension), Problem> {
+        let applied = self
             .propose(Command::Extend(Extend { session_id, ttl_ms }), None)
             .await?;
-        let (session, is_repeated) = match done.outcome {
+        let (session, is_replay) = match applied.outcome {
             Outcome::Session(session) => (session, false),
-            Outcome::Replayed(Replayed {
+            Outcome::Replayed(ReplayedWrite {
                 session: Some(session),
                 ..
             }) => (session, true),
-            Outcome::Refused(refusal) => return Err(refused_credential(refusal, self.now())),
+            Outcome::Rejected(rejection) => return Err(credential_error(rejection, self.now())),
             Outcome::Done(()) | Outcome::Count(_) | Outcome::Replayed(_) => {
-                return Err(problems::surprise("extend"));
+                return Err(problems::unexpected_outcome("extend"));
             }
         };
         Ok((
             session,
-            Extended {
-                index: done.index,
-                is_repeated,
+            SessionExtension {
+                index: applied.index,
+                is_replay,
             },
         ))
     }
 }
 
 /// Returns the data attached to a session, provided that the session is still active.
-fn data_of(service: &Service, session: &Session) -> Result<Option<SessionData>, ActError> {
+fn read_session_data(
+    service: &Service,
+    session: &Session,
+) -> Result<Option<SessionData>, ActorError> {
     let (state, now) = (service.cluster.view().read(), service.cluster.now());
     let is_active = state
         .session_by_rev(session.rev)
         .is_some_and(|session| state.session_status(&session, now) == SessionStatus::Active);
     if is_active {
-        Ok(state.data(session.rev))
+        Ok(state.session_data(session.rev))
     } else {
         // The data was deleted when the session ended. Returning `None` would wrongly suggest that
         // the session never had any.
-        Err(ActError::Ended)
+        Err(ActorError::SessionEnded)
     }
 }
 
 /// Records that the session was used and, unless it is anonymous, returns its JWT. The JWT's
 /// lifetime is measured from the time the session was found to be active. The returned session and
 /// JWT include only the factors that the presented credential is entitled to.
-async fn serve(
+async fn touch_and_issue_jwt(
     service: &Service,
-    accepted: AcceptedSession,
+    validated: ValidatedSession,
     credential: &SessionCredential,
-    presented: &VerifiedCredential,
-) -> Result<(Arc<Session>, Option<Minted>), ActError> {
-    let session = service.actors.seen(&accepted.session, accepted.at).await?;
+    verified: &VerifiedCredential,
+) -> Result<(Arc<Session>, Option<MintedJwt>), ActorError> {
+    let session = service
+        .actors
+        .touch(&validated.session, validated.validated_at)
+        .await?;
     if session.user_id.is_none() {
         return Ok((session, None));
     }
-    let held = held_jwt(credential, presented);
-    let rotates = || {
+    let existing_jwt = presented_jwt(credential, verified);
+    let rotates_token = || {
         service
             .cluster
             .view()
@@ -178,55 +190,66 @@ async fn serve(
             .policy()
             .rotate_on_reauthentication
     };
-    let lesser = presented.lesser_factors(&session, rotates);
-    let is_lesser = lesser.is_some();
-    let session = match lesser {
+    let factor_subset = verified.attested_factor_subset(&session, rotates_token);
+    let has_fewer_factors = factor_subset.is_some();
+    let session = match factor_subset {
         None => session,
         Some(factors) => Arc::new(Session {
             factors,
             ..(*session).clone()
         }),
     };
-    let minted = match held {
+    let issued_jwt = match existing_jwt {
         // Otherwise a stolen JWT could renew itself forever, bypassing reuse detection.
-        Some(HeldJwt { jwt, says }) if session.rotation.is_some() => Minted {
+        Some(PresentedJwt { jwt, claims }) if session.rotation.is_some() => MintedJwt {
             jwt: jwt.into(),
-            issued_at: Timestamp(says.issued_at.saturating_mul(1_000)),
-            expires_at: presented.good_until(),
-            kid: (*says.kid).into(),
+            issued_at: Timestamp(claims.issued_at.saturating_mul(1_000)),
+            expires_at: verified.valid_until(),
+            kid: (*claims.kid).into(),
             version: session.version,
         },
-        _ if is_lesser => service.actors.jwt_apart(&session, held, accepted.at)?,
-        _ => service.actors.jwt(&session, held, accepted.at).await?,
+        _ if has_fewer_factors => {
+            service
+                .actors
+                .issue_uncached_jwt(&session, existing_jwt, validated.validated_at)?
+        }
+        _ => {
+            service
+                .actors
+                .get_or_mint_jwt(&session, existing_jwt, validated.validated_at)
+                .await?
+        }
     };
-    Ok((session, Some(minted)))
+    Ok((session, Some(issued_jwt)))
 }
 
 /// Returns the caller's JWT, if any. It is reused if enough of its lifetime remains.
-fn held_jwt<'a>(
+fn presented_jwt<'a>(
     credential: &'a SessionCredential,
-    presented: &'a VerifiedCredential,
-) -> Option<HeldJwt<'a>> {
-    match (credential, presented) {
-        (SessionCredential::Jwt(jwt), VerifiedCredential::Jwt(says)) => Some(HeldJwt { jwt, says }),
+    verified: &'a VerifiedCredential,
+) -> Option<PresentedJwt<'a>> {
+    match (credential, verified) {
+        (SessionCredential::Jwt(jwt), VerifiedCredential::Jwt(claims)) => {
+            Some(PresentedJwt { jwt, claims })
+        }
         _ => None,
     }
 }
 
 /// Converts a rejected extension or refresh to an error. Because the request presents a credential,
 /// an unknown or ended session results in 401.
-pub(super) fn refused_credential(refusal: Refusal, now: Timestamp) -> Problem {
-    match refusal {
-        Refusal::SessionNotFound(()) => Problem::new(
+pub(super) fn credential_error(rejection: Rejection, now: Timestamp) -> Problem {
+    match rejection {
+        Rejection::SessionNotFound(()) => Problem::new(
             Kind::SessionNotFound,
             "no session has this credential, or its record has been deleted; the user must log in",
         ),
-        Refusal::SessionEnded(session) => match must_be_active(&session.status_by_record(now)) {
+        Rejection::SessionEnded(session) => match ensure_active(&session.status_from_record(now)) {
             Err(problem) => problem,
             Ok(()) => Problem::new(Kind::SessionRevoked, "the session was revoked"),
         },
-        Refusal::AboveCap(cap_ms) => above_cap("extend_seconds", cap_ms),
-        other => problems::refused(other),
+        Rejection::AboveCap(cap_ms) => policy_cap_error("extend_seconds", cap_ms),
+        other => problems::from_rejection(other),
     }
 }
 
@@ -234,40 +257,42 @@ pub(super) fn refused_credential(refusal: Refusal, now: Timestamp) -> Problem {
 mod tests {
     use super::*;
     use crate::sample::session;
-    use curfew_model::domain::{Cause, Ending, Expired};
+    use curfew_model::domain::{EndCause, ExpiryDetails, SessionEnd};
 
     #[test]
-    fn extension_of_an_ended_session_is_401() {
-        let ending = Ending {
+    fn extending_ended_session_returns_401() {
+        let end = SessionEnd {
             at: Timestamp(0),
             index: 9,
-            cause: Cause::Expired(Expired { idle: false }),
+            cause: EndCause::Expired(ExpiryDetails { idle: false }),
         };
         let ended = Arc::new(Session {
-            ended: Some(ending),
+            ended: Some(end),
             ..session()
         });
-        let refused = |refusal| {
-            let kind = refused_credential(refusal, Timestamp(0)).kind();
+        let status_and_code = |rejection| {
+            let kind = credential_error(rejection, Timestamp(0)).kind();
             (kind.status(), kind.code())
         };
         assert_eq!(
-            refused(Refusal::SessionNotFound(())),
+            status_and_code(Rejection::SessionNotFound(())),
             (401, "session_not_found")
         );
         assert_eq!(
-            refused(Refusal::SessionEnded(ended)),
+            status_and_code(Rejection::SessionEnded(ended)),
             (401, "session_expired")
         );
         assert_eq!(
-            refused(Refusal::SessionEnded(Arc::new(session()))),
+            status_and_code(Rejection::SessionEnded(Arc::new(session()))),
             (401, "session_revoked"),
-            "by a cut-off that is not in the record yet"
+            "revoked by a cutoff that is not in the record yet"
         );
-        let cap = refused_credential(Refusal::AboveCap(60_000), Timestamp(0));
+        let problem = credential_error(Rejection::AboveCap(60_000), Timestamp(0));
         assert!(
-            cap.kind() == Kind::AbovePolicyCap
-                && cap.detail().contains("extend_seconds may be at most 60")
+            problem.kind() == Kind::AbovePolicyCap
+                && problem
+                    .detail()
+                    .contains("extend_seconds may be at most 60")
         );
     }
 }

@@ -1,12 +1,12 @@
 //! Reads and writes the data attached to a session, by session ID.
 
-use super::change::must_be_changeable;
-use super::versions::Expected;
+use super::update::ensure_updatable;
+use super::versions::ExpectedVersions;
 use crate::call::ServiceCall;
 use crate::error::{Kind, Problem};
 use crate::scope::ApiScope;
 use crate::write::AppliedWrite;
-use curfew_model::command::{Command, Outcome, PutData, Refusal};
+use curfew_model::command::{Command, Outcome, PutData, Rejection};
 use curfew_model::domain::{Blob, SessionId, SessionStatus, Timestamp};
 use curfew_state::{SessionData, State};
 
@@ -27,7 +27,7 @@ impl ServiceCall<'_> {
             return Err(Problem::new(Kind::NoData, detail));
         }
         state
-            .data(found.session.rev)
+            .session_data(found.session.rev)
             .ok_or_else(|| Problem::new(Kind::NoData, "the session has no data"))
     }
 
@@ -38,46 +38,48 @@ impl ServiceCall<'_> {
     pub async fn store_data(
         self,
         id: SessionId,
-        expected: &Expected,
+        expected: &ExpectedVersions,
         data: &[u8],
     ) -> Result<AppliedWrite, Problem> {
-        self.caller.need(ApiScope::SessionsWrite)?;
+        self.caller.require_scope(ApiScope::SessionsWrite)?;
         let now = self.now();
-        let found = self.own_by_id(&self.state(), id, now)?;
-        must_be_changeable(&found.status, id)?;
+        let found = self.find_accessible_session(&self.state(), id, now)?;
+        ensure_updatable(&found.status, id)?;
         // Revoking the user identified by the new data would miss this session.
-        if found.session.own_key.is_some() && self.service.has_other_user(&found.session, data)? {
+        if found.session.stored_key.is_some()
+            && self.service.has_other_user(&found.session, data)?
+        {
             let detail = "the data identifies a different user from the session's; no changes \
                           were made. Store the new login under its key through the \
                           Redis-compatible endpoint";
             return Err(Problem::new(Kind::Conflict, detail));
         }
-        let version = expected.is_given().then(|| {
-            let data = self.state().data(found.session.rev);
+        let version = expected.is_specified().then(|| {
+            let data = self.state().session_data(found.session.rev);
             data.map_or(0, |data| data.version)
         });
         if let Some(version) = version.filter(|version| !expected.allows(*version)) {
-            return Err(mismatch(expected, version));
+            return Err(version_mismatch_error(expected, version));
         }
         let put = PutData {
             session_id: id,
             expected_version: version,
             data: Blob(data.into()),
         };
-        let done = self.propose(Command::PutData(put), None).await?;
-        if let Outcome::Refused(Refusal::VersionConflict(version)) = done.outcome {
-            return Err(mismatch(expected, version).mark_final());
+        let applied = self.propose(Command::PutData(put), None).await?;
+        if let Outcome::Rejected(Rejection::VersionConflict(version)) = applied.outcome {
+            return Err(version_mismatch_error(expected, version).mark_final());
         }
-        AppliedWrite::from_done(done)
+        AppliedWrite::from_applied(applied)
     }
 }
 
 /// Builds a version mismatch error. Version 0 means that the session has no data.
-fn mismatch(expected: &Expected, version: u64) -> Problem {
+fn version_mismatch_error(expected: &ExpectedVersions, version: u64) -> Problem {
     if version == 0 {
         let detail = "the session has no data; send If-None-Match: * to create it";
         Problem::new(Kind::VersionMismatch, detail)
     } else {
-        expected.mismatch("data", version)
+        expected.mismatch_error("data", version)
     }
 }

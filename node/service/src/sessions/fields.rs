@@ -11,11 +11,11 @@ pub(crate) const ATTRIBUTES_MAX_BYTES: usize = 4096;
 pub(crate) const CLAIMS_MAX_BYTES: usize = 4096;
 /// Maximum nesting depth of attributes and claims.
 pub const OBJECT_DEPTH_MAX: usize = 16;
-pub fn above_cap(member: &str, cap_ms: u64) -> Problem {
+pub fn policy_cap_error(field: &str, cap_ms: u64) -> Problem {
     Problem::new(
         Kind::AbovePolicyCap,
         format!(
-            "{member} may be at most {}, the policy's limit",
+            "{field} may be at most {}, the policy's limit",
             cap_ms / 1000
         ),
     )
@@ -25,49 +25,54 @@ pub fn above_cap(member: &str, cap_ms: u64) -> Problem {
 ///
 /// # Errors
 /// If they are too large or too deeply nested.
-pub fn attributes(members: &Map<String, Value>) -> Result<String, Problem> {
-    object("attributes", members, ATTRIBUTES_MAX_BYTES)
+pub fn validate_attributes(fields: &Map<String, Value>) -> Result<String, Problem> {
+    validate_object("attributes", fields, ATTRIBUTES_MAX_BYTES)
 }
 
 /// Validates claims and returns them as canonical JSON.
 ///
 /// # Errors
 /// If they are too large, are too deeply nested, or use a reserved name.
-pub fn claims(members: &Map<String, Value>) -> Result<String, Problem> {
-    if let Some(reserved) = members
+pub fn validate_claims(fields: &Map<String, Value>) -> Result<String, Problem> {
+    if let Some(reserved) = fields
         .keys()
         .find(|name| tokens::RESERVED_CLAIMS.contains(&name.as_str()))
     {
-        return Err(reserved_claim(reserved));
+        return Err(reserved_claim_error(reserved));
     }
-    object("claims", members, CLAIMS_MAX_BYTES)
+    validate_object("claims", fields, CLAIMS_MAX_BYTES)
 }
 
 /// Standard claims that Curfew neither sets nor supports.
-const OF_STANDARDS: [&str; 7] = ["azp", "cnf", "events", "may_act", "nbf", "status", "sub_id"];
+const UNSUPPORTED_CLAIMS: [&str; 7] =
+    ["azp", "cnf", "events", "may_act", "nbf", "status", "sub_id"];
 
-fn reserved_claim(name: &str) -> Problem {
-    let why = match name {
+fn reserved_claim_error(name: &str) -> Problem {
+    let reason = match name {
         "act" => {
             "it identifies who is impersonating the user; start the session with actor instead"
         }
-        name if OF_STANDARDS.contains(&name) => {
+        name if UNSUPPORTED_CLAIMS.contains(&name) => {
             "services would interpret it as a standard JWT claim; use another name"
         }
         _ => "Curfew sets this claim; use another name",
     };
-    Problem::field(format!("claims.{name} is reserved: {why}"))
+    Problem::invalid_field(format!("claims.{name} is reserved: {reason}"))
 }
 
-fn object(name: &str, members: &Map<String, Value>, max_bytes: usize) -> Result<String, Problem> {
-    if json::depth_of(members) > OBJECT_DEPTH_MAX {
-        return Err(Problem::field(format!(
+fn validate_object(
+    name: &str,
+    fields: &Map<String, Value>,
+    max_bytes: usize,
+) -> Result<String, Problem> {
+    if json::object_depth(fields) > OBJECT_DEPTH_MAX {
+        return Err(Problem::invalid_field(format!(
             "{name} may be nested at most {OBJECT_DEPTH_MAX} levels deep"
         )));
     }
-    let text = json::canonical(members);
+    let text = json::to_canonical_string(fields);
     if text.len() > max_bytes {
-        return Err(Problem::field(format!(
+        return Err(Problem::invalid_field(format!(
             "{name} may have at most {max_bytes} bytes as JSON, not {}",
             text.len()
         )));
@@ -84,16 +89,16 @@ pub fn merge(target: &mut Map<String, Value>, patch: Map<String, Value>) {
                 target.remove(&name);
             }
             Value::Object(inner) => {
-                let place = target.entry(name).or_insert(Value::Null);
-                if !place.is_object() {
-                    *place = Value::Object(Map::new());
+                let entry = target.entry(name).or_insert(Value::Null);
+                if !entry.is_object() {
+                    *entry = Value::Object(Map::new());
                 }
-                if let Value::Object(members) = place {
-                    merge(members, inner);
+                if let Value::Object(fields) = entry {
+                    merge(fields, inner);
                 }
             }
-            plain => {
-                target.insert(name, plain);
+            value => {
+                target.insert(name, value);
             }
         }
     }

@@ -1,12 +1,12 @@
 //! Creates, authenticates, updates, and revokes sessions.
 
-pub mod acting;
 pub mod authenticate;
-pub mod change;
+pub mod bulk_revoke;
 mod data;
-pub mod end;
 pub mod fields;
+pub mod impersonation;
 pub mod refresh;
-pub mod search;
+pub mod revoke;
 pub mod start;
+pub mod update;
 pub mod versions;

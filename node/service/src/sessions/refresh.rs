@@ -1,23 +1,23 @@
 //! Exchanges a rotating session's refresh token for a JWT and, when one is due, a successor token.
 
-use super::authenticate::refused_credential;
-use crate::actors::ActError;
+use super::authenticate::credential_error;
+use crate::actors::ActorError;
 use crate::call::ServiceCall;
 use crate::caller::Access;
 use crate::consistency::ReadConsistency;
-use crate::credential::{AcceptedSession, StepUp, VerifiedCredential, accept, unknown};
+use crate::credential::{StepUp, ValidatedSession, VerifiedCredential, unknown, validate};
 use crate::error::{Kind, Problem, problems};
 use crate::scope::ApiScope;
-use curfew_crypto::tokens::{Minted, RefreshToken};
+use curfew_crypto::tokens::{MintedJwt, RefreshToken};
 use curfew_model::command::{Command, Outcome, Refresh};
 use curfew_model::domain::{HashedRefreshToken, RefreshAction, Session};
 use curfew_platform::random;
 use curfew_telemetry::names;
 use std::sync::Arc;
 
-pub struct Refreshed {
+pub struct RefreshResult {
     pub session: Arc<Session>,
-    pub minted: Minted,
+    pub jwt: MintedJwt,
     /// The token that replaces the presented one, if any.
     pub successor: Option<RefreshToken>,
 }
@@ -28,8 +28,8 @@ impl ServiceCall<'_> {
     /// # Errors
     /// If the token is rejected, or this node cannot determine whether it is valid. A retry is
     /// always safe.
-    pub async fn refresh(self, text: &str) -> Result<Refreshed, Problem> {
-        self.caller.need(ApiScope::SessionsWrite)?;
+    pub async fn refresh(self, text: &str) -> Result<RefreshResult, Problem> {
+        self.caller.require_scope(ApiScope::SessionsWrite)?;
         let token = RefreshToken::parse(text).ok_or_else(|| {
             let detail = "the refresh token is malformed; it must be cft_ followed by 96 base64url characters";
             Problem::new(Kind::TokenInvalid, detail)
@@ -37,7 +37,7 @@ impl ServiceCall<'_> {
         let hashed = token.hashed();
         let (secret, step_up) = (VerifiedCredential::Token(hashed.secret), StepUp::default());
         let check = || {
-            accept(
+            validate(
                 self,
                 Access::Sessions,
                 ReadConsistency::Local,
@@ -45,9 +45,12 @@ impl ServiceCall<'_> {
                 &step_up,
             )
         };
-        let AcceptedSession { mut session, at } = check().await?;
+        let ValidatedSession {
+            mut session,
+            validated_at,
+        } = check().await?;
         let version = session.version;
-        let action = |session: &Session| Some(session.rotation?.action(&hashed, at));
+        let action = |session: &Session| Some(session.rotation?.action(&hashed, validated_at));
         match action(&session).ok_or_else(unknown)? {
             RefreshAction::IssueSuccessor | RefreshAction::KeepToken => {}
             // This node may have missed a rotation, so only `apply` can decide that a token was reused.
@@ -59,29 +62,29 @@ impl ServiceCall<'_> {
             .then(|| token.successor(random::bytes(), self.now()));
         let actors = &self.service.actors;
         let refreshed = async {
-            let session = actors.seen(&session, at).await?;
-            let minted = actors.jwt(&session, None, at).await?;
-            Ok(Refreshed {
+            let session = actors.touch(&session, validated_at).await?;
+            let jwt = actors.get_or_mint_jwt(&session, None, validated_at).await?;
+            Ok(RefreshResult {
                 session,
-                minted,
+                jwt,
                 successor,
             })
         };
         match refreshed.await {
             // The session ended after it was checked. Check again to report why it ended.
-            Err(ActError::Ended) => check().await.and(Err(ActError::Ended.into())),
+            Err(ActorError::SessionEnded) => {
+                check().await.and(Err(ActorError::SessionEnded.into()))
+            }
             // A concurrent step-up may have replaced the secret and added a factor to this JWT, so
             // validate again.
-            Ok(refreshed) if refreshed.minted.version != version => {
-                check().await.and(Ok(refreshed))
-            }
+            Ok(refreshed) if refreshed.jwt.version != version => check().await.and(Ok(refreshed)),
             refreshed => Ok(refreshed?),
         }
     }
 
     async fn propose_refresh(self, token: HashedRefreshToken) -> Result<Arc<Session>, Problem> {
-        let by = self.caller.name().to_owned();
-        let command = Command::Refresh(Refresh { token, by });
+        let caller = self.caller.name().to_owned();
+        let command = Command::Refresh(Refresh { token, caller });
         match self
             .without_idempotency()
             .propose(command, None)
@@ -94,8 +97,10 @@ impl ServiceCall<'_> {
                 let detail = "this refresh token was retired, so another client may have a copy; the session has been revoked, and the user must log in";
                 Err(Problem::new(Kind::RefreshTokenReused, detail))
             }
-            Outcome::Refused(refusal) => Err(refused_credential(refusal, self.now())),
-            Outcome::Done(()) | Outcome::Replayed(_) => Err(problems::surprise("refresh")),
+            Outcome::Rejected(rejection) => Err(credential_error(rejection, self.now())),
+            Outcome::Done(()) | Outcome::Replayed(_) => {
+                Err(problems::unexpected_outcome("refresh"))
+            }
         }
     }
 }

@@ -1,18 +1,18 @@
 //! Renews a stored session.
 
-use super::draft::Present;
-use super::handle::{Lifetime, StoredSessions, token_of};
+use super::handle::{Lifetime, StoredSessions, hash_key};
+use super::transaction_draft::ActiveSession;
 use crate::error::{Kind, Problem};
 use crate::scope::ApiScope;
-use curfew_model::command::{AskedLifetime, Command, PlainChange, RenewStoredSession};
-use curfew_model::domain::{RefusalKind, StoredLifetime};
+use curfew_model::command::{Command, NonSessionChange, RenewStoredSession, RequestedLifetime};
+use curfew_model::domain::{RejectionKind, StoredLifetime};
 use curfew_telemetry::names;
 use std::sync::PoisonError;
 
 const LOG_TARGET: &str = "curfew_api::service::stored::expiry";
 
 /// Two TTLs are treated as equal if they differ by at most 1/50.
-const SAME_LIFETIME_PART: u64 = 50;
+const TTL_TOLERANCE_DIVISOR: u64 = 50;
 
 impl StoredSessions<'_> {
     /// Sets a key's lifetime. Returns whether the key exists.
@@ -20,49 +20,52 @@ impl StoredSessions<'_> {
     /// # Errors
     /// Same as [`Self::put`].
     pub async fn expire(self, key: &[u8], lifetime: Lifetime) -> Result<bool, Problem> {
-        self.call.caller.need(ApiScope::SessionsWrite)?;
+        self.call.caller.require_scope(ApiScope::SessionsWrite)?;
         let is_absolute = matches!(lifetime, Lifetime::Until(_));
-        let (token, lifetime) = (token_of(key)?, self.asked(lifetime));
+        let (token, lifetime) = (hash_key(key)?, self.resolve_lifetime(lifetime));
         self.catch_up().await?;
-        if let Some(plain) = self.plain_key(key).await? {
-            let change = PlainChange::Expire(lifetime.ms());
-            return Ok(self.change_plain(plain, change).await? > 0);
+        if let Some(non_session_key) = self.resolve_non_session_key(key).await? {
+            let change = NonSessionChange::Expire(lifetime.ms());
+            return Ok(self.update_non_session(non_session_key, change).await? > 0);
         }
-        let drafted = self.drafted(token, |draft| {
+        let draft_result = self.with_draft_entry(token, |draft| {
             draft.has_session().then(|| draft.renew(lifetime)).is_some()
         })?;
-        if let Some(has_session) = drafted {
+        if let Some(has_session) = draft_result {
             return Ok(has_session);
         }
-        let Some(present) = self.present(&token)? else {
+        let Some(current) = self.find_active(&token)? else {
             return Ok(false);
         };
-        let is_same = is_absolute && self.margin_covers(&present, lifetime.ms());
+        let is_same = is_absolute && self.is_within_renewal_margin(&current, lifetime.ms());
         let lifetime = if is_same {
-            AskedLifetime::Keep(())
+            RequestedLifetime::Keep(())
         } else {
             lifetime
         };
-        self.renew(&present, lifetime).await
+        self.renew(&current, lifetime).await
     }
 
     /// Whether the requested TTL is close to the previous one and covered by the renewal margin. An
     /// absolute expiration time yields a slightly different TTL on every request.
-    fn margin_covers(self, present: &Present, asked_ms: Option<u64>) -> bool {
-        let is_near = |(old, new): (u64, u64)| old.abs_diff(new) <= old / SAME_LIFETIME_PART;
-        present.asked_ms.zip(asked_ms).is_some_and(is_near)
-            && (self.lifetime(present, asked_ms))
-                .is_kept_by(present.session.expires_at, self.call.now())
+    fn is_within_renewal_margin(self, current: &ActiveSession, requested_ms: Option<u64>) -> bool {
+        let is_near = |(old, new): (u64, u64)| old.abs_diff(new) <= old / TTL_TOLERANCE_DIVISOR;
+        current
+            .requested_ttl_ms
+            .zip(requested_ms)
+            .is_some_and(is_near)
+            && (self.lifetime(current, requested_ms))
+                .can_skip_renewal(current.session.expires_at, self.call.now())
     }
 
     /// Returns whether the session is still active.
     pub(super) async fn renew(
         self,
-        present: &Present,
-        lifetime: AskedLifetime,
+        current: &ActiveSession,
+        lifetime: RequestedLifetime,
     ) -> Result<bool, Problem> {
-        self.note_use(&present.session).await;
-        let Some(renew) = self.renew_command(present, lifetime) else {
+        self.touch(&current.session).await;
+        let Some(renew) = self.renew_command(current, lifetime) else {
             return Ok(true);
         };
         match self.write(Command::RenewStoredSession(renew)).await {
@@ -70,7 +73,7 @@ impl StoredSessions<'_> {
                 self.report_skipped_renewal();
                 Ok(true)
             }
-            renewed => Ok(renewed? > 0),
+            result => Ok(result? > 0),
         }
     }
 
@@ -85,10 +88,10 @@ impl StoredSessions<'_> {
     pub(super) fn report_skipped_renewal(self) {
         let service = self.call.service;
         let error = "a TTL was not renewed because the disk is full; the key keeps its previous expiration time";
-        service.refusals.note(
+        service.rejections.record(
             &service.cluster,
             self.application(),
-            RefusalKind::Quota,
+            RejectionKind::Quota,
             error,
         );
     }
@@ -96,29 +99,29 @@ impl StoredSessions<'_> {
     /// Returns `None` if the current expiration time is sufficient.
     pub(super) fn renew_command(
         self,
-        present: &Present,
-        asked: AskedLifetime,
+        current: &ActiveSession,
+        requested: RequestedLifetime,
     ) -> Option<RenewStoredSession> {
-        let ttl_ms = asked.ms();
-        let lifetime = self.lifetime(present, ttl_ms);
-        self.report_cut(lifetime, present.session.user_id.is_some());
+        let ttl_ms = requested.ms();
+        let lifetime = self.lifetime(current, ttl_ms);
+        self.report_capped_lifetime(lifetime, current.session.user_id.is_some());
         let (expires_at, limit) = (
-            present.session.expires_at,
-            self.call.state().latest_expiry(&present.session),
+            current.session.expires_at,
+            self.call.state().latest_expiry(&current.session),
         );
         let is_sufficient = expires_at == limit
-            || expires_at < limit && lifetime.is_kept_by(expires_at, self.call.now());
-        let will_do = asked == AskedLifetime::Keep(())
-            || present.asked_ms == ttl_ms.map(|_| lifetime.asked_ms) && is_sufficient;
-        (!will_do).then_some(RenewStoredSession {
-            rev: present.session.rev,
+            || expires_at < limit && lifetime.can_skip_renewal(expires_at, self.call.now());
+        let can_skip = requested == RequestedLifetime::Keep(())
+            || current.requested_ttl_ms == ttl_ms.map(|_| lifetime.requested_ms) && is_sufficient;
+        (!can_skip).then_some(RenewStoredSession {
+            rev: current.session.rev,
             ttl_ms,
         })
     }
 
     /// Counts a lifetime capped by the policy, and logs a warning once per application and setting.
-    pub(super) fn report_cut(self, lifetime: StoredLifetime, has_user: bool) {
-        if !lifetime.is_cut {
+    pub(super) fn report_capped_lifetime(self, lifetime: StoredLifetime, has_user: bool) {
+        if !lifetime.is_capped {
             return;
         }
         let (application, setting) = (
@@ -126,8 +129,8 @@ impl StoredSessions<'_> {
             StoredLifetime::limit_setting(has_user),
         );
         metrics::counter!(names::LIFETIMES_CUT_TOTAL, "application" => application.clone(), "setting" => setting).increment(1);
-        let reported = self.call.service.reported_cuts.lock();
-        if reported
+        let logged_caps = self.call.service.logged_lifetime_caps.lock();
+        if logged_caps
             .unwrap_or_else(PoisonError::into_inner)
             .insert((application, setting))
         {
@@ -135,7 +138,7 @@ impl StoredSessions<'_> {
                 target: LOG_TARGET,
                 application = self.application(),
                 setting,
-                allowed_seconds = lifetime.asked_ms / 1000,
+                allowed_seconds = lifetime.requested_ms / 1000,
                 "the application requested a longer lifetime than the policy allows; raise the setting with `curfew policy set`"
             );
         }

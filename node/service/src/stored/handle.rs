@@ -1,16 +1,16 @@
 //! The context shared by all operations on stored sessions.
 
-use super::draft::{Draft, DraftKey, Present};
-use super::keys_read::KeysRead;
+use super::recent_reads::RecentReads;
+use super::transaction_draft::{ActiveSession, SessionDraft, TransactionDraft};
 use crate::arrival::Arrival;
 use crate::call::ServiceCall;
 use crate::caller::Access;
 use crate::consistency::ReadConsistency;
 use crate::error::{Kind, Problem, problems};
-use crate::node::Service;
-use curfew_crypto::tokens::hash_of_key;
+use crate::service::Service;
+use curfew_crypto::tokens::hash_session_key;
 use curfew_model::codec::APPLICATIONS_LEVEL;
-use curfew_model::command::{AskedLifetime, Command};
+use curfew_model::command::{Command, RequestedLifetime};
 use curfew_model::domain::{SESSION_KEY_MAX_BYTES, Session, StoredLifetime, Timestamp, TokenHash};
 use curfew_state::SessionData;
 use std::cell::RefCell;
@@ -21,13 +21,13 @@ use std::sync::Arc;
 pub struct StoredSessions<'a> {
     pub call: ServiceCall<'a>,
     /// The connection's recent reads, if they can be used to detect late saves.
-    pub read: Option<&'a RefCell<KeysRead>>,
+    pub recent_reads: Option<&'a RefCell<RecentReads>>,
     /// The Redis database number. Writes store it as a label, and reads ignore it.
     pub database: u16,
     /// Overrides the caller's application during an import.
-    pub(super) imported_for: Option<&'a str>,
+    pub(super) import_application: Option<&'a str>,
     /// The pending writes of the current transaction, if any.
-    pub(super) draft: Option<&'a RefCell<Draft>>,
+    pub(super) draft: Option<&'a RefCell<TransactionDraft>>,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -42,12 +42,15 @@ pub enum Lifetime {
 }
 
 impl<'a> ServiceCall<'a> {
-    pub fn stored(self, read: Option<&'a RefCell<KeysRead>>) -> StoredSessions<'a> {
+    pub fn stored_sessions(
+        self,
+        recent_reads: Option<&'a RefCell<RecentReads>>,
+    ) -> StoredSessions<'a> {
         StoredSessions {
             call: self.without_idempotency(),
-            read,
+            recent_reads,
             database: 0,
-            imported_for: None,
+            import_application: None,
             draft: None,
         }
     }
@@ -56,14 +59,15 @@ impl<'a> ServiceCall<'a> {
 impl<'a> StoredSessions<'a> {
     /// Returns the application that owns new sessions.
     pub(super) fn application(self) -> &'a str {
-        self.imported_for.unwrap_or(self.call.caller.application())
+        self.import_application
+            .unwrap_or(self.call.caller.application())
     }
 
     /// Waits until this node has applied every acknowledged write. Transactions do this only once,
     /// at the start.
     pub(super) async fn catch_up(self) -> Result<(), Problem> {
         if self.draft.is_none() {
-            ReadConsistency::Strict.ready(self.call).await?;
+            ReadConsistency::Strict.ensure_readable(self.call).await?;
         }
         Ok(())
     }
@@ -71,111 +75,123 @@ impl<'a> StoredSessions<'a> {
     /// Proposes a command whose outcome is a number.
     pub(super) async fn write(self, command: Command) -> Result<u64, Problem> {
         self.call.catch_up_if_stale().await?;
-        let written = self.call.write(command, None).await?;
-        written.count.ok_or_else(|| problems::surprise("store"))
+        let applied = self.call.write(command, None).await?;
+        applied
+            .count
+            .ok_or_else(|| problems::unexpected_outcome("store"))
     }
 
     /// Proposes a command that a read depends on. Time spent waiting does not count against its
     /// deadline, and it is safe to retry even if the outcome is unknown.
-    pub(super) async fn write_for_a_read(self, command: Command) -> Result<(), Problem> {
-        let write = self.anew(async |store| store.call.write(command, None).await);
+    pub(super) async fn write_before_read(self, command: Command) -> Result<(), Problem> {
+        let write = self.with_fresh_deadline(async |store| store.call.write(command, None).await);
         // Box this rare path to keep the future of every read small.
         match Box::pin(write).await {
             Err(problem) if problem.kind() == Kind::OutcomeUnknown => Err(Problem::new(
                 Kind::NoLeader,
-                format!("{}; retry", problems::cause_in(&problem)),
+                format!("{}; retry", problems::extract_cause(&problem)),
             )),
-            written => written.map(drop),
+            result => result.map(drop),
         }
     }
 
     /// Runs `operation` as if the request had just arrived. Use this only for writes that cannot
     /// overwrite newer application data.
-    pub(super) async fn anew<T>(self, work: impl AsyncFnOnce(StoredSessions<'_>) -> T) -> T {
+    pub(super) async fn with_fresh_deadline<T>(
+        self,
+        operation: impl AsyncFnOnce(StoredSessions<'_>) -> T,
+    ) -> T {
         let arrival = &Arrival::new(self.call.service.clock.boot());
         let call = ServiceCall {
             arrival,
             ..self.call
         };
-        work(StoredSessions { call, ..self }).await
+        operation(StoredSessions { call, ..self }).await
     }
 
     /// Looks up a key's active session in this node's state.
-    pub(super) fn present(self, token: &TokenHash) -> Result<Option<Present>, Problem> {
+    pub(super) fn find_active(self, token: &TokenHash) -> Result<Option<ActiveSession>, Problem> {
         let (now, state) = (self.call.now(), self.call.state());
-        let Some(session) = state.active_by_token(token, now) else {
+        let Some(session) = state.active_session_by_token(token, now) else {
             return Ok(None);
         };
-        let is_own = match self.imported_for {
+        let is_accessible = match self.import_application {
             Some(application) => session.client_id == application,
-            None => self.call.caller.may_act_on(Access::StoredKeys, &session),
+            None => self
+                .call
+                .caller
+                .can_access_session(Access::StoredKeys, &session),
         };
-        if !is_own {
-            return Err(other_application());
+        if !is_accessible {
+            return Err(wrong_application_error());
         }
         let (data, has_user, expires_at) = (
-            state.data(session.rev),
+            state.session_data(session.rev),
             session.user_id.is_some(),
             session.expires_at,
         );
         // A session at its maximum lifetime has no renewal margin to subtract.
         let is_capped = expires_at == state.latest_expiry(&session);
-        let left_ms = |asked_ms| match is_capped {
-            true => expires_at.ms_since(now).min(asked_ms),
+        let remaining_ms = |requested_ms| match is_capped {
+            true => expires_at.ms_since(now).min(requested_ms),
             false => state
-                .stored_lifetime(Some(asked_ms), has_user)
-                .left_ms(expires_at, now),
+                .stored_lifetime(Some(requested_ms), has_user)
+                .remaining_ms(expires_at, now),
         };
-        Ok(Some(Present::new(session, data, now, left_ms)))
+        Ok(Some(ActiveSession::new(session, data, now, remaining_ms)))
     }
 
     /// Runs `operation` on the transaction's entry for a key. Returns `None` outside a transaction.
-    pub(super) fn drafted<T>(
+    pub(super) fn with_draft_entry<T>(
         self,
         token: TokenHash,
-        work: impl FnOnce(&mut DraftKey) -> T,
+        operation: impl FnOnce(&mut SessionDraft) -> T,
     ) -> Result<Option<T>, Problem> {
         let Some(draft) = self.draft else {
             return Ok(None);
         };
-        Ok(Some(work(draft.borrow_mut().key(
+        Ok(Some(operation(draft.borrow_mut().session_entry(
             token,
             self.call.now(),
-            || self.present(&token),
+            || self.find_active(&token),
         )?)))
     }
 
     /// Resets the session's idle timeout. If the use cannot be recorded, the session expires
     /// earlier.
-    pub(super) async fn note_use(self, session: &Arc<Session>) {
+    pub(super) async fn touch(self, session: &Arc<Session>) {
         let _ = self
             .call
             .service
             .actors
-            .seen(session, self.call.now())
+            .touch(session, self.call.now())
             .await;
     }
 
-    pub(super) fn lifetime(self, present: &Present, asked_ms: Option<u64>) -> StoredLifetime {
-        let has_user = present.session.user_id.is_some();
-        self.call.state().stored_lifetime(asked_ms, has_user)
+    pub(super) fn lifetime(
+        self,
+        current: &ActiveSession,
+        requested_ms: Option<u64>,
+    ) -> StoredLifetime {
+        let has_user = current.session.user_id.is_some();
+        self.call.state().stored_lifetime(requested_ms, has_user)
     }
 
     /// Returns the database label for writes, or 0 while a member is too old to store labels.
-    pub(super) fn label(self) -> u16 {
+    pub(super) fn database_label(self) -> u16 {
         match self.call.state().has_level(APPLICATIONS_LEVEL) {
             true => self.database,
             false => 0,
         }
     }
 
-    pub(super) fn asked(self, lifetime: Lifetime) -> AskedLifetime {
+    pub(super) fn resolve_lifetime(self, lifetime: Lifetime) -> RequestedLifetime {
         match lifetime {
-            Lifetime::Keep => AskedLifetime::Keep(()),
-            Lifetime::Policy => AskedLifetime::Any(()),
-            Lifetime::Ms(ms) => AskedLifetime::Ms(ms),
-            Lifetime::Until(moment) => {
-                AskedLifetime::Ms(Timestamp(moment).ms_since(self.call.now()))
+            Lifetime::Keep => RequestedLifetime::Keep(()),
+            Lifetime::Policy => RequestedLifetime::Unspecified(()),
+            Lifetime::Ms(ms) => RequestedLifetime::Ms(ms),
+            Lifetime::Until(expires_at_ms) => {
+                RequestedLifetime::Ms(Timestamp(expires_at_ms).ms_since(self.call.now()))
             }
         }
     }
@@ -183,13 +199,17 @@ impl<'a> StoredSessions<'a> {
 
 impl Service {
     /// Returns `None` if this node lacks the secret that encrypts the key.
-    pub(super) fn key_of(&self, session: &Session, data: &SessionData) -> Option<Vec<u8>> {
+    pub(super) fn decrypt_session_key(
+        &self,
+        session: &Session,
+        data: &SessionData,
+    ) -> Option<Vec<u8>> {
         self.secrets
             .unseal_key(&session.token.0, data.name.as_ref()?)
     }
 }
 
-pub(super) fn other_application() -> Problem {
+pub(super) fn wrong_application_error() -> Problem {
     Problem::new(
         Kind::InsufficientScope,
         "the key belongs to another application; give each application its own key prefix",
@@ -197,18 +217,18 @@ pub(super) fn other_application() -> Problem {
 }
 
 /// Validates a key and returns the hash that its session is indexed by.
-pub(super) fn token_of(key: &[u8]) -> Result<TokenHash, Problem> {
+pub(super) fn hash_key(key: &[u8]) -> Result<TokenHash, Problem> {
     if key.is_empty() || key.len() > SESSION_KEY_MAX_BYTES {
-        return Err(Problem::field(format!(
+        return Err(Problem::invalid_field(format!(
             "the key has {} bytes; a session key must have 1 to {SESSION_KEY_MAX_BYTES}",
             key.len()
         )));
     }
-    Ok(hash_of_key(key))
+    Ok(hash_session_key(key))
 }
 
 /// Builds the error for a command that raced with a change to the key patterns.
-pub(super) fn keys_have_changed() -> Problem {
+pub(super) fn fields_changed_error() -> Problem {
     Problem::new(
         Kind::Overloaded,
         "the application's fields have just changed; no changes were made. Retry",

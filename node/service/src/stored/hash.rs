@@ -1,12 +1,12 @@
 //! Redis hashes. A hash is stored as one value, so the session rules apply to it as a whole.
 
-use super::draft::StoredValue;
-use super::handle::{Lifetime, StoredSessions, token_of};
+use super::handle::{Lifetime, StoredSessions, hash_key};
+use super::transaction_draft::StoredValue;
 use super::write::Condition;
 use crate::error::{Problem, problems};
 use crate::scope::ApiScope;
-use curfew_model::codec::{ATOMIC_UPDATES_LEVEL, PLAIN_KEYS_LEVEL};
-use curfew_model::command::{HashUpdate, PlainChange, Refusal};
+use curfew_model::codec::{ATOMIC_UPDATES_LEVEL, NON_SESSION_KEYS_LEVEL};
+use curfew_model::command::{HashUpdate, NonSessionChange, Rejection};
 use curfew_model::domain::Timestamp;
 use curfew_values::StoredHash;
 
@@ -16,8 +16,8 @@ impl StoredValue {
         StoredHash::has_signature(&self.value)
     }
 
-    fn hash(&self) -> Result<StoredHash<'_>, Problem> {
-        StoredHash::read(&self.value).ok_or_else(Problem::wrong_type)
+    fn decode_hash(&self) -> Result<StoredHash<'_>, Problem> {
+        StoredHash::decode(&self.value).ok_or_else(Problem::wrong_type)
     }
 }
 
@@ -31,14 +31,16 @@ impl StoredSessions<'_> {
         key: &[u8],
         read: impl FnOnce(&StoredHash<'_>) -> T,
     ) -> Result<T, Problem> {
-        let Some(found) = self.get(key).await? else {
+        let Some(stored) = self.get(key).await? else {
             return Ok(read(&StoredHash::default()));
         };
         let mut buffer = Vec::new();
-        let mut hash = found.hash()?;
+        let mut hash = stored.decode_hash()?;
         // Spring deletes a session whose last access is too old, and renewals do not store that field.
-        if let Some((idle_ms, Timestamp(end_ms))) = hash.spring_idle_ms().zip(found.expires_at) {
-            let access_ms = end_ms.saturating_sub(idle_ms).min(found.at.0);
+        if let Some((idle_ms, Timestamp(expires_at_ms))) =
+            hash.spring_idle_ms().zip(stored.expires_at)
+        {
+            let access_ms = expires_at_ms.saturating_sub(idle_ms).min(stored.read_at.0);
             hash.advance_spring_access(access_ms, &mut buffer);
         }
         Ok(read(&hash))
@@ -49,21 +51,21 @@ impl StoredSessions<'_> {
     /// # Errors
     /// Same as [`Self::atomically`], or if the key holds a string or a field cannot be incremented.
     pub async fn update_hash(self, key: &[u8], update: HashUpdate) -> Result<i64, Problem> {
-        self.call.caller.need(ApiScope::SessionsWrite)?;
-        self.must_know_hashes()?;
+        self.call.caller.require_scope(ApiScope::SessionsWrite)?;
+        self.ensure_hashes_supported()?;
         // `apply` updates a non-session hash, so concurrent updates never conflict. A session needs a
         // transaction, because the node must find the user in the updated value.
         let has_level = self.call.state().has_level(ATOMIC_UPDATES_LEVEL);
         if has_level
             && self.draft.is_none()
-            && let Some(plain) = self.plain_key(key).await?
+            && let Some(non_session_key) = self.resolve_non_session_key(key).await?
         {
             return self
-                .change_plain(plain, PlainChange::UpdateHash(update))
+                .update_non_session(non_session_key, NonSessionChange::UpdateHash(update))
                 .await;
         }
-        let updated = self.atomically(async |store| store.rewrite_hash(key, &update).await);
-        let (result, is_late) = updated.await?;
+        let transaction = self.atomically(async |store| store.rewrite_hash(key, &update).await);
+        let (result, is_late) = transaction.await?;
         if is_late {
             self.report_late_write(key, None);
         }
@@ -72,12 +74,12 @@ impl StoredSessions<'_> {
 
     /// Returns the command's result, and whether it was dropped as a late save.
     async fn rewrite_hash(self, key: &[u8], update: &HashUpdate) -> Result<(i64, bool), Problem> {
-        let found = self.value_to_change(key).await?;
-        let old = found.as_ref().map(|found| &*found.value);
+        let stored = self.read_for_update(key).await?;
+        let old = stored.as_ref().map(|stored| &*stored.value);
         let (new, result) = update
-            .applied_to(old)
-            .map_err(|fault| problems::refused(Refusal::BadValue(fault)))?;
-        let spring_idle_ms = |value: &[u8]| StoredHash::read(value)?.spring_idle_ms();
+            .apply_to(old)
+            .map_err(|error| problems::from_rejection(Rejection::BadValue(error)))?;
+        let spring_idle_ms = |value: &[u8]| StoredHash::decode(value)?.spring_idle_ms();
         if let HashUpdate::Set(pairs) = update {
             let set = StoredHash(
                 pairs
@@ -86,10 +88,10 @@ impl StoredSessions<'_> {
                     .collect(),
             );
             // The session has ended, and a hash with only these fields would fail every Spring request.
-            let is_late = old.is_none() && set.is_spring_change() && !self.is_plain(key);
+            let is_late = old.is_none() && set.is_spring_update() && !self.is_non_session_key(key);
             // The next command renews the session, so the access time does not need to be stored.
             let is_renewal =
-                set.only_spring_access_ms().is_some() && old.and_then(spring_idle_ms).is_some();
+                set.spring_touch_time_ms().is_some() && old.and_then(spring_idle_ms).is_some();
             if is_late || is_renewal {
                 return Ok((result, is_late));
             }
@@ -106,24 +108,29 @@ impl StoredSessions<'_> {
         Ok((result, false))
     }
 
-    pub(super) fn must_know_hashes(self) -> Result<(), Problem> {
-        let why = "a member runs an earlier release, which cannot read a hash; finish the upgrade";
-        let has_level = self.call.state().has_level(PLAIN_KEYS_LEVEL);
-        has_level.then_some(()).ok_or_else(|| Problem::field(why))
+    pub(super) fn ensure_hashes_supported(self) -> Result<(), Problem> {
+        let detail =
+            "a member runs an earlier release, which cannot read a hash; finish the upgrade";
+        let has_level = self.call.state().has_level(NON_SESSION_KEYS_LEVEL);
+        has_level
+            .then_some(())
+            .ok_or_else(|| Problem::invalid_field(detail))
     }
 
     /// Reads a value inside a transaction. The read is not recorded, so it cannot make a late save
     /// look like a new login.
-    async fn value_to_change(self, key: &[u8]) -> Result<Option<StoredValue>, Problem> {
-        if let Some(plain) = self.plain_key(key).await? {
-            return self.plain_value(plain);
+    async fn read_for_update(self, key: &[u8]) -> Result<Option<StoredValue>, Problem> {
+        if let Some(non_session_key) = self.resolve_non_session_key(key).await? {
+            return self.non_session_value(non_session_key);
         }
-        let token = token_of(key)?;
-        self.reread_if_due(key, &token).await?;
-        let found = self.drafted(token, |it| (it.kept().cloned(), it.value()))?;
-        let (kept, value) = found.unwrap_or_default();
-        if let Some(kept) = kept {
-            self.note_use(&kept.session).await;
+        let token = hash_key(key)?;
+        self.reindex_if_needed(key, &token).await?;
+        let found = self.with_draft_entry(token, |entry| {
+            (entry.retained_session().cloned(), entry.value())
+        })?;
+        let (current, value) = found.unwrap_or_default();
+        if let Some(current) = current {
+            self.touch(&current.session).await;
         }
         Ok(value)
     }

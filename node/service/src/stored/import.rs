@@ -2,23 +2,23 @@
 //! overwrites what an application has written to Curfew, and never restores a session that has
 //! ended in Curfew.
 
-use super::draft::Present;
-use super::handle::{StoredSessions, token_of};
-use super::list::PLAIN_CURSOR;
-use super::plain::PlainKey;
-use crate::audit::open;
+use super::handle::{StoredSessions, hash_key};
+use super::list::NON_SESSION_CURSOR_BASE;
+use super::non_session::NonSessionKey;
+use super::transaction_draft::ActiveSession;
+use crate::audit::redact_credential;
 use crate::call::ServiceCall;
 use crate::error::{Kind, Problem};
 use crate::scope::ApiScope;
-use curfew_crypto::tokens::hash_of_key;
+use curfew_crypto::tokens::hash_session_key;
 use curfew_model::codec::APPLICATIONS_LEVEL;
 use curfew_model::command::{
-    AskedLifetime, Command, OpenImport, PlainChange, PutCondition, RemoveCondition,
+    Command, NonSessionChange, OpenImport, PutCondition, RemoveCondition, RequestedLifetime,
 };
 use curfew_model::domain::{
-    Blob, ImportOrigin, LogIndex, RevocationScope, Timestamp, TokenHash, plain_slot,
+    Blob, ImportOrigin, LogIndex, RevocationScope, Timestamp, TokenHash, non_session_slot,
 };
-use curfew_values::{Reading, StoredHash};
+use curfew_values::{ParseStatus, StoredHash};
 use futures::{StreamExt as _, stream};
 use std::collections::HashSet;
 
@@ -26,9 +26,9 @@ use std::collections::HashSet;
 const REVOCATIONS_MAX: usize = 100_000;
 /// How much earlier a session may expire here than in the source, to allow for transfer time.
 const TOLERANCE_MS: u64 = 1_000;
-const AT_ONCE: usize = 256;
+const CONCURRENT_WRITES_MAX: usize = 256;
 
-const PAGE_MAX: usize = 1_000;
+const PAGE_KEYS_MAX: usize = 1_000;
 
 /// Settings shared by all requests of an import run.
 pub struct ImportRun {
@@ -40,7 +40,7 @@ pub struct ImportRun {
     /// The Redis database to label the sessions with.
     pub database: u16,
     /// Whether to ignore logouts recorded since an earlier import.
-    pub anew: bool,
+    pub start_over: bool,
 }
 
 /// A page of previously imported keys.
@@ -49,7 +49,7 @@ pub struct ImportedKeys {
     /// Keys that should still exist in the source, unless the user logged out there.
     pub tokens: Vec<TokenHash>,
     /// The number of keys imported from other sources.
-    pub of_other_sources: u64,
+    pub other_source_count: u64,
     /// The cursor for the next page.
     pub next: Option<LogIndex>,
 }
@@ -63,7 +63,7 @@ pub struct ImportedValue {
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Imported {
+pub enum ImportOutcome {
     Stored,
     /// The same value was already stored.
     Unchanged,
@@ -77,7 +77,7 @@ pub enum Imported {
 
 #[derive(Default)]
 struct RevokedUsers {
-    everybody: bool,
+    all_users: bool,
     users: HashSet<String>,
 }
 
@@ -92,37 +92,46 @@ impl<'a> ServiceCall<'a> {
         run: &'a ImportRun,
         sessions: &[ImportedValue],
         removed: &[TokenHash],
-    ) -> Result<(Vec<Result<Imported, Problem>>, u64), Problem> {
+    ) -> Result<(Vec<Result<ImportOutcome, Problem>>, u64), Problem> {
         let (application, read_after) = (run.application.as_str(), run.read_after);
-        self.audit
-            .selects(Some(format!("application {}", open(application))), None);
-        self.caller.need(ApiScope::AdminWrite)?;
+        self.audit.set_target(
+            Some(format!("application {}", redact_credential(application))),
+            None,
+        );
+        self.caller.require_scope(ApiScope::AdminWrite)?;
         let store = StoredSessions {
-            imported_for: Some(application),
+            import_application: Some(application),
             database: run.database,
-            ..self.stored(None)
+            ..self.stored_sessions(None)
         };
         store.open_import(run).await?;
-        let revoked = store.revoked_after(read_after).await?;
-        let imports = sessions.iter().map(|new| store.import(&revoked, run, new));
-        let mut imported: Vec<_> = stream::iter(imports).buffered(AT_ONCE).collect().await;
+        let revoked = store.users_revoked_after(read_after).await?;
+        let imports = sessions
+            .iter()
+            .map(|incoming| store.import(&revoked, run, incoming));
+        let mut outcomes: Vec<_> = stream::iter(imports)
+            .buffered(CONCURRENT_WRITES_MAX)
+            .collect()
+            .await;
         // A revocation may have arrived between the first check and the write.
-        let revoked = store.revoked_after(read_after).await?;
-        for (new, result) in sessions.iter().zip(&mut imported) {
-            if matches!(result, Ok(Imported::Stored)) && store.is_covered(&revoked, new) {
-                let ended = store.remove_imported(hash_of_key(&new.key)).await;
-                *result = ended.map(|_| Imported::Revoked);
+        let revoked = store.users_revoked_after(read_after).await?;
+        for (incoming, result) in sessions.iter().zip(&mut outcomes) {
+            if matches!(result, Ok(ImportOutcome::Stored))
+                && store.is_user_revoked(&revoked, incoming)
+            {
+                let removal = store.remove_imported(hash_session_key(&incoming.key)).await;
+                *result = removal.map(|_| ImportOutcome::Revoked);
             }
         }
         if !removed.is_empty() {
             // Another node may have just imported one of these keys (G10).
             self.catch_up().await?;
         }
-        let mut ended = 0;
+        let mut removed_count = 0;
         for token in removed {
-            ended += store.remove_imported(*token).await?;
+            removed_count += store.remove_imported(*token).await?;
         }
-        Ok((imported, ended))
+        Ok((outcomes, removed_count))
     }
 
     /// Returns a page of an application's imported keys, so that a later run can check them against
@@ -136,40 +145,50 @@ impl<'a> ServiceCall<'a> {
         source: &str,
         from: LogIndex,
     ) -> Result<ImportedKeys, Problem> {
-        self.caller.need(ApiScope::AdminWrite)?;
+        self.caller.require_scope(ApiScope::AdminWrite)?;
         self.catch_up().await?;
         let (source, now) = (source_hash(source), self.now());
         let store = StoredSessions {
-            imported_for: Some(application),
-            ..self.stored(None)
+            import_application: Some(application),
+            ..self.stored_sessions(None)
         };
-        if let Some(from) = from.checked_sub(PLAIN_CURSOR) {
-            let (page, next) = store.plain_page(from, PAGE_MAX);
-            let imported = page
-                .iter()
-                .filter(|it| it.content.origin.is_some_and(|it| it.source == source));
+        if let Some(from) = from.checked_sub(NON_SESSION_CURSOR_BASE) {
+            let (page, next) = store.non_session_page(from, PAGE_KEYS_MAX);
+            let imported = page.iter().filter(|value| {
+                value
+                    .content
+                    .origin
+                    .is_some_and(|origin| origin.source == source)
+            });
             return Ok(ImportedKeys {
-                tokens: imported.map(|it| it.token).collect(),
-                of_other_sources: 0,
-                next: next.map(|next| PLAIN_CURSOR + next),
+                tokens: imported.map(|value| value.token).collect(),
+                other_source_count: 0,
+                next: next.map(|next| NON_SESSION_CURSOR_BASE + next),
             });
         }
-        let (page, next) =
-            self.state()
-                .stored_page(|it| it.client_id == application, now, from, PAGE_MAX);
+        let (page, next) = self.state().stored_sessions_page(
+            |session| session.client_id == application,
+            now,
+            from,
+            PAGE_KEYS_MAX,
+        );
         let mut keys = ImportedKeys {
-            next: next.or_else(|| store.has_plain_values().then_some(PLAIN_CURSOR)),
+            next: next.or_else(|| {
+                store
+                    .has_non_session_values()
+                    .then_some(NON_SESSION_CURSOR_BASE)
+            }),
             ..ImportedKeys::default()
         };
         for (session, data) in page
             .iter()
-            .filter(|(_, it)| it.is_imported || it.origin.is_some())
+            .filter(|(_, data)| data.is_imported || data.origin.is_some())
         {
             match data.origin.filter(|origin| origin.source == source) {
                 // The session was renewed in Curfew but has expired in the source.
                 Some(origin) if origin.expires_at.is_some_and(|at| at <= now) => {}
                 Some(_) => keys.tokens.push(session.token),
-                None => keys.of_other_sources += 1,
+                None => keys.other_source_count += 1,
             }
         }
         Ok(keys)
@@ -177,30 +196,36 @@ impl<'a> ServiceCall<'a> {
 }
 
 fn source_hash(source: &str) -> u64 {
-    let TokenHash(hash) = hash_of_key(source.as_bytes());
+    let TokenHash(hash) = hash_session_key(source.as_bytes());
     u64::from_be_bytes(*hash.first_chunk().expect("a hash has 32 bytes"))
 }
 
 impl StoredSessions<'_> {
     /// Tells the cluster to start recording logouts, if every member supports it.
     async fn open_import(self, run: &ImportRun) -> Result<(), Problem> {
-        let (anew, has_source) = (run.anew, run.source.is_some());
+        let (restart, has_source) = (run.start_over, run.source.is_some());
         let (application, now) = (self.application().to_owned(), self.call.now());
         let must_open = {
             let state = self.call.state();
             state.has_level(APPLICATIONS_LEVEL)
-                && (anew || state.must_open_import(&application, has_source, now))
+                && (restart || state.must_open_import(&application, has_source, now))
         };
         if must_open {
             self.call
-                .write(Command::OpenImport(OpenImport { application, anew }), None)
+                .write(
+                    Command::OpenImport(OpenImport {
+                        application,
+                        restart,
+                    }),
+                    None,
+                )
                 .await?;
         }
         Ok(())
     }
 
     /// Catches up, then returns the users revoked after a log index.
-    async fn revoked_after(self, after: Option<LogIndex>) -> Result<RevokedUsers, Problem> {
+    async fn users_revoked_after(self, after: Option<LogIndex>) -> Result<RevokedUsers, Problem> {
         let mut revoked = RevokedUsers::default();
         let Some(after) = after else {
             return Ok(revoked);
@@ -209,47 +234,58 @@ impl StoredSessions<'_> {
         let state = self.call.state();
         let entries = state.revocations_after(after, LogIndex::MAX, REVOCATIONS_MAX);
         if after < state.revocations_floor() || entries.len() == REVOCATIONS_MAX {
-            let what = "the cluster has forgotten some revocations after read_after; read the sessions again, with a new position";
-            return Err(Problem::new(Kind::Conflict, what));
+            let detail = "the cluster has forgotten some revocations after read_after; read the sessions again, with a new position";
+            return Err(Problem::new(Kind::Conflict, detail));
         }
         for revocation in entries.iter().flat_map(|entry| &entry.revocations) {
             match &revocation.scope {
-                RevocationScope::User(it) => drop(revoked.users.insert(it.user_id.clone())),
-                RevocationScope::All(_) => revoked.everybody = true,
+                RevocationScope::User(scope) => drop(revoked.users.insert(scope.user_id.clone())),
+                RevocationScope::All(_) => revoked.all_users = true,
                 _ => {}
             }
         }
         Ok(revoked)
     }
 
-    fn is_covered(self, revoked: &RevokedUsers, new: &ImportedValue) -> bool {
-        let user = || self.reader().inspect(&new.key, &new.value).ok()?.user;
-        let is_revoked = revoked.everybody
+    fn is_user_revoked(self, revoked: &RevokedUsers, incoming: &ImportedValue) -> bool {
+        let user = || {
+            self.reader()
+                .inspect(&incoming.key, &incoming.value)
+                .ok()?
+                .user
+        };
+        let is_revoked = revoked.all_users
             || !revoked.users.is_empty()
                 && user().is_some_and(|user| revoked.users.contains(&user));
-        is_revoked && !self.is_plain(&new.key)
+        is_revoked && !self.is_non_session_key(&incoming.key)
     }
 
     async fn import(
         self,
         revoked: &RevokedUsers,
         run: &ImportRun,
-        new: &ImportedValue,
-    ) -> Result<Imported, Problem> {
-        let token = token_of(&new.key)?;
-        self.must_fit(&new.value)?;
-        if StoredHash::has_signature(&new.value) {
-            self.must_know_hashes()?;
+        incoming: &ImportedValue,
+    ) -> Result<ImportOutcome, Problem> {
+        let token = hash_key(&incoming.key)?;
+        self.check_value_size(&incoming.value)?;
+        if StoredHash::has_signature(&incoming.value) {
+            self.ensure_hashes_supported()?;
         }
-        if let Some(plain) = self.plain_key(&new.key).await? {
+        if let Some(non_session_key) = self.resolve_non_session_key(&incoming.key).await? {
             return self
-                .anew(async |store| store.import_plain(plain, run, new).await)
+                .with_fresh_deadline(async |store| {
+                    store
+                        .import_non_session(non_session_key, run, incoming)
+                        .await
+                })
                 .await;
         }
-        if self.is_covered(revoked, new) {
-            return Ok(Imported::Revoked);
+        if self.is_user_revoked(revoked, incoming) {
+            return Ok(ImportOutcome::Revoked);
         }
-        let mut lifetime = new.ttl_ms.map_or(AskedLifetime::Any(()), AskedLifetime::Ms);
+        let mut lifetime = incoming
+            .ttl_ms
+            .map_or(RequestedLifetime::Unspecified(()), RequestedLifetime::Ms);
         let has_level = self.call.state().has_level(APPLICATIONS_LEVEL);
         let origin = run
             .source
@@ -257,133 +293,146 @@ impl StoredSessions<'_> {
             .filter(|_| has_level)
             .map(|source| ImportOrigin {
                 source: source_hash(source),
-                expires_at: new.ttl_ms.map(|ms| self.call.now().plus_ms(ms)),
+                expires_at: incoming.ttl_ms.map(|ms| self.call.now().plus_ms(ms)),
             });
-        let mut result = Imported::Stored;
-        match self.present(&token)? {
-            Some(present) if !present.is_imported && self.was_logged_out(&present, new) => {
+        let mut result = ImportOutcome::Stored;
+        match self.find_active(&token)? {
+            Some(current) if !current.is_imported && self.was_logged_out(&current, incoming) => {
                 self.remove_imported(token).await?;
-                return Ok(Imported::Ended);
+                return Ok(ImportOutcome::Ended);
             }
-            Some(present) if !present.is_imported => return Ok(Imported::Changed),
-            Some(present) if present.has_value(&new.value) => {
-                result = Imported::Unchanged;
-                if !new
+            Some(current) if !current.is_imported => return Ok(ImportOutcome::Changed),
+            Some(current) if current.has_value(&incoming.value) => {
+                result = ImportOutcome::Unchanged;
+                if !incoming
                     .ttl_ms
-                    .is_some_and(|ttl_ms| self.ends_early(&present, ttl_ms))
+                    .is_some_and(|ttl_ms| self.expires_before_source(&current, ttl_ms))
                 {
-                    if !is_outdated(present.origin, origin, self.call.now()) {
+                    if !is_origin_outdated(current.origin, origin, self.call.now()) {
                         return Ok(result);
                     }
-                    lifetime = AskedLifetime::Keep(());
+                    lifetime = RequestedLifetime::Keep(());
                 }
             }
-            None if self.has_ended_here(token) => return Ok(Imported::Ended),
+            None if self.has_ended_in_cluster(token) => return Ok(ImportOutcome::Ended),
             _ => {}
         }
-        let command = async || {
+        let build_command = async || {
             let mut put = self
                 .store_command(
                     token,
-                    &new.key,
-                    &new.value,
+                    &incoming.key,
+                    &incoming.value,
                     lifetime,
                     PutCondition::Import(()),
                 )
                 .await?;
-            put.facts.origin = origin;
+            put.metadata.origin = origin;
             // Without a source, the caller's `read_after` determines which revocations apply.
             if has_level && origin.is_none() {
-                put.facts.read_after = run.read_after.unwrap_or(LogIndex::MAX);
+                put.metadata.read_after = run.read_after.unwrap_or(LogIndex::MAX);
             }
             Ok(put)
         };
         Ok(
-            match self.anew(async |store| store.store(command).await).await? {
+            match self
+                .with_fresh_deadline(async |store| store.store(build_command).await)
+                .await?
+            {
                 1.. => result,
-                0 => match self.present(&token)? {
-                    Some(present) if !present.is_imported => Imported::Changed,
-                    _ if self.has_ended_here(token) => Imported::Ended,
-                    _ => Imported::Revoked,
+                0 => match self.find_active(&token)? {
+                    Some(current) if !current.is_imported => ImportOutcome::Changed,
+                    _ if self.has_ended_in_cluster(token) => ImportOutcome::Ended,
+                    _ => ImportOutcome::Revoked,
                 },
             },
         )
     }
 
-    async fn import_plain(
+    async fn import_non_session(
         self,
-        key: PlainKey<'_>,
+        key: NonSessionKey<'_>,
         run: &ImportRun,
-        new: &ImportedValue,
-    ) -> Result<Imported, Problem> {
+        incoming: &ImportedValue,
+    ) -> Result<ImportOutcome, Problem> {
         let origin = ImportOrigin {
             source: run.source.as_deref().map_or(0, source_hash),
-            expires_at: new.ttl_ms.map(|ms| self.call.now().plus_ms(ms)),
+            expires_at: incoming.ttl_ms.map(|ms| self.call.now().plus_ms(ms)),
         };
-        let old = self.plain_value(key)?;
-        let change = PlainChange::Import((Blob(new.value.as_slice().into()), origin));
-        Ok(match (self.change_plain(key, change).await?, old) {
-            (0, None) => Imported::Ended,
-            (0, Some(_)) => Imported::Changed,
-            (_, Some(old)) if old.value == new.value => Imported::Unchanged,
-            _ => Imported::Stored,
+        let old = self.non_session_value(key)?;
+        let change = NonSessionChange::Import((Blob(incoming.value.as_slice().into()), origin));
+        Ok(match (self.update_non_session(key, change).await?, old) {
+            (0, None) => ImportOutcome::Ended,
+            (0, Some(_)) => ImportOutcome::Changed,
+            (_, Some(old)) if old.value == incoming.value => ImportOutcome::Unchanged,
+            _ => ImportOutcome::Stored,
         })
     }
 
     /// Whether the source's value no longer identifies the user that the session was imported with.
-    fn was_logged_out(self, present: &Present, new: &ImportedValue) -> bool {
-        let user = &present.session.user_id;
-        present.origin.is_some()
+    fn was_logged_out(self, current: &ActiveSession, incoming: &ImportedValue) -> bool {
+        let user = &current.session.user_id;
+        current.origin.is_some()
             && user.is_some()
-            && (self.reader().inspect(&new.key, &new.value))
-                .is_ok_and(|it| it.reading == Reading::Read && it.user != *user)
+            && (self.reader().inspect(&incoming.key, &incoming.value)).is_ok_and(|inspection| {
+                inspection.status == ParseStatus::Parsed && inspection.user != *user
+            })
     }
 
-    fn has_ended_here(self, token: TokenHash) -> bool {
+    fn has_ended_in_cluster(self, token: TokenHash) -> bool {
         let (state, application) = (self.call.state(), self.application());
-        state.has_ended_for_import(&token, application) || state.is_key_excluded(application, token)
+        state.tombstone_blocks_import(&token, application)
+            || state.is_key_excluded(application, token)
     }
 
     /// Removes an imported key and returns the number removed. A session with no known source is
     /// retained if an application has modified it.
     async fn remove_imported(self, token: TokenHash) -> Result<u64, Problem> {
-        let Some(present) = self
-            .present(&token)?
-            .filter(|it| it.is_imported || it.origin.is_some())
+        let Some(current) = self
+            .find_active(&token)?
+            .filter(|current| current.is_imported || current.origin.is_some())
         else {
-            let (slot, now) = (plain_slot(self.application(), &token), self.call.now());
-            if self.call.state().plain_value(&slot, now).is_none() {
+            let (slot, now) = (
+                non_session_slot(self.application(), &token),
+                self.call.now(),
+            );
+            if self.call.state().non_session_value(&slot, now).is_none() {
                 return Ok(0);
             }
-            let delete = self.plain_deletion(token, PlainChange::DeleteImported(()));
+            let delete =
+                self.build_non_session_deletion(token, NonSessionChange::DeleteImported(()));
             return self
-                .anew(async |store| store.write(Command::WritePlain(delete)).await)
+                .with_fresh_deadline(async |store| store.write(Command::WritePlain(delete)).await)
                 .await;
         };
-        let end = self.end_command(&present.session, RemoveCondition::Imported(()));
-        self.anew(async |store| store.write(Command::EndStoredSession(end)).await)
+        let end = self.remove_command(&current.session, RemoveCondition::Imported(()));
+        self.with_fresh_deadline(async |store| store.write(Command::EndStoredSession(end)).await)
             .await
     }
 
     /// Whether a session would expire earlier here than in the source. An import never shortens a
     /// lifetime, because the session may have been renewed here.
-    fn ends_early(self, present: &Present, ttl_ms: u64) -> bool {
-        let lifetime = self.lifetime(present, Some(ttl_ms));
-        let expires_at = present.session.expires_at.plus_ms(TOLERANCE_MS);
-        expires_at < self.call.now().plus_ms(lifetime.asked_ms)
+    fn expires_before_source(self, current: &ActiveSession, ttl_ms: u64) -> bool {
+        let lifetime = self.lifetime(current, Some(ttl_ms));
+        let expires_at = current.session.expires_at.plus_ms(TOLERANCE_MS);
+        expires_at < self.call.now().plus_ms(lifetime.requested_ms)
     }
 }
 
 /// Whether the source has changed, or has extended the session's lifetime by more than 10%.
-fn is_outdated(known: Option<ImportOrigin>, new: Option<ImportOrigin>, now: Timestamp) -> bool {
-    let (Some(known), Some(new)) = (known, new) else {
+fn is_origin_outdated(
+    stored: Option<ImportOrigin>,
+    new: Option<ImportOrigin>,
+    now: Timestamp,
+) -> bool {
+    let (Some(stored), Some(new)) = (stored, new) else {
         return new.is_some();
     };
     let is_renewed = |old: Timestamp, new: Timestamp| {
         new.ms_since(old) > TOLERANCE_MS.max(new.ms_since(now) / 10)
     };
-    known.source != new.source
-        || known
+    stored.source != new.source
+        || stored
             .expires_at
             .is_some_and(|old| new.expires_at.is_none_or(|new| is_renewed(old, new)))
 }

@@ -1,23 +1,25 @@
 //! Lists, counts, and revokes all of an application's stored sessions.
 
 use super::handle::StoredSessions;
-use super::move_keys::secret_lacking;
-use crate::actors::Audited;
-use crate::audit::open;
+use super::key_conversion::missing_secret_error;
+use crate::actors::AuditKind;
+use crate::audit::redact_credential;
 use crate::caller::Access;
 use crate::error::{Kind, Problem};
 use crate::scope::ApiScope;
-use crate::write::in_part;
-use curfew_consensus::propose::NotDone;
-use curfew_model::command::{Command, LISTED_MAX, PlainChange, Selector, StoredWrite, Transaction};
+use crate::write::partial_write_error;
+use curfew_consensus::propose::NotApplied;
+use curfew_model::command::{
+    Command, LISTED_SESSIONS_MAX, NonSessionChange, Selector, StoredWrite, Transaction,
+};
 use curfew_model::domain::{LogIndex, Session};
-use curfew_state::{PlainValue, SessionData};
+use curfew_state::{NonSessionValue, SessionData};
 use curfew_values::StoredHash;
 use std::sync::Arc;
 
 /// Cursors at or above this value refer to non-session keys. JavaScript can still represent them
 /// exactly.
-pub(super) const PLAIN_CURSOR: u64 = 1 << 52;
+pub(super) const NON_SESSION_CURSOR_BASE: u64 = 1 << 52;
 
 pub struct ListedKey {
     pub key: Vec<u8>,
@@ -31,24 +33,24 @@ impl StoredSessions<'_> {
     /// # Errors
     /// If a quorum does not respond, or this node cannot decrypt a key.
     pub async fn keys(self, cursor: u64, count: usize) -> Result<(Vec<ListedKey>, u64), Problem> {
-        self.call.caller.need(ApiScope::SessionsRead)?;
+        self.call.caller.require_scope(ApiScope::SessionsRead)?;
         if cursor == 0 {
             self.catch_up().await?;
         } else {
             // Let other requests on this thread run.
             tokio::task::yield_now().await;
-            self.call.service.must_be_fresh()?;
+            self.call.service.ensure_fresh()?;
         }
-        if let Some(from) = cursor.checked_sub(PLAIN_CURSOR) {
-            return self.plain_keys(from, count);
+        if let Some(from) = cursor.checked_sub(NON_SESSION_CURSOR_BASE) {
+            return self.list_non_session_keys(from, count);
         }
-        let (found, next) = self.page(cursor, count, None);
+        let (page, next) = self.session_page(cursor, count, None);
         let keys =
-            found.iter().map(|(session, data)| {
-                let key = self.call.service.key_of(session, data);
+            page.iter().map(|(session, data)| {
+                let key = self.call.service.decrypt_session_key(session, data);
                 let is_hash = StoredHash::has_signature(&data.data.0);
                 key.map(|key| ListedKey { key, is_hash }).ok_or_else(|| {
-                Problem::new(Kind::SecretLacking, format!(
+                Problem::new(Kind::ClusterSecretMissing, format!(
                     "the key of session {} is encrypted under a cluster secret that this node \
                      lacks, so the list would be incomplete; add that secret to the nodes and run \
                      `curfew secret rewrap`",
@@ -56,32 +58,47 @@ impl StoredSessions<'_> {
                 ))
             })
             });
-        let next = next.or_else(|| self.has_plain_values().then_some(PLAIN_CURSOR));
+        let next = next.or_else(|| {
+            self.has_non_session_values()
+                .then_some(NON_SESSION_CURSOR_BASE)
+        });
         Ok((keys.collect::<Result<_, _>>()?, next.unwrap_or(0)))
     }
 
-    fn plain_keys(self, from: u64, count: usize) -> Result<(Vec<ListedKey>, u64), Problem> {
-        let (found, next) = self.plain_page(from, count);
-        let keys = found.iter().map(|it| {
+    fn list_non_session_keys(
+        self,
+        from: u64,
+        count: usize,
+    ) -> Result<(Vec<ListedKey>, u64), Problem> {
+        let (page, next) = self.non_session_page(from, count);
+        let keys = page.iter().map(|value| {
             let key = self
                 .call
                 .service
-                .plain_key_of(it)
-                .ok_or_else(secret_lacking)?;
-            let is_hash = StoredHash::has_signature(&it.content.value.0);
+                .decrypt_non_session_key(value)
+                .ok_or_else(missing_secret_error)?;
+            let is_hash = StoredHash::has_signature(&value.content.value.0);
             Ok(ListedKey { key, is_hash })
         });
         let keys = keys.collect::<Result<_, Problem>>()?;
-        Ok((keys, next.map_or(0, |next| PLAIN_CURSOR + next)))
+        Ok((keys, next.map_or(0, |next| NON_SESSION_CURSOR_BASE + next)))
     }
 
-    pub(super) fn has_plain_values(self) -> bool {
-        self.call.state().plain_in(self.application()).values > 0
+    pub(super) fn has_non_session_values(self) -> bool {
+        self.call
+            .state()
+            .non_session_counts(self.application())
+            .values
+            > 0
     }
 
-    pub(super) fn plain_page(self, from: u64, count: usize) -> (Vec<Arc<PlainValue>>, Option<u64>) {
+    pub(super) fn non_session_page(
+        self,
+        from: u64,
+        count: usize,
+    ) -> (Vec<Arc<NonSessionValue>>, Option<u64>) {
         let now = self.call.now();
-        (self.call.state()).plain_page(self.application(), now, from, count)
+        (self.call.state()).scan_non_session_values(self.application(), now, from, count)
     }
 
     /// Returns the number of keys.
@@ -89,21 +106,25 @@ impl StoredSessions<'_> {
     /// # Errors
     /// If a quorum does not respond.
     pub async fn count(self) -> Result<u64, Problem> {
-        self.call.caller.need(ApiScope::SessionsRead)?;
+        self.call.caller.require_scope(ApiScope::SessionsRead)?;
         self.catch_up().await?;
-        let is_own = |application: &str| {
+        let is_accessible = |application: &str| {
             self.call
                 .caller
-                .reaches(Access::StoredKeys, application, &[])
+                .can_access(Access::StoredKeys, application, &[])
         };
         let (now, state) = (self.call.now(), self.call.state());
-        Ok(state.count_stored(is_own, now) + state.count_plain(self.application(), now))
+        Ok(state.count_stored_sessions(is_accessible, now)
+            + state.count_non_session_values(self.application(), now))
     }
 
     /// Counts the keys that never expire, using this node's state.
     #[must_use]
     pub fn count_permanent(self) -> u64 {
-        self.call.state().plain_in(self.application()).permanent
+        self.call
+            .state()
+            .non_session_counts(self.application())
+            .permanent
     }
 
     /// Deletes anonymous sessions. User sessions and non-session keys are deleted only if the
@@ -112,91 +133,97 @@ impl StoredSessions<'_> {
     ///
     /// # Errors
     /// If no leader responds.
-    pub async fn clear(self, is_labelled: bool) -> Result<(), Problem> {
+    pub async fn clear(self, selected_database_only: bool) -> Result<(), Problem> {
         let call = self.call;
-        call.caller.need(ApiScope::SessionsRevoke)?;
+        call.caller.require_scope(ApiScope::SessionsRevoke)?;
         if let Some(draft) = self.draft {
             return Err(draft
                 .borrow_mut()
-                .refuse("a transaction after WATCH cannot revoke all sessions".to_owned()));
+                .reject("a transaction after WATCH cannot revoke all sessions".to_owned()));
         }
-        call.audit.begin(Audited::Change, call.caller);
-        call.audit.selects(
-            Some(format!("application {}", open(self.application()))),
+        call.audit.begin(AuditKind::Change, call.caller);
+        call.audit.set_target(
+            Some(format!(
+                "application {}",
+                redact_credential(self.application())
+            )),
             None,
         );
         self.catch_up().await?;
         if call.arrival.is_late(call.service.clock.boot()) {
-            return Err(NotDone::TooOld.into());
+            return Err(NotApplied::TooOld.into());
         }
-        let mut ended = 0;
-        let label = is_labelled.then(|| self.label());
-        self.clear_upto(call.service.cluster.applied(), label, &mut ended)
+        let mut removed = 0;
+        let label = selected_database_only.then(|| self.database_label());
+        self.clear_up_to(call.service.cluster.last_applied(), label, &mut removed)
             .await
-            .map_err(|problem| match ended {
+            .map_err(|problem| match removed {
                 0 => problem,
-                _ => in_part("only some sessions were revoked", &problem),
+                _ => partial_write_error("only some sessions were revoked", &problem),
             })
     }
 
-    async fn clear_upto(
+    async fn clear_up_to(
         self,
         last: LogIndex,
         label: Option<u16>,
-        ended: &mut u64,
+        removed: &mut u64,
     ) -> Result<(), Problem> {
         let mut cursor = 0;
         while cursor <= last {
-            let (found, next) = self.page(cursor, LISTED_MAX, label);
+            let (page, next) = self.session_page(cursor, LISTED_SESSIONS_MAX, label);
             let revs = |has_user: bool| -> Vec<LogIndex> {
-                let sessions = found.iter().map(|(session, _)| session);
-                let wanted =
-                    sessions.filter(|it| it.rev <= last && it.user_id.is_some() == has_user);
-                wanted.map(|session| session.rev).collect()
+                let sessions = page.iter().map(|(session, _)| session);
+                let matches = sessions
+                    .filter(|session| session.rev <= last && session.user_id.is_some() == has_user);
+                matches.map(|session| session.rev).collect()
             };
-            let (visitors, logins) = (revs(false), revs(true));
-            if !visitors.is_empty() {
-                *ended += self.write(Command::DropVisitors(visitors)).await?;
+            let (anonymous_revs, user_revs) = (revs(false), revs(true));
+            if !anonymous_revs.is_empty() {
+                *removed += self.write(Command::DropVisitors(anonymous_revs)).await?;
             }
-            if !logins.is_empty() && self.call.caller.scopes.has(ApiScope::AdminWrite) {
-                let written = self
+            if !user_revs.is_empty() && self.call.caller.scopes.contains(ApiScope::AdminWrite) {
+                let applied = self
                     .call
-                    .revoke(Selector::Listed(logins), Some("FLUSHDB"))
+                    .revoke(Selector::Listed(user_revs), Some("FLUSHDB"))
                     .await?;
-                *ended += written.count.unwrap_or(0);
+                *removed += applied.count.unwrap_or(0);
             }
             cursor = next.unwrap_or(LogIndex::MAX);
             tokio::task::yield_now().await;
         }
-        if self.call.caller.scopes.has(ApiScope::AdminWrite) {
-            self.clear_plain(last, label, ended).await?;
+        if self.call.caller.scopes.contains(ApiScope::AdminWrite) {
+            self.clear_non_session_keys(last, label, removed).await?;
         }
         Ok(())
     }
 
-    async fn clear_plain(
+    async fn clear_non_session_keys(
         self,
         last: LogIndex,
         label: Option<u16>,
-        ended: &mut u64,
+        removed: &mut u64,
     ) -> Result<(), Problem> {
         let mut next = Some(0);
         while let Some(from) = next {
-            let mut found;
-            (found, next) = self.plain_page(from, LISTED_MAX);
-            found.retain(|it| {
-                it.version().data <= last && label.is_none_or(|label| label == it.database)
+            let mut page;
+            (page, next) = self.non_session_page(from, LISTED_SESSIONS_MAX);
+            page.retain(|value| {
+                value.version().data_version <= last
+                    && label.is_none_or(|label| label == value.database)
             });
-            let deletions = found
-                .iter()
-                .map(|it| self.plain_deletion(it.token, PlainChange::Delete(())));
+            let deletions = page.iter().map(|value| {
+                self.build_non_session_deletion(value.token, NonSessionChange::Delete(()))
+            });
             let transaction = Transaction {
-                read: Vec::new(),
-                writes: deletions.map(StoredWrite::Plain).collect(),
+                read_set: Vec::new(),
+                writes: deletions.map(StoredWrite::NonSession).collect(),
             };
-            if !found.is_empty() {
-                *ended += self
-                    .anew(async |store| store.write(Command::Transaction(transaction)).await)
+            if !page.is_empty() {
+                *removed += self
+                    .with_fresh_deadline(async |store| {
+                        store.write(Command::Transaction(transaction)).await
+                    })
                     .await?;
             }
             tokio::task::yield_now().await;
@@ -204,21 +231,26 @@ impl StoredSessions<'_> {
         Ok(())
     }
 
-    fn page(
+    fn session_page(
         self,
         from: LogIndex,
         count: usize,
         label: Option<u16>,
     ) -> (Vec<(Arc<Session>, SessionData)>, Option<LogIndex>) {
-        let is_own = |session: &Session| {
-            let has = |label| {
+        let is_accessible = |session: &Session| {
+            let has_label = |label| {
                 session
-                    .own_key
-                    .is_some_and(|key| key.notes.database == label)
+                    .stored_key
+                    .is_some_and(|key| key.metadata.database == label)
             };
-            self.call.caller.may_act_on(Access::StoredKeys, session) && label.is_none_or(has)
+            self.call
+                .caller
+                .can_access_session(Access::StoredKeys, session)
+                && label.is_none_or(has_label)
         };
         let now = self.call.now();
-        self.call.state().stored_page(is_own, now, from, count)
+        self.call
+            .state()
+            .stored_sessions_page(is_accessible, now, from, count)
     }
 }

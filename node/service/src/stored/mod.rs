@@ -6,30 +6,30 @@
 //!
 //! Every operation first checks whether its key is a non-session key (`non_session.rs`).
 
-mod draft;
 mod expiry;
 mod handle;
 mod hash;
 mod import;
-mod keys_read;
+mod key_conversion;
 mod list;
-mod move_keys;
-mod plain;
+mod non_session;
 mod read;
+mod recent_reads;
+mod reindex;
 mod remove;
 mod rename;
-mod reread;
 mod survey;
 mod transaction;
-mod value;
+mod transaction_draft;
+mod value_reader;
 mod write;
 
-pub use draft::StoredValue;
 pub use handle::{Lifetime, StoredSessions};
-pub use import::{ImportRun, Imported, ImportedValue};
-pub use keys_read::KeysRead;
+pub use import::{ImportOutcome, ImportRun, ImportedValue};
+pub use key_conversion::ConversionCounts;
 pub use list::ListedKey;
-pub use move_keys::MoveCounts;
-pub use reread::reindex_while_leading;
+pub use recent_reads::RecentReads;
+pub use reindex::reindex_while_leading;
 pub use transaction::WatchedKeys;
+pub use transaction_draft::StoredValue;
 pub use write::Condition;

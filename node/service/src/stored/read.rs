@@ -1,8 +1,8 @@
 //! Reads the value under a key.
 
-use super::draft::StoredValue;
-use super::handle::keys_have_changed;
-use super::handle::{StoredSessions, token_of};
+use super::handle::fields_changed_error;
+use super::handle::{StoredSessions, hash_key};
+use super::transaction_draft::StoredValue;
 use crate::error::Problem;
 use crate::scope::ApiScope;
 use curfew_model::command::{ApplicationRead, Command};
@@ -14,7 +14,7 @@ impl StoredSessions<'_> {
     /// # Errors
     /// If a quorum does not respond, or the key belongs to another application.
     pub async fn get(self, key: &[u8]) -> Result<Option<StoredValue>, Problem> {
-        self.call.caller.need(ApiScope::SessionsRead)?;
+        self.call.caller.require_scope(ApiScope::SessionsRead)?;
         self.find(key).await
     }
 
@@ -24,57 +24,60 @@ impl StoredSessions<'_> {
     /// # Errors
     /// Same as [`Self::get`].
     #[allow(clippy::option_option, reason = "the two have different meanings")]
-    pub async fn ttl_to_change(self, key: &[u8]) -> Result<Option<Option<u64>>, Problem> {
-        self.call.caller.need(ApiScope::SessionsWrite)?;
-        Ok(self.find(key).await?.map(|found| found.ttl_ms))
+    pub async fn ttl_for_update(self, key: &[u8]) -> Result<Option<Option<u64>>, Problem> {
+        self.call.caller.require_scope(ApiScope::SessionsWrite)?;
+        Ok(self.find(key).await?.map(|stored| stored.ttl_ms))
     }
 
     pub(super) async fn find(self, key: &[u8]) -> Result<Option<StoredValue>, Problem> {
-        let token = token_of(key)?;
+        let token = hash_key(key)?;
         self.catch_up().await?;
         // Don't let a command with many keys starve other connections.
         tokio::task::coop::consume_budget().await;
-        if let Some(plain) = self.plain_key(key).await? {
-            return self.plain_value(plain);
+        if let Some(non_session_key) = self.resolve_non_session_key(key).await? {
+            return self.non_session_value(non_session_key);
         }
-        self.reread_if_due(key, &token).await?;
+        self.reindex_if_needed(key, &token).await?;
         // Fast path: most keys have only ever had one session, so decode it once and skip recording
         // the read.
-        let present = self
+        let current = self
             .draft
-            .map_or_else(|| self.present(&token), |_| Ok(None))?;
-        let only = present.filter(|_| self.call.state().has_one_record(&token));
-        if only.is_none() {
-            self.note_read(token).await?;
+            .map_or_else(|| self.find_active(&token), |_| Ok(None))?;
+        let sole_session = current.filter(|_| self.call.state().has_single_record(&token));
+        if sole_session.is_none() {
+            self.record_read(token).await?;
         }
         // Get the index before reading the state, so that a login in between counts as unread.
-        let next_index = self.call.service.cluster.applied() + 1;
-        let drafted = self.drafted(token, |key| {
-            (key.kept().map(|it| it.session.clone()), key.value())
+        let next_index = self.call.service.cluster.last_applied() + 1;
+        let draft_result = self.with_draft_entry(token, |key| {
+            (
+                key.retained_session().map(|active| active.session.clone()),
+                key.value(),
+            )
         })?;
-        let (session, value) = match drafted {
-            Some(drafted) => drafted,
-            None => only
-                .map_or_else(|| self.present(&token), |it| Ok(Some(it)))?
-                .map_or((None, None), |it| (Some(it.session), it.value)),
+        let (session, value) = match draft_result {
+            Some(draft_result) => draft_result,
+            None => sole_session
+                .map_or_else(|| self.find_active(&token), |active| Ok(Some(active)))?
+                .map_or((None, None), |active| (Some(active.session), active.value)),
         };
-        if let Some(read) = self.read {
-            let found = session.as_ref().map_or(next_index, |session| session.rev);
-            read.borrow_mut().note(token, found);
+        if let Some(reads) = self.recent_reads {
+            let index = session.as_ref().map_or(next_index, |session| session.rev);
+            reads.borrow_mut().record(token, index);
         }
         match session {
-            Some(session) => self.note_use(&session).await,
-            None if self.is_plain(key) => return Err(keys_have_changed()),
+            Some(session) => self.touch(&session).await,
+            None if self.is_non_session_key(key) => return Err(fields_changed_error()),
             None => {}
         }
         Ok(value)
     }
 
     /// Records the read if a login has ended at this key, so that late saves can be detected.
-    async fn note_read(self, token: TokenHash) -> Result<(), Problem> {
+    async fn record_read(self, token: TokenHash) -> Result<(), Problem> {
         let command = {
             let (now, state) = (self.call.now(), self.call.state());
-            if !state.must_note_read(&token, self.application(), now) {
+            if !state.must_record_read(&token, self.application(), now) {
                 return Ok(());
             }
             match state.has_applications() {
@@ -85,6 +88,6 @@ impl StoredSessions<'_> {
                 false => Command::NoteSessionRead(token),
             }
         };
-        self.write_for_a_read(command).await
+        self.write_before_read(command).await
     }
 }

@@ -1,19 +1,19 @@
 //! Deletes keys and revokes their stored sessions.
 
-use super::handle::{StoredSessions, token_of};
-use crate::actors::Audited;
+use super::handle::{StoredSessions, hash_key};
+use crate::actors::AuditKind;
 use crate::error::{Kind, Problem};
 use crate::scope::ApiScope;
-use crate::write::in_part;
+use crate::write::partial_write_error;
 use curfew_model::command::{
-    Command, EndStoredSession, Exclude, Excluded, PlainChange, RemoveCondition,
+    Command, EndStoredSession, Exclude, ExclusionTarget, NonSessionChange, RemoveCondition,
 };
 use curfew_model::domain::{Session, TokenHash};
 use futures::future::join_all;
 use std::sync::Arc;
 
 /// Maximum concurrent deletions per call. Concurrent writes share log batches.
-const TOGETHER_MAX: usize = 256;
+const BATCH_MAX: usize = 256;
 
 impl StoredSessions<'_> {
     /// Deletes keys and returns how many existed.
@@ -21,86 +21,90 @@ impl StoredSessions<'_> {
     /// # Errors
     /// Same as [`Self::put`].
     pub async fn remove(self, keys: &[&[u8]]) -> Result<u64, Problem> {
-        self.call.caller.need(ApiScope::SessionsRevoke)?;
-        let (mut tokens, mut sessions, mut plain) = (Vec::new(), Vec::new(), Vec::new());
+        self.call.caller.require_scope(ApiScope::SessionsRevoke)?;
+        let (mut tokens, mut session_keys, mut non_session_keys) =
+            (Vec::new(), Vec::new(), Vec::new());
         for key in keys {
-            if let Some(key) = self.plain_key_to_delete(key).await? {
-                plain.push(key);
+            if let Some(key) = self.resolve_key_for_deletion(key).await? {
+                non_session_keys.push(key);
             } else {
-                tokens.push(token_of(key)?);
-                sessions.push(*key);
+                tokens.push(hash_key(key)?);
+                session_keys.push(*key);
             }
         }
-        let mut ended = self.end_sessions(&tokens).await?;
-        if ended < tokens.len() as u64 {
+        let mut removed = self.remove_sessions(&tokens).await?;
+        if removed < tokens.len() as u64 {
             // After catching up, this node may classify some of these as non-session keys.
-            for key in sessions {
-                plain.extend(self.plain_key(key).await?);
+            for key in session_keys {
+                non_session_keys.extend(self.resolve_non_session_key(key).await?);
             }
         }
         let clock = &self.call.service.clock;
-        for some in plain.chunks(TOGETHER_MAX) {
+        for batch in non_session_keys.chunks(BATCH_MAX) {
             let started = clock.boot();
-            let deletions =
-                (some.iter()).map(|key| self.change_plain(*key, PlainChange::Delete(())));
+            let deletions = (batch.iter())
+                .map(|key| self.update_non_session(*key, NonSessionChange::Delete(())));
             let results = join_all(deletions).await;
-            let counts = results.into_iter().map(|it| it.map(i64::unsigned_abs));
-            add_ended(&mut ended, counts.collect())?;
-            self.call.arrival.note_progress(started, clock.boot());
+            let counts = results
+                .into_iter()
+                .map(|result| result.map(i64::unsigned_abs));
+            accumulate_results(&mut removed, counts.collect())?;
+            self.call.arrival.record_progress(started, clock.boot());
         }
-        Ok(ended)
+        Ok(removed)
     }
 
-    async fn end_sessions(self, tokens: &[TokenHash]) -> Result<u64, Problem> {
-        self.forget_reads_of_visitors(tokens);
+    async fn remove_sessions(self, tokens: &[TokenHash]) -> Result<u64, Problem> {
+        self.clear_anonymous_reads(tokens);
         if self.draft.is_some() {
-            let ended = tokens
+            let removed = tokens
                 .iter()
-                .map(|token| self.drafted(*token, |draft| u64::from(draft.end())));
-            return ended.map(|ended| Ok(ended?.unwrap_or(0))).sum();
+                .map(|token| self.with_draft_entry(*token, |draft| u64::from(draft.remove())));
+            return removed.map(|removed| Ok(removed?.unwrap_or(0))).sum();
         }
-        let mut sessions = self.sessions_under(tokens).await?;
+        let mut sessions = self.find_sessions(tokens).await?;
         if sessions.len() < tokens.len() {
             // Another node may have just started a session at one of these keys.
             self.catch_up().await?;
-            sessions = self.sessions_under(tokens).await?;
+            sessions = self.find_sessions(tokens).await?;
         }
         if sessions.len() < tokens.len() && self.exclude_from_import(tokens).await? {
             // One of these keys may have been imported in the meantime.
-            sessions = self.sessions_under(tokens).await?;
+            sessions = self.find_sessions(tokens).await?;
         }
-        self.audit_ends(sessions.iter());
-        let (clock, mut ended) = (&self.call.service.clock, 0);
-        for some in sessions.chunks(TOGETHER_MAX) {
+        self.audit_revocations(sessions.iter());
+        let (clock, mut removed) = (&self.call.service.clock, 0);
+        for batch in sessions.chunks(BATCH_MAX) {
             let started = clock.boot();
-            let results = join_all(some.iter().map(|session| {
+            let results = join_all(batch.iter().map(|session| {
                 self.write(Command::EndStoredSession(
-                    self.end_command(session, RemoveCondition::Always(())),
+                    self.remove_command(session, RemoveCondition::Always(())),
                 ))
             }))
             .await;
-            add_ended(&mut ended, results)?;
-            self.call.arrival.note_progress(started, clock.boot());
+            accumulate_results(&mut removed, results)?;
+            self.call.arrival.record_progress(started, clock.boot());
         }
-        if ended == 0 && !sessions.is_empty() {
+        if removed == 0 && !sessions.is_empty() {
             // The sessions may have been converted to non-session keys.
             self.catch_up().await?;
         }
-        Ok(ended)
+        Ok(removed)
     }
 
     /// Ensures that a save is not considered late after the same connection deletes an anonymous
     /// session.
-    fn forget_reads_of_visitors(self, tokens: &[TokenHash]) {
+    fn clear_anonymous_reads(self, tokens: &[TokenHash]) {
         let (now, state) = (self.call.now(), self.call.state());
-        let is_visitor = |token: &TokenHash| {
+        let is_anonymous = |token: &TokenHash| {
             state
-                .active_by_token(token, now)
-                .is_some_and(|it| it.user_id.is_none())
+                .active_session_by_token(token, now)
+                .is_some_and(|session| session.user_id.is_none())
         };
-        if let Some(read) = self.read {
-            read.borrow_mut()
-                .forget(|token| tokens.contains(token) && is_visitor(token));
+        if let Some(reads) = self.recent_reads {
+            reads
+                .borrow_mut()
+                .remove_if(|token| tokens.contains(token) && is_anonymous(token));
         }
     }
 
@@ -109,39 +113,39 @@ impl StoredSessions<'_> {
         if !self.call.state().has_open_import(self.application()) {
             return Ok(false);
         }
-        for some in tokens.chunks(TOGETHER_MAX) {
+        for batch in tokens.chunks(BATCH_MAX) {
             let started = self.call.service.clock.boot();
             let exclude = Exclude {
                 applications: vec![self.application().to_owned()],
-                subjects: some.iter().copied().map(Excluded::Key).collect(),
+                subjects: batch.iter().copied().map(ExclusionTarget::Key).collect(),
                 before: None,
             };
-            self.write_for_a_read(Command::Exclude(exclude)).await?;
+            self.write_before_read(Command::Exclude(exclude)).await?;
             self.call
                 .arrival
-                .note_progress(started, self.call.service.clock.boot());
+                .record_progress(started, self.call.service.clock.boot());
         }
         Ok(true)
     }
 
     /// Fails if any key belongs to another application, so that nothing is deleted.
-    async fn sessions_under(self, tokens: &[TokenHash]) -> Result<Vec<Arc<Session>>, Problem> {
+    async fn find_sessions(self, tokens: &[TokenHash]) -> Result<Vec<Arc<Session>>, Problem> {
         let (clock, mut sessions) = (&self.call.service.clock, Vec::new());
-        for (at, some) in tokens.chunks(TOGETHER_MAX).enumerate() {
+        for (index, batch) in tokens.chunks(BATCH_MAX).enumerate() {
             let started = clock.boot();
-            for token in some {
-                sessions.extend(self.present(token)?.map(|present| present.session));
+            for token in batch {
+                sessions.extend(self.find_active(token)?.map(|active| active.session));
             }
-            if at > 0 {
+            if index > 0 {
                 // Let other requests on this thread run.
                 tokio::task::yield_now().await;
-                self.call.arrival.note_progress(started, clock.boot());
+                self.call.arrival.record_progress(started, clock.boot());
             }
         }
         Ok(sessions)
     }
 
-    pub(super) fn end_command(
+    pub(super) fn remove_command(
         self,
         session: &Session,
         condition: RemoveCondition,
@@ -150,32 +154,40 @@ impl StoredSessions<'_> {
             token: session.token,
             condition,
             client_id: session.client_id.clone(),
-            by: self.call.caller.name().to_owned(),
+            revoked_by: self.call.caller.name().to_owned(),
         }
     }
 
     /// Records in the audit log that these sessions are being revoked. Deleting an anonymous
     /// session does not count as a revocation.
-    pub(super) fn audit_ends<'s>(self, sessions: impl Iterator<Item = &'s Arc<Session>>) {
+    pub(super) fn audit_revocations<'s>(self, sessions: impl Iterator<Item = &'s Arc<Session>>) {
         let mut logins = sessions.filter(|session| session.user_id.is_some());
         let Some(first) = logins.next() else { return };
         let target = match logins.count() {
             0 => format!("session_id {}", first.id),
             more => format!("session_id {} and {more} more", first.id),
         };
-        self.call.audit.begin(Audited::Revocation, self.call.caller);
-        self.call.audit.selects(Some(target), Some("logout"));
+        self.call
+            .audit
+            .begin(AuditKind::Revocation, self.call.caller);
+        self.call.audit.set_target(Some(target), Some("logout"));
     }
 }
 
 /// Adds the successful counts to `removed`. If any write failed, the error says whether others
 /// succeeded.
-fn add_ended(ended: &mut u64, results: Vec<Result<u64, Problem>>) -> Result<(), Problem> {
-    *ended += results.iter().flatten().sum::<u64>();
+fn accumulate_results(
+    removed: &mut u64,
+    results: Vec<Result<u64, Problem>>,
+) -> Result<(), Problem> {
+    *removed += results.iter().flatten().sum::<u64>();
     let problems = results.into_iter().filter_map(Result::err);
     match problems.max_by_key(|problem| problem.kind() == Kind::OutcomeUnknown) {
-        Some(problem) if *ended == 0 => Err(problem),
-        Some(problem) => Err(in_part("only some sessions were revoked", &problem)),
+        Some(problem) if *removed == 0 => Err(problem),
+        Some(problem) => Err(partial_write_error(
+            "only some sessions were revoked",
+            &problem,
+        )),
         None => Ok(()),
     }
 }

@@ -1,12 +1,12 @@
 //! Moves a stored session to another key.
 
-use super::draft::{MovedSession, NewValue, StoredValue};
-use super::handle::{Lifetime, StoredSessions, token_of};
+use super::handle::{Lifetime, StoredSessions, hash_key};
+use super::transaction_draft::{PendingValue, RenamedSession, StoredValue};
 use super::write::Condition;
 use crate::error::Problem;
 use crate::scope::ApiScope;
 use curfew_model::codec::APPLICATIONS_LEVEL;
-use curfew_model::command::AskedLifetime;
+use curfew_model::command::RequestedLifetime;
 
 impl StoredSessions<'_> {
     /// Revokes the session at `from` and recreates it at `to` with the same value, user, link, and
@@ -19,52 +19,52 @@ impl StoredSessions<'_> {
         self,
         from: &[u8],
         to: &[u8],
-        replaces: bool,
+        overwrite: bool,
     ) -> Result<Option<bool>, Problem> {
-        self.call.caller.need(ApiScope::SessionsWrite)?;
-        self.call.caller.need(ApiScope::SessionsRevoke)?;
+        self.call.caller.require_scope(ApiScope::SessionsWrite)?;
+        self.call.caller.require_scope(ApiScope::SessionsRevoke)?;
         if !self.call.state().has_level(APPLICATIONS_LEVEL) {
-            return Err(Problem::field(
+            return Err(Problem::invalid_field(
                 "a member runs an earlier release, which cannot move a session; finish the upgrade",
             ));
         }
-        let (old, new) = (token_of(from)?, token_of(to)?);
+        let (old_token, new_token) = (hash_key(from)?, hash_key(to)?);
         self.atomically(async |store| {
-            let Some(found) = store.get(from).await? else {
+            let Some(stored) = store.get(from).await? else {
                 return Ok(None);
             };
-            match (store.plain_key(from).await?, store.plain_key(to).await?) {
+            match (store.resolve_non_session_key(from).await?, store.resolve_non_session_key(to).await?) {
                 (None, None) => {}
-                (Some(_), Some(_)) if old == new => return Ok(Some(replaces)),
-                (Some(_), Some(_)) => return store.rename_plain(from, to, &found, replaces).await.map(Some),
-                _ => return Err(Problem::field(
+                (Some(_), Some(_)) if old_token == new_token => return Ok(Some(overwrite)),
+                (Some(_), Some(_)) => return store.rename_non_session(from, to, &stored, overwrite).await.map(Some),
+                _ => return Err(Problem::invalid_field(
                     "one key is a session key and the other is a non-session key; RENAME cannot convert between the two",
                 )),
             }
-            let is_taken = store.drafted(new, |key| key.has_session())? == Some(true);
-            if old == new || is_taken && !replaces {
-                return Ok(Some(replaces));
+            let is_taken = store.with_draft_entry(new_token, |key| key.has_session())? == Some(true);
+            if old_token == new_token || is_taken && !overwrite {
+                return Ok(Some(overwrite));
             }
-            let moved = store.drafted(old, |key| {
-                let moved = key.kept().map(|kept| MovedSession {
-                    user_id: kept.session.user_id.clone(),
-                    link: store.call.state().link(kept.session.rev),
+            let renamed_from = store.with_draft_entry(old_token, |key| {
+                let renamed = key.retained_session().map(|current| RenamedSession {
+                    user_id: current.session.user_id.clone(),
+                    link: store.call.state().link(current.session.rev),
                 });
-                key.end();
-                moved.unwrap_or_default()
+                key.remove();
+                renamed.unwrap_or_default()
             })?;
-            store.drafted(new, |key| {
-                key.end();
-                key.new = Some(NewValue {
+            store.with_draft_entry(new_token, |key| {
+                key.remove();
+                key.pending = Some(PendingValue {
                     key: to.to_vec(),
-                    value: found.value,
+                    value: stored.value,
                     database: store.database,
-                    moved,
+                    renamed_from,
                 });
                 key.renew(
-                    found
+                    stored
                         .ttl_ms
-                        .map_or(AskedLifetime::Any(()), AskedLifetime::Ms),
+                        .map_or(RequestedLifetime::Unspecified(()), RequestedLifetime::Ms),
                 );
             })?;
             Ok(Some(true))
@@ -72,25 +72,25 @@ impl StoredSessions<'_> {
         .await
     }
 
-    async fn rename_plain(
+    async fn rename_non_session(
         self,
         from: &[u8],
         to: &[u8],
-        found: &StoredValue,
-        replaces: bool,
+        stored: &StoredValue,
+        overwrite: bool,
     ) -> Result<bool, Problem> {
-        let lifetime = found.ttl_ms.map_or(Lifetime::Policy, Lifetime::Ms);
-        let condition = if replaces {
+        let lifetime = stored.ttl_ms.map_or(Lifetime::Policy, Lifetime::Ms);
+        let condition = if overwrite {
             Condition::Always
         } else {
             Condition::IfAbsent
         };
-        let has_moved = self
-            .put_value(to, &found.value, lifetime, condition)
+        let is_renamed = self
+            .put_value(to, &stored.value, lifetime, condition)
             .await?;
-        if has_moved {
+        if is_renamed {
             self.remove(&[from]).await?;
         }
-        Ok(has_moved)
+        Ok(is_renamed)
     }
 }

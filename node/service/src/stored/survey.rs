@@ -2,11 +2,11 @@
 
 use crate::call::ServiceCall;
 use crate::error::{Problem, problems};
-use crate::node::Service;
-use crate::provider::link::{UnlinkedToken, unlinked_token};
+use crate::provider::link::{UnlinkedToken, find_unlinked_token};
+use crate::service::Service;
 use curfew_model::domain::Session;
 use curfew_state::SessionData;
-use curfew_values::{Survey, Surveyed, has_copy_in_database, inspect, text_at};
+use curfew_values::{Survey, SurveyReport, extract_text, has_database_fallback, inspect};
 use std::cell::Cell;
 use std::collections::BTreeSet;
 use std::ops::ControlFlow;
@@ -24,7 +24,7 @@ impl ServiceCall<'_> {
     ///
     /// # Errors
     /// If the node is stopping.
-    pub async fn survey(self, application: &str) -> Result<Surveyed, Problem> {
+    pub async fn survey(self, application: &str) -> Result<SurveyReport, Problem> {
         let survey = self.sample(application, Survey::default(), |survey, key, data| {
             survey.add(key, &data.data.0, data.ttl_ms.is_some());
             ControlFlow::Continue(())
@@ -38,16 +38,16 @@ impl ServiceCall<'_> {
     /// # Errors
     /// If the node is stopping.
     pub async fn unmatched_paths(self, application: &str) -> Result<Vec<String>, Problem> {
-        let store = self.state().store_of(application).cloned();
-        let fields = store.map(|it| it.fields.clone()).unwrap_or_default();
+        let store = self.state().application_store(application).cloned();
+        let fields = store.map(|store| store.fields.clone()).unwrap_or_default();
         let paths = [fields.user, fields.browser, fields.address].concat();
-        let counts = self.state().stored_in(application);
+        let counts = self.state().application_stored_counts(application);
         let is_logged_out = counts.with_user == 0 && self.state().has_visible_users(application);
         if paths.is_empty() || counts.sessions == 0 || is_logged_out {
             return Ok(Vec::new());
         }
         let unmatched = self.sample(application, paths, |paths, key, data| {
-            paths.retain(|it| text_at(key, &data.data.0, slice::from_ref(it)).is_none());
+            paths.retain(|path| extract_text(key, &data.data.0, slice::from_ref(path)).is_none());
             match paths.is_empty() {
                 true => ControlFlow::Break(()),
                 false => ControlFlow::Continue(()),
@@ -60,9 +60,9 @@ impl ServiceCall<'_> {
     ///
     /// # Errors
     /// If the node is stopping.
-    pub async fn has_copied_sessions(self, application: &str) -> Result<bool, Problem> {
+    pub async fn has_database_backed_sessions(self, application: &str) -> Result<bool, Problem> {
         let search = self.sample(application, false, |is_found, key, _| {
-            *is_found |= has_copy_in_database(key);
+            *is_found |= has_database_fallback(key);
             ControlFlow::Continue(())
         });
         search.await
@@ -74,16 +74,20 @@ impl ServiceCall<'_> {
     /// If the node is stopping.
     pub async fn unlinked_tokens(self, application: &str) -> Result<Vec<UnlinkedToken>, Problem> {
         let search = (self.service.clone(), 0, BTreeSet::new());
-        let search = self.sample(application, search, |(service, read, found), key, data| {
-            if service.cluster.view().read().link(data.rev).is_none() {
-                *read += 1;
-                found.extend(unlinked_token(key, &data.data.0));
-            }
-            match *read == UNLINKED_READ_MAX || found.len() == UNLINKED_KINDS_MAX {
-                true => ControlFlow::Break(()),
-                false => ControlFlow::Continue(()),
-            }
-        });
+        let search = self.sample(
+            application,
+            search,
+            |(service, scanned, tokens), key, data| {
+                if service.cluster.view().read().link(data.rev).is_none() {
+                    *scanned += 1;
+                    tokens.extend(find_unlinked_token(key, &data.data.0));
+                }
+                match *scanned == UNLINKED_READ_MAX || tokens.len() == UNLINKED_KINDS_MAX {
+                    true => ControlFlow::Break(()),
+                    false => ControlFlow::Continue(()),
+                }
+            },
+        );
         Ok(search.await?.2.into_iter().collect())
     }
 
@@ -92,28 +96,29 @@ impl ServiceCall<'_> {
     ///
     /// # Errors
     /// If the node is stopping.
-    pub async fn plain_logins(self, application: &str) -> Result<u64, Problem> {
+    pub async fn count_non_session_logins(self, application: &str) -> Result<u64, Problem> {
         let (service, application) = (self.service.clone(), application.to_owned());
         let count = move || {
-            let (cluster, mut next, mut read, mut logins) = (&service.cluster, Some(0), 0, 0);
-            while let Some(from) = next.filter(|_| read < SAMPLE_MAX) {
+            let (cluster, mut next, mut scanned, mut logins) = (&service.cluster, Some(0), 0, 0);
+            while let Some(from) = next.filter(|_| scanned < SAMPLE_MAX) {
                 let now = cluster.now();
                 let values;
-                (values, next) =
-                    cluster
-                        .view()
-                        .read()
-                        .plain_page(&application, now, from, usize::MAX);
+                (values, next) = cluster.view().read().scan_non_session_values(
+                    &application,
+                    now,
+                    from,
+                    usize::MAX,
+                );
                 for value in values {
-                    let key = service.plain_key_of(&value).unwrap_or_default();
+                    let key = service.decrypt_non_session_key(&value).unwrap_or_default();
                     let user = inspect(&key, &value.content.value.0, &[]).user;
-                    (read, logins) = (read + 1, logins + u64::from(user.is_some()));
+                    (scanned, logins) = (scanned + 1, logins + u64::from(user.is_some()));
                 }
             }
             logins
         };
-        let counted = tokio::task::spawn_blocking(count).await;
-        counted.map_err(|_| problems::surprise("survey"))
+        let result = tokio::task::spawn_blocking(count).await;
+        result.map_err(|_| problems::unexpected_outcome("survey"))
     }
 
     /// Calls `visit` on a blocking thread with the key and data of each sampled session.
@@ -128,8 +133,8 @@ impl ServiceCall<'_> {
             let _ = service.visit_sample(&application, |key, data| visit(&mut result, key, data));
             result
         };
-        let sampled = tokio::task::spawn_blocking(sample).await;
-        sampled.map_err(|_| problems::surprise("survey"))
+        let outcome = tokio::task::spawn_blocking(sample).await;
+        outcome.map_err(|_| problems::unexpected_outcome("survey"))
     }
 }
 
@@ -140,17 +145,23 @@ impl Service {
         mut visit: impl FnMut(&[u8], &SessionData) -> ControlFlow<()>,
     ) -> ControlFlow<()> {
         let (view, seen) = (self.cluster.view(), Cell::new(0));
-        let all = view.read().stored_in(application).sessions;
-        let every = all.div_ceil(SAMPLE_MAX).max(1);
-        let is_taken =
-            |it: &Session| it.client_id == application && seen.replace(seen.get() + 1) % every == 0;
+        let total = view.read().application_stored_counts(application).sessions;
+        let stride = total.div_ceil(SAMPLE_MAX).max(1);
+        let is_sampled = |session: &Session| {
+            session.client_id == application && seen.replace(seen.get() + 1) % stride == 0
+        };
         let mut next = Some(0);
         while let Some(from) = next {
             let now = self.cluster.now();
             let page;
-            (page, next) = view.read().stored_page(is_taken, now, from, usize::MAX);
+            (page, next) = view
+                .read()
+                .stored_sessions_page(is_sampled, now, from, usize::MAX);
             for (session, data) in &page {
-                visit(&self.key_of(session, data).unwrap_or_default(), data)?;
+                visit(
+                    &self.decrypt_session_key(session, data).unwrap_or_default(),
+                    data,
+                )?;
             }
         }
         ControlFlow::Continue(())

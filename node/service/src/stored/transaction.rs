@@ -4,19 +4,19 @@
 //! the keys involved and applies the writes. If a key has changed, the node starts over. To avoid most of these
 //! conflicts, transactions on the same key and node commit one at a time.
 
-use super::draft::{Draft, DraftKey};
-use super::handle::{StoredSessions, token_of};
-use super::write::as_other_application;
+use super::handle::{StoredSessions, hash_key};
+use super::transaction_draft::{SessionDraft, TransactionDraft};
+use super::write::map_key_conflict;
 use crate::error::{Kind, Problem};
 use crate::scope::ApiScope;
-use crate::write::in_part;
-use curfew_consensus::propose::NotDone;
+use crate::write::partial_write_error;
+use curfew_consensus::propose::NotApplied;
 use curfew_model::codec::APPLICATIONS_LEVEL;
 use curfew_model::command::{
-    AskedLifetime, Command, PlainChange, PutCondition, RemoveCondition, StoreSession,
+    Command, NonSessionChange, PutCondition, RemoveCondition, RequestedLifetime, StoreSession,
     StoredVersion, StoredWrite, Transaction,
 };
-use curfew_model::domain::{Link, TokenHash};
+use curfew_model::domain::{ProviderLink, TokenHash};
 use curfew_telemetry::names;
 use std::cell::RefCell;
 
@@ -44,20 +44,30 @@ impl StoredSessions<'_> {
         keys: &[&[u8]],
         mut watched: WatchedKeys,
     ) -> Result<WatchedKeys, Problem> {
-        self.call.caller.need(ApiScope::SessionsRead)?;
+        self.call.caller.require_scope(ApiScope::SessionsRead)?;
         self.catch_up().await?;
         for key in keys {
-            let (token, version) = if let Some(plain) = self.plain_key(key).await? {
-                let (now, state) = (self.call.now(), self.call.state());
-                (
-                    plain.slot,
-                    state.plain_value(&plain.slot, now).map(|it| it.version()),
-                )
-            } else {
-                let token = token_of(key)?;
-                (token, self.present(&token)?.map(|present| present.version))
-            };
-            if watched.0.iter().all(|(known, _)| *known != token) {
+            let (token, version) =
+                if let Some(non_session_key) = self.resolve_non_session_key(key).await? {
+                    let (now, state) = (self.call.now(), self.call.state());
+                    (
+                        non_session_key.slot,
+                        state
+                            .non_session_value(&non_session_key.slot, now)
+                            .map(|stored| stored.version()),
+                    )
+                } else {
+                    let token = hash_key(key)?;
+                    (
+                        token,
+                        self.find_active(&token)?.map(|active| active.version),
+                    )
+                };
+            if watched
+                .0
+                .iter()
+                .all(|(watched_token, _)| *watched_token != token)
+            {
                 watched.0.push((token, version));
             }
         }
@@ -70,32 +80,34 @@ impl StoredSessions<'_> {
     /// If `operation` fails, in which case nothing is written, or if the commit fails.
     pub async fn atomically<T, E: From<Problem>>(
         self,
-        work: impl AsyncFn(StoredSessions<'_>) -> Result<T, E>,
+        operation: impl AsyncFn(StoredSessions<'_>) -> Result<T, E>,
     ) -> Result<T, E> {
         if self.draft.is_some() {
-            return work(self).await;
+            return operation(self).await;
         }
-        let done = self.if_unchanged(&WatchedKeys::default(), work).await?;
-        Ok(done.expect("no key is watched, so none has changed"))
+        let result = self
+            .run_if_unchanged(&WatchedKeys::default(), operation)
+            .await?;
+        Ok(result.expect("no key is watched, so none has changed"))
     }
 
     /// Like [`Self::atomically`], but returns `None` without writing if a watched key has changed.
     ///
     /// # Errors
     /// Same as [`Self::atomically`].
-    pub async fn if_unchanged<T, E: From<Problem>>(
+    pub async fn run_if_unchanged<T, E: From<Problem>>(
         self,
         watched: &WatchedKeys,
-        work: impl AsyncFn(StoredSessions<'_>) -> Result<T, E>,
+        operation: impl AsyncFn(StoredSessions<'_>) -> Result<T, E>,
     ) -> Result<Option<T>, E> {
         let mut guard = None;
         loop {
             self.catch_up().await?;
-            if !self.has_versions(&watched.0) {
+            if !self.versions_match(&watched.0) {
                 return Ok(None);
             }
             let draft = RefCell::default();
-            let result = work(StoredSessions {
+            let result = operation(StoredSessions {
                 draft: Some(&draft),
                 ..self
             })
@@ -108,7 +120,7 @@ impl StoredSessions<'_> {
                 return Ok(Some(result));
             }
             if self.call.arrival.is_late(self.call.service.clock.boot()) {
-                return Err(Problem::from(NotDone::TooOld).into());
+                return Err(Problem::from(NotApplied::TooOld).into());
             }
         }
     }
@@ -118,40 +130,55 @@ impl StoredSessions<'_> {
     /// # Errors
     /// Same as [`Self::atomically`].
     pub async fn remove_if_equal(self, key: &[u8], value: &[u8]) -> Result<bool, Problem> {
-        self.call.caller.need(ApiScope::SessionsRevoke)?;
-        let token = token_of(key)?;
+        self.call.caller.require_scope(ApiScope::SessionsRevoke)?;
+        let token = hash_key(key)?;
         self.atomically(async |store| {
-            if let Some(plain) = store.plain_key(key).await? {
+            if let Some(non_session_key) = store.resolve_non_session_key(key).await? {
                 let is_equal = store
-                    .plain_value(plain)?
-                    .is_some_and(|it| it.value == value);
+                    .non_session_value(non_session_key)?
+                    .is_some_and(|stored| stored.value == value);
                 return Ok(is_equal && store.remove(&[key]).await? > 0);
             }
-            let ended = store.drafted(token, |it| {
-                it.value().is_some_and(|it| it.value == value) && it.end()
+            let removed = store.with_draft_entry(token, |entry| {
+                entry.value().is_some_and(|stored| stored.value == value) && entry.remove()
             });
-            Ok(ended? == Some(true))
+            Ok(removed? == Some(true))
         })
         .await
     }
 
-    fn has_versions(self, read: &[(TokenHash, Option<StoredVersion>)]) -> bool {
+    fn versions_match(self, read_set: &[(TokenHash, Option<StoredVersion>)]) -> bool {
         let now = self.call.now();
-        self.call.state().has_versions(read, now)
+        self.call.state().versions_match(read_set, now)
     }
 
     /// Returns `false` without writing if a key has changed.
-    async fn commit(self, watched: &WatchedKeys, mut draft: Draft) -> Result<bool, Problem> {
-        if let Some(problem) = draft.refused {
+    async fn commit(
+        self,
+        watched: &WatchedKeys,
+        mut draft: TransactionDraft,
+    ) -> Result<bool, Problem> {
+        if let Some(problem) = draft.rejection {
             return Err(problem);
         }
-        let used = draft
-            .keys
+        let session_reads = draft.keys.iter().map(|key| {
+            (
+                key.token,
+                key.original.as_ref().map(|original| original.version),
+            )
+        });
+        let non_session_reads = draft
+            .non_session_keys
             .iter()
-            .map(|key| (key.token, key.found.as_ref().map(|it| it.version)));
-        let plain = draft.plain.iter().map(|key| (key.slot, key.found));
-        let read: Vec<_> = watched.0.iter().copied().chain(used).chain(plain).collect();
-        if !self.has_versions(&read) {
+            .map(|key| (key.slot, key.original_version));
+        let read_set: Vec<_> = watched
+            .0
+            .iter()
+            .copied()
+            .chain(session_reads)
+            .chain(non_session_reads)
+            .collect();
+        if !self.versions_match(&read_set) {
             return Ok(false);
         }
         // A log entry can start only one session. Put watched keys first, so that a competing
@@ -159,8 +186,11 @@ impl StoredSessions<'_> {
         draft
             .keys
             .sort_by_key(|key| watched.0.iter().all(|(token, _)| *token != key.token));
-        let plain = draft.plain_writes.drain(..).map(StoredWrite::Plain);
-        let (mut writes, mut starts) = (plain.collect::<Vec<_>>(), Vec::new());
+        let non_session_writes = draft
+            .non_session_writes
+            .drain(..)
+            .map(StoredWrite::NonSession);
+        let (mut writes, mut starts) = (non_session_writes.collect::<Vec<_>>(), Vec::new());
         for key in &draft.keys {
             self.add_writes(key, &mut writes, &mut starts).await?;
         }
@@ -170,125 +200,138 @@ impl StoredSessions<'_> {
             .skip(1)
             .any(|put| put.condition == PutCondition::Moved(()))
         {
-            return Err(Problem::field(
+            return Err(Problem::invalid_field(
                 "a transaction after WATCH that renames a key cannot start another session; no changes were made",
             ));
         }
-        let late = self.late_saves(&writes, &starts);
-        let started = u64::from(!starts.is_empty());
+        let late_tokens = self.find_late_saves(&writes, &starts);
+        let start_count = u64::from(!starts.is_empty());
         let mut starts = starts.into_iter().map(StoredWrite::Store);
         writes.extend(starts.next());
         if writes.is_empty() {
             return Ok(true);
         }
-        let ended = draft
+        let removed = draft
             .keys
             .iter()
-            .filter(|key| key.is_ended)
-            .filter_map(|key| key.found.as_ref());
-        self.audit_ends(ended.clone().map(|found| &found.session));
-        let is_done = if self.call.state().has_level(APPLICATIONS_LEVEL) {
+            .filter(|key| key.is_removed)
+            .filter_map(|key| key.original.as_ref());
+        self.audit_revocations(removed.clone().map(|original| &original.session));
+        let is_committed = if self.call.state().has_level(APPLICATIONS_LEVEL) {
             let may_skip =
                 draft.may_skip_renewal && watched.is_empty() && writes.iter().all(is_renewal);
-            let is_done = match self.write_together(Transaction { read, writes }).await {
+            let is_committed = match self
+                .write_transaction(Transaction { read_set, writes })
+                .await
+            {
                 Err(problem) if may_skip && problem.kind() == Kind::DiskFull => {
                     self.report_skipped_renewal();
                     return Ok(true);
                 }
                 result => result?,
             };
-            if is_done {
-                metrics::counter!(names::SESSIONS_STARTED_TOTAL).increment(started);
-                metrics::counter!(names::SESSIONS_REVOKED_TOTAL).increment(ended.count() as u64);
+            if is_committed {
+                metrics::counter!(names::SESSIONS_STARTED_TOTAL).increment(start_count);
+                metrics::counter!(names::SESSIONS_REVOKED_TOTAL).increment(removed.count() as u64);
             }
-            is_done
+            is_committed
         } else {
             // Members on an earlier release cannot decode transactions. Even so, if two clients
             // delete the same session, only one succeeds.
             let first = writes.remove(0);
-            let ends = matches!(first, StoredWrite::End(_));
-            let is_done = self
-                .write(first.into())
-                .await
-                .map_err(as_other_application)?
-                > 0
-                || !ends;
-            if is_done {
-                self.write_rest(writes).await?;
+            let is_removal = matches!(first, StoredWrite::End(_));
+            let is_committed =
+                self.write(first.into()).await.map_err(map_key_conflict)? > 0 || !is_removal;
+            if is_committed {
+                self.write_remaining(writes).await?;
             }
-            is_done
+            is_committed
         };
-        if is_done {
-            self.write_rest(starts).await?;
-            for key in draft.keys.iter().filter(|key| late.contains(&key.token)) {
-                let tombstone = self.call.state().last_drop(&key.token, self.application());
-                let name = key.new.as_ref().map_or(&[][..], |new| &new.key);
+        if is_committed {
+            self.write_remaining(starts).await?;
+            for key in draft
+                .keys
+                .iter()
+                .filter(|key| late_tokens.contains(&key.token))
+            {
+                let tombstone = self
+                    .call
+                    .state()
+                    .last_dropped_save(&key.token, self.application());
+                let name = key.pending.as_ref().map_or(&[][..], |pending| &pending.key);
                 self.report_late_write(name, tombstone);
             }
         } else {
-            self.call.audit.forget();
+            self.call.audit.discard();
         }
-        Ok(is_done)
+        Ok(is_committed)
     }
 
     async fn add_writes(
         self,
-        key: &DraftKey,
+        key: &SessionDraft,
         writes: &mut Vec<StoredWrite>,
         starts: &mut Vec<StoreSession>,
     ) -> Result<(), Problem> {
-        if let Some(found) = key.found.as_ref().filter(|_| key.is_ended) {
+        if let Some(original) = key.original.as_ref().filter(|_| key.is_removed) {
             writes.push(StoredWrite::End(
-                self.end_command(&found.session, RemoveCondition::Always(())),
+                self.remove_command(&original.session, RemoveCondition::Always(())),
             ));
         }
-        let Some(new) = &key.new else {
+        let Some(pending) = &key.pending else {
             let renew = key
-                .kept()
-                .and_then(|kept| self.renew_command(kept, key.lifetime));
+                .retained_session()
+                .and_then(|current| self.renew_command(current, key.lifetime));
             writes.extend(renew.map(StoredWrite::Renew));
             return Ok(());
         };
         let store = StoredSessions {
-            database: new.database,
+            database: pending.database,
             ..self
         };
         let always = PutCondition::Always(());
         let mut put = store
-            .store_command(key.token, &new.key, &new.value, key.lifetime, always)
+            .store_command(
+                key.token,
+                &pending.key,
+                &pending.value,
+                key.lifetime,
+                always,
+            )
             .await?;
-        if let Some(moved) = &new.moved {
+        if let Some(renamed) = &pending.renamed_from {
             put.condition = PutCondition::Moved(());
-            if put.facts.is_unreadable {
-                put.user_id.clone_from(&moved.user_id);
+            if put.metadata.is_unreadable {
+                put.user_id.clone_from(&renamed.user_id);
             }
-            let link = Link::after_write(moved.link, put.facts.link.as_deref().copied());
-            put.facts.link = link.map(Box::new);
+            let link =
+                ProviderLink::merge_optional(renamed.link, put.metadata.link.as_deref().copied());
+            put.metadata.link = link.map(Box::new);
         }
         if key
-            .kept()
-            .is_some_and(|kept| kept.session.user_id == put.user_id)
+            .retained_session()
+            .is_some_and(|current| current.session.user_id == put.user_id)
         {
             writes.push(StoredWrite::Store(put));
         } else {
             // The key keeps its TTL when its user changes.
-            let kept_ms = key.value().and_then(|it| it.ttl_ms);
-            put.lifetime = kept_ms.map_or(put.lifetime, AskedLifetime::Ms);
+            let ttl_ms = key.value().and_then(|stored| stored.ttl_ms);
+            put.lifetime = ttl_ms.map_or(put.lifetime, RequestedLifetime::Ms);
             starts.push(put);
         }
         Ok(())
     }
 
     /// Predicts which saves `apply` will drop, because its outcome does not report them.
-    fn late_saves(self, writes: &[StoredWrite], starts: &[StoreSession]) -> Vec<TokenHash> {
+    fn find_late_saves(self, writes: &[StoredWrite], starts: &[StoreSession]) -> Vec<TokenHash> {
         let (now, state) = (self.call.now(), self.call.state());
         let updates = writes.iter().filter_map(|write| match write {
             StoredWrite::Store(put) => Some(put),
-            StoredWrite::End(_) | StoredWrite::Renew(_) | StoredWrite::Plain(_) => None,
+            StoredWrite::End(_) | StoredWrite::Renew(_) | StoredWrite::NonSession(_) => None,
         });
         let is_late = |put: &&StoreSession| {
-            let present = state.active_by_token(&put.token, now);
-            state.blocking_tombstone(present.as_deref(), put).is_some()
+            let current = state.active_session_by_token(&put.token, now);
+            state.blocking_tombstone(current.as_deref(), put).is_some()
         };
         updates
             .chain(starts)
@@ -297,21 +340,21 @@ impl StoredSessions<'_> {
             .collect()
     }
 
-    async fn write_together(self, transaction: Transaction) -> Result<bool, Problem> {
-        let all = transaction.writes.len() as u64;
+    async fn write_transaction(self, transaction: Transaction) -> Result<bool, Problem> {
+        let total = transaction.writes.len() as u64;
         match self.write(Command::Transaction(transaction)).await {
-            Ok(done) if done == all => Ok(true),
-            Ok(_) => Err(in_part(
-                IN_PART,
-                &Problem::field("a cluster limit has been reached"),
+            Ok(applied) if applied == total => Ok(true),
+            Ok(_) => Err(partial_write_error(
+                PARTIAL_WRITE_MESSAGE,
+                &Problem::invalid_field("a cluster limit has been reached"),
             )),
             Err(problem) if problem.kind() == Kind::VersionMismatch => Ok(false),
-            Err(problem) => Err(as_other_application(problem)),
+            Err(problem) => Err(map_key_conflict(problem)),
         }
     }
 
     /// Sequentially applies the writes that did not fit in the first entry.
-    async fn write_rest(
+    async fn write_remaining(
         self,
         writes: impl IntoIterator<Item = StoredWrite>,
     ) -> Result<(), Problem> {
@@ -320,8 +363,8 @@ impl StoredSessions<'_> {
             let started = clock.boot();
             self.write(write.into())
                 .await
-                .map_err(|problem| in_part(IN_PART, &problem))?;
-            self.call.arrival.note_progress(started, clock.boot());
+                .map_err(|problem| partial_write_error(PARTIAL_WRITE_MESSAGE, &problem))?;
+            self.call.arrival.record_progress(started, clock.boot());
         }
         Ok(())
     }
@@ -330,9 +373,9 @@ impl StoredSessions<'_> {
 fn is_renewal(write: &StoredWrite) -> bool {
     match write {
         StoredWrite::Renew(_) => true,
-        StoredWrite::Plain(write) => matches!(write.change, PlainChange::Expire(_)),
+        StoredWrite::NonSession(write) => matches!(write.change, NonSessionChange::Expire(_)),
         StoredWrite::Store(_) | StoredWrite::End(_) => false,
     }
 }
 
-const IN_PART: &str = "only some of the transaction's writes were applied";
+const PARTIAL_WRITE_MESSAGE: &str = "only some of the transaction's writes were applied";

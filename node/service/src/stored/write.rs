@@ -1,24 +1,24 @@
 //! Stores the value under a key.
 
-use super::draft::{NewValue, Present};
-use super::handle::keys_have_changed;
-use super::handle::{Lifetime, StoredSessions, other_application, token_of};
-use super::value::{ReadValue, ValueReader};
+use super::handle::fields_changed_error;
+use super::handle::{Lifetime, StoredSessions, hash_key, wrong_application_error};
+use super::transaction_draft::{ActiveSession, PendingValue};
+use super::value_reader::{ParsedValue, ValueReader};
 use crate::error::{Kind, Problem, problems};
 use crate::scope::ApiScope;
 use aws_lc_rs::hmac;
 use bytes::Bytes;
 use curfew_model::codec::{APPLICATIONS_LEVEL, QUARANTINE_LEVEL};
 use curfew_model::command::{
-    AskedLifetime, Command, PlainChange, PutCondition, Refusal, SetPlain, StoreSession, ValueFault,
-    WriteFacts,
+    Command, NonSessionChange, PutCondition, Rejection, RequestedLifetime, SetValue, StoreSession,
+    ValueError, WriteMetadata,
 };
 use curfew_model::domain::{
-    Blob, DropReason, RefusalKind, SessionWriter, StoredSessionKey, TokenHash,
+    Blob, DropReason, RejectionKind, SessionWriter, StoredSessionKey, TokenHash,
 };
 use curfew_platform::random;
 use curfew_telemetry::names;
-use curfew_values::{Reading, StoredHash, Writer, has_copy_in_database};
+use curfew_values::{ParseStatus, StoredHash, Writer, has_database_fallback};
 
 /// Dropped saves per key before a problem is reported. A few are normal after a revocation.
 const OLD_KEY_WRITES_MIN: u32 = 3;
@@ -31,7 +31,7 @@ pub enum Condition {
 }
 
 impl Condition {
-    pub fn holds(self, has_session: bool) -> bool {
+    pub fn is_met(self, has_session: bool) -> bool {
         self == Self::Always || has_session == (self == Self::IfPresent)
     }
 }
@@ -50,7 +50,7 @@ impl StoredSessions<'_> {
         condition: Condition,
     ) -> Result<bool, Problem> {
         if StoredHash::has_signature(value) {
-            return Err(Problem::field(
+            return Err(Problem::invalid_field(
                 "the value begins with the bytes that Curfew uses to mark a hash; store a different value",
             ));
         }
@@ -65,40 +65,44 @@ impl StoredSessions<'_> {
         lifetime: Lifetime,
         condition: Condition,
     ) -> Result<bool, Problem> {
-        self.call.caller.need(ApiScope::SessionsWrite)?;
-        let (token, lifetime) = (token_of(key)?, self.asked(lifetime));
-        self.must_fit(value)?;
-        if let Some(plain) = self.plain_key(key).await? {
-            let set = SetPlain {
+        self.call.caller.require_scope(ApiScope::SessionsWrite)?;
+        let (token, lifetime) = (hash_key(key)?, self.resolve_lifetime(lifetime));
+        self.check_value_size(value)?;
+        if let Some(non_session_key) = self.resolve_non_session_key(key).await? {
+            let set = SetValue {
                 value: Blob(value.into()),
                 lifetime,
-                must_exist: (condition != Condition::Always).then(|| condition.holds(true)),
+                must_exist: (condition != Condition::Always).then(|| condition.is_met(true)),
             };
-            return Ok(Box::pin(self.change_plain(plain, PlainChange::Set(set))).await? > 0);
+            return Ok(Box::pin(
+                self.update_non_session(non_session_key, NonSessionChange::Set(set)),
+            )
+            .await?
+                > 0);
         }
-        self.reread_if_due(key, &token).await?;
-        let drafted = self.drafted(token, |draft| {
-            let holds = condition.holds(draft.has_session());
-            if holds {
-                draft.new = Some(NewValue {
+        self.reindex_if_needed(key, &token).await?;
+        let draft_result = self.with_draft_entry(token, |draft| {
+            let is_met = condition.is_met(draft.has_session());
+            if is_met {
+                draft.pending = Some(PendingValue {
                     key: key.to_vec(),
                     value: Bytes::copy_from_slice(value),
                     database: self.database,
-                    moved: None,
+                    renamed_from: None,
                 });
                 draft.renew(lifetime);
             }
-            holds
+            is_met
         })?;
-        let mut present = None;
-        let without_value = match drafted {
+        let mut current = None;
+        let early_result = match draft_result {
             Some(is_stored) => Some(is_stored),
             None => {
-                self.put_without_value(&mut present, token, value, lifetime, condition)
+                self.try_skip_write(&mut current, token, value, lifetime, condition)
                     .await?
             }
         };
-        let command = async || {
+        let build_command = async || {
             let condition = match condition {
                 Condition::Always => PutCondition::Always(()),
                 Condition::IfAbsent => PutCondition::IfAbsent(()),
@@ -107,28 +111,35 @@ impl StoredSessions<'_> {
             self.store_command(token, key, value, lifetime, condition)
                 .await
         };
-        let is_stored = match without_value {
+        let is_stored = match early_result {
             Some(is_stored) => is_stored,
             None => {
-                let active = || self.call.state().active_by_token(&token, self.call.now());
-                let session = present.take().map(|present| present.session);
+                let active = || {
+                    self.call
+                        .state()
+                        .active_session_by_token(&token, self.call.now())
+                };
+                let session = current.take().map(|current| current.session);
                 let login = session.filter(|session| session.user_id.is_some());
-                let is_stored = self.store(command).await? > 0;
+                let is_stored = self.store(build_command).await? > 0;
                 // Passport and others log out by saving without the user, which starts a new session.
                 let replaced =
                     login.filter(|old| is_stored && active().is_some_and(|new| new.rev != old.rev));
-                self.audit_ends(replaced.iter());
+                self.audit_revocations(replaced.iter());
                 is_stored
             }
         };
         // The key may have become a non-session key while this node caught up.
-        if !is_stored && self.is_plain(key) {
-            return Err(keys_have_changed());
+        if !is_stored && self.is_non_session_key(key) {
+            return Err(fields_changed_error());
         }
         let is_late = !is_stored
             && (condition == Condition::Always || self.login_has_ended(key, &token, value).await?);
         if is_late {
-            let tombstone = self.call.state().last_drop(&token, self.application());
+            let tombstone = self
+                .call
+                .state()
+                .last_dropped_save(&token, self.application());
             self.report_late_write(key, tombstone);
         }
         Ok(is_stored || is_late && condition != Condition::IfAbsent)
@@ -136,67 +147,70 @@ impl StoredSessions<'_> {
 
     /// Counts a dropped save. Most are harmless, but two kinds indicate a wrong setting.
     pub(super) fn report_late_write(self, key: &[u8], tombstone: Option<StoredSessionKey>) {
-        let notes = tombstone.map(|key| key.notes).unwrap_or_default();
+        let metadata = tombstone.map(|key| key.metadata).unwrap_or_default();
         let mut labels = vec![("application", self.application().to_owned())];
-        if let Some(reason @ DropReason::Quarantine(())) = notes.drop_reason {
+        if let Some(reason @ DropReason::Quarantine(())) = metadata.drop_reason {
             labels.push(("reason", reason.name().to_owned()));
         }
         metrics::counter!(names::LATE_WRITES_DROPPED_TOTAL, &labels).increment(1);
-        let (kind, said) = if has_copy_in_database(key) {
+        let (kind, message) = if has_database_fallback(key) {
             (
-                RefusalKind::Copy,
+                RejectionKind::Copy,
                 "the save of an ended session was dropped, but Django has it in its database",
             )
-        } else if notes.dropped_writes >= OLD_KEY_WRITES_MIN
-            && notes
+        } else if metadata.dropped_writes >= OLD_KEY_WRITES_MIN
+            && metadata
                 .drop_reason
                 .is_none_or(|reason| reason == DropReason::OldKey(()))
-            && self.is_promised_new_keys(&self.reader())
+            && self.uses_new_key_at_login(&self.reader())
         {
             (
-                RefusalKind::OldKey,
+                RejectionKind::OldKey,
                 "the save was dropped because of --new-key-at-login",
             )
         } else {
             return;
         };
         let service = self.call.service;
-        (service.refusals).note(&service.cluster, self.application(), kind, said);
+        (service.rejections).record(&service.cluster, self.application(), kind, message);
     }
 
-    fn is_promised_new_keys(self, reader: &ValueReader) -> bool {
-        let is_set = reader.new_key_at_login();
-        is_set.unwrap_or_else(|| self.call.caller.gets_new_key_at_login())
+    fn uses_new_key_at_login(self, reader: &ValueReader) -> bool {
+        let setting = reader.new_key_at_login();
+        setting.unwrap_or_else(|| self.call.caller.uses_new_key_at_login())
     }
 
     /// Handles a write that needs at most a renewal, and returns whether its condition was met.
     /// Returns `None` for any other write. Leaves the key's session in `current`.
-    async fn put_without_value(
+    async fn try_skip_write(
         self,
-        present: &mut Option<Present>,
+        current: &mut Option<ActiveSession>,
         token: TokenHash,
         value: &[u8],
-        lifetime: AskedLifetime,
+        lifetime: RequestedLifetime,
         condition: Condition,
     ) -> Result<Option<bool>, Problem> {
-        let is_same = |present: &Present| {
-            let label = present.session.own_key.map_or(0, |key| key.notes.database);
-            present.has_value(value) && label == self.label()
+        let is_same = |current: &ActiveSession| {
+            let label = current
+                .session
+                .stored_key
+                .map_or(0, |key| key.metadata.database);
+            current.has_value(value) && label == self.database_label()
         };
-        let is_needless = |present: Option<&Present>| {
-            !condition.holds(present.is_some()) || present.is_some_and(is_same)
+        let can_skip = |current: Option<&ActiveSession>| {
+            !condition.is_met(current.is_some()) || current.is_some_and(is_same)
         };
-        *present = self.present(&token)?;
-        if !is_needless(present.as_ref()) {
+        *current = self.find_active(&token)?;
+        if !can_skip(current.as_ref()) {
             return Ok(None);
         }
         // This node may be behind, so catch up before responding without a log entry.
         self.catch_up().await?;
-        *present = self.present(&token)?;
-        Ok(match &*present {
-            present if !condition.holds(present.is_some()) => Some(false),
-            Some(present) if is_same(present) => {
-                self.renew(present, lifetime).await?.then_some(true)
+        *current = self.find_active(&token)?;
+        Ok(match &*current {
+            current if !condition.is_met(current.is_some()) => Some(false),
+            Some(current) if is_same(current) => {
+                self.renew(current, lifetime).await?.then_some(true)
             }
             _ => None,
         })
@@ -209,20 +223,20 @@ impl StoredSessions<'_> {
         value: &[u8],
     ) -> Result<bool, Problem> {
         let (application, now) = (self.application(), self.call.now());
-        if !self.call.state().has_had_session(token, application) {
+        if !self.call.state().has_session_history(token, application) {
             return Ok(false);
         }
-        let user = self.reader().read(key, value).await?.found.user;
+        let user = self.reader().read(key, value).await?.inspection.user;
         Ok(self
             .call
             .state()
-            .login_has_ended(token, application, user.as_deref(), now))
+            .has_login_ended(token, application, user.as_deref(), now))
     }
 
     /// Attributes an unreadable value to the key's last user. `apply` repeats this check against
     /// its own state.
-    fn last_user(self, token: &TokenHash, reading: Reading) -> Option<String> {
-        let is_unreadable = reading == Reading::Unreadable;
+    fn last_user(self, token: &TokenHash, status: ParseStatus) -> Option<String> {
+        let is_unreadable = status == ParseStatus::Unreadable;
         let login = is_unreadable.then(|| self.call.state().last_login(token, self.application()));
         login.flatten()?.user_id.clone()
     }
@@ -237,12 +251,15 @@ impl StoredSessions<'_> {
     /// application's fields change concurrently.
     pub(super) async fn store(
         self,
-        command: impl AsyncFn() -> Result<StoreSession, Problem>,
+        build_command: impl AsyncFn() -> Result<StoreSession, Problem>,
     ) -> Result<u64, Problem> {
         loop {
-            match self.write(Command::StoreSession(command().await?)).await {
+            match self
+                .write(Command::StoreSession(build_command().await?))
+                .await
+            {
                 Err(problem) if problem.kind() == Kind::VersionMismatch => self.catch_up().await?,
-                stored => return stored.map_err(as_other_application),
+                result => return result.map_err(map_key_conflict),
             }
         }
     }
@@ -252,40 +269,43 @@ impl StoredSessions<'_> {
         token: TokenHash,
         key: &[u8],
         value: &[u8],
-        lifetime: AskedLifetime,
+        lifetime: RequestedLifetime,
         condition: PutCondition,
     ) -> Result<StoreSession, Problem> {
         let reader = self.reader();
-        if reader.is_plain(key) {
-            return Err(keys_have_changed());
+        if reader.is_non_session_key(key) {
+            return Err(fields_changed_error());
         }
-        let ReadValue {
-            found,
+        let ParsedValue {
+            inspection,
             device,
             link,
         } = reader.read(key, value).await?;
-        let user_id = found.user.or_else(|| self.last_user(&token, found.reading));
+        let user_id = inspection
+            .user
+            .or_else(|| self.last_user(&token, inspection.status));
         let has_new_key =
-            self.is_promised_new_keys(&reader) || found.writer == Writer::NewKeyAtLogin;
-        let facts = WriteFacts {
-            reread: self.checked_rev(key, &token),
+            self.uses_new_key_at_login(&reader) || inspection.writer == Writer::NewKeyAtLogin;
+        let metadata = WriteMetadata {
+            reindexed_rev: self.reindexed_rev(key, &token),
             has_new_key_at_login: has_new_key,
             database: self.database,
-            is_unreadable: found.reading == Reading::Unreadable,
+            is_unreadable: inspection.status == ParseStatus::Unreadable,
             fields_version: reader.version(),
             device: device.filter(|_| user_id.is_some()),
             link: link.map(Box::new),
             value_digest: (user_id.is_none() && reader.has_quarantine())
                 .then(|| digest(key, value)),
-            is_remembered: found.is_remembered && self.call.state().has_level(QUARANTINE_LEVEL),
-            ..WriteFacts::default()
+            is_remembered: inspection.is_remembered
+                && self.call.state().has_level(QUARANTINE_LEVEL),
+            ..WriteMetadata::default()
         };
-        let has_facts = self.call.state().has_level(APPLICATIONS_LEVEL);
-        let given = self
+        let supports_metadata = self.call.state().has_level(APPLICATIONS_LEVEL);
+        let granted_lifetime = self
             .call
             .state()
             .stored_lifetime(lifetime.ms(), user_id.is_some());
-        self.report_cut(given, user_id.is_some());
+        self.report_capped_lifetime(granted_lifetime, user_id.is_some());
         Ok(StoreSession {
             session_id: random::session_id(),
             token,
@@ -294,52 +314,54 @@ impl StoredSessions<'_> {
             data: Blob(value.into()),
             // Always include the key, because an existing session may end before this write is
             // applied.
-            name: Some(
+            encrypted_key: Some(
                 self.call
                     .service
                     .secrets
                     .seal_key(&token.0, key, random::bytes()),
             ),
             condition,
-            writer: match found.writer {
+            writer: match inspection.writer {
                 // For anonymous sessions, the framework determines whether a save after `DEL` is
                 // late.
-                _ if has_new_key && (user_id.is_some() || !has_facts) => {
+                _ if has_new_key && (user_id.is_some() || !supports_metadata) => {
                     SessionWriter::NewKeyAtLogin(())
                 }
                 Writer::Unknown if has_new_key => SessionWriter::NewKeyAtLogin(()),
-                Writer::ReadsOnItsConnection => SessionWriter::ReadsOnItsConnection(()),
+                Writer::ReadsBeforeWrite => SessionWriter::ReadsBeforeWrite(()),
                 Writer::NewKeyIfEmpty => SessionWriter::NewKeyIfEmpty(()),
                 Writer::NewKeyAtLogin => SessionWriter::NewKeyAtLogin(()),
                 Writer::Unknown => SessionWriter::Unknown(()),
             },
             user_id,
-            read: self.read.map_or(0, |read| read.borrow().under(&token)),
-            facts: if has_facts {
-                facts
+            last_read: self
+                .recent_reads
+                .map_or(0, |reads| reads.borrow().get(&token)),
+            metadata: if supports_metadata {
+                metadata
             } else {
-                WriteFacts::default()
+                WriteMetadata::default()
             },
         })
     }
 
-    pub(super) fn must_fit(self, value: &[u8]) -> Result<(), Problem> {
+    pub(super) fn check_value_size(self, value: &[u8]) -> Result<(), Problem> {
         let (bytes, max) = (
             value.len(),
             self.call.state().policy().session_data_max_bytes,
         );
         if bytes as u64 > max {
-            let fault = ValueFault::TooLarge((bytes as u64, max));
-            return Err(problems::refused(Refusal::BadValue(fault)));
+            let error = ValueError::TooLarge((bytes as u64, max));
+            return Err(problems::from_rejection(Rejection::BadValue(error)));
         }
         Ok(())
     }
 }
 
 /// Translates the rejection of a key that another application has claimed concurrently.
-pub(super) fn as_other_application(problem: Problem) -> Problem {
-    if problem.is_taken() {
-        other_application()
+pub(super) fn map_key_conflict(problem: Problem) -> Problem {
+    if problem.is_token_in_use() {
+        wrong_application_error()
     } else {
         problem
     }

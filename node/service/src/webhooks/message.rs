@@ -1,12 +1,12 @@
 //! Builds, signs, and posts one webhook message.
 
-use crate::node::Service;
-use crate::outbound::CallError;
+use crate::outbound::OutboundError;
+use crate::service::Service;
 use aws_lc_rs::hmac;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use curfew_consensus::feed::{RevocationData, RevocationShape};
-use curfew_crypto::secret::UnwrapError;
+use curfew_consensus::feed::{RevocationData, RevocationView};
+use curfew_crypto::secret::DecryptError;
 use curfew_model::command::NoteDelivery;
 use curfew_model::domain::{
     ClusterId, LogIndex, Owner, Revocation, RevocationEntry, RevocationScope, Timestamp, Webhook,
@@ -21,16 +21,16 @@ use serde_json::json;
 const REVOCATIONS_MAX: usize = 50;
 
 /// Encodes a secret in the Standard Webhooks format.
-pub fn secret_text(secret: &[u8]) -> String {
+pub fn encode_secret(secret: &[u8]) -> String {
     format!("whsec_{}", STANDARD.encode(secret))
 }
 
 #[derive(Debug, thiserror::Error)]
 pub enum SendError {
     #[error("the request to the URL failed: {0}")]
-    Call(#[from] CallError),
+    Request(#[from] OutboundError),
     #[error("the node cannot decrypt the secret: {0}")]
-    Secret(#[from] UnwrapError),
+    Secret(#[from] DecryptError),
     #[error("the webhook's secret was removed after a compromise; run `curfew webhooks rotate`")]
     NoSecret,
     #[error(
@@ -41,16 +41,16 @@ pub enum SendError {
 
 /// A revocation in the feed's format, plus the user's application.
 #[derive(Serialize)]
-struct SentRevocation<'a> {
+struct RevocationPayload<'a> {
     #[serde(flatten)]
-    shape: RevocationShape<'a>,
+    revocation: RevocationView<'a>,
     #[serde(skip_serializing_if = "Option::is_none")]
     application: Option<&'a str>,
 }
 
 /// Returns the application that a revoked session's user belongs to. Other revocation scopes apply
 /// to all applications.
-fn application_of<'a>(revocation: &Revocation, state: &'a State) -> Option<&'a str> {
+fn find_user_application<'a>(revocation: &Revocation, state: &'a State) -> Option<&'a str> {
     let is_session = matches!(revocation.scope, RevocationScope::Session(_));
     let session = revocation.sessions.first().filter(|_| is_session)?;
     Some(&state.first_application(session.users)?.name)
@@ -63,7 +63,7 @@ pub struct OutgoingMessage {
 }
 
 #[derive(Clone, Copy)]
-pub enum NextStep {
+pub enum NextDelivery {
     /// A notice that messages up to this index were dropped.
     Gap(LogIndex),
     /// The messages for the log entry at this index.
@@ -77,30 +77,30 @@ impl OutgoingMessage {
         (cluster, now): (ClusterId, Timestamp),
         state: &State,
         webhook: &Webhook,
-        sent: &NoteDelivery,
-    ) -> Option<(NextStep, Vec<Self>)> {
+        progress: &NoteDelivery,
+    ) -> Option<(NextDelivery, Vec<Self>)> {
         let gap = webhook.dropped_through;
-        if let Some(through) = gap.filter(|_| gap > sent.dropped_through) {
+        if let Some(through) = gap.filter(|_| gap > progress.dropped_through) {
             return Some((
-                NextStep::Gap(through),
-                vec![Self::dropped(cluster, through, now)],
+                NextDelivery::Gap(through),
+                vec![Self::gap_notice(cluster, through, now)],
             ));
         }
-        let entry = state.next_message(webhook, sent.cursor)?;
+        let entry = state.next_message(webhook, progress.cursor)?;
         Some((
-            NextStep::Entry(entry.index),
-            Self::revoked(cluster, &entry, state),
+            NextDelivery::Entry(entry.index),
+            Self::from_entry(cluster, &entry, state),
         ))
     }
 
-    fn revoked(cluster: ClusterId, entry: &RevocationEntry, state: &State) -> Vec<Self> {
+    fn from_entry(cluster: ClusterId, entry: &RevocationEntry, state: &State) -> Vec<Self> {
         let index = entry.index;
-        let message = |(number, part): (usize, &[_])| {
-            let shapes = part.iter().map(|it| SentRevocation {
-                shape: RevocationShape::new(entry, it),
-                application: application_of(it, state),
+        let message = |(number, chunk): (usize, &[_])| {
+            let payloads = chunk.iter().map(|revocation| RevocationPayload {
+                revocation: RevocationView::new(entry, revocation),
+                application: find_user_application(revocation, state),
             });
-            let revocations: Vec<_> = shapes.collect();
+            let revocations: Vec<_> = payloads.collect();
             let id = match number {
                 0 => format!("{cluster}_{index}"),
                 _ => format!("{cluster}_{index}_{number}"),
@@ -120,7 +120,7 @@ impl OutgoingMessage {
             .collect()
     }
 
-    fn dropped(cluster: ClusterId, through: LogIndex, now: Timestamp) -> Self {
+    fn gap_notice(cluster: ClusterId, through: LogIndex, now: Timestamp) -> Self {
         let id = format!("{cluster}_{through}_dropped");
         Self::new(id, "events.dropped", now, json!({"through_index": through}))
     }
@@ -142,13 +142,16 @@ impl OutgoingMessage {
             Owner::WebhookSecret(webhook.name.clone()),
         );
         let timestamp = now.unix_seconds().to_string();
-        let signed = format!("{}.{timestamp}.{}", self.id, self.body);
+        let signing_input = format!("{}.{timestamp}.{}", self.id, self.body);
         let mut signatures = Vec::new();
-        for sealed in webhook.secrets_at(now) {
-            let key = hmac::Key::new(hmac::HMAC_SHA256, &service.secrets.decrypt(&owner, sealed)?);
+        for encrypted in webhook.active_secrets(now) {
+            let key = hmac::Key::new(
+                hmac::HMAC_SHA256,
+                &service.secrets.decrypt(&owner, encrypted)?,
+            );
             signatures.push(format!(
                 "v1,{}",
-                STANDARD.encode(hmac::sign(&key, signed.as_bytes()))
+                STANDARD.encode(hmac::sign(&key, signing_input.as_bytes()))
             ));
         }
         if signatures.is_empty() {
@@ -161,8 +164,8 @@ impl OutgoingMessage {
         ];
         let WebhookHeaders { names, values } = &webhook.headers;
         if !names.is_empty() {
-            let sealed = values.as_ref().ok_or(SendError::NoHeaders)?;
-            let values = service.secrets.decrypt(&owner, sealed)?;
+            let encrypted = values.as_ref().ok_or(SendError::NoHeaders)?;
+            let values = service.secrets.decrypt(&owner, encrypted)?;
             let values = String::from_utf8_lossy(&values);
             let names = names.iter().map(String::as_str);
             headers.extend(names.zip(values.lines().map(str::to_owned)));
@@ -180,7 +183,7 @@ mod tests {
     use curfew_model::domain::{SessionId, SessionScope};
 
     #[test]
-    fn large_entry_becomes_small_messages() {
+    fn large_entry_is_split_into_multiple_messages() {
         let longest = || "\"".repeat(255);
         let scope = RevocationScope::Session(SessionScope {
             session_id: SessionId([1; 16]),
@@ -192,16 +195,21 @@ mod tests {
             until: Timestamp(0),
             revocations: vec![Revocation::new(scope, Some(longest())); 101],
         };
-        let messages = OutgoingMessage::revoked(ClusterId(0x7f3a_c210), &entry, &State::default());
-        let shown = messages
+        let messages =
+            OutgoingMessage::from_entry(ClusterId(0x7f3a_c210), &entry, &State::default());
+        let actual = messages
             .iter()
-            .map(|it| (&*it.id, it.body.matches("session_id").count()));
-        let wanted = [
+            .map(|message| (&*message.id, message.body.matches("session_id").count()));
+        let expected = [
             ("7f3ac210_7", 50),
             ("7f3ac210_7_1", 50),
             ("7f3ac210_7_2", 1),
         ];
-        assert_eq!(shown.collect::<Vec<_>>(), wanted);
-        assert!(messages.iter().all(|it| it.body.len() < 64 * 1024));
+        assert_eq!(actual.collect::<Vec<_>>(), expected);
+        assert!(
+            messages
+                .iter()
+                .all(|message| message.body.len() < 64 * 1024)
+        );
     }
 }

@@ -4,9 +4,9 @@
 //! committed cursor, so a receiver may get a message twice, but first deliveries are always in
 //! order.
 
-use super::message::{NextStep, OutgoingMessage, SendError};
-use crate::node::Service;
-use crate::outbound::CallError;
+use super::message::{NextDelivery, OutgoingMessage, SendError};
+use crate::outbound::OutboundError;
+use crate::service::Service;
 use crate::write::propose_as_node;
 use curfew_model::command::{Command, NoteDelivery, PeriodicTask, SWEEP_ENTRY_MAX};
 use curfew_model::domain::{LogIndex, Webhook};
@@ -29,17 +29,19 @@ pub async fn send_while_leading(node: Weak<Service>) {
     // backoff.
     let mut tasks = BTreeMap::<LogIndex, JoinHandle<Option<()>>>::new();
     while let Some(node) = node.upgrade() {
-        let mut wanted: Vec<_> = node.cluster.view().read().webhooks().cloned().collect();
-        wanted.retain(|it| it.pause.is_none() && !node.draining() && may_send(&node));
+        let mut active: Vec<_> = node.cluster.view().read().webhooks().cloned().collect();
+        active.retain(|webhook| webhook.pause.is_none() && !node.is_draining() && may_send(&node));
         tasks.retain(|changed_at, task| {
-            let goes_on =
-                !task.is_finished() && wanted.iter().any(|it| it.changed_at == *changed_at);
-            if !goes_on {
+            let should_keep = !task.is_finished()
+                && active
+                    .iter()
+                    .any(|webhook| webhook.changed_at == *changed_at);
+            if !should_keep {
                 task.abort();
             }
-            goes_on
+            should_keep
         });
-        for webhook in wanted {
+        for webhook in active {
             tasks.entry(webhook.changed_at).or_insert_with(|| {
                 let sender = WebhookSender::new(node.clone(), webhook);
                 tokio::task::spawn_local(sender.run())
@@ -52,27 +54,29 @@ pub async fn send_while_leading(node: Weak<Service>) {
 }
 
 fn may_send(service: &Service) -> bool {
-    service.actors.runs(PeriodicTask::SendWebhooks)
+    service.actors.is_task_enabled(PeriodicTask::SendWebhooks)
         && service.cluster.is_leader()
         && service.cluster.freshness().fresh
 }
 
 /// Returns a quarter of the outage's duration or the receiver's `Retry-After`, whichever is longer,
 /// clamped to between 1 s and 5 minutes. Delivery therefore resumes quickly after a short outage.
-fn retry_pause(failing_ms: u64, error: &SendError) -> Duration {
-    let asked_ms = match error {
-        SendError::Call(CallError::RetryAfter { seconds, .. }) => seconds.saturating_mul(1_000),
+fn retry_delay(failing_ms: u64, error: &SendError) -> Duration {
+    let retry_after_ms = match error {
+        SendError::Request(OutboundError::RetryAfter { seconds, .. }) => {
+            seconds.saturating_mul(1_000)
+        }
         _ => 0,
     };
-    Duration::from_millis((failing_ms / 4).max(asked_ms).clamp(1_000, 300_000))
+    Duration::from_millis((failing_ms / 4).max(retry_after_ms).clamp(1_000, 300_000))
 }
 
 struct WebhookSender {
     service: Arc<Service>,
     webhook: Arc<Webhook>,
-    sent: NoteDelivery,
+    progress: NoteDelivery,
     /// IDs of the current entry's messages that the receiver has accepted.
-    sent_parts: Vec<String>,
+    delivered_ids: Vec<String>,
     /// The number of deliveries since the last commit.
     uncommitted: u64,
     next_commit: Deadline,
@@ -81,14 +85,14 @@ struct WebhookSender {
 impl WebhookSender {
     fn new(service: Arc<Service>, webhook: Arc<Webhook>) -> Self {
         Self {
-            sent: NoteDelivery {
+            progress: NoteDelivery {
                 webhook: webhook.index,
                 cursor: webhook.cursor,
                 ..NoteDelivery::default()
             },
             service,
             webhook,
-            sent_parts: Vec::new(),
+            delivered_ids: Vec::new(),
             uncommitted: 0,
             next_commit: Deadline::after(Duration::ZERO),
         }
@@ -99,12 +103,12 @@ impl WebhookSender {
         let (service, mut failing_since) = (self.service.clone(), None);
         loop {
             // Subscribe before checking, so that no revocation is missed.
-            let revoked = service.actors.revoked();
-            match self.next()? {
-                None => drop(wait::timeout(CHECK_INTERVAL, revoked).await),
-                Some((messages, sent)) => match self.send(messages).await {
+            let next_revocation = service.actors.next_revocation();
+            match self.next_batch()? {
+                None => drop(wait::timeout(CHECK_INTERVAL, next_revocation).await),
+                Some((messages, progress)) => match self.send(messages).await {
                     Ok(()) => {
-                        (self.sent, failing_since) = (sent, None);
+                        (self.progress, failing_since) = (progress, None);
                         self.uncommitted += 1;
                     }
                     Err(error) => {
@@ -113,9 +117,9 @@ impl WebhookSender {
                             tracing::warn!(target: LOG_TARGET, webhook = self.webhook.name, %error, "webhook delivery is failing");
                         }
                         let failing_ms = now.ms_since(*failing_since.get_or_insert(now));
-                        let pause = retry_pause(failing_ms, &error);
+                        let delay = retry_delay(failing_ms, &error);
                         self.commit(Some(error)).await?;
-                        wait::sleep(pause).await;
+                        wait::sleep(delay).await;
                     }
                 },
             }
@@ -128,8 +132,8 @@ impl WebhookSender {
 
     /// Returns the next messages, if any, and the progress after their delivery. An outer `None`
     /// stops the task.
-    #[expect(clippy::option_option, reason = "the outer one is that of `run`")]
-    fn next(&mut self) -> Option<Option<(Vec<OutgoingMessage>, NoteDelivery)>> {
+    #[expect(clippy::option_option, reason = "the outer `None` stops `run`")]
+    fn next_batch(&mut self) -> Option<Option<(Vec<OutgoingMessage>, NoteDelivery)>> {
         let cluster = may_send(&self.service).then(|| self.service.cluster.cluster_id())??;
         let (now, state) = (
             self.service.cluster.now(),
@@ -137,42 +141,42 @@ impl WebhookSender {
         );
         let webhook = state.webhook(&self.webhook.name);
         self.webhook = webhook
-            .filter(|it| it.index == self.sent.webhook && it.pause.is_none())?
+            .filter(|webhook| webhook.index == self.progress.webhook && webhook.pause.is_none())?
             .clone();
-        let next = OutgoingMessage::next((cluster, now), &state, &self.webhook, &self.sent);
+        let next = OutgoingMessage::next((cluster, now), &state, &self.webhook, &self.progress);
         Some(next.map(|(step, messages)| {
-            let mut sent = self.sent.clone();
+            let mut progress = self.progress.clone();
             match step {
-                NextStep::Gap(through) => sent.dropped_through = Some(through),
-                NextStep::Entry(index) => sent.cursor = index,
+                NextDelivery::Gap(through) => progress.dropped_through = Some(through),
+                NextDelivery::Entry(index) => progress.cursor = index,
             }
-            (messages, sent)
+            (messages, progress)
         }))
     }
 
     /// Skips messages that were already accepted. Otherwise a rate-limited receiver might never get
     /// the last one.
     async fn send(&mut self, mut messages: Vec<OutgoingMessage>) -> Result<(), SendError> {
-        messages.retain(|it| !self.sent_parts.contains(&it.id));
+        messages.retain(|message| !self.delivered_ids.contains(&message.id));
         for message in messages {
             let id = message.id.clone();
             message.send(&self.service, &self.webhook).await?;
-            self.sent_parts.push(id);
+            self.delivered_ids.push(id);
         }
-        self.sent_parts.clear();
+        self.delivered_ids.clear();
         Ok(())
     }
 
     async fn commit(&mut self, error: Option<SendError>) -> Option<()> {
         let cluster = &self.service.cluster;
-        let note = NoteDelivery {
-            is_gone: matches!(error, Some(SendError::Call(CallError::Status(410)))),
+        let report = NoteDelivery {
+            is_gone: matches!(error, Some(SendError::Request(OutboundError::Status(410)))),
             error: error.map(|error| format!("node {}: {error}", cluster.node_id())),
-            ..self.sent.clone()
+            ..self.progress.clone()
         };
-        let done = propose_as_node(cluster, Command::NoteDelivery(note)).await;
+        let result = propose_as_node(cluster, Command::NoteDelivery(report)).await;
         (self.uncommitted, self.next_commit) = (0, Deadline::after(COMMIT_INTERVAL));
-        done.inspect_err(|error| tracing::debug!(target: LOG_TARGET, %error, "the cursor of a webhook was not stored"))
+        result.inspect_err(|error| tracing::debug!(target: LOG_TARGET, %error, "the cursor of a webhook was not stored"))
             .ok()
             .map(drop)
     }
@@ -183,15 +187,15 @@ mod tests {
     use super::*;
 
     #[test]
-    fn receiver_can_only_lengthen_the_pause() {
-        let pause = |failing_ms, seconds| {
-            let error = CallError::RetryAfter {
+    fn retry_after_can_only_increase_delay() {
+        let delay = |failing_ms, seconds| {
+            let error = OutboundError::RetryAfter {
                 status: 429,
                 seconds,
             };
-            retry_pause(failing_ms, &error.into()).as_secs()
+            retry_delay(failing_ms, &error.into()).as_secs()
         };
-        assert_eq!((pause(0, 0), pause(0, 7), pause(80_000, 7)), (1, 7, 20));
-        assert_eq!(pause(0, u64::MAX), 300);
+        assert_eq!((delay(0, 0), delay(0, 7), delay(80_000, 7)), (1, 7, 20));
+        assert_eq!(delay(0, u64::MAX), 300);
     }
 }

@@ -6,11 +6,11 @@
 
 use crate::cli::Console;
 use crate::cli::args::{
-    ApiKeysArgs, ApiKeysVerb, CreateKeyArgs, ListKeysArgs, RotateKeyArgs, ServeArgs, TargetArgs,
+    ApiKeysArgs, ApiKeysCommand, CreateKeyArgs, ListKeysArgs, RotateKeyArgs, ServeArgs, TargetArgs,
 };
-use crate::cli::client::http::{NodeAnswer, NodeClient, segment};
+use crate::cli::client::http::{NodeClient, NodeResponse, encode_segment};
 use crate::cli::error::CliError;
-use crate::cli::terminal::show::{self, word};
+use crate::cli::terminal::render::{self, format_value};
 use curfew_crypto::tokens;
 use curfew_http::types::{
     ApiKeyShape, ApiKeyShown, KeyPage, NewKeyRequest, RotateKeyRequest, WritePosition,
@@ -28,21 +28,21 @@ use std::time::Duration;
 const PATH: &str = "/admin/v1/api-keys";
 
 pub(crate) fn run(console: &mut Console<'_>, args: ApiKeysArgs) -> Result<(), CliError> {
-    let ApiKeysArgs { target, verb } = args;
-    match verb {
-        ApiKeysVerb::Create(args) => create(console, &target, &args),
-        ApiKeysVerb::List(args) => list(console, &target, &args),
-        ApiKeysVerb::Rotate(args) => rotate(console, &target, &args),
-        ApiKeysVerb::Revoke { which } => revoke(console, &target, &which),
-        ApiKeysVerb::ResetRoot(_) if target.is_named() => Err(CliError::Usage(
+    let ApiKeysArgs { target, command } = args;
+    match command {
+        ApiKeysCommand::Create(args) => create(console, &target, &args),
+        ApiKeysCommand::List(args) => list(console, &target, &args),
+        ApiKeysCommand::Rotate(args) => rotate(console, &target, &args),
+        ApiKeysCommand::Revoke { id_or_name } => revoke(console, &target, &id_or_name),
+        ApiKeysCommand::ResetRoot(_) if target.has_client_flags() => Err(CliError::Usage(
             "reset-root does not contact a node: set --data-dir and omit the other flags"
                 .to_owned(),
         )),
-        ApiKeysVerb::ResetRoot(serve) => reset_root(console, &serve),
+        ApiKeysCommand::ResetRoot(serve) => reset_root(console, &serve),
     }
 }
 
-pub(crate) fn client(target: &TargetArgs) -> Result<NodeClient, CliError> {
+pub(crate) fn admin_client(target: &TargetArgs) -> Result<NodeClient, CliError> {
     Ok(NodeClient::new(target.admin()?, target.api_key()?))
 }
 
@@ -51,7 +51,7 @@ fn create(
     target: &TargetArgs,
     args: &CreateKeyArgs,
 ) -> Result<(), CliError> {
-    let client = client(target)?;
+    let client = admin_client(target)?;
     let body = NewKeyRequest {
         name: args.name.clone(),
         application: args.application.clone(),
@@ -61,16 +61,23 @@ fn create(
         expires_in_seconds: args.expires_in,
         expires_at: None,
     };
-    let place = KeyOutput::prepare(console, args.keep.out.as_deref(), target, true)?;
-    let lost = "the API key may have been created without its secret being delivered: if `curfew api-keys list` shows it, revoke it and create a new one";
-    let answer = client.post(PATH, &body);
-    let shown = answer.as_ref().ok().map(NodeAnswer::read::<ApiKeyShown>);
-    hand_over(console, place, answer, lost)?;
-    let reaches_all = shown.transpose()?.is_some_and(|it| {
-        !it.api_key.own_sessions && args.scope.iter().any(|it| it.starts_with("sessions:"))
+    let output = KeyOutput::open(console, args.output.out.as_deref(), target, true)?;
+    let recovery_hint = "the API key may have been created without its secret being delivered: if `curfew api-keys list` shows it, revoke it and create a new one";
+    let response = client.post(PATH, &body);
+    let issued_key = response
+        .as_ref()
+        .ok()
+        .map(NodeResponse::parse::<ApiKeyShown>);
+    deliver_key(console, output, response, recovery_hint)?;
+    let can_access_all_sessions = issued_key.transpose()?.is_some_and(|issued_key| {
+        !issued_key.api_key.own_sessions
+            && args
+                .scope
+                .iter()
+                .any(|scope| scope.starts_with("sessions:"))
     });
-    if reaches_all && args.application.is_some() && !target.json {
-        console.note(
+    if can_access_all_sessions && args.application.is_some() && !target.json {
+        console.eprint(
             "warning: --application does not match an existing application, so this API key can \
              access the sessions of all applications; run `curfew applications list` to see the \
              names",
@@ -84,26 +91,30 @@ fn rotate(
     target: &TargetArgs,
     args: &RotateKeyArgs,
 ) -> Result<(), CliError> {
-    let client = client(target)?;
-    let place = KeyOutput::prepare(console, args.keep.out.as_deref(), target, false)?;
-    let path = format!("{}/rotate", path_of(&client, &args.which)?);
+    let client = admin_client(target)?;
+    let output = KeyOutput::open(console, args.output.out.as_deref(), target, false)?;
+    let path = format!("{}/rotate", resolve_key_path(&client, &args.id_or_name)?);
     let body = RotateKeyRequest {
         overlap_seconds: Some(args.overlap_seconds),
     };
-    let lost = "the API key may have been rotated without its new secret being delivered: if the old secret is rejected, rotate the key again";
-    hand_over(console, place, client.post(&path, &body), lost)
+    let recovery_hint = "the API key may have been rotated without its new secret being delivered: if the old secret is rejected, rotate the key again";
+    deliver_key(console, output, client.post(&path, &body), recovery_hint)
 }
 
-fn revoke(console: &mut Console<'_>, target: &TargetArgs, which: &str) -> Result<(), CliError> {
-    let client = client(target)?;
-    let answer = client.delete(&path_of(&client, which)?)?;
+fn revoke(
+    console: &mut Console<'_>,
+    target: &TargetArgs,
+    id_or_name: &str,
+) -> Result<(), CliError> {
+    let client = admin_client(target)?;
+    let response = client.delete(&resolve_key_path(&client, id_or_name)?)?;
     if target.json {
-        return console.print(&answer.text);
+        return console.print(&response.text);
     }
     console.print(&format!(
         "{} is revoked at position {}",
-        show::clean(which),
-        word(&answer.read::<WritePosition>()?.position)
+        render::clean(id_or_name),
+        format_value(&response.parse::<WritePosition>()?.position)
     ))
 }
 
@@ -112,29 +123,29 @@ fn list(
     target: &TargetArgs,
     args: &ListKeysArgs,
 ) -> Result<(), CliError> {
-    let answer = client(target)?.get(&page(args.limit, args.cursor.as_deref()))?;
+    let response = admin_client(target)?.get(&list_path(args.limit, args.cursor.as_deref()))?;
     if target.json {
-        return console.print(&answer.text);
+        return console.print(&response.text);
     }
-    let page: KeyPage = answer.read()?;
-    let table = show::list(
+    let page: KeyPage = response.parse()?;
+    let table = render::list(
         &page.api_keys,
         &[
-            ("id", |key| word(&key.id)),
-            ("name", |key| word(&key.name)),
-            ("application", |key| word(&key.application)),
-            ("scopes", scopes),
-            ("last used", |key| word(&key.last_used_at)),
-            ("expires", |key| word(&key.expires_at)),
-            ("overlap until", |key| word(&key.overlap_until)),
-            ("created by", |key| word(&key.created_by)),
+            ("id", |key| format_value(&key.id)),
+            ("name", |key| format_value(&key.name)),
+            ("application", |key| format_value(&key.application)),
+            ("scopes", format_scopes),
+            ("last used", |key| format_value(&key.last_used_at)),
+            ("expires", |key| format_value(&key.expires_at)),
+            ("overlap until", |key| format_value(&key.overlap_until)),
+            ("created by", |key| format_value(&key.created_by)),
         ],
     );
     console.print_page(&table, page.next_cursor.as_deref())
 }
 
-fn scopes(key: &ApiKeyShape) -> String {
-    let mut text = word(&key.scopes);
+fn format_scopes(key: &ApiKeyShape) -> String {
+    let mut text = format_value(&key.scopes);
     if key.own_sessions {
         text.push_str(" (own sessions only)");
     }
@@ -144,29 +155,29 @@ fn scopes(key: &ApiKeyShape) -> String {
     text
 }
 
-fn page(limit: u64, cursor: Option<&str>) -> String {
+fn list_path(limit: u64, cursor: Option<&str>) -> String {
     let cursor = cursor
-        .map(|cursor| format!("&cursor={}", segment(cursor)))
+        .map(|cursor| format!("&cursor={}", encode_segment(cursor)))
         .unwrap_or_default();
     format!("{PATH}?limit={limit}{cursor}")
 }
 
 /// Returns the URL path of the key with the given ID or name.
-fn path_of(client: &NodeClient, which: &str) -> Result<String, CliError> {
-    if which.parse::<ApiKeyId>().is_ok() {
-        return Ok(format!("{PATH}/{which}"));
+fn resolve_key_path(client: &NodeClient, id_or_name: &str) -> Result<String, CliError> {
+    if id_or_name.parse::<ApiKeyId>().is_ok() {
+        return Ok(format!("{PATH}/{id_or_name}"));
     }
     let mut cursor = None;
     loop {
-        let keys: KeyPage = client.get(&page(1000, cursor.as_deref()))?.read()?;
-        if let Some(key) = keys.api_keys.iter().find(|key| key.name == which) {
+        let keys: KeyPage = client.get(&list_path(1000, cursor.as_deref()))?.parse()?;
+        if let Some(key) = keys.api_keys.iter().find(|key| key.name == id_or_name) {
             return Ok(format!("{PATH}/{}", key.id.0));
         }
         cursor = keys.next_cursor;
         if cursor.is_none() {
-            return Err(CliError::Refused(format!(
+            return Err(CliError::Rejected(format!(
                 "no API key has the ID or name {}",
-                show::clean(which)
+                render::clean(id_or_name)
             )));
         }
     }
@@ -177,7 +188,7 @@ fn path_of(client: &NodeClient, which: &str) -> Result<String, CliError> {
 pub(crate) enum KeyOutput {
     Terminal,
     /// Redirected output, as in `KEY=$(curfew api-keys create ...)`.
-    Reader,
+    Pipe,
     Json,
     File(PathBuf, SecretWriter),
 }
@@ -185,11 +196,11 @@ pub(crate) enum KeyOutput {
 impl KeyOutput {
     /// Selects and opens the output. With `create_new`, fails instead of overwriting an existing
     /// file.
-    pub(crate) fn prepare(
+    pub(crate) fn open(
         console: &mut Console<'_>,
         out: Option<&Path>,
         target: &TargetArgs,
-        new: bool,
+        create_new: bool,
     ) -> Result<Self, CliError> {
         let path = match out {
             Some(_) if target.json => {
@@ -200,9 +211,9 @@ impl KeyOutput {
             Some(path) => path,
             None if target.json => return Ok(Self::Json),
             None if console.is_terminal => return Ok(Self::Terminal),
-            None => return Ok(Self::Reader),
+            None => return Ok(Self::Pipe),
         };
-        let file = if new {
+        let file = if create_new {
             SecretWriter::create(path)
         } else {
             SecretWriter::create_or_open(path)
@@ -213,9 +224,9 @@ impl KeyOutput {
                 path.display()
             ))
         })?;
-        if let Some(mode) = file.mode_for_everybody() {
+        if let Some(mode) = file.world_readable_mode() {
             let path = path.display();
-            console.note(&format!("warning: all users of this machine can read {path} (mode {mode:04o}); to prevent that, run chmod o= on it"));
+            console.eprint(&format!("warning: all users of this machine can read {path} (mode {mode:04o}); to prevent that, run chmod o= on it"));
         }
         Ok(Self::File(path.to_owned(), file))
     }
@@ -223,44 +234,44 @@ impl KeyOutput {
 
 /// Writes the key in `response` to `output`. Prints `recovery_hint` if the request failed but may
 /// still have created a key.
-fn hand_over(
+fn deliver_key(
     console: &mut Console<'_>,
-    place: KeyOutput,
-    answer: Result<NodeAnswer, CliError>,
-    lost: &str,
+    output: KeyOutput,
+    response: Result<NodeResponse, CliError>,
+    recovery_hint: &str,
 ) -> Result<(), CliError> {
-    let read = answer.and_then(|answer| Ok((answer.read::<ApiKeyShown>()?, answer)));
-    let (shown, answer) = read.inspect_err(|error| {
-        if error.may_be_done() {
-            console.note(lost);
+    let result = response.and_then(|response| Ok((response.parse::<ApiKeyShown>()?, response)));
+    let (issued_key, response) = result.inspect_err(|error| {
+        if error.is_outcome_unknown() {
+            console.eprint(recovery_hint);
         }
     })?;
-    let key = shown.key.as_deref();
+    let key = issued_key.key.as_deref();
     let key =
         key.ok_or_else(|| CliError::Failed("the response does not contain an API key".to_owned()))?;
-    let facts = |place| describe_key(&shown.api_key, place);
-    let sent = match place {
+    let describe = |secret| describe_key(&issued_key.api_key, secret);
+    let result = match output {
         KeyOutput::Json => {
             return console
-                .print(&answer.text)
-                .map_err(|error| show_anyway(console, key, &error));
+                .print(&response.text)
+                .map_err(|error| print_unsaved_key(console, key, &error));
         }
-        KeyOutput::Reader => {
-            console.note(facts(None).trim_end());
+        KeyOutput::Pipe => {
+            console.eprint(describe(None).trim_end());
             return console
                 .print(key)
-                .map_err(|error| show_anyway(console, key, &error));
+                .map_err(|error| print_unsaved_key(console, key, &error));
         }
         KeyOutput::Terminal => console
-            .print(&facts(Some(word(&key))))
-            .map_err(|error| show_anyway(console, key, &error)),
+            .print(&describe(Some(format_value(&key))))
+            .map_err(|error| print_unsaved_key(console, key, &error)),
         KeyOutput::File(path, file) => {
             save_key(console, key, &path, file)?;
-            console.print(&facts(Some(format!("in {}", path.display()))))
+            console.print(&describe(Some(format!("in {}", path.display()))))
         }
     };
-    sent?;
-    console.note("the API key cannot be shown again: the cluster stores only its hash");
+    result?;
+    console.eprint("the API key cannot be shown again: the cluster stores only its hash");
     Ok(())
 }
 
@@ -271,48 +282,55 @@ pub(crate) fn save_key(
     file: SecretWriter,
 ) -> Result<(), CliError> {
     file.write(&Secret::new(key.to_owned())).map_err(|error| {
-        let why = format!("{} cannot be written: {error}", path.display());
-        show_anyway(console, key, &why)
+        let reason = format!("{} cannot be written: {error}", path.display());
+        print_unsaved_key(console, key, &reason)
     })
 }
 
 /// Prints a key that could not be written to its destination, so that it isn't lost.
-pub(crate) fn show_anyway(console: &mut Console<'_>, key: &str, why: &dyn Display) -> CliError {
+pub(crate) fn print_unsaved_key(
+    console: &mut Console<'_>,
+    key: &str,
+    reason: &dyn Display,
+) -> CliError {
     if console.print(key).is_err() {
-        console.note(key);
+        console.eprint(key);
     }
     CliError::Failed(format!(
-        "{why}. Save the API key above: it is valid and cannot be shown again"
+        "{reason}. Save the API key above: it is valid and cannot be shown again"
     ))
 }
 
 /// Describes a new key. `secret` is either the secret itself or its location.
 fn describe_key(key: &ApiKeyShape, secret: Option<String>) -> String {
-    show::present([
-        ("API key", Some(word(&key.id))),
-        ("name", Some(word(&key.name))),
-        ("application", Some(word(&key.application))),
-        ("scopes", Some(scopes(key))),
-        ("expires", key.expires_at.as_ref().map(word)),
-        ("old key until", key.overlap_until.as_ref().map(word)),
+    render::optional_fields([
+        ("API key", Some(format_value(&key.id))),
+        ("name", Some(format_value(&key.name))),
+        ("application", Some(format_value(&key.application))),
+        ("scopes", Some(format_scopes(key))),
+        ("expires", key.expires_at.as_ref().map(format_value)),
+        (
+            "old key until",
+            key.overlap_until.as_ref().map(format_value),
+        ),
         ("key", secret),
     ])
 }
 
 /// How long to wait for the node to apply the new root key.
-const WAIT: Duration = Duration::from_secs(15);
-const CHECK_INTERVAL: Duration = Duration::from_millis(100);
+const RESET_TIMEOUT: Duration = Duration::from_secs(15);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Replaces a lost root API key. Requires write access to a node's data directory.
 fn reset_root(console: &mut Console<'_>, serve: &ServeArgs) -> Result<(), CliError> {
-    let config = serve.load_local()?;
-    reset_root_in(console, &config.node.data_dir, WAIT)
+    let config = serve.load_local_config()?;
+    reset_root_key(console, &config.node.data_dir, RESET_TIMEOUT)
 }
 
-fn reset_root_in(
+fn reset_root_key(
     console: &mut Console<'_>,
     data_dir: &Path,
-    wait: Duration,
+    timeout: Duration,
 ) -> Result<(), CliError> {
     if !data_dir.is_dir() {
         return Err(CliError::Usage(format!(
@@ -321,24 +339,24 @@ fn reset_root_in(
         )));
     }
     check_owner(data_dir).map_err(BootError::from)?;
-    let fail = |what: &str, error: std::io::Error| {
+    let write_error = |description: &str, error: std::io::Error| {
         CliError::Failed(format!(
-            "{what} in {} cannot be written: {error}",
+            "{description} in {} cannot be written: {error}",
             data_dir.display()
         ))
     };
-    let key = Secret::new(tokens::api_key_of(random::token_bytes()));
+    let key = Secret::new(tokens::encode_api_key(random::token_bytes()));
     let key_file = std::path::absolute(data_dir)
         .unwrap_or_else(|_| data_dir.to_owned())
         .join(ROOT_KEY_FILE);
     // Open the file now, but write to it only after submitting the request, so that a failed
     // submission leaves the old key intact.
-    let file =
-        SecretWriter::create_or_open(&key_file).map_err(|error| fail("the new key", error))?;
-    let request = ResetRootRequest::leave(data_dir, tokens::hash_key(key.reveal()))
-        .map_err(|error| fail("the request", error))?;
+    let file = SecretWriter::create_or_open(&key_file)
+        .map_err(|error| write_error("the new key", error))?;
+    let request = ResetRootRequest::submit(data_dir, tokens::hash_api_key(key.reveal()))
+        .map_err(|error| write_error("the request", error))?;
     file.write(&key).map_err(|error| {
-        show_anyway(
+        print_unsaved_key(
             console,
             key.reveal(),
             &format!("{} cannot be written: {error}", key_file.display()),
@@ -348,15 +366,15 @@ fn reset_root_in(
         "the new root API key is in {}",
         key_file.display()
     ))?;
-    let looks = wait.as_millis() / CHECK_INTERVAL.as_millis();
-    for _ in 0..looks {
+    let attempts = timeout.as_millis() / POLL_INTERVAL.as_millis();
+    for _ in 0..attempts {
         if !request.is_pending() {
             return console
                 .print("the new root API key is valid now, and the old one is no longer accepted");
         }
-        wait::sleep_thread(CHECK_INTERVAL);
+        wait::sleep_thread(POLL_INTERVAL);
     }
-    console.note("the new root API key is not valid yet: it takes effect once this node is running and its cluster has a leader");
+    console.eprint("the new root API key is not valid yet: it takes effect once this node is running and its cluster has a leader");
     Ok(())
 }
 
@@ -366,9 +384,9 @@ mod tests {
 
     const HANG_TIMEOUT: Duration = Duration::from_secs(120);
 
-    fn reset(data_dir: &Path, wait: Duration) -> (Result<(), CliError>, String) {
+    fn reset(data_dir: &Path, timeout: Duration) -> (Result<(), CliError>, String) {
         let (mut out, mut err) = (Vec::new(), Vec::new());
-        let done = reset_root_in(
+        let result = reset_root_key(
             &mut Console {
                 out: &mut out,
                 err: &mut err,
@@ -376,33 +394,36 @@ mod tests {
                 is_terminal: false,
             },
             data_dir,
-            wait,
+            timeout,
         );
         out.extend(err);
-        (done, String::from_utf8(out).unwrap())
+        (result, String::from_utf8(out).unwrap())
     }
 
     #[test]
-    fn key_is_saved_and_node_gets_its_hash() {
+    fn reset_root_saves_key_and_submits_its_hash() {
         let dir = tempfile::tempdir().unwrap();
-        let (done, said) = reset(dir.path(), Duration::ZERO);
-        done.unwrap();
+        let (result, output) = reset(dir.path(), Duration::ZERO);
+        result.unwrap();
         let key = std::fs::read_to_string(dir.path().join(ROOT_KEY_FILE)).unwrap();
-        let left = ResetRootRequest::find(dir.path()).unwrap().unwrap();
-        assert_eq!(left.key, tokens::hash_key(key.trim()));
+        let request = ResetRootRequest::find(dir.path()).unwrap().unwrap();
+        assert_eq!(request.key, tokens::hash_api_key(key.trim()));
         assert!(
             key.starts_with(tokens::API_KEY_PREFIX),
-            "secret scanners know a key by its prefix"
+            "secret scanners recognize a key by its prefix"
         );
         assert!(
-            said.contains("the new root API key is not valid yet"),
-            "{said}"
+            output.contains("the new root API key is not valid yet"),
+            "{output}"
         );
-        assert!(!said.contains(key.trim()), "the key itself is not printed");
+        assert!(
+            !output.contains(key.trim()),
+            "the key itself is not printed"
+        );
     }
 
     #[test]
-    fn old_key_stays_if_request_cannot_be_left() {
+    fn reset_root_keeps_old_key_if_submission_fails() {
         let dir = tempfile::tempdir().unwrap();
         let key_file = dir.path().join(ROOT_KEY_FILE);
         std::fs::write(&key_file, "the-old-key\n").unwrap();
@@ -419,25 +440,28 @@ mod tests {
     }
 
     #[test]
-    fn the_command_waits_for_the_node() {
+    fn reset_root_waits_for_node_to_apply_key() {
         let dir = tempfile::tempdir().unwrap();
         let node = std::thread::spawn({
             let dir = dir.path().to_owned();
             move || loop {
                 if let Ok(Some(request)) = ResetRootRequest::find(&dir) {
-                    return request.fulfilled().unwrap();
+                    return request.complete().unwrap();
                 }
                 wait::sleep_thread(Duration::from_millis(1));
             }
         });
-        let (done, said) = reset(dir.path(), HANG_TIMEOUT);
+        let (result, output) = reset(dir.path(), HANG_TIMEOUT);
         node.join().unwrap();
-        done.unwrap();
-        assert!(said.contains("the new root API key is valid now"), "{said}");
+        result.unwrap();
+        assert!(
+            output.contains("the new root API key is valid now"),
+            "{output}"
+        );
     }
 
     #[test]
-    fn without_a_data_directory_nothing_is_written() {
+    fn reset_root_fails_without_data_dir() {
         let dir = tempfile::tempdir().unwrap();
         let missing = dir.path().join("missing");
         assert!(

@@ -1,13 +1,13 @@
 //! `curfew applications add|list|show|fields|remove`.
 
-use super::api_keys::{KeyOutput, client, save_key, show_anyway};
-use super::fields;
+use super::api_keys::{KeyOutput, admin_client, print_unsaved_key, save_key};
+use super::application_fields;
 use crate::cli::Console;
-use crate::cli::args::{AddApplicationArgs, ApplicationsArgs, ApplicationsVerb, TargetArgs};
-use crate::cli::client::http::segment;
+use crate::cli::args::{AddApplicationArgs, ApplicationsArgs, ApplicationsCommand, TargetArgs};
+use crate::cli::client::http::encode_segment;
 use crate::cli::error::CliError;
-use crate::cli::terminal::environment::Environment;
-use crate::cli::terminal::show::{self, word};
+use crate::cli::terminal::env_file::EnvFileOutput;
+use crate::cli::terminal::render::{self, format_value};
 use curfew_http::types::{
     ApplicationList, ApplicationRequest, ApplicationShape, ApplicationShown, KEY_PLACEHOLDER,
     WritePosition,
@@ -17,49 +17,56 @@ use std::path::Path;
 const PATH: &str = "/admin/v1/applications";
 
 pub(crate) fn run(console: &mut Console<'_>, args: ApplicationsArgs) -> Result<(), CliError> {
-    let ApplicationsArgs { target, verb } = args;
-    let answer = match &verb {
-        ApplicationsVerb::Add(args) => return add(console, &target, args),
-        ApplicationsVerb::Fields(args) => {
-            return fields::run(console, &target, &path_of(&args.name)?, args);
+    let ApplicationsArgs { target, command } = args;
+    let response = match &command {
+        ApplicationsCommand::Add(args) => return add(console, &target, args),
+        ApplicationsCommand::Fields(args) => {
+            return application_fields::run(console, &target, &application_path(&args.name)?, args);
         }
-        ApplicationsVerb::List => client(&target)?.get(PATH)?,
-        ApplicationsVerb::Show { name } => client(&target)?.get(&path_of(name)?)?,
-        ApplicationsVerb::Remove { name } => client(&target)?.delete(&path_of(name)?)?,
+        ApplicationsCommand::List => admin_client(&target)?.get(PATH)?,
+        ApplicationsCommand::Show { name } => {
+            admin_client(&target)?.get(&application_path(name)?)?
+        }
+        ApplicationsCommand::Remove { name } => {
+            admin_client(&target)?.delete(&application_path(name)?)?
+        }
     };
-    let text = match verb {
-        _ if target.json => answer.text.clone(),
-        ApplicationsVerb::Remove { name } => {
-            let position = answer.read::<WritePosition>()?.position;
+    let text = match command {
+        _ if target.json => response.text.clone(),
+        ApplicationsCommand::Remove { name } => {
+            let position = response.parse::<WritePosition>()?.position;
             format!(
                 "{} is removed at position {}",
-                show::clean(&name),
-                word(&position)
+                render::clean(&name),
+                format_value(&position)
             )
         }
-        ApplicationsVerb::List => table(&answer.read::<ApplicationList>()?.applications),
-        _ => return show_one(console, &answer.read()?),
+        ApplicationsCommand::List => {
+            format_table(&response.parse::<ApplicationList>()?.applications)
+        }
+        _ => return show_application(console, &response.parse()?),
     };
     console.print(&text)
 }
 
-fn show_one(console: &mut Console<'_>, shown: &ApplicationShown) -> Result<(), CliError> {
-    let Environment { lines, notes } = Environment::prepare(&shown.connection, Path::new("."));
+fn show_application(console: &mut Console<'_>, details: &ApplicationShown) -> Result<(), CliError> {
+    let EnvFileOutput { lines, notes } =
+        EnvFileOutput::prepare(&details.connection, Path::new("."));
     console.print(&format!(
         "{}\n\n{lines}",
-        describe_application(&shown.application).trim_end()
+        describe_application(&details.application).trim_end()
     ))?;
-    notes.iter().for_each(|note| console.note(note));
+    notes.iter().for_each(|note| console.eprint(note));
     Ok(())
 }
 
 /// Returns an application's URL path, rejecting names that would resolve to a different path.
-fn path_of(name: &str) -> Result<String, CliError> {
+fn application_path(name: &str) -> Result<String, CliError> {
     match name {
-        "" | "." | ".." => Err(CliError::Refused(format!(
+        "" | "." | ".." => Err(CliError::Rejected(format!(
             "no application has the name {name:?}"
         ))),
-        name => Ok(format!("{PATH}/{}", segment(name))),
+        name => Ok(format!("{PATH}/{}", encode_segment(name))),
     }
 }
 
@@ -68,32 +75,33 @@ fn add(
     target: &TargetArgs,
     args: &AddApplicationArgs,
 ) -> Result<(), CliError> {
-    let client = client(target)?;
+    let client = admin_client(target)?;
     let body = ApplicationRequest {
         name: args.name.clone(),
         audience: args.audience.clone(),
         shares_users_with: args.share_users_with.clone(),
         new_key_at_login: args.new_key_at_login.then_some(true),
     };
-    let place = KeyOutput::prepare(console, args.keep.out.as_deref(), target, true)?;
-    let read = client
+    let output = KeyOutput::open(console, args.output.out.as_deref(), target, true)?;
+    let result = client
         .post(PATH, &body)
-        .and_then(|answer| Ok((answer.read::<ApplicationShown>()?, answer)));
-    let (shown, answer) = read.inspect_err(|error| {
-        if error.may_be_done() {
-            console.note("the application may have been created: if `curfew applications list` shows it, get a new secret with `curfew api-keys rotate`");
+        .and_then(|response| Ok((response.parse::<ApplicationShown>()?, response)));
+    let (details, response) = result.inspect_err(|error| {
+        if error.is_outcome_unknown() {
+            console.eprint("the application may have been created: if `curfew applications list` shows it, get a new secret with `curfew api-keys rotate`");
         }
     })?;
-    let key = shown.key.as_deref();
+    let key = details.key.as_deref();
     let key =
         key.ok_or_else(|| CliError::Failed("the response does not contain an API key".to_owned()))?;
     if target.json {
         return console
-            .print(&answer.text)
-            .map_err(|error| show_anyway(console, key, &error));
+            .print(&response.text)
+            .map_err(|error| print_unsaved_key(console, key, &error));
     }
-    let Environment { mut lines, notes } = Environment::prepare(&shown.connection, Path::new("."));
-    let about_key = if let KeyOutput::File(path, file) = place {
+    let EnvFileOutput { mut lines, notes } =
+        EnvFileOutput::prepare(&details.connection, Path::new("."));
+    let key_notice = if let KeyOutput::File(path, file) = output {
         save_key(console, key, &path, file)?;
         lines = lines.replace(key, KEY_PLACEHOLDER);
         console.print(&lines)?;
@@ -104,65 +112,76 @@ fn add(
     } else {
         console
             .print(&lines)
-            .map_err(|error| show_anyway(console, key, &error))?;
+            .map_err(|error| print_unsaved_key(console, key, &error))?;
         "set these environment variables for the application. Keep them secret: they include its API key, which cannot be shown again".to_owned()
     };
-    console.note(&about_key);
-    for note in notes.into_iter().chain(advice(&shown.application)) {
-        console.note(&note);
+    console.eprint(&key_notice);
+    for note in notes
+        .into_iter()
+        .chain(access_notices(&details.application))
+    {
+        console.eprint(&note);
     }
     Ok(())
 }
 
 /// Describes who else can access a new application's users and sessions.
-fn advice(application: &ApplicationShape) -> Vec<String> {
-    let (name, mut lines) = (word(&application.name), Vec::new());
+fn access_notices(application: &ApplicationShape) -> Vec<String> {
+    let (name, mut lines) = (format_value(&application.name), Vec::new());
     if !application.shares_users_with.is_empty() {
         lines.push(format!(
             "it shares its users with: {}",
-            word(&application.shares_users_with)
+            format_value(&application.shares_users_with)
         ));
     }
     if !application.reached_by.is_empty() {
         lines.push(format!(
             "warning: these API keys keep their permissions and can also access the sessions of {name}: {}",
-            word(&application.reached_by)
+            format_value(&application.reached_by)
         ));
     }
-    let others = application.audience_named_by.iter();
-    let others = others
+    let audience_keys = application.audience_named_by.iter();
+    let other_key_count = audience_keys
         .filter(|key| !application.reached_by.contains(key))
         .count();
-    if others > 0 {
+    if other_key_count > 0 {
         lines.push(format!(
-            "warning: other API keys ({others}) can create sessions with this audience; `curfew applications show` lists them"
+            "warning: other API keys ({other_key_count}) can create sessions with this audience; `curfew applications show` lists them"
         ));
     }
     lines
 }
 
-fn table(applications: &[ApplicationShape]) -> String {
-    show::list(
+fn format_table(applications: &[ApplicationShape]) -> String {
+    render::list(
         applications,
         &[
-            ("name", |it| word(&it.name)),
-            ("audience", |it| word(&it.audience)),
-            ("shares users with", |it| word(&it.shares_users_with)),
-            ("API keys", |it| word(&it.api_keys)),
-            ("also reached by", |it| word(&it.reached_by)),
+            ("name", |app| format_value(&app.name)),
+            ("audience", |app| format_value(&app.audience)),
+            ("shares users with", |app| {
+                format_value(&app.shares_users_with)
+            }),
+            ("API keys", |app| format_value(&app.api_keys)),
+            ("also reached by", |app| format_value(&app.reached_by)),
         ],
     )
 }
 
 fn describe_application(application: &ApplicationShape) -> String {
-    show::text(&show::named_values([
-        ("application", word(&application.name)),
-        ("audience", word(&application.audience)),
-        ("shares users with", word(&application.shares_users_with)),
-        ("API keys", word(&application.api_keys)),
-        ("also reached by", word(&application.reached_by)),
-        ("audience named by", word(&application.audience_named_by)),
-        ("added", word(&application.created_at)),
-        ("added by", word(&application.created_by)),
+    render::format_table(&render::named_values([
+        ("application", format_value(&application.name)),
+        ("audience", format_value(&application.audience)),
+        (
+            "shares users with",
+            format_value(&application.shares_users_with),
+        ),
+        ("API keys", format_value(&application.api_keys)),
+        ("also reached by", format_value(&application.reached_by)),
+        (
+            "audience named by",
+            format_value(&application.audience_named_by),
+        ),
+        ("added", format_value(&application.created_at)),
+        ("added by", format_value(&application.created_by)),
     ]))
 }

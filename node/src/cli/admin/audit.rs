@@ -5,13 +5,13 @@
 //! line can be detected without contacting a node.
 
 use crate::cli::Console;
-use crate::cli::args::{AuditArgs, AuditVerb, TargetArgs};
-use crate::cli::client::http::{NodeClient, segment, unreadable};
+use crate::cli::args::{AuditArgs, AuditCommand, TargetArgs};
+use crate::cli::client::http::{NodeClient, encode_segment, invalid_response_error};
 use crate::cli::error::CliError;
-use crate::cli::terminal::show::{self, clean, word};
+use crate::cli::terminal::render::{self, clean, format_value};
 use curfew_http::types::{AuditLink, AuditPage, AuditShape, ChainEnd};
 use curfew_model::domain::AuditHash;
-use curfew_service::json::{canonical, read_value};
+use curfew_service::json::{parse_value, to_canonical_string};
 use serde::Deserialize as _;
 use serde_json::{Map, Value, json};
 use std::fs::File;
@@ -19,23 +19,25 @@ use std::io::{BufRead, BufReader, Read};
 use std::path::Path;
 
 const PATH: &str = "/admin/v1/audit";
-const PAGE: u64 = 1_000;
+const PAGE_SIZE: u64 = 1_000;
 
 pub(crate) fn run(console: &mut Console<'_>, args: AuditArgs) -> Result<(), CliError> {
-    let AuditArgs { target, verb } = args;
-    match verb {
-        AuditVerb::List {
+    let AuditArgs { target, command } = args;
+    match command {
+        AuditCommand::List {
             limit,
             after,
             key_name,
         } => list(console, &target, limit, after, key_name.as_deref()),
-        AuditVerb::Export { after } => export(console, &client(&target)?, after),
-        AuditVerb::Verify { file: None } => verify_cluster(console, &client(&target)?, target.json),
-        AuditVerb::Verify { file: Some(file) } => verify_file(console, &target, &file),
+        AuditCommand::Export { after } => export(console, &admin_client(&target)?, after),
+        AuditCommand::Verify { file: None } => {
+            verify_cluster(console, &admin_client(&target)?, target.json)
+        }
+        AuditCommand::Verify { file: Some(file) } => verify_file(console, &target, &file),
     }
 }
 
-fn client(target: &TargetArgs) -> Result<NodeClient, CliError> {
+fn admin_client(target: &TargetArgs) -> Result<NodeClient, CliError> {
     Ok(NodeClient::new(target.admin()?, target.api_key()?))
 }
 
@@ -46,20 +48,20 @@ type Entry = Map<String, Value>;
 /// An iterator over pages of the audit log.
 struct AuditPages<'a> {
     client: &'a NodeClient,
-    next: Option<String>,
-    more: String,
+    next_query: Option<String>,
+    common_params: String,
 }
 
 impl<'a> AuditPages<'a> {
-    fn after(client: &'a NodeClient, after: u64, limit: u64, key_name: Option<&str>) -> Self {
+    fn new(client: &'a NodeClient, after: u64, limit: u64, key_name: Option<&str>) -> Self {
         let key_name = key_name
-            .map(|name| format!("&key_name={}", segment(name)))
+            .map(|name| format!("&key_name={}", encode_segment(name)))
             .unwrap_or_default();
-        let more = format!("&limit={limit}{key_name}");
+        let common_params = format!("&limit={limit}{key_name}");
         Self {
             client,
-            next: Some(format!("after={after}{more}")),
-            more,
+            next_query: Some(format!("after={after}{common_params}")),
+            common_params,
         }
     }
 }
@@ -68,12 +70,12 @@ impl Iterator for AuditPages<'_> {
     type Item = Result<AuditPage<Entry>, CliError>;
 
     fn next(&mut self) -> Option<Self::Item> {
-        let query = self.next.take()?;
-        let answer = self.client.get(&format!("{PATH}?{query}"));
-        let page: Self::Item = answer.and_then(|answer| answer.read());
+        let query = self.next_query.take()?;
+        let response = self.client.get(&format!("{PATH}?{query}"));
+        let page: Self::Item = response.and_then(|response| response.parse());
         if let Ok(page) = &page {
-            let cursor = page.next_cursor.as_deref().map(segment);
-            self.next = cursor.map(|cursor| format!("cursor={cursor}{}", self.more));
+            let cursor = page.next_cursor.as_deref().map(encode_segment);
+            self.next_query = cursor.map(|cursor| format!("cursor={cursor}{}", self.common_params));
         }
         Some(page)
     }
@@ -87,63 +89,65 @@ fn list(
     after: Option<u64>,
     key_name: Option<&str>,
 ) -> Result<(), CliError> {
-    let client = client(target)?;
-    let from = match (after, key_name) {
+    let client = admin_client(target)?;
+    let start_index = match (after, key_name) {
         (Some(after), _) => after,
         (None, Some(_)) => 0,
         (None, None) => {
-            let page: AuditPage<Entry> = client.get(&format!("{PATH}?limit=1"))?.read()?;
+            let page: AuditPage<Entry> = client.get(&format!("{PATH}?limit=1"))?.parse()?;
             page.head.index.saturating_sub(limit)
         }
     };
-    let (keep, mut entries) = (usize::try_from(limit).unwrap_or(usize::MAX), Vec::new());
-    for page in AuditPages::after(&client, from, PAGE, key_name) {
+    let (limit, mut entries) = (usize::try_from(limit).unwrap_or(usize::MAX), Vec::new());
+    for page in AuditPages::new(&client, start_index, PAGE_SIZE, key_name) {
         entries.extend(page?.entries);
-        if after.is_some() && entries.len() >= keep {
-            entries.truncate(keep);
+        if after.is_some() && entries.len() >= limit {
+            entries.truncate(limit);
             break;
         }
-        entries.drain(..entries.len().saturating_sub(keep));
+        entries.drain(..entries.len().saturating_sub(limit));
     }
     if target.json {
         return console.print(&json!({ "entries": entries }).to_string());
     }
     let entries: Result<Vec<_>, _> = entries.iter().map(AuditShape::deserialize).collect();
-    console.print(&show::list(
-        &entries.map_err(unreadable)?,
+    console.print(&render::list(
+        &entries.map_err(invalid_response_error)?,
         &[
-            ("index", |it| word(&it.link.index)),
-            ("at", |it| word(&it.at)),
-            ("key", |it| word(&it.key_name)),
-            ("client", |it| word(&it.client)),
-            ("call", |it| clean(&format!("{} {}", it.method, it.path))),
-            ("target", |it| word(&it.target)),
-            ("reason", |it| word(&it.reason)),
-            ("status", |it| match &it.code {
-                Some(code) => format!("{} {}", it.status, clean(code)),
-                None => word(&it.status),
+            ("index", |entry| format_value(&entry.link.index)),
+            ("at", |entry| format_value(&entry.at)),
+            ("key", |entry| format_value(&entry.key_name)),
+            ("client", |entry| format_value(&entry.client)),
+            ("call", |entry| {
+                clean(&format!("{} {}", entry.method, entry.path))
             }),
-            ("count", |it| word(&it.count)),
-            ("request", |it| word(&it.request_id)),
+            ("target", |entry| format_value(&entry.target)),
+            ("reason", |entry| format_value(&entry.reason)),
+            ("status", |entry| match &entry.code {
+                Some(code) => format!("{} {}", entry.status, clean(code)),
+                None => format_value(&entry.status),
+            }),
+            ("count", |entry| format_value(&entry.count)),
+            ("request", |entry| format_value(&entry.request_id)),
         ],
     ))
 }
 
 /// Prints the entries after an index as JSON Lines.
 fn export(console: &mut Console<'_>, client: &NodeClient, after: u64) -> Result<(), CliError> {
-    let mut next = after;
-    for page in AuditPages::after(client, after, PAGE, None) {
+    let mut last_index = after;
+    for page in AuditPages::new(client, after, PAGE_SIZE, None) {
         let page = page?;
-        let deleted = page.deleted.index;
-        if deleted > next {
-            console.note(&format!(
-                "the cluster has already deleted entries {} to {deleted}, so they are missing from this export",
-                next + 1
+        let last_deleted_index = page.deleted.index;
+        if last_deleted_index > last_index {
+            console.eprint(&format!(
+                "the cluster has already deleted entries {} to {last_deleted_index}, so they are missing from this export",
+                last_index + 1
             ));
         }
-        let last = page.entries.last().map(link_of).transpose()?;
-        next = last.map_or(next.max(deleted), |last| last.index);
-        let lines: Vec<String> = page.entries.iter().map(canonical).collect();
+        let last = page.entries.last().map(parse_link).transpose()?;
+        last_index = last.map_or(last_index.max(last_deleted_index), |last| last.index);
+        let lines: Vec<String> = page.entries.iter().map(to_canonical_string).collect();
         if !lines.is_empty() {
             console.print(&lines.join("\n"))?;
         }
@@ -151,9 +155,9 @@ fn export(console: &mut Console<'_>, client: &NodeClient, after: u64) -> Result<
     Ok(())
 }
 
-fn link_of(entry: &Entry) -> Result<AuditLink, CliError> {
+fn parse_link(entry: &Entry) -> Result<AuditLink, CliError> {
     AuditLink::deserialize(entry).map_err(|_| {
-        CliError::Refused(
+        CliError::Rejected(
             "an entry is missing its index, its hash, or the hash of the previous entry".to_owned(),
         )
     })
@@ -161,38 +165,38 @@ fn link_of(entry: &Entry) -> Result<AuditLink, CliError> {
 
 /// Verifies an entry's hash and its link to `predecessor`, if known. Returns the new end of the
 /// chain.
-fn append(before: Option<&ChainEnd>, mut entry: Entry) -> Result<ChainEnd, CliError> {
+fn verify_entry(predecessor: Option<&ChainEnd>, mut entry: Entry) -> Result<ChainEnd, CliError> {
     let AuditLink {
         index,
         previous,
         hash,
-    } = link_of(&entry)?;
-    if let Some(next) = before.map(|before| before.index.saturating_add(1))
-        && index != next
+    } = parse_link(&entry)?;
+    if let Some(expected_index) = predecessor.map(|predecessor| predecessor.index.saturating_add(1))
+        && index != expected_index
     {
-        let missing = format!("entry {next} is missing: found entry {index} instead");
-        return Err(CliError::Refused(missing));
+        let message = format!("entry {expected_index} is missing: found entry {index} instead");
+        return Err(CliError::Rejected(message));
     }
     entry.remove("hash");
-    if hash != AuditHash::from_text(&canonical(&entry)).to_string() {
-        return Err(CliError::Refused(format!(
+    if hash != AuditHash::from_text(&to_canonical_string(&entry)).to_string() {
+        return Err(CliError::Rejected(format!(
             "entry {index} was altered: its hash does not match"
         )));
     }
     // This catches a predecessor that was altered and then rehashed.
-    match before {
-        Some(before) if before.hash != previous => Err(CliError::Refused(format!(
+    match predecessor {
+        Some(predecessor) if predecessor.hash != previous => Err(CliError::Rejected(format!(
             "entry {} was altered: entry {index} records a different hash for it",
-            before.index
+            predecessor.index
         ))),
         _ => Ok(ChainEnd { index, hash }),
     }
 }
 
-fn object(entry: Value) -> Result<Entry, CliError> {
+fn into_entry(entry: Value) -> Result<Entry, CliError> {
     match entry {
-        Value::Object(members) => Ok(members),
-        _ => Err(CliError::Refused(
+        Value::Object(fields) => Ok(fields),
+        _ => Err(CliError::Rejected(
             "an entry is not a JSON object".to_owned(),
         )),
     }
@@ -206,7 +210,7 @@ fn verify_cluster(
 ) -> Result<(), CliError> {
     let (mut first, mut last) = (None, None::<ChainEnd>);
     let mut head = None;
-    for page in AuditPages::after(client, 0, PAGE, None) {
+    for page in AuditPages::new(client, 0, PAGE_SIZE, None) {
         let page = page?;
         let deleted = page.deleted;
         // The cluster may delete old entries while this command reads.
@@ -214,19 +218,19 @@ fn verify_cluster(
             last = Some(deleted);
         }
         for entry in page.entries {
-            let link = append(last.as_ref(), entry)?;
+            let link = verify_entry(last.as_ref(), entry)?;
             first.get_or_insert(link.index);
             last = Some(link);
         }
         head = Some(page.head);
     }
     match (last, head) {
-        (Some(last), Some(head)) if last.index < head.index => Err(CliError::Refused(format!(
+        (Some(last), Some(head)) if last.index < head.index => Err(CliError::Rejected(format!(
             "entry {} is missing: the cluster's latest entry is {}",
             last.index + 1,
             head.index
         ))),
-        (Some(last), Some(head)) if last != head => Err(CliError::Refused(format!(
+        (Some(last), Some(head)) if last != head => Err(CliError::Rejected(format!(
             "entry {} was altered: the cluster records a different hash for its latest entry",
             last.index
         ))),
@@ -268,17 +272,17 @@ fn verify_file(
     } else {
         read_links(open(file)?)
     };
-    let links = links.map_err(|error| in_file(file, error))?;
+    let links = links.map_err(|error| with_file_context(file, error))?;
     let (Some(first), Some(last)) = (links.first(), links.last()) else {
-        return Err(in_file(
+        return Err(with_file_context(
             file,
-            CliError::Refused("there are no entries".to_owned()),
+            CliError::Rejected("there are no entries".to_owned()),
         ));
     };
-    match client(target).and_then(|client| compare(&client, &links)) {
-        Ok(Ok(compared)) => console.note(compared),
-        Ok(Err(difference)) => return Err(in_file(file, CliError::Refused(difference))),
-        Err(error) => console.note(&format!(
+    match admin_client(target).and_then(|client| compare_with_cluster(&client, &links)) {
+        Ok(Ok(summary)) => console.eprint(summary),
+        Ok(Err(difference)) => return Err(with_file_context(file, CliError::Rejected(difference))),
+        Err(error) => console.eprint(&format!(
             "the file was not compared with the cluster: {error}"
         )),
     }
@@ -289,73 +293,80 @@ fn open(file: &Path) -> Result<File, CliError> {
     File::open(file).map_err(|error| CliError::Usage(format!("{}: {error}", file.display())))
 }
 
-fn in_file(file: &Path, error: CliError) -> CliError {
+fn with_file_context(file: &Path, error: CliError) -> CliError {
     match error {
-        CliError::Refused(what) => CliError::Refused(format!("{}: {what}", file.display())),
+        CliError::Rejected(message) => CliError::Rejected(format!("{}: {message}", file.display())),
         other => other,
     }
 }
 
-fn read_links(from: impl Read) -> Result<Vec<ChainEnd>, CliError> {
-    let beginning = ChainEnd {
+fn read_links(reader: impl Read) -> Result<Vec<ChainEnd>, CliError> {
+    let chain_start = ChainEnd {
         index: 0,
         hash: AuditHash::default().to_string(),
     };
     let mut links: Vec<ChainEnd> = Vec::new();
-    for (line, text) in (1..).zip(BufReader::new(from).lines()) {
+    for (line, text) in (1..).zip(BufReader::new(reader).lines()) {
         let text =
             text.map_err(|error| CliError::Failed(format!("line {line} cannot be read: {error}")))?;
         let text = text.trim_start_matches('\u{feff}');
         if text.trim().is_empty() {
             continue;
         }
-        let entry = read_value(text.as_bytes()).map_err(|error| {
-            CliError::Refused(format!(
+        let entry = parse_value(text.as_bytes()).map_err(|error| {
+            CliError::Rejected(format!(
                 "line {line} was altered and is not valid JSON: {error}"
             ))
         })?;
-        let entry = object(entry)?;
-        let is_first_of_all = link_of(&entry)?.index == 1;
-        let before = links.last().or(is_first_of_all.then_some(&beginning));
-        links.push(append(before, entry)?);
+        let entry = into_entry(entry)?;
+        let is_first_entry = parse_link(&entry)?.index == 1;
+        let predecessor = links.last().or(is_first_entry.then_some(&chain_start));
+        links.push(verify_entry(predecessor, entry)?);
     }
     Ok(links)
 }
 
 /// Compares a file's entries with the cluster's log. Returns a summary, or the first difference.
-fn compare(
+fn compare_with_cluster(
     client: &NodeClient,
     links: &[ChainEnd],
 ) -> Result<Result<&'static str, String>, CliError> {
     let (Some(first), Some(last)) = (links.first(), links.last()) else {
         return Ok(Ok("there is nothing to compare"));
     };
-    let in_file = |index: u64| links.get(usize::try_from(index.checked_sub(first.index)?).ok()?);
-    let mut is_compared = false;
-    for page in AuditPages::after(client, first.index.saturating_sub(1), PAGE, None) {
+    let file_link = |index: u64| links.get(usize::try_from(index.checked_sub(first.index)?).ok()?);
+    let mut has_overlap = false;
+    for page in AuditPages::new(client, first.index.saturating_sub(1), PAGE_SIZE, None) {
         let page = page?;
-        let end = page.head.index;
+        let head_index = page.head.index;
         let entries = page.entries.iter().map(|entry| {
-            link_of(entry).map(|AuditLink { index, hash, .. }| ChainEnd { index, hash })
+            parse_link(entry).map(|AuditLink { index, hash, .. }| ChainEnd { index, hash })
         });
         let entries = entries.collect::<Result<Vec<_>, _>>()?;
-        for real in [&page.deleted]
+        for cluster_link in [&page.deleted]
             .into_iter()
             .chain(&entries)
             .chain([&page.head])
         {
-            if let Some(link) = in_file(real.index) {
-                if link != real {
-                    let why = "the cluster has a different hash for it. If the file is from another cluster, check --admin-url";
-                    return Ok(Err(format!("entry {} was altered: {why}", real.index)));
+            if let Some(link) = file_link(cluster_link.index) {
+                if link != cluster_link {
+                    let reason = "the cluster has a different hash for it. If the file is from another cluster, check --admin-url";
+                    return Ok(Err(format!(
+                        "entry {} was altered: {reason}",
+                        cluster_link.index
+                    )));
                 }
-                is_compared = true;
+                has_overlap = true;
             }
         }
-        if end < last.index && entries.last().is_none_or(|newest| newest.index >= end) {
-            let beyond = first.index.max(end + 1);
+        if head_index < last.index
+            && entries
+                .last()
+                .is_none_or(|newest| newest.index >= head_index)
+        {
+            let missing_index = first.index.max(head_index + 1);
             return Ok(Err(format!(
-                "entry {beyond} is not in the cluster, whose latest entry is {end}; check --admin-url"
+                "entry {missing_index} is not in the cluster, whose latest entry is {head_index}; check --admin-url"
             )));
         }
         if entries
@@ -365,12 +376,12 @@ fn compare(
             break;
         }
     }
-    let only_file =
+    let no_overlap_message =
         "the cluster has already deleted these entries, so only the file itself was checked";
-    Ok(Ok(if is_compared {
+    Ok(Ok(if has_overlap {
         "the entries match the cluster's audit log"
     } else {
-        only_file
+        no_overlap_message
     }))
 }
 
@@ -381,7 +392,7 @@ mod tests {
     use proptest::prelude::*;
 
     /// Builds an export of `count` entries, starting at index `first`.
-    fn exported(first: u64, count: u64) -> Vec<String> {
+    fn export_lines(first: u64, count: u64) -> Vec<String> {
         let (mut lines, mut last) = (Vec::new(), AuditHash::default());
         for index in 1..first + count {
             let record = AuditRecord {
@@ -398,18 +409,19 @@ mod tests {
                 code: None,
                 count: 1,
             };
-            let entry = AuditEntry::after(index - 1, last, record);
+            let entry = AuditEntry::chain_after(index - 1, last, record);
             last = entry.hash;
             if index >= first {
-                let mut members = object(serde_json::from_str(&entry.text()).unwrap()).unwrap();
-                members.insert("hash".to_owned(), json!(entry.hash.to_string()));
-                lines.push(canonical(&members));
+                let mut fields =
+                    into_entry(serde_json::from_str(&entry.canonical_json()).unwrap()).unwrap();
+                fields.insert("hash".to_owned(), json!(entry.hash.to_string()));
+                lines.push(to_canonical_string(&fields));
             }
         }
         lines
     }
 
-    fn read(lines: &[String]) -> Result<usize, String> {
+    fn verify(lines: &[String]) -> Result<usize, String> {
         read_links(lines.join("\n").as_bytes())
             .map(|links| links.len())
             .map_err(|error| error.to_string())
@@ -417,51 +429,51 @@ mod tests {
 
     proptest! {
         #[test]
-        fn one_altered_character_is_found(first in 1_u64..4, line in 0_usize..8, at: prop::sample::Index, letter in "[a-z0-9]") {
-            let mut lines = exported(first, 8);
-            prop_assert_eq!(read(&lines), Ok(8));
-            let at = at.index(lines[line].len());
-            prop_assume!(lines[line][at..=at] != letter);
-            lines[line].replace_range(at..=at, &letter);
-            prop_assert!(read(&lines).is_err(), "{}", lines[line]);
+        fn detects_single_altered_character(first in 1_u64..4, line in 0_usize..8, offset: prop::sample::Index, replacement in "[a-z0-9]") {
+            let mut lines = export_lines(first, 8);
+            prop_assert_eq!(verify(&lines), Ok(8));
+            let offset = offset.index(lines[line].len());
+            prop_assume!(lines[line][offset..=offset] != replacement);
+            lines[line].replace_range(offset..=offset, &replacement);
+            prop_assert!(verify(&lines).is_err(), "{}", lines[line]);
         }
 
         #[test]
-        fn missing_and_swapped_entries_are_found(first in 1_u64..4, one in 0_usize..8, other in 0_usize..8) {
-            let lines = exported(first, 8);
-            if one != other {
+        fn detects_missing_and_swapped_entries(first in 1_u64..4, i in 0_usize..8, j in 0_usize..8) {
+            let lines = export_lines(first, 8);
+            if i != j {
                 let mut swapped = lines.clone();
-                swapped.swap(one, other);
-                prop_assert!(read(&swapped).is_err());
+                swapped.swap(i, j);
+                prop_assert!(verify(&swapped).is_err());
             }
             // A missing first or last entry can't be detected from the file alone.
-            if (1..7).contains(&one) {
+            if (1..7).contains(&i) {
                 let mut shorter = lines;
-                shorter.remove(one);
-                let missing = format!("entry {} is missing", first + one as u64);
-                prop_assert!(read(&shorter).is_err_and(|error| error.contains(&missing)));
+                shorter.remove(i);
+                let expected = format!("entry {} is missing", first + i as u64);
+                prop_assert!(verify(&shorter).is_err_and(|error| error.contains(&expected)));
             }
         }
     }
 
     #[test]
-    fn next_entry_reveals_a_recalculated_hash() {
-        let mut lines = exported(1, 5);
-        let mut forged = object(serde_json::from_str(&lines[2]).unwrap()).unwrap();
+    fn detects_altered_entry_with_recomputed_hash() {
+        let mut lines = export_lines(1, 5);
+        let mut forged = into_entry(serde_json::from_str(&lines[2]).unwrap()).unwrap();
         forged.remove("hash");
         forged.insert("target".to_owned(), json!("user_id 4711"));
-        let hash = AuditHash::from_text(&canonical(&forged)).to_string();
+        let hash = AuditHash::from_text(&to_canonical_string(&forged)).to_string();
         forged.insert("hash".to_owned(), json!(hash));
-        lines[2] = canonical(&forged);
+        lines[2] = to_canonical_string(&forged);
         assert_eq!(
-            read(&lines).unwrap_err(),
+            verify(&lines).unwrap_err(),
             "entry 3 was altered: entry 4 records a different hash for it"
         );
         assert_eq!(
-            read(&exported(1, 5)[1..]),
+            verify(&export_lines(1, 5)[1..]),
             Ok(4),
-            "an export may begin later"
+            "an export need not start at index 1"
         );
-        assert!(read(&["{}".to_owned()]).is_err() && read(&["x".to_owned()]).is_err());
+        assert!(verify(&["{}".to_owned()]).is_err() && verify(&["x".to_owned()]).is_err());
     }
 }

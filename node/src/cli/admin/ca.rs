@@ -2,11 +2,11 @@
 
 use crate::cli::Console;
 use crate::cli::args::TargetArgs;
-use crate::cli::args::ca_args::CaVerb;
+use crate::cli::args::ca_args::CaCommand;
 use crate::cli::client::http::NodeClient;
 use crate::cli::error::CliError;
-use crate::cli::terminal::ask;
-use crate::cli::terminal::show::{self, word};
+use crate::cli::terminal::prompt;
+use crate::cli::terminal::render::{self, format_value};
 use curfew_http::types::{CaList, Nothing};
 
 const PATH: &str = "/admin/v1/ca";
@@ -14,42 +14,42 @@ const PATH: &str = "/admin/v1/ca";
 pub(crate) fn run(
     console: &mut Console<'_>,
     target: &TargetArgs,
-    verb: &CaVerb,
+    command: &CaCommand,
 ) -> Result<(), CliError> {
     let client = NodeClient::new(target.admin()?, target.api_key()?);
-    let step = |name: &str| client.post(&format!("{PATH}/{name}"), &Nothing {});
-    let mut confirm = |yes: bool, question: &str| {
+    let post_action = |name: &str| client.post(&format!("{PATH}/{name}"), &Nothing {});
+    let mut confirm = |yes: bool, prompt: &str| {
         if yes {
             Ok(())
         } else {
-            ask::confirm(console, question)
+            prompt::confirm(console, prompt)
         }
     };
-    let answer = match *verb {
-        CaVerb::Show { .. } => client.get(PATH)?,
-        CaVerb::Add => step("add")?,
-        CaVerb::Activate => step("activate")?,
-        CaVerb::Retire { yes } => {
+    let response = match *command {
+        CaCommand::Show { .. } => client.get(PATH)?,
+        CaCommand::Add => post_action("add")?,
+        CaCommand::Activate => post_action("activate")?,
+        CaCommand::Retire { yes } => {
             confirm(
                 yes,
                 "This retires the previous CA, so clients that trust only that CA can no longer connect. Most clients read the CA file only at startup, so copy the new file to each application and restart it first. This cannot be undone.",
             )?;
-            step("retire")?
+            post_action("retire")?
         }
-        CaVerb::Reset { yes } => {
+        CaCommand::Reset { yes } => {
             confirm(
                 yes,
                 "This deletes the CA, and the nodes generate a new one. No client can connect until it has the new CA file. This cannot be undone.",
             )?;
-            step("reset")?
+            post_action("reset")?
         }
     };
     if target.json {
-        return console.print(&answer.text);
+        return console.print(&response.text);
     }
-    let list: CaList = answer.read()?;
-    if matches!(verb, CaVerb::Reset { .. }) {
-        console.note("the CA is deleted; copy the new one (`curfew ca show --pem`) to each application, and restart it");
+    let list: CaList = response.parse()?;
+    if matches!(command, CaCommand::Reset { .. }) {
+        console.eprint("the CA is deleted; copy the new one (`curfew ca show --pem`) to each application, and restart it");
         return Ok(());
     }
     let Some(trusted) = list.cas.iter().find(|ca| ca.trusted) else {
@@ -58,30 +58,30 @@ pub(crate) fn run(
                 .to_owned(),
         ));
     };
-    if matches!(verb, CaVerb::Show { pem: true }) {
-        let lines: Vec<_> = trusted.pem.lines().map(show::clean).collect();
+    if matches!(command, CaCommand::Show { pem: true }) {
+        let lines: Vec<_> = trusted.pem.lines().map(render::clean).collect();
         return console.print(&lines.join("\n"));
     }
-    console.print(&table(&list))?;
-    if let Some(next) = next_step(&list) {
-        console.note(next);
+    console.print(&format_table(&list))?;
+    if let Some(hint) = next_step_hint(&list) {
+        console.eprint(hint);
     }
     Ok(())
 }
 
-fn table(list: &CaList) -> String {
-    show::list(
+fn format_table(list: &CaList) -> String {
+    render::list(
         &list.cas,
         &[
-            ("name", |ca| word(&ca.name)),
-            ("state", |ca| word(&ca.state)),
-            ("expires", |ca| word(&ca.expires_at)),
-            ("SHA-256 fingerprint", |ca| word(&ca.fingerprint)),
+            ("name", |ca| format_value(&ca.name)),
+            ("state", |ca| format_value(&ca.state)),
+            ("expires", |ca| format_value(&ca.expires_at)),
+            ("SHA-256 fingerprint", |ca| format_value(&ca.fingerprint)),
         ],
     )
 }
 
-fn next_step(list: &CaList) -> Option<&'static str> {
+fn next_step_hint(list: &CaList) -> Option<&'static str> {
     list.cas.iter().find_map(|ca| match ca.state.as_str() {
         "next" => Some(
             "next: copy the new file (`curfew ca show --pem`) to each application and restart it, then run `curfew ca activate`",

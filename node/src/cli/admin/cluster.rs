@@ -1,12 +1,12 @@
 //! `curfew cluster status|invite|invitations|add|admit|promote|demote|replace|remove|transfer`.
 
-use super::fields::report_lines;
+use super::application_fields::report_lines;
 use crate::cli::Console;
-use crate::cli::args::{ClusterArgs, ClusterVerb, InvitationsVerb, InviteArgs};
-use crate::cli::client::http::{NodeClient, segment};
+use crate::cli::args::{ClusterArgs, ClusterCommand, InvitationsCommand, InviteArgs};
+use crate::cli::client::http::{NodeClient, encode_segment};
 use crate::cli::error::{CliError, ErrorFormat};
-use crate::cli::terminal::show::{self, word};
-use crate::cli::terminal::{ask, findings};
+use crate::cli::terminal::render::{self, format_value};
+use crate::cli::terminal::{findings, prompt};
 use curfew_http::types::{
     ClusterShape, Finding, InvitationCreated, InvitationList, InviteRequest, MemberShape,
     MembershipChanged, NewMemberRequest, Nothing, ReplaceRequest, TransferRequest, WritePosition,
@@ -15,79 +15,85 @@ use curfew_model::domain::Timestamp;
 use curfew_platform::clock::{Clock, wait};
 use std::time::Duration;
 
-const STATUS: &str = "/admin/v1/cluster";
-const MEMBERS: &str = "/admin/v1/cluster/members";
-const WATCH_PAUSE: Duration = Duration::from_secs(1);
+const STATUS_PATH: &str = "/admin/v1/cluster";
+const MEMBERS_PATH: &str = "/admin/v1/cluster/members";
+const WATCH_INTERVAL: Duration = Duration::from_secs(1);
 /// Kept short so that `--watch` quickly shows when a node hangs.
 const WATCH_TIMEOUT: Duration = Duration::from_secs(3);
 
 pub(crate) fn run(console: &mut Console<'_>, args: ClusterArgs) -> Result<(), CliError> {
-    if matches!(args.verb, ClusterVerb::Status { watch: true }) {
+    if matches!(args.command, ClusterCommand::Status { watch: true }) {
         return watch(
             console,
-            &NodeClient::within(WATCH_TIMEOUT, args.target.admin()?, args.target.api_key()?),
+            &NodeClient::with_timeout(WATCH_TIMEOUT, args.target.admin()?, args.target.api_key()?),
             args.target.json,
         );
     }
     let client = NodeClient::new(args.target.admin()?, args.target.api_key()?);
-    let changed = match args.verb {
-        ClusterVerb::Status { .. } => {
-            let (text, found) = status(&client, args.target.json)?;
-            return findings::conclude(console.print(&text), &found);
+    let response = match args.command {
+        ClusterCommand::Status { .. } => {
+            let (text, findings) = fetch_status(&client, args.target.json)?;
+            return findings::exit_result(console.print(&text), &findings);
         }
-        ClusterVerb::Invite(args_of) => {
-            return invite(console, &client, &args_of, args.target.json);
+        ClusterCommand::Invite(invite_args) => {
+            return invite(console, &client, &invite_args, args.target.json);
         }
-        ClusterVerb::Invitations { verb } => {
-            return invitations(console, &client, verb, args.target.json);
+        ClusterCommand::Invitations { command } => {
+            return run_invitations(console, &client, command, args.target.json);
         }
-        ClusterVerb::Add(new) => {
+        ClusterCommand::Add(member) => {
             let body = NewMemberRequest {
-                node_id: new.node_id,
-                peer: new.peer,
-                api: new.api,
-                store_uuid: new.store_uuid,
+                node_id: member.node_id,
+                peer: member.peer,
+                api: member.api,
+                store_uuid: member.store_uuid,
             };
-            client.post(MEMBERS, &body)?
+            client.post(MEMBERS_PATH, &body)?
         }
-        ClusterVerb::Admit { node_id } => {
-            client.post(&format!("{MEMBERS}/{node_id}/admit"), &Nothing {})?
+        ClusterCommand::Admit { node_id } => {
+            client.post(&format!("{MEMBERS_PATH}/{node_id}/admit"), &Nothing {})?
         }
-        ClusterVerb::Promote { node_id } => {
-            client.post(&format!("{MEMBERS}/{node_id}/promote"), &Nothing {})?
+        ClusterCommand::Promote { node_id } => {
+            client.post(&format!("{MEMBERS_PATH}/{node_id}/promote"), &Nothing {})?
         }
-        ClusterVerb::Demote { node_id } => {
-            client.post(&format!("{MEMBERS}/{node_id}/demote"), &Nothing {})?
+        ClusterCommand::Demote { node_id } => {
+            client.post(&format!("{MEMBERS_PATH}/{node_id}/demote"), &Nothing {})?
         }
-        ClusterVerb::Replace {
+        ClusterCommand::Replace {
             old_id,
             new_id,
             yes,
         } => {
             confirm_removal(console, old_id, yes)?;
             client.post(
-                &format!("{MEMBERS}/{old_id}/replace"),
+                &format!("{MEMBERS_PATH}/{old_id}/replace"),
                 &ReplaceRequest { by: new_id },
             )?
         }
-        ClusterVerb::Remove { node_id, yes } => {
+        ClusterCommand::Remove { node_id, yes } => {
             confirm_removal(console, node_id, yes)?;
-            client.delete(&format!("{MEMBERS}/{node_id}"))?
+            client.delete(&format!("{MEMBERS_PATH}/{node_id}"))?
         }
-        ClusterVerb::Transfer { node_id } => {
+        ClusterCommand::Transfer { node_id } => {
             let body = TransferRequest { node_id };
             client.post("/admin/v1/cluster/leader/transfer", &body)?
         }
     };
     if args.target.json {
-        return console.print(&changed.text);
+        return console.print(&response.text);
     }
     // The change has been applied, so don't fail the command if the status request fails.
-    if let Ok(status) = client.get(STATUS).and_then(|answer| answer.read()) {
-        console.print(&members(&status))?;
+    if let Ok(status) = client
+        .get(STATUS_PATH)
+        .and_then(|response| response.parse())
+    {
+        console.print(&format_members(&status))?;
     }
-    let changed: MembershipChanged = changed.read()?;
-    console.note(&format!("done at position {}", word(&changed.position)));
+    let change: MembershipChanged = response.parse()?;
+    console.eprint(&format!(
+        "done at position {}",
+        format_value(&change.position)
+    ));
     Ok(())
 }
 
@@ -98,31 +104,31 @@ fn watch(console: &mut Console<'_>, client: &NodeClient, json: bool) -> Result<(
     if in_place {
         console.print(CLEAR_SCREEN)?;
     }
-    let mut gap = "";
+    let mut separator = "";
     loop {
-        let answer = status(client, json).map(|(text, _)| text);
+        let response = fetch_status(client, json).map(|(text, _)| text);
         let now = Timestamp(Clock::system().wall_ms());
-        match answer {
+        match response {
             Ok(text) if json => console.print(&text)?,
-            Ok(text) if in_place => console.print(&over_the_last(&format!("{now}\n{text}")))?,
+            Ok(text) if in_place => console.print(&redraw_sequence(&format!("{now}\n{text}")))?,
             Ok(text) => {
-                console.print(&format!("{gap}{now}\n{text}"))?;
-                gap = "\n";
+                console.print(&format!("{separator}{now}\n{text}"))?;
+                separator = "\n";
             }
             Err(error) if in_place => {
-                console.print(&over_the_last(&format!("{now}\nerror: {error}\n")))?
+                console.print(&redraw_sequence(&format!("{now}\nerror: {error}\n")))?
             }
-            Err(error) if json => console.report(ErrorFormat::Json, &error),
-            Err(error) => console.note(&format!("{now} error: {error}")),
+            Err(error) if json => console.print_error(ErrorFormat::Json, &error),
+            Err(error) => console.eprint(&format!("{now} error: {error}")),
         }
-        wait::sleep_thread(WATCH_PAUSE);
+        wait::sleep_thread(WATCH_INTERVAL);
     }
 }
 
 const CLEAR_SCREEN: &str = "\x1b[2J";
 
 /// Wraps `text` in escape sequences that overwrite the previous screen contents.
-fn over_the_last(text: &str) -> String {
+fn redraw_sequence(text: &str) -> String {
     format!("\x1b[H{}\x1b[J", text.replace('\n', "\x1b[K\n"))
 }
 
@@ -130,32 +136,32 @@ fn confirm_removal(console: &mut Console<'_>, node_id: u64, yes: bool) -> Result
     if yes || !console.input.is_interactive() {
         return Ok(());
     }
-    ask::confirm(
+    prompt::confirm(
         console,
         &format!("This removes node {node_id} from the cluster permanently. It cannot be undone."),
     )
 }
 
 /// Returns the formatted status and its findings.
-fn status(client: &NodeClient, json: bool) -> Result<(String, Vec<Finding>), CliError> {
-    let answer = client.get(STATUS)?;
-    let status: ClusterShape = answer.read()?;
+fn fetch_status(client: &NodeClient, json: bool) -> Result<(String, Vec<Finding>), CliError> {
+    let response = client.get(STATUS_PATH)?;
+    let status: ClusterShape = response.parse()?;
     if json {
-        return Ok((answer.text, status.findings));
+        return Ok((response.text, status.findings));
     }
-    let mut parts = vec![headline(&status), members(&status)];
+    let mut parts = vec![format_summary(&status), format_members(&status)];
     parts.extend(status.stored_sessions.iter().flat_map(report_lines));
     parts.push(match status.findings.as_slice() {
         [] => "This node runs an earlier release that does not report findings.".to_owned(),
-        found => findings::text(found),
+        findings => findings::render(findings),
     });
     Ok((parts.join("\n"), status.findings))
 }
 
-fn headline(status: &ClusterShape) -> String {
+fn format_summary(status: &ClusterShape) -> String {
     let node = &status.node;
     let freshness = if node.fresh {
-        format!("fresh, staleness {} ms", word(&node.staleness_ms))
+        format!("fresh, staleness {} ms", format_value(&node.staleness_ms))
     } else {
         "not fresh".to_owned()
     };
@@ -163,34 +169,45 @@ fn headline(status: &ClusterShape) -> String {
         None => "none".to_owned(),
         Some(leader) => {
             let mut members = status.members.iter();
-            let is_silent =
-                members.any(|it| it.node_id == leader.node_id && it.reachable == Some(false));
-            let doubt = if is_silent {
+            let is_unreachable = members
+                .any(|member| member.node_id == leader.node_id && member.reachable == Some(false));
+            let suffix = if is_unreachable {
                 ", which is not responding"
             } else {
                 ""
             };
-            format!("node {} at {}{doubt}", leader.node_id, word(&leader.api))
+            format!(
+                "node {} at {}{suffix}",
+                leader.node_id,
+                format_value(&leader.api)
+            )
         }
     };
     // Omit the role if there is no leader, because a leader that has lost quorum still reports that
     // role.
-    let asked = match status.leader {
-        Some(_) => format!("{} ({}, {freshness})", status.node_id, word(&node.role)),
+    let queried_node = match status.leader {
+        Some(_) => format!(
+            "{} ({}, {freshness})",
+            status.node_id,
+            format_value(&node.role)
+        ),
         None => format!("{} ({freshness})", status.node_id),
     };
-    let (applied, committed) = (word(&node.applied_index), word(&node.committed_index));
-    let facts = [
-        ("cluster", word(&status.cluster_id)),
-        ("position", word(&status.position)),
+    let (applied, committed) = (
+        format_value(&node.applied_index),
+        format_value(&node.committed_index),
+    );
+    let rows = [
+        ("cluster", format_value(&status.cluster_id)),
+        ("position", format_value(&status.position)),
         ("leader", leader),
-        ("term", word(&status.term)),
+        ("term", format_value(&status.term)),
         ("failure tolerance", failure_tolerance(status)),
-        ("queried node", asked),
+        ("queried node", queried_node),
         ("applied index", format!("{applied} of {committed}")),
-        ("version", word(&node.version)),
+        ("version", format_value(&node.version)),
     ];
-    show::text(&show::named_values(facts))
+    render::format_table(&render::named_values(rows))
 }
 
 /// Describes how many more voters the cluster can lose.
@@ -203,37 +220,45 @@ fn failure_tolerance(status: &ClusterShape) -> String {
 }
 
 /// Returns the earliest expiry date among a member's certificates.
-fn first_expiry(member: &MemberShape) -> Option<String> {
+fn earliest_certificate_expiry(member: &MemberShape) -> Option<String> {
     let certificates = member.certificates.iter().flatten();
-    let first = certificates.filter_map(|it| Some(it.expires_at?.0)).min()?;
-    Some(first.to_string().split_once('T')?.0.to_owned())
+    let earliest = certificates
+        .filter_map(|certificate| Some(certificate.expires_at?.0))
+        .min()?;
+    Some(earliest.to_string().split_once('T')?.0.to_owned())
 }
 
-fn members(status: &ClusterShape) -> String {
-    let mut columns: Vec<show::Column<'_, MemberShape>> = vec![
-        ("node", |it| word(&it.node_id)),
-        ("role", |it| word(&it.role)),
-        ("voter", |it| word(&it.voter)),
-        ("api", |it| word(&it.api)),
-        ("peer", |it| word(&it.peer)),
-        ("reachable", |it| word(&it.reachable)),
-        ("matched", |it| word(&it.matched_index)),
-        ("lag ms", |it| word(&it.lag_ms)),
-        ("clock ms", |it| word(&it.clock_offset_ms)),
-        ("version", |it| word(&it.version)),
-        ("commit", |it| word(&it.commit)),
-        ("round trip ms", |it| {
-            let in_ms = |us| format!("{}.{}", us / 1000, us % 1000 / 100);
-            word(&it.round_trip_us.map(in_ms))
+fn format_members(status: &ClusterShape) -> String {
+    let mut columns: Vec<render::Column<'_, MemberShape>> = vec![
+        ("node", |member| format_value(&member.node_id)),
+        ("role", |member| format_value(&member.role)),
+        ("voter", |member| format_value(&member.voter)),
+        ("api", |member| format_value(&member.api)),
+        ("peer", |member| format_value(&member.peer)),
+        ("reachable", |member| format_value(&member.reachable)),
+        ("matched", |member| format_value(&member.matched_index)),
+        ("lag ms", |member| format_value(&member.lag_ms)),
+        ("clock ms", |member| format_value(&member.clock_offset_ms)),
+        ("version", |member| format_value(&member.version)),
+        ("commit", |member| format_value(&member.commit)),
+        ("round trip ms", |member| {
+            let format_ms = |us| format!("{}.{}", us / 1000, us % 1000 / 100);
+            format_value(&member.round_trip_us.map(format_ms))
         }),
     ];
-    if status.members.iter().any(|it| first_expiry(it).is_some()) {
-        columns.push(("certificate until", |it| word(&first_expiry(it))));
+    if status
+        .members
+        .iter()
+        .any(|member| earliest_certificate_expiry(member).is_some())
+    {
+        columns.push(("certificate until", |member| {
+            format_value(&earliest_certificate_expiry(member))
+        }));
     }
-    show::list(&status.members, &columns)
+    render::list(&status.members, &columns)
 }
 
-const INVITATIONS: &str = "/admin/v1/cluster/invitations";
+const INVITATIONS_PATH: &str = "/admin/v1/cluster/invitations";
 
 /// Creates an invitation. Only the invitation goes to standard output, so that
 /// `curfew cluster invite | ssh machine-2 curfew join` works.
@@ -247,17 +272,17 @@ fn invite(
         uses: Some(args.uses),
         expires_in_seconds: args.expires_in,
     };
-    let answer = client.post(INVITATIONS, &body)?;
+    let response = client.post(INVITATIONS_PATH, &body)?;
     if as_json {
-        return console.print(&answer.text);
+        return console.print(&response.text);
     }
-    let created: InvitationCreated = answer.read()?;
+    let created: InvitationCreated = response.parse()?;
     let count = if args.uses == 1 {
         "one node".to_owned()
     } else {
         format!("{} nodes", args.uses)
     };
-    console.note(&format!(
+    console.eprint(&format!(
         "This invitation lets {count} join until {}. Run `curfew join` on the new machine, and paste the invitation:\n",
         created.invitation.expires_at.0
     ));
@@ -267,31 +292,34 @@ fn invite(
             || address.starts_with("[::1]")
             || address.starts_with("localhost:")
     }) {
-        console.note(&format!(
+        console.eprint(&format!(
             "\nwarning: other machines cannot use this invitation, because they cannot reach {}. Restart this node with \
              `curfew serve --advertise ADDRESS`, and create a new invitation",
-            word(&created.addresses)
+            format_value(&created.addresses)
         ));
     }
     Ok(())
 }
 
-fn invitations(
+fn run_invitations(
     console: &mut Console<'_>,
     client: &NodeClient,
-    verb: Option<InvitationsVerb>,
+    command: Option<InvitationsCommand>,
     as_json: bool,
 ) -> Result<(), CliError> {
-    match verb {
+    match command {
         None => list_invitations(console, client, as_json),
-        Some(InvitationsVerb::Revoke { invitation_id }) => {
-            let answer = client.delete(&format!("{INVITATIONS}/{}", segment(&invitation_id)))?;
-            let said = format!(
+        Some(InvitationsCommand::Revoke { invitation_id }) => {
+            let response = client.delete(&format!(
+                "{INVITATIONS_PATH}/{}",
+                encode_segment(&invitation_id)
+            ))?;
+            let message = format!(
                 "{} is revoked at position {}",
-                show::clean(&invitation_id),
-                word(&answer.read::<WritePosition>()?.position)
+                render::clean(&invitation_id),
+                format_value(&response.parse::<WritePosition>()?.position)
             );
-            console.print(if as_json { &answer.text } else { &said })
+            console.print(if as_json { &response.text } else { &message })
         }
     }
 }
@@ -301,19 +329,23 @@ fn list_invitations(
     client: &NodeClient,
     as_json: bool,
 ) -> Result<(), CliError> {
-    let answer = client.get(INVITATIONS)?;
+    let response = client.get(INVITATIONS_PATH)?;
     if as_json {
-        return console.print(&answer.text);
+        return console.print(&response.text);
     }
-    let InvitationList { invitations } = answer.read()?;
-    console.print(&show::list(
+    let InvitationList { invitations } = response.parse()?;
+    console.print(&render::list(
         &invitations,
         &[
-            ("id", |it| word(&it.id)),
-            ("status", |it| word(&it.status)),
-            ("used", |it| format!("{} of {}", it.used, it.uses)),
-            ("expires", |it| word(&it.expires_at)),
-            ("created by", |it| word(&it.created_by)),
+            ("id", |invitation| format_value(&invitation.id)),
+            ("status", |invitation| format_value(&invitation.status)),
+            ("used", |invitation| {
+                format!("{} of {}", invitation.used, invitation.uses)
+            }),
+            ("expires", |invitation| format_value(&invitation.expires_at)),
+            ("created by", |invitation| {
+                format_value(&invitation.created_by)
+            }),
         ],
     ))
 }

@@ -1,15 +1,15 @@
 //! The commands that manage a running cluster.
 
 pub(crate) mod api_keys;
+pub(crate) mod application_fields;
 pub(crate) mod applications;
 pub(crate) mod audit;
 pub(crate) mod ca;
 pub(crate) mod cluster;
-pub(crate) mod fields;
-pub(crate) mod keys;
 pub(crate) mod policy;
 pub(crate) mod providers;
 mod replace_secret;
 mod save_secrets;
 pub(crate) mod secret;
+pub(crate) mod signing_keys;
 pub(crate) mod webhooks;

@@ -1,67 +1,73 @@
 //! `curfew policy get|settings|set|diff`.
 
 use crate::cli::Console;
-use crate::cli::args::{ChangeArgs, PolicyArgs, PolicyVerb};
+use crate::cli::args::{PolicyArgs, PolicyChangeArgs, PolicyCommand};
 use crate::cli::client::http::NodeClient;
 use crate::cli::client::target::read_text;
 use crate::cli::error::CliError;
-use crate::cli::terminal::show::{self, clean, word};
+use crate::cli::terminal::render::{self, clean, format_value};
 use curfew_http::types::{PolicyAnswer, SettingList, SettingShape};
-use curfew_service::json::read_value;
+use curfew_service::json::parse_value;
 use serde_json::{Map, Value, json};
 use std::collections::BTreeSet;
 use std::path::Path;
 
 const PATH: &str = "/admin/v1/policy";
 /// The rows above the settings in the output of `curfew policy get`.
-const HEAD: [&str; 3] = ["version", "since", "position"];
+const HEADER_ROWS: [&str; 3] = ["version", "since", "position"];
 
 pub(crate) fn run(console: &mut Console<'_>, args: PolicyArgs) -> Result<(), CliError> {
     let client = NodeClient::new(args.target.admin()?, args.target.api_key()?);
     let json = args.target.json;
-    match args.verb {
-        PolicyVerb::Get => get(console, &client, json),
-        PolicyVerb::Settings => settings(console, &client, json),
-        PolicyVerb::Set { change, if_version } => set(console, &client, json, &change, if_version),
-        PolicyVerb::Diff { change } => diff(console, &client, json, &change),
+    match args.command {
+        PolicyCommand::Get => get(console, &client, json),
+        PolicyCommand::Settings => list_settings(console, &client, json),
+        PolicyCommand::Set { change, if_version } => {
+            set(console, &client, json, &change, if_version)
+        }
+        PolicyCommand::Diff { change } => diff(console, &client, json, &change),
     }
 }
 
 fn get(console: &mut Console<'_>, client: &NodeClient, json: bool) -> Result<(), CliError> {
-    let answer = client.get(PATH)?;
+    let response = client.get(PATH)?;
     if json {
-        return console.print(&answer.text);
+        return console.print(&response.text);
     }
-    let shown: PolicyAnswer = answer.read()?;
-    let head = [
-        word(&shown.version),
-        word(&shown.since),
-        word(&shown.position),
+    let view: PolicyAnswer = response.parse()?;
+    let header = [
+        format_value(&view.version),
+        format_value(&view.since),
+        format_value(&view.position),
     ];
-    let settings = shown.policy.iter();
-    let settings = settings.map(|(name, value)| (name.as_str(), setting(value)));
-    let rows = HEAD.into_iter().zip(head).chain(settings);
-    console.print(&show::text(&show::named_values(rows)))?;
-    for wider in shown.lingering {
-        console.note(&format!(
+    let settings = view.policy.iter();
+    let settings = settings.map(|(name, value)| (name.as_str(), format_setting(value)));
+    let rows = HEADER_ROWS.into_iter().zip(header).chain(settings);
+    console.print(&render::format_table(&render::named_values(rows)))?;
+    for previous_limits in view.lingering {
+        console.eprint(&format!(
             "larger values from an earlier policy still apply until {}: leeway_seconds {}, max_staleness_ms {} (0 means not applicable)",
-            wider.until.0, wider.leeway_seconds, wider.max_staleness_ms
+            previous_limits.until.0, previous_limits.leeway_seconds, previous_limits.max_staleness_ms
         ));
     }
     Ok(())
 }
 
-fn settings(console: &mut Console<'_>, client: &NodeClient, json: bool) -> Result<(), CliError> {
-    let answer = client.get(&format!("{PATH}/settings"))?;
+fn list_settings(
+    console: &mut Console<'_>,
+    client: &NodeClient,
+    json: bool,
+) -> Result<(), CliError> {
+    let response = client.get(&format!("{PATH}/settings"))?;
     if json {
-        return console.print(&answer.text);
+        return console.print(&response.text);
     }
-    let SettingList { settings } = answer.read()?;
-    console.print(&show::list(
+    let SettingList { settings } = response.parse()?;
+    console.print(&render::list(
         &settings,
         &[
-            ("setting", |it| word(&it.name)),
-            ("what it does", |it| word(&it.help)),
+            ("setting", |setting| format_value(&setting.name)),
+            ("what it does", |setting| format_value(&setting.help)),
             ("allowed", describe_bounds),
         ],
     ))
@@ -69,7 +75,7 @@ fn settings(console: &mut Console<'_>, client: &NodeClient, json: bool) -> Resul
 
 fn describe_bounds(setting: &SettingShape) -> String {
     let mut text = match (setting.minimum, setting.maximum) {
-        (Some(least), Some(most)) => format!("{least} to {most} {}", word(&setting.unit)),
+        (Some(min), Some(max)) => format!("{min} to {max} {}", format_value(&setting.unit)),
         _ => setting.unit.as_deref().map(clean).unwrap_or_default(),
     };
     if setting.nullable {
@@ -82,17 +88,17 @@ fn set(
     console: &mut Console<'_>,
     client: &NodeClient,
     json: bool,
-    change: &ChangeArgs,
+    change: &PolicyChangeArgs,
     if_version: Option<u64>,
 ) -> Result<(), CliError> {
-    let answer = client.put(PATH, &body(console, change)?, if_version)?;
+    let response = client.put(PATH, &build_body(console, change)?, if_version)?;
     if json {
-        return console.print(&answer.text);
+        return console.print(&response.text);
     }
-    let shown = answer.read()?;
-    show_changes(console, &shown)?;
-    let (version, position) = (shown.version, word(&shown.position));
-    console.note(&format!(
+    let view = response.parse()?;
+    show_changes(console, &view)?;
+    let (version, position) = (view.version, format_value(&view.position));
+    console.eprint(&format!(
         "the policy is at version {version}, position {position}"
     ));
     Ok(())
@@ -103,44 +109,44 @@ fn diff(
     console: &mut Console<'_>,
     client: &NodeClient,
     json: bool,
-    change: &ChangeArgs,
+    change: &PolicyChangeArgs,
 ) -> Result<(), CliError> {
-    let mut body = body(console, change)?;
+    let mut body = build_body(console, change)?;
     body.insert("dry_run".to_owned(), json!(true));
-    let answer = client
+    let response = client
         .put(PATH, &body, None)
-        .map_err(CliError::not_compared)?;
-    let shown: PolicyAnswer = answer.read().map_err(CliError::not_compared)?;
+        .map_err(CliError::into_diff_error)?;
+    let view: PolicyAnswer = response.parse().map_err(CliError::into_diff_error)?;
     if json {
-        console.print(&answer.text)?;
+        console.print(&response.text)?;
     } else {
-        show_changes(console, &shown)?;
+        show_changes(console, &view)?;
     }
-    if shown.changed.is_some_and(|changed| !changed.is_empty()) {
-        Err(CliError::Differs)
+    if view.changed.is_some_and(|changes| !changes.is_empty()) {
+        Err(CliError::DifferencesFound)
     } else {
         Ok(())
     }
 }
 
-fn show_changes(console: &mut Console<'_>, answer: &PolicyAnswer) -> Result<(), CliError> {
-    let changed = answer.changed.as_deref().unwrap_or_default();
-    if changed.is_empty() {
-        console.note("nothing differs from the current policy");
+fn show_changes(console: &mut Console<'_>, response: &PolicyAnswer) -> Result<(), CliError> {
+    let changes = response.changed.as_deref().unwrap_or_default();
+    if changes.is_empty() {
+        console.eprint("nothing differs from the current policy");
         return Ok(());
     }
-    console.print(&show::list(
-        changed,
+    console.print(&render::list(
+        changes,
         &[
-            ("setting", |it| word(&it.name)),
-            ("is", |it| setting(&it.from)),
-            ("wanted", |it| setting(&it.to)),
+            ("setting", |change| format_value(&change.name)),
+            ("is", |change| format_setting(&change.from)),
+            ("wanted", |change| format_setting(&change.to)),
         ],
     ))
 }
 
 /// Formats a setting the way `set` accepts it.
-fn setting(value: &Value) -> String {
+fn format_setting(value: &Value) -> String {
     match value {
         Value::String(text) => clean(text),
         other => clean(&other.to_string()),
@@ -148,22 +154,25 @@ fn setting(value: &Value) -> String {
 }
 
 /// Builds the request body. Settings from the command line override those from the file.
-fn body(console: &mut Console<'_>, change: &ChangeArgs) -> Result<Map<String, Value>, CliError> {
+fn build_body(
+    console: &mut Console<'_>,
+    change: &PolicyChangeArgs,
+) -> Result<Map<String, Value>, CliError> {
     let mut body = change
         .file
         .as_deref()
-        .map(|file| from_file(console, file))
+        .map(|file| read_policy_file(console, file))
         .transpose()?
         .unwrap_or_default();
     if let Some(preset) = &change.preset {
         body.insert("preset".to_owned(), json!(preset));
     }
-    let mut named = BTreeSet::new();
+    let mut seen_names = BTreeSet::new();
     for pair in &change.settings {
         let (name, value) = pair
             .split_once('=')
             .ok_or_else(|| CliError::Usage(format!("{pair:?} is not KEY=VALUE")))?;
-        if !named.insert(name) {
+        if !seen_names.insert(name) {
             return Err(CliError::Usage(format!("{name} is set twice")));
         }
         body.insert(name.to_owned(), parse_setting(value));
@@ -179,26 +188,29 @@ fn body(console: &mut Console<'_>, change: &ChangeArgs) -> Result<Map<String, Va
 
 /// Reads a policy: settings as a JSON object, or the output of `curfew policy get`, with or without
 /// `--json`.
-fn from_file(console: &mut Console<'_>, file: &Path) -> Result<Map<String, Value>, CliError> {
+fn read_policy_file(
+    console: &mut Console<'_>,
+    file: &Path,
+) -> Result<Map<String, Value>, CliError> {
     let text = read_text(console, file)?;
-    if let Some(settings) = from_table(&text) {
+    if let Some(settings) = parse_table(&text) {
         return Ok(settings);
     }
-    let wrong = |what: &str| CliError::Usage(format!("{}: {what}", file.display()));
-    let Value::Object(mut members) =
-        read_value(text.as_bytes()).map_err(|error| wrong(&not_json(&text, &error)))?
+    let usage_error = |message: &str| CliError::Usage(format!("{}: {message}", file.display()));
+    let Value::Object(mut fields) = parse_value(text.as_bytes())
+        .map_err(|error| usage_error(&describe_json_error(&text, &error)))?
     else {
-        return Err(wrong("is not a JSON object"));
+        return Err(usage_error("is not a JSON object"));
     };
-    match members.remove("policy") {
-        None => Ok(members),
+    match fields.remove("policy") {
+        None => Ok(fields),
         Some(Value::Object(policy)) => Ok(policy),
-        Some(_) => Err(wrong("the policy field is not a JSON object")),
+        Some(_) => Err(usage_error("the policy field is not a JSON object")),
     }
 }
 
 /// Parses the table that [`get`] prints. Returns `None` for any other format.
-fn from_table(text: &str) -> Option<Map<String, Value>> {
+fn parse_table(text: &str) -> Option<Map<String, Value>> {
     let rows: Vec<(&str, &str)> = text
         .trim()
         .lines()
@@ -207,12 +219,12 @@ fn from_table(text: &str) -> Option<Map<String, Value>> {
     let names = rows.iter().map(|(name, _)| *name);
     let settings = || {
         rows.iter()
-            .skip(HEAD.len())
+            .skip(HEADER_ROWS.len())
             .map(|(name, value)| ((*name).to_owned(), parse_setting(value.trim())))
     };
     names
-        .take(HEAD.len())
-        .eq(HEAD)
+        .take(HEADER_ROWS.len())
+        .eq(HEADER_ROWS)
         .then(|| settings().collect())
 }
 
@@ -222,7 +234,7 @@ fn parse_setting(value: &str) -> Value {
 }
 
 /// Formats a JSON error, adding a hint if it was caused by a comment or the wrong kind of quotes.
-fn not_json(text: &str, error: &serde_json::Error) -> String {
+fn describe_json_error(text: &str, error: &serde_json::Error) -> String {
     let line = text
         .lines()
         .nth(error.line().saturating_sub(1))
@@ -253,11 +265,11 @@ mod tests {
             input: &mut &*bytes,
             is_terminal: false,
         };
-        from_file(&mut console, Path::new("-")).map_err(|error| error.to_string())
+        read_policy_file(&mut console, Path::new("-")).map_err(|error| error.to_string())
     }
 
     #[test]
-    fn policy_is_read_however_it_was_saved() {
+    fn reads_policy_with_bom_or_utf16_encoding() {
         let text = "{\r\n  \"jwt_ttl_seconds\": 120\r\n}\r\n";
         let expected = read(text.as_bytes()).unwrap();
         assert_eq!(expected["jwt_ttl_seconds"], json!(120));
@@ -273,7 +285,7 @@ mod tests {
     }
 
     #[test]
-    fn json_error_names_its_line() {
+    fn json_error_includes_line_and_hint() {
         for (text, needles) in [
             (
                 "{\n // shorter\n \"jwt_ttl_seconds\": 120}",
@@ -297,17 +309,17 @@ mod tests {
             ),
             ("{\"a\": \"f\u{0}\"}", &["NUL"]),
         ] {
-            let refusal = read(text.as_bytes()).unwrap_err();
+            let error = read(text.as_bytes()).unwrap_err();
             assert!(
-                needles.iter().all(|needle| refusal.contains(needle)),
-                "{text:?}: {refusal}"
+                needles.iter().all(|needle| error.contains(needle)),
+                "{text:?}: {error}"
             );
         }
     }
 
     proptest! {
         #[test]
-        fn no_bytes_panic(bytes: Vec<u8>, text in "[{}\\[\\]\"',:/#a-z0-9\u{e4}\u{201c}\\n ]{0,40}") {
+        fn arbitrary_input_does_not_panic(bytes: Vec<u8>, text in "[{}\\[\\]\"',:/#a-z0-9\u{e4}\u{201c}\\n ]{0,40}") {
             let _ = (read(&bytes), read(text.as_bytes()));
         }
     }

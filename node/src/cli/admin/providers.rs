@@ -2,45 +2,50 @@
 
 use crate::cli::Console;
 use crate::cli::args::ProvidersArgs;
-use crate::cli::args::provider_args::{AddProviderArgs, ProvidersVerb};
-use crate::cli::client::http::{NodeClient, segment};
+use crate::cli::args::provider_args::{AddProviderArgs, ProvidersCommand};
+use crate::cli::client::http::{NodeClient, encode_segment};
 use crate::cli::error::CliError;
-use crate::cli::terminal::show::{self, clean, word};
+use crate::cli::terminal::render::{self, clean, format_value};
 use curfew_http::types::{
-    AttemptsShape, ProviderAdded, ProviderList, ProviderRequest, ProviderShape,
+    DeliveryStatus, ProviderAdded, ProviderList, ProviderRequest, ProviderShape,
 };
 
 const PATH: &str = "/admin/v1/providers";
 
 pub(crate) fn run(console: &mut Console<'_>, args: ProvidersArgs) -> Result<(), CliError> {
-    let ProvidersArgs { target, verb } = args;
+    let ProvidersArgs { target, command } = args;
     // Use the longer timeout, because the node may have to contact the provider.
-    let client = NodeClient::for_confirmed(target.admin()?, target.api_key()?);
-    let answer = match &verb {
-        ProvidersVerb::Add(args) => client.post(PATH, &request(args))?,
-        ProvidersVerb::List => client.get(PATH)?,
-        ProvidersVerb::Remove { name } => client.delete(&format!("{PATH}/{}", segment(name)))?,
+    let client = NodeClient::for_confirmation(target.admin()?, target.api_key()?);
+    let response = match &command {
+        ProvidersCommand::Add(args) => client.post(PATH, &build_request(args))?,
+        ProvidersCommand::List => client.get(PATH)?,
+        ProvidersCommand::Remove { name } => {
+            client.delete(&format!("{PATH}/{}", encode_segment(name)))?
+        }
     };
-    match verb {
-        _ if target.json => console.print(&answer.text),
-        ProvidersVerb::Add(_) => {
-            let ProviderAdded { provider, warnings } = answer.read()?;
-            console.print(&show::present(urls(&provider)))?;
-            console.note("enter the logout URL as the client's back-channel logout URL at the identity provider. Then log in, log out on the provider's page, and run `curfew doctor`");
+    match command {
+        _ if target.json => console.print(&response.text),
+        ProvidersCommand::Add(_) => {
+            let ProviderAdded { provider, warnings } = response.parse()?;
+            console.print(&render::optional_fields(url_rows(&provider)))?;
+            console.eprint("enter the logout URL as the client's back-channel logout URL at the identity provider. Then log in, log out on the provider's page, and run `curfew doctor`");
             for warning in warnings {
-                console.note(&format!("warning: {}", clean(&warning)));
+                console.eprint(&format!("warning: {}", clean(&warning)));
             }
             Ok(())
         }
-        ProvidersVerb::List => {
-            let all = answer.read::<ProviderList>()?.providers;
-            console.print(&blocks(all.iter().map(describe_provider), "no providers"))
+        ProvidersCommand::List => {
+            let providers = response.parse::<ProviderList>()?.providers;
+            console.print(&join_paragraphs(
+                providers.iter().map(describe_provider),
+                "no providers",
+            ))
         }
-        ProvidersVerb::Remove { name } => console.print(&format!("{} is removed", clean(&name))),
+        ProvidersCommand::Remove { name } => console.print(&format!("{} is removed", clean(&name))),
     }
 }
 
-fn request(args: &AddProviderArgs) -> ProviderRequest {
+fn build_request(args: &AddProviderArgs) -> ProviderRequest {
     ProviderRequest {
         name: args.name.clone(),
         issuer: args.issuer.clone(),
@@ -57,33 +62,39 @@ fn request(args: &AddProviderArgs) -> ProviderRequest {
     }
 }
 
-type Fact = (&'static str, Option<String>);
+type Row = (&'static str, Option<String>);
 
-fn urls(provider: &ProviderShape) -> [Fact; 2] {
+fn url_rows(provider: &ProviderShape) -> [Row; 2] {
     [
-        ("logout URL", Some(word(&provider.logout_url))),
-        ("events URL", provider.events_url.as_ref().map(word)),
+        ("logout URL", Some(format_value(&provider.logout_url))),
+        ("events URL", provider.events_url.as_ref().map(format_value)),
     ]
 }
 
 fn describe_provider(provider: &ProviderShape) -> String {
     let fields = &provider.id_token_fields;
-    let own = [
-        ("provider", Some(word(&provider.name))),
-        ("issuer", Some(word(&provider.issuer))),
-        ("metadata URL", provider.metadata_url.as_ref().map(word)),
-        ("keys URL", provider.keys_url.as_ref().map(word)),
-        ("client id", Some(word(&provider.client_id))),
-        ("application", Some(word(&provider.application))),
-        ("sub is user", Some(word(&provider.sub_is_user))),
+    let rows = [
+        ("provider", Some(format_value(&provider.name))),
+        ("issuer", Some(format_value(&provider.issuer))),
+        (
+            "metadata URL",
+            provider.metadata_url.as_ref().map(format_value),
+        ),
+        ("keys URL", provider.keys_url.as_ref().map(format_value)),
+        ("client id", Some(format_value(&provider.client_id))),
+        ("application", Some(format_value(&provider.application))),
+        ("sub is user", Some(format_value(&provider.sub_is_user))),
         (
             "ID token fields",
-            (!fields.is_empty()).then(|| word(fields)),
+            (!fields.is_empty()).then(|| format_value(fields)),
         ),
-        ("signals issuer", provider.signals_issuer.as_ref().map(word)),
+        (
+            "signals issuer",
+            provider.signals_issuer.as_ref().map(format_value),
+        ),
         (
             "signals audience",
-            provider.signals_audience.as_ref().map(word),
+            provider.signals_audience.as_ref().map(format_value),
         ),
         (
             "max session lifetime",
@@ -91,26 +102,34 @@ fn describe_provider(provider: &ProviderShape) -> String {
                 .max_session_lifetime_seconds
                 .map(|seconds| format!("{seconds}s")),
         ),
-        ("linked sessions", Some(word(&provider.linked_sessions))),
+        (
+            "linked sessions",
+            Some(format_value(&provider.linked_sessions)),
+        ),
     ];
-    show::present(
-        own.into_iter()
-            .chain(urls(provider))
-            .chain(attempts(&provider.attempts)),
+    render::optional_fields(
+        rows.into_iter()
+            .chain(url_rows(provider))
+            .chain(attempt_rows(&provider.attempts)),
     )
 }
 
-pub(crate) fn attempts(attempts: &AttemptsShape) -> [Fact; 2] {
+pub(crate) fn attempt_rows(attempts: &DeliveryStatus) -> [Row; 2] {
     let error = attempts.last_error.as_ref();
-    let error = error.map(|it| format!("{} {}", word(&attempts.last_error_at), clean(it)));
+    let error =
+        error.map(|error| format!("{} {}", format_value(&attempts.last_error_at), clean(error)));
     [
-        ("last success", Some(word(&attempts.last_success_at))),
+        (
+            "last success",
+            Some(format_value(&attempts.last_success_at)),
+        ),
         ("last error", error.or(Some("-".to_owned()))),
     ]
 }
 
 /// Joins paragraphs with blank lines, or returns `fallback` if there are none.
-pub(crate) fn blocks(all: impl Iterator<Item = String>, none: &str) -> String {
-    all.reduce(|all, next| format!("{}\n\n{next}", all.trim_end()))
-        .unwrap_or(none.to_owned())
+pub(crate) fn join_paragraphs(paragraphs: impl Iterator<Item = String>, fallback: &str) -> String {
+    paragraphs
+        .reduce(|text, next| format!("{}\n\n{next}", text.trim_end()))
+        .unwrap_or(fallback.to_owned())
 }

@@ -18,9 +18,9 @@ pub(super) fn run(
     target: &TargetArgs,
     out: &Path,
 ) -> Result<(), CliError> {
-    if target.is_named() {
-        let why = "this command reads the local node's files, so the only connection flag that it accepts is --config";
-        return Err(CliError::Usage(why.to_owned()));
+    if target.has_client_flags() {
+        let message = "this command reads the local node's files, so the only connection flag that it accepts is --config";
+        return Err(CliError::Usage(message.to_owned()));
     }
     let flags = Flags {
         config: target.config.clone(),
@@ -33,7 +33,7 @@ pub(super) fn run(
         .secret_file
         .clone()
         .unwrap_or_else(|| data_dir.join(CLUSTER_SECRET_FILE));
-    let unreadable = |path: &Path, error: io::Error| {
+    let read_error = |path: &Path, error: io::Error| {
         let remedy =
             "run this command in a node's directory, or with sudo if the node runs as a service";
         CliError::Usage(format!(
@@ -43,14 +43,14 @@ pub(super) fn run(
     };
     let secret = match std::env::var_os(CLUSTER_SECRET_VARIABLE) {
         Some(secret) => secret.into_vec(),
-        None => fs::read(&secret_file).map_err(|error| unreadable(&secret_file, error))?,
+        None => fs::read(&secret_file).map_err(|error| read_error(&secret_file, error))?,
     };
     let key_file = data_dir.join(ROOT_KEY_FILE);
     let key = match fs::read(&key_file) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => None,
-        read => Some(read.map_err(|error| unreadable(&key_file, error))?),
+        result => Some(result.map_err(|error| read_error(&key_file, error))?),
     };
-    create_folder(out, data_dir)?;
+    create_output_dir(out, data_dir)?;
 
     let (saved_secret, saved_key) = (out.join(CLUSTER_SECRET_FILE), out.join(ROOT_KEY_FILE));
     save(&saved_secret, &secret)?;
@@ -60,8 +60,8 @@ pub(super) fn run(
     ))?;
     if let Some(key) = key {
         save(&saved_key, &key)?;
-        let removed = fs::remove_file(&key_file);
-        removed.map_err(|error| {
+        let result = fs::remove_file(&key_file);
+        result.map_err(|error| {
             CliError::Failed(format!("{} cannot be deleted: {error}", key_file.display()))
         })?;
         console.print(&format!(
@@ -69,29 +69,29 @@ pub(super) fn run(
             saved_key.display()
         ))?;
     } else {
-        console.note("this node has no root API key in its data directory");
+        console.eprint("this node has no root API key in its data directory");
     }
-    console.note("keep a copy of this directory off this machine, separate from the backups");
+    console.eprint("keep a copy of this directory off this machine, separate from the backups");
     Ok(())
 }
 
-fn create_folder(out: &Path, data_dir: &Path) -> Result<(), CliError> {
-    let failed =
+fn create_output_dir(out: &Path, data_dir: &Path) -> Result<(), CliError> {
+    let usage_error =
         |error: io::Error| CliError::Usage(format!("{} cannot be used: {error}", out.display()));
     if !out.is_dir() {
         DirBuilder::new()
             .recursive(true)
             .mode(0o700)
             .create(out)
-            .map_err(failed)?;
-        files::caller_of_sudo()
-            .map_or(Ok(()), |owner| files::give(out, owner))
-            .map_err(failed)?;
+            .map_err(usage_error)?;
+        files::sudo_user()
+            .map_or(Ok(()), |owner| files::chown_recursive(out, owner))
+            .map_err(usage_error)?;
     }
-    let place = out.canonicalize().map_err(failed)?;
+    let out_dir = out.canonicalize().map_err(usage_error)?;
     if data_dir
         .canonicalize()
-        .is_ok_and(|it| place.starts_with(it))
+        .is_ok_and(|data_dir| out_dir.starts_with(data_dir))
     {
         return Err(CliError::Usage(format!(
             "{} is inside the data directory: choose a different directory",
@@ -104,12 +104,12 @@ fn create_folder(out: &Path, data_dir: &Path) -> Result<(), CliError> {
 /// Saves a secret without overwriting a different one, which may be needed to decrypt older
 /// backups.
 fn save(path: &Path, bytes: &[u8]) -> Result<(), CliError> {
-    if fs::read(path).map_or(path.exists(), |found| found != bytes) {
+    if fs::read(path).map_or(path.exists(), |existing| existing != bytes) {
         return Err(CliError::Usage(format!(
             "{} already exists with different contents: choose a new directory",
             path.display()
         )));
     }
-    files::replace(path, bytes, 0o600, files::caller_of_sudo())
+    files::replace(path, bytes, 0o600, files::sudo_user())
         .map_err(|error| CliError::Failed(format!("{} cannot be written: {error}", path.display())))
 }

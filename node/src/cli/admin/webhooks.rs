@@ -1,14 +1,14 @@
 //! `curfew webhooks`.
 
 use super::api_keys::KeyOutput;
-use super::providers::{attempts, blocks};
+use super::providers::{attempt_rows, join_paragraphs};
 use crate::cli::Console;
 use crate::cli::args::WebhooksArgs;
-use crate::cli::args::provider_args::{HeaderArgs, WebhooksVerb};
-use crate::cli::client::http::{NodeAnswer, NodeClient, segment};
+use crate::cli::args::provider_args::{HeaderArgs, WebhooksCommand};
+use crate::cli::client::http::{NodeClient, NodeResponse, encode_segment};
 use crate::cli::client::target::read_text;
 use crate::cli::error::CliError;
-use crate::cli::terminal::show::{self, clean, word};
+use crate::cli::terminal::render::{self, clean, format_value};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use curfew_http::types::{
@@ -21,24 +21,27 @@ use std::collections::BTreeMap;
 const PATH: &str = "/admin/v1/webhooks";
 
 pub(crate) fn run(console: &mut Console<'_>, args: WebhooksArgs) -> Result<(), CliError> {
-    let WebhooksArgs { mut target, verb } = args;
-    if matches!(verb, WebhooksVerb::Add { .. }) {
+    let WebhooksArgs {
+        mut target,
+        command,
+    } = args;
+    if matches!(command, WebhooksCommand::Add { .. }) {
         // For `add`, `--url` is the receiver's URL, but clap also assigns it to the global flag.
         target.url.clear();
     }
     // Use the longer timeout, because `test` waits for the receiver to respond.
-    let client = NodeClient::for_confirmed(target.admin()?, target.api_key()?);
-    let path = |name: &str, action: &str| format!("{PATH}/{}/{action}", segment(name));
+    let client = NodeClient::for_confirmation(target.admin()?, target.api_key()?);
+    let path = |name: &str, action: &str| format!("{PATH}/{}/{action}", encode_segment(name));
     let post = |name: &str, action| client.post(&path(name, action), &Nothing {});
-    let (answer, text) = match verb {
-        WebhooksVerb::Add {
+    let (response, text) = match command {
+        WebhooksCommand::Add {
             name,
             url,
             application,
             out,
         } => {
-            let place = KeyOutput::prepare(console, out.as_deref(), &target, true)?;
-            let answer = client.post(
+            let output = KeyOutput::open(console, out.as_deref(), &target, true)?;
+            let response = client.post(
                 PATH,
                 &WebhookRequest {
                     name,
@@ -46,43 +49,46 @@ pub(crate) fn run(console: &mut Console<'_>, args: WebhooksArgs) -> Result<(), C
                     application,
                 },
             );
-            return hand_over(console, place, answer);
+            return deliver_secret(console, output, response);
         }
-        WebhooksVerb::Rotate { name, out } => {
-            let place = KeyOutput::prepare(console, out.as_deref(), &target, false)?;
-            return hand_over(console, place, post(&name, "rotate"));
+        WebhooksCommand::Rotate { name, out } => {
+            let output = KeyOutput::open(console, out.as_deref(), &target, false)?;
+            return deliver_secret(console, output, post(&name, "rotate"));
         }
-        WebhooksVerb::List => {
-            let answer = client.get(PATH)?;
-            let all = answer.read::<WebhookList>()?.webhooks;
+        WebhooksCommand::List => {
+            let response = client.get(PATH)?;
+            let webhooks = response.parse::<WebhookList>()?.webhooks;
             (
-                answer,
-                blocks(all.iter().map(describe_webhook), "no webhooks"),
+                response,
+                join_paragraphs(webhooks.iter().map(describe_webhook), "no webhooks"),
             )
         }
-        WebhooksVerb::Test { name } => {
-            let answer = post(&name, "test")?;
-            let WebhookTested { node_id, error, .. } = answer.read()?;
+        WebhooksCommand::Test { name } => {
+            let response = post(&name, "test")?;
+            let WebhookTested { node_id, error, .. } = response.parse()?;
             if let Some(error) = error {
                 return Err(CliError::Failed(format!(
                     "node {node_id} failed to deliver the test message: {}",
                     clean(&error)
                 )));
             }
-            (answer, format!("node {node_id} delivered the test message"))
+            (
+                response,
+                format!("node {node_id} delivered the test message"),
+            )
         }
-        WebhooksVerb::Headers { name, source } => {
+        WebhooksCommand::Headers { name, source } => {
             let headers = read_headers(console, &source)?;
             let text = format!("custom headers for {}: {}", clean(&name), headers.len());
             let request = WebhookHeadersRequest { headers };
             (client.post(&path(&name, "headers"), &request)?, text)
         }
-        WebhooksVerb::Next { name } => {
-            let answer = client.get(&path(&name, "next"))?;
-            let text = describe_next(&name, &answer.read()?);
-            (answer, text)
+        WebhooksCommand::Next { name } => {
+            let response = client.get(&path(&name, "next"))?;
+            let text = describe_queued_messages(&name, &response.parse()?);
+            (response, text)
         }
-        WebhooksVerb::Skip { name, id } => {
+        WebhooksCommand::Skip { name, id } => {
             let text = match id.ends_with("_dropped") {
                 true => "the message was skipped, so the receiver will not be notified of the gap",
                 false => "the message was skipped; the receiver gets events.dropped next",
@@ -92,16 +98,16 @@ pub(crate) fn run(console: &mut Console<'_>, args: WebhooksArgs) -> Result<(), C
                 text.to_owned(),
             )
         }
-        WebhooksVerb::Resume { name } => (
+        WebhooksCommand::Resume { name } => (
             post(&name, "resume")?,
             format!("{} is resumed", clean(&name)),
         ),
-        WebhooksVerb::Remove { name } => (
-            client.delete(&format!("{PATH}/{}", segment(&name)))?,
+        WebhooksCommand::Remove { name } => (
+            client.delete(&format!("{PATH}/{}", encode_segment(&name)))?,
             format!("{} is removed", clean(&name)),
         ),
     };
-    console.print(if target.json { &answer.text } else { &text })
+    console.print(if target.json { &response.text } else { &text })
 }
 
 fn read_headers(
@@ -111,32 +117,34 @@ fn read_headers(
     let mut read = |file: &Option<_>| {
         let text = file
             .as_ref()
-            .map(|it: &std::path::PathBuf| read_text(console, it));
+            .map(|path: &std::path::PathBuf| read_text(console, path));
         text.transpose()
     };
     let (lines, basic) = (read(&source.file)?, read(&source.basic_file)?);
-    headers_in(lines.as_deref(), basic.as_deref()).map_err(|it| CliError::Usage(it.to_owned()))
+    parse_headers(lines.as_deref(), basic.as_deref())
+        .map_err(|message| CliError::Usage(message.to_owned()))
 }
 
 /// Parses custom headers. Errors never quote the input, because it contains secrets.
-fn headers_in(
+fn parse_headers(
     lines: Option<&str>,
     basic: Option<&str>,
 ) -> Result<BTreeMap<String, String>, &'static str> {
-    let basic = basic.map(|it| it.trim_end_matches(['\r', '\n']));
-    if basic.is_some_and(|it| !it.contains(':') || it.contains('\n')) {
+    let basic = basic.map(|credentials| credentials.trim_end_matches(['\r', '\n']));
+    if basic.is_some_and(|credentials| !credentials.contains(':') || credentials.contains('\n')) {
         return Err("--basic-file must contain a single line in the form USER:PASSWORD");
     }
-    if lines.is_some_and(|it| it.trim().is_empty()) {
+    if lines.is_some_and(|text| text.trim().is_empty()) {
         return Err("--file contains no headers; to remove all headers, use --clear");
     }
-    let basic = basic.map(|it| format!("Authorization: Basic {}", STANDARD.encode(it)));
-    let all = lines
+    let basic =
+        basic.map(|credentials| format!("Authorization: Basic {}", STANDARD.encode(credentials)));
+    let header_lines = lines
         .into_iter()
         .flat_map(str::lines)
         .chain(basic.as_deref());
     let mut headers = BTreeMap::new();
-    for line in all.filter(|it| !it.trim().is_empty()) {
+    for line in header_lines.filter(|line| !line.trim().is_empty()) {
         let (name, value) = line
             .split_once(':')
             .ok_or("each line of --file must be NAME: VALUE")?;
@@ -148,78 +156,86 @@ fn headers_in(
     Ok(headers)
 }
 
-fn describe_next(name: &str, NextMessages { messages }: &NextMessages) -> String {
+fn describe_queued_messages(name: &str, NextMessages { messages }: &NextMessages) -> String {
     let Some(first) = messages.first() else {
         return "no messages are queued".to_owned();
     };
-    let all = messages
+    let paragraphs = messages
         .iter()
-        .map(|it| format!("{}\n{}\n\n", clean(&it.id), clean(&it.body)));
-    let skip = format!(
+        .map(|message| format!("{}\n{}\n\n", clean(&message.id), clean(&message.body)));
+    let skip_hint = format!(
         "To skip this, run: curfew webhooks skip {} {}",
         clean(name),
         clean(&first.id)
     );
-    all.chain([skip]).collect()
+    paragraphs.chain([skip_hint]).collect()
 }
 
-fn hand_over(
+fn deliver_secret(
     console: &mut Console<'_>,
-    place: KeyOutput,
-    answer: Result<NodeAnswer, CliError>,
+    output: KeyOutput,
+    response: Result<NodeResponse, CliError>,
 ) -> Result<(), CliError> {
-    const LOST: &str = "generate a new one with `curfew webhooks rotate`";
-    let answer = answer.inspect_err(|error| {
-        if error.may_be_done() {
-            console.note(&format!(
-                "the webhook may have a new secret that was not delivered; {LOST}"
+    const RECOVERY_HINT: &str = "generate a new one with `curfew webhooks rotate`";
+    let response = response.inspect_err(|error| {
+        if error.is_outcome_unknown() {
+            console.eprint(&format!(
+                "the webhook may have a new secret that was not delivered; {RECOVERY_HINT}"
             ));
         }
     })?;
-    let secret = answer.read::<WebhookShown>()?.secret;
-    match place {
-        KeyOutput::Json => return console.print(&answer.text),
-        KeyOutput::Terminal | KeyOutput::Reader => console.print(&clean(&secret))?,
+    let secret = response.parse::<WebhookShown>()?.secret;
+    match output {
+        KeyOutput::Json => return console.print(&response.text),
+        KeyOutput::Terminal | KeyOutput::Pipe => console.print(&clean(&secret))?,
         KeyOutput::File(path, file) => {
             let path = path.display();
             file.write(&Secret::new(secret)).map_err(|error| {
                 CliError::Failed(format!(
-                    "the secret is lost, because {path} cannot be written: {error}; {LOST}"
+                    "the secret is lost, because {path} cannot be written: {error}; {RECOVERY_HINT}"
                 ))
             })?;
             console.print(&format!("the secret is in {path}"))?;
         }
     }
-    console.note("give the secret to the receiver; it cannot be shown again. Then run `curfew webhooks test`");
+    console.eprint("give the secret to the receiver; it cannot be shown again. Then run `curfew webhooks test`");
     Ok(())
 }
 
 fn describe_webhook(webhook: &WebhookShape) -> String {
     let state = match &webhook.paused {
-        Some(why) => format!("paused ({})", word(why)),
+        Some(reason) => format!("paused ({})", format_value(reason)),
         None if webhook.attempts.is_failing => "failing".to_owned(),
         None => "active".to_owned(),
     };
-    let own = [
-        ("webhook", Some(word(&webhook.name))),
-        ("URL", Some(word(&webhook.url))),
+    let rows = [
+        ("webhook", Some(format_value(&webhook.name))),
+        ("URL", Some(format_value(&webhook.url))),
         (
             "application",
-            Some(webhook.application.as_ref().map_or("all".to_owned(), word)),
+            Some(
+                webhook
+                    .application
+                    .as_ref()
+                    .map_or("all".to_owned(), format_value),
+            ),
         ),
         (
             "headers",
-            (!webhook.headers.is_empty()).then(|| word(&webhook.headers)),
+            (!webhook.headers.is_empty()).then(|| format_value(&webhook.headers)),
         ),
         ("state", Some(state)),
-        ("backlog", Some(word(&webhook.backlog))),
-        ("oldest message", webhook.backlog_since.as_ref().map(word)),
+        ("backlog", Some(format_value(&webhook.backlog))),
+        (
+            "oldest message",
+            webhook.backlog_since.as_ref().map(format_value),
+        ),
         (
             "dropped messages",
             webhook.has_dropped.then(|| "yes".to_owned()),
         ),
     ];
-    show::present(own.into_iter().chain(attempts(&webhook.attempts)))
+    render::optional_fields(rows.into_iter().chain(attempt_rows(&webhook.attempts)))
 }
 
 #[cfg(test)]
@@ -227,17 +243,22 @@ mod tests {
     use super::*;
 
     #[test]
-    fn files_become_headers() {
-        let headers = headers_in(Some("X-Team : a:b\r\n\r\n"), Some("ada:p:w \r\n")).unwrap();
+    fn parses_header_and_basic_auth_files() {
+        let headers = parse_headers(Some("X-Team : a:b\r\n\r\n"), Some("ada:p:w \r\n")).unwrap();
         let expected = [("authorization", "Basic YWRhOnA6dyA="), ("x-team", "a:b")];
-        assert!(headers.iter().map(|(a, b)| (&**a, &**b)).eq(expected));
+        assert!(
+            headers
+                .iter()
+                .map(|(name, value)| (&**name, &**value))
+                .eq(expected)
+        );
         for (lines, basic) in [
             (Some("s3cret"), None),
             (Some("\n"), None),
             (None, Some("s3cret")),
             (Some("authorization: a"), Some("a:b")),
         ] {
-            assert!(headers_in(lines, basic).is_err(), "{lines:?} {basic:?}");
+            assert!(parse_headers(lines, basic).is_err(), "{lines:?} {basic:?}");
         }
     }
 }

@@ -4,18 +4,18 @@
 use clap::{Args as ClapArgs, Subcommand};
 use std::path::PathBuf;
 
-pub(crate) const JSON_FILE: &str = "curfew-bench-revocation.json";
+pub(crate) const DEFAULT_JSON_FILE: &str = "curfew-bench-revocation.json";
 
-pub(crate) const SVG_FILE: &str = "curfew-bench-revocation.svg";
+pub(crate) const DEFAULT_SVG_FILE: &str = "curfew-bench-revocation.svg";
 
 #[derive(Debug, ClapArgs)]
 pub(crate) struct BenchArgs {
     #[command(subcommand)]
-    pub(crate) verb: BenchVerb,
+    pub(crate) command: BenchCommand,
 }
 
 #[derive(Debug, Subcommand)]
-pub(crate) enum BenchVerb {
+pub(crate) enum BenchCommand {
     /// Measure how quickly verifiers reject a revoked session
     ///
     /// Connects many verifiers to the revocation feed, revokes sessions one at a time, and checks
@@ -64,9 +64,9 @@ pub(crate) struct RevocationArgs {
     #[arg(long, value_name = "N", default_value_t = 0, value_parser = clap::value_parser!(u32).range(0..=1_000))]
     pub(crate) stalled: u32,
     /// Output file for the results (JSON)
-    #[arg(long, value_name = "FILE", default_value = JSON_FILE)]
+    #[arg(long, value_name = "FILE", default_value = DEFAULT_JSON_FILE)]
     pub(crate) json: PathBuf,
     /// Output file for the latency distribution chart (SVG)
-    #[arg(long, value_name = "FILE", default_value = SVG_FILE)]
+    #[arg(long, value_name = "FILE", default_value = DEFAULT_SVG_FILE)]
     pub(crate) svg: PathBuf,
 }

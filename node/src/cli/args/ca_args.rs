@@ -3,7 +3,7 @@
 use clap::Subcommand;
 
 #[derive(Debug, Subcommand)]
-pub(crate) enum CaVerb {
+pub(crate) enum CaCommand {
     /// Show each CA's state, expiration time, and fingerprint
     Show {
         /// Print only the certificate that clients should trust

@@ -26,7 +26,7 @@ const GROUPS: &[(&str, &str)] = &[
 ];
 
 /// Singular and plural command names that are aliases of each other.
-const NOUNS: &[(&str, &str)] = &[
+const ALIASES: &[(&str, &str)] = &[
     ("api-key", "api-keys"),
     ("application", "applications"),
     ("audit", "audits"),
@@ -128,7 +128,7 @@ fn decorate(command: Command, parent: &str) -> Command {
     let name = command.get_name().to_owned();
     let path = format!("{parent} {name}");
     let mut command = command.mut_subcommands(|subcommand| decorate(subcommand, &path));
-    for &(singular, plural) in NOUNS {
+    for &(singular, plural) in ALIASES {
         if name == singular {
             command = command.alias(plural);
         } else if name == plural {
@@ -136,14 +136,14 @@ fn decorate(command: Command, parent: &str) -> Command {
         }
     }
     let prefix = format!("{path} ");
-    let shown: Vec<String> = examples()
+    let matching_examples: Vec<String> = examples()
         .filter(|(_, line)| format!("{line} ").contains(&prefix))
         .map(|(comment, line)| format!("  {comment}\n  {line}"))
         .collect();
-    if shown.is_empty() {
+    if matching_examples.is_empty() {
         return command;
     }
-    let mut text = format!("Examples:\n{}", shown.join("\n\n"));
+    let mut text = format!("Examples:\n{}", matching_examples.join("\n\n"));
     if let Some(existing) = command.get_after_help() {
         text = format!("{text}\n\n{existing}");
     }
@@ -165,8 +165,13 @@ fn grouped_list(root: &Command) -> String {
     let mut group = 0;
     for line in flat_list(&commands).lines() {
         // An entry is indented by two spaces, and its continuation lines by more.
-        let name = line.strip_prefix("  ").and_then(|it| it.split(' ').next());
-        if let Some(command) = commands.iter().find(|it| Some(it.get_name()) == name) {
+        let name = line
+            .strip_prefix("  ")
+            .and_then(|entry| entry.split(' ').next());
+        if let Some(command) = commands
+            .iter()
+            .find(|command| Some(command.get_name()) == name)
+        {
             group = position(command).0;
         }
         if !line.trim().is_empty() {
@@ -190,11 +195,11 @@ fn flat_list(commands: &[&Command]) -> String {
 
 /// Returns the index of a command's group, and its index within that group.
 fn position(command: &Command) -> (usize, usize) {
-    let found = GROUPS.iter().enumerate().find_map(|(group, (_, names))| {
+    let position = GROUPS.iter().enumerate().find_map(|(group, (_, names))| {
         let index = names.split(' ').position(|name| name == command.get_name());
         index.map(|index| (group, index))
     });
-    found.unwrap_or((GROUPS.len() - 1, usize::MAX))
+    position.unwrap_or((GROUPS.len() - 1, usize::MAX))
 }
 
 #[cfg(test)]
@@ -202,17 +207,17 @@ mod tests {
     use super::*;
 
     /// Parses a command line and returns the result in a form that can be compared.
-    fn parsed(line: &str) -> String {
+    fn parse_line(line: &str) -> String {
         let words: Vec<OsString> = line.split(' ').map(OsString::from).collect();
         let args = parse(&words).unwrap_or_else(|error| panic!("{line}: {error}"));
         format!("{args:?}")
     }
 
     /// Returns a command and all of its descendants.
-    fn tree(command: &Command) -> Vec<&Command> {
-        let mut all = vec![command];
-        all.extend(command.get_subcommands().flat_map(tree));
-        all
+    fn all_commands(command: &Command) -> Vec<&Command> {
+        let mut commands = vec![command];
+        commands.extend(command.get_subcommands().flat_map(all_commands));
+        commands
     }
 
     #[test]
@@ -243,7 +248,7 @@ mod tests {
     #[test]
     fn every_summary_fits_in_80_columns() {
         let root = command();
-        for parent in tree(&root) {
+        for parent in all_commands(&root) {
             let lengths = parent.get_subcommands().map(|child| child.get_name().len());
             // clap adds the command `help`.
             let width = lengths.fold("help".len(), usize::max);
@@ -258,22 +263,25 @@ mod tests {
     #[test]
     fn nouns_are_accepted_in_singular_and_plural() {
         let root = command();
-        for &(singular, plural) in NOUNS {
+        for &(singular, plural) in ALIASES {
             let accepts_both = |parent: &Command| {
                 let name = |noun: &str| {
-                    let found = parent.find_subcommand(noun);
-                    found.map(|child| child.get_name().to_owned())
+                    let subcommand = parent.find_subcommand(noun);
+                    subcommand.map(|child| child.get_name().to_owned())
                 };
                 name(singular).is_some() && name(singular) == name(plural)
             };
-            assert!(tree(&root).into_iter().any(accepts_both), "{singular}");
+            assert!(
+                all_commands(&root).into_iter().any(accepts_both),
+                "{singular}"
+            );
         }
-        for (alias, released) in [
+        for (alias, canonical) in [
             ("curfew sessions list ada", "curfew session list ada"),
             ("curfew api-key list", "curfew api-keys list"),
             ("curfew clusters invitation", "curfew cluster invitations"),
         ] {
-            assert_eq!(parsed(alias), parsed(released));
+            assert_eq!(parse_line(alias), parse_line(canonical));
         }
     }
 
@@ -294,7 +302,7 @@ mod tests {
             assert!(footers.iter().any(|text| text.contains(line)), "{line}");
             // Remove the shell syntax around the command.
             let start = line.find("curfew ").unwrap();
-            parsed(line[start..].split(['>', ')']).next().unwrap().trim_end());
+            parse_line(line[start..].split(['>', ')']).next().unwrap().trim_end());
         }
     }
 }

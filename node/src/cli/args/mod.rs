@@ -18,7 +18,7 @@ use curfew_model::domain::Timestamp;
 use curfew_server::config::{Config, ConfigError, Flags, Interval};
 use curfew_state::INVITATION_USES_MAX;
 use doctor_args::DoctorArgs;
-use provider_args::{ProvidersVerb, WebhooksVerb};
+use provider_args::{ProvidersCommand, WebhooksCommand};
 use std::net::SocketAddr;
 use std::path::PathBuf;
 
@@ -46,7 +46,7 @@ pub(super) enum CurfewCommand {
     Join(JoinArgs),
     /// Install or uninstall a node as a systemd service
     #[command(subcommand)]
-    Service(ServiceVerb),
+    Service(ServiceCommand),
     /// Run a sidecar that verifies JWTs for a service
     ///
     /// The sidecar verifies JWTs over HTTP without contacting a node for each one.
@@ -168,7 +168,7 @@ pub(super) struct ServeArgs {
 }
 
 impl ServeArgs {
-    pub(super) fn of_file(file: PathBuf) -> Self {
+    pub(super) fn from_config_file(file: PathBuf) -> Self {
         Self {
             config: Some(file),
             ..Self::default()
@@ -195,19 +195,19 @@ impl ServeArgs {
     }
 
     /// Resolves these flags for a command that operates on the local node without running it.
-    pub(super) fn of_local_node(&self) -> Result<Self, ConfigError> {
+    pub(super) fn for_local_node(&self) -> Result<Self, ConfigError> {
         Ok(Self {
             config: self.flags().for_local_node()?.config,
             ..self.clone()
         })
     }
 
-    pub(super) fn load_local(&self) -> Result<Config, ConfigError> {
-        Config::load(&self.of_local_node()?.flags())
+    pub(super) fn load_local_config(&self) -> Result<Config, ConfigError> {
+        Config::load(&self.for_local_node()?.flags())
     }
 
     /// Formats these flags as shell arguments, each preceded by a space.
-    pub(super) fn typed(&self) -> String {
+    pub(super) fn to_shell_args(&self) -> String {
         let path = |path: &Option<PathBuf>| path.as_ref().map(|path| path.display().to_string());
         let members = Some(self.members.join(",")).filter(|members| !members.is_empty());
         let flags = [
@@ -218,19 +218,19 @@ impl ServeArgs {
         ];
         let switches = [("--tls", self.tls), ("--redis", self.redis)]
             .into_iter()
-            .filter_map(|(flag, is_on)| Some(format!(" {flag}={}", is_on?)));
+            .filter_map(|(flag, enabled)| Some(format!(" {flag}={}", enabled?)));
         flags
             .into_iter()
-            .filter_map(|(flag, value)| Some(format!(" {flag} {}", quoted(&value?))))
+            .filter_map(|(flag, value)| Some(format!(" {flag} {}", shell_quote(&value?))))
             .chain(switches)
             .collect()
     }
 }
 
 /// Quotes a string, if necessary, so that a shell reads it as one word.
-pub(super) fn quoted(text: &str) -> String {
-    let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || b"/._-:[],=".contains(&byte);
-    if text.bytes().all(is_plain) {
+pub(super) fn shell_quote(text: &str) -> String {
+    let is_safe = |byte: u8| byte.is_ascii_alphanumeric() || b"/._-:[],=".contains(&byte);
+    if text.bytes().all(is_safe) {
         text.to_owned()
     } else {
         format!("'{}'", text.replace('\'', r"'\''"))
@@ -270,7 +270,7 @@ pub(super) struct JoinArgs {
 }
 
 #[derive(Debug, Subcommand)]
-pub(super) enum ServiceVerb {
+pub(super) enum ServiceCommand {
     /// Convert the node in this directory into a systemd service
     ///
     /// The service takes over the node's data and settings and starts at boot. The command lists
@@ -312,28 +312,28 @@ pub(super) struct PlanArgs {
     pub(super) yes: bool,
 }
 
-const CONNECTION: &str = "Connection options";
+const CONNECTION_HEADING: &str = "Connection options";
 
 /// The flags that select a node and the credentials to use with it.
 #[derive(Debug, ClapArgs)]
 pub(crate) struct TargetArgs {
     /// URL of a node's api listener. `revocations follow` accepts several and fails over between
     /// them [default: CURFEW_URL, or the local node]
-    #[arg(long, global = true, help_heading = CONNECTION, value_name = "URL")]
+    #[arg(long, global = true, help_heading = CONNECTION_HEADING, value_name = "URL")]
     pub(super) url: Vec<String>,
     /// URL of a node's admin listener [default: CURFEW_ADMIN_URL, or the local node]
-    #[arg(long, global = true, help_heading = CONNECTION, value_name = "URL")]
+    #[arg(long, global = true, help_heading = CONNECTION_HEADING, value_name = "URL")]
     pub(super) admin_url: Option<String>,
     /// File containing the API key [default: CURFEW_API_KEY, or the local node's root API key]
-    #[arg(long, global = true, help_heading = CONNECTION, value_name = "FILE")]
+    #[arg(long, global = true, help_heading = CONNECTION_HEADING, value_name = "FILE")]
     pub(super) key_file: Option<PathBuf>,
     /// PEM file containing the CA certificate to trust for HTTPS [default: CURFEW_CA_FILE, or the
     /// system trust store]
-    #[arg(long, global = true, help_heading = CONNECTION, value_name = "FILE")]
+    #[arg(long, global = true, help_heading = CONNECTION_HEADING, value_name = "FILE")]
     pub(super) ca_file: Option<PathBuf>,
     /// Configuration file of the local node, used to find its addresses [default: CURFEW_CONFIG, or
     /// /etc/curfew/curfew.toml if it exists]
-    #[arg(long, global = true, help_heading = CONNECTION, value_name = "FILE")]
+    #[arg(long, global = true, help_heading = CONNECTION_HEADING, value_name = "FILE")]
     pub(super) config: Option<PathBuf>,
     /// Print the raw JSON response, and print errors as JSON on standard error
     #[arg(long, global = true)]
@@ -342,7 +342,7 @@ pub(crate) struct TargetArgs {
 
 impl TargetArgs {
     /// Returns whether any connection or output flag other than `--config` is set.
-    pub(super) fn is_named(&self) -> bool {
+    pub(super) fn has_client_flags(&self) -> bool {
         !self.url.is_empty()
             || self.admin_url.is_some()
             || self.key_file.is_some()
@@ -394,7 +394,7 @@ pub(super) struct ImportArgs {
     pub(super) anew: bool,
     /// What to do if most previously imported sessions have disappeared from Redis [default: stop]
     #[arg(long, value_enum, value_name = "ACTION")]
-    pub(super) vanished: Option<Vanished>,
+    pub(super) vanished: Option<MissingSessionsAction>,
     /// Keep importing while your application servers switch to Curfew, until no session has changed
     /// in Redis for --quiet-minutes
     #[arg(long)]
@@ -405,7 +405,7 @@ pub(super) struct ImportArgs {
 }
 
 #[derive(Clone, Copy, Debug, clap::ValueEnum)]
-pub(super) enum Vanished {
+pub(super) enum MissingSessionsAction {
     /// The users were logged out in Redis, so revoke their sessions in Curfew
     End,
     /// Redis lost its data, so keep the sessions in Curfew
@@ -474,11 +474,11 @@ pub(super) struct VerifierArgs {
 #[derive(Debug, ClapArgs)]
 pub(super) struct ConfigArgs {
     #[command(subcommand)]
-    pub(super) verb: ConfigVerb,
+    pub(super) command: ConfigCommand,
 }
 
 #[derive(Debug, Subcommand)]
-pub(super) enum ConfigVerb {
+pub(super) enum ConfigCommand {
     /// Check whether a node could start with these settings
     ///
     /// This command doesn't make any changes.
@@ -511,11 +511,11 @@ pub(crate) struct ClusterArgs {
     #[command(flatten)]
     pub(super) target: TargetArgs,
     #[command(subcommand)]
-    pub(super) verb: ClusterVerb,
+    pub(super) command: ClusterCommand,
 }
 
 #[derive(Debug, Subcommand)]
-pub(super) enum ClusterVerb {
+pub(super) enum ClusterCommand {
     /// Show the cluster's members, leader, and health
     ///
     /// The output reflects one node's view of the cluster. Exits with status 1 if a check fails.
@@ -529,13 +529,13 @@ pub(super) enum ClusterVerb {
     /// List or revoke invitations
     Invitations {
         #[command(subcommand)]
-        verb: Option<InvitationsVerb>,
+        command: Option<InvitationsCommand>,
     },
     /// Add a waiting node as a learner
     ///
     /// The node must be waiting to join through `cluster.join`. It replicates the data but doesn't
     /// vote until you promote it.
-    Add(AddArgs),
+    Add(AddMemberArgs),
     /// Admit a configured node that has no data
     ///
     /// Use this command for a node that is waiting to join with its existing settings, for example
@@ -596,7 +596,7 @@ pub(super) struct InviteArgs {
 }
 
 #[derive(Debug, Subcommand)]
-pub(super) enum InvitationsVerb {
+pub(super) enum InvitationsCommand {
     /// Revoke an invitation
     ///
     /// Nodes that have already joined with the invitation remain members.
@@ -607,7 +607,7 @@ pub(super) enum InvitationsVerb {
 }
 
 #[derive(Debug, ClapArgs)]
-pub(super) struct AddArgs {
+pub(super) struct AddMemberArgs {
     /// ID of the new node (`node.id`). It must never have been used in this cluster
     pub(super) node_id: u64,
     /// Address that other nodes use to reach the new node
@@ -626,11 +626,11 @@ pub(super) struct SessionArgs {
     #[command(flatten)]
     pub(super) target: TargetArgs,
     #[command(subcommand)]
-    pub(super) verb: SessionVerb,
+    pub(super) command: SessionCommand,
 }
 
 #[derive(Debug, Subcommand)]
-pub(super) enum SessionVerb {
+pub(super) enum SessionCommand {
     /// Create a session for a user who has logged in
     ///
     /// Prints the session token, which is shown only once.
@@ -656,7 +656,7 @@ pub(super) enum SessionVerb {
     /// Explain why a session ended or when it will end
     ///
     /// Shows the rule that ended or will end the session, and why its credential is rejected.
-    Why(WhyArgs),
+    Why(ExplainArgs),
     /// Revoke one or more sessions
     ///
     /// Revokes a single session, all sessions of a user or an application, or all sessions created
@@ -685,19 +685,19 @@ pub(super) struct StartArgs {
     #[arg(long, value_name = "JSON")]
     pub(super) claims: Option<String>,
     #[command(flatten)]
-    pub(super) again: AgainArgs,
+    pub(super) idempotency: IdempotencyArgs,
 }
 
 /// Flags for retrying a write safely.
 #[derive(Debug, ClapArgs)]
-pub(super) struct AgainArgs {
+pub(super) struct IdempotencyArgs {
     /// Key that makes retries safe. Requests with the same key are applied only once, regardless of
     /// which node receives them (1 to 255 visible ASCII characters)
-    #[arg(long, value_name = "KEY", value_parser = idempotency_key)]
+    #[arg(long, value_name = "KEY", value_parser = parse_idempotency_key)]
     pub(super) idempotency_key: Option<String>,
 }
 
-fn idempotency_key(text: &str) -> Result<String, String> {
+fn parse_idempotency_key(text: &str) -> Result<String, String> {
     let well_formed =
         (1..=255).contains(&text.len()) && text.bytes().all(|byte| byte.is_ascii_graphic());
     if well_formed {
@@ -729,8 +729,8 @@ pub(super) struct ListArgs {
 impl ListArgs {
     /// Returns the user ID. clap rejects a command line that doesn't specify one.
     pub(super) fn user_id(&self) -> &str {
-        let given = self.user_id.as_ref().or(self.user.as_ref());
-        given.map(String::as_str).unwrap_or_default()
+        let user_id = self.user_id.as_ref().or(self.user.as_ref());
+        user_id.map(String::as_str).unwrap_or_default()
     }
 }
 
@@ -749,9 +749,9 @@ pub(super) struct CredentialArgs {
 }
 
 #[derive(Debug, ClapArgs)]
-pub(super) struct WhyArgs {
+pub(super) struct ExplainArgs {
     #[command(flatten)]
-    pub(super) which: NamedArgs,
+    pub(super) selector: SessionSelector,
     /// Also check whether this audience would accept the JWT
     #[arg(long, value_name = "NAME", requires = "jwt_file")]
     pub(super) audience: Option<String>,
@@ -760,7 +760,7 @@ pub(super) struct WhyArgs {
 /// Identifies a session by its ID or by a credential.
 #[derive(Debug, ClapArgs)]
 #[group(required = true, multiple = false)]
-pub(super) struct NamedArgs {
+pub(super) struct SessionSelector {
     /// Session ID (ses_...)
     pub(super) session_id: Option<String>,
     /// File containing the session token, or - for standard input
@@ -774,7 +774,7 @@ pub(super) struct NamedArgs {
 #[derive(Debug, ClapArgs)]
 pub(super) struct RevokeArgs {
     #[command(flatten)]
-    pub(super) which: WhichArgs,
+    pub(super) selector: RevokeSelector,
     /// With --user, keep this session active
     #[arg(long, value_name = "SESSION_ID", requires = "user")]
     pub(super) except: Option<String>,
@@ -791,7 +791,7 @@ pub(super) struct RevokeArgs {
     #[command(flatten)]
     pub(super) confirm: ConfirmArgs,
     #[command(flatten)]
-    pub(super) again: AgainArgs,
+    pub(super) idempotency: IdempotencyArgs,
 }
 
 /// How far a revocation must propagate before the command returns.
@@ -800,11 +800,11 @@ pub(super) struct ConfirmArgs {
     /// When to return: quorum returns once the revocation is durable, and everywhere returns once
     /// no node or verifier accepts the session or key. If a node or verifier doesn't respond,
     /// everywhere takes max_staleness plus one round trip [default: quorum]
-    #[arg(long, value_name = "HOW", value_parser = confirm_level())]
+    #[arg(long, value_name = "HOW", value_parser = confirm_level_parser())]
     pub(super) confirm: Option<ConfirmLevel>,
 }
 
-fn confirm_level() -> impl TypedValueParser<Value = ConfirmLevel> {
+fn confirm_level_parser() -> impl TypedValueParser<Value = ConfirmLevel> {
     PossibleValuesParser::new(["quorum", "everywhere"])
         .try_map(|name| serde_json::from_value(name.into()))
 }
@@ -812,7 +812,7 @@ fn confirm_level() -> impl TypedValueParser<Value = ConfirmLevel> {
 /// The sessions to revoke.
 #[derive(Debug, ClapArgs)]
 #[group(required = true, multiple = true)]
-pub(super) struct WhichArgs {
+pub(super) struct RevokeSelector {
     /// Session ID (ses_...)
     #[arg(conflicts_with_all = ["user", "application", "issued_before", "token_file", "jwt_file"])]
     pub(super) session_id: Option<String>,
@@ -840,11 +840,11 @@ pub(super) struct RevocationsArgs {
     #[command(flatten)]
     pub(super) target: TargetArgs,
     #[command(subcommand)]
-    pub(super) verb: RevocationsVerb,
+    pub(super) command: RevocationsCommand,
 }
 
 #[derive(Debug, Subcommand)]
-pub(super) enum RevocationsVerb {
+pub(super) enum RevocationsCommand {
     /// Print each revocation as it happens
     ///
     /// Fails over to another node if the connection is lost.
@@ -879,7 +879,7 @@ pub(crate) struct KeysArgs {
     #[command(flatten)]
     pub(super) target: TargetArgs,
     #[command(subcommand)]
-    pub(super) verb: KeysVerb,
+    pub(super) command: KeysCommand,
 }
 
 #[derive(Debug, ClapArgs)]
@@ -887,11 +887,11 @@ pub(super) struct CaArgs {
     #[command(flatten)]
     pub(super) target: TargetArgs,
     #[command(subcommand)]
-    pub(super) verb: ca_args::CaVerb,
+    pub(super) command: ca_args::CaCommand,
 }
 
 #[derive(Debug, Subcommand)]
-pub(super) enum KeysVerb {
+pub(super) enum KeysCommand {
     /// List the signing keys and their states
     ///
     /// A key's state is next, signing, verifying, retired, or withdrawn.
@@ -927,11 +927,11 @@ pub(crate) struct SecretArgs {
     #[command(flatten)]
     pub(super) target: TargetArgs,
     #[command(subcommand)]
-    pub(super) verb: SecretVerb,
+    pub(super) command: SecretCommand,
 }
 
 #[derive(Debug, Subcommand)]
-pub(super) enum SecretVerb {
+pub(super) enum SecretCommand {
     /// Generate a new cluster secret
     ///
     /// This command doesn't contact a node.
@@ -953,7 +953,7 @@ pub(super) enum SecretVerb {
     /// Replace a compromised cluster secret and revoke exposed credentials
     ///
     /// Use this command if an attacker has obtained both the cluster's data and its secret.
-    Replace(ReplaceArgs),
+    Replace(ReplaceSecretArgs),
 }
 
 #[derive(Debug, ClapArgs)]
@@ -961,7 +961,7 @@ pub(crate) struct ProvidersArgs {
     #[command(flatten)]
     pub(super) target: TargetArgs,
     #[command(subcommand)]
-    pub(super) verb: ProvidersVerb,
+    pub(super) command: ProvidersCommand,
 }
 
 #[derive(Debug, ClapArgs)]
@@ -969,7 +969,7 @@ pub(crate) struct WebhooksArgs {
     #[command(flatten)]
     pub(super) target: TargetArgs,
     #[command(subcommand)]
-    pub(super) verb: WebhooksVerb,
+    pub(super) command: WebhooksCommand,
 }
 
 #[derive(Debug, ClapArgs)]
@@ -977,11 +977,11 @@ pub(crate) struct ApplicationsArgs {
     #[command(flatten)]
     pub(super) target: TargetArgs,
     #[command(subcommand)]
-    pub(super) verb: ApplicationsVerb,
+    pub(super) command: ApplicationsCommand,
 }
 
 #[derive(Debug, Subcommand)]
-pub(super) enum ApplicationsVerb {
+pub(super) enum ApplicationsCommand {
     /// Add an application and print its environment variables
     ///
     /// The application gets its own sessions, user IDs, and audience. Its API key is shown only
@@ -1055,7 +1055,7 @@ pub(crate) struct KeyRuleArgs {
     pub(super) new_key_at_login: Option<bool>,
     /// Block a login from returning under the same session ID for this long after it ends, such as
     /// 2s. Use 0 to turn this off
-    #[arg(long, value_name = "DURATION", value_parser = milliseconds)]
+    #[arg(long, value_name = "DURATION", value_parser = parse_milliseconds)]
     pub(super) quarantine: Option<u64>,
     /// Skip the confirmation prompt when logins become non-session keys or non-session keys become
     /// sessions
@@ -1079,7 +1079,7 @@ pub(super) struct AddApplicationArgs {
     #[arg(long)]
     pub(super) new_key_at_login: bool,
     #[command(flatten)]
-    pub(super) keep: KeepArgs,
+    pub(super) output: KeyOutputArgs,
 }
 
 #[derive(Debug, ClapArgs)]
@@ -1087,11 +1087,11 @@ pub(crate) struct ApiKeysArgs {
     #[command(flatten)]
     pub(super) target: TargetArgs,
     #[command(subcommand)]
-    pub(super) verb: ApiKeysVerb,
+    pub(super) command: ApiKeysCommand,
 }
 
 #[derive(Debug, Subcommand)]
-pub(super) enum ApiKeysVerb {
+pub(super) enum ApiKeysCommand {
     /// Create an API key
     ///
     /// The key is shown only once.
@@ -1110,7 +1110,7 @@ pub(super) enum ApiKeysVerb {
     Revoke {
         /// ID (key_...) or name of the API key
         #[arg(value_name = "ID|NAME")]
-        which: String,
+        id_or_name: String,
     },
     /// Replace a lost root API key
     ///
@@ -1123,11 +1123,11 @@ pub(crate) struct PolicyArgs {
     #[command(flatten)]
     pub(super) target: TargetArgs,
     #[command(subcommand)]
-    pub(super) verb: PolicyVerb,
+    pub(super) command: PolicyCommand,
 }
 
 #[derive(Debug, Subcommand)]
-pub(super) enum PolicyVerb {
+pub(super) enum PolicyCommand {
     /// Show the current policy
     Get,
     /// Describe each policy setting, with its unit and allowed range
@@ -1137,7 +1137,7 @@ pub(super) enum PolicyVerb {
     /// Settings that you don't specify keep their current values.
     Set {
         #[command(flatten)]
-        change: ChangeArgs,
+        change: PolicyChangeArgs,
         /// Apply the change only if the policy is still at this version
         #[arg(long, value_name = "N")]
         if_version: Option<u64>,
@@ -1147,7 +1147,7 @@ pub(super) enum PolicyVerb {
     /// Exits with status 1 if a setting would change, and with status 2 if the comparison fails.
     Diff {
         #[command(flatten)]
-        change: ChangeArgs,
+        change: PolicyChangeArgs,
     },
 }
 
@@ -1156,11 +1156,11 @@ pub(crate) struct AuditArgs {
     #[command(flatten)]
     pub(super) target: TargetArgs,
     #[command(subcommand)]
-    pub(super) verb: AuditVerb,
+    pub(super) command: AuditCommand,
 }
 
 #[derive(Debug, Subcommand)]
-pub(super) enum AuditVerb {
+pub(super) enum AuditCommand {
     /// List the most recent entries in chronological order
     List {
         /// Maximum number of entries to list (1 to 1000)
@@ -1191,7 +1191,7 @@ pub(super) enum AuditVerb {
 
 /// The requested policy changes.
 #[derive(Debug, ClapArgs)]
-pub(super) struct ChangeArgs {
+pub(super) struct PolicyChangeArgs {
     /// Setting and value, such as jwt_ttl_seconds=120, idle_timeout_seconds=null or
     /// refresh_by_expired_jwt='{"within_seconds":60}'
     #[arg(value_name = "KEY=VALUE")]
@@ -1222,7 +1222,7 @@ pub(super) struct BackupArgs {
     #[command(flatten)]
     pub(super) passphrase: PassphraseArgs,
     #[command(subcommand)]
-    pub(super) verb: Option<BackupVerb>,
+    pub(super) command: Option<BackupCommand>,
 }
 
 /// A backup passphrase, read from a file because other users on the machine can see command-line
@@ -1236,7 +1236,7 @@ pub(super) struct PassphraseArgs {
 }
 
 #[derive(Debug, Subcommand)]
-pub(super) enum BackupVerb {
+pub(super) enum BackupCommand {
     /// Show a backup's contents and verify that it is fully readable
     ///
     /// This command doesn't contact a node.
@@ -1328,11 +1328,11 @@ pub(super) struct RestoreArgs {
 #[derive(Debug, ClapArgs)]
 pub(super) struct RecoverArgs {
     #[command(subcommand)]
-    pub(super) verb: RecoverVerb,
+    pub(super) command: RecoverCommand,
 }
 
 #[derive(Debug, Subcommand)]
-pub(super) enum RecoverVerb {
+pub(super) enum RecoverCommand {
     /// Reset cluster time to this machine's clock
     ///
     /// Use this command after cluster time has run ahead. It revokes EVERY session and withdraws
@@ -1400,15 +1400,15 @@ pub(super) struct CreateKeyArgs {
     pub(super) new_key_at_login: bool,
     /// Time until the key expires, in seconds or with a unit (s, m, h, or d), such as 90d [default:
     /// never]
-    #[arg(long, value_name = "TIME", value_parser = seconds)]
+    #[arg(long, value_name = "TIME", value_parser = parse_seconds)]
     pub(super) expires_in: Option<u64>,
     #[command(flatten)]
-    pub(super) keep: KeepArgs,
+    pub(super) output: KeyOutputArgs,
 }
 
 /// The destination of a key that is shown only once.
 #[derive(Debug, ClapArgs)]
-pub(super) struct KeepArgs {
+pub(super) struct KeyOutputArgs {
     /// Write the key to this file instead of printing it. A new file is created with mode 0600.
     /// `rotate` also accepts an existing file and preserves its owner, mode, and links [default:
     /// print the key; when piped, `api-keys` prints only the key]
@@ -1430,27 +1430,27 @@ pub(super) struct ListKeysArgs {
 pub(super) struct RotateKeyArgs {
     /// ID (key_...) or name of the API key
     #[arg(value_name = "ID|NAME")]
-    pub(super) which: String,
+    pub(super) id_or_name: String,
     /// Seconds that the old secret remains valid. 0 invalidates it immediately
     #[arg(long, value_name = "N", default_value_t = 0)]
     pub(super) overlap_seconds: u64,
     #[command(flatten)]
-    pub(super) keep: KeepArgs,
+    pub(super) output: KeyOutputArgs,
 }
 
 /// Parses a duration such as 3600, 90d or 12h into seconds.
-fn seconds(text: &str) -> Result<u64, String> {
+fn parse_seconds(text: &str) -> Result<u64, String> {
     text.parse::<Interval>()
         .map(Interval::seconds)
         .map_err(str::to_owned)
 }
 
 /// Parses a duration into milliseconds. Unlike [`parse_seconds`], also accepts zero and `ms`.
-fn milliseconds(text: &str) -> Result<u64, &'static str> {
+fn parse_milliseconds(text: &str) -> Result<u64, &'static str> {
     let ms = match text.strip_suffix("ms") {
         Some(number) => number.parse().ok(),
         None if matches!(text, "0" | "0s") => Some(0),
-        None => seconds(text)
+        None => parse_seconds(text)
             .ok()
             .map(|seconds| seconds.saturating_mul(1_000)),
     };
@@ -1467,7 +1467,7 @@ pub(super) struct NewSecretArgs {
 
 /// The arguments of `curfew secret replace`.
 #[derive(Debug, ClapArgs)]
-pub(super) struct ReplaceArgs {
+pub(super) struct ReplaceSecretArgs {
     /// Confirm that the old secret has leaked, and revoke everything that an attacker with the data
     /// could use. If it hasn't leaked, use `secret rewrap` instead
     #[arg(long)]
@@ -1498,39 +1498,39 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_arguments_are_well_formed() {
+    fn clap_definition_is_valid() {
         <Args as clap::CommandFactory>::command().debug_assert();
     }
 
     #[test]
-    fn each_command_has_its_own_config() {
-        let parsed = |args: &[&str]| {
+    fn subcommands_accept_config_flag() {
+        let parse = |args: &[&str]| {
             Args::try_parse_from([&["curfew"], args, &["--config", "x"]].concat())
                 .unwrap()
                 .command
         };
         assert!(
-            matches!(parsed(&["cluster", "status"]), Some(CurfewCommand::Cluster(args)) if args.target.config == Some("x".into()))
+            matches!(parse(&["cluster", "status"]), Some(CurfewCommand::Cluster(args)) if args.target.config == Some("x".into()))
         );
         let Some(CurfewCommand::ApiKeys(ApiKeysArgs {
-            verb: ApiKeysVerb::ResetRoot(serve),
+            command: ApiKeysCommand::ResetRoot(serve),
             ..
-        })) = parsed(&["api-keys", "reset-root"])
+        })) = parse(&["api-keys", "reset-root"])
         else {
-            panic!("another command")
+            panic!("expected `api-keys reset-root`")
         };
-        assert_eq!(serve.typed(), " --config x");
+        assert_eq!(serve.to_shell_args(), " --config x");
         let Some(CurfewCommand::Backup(BackupArgs {
-            verb:
-                Some(BackupVerb::Check {
+            command:
+                Some(BackupCommand::Check {
                     settings: BackupSettingsArgs { serve, .. },
                     ..
                 }),
             ..
-        })) = parsed(&["backup", "check", "file"])
+        })) = parse(&["backup", "check", "file"])
         else {
-            panic!("another command")
+            panic!("expected `backup check`")
         };
-        assert_eq!(serve.typed(), " --config x");
+        assert_eq!(serve.to_shell_args(), " --config x");
     }
 }

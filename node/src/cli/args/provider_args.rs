@@ -5,7 +5,7 @@ use curfew_server::config::Interval;
 use std::path::PathBuf;
 
 #[derive(Debug, Subcommand)]
-pub(crate) enum ProvidersVerb {
+pub(crate) enum ProvidersCommand {
     /// Add or update an OpenID provider and print its logout URL
     ///
     /// Enter the logout URL in the client's settings at the identity provider.
@@ -64,7 +64,7 @@ pub(crate) struct AddProviderArgs {
 }
 
 #[derive(Debug, Subcommand)]
-pub(crate) enum WebhooksVerb {
+pub(crate) enum WebhooksCommand {
     /// Add a webhook that receives revocations
     ///
     /// The webhook's secret is shown only once.

@@ -1,12 +1,12 @@
 //! Resolves the nodes that the `curfew bench` arguments specify.
 
 use crate::cli::args::bench_args::RevocationArgs;
-use crate::cli::client::target::{ListenerUrl, Sources};
+use crate::cli::client::target::{ListenerUrl, TargetResolver};
 use crate::cli::error::CliError;
 
 impl RevocationArgs {
-    pub(super) fn sources(&self) -> Sources<'_> {
-        Sources {
+    pub(super) fn sources(&self) -> TargetResolver<'_> {
+        TargetResolver {
             config: self.config.as_deref(),
             ca_file: self.ca_file.as_deref(),
         }
@@ -14,32 +14,34 @@ impl RevocationArgs {
 
     /// Returns the nodes in command-line order. The list is never empty.
     pub(super) fn nodes(&self) -> Result<Vec<ListenerUrl>, CliError> {
-        self.sources().api_by_name("--node", &self.node)
+        self.sources().api_by_hostname("--node", &self.node)
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::cli::args::bench_args::{BenchArgs, BenchVerb, JSON_FILE, SVG_FILE};
+    use crate::cli::args::bench_args::{
+        BenchArgs, BenchCommand, DEFAULT_JSON_FILE, DEFAULT_SVG_FILE,
+    };
     use clap::Parser;
 
     #[derive(Debug, Parser)]
-    struct OnlyBench {
+    struct TestCli {
         #[command(flatten)]
         args: BenchArgs,
     }
 
-    fn parsed(arguments: &[&str]) -> Result<RevocationArgs, String> {
-        let given = ["bench", "revocation"].iter().chain(arguments);
-        let alone = OnlyBench::try_parse_from(given).map_err(|error| error.to_string())?;
-        let BenchVerb::Revocation(args) = alone.args.verb;
+    fn parse(arguments: &[&str]) -> Result<RevocationArgs, String> {
+        let argv = ["bench", "revocation"].iter().chain(arguments);
+        let cli = TestCli::try_parse_from(argv).map_err(|error| error.to_string())?;
+        let BenchCommand::Revocation(args) = cli.args.command;
         Ok(args)
     }
 
     #[test]
-    fn defaults_measure_a_thousand_verifiers() {
-        let args = parsed(&[]).unwrap();
+    fn omitted_flags_use_defaults() {
+        let args = parse(&[]).unwrap();
         assert_eq!(
             (
                 args.subscribers,
@@ -53,13 +55,13 @@ mod tests {
         assert_eq!(args.nodes().unwrap()[0].url, "http://127.0.0.1:7400");
         assert_eq!(
             (args.json.to_str(), args.svg.to_str()),
-            (Some(JSON_FILE), Some(SVG_FILE))
+            (Some(DEFAULT_JSON_FILE), Some(DEFAULT_SVG_FILE))
         );
     }
 
     #[test]
-    fn several_nodes_are_given_by_repeating() {
-        let args = parsed(&["--node", "http://a:1/", "--node", "http://b:2"]).unwrap();
+    fn node_flag_can_be_repeated() {
+        let args = parse(&["--node", "http://a:1/", "--node", "http://b:2"]).unwrap();
         let urls: Vec<String> = args
             .nodes()
             .unwrap()
@@ -68,12 +70,12 @@ mod tests {
             .collect();
         assert_eq!(urls, ["http://a:1", "http://b:2"]);
         assert_eq!(
-            parsed(&["--url", "http://a:1"]).unwrap().node,
+            parse(&["--url", "http://a:1"]).unwrap().node,
             ["http://a:1"],
-            "as in the other commands"
+            "--url is an alias for --node"
         );
         assert!(
-            parsed(&["--node", "b:2"])
+            parse(&["--node", "b:2"])
                 .unwrap()
                 .nodes()
                 .unwrap_err()
@@ -83,8 +85,8 @@ mod tests {
     }
 
     #[test]
-    fn each_number_has_its_bounds() {
-        for wrong in [
+    fn rejects_out_of_range_values() {
+        for args in [
             ["--subscribers", "0"],
             ["--subscribers", "10001"],
             ["--seconds", "0"],
@@ -94,10 +96,10 @@ mod tests {
             ["--load", "100001"],
             ["--stalled", "1001"],
         ] {
-            assert!(parsed(&wrong).unwrap_err().contains(wrong[0]), "{wrong:?}");
+            assert!(parse(&args).unwrap_err().contains(args[0]), "{args:?}");
         }
         assert!(
-            parsed(&[
+            parse(&[
                 "--subscribers",
                 "10000",
                 "--seconds",

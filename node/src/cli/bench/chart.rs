@@ -1,36 +1,38 @@
 //! Renders the latency distribution as an SVG chart of stacked panels with a shared logarithmic
 //! time axis. The chart is readable on both light and dark backgrounds.
 
-use super::figures::{Delays, Summary};
+use super::histogram::{Histogram, Summary};
 use svg::node::element::{Line, Rectangle, Style, Text};
 use svg::{Document, Node as _};
 
 const WIDTH: f64 = 860.0;
-const LEFT: f64 = 70.0;
+const MARGIN_LEFT: f64 = 70.0;
 /// Leaves space for a percentile label at the end of the axis.
-const RIGHT: f64 = 110.0;
-const TITLE: f64 = 56.0;
-const PANEL: f64 = 246.0;
+const MARGIN_RIGHT: f64 = 110.0;
+const TITLE_HEIGHT: f64 = 56.0;
+const PANEL_HEIGHT: f64 = 246.0;
 /// Fits the panel title and one line per percentile label.
-const HEAD: f64 = 68.0;
-const BARS: f64 = 130.0;
-const FOOT: f64 = 24.0;
+const HEADER_HEIGHT: f64 = 68.0;
+const PLOT_HEIGHT: f64 = 130.0;
+const FOOTER_HEIGHT: f64 = 24.0;
 /// Bars per power of ten.
 const BARS_PER_DECADE: i32 = 12;
 /// Latencies below this are counted in the first bar.
-const SHORTEST_US: f64 = 100.0;
+const AXIS_MIN_US: f64 = 100.0;
 
 pub(super) struct Panel<'a> {
     pub(super) title: &'a str,
     /// The unit of the counts, such as "revocations".
-    pub(super) of: &'a str,
-    pub(super) delays: &'a Delays,
+    pub(super) unit: &'a str,
+    pub(super) histogram: &'a Histogram,
 }
 
 /// Draws the chart as a complete SVG document.
-pub(super) fn picture(title: &str, subtitle: &str, panels: &[Panel<'_>]) -> String {
-    let axis = Axis::for_all(panels);
-    let height = TITLE + PANEL * f64::from(u32::try_from(panels.len()).unwrap_or(u32::MAX)) + FOOT;
+pub(super) fn render(title: &str, subtitle: &str, panels: &[Panel<'_>]) -> String {
+    let axis = Axis::fit(panels);
+    let height = TITLE_HEIGHT
+        + PANEL_HEIGHT * f64::from(u32::try_from(panels.len()).unwrap_or(u32::MAX))
+        + FOOTER_HEIGHT;
     let mut svg = Document::new()
         .set("viewBox", (0, 0, WIDTH, height))
         .set("width", WIDTH)
@@ -39,12 +41,12 @@ pub(super) fn picture(title: &str, subtitle: &str, panels: &[Panel<'_>]) -> Stri
         .set("aria-label", title)
         .add(Style::new(STYLE))
         .add(rectangle("paper", [0.0, 0.0, WIDTH, height]))
-        .add(text("title", LEFT, 24.0, title))
-        .add(text("small", LEFT, 42.0, subtitle));
-    let mut top = TITLE;
+        .add(text("title", MARGIN_LEFT, 24.0, title))
+        .add(text("small", MARGIN_LEFT, 42.0, subtitle));
+    let mut top = TITLE_HEIGHT;
     for panel in panels {
-        axis.draw(&mut svg, top, panel);
-        top += PANEL;
+        axis.draw_panel(&mut svg, top, panel);
+        top += PANEL_HEIGHT;
     }
     format!("{svg}\n")
 }
@@ -61,106 +63,121 @@ struct Axis {
 }
 
 impl Axis {
-    fn for_all(panels: &[Panel<'_>]) -> Self {
-        let longest_us = panels
+    fn fit(panels: &[Panel<'_>]) -> Self {
+        let max_us = panels
             .iter()
-            .map(|panel| panel.delays.percentile_us(100))
+            .map(|panel| panel.histogram.percentile_us(100))
             .max()
             .unwrap_or(0);
         let decades = (1..9)
-            .find(|decades| us_of(f64::from(*decades)) > float(longest_us))
+            .find(|decades| decades_to_us(f64::from(*decades)) > to_f64(max_us))
             .unwrap_or(9);
         Self {
             decades: decades.max(2),
         }
     }
 
-    fn x(&self, us: f64) -> f64 {
-        let decades = (us.max(SHORTEST_US) / SHORTEST_US).log10();
-        LEFT + (WIDTH - LEFT - RIGHT) * (decades / f64::from(self.decades)).min(1.0)
+    fn x_coordinate(&self, us: f64) -> f64 {
+        let decades = (us.max(AXIS_MIN_US) / AXIS_MIN_US).log10();
+        MARGIN_LEFT
+            + (WIDTH - MARGIN_LEFT - MARGIN_RIGHT) * (decades / f64::from(self.decades)).min(1.0)
     }
 
-    fn draw(&self, svg: &mut Document, top: f64, panel: &Panel<'_>) {
-        let floor = top + HEAD + BARS;
-        svg.append(text("head", LEFT, top + 14.0, panel.title));
-        let bars = self.bars(panel.delays);
-        let tallest = bars.iter().copied().max().unwrap_or(0).max(1);
-        for (at, count) in (0_i32..).zip(&bars).filter(|(_, count)| **count > 0) {
-            let edge = |at: i32| self.x(us_of(f64::from(at) / f64::from(BARS_PER_DECADE)));
+    fn draw_panel(&self, svg: &mut Document, top: f64, panel: &Panel<'_>) {
+        let baseline = top + HEADER_HEIGHT + PLOT_HEIGHT;
+        svg.append(text("head", MARGIN_LEFT, top + 14.0, panel.title));
+        let bars = self.bar_counts(panel.histogram);
+        let max_count = bars.iter().copied().max().unwrap_or(0).max(1);
+        for (index, count) in (0_i32..).zip(&bars).filter(|(_, count)| **count > 0) {
+            let edge = |index: i32| {
+                self.x_coordinate(decades_to_us(f64::from(index) / f64::from(BARS_PER_DECADE)))
+            };
             // Keep bars at least one pixel tall so that outliers stay visible.
-            let height = (BARS * float(*count) / float(tallest)).max(1.0);
-            let (x, width) = (edge(at) + 0.5, edge(at + 1) - edge(at) - 1.0);
-            svg.append(rectangle("bar", [x, floor - height, width, height]));
+            let height = (PLOT_HEIGHT * to_f64(*count) / to_f64(max_count)).max(1.0);
+            let (x, width) = (edge(index) + 0.5, edge(index + 1) - edge(index) - 1.0);
+            svg.append(rectangle("bar", [x, baseline - height, width, height]));
         }
-        self.scales(svg, floor, tallest, panel.of);
-        if panel.delays.count() > 0 {
-            self.marks(svg, floor, panel.delays.summary());
+        self.draw_axes(svg, baseline, max_count, panel.unit);
+        if panel.histogram.count() > 0 {
+            self.draw_percentiles(svg, baseline, panel.histogram.summary());
         }
     }
 
-    fn bars(&self, delays: &Delays) -> Vec<u64> {
+    fn bar_counts(&self, histogram: &Histogram) -> Vec<u64> {
         let mut bars = vec![0; usize::try_from(self.decades * BARS_PER_DECADE).unwrap_or(1)];
         let last = bars.len() - 1;
-        for bucket in delays.buckets() {
-            let middle = f64::midpoint(float(bucket.from_us), float(bucket.to_us));
-            let at = (middle.max(SHORTEST_US) / SHORTEST_US).log10() * f64::from(BARS_PER_DECADE);
+        for bucket in histogram.buckets() {
+            let middle = f64::midpoint(to_f64(bucket.from_us), to_f64(bucket.to_us));
+            let index =
+                (middle.max(AXIS_MIN_US) / AXIS_MIN_US).log10() * f64::from(BARS_PER_DECADE);
             #[expect(
                 clippy::cast_possible_truncation,
                 clippy::cast_sign_loss,
                 reason = "not negative, and at most a few hundred"
             )]
-            let at = at as usize;
-            bars[at.min(last)] += bucket.count;
+            let index = index as usize;
+            bars[index.min(last)] += bucket.count;
         }
         bars
     }
 
-    fn scales(&self, svg: &mut Document, floor: f64, tallest: u64, of: &str) {
+    fn draw_axes(&self, svg: &mut Document, baseline: f64, max_count: u64, unit: &str) {
         let label =
-            |x, y, anchor, words: &str| text("small", x, y, words).set("text-anchor", anchor);
-        svg.append(line("line", [LEFT, floor, WIDTH - RIGHT, floor]));
+            |x, y, anchor, content: &str| text("small", x, y, content).set("text-anchor", anchor);
+        svg.append(line(
+            "line",
+            [MARGIN_LEFT, baseline, WIDTH - MARGIN_RIGHT, baseline],
+        ));
         for decade in 0..=self.decades {
-            let us = us_of(f64::from(decade));
-            let (x, time) = (self.x(us), format!("{} ms", us / 1_000.0));
-            svg.append(line("line", [x, floor, x, floor + 5.0]));
-            svg.append(label(x, floor + 18.0, "middle", &time));
+            let us = decades_to_us(f64::from(decade));
+            let (x, time) = (self.x_coordinate(us), format!("{} ms", us / 1_000.0));
+            svg.append(line("line", [x, baseline, x, baseline + 5.0]));
+            svg.append(label(x, baseline + 18.0, "middle", &time));
         }
-        for (count, y) in [(tallest, floor - BARS), (0, floor)] {
-            svg.append(label(LEFT - 6.0, y + 4.0, "end", &count.to_string()));
+        for (count, y) in [(max_count, baseline - PLOT_HEIGHT), (0, baseline)] {
+            svg.append(label(MARGIN_LEFT - 6.0, y + 4.0, "end", &count.to_string()));
         }
-        let upright = format!("translate(16 {}) rotate(-90)", floor - BARS / 2.0);
-        svg.append(label(0.0, 0.0, "middle", of).set("transform", upright));
+        let rotation = format!("translate(16 {}) rotate(-90)", baseline - PLOT_HEIGHT / 2.0);
+        svg.append(label(0.0, 0.0, "middle", unit).set("transform", rotation));
     }
 
     /// Draws the percentile markers. Each label sits to the right of its line and below the
     /// previous label, so that no line crosses a label.
-    fn marks(&self, svg: &mut Document, floor: f64, summary: Summary) {
-        for (row, (name, at_ms)) in (0_u8..).zip([
+    fn draw_percentiles(&self, svg: &mut Document, baseline: f64, summary: Summary) {
+        for (row, (name, latency_ms)) in (0_u8..).zip([
             ("p50", summary.p50_ms),
             ("p99", summary.p99_ms),
             ("max", summary.max_ms),
         ]) {
             let (x, y) = (
-                self.x(at_ms * 1_000.0),
-                floor - BARS - 36.0 + 14.0 * f64::from(row),
+                self.x_coordinate(latency_ms * 1_000.0),
+                baseline - PLOT_HEIGHT - 36.0 + 14.0 * f64::from(row),
             );
-            svg.append(line("mark", [x, y - 9.0, x, floor]));
-            svg.append(text("marked", x + 4.0, y, &format!("{name} {at_ms:.2} ms")));
+            svg.append(line("mark", [x, y - 9.0, x, baseline]));
+            svg.append(text(
+                "marked",
+                x + 4.0,
+                y,
+                &format!("{name} {latency_ms:.2} ms"),
+            ));
         }
     }
 }
 
-fn us_of(decades: f64) -> f64 {
-    SHORTEST_US * 10_f64.powf(decades)
+fn decades_to_us(decades: f64) -> f64 {
+    AXIS_MIN_US * 10_f64.powf(decades)
 }
 
-#[expect(clippy::cast_precision_loss, reason = "a picture needs no more")]
-fn float(number: u64) -> f64 {
+#[expect(clippy::cast_precision_loss, reason = "precise enough for a chart")]
+fn to_f64(number: u64) -> f64 {
     number as f64
 }
 
-fn text(class: &str, x: f64, y: f64, words: &str) -> Text {
-    Text::new(words).set("class", class).set("x", x).set("y", y)
+fn text(class: &str, x: f64, y: f64, content: &str) -> Text {
+    Text::new(content)
+        .set("class", class)
+        .set("x", x)
+        .set("y", y)
 }
 
 fn line(class: &str, [x1, y1, x2, y2]: [f64; 4]) -> Line {
@@ -169,37 +186,37 @@ fn line(class: &str, [x1, y1, x2, y2]: [f64; 4]) -> Line {
 }
 
 fn rectangle(class: &str, [x, y, width, height]: [f64; 4]) -> Rectangle {
-    let corner = Rectangle::new().set("class", class).set("x", x).set("y", y);
-    corner.set("width", width).set("height", height)
+    let rect = Rectangle::new().set("class", class).set("x", x).set("y", y);
+    rect.set("width", width).set("height", height)
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    fn drawn(delays: &Delays) -> String {
+    fn render_chart(histogram: &Histogram) -> String {
         let panels = [
             Panel {
                 title: "a < b & \"c\"",
-                of: "rounds",
-                delays,
+                unit: "rounds",
+                histogram,
             },
             Panel {
                 title: "each",
-                of: "verifiers",
-                delays,
+                unit: "verifiers",
+                histogram,
             },
         ];
-        picture("Title", "on <3> nodes", &panels)
+        render("Title", "on <3> nodes", &panels)
     }
 
     #[test]
-    fn chart_is_complete() {
-        let delays: Delays = [0, 90, 1_500, 9_000, 9_100, 250_000].into_iter().collect();
-        let svg = drawn(&delays);
+    fn renders_bars_labels_and_escaped_titles() {
+        let histogram: Histogram = [0, 90, 1_500, 9_000, 9_100, 250_000].into_iter().collect();
+        let svg = render_chart(&histogram);
         // One background, plus four bars per panel: 0.1 ms, 1.5 ms, 9 ms, and 250 ms.
         assert_eq!(svg.matches("<rect").count(), 1 + 2 * 4);
-        for words in [
+        for expected in [
             "1000 ms",
             "0.1 ms",
             "p99 250.00 ms",
@@ -207,76 +224,80 @@ mod tests {
             "on &lt;3&gt; nodes",
             "prefers-color-scheme:dark",
         ] {
-            assert!(svg.contains(words), "{words} in {svg}");
+            assert!(svg.contains(expected), "{expected} in {svg}");
         }
         assert!(!svg.contains("NaN") && !svg.contains("inf"));
     }
 
-    fn number(element: &str, name: &str) -> f64 {
+    fn numeric_attribute(element: &str, name: &str) -> f64 {
         let value = element
             .split_once(&format!(" {name}=\""))
             .and_then(|(_, rest)| rest.split_once('"'))
-            .expect("it is there")
+            .expect("missing attribute")
             .0;
         value.parse().expect("a number")
     }
 
     #[test]
-    fn labels_are_not_cut_off_or_crossed() {
+    fn labels_are_not_clipped_or_crossed_by_lines() {
         /// The approximate width of the longest label.
-        const WORDS: f64 = 100.0;
-        for delays in [
+        const LABEL_WIDTH: f64 = 100.0;
+        for samples in [
             [1_500, 9_000, 9_100],
             [100, 200_000, 999_000],
             [990_000, 995_000, 999_000],
         ] {
-            let svg = drawn(&delays.into_iter().collect());
-            let of = |start: &str| {
+            let svg = render_chart(&samples.into_iter().collect());
+            let elements = |prefix: &str| {
                 svg.lines()
-                    .filter(|line| line.starts_with(start))
+                    .filter(|line| line.starts_with(prefix))
                     .collect::<Vec<_>>()
             };
-            let (lines, words) = (of("<line class=\"mark\""), of("<text class=\"marked\""));
-            assert_eq!((lines.len(), words.len()), (6, 6));
-            for word in words {
-                let (x, y) = (number(word, "x"), number(word, "y"));
-                assert!(x + WORDS <= WIDTH, "{word}");
-                let through = |line: &&&str| {
-                    (x..x + WORDS).contains(&number(line, "x1"))
-                        && (number(line, "y1")..number(line, "y2")).contains(&(y - 4.0))
+            let (lines, labels) = (
+                elements("<line class=\"mark\""),
+                elements("<text class=\"marked\""),
+            );
+            assert_eq!((lines.len(), labels.len()), (6, 6));
+            for label in labels {
+                let (x, y) = (numeric_attribute(label, "x"), numeric_attribute(label, "y"));
+                assert!(x + LABEL_WIDTH <= WIDTH, "{label}");
+                let crosses_label = |line: &&&str| {
+                    (x..x + LABEL_WIDTH).contains(&numeric_attribute(line, "x1"))
+                        && (numeric_attribute(line, "y1")..numeric_attribute(line, "y2"))
+                            .contains(&(y - 4.0))
                 };
-                assert_eq!(lines.iter().find(through), None, "{word}");
+                assert_eq!(lines.iter().find(crosses_label), None, "{label}");
             }
-            let ticks = of("<text class=\"small\"")
+            let ticks = elements("<text class=\"small\"")
                 .into_iter()
                 .filter(|tick| tick.contains("middle") && tick.contains(" x="));
             assert!(
                 ticks
-                    .map(|tick| number(tick, "x"))
-                    .all(|x| x + WORDS / 2.0 <= WIDTH)
+                    .map(|tick| numeric_attribute(tick, "x"))
+                    .all(|x| x + LABEL_WIDTH / 2.0 <= WIDTH)
             );
         }
     }
 
     #[test]
-    fn chart_without_delays_is_valid() {
-        let svg = drawn(&Delays::default());
+    fn renders_empty_histogram() {
+        let svg = render_chart(&Histogram::default());
         assert_eq!(svg.matches("<rect").count(), 1);
         assert!(!svg.contains("p99"));
     }
 
     #[test]
-    fn chart_fits_however_long_the_delays() {
-        let delays: Delays = [u64::MAX, 1].into_iter().collect();
-        let svg = drawn(&delays);
-        for at in svg.split(" x=\"").skip(1).map(|rest| {
+    fn extreme_latencies_stay_within_chart_bounds() {
+        let histogram: Histogram = [u64::MAX, 1].into_iter().collect();
+        let svg = render_chart(&histogram);
+        for x in svg.split(" x=\"").skip(1).map(|rest| {
             rest.split('"')
                 .next()
                 .expect("a number")
                 .parse::<f64>()
                 .expect("a number")
         }) {
-            assert!((0.0..=WIDTH).contains(&at), "{at}");
+            assert!((0.0..=WIDTH).contains(&x), "{x}");
         }
     }
 }

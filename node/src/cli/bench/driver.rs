@@ -1,13 +1,13 @@
 //! Runs the rounds. In each round every verifier accepts a JWT, the driver revokes its session, and
 //! every verifier verifies the JWT again.
 
-use super::measured::{Measurements, Moments, VerifierOutcome};
+use super::measurements::{Measurements, RequestTiming, VerifierOutcome};
 use super::round::BenchRound;
-use super::sessions::{BenchSession, Supply};
-use super::subject::Subject;
+use super::sessions::{BenchSession, SessionFactory};
+use super::verifier_under_test::VerifierUnderTest;
 use crate::cli::client::http::NodeClient;
 use crate::cli::error::CliError;
-use crate::cli::terminal::meter::Meter;
+use crate::cli::terminal::progress_bar::ProgressMeter;
 use curfew_http::types::SessionsEnded;
 use curfew_platform::clock::{BootTime, Clock, wait};
 use curfew_platform::random;
@@ -15,121 +15,133 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::watch;
 
-const REVOKE: &str = "/v1/sessions/revoke";
+const REVOKE_PATH: &str = "/v1/sessions/revoke";
 /// How long to wait for all verifiers to accept a round's JWT.
-const ARM_WAIT_MAX: Duration = Duration::from_secs(30);
+const ACCEPT_TIMEOUT: Duration = Duration::from_secs(30);
 /// Delay between verifying a JWT and revoking it, so that the initial signature checks don't
 /// inflate the measured latency.
 const SETTLE_MS: u64 = 100;
 /// Number of rounds at the start that are not measured.
 const WARM_UP_ROUNDS: usize = 3;
-const BATCH: usize = 25;
+const SESSION_BATCH_SIZE: usize = 25;
 /// Unused sessions are replaced at this age, before their JWTs can expire.
-const READY_MS: u64 = 30_000;
+const SESSION_AGE_MAX_MS: u64 = 30_000;
 /// Grace period beyond `max_staleness` before accepting a revoked JWT counts as a failure.
 const GRACE_MS: u64 = 1_000;
 
 pub(super) struct Driver<'a, S> {
     pub(super) clock: Clock,
     pub(super) client: NodeClient,
-    pub(super) supply: &'a Supply,
-    pub(super) subjects: &'a [Arc<S>],
+    pub(super) session_factory: &'a SessionFactory,
+    pub(super) verifiers: &'a [Arc<S>],
     /// Announces the next round to the verifiers.
     pub(super) rounds: &'a watch::Sender<Option<Arc<BenchRound>>>,
     pub(super) max_staleness_ms: u64,
 }
 
-impl<S: Subject> Driver<'_, S> {
+impl<S: VerifierUnderTest> Driver<'_, S> {
     /// Revokes up to `rate` sessions per second for `seconds`. Slow rounds reduce the rate.
     ///
     /// # Errors
     /// A session could not be started or revoked.
-    pub(super) fn drive(&self, seconds: u32, rate: u32) -> Result<Measurements, CliError> {
-        let meter = Meter::new("revoking", u64::from(seconds));
-        let mut measured = Measurements::default();
-        let (mut ready, mut ready_at) = (self.supply.batch(BATCH)?, self.clock.boot());
-        for session in ready.drain(..WARM_UP_ROUNDS.min(BATCH)) {
-            self.round(&session, self.clock.boot(), &mut measured)?;
+    pub(super) fn run(&self, seconds: u32, rate: u32) -> Result<Measurements, CliError> {
+        let progress = ProgressMeter::new("revoking", u64::from(seconds));
+        let mut measurements = Measurements::default();
+        let (mut sessions, mut created_at) = (
+            self.session_factory.start_batch(SESSION_BATCH_SIZE)?,
+            self.clock.boot(),
+        );
+        for session in sessions.drain(..WARM_UP_ROUNDS.min(SESSION_BATCH_SIZE)) {
+            self.run_round(&session, self.clock.boot(), &mut measurements)?;
         }
-        measured = measured.warmed_up();
-        let (began, share_us) = (self.clock.boot(), 1_000_000 / u64::from(rate));
-        let end = began.plus_ms(u64::from(seconds) * 1_000);
-        let mut due = began;
-        while due < end {
-            if ready.is_empty() || self.clock.boot().ms_since(ready_at) > READY_MS {
-                end_all(&self.client, &ready);
-                (ready, ready_at) = (self.supply.batch(BATCH)?, self.clock.boot());
+        measurements = measurements.finish_warmup();
+        let (start, interval_us) = (self.clock.boot(), 1_000_000 / u64::from(rate));
+        let end = start.plus_ms(u64::from(seconds) * 1_000);
+        let mut next_round_at = start;
+        while next_round_at < end {
+            if sessions.is_empty() || self.clock.boot().ms_since(created_at) > SESSION_AGE_MAX_MS {
+                revoke_all(&self.client, &sessions);
+                (sessions, created_at) = (
+                    self.session_factory.start_batch(SESSION_BATCH_SIZE)?,
+                    self.clock.boot(),
+                );
             }
-            let Some(session) = ready.pop() else { break };
-            self.round(&session, due, &mut measured)?;
-            due = BootTime(due.0 + jittered_us(share_us)).max(self.clock.boot());
-            meter.at(
-                self.clock.boot().ms_since(began) / 1_000,
-                format!("p99 {:.2} ms", measured.last.summary().p99_ms),
+            let Some(session) = sessions.pop() else { break };
+            self.run_round(&session, next_round_at, &mut measurements)?;
+            next_round_at =
+                BootTime(next_round_at.0 + jittered_us(interval_us)).max(self.clock.boot());
+            progress.update(
+                self.clock.boot().ms_since(start) / 1_000,
+                format!("p99 {:.2} ms", measurements.ack_to_last.summary().p99_ms),
             );
         }
-        end_all(&self.client, &ready);
-        Ok(measured)
+        revoke_all(&self.client, &sessions);
+        Ok(measurements)
     }
 
-    fn wait_until(&self, due: BootTime) {
-        let early_us = due.us_since(self.clock.boot());
-        if early_us > 0 {
-            wait::sleep_thread(Duration::from_micros(early_us));
+    fn wait_until(&self, deadline: BootTime) {
+        let remaining_us = deadline.us_since(self.clock.boot());
+        if remaining_us > 0 {
+            wait::sleep_thread(Duration::from_micros(remaining_us));
         }
     }
 
     /// Waits for every verifier to accept the JWT, then revokes the session no earlier than
     /// `revoke_at` and records the results.
-    fn round(
+    fn run_round(
         &self,
         session: &BenchSession,
-        due: BootTime,
-        measured: &mut Measurements,
+        revoke_at: BootTime,
+        measurements: &mut Measurements,
     ) -> Result<(), CliError> {
-        let (round, gates) =
-            BenchRound::new(session.jwt.clone(), self.subjects.len(), self.clock.clone());
+        let (round, signals) = BenchRound::new(
+            session.jwt.clone(),
+            self.verifiers.len(),
+            self.clock.clone(),
+        );
         self.rounds.send_replace(Some(round.clone()));
-        wait::receive(&gates.armed, ARM_WAIT_MAX).map_err(|_| {
+        wait::recv_timeout(&signals.ready, ACCEPT_TIMEOUT).map_err(|_| {
             CliError::Failed("not every verifier verified the JWT in time".to_owned())
         })?;
-        self.wait_until(due.max(self.clock.boot().plus_ms(SETTLE_MS)));
-        let sent = self.clock.boot();
-        let answer = self.client.post(REVOKE, &session.revocation())?;
-        let moments = Moments {
-            sent,
-            acknowledged: self.clock.boot(),
+        self.wait_until(revoke_at.max(self.clock.boot().plus_ms(SETTLE_MS)));
+        let sent_at = self.clock.boot();
+        let response = self.client.post(REVOKE_PATH, &session.revoke_request())?;
+        let timestamps = RequestTiming {
+            sent_at,
+            acknowledged_at: self.clock.boot(),
         };
-        if answer.read::<SessionsEnded>()?.revoked != 1 {
+        if response.parse::<SessionsEnded>()?.revoked != 1 {
             return Err(CliError::Failed(format!(
                 "the session {} ended before the benchmark revoked it",
                 session.id
             )));
         }
         // On timeout, the remaining verifiers are queried directly below.
-        let _ = wait::receive(
-            &gates.heard,
+        let _ = wait::recv_timeout(
+            &signals.finished,
             Duration::from_millis(self.max_staleness_ms + GRACE_MS),
         );
         let outcomes =
-            self.subjects
+            self.verifiers
                 .iter()
                 .enumerate()
-                .map(|(nth, subject)| match round.said(nth) {
-                    Some(heard) => VerifierOutcome::from((heard.verdict.clone(), heard.at)),
+                .map(|(index, verifier)| match round.verdict(index) {
+                    Some(observation) => {
+                        VerifierOutcome::from((observation.verdict.clone(), observation.at))
+                    }
                     None => {
-                        VerifierOutcome::from((subject.verdict(&session.jwt), self.clock.boot()))
+                        VerifierOutcome::from((verifier.check_jwt(&session.jwt), self.clock.boot()))
                     }
                 });
-        measured.note(moments, &session.id, outcomes);
+        measurements.record_round(timestamps, &session.id, outcomes);
         Ok(())
     }
 }
 
 /// Revokes leftover sessions. Errors are ignored, because the sessions expire anyway.
-pub(super) fn end_all(client: &NodeClient, left: &[BenchSession]) {
-    for session in left {
-        let _ = client.post(REVOKE, &session.revocation());
+pub(super) fn revoke_all(client: &NodeClient, sessions: &[BenchSession]) {
+    for session in sessions {
+        let _ = client.post(REVOKE_PATH, &session.revoke_request());
     }
 }
 
@@ -144,10 +156,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn rounds_keep_their_rate_with_random_intervals() {
-        let all: Vec<u64> = (0..1_000).map(|_| jittered_us(1_000)).collect();
-        assert!(all.iter().all(|us| (500..1_500).contains(us)));
-        assert!((900_000..1_100_000).contains(&all.iter().sum::<u64>()));
+    fn jitter_preserves_mean_interval() {
+        let intervals: Vec<u64> = (0..1_000).map(|_| jittered_us(1_000)).collect();
+        assert!(intervals.iter().all(|us| (500..1_500).contains(us)));
+        assert!((900_000..1_100_000).contains(&intervals.iter().sum::<u64>()));
         assert_eq!(jittered_us(0), 0);
     }
 }

@@ -7,15 +7,16 @@ use rustix::process::{Resource, getrlimit, setrlimit};
 /// Each verifier has a feed stream, and a connection for its other requests.
 const DESCRIPTORS_PER_VERIFIER: u64 = 2;
 /// Reserved for everything except the benchmark's connections.
-const DESCRIPTORS_BESIDE: u64 = 128;
+const RESERVED_DESCRIPTORS: u64 = 128;
 
 /// Raises the soft limit of file descriptors to the hard limit.
 ///
 /// # Errors
 /// The hard limit is too low.
-pub(super) fn make_room(verifiers: u32, others: u32) -> Result<(), CliError> {
-    let needed =
-        u64::from(verifiers) * DESCRIPTORS_PER_VERIFIER + u64::from(others) + DESCRIPTORS_BESIDE;
+pub(super) fn raise_fd_limit(verifiers: u32, other_connections: u32) -> Result<(), CliError> {
+    let needed = u64::from(verifiers) * DESCRIPTORS_PER_VERIFIER
+        + u64::from(other_connections)
+        + RESERVED_DESCRIPTORS;
     let mut limit = getrlimit(Resource::Nofile);
     limit.current = limit.maximum;
     // Ignore a failure, because the current limit may suffice.
@@ -39,16 +40,16 @@ fn check_limit(needed: u64, limit: Option<u64>) -> Result<(), CliError> {
 }
 
 /// Suggests which node setting to raise, if `error` was caused by a stream limit.
-pub(super) fn advice(refused: &CliError) -> Option<String> {
-    let lifts = |setting: &str| {
+pub(super) fn limit_hint(error: &CliError) -> Option<String> {
+    let hint = |setting: &str| {
         format!(
             "{setting} on that node sets this limit: raise it, or distribute the verifiers across more nodes with --node"
         )
     };
-    if refused.is(Kind::TooManyStreams) {
-        Some(lifts("feed.streams_per_key_max"))
-    } else if refused.is(Kind::Overloaded) {
-        Some(lifts("feed.subscribers_max"))
+    if error.has_kind(Kind::TooManyStreams) {
+        Some(hint("feed.streams_per_key_max"))
+    } else if error.has_kind(Kind::Overloaded) {
+        Some(hint("feed.subscribers_max"))
     } else {
         None
     }
@@ -58,39 +59,39 @@ pub(super) fn advice(refused: &CliError) -> Option<String> {
 mod tests {
     use super::*;
 
-    fn refused(code: &str) -> CliError {
+    fn rejection(code: &str) -> CliError {
         let document = serde_json::json!({
             "type": "", "title": "", "status": 429, "detail": "", "code": code, "request_id": "r"
         });
         CliError::Problem {
-            said: String::new(),
+            message: String::new(),
             document: document.as_object().unwrap().clone(),
         }
     }
 
     #[test]
-    fn too_low_limit_names_the_needed_number() {
+    fn fd_limit_error_includes_required_count() {
         assert!(check_limit(1_000, None).is_ok());
         assert!(check_limit(1_000, Some(1_000)).is_ok());
-        let reported = check_limit(1_000, Some(999)).unwrap_err().to_string();
+        let message = check_limit(1_000, Some(999)).unwrap_err().to_string();
         assert!(
-            reported.contains("1000") && reported.contains("999") && reported.contains("ulimit"),
-            "{reported}"
+            message.contains("1000") && message.contains("999") && message.contains("ulimit"),
+            "{message}"
         );
     }
 
     #[test]
-    fn each_limit_of_a_node_names_its_setting() {
+    fn hint_mentions_setting_for_each_stream_limit() {
         assert!(
-            advice(&refused("too_many_streams"))
+            limit_hint(&rejection("too_many_streams"))
                 .unwrap()
                 .starts_with("feed.streams_per_key_max")
         );
         assert!(
-            advice(&refused("overloaded"))
+            limit_hint(&rejection("overloaded"))
                 .unwrap()
                 .starts_with("feed.subscribers_max")
         );
-        assert_eq!(advice(&refused("forbidden")), None);
+        assert_eq!(limit_hint(&rejection("forbidden")), None);
     }
 }

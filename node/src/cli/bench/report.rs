@@ -1,25 +1,25 @@
 //! Formats the benchmark report as a table, as JSON, and as a chart.
 
-use super::chart::{Panel, picture};
-use super::figures::{DelayRange, Delays, Summary};
-use super::load::Loaded;
-use super::measured::Measurements;
+use super::chart::{Panel, render};
+use super::histogram::{Bucket, Histogram, Summary};
+use super::load::LoadStats;
+use super::measurements::Measurements;
 use crate::cli::args::bench_args::RevocationArgs;
-use crate::cli::terminal::show;
+use crate::cli::terminal::render;
 use serde_json::{Value, json};
 
-const LAST: &str = "acknowledged -> rejected by the last verifier";
-const SINCE_SENT: &str = "request sent -> rejected by the last verifier";
-const EACH: &str = "acknowledged -> rejected by each verifier";
-const ACKNOWLEDGEMENT: &str = "request sent -> acknowledged";
+const ACK_TO_LAST_LABEL: &str = "acknowledged -> rejected by the last verifier";
+const SEND_TO_LAST_LABEL: &str = "request sent -> rejected by the last verifier";
+const ACK_TO_EACH_LABEL: &str = "acknowledged -> rejected by each verifier";
+const ACK_LATENCY_LABEL: &str = "request sent -> acknowledged";
 
 pub(super) struct RevocationReport<'a> {
     pub(super) args: &'a RevocationArgs,
     pub(super) nodes: usize,
-    pub(super) measured: &'a Measurements,
+    pub(super) measurements: &'a Measurements,
     /// Streams that were lost during the measurement.
     pub(super) lost_streams: u64,
-    pub(super) load: Option<Loaded>,
+    pub(super) load: Option<LoadStats>,
     pub(super) max_staleness_ms: u64,
 }
 
@@ -35,19 +35,19 @@ impl RevocationReport<'_> {
         } else {
             String::new()
         };
-        let of = if *nodes == 1 {
+        let node_count = if *nodes == 1 {
             "1 node".to_owned()
         } else {
             format!("{nodes} nodes")
         };
-        let (counted, all) = (
-            self.measured.rounds.len() as u64,
-            self.measured.acknowledgement.count(),
+        let (counted, total) = (
+            self.measurements.rounds.len() as u64,
+            self.measurements.ack_latency.count(),
         );
-        let revocations = if counted == all {
-            format!("{all} revocations")
+        let revocations = if counted == total {
+            format!("{total} revocations")
         } else {
-            format!("{counted} of {all} revocations counted")
+            format!("{counted} of {total} revocations counted")
         };
         let invalid = if self.is_valid() {
             ""
@@ -55,7 +55,7 @@ impl RevocationReport<'_> {
             "; not a valid result"
         };
         format!(
-            "{} verifiers on {of}, {revocations} in {} s{load}{stalled}{invalid}",
+            "{} verifiers on {node_count}, {revocations} in {} s{load}{stalled}{invalid}",
             args.subscribers, args.seconds
         )
     }
@@ -65,44 +65,49 @@ impl RevocationReport<'_> {
     fn is_valid(&self) -> bool {
         let Measurements {
             stale,
-            unasked,
+            inconclusive,
             accepted,
             ..
-        } = self.measured;
-        stale + unasked + accepted + self.lost_streams == 0
+        } = self.measurements;
+        stale + inconclusive + accepted + self.lost_streams == 0
     }
 
-    fn rows(&self) -> [(&'static str, &Delays); 4] {
-        let it = self.measured;
+    fn rows(&self) -> [(&'static str, &Histogram); 4] {
+        let measurements = self.measurements;
         [
-            (LAST, &it.last),
-            (SINCE_SENT, &it.last_since_sent),
-            (EACH, &it.each),
-            (ACKNOWLEDGEMENT, &it.acknowledgement),
+            (ACK_TO_LAST_LABEL, &measurements.ack_to_last),
+            (SEND_TO_LAST_LABEL, &measurements.send_to_last),
+            (ACK_TO_EACH_LABEL, &measurements.ack_to_each),
+            (ACK_LATENCY_LABEL, &measurements.ack_latency),
         ]
     }
 
     /// Formats the latencies as a table, followed by the failure counts.
     pub(super) fn table(&self) -> String {
-        let mut table = show::table(&["", "p50", "p99", "max"]);
-        for (what, delays) in self.rows() {
+        let mut table = render::table(&["", "p50", "p99", "max"]);
+        for (label, delays) in self.rows() {
             let Summary {
                 p50_ms,
                 p99_ms,
                 max_ms,
             } = delays.summary();
-            table.add_row([what.to_owned(), words(p50_ms), words(p99_ms), words(max_ms)]);
+            table.add_row([
+                label.to_owned(),
+                format_ms(p50_ms),
+                format_ms(p99_ms),
+                format_ms(max_ms),
+            ]);
         }
         let Measurements {
             stale,
-            unasked,
+            inconclusive,
             accepted,
             ..
-        } = self.measured;
+        } = self.measurements;
         let lost = self.lost_streams;
-        let mut text = format!("{}\n\n{}\n", self.heading(), show::text(&table));
+        let mut text = format!("{}\n\n{}\n", self.heading(), render::format_table(&table));
         text += &format!(
-            "still accepting {accepted}, stale {stale}, not asked {unasked}; streams lost {lost}\n"
+            "still accepting {accepted}, stale {stale}, not asked {inconclusive}; streams lost {lost}\n"
         );
         if !self.is_valid() {
             text += "NOT VALID: some verifiers were stale during part of the run. The times for \
@@ -123,24 +128,26 @@ impl RevocationReport<'_> {
 
     /// Formats the report as JSON, with each round and the histogram.
     pub(super) fn json(&self) -> Value {
-        let Self { args, measured, .. } = self;
-        let summary = |of: &Delays| json!({"count": of.count(), "p50_ms": of.summary().p50_ms, "p99_ms": of.summary().p99_ms, "max_ms": of.summary().max_ms});
+        let Self {
+            args, measurements, ..
+        } = self;
+        let summary = |delays: &Histogram| json!({"count": delays.count(), "p50_ms": delays.summary().p50_ms, "p99_ms": delays.summary().p99_ms, "max_ms": delays.summary().max_ms});
         json!({
             "bench": "revocation",
             "version": env!("CARGO_PKG_VERSION"),
             "subscribers": args.subscribers, "nodes": self.nodes, "seconds": args.seconds, "rate": args.rate, "stalled": args.stalled,
             "max_staleness_ms": self.max_staleness_ms,
             "valid": self.is_valid(),
-            "revocations": measured.acknowledgement.count(), "revocations_counted": measured.rounds.len(),
+            "revocations": measurements.ack_latency.count(), "revocations_counted": measurements.rounds.len(),
             "load": self.load,
-            "acknowledged_to_last_refusal": summary(&measured.last),
-            "sent_to_last_refusal": summary(&measured.last_since_sent),
-            "acknowledged_to_each_refusal": summary(&measured.each),
-            "sent_to_acknowledged": summary(&measured.acknowledgement),
-            "still_accepting": measured.accepted, "stale": measured.stale, "not_asked": measured.unasked, "streams_lost": self.lost_streams,
-            "told": measured.reported,
-            "rounds": measured.rounds,
-            "each_verifier_buckets": measured.each.buckets().map(|DelayRange { from_us, to_us, count }| json!([from_us, to_us, count])).collect::<Vec<_>>(),
+            "acknowledged_to_last_refusal": summary(&measurements.ack_to_last),
+            "sent_to_last_refusal": summary(&measurements.send_to_last),
+            "acknowledged_to_each_refusal": summary(&measurements.ack_to_each),
+            "sent_to_acknowledged": summary(&measurements.ack_latency),
+            "still_accepting": measurements.accepted, "stale": measurements.stale, "not_asked": measurements.inconclusive, "streams_lost": self.lost_streams,
+            "told": measurements.failures,
+            "rounds": measurements.rounds,
+            "each_verifier_buckets": measurements.ack_to_each.buckets().map(|Bucket { from_us, to_us, count }| json!([from_us, to_us, count])).collect::<Vec<_>>(),
         })
     }
 
@@ -148,17 +155,17 @@ impl RevocationReport<'_> {
     pub(super) fn svg(&self) -> String {
         let panels = [
             Panel {
-                title: LAST,
-                of: "revocations",
-                delays: &self.measured.last,
+                title: ACK_TO_LAST_LABEL,
+                unit: "revocations",
+                histogram: &self.measurements.ack_to_last,
             },
             Panel {
-                title: EACH,
-                of: "rejections",
-                delays: &self.measured.each,
+                title: ACK_TO_EACH_LABEL,
+                unit: "rejections",
+                histogram: &self.measurements.ack_to_each,
             },
         ];
-        picture(
+        render(
             "How quickly is a revoked session rejected everywhere?",
             &self.heading(),
             &panels,
@@ -166,7 +173,7 @@ impl RevocationReport<'_> {
     }
 }
 
-fn words(ms: f64) -> String {
+fn format_ms(ms: f64) -> String {
     if ms < 100.0 {
         format!("{ms:.2} ms")
     } else {
@@ -177,7 +184,7 @@ fn words(ms: f64) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::cli::bench::measured::{Moments, VerifierOutcome};
+    use crate::cli::bench::measurements::{RequestTiming, VerifierOutcome};
     use curfew_platform::clock::BootTime;
 
     fn args() -> RevocationArgs {
@@ -196,43 +203,43 @@ mod tests {
         }
     }
 
-    fn measured() -> Measurements {
-        let mut measured = Measurements::default();
-        let moments = Moments {
-            sent: BootTime(0),
-            acknowledged: BootTime(1_000),
+    fn sample_measurements() -> Measurements {
+        let mut measurements = Measurements::default();
+        let timing = RequestTiming {
+            sent_at: BootTime(0),
+            acknowledged_at: BootTime(1_000),
         };
-        measured.note(
-            moments,
+        measurements.record_round(
+            timing,
             "ses_a",
             [
-                VerifierOutcome::Refused(BootTime(4_250)),
-                VerifierOutcome::Refused(BootTime(2_000)),
+                VerifierOutcome::Rejected(BootTime(4_250)),
+                VerifierOutcome::Rejected(BootTime(2_000)),
             ],
         );
-        measured.note(
-            moments,
+        measurements.record_round(
+            timing,
             "ses_b",
             [
-                VerifierOutcome::Refused(BootTime(9_000)),
+                VerifierOutcome::Rejected(BootTime(9_000)),
                 VerifierOutcome::Accepted,
             ],
         );
-        measured.note(
-            moments,
+        measurements.record_round(
+            timing,
             "ses_c",
             [
-                VerifierOutcome::Refused(BootTime(2_000)),
-                VerifierOutcome::Refused(BootTime(2_000)),
+                VerifierOutcome::Rejected(BootTime(2_000)),
+                VerifierOutcome::Rejected(BootTime(2_000)),
             ],
         );
-        measured
+        measurements
     }
 
     #[test]
-    fn the_table_and_the_json_say_the_same() {
-        let (args, measured) = (args(), measured());
-        let load = Some(Loaded {
+    fn table_and_json_agree() {
+        let (args, measurements) = (args(), sample_measurements());
+        let load = Some(LoadStats {
             wanted_per_second: 100,
             done_per_second: 50,
             failed: 3,
@@ -240,20 +247,20 @@ mod tests {
         let report = RevocationReport {
             args: &args,
             nodes: 3,
-            measured: &measured,
+            measurements: &measurements,
             lost_streams: 4,
             load,
             max_staleness_ms: 2_000,
         };
         let (table, json) = (report.table(), report.json());
-        for words in [
+        for expected in [
             "2 verifiers on 3 nodes, 2 of 3 revocations counted in 1 s, with 50 session starts per second, 1 stalled streams; not a valid result",
             "\nNOT VALID: ",
             "3.25 ms",
             "still accepting 1, stale 0, not asked 0; streams lost 4",
             "load: 50 of 100 sessions per second were started, 3 starts failed",
         ] {
-            assert!(table.contains(words), "{words} in {table}");
+            assert!(table.contains(expected), "{expected} in {table}");
         }
         assert_eq!(json["acknowledged_to_last_refusal"]["max_ms"], 3.25);
         assert_eq!(
@@ -267,15 +274,15 @@ mod tests {
         assert_eq!(
             json["rounds"].as_array().unwrap().len(),
             2,
-            "in one, not everybody could be asked who was the last"
+            "a round in which a verifier accepted the JWT is excluded"
         );
-        let counted: u64 = json["each_verifier_buckets"]
+        let total: u64 = json["each_verifier_buckets"]
             .as_array()
             .unwrap()
             .iter()
             .map(|bucket| bucket[2].as_u64().unwrap())
             .sum();
-        assert_eq!(counted, 5);
+        assert_eq!(total, 5);
         assert_eq!(
             (
                 &json["valid"],
@@ -292,32 +299,32 @@ mod tests {
 
     #[test]
     fn run_without_failures_is_valid() {
-        let (args, mut measured) = (args(), Measurements::default());
-        let refused = || VerifierOutcome::Refused(BootTime(4_250));
-        let moments = Moments {
-            sent: BootTime(0),
-            acknowledged: BootTime(1_000),
+        let (args, mut measurements) = (args(), Measurements::default());
+        let rejected = || VerifierOutcome::Rejected(BootTime(4_250));
+        let timing = RequestTiming {
+            sent_at: BootTime(0),
+            acknowledged_at: BootTime(1_000),
         };
-        measured.note(moments, "ses_a", [refused(), refused()]);
-        measured.note(moments, "ses_b", [refused(), refused()]);
-        let mut stale = measured.clone();
-        stale.note(moments, "ses_c", [refused(), VerifierOutcome::Stale]);
-        let report = |measured, lost_streams| RevocationReport {
+        measurements.record_round(timing, "ses_a", [rejected(), rejected()]);
+        measurements.record_round(timing, "ses_b", [rejected(), rejected()]);
+        let mut stale = measurements.clone();
+        stale.record_round(timing, "ses_c", [rejected(), VerifierOutcome::Stale]);
+        let report = |measurements, lost_streams| RevocationReport {
             args: &args,
             nodes: 1,
-            measured,
+            measurements,
             lost_streams,
             load: None,
             max_staleness_ms: 2_000,
         };
-        let good = report(&measured, 0);
+        let good = report(&measurements, 0);
         assert!(
             good.table()
                 .starts_with("2 verifiers on 1 node, 2 revocations in 1 s, 1 stalled streams\n")
                 && !good.table().contains("VALID")
         );
         assert_eq!(good.json()["valid"], true);
-        assert!(report(&measured, 1).table().contains("NOT VALID"));
+        assert!(report(&measurements, 1).table().contains("NOT VALID"));
         assert!(
             report(&stale, 0)
                 .heading()

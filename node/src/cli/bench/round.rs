@@ -1,6 +1,6 @@
 //! A benchmark round, which revokes one session and collects each verifier's verdict.
 
-use super::subject::{JwtVerdict, SessionEnd, Subject};
+use super::verifier_under_test::{JwtVerdict, SessionEndFuture, VerifierUnderTest};
 use curfew_platform::clock::{BootTime, Clock};
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
@@ -17,123 +17,123 @@ pub(super) struct TimedVerdict {
 pub(super) struct BenchRound {
     pub(super) jwt: String,
     clock: Clock,
-    armed: Latch,
-    heard: Latch,
+    ready: Latch,
+    finished: Latch,
     /// Indexed by verifier.
-    said: Vec<OnceLock<TimedVerdict>>,
+    verdicts: Vec<OnceLock<TimedVerdict>>,
 }
 
 /// A countdown latch. Only the last verifier wakes the driver, because a thousand wakeups would
 /// disturb the measurement.
 struct Latch {
-    left: AtomicUsize,
-    open: SyncSender<()>,
+    remaining: AtomicUsize,
+    sender: SyncSender<()>,
 }
 
 impl Latch {
-    fn new(all: usize) -> (Self, Receiver<()>) {
-        let (open, opened) = sync_channel(1);
+    fn new(count: usize) -> (Self, Receiver<()>) {
+        let (sender, receiver) = sync_channel(1);
         (
             Self {
-                left: AtomicUsize::new(all),
-                open,
+                remaining: AtomicUsize::new(count),
+                sender,
             },
-            opened,
+            receiver,
         )
     }
 
     fn count_down(&self) {
-        if self.left.fetch_sub(1, Ordering::AcqRel) == 1 {
+        if self.remaining.fetch_sub(1, Ordering::AcqRel) == 1 {
             // The driver may have stopped waiting.
-            let _ = self.open.try_send(());
+            let _ = self.sender.try_send(());
         }
     }
 }
 
 /// The events that the driver waits for.
-pub(super) struct Gates {
+pub(super) struct RoundSignals {
     /// Every verifier is watching the session or has already given a verdict.
-    pub(super) armed: Receiver<()>,
+    pub(super) ready: Receiver<()>,
     /// Every verifier has given a verdict.
-    pub(super) heard: Receiver<()>,
+    pub(super) finished: Receiver<()>,
 }
 
 impl BenchRound {
-    pub(super) fn new(jwt: String, verifiers: usize, clock: Clock) -> (Arc<Self>, Gates) {
-        let ((armed, armed_opened), (heard, heard_opened)) =
+    pub(super) fn new(jwt: String, verifiers: usize, clock: Clock) -> (Arc<Self>, RoundSignals) {
+        let ((ready, ready_rx), (finished, finished_rx)) =
             (Latch::new(verifiers), Latch::new(verifiers));
-        let said = (0..verifiers).map(|_| OnceLock::new()).collect();
+        let verdicts = (0..verifiers).map(|_| OnceLock::new()).collect();
         (
             Arc::new(Self {
                 jwt,
                 clock,
-                armed,
-                heard,
-                said,
+                ready,
+                finished,
+                verdicts,
             }),
-            Gates {
-                armed: armed_opened,
-                heard: heard_opened,
+            RoundSignals {
+                ready: ready_rx,
+                finished: finished_rx,
             },
         )
     }
 
     /// Returns `None` until the verifier has applied the revocation.
-    pub(super) fn said(&self, verifier: usize) -> Option<&TimedVerdict> {
-        self.said[verifier].get()
+    pub(super) fn verdict(&self, verifier: usize) -> Option<&TimedVerdict> {
+        self.verdicts[verifier].get()
     }
 
-    fn begin(&self, verifier: usize, subject: &impl Subject) -> Option<SessionEnd> {
-        let ended = subject.watch(&self.jwt);
-        let ended = ended
-            .map_err(|verdict| self.say(verifier, too_early(verdict)))
+    fn begin(&self, verifier: usize, subject: &impl VerifierUnderTest) -> Option<SessionEndFuture> {
+        let session_end = subject.watch(&self.jwt);
+        let session_end = session_end
+            .map_err(|verdict| self.record_verdict(verifier, classify_early_verdict(verdict)))
             .ok();
-        self.armed.count_down();
-        ended
+        self.ready.count_down();
+        session_end
     }
 
-    fn finish(&self, verifier: usize, subject: &impl Subject) {
-        self.say(verifier, subject.verdict(&self.jwt));
+    fn finish(&self, verifier: usize, subject: &impl VerifierUnderTest) {
+        self.record_verdict(verifier, subject.check_jwt(&self.jwt));
     }
 
-    fn say(&self, verifier: usize, verdict: JwtVerdict) {
-        let heard = TimedVerdict {
+    fn record_verdict(&self, verifier: usize, verdict: JwtVerdict) {
+        let timed_verdict = TimedVerdict {
             at: self.clock.boot(),
             verdict,
         };
-        self.said[verifier]
-            .set(heard)
-            .expect("each verifier speaks once in a round");
-        self.heard.count_down();
+        self.verdicts[verifier]
+            .set(timed_verdict)
+            .expect("each verifier reports once per round");
+        self.finished.count_down();
     }
 }
 
 /// Treats a rejection that precedes the revocation as an error.
-fn too_early(verdict: JwtVerdict) -> JwtVerdict {
-    if verdict == JwtVerdict::Refuses {
-        JwtVerdict::Otherwise("rejected the JWT before the session was revoked".to_owned())
+fn classify_early_verdict(verdict: JwtVerdict) -> JwtVerdict {
+    if verdict == JwtVerdict::Rejected {
+        JwtVerdict::Inconclusive("rejected the JWT before the session was revoked".to_owned())
     } else {
         verdict
     }
 }
 
 /// Runs one verifier through every round, until the driver drops the channel.
-pub(super) async fn attend(
+pub(super) async fn run_verifier(
     verifier: usize,
-    subject: Arc<impl Subject>,
+    subject: Arc<impl VerifierUnderTest>,
     mut rounds: watch::Receiver<Option<Arc<BenchRound>>>,
 ) {
     while rounds.changed().await.is_ok() {
         let Some(round) = rounds.borrow_and_update().clone() else {
             continue;
         };
-        let Some(ended) = round.begin(verifier, &*subject) else {
+        let Some(session_end) = round.begin(verifier, &*subject) else {
             continue;
         };
         let mut next = rounds.clone();
         tokio::select! {
             biased;
-            () = ended => round.finish(verifier, &*subject),
+            () = session_end => round.finish(verifier, &*subject),
             // The driver has started the next round without this verdict.
             _ = next.changed() => {}
         }
@@ -147,109 +147,116 @@ mod tests {
     use tokio::sync::oneshot;
 
     /// A verifier with fixed verdicts; the test ends its session.
-    struct Puppet {
+    struct FakeVerifier {
         before: JwtVerdict,
         after: JwtVerdict,
-        ends: Mutex<Option<oneshot::Receiver<()>>>,
+        end_rx: Mutex<Option<oneshot::Receiver<()>>>,
     }
 
-    impl Puppet {
+    impl FakeVerifier {
         fn new(before: JwtVerdict, after: JwtVerdict) -> (Arc<Self>, oneshot::Sender<()>) {
-            let (hand, ends) = oneshot::channel();
+            let (end_tx, end_rx) = oneshot::channel();
             (
                 Arc::new(Self {
                     before,
                     after,
-                    ends: Mutex::new(Some(ends)),
+                    end_rx: Mutex::new(Some(end_rx)),
                 }),
-                hand,
+                end_tx,
             )
         }
     }
 
-    impl Subject for Puppet {
-        fn verdict(&self, _: &str) -> JwtVerdict {
+    impl VerifierUnderTest for FakeVerifier {
+        fn check_jwt(&self, _: &str) -> JwtVerdict {
             self.after.clone()
         }
 
-        fn watch(&self, _: &str) -> Result<SessionEnd, JwtVerdict> {
-            if self.before != JwtVerdict::Accepts {
+        fn watch(&self, _: &str) -> Result<SessionEndFuture, JwtVerdict> {
+            if self.before != JwtVerdict::Accepted {
                 return Err(self.before.clone());
             }
-            let ends = self.ends.lock().unwrap().take().unwrap();
+            let end_rx = self.end_rx.lock().unwrap().take().unwrap();
             Ok(Box::pin(async {
-                ends.await.unwrap();
+                end_rx.await.unwrap();
             }))
         }
     }
 
     #[tokio::test]
-    async fn last_verdict_opens_the_gate() {
-        let (clock, hands) = Clock::manual();
-        let (rounds, seat) = watch::channel(None);
-        let (first, first_hand) = Puppet::new(JwtVerdict::Accepts, JwtVerdict::Refuses);
-        let (second, second_hand) = Puppet::new(JwtVerdict::Accepts, JwtVerdict::Accepts);
-        let (third, _third_hand) = Puppet::new(JwtVerdict::Stale, JwtVerdict::Stale);
-        let attending: Vec<_> = [first, second, third]
+    async fn round_finishes_after_last_verdict() {
+        let (clock, clock_control) = Clock::manual();
+        let (rounds, rounds_rx) = watch::channel(None);
+        let (first, end_first) = FakeVerifier::new(JwtVerdict::Accepted, JwtVerdict::Rejected);
+        let (second, end_second) = FakeVerifier::new(JwtVerdict::Accepted, JwtVerdict::Accepted);
+        let (third, _end_third) = FakeVerifier::new(JwtVerdict::Stale, JwtVerdict::Stale);
+        let tasks: Vec<_> = [first, second, third]
             .into_iter()
             .enumerate()
-            .map(|(nth, it)| tokio::spawn(attend(nth, it, seat.clone())))
+            .map(|(index, verifier)| tokio::spawn(run_verifier(index, verifier, rounds_rx.clone())))
             .collect();
-        let (round, gates) = BenchRound::new("jwt".to_owned(), 3, clock.clone());
+        let (round, signals) = BenchRound::new("jwt".to_owned(), 3, clock.clone());
         rounds.send_replace(Some(round.clone()));
-        while gates.armed.try_recv().is_err() {
+        while signals.ready.try_recv().is_err() {
             tokio::task::yield_now().await;
         }
         assert_eq!(
-            round.said(2).map(|it| &it.verdict),
+            round.verdict(2).map(|result| &result.verdict),
             Some(&JwtVerdict::Stale),
-            "who does not accept says so at once"
+            "a verifier that does not accept the JWT reports immediately"
         );
-        assert!(round.said(0).is_none() && round.said(1).is_none());
-        for (nth, hand) in [first_hand, second_hand].into_iter().enumerate() {
-            assert!(gates.heard.try_recv().is_err(), "not all have been asked");
-            hands.advance_ms(3);
-            hand.send(()).unwrap();
-            while round.said(nth).is_none() {
+        assert!(round.verdict(0).is_none() && round.verdict(1).is_none());
+        for (index, end_tx) in [end_first, end_second].into_iter().enumerate() {
+            assert!(
+                signals.finished.try_recv().is_err(),
+                "verdicts are still pending"
+            );
+            clock_control.advance_ms(3);
+            end_tx.send(()).unwrap();
+            while round.verdict(index).is_none() {
                 tokio::task::yield_now().await;
             }
         }
-        assert!(gates.heard.try_recv().is_ok());
+        assert!(signals.finished.try_recv().is_ok());
         let verdicts: Vec<_> = (0..3)
-            .map(|nth| round.said(nth).unwrap().verdict.clone())
+            .map(|index| round.verdict(index).unwrap().verdict.clone())
             .collect();
         assert_eq!(
             verdicts,
-            [JwtVerdict::Refuses, JwtVerdict::Accepts, JwtVerdict::Stale]
+            [
+                JwtVerdict::Rejected,
+                JwtVerdict::Accepted,
+                JwtVerdict::Stale
+            ]
         );
         assert_eq!(
             round
-                .said(1)
+                .verdict(1)
                 .unwrap()
                 .at
-                .ms_since(round.said(0).unwrap().at),
+                .ms_since(round.verdict(0).unwrap().at),
             3
         );
         drop(rounds);
-        for one in attending {
-            one.await.unwrap();
+        for task in tasks {
+            task.await.unwrap();
         }
     }
 
     #[tokio::test]
-    async fn silent_verifier_takes_part_in_next_round() {
-        let (clock, _hands) = Clock::manual();
-        let (rounds, seat) = watch::channel(None);
-        let (deaf, _hand) = Puppet::new(JwtVerdict::Accepts, JwtVerdict::Refuses);
-        let attending = tokio::spawn(attend(0, deaf, seat));
-        let (round, gates) = BenchRound::new("jwt".to_owned(), 1, clock);
+    async fn verifier_stops_waiting_when_round_is_abandoned() {
+        let (clock, _clock_control) = Clock::manual();
+        let (rounds, rounds_rx) = watch::channel(None);
+        let (verifier, _end_tx) = FakeVerifier::new(JwtVerdict::Accepted, JwtVerdict::Rejected);
+        let task = tokio::spawn(run_verifier(0, verifier, rounds_rx));
+        let (round, signals) = BenchRound::new("jwt".to_owned(), 1, clock);
         rounds.send_replace(Some(round.clone()));
-        while gates.armed.try_recv().is_err() {
+        while signals.ready.try_recv().is_err() {
             tokio::task::yield_now().await;
         }
         rounds.send_replace(None);
         drop(rounds);
-        attending.await.unwrap();
-        assert!(round.said(0).is_none());
+        task.await.unwrap();
+        assert!(round.verdict(0).is_none());
     }
 }

@@ -12,8 +12,8 @@ use serde_json::Value;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Mutex, PoisonError};
 
-pub(super) const START: &str = "/v1/sessions";
-const STARTERS: usize = 8;
+pub(super) const SESSIONS_PATH: &str = "/v1/sessions";
+const WORKER_THREADS: usize = 8;
 /// The minimum TTL, which every policy allows. Sessions left by an interrupted run expire quickly.
 const TTL_SECONDS: u64 = 60;
 
@@ -25,13 +25,13 @@ pub(super) struct BenchSession {
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct JwtTerms {
+pub(super) struct ExpectedClaims {
     pub(super) issuer: String,
     pub(super) audience: String,
 }
 
 impl BenchSession {
-    pub(super) fn revocation(&self) -> RevokeRequest {
+    pub(super) fn revoke_request(&self) -> RevokeRequest {
         RevokeRequest {
             session_id: Some(self.id.clone()),
             reason: Some("curfew bench".to_owned()),
@@ -43,70 +43,73 @@ impl BenchSession {
     ///
     /// # Errors
     /// If either claim is missing.
-    pub(super) fn terms(&self) -> Result<JwtTerms, CliError> {
+    pub(super) fn expected_claims(&self) -> Result<ExpectedClaims, CliError> {
         #[derive(Deserialize)]
         struct BenchClaims {
             iss: String,
             aud: Value,
         }
-        let read = || {
+        let parse = || {
             let payload = URL_SAFE_NO_PAD.decode(self.jwt.split('.').nth(1)?).ok()?;
             let BenchClaims { iss: issuer, aud } = serde_json::from_slice(&payload).ok()?;
             let audience = aud.as_str().or(aud[0].as_str())?.to_owned();
-            Some(JwtTerms { issuer, audience })
+            Some(ExpectedClaims { issuer, audience })
         };
-        read().ok_or_else(|| {
+        parse().ok_or_else(|| {
             CliError::Failed("the JWT of a new session has no issuer or no audience".to_owned())
         })
     }
 }
 
 /// Starts sessions, each for a different user.
-pub(super) struct Supply {
+pub(super) struct SessionFactory {
     nodes: Vec<ListenerUrl>,
     api_key: String,
     user_prefix: String,
-    started: AtomicU64,
+    next_user: AtomicU64,
 }
 
-impl Supply {
+impl SessionFactory {
     pub(super) fn new(nodes: &[ListenerUrl], api_key: &str) -> Self {
         let user_prefix = format!("curfew-bench-{}", random::nonce());
         Self {
             nodes: nodes.to_vec(),
             api_key: api_key.to_owned(),
             user_prefix,
-            started: AtomicU64::new(0),
+            next_user: AtomicU64::new(0),
         }
     }
 
-    fn client(&self, nth: usize) -> NodeClient {
+    fn client(&self, index: usize) -> NodeClient {
         NodeClient::new(
-            self.nodes[nth % self.nodes.len()].clone(),
+            self.nodes[index % self.nodes.len()].clone(),
             self.api_key.clone(),
         )
     }
 
     /// Creates one client per node.
     pub(super) fn clients(&self) -> Vec<NodeClient> {
-        (0..self.nodes.len()).map(|nth| self.client(nth)).collect()
+        (0..self.nodes.len())
+            .map(|index| self.client(index))
+            .collect()
     }
 
-    pub(super) fn next_start(&self) -> StartRequest {
-        let nth = self.started.fetch_add(1, Ordering::Relaxed);
+    pub(super) fn next_request(&self) -> StartRequest {
+        let index = self.next_user.fetch_add(1, Ordering::Relaxed);
         StartRequest {
-            user_id: Some(format!("{}-{nth}", self.user_prefix)),
+            user_id: Some(format!("{}-{index}", self.user_prefix)),
             ttl_seconds: Some(TTL_SECONDS),
             ..StartRequest::default()
         }
     }
 
     fn start(&self, client: &NodeClient) -> Result<BenchSession, CliError> {
-        let answer: SessionAnswer<'_> = client.post(START, &self.next_start())?.read()?;
+        let response: SessionAnswer<'_> =
+            client.post(SESSIONS_PATH, &self.next_request())?.parse()?;
         let no_jwt = || CliError::Failed("a new session has no JWT".to_owned());
         Ok(BenchSession {
-            id: answer.session.session_id.0.to_string(),
-            jwt: answer.session_jwt.ok_or_else(no_jwt)?.into_owned(),
+            id: response.session.session_id.0.to_string(),
+            jwt: response.session_jwt.ok_or_else(no_jwt)?.into_owned(),
         })
     }
 
@@ -114,14 +117,14 @@ impl Supply {
     ///
     /// # Errors
     /// If any session fails to start.
-    pub(super) fn batch(&self, count: usize) -> Result<Vec<BenchSession>, CliError> {
+    pub(super) fn start_batch(&self, count: usize) -> Result<Vec<BenchSession>, CliError> {
         let sessions = Mutex::new(Vec::with_capacity(count));
-        let left = AtomicU64::new(count as u64);
-        let starter = |nth: usize| -> Result<(), CliError> {
-            let client = self.client(nth);
-            while left
-                .fetch_update(Ordering::Relaxed, Ordering::Relaxed, |left| {
-                    left.checked_sub(1)
+        let remaining = AtomicU64::new(count as u64);
+        let worker = |index: usize| -> Result<(), CliError> {
+            let client = self.client(index);
+            while remaining
+                .fetch_update(Ordering::Relaxed, Ordering::Relaxed, |remaining| {
+                    remaining.checked_sub(1)
                 })
                 .is_ok()
             {
@@ -133,15 +136,15 @@ impl Supply {
             }
             Ok(())
         };
-        let done: Result<(), CliError> = std::thread::scope(|scope| {
-            let starters: Vec<_> = (0..STARTERS.min(count))
-                .map(|nth| scope.spawn(move || starter(nth)))
+        let result: Result<(), CliError> = std::thread::scope(|scope| {
+            let workers: Vec<_> = (0..WORKER_THREADS.min(count))
+                .map(|index| scope.spawn(move || worker(index)))
                 .collect();
-            starters
+            workers
                 .into_iter()
-                .try_for_each(|starter| starter.join().expect("starting a session does not panic"))
+                .try_for_each(|worker| worker.join().expect("starting a session does not panic"))
         });
-        done.map(|()| {
+        result.map(|()| {
             sessions
                 .into_inner()
                 .unwrap_or_else(PoisonError::into_inner)
@@ -161,32 +164,32 @@ mod tests {
     }
 
     #[test]
-    fn the_terms_are_those_of_the_jwt() {
-        let terms = JwtTerms {
+    fn reads_issuer_and_audience_from_jwt() {
+        let expected = ExpectedClaims {
             issuer: "http://i".to_owned(),
             audience: "curfew".to_owned(),
         };
         assert_eq!(
             session(r#"{"iss":"http://i","aud":"curfew"}"#)
-                .terms()
+                .expected_claims()
                 .unwrap(),
-            terms
+            expected
         );
         assert_eq!(
             session(r#"{"iss":"http://i","aud":["curfew","b"]}"#)
-                .terms()
+                .expected_claims()
                 .unwrap(),
-            terms
+            expected
         );
-        for wrong in [r#"{"aud":"curfew"}"#, r#"{"iss":"http://i"}"#, "nothing"] {
-            assert!(session(wrong).terms().is_err(), "{wrong}");
+        for invalid in [r#"{"aud":"curfew"}"#, r#"{"iss":"http://i"}"#, "nothing"] {
+            assert!(session(invalid).expected_claims().is_err(), "{invalid}");
         }
         assert!(
             BenchSession {
                 id: String::new(),
                 jwt: "no jwt".to_owned()
             }
-            .terms()
+            .expected_claims()
             .is_err()
         );
     }

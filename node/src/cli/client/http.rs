@@ -3,7 +3,7 @@
 use super::target::ListenerUrl;
 use super::trust::ServerTrust;
 use crate::cli::error::CliError;
-use crate::cli::terminal::show::clean;
+use crate::cli::terminal::render::clean;
 use bytes::{Buf as _, Bytes};
 use curfew_http::types::ProblemDocument;
 use curfew_verifier::{TlsFault, tls_fault};
@@ -21,28 +21,28 @@ use std::time::Duration;
 use tokio::runtime::{Builder, Runtime};
 
 /// Longer than the server's own 10 s timeout.
-const ANSWER_TIMEOUT: Duration = Duration::from_secs(15);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(15);
 /// With `confirm=everywhere`, the server may wait for `max_staleness`, which is at most 60 s.
 const CONFIRM_TIMEOUT: Duration = Duration::from_secs(80);
 /// The server may take up to 10 minutes to start sending a download.
-const DOWNLOAD_SILENCE_MAX: Duration = Duration::from_secs(660);
+const DOWNLOAD_IDLE_TIMEOUT: Duration = Duration::from_secs(660);
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
-const ANSWER_MAX_BYTES: usize = 64 * 1024 * 1024;
+const RESPONSE_MAX_BYTES: usize = 64 * 1024 * 1024;
 /// A lower limit for servers that may not be Curfew nodes.
-const EXAMINED_MAX_BYTES: usize = 4 * 1024 * 1024;
+const DIAGNOSTIC_RESPONSE_MAX_BYTES: usize = 4 * 1024 * 1024;
 
-pub(crate) enum NoResponse {
+pub(crate) enum TransportError {
     Tls(TlsFault),
     TimedOut,
     Other(String),
 }
 
-impl NoResponse {
+impl TransportError {
     fn new(error: &reqwest::Error) -> Self {
         match tls_fault(error) {
             Some(fault) => Self::Tls(fault),
             None if error.is_timeout() => Self::TimedOut,
-            None => Self::Other(cause(error)),
+            None => Self::Other(root_cause(error)),
         }
     }
 }
@@ -60,54 +60,58 @@ pub(crate) struct NodeClient {
 pub(crate) struct ResponseBody {
     runtime: Arc<Runtime>,
     response: Response,
-    unread: Bytes,
+    buffered: Bytes,
 }
 
 /// A successful response.
-pub(crate) struct NodeAnswer {
+pub(crate) struct NodeResponse {
     /// The body as received.
     pub(crate) text: String,
 }
 
-impl NodeAnswer {
-    pub(crate) fn read<T: DeserializeOwned>(&self) -> Result<T, CliError> {
+impl NodeResponse {
+    pub(crate) fn parse<T: DeserializeOwned>(&self) -> Result<T, CliError> {
         read_json(&self.text)
     }
 }
 
 impl NodeClient {
     pub(crate) fn new(server: ListenerUrl, api_key: String) -> Self {
-        Self::within(ANSWER_TIMEOUT, server, api_key)
+        Self::with_timeout(RESPONSE_TIMEOUT, server, api_key)
     }
 
     /// Creates a client with a longer timeout, for `confirm=everywhere`.
-    pub(crate) fn for_confirmed(server: ListenerUrl, api_key: String) -> Self {
-        Self::within(CONFIRM_TIMEOUT, server, api_key)
+    pub(crate) fn for_confirmation(server: ListenerUrl, api_key: String) -> Self {
+        Self::with_timeout(CONFIRM_TIMEOUT, server, api_key)
     }
 
     /// Creates a client that times out only if the download stalls.
     pub(crate) fn for_download(server: ListenerUrl, api_key: String) -> Self {
-        Self::until_silent(DOWNLOAD_SILENCE_MAX, server, api_key)
+        Self::with_idle_timeout(DOWNLOAD_IDLE_TIMEOUT, server, api_key)
     }
 
-    pub(crate) fn until_silent(time: Duration, server: ListenerUrl, api_key: String) -> Self {
-        Self::build(server, Some(api_key), |client| client.read_timeout(time))
+    pub(crate) fn with_idle_timeout(
+        timeout: Duration,
+        server: ListenerUrl,
+        api_key: String,
+    ) -> Self {
+        Self::build(server, Some(api_key), |client| client.read_timeout(timeout))
     }
 
-    pub(crate) fn within(time: Duration, server: ListenerUrl, api_key: String) -> Self {
-        Self::build(server, Some(api_key), |client| client.timeout(time))
+    pub(crate) fn with_timeout(timeout: Duration, server: ListenerUrl, api_key: String) -> Self {
+        Self::build(server, Some(api_key), |client| client.timeout(timeout))
     }
 
     /// Like [`Self::with_timeout`], for routes that need no API key.
-    pub(crate) fn without_key(time: Duration, server: ListenerUrl) -> Self {
-        Self::build(server, None, |client| client.timeout(time))
+    pub(crate) fn without_key(timeout: Duration, server: ListenerUrl) -> Self {
+        Self::build(server, None, |client| client.timeout(timeout))
     }
 
     /// Disables proxies and redirects, which would expose the API key.
     fn build(
         server: ListenerUrl,
         api_key: Option<String>,
-        limit: impl FnOnce(ClientBuilder) -> ClientBuilder,
+        set_timeout: impl FnOnce(ClientBuilder) -> ClientBuilder,
     ) -> Self {
         let client = reqwest::Client::builder()
             .no_proxy()
@@ -117,31 +121,32 @@ impl NodeClient {
             .user_agent(concat!("curfew-cli/", env!("CARGO_PKG_VERSION")));
         let runtime = Builder::new_current_thread().enable_all().build();
         Self {
-            client: limit(server.trust.apply(client, &server.url)).build(),
-            runtime: Arc::new(runtime.expect("the system has a file descriptor left")),
+            client: set_timeout(server.trust.apply(client, &server.url)).build(),
+            runtime: Arc::new(runtime.expect("failed to create the Tokio runtime")),
             server,
             api_key,
         }
     }
 
-    pub(crate) fn get(&self, path: &str) -> Result<NodeAnswer, CliError> {
-        self.read(self.send(Method::GET, path, &[], None)?)
+    pub(crate) fn get(&self, path: &str) -> Result<NodeResponse, CliError> {
+        self.read_response(self.send(Method::GET, path, &[], None)?)
     }
 
     /// Checks that a GET request succeeds, without reading the body, which may be an endless
     /// stream.
     pub(crate) fn probe(&self, path: &str) -> Result<(), CliError> {
-        let answer = self.send(Method::GET, path, &[], None)?;
-        self.accepted(answer).map(|_| ())
+        let response = self.send(Method::GET, path, &[], None)?;
+        self.error_for_status(response).map(|_| ())
     }
 
-    pub(crate) fn post(&self, path: &str, body: &impl Serialize) -> Result<NodeAnswer, CliError> {
-        self.post_under(None, path, body)
+    pub(crate) fn post(&self, path: &str, body: &impl Serialize) -> Result<NodeResponse, CliError> {
+        self.post_idempotent(None, path, body)
     }
 
     /// Sends a POST on the caller's runtime and returns whether it succeeded.
-    pub(crate) async fn post_unread(&self, path: &str, body: &impl Serialize) -> bool {
-        let Ok(request) = self.request(Method::POST, path, &[], Some(without_nulls(body))) else {
+    pub(crate) async fn post_and_discard(&self, path: &str, body: &impl Serialize) -> bool {
+        let Ok(request) = self.request(Method::POST, path, &[], Some(to_json_without_nulls(body)))
+        else {
             return false;
         };
         let Ok(mut response) = request.send().await else {
@@ -154,21 +159,21 @@ impl NodeClient {
 
     /// Sends a GET request and returns the status and body, even for an error status.
     pub(crate) fn get_text(&self, path: &str) -> Result<(u16, String), CliError> {
-        let answer = self.send(Method::GET, path, &[], None)?;
-        Ok((answer.status().as_u16(), self.text(answer)?))
+        let response = self.send(Method::GET, path, &[], None)?;
+        Ok((response.status().as_u16(), self.read_text(response)?))
     }
 
     /// Like [`Self::get_text`], but returns the raw transport error and has a lower body size
     /// limit.
-    pub(crate) fn examine(&self, path: &str) -> Result<(u16, String), NoResponse> {
-        let client = self.client.as_ref().map_err(NoResponse::new)?;
+    pub(crate) fn diagnostic_get(&self, path: &str) -> Result<(u16, String), TransportError> {
+        let client = self.client.as_ref().map_err(TransportError::new)?;
         let mut request = client.get(format!("{}{path}", self.server.url));
         if let Some(key) = &self.api_key {
             request = request.bearer_auth(key);
         }
-        let answer = self.runtime.block_on(async {
+        let result = self.runtime.block_on(async {
             let (mut response, mut body) = (request.send().await?, Vec::new());
-            while body.len() < EXAMINED_MAX_BYTES
+            while body.len() < DIAGNOSTIC_RESPONSE_MAX_BYTES
                 && let Some(bytes) = response.chunk().await?
             {
                 body.extend_from_slice(&bytes);
@@ -176,7 +181,7 @@ impl NodeClient {
             let text = String::from_utf8_lossy(&body).into_owned();
             Ok::<_, reqwest::Error>((response.status().as_u16(), text))
         });
-        answer.map_err(|error| NoResponse::new(&error))
+        result.map_err(|error| TransportError::new(&error))
     }
 
     /// Sends a GET request and returns the status and a streaming body.
@@ -185,8 +190,8 @@ impl NodeClient {
         path: &str,
         headers: &[(&str, &str)],
     ) -> Result<(u16, ResponseBody), CliError> {
-        let answer = self.send(Method::GET, path, headers, None)?;
-        Ok((answer.status().as_u16(), self.body(answer)))
+        let response = self.send(Method::GET, path, headers, None)?;
+        Ok((response.status().as_u16(), self.body(response)))
     }
 
     /// Sends a POST with an extra header. Returns the streaming body and whether the response
@@ -197,30 +202,33 @@ impl NodeClient {
         (name, value): (&str, &str),
         body: &impl Serialize,
     ) -> Result<(ResponseBody, bool), CliError> {
-        let answer = self.send(
+        let response = self.send(
             Method::POST,
             path,
             &[(name, value)],
-            Some(without_nulls(body)),
+            Some(to_json_without_nulls(body)),
         )?;
-        let answer = self.accepted(answer)?;
-        let is_repeated = answer.headers().get(name).is_some_and(|sent| sent == value);
-        Ok((self.body(answer), is_repeated))
+        let response = self.error_for_status(response)?;
+        let is_echoed = response
+            .headers()
+            .get(name)
+            .is_some_and(|actual| actual == value);
+        Ok((self.body(response), is_echoed))
     }
 
     /// Sends a POST, which is safe to retry if it has an idempotency key.
-    pub(crate) fn post_under(
+    pub(crate) fn post_idempotent(
         &self,
         idempotency_key: Option<&str>,
         path: &str,
         body: &impl Serialize,
-    ) -> Result<NodeAnswer, CliError> {
+    ) -> Result<NodeResponse, CliError> {
         let key = idempotency_key.map(|key| ("Idempotency-Key", key));
-        self.read(self.send(
+        self.read_response(self.send(
             Method::POST,
             path,
             key.as_slice(),
-            Some(without_nulls(body)),
+            Some(to_json_without_nulls(body)),
         )?)
     }
 
@@ -230,15 +238,15 @@ impl NodeClient {
         path: &str,
         body: &Map<String, Value>,
         if_version: Option<u64>,
-    ) -> Result<NodeAnswer, CliError> {
+    ) -> Result<NodeResponse, CliError> {
         let version = if_version.map(|version| format!("\"{version}\""));
         let condition = version.as_deref().map(|version| ("If-Match", version));
         let body = serde_json::to_string(body).expect("a request is JSON");
-        self.read(self.send(Method::PUT, path, condition.as_slice(), Some(body))?)
+        self.read_response(self.send(Method::PUT, path, condition.as_slice(), Some(body))?)
     }
 
-    pub(crate) fn delete(&self, path: &str) -> Result<NodeAnswer, CliError> {
-        self.read(self.send(Method::DELETE, path, &[], None)?)
+    pub(crate) fn delete(&self, path: &str) -> Result<NodeResponse, CliError> {
+        self.read_response(self.send(Method::DELETE, path, &[], None)?)
     }
 
     /// Sends a request and waits for the response headers.
@@ -253,7 +261,7 @@ impl NodeClient {
         // `send` starts the timeout, and timers require the runtime.
         self.runtime
             .block_on(async { request.send().await })
-            .map_err(|error| unreachable(&self.server, &error))
+            .map_err(|error| connection_error(&self.server, &error))
     }
 
     fn request(
@@ -267,8 +275,8 @@ impl NodeClient {
         if let Some(dots) = route.split('/').find(|part| is_dot_segment(part)) {
             return Err(CliError::Usage(format!("{dots:?} is not a valid ID")));
         }
-        let failed = |error: &reqwest::Error| unreachable(&self.server, error);
-        let client = self.client.as_ref().map_err(failed)?;
+        let to_error = |error: &reqwest::Error| connection_error(&self.server, error);
+        let client = self.client.as_ref().map_err(to_error)?;
         let mut request = client.request(method, format!("{}{path}", self.server.url));
         if let Some(key) = &self.api_key {
             request = request.bearer_auth(key);
@@ -282,12 +290,16 @@ impl NodeClient {
         Ok(request)
     }
 
-    fn accepted(&self, answer: Response) -> Result<Response, CliError> {
-        let status = answer.status();
+    fn error_for_status(&self, response: Response) -> Result<Response, CliError> {
+        let status = response.status();
         if status.is_success() {
-            Ok(answer)
+            Ok(response)
         } else {
-            Err(refusal(&self.server, status.as_u16(), &self.text(answer)?))
+            Err(response_error(
+                &self.server,
+                status.as_u16(),
+                &self.read_text(response)?,
+            ))
         }
     }
 
@@ -295,15 +307,15 @@ impl NodeClient {
         ResponseBody {
             runtime: self.runtime.clone(),
             response,
-            unread: Bytes::new(),
+            buffered: Bytes::new(),
         }
     }
 
-    fn text(&self, answer: Response) -> Result<String, CliError> {
-        let (mut body, mut text) = (self.body(answer), Vec::new());
-        while text.len() < ANSWER_MAX_BYTES {
-            let bytes = body.next();
-            match bytes.map_err(|error| unreachable(&self.server, &error))? {
+    fn read_text(&self, response: Response) -> Result<String, CliError> {
+        let (mut body, mut text) = (self.body(response), Vec::new());
+        while text.len() < RESPONSE_MAX_BYTES {
+            let bytes = body.next_chunk();
+            match bytes.map_err(|error| connection_error(&self.server, &error))? {
                 end if end.is_empty() => break,
                 bytes => text.extend_from_slice(&bytes),
             }
@@ -311,14 +323,14 @@ impl NodeClient {
         Ok(String::from_utf8_lossy(&text).into_owned())
     }
 
-    fn read(&self, answer: Response) -> Result<NodeAnswer, CliError> {
-        let text = self.text(self.accepted(answer)?)?;
+    fn read_response(&self, response: Response) -> Result<NodeResponse, CliError> {
+        let text = self.read_text(self.error_for_status(response)?)?;
         match serde_json::from_str(&text) {
-            Ok(IgnoredAny) => Ok(NodeAnswer { text }),
+            Ok(IgnoredAny) => Ok(NodeResponse { text }),
             Err(_) => Err(CliError::Failed(format!(
                 "{} does not respond like a Curfew node; {}",
                 self.server.url,
-                another_address(&self.server)
+                address_hint(&self.server)
             ))),
         }
     }
@@ -326,65 +338,65 @@ impl NodeClient {
 
 impl ResponseBody {
     /// Returns the next chunk, which is empty at the end of the body.
-    pub(crate) fn next(&mut self) -> reqwest::Result<Bytes> {
-        if self.unread.is_empty() {
-            let arrived = self.runtime.block_on(self.response.chunk())?;
-            self.unread = arrived.unwrap_or_default();
+    pub(crate) fn next_chunk(&mut self) -> reqwest::Result<Bytes> {
+        if self.buffered.is_empty() {
+            let chunk = self.runtime.block_on(self.response.chunk())?;
+            self.buffered = chunk.unwrap_or_default();
         }
-        Ok(std::mem::take(&mut self.unread))
+        Ok(std::mem::take(&mut self.buffered))
     }
 }
 
 impl Read for ResponseBody {
-    fn read(&mut self, into: &mut [u8]) -> io::Result<usize> {
-        let arrived = self.next();
-        let mut bytes = arrived.map_err(|error| io::Error::other(cause(&error)))?;
-        let length = bytes.len().min(into.len());
-        bytes.copy_to_slice(&mut into[..length]);
-        self.unread = bytes;
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        let chunk = self.next_chunk();
+        let mut bytes = chunk.map_err(|error| io::Error::other(root_cause(&error)))?;
+        let length = bytes.len().min(buffer.len());
+        bytes.copy_to_slice(&mut buffer[..length]);
+        self.buffered = bytes;
         Ok(length)
     }
 }
 
 /// Serializes a request without its `None` fields. A node from an earlier release rejects any field
 /// that it doesn't know, even if the value is `null`.
-fn without_nulls(request: &impl Serialize) -> String {
+fn to_json_without_nulls(request: &impl Serialize) -> String {
     let text = serde_json::to_string(request).expect("a request is JSON");
-    let mut members: BTreeMap<&str, &RawValue> =
+    let mut fields: BTreeMap<&str, &RawValue> =
         serde_json::from_str(&text).expect("a request is an object");
-    members.retain(|_, value| value.get() != "null");
-    serde_json::to_string(&members).expect("a request is JSON")
+    fields.retain(|_, value| value.get() != "null");
+    serde_json::to_string(&fields).expect("a request is JSON")
 }
 
 pub(crate) fn read_json<T: DeserializeOwned>(text: &str) -> Result<T, CliError> {
-    serde_json::from_str(text).map_err(unreadable)
+    serde_json::from_str(text).map_err(invalid_response_error)
 }
 
-pub(crate) fn unreadable(error: serde_json::Error) -> CliError {
-    CliError::Unreadable(clean(&error.to_string()))
+pub(crate) fn invalid_response_error(error: serde_json::Error) -> CliError {
+    CliError::InvalidResponse(clean(&error.to_string()))
 }
 
-fn unreachable(server: &ListenerUrl, error: &reqwest::Error) -> CliError {
+fn connection_error(server: &ListenerUrl, error: &reqwest::Error) -> CliError {
     if let Some(failure) = tls_failure(server, error) {
         return failure;
     }
-    let what = if error.is_timeout() {
+    let reason = if error.is_timeout() {
         "did not respond in time".to_owned()
     } else {
-        format!("cannot be reached: {}", cause(error))
+        format!("cannot be reached: {}", root_cause(error))
     };
-    let said = format!("{} {what}; {}", server.url, another_address(server));
+    let message = format!("{} {reason}; {}", server.url, address_hint(server));
     if error.is_connect() {
-        CliError::NotSent(said)
+        CliError::NotSent(message)
     } else {
         CliError::Failed(format!(
-            "{said}. The request was sent, so a change may have taken effect"
+            "{message}. The request was sent, so a change may have taken effect"
         ))
     }
 }
 
 /// Returns the message of the innermost error.
-pub(crate) fn cause(error: &reqwest::Error) -> String {
+pub(crate) fn root_cause(error: &reqwest::Error) -> String {
     let mut cause: &dyn Error = error;
     while let Some(inner) = cause.source() {
         cause = inner;
@@ -392,24 +404,24 @@ pub(crate) fn cause(error: &reqwest::Error) -> String {
     cause.to_string()
 }
 
-fn another_address(server: &ListenerUrl) -> String {
+fn address_hint(server: &ListenerUrl) -> String {
     format!("check the address, or set another one with {}", server.flag)
 }
 
 /// Converts an error response, preserving the server's message.
-pub(crate) fn refusal(server: &ListenerUrl, status: u16, text: &str) -> CliError {
+pub(crate) fn response_error(server: &ListenerUrl, status: u16, text: &str) -> CliError {
     let document: Map<String, Value> = serde_json::from_str(text).unwrap_or_default();
     let problem = ProblemDocument::deserialize(&document).unwrap_or_default();
-    let said = if problem.detail.is_empty() {
+    let message = if problem.detail.is_empty() {
         &problem.title
     } else {
         &problem.detail
     };
-    if said.is_empty() {
-        return CliError::Refused(format!(
+    if message.is_empty() {
+        return CliError::Rejected(format!(
             "{} responded with {status}, but not like a Curfew node; {}",
             server.url,
-            another_address(server)
+            address_hint(server)
         ));
     }
     let code = if problem.code.is_empty() {
@@ -423,7 +435,7 @@ pub(crate) fn refusal(server: &ListenerUrl, status: u16, text: &str) -> CliError
         format!(", request {}", problem.request_id)
     };
     CliError::Problem {
-        said: clean(&format!("{said} ({code}{request})")),
+        message: clean(&format!("{message} ({code}{request})")),
         document,
     }
 }
@@ -435,7 +447,7 @@ pub(crate) fn is_dot_segment(text: &str) -> bool {
 }
 
 /// Percent-encodes `text` as one path segment, or as the value of a query parameter.
-pub(crate) fn segment(text: &str) -> String {
+pub(crate) fn encode_segment(text: &str) -> String {
     let mut segment = String::with_capacity(text.len());
     for byte in text.bytes() {
         if byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'.' | b'_' | b'~') {
@@ -449,8 +461,8 @@ pub(crate) fn segment(text: &str) -> String {
 
 /// Returns a readable error if `error` comes from TLS.
 fn tls_failure(server: &ListenerUrl, error: &reqwest::Error) -> Option<CliError> {
-    let why = match tls_fault(error)? {
-        TlsFault::Other(_) if matches!(server.trust, ServerTrust::Only(_)) => format!(
+    let reason = match tls_fault(error)? {
+        TlsFault::Other(_) if matches!(server.trust, ServerTrust::Pinned(_)) => format!(
             "its certificate does not match the one in the local node's settings. A node takes a \
              few seconds to load a new file: try again, or set {} to the address of another node",
             server.flag
@@ -465,7 +477,7 @@ fn tls_failure(server: &ListenerUrl, error: &reqwest::Error) -> Option<CliError>
         other => other.to_string(),
     };
     Some(CliError::NotSent(format!(
-        "{} cannot be used: {why}",
+        "{} cannot be used: {reason}",
         server.url
     )))
 }
@@ -477,29 +489,29 @@ mod tests {
 
     #[test]
     fn segment_is_percent_encoded() {
-        assert_eq!(segment("user-1_a.b~c"), "user-1_a.b~c");
-        assert_eq!(segment("a/b?c#d e%"), "a%2Fb%3Fc%23d%20e%25");
-        assert_eq!(segment("ü"), "%C3%BC");
-        assert_eq!(segment("%2e+"), "%252e%2B");
+        assert_eq!(encode_segment("user-1_a.b~c"), "user-1_a.b~c");
+        assert_eq!(encode_segment("a/b?c#d e%"), "a%2Fb%3Fc%23d%20e%25");
+        assert_eq!(encode_segment("ü"), "%C3%BC");
+        assert_eq!(encode_segment("%2e+"), "%252e%2B");
     }
 
     #[test]
-    fn refusal_is_one_line_in_server_words() {
+    fn error_response_is_formatted_as_one_sanitized_line() {
         let server = ListenerUrl {
             url: "http://127.0.0.1:7400".to_owned(),
             flag: "--url",
             trust: ServerTrust::default(),
         };
-        let said = |text: &str| refusal(&server, 409, text).to_string();
+        let message = |text: &str| response_error(&server, 409, text).to_string();
         let problem = r#"{"title":"Conflict","detail":"the user has 5 sessions","code":"session_limit_reached","request_id":"r-1"}"#;
         assert_eq!(
-            said(problem),
+            message(problem),
             "the user has 5 sessions (session_limit_reached, request r-1)"
         );
         assert_eq!(
-            said(r#"{"title":"Conf\u001b[2Jlict"}"#),
+            message(r#"{"title":"Conf\u001b[2Jlict"}"#),
             "Conf<U+001B>[2Jlict (409)"
         );
-        assert!(said("<html>").contains("responded with 409, but not like a Curfew node; check the address, or set another one with --url"));
+        assert!(message("<html>").contains("responded with 409, but not like a Curfew node; check the address, or set another one with --url"));
     }
 }

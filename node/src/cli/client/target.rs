@@ -4,10 +4,12 @@ use super::trust::ServerTrust;
 use crate::cli::Console;
 use crate::cli::args::TargetArgs;
 use crate::cli::error::CliError;
-use crate::cli::terminal::environment::value_in;
+use crate::cli::terminal::env_file::find_variable;
 use curfew_consensus::raft::is_loopback;
 use curfew_platform::clock::wait::{self, Deadline};
-use curfew_server::config::{Formed, LocalListener, LocalNode, api_key_in, bare, decode};
+use curfew_server::config::{
+    ClusterMetadata, LocalListener, LocalNode, clean_value, decode, parse_api_key,
+};
 use serde_json::Value;
 use std::ffi::OsString;
 use std::fs::File;
@@ -25,7 +27,7 @@ const CA_FILE_VARIABLE: &str = "CURFEW_CA_FILE";
 /// The root API key of a node started in the current directory.
 const DEFAULT_KEY_FILE: &str = "./curfew-data/root.key";
 /// How long to wait for a new node to form its cluster.
-const FIRST_START_MAX: Duration = Duration::from_secs(5);
+const FIRST_START_TIMEOUT: Duration = Duration::from_secs(5);
 /// The file name for standard input.
 const STANDARD_INPUT: &str = "-";
 /// Maximum input file size: twice the largest output of `curfew session start`.
@@ -68,45 +70,45 @@ impl ListenerUrl {
 /// The flags that locate a node. Anything that they don't specify comes from the environment, and
 /// then from the local node's settings.
 #[derive(Clone, Copy, Default)]
-pub(crate) struct Sources<'a> {
+pub(crate) struct TargetResolver<'a> {
     /// The local node's configuration file.
     pub(crate) config: Option<&'a Path>,
     pub(crate) ca_file: Option<&'a Path>,
 }
 
-impl Sources<'_> {
+impl TargetResolver<'_> {
     /// Resolves at least one `api` listener, preferring `urls`, which are the values of `flag`.
     pub(crate) fn api(
         self,
         flag: &'static str,
         urls: &[String],
     ) -> Result<Vec<ListenerUrl>, CliError> {
-        if let Some(servers) = self.named(flag, urls, URL_VARIABLE)? {
+        if let Some(servers) = self.explicit_servers(flag, urls, URL_VARIABLE)? {
             return Ok(servers);
         }
-        self.local(flag, "api", &self.node()?.api)
+        self.local_listener(flag, "api", &self.local_node()?.api)
             .map(|server| vec![server])
     }
 
     /// Like [`Self::api`], for a client that checks the host name in a certificate.
-    pub(crate) fn api_by_name(
+    pub(crate) fn api_by_hostname(
         self,
         flag: &'static str,
         urls: &[String],
     ) -> Result<Vec<ListenerUrl>, CliError> {
-        if let Some(servers) = self.named(flag, urls, URL_VARIABLE)? {
+        if let Some(servers) = self.explicit_servers(flag, urls, URL_VARIABLE)? {
             return Ok(servers);
         }
-        let node = self.node()?;
+        let node = self.local_node()?;
         if node.api.certificate_file.is_none() {
             return self
-                .local(flag, "api", &node.api)
+                .local_listener(flag, "api", &node.api)
                 .map(|server| vec![server]);
         }
         Ok(vec![ListenerUrl::new(
             &format!("https://{}", node.api_address.as_str()),
             flag,
-            &self.cas()?,
+            &self.trusted_cas()?,
         )?])
     }
 
@@ -114,11 +116,12 @@ impl Sources<'_> {
     /// issuer is then wrong. Returns `None` if `urls` or the environment specify the nodes.
     pub(crate) fn local_issuer(self, urls: &[String]) -> Result<Option<String>, CliError> {
         let is_local = urls.is_empty() && non_empty_variable(URL_VARIABLE).is_none();
-        let node = is_local.then(|| self.node()).transpose()?;
+        let node = is_local.then(|| self.local_node()).transpose()?;
         let Some(node) = node.filter(|node| node.api.ca_file.is_some()) else {
             return Ok(None);
         };
-        let issuer = Formed::read(&node.data_dir).and_then(|it| it.issuers.into_iter().next());
+        let issuer = ClusterMetadata::read(&node.data_dir)
+            .and_then(|metadata| metadata.issuers.into_iter().next());
         issuer.map(Some).ok_or_else(|| {
             CliError::Usage(
                 "the local node has not recorded its issuer yet: try again, or set --issuer"
@@ -131,7 +134,7 @@ impl Sources<'_> {
     pub(crate) fn admin(self, url: Option<&String>) -> Result<ListenerUrl, CliError> {
         let flag = "--admin-url";
         match self
-            .named(
+            .explicit_servers(
                 flag,
                 url.map_or(&[], std::slice::from_ref),
                 ADMIN_URL_VARIABLE,
@@ -139,19 +142,19 @@ impl Sources<'_> {
             .and_then(|servers| servers.into_iter().next())
         {
             Some(server) => Ok(server),
-            None => self.local(flag, "admin", &self.node()?.admin),
+            None => self.local_listener(flag, "admin", &self.local_node()?.admin),
         }
     }
 
     /// Returns the servers specified by flags or the environment.
-    fn named(
+    fn explicit_servers(
         self,
         flag: &'static str,
         urls: &[String],
         variable: &'static str,
     ) -> Result<Option<Vec<ListenerUrl>>, CliError> {
         if !urls.is_empty() {
-            let trust = self.cas()?;
+            let trust = self.trusted_cas()?;
             return urls
                 .iter()
                 .map(|url| ListenerUrl::new(url, flag, &trust))
@@ -161,7 +164,10 @@ impl Sources<'_> {
         let Some(value) = non_empty_variable(variable) else {
             return Ok(None);
         };
-        let (text, trust) = (text_of(value.as_bytes(), variable)?, self.cas()?);
+        let (text, trust) = (
+            decode_text(value.as_bytes(), variable)?,
+            self.trusted_cas()?,
+        );
         let urls = text.split([',', ' ']).filter(|url| !url.is_empty());
         let servers: Vec<_> = urls
             .map(|url| ListenerUrl::new(url, variable, &trust))
@@ -169,18 +175,20 @@ impl Sources<'_> {
         Ok(Some(servers).filter(|servers| !servers.is_empty()))
     }
 
-    fn node(self) -> Result<LocalNode, CliError> {
+    fn local_node(self) -> Result<LocalNode, CliError> {
         Ok(LocalNode::find(self.config)?)
     }
 
-    pub(crate) fn cas(self) -> Result<ServerTrust, CliError> {
+    pub(crate) fn trusted_cas(self) -> Result<ServerTrust, CliError> {
         match (self.ca_file, non_empty_variable(CA_FILE_VARIABLE)) {
-            (None, Some(file)) => ServerTrust::in_cas(CA_FILE_VARIABLE, Some(Path::new(&file))),
-            (file, _) => ServerTrust::in_cas("--ca-file", file),
+            (None, Some(file)) => {
+                ServerTrust::from_ca_file(CA_FILE_VARIABLE, Some(Path::new(&file)))
+            }
+            (file, _) => ServerTrust::from_ca_file("--ca-file", file),
         }
     }
 
-    fn local(
+    fn local_listener(
         self,
         flag: &'static str,
         section: &str,
@@ -193,23 +201,23 @@ impl Sources<'_> {
             )));
         }
         // Report an invalid CA file even if the pinned certificate makes it unnecessary.
-        let cas = self.cas()?;
+        let trusted_cas = self.trusted_cas()?;
         if let Some(file) = &listener.ca_file {
-            let trust = match cas {
-                ServerTrust::System => ServerTrust::in_own_ca(file)?,
-                given => given,
+            let trust = match trusted_cas {
+                ServerTrust::System => ServerTrust::from_cluster_ca(file)?,
+                configured => configured,
             };
             return ListenerUrl::new(&format!("https://{address}"), flag, &trust);
         }
         let Some(file) = &listener.certificate_file else {
-            return ListenerUrl::new(&format!("http://{address}"), flag, &cas);
+            return ListenerUrl::new(&format!("http://{address}"), flag, &trusted_cas);
         };
-        let trust = match ServerTrust::in_certificate(file) {
+        let trust = match ServerTrust::pin_certificate(file) {
             Ok(trust) => trust,
-            Err(_) if cas != ServerTrust::System => cas,
-            Err(why) => {
+            Err(_) if trusted_cas != ServerTrust::System => trusted_cas,
+            Err(reason) => {
                 return Err(CliError::Usage(format!(
-                    "{section}.certificate_file {why}; set {flag} and --ca-file"
+                    "{section}.certificate_file {reason}; set {flag} and --ca-file"
                 )));
             }
         };
@@ -222,8 +230,8 @@ impl Sources<'_> {
         let variable = [API_KEY_VARIABLE, ROOT_KEY_VARIABLE]
             .into_iter()
             .find_map(|name| Some((name, non_empty_variable(name)?)));
-        api_key_with(key_file, variable, || {
-            let node = self.node()?;
+        resolve_api_key(key_file, variable, || {
+            let node = self.local_node()?;
             wait_for_first_start(&node)?;
             Ok([node.root_key_file, PathBuf::from(DEFAULT_KEY_FILE)])
         })
@@ -233,8 +241,8 @@ impl Sources<'_> {
 /// Waits for a new node to form its cluster, which happens after it writes the root API key.
 fn wait_for_first_start(node: &LocalNode) -> Result<(), CliError> {
     let is_starting =
-        || node.data_dir.join("LOCK").exists() && Formed::read(&node.data_dir).is_none();
-    let deadline = Deadline::after(FIRST_START_MAX);
+        || node.data_dir.join("LOCK").exists() && ClusterMetadata::read(&node.data_dir).is_none();
+    let deadline = Deadline::after(FIRST_START_TIMEOUT);
     while node.root_key_file.starts_with(&node.data_dir) && is_starting() && !deadline.has_passed()
     {
         wait::sleep_thread(Duration::from_millis(20));
@@ -248,7 +256,7 @@ fn wait_for_first_start(node: &LocalNode) -> Result<(), CliError> {
     Ok(())
 }
 
-fn is_of_listener(url: &str, listener: &LocalListener, node: &LocalNode) -> bool {
+fn url_matches_listener(url: &str, listener: &LocalListener, node: &LocalNode) -> bool {
     let address = url
         .split_once("://")
         .map_or(url, |(_, rest)| rest)
@@ -262,8 +270,8 @@ fn is_of_listener(url: &str, listener: &LocalListener, node: &LocalNode) -> bool
 impl TargetArgs {
     /// Prevents a silent fallback to the local node when the other listener's flag points to a
     /// different node.
-    fn check_other_flag(&self, needs_admin: bool) -> Result<(), CliError> {
-        let ((needed, variable, has_needed), (given, urls)) = match needs_admin {
+    fn check_listener_flags(&self, needs_admin: bool) -> Result<(), CliError> {
+        let ((required_flag, variable, has_required_flag), (other_flag, urls)) = match needs_admin {
             true => (
                 ("--admin-url", ADMIN_URL_VARIABLE, self.admin_url.is_some()),
                 ("--url", &self.url[..]),
@@ -273,22 +281,25 @@ impl TargetArgs {
                 ("--admin-url", self.admin_url.as_slice()),
             ),
         };
-        if urls.is_empty() || has_needed || non_empty_variable(variable).is_some() {
+        if urls.is_empty() || has_required_flag || non_empty_variable(variable).is_some() {
             return Ok(());
         }
-        let node = self.sources().node()?;
+        let node = self.resolver().local_node()?;
         let listener = if needs_admin { &node.api } else { &node.admin };
-        if urls.iter().any(|url| is_of_listener(url, listener, &node)) {
+        if urls
+            .iter()
+            .any(|url| url_matches_listener(url, listener, &node))
+        {
             return Ok(());
         }
         let name = if needs_admin { "admin" } else { "api" };
         Err(CliError::Usage(format!(
-            "this command uses the {name} listener, which {given} does not specify: set {needed}, or omit {given} to use the local node"
+            "this command uses the {name} listener, which {other_flag} does not specify: set {required_flag}, or omit {other_flag} to use the local node"
         )))
     }
 
-    fn sources(&self) -> Sources<'_> {
-        Sources {
+    fn resolver(&self) -> TargetResolver<'_> {
+        TargetResolver {
             config: self.config.as_deref(),
             ca_file: self.ca_file.as_deref(),
         }
@@ -296,8 +307,8 @@ impl TargetArgs {
 
     /// Returns at least one `api` listener, in command-line order.
     pub(crate) fn api(&self) -> Result<Vec<ListenerUrl>, CliError> {
-        self.check_other_flag(false)?;
-        self.sources().api("--url", &self.url)
+        self.check_listener_flags(false)?;
+        self.resolver().api("--url", &self.url)
     }
 
     pub(crate) fn first_api(&self) -> Result<ListenerUrl, CliError> {
@@ -309,19 +320,19 @@ impl TargetArgs {
     }
 
     pub(crate) fn admin(&self) -> Result<ListenerUrl, CliError> {
-        self.check_other_flag(true)?;
-        self.sources().admin(self.admin_url.as_ref())
+        self.check_listener_flags(true)?;
+        self.resolver().admin(self.admin_url.as_ref())
     }
 
     pub(crate) fn api_key(&self) -> Result<String, CliError> {
-        self.sources().api_key(self.key_file.as_deref())
+        self.resolver().api_key(self.key_file.as_deref())
     }
 }
 
 /// Reads an environment variable, treating an empty value as unset.
-pub(crate) fn given_text(variable: &str) -> Result<Option<String>, CliError> {
+pub(crate) fn read_variable(variable: &str) -> Result<Option<String>, CliError> {
     non_empty_variable(variable)
-        .map(|value| text_of(value.as_bytes(), variable))
+        .map(|value| decode_text(value.as_bytes(), variable))
         .transpose()
 }
 
@@ -329,46 +340,46 @@ fn non_empty_variable(variable: &str) -> Option<OsString> {
     std::env::var_os(variable).filter(|value| !value.is_empty())
 }
 
-fn api_key_with(
+fn resolve_api_key(
     key_file: Option<&Path>,
     variable: Option<(&str, OsString)>,
     default_files: impl FnOnce() -> Result<[PathBuf; 2], CliError>,
 ) -> Result<String, CliError> {
     let (text, source) = match (key_file, variable) {
         (Some(path), _) => (read_file(path)?, path.display().to_string()),
-        (None, Some((name, value))) => (text_of(value.as_bytes(), name)?, name.to_owned()),
+        (None, Some((name, value))) => (decode_text(value.as_bytes(), name)?, name.to_owned()),
         (None, None) => {
             let path = first_readable(default_files()?)?;
             (read_file(&path)?, path.display().to_string())
         }
     };
-    let key = API_KEY
-        .find_in(&text)
-        .unwrap_or_else(|| api_key_in(value_in(&text, API_KEY_VARIABLE).unwrap_or(&text)).key);
-    one_word(key)
+    let key = API_KEY.extract(&text).unwrap_or_else(|| {
+        parse_api_key(find_variable(&text, API_KEY_VARIABLE).unwrap_or(&text)).key
+    });
+    validate_header_token(key)
         .ok_or_else(|| CliError::Usage(format!("{source} must contain one API key, alone on a line or as `curfew api-keys create` printed it")))
 }
 
 fn first_readable(files: [PathBuf; 2]) -> Result<PathBuf, CliError> {
     let remedy = format!("set --key-file or {API_KEY_VARIABLE}");
-    if let Some(found) = files.iter().find(|file| File::open(file).is_ok()) {
-        return Ok(found.clone());
+    if let Some(path) = files.iter().find(|file| File::open(file).is_ok()) {
+        return Ok(path.clone());
     }
-    let [own, _] = files;
-    let message = match File::open(&own) {
+    let [node_key_file, _] = files;
+    let message = match File::open(&node_key_file) {
         Err(error) if error.kind() == io::ErrorKind::PermissionDenied => format!(
             "the current user cannot read {}: run the command with sudo, or {remedy}",
-            own.display()
+            node_key_file.display()
         ),
-        _ if !own.parent().is_some_and(Path::exists) => format!(
+        _ if !node_key_file.parent().is_some_and(Path::exists) => format!(
             "there is no API key, and no node has created {} yet: run this command in the directory of a node that has started, or {remedy}",
-            own.display()
+            node_key_file.display()
         ),
         _ => format!(
             "there is no API key: {remedy}. This node has no {}: the file exists only on the first \
              node, until `curfew secret save` moves it. If the root API key is lost, run `curfew \
              api-keys reset-root`",
-            own.display()
+            node_key_file.display()
         ),
     };
     Err(CliError::Usage(message))
@@ -383,41 +394,41 @@ pub(crate) fn read_credential(
 ) -> Result<Option<String>, CliError> {
     let Some(path) = path else { return Ok(None) };
     let text = read_text(console, path)?;
-    let found = one_word(
+    let value = validate_header_token(
         credential
-            .find_in(&text)
-            .unwrap_or_else(|| bare(&text).value),
+            .extract(&text)
+            .unwrap_or_else(|| clean_value(&text).value),
     );
     // JSON without the credential can also be a single word.
-    found.filter(|word| !word.starts_with('{')).map(Some).ok_or_else(|| {
-        let (source, what) = (source_of(path), credential.row);
-        CliError::Usage(format!("{source} must contain one {what}, alone on a line or as `curfew session start` printed it"))
+    value.filter(|word| !word.starts_with('{')).map(Some).ok_or_else(|| {
+        let (source, label) = (describe_source(path), credential.row_label);
+        CliError::Usage(format!("{source} must contain one {label}, alone on a line or as `curfew session start` printed it"))
     })
 }
 
 /// Reads a small text file, or standard input for `-`. Accepts UTF-8 and UTF-16, and removes a
 /// byte-order mark.
 pub(crate) fn read_text(console: &mut Console<'_>, path: &Path) -> Result<String, CliError> {
-    read_marked_text(console, path).map(|(text, _)| text)
+    read_text_detecting_bom(console, path).map(|(text, _)| text)
 }
 
 /// Like [`read_text`], but also returns whether the input had a byte-order mark or was UTF-16.
-pub(crate) fn read_marked_text(
+pub(crate) fn read_text_detecting_bom(
     console: &mut Console<'_>,
     path: &Path,
 ) -> Result<(String, bool), CliError> {
-    let source = source_of(path);
+    let source = describe_source(path);
     let bytes = if path == Path::new(STANDARD_INPUT) {
-        bounded_bytes(&mut *console.input, &source)?
+        read_bounded_bytes(&mut *console.input, &source)?
     } else {
-        bounded_bytes(open(path)?, &source)?
+        read_bounded_bytes(open(path)?, &source)?
     };
-    let text = text_of(&bytes, &source)?;
-    let is_marked = text.as_bytes() != bytes.as_slice();
-    Ok((text, is_marked))
+    let text = decode_text(&bytes, &source)?;
+    let has_bom = text.as_bytes() != bytes.as_slice();
+    Ok((text, has_bom))
 }
 
-fn source_of(path: &Path) -> String {
+fn describe_source(path: &Path) -> String {
     if path == Path::new(STANDARD_INPUT) {
         "standard input".to_owned()
     } else {
@@ -433,13 +444,14 @@ fn open(path: &Path) -> Result<File, CliError> {
     File::open(path).map_err(|error| CliError::Usage(format!("{}: {error}", path.display())))
 }
 
-fn read_bounded(from: impl Read, source: &str) -> Result<String, CliError> {
-    text_of(&bounded_bytes(from, source)?, source)
+fn read_bounded(reader: impl Read, source: &str) -> Result<String, CliError> {
+    decode_text(&read_bounded_bytes(reader, source)?, source)
 }
 
-fn bounded_bytes(from: impl Read, source: &str) -> Result<Vec<u8>, CliError> {
+fn read_bounded_bytes(reader: impl Read, source: &str) -> Result<Vec<u8>, CliError> {
     let mut bytes = Vec::new();
-    from.take(TEXT_MAX_BYTES + 1)
+    reader
+        .take(TEXT_MAX_BYTES + 1)
         .read_to_end(&mut bytes)
         .map_err(|error| CliError::Usage(format!("{source}: {error}")))?;
     if bytes.len() as u64 > TEXT_MAX_BYTES {
@@ -450,56 +462,56 @@ fn bounded_bytes(from: impl Read, source: &str) -> Result<Vec<u8>, CliError> {
     Ok(bytes)
 }
 
-pub(crate) fn text_of(bytes: &[u8], source: &str) -> Result<String, CliError> {
-    decode(bytes).map_err(|why| CliError::Usage(format!("{source} {why}")))
+pub(crate) fn decode_text(bytes: &[u8], source: &str) -> Result<String, CliError> {
+    decode(bytes).map_err(|reason| CliError::Usage(format!("{source} {reason}")))
 }
 
 /// Accepts only visible ASCII without spaces, so that the value is safe in an HTTP header.
-fn one_word(word: String) -> Option<String> {
-    (!word.is_empty() && word.bytes().all(|b| b.is_ascii_graphic())).then_some(word)
+fn validate_header_token(token: String) -> Option<String> {
+    (!token.is_empty() && token.bytes().all(|b| b.is_ascii_graphic())).then_some(token)
 }
 
 /// Locates a credential in a command's JSON or table output. The user may have removed the other
 /// fields.
 #[derive(Clone, Copy)]
 pub(crate) struct CredentialField {
-    member: &'static str,
-    pub(crate) row: &'static str,
+    json_field: &'static str,
+    pub(crate) row_label: &'static str,
 }
 
 pub(crate) const SESSION_TOKEN: CredentialField = CredentialField {
-    member: "session_token",
-    row: "session token",
+    json_field: "session_token",
+    row_label: "session token",
 };
 pub(crate) const SESSION_JWT: CredentialField = CredentialField {
-    member: "session_jwt",
-    row: "JWT",
+    json_field: "session_jwt",
+    row_label: "JWT",
 };
 pub(crate) const API_KEY: CredentialField = CredentialField {
-    member: "key",
-    row: "key",
+    json_field: "key",
+    row_label: "key",
 };
 /// Without `--json`, `curfew cluster invite` prints the invitation alone.
 pub(crate) const INVITATION: CredentialField = CredentialField {
-    member: "code",
-    row: "invitation",
+    json_field: "code",
+    row_label: "invitation",
 };
 
 impl CredentialField {
     /// Extracts the credential from a command's output.
-    pub(crate) fn find_in(self, text: &str) -> Option<String> {
+    pub(crate) fn extract(self, text: &str) -> Option<String> {
         match serde_json::from_str::<Value>(text) {
-            Ok(answer) => answer[self.member].as_str().map(str::to_owned),
+            Ok(json) => json[self.json_field].as_str().map(str::to_owned),
             Err(_) => text
                 .lines()
-                .find_map(|line| self.in_row(line))
+                .find_map(|line| self.parse_row(line))
                 .map(str::to_owned),
         }
     }
 
     /// At least two spaces separate the columns, so `JWT until` does not match the row `JWT`.
-    fn in_row(self, line: &str) -> Option<&str> {
-        line.strip_prefix(self.row)?
+    fn parse_row(self, line: &str) -> Option<&str> {
+        line.strip_prefix(self.row_label)?
             .strip_prefix("  ")
             .map(str::trim)
     }
@@ -523,11 +535,11 @@ mod tests {
     #[test]
     fn key_comes_from_flag_then_environment_then_file() {
         let dir = tempfile::tempdir().unwrap();
-        let (named, default) = (dir.path().join("named"), dir.path().join("root.key"));
-        std::fs::write(&named, "from-flag\n").unwrap();
+        let (explicit, default) = (dir.path().join("named"), dir.path().join("root.key"));
+        std::fs::write(&explicit, "from-flag\n").unwrap();
         let key = |key_file: Option<&Path>, variable: Option<&str>| {
             let variable = variable.map(|value| (API_KEY_VARIABLE, OsString::from(value)));
-            api_key_with(key_file, variable, || {
+            resolve_api_key(key_file, variable, || {
                 Ok([dir.path().join("missing"), default.clone()])
             })
         };
@@ -544,21 +556,21 @@ mod tests {
             "from-environment"
         );
         assert_eq!(
-            key(Some(&named), Some("from-environment")).unwrap(),
+            key(Some(&explicit), Some("from-environment")).unwrap(),
             "from-flag"
         );
         std::fs::write(
-            &named,
+            &explicit,
             "CURFEW_URL=http://a\r\nexport CURFEW_API_KEY='cfk_1'\r\n",
         )
         .unwrap();
-        assert_eq!(key(Some(&named), None).unwrap(), "cfk_1");
-        std::fs::write(&named, "two words").unwrap();
-        assert!(key(Some(&named), None).is_err());
+        assert_eq!(key(Some(&explicit), None).unwrap(), "cfk_1");
+        std::fs::write(&explicit, "two words").unwrap();
+        assert!(key(Some(&explicit), None).is_err());
     }
 
     #[test]
-    fn credential_is_read_however_it_was_saved() {
+    fn reads_credential_with_bom_quotes_or_utf16() {
         let dir = tempfile::tempdir().unwrap();
         let file = dir.path().join("file");
         let read = |bytes: &[u8]| {
@@ -575,7 +587,7 @@ mod tests {
                 .map_err(|error| error.to_string());
             (
                 credential,
-                Sources::default()
+                TargetResolver::default()
                     .api_key(Some(&file))
                     .map_err(|error| error.to_string()),
             )
@@ -605,7 +617,7 @@ mod tests {
     }
 
     #[test]
-    fn only_plain_http_addresses_are_accepted() {
+    fn accepts_only_http_and_https_base_urls() {
         assert_eq!(target().first_api().unwrap().url, "http://127.0.0.1:7410");
         assert_eq!(target().admin().unwrap().url, "http://[::1]:7401");
         assert_eq!(
@@ -614,7 +626,7 @@ mod tests {
                 .url,
             "https://x"
         );
-        for wrong in [
+        for invalid in [
             "https://",
             "127.0.0.1:7400",
             "http://",
@@ -623,8 +635,8 @@ mod tests {
             "ftp://x",
         ] {
             assert!(
-                ListenerUrl::new(wrong, "--url", &ServerTrust::default()).is_err(),
-                "{wrong}"
+                ListenerUrl::new(invalid, "--url", &ServerTrust::default()).is_err(),
+                "{invalid}"
             );
         }
     }

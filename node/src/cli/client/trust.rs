@@ -1,8 +1,8 @@
 //! Determines which server certificates the client trusts.
 
-use super::own_certificate::only_certificate;
+use super::pinned_certificate::pinned_client_config;
 use crate::cli::error::CliError;
-use curfew_server::config::{certificates_in, read_public_file};
+use curfew_server::config::{decode_certificate_pem, read_public_file};
 use curfew_verifier::ca_certificates;
 use reqwest::ClientBuilder;
 use std::path::Path;
@@ -14,36 +14,36 @@ pub(crate) enum ServerTrust {
     #[default]
     System,
     /// Trusts the CAs in this PEM bundle.
-    Cas(Arc<str>),
+    CaBundle(Arc<str>),
     /// Trusts only the first certificate in this PEM text, regardless of hostname.
-    Only(Arc<str>),
+    Pinned(Arc<str>),
 }
 
 impl ServerTrust {
     /// Loads a CA file, or falls back to the system's CAs. `name` is the flag or variable to
     /// mention in errors.
-    pub(crate) fn in_cas(name: &str, file: Option<&Path>) -> Result<Self, CliError> {
+    pub(crate) fn from_ca_file(name: &str, file: Option<&Path>) -> Result<Self, CliError> {
         file.map_or_else(
             || Ok(Self::System),
             |file| {
-                pem_in(file)
-                    .map(Self::Cas)
-                    .map_err(|why| CliError::Usage(format!("{name} {why}")))
+                read_pem(file)
+                    .map(Self::CaBundle)
+                    .map_err(|reason| CliError::Usage(format!("{name} {reason}")))
             },
         )
     }
 
     /// Loads the local node's copy of the cluster's CA certificate.
-    pub(crate) fn in_own_ca(file: &Path) -> Result<Self, CliError> {
+    pub(crate) fn from_cluster_ca(file: &Path) -> Result<Self, CliError> {
         if matches!(file.try_exists(), Ok(false)) {
             return Err(CliError::NotSent(format!(
                 "the node has no certificate yet: it writes {} once it is in a cluster that has a leader and a CA. Check its log to see what it is waiting for",
                 file.display()
             )));
         }
-        pem_in(file).map(Self::Cas).map_err(|why| {
+        read_pem(file).map(Self::CaBundle).map_err(|reason| {
             CliError::Usage(format!(
-                "{why}; run the command with sudo, or set --ca-file"
+                "{reason}; run the command with sudo, or set --ca-file"
             ))
         })
     }
@@ -52,12 +52,12 @@ impl ServerTrust {
     ///
     /// # Errors
     /// If the file cannot be read.
-    pub(crate) fn in_certificate(file: &Path) -> Result<Self, String> {
-        pem_in(file).map(Self::Only)
+    pub(crate) fn pin_certificate(file: &Path) -> Result<Self, String> {
+        read_pem(file).map(Self::Pinned)
     }
 
     pub(crate) fn ca_pem(&self) -> Option<&str> {
-        if let Self::Cas(pem) = self {
+        if let Self::CaBundle(pem) = self {
             Some(pem)
         } else {
             None
@@ -70,16 +70,16 @@ impl ServerTrust {
             Self::System if url.starts_with("https:") => client,
             // Do not read the CAs of the operating system: a container may have none.
             Self::System => client.tls_certs_only([]),
-            Self::Cas(pem) => {
+            Self::CaBundle(pem) => {
                 client.tls_certs_only(ca_certificates(pem.as_bytes()).unwrap_or_default())
             }
-            Self::Only(pem) => client.tls_backend_preconfigured(only_certificate(pem)),
+            Self::Pinned(pem) => client.tls_backend_preconfigured(pinned_client_config(pem)),
         }
     }
 }
 
-fn pem_in(file: &Path) -> Result<Arc<str>, String> {
-    let text = read_public_file(file).and_then(|bytes| certificates_in(&bytes));
+fn read_pem(file: &Path) -> Result<Arc<str>, String> {
+    let text = read_public_file(file).and_then(|bytes| decode_certificate_pem(&bytes));
     text.map(Arc::from)
-        .map_err(|why| format!("{} {why}", file.display()))
+        .map_err(|reason| format!("{} {reason}", file.display()))
 }

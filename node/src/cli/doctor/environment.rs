@@ -1,12 +1,12 @@
 //! Reads an application's settings from its environment or from a file of `NAME=VALUE` lines.
 
-use super::super::import::address::{Endpoint, Login, RedisAddress, SENTINEL_PORT};
+use super::super::import::address::{Endpoint, RedisAddress, RedisCredentials, SENTINEL_PORT};
 use super::probe::{ProbeTarget, RedisTarget};
 use crate::cli::client::target::{ListenerUrl, read_file};
 use crate::cli::client::trust::ServerTrust;
-use crate::cli::terminal::environment::value_in;
+use crate::cli::terminal::env_file::find_variable;
 use curfew_crypto::tokens::API_KEY_PREFIX;
-use curfew_server::config::api_key_in;
+use curfew_server::config::parse_api_key;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
@@ -38,11 +38,11 @@ const ADDRESSES_MAX: usize = 32;
 pub(super) struct Variables {
     values: BTreeMap<&'static str, String>,
     /// The first process variable whose value ends with a carriage return.
-    with_return: Option<&'static str>,
+    crlf_variable: Option<&'static str>,
 }
 
 /// An error message. It never includes an address, which could contain a password.
-pub(super) type WrongSetting = String;
+pub(super) type SettingError = String;
 
 /// An application's connection settings.
 pub(super) struct ApplicationEnvironment {
@@ -50,14 +50,14 @@ pub(super) struct ApplicationEnvironment {
     key: Option<String>,
     pub(super) audience: Option<String>,
     pub(super) issuer: Option<String>,
-    pub(super) redis: Option<RedisAccess>,
+    pub(super) redis: Option<RedisSettings>,
 }
 
-pub(super) struct RedisAccess {
+pub(super) struct RedisSettings {
     server: Option<Endpoint>,
     pub(super) sentinels: Vec<Endpoint>,
     master_name: Option<String>,
-    login: Login,
+    login: RedisCredentials,
     /// `None` without TLS.
     trust: Option<ServerTrust>,
 }
@@ -68,11 +68,11 @@ impl Variables {
             let value = std::env::var_os(name)?;
             Some((name, value.to_string_lossy().trim().to_owned()))
         });
-        let has_return = |name: &&str| {
-            std::env::var_os(name).is_some_and(|it| it.to_string_lossy().ends_with('\r'))
+        let ends_with_cr = |name: &&str| {
+            std::env::var_os(name).is_some_and(|value| value.to_string_lossy().ends_with('\r'))
         };
         Self {
-            with_return: NAMES.into_iter().find(has_return),
+            crlf_variable: NAMES.into_iter().find(ends_with_cr),
             ..Self::without_empty(values.collect())
         }
     }
@@ -81,11 +81,11 @@ impl Variables {
     pub(super) fn from_file(text: &str) -> Self {
         let values = NAMES
             .into_iter()
-            .filter_map(|name| Some((name, value_in(text, name)?.to_owned())));
+            .filter_map(|name| Some((name, find_variable(text, name)?.to_owned())));
         Self::without_empty(values.collect())
     }
 
-    pub(super) fn name_a_server(&self) -> bool {
+    pub(super) fn has_server_address(&self) -> bool {
         [URL, REDIS_URL, SENTINELS]
             .iter()
             .any(|name| self.values.contains_key(name))
@@ -95,7 +95,7 @@ impl Variables {
         values.retain(|_, value| !value.is_empty());
         Self {
             values,
-            with_return: None,
+            crlf_variable: None,
         }
     }
 
@@ -104,14 +104,14 @@ impl Variables {
     }
 
     /// Parses a list separated by commas or spaces.
-    fn list<T>(
+    fn parse_list<T>(
         &self,
         name: &str,
         example: &str,
-        read: impl Fn(&str) -> Option<T>,
-    ) -> Result<Vec<T>, WrongSetting> {
+        parse: impl Fn(&str) -> Option<T>,
+    ) -> Result<Vec<T>, SettingError> {
         let items = self.get(name).unwrap_or_default().split([',', ' ']);
-        let items: Option<Vec<T>> = items.filter(|it| !it.is_empty()).map(read).collect();
+        let items: Option<Vec<T>> = items.filter(|item| !item.is_empty()).map(parse).collect();
         items
             .filter(|items| {
                 items.len() <= ADDRESSES_MAX && (!items.is_empty() || self.get(name).is_none())
@@ -122,14 +122,14 @@ impl Variables {
     }
 
     /// Rejects an API key in the wrong variable, where it would be printed or sent in a DNS lookup.
-    fn must_keep_the_key_apart(&self) -> Result<(), WrongSetting> {
+    fn reject_misplaced_key(&self) -> Result<(), SettingError> {
         let key = self.get(API_KEY);
         for (name, value) in self.values.iter().filter(|(name, _)| **name != API_KEY) {
-            let open = match *name {
+            let visible_part = match *name {
                 REDIS_URL => value.rsplit('@').next().unwrap_or_default(),
                 _ => value,
             };
-            if open.contains(API_KEY_PREFIX) || key == Some(open) {
+            if visible_part.contains(API_KEY_PREFIX) || key == Some(visible_part) {
                 return Err(format!(
                     "{name} contains an API key, which does not belong there"
                 ));
@@ -138,19 +138,19 @@ impl Variables {
         Ok(())
     }
 
-    fn key(&self) -> Result<Option<String>, WrongSetting> {
+    fn key(&self) -> Result<Option<String>, SettingError> {
         let (name, text) = match (self.get(API_KEY), self.get(KEY_FILE)) {
             (Some(key), _) => (API_KEY, key.to_owned()),
             (None, Some(file)) => {
                 let text = read_file(Path::new(file));
                 (
                     KEY_FILE,
-                    text.map_err(|why| format!("{KEY_FILE} cannot be read: {why}"))?,
+                    text.map_err(|error| format!("{KEY_FILE} cannot be read: {error}"))?,
                 )
             }
             (None, None) => return Ok(None),
         };
-        let key = api_key_in(&text).key;
+        let key = parse_api_key(&text).key;
         if key.is_empty() || !key.bytes().all(|byte| byte.is_ascii_graphic()) {
             return Err(format!("{name} does not contain exactly one API key"));
         }
@@ -159,28 +159,28 @@ impl Variables {
 }
 
 impl ApplicationEnvironment {
-    pub(super) fn read(variables: &Variables) -> Result<Self, WrongSetting> {
-        if !variables.name_a_server() {
+    pub(super) fn read(variables: &Variables) -> Result<Self, SettingError> {
+        if !variables.has_server_address() {
             return Err(format!("None of {URL}, {REDIS_URL} and {SENTINELS} is set"));
         }
-        if let Some(name) = variables.with_return {
+        if let Some(name) = variables.crlf_variable {
             return Err(format!(
                 "The value of {name} ends with a carriage return: its file must use LF line endings, not CRLF"
             ));
         }
-        variables.must_keep_the_key_apart()?;
-        let trust = ServerTrust::in_cas(CA_FILE, variables.get(CA_FILE).map(Path::new));
-        let trust = trust.map_err(|why| why.to_string())?;
-        let urls = variables.list(URL, "https://10.0.0.1:7400", |url| {
+        variables.reject_misplaced_key()?;
+        let trust = ServerTrust::from_ca_file(CA_FILE, variables.get(CA_FILE).map(Path::new));
+        let trust = trust.map_err(|error| error.to_string())?;
+        let urls = variables.parse_list(URL, "https://10.0.0.1:7400", |url| {
             ListenerUrl::new(url, URL, &trust).ok()
         })?;
         let key = variables.key()?;
         if key.is_none() && variables.get(REDIS_URL).is_none() {
             return Err(format!("Neither {API_KEY} nor {KEY_FILE} is set"));
         }
-        let has_https = urls.iter().any(|it| it.url.starts_with("https:"));
+        let has_https = urls.iter().any(|server| server.url.starts_with("https:"));
         Ok(Self {
-            redis: RedisAccess::read(variables, key.as_ref(), has_https, trust)?,
+            redis: RedisSettings::read(variables, key.as_ref(), has_https, trust)?,
             urls,
             key,
             audience: variables.get(AUDIENCE).map(str::to_owned),
@@ -189,45 +189,55 @@ impl ApplicationEnvironment {
     }
 
     /// Returns configuration errors that don't prevent probing.
-    pub(super) fn mistakes(&self) -> Vec<WrongSetting> {
-        let mut mistakes = Vec::new();
-        match (&self.key, self.password_if_key()) {
+    pub(super) fn setting_errors(&self) -> Vec<SettingError> {
+        let mut errors = Vec::new();
+        match (&self.key, self.redis_api_key()) {
             (None, _) if !self.urls.is_empty() => {
-                mistakes.push(format!(
+                errors.push(format!(
                     "{URL} is set, but neither {API_KEY} nor {KEY_FILE} is"
                 ));
             }
             (Some(key), Some(password)) if *key != password => {
-                mistakes.push(format!(
+                errors.push(format!(
                     "{REDIS_URL} contains a different API key from {API_KEY}"
                 ));
             }
             _ => {}
         }
-        let lacks_name = |it: &RedisAccess| !it.sentinels.is_empty() && it.master_name.is_none();
+        let lacks_name =
+            |redis: &RedisSettings| !redis.sentinels.is_empty() && redis.master_name.is_none();
         if self.redis.as_ref().is_some_and(lacks_name) {
-            mistakes.push(format!("{SENTINELS} is set, but {SENTINEL_NAME} is not"));
+            errors.push(format!("{SENTINELS} is set, but {SENTINEL_NAME} is not"));
         }
-        mistakes
+        errors
     }
 
     /// Whether a Redis-only application uses Sentinels but has its API key only in `REDIS_URL`.
     pub(super) fn has_sentinels_without_key(&self) -> bool {
-        let has_both = |it: &RedisAccess| it.server.is_some() && !it.sentinels.is_empty();
+        let has_both =
+            |redis: &RedisSettings| redis.server.is_some() && !redis.sentinels.is_empty();
         self.key.is_none() && self.urls.is_empty() && self.redis.as_ref().is_some_and(has_both)
     }
 
-    pub(super) fn targets(&self) -> Vec<ProbeTarget> {
-        let key = || self.key.clone().or_else(|| self.password_if_key());
+    pub(super) fn probe_targets(&self) -> Vec<ProbeTarget> {
+        let key = || self.key.clone().or_else(|| self.redis_api_key());
         let mut targets: Vec<_> = self
             .urls
             .iter()
-            .map(|it| ProbeTarget::Http(it.clone(), key()))
+            .map(|server| ProbeTarget::Http(server.clone(), key()))
             .collect();
         if let Some(redis) = &self.redis {
-            targets.extend(redis.server.clone().map(|it| redis.server_at(it)));
-            let sentinel = |it: &Endpoint| {
-                ProbeTarget::Sentinel(redis.at(it.clone()), redis.master_name.clone())
+            targets.extend(
+                redis
+                    .server
+                    .clone()
+                    .map(|endpoint| redis.probe_target(endpoint)),
+            );
+            let sentinel = |endpoint: &Endpoint| {
+                ProbeTarget::Sentinel(
+                    redis.redis_target(endpoint.clone()),
+                    redis.master_name.clone(),
+                )
             };
             targets.extend(redis.sentinels.iter().map(sentinel));
         }
@@ -236,66 +246,72 @@ impl ApplicationEnvironment {
 
     /// Returns targets for the masters that the Sentinels reported, excluding the configured
     /// server.
-    pub(super) fn masters(&self, named: BTreeSet<Endpoint>) -> Vec<ProbeTarget> {
+    pub(super) fn master_targets(&self, masters: BTreeSet<Endpoint>) -> Vec<ProbeTarget> {
         let Some(redis) = &self.redis else {
             return Vec::new();
         };
-        let others = named
+        let others = masters
             .into_iter()
-            .filter(|it| Some(it) != redis.server.as_ref());
-        others.map(|it| redis.server_at(it)).collect()
+            .filter(|endpoint| Some(endpoint) != redis.server.as_ref());
+        others
+            .map(|endpoint| redis.probe_target(endpoint))
+            .collect()
     }
 
     /// Whether the Redis password is the API key that the HTTP probes use.
-    pub(super) fn has_one_key(&self) -> bool {
+    pub(super) fn redis_uses_same_key(&self) -> bool {
         let password = self
             .redis
             .as_ref()
-            .and_then(|it| it.login.password.as_ref());
+            .and_then(|redis| redis.login.password.as_ref());
         password.is_some() && (self.key.is_none() || password == self.key.as_ref())
     }
 
     pub(super) fn secrets(&self) -> Vec<String> {
-        let password = self.redis.as_ref().and_then(|it| it.login.password.clone());
+        let password = self
+            .redis
+            .as_ref()
+            .and_then(|redis| redis.login.password.clone());
         self.key.clone().into_iter().chain(password).collect()
     }
 
     /// Returns the Redis password only if it is an API key, so that another server's password is
     /// never sent to the cluster.
-    fn password_if_key(&self) -> Option<String> {
+    fn redis_api_key(&self) -> Option<String> {
         let password = self.redis.as_ref()?.login.password.clone();
-        password.filter(|it| it.starts_with(API_KEY_PREFIX))
+        password.filter(|password| password.starts_with(API_KEY_PREFIX))
     }
 }
 
-impl RedisAccess {
+impl RedisSettings {
     /// Without `REDIS_URL`, the password and TLS settings are taken from the HTTP settings.
     fn read(
         variables: &Variables,
         key: Option<&String>,
         has_https: bool,
         trust: ServerTrust,
-    ) -> Result<Option<Self>, WrongSetting> {
-        let mut access = Self {
+    ) -> Result<Option<Self>, SettingError> {
+        let mut settings = Self {
             server: None,
-            sentinels: variables.list(SENTINELS, "10.0.0.1:26379", |it| {
-                Endpoint::in_url(it, SENTINEL_PORT).filter(|_| !it.contains(['/', '@']))
+            sentinels: variables.parse_list(SENTINELS, "10.0.0.1:26379", |address| {
+                Endpoint::parse(address, SENTINEL_PORT).filter(|_| !address.contains(['/', '@']))
             })?,
             master_name: variables.get(SENTINEL_NAME).map(str::to_owned),
-            login: Login {
+            login: RedisCredentials {
                 user: None,
                 password: key.cloned(),
             },
             trust: (has_https || variables.get(CA_FILE).is_some()).then(|| trust.clone()),
         };
         let Some(url) = variables.get(REDIS_URL) else {
-            return Ok(Some(access).filter(|it| !it.sentinels.is_empty()));
+            return Ok(Some(settings).filter(|redis| !redis.sentinels.is_empty()));
         };
         let mut address = RedisAddress::parse(url)
             .ok()
-            .filter(|it| it.endpoints.len() <= ADDRESSES_MAX)
-            .filter(|it| {
-                !it.login
+            .filter(|address| address.endpoints.len() <= ADDRESSES_MAX)
+            .filter(|address| {
+                !address
+                    .login
                     .user
                     .as_ref()
                     .is_some_and(|user| user.starts_with(API_KEY_PREFIX))
@@ -304,22 +320,24 @@ impl RedisAccess {
                 format!("{REDIS_URL} is not an address such as rediss://:API_KEY@10.0.0.1:6379")
             })?;
         match address.master_name {
-            Some(name) => (access.master_name, access.sentinels) = (Some(name), address.endpoints),
-            None => access.server = address.endpoints.pop(),
+            Some(name) => {
+                (settings.master_name, settings.sentinels) = (Some(name), address.endpoints)
+            }
+            None => settings.server = address.endpoints.pop(),
         }
-        access.login = address.login;
-        access.trust = address.has_tls.then_some(trust);
-        Ok(Some(access))
+        settings.login = address.login;
+        settings.trust = address.has_tls.then_some(trust);
+        Ok(Some(settings))
     }
 
-    fn at(&self, endpoint: Endpoint) -> RedisTarget {
+    fn redis_target(&self, endpoint: Endpoint) -> RedisTarget {
         RedisTarget {
             endpoint,
             trust: self.trust.clone(),
         }
     }
 
-    fn server_at(&self, endpoint: Endpoint) -> ProbeTarget {
-        ProbeTarget::Redis(self.at(endpoint), Some(self.login.clone()))
+    fn probe_target(&self, endpoint: Endpoint) -> ProbeTarget {
+        ProbeTarget::Redis(self.redis_target(endpoint), Some(self.login.clone()))
     }
 }

@@ -1,7 +1,7 @@
 //! Checks that the JWT issuer's URL leads to a running server. The issuer is replicated state, so
 //! it keeps pointing to the old machine after a restore at a new address.
 
-use super::probe::{self, Probe, ProbeFault, Protocol};
+use super::probe::{self, ProbeError, ProbeResult, Protocol};
 use crate::cli::client::target::ListenerUrl;
 use crate::cli::client::trust::ServerTrust;
 use curfew_consensus::raft::is_loopback;
@@ -10,27 +10,36 @@ use curfew_server::config::Config;
 
 /// Reads the issuer from the node's response. Unauthenticated responses omit it, so this falls back
 /// to the public metadata of a working `api` listener.
-pub(super) fn find(asked: &Probe, probes: &[Probe], trust: &ServerTrust) -> Option<String> {
-    if let Some(key) = &asked.checkup.as_ref()?.checkup.key {
+pub(super) fn find(
+    node_probe: &ProbeResult,
+    probes: &[ProbeResult],
+    trust: &ServerTrust,
+) -> Option<String> {
+    if let Some(key) = &node_probe.checkup.as_ref()?.checkup.key {
         return key.issuer.clone();
     }
-    let is_working = |probe: &&Probe| probe.protocol == Protocol::Http && probe.fault.is_none();
+    let is_working =
+        |probe: &&ProbeResult| probe.protocol == Protocol::Http && probe.error.is_none();
     let api = probes.iter().find(is_working)?;
-    probe::issuer(ListenerUrl::new(&api.address, "api.advertise", trust).ok()?)
+    probe::fetch_issuer(ListenerUrl::new(&api.address, "api.advertise", trust).ok()?)
 }
 
-pub(super) fn check(issuer: &str, asked: &Probe, trust: &ServerTrust) -> Option<Finding> {
-    let Some(issuer) = to_probe(issuer, asked) else {
-        return at_member(issuer, asked);
+pub(super) fn check(
+    issuer: &str,
+    node_probe: &ProbeResult,
+    trust: &ServerTrust,
+) -> Option<Finding> {
+    let Some(issuer) = issuer_to_probe(issuer, node_probe) else {
+        return check_single_node_issuer(issuer, node_probe);
     };
     let server = ListenerUrl::new(issuer, "the issuer", trust).ok()?;
     // Any other result shows that a server is running, such as a proxy with its own certificate.
-    let Err(ProbeFault::Unreachable(why)) = probe::public_keys(&server) else {
+    let Err(ProbeError::Unreachable(reason)) = probe::fetch_public_keys(&server) else {
         return None;
     };
     let finding = Check::AddressFails
-        .found(
-            format!("The JWT issuer {issuer} cannot be reached: {why}"),
+        .finding(
+            format!("The JWT issuer {issuer} cannot be reached: {reason}"),
             "Services that fetch the public keys from the issuer cannot verify JWTs, and identity providers cannot deliver logouts to it.",
         )
         .step("If this is a DNS name or a load balancer, point it to the current nodes, and check that this machine can reach it.")
@@ -40,8 +49,8 @@ pub(super) fn check(issuer: &str, asked: &Probe, trust: &ServerTrust) -> Option<
 
 /// Points out an issuer that is one node's address. The nodes raise `issuer_at_one_node` only after a
 /// service has come to depend on it.
-fn at_member(issuer: &str, asked: &Probe) -> Option<Finding> {
-    let checkup = &asked.checkup.as_ref()?.checkup;
+fn check_single_node_issuer(issuer: &str, node_probe: &ProbeResult) -> Option<Finding> {
+    let checkup = &node_probe.checkup.as_ref()?.checkup;
     let address = host_and_port(issuer)?;
     let mut matching = checkup
         .nodes
@@ -54,23 +63,23 @@ fn at_member(issuer: &str, asked: &Probe) -> Option<Finding> {
         .any(|finding| finding.name == Check::IssuerAtOneNode.name());
     (checkup.nodes.len() > 1 && matching.next().is_none() && !is_reported).then(|| {
         let title = format!("The JWT issuer is node {id}'s address. Curfew's verifiers don't depend on it, but plain JWT libraries would need a load balancer");
-        Check::JwtsFit.found(title, "")
+        Check::JwtsFit.finding(title, "")
     })
 }
 
 /// Returns the issuer if a probe from this machine would be meaningful. Other findings cover the
 /// members' addresses, and the default issuer is a placeholder that ignores the `api` port.
-pub(super) fn to_probe<'a>(issuer: &'a str, asked: &Probe) -> Option<&'a str> {
-    let checkup = &asked.checkup.as_ref()?.checkup;
+pub(super) fn issuer_to_probe<'a>(issuer: &'a str, node_probe: &ProbeResult) -> Option<&'a str> {
+    let checkup = &node_probe.checkup.as_ref()?.checkup;
     let (address, nodes) = (host_and_port(issuer)?, &checkup.nodes);
     let is_member = nodes
         .iter()
         .any(|node| node.api.eq_ignore_ascii_case(&address));
-    let is_local_cluster = is_loopback(&host_and_port(&asked.address)?)
+    let is_local_cluster = is_loopback(&host_and_port(&node_probe.address)?)
         && nodes
             .iter()
             .all(|node| node.is_on_same_machine && is_loopback(&node.api));
-    let is_default = issuer == Config::default().issuer_at_init();
+    let is_default = issuer == Config::default().initial_issuer();
     (!is_member && !is_default && (is_local_cluster || !is_loopback(&address))).then_some(issuer)
 }
 

@@ -1,10 +1,10 @@
 use super::super::import::address::Endpoint;
 use super::environment::{ApplicationEnvironment, Variables};
-use super::probe::{Probe, ProbeFault, ProbeTarget, Protocol, TimedCheckup};
-use super::{diagnose, issuer, of_application, without_secrets};
+use super::probe::{ProbeError, ProbeResult, ProbeTarget, Protocol, TimedCheckup};
+use super::{check_application, diagnose, issuer, redact_secrets};
 use curfew_http::types::{Check, Checkup, Finding, KeyFacts, Level, NodeListeners};
-use curfew_model::as_text::AsText;
 use curfew_model::domain::{ClusterId, Timestamp};
+use curfew_model::serde_string::AsText;
 use curfew_verifier::TlsFault;
 
 const NOW: u64 = 1_767_261_600_000;
@@ -12,16 +12,16 @@ const SETTINGS: &str = "CURFEW_URL=https://n1:7400,https://n2:7400\nCURFEW_API_K
 const REDIS: &str = "REDIS_URL=rediss://:cfk_hush-hush@n1:6379\n";
 const SENTINEL: &str = "REDIS_SENTINELS=n1\nREDIS_SENTINEL_NAME=curfew\n";
 
-fn read(text: &str) -> ApplicationEnvironment {
+fn parse_settings(text: &str) -> ApplicationEnvironment {
     ApplicationEnvironment::read(&Variables::from_file(text)).unwrap()
 }
 
-fn texts(all: &[&str]) -> Vec<String> {
-    all.iter().map(|it| (*it).to_owned()).collect()
+fn strings(items: &[&str]) -> Vec<String> {
+    items.iter().map(|item| (*item).to_owned()).collect()
 }
 
 /// Builds a successful probe of a node in a two-node cluster.
-fn answer(id: u64) -> Probe {
+fn healthy_probe(id: u64) -> ProbeResult {
     let node = |id| NodeListeners {
         node_id: id,
         api: format!("n{id}:7400"),
@@ -32,7 +32,7 @@ fn answer(id: u64) -> Probe {
     };
     let key = KeyFacts {
         name: "shop".to_owned(),
-        scopes: texts(&["sessions:read"]),
+        scopes: strings(&["sessions:read"]),
         lacks: Vec::new(),
         expires_at: None,
         audience: Some("shop".to_owned()),
@@ -46,54 +46,65 @@ fn answer(id: u64) -> Probe {
         nodes: vec![node(1), node(2)],
         key: Some(key),
     };
-    let (sent, received) = (Timestamp(NOW - 9_000), Timestamp(NOW + 9_000));
-    Probe {
+    let (sent_at, received_at) = (Timestamp(NOW - 9_000), Timestamp(NOW + 9_000));
+    ProbeResult {
         checkup: Some(TimedCheckup {
             checkup,
-            sent,
-            received,
+            sent_at,
+            received_at,
         }),
-        ..Probe::new(Protocol::Http, format!("https://n{id}:7400"))
+        ..ProbeResult::new(Protocol::Http, format!("https://n{id}:7400"))
     }
 }
 
-fn failed(address: &str, fault: ProbeFault) -> Probe {
-    Probe {
-        fault: Some(fault),
-        ..Probe::new(Protocol::Http, address.to_owned())
+fn failed_probe(address: &str, error: ProbeError) -> ProbeResult {
+    ProbeResult {
+        error: Some(error),
+        ..ProbeResult::new(Protocol::Http, address.to_owned())
     }
 }
 
-fn silent(address: &str) -> Probe {
-    failed(address, ProbeFault::Unreachable(String::new()))
+fn unreachable_probe(address: &str) -> ProbeResult {
+    failed_probe(address, ProbeError::Unreachable(String::new()))
 }
 
 /// Returns the names of the warnings and failures, asserting that each has a remedy.
-fn troubles(found: Vec<Finding>) -> Vec<String> {
-    let troubles = found.into_iter().filter(|it| it.level != Level::Ok);
-    troubles
-        .inspect(|it| assert!(!it.remedy.is_empty(), "{it:?}"))
-        .map(|it| it.name)
+fn problem_names(findings: Vec<Finding>) -> Vec<String> {
+    let problems = findings
+        .into_iter()
+        .filter(|finding| finding.level != Level::Ok);
+    problems
+        .inspect(|finding| assert!(!finding.remedy.is_empty(), "{finding:?}"))
+        .map(|finding| finding.name)
         .collect()
 }
 
-fn troubles_with(more: &str, probes: &[Probe]) -> Vec<String> {
-    troubles(diagnose::application(
-        &read(&format!("{SETTINGS}{more}")),
+fn problems_for_probes(extra_settings: &str, probes: &[ProbeResult]) -> Vec<String> {
+    problem_names(diagnose::application_findings(
+        &parse_settings(&format!("{SETTINGS}{extra_settings}")),
         probes,
     ))
 }
 
-fn troubles_after(more: &str, change: impl FnOnce(&mut TimedCheckup)) -> Vec<String> {
-    let mut first = answer(1);
-    change(first.checkup.as_mut().unwrap());
-    troubles_with(more, &[first, answer(2)])
+fn problems_for_checkup(
+    extra_settings: &str,
+    modify: impl FnOnce(&mut TimedCheckup),
+) -> Vec<String> {
+    let mut first = healthy_probe(1);
+    modify(first.checkup.as_mut().unwrap());
+    problems_for_probes(extra_settings, &[first, healthy_probe(2)])
 }
 
 #[test]
-fn good_settings_get_only_ok_lines() {
-    let found = diagnose::application(&read(SETTINGS), &[answer(1), answer(2)]);
-    let names: Vec<_> = found.iter().map(|it| it.name.as_str()).collect();
+fn valid_settings_produce_only_ok_findings() {
+    let findings = diagnose::application_findings(
+        &parse_settings(SETTINGS),
+        &[healthy_probe(1), healthy_probe(2)],
+    );
+    let names: Vec<_> = findings
+        .iter()
+        .map(|finding| finding.name.as_str())
+        .collect();
     let expected = [
         "address_works",
         "address_works",
@@ -106,54 +117,63 @@ fn good_settings_get_only_ok_lines() {
 }
 
 #[test]
-fn each_fault_has_its_finding() {
-    let text = String::new;
-    for (fault, name) in [
-        (ProbeFault::Unreachable(text()), "address_fails"),
-        (ProbeFault::NotReady(text()), "address_fails"),
-        (ProbeFault::NeedsTls, "scheme_wrong"),
-        (ProbeFault::Tls(TlsFault::PlainHttp), "scheme_wrong"),
+fn each_probe_error_maps_to_a_finding() {
+    let empty = String::new;
+    for (error, name) in [
+        (ProbeError::Unreachable(empty()), "address_fails"),
+        (ProbeError::NotReady(empty()), "address_fails"),
+        (ProbeError::NeedsTls, "scheme_wrong"),
+        (ProbeError::Tls(TlsFault::PlainHttp), "scheme_wrong"),
         (
-            ProbeFault::Tls(TlsFault::UnknownCa),
+            ProbeError::Tls(TlsFault::UnknownCa),
             "certificate_untrusted",
         ),
         (
-            ProbeFault::Tls(TlsFault::CaAsServer),
+            ProbeError::Tls(TlsFault::CaAsServer),
             "certificate_untrusted",
         ),
         (
-            ProbeFault::Tls(TlsFault::OtherName {
-                asked: text(),
+            ProbeError::Tls(TlsFault::OtherName {
+                asked: empty(),
                 names: Vec::new(),
             }),
             "certificate_name_wrong",
         ),
         (
-            ProbeFault::Tls(TlsFault::Expired { at: text() }),
+            ProbeError::Tls(TlsFault::Expired { at: empty() }),
             "certificate_expired",
         ),
         (
-            ProbeFault::Tls(TlsFault::NotYetValid { from: text() }),
+            ProbeError::Tls(TlsFault::NotYetValid { from: empty() }),
             "certificate_not_yet_valid",
         ),
-        (ProbeFault::NotCurfew, "not_curfew"),
-        (ProbeFault::AdminListener, "not_curfew"),
-        (ProbeFault::OtherMasters(Vec::new()), "setting_wrong"),
-        (ProbeFault::KeyRefused(text()), "key_refused"),
-        (ProbeFault::KeyUnfit(text()), "key_unfit"),
+        (ProbeError::NotCurfew, "not_curfew"),
+        (ProbeError::AdminListener, "not_curfew"),
+        (ProbeError::MasterNameMismatch(Vec::new()), "setting_wrong"),
+        (ProbeError::KeyRejected(empty()), "key_refused"),
+        (ProbeError::MissingScope(empty()), "key_unfit"),
     ] {
         assert_eq!(
-            troubles_with("", &[answer(1), failed("https://n2:7400", fault)]),
+            problems_for_probes(
+                "",
+                &[healthy_probe(1), failed_probe("https://n2:7400", error)]
+            ),
             [name]
         );
     }
 }
 
 #[test]
-fn protocol_that_works_nowhere_is_a_failure() {
-    let found = troubles_with("", &[silent("https://n1:7400"), silent("https://n2:7400")]);
+fn fails_when_no_address_is_reachable() {
+    let findings = problems_for_probes(
+        "",
+        &[
+            unreachable_probe("https://n1:7400"),
+            unreachable_probe("https://n2:7400"),
+        ],
+    );
     assert_eq!(
-        found,
+        findings,
         [
             "address_fails",
             "address_fails",
@@ -162,35 +182,39 @@ fn protocol_that_works_nowhere_is_a_failure() {
         ]
     );
     assert_eq!(
-        troubles(diagnose::node(&silent("http://n1:7401"), &[], false)),
+        problem_names(diagnose::node_findings(
+            &unreachable_probe("http://n1:7401"),
+            &[],
+            false
+        )),
         ["no_address_works"]
     );
 }
 
 #[test]
-fn node_without_the_ca_only_warns() {
-    let unknown = [failed(
+fn unknown_ca_only_warns_without_ca_file() {
+    let probes = [failed_probe(
         "https://n2:7400",
-        ProbeFault::Tls(TlsFault::UnknownCa),
+        ProbeError::Tls(TlsFault::UnknownCa),
     )];
     assert_eq!(
-        troubles(diagnose::node(&answer(1), &unknown, false)),
+        problem_names(diagnose::node_findings(&healthy_probe(1), &probes, false)),
         ["not_checked"]
     );
     assert_eq!(
-        troubles(diagnose::node(&answer(1), &unknown, true)),
+        problem_names(diagnose::node_findings(&healthy_probe(1), &probes, true)),
         ["certificate_untrusted"]
     );
 }
 
 #[test]
-fn checks_that_lack_a_key_or_scope_are_listed() {
-    let redis = [Probe::new(Protocol::Redis, "n1:6379".to_owned())];
-    let skipped = |scopes: &[&str], probes: &[Probe]| {
-        let mut timed = answer(1).checkup.unwrap();
-        timed.checkup.key.as_mut().unwrap().scopes = texts(scopes);
-        timed.checkup.key.take_if(|_| scopes.is_empty());
-        let finding = diagnose::checks_not_run(&timed, probes, false)?;
+fn lists_checks_skipped_for_missing_key_or_scope() {
+    let redis = [ProbeResult::new(Protocol::Redis, "n1:6379".to_owned())];
+    let skipped = |scopes: &[&str], probes: &[ProbeResult]| {
+        let mut response = healthy_probe(1).checkup.unwrap();
+        response.checkup.key.as_mut().unwrap().scopes = strings(scopes);
+        response.checkup.key.take_if(|_| scopes.is_empty());
+        let finding = diagnose::skipped_checks(&response, probes, false)?;
         Some(finding.title.split_once(": ").unwrap().1.to_owned())
     };
     assert_eq!(
@@ -208,20 +232,20 @@ fn checks_that_lack_a_key_or_scope_are_listed() {
 
 #[test]
 fn production_readiness_requires_every_check_to_pass() {
-    let ready = Check::ProductionReady.found("", "");
+    let ready = Check::ProductionReady.finding("", "");
     for (check, is_ready) in [
         (Check::Healthy, true),
         (Check::NotChecked, false),
         (Check::UsersNotSeen, false),
     ] {
-        let mut found = vec![ready.clone(), check.found("", "")];
-        diagnose::withdraw_readiness(&mut found);
-        assert_eq!(found.contains(&ready), is_ready, "{check:?}");
+        let mut findings = vec![ready.clone(), check.finding("", "")];
+        diagnose::remove_unconfirmed_readiness(&mut findings);
+        assert_eq!(findings.contains(&ready), is_ready, "{check:?}");
     }
 }
 
 #[test]
-fn issuer_is_probed_unless_it_is_a_member_or_another_machines_loopback() {
+fn issuer_probe_skips_members_and_remote_loopback_addresses() {
     for (url, is_probed) in [
         ("https://old:7400", true),
         ("https://n1/auth", true),
@@ -230,7 +254,7 @@ fn issuer_is_probed_unless_it_is_a_member_or_another_machines_loopback() {
         ("urn:example", false),
     ] {
         assert_eq!(
-            issuer::to_probe(url, &answer(1)).is_some(),
+            issuer::issuer_to_probe(url, &healthy_probe(1)).is_some(),
             is_probed,
             "{url}"
         );
@@ -238,83 +262,93 @@ fn issuer_is_probed_unless_it_is_a_member_or_another_machines_loopback() {
 }
 
 #[test]
-fn rights_of_the_key_are_checked() {
-    let with = |more, change: fn(&mut KeyFacts)| {
-        troubles_after(more, |it| change(it.checkup.key.as_mut().unwrap()))
+fn reports_api_key_scope_and_expiry_problems() {
+    let problems = |extra_settings, change: fn(&mut KeyFacts)| {
+        problems_for_checkup(extra_settings, |response| {
+            change(response.checkup.key.as_mut().unwrap())
+        })
     };
     assert_eq!(
-        with("", |it| it.lacks = texts(&["sessions:write"])),
+        problems("", |key| key.lacks = strings(&["sessions:write"])),
         ["key_lacks_scope"]
     );
     assert_eq!(
-        with(REDIS, |it| it.lacks = texts(&["sessions:write"])),
+        problems(REDIS, |key| key.lacks = strings(&["sessions:write"])),
         ["key_unfit", "no_sentinels"]
     );
     assert_eq!(
-        with("", |it| it.scopes = texts(&["admin:read"])),
+        problems("", |key| key.scopes = strings(&["admin:read"])),
         ["key_unfit", "key_too_wide"]
     );
     assert_eq!(
-        with("", |it| it.expires_at = Some(AsText(Timestamp(NOW + 1)))),
+        problems("", |key| key.expires_at = Some(AsText(Timestamp(NOW + 1)))),
         ["key_expires"]
     );
-    assert!(with("", |it| it.expires_at = Some(AsText(Timestamp(2 * NOW)))).is_empty());
+    assert!(problems("", |key| key.expires_at = Some(AsText(Timestamp(2 * NOW)))).is_empty());
 }
 
 #[test]
 fn audience_and_issuer_must_match() {
-    let with = |more| troubles_after(more, |_| {});
-    assert_eq!(with("CURFEW_AUDIENCE=blog"), ["audience_wrong"]);
-    assert_eq!(with("CURFEW_AUDIENCE="), ["audience_wrong"]);
+    let problems = |extra_settings| problems_for_checkup(extra_settings, |_| {});
+    assert_eq!(problems("CURFEW_AUDIENCE=blog"), ["audience_wrong"]);
+    assert_eq!(problems("CURFEW_AUDIENCE="), ["audience_wrong"]);
     assert_eq!(
-        troubles_after(&format!("{REDIS}CURFEW_AUDIENCE="), |_| {}),
+        problems_for_checkup(&format!("{REDIS}CURFEW_AUDIENCE="), |_| {}),
         ["audience_wrong", "no_sentinels"]
     );
-    assert_eq!(with("CURFEW_ISSUER=https://n2:7400"), ["issuer_wrong"]);
-    assert!(with("CURFEW_ISSUER=https://n1:7400").is_empty());
+    assert_eq!(problems("CURFEW_ISSUER=https://n2:7400"), ["issuer_wrong"]);
+    assert!(problems("CURFEW_ISSUER=https://n1:7400").is_empty());
 }
 
 #[test]
 fn clock_may_differ_by_five_seconds() {
-    for (here, is_wrong) in [
+    for (local_time, is_skewed) in [
         (NOW + 5_000, false),
         (NOW + 5_001, true),
         (NOW - 5_000, false),
         (NOW - 5_001, true),
     ] {
-        let found = troubles_after("", |it| {
-            (it.sent, it.received) = (Timestamp(here), Timestamp(here))
+        let findings = problems_for_checkup("", |response| {
+            (response.sent_at, response.received_at) =
+                (Timestamp(local_time), Timestamp(local_time))
         });
         assert_eq!(
-            found,
-            texts(if is_wrong { &["clock_differs"] } else { &[] })
+            findings,
+            strings(if is_skewed { &["clock_differs"] } else { &[] })
         );
     }
 }
 
 #[test]
-fn lists_must_name_every_node() {
-    assert_eq!(troubles_with("", &[answer(1)]), ["nodes_missing"]);
+fn address_lists_must_include_every_node() {
     assert_eq!(
-        troubles_with("", &[answer(1), answer(1)]),
+        problems_for_probes("", &[healthy_probe(1)]),
         ["nodes_missing"]
     );
     assert_eq!(
-        troubles_with("", &[answer(1), silent("https://alias")]),
+        problems_for_probes("", &[healthy_probe(1), healthy_probe(1)]),
+        ["nodes_missing"]
+    );
+    assert_eq!(
+        problems_for_probes("", &[healthy_probe(1), unreachable_probe("https://alias")]),
         ["address_fails"]
     );
-    let sentinel = Probe::new(Protocol::Sentinel, "n1:26379".to_owned());
-    let found = troubles_with(SENTINEL, &[answer(1), answer(2), sentinel]);
-    assert_eq!(found, ["nodes_missing"]);
+    let sentinel = ProbeResult::new(Protocol::Sentinel, "n1:26379".to_owned());
+    let findings = problems_for_probes(SENTINEL, &[healthy_probe(1), healthy_probe(2), sentinel]);
+    assert_eq!(findings, ["nodes_missing"]);
 }
 
 #[test]
-fn files_are_read_as_people_write_them() {
-    let application = read(
+fn parses_env_file_with_comments_quotes_and_exports() {
+    let application = parse_settings(
         "# CURFEW_URL=http://old\r\nexport\tCURFEW_URL=\"http://a:1, http://b:2/\" # both\r\n  CURFEW_API_KEY = 'cfk_a#b'\r\n\
          -----BEGIN CERTIFICATE-----\r\nAA==\r\nCURFEW_AUDIENCE=old\r\nCURFEW_AUDIENCE=a#b # c\r\nCURFEW_ISSUER= # none\r\n",
     );
-    let urls: Vec<_> = application.urls.iter().map(|it| it.url.as_str()).collect();
+    let urls: Vec<_> = application
+        .urls
+        .iter()
+        .map(|server| server.url.as_str())
+        .collect();
     assert_eq!(urls, ["http://a:1", "http://b:2"]);
     assert_eq!(application.secrets(), ["cfk_a#b"]);
     assert_eq!(
@@ -324,19 +358,19 @@ fn files_are_read_as_people_write_them() {
 }
 
 #[test]
-fn only_api_keys_go_to_the_cluster() {
+fn redis_password_is_sent_over_http_only_if_it_is_an_api_key() {
     for (password, is_sent) in [("cfk_hush", true), ("of-another-redis", false)] {
-        let targets = read(&format!(
+        let targets = parse_settings(&format!(
             "CURFEW_URL=http://a\nREDIS_URL=redis://:{password}@b"
         ))
-        .targets();
+        .probe_targets();
         assert!(matches!(&targets[0], ProbeTarget::Http(_, key) if key.is_some() == is_sent));
     }
 }
 
 #[test]
-fn wrong_settings_are_named_without_the_key() {
-    for wrong in [
+fn setting_errors_do_not_leak_api_key() {
+    for invalid in [
         "CURFEW_URL=",
         "CURFEW_URL=,",
         "CURFEW_URL=n1:7400",
@@ -350,77 +384,99 @@ fn wrong_settings_are_named_without_the_key() {
         "REDIS_URL=http://:cfk_hush@n1",
         "REDIS_SENTINELS=redis://:hush@n1",
     ] {
-        let variables = Variables::from_file(&format!("{SETTINGS}{wrong}"));
-        assert!(ApplicationEnvironment::read(&variables).is_err(), "{wrong}");
-        let found = of_application(&variables);
-        let (name, _) = wrong.split_once('=').unwrap();
+        let variables = Variables::from_file(&format!("{SETTINGS}{invalid}"));
         assert!(
-            found[0].title.contains(name) && !format!("{found:?}").contains("hush"),
-            "{found:?}"
+            ApplicationEnvironment::read(&variables).is_err(),
+            "{invalid}"
         );
-        assert_eq!(troubles(found), ["setting_wrong"]);
+        let findings = check_application(&variables);
+        let (name, _) = invalid.split_once('=').unwrap();
+        assert!(
+            findings[0].title.contains(name) && !format!("{findings:?}").contains("hush"),
+            "{findings:?}"
+        );
+        assert_eq!(problem_names(findings), ["setting_wrong"]);
     }
 }
 
 #[test]
-fn key_that_a_server_repeats_is_hidden() {
-    let said = Check::KeyRefused
-        .found("not cfk_hush-hush", "cfk_hush-hush")
+fn api_key_echoed_by_server_is_redacted() {
+    let finding = Check::KeyRefused
+        .finding("not cfk_hush-hush", "cfk_hush-hush")
         .step("cfk_hush-hush");
-    let found = without_secrets(vec![said], &read(SETTINGS).secrets());
-    assert!(!format!("{found:?}").contains("hush"), "{found:?}");
+    let findings = redact_secrets(vec![finding], &parse_settings(SETTINGS).secrets());
+    assert!(!format!("{findings:?}").contains("hush"), "{findings:?}");
 }
 
 #[test]
-fn one_protocol_needs_only_its_own_variables() {
+fn http_only_and_redis_only_settings_are_valid() {
     for settings in [SETTINGS, REDIS] {
-        assert!(read(settings).mistakes().is_empty(), "{settings}");
+        assert!(
+            parse_settings(settings).setting_errors().is_empty(),
+            "{settings}"
+        );
     }
-    let found = diagnose::application(&read(&format!("{REDIS}{SENTINEL}")), &[]);
-    assert_eq!(troubles(found), ["setting_doubtful", "not_checked"]);
+    let findings =
+        diagnose::application_findings(&parse_settings(&format!("{REDIS}{SENTINEL}")), &[]);
+    assert_eq!(problem_names(findings), ["setting_doubtful", "not_checked"]);
 }
 
 #[test]
-fn sentinel_must_name_a_reachable_node() {
-    let sentinel = Probe {
-        master: Endpoint::in_url("n1:6379", 0),
-        ..Probe::new(Protocol::Sentinel, "n1:26379".to_owned())
+fn reports_sentinel_with_unreachable_master() {
+    let sentinel = ProbeResult {
+        master: Endpoint::parse("n1:6379", 0),
+        ..ProbeResult::new(Protocol::Sentinel, "n1:26379".to_owned())
     };
-    let blocked = Probe {
+    let blocked = ProbeResult {
         protocol: Protocol::Redis,
-        ..silent("n1:6379")
+        ..unreachable_probe("n1:6379")
     };
-    let open = Probe::new(Protocol::Redis, "n2:6379".to_owned());
+    let reachable = ProbeResult::new(Protocol::Redis, "n2:6379".to_owned());
     assert_eq!(
-        troubles_with(SENTINEL, &[answer(1), answer(2), sentinel, blocked, open]),
+        problems_for_probes(
+            SENTINEL,
+            &[
+                healthy_probe(1),
+                healthy_probe(2),
+                sentinel,
+                blocked,
+                reachable
+            ]
+        ),
         ["address_fails", "master_unreachable", "nodes_missing"]
     );
 }
 
 #[test]
 fn clock_is_not_compared_with_a_stale_node() {
-    let mut stale = answer(1);
-    stale.fault = Some(ProbeFault::NotReady(String::new()));
+    let mut stale = healthy_probe(1);
+    stale.error = Some(ProbeError::NotReady(String::new()));
     stale.checkup.as_mut().unwrap().checkup.now = AsText(Timestamp(NOW - 60_000));
     assert_eq!(
-        troubles_with("", &[stale, silent("https://n2:7400")]),
+        problems_for_probes("", &[stale, unreachable_probe("https://n2:7400")]),
         ["address_fails", "address_fails", "no_address_works"]
     );
 }
 
 #[test]
-fn advice_fits_the_mistake() {
-    let said = |probe: Probe| format!("{:?}", diagnose::application(&read(SETTINGS), &[probe]));
-    assert!(said(silent("https://127.0.0.1:7400")).contains("--advertise"));
-    assert!(!said(silent("https://n1:7400")).contains("--advertise"));
+fn suggests_fixes_for_loopback_address_and_missing_ca_file() {
+    let report = |probe: ProbeResult| {
+        format!(
+            "{:?}",
+            diagnose::application_findings(&parse_settings(SETTINGS), &[probe])
+        )
+    };
+    assert!(report(unreachable_probe("https://127.0.0.1:7400")).contains("--advertise"));
+    assert!(!report(unreachable_probe("https://n1:7400")).contains("--advertise"));
     let without_ca = Variables::from_file(&format!("{SETTINGS}CURFEW_CA_FILE=/no/such/file"));
-    assert!(of_application(&without_ca)[0].remedy[0].contains("curfew ca show --pem"));
+    assert!(check_application(&without_ca)[0].remedy[0].contains("curfew ca show --pem"));
 }
 
 #[test]
-fn addresses_of_two_clusters_are_a_failure() {
-    let mut other = answer(2);
+fn fails_when_addresses_belong_to_different_clusters() {
+    let mut other = healthy_probe(2);
     other.checkup.as_mut().unwrap().checkup.cluster_id = Some(AsText(ClusterId(8)));
-    let found = diagnose::application(&read(SETTINGS), &[answer(1), other]);
-    assert_eq!(troubles(found), ["clusters_differ"]);
+    let findings =
+        diagnose::application_findings(&parse_settings(SETTINGS), &[healthy_probe(1), other]);
+    assert_eq!(problem_names(findings), ["clusters_differ"]);
 }

@@ -1,11 +1,11 @@
 //! Parses the address of a Redis server, in the `REDIS_URL` format, or of its Sentinels.
 
 use super::super::error::CliError;
-use crate::cli::terminal::show::clean;
+use crate::cli::terminal::render::clean;
 use reqwest::Url;
 use std::fmt;
 
-const PORT: u16 = 6379;
+const DEFAULT_PORT: u16 = 6379;
 pub(in crate::cli) const SENTINEL_PORT: u16 = 26379;
 pub(super) const SENTINEL_EXAMPLE: &str = "redis+sentinel://host-1:26379,host-2:26379/mymaster/0";
 
@@ -16,7 +16,7 @@ pub(in crate::cli) struct RedisAddress {
     /// The name of the master, if the endpoints are Sentinels.
     pub(in crate::cli) master_name: Option<String>,
     pub(in crate::cli) has_tls: bool,
-    pub(in crate::cli) login: Login,
+    pub(in crate::cli) login: RedisCredentials,
     pub(super) database: u16,
 }
 
@@ -28,7 +28,7 @@ pub(in crate::cli) struct Endpoint {
 }
 
 #[derive(Clone, Default)]
-pub(in crate::cli) struct Login {
+pub(in crate::cli) struct RedisCredentials {
     pub(in crate::cli) user: Option<String>,
     pub(in crate::cli) password: Option<String>,
 }
@@ -37,14 +37,14 @@ impl RedisAddress {
     /// # Errors
     /// If the address is invalid. The message omits the URL, which may contain a password.
     pub(in crate::cli) fn parse(text: &str) -> Result<Self, CliError> {
-        Self::read(text.trim()).map_err(|what| {
+        Self::parse_url(text.trim()).map_err(|reason| {
             CliError::Usage(format!(
-                "the Redis address {what}: use a format like redis://old-server:6379/0 or {SENTINEL_EXAMPLE}"
+                "the Redis address {reason}: use a format like redis://old-server:6379/0 or {SENTINEL_EXAMPLE}"
             ))
         })
     }
 
-    fn read(text: &str) -> Result<Self, &'static str> {
+    fn parse_url(text: &str) -> Result<Self, &'static str> {
         let (scheme, rest) = text.split_once("://").ok_or("is not a URL")?;
         let (has_tls, has_sentinels) = match scheme.to_ascii_lowercase().as_str() {
             "redis" => (false, false),
@@ -57,19 +57,23 @@ impl RedisAddress {
         let (authority, path) = rest.split_at(rest.find(['/', '?', '#']).unwrap_or(rest.len()));
         let (login, hosts) = authority.rsplit_once('@').unwrap_or(("", authority));
         let url = Url::parse(&format!("redis://{login}@host{path}")).map_err(|_| "is not a URL")?;
-        let port = if has_sentinels { SENTINEL_PORT } else { PORT };
-        let endpoints = hosts.split(',').map(|host| Endpoint::in_url(host, port));
+        let port = if has_sentinels {
+            SENTINEL_PORT
+        } else {
+            DEFAULT_PORT
+        };
+        let endpoints = hosts.split(',').map(|host| Endpoint::parse(host, port));
         let endpoints: Option<Vec<_>> = endpoints.collect();
         let endpoints = endpoints.ok_or("has no valid host and port")?;
-        let word = |text: &str| {
-            let decoded = decoded(text).ok_or("is not percent-encoded UTF-8")?;
-            Ok::<_, &str>(Some(decoded).filter(|word| !word.is_empty()))
+        let decode_component = |text: &str| {
+            let decoded = percent_decode(text).ok_or("is not percent-encoded UTF-8")?;
+            Ok::<_, &str>(Some(decoded).filter(|component| !component.is_empty()))
         };
         let path = url.path().trim_matches('/');
         let (master_name, database) = if has_sentinels {
             let (name, database) = path.split_once('/').unwrap_or((path, ""));
             (
-                Some(word(name)?.ok_or("does not specify a master name")?),
+                Some(decode_component(name)?.ok_or("does not specify a master name")?),
                 database,
             )
         } else if endpoints.len() > 1 {
@@ -81,9 +85,9 @@ impl RedisAddress {
             endpoints,
             master_name,
             has_tls,
-            login: Login {
-                user: word(url.username())?,
-                password: word(url.password().unwrap_or_default())?,
+            login: RedisCredentials {
+                user: decode_component(url.username())?,
+                password: decode_component(url.password().unwrap_or_default())?,
             },
             database: match database {
                 "" => 0,
@@ -97,10 +101,10 @@ impl RedisAddress {
 
 impl Endpoint {
     /// Parses a `host:port` announced by `sender`. An empty host means the sender's own host.
-    pub(super) fn announced(text: &str, by: &Self) -> Option<Self> {
+    pub(super) fn parse_announced(text: &str, sender: &Self) -> Option<Self> {
         let (host, port) = text.rsplit_once(':')?;
         let host = match host.trim_matches(['[', ']']) {
-            "" => &by.host,
+            "" => &sender.host,
             host => host,
         };
         Some(Self {
@@ -109,7 +113,7 @@ impl Endpoint {
         })
     }
 
-    pub(in crate::cli) fn in_url(text: &str, default_port: u16) -> Option<Self> {
+    pub(in crate::cli) fn parse(text: &str, default_port: u16) -> Option<Self> {
         let url = Url::parse(&format!("redis://{text}")).ok()?;
         let host = url.host_str().filter(|host| !host.is_empty())?;
         Some(Self {
@@ -130,7 +134,7 @@ impl fmt::Display for Endpoint {
     }
 }
 
-fn decoded(text: &str) -> Option<String> {
+fn percent_decode(text: &str) -> Option<String> {
     let (mut bytes, mut rest) = (Vec::with_capacity(text.len()), text.as_bytes());
     while let [first, tail @ ..] = rest {
         rest = tail;
@@ -149,35 +153,35 @@ fn decoded(text: &str) -> Option<String> {
 mod tests {
     use super::*;
 
-    fn parsed(text: &str) -> (RedisAddress, Vec<String>) {
+    fn parse(text: &str) -> (RedisAddress, Vec<String>) {
         let address = RedisAddress::parse(text).unwrap_or_else(|error| panic!("{error}"));
         let endpoints = address.endpoints.iter().map(Endpoint::to_string).collect();
         (address, endpoints)
     }
 
     #[test]
-    fn address_has_user_password_and_database() {
-        let (address, endpoints) = parsed("rediss://app:p%40ss%3a,@old-server:6380/3");
+    fn parses_user_password_and_database() {
+        let (address, endpoints) = parse("rediss://app:p%40ss%3a,@old-server:6380/3");
         assert_eq!(endpoints, ["old-server:6380"]);
         assert!(address.has_tls && address.database == 3);
         assert_eq!(address.login.user.as_deref(), Some("app"));
         assert_eq!(address.login.password.as_deref(), Some("p@ss:,"));
-        let (plain, endpoints) = parsed("redis://[::1]");
+        let (plain, endpoints) = parse("redis://[::1]");
         assert_eq!(endpoints, ["[::1]:6379"]);
         assert!(plain.login.user.is_none() && plain.login.password.is_none() && !plain.has_tls);
     }
 
     #[test]
-    fn sentinel_address_has_hosts_and_master() {
-        let (address, endpoints) = parsed("rediss+sentinel://app@one,[::1]:5000/shop/2");
+    fn parses_sentinel_hosts_and_master_name() {
+        let (address, endpoints) = parse("rediss+sentinel://app@one,[::1]:5000/shop/2");
         assert_eq!(endpoints, ["one:26379", "[::1]:5000"]);
         assert_eq!(address.master_name.as_deref(), Some("shop"));
         assert!(address.has_tls && address.database == 2);
     }
 
     #[test]
-    fn wrong_address_is_refused_without_its_password() {
-        for wrong in [
+    fn invalid_address_error_does_not_leak_password() {
+        for invalid in [
             "old-server:6379",
             "http://:hush@x",
             "redis://:hush@/0",
@@ -187,8 +191,8 @@ mod tests {
             "redis+sentinel://:hush@x",
             "redis+sentinel://:hush@x,/shop",
         ] {
-            let Err(error) = RedisAddress::parse(wrong) else {
-                panic!("{wrong} was accepted");
+            let Err(error) = RedisAddress::parse(invalid) else {
+                panic!("{invalid} was accepted");
             };
             assert!(!error.to_string().contains("hush"), "{error}");
         }

@@ -3,8 +3,8 @@
 
 use super::super::error::CliError;
 use super::address::Endpoint;
-use super::redis::unexpected;
-use super::servers::Servers;
+use super::connection::unexpected_reply;
+use super::pool::ConnectionPool;
 use curfew_platform::clock::wait::{self, Deadline};
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
@@ -12,19 +12,19 @@ use std::rc::Rc;
 use std::time::Duration;
 
 #[derive(Clone, PartialEq, Eq)]
-pub(super) struct SlotHolder {
+pub(super) struct SlotAssignment {
     pub(super) owner: Endpoint,
     /// The owner's config epoch, which increases if the slot moves away and back.
     pub(super) epoch: u64,
     /// The server to which the keys are migrating.
-    pub(super) target: Option<Endpoint>,
+    pub(super) migration_target: Option<Endpoint>,
 }
 
 const SLOTS: usize = 16_384;
 /// The masters are queried sequentially, so a migrating slot can appear to have no owner or two
 /// owners. The queries are retried for this long.
 const TIMEOUT: Duration = Duration::from_secs(1);
-const PAUSE: Duration = Duration::from_millis(20);
+const RETRY_DELAY: Duration = Duration::from_millis(20);
 
 pub(super) struct RedisCluster {
     seed: Endpoint,
@@ -58,35 +58,41 @@ impl RedisCluster {
         self.nodes.keys()
     }
 
-    pub(super) fn slots(&mut self, servers: &mut Servers) -> Result<Vec<Rc<SlotHolder>>, CliError> {
+    pub(super) fn slots(
+        &mut self,
+        pool: &mut ConnectionPool,
+    ) -> Result<Vec<Rc<SlotAssignment>>, CliError> {
         let deadline = Deadline::after(TIMEOUT);
         loop {
-            let (masters, failures) = self.masters(servers)?;
-            match holders(&masters) {
+            let (masters, failures) = self.discover_masters(pool)?;
+            match assign_slots(&masters) {
                 Ok(slots) => return Ok(slots),
-                Err(what) if deadline.has_passed() => {
-                    let causes: String = failures.iter().map(|it| format!("; {it}")).collect();
+                Err(reason) if deadline.has_passed() => {
+                    let causes: String = failures
+                        .iter()
+                        .map(|failure| format!("; {failure}"))
+                        .collect();
                     return Err(CliError::Failed(format!(
-                        "in the Redis Cluster, {what}{causes}; see `redis-cli --cluster check`"
+                        "in the Redis Cluster, {reason}{causes}; see `redis-cli --cluster check`"
                     )));
                 }
-                Err(_) => wait::sleep_thread(PAUSE),
+                Err(_) => wait::sleep_thread(RETRY_DELAY),
             }
         }
     }
 
     /// Returns each responding master's own entry, and the errors from other nodes.
-    fn masters(
+    fn discover_masters(
         &mut self,
-        servers: &mut Servers,
+        pool: &mut ConnectionPool,
     ) -> Result<(Vec<RedisNode>, Vec<String>), CliError> {
         let (mut masters, mut failures) = (Vec::new(), Vec::new());
         let mut seeds: Vec<_> = self.nodes.values().chain([&self.seed]).cloned().collect();
-        let (mut waiting, mut listed) = (Vec::new(), BTreeSet::new());
-        while let Some(endpoint) = waiting.pop().or_else(|| seeds.pop()) {
-            let nodes = match ask(servers, &endpoint) {
+        let (mut pending, mut seen) = (Vec::new(), BTreeSet::new());
+        while let Some(endpoint) = pending.pop().or_else(|| seeds.pop()) {
+            let nodes = match fetch_nodes(pool, &endpoint) {
                 Ok(nodes) => nodes,
-                Err(error @ CliError::Refused(_)) => return Err(error),
+                Err(error @ CliError::Rejected(_)) => return Err(error),
                 Err(error) => {
                     failures.push(error.to_string());
                     continue;
@@ -95,22 +101,22 @@ impl RedisCluster {
             seeds.clear();
             for mut node in nodes
                 .into_iter()
-                .filter(|it| !it.is("handshake") && !it.is("noaddr"))
+                .filter(|node| !node.has_flag("handshake") && !node.has_flag("noaddr"))
             {
-                if node.is("myself") {
+                if node.has_flag("myself") {
                     node.endpoint = endpoint.clone();
                 } else if let Some(hostname) = node.hostname.take() {
-                    servers.hostnames.insert(node.endpoint.clone(), hostname);
+                    pool.hostnames.insert(node.endpoint.clone(), hostname);
                 }
                 self.nodes.insert(node.id.clone(), node.endpoint.clone());
-                let is_new = node.is("master") && listed.insert(node.id.clone());
-                if node.is("master") && node.is("myself") {
-                    masters.retain(|it: &RedisNode| it.id != node.id);
+                let is_new = node.has_flag("master") && seen.insert(node.id.clone());
+                if node.has_flag("master") && node.has_flag("myself") {
+                    masters.retain(|master: &RedisNode| master.id != node.id);
                     masters.push(node);
-                } else if is_new && node.is("fail") && node.slots.is_empty() {
+                } else if is_new && node.has_flag("fail") && node.slots.is_empty() {
                     failures.push(format!("{} has failed", node.endpoint));
                 } else if is_new {
-                    waiting.push(node.endpoint);
+                    pending.push(node.endpoint);
                 }
             }
         }
@@ -120,15 +126,15 @@ impl RedisCluster {
 
 impl RedisNode {
     /// `sender` is the server that returned `line`.
-    fn parse(line: &str, by: &Endpoint) -> Option<Self> {
-        let words: Vec<_> = line.split_whitespace().collect();
-        let [id, address, flags, _, _, _, epoch, _, slots @ ..] = &words[..] else {
+    fn parse(line: &str, sender: &Endpoint) -> Option<Self> {
+        let fields: Vec<_> = line.split_whitespace().collect();
+        let [id, address, flags, _, _, _, epoch, _, slots @ ..] = &fields[..] else {
             return None;
         };
         let hostname = address.split(',').nth(1).filter(|name| !name.is_empty());
         let mut node = Self {
             id: (*id).to_owned(),
-            endpoint: Endpoint::announced(address.split('@').next()?, by)?,
+            endpoint: Endpoint::parse_announced(address.split('@').next()?, sender)?,
             hostname: hostname.map(str::to_owned),
             flags: flags.split(',').map(str::to_owned).collect(),
             epoch: epoch.parse().ok()?,
@@ -136,63 +142,65 @@ impl RedisNode {
             migrating: Vec::new(),
         };
         let slot = |text: &str| text.parse().ok().filter(|slot| *slot < SLOTS);
-        for word in slots {
-            if let Some((from, target)) = word.trim_matches(['[', ']']).split_once("->-") {
+        for field in slots {
+            if let Some((from, target)) = field.trim_matches(['[', ']']).split_once("->-") {
                 node.migrating.push((slot(from)?, target.to_owned()));
-            } else if !word.starts_with('[') {
-                let (first, last) = word.split_once('-').unwrap_or((word, word));
+            } else if !field.starts_with('[') {
+                let (first, last) = field.split_once('-').unwrap_or((field, field));
                 node.slots.push(slot(first)?..=slot(last)?);
             }
         }
         Some(node)
     }
 
-    fn is(&self, flag: &str) -> bool {
-        self.flags.iter().any(|it| it == flag)
+    fn has_flag(&self, flag: &str) -> bool {
+        self.flags.iter().any(|name| name == flag)
     }
 }
 
-fn ask(servers: &mut Servers, endpoint: &Endpoint) -> Result<Vec<RedisNode>, CliError> {
-    let reply = servers.with(endpoint, |redis| redis.ask("CLUSTER NODES", &[]))?;
+fn fetch_nodes(pool: &mut ConnectionPool, endpoint: &Endpoint) -> Result<Vec<RedisNode>, CliError> {
+    let reply = pool.with_connection(endpoint, |redis| redis.query("CLUSTER NODES", &[]))?;
     let nodes = reply.text().and_then(|text| {
         text.lines()
             .map(|line| RedisNode::parse(line, endpoint))
             .collect()
     });
-    nodes.ok_or_else(|| unexpected(endpoint, "CLUSTER NODES"))
+    nodes.ok_or_else(|| unexpected_reply(endpoint, "CLUSTER NODES"))
 }
 
 /// # Errors
 /// If a slot does not have exactly one reachable master.
-fn holders(masters: &[RedisNode]) -> Result<Vec<Rc<SlotHolder>>, String> {
+fn assign_slots(masters: &[RedisNode]) -> Result<Vec<Rc<SlotAssignment>>, String> {
     let mut slots = vec![None; SLOTS];
     for master in masters {
-        let holder = Rc::new(SlotHolder {
+        let assignment = Rc::new(SlotAssignment {
             owner: master.endpoint.clone(),
             epoch: master.epoch,
-            target: None,
+            migration_target: None,
         });
         for slot in master.slots.iter().cloned().flatten() {
-            if slots[slot].replace(holder.clone()).is_some() {
+            if slots[slot].replace(assignment.clone()).is_some() {
                 return Err(format!("slot {slot} has two masters"));
             }
         }
         for (slot, id) in &master.migrating {
-            let target = masters.iter().find(|it| it.id == *id);
+            let target = masters.iter().find(|node| node.id == *id);
             let target = target
                 .ok_or_else(|| format!("slot {slot} is migrating to an unreachable master"))?;
             if master.slots.iter().any(|range| range.contains(slot)) {
-                let target = Some(target.endpoint.clone());
-                slots[*slot] = Some(Rc::new(SlotHolder {
-                    target,
-                    ..SlotHolder::clone(&holder)
+                let migration_target = Some(target.endpoint.clone());
+                slots[*slot] = Some(Rc::new(SlotAssignment {
+                    migration_target,
+                    ..SlotAssignment::clone(&assignment)
                 }));
             }
         }
     }
     let slots = slots.into_iter().enumerate();
     slots
-        .map(|(slot, holder)| holder.ok_or_else(|| format!("slot {slot} has no reachable master")))
+        .map(|(slot, assignment)| {
+            assignment.ok_or_else(|| format!("slot {slot} has no reachable master"))
+        })
         .collect()
 }
 
@@ -201,20 +209,24 @@ mod tests {
     use super::*;
 
     #[test]
-    fn line_has_address_slots_and_migrations() {
-        let by = Endpoint {
+    fn parses_address_slots_and_migrations() {
+        let sender = Endpoint {
             host: "seed".to_owned(),
             port: 1,
         };
         let line =
             "a ::1:7000@17000,one.example myself,master - 0 0 4 connected 0-9 12 [12->-b] [13-<-c]";
-        let node = RedisNode::parse(line, &by).expect("a line");
+        let node = RedisNode::parse(line, &sender).expect("valid line");
         assert_eq!(node.endpoint.to_string(), "[::1]:7000");
         assert_eq!(node.hostname.as_deref(), Some("one.example"));
         assert_eq!((node.epoch, node.slots), (4, vec![0..=9, 12..=12]));
         assert_eq!(node.migrating, [(12, "b".to_owned())]);
-        let alone = RedisNode::parse("a :7000@17000 myself,master - 0 0 0 connected", &by);
-        assert_eq!(alone.expect("a line").endpoint.to_string(), "seed:7000");
-        assert!(RedisNode::parse("a :1@2 master - 0 0 0 connected 16384", &by).is_none());
+        let without_host =
+            RedisNode::parse("a :7000@17000 myself,master - 0 0 0 connected", &sender);
+        assert_eq!(
+            without_host.expect("valid line").endpoint.to_string(),
+            "seed:7000"
+        );
+        assert!(RedisNode::parse("a :1@2 master - 0 0 0 connected 16384", &sender).is_none());
     }
 }

@@ -2,7 +2,7 @@
 
 use super::super::Console;
 use super::super::error::CliError;
-use crate::cli::terminal::show;
+use crate::cli::terminal::render;
 use curfew_http::types::ImportResult;
 use serde_json::json;
 use std::collections::BTreeMap;
@@ -11,10 +11,10 @@ use std::collections::BTreeMap;
 pub(super) struct ImportCounts {
     pub(super) stored: u64,
     pub(super) unchanged: u64,
-    pub(super) ended_here: u64,
-    pub(super) changed_here: u64,
+    pub(super) ended_in_curfew: u64,
+    pub(super) changed_in_curfew: u64,
     pub(super) revoked: u64,
-    pub(super) refused: u64,
+    pub(super) rejected: u64,
     pub(super) too_long: u64,
     pub(super) removed: u64,
     /// Previously imported sessions that this run could not check for a logout.
@@ -26,20 +26,20 @@ pub(super) struct ImportCounts {
 }
 
 impl ImportCounts {
-    pub(super) fn add(&mut self, became: ImportResult) {
-        let count = match became {
+    pub(super) fn add(&mut self, result: ImportResult) {
+        let count = match result {
             ImportResult::Stored => &mut self.stored,
             ImportResult::Unchanged => &mut self.unchanged,
-            ImportResult::EndedHere => &mut self.ended_here,
-            ImportResult::ChangedHere => &mut self.changed_here,
+            ImportResult::EndedHere => &mut self.ended_in_curfew,
+            ImportResult::ChangedHere => &mut self.changed_in_curfew,
             ImportResult::Revoked => &mut self.revoked,
-            ImportResult::Refused | ImportResult::Retry => &mut self.refused,
+            ImportResult::Refused | ImportResult::Retry => &mut self.rejected,
         };
         *count += 1;
     }
 }
 
-pub(super) fn show_counts(
+pub(super) fn print_counts(
     console: &mut Console<'_>,
     counts: &ImportCounts,
     is_json: bool,
@@ -47,10 +47,10 @@ pub(super) fn show_counts(
     let ImportCounts {
         stored,
         unchanged,
-        ended_here,
-        changed_here,
+        ended_in_curfew,
+        changed_in_curfew,
         revoked,
-        refused,
+        rejected,
         too_long,
         removed,
         not_checked,
@@ -64,48 +64,50 @@ pub(super) fn show_counts(
     let seen = [
         stored,
         unchanged,
-        ended_here,
-        changed_here,
+        ended_in_curfew,
+        changed_in_curfew,
         revoked,
-        refused,
+        rejected,
         too_long,
     ];
     if others.is_empty() && seen.iter().all(|count| **count == 0) {
-        console.note(
+        console.eprint(
             "warning: no key in Redis matches the pattern; check --match and the database number",
         );
     }
     if is_json {
-        let shown = json!({
-            "stored": stored, "unchanged": unchanged, "ended_here": ended_here,
-            "changed_here": changed_here, "revoked": revoked, "refused": refused,
+        let output = json!({
+            "stored": stored, "unchanged": unchanged, "ended_here": ended_in_curfew,
+            "changed_here": changed_in_curfew, "revoked": revoked, "refused": rejected,
             "too_long": too_long, "removed": removed, "other_types": other_types,
             "not_checked": not_checked,
         });
-        console.print(&shown.to_string())?;
+        console.print(&output.to_string())?;
     } else {
         let rows = [
             ("stored", *stored),
             ("already stored", *unchanged),
-            ("already ended in Curfew", *ended_here),
-            ("since changed in Curfew", *changed_here),
+            ("already ended in Curfew", *ended_in_curfew),
+            ("since changed in Curfew", *changed_in_curfew),
             ("user revoked meanwhile", *revoked),
             ("logged out in Redis", *removed),
             ("not checked for a logout", *not_checked),
-            ("rejected", *refused),
+            ("rejected", *rejected),
             ("larger than one megabyte", *too_long),
         ];
         let rows = rows
             .into_iter()
-            .filter(|(what, count)| *count > 0 || *what == "stored");
-        let rows = rows.map(|(what, count)| (what, count.to_string()));
+            .filter(|(label, count)| *count > 0 || *label == "stored");
+        let rows = rows.map(|(label, count)| (label, count.to_string()));
         let others = (!others.is_empty()).then(|| ("not sessions", others.join(", ")));
-        console.print(&show::text(&show::named_values(rows.chain(others))))?;
+        console.print(&render::format_table(&render::named_values(
+            rows.chain(others),
+        )))?;
     }
     match error {
         None => Ok(()),
-        Some(error) => Err(CliError::Refused(format!(
-            "{refused} sessions were rejected, the first one because {error}; fix the cause and run the command again"
+        Some(error) => Err(CliError::Rejected(format!(
+            "{rejected} sessions were rejected, the first one because {error}; fix the cause and run the command again"
         ))),
     }
 }

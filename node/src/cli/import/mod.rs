@@ -5,40 +5,40 @@
 
 pub(super) mod address;
 mod cluster;
+pub(super) mod connection;
 mod counts;
-mod layout;
 mod pass;
-pub(super) mod redis;
+mod pool;
 pub(super) mod reply;
-mod send;
+mod scanner;
+mod sender;
 mod sentinel;
-mod servers;
-mod store;
 pub(super) mod tls;
+mod topology;
 mod values;
 
 use super::Console;
 use super::args::ImportArgs;
 use super::client::target::read_text;
 use super::error::CliError;
-use super::terminal::meter::Meter;
-use address::{Login, RedisAddress, SENTINEL_EXAMPLE};
-use counts::show_counts;
+use super::terminal::progress_bar::ProgressMeter;
+use address::{RedisAddress, RedisCredentials, SENTINEL_EXAMPLE};
+use counts::print_counts;
 use curfew_platform::clock::{Clock, wait};
-use pass::RunningImport;
-use send::NodeAccess;
+use pass::Importer;
+use scanner::SourceStore;
+use sender::ImportTarget;
 use std::path::Path;
 use std::time::Duration;
-use store::SourceStore;
-use tls::Tls;
+use tls::TlsConnector;
 
 const PASSWORD_VARIABLE: &str = "CURFEW_IMPORT_PASSWORD";
 const SENTINEL_PASSWORD_VARIABLE: &str = "CURFEW_IMPORT_SENTINEL_PASSWORD";
-const PAUSE_MIN_MS: u64 = 1_000;
+const PASS_INTERVAL_MIN_MS: u64 = 1_000;
 
 pub(super) fn run(console: &mut Console<'_>, args: &ImportArgs) -> Result<(), CliError> {
     let store = connect(console, args)?;
-    let mut node = NodeAccess {
+    let mut node = ImportTarget {
         server: args.target.admin()?,
         api_key: args.target.api_key()?,
         application: args.application.clone(),
@@ -46,40 +46,44 @@ pub(super) fn run(console: &mut Console<'_>, args: &ImportArgs) -> Result<(), Cl
     };
     // Fail on an invalid application or API key before reading anything.
     let mut position = node.open(args.anew)?;
-    warn_of_limits(console, &node);
-    let mut import = RunningImport::new(store, node.clone(), args.vanished);
-    let (clock, meter) = (Clock::system(), Meter::counting("importing sessions"));
+    warn_if_node_outdated(console, &node);
+    let mut import = Importer::new(store, node.clone(), args.vanished);
+    let (clock, meter) = (
+        Clock::system(),
+        ProgressMeter::counter("importing sessions"),
+    );
     let notice = "the import will stop after this pass; press Ctrl-C again to stop immediately";
     let interrupts = args
         .follow
-        .then(|| super::interrupt::listen(notice, super::interrupt::HangUp::AsUsual))
+        .then(|| super::interrupt::listen(notice, super::interrupt::HangupAction::Default))
         .transpose()?;
     let mut changed_at = clock.boot();
-    let ended = loop {
-        let began = clock.boot();
-        let (next, was_refused) = (node.position()?, import.refusal().is_some());
-        let activity = import.pass(console, &position, &meter)?;
+    let result = loop {
+        let started_at = clock.boot();
+        let (next_position, had_rejection) =
+            (node.position()?, import.rejection_reason().is_some());
+        let changes = import.run_pass(console, &position, &meter)?;
         // The next pass must honor revocations made since this pass began, because a login on a
         // server that still uses Redis may predate them.
-        position = next;
+        position = next_position;
         let Some(interrupts) = &interrupts else {
             break Ok(());
         };
-        if !was_refused && let Some(why) = import.refusal() {
-            console.note(&format!("warning: a session was rejected because {why}"));
+        if !had_rejection && let Some(reason) = import.rejection_reason() {
+            console.eprint(&format!("warning: a session was rejected because {reason}"));
         }
         let now = clock.boot();
-        if activity > 0 {
+        if changes > 0 {
             changed_at = now;
         } else if now.ms_since(changed_at) >= args.quiet_minutes * 60_000 {
-            console.note(&format!(
+            console.eprint(&format!(
                 "no session has changed in Redis for {} minutes: stopping the import",
                 args.quiet_minutes
             ));
             break Ok(());
         }
-        let pause = now.ms_since(began).max(PAUSE_MIN_MS);
-        if wait::receive(interrupts, Duration::from_millis(pause)).is_ok() {
+        let pause = now.ms_since(started_at).max(PASS_INTERVAL_MIN_MS);
+        if wait::recv_timeout(interrupts, Duration::from_millis(pause)).is_ok() {
             break Err(CliError::Failed(
                 "the import was interrupted; if any server still uses Redis, run the command again"
                     .to_owned(),
@@ -87,34 +91,35 @@ pub(super) fn run(console: &mut Console<'_>, args: &ImportArgs) -> Result<(), Cl
         }
     };
     drop(meter);
-    show_counts(console, &import.finish(), args.target.json).and(ended)
+    print_counts(console, &import.finish(), args.target.json).and(result)
 }
 
 fn connect(console: &mut Console<'_>, args: &ImportArgs) -> Result<SourceStore, CliError> {
     let mut address = RedisAddress::parse(&args.redis)?;
     if address.login.password.is_some() {
-        console.note(&format!(
+        console.eprint(&format!(
             "warning: other users of this machine can read the password in the arguments; use --password-file \
              or {PASSWORD_VARIABLE}"
         ));
     }
-    let given = password(console, args.password_file.as_deref(), PASSWORD_VARIABLE)?;
-    address.login.password = given.or(address.login.password);
+    let explicit_password =
+        read_password(console, args.password_file.as_deref(), PASSWORD_VARIABLE)?;
+    address.login.password = explicit_password.or(address.login.password);
     let file = args.sentinel_password_file.as_deref();
     if address.master_name.is_none() && (file.is_some() || args.sentinel_user.is_some()) {
         return Err(CliError::Usage(format!(
             "--sentinel-user and --sentinel-password-file need an address like {SENTINEL_EXAMPLE}"
         )));
     }
-    let sentinel_login = Login {
+    let sentinel_login = RedisCredentials {
         user: args.sentinel_user.clone(),
-        password: password(console, file, SENTINEL_PASSWORD_VARIABLE)?,
+        password: read_password(console, file, SENTINEL_PASSWORD_VARIABLE)?,
     };
-    let tls = Tls::for_address(&address, args)?;
+    let tls = TlsConnector::for_address(&address, args)?;
     SourceStore::connect(address, sentinel_login, tls, args.pattern.clone())
 }
 
-fn password(
+fn read_password(
     console: &mut Console<'_>,
     file: Option<&Path>,
     variable: &str,
@@ -127,9 +132,9 @@ fn password(
     Ok(password.filter(|password| !password.is_empty()))
 }
 
-fn warn_of_limits(console: &mut Console<'_>, node: &NodeAccess) {
+fn warn_if_node_outdated(console: &mut Console<'_>, node: &ImportTarget) {
     if node.origin.is_none() {
-        console.note(
+        console.eprint(
             "warning: a node runs an earlier release. The import does not detect logouts and \
              revocations between two runs, may miss the revocation of a user who has no session in \
              Curfew yet, and ignores --anew and the database number; upgrade all nodes first to \

@@ -1,14 +1,14 @@
 //! A single import pass over the Redis keys.
 
 use super::super::Console;
-use super::super::args::Vanished;
+use super::super::args::MissingSessionsAction;
 use super::super::error::CliError;
 use super::counts::ImportCounts;
-use super::send::{ImportItem, NodeAccess};
-use super::store::SourceStore;
+use super::scanner::SourceStore;
+use super::sender::{ImportItem, ImportTarget};
 use super::values::SourceValue;
-use crate::cli::terminal::meter::Meter;
-use curfew_crypto::tokens::hash_of_key;
+use crate::cli::terminal::progress_bar::ProgressMeter;
+use curfew_crypto::tokens::hash_session_key;
 use curfew_http::types::ImportResult;
 use curfew_model::domain::TokenHash;
 use curfew_platform::clock::{BootTime, Clock};
@@ -19,9 +19,9 @@ use std::sync::mpsc::{self, Receiver, SyncSender};
 use std::sync::{Mutex, PoisonError};
 use std::{mem, thread};
 
-const BATCH_MAX: usize = 500;
-const BATCH_BYTES_MAX: usize = 1 << 20;
-const SENDERS: usize = 4;
+const BATCH_SESSIONS_MAX: usize = 500;
+const BATCH_MAX_BYTES: usize = 1 << 20;
+const SENDER_THREADS: usize = 4;
 /// Redis has probably lost data if more than this many keys, and more than half of one master's
 /// share, disappear in a single pass.
 const VANISHED_MAX: usize = 100;
@@ -29,27 +29,27 @@ const VANISHED_MAX: usize = 100;
 const VANISHED_AFTER_FAILURE_MAX: usize = 10;
 /// A renewal is sent only if it extends the TTL by more than 1/20. Curfew's 10% margin covers
 /// smaller ones.
-const RENEWED_PART: u64 = 20;
+const RENEWAL_THRESHOLD_DIVISOR: u64 = 20;
 /// A fixed amount added to the renewal threshold.
-const RENEWED_MIN_MS: u64 = 1_000;
+const RENEWAL_MIN_MS: u64 = 1_000;
 
 /// A key's last observed state and import result.
 struct KnownKey {
-    value: u64,
+    value_hash: u64,
     /// Measured from the start of the import.
-    ends_ms: u64,
-    pass: u32,
-    became: ImportResult,
+    expires_at_ms: u64,
+    last_seen_pass: u32,
+    result: ImportResult,
 }
 
-pub(super) struct RunningImport {
+pub(super) struct Importer {
     store: SourceStore,
-    node: NodeAccess,
+    node: ImportTarget,
     /// The value of `--vanished`, which applies only to the first pass.
-    decision: Option<Vanished>,
+    on_vanished: Option<MissingSessionsAction>,
     clock: Clock,
-    began: BootTime,
-    known: HashMap<TokenHash, KnownKey>,
+    started_at: BootTime,
+    known_keys: HashMap<TokenHash, KnownKey>,
     /// Keys in this pass that cannot be imported.
     skipped: HashSet<TokenHash>,
     passes: u32,
@@ -57,19 +57,23 @@ pub(super) struct RunningImport {
     counts: ImportCounts,
 }
 
-type Sent = Result<(Vec<ImportItem>, Vec<ImportResult>, Option<String>), CliError>;
+type BatchResult = Result<(Vec<ImportItem>, Vec<ImportResult>, Option<String>), CliError>;
 
-impl RunningImport {
-    pub(super) fn new(store: SourceStore, node: NodeAccess, decision: Option<Vanished>) -> Self {
+impl Importer {
+    pub(super) fn new(
+        store: SourceStore,
+        node: ImportTarget,
+        on_vanished: Option<MissingSessionsAction>,
+    ) -> Self {
         let clock = Clock::system();
         Self {
             store,
             node,
-            decision,
+            on_vanished,
             skipped: HashSet::new(),
-            began: clock.boot(),
+            started_at: clock.boot(),
             clock,
-            known: HashMap::new(),
+            known_keys: HashMap::new(),
             passes: 0,
             counts: ImportCounts::default(),
         }
@@ -77,121 +81,127 @@ impl RunningImport {
 
     /// Reads all keys, sends the new and changed ones, and returns the number of changes.
     /// Revocations after `read_after` also apply to newly imported sessions.
-    pub(super) fn pass(
+    pub(super) fn run_pass(
         &mut self,
         console: &mut Console<'_>,
         read_after: &str,
-        meter: &Meter,
+        meter: &ProgressMeter,
     ) -> Result<u64, CliError> {
-        let earlier = match self.passes {
-            0 => self.node.imported()?.tokens,
+        let previous_keys = match self.passes {
+            0 => self.node.list_imported()?.tokens,
             _ => HashSet::new(),
         };
-        let expected = self.known.len() + earlier.len();
+        let expected = self.known_keys.len() + previous_keys.len();
         self.passes += 1;
         self.skipped.clear();
         self.counts.other_types.clear();
         self.counts.too_long = 0;
-        let activity = self.copy(console, read_after, meter)?;
-        let mut deleted = self.forget_vanished();
+        let changes = self.copy_sessions(console, read_after, meter)?;
+        let mut deleted = self.prune_missing_keys();
         if self.passes == 1 {
-            deleted.extend(self.deleted_between_runs(console, &earlier)?);
+            deleted.extend(self.deleted_between_runs(console, &previous_keys)?);
         }
-        self.end_sessions(console, &deleted, expected)?;
-        Ok(activity + deleted.len() as u64)
+        self.revoke_deleted(console, &deleted, expected)?;
+        Ok(changes + deleted.len() as u64)
     }
 
-    pub(super) fn refusal(&self) -> Option<&str> {
+    pub(super) fn rejection_reason(&self) -> Option<&str> {
         self.counts.error.as_deref()
     }
 
     /// Returns the final counts.
     pub(super) fn finish(mut self) -> ImportCounts {
-        for known in self.known.values() {
-            self.counts.add(known.became);
+        for known in self.known_keys.values() {
+            self.counts.add(known.result);
         }
         self.counts
     }
 
-    fn copy(
+    fn copy_sessions(
         &mut self,
         console: &mut Console<'_>,
         read_after: &str,
-        meter: &Meter,
+        meter: &ProgressMeter,
     ) -> Result<u64, CliError> {
-        let (batches, waiting) = mpsc::sync_channel::<Vec<ImportItem>>(SENDERS);
-        let (waiting, has_failed) = (Mutex::new(waiting), AtomicBool::new(false));
+        let (batch_tx, batch_rx) = mpsc::sync_channel::<Vec<ImportItem>>(SENDER_THREADS);
+        let (batch_rx, has_failed) = (Mutex::new(batch_rx), AtomicBool::new(false));
         let node = self.node.clone();
         thread::scope(|scope| {
-            let (report, reports) = mpsc::channel();
-            for _ in 0..SENDERS {
-                let (sender, report) = (node.sender(), report.clone());
-                let (waiting, has_failed) = (&waiting, &has_failed);
+            let (result_tx, result_rx) = mpsc::channel();
+            for _ in 0..SENDER_THREADS {
+                let (sender, result_tx) = (node.sender(), result_tx.clone());
+                let (batch_rx, has_failed) = (&batch_rx, &has_failed);
                 scope.spawn(move || {
-                    while let Some(items) = next(waiting) {
+                    while let Some(items) = next_batch(batch_rx) {
                         // After a failure, keep draining batches so that the reader doesn't block.
                         if has_failed.load(Ordering::Relaxed) {
                             continue;
                         }
-                        let sent = sender.sessions(read_after, &items);
-                        has_failed.fetch_or(sent.is_err(), Ordering::Relaxed);
-                        let _ = report.send(sent.map(|(became, error)| (items, became, error)));
+                        let outcome = sender.send_sessions(read_after, &items);
+                        has_failed.fetch_or(outcome.is_err(), Ordering::Relaxed);
+                        let _ =
+                            result_tx.send(outcome.map(|(results, error)| (items, results, error)));
                     }
                 });
             }
-            drop(report);
-            let read = self.read(console, &batches, &reports, meter);
-            drop(batches);
-            reports.iter().try_for_each(|sent| self.note(sent, meter))?;
-            read
+            drop(result_tx);
+            let read_result = self.read_batches(console, &batch_tx, &result_rx, meter);
+            drop(batch_tx);
+            result_rx
+                .iter()
+                .try_for_each(|outcome| self.record_batch_result(outcome, meter))?;
+            read_result
         })
     }
 
-    fn read(
+    fn read_batches(
         &mut self,
         console: &mut Console<'_>,
-        batches: &SyncSender<Vec<ImportItem>>,
-        reports: &Receiver<Sent>,
-        meter: &Meter,
+        batch_tx: &SyncSender<Vec<ImportItem>>,
+        result_rx: &Receiver<BatchResult>,
+        meter: &ProgressMeter,
     ) -> Result<u64, CliError> {
-        let (mut batch, mut bytes, mut activity) = (Vec::new(), 0, 0);
+        let (mut batch, mut bytes, mut changes) = (Vec::new(), 0, 0);
         self.store.begin_pass();
         loop {
             let Some(page) = self.store.next_page(console)? else {
-                let _ = batches.send(batch);
-                return Ok(activity);
+                let _ = batch_tx.send(batch);
+                return Ok(changes);
             };
             for (key, value) in page {
-                let Some(item) = self.session(key, value).filter(|it| self.is_news(it)) else {
+                let Some(item) = self
+                    .prepare_item(key, value)
+                    .filter(|item| self.track_change(item))
+                else {
                     continue;
                 };
-                activity += 1;
+                changes += 1;
                 bytes += item.value.len();
                 batch.push(item);
-                if batch.len() >= BATCH_MAX || bytes >= BATCH_BYTES_MAX {
+                if batch.len() >= BATCH_SESSIONS_MAX || bytes >= BATCH_MAX_BYTES {
                     bytes = 0;
-                    let _ = batches.send(mem::take(&mut batch));
+                    let _ = batch_tx.send(mem::take(&mut batch));
                 }
             }
-            reports
+            result_rx
                 .try_iter()
-                .try_for_each(|sent| self.note(sent, meter))?;
+                .try_for_each(|outcome| self.record_batch_result(outcome, meter))?;
         }
     }
 
     /// Returns the session stored under a key. Values that aren't sessions are only counted.
-    fn session(&mut self, key: Vec<u8>, value: SourceValue) -> Option<ImportItem> {
-        let token = hash_of_key(&key);
+    fn prepare_item(&mut self, key: Vec<u8>, value: SourceValue) -> Option<ImportItem> {
+        let token = hash_session_key(&key);
         // A pass may find a key twice. Two values in concurrent batches could arrive in the wrong order.
         if self
-            .known
+            .known_keys
             .get(&token)
-            .is_some_and(|it| it.pass == self.passes)
+            .is_some_and(|known| known.last_seen_pass == self.passes)
         {
             return None;
         }
         match value {
-            SourceValue::Text {
+            SourceValue::Importable {
                 value,
                 ttl_ms,
                 read_at,
@@ -206,66 +216,73 @@ impl RunningImport {
             }
             _ if !self.skipped.insert(token) => {}
             SourceValue::TooLong => self.counts.too_long += 1,
-            SourceValue::OfType(name) => *self.counts.other_types.entry(name).or_default() += 1,
+            SourceValue::UnsupportedType(name) => {
+                *self.counts.other_types.entry(name).or_default() += 1
+            }
         }
         None
     }
 
     /// Records `item` and returns whether it has changed enough to be sent.
-    fn is_news(&mut self, item: &ImportItem) -> bool {
+    fn track_change(&mut self, item: &ImportItem) -> bool {
         let mut hasher = DefaultHasher::new();
         item.value.hash(&mut hasher);
-        let (value, pass) = (hasher.finish(), self.passes);
-        let now_ms = self.clock.boot().ms_since(self.began);
-        let ends_ms = item
+        let (value, last_seen_pass) = (hasher.finish(), self.passes);
+        let now_ms = self.clock.boot().ms_since(self.started_at);
+        let expires_at_ms = item
             .ttl_ms
             .map_or(u64::MAX, |ttl_ms| now_ms.saturating_add(ttl_ms));
-        let spare_ms = RENEWED_MIN_MS + item.ttl_ms.unwrap_or(0) / RENEWED_PART;
-        let known = self.known.entry(item.token).or_insert(KnownKey {
-            value: !value,
-            ends_ms,
-            pass,
-            became: ImportResult::Retry,
+        let threshold_ms = RENEWAL_MIN_MS + item.ttl_ms.unwrap_or(0) / RENEWAL_THRESHOLD_DIVISOR;
+        let known = self.known_keys.entry(item.token).or_insert(KnownKey {
+            value_hash: !value,
+            expires_at_ms,
+            last_seen_pass,
+            result: ImportResult::Retry,
         });
-        known.pass = pass;
-        let is_news = known.value != value || ends_ms > known.ends_ms.saturating_add(spare_ms);
-        if !is_news || known.became == ImportResult::Revoked {
+        known.last_seen_pass = last_seen_pass;
+        let has_changed = known.value_hash != value
+            || expires_at_ms > known.expires_at_ms.saturating_add(threshold_ms);
+        if !has_changed || known.result == ImportResult::Revoked {
             return false;
         }
-        (known.value, known.ends_ms) = (value, ends_ms);
+        (known.value_hash, known.expires_at_ms) = (value, expires_at_ms);
         true
     }
 
-    fn note(&mut self, sent: Sent, meter: &Meter) -> Result<(), CliError> {
-        let (items, became, error) = sent?;
-        for (item, became) in items.iter().zip(became) {
-            if let Some(known) = self.known.get_mut(&item.token) {
-                known.became = became;
-                if became == ImportResult::Refused {
+    fn record_batch_result(
+        &mut self,
+        outcome: BatchResult,
+        meter: &ProgressMeter,
+    ) -> Result<(), CliError> {
+        let (items, results, error) = outcome?;
+        for (item, result) in items.iter().zip(results) {
+            if let Some(known) = self.known_keys.get_mut(&item.token) {
+                known.result = result;
+                if result == ImportResult::Refused {
                     // Invalidate the hash so that the next pass retries the key.
-                    known.value = !known.value;
+                    known.value_hash = !known.value_hash;
                 }
             }
         }
         self.counts.error = error.or(self.counts.error.take());
-        meter.at(self.known.len() as u64, String::new());
+        meter.update(self.known_keys.len() as u64, String::new());
         Ok(())
     }
 
     /// Removes the keys that this pass did not find, and returns those that had not expired.
-    fn forget_vanished(&mut self) -> Vec<TokenHash> {
-        let now_ms = self.clock.boot().ms_since(self.began);
+    fn prune_missing_keys(&mut self) -> Vec<TokenHash> {
+        let now_ms = self.clock.boot().ms_since(self.started_at);
         let (pass, counts) = (self.passes, &mut self.counts);
         let mut deleted = Vec::new();
-        self.known.retain(|token, known| {
-            if known.pass == pass {
+        self.known_keys.retain(|token, known| {
+            if known.last_seen_pass == pass {
                 return true;
             }
             // A key that expired in Redis may have been renewed in Curfew.
-            if known.ends_ms > now_ms {
+            if known.expires_at_ms > now_ms {
                 deleted.push(*token);
             }
-            counts.add(known.became);
+            counts.add(known.result);
             false
         });
         deleted
@@ -276,51 +293,51 @@ impl RunningImport {
     fn deleted_between_runs(
         &mut self,
         console: &mut Console<'_>,
-        earlier: &HashSet<TokenHash>,
+        previous_keys: &HashSet<TokenHash>,
     ) -> Result<Vec<TokenHash>, CliError> {
-        let imported = self.node.imported()?;
-        self.counts.not_checked = imported.of_other_sources;
-        if imported.of_other_sources > 0 {
-            console.note(&format!(
+        let imported = self.node.list_imported()?;
+        self.counts.not_checked = imported.other_source_count;
+        if imported.other_source_count > 0 {
+            console.eprint(&format!(
                 "warning: {} imported sessions are not checked for a logout: they came from a \
                  different address, database, or pattern, or were imported while a node ran an \
                  earlier release. To check them, repeat the command that imported them",
-                imported.of_other_sources
+                imported.other_source_count
             ));
         }
-        let expected = earlier.intersection(&imported.tokens);
+        let expected = previous_keys.intersection(&imported.tokens);
         Ok(expected
-            .filter(|it| !self.known.contains_key(it))
+            .filter(|token| !self.known_keys.contains_key(token))
             .copied()
             .collect())
     }
 
     /// Revokes the sessions of deleted keys, unless Redis seems to have lost its data.
-    fn end_sessions(
+    fn revoke_deleted(
         &mut self,
         console: &mut Console<'_>,
         deleted: &[TokenHash],
         expected: usize,
     ) -> Result<(), CliError> {
-        let (count, decision) = (deleted.len(), self.decision.take());
-        let most = if self.store.has_failed() {
+        let (count, decision) = (deleted.len(), self.on_vanished.take());
+        let limit = if self.store.has_failed() {
             VANISHED_AFTER_FAILURE_MAX
         } else {
             VANISHED_MAX
         };
-        if count > most.max(expected / self.store.masters() / 2) {
-            let fact =
+        if count > limit.max(expected / self.store.master_count() / 2) {
+            let summary =
                 format!("{count} of {expected} sessions have disappeared from Redis at once");
             match decision {
-                Some(Vanished::End) => {}
-                Some(Vanished::Keep) => {
-                    console.note(&format!("warning: {fact}; they remain active in Curfew"));
+                Some(MissingSessionsAction::End) => {}
+                Some(MissingSessionsAction::Keep) => {
+                    console.eprint(&format!("warning: {summary}; they remain active in Curfew"));
                     self.counts.not_checked += count as u64;
                     return Ok(());
                 }
                 None => {
                     return Err(CliError::Failed(format!(
-                        "{fact}, and none of them was revoked in Curfew. If Redis lost its data, \
+                        "{summary}, and none of them was revoked in Curfew. If Redis lost its data, \
                          run the command again with --vanished keep. If the users were logged out \
                          in Redis, run it with --vanished end"
                     )));
@@ -328,14 +345,14 @@ impl RunningImport {
             }
         }
         let sender = self.node.sender();
-        for keys in deleted.chunks(BATCH_MAX) {
-            self.counts.removed += sender.removed(keys)?;
+        for keys in deleted.chunks(BATCH_SESSIONS_MAX) {
+            self.counts.removed += sender.send_deletions(keys)?;
         }
         Ok(())
     }
 }
 
-fn next(waiting: &Mutex<Receiver<Vec<ImportItem>>>) -> Option<Vec<ImportItem>> {
-    let waiting = waiting.lock().unwrap_or_else(PoisonError::into_inner);
-    waiting.recv().ok()
+fn next_batch(batch_rx: &Mutex<Receiver<Vec<ImportItem>>>) -> Option<Vec<ImportItem>> {
+    let batch_rx = batch_rx.lock().unwrap_or_else(PoisonError::into_inner);
+    batch_rx.recv().ok()
 }

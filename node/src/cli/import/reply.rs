@@ -11,23 +11,23 @@ const DEPTH_MAX: u8 = 4;
 
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(in crate::cli) enum Reply {
-    Text(Vec<u8>),
-    Number(i64),
-    Nothing,
+    Bytes(Vec<u8>),
+    Integer(i64),
+    Nil,
     /// A string that is too long to be a session. Contains its length.
-    Long(usize),
-    List(Vec<Reply>),
+    Oversized(usize),
+    Array(Vec<Reply>),
     Error(String),
 }
 
 impl Reply {
     pub(super) fn read(stream: &mut impl BufRead) -> io::Result<Self> {
-        reply(stream, DEPTH_MAX)
+        read_reply(stream, DEPTH_MAX)
     }
 
     pub(in crate::cli) fn text(&self) -> Option<&str> {
         match self {
-            Self::Text(text) => std::str::from_utf8(text).ok(),
+            Self::Bytes(text) => std::str::from_utf8(text).ok(),
             _ => None,
         }
     }
@@ -35,7 +35,7 @@ impl Reply {
     /// Returns an array's items, or an empty slice for any other reply.
     pub(in crate::cli) fn items(&self) -> &[Self] {
         match self {
-            Self::List(items) => items,
+            Self::Array(items) => items,
             _ => &[],
         }
     }
@@ -47,8 +47,8 @@ impl Reply {
     }
 }
 
-fn reply(stream: &mut impl BufRead, depth: u8) -> io::Result<Reply> {
-    let wrong = || {
+fn read_reply(stream: &mut impl BufRead, depth: u8) -> io::Result<Reply> {
+    let invalid = || {
         io::Error::new(
             io::ErrorKind::InvalidData,
             "it does not respond like a Redis server",
@@ -62,45 +62,45 @@ fn reply(stream: &mut impl BufRead, depth: u8) -> io::Result<Reply> {
     if line.is_empty() {
         return Err(io::Error::other("it closed the connection"));
     }
-    let line = line.strip_suffix(b"\r\n").ok_or_else(wrong)?;
-    let (kind, rest) = line.split_first().ok_or_else(wrong)?;
+    let line = line.strip_suffix(b"\r\n").ok_or_else(invalid)?;
+    let (kind, rest) = line.split_first().ok_or_else(invalid)?;
     let number = || {
         let number = std::str::from_utf8(rest)
             .ok()
             .and_then(|text| text.parse::<i64>().ok());
-        number.ok_or_else(wrong)
+        number.ok_or_else(invalid)
     };
     match kind {
-        b'+' => Ok(Reply::Text(rest.to_vec())),
+        b'+' => Ok(Reply::Bytes(rest.to_vec())),
         b'-' => Ok(Reply::Error(String::from_utf8_lossy(rest).into_owned())),
-        b':' => number().map(Reply::Number),
+        b':' => number().map(Reply::Integer),
         b'$' => match usize::try_from(number()?) {
-            Err(_) => Ok(Reply::Nothing),
-            Ok(len) => text(stream, len),
+            Err(_) => Ok(Reply::Nil),
+            Ok(len) => read_bulk_string(stream, len),
         },
         b'*' if depth > 0 => match usize::try_from(number()?) {
-            Err(_) => Ok(Reply::Nothing),
+            Err(_) => Ok(Reply::Nil),
             Ok(items) if items <= ITEMS_MAX => (0..items)
-                .map(|_| reply(stream, depth - 1))
+                .map(|_| read_reply(stream, depth - 1))
                 .collect::<io::Result<_>>()
-                .map(Reply::List),
-            Ok(_) => Err(wrong()),
+                .map(Reply::Array),
+            Ok(_) => Err(invalid()),
         },
-        _ => Err(wrong()),
+        _ => Err(invalid()),
     }
 }
 
-fn text(stream: &mut impl BufRead, len: usize) -> io::Result<Reply> {
+fn read_bulk_string(stream: &mut impl BufRead, len: usize) -> io::Result<Reply> {
     let reply = if len > VALUE_MAX_BYTES {
         let skipped = io::copy(&mut stream.by_ref().take(len as u64), &mut io::sink())?;
         if skipped < len as u64 {
             return Err(io::ErrorKind::UnexpectedEof.into());
         }
-        Reply::Long(len)
+        Reply::Oversized(len)
     } else {
         let mut text = vec![0; len];
         stream.read_exact(&mut text)?;
-        Reply::Text(text)
+        Reply::Bytes(text)
     };
     stream.read_exact(&mut [0; 2])?;
     Ok(reply)
@@ -111,32 +111,32 @@ mod tests {
     use super::*;
 
     fn read(mut bytes: &[u8]) -> io::Result<Reply> {
-        reply(&mut bytes, DEPTH_MAX)
+        read_reply(&mut bytes, DEPTH_MAX)
     }
 
     #[test]
-    fn replies_are_read() {
-        let text = |text: &str| Reply::Text(text.into());
+    fn parses_resp2_replies() {
+        let text = |text: &str| Reply::Bytes(text.into());
         assert_eq!(read(b"+OK\r\n").unwrap(), text("OK"));
-        assert_eq!(read(b":-2\r\n").unwrap(), Reply::Number(-2));
-        assert_eq!(read(b"$-1\r\n").unwrap(), Reply::Nothing);
+        assert_eq!(read(b":-2\r\n").unwrap(), Reply::Integer(-2));
+        assert_eq!(read(b"$-1\r\n").unwrap(), Reply::Nil);
         assert_eq!(read(b"$4\r\na\r\nb\r\n").unwrap(), text("a\r\nb"));
         assert_eq!(
             read(b"*2\r\n$1\r\n0\r\n*1\r\n$1\r\nk\r\n").unwrap(),
-            Reply::List(vec![text("0"), Reply::List(vec![text("k")])])
+            Reply::Array(vec![text("0"), Reply::Array(vec![text("k")])])
         );
     }
 
     #[test]
-    fn other_servers_are_recognised() {
-        for wrong in [
+    fn rejects_malformed_replies() {
+        for invalid in [
             &b"HTTP/1.1 400 Bad Request\r\n"[..],
             b"$5\r\nab",
             b"*1048577\r\n",
             b"*1\r\n*1\r\n*1\r\n*1\r\n*1\r\n",
             b"",
         ] {
-            assert!(read(wrong).is_err(), "{wrong:?}");
+            assert!(read(invalid).is_err(), "{invalid:?}");
         }
     }
 
@@ -147,9 +147,9 @@ mod tests {
         bytes.extend_from_slice(b"\r\n:7\r\n");
         let mut stream = &bytes[..];
         assert_eq!(
-            reply(&mut stream, 1).unwrap(),
-            Reply::Long(VALUE_MAX_BYTES + 1)
+            read_reply(&mut stream, 1).unwrap(),
+            Reply::Oversized(VALUE_MAX_BYTES + 1)
         );
-        assert_eq!(reply(&mut stream, 1).unwrap(), Reply::Number(7));
+        assert_eq!(read_reply(&mut stream, 1).unwrap(), Reply::Integer(7));
     }
 }

@@ -1,9 +1,9 @@
 //! Discovers the Redis master through Sentinels.
 
 use super::super::error::CliError;
-use super::address::{Endpoint, Login};
-use super::redis::{Redis, unexpected};
-use super::tls::Tls;
+use super::address::{Endpoint, RedisCredentials};
+use super::connection::{RedisConnection, unexpected_reply};
+use super::tls::TlsConnector;
 use std::time::Duration;
 
 /// A dead Sentinel delays each pass by twice this timeout.
@@ -12,18 +12,18 @@ const TIMEOUT: Duration = Duration::from_secs(3);
 pub(super) struct Sentinels {
     pub(super) endpoints: Vec<Endpoint>,
     pub(super) master_name: String,
-    pub(super) login: Login,
-    pub(super) tls: Option<Tls>,
+    pub(super) login: RedisCredentials,
+    pub(super) tls: Option<TlsConnector>,
     /// The highest config epoch seen. A Sentinel with a lower epoch reports an outdated master.
     pub(super) epoch: u64,
 }
 
 impl Sentinels {
     /// Returns the highest epoch that any Sentinel reports, and its master.
-    pub(super) fn master(&mut self) -> Result<(u64, Endpoint), CliError> {
+    pub(super) fn find_master(&mut self) -> Result<(u64, Endpoint), CliError> {
         let (mut masters, mut failures) = (Vec::new(), Vec::new());
         for endpoint in &self.endpoints {
-            match self.ask(endpoint) {
+            match self.query_master(endpoint) {
                 Ok(master) if master.0 >= self.epoch => masters.push(master),
                 Ok(_) => failures.push(format!("{endpoint} has missed a failover")),
                 Err(error) => failures.push(error.to_string()),
@@ -40,12 +40,12 @@ impl Sentinels {
         Ok(master)
     }
 
-    fn ask(&self, endpoint: &Endpoint) -> Result<(u64, Endpoint), CliError> {
-        let mut sentinel = Redis::connect(endpoint, None, self.tls.as_ref(), TIMEOUT)?;
+    fn query_master(&self, endpoint: &Endpoint) -> Result<(u64, Endpoint), CliError> {
+        let mut sentinel = RedisConnection::connect(endpoint, None, self.tls.as_ref(), TIMEOUT)?;
         sentinel.log_in(&self.login)?;
         // During a failover, `MASTER` shows the new epoch with the old address.
-        let state = sentinel.ask("SENTINEL MASTER", &[&self.master_name])?;
-        let address = sentinel.ask("SENTINEL GET-MASTER-ADDR-BY-NAME", &[&self.master_name])?;
+        let state = sentinel.query("SENTINEL MASTER", &[&self.master_name])?;
+        let address = sentinel.query("SENTINEL GET-MASTER-ADDR-BY-NAME", &[&self.master_name])?;
         let master = || {
             let [host, port] = address.items() else {
                 return None;
@@ -56,6 +56,6 @@ impl Sentinels {
             };
             Some((state.field("config-epoch")?.parse().ok()?, master))
         };
-        master().ok_or_else(|| unexpected(endpoint, "SENTINEL"))
+        master().ok_or_else(|| unexpected_reply(endpoint, "SENTINEL"))
     }
 }

@@ -17,14 +17,14 @@ use std::path::Path;
 use std::sync::Arc;
 
 #[derive(Clone)]
-pub(in crate::cli) struct Tls {
+pub(in crate::cli) struct TlsConnector {
     config: Arc<ClientConfig>,
     /// The hosts in the Redis URL. Redis announces IP addresses, which certificates often lack, so
     /// a certificate for one of these hosts is accepted from any server.
-    given_hosts: Vec<String>,
+    configured_hosts: Vec<String>,
 }
 
-impl Tls {
+impl TlsConnector {
     /// Returns `None` if the address does not use TLS.
     pub(super) fn for_address(
         address: &RedisAddress,
@@ -32,8 +32,12 @@ impl Tls {
     ) -> Result<Option<Self>, CliError> {
         if address.has_tls {
             return Ok(Some(Self {
-                config: Arc::new(config(args)?),
-                given_hosts: address.endpoints.iter().map(|it| it.host.clone()).collect(),
+                config: Arc::new(client_config(args)?),
+                configured_hosts: address
+                    .endpoints
+                    .iter()
+                    .map(|endpoint| endpoint.host.clone())
+                    .collect(),
             }));
         }
         if args.redis_ca_file.is_some() || args.redis_certificate_file.is_some() {
@@ -46,10 +50,10 @@ impl Tls {
 
     /// Creates a connector without a client certificate. Returns `None` if the system's CAs are
     /// unavailable.
-    pub(in crate::cli) fn trusting(trust: &ServerTrust) -> Option<Self> {
+    pub(in crate::cli) fn with_trust(trust: &ServerTrust) -> Option<Self> {
         Some(Self {
-            config: Arc::new(with_roots(trust).ok()?.with_no_client_auth()),
-            given_hosts: Vec::new(),
+            config: Arc::new(config_builder(trust).ok()?.with_no_client_auth()),
+            configured_hosts: Vec::new(),
         })
     }
 
@@ -60,17 +64,17 @@ impl Tls {
         hostname: Option<&str>,
         open: impl Fn() -> io::Result<TcpStream>,
     ) -> io::Result<StreamOwned<ClientConnection, TcpStream>> {
-        let given = self.given_hosts.iter().map(String::as_str);
-        let others = hostname
+        let configured = self.configured_hosts.iter().map(String::as_str);
+        let fallback_names = hostname
             .into_iter()
-            .chain(given)
+            .chain(configured)
             .filter(|name| *name != host);
         let error = match self.handshake(open()?, host) {
             Ok(stream) => return Ok(stream),
             Err(error) if error.kind() == io::ErrorKind::InvalidData => error,
             Err(error) => return Err(error),
         };
-        for name in others {
+        for name in fallback_names {
             if let Ok(stream) = self.handshake(open()?, name) {
                 return Ok(stream);
             }
@@ -93,7 +97,7 @@ impl Tls {
     }
 }
 
-fn with_roots(
+fn config_builder(
     trust: &ServerTrust,
 ) -> Result<ConfigBuilder<ClientConfig, WantsClientCert>, rustls::Error> {
     let builder = ClientConfig::builder_with_provider(crypto_provider())
@@ -108,9 +112,9 @@ fn with_roots(
     Ok(builder.with_root_certificates(roots))
 }
 
-fn config(args: &ImportArgs) -> Result<ClientConfig, CliError> {
-    let trust = ServerTrust::in_cas("--redis-ca-file", args.redis_ca_file.as_deref())?;
-    let builder = with_roots(&trust).map_err(|error| {
+fn client_config(args: &ImportArgs) -> Result<ClientConfig, CliError> {
+    let trust = ServerTrust::from_ca_file("--redis-ca-file", args.redis_ca_file.as_deref())?;
+    let builder = config_builder(&trust).map_err(|error| {
         CliError::Usage(format!(
             "the system trust store cannot be used: {error}; set --redis-ca-file"
         ))
@@ -119,11 +123,11 @@ fn config(args: &ImportArgs) -> Result<ClientConfig, CliError> {
     else {
         return Ok(builder.with_no_client_auth());
     };
-    let chain = from_pem("--redis-certificate-file", chain, "certificate", |pem| {
+    let chain = read_pem_file("--redis-certificate-file", chain, "certificate", |pem| {
         let chain: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(pem).collect();
         chain.ok().filter(|chain| !chain.is_empty())
     })?;
-    let key = from_pem(
+    let key = read_pem_file(
         "--redis-private-key-file",
         key,
         "unencrypted private key",
@@ -138,13 +142,13 @@ fn config(args: &ImportArgs) -> Result<ClientConfig, CliError> {
 }
 
 /// The error never quotes the file, which may hold a private key.
-fn from_pem<T>(
+fn read_pem_file<T>(
     flag: &str,
     file: &Path,
-    what: &str,
-    read: impl FnOnce(&[u8]) -> Option<T>,
+    description: &str,
+    parse: impl FnOnce(&[u8]) -> Option<T>,
 ) -> Result<T, CliError> {
     read_public_file(file)
-        .and_then(|pem| read(&pem).ok_or_else(|| format!("has no {what} in PEM format")))
-        .map_err(|why| CliError::Usage(format!("{flag} {} {why}", file.display())))
+        .and_then(|pem| parse(&pem).ok_or_else(|| format!("has no {description} in PEM format")))
+        .map_err(|reason| CliError::Usage(format!("{flag} {} {reason}", file.display())))
 }

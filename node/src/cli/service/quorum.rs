@@ -1,7 +1,7 @@
 //! Asks a running node whether the cluster would keep its quorum while that node restarts.
 
 use crate::cli::client::http::NodeClient;
-use crate::cli::client::target::Sources;
+use crate::cli::client::target::TargetResolver;
 use curfew_http::types::{Check, Checkup, Finding};
 use curfew_server::config::{CA_FILE, ROOT_KEY_FILE};
 use std::path::Path;
@@ -14,21 +14,21 @@ const TIMEOUT: Duration = Duration::from_secs(10);
 pub(super) fn check(config: &Path, data_dir: &Path) -> Result<Option<&'static str>, String> {
     let Some(Checkup {
         findings, nodes, ..
-    }) = ask(config, data_dir)
+    }) = fetch_checkup(config, data_dir)
     else {
         return Ok(Some(
             "the quorum was not checked, because the node did not respond or requires an API key with the admin:read scope in CURFEW_API_KEY",
         ));
     };
-    let is_obstacle = |finding: &&Finding| {
-        let is = |check: Check| finding.name == check.name();
+    let blocks_restart = |finding: &&Finding| {
+        let is_check = |check: Check| finding.name == check.name();
         // A three-node cluster can't lose a second member, regardless of how an earlier release
         // words the finding.
         finding.forbids_restart()
-            || nodes.len() > 1 && is(Check::NoLeader)
-            || nodes.len() == 3 && (is(Check::NodeDown) || is(Check::NodeStopping))
+            || nodes.len() > 1 && is_check(Check::NoLeader)
+            || nodes.len() == 3 && (is_check(Check::NodeDown) || is_check(Check::NodeStopping))
     };
-    if let Some(finding) = findings.iter().find(is_obstacle) {
+    if let Some(finding) = findings.iter().find(blocks_restart) {
         return Err(format!(
             "the node was not restarted, because the cluster would lose its quorum. {}. Run `curfew doctor`, fix that problem, and run this command again. To accept an outage instead, stop the node first.",
             finding.title
@@ -43,19 +43,19 @@ pub(super) fn check(config: &Path, data_dir: &Path) -> Result<Option<&'static st
 }
 
 /// `config` may specify the future data directory, so the CA and the key come from `data_dir`.
-fn ask(config: &Path, data_dir: &Path) -> Option<Checkup> {
+fn fetch_checkup(config: &Path, data_dir: &Path) -> Option<Checkup> {
     let existing = |name| Some(data_dir.join(name)).filter(|file| file.exists());
     let ca_file = existing(CA_FILE);
-    let sources = Sources {
+    let resolver = TargetResolver {
         config: Some(config),
         ca_file: ca_file.as_deref(),
     };
-    let admin = sources.admin(None).ok()?;
-    let client = match sources.api_key(existing(ROOT_KEY_FILE).as_deref()) {
-        Ok(key) => NodeClient::within(TIMEOUT, admin, key),
+    let admin = resolver.admin(None).ok()?;
+    let client = match resolver.api_key(existing(ROOT_KEY_FILE).as_deref()) {
+        Ok(key) => NodeClient::with_timeout(TIMEOUT, admin, key),
         Err(_) => NodeClient::without_key(TIMEOUT, admin),
     };
-    let (_, body) = client.examine("/verdict").ok()?;
+    let (_, body) = client.diagnostic_get("/verdict").ok()?;
     serde_json::from_str(&body).ok()
 }
 
@@ -69,13 +69,13 @@ mod tests {
     /// Runs the check against a fake node that returns this body.
     fn check_response(body: &Value) -> Result<Option<&'static str>, String> {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
-        let folder = tempfile::tempdir().unwrap();
+        let dir = tempfile::tempdir().unwrap();
         let (config, address) = (
-            folder.path().join("curfew.toml"),
+            dir.path().join("curfew.toml"),
             listener.local_addr().unwrap(),
         );
         std::fs::write(&config, format!("[admin]\nlisten = \"{address}\"\n")).unwrap();
-        std::fs::write(folder.path().join(ROOT_KEY_FILE), "cfk_test").unwrap();
+        std::fs::write(dir.path().join(ROOT_KEY_FILE), "cfk_test").unwrap();
         let body = body.to_string();
         std::thread::spawn(move || {
             let (mut stream, _) = listener.accept().unwrap();
@@ -89,7 +89,7 @@ mod tests {
             )
             .unwrap();
         });
-        check(&config, folder.path())
+        check(&config, dir.path())
     }
 
     fn check_cluster(members: usize, finding: &Finding) -> Result<Option<&'static str>, String> {
@@ -99,13 +99,13 @@ mod tests {
     }
 
     #[test]
-    fn restart_that_costs_the_quorum_is_refused() {
-        let found = |check: Check| check.found("The cause", "");
+    fn rejects_restart_that_would_lose_quorum() {
+        let finding_for = |check: Check| check.finding("The cause", "");
         for (members, finding) in [
-            (3, found(Check::NodeDown)),
-            (3, found(Check::NodeStopping)),
-            (3, found(Check::NoLeader)),
-            (5, found(Check::NodeDown).step(Finding::NO_RESTART)),
+            (3, finding_for(Check::NodeDown)),
+            (3, finding_for(Check::NodeStopping)),
+            (3, finding_for(Check::NoLeader)),
+            (5, finding_for(Check::NodeDown).step(Finding::NO_RESTART)),
         ] {
             assert!(
                 check_cluster(members, &finding)
@@ -116,19 +116,19 @@ mod tests {
     }
 
     #[test]
-    fn restart_that_leaves_the_quorum_unchanged_is_allowed() {
+    fn allows_restart_that_does_not_affect_quorum() {
         for (members, check) in [
             (3, Check::Healthy),
             (5, Check::NodeDown),
             (3, Check::NoMajority),
         ] {
-            assert_eq!(check_cluster(members, &check.found("", "")), Ok(None));
+            assert_eq!(check_cluster(members, &check.finding("", "")), Ok(None));
         }
     }
 
     #[test]
-    fn small_cluster_and_unknown_quorum_get_a_warning() {
-        let small = check_cluster(1, &Check::FewVoters.found("", ""));
+    fn warns_if_cluster_is_small_or_quorum_is_unknown() {
+        let small = check_cluster(1, &Check::FewVoters.finding("", ""));
         assert!(small.unwrap().unwrap().contains("fewer than three voters"));
         let unknown = check_response(&json!({"code": "api_key_invalid"}));
         assert!(unknown.unwrap().unwrap().contains("not checked"));

@@ -1,9 +1,9 @@
 //! Plans the service's configuration: one file, plus copies of the files and secrets that it
 //! references.
 
-use super::found::FoundNode;
-use super::layout::SETTINGS_FOLDER;
-use super::steps::{NewFile, Owner, Plan, ROOT};
+use super::discovery::ExistingNode;
+use super::layout::SETTINGS_DIR;
+use super::steps::{FileSpec, Owner, Plan, ROOT};
 use crate::cli::error::CliError;
 use curfew_server::bucket::is_s3;
 use curfew_server::config::{CLUSTER_SECRET_VARIABLE, SYSTEM_FILE, SettingsDocument};
@@ -12,7 +12,7 @@ use std::os::unix::ffi::OsStrExt as _;
 use std::path::{Path, PathBuf};
 
 /// Settings that refer to a file, and the name to copy each file to.
-const FILES: [(&str, &str); 10] = [
+const FILE_SETTINGS: [(&str, &str); 10] = [
     ("cluster.secret_file", "cluster.secret"),
     ("cluster.root_key_file", "root.key"),
     ("api.certificate_file", "api.crt"),
@@ -22,11 +22,11 @@ const FILES: [(&str, &str); 10] = [
     ("redis.certificate_file", "redis.crt"),
     ("redis.private_key_file", "redis.key"),
     ("outbound.ca_file", "outbound-ca.pem"),
-    (CREDENTIALS, "s3.credentials"),
+    (S3_CREDENTIALS_SETTING, "s3.credentials"),
 ];
-const CREDENTIALS: &str = "backup.s3_credentials_file";
+const S3_CREDENTIALS_SETTING: &str = "backup.s3_credentials_file";
 /// Environment variables that affect a node but have no equivalent setting.
-const OTHER_VARIABLES: [&str; 8] = [
+const ENV_ONLY_VARIABLES: [&str; 8] = [
     "CURFEW_ROOT_KEY",
     "HTTPS_PROXY",
     "HTTP_PROXY",
@@ -38,10 +38,10 @@ const OTHER_VARIABLES: [&str; 8] = [
 ];
 
 /// A setting's key, a description of the file's source, and the file's contents.
-type Content = (&'static str, String, Vec<u8>);
+type SettingFile = (&'static str, String, Vec<u8>);
 
 pub(super) struct SettingsPlanner<'a> {
-    pub(super) node: &'a FoundNode,
+    pub(super) node: &'a ExistingNode,
     pub(super) settings: SettingsDocument,
     pub(super) plan: &'a mut Plan,
 }
@@ -54,108 +54,113 @@ impl SettingsPlanner<'_> {
         backups: Option<&Path>,
     ) -> Result<Option<PathBuf>, CliError> {
         self.settings.set("node.data_dir", data_dir)?;
-        backups.map_or(Ok(()), |place| self.settings.set("backup.directory", place))?;
+        backups.map_or(Ok(()), |destination| {
+            self.settings.set("backup.directory", destination)
+        })?;
         let mut contents = Vec::new();
-        if !self.node.is_taken {
-            self.settings.add_kept_flags(&self.node.data_dir)?;
+        if !self.node.uses_service_config {
+            self.settings.add_saved_flags(&self.node.data_dir)?;
             let secret = self
                 .node
                 .environment
                 .iter()
-                .find(|it| it.0 == CLUSTER_SECRET_VARIABLE);
-            contents.extend(secret.map(|it| {
+                .find(|entry| entry.0 == CLUSTER_SECRET_VARIABLE);
+            contents.extend(secret.map(|entry| {
                 (
-                    FILES[0].0,
+                    FILE_SETTINGS[0].0,
                     CLUSTER_SECRET_VARIABLE.to_owned(),
-                    it.1.as_bytes().to_vec(),
+                    entry.1.as_bytes().to_vec(),
                 )
             }));
-            let lost = OTHER_VARIABLES
+            let lost = ENV_ONLY_VARIABLES
                 .iter()
-                .filter(|name| self.node.environment.iter().any(|it| it.0 == **name));
+                .filter(|name| self.node.environment.iter().any(|entry| entry.0 == **name));
             self.plan.warnings.extend(lost.map(|name| {
                 format!("the service will not inherit the variable {name}; if it is needed, add it with `systemctl edit curfew`")
             }));
         }
         if backups.is_some_and(is_s3) {
-            contents.extend(self.take_bucket_variables()?);
+            contents.extend(self.import_aws_variables()?);
         }
-        for (key, name) in FILES {
-            let named = self.settings.text(key).filter(|_| !self.node.is_taken);
-            let (source, bytes) = match (contents.iter().find(|it| it.0 == key), named) {
+        for (key, name) in FILE_SETTINGS {
+            let configured = self
+                .settings
+                .get_str(key)
+                .filter(|_| !self.node.uses_service_config);
+            let (source, bytes) = match (contents.iter().find(|entry| entry.0 == key), configured) {
                 (Some((_, source, bytes)), _) => (source.clone(), bytes.clone()),
-                (None, Some(file)) => read(&self.node.directory.join(file))?,
+                (None, Some(file)) => read_source_file(&self.node.working_dir.join(file))?,
                 (None, None) => continue,
             };
-            let path = Path::new(SETTINGS_FOLDER).join(name);
-            let text = format!(
+            let path = Path::new(SETTINGS_DIR).join(name);
+            let description = format!(
                 "copy {source} to {}; the service reads only that copy",
                 path.display()
             );
             self.settings.set(key, &path)?;
-            self.write(
-                NewFile {
+            self.write_with_backup(
+                FileSpec {
                     path,
                     bytes,
                     mode: 0o640,
-                    owner: Owner::RootAndGroup,
+                    owner: Owner::RootWithServiceGroup,
                 },
-                text,
+                description,
             );
         }
-        let file = NewFile {
+        let file = FileSpec {
             path: SYSTEM_FILE.into(),
             bytes: self.settings.to_string().into_bytes(),
             mode: 0o644,
             owner: ROOT,
         };
-        let text = format!("write the node's settings and flags to {SYSTEM_FILE}");
-        if self.node.is_taken {
-            self.plan.write(file, Some(text));
+        let description = format!("write the node's settings and flags to {SYSTEM_FILE}");
+        if self.node.uses_service_config {
+            self.plan.write(file, Some(description));
             return Ok(None);
         }
-        Ok(self.write(file, text))
+        Ok(self.write_with_backup(file, description))
     }
 
     /// Saves any different existing file under another name, because it may be the only copy of a
     /// secret.
-    fn write(&mut self, file: NewFile, text: String) -> Option<PathBuf> {
-        let old = NewFile::read(&file.path)
+    fn write_with_backup(&mut self, file: FileSpec, description: String) -> Option<PathBuf> {
+        let old = FileSpec::read(&file.path)
             .ok()
             .filter(|old| old.bytes != file.bytes);
-        let kept = old.map(|old| {
-            let path = free_name(&old.path, "before");
-            let text = format!(
+        let backup_path = old.map(|old| {
+            let path = unused_path(&old.path, "before");
+            let description = format!(
                 "keep the current {} as {}",
                 old.path.display(),
                 path.display()
             );
             self.plan.write(
-                NewFile {
+                FileSpec {
                     path: path.clone(),
                     ..old
                 },
-                Some(text),
+                Some(description),
             );
             path
         });
-        self.plan.write(file, Some(text));
-        kept
+        self.plan.write(file, Some(description));
+        backup_path
     }
 
     /// Converts `AWS_` variables to settings, preferring this command's environment over the
     /// node's. Returns the credentials file.
-    fn take_bucket_variables(&mut self) -> Result<Option<Content>, CliError> {
+    fn import_aws_variables(&mut self) -> Result<Option<SettingFile>, CliError> {
         let environment: Vec<_> = std::env::vars_os()
             .chain(self.node.environment.iter().cloned())
             .collect();
         let variable = |names: &[&str]| {
             let values = names
                 .iter()
-                .flat_map(|name| environment.iter().filter(move |it| it.0 == *name));
+                .flat_map(|name| environment.iter().filter(move |entry| entry.0 == *name));
             values
-                .filter_map(|it| Some(it.1.to_str()?.trim().to_owned()))
-                .find(|it| !it.is_empty())
+                .filter_map(|entry| Some(entry.1.to_str()?.trim().to_owned()))
+                .find(|value| !value.is_empty())
         };
         for (key, names) in [
             (
@@ -165,19 +170,19 @@ impl SettingsPlanner<'_> {
             ("backup.s3_region", ["AWS_REGION", "AWS_DEFAULT_REGION"]),
         ] {
             let value = variable(&names)
-                .filter(|_| self.node.is_taken || self.settings.text(key).is_none());
+                .filter(|_| self.node.uses_service_config || self.settings.get_str(key).is_none());
             value.map_or(Ok(()), |value| self.settings.set(key, &value))?;
         }
         if variable(&["AWS_ALLOW_HTTP"]).as_deref() == Some("true") {
             self.settings.set("backup.s3_allow_http", &true)?;
         }
-        let named = self
+        let configured = self
             .settings
-            .text(CREDENTIALS)
-            .filter(|_| !self.node.is_taken)
+            .get_str(S3_CREDENTIALS_SETTING)
+            .filter(|_| !self.node.uses_service_config)
             .map(str::to_owned);
-        if let Some(file) = named.or_else(|| variable(&["AWS_SHARED_CREDENTIALS_FILE"])) {
-            let (source, bytes) = read(&self.node.directory.join(file))?;
+        if let Some(file) = configured.or_else(|| variable(&["AWS_SHARED_CREDENTIALS_FILE"])) {
+            let (source, bytes) = read_source_file(&self.node.working_dir.join(file))?;
             // Copy only the selected profile, as `[default]`.
             let header = format!(
                 "[{}]",
@@ -187,14 +192,14 @@ impl SettingsPlanner<'_> {
             let lines = text
                 .lines()
                 .map(str::trim)
-                .skip_while(|it| *it != header)
+                .skip_while(|line| *line != header)
                 .skip(1);
             let profile: Vec<_> = ["[default]"]
                 .into_iter()
-                .chain(lines.take_while(|it| !it.starts_with('[')))
+                .chain(lines.take_while(|line| !line.starts_with('[')))
                 .collect();
             return Ok(Some((
-                CREDENTIALS,
+                S3_CREDENTIALS_SETTING,
                 format!("{header} of {source}"),
                 profile.join("\n").into_bytes(),
             )));
@@ -211,7 +216,7 @@ impl SettingsPlanner<'_> {
         let source = "the credentials from the AWS_ variables".to_owned();
         Ok((!text.is_empty()).then(|| {
             (
-                CREDENTIALS,
+                S3_CREDENTIALS_SETTING,
                 source,
                 format!("[default]\n{text}").into_bytes(),
             )
@@ -220,7 +225,7 @@ impl SettingsPlanner<'_> {
 }
 
 /// Returns the file's display path and contents.
-fn read(path: &Path) -> Result<(String, Vec<u8>), CliError> {
+fn read_source_file(path: &Path) -> Result<(String, Vec<u8>), CliError> {
     let source = path.components().collect::<PathBuf>().display().to_string();
     match fs::read(path) {
         Ok(bytes) => Ok((source, bytes)),
@@ -231,10 +236,12 @@ fn read(path: &Path) -> Result<(String, Vec<u8>), CliError> {
 }
 
 /// Returns `path` with `suffix` appended, plus a number if that name is taken.
-pub(super) fn free_name(path: &Path, ending: &str) -> PathBuf {
-    let numbered = (2..).map(|number: u32| format!("{ending}-{number}"));
-    let mut names = std::iter::once(ending.to_owned())
+pub(super) fn unused_path(path: &Path, suffix: &str) -> PathBuf {
+    let numbered = (2..).map(|number: u32| format!("{suffix}-{number}"));
+    let mut names = std::iter::once(suffix.to_owned())
         .chain(numbered)
-        .map(|it| path.with_added_extension(it));
-    names.find(|it| !it.exists()).expect("a number is free")
+        .map(|extension| path.with_added_extension(extension));
+    names
+        .find(|candidate| !candidate.exists())
+        .expect("the candidates are unbounded")
 }

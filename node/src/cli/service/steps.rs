@@ -1,7 +1,7 @@
 //! The steps of an installation or removal. Each step records how to undo it.
 
 use super::layout::{DATA_DIR, UNIT, USER};
-use super::{moving, quorum, ready, system};
+use super::{quorum, readiness, relocate, system};
 use crate::cli::Console;
 use crate::cli::files::{self, OwnerIds};
 use curfew_server::boot::BackupFiles;
@@ -18,9 +18,9 @@ use std::process::Command;
 pub(super) struct Plan {
     pub(super) steps: Vec<Step>,
     /// Steps that run at the end of a rollback, in reverse order.
-    pub(super) last_undo: Vec<Step>,
+    pub(super) final_rollback_steps: Vec<Step>,
     pub(super) warnings: Vec<String>,
-    pub(super) result: String,
+    pub(super) success_message: String,
 }
 
 /// A file owner, resolved lazily because the service user may not exist at planning time.
@@ -28,13 +28,13 @@ pub(super) struct Plan {
 pub(super) enum Owner {
     Ids(OwnerIds),
     Service,
-    RootAndGroup,
+    RootWithServiceGroup,
 }
 
 pub(super) const ROOT: Owner = Owner::Ids((0, 0));
 
 #[derive(Clone)]
-pub(super) struct NewFile {
+pub(super) struct FileSpec {
     pub(super) path: PathBuf,
     pub(super) bytes: Vec<u8>,
     pub(super) mode: u32,
@@ -46,11 +46,11 @@ pub(super) enum Step {
     /// Creates the service user, optionally with a specific UID.
     AddUser(Option<u32>),
     /// Writes a file. The description, if any, appears in the printed plan.
-    Write(NewFile, Option<String>),
+    Write(FileSpec, Option<String>),
     /// Deletes a file, or a directory if it is empty.
     Remove(PathBuf),
     /// Changes a directory's owner, creating the directory if needed.
-    Give(PathBuf, Owner),
+    Chown(PathBuf, Owner),
     /// Validates the new settings against this data directory.
     CheckSettings(PathBuf),
     /// Fails if the cluster's quorum depends on the running node that has this data directory.
@@ -58,14 +58,14 @@ pub(super) enum Step {
     StopProcess {
         pid: i32,
         data_dir: PathBuf,
-        start: String,
+        start_command: String,
     },
     Move(PathBuf, PathBuf),
-    Reload,
+    DaemonReload,
     /// Runs `systemctl` on the unit with this verb.
-    Service(&'static str),
+    Systemctl(&'static str),
     WaitForService,
-    Say(String),
+    Print(String),
 }
 
 impl Owner {
@@ -77,24 +77,24 @@ impl Owner {
         match self {
             Self::Ids(ids) => Ok(ids),
             Self::Service => service(),
-            Self::RootAndGroup => service().map(|(_, group)| (0, group)),
+            Self::RootWithServiceGroup => service().map(|(_, group)| (0, group)),
         }
     }
 
     pub(super) fn owns(self, path: &Path) -> bool {
-        files::owner_of(path).is_ok_and(|found| self.ids().is_ok_and(|ids| ids.0 == found.0))
+        files::file_owner(path).is_ok_and(|actual| self.ids().is_ok_and(|ids| ids.0 == actual.0))
     }
 }
 
-impl NewFile {
+impl FileSpec {
     /// Captures an existing file's contents, mode, and owner.
     pub(super) fn read(path: &Path) -> io::Result<Self> {
-        let found = fs::metadata(path)?;
-        let owner = Owner::Ids((found.uid(), found.gid()));
+        let metadata = fs::metadata(path)?;
+        let owner = Owner::Ids((metadata.uid(), metadata.gid()));
         Ok(Self {
             path: path.to_owned(),
             bytes: fs::read(path)?,
-            mode: found.mode() & 0o777,
+            mode: metadata.mode() & 0o777,
             owner,
         })
     }
@@ -102,17 +102,18 @@ impl NewFile {
 
 impl Plan {
     /// Adds a write step, unless the file already has these contents and owner.
-    pub(super) fn write(&mut self, file: NewFile, text: Option<String>) {
-        let is_same =
-            |old: NewFile| old.bytes == file.bytes && old.owner.ids().ok() == file.owner.ids().ok();
-        if !NewFile::read(&file.path).is_ok_and(is_same) {
-            self.steps.push(Step::Write(file, text));
+    pub(super) fn write(&mut self, file: FileSpec, description: Option<String>) {
+        let is_same = |old: FileSpec| {
+            old.bytes == file.bytes && old.owner.ids().ok() == file.owner.ids().ok()
+        };
+        if !FileSpec::read(&file.path).is_ok_and(is_same) {
+            self.steps.push(Step::Write(file, description));
         }
     }
 
-    pub(super) fn give(&mut self, path: &Path, owner: Owner) {
+    pub(super) fn chown(&mut self, path: &Path, owner: Owner) {
         if !owner.owns(path) {
-            self.steps.push(Step::Give(path.to_owned(), owner));
+            self.steps.push(Step::Chown(path.to_owned(), owner));
         }
     }
 }
@@ -121,21 +122,21 @@ impl Step {
     pub(super) fn describe(&self) -> Option<String> {
         Some(match self {
             Self::AddUser(_) => format!("create the user {USER}"),
-            Self::Write(_, text) => text.clone()?,
+            Self::Write(_, description) => description.clone()?,
             Self::Remove(path) => format!("delete {}", path.display()),
-            Self::Give(path, Owner::Ids((uid, _))) => {
+            Self::Chown(path, Owner::Ids((uid, _))) => {
                 format!("change the owner of {} to user ID {uid}", path.display())
             }
-            Self::Give(path, _) if !path.exists() && path != Path::new(DATA_DIR) => {
+            Self::Chown(path, _) if !path.exists() && path != Path::new(DATA_DIR) => {
                 format!("create {}", path.display())
             }
-            Self::Give(path, _) => format!("change the owner of {} to {USER}", path.display()),
+            Self::Chown(path, _) => format!("change the owner of {} to {USER}", path.display()),
             Self::CheckQuorum(_) => "check that the cluster can tolerate the restart".to_owned(),
             Self::StopProcess { pid, .. } => format!("stop the node that runs as process {pid}"),
             Self::Move(from, to) => format!("move {} to {}", from.display(), to.display()),
-            Self::Service("enable") => "enable the service to start at boot".to_owned(),
-            Self::Service(verb) => format!("{verb} the service"),
-            Self::CheckSettings(_) | Self::Reload | Self::WaitForService | Self::Say(_) => {
+            Self::Systemctl("enable") => "enable the service to start at boot".to_owned(),
+            Self::Systemctl(verb) => format!("{verb} the service"),
+            Self::CheckSettings(_) | Self::DaemonReload | Self::WaitForService | Self::Print(_) => {
                 return None;
             }
         })
@@ -146,35 +147,35 @@ impl Step {
         console: &mut Console<'_>,
         undo: &mut Vec<Self>,
     ) -> Result<(), String> {
-        let failed = |path: &Path, error: io::Error| {
+        let change_error = |path: &Path, error: io::Error| {
             format!("{} cannot be changed: {error}", path.display())
         };
         match self {
             Self::AddUser(uid) => add_user(*uid)?,
-            Self::Write(file, _) => write(file, undo).map_err(|error| failed(&file.path, error))?,
+            Self::Write(file, _) => write_file(file, undo).map_err(|error| change_error(&file.path, error))?,
             Self::Remove(path) if path.is_dir() => drop(fs::remove_dir(path)),
             Self::Remove(path) => {
-                undo.extend(NewFile::read(path).ok().map(|old| Self::Write(old, None)));
-                files::remove(path).map_err(|error| failed(path, error))?;
+                undo.extend(FileSpec::read(path).ok().map(|old| Self::Write(old, None)));
+                files::remove(path).map_err(|error| change_error(path, error))?;
             }
-            Self::Give(path, owner) => {
-                give(path, *owner, undo).map_err(|error| failed(path, error))?
+            Self::Chown(path, owner) => {
+                chown_dir(path, *owner, undo).map_err(|error| change_error(path, error))?
             }
             Self::CheckSettings(data_dir) => check_settings(data_dir)?,
             Self::CheckQuorum(data_dir) => {
                 if let Some(warning) = quorum::check(Path::new(SYSTEM_FILE), data_dir)? {
-                    console.note(&format!("warning: {warning}"));
+                    console.eprint(&format!("warning: {warning}"));
                 }
             }
             Self::StopProcess {
                 pid,
                 data_dir,
-                start,
+                start_command,
             } => {
-                undo.push(Self::Say(format!(
-                    "the node is stopped. To start it as before, run {start}"
+                undo.push(Self::Print(format!(
+                    "the node is stopped. To start it as before, run {start_command}"
                 )));
-                ready::stop_process(*pid, data_dir)?;
+                readiness::stop_process(*pid, data_dir)?;
             }
             Self::Move(from, to) => move_data(from, to, undo).map_err(|error| {
                 format!(
@@ -183,22 +184,22 @@ impl Step {
                     to.display()
                 )
             })?,
-            Self::Reload => drop(system::run("systemctl", &["daemon-reload"])?),
-            Self::Service(verb) => {
+            Self::DaemonReload => drop(system::run("systemctl", &["daemon-reload"])?),
+            Self::Systemctl(verb) => {
                 let opposites = [("start", "stop"), ("enable", "disable")];
                 undo.extend(
                     opposites
                         .iter()
-                        .filter(|it| it.0 == *verb)
-                        .map(|it| Self::Service(it.1)),
+                        .filter(|pair| pair.0 == *verb)
+                        .map(|pair| Self::Systemctl(pair.1)),
                 );
                 system::run("systemctl", &[verb, UNIT])?;
             }
-            Self::WaitForService if ready::wait_for_service()? => {}
-            Self::WaitForService => console.note(
+            Self::WaitForService if readiness::wait_for_service()? => {}
+            Self::WaitForService => console.eprint(
                 "warning: the node is running but is not ready yet; run `sudo curfew health` to see why",
             ),
-            Self::Say(text) => console.note(text),
+            Self::Print(text) => console.eprint(text),
         }
         Ok(())
     }
@@ -210,7 +211,7 @@ fn add_user(uid: Option<u32>) -> Result<(), String> {
         Ok(_) => format!("--gid={USER}"),
         Err(_) => "--user-group".to_owned(),
     };
-    let usual = [
+    let base_args = [
         "--system",
         &group,
         "--home-dir",
@@ -222,16 +223,19 @@ fn add_user(uid: Option<u32>) -> Result<(), String> {
     ];
     system::run(
         "useradd",
-        &uid.as_deref().into_iter().chain(usual).collect::<Vec<_>>(),
+        &uid.as_deref()
+            .into_iter()
+            .chain(base_args)
+            .collect::<Vec<_>>(),
     )
     .map(drop)
 }
 
-fn write(file: &NewFile, undo: &mut Vec<Step>) -> io::Result<()> {
+fn write_file(file: &FileSpec, undo: &mut Vec<Step>) -> io::Result<()> {
     file.path
         .parent()
-        .map_or(Ok(()), |folder| create_folder(folder, undo))?;
-    let old = match NewFile::read(&file.path) {
+        .map_or(Ok(()), |dir| create_dirs(dir, undo))?;
+    let old = match FileSpec::read(&file.path) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Step::Remove(file.path.clone()),
         old => Step::Write(old?, None),
     };
@@ -242,35 +246,35 @@ fn write(file: &NewFile, undo: &mut Vec<Step>) -> io::Result<()> {
 
 /// Creates missing directories with mode 0755 regardless of the umask, so that the service can
 /// traverse them.
-fn create_folder(path: &Path, undo: &mut Vec<Step>) -> io::Result<()> {
+fn create_dirs(path: &Path, undo: &mut Vec<Step>) -> io::Result<()> {
     if path.is_dir() {
         return Ok(());
     }
     path.parent()
-        .map_or(Ok(()), |parent| create_folder(parent, undo))?;
+        .map_or(Ok(()), |parent| create_dirs(parent, undo))?;
     fs::create_dir(path)?;
     undo.push(Step::Remove(path.to_owned()));
     fs::set_permissions(path, Permissions::from_mode(0o755))
 }
 
-fn give(path: &Path, owner: Owner, undo: &mut Vec<Step>) -> io::Result<()> {
+fn chown_dir(path: &Path, owner: Owner, undo: &mut Vec<Step>) -> io::Result<()> {
     if !path.exists() {
-        create_folder(path, undo)?;
+        create_dirs(path, undo)?;
     }
-    let before = files::owner_of(path)?;
+    let previous_owner = files::file_owner(path)?;
     // Try the directory alone first, so that a failure leaves nothing to undo.
     let (uid, gid) = owner.ids()?;
     std::os::unix::fs::lchown(path, None, Some(gid))?;
-    undo.push(Step::Give(path.to_owned(), Owner::Ids(before)));
-    files::give(path, (uid, gid))
+    undo.push(Step::Chown(path.to_owned(), Owner::Ids(previous_owner)));
+    files::chown_recursive(path, (uid, gid))
 }
 
 fn move_data(from: &Path, to: &Path, undo: &mut Vec<Step>) -> io::Result<()> {
-    let owner = files::owner_of(from)?;
-    moving::move_data(from, to).inspect_err(|_| drop(moving::recover(from)))?;
+    let owner = files::file_owner(from)?;
+    relocate::move_data(from, to).inspect_err(|_| drop(relocate::recover(from)))?;
     undo.push(Step::Move(to.to_owned(), from.to_owned()));
     // A move across file systems leaves the files owned by root.
-    files::give(to, owner)
+    files::chown_recursive(to, owner)
 }
 
 /// Catches configuration errors before the node is stopped.
@@ -282,13 +286,15 @@ fn check_settings(data_dir: &Path) -> Result<(), String> {
     };
     let config =
         Config::load_with(&flags, std::iter::empty()).map_err(|error| error.to_string())?;
-    config.fits_data_dir().map_err(|error| error.to_string())?;
-    let Some(place) = &config.backup.directory else {
+    config
+        .check_against_data_dir()
+        .map_err(|error| error.to_string())?;
+    let Some(destination) = &config.backup.directory else {
         return Ok(());
     };
-    if is_s3(place) {
-        let listed = BackupFiles::new(config.backup.s3()).list(place);
-        return listed
+    if is_s3(destination) {
+        let listing = BackupFiles::new(config.backup.s3()).list(destination);
+        return listing
             .map(drop)
             .map_err(|error| match std::env::var_os("AWS_ACCESS_KEY_ID") {
                 Some(_) => error.to_string(),
@@ -298,18 +304,18 @@ fn check_settings(data_dir: &Path) -> Result<(), String> {
             });
     }
     let (uid, gid) = Owner::Service.ids().map_err(|error| error.to_string())?;
-    let tried = Command::new("test")
+    let result = Command::new("test")
         .arg("-w")
-        .arg(place)
+        .arg(destination)
         .current_dir("/")
         .uid(uid)
         .gid(gid)
         .status();
-    match tried.is_ok_and(|it| it.success()) {
+    match result.is_ok_and(|status| status.success()) {
         true => Ok(()),
         false => Err(format!(
             "the user {USER} cannot write to {}: check the permissions of the directory and its parents",
-            place.display()
+            destination.display()
         )),
     }
 }

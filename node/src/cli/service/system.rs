@@ -9,7 +9,7 @@ use std::process::{Command, Stdio};
 
 /// Runs a command and returns its trimmed standard output.
 pub(super) fn run(program: &str, arguments: &[&str]) -> Result<String, String> {
-    let failed = |why: &str| format!("`{program} {}` failed: {why}", arguments.join(" "));
+    let to_error = |reason: &str| format!("`{program} {}` failed: {reason}", arguments.join(" "));
     let output = Command::new(program)
         .args(arguments)
         // Under `su`, PATH may lack the sbin directories.
@@ -19,25 +19,25 @@ pub(super) fn run(program: &str, arguments: &[&str]) -> Result<String, String> {
         )
         .stdin(Stdio::null())
         .output()
-        .map_err(|error| failed(&error.to_string()))?;
+        .map_err(|error| to_error(&error.to_string()))?;
     match output.status.success() {
         true => Ok(String::from_utf8_lossy(&output.stdout).trim().to_owned()),
-        false => Err(failed(String::from_utf8_lossy(&output.stderr).trim())),
+        false => Err(to_error(String::from_utf8_lossy(&output.stderr).trim())),
     }
 }
 
 /// Returns an empty string if the query fails.
-pub(super) fn property(name: &str) -> String {
+pub(super) fn unit_property(name: &str) -> String {
     run("systemctl", &["show", "--value", "--property", name, UNIT]).unwrap_or_default()
 }
 
 /// Whether the service is running or starting.
 pub(super) fn is_started() -> bool {
-    matches!(&*property("ActiveState"), "active" | "activating")
+    matches!(&*unit_property("ActiveState"), "active" | "activating")
 }
 
 pub(super) fn is_enabled() -> bool {
-    property("UnitFileState") == "enabled"
+    unit_property("UnitFileState") == "enabled"
 }
 
 /// Returns `None` if the service user does not exist yet.
@@ -50,31 +50,32 @@ pub(super) fn has_user(uid: u32) -> bool {
     run("getent", &["passwd", &uid.to_string()]).is_ok()
 }
 
-pub(super) fn process_folder(pid: i32) -> PathBuf {
+pub(super) fn proc_dir(pid: i32) -> PathBuf {
     Path::new("/proc").join(pid.to_string())
 }
 
 /// Lists processes that share this one's root directory and network namespace, which excludes
 /// containers.
-pub(super) fn processes() -> Vec<i32> {
-    let world = |folder: &Path| {
-        ["root/", "ns/net"].map(|it| {
-            fs::metadata(folder.join(it))
-                .map(|it| (it.dev(), it.ino()))
+pub(super) fn host_processes() -> Vec<i32> {
+    let namespace_ids = |dir: &Path| {
+        ["root/", "ns/net"].map(|name| {
+            fs::metadata(dir.join(name))
+                .map(|metadata| (metadata.dev(), metadata.ino()))
                 .ok()
         })
     };
-    let own = world(Path::new("/proc/self"));
+    let current = namespace_ids(Path::new("/proc/self"));
     let entries = fs::read_dir("/proc").into_iter().flatten().flatten();
-    let pids = entries.filter_map(|it| it.file_name().to_str()?.parse().ok());
-    pids.filter(|pid| world(&process_folder(*pid)) == own)
+    let pids = entries.filter_map(|entry| entry.file_name().to_str()?.parse().ok());
+    pids.filter(|pid| namespace_ids(&proc_dir(*pid)) == current)
         .collect()
 }
 
 /// Returns the data directory whose lock file the process has open.
-pub(super) fn data_dir_of(pid: i32) -> Option<PathBuf> {
-    let open = fs::read_dir(process_folder(pid).join("fd")).ok()?.flatten();
-    let mut files = open.filter_map(|it| fs::read_link(it.path()).ok());
-    let lock = files.find(|it| it.ends_with("LOCK") && it.with_file_name("marker").exists())?;
+pub(super) fn locked_data_dir(pid: i32) -> Option<PathBuf> {
+    let fds = fs::read_dir(proc_dir(pid).join("fd")).ok()?.flatten();
+    let mut files = fds.filter_map(|entry| fs::read_link(entry.path()).ok());
+    let lock =
+        files.find(|path| path.ends_with("LOCK") && path.with_file_name("marker").exists())?;
     lock.parent().map(Path::to_owned)
 }

@@ -1,76 +1,77 @@
 //! Plans the removal of the service. No step deletes data, secrets, or settings.
 
 use super::install::member_file;
-use super::layout::{self, DATA_DIR, PATHS_FILE, SETTINGS_FOLDER, UNIT_FILE, USER};
-use super::record::{RECORD_FILE, Record};
-use super::settings::free_name;
-use super::steps::{NewFile, Owner, Plan, Step};
-use super::{moving, system};
+use super::install_record::{InstallRecord, RECORD_FILE};
+use super::layout::{self, DATA_DIR, PATHS_FILE, SETTINGS_DIR, UNIT_FILE, USER};
+use super::settings::unused_path;
+use super::steps::{FileSpec, Owner, Plan, Step};
+use super::{relocate, system};
 use crate::cli::error::CliError;
 use curfew_server::config::SYSTEM_FILE;
 use std::path::Path;
 
 pub(super) fn plan() -> Result<Plan, CliError> {
     let mut plan = Plan {
-        result: "no node is running as a service on this machine".to_owned(),
+        success_message: "no node is running as a service on this machine".to_owned(),
         ..Plan::default()
     };
     let is_started = system::is_started();
     let is_enabled = system::is_enabled();
-    plan.last_undo
-        .extend(is_started.then_some(Step::Service("start")));
-    plan.last_undo
-        .extend(is_enabled.then_some(Step::Service("enable")));
-    plan.last_undo.push(Step::Reload);
+    plan.final_rollback_steps
+        .extend(is_started.then_some(Step::Systemctl("start")));
+    plan.final_rollback_steps
+        .extend(is_enabled.then_some(Step::Systemctl("enable")));
+    plan.final_rollback_steps.push(Step::DaemonReload);
     plan.steps
-        .extend(is_started.then_some(Step::Service("stop")));
+        .extend(is_started.then_some(Step::Systemctl("stop")));
     plan.steps
-        .extend(is_enabled.then_some(Step::Service("disable")));
-    let record = Record::read().map_err(CliError::Failed)?;
+        .extend(is_enabled.then_some(Step::Systemctl("disable")));
+    let record = InstallRecord::read().map_err(CliError::Failed)?;
     if let Some(record) = &record {
-        give_back(&mut plan, record)?;
+        plan_restore(&mut plan, record)?;
     }
     let units = [UNIT_FILE, PATHS_FILE]
         .into_iter()
-        .filter(|it| layout::is_marked(it));
-    plan.steps.extend(units.map(|it| Step::Remove(it.into())));
+        .filter(|path| layout::is_generated(path));
+    plan.steps
+        .extend(units.map(|path| Step::Remove(path.into())));
     plan.steps
         .extend(record.map(|_| Step::Remove(RECORD_FILE.into())));
     plan.steps
-        .extend((!plan.steps.is_empty()).then_some(Step::Reload));
+        .extend((!plan.steps.is_empty()).then_some(Step::DaemonReload));
     Ok(plan)
 }
 
-fn give_back(plan: &mut Plan, record: &Record) -> Result<(), CliError> {
+fn plan_restore(plan: &mut Plan, record: &InstallRecord) -> Result<(), CliError> {
     let (data_dir, owner) = (&record.data_dir, Owner::Ids(record.owner));
-    for place in [data_dir, Path::new(DATA_DIR)] {
-        moving::recover(place).map_err(|error| {
-            CliError::Failed(format!("{} cannot be used: {error}", place.display()))
+    for dir in [data_dir, Path::new(DATA_DIR)] {
+        relocate::recover(dir).map_err(|error| {
+            CliError::Failed(format!("{} cannot be used: {error}", dir.display()))
         })?;
     }
-    let member = member_file(data_dir)?;
-    let mut of_service = member.clone();
+    let member_path = member_file(data_dir)?;
+    let mut service_member_path = member_path.clone();
     if data_dir != Path::new(DATA_DIR)
-        && moving::has_store(Path::new(DATA_DIR))
-        && is_in_default_place()
+        && relocate::has_store(Path::new(DATA_DIR))
+        && service_uses_default_data_dir()
     {
-        if !moving::is_free(data_dir) {
-            return Err(CliError::Refused(format!(
+        if !relocate::is_available(data_dir) {
+            return Err(CliError::Rejected(format!(
                 "{} is not empty: move it elsewhere so that the data can be moved back",
                 data_dir.display()
             )));
         }
         plan.steps
             .push(Step::Move(DATA_DIR.into(), data_dir.clone()));
-        plan.steps.push(Step::Give(data_dir.clone(), owner));
-        of_service = member_file(Path::new(DATA_DIR))?;
+        plan.steps.push(Step::Chown(data_dir.clone(), owner));
+        service_member_path = member_file(Path::new(DATA_DIR))?;
     } else if data_dir.exists() {
-        plan.give(data_dir, owner);
+        plan.chown(data_dir, owner);
     }
-    let bytes = std::fs::read(&of_service).unwrap_or_default();
+    let bytes = std::fs::read(&service_member_path).unwrap_or_default();
     plan.write(
-        NewFile {
-            path: member,
+        FileSpec {
+            path: member_path,
             bytes,
             mode: 0o600,
             owner,
@@ -80,36 +81,36 @@ fn give_back(plan: &mut Plan, record: &Record) -> Result<(), CliError> {
     record
         .backups
         .iter()
-        .filter(|it| it.exists())
-        .for_each(|it| plan.give(it, owner));
-    if let Ok(settings) = NewFile::read(Path::new(SYSTEM_FILE)) {
-        let path = free_name(&settings.path, "removed");
-        let text = format!("keep the service's settings as {}", path.display());
-        plan.write(NewFile { path, ..settings }, Some(text));
+        .filter(|path| path.exists())
+        .for_each(|path| plan.chown(path, owner));
+    if let Ok(settings) = FileSpec::read(Path::new(SYSTEM_FILE)) {
+        let path = unused_path(&settings.path, "removed");
+        let description = format!("keep the service's settings as {}", path.display());
+        plan.write(FileSpec { path, ..settings }, Some(description));
         match record
             .earlier_settings
             .as_deref()
-            .and_then(|it| NewFile::read(it).ok())
+            .and_then(|path| FileSpec::read(path).ok())
         {
-            Some(earlier) => plan.write(
-                NewFile {
+            Some(previous) => plan.write(
+                FileSpec {
                     path: SYSTEM_FILE.into(),
-                    ..earlier
+                    ..previous
                 },
                 Some(format!("restore the previous {SYSTEM_FILE}")),
             ),
             None => plan.steps.push(Step::Remove(SYSTEM_FILE.into())),
         }
     }
-    plan.result = format!(
-        "the node is stopped, and its data is in {}\nthe user {USER}, the binary, and the copies in {SETTINGS_FOLDER} were left in place\nto start the node as before, run {}",
+    plan.success_message = format!(
+        "the node is stopped, and its data is in {}\nthe user {USER}, the binary, and the copies in {SETTINGS_DIR} were left in place\nto start the node as before, run {}",
         data_dir.display(),
         record.start
     );
     Ok(())
 }
 
-fn is_in_default_place() -> bool {
+fn service_uses_default_data_dir() -> bool {
     let node = curfew_server::config::LocalNode::find(Some(Path::new(SYSTEM_FILE)));
-    node.is_ok_and(|it| it.data_dir == Path::new(DATA_DIR))
+    node.is_ok_and(|node| node.data_dir == Path::new(DATA_DIR))
 }

@@ -1,6 +1,6 @@
 //! The standard streams of a command.
 
-use super::show;
+use super::render;
 use crate::cli::error::{CliError, ErrorFormat};
 use std::io::{self, IsTerminal as _, Read, Write};
 
@@ -18,10 +18,10 @@ impl Console<'_> {
     /// # Errors
     /// If the reader has closed the pipe, or the write fails. Neither undoes the command's effects.
     pub(crate) fn print(&mut self, text: &str) -> Result<(), CliError> {
-        let written =
+        let result =
             writeln!(self.out, "{}", text.trim_end_matches('\n')).and_then(|()| self.out.flush());
-        written.map_err(|error| match error.kind() {
-            io::ErrorKind::BrokenPipe => CliError::ReaderGone,
+        result.map_err(|error| match error.kind() {
+            io::ErrorKind::BrokenPipe => CliError::BrokenPipe,
             _ => CliError::Failed(format!("the output cannot be written: {error}")),
         })
     }
@@ -33,8 +33,8 @@ impl Console<'_> {
         next_cursor: Option<&str>,
     ) -> Result<(), CliError> {
         self.print(table)?;
-        if let Some(cursor) = next_cursor.map(show::clean) {
-            self.note(&format!(
+        if let Some(cursor) = next_cursor.map(render::clean) {
+            self.eprint(&format!(
                 "more results are available: continue with --cursor {cursor}"
             ));
         }
@@ -42,12 +42,12 @@ impl Console<'_> {
     }
 
     /// Prints an error to standard error.
-    pub(crate) fn report(&mut self, format: ErrorFormat, error: &CliError) {
-        self.note(format.text(error).trim_end());
+    pub(crate) fn print_error(&mut self, format: ErrorFormat, error: &CliError) {
+        self.eprint(format.render(error).trim_end());
     }
 
     /// Prints a message to standard error.
-    pub(crate) fn note(&mut self, text: &str) {
+    pub(crate) fn eprint(&mut self, text: &str) {
         // Ignore the failure: a closed standard error must not stop the command.
         let _ = writeln!(self.err, "{text}");
     }

@@ -1,10 +1,10 @@
 //! Terminal output and prompts.
 
-pub(crate) mod ask;
-pub(crate) mod confirmed;
+pub(crate) mod confirmation;
 pub(crate) mod console;
-pub(crate) mod environment;
+pub(crate) mod env_file;
+mod escape;
 pub(crate) mod findings;
-pub(crate) mod meter;
-pub(crate) mod show;
-mod visible;
+pub(crate) mod progress_bar;
+pub(crate) mod prompt;
+pub(crate) mod render;

@@ -1,13 +1,13 @@
 //! API key creation, rotation, revocation, and usage tracking.
 
 use super::Entry;
-use super::remember::CommandResult;
+use super::deduplication::CommandResult;
 use crate::rows::StoredOutcome;
 use crate::{
-    API_KEY_NOTE_INTERVAL_MS, API_KEY_OVERLAP_MAX_MS, API_KEYS_MAX, API_KEYS_NOTED_MAX, State,
+    API_KEY_OVERLAP_MAX_MS, API_KEY_USAGE_BATCH_MAX, API_KEY_USAGE_INTERVAL_MS, API_KEYS_MAX, State,
 };
 use curfew_model::command::{
-    CreateApiKey, Event, NoteApiKeys, Outcome, Refusal, RevokeApiKey, RotateApiKey,
+    CreateApiKey, Event, NoteApiKeys, Outcome, Rejection, RevokeApiKey, RotateApiKey,
 };
 use curfew_model::domain::{ApiKey, ApiKeyId, ROOT_KEY_NAME, SecretHash, StateLimit, Timestamp};
 use std::sync::Arc;
@@ -17,98 +17,100 @@ impl State {
         &mut self,
         entry: Entry,
         command: CreateApiKey,
-    ) -> Result<CommandResult, Refusal> {
-        if self.api_key(command.id).is_some() || self.is_taken(&command.hash) {
-            return Err(Refusal::Taken(()));
+    ) -> Result<CommandResult, Rejection> {
+        if self.api_key(command.id).is_some() || self.is_hash_in_use(&command.hash) {
+            return Err(Rejection::AlreadyInUse(()));
         }
         if command.name == ROOT_KEY_NAME || self.indexes.api_keys.has_name(&command.name) {
-            return Err(Refusal::NameTaken(()));
+            return Err(Rejection::NameTaken(()));
         }
         if self.tables.api_keys.len() >= API_KEYS_MAX {
-            return Err(Refusal::Overloaded(StateLimit::ApiKeys));
+            return Err(Rejection::Overloaded(StateLimit::ApiKeys));
         }
         let command = match self.application(&command.application) {
             Some(_) => command.for_application(),
             None => command,
         };
-        self.put_api_key(command.made(entry.index, entry.at));
-        Ok(CommandResult::once(StoredOutcome::Done(())))
+        self.put_api_key(command.into_api_key(entry.index, entry.at));
+        Ok(CommandResult::applied(StoredOutcome::Done(())))
     }
 
     pub(super) fn rotate_api_key(
         &mut self,
         entry: Entry,
         command: &RotateApiKey,
-    ) -> Result<CommandResult, Refusal> {
-        let old = self.known_api_key(command.id)?;
-        if self.is_taken(&command.hash) {
-            return Err(Refusal::Taken(()));
+    ) -> Result<CommandResult, Rejection> {
+        let old = self.require_api_key(command.id)?;
+        if self.is_hash_in_use(&command.hash) {
+            return Err(Rejection::AlreadyInUse(()));
         }
         if command.overlap_ms > API_KEY_OVERLAP_MAX_MS {
-            return Err(Refusal::AboveCap(API_KEY_OVERLAP_MAX_MS));
+            return Err(Rejection::AboveCap(API_KEY_OVERLAP_MAX_MS));
         }
-        let rotated = command.rotated(&old, entry.at);
-        let ends_one = rotated.previous.is_none() || old.previous.is_some();
+        let rotated = command.apply_to(&old, entry.at);
+        let invalidates_secret = rotated.previous.is_none() || old.previous.is_some();
         self.put_api_key(rotated);
-        if ends_one {
-            self.ledger.tell(Event::ApiKeyRevoked(old.id));
+        if invalidates_secret {
+            self.ledger.emit(Event::ApiKeyRevoked(old.id));
         }
-        Ok(CommandResult::once(StoredOutcome::Done(())))
+        Ok(CommandResult::applied(StoredOutcome::Done(())))
     }
 
     pub(super) fn revoke_api_key(
         &mut self,
         command: &RevokeApiKey,
-    ) -> Result<CommandResult, Refusal> {
-        let key = self.known_api_key(command.id)?;
+    ) -> Result<CommandResult, Rejection> {
+        let key = self.require_api_key(command.id)?;
         self.remove_api_key(&key);
-        self.ledger.tell(Event::ApiKeyRevoked(key.id));
-        Ok(CommandResult::once(StoredOutcome::Done(())))
+        self.ledger.emit(Event::ApiKeyRevoked(key.id));
+        Ok(CommandResult::applied(StoredOutcome::Done(())))
     }
 
-    pub(super) fn note_api_keys(&mut self, entry: Entry, command: &NoteApiKeys) -> Outcome {
-        let used = command.used.iter().take(API_KEYS_NOTED_MAX);
+    pub(super) fn record_api_key_uses(&mut self, entry: Entry, command: &NoteApiKeys) -> Outcome {
+        let uses = command.last_used.iter().take(API_KEY_USAGE_BATCH_MAX);
         Outcome::Count(
-            used.map(|(id, at)| u64::from(self.note_api_key(entry, *id, *at)))
+            uses.map(|(id, at)| u64::from(self.record_api_key_use(entry, *id, *at)))
                 .sum(),
         )
     }
 
     /// Ignores a use within [`API_KEY_USAGE_INTERVAL_MS`] of the last recorded one.
-    fn note_api_key(&mut self, entry: Entry, id: ApiKeyId, used: Timestamp) -> bool {
-        let Ok(old) = self.known_api_key(id) else {
+    fn record_api_key_use(&mut self, entry: Entry, id: ApiKeyId, used_at: Timestamp) -> bool {
+        let Ok(old) = self.require_api_key(id) else {
             return false;
         };
-        let used = used.min(entry.at);
-        let noted = |at: Timestamp| used < at.plus_ms(API_KEY_NOTE_INTERVAL_MS);
-        if old.last_used_at.is_some_and(noted) {
+        let used_at = used_at.min(entry.at);
+        let is_recent = |at: Timestamp| used_at < at.plus_ms(API_KEY_USAGE_INTERVAL_MS);
+        if old.last_used_at.is_some_and(is_recent) {
             return false;
         }
         self.put_api_key(ApiKey {
-            last_used_at: Some(used),
+            last_used_at: Some(used_at),
             ..ApiKey::clone(&old)
         });
         true
     }
 
     /// Deletes up to `max` expired API keys whose retention has passed. Returns the number deleted.
-    pub(super) fn forget_api_keys(&mut self, now: Timestamp, max: usize) -> u64 {
-        let mut forgotten = 0;
-        while forgotten < max as u64
-            && let Some(key) = self.old_api_key(now).cloned()
+    pub(super) fn prune_api_keys(&mut self, now: Timestamp, max: usize) -> u64 {
+        let mut pruned = 0;
+        while pruned < max as u64
+            && let Some(key) = self.prunable_api_key(now).cloned()
         {
             self.remove_api_key(&key);
-            forgotten += 1;
+            pruned += 1;
         }
-        forgotten
+        pruned
     }
 
-    fn known_api_key(&self, id: ApiKeyId) -> Result<Arc<ApiKey>, Refusal> {
-        self.api_key(id).cloned().ok_or(Refusal::UnknownApiKey(()))
+    fn require_api_key(&self, id: ApiKeyId) -> Result<Arc<ApiKey>, Rejection> {
+        self.api_key(id)
+            .cloned()
+            .ok_or(Rejection::UnknownApiKey(()))
     }
 
     /// Whether a key with this hash exists, including the root key.
-    fn is_taken(&self, hash: &SecretHash) -> bool {
+    fn is_hash_in_use(&self, hash: &SecretHash) -> bool {
         self.root_key() == Some(hash) || self.api_key_by_hash(hash).is_some()
     }
 
@@ -116,7 +118,7 @@ impl State {
         if let Some(old) = self.tables.api_keys.get(key.index) {
             self.indexes.api_keys.remove(old);
         }
-        self.indexes.api_keys.put(&key);
+        self.indexes.api_keys.insert(&key);
         self.tables.api_keys.put(key, &mut self.ledger);
     }
 

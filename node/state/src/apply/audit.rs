@@ -1,53 +1,53 @@
 //! Appends to and prunes the hash-chained audit log.
 
 use super::Entry;
-use super::remember::CommandResult;
-use crate::rows::{AuditChain, AuditShares, StoredOutcome};
+use super::deduplication::CommandResult;
+use crate::rows::{AuditChain, AuditCounts, StoredOutcome};
 use crate::{AUDIT_BATCH_MAX, AUDIT_ENTRIES_MAX, State};
-use curfew_model::command::{Outcome, Refusal, SetAuditEntriesMax};
-use curfew_model::domain::{AuditEntry, AuditRecord, PolicyInForce, Timestamp};
+use curfew_model::command::{Outcome, Rejection, SetAuditEntriesMax};
+use curfew_model::domain::{ActivePolicy, AuditEntry, AuditRecord, Timestamp};
 
 /// A working copy of the audit log's two metadata rows.
-struct AuditLog {
+struct AuditMetadata {
     chain: AuditChain,
-    shares: Option<AuditShares>,
+    counts: Option<AuditCounts>,
 }
 
 impl State {
     pub(crate) fn append_audit(&mut self, records: Vec<AuditRecord>) -> CommandResult {
-        let mut log = self.audit_log();
-        let before = log.chain.last;
+        let mut metadata = self.audit_metadata();
+        let before = metadata.chain.last;
         for record in records.into_iter().take(AUDIT_BATCH_MAX) {
-            self.append_entry(&mut log, record);
+            self.append_audit_entry(&mut metadata, record);
         }
-        let appended = log.chain.last - before;
-        self.put_audit_log(log);
-        CommandResult::once(StoredOutcome::Count(appended))
+        let appended = metadata.chain.last - before;
+        self.put_audit_metadata(metadata);
+        CommandResult::applied(StoredOutcome::Count(appended))
     }
 
-    fn audit_log(&self) -> AuditLog {
-        AuditLog {
+    fn audit_metadata(&self) -> AuditMetadata {
+        AuditMetadata {
             chain: self.audit_chain(),
-            shares: self.tables.audit_shares.only().map(|shares| **shares),
+            counts: self.tables.audit_counts.singleton().map(|counts| **counts),
         }
     }
 
-    fn put_audit_log(&mut self, AuditLog { chain, shares }: AuditLog) {
+    fn put_audit_metadata(&mut self, AuditMetadata { chain, counts }: AuditMetadata) {
         self.tables.audit_chain.put(chain, &mut self.ledger);
-        if let Some(shares) = shares {
-            self.tables.audit_shares.put(shares, &mut self.ledger);
+        if let Some(counts) = counts {
+            self.tables.audit_counts.put(counts, &mut self.ledger);
         }
     }
 
-    fn append_entry(&mut self, log: &mut AuditLog, record: AuditRecord) {
-        let entry = AuditEntry::after(log.chain.last, log.chain.last_hash, record);
-        log.chain = AuditChain {
+    fn append_audit_entry(&mut self, metadata: &mut AuditMetadata, record: AuditRecord) {
+        let entry = AuditEntry::chain_after(metadata.chain.last, metadata.chain.last_hash, record);
+        metadata.chain = AuditChain {
             last: entry.index,
             last_hash: entry.hash,
-            ..log.chain
+            ..metadata.chain
         };
-        if let Some(shares) = &mut log.shares {
-            *shares.entries_of(entry.record.kind()) += 1;
+        if let Some(counts) = &mut metadata.counts {
+            *counts.count_mut(entry.record.kind()) += 1;
         }
         self.tables.audit.put(entry, &mut self.ledger);
     }
@@ -56,32 +56,36 @@ impl State {
         &mut self,
         entry: Entry,
         set: SetAuditEntriesMax,
-    ) -> Result<CommandResult, Refusal> {
-        let policy = self.policy_in_force().clone();
+    ) -> Result<CommandResult, Rejection> {
+        let policy = self.active_policy().clone();
         if policy.version != set.expected_version {
-            return Err(Refusal::PolicyChanged(policy.version));
+            return Err(Rejection::PolicyChanged(policy.version));
         }
         if set.max > AUDIT_ENTRIES_MAX {
-            return Err(Refusal::AboveCap(AUDIT_ENTRIES_MAX));
+            return Err(Rejection::AboveCap(AUDIT_ENTRIES_MAX));
         }
-        self.limit_audit_log(entry, |chain| chain.entries_max = set.max);
-        Ok(CommandResult::once(StoredOutcome::Done(())))
+        self.update_audit_limits(entry, |chain| chain.entries_max = set.max);
+        Ok(CommandResult::applied(StoredOutcome::Done(())))
     }
 
     /// Updates the audit log's limits, and increments the policy version if they changed.
-    pub(super) fn limit_audit_log(&mut self, entry: Entry, change: impl FnOnce(&mut AuditChain)) {
+    pub(super) fn update_audit_limits(
+        &mut self,
+        entry: Entry,
+        update: impl FnOnce(&mut AuditChain),
+    ) {
         let mut chain = self.audit_chain();
-        change(&mut chain);
+        update(&mut chain);
         if chain == self.audit_chain() {
             return;
         }
         self.tables.audit_chain.put(chain, &mut self.ledger);
-        let policy = self.policy_in_force().clone();
+        let policy = self.active_policy().clone();
         self.tables.policy.put(
-            PolicyInForce {
+            ActivePolicy {
                 version: policy.version + 1,
                 since: entry.at,
-                ..PolicyInForce::clone(&policy)
+                ..ActivePolicy::clone(&policy)
             },
             &mut self.ledger,
         );
@@ -89,14 +93,14 @@ impl State {
 
     /// Makes [`Self::prune_audit_log`] balance entries by kind. Older releases would prune
     /// different entries, so all members must support this command.
-    pub(super) fn share_audit_log(&mut self) -> Outcome {
-        if self.must_share_audit_log() {
-            let mut shares = AuditShares::default();
+    pub(super) fn enable_fair_audit_pruning(&mut self) -> Outcome {
+        if self.needs_audit_log_sharing() {
+            let mut counts = AuditCounts::default();
             self.tables
                 .audit
                 .values()
-                .for_each(|entry| *shares.entries_of(entry.record.kind()) += 1);
-            self.tables.audit_shares.put(shares, &mut self.ledger);
+                .for_each(|entry| *counts.count_mut(entry.record.kind()) += 1);
+            self.tables.audit_counts.put(counts, &mut self.ledger);
         }
         Outcome::Done(())
     }
@@ -106,34 +110,34 @@ impl State {
     ///
     /// To meet the size limit, only entries of the most common kind are dropped. Other entries are
     /// re-appended, which keeps the chain free of gaps.
-    pub(super) fn forget_audit(&mut self, now: Timestamp, max: usize) -> u64 {
-        if !self.has_audit_to_forget(now) || max == 0 {
+    pub(super) fn prune_audit_log(&mut self, now: Timestamp, max: usize) -> u64 {
+        if !self.has_prunable_audit_entries(now) || max == 0 {
             return 0;
         }
-        let (mut log, mut removed) = (self.audit_log(), 0);
+        let (mut metadata, mut removed) = (self.audit_metadata(), 0);
         while removed < max
-            && self.has_audit_to_forget(now)
+            && self.has_prunable_audit_entries(now)
             && let Some(oldest) = self.tables.audit.first().cloned()
         {
             self.tables.audit.remove(oldest.index, &mut self.ledger);
-            log.chain = AuditChain {
+            metadata.chain = AuditChain {
                 deleted: oldest.index,
                 deleted_hash: oldest.hash,
-                ..log.chain
+                ..metadata.chain
             };
             removed += 1;
-            let Some(shares) = &mut log.shares else {
+            let Some(counts) = &mut metadata.counts else {
                 continue;
             };
-            let gives_way = log.chain.entries_max == 0
-                || log.chain.is_too_old(&oldest, now)
-                || shares.has_the_most(oldest.record.kind());
-            *shares.entries_of(oldest.record.kind()) -= 1;
-            if !gives_way {
-                self.append_entry(&mut log, oldest.record.clone());
+            let should_drop = metadata.chain.entries_max == 0
+                || metadata.chain.is_too_old(&oldest, now)
+                || counts.is_most_common(oldest.record.kind());
+            *counts.count_mut(oldest.record.kind()) -= 1;
+            if !should_drop {
+                self.append_audit_entry(&mut metadata, oldest.record.clone());
             }
         }
-        self.put_audit_log(log);
+        self.put_audit_metadata(metadata);
         removed as u64
     }
 }

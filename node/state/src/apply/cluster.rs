@@ -1,13 +1,13 @@
 //! Cluster-wide commands.
 
 use super::Entry;
-use super::keys::begun;
-use super::remember::CommandResult;
-use crate::rows::{BytesBound, ClusterFacts, RetiredNode, RootKey, StoredOutcome};
+use super::deduplication::CommandResult;
+use super::signing_keys::init_keyring;
+use crate::rows::{ClusterMetadata, RetiredNode, RootKey, SessionByteLimit, StoredOutcome};
 use crate::{RETIRED_NODES_MAX, State};
 use curfew_model::codec::APPLICATIONS_LEVEL;
-use curfew_model::command::{Event, Init, Outcome, Refusal, ResetRoot, RetireNode};
-use curfew_model::domain::{PolicyInForce, StateLimit};
+use curfew_model::command::{Event, Init, Outcome, Rejection, ResetRoot, RetireNode};
+use curfew_model::domain::{ActivePolicy, StateLimit};
 
 impl State {
     pub(super) fn init(&mut self, entry: Entry, init: Init) -> Outcome {
@@ -20,9 +20,9 @@ impl State {
             keyring,
             root_key,
         } = init;
-        let keyring = begun(entry, &policy, keyring);
+        let keyring = init_keyring(entry, &policy, keyring);
         self.tables.cluster.put(
-            ClusterFacts {
+            ClusterMetadata {
                 cluster_id,
                 issuer,
                 default_audience,
@@ -34,27 +34,27 @@ impl State {
         );
         self.tables
             .policy
-            .put(PolicyInForce::first(policy, entry.at), &mut self.ledger);
+            .put(ActivePolicy::initial(policy, entry.at), &mut self.ledger);
         self.tables.keyring.put(keyring, &mut self.ledger);
         self.tables
             .root_key
             .put(RootKey { hash: root_key }, &mut self.ledger);
         self.ledger.digest = self.tables.compute_digest();
-        self.ledger.tell(Event::SigningKeys);
+        self.ledger.emit(Event::SigningKeys);
         Outcome::Done(())
     }
 
     /// Retires a node ID. If it is already retired, the original store UUID is kept.
-    pub(super) fn retire_node(&mut self, retire: &RetireNode) -> Result<CommandResult, Refusal> {
+    pub(super) fn retire_node(&mut self, retire: &RetireNode) -> Result<CommandResult, Rejection> {
         let RetireNode {
             node_id,
             store_uuid,
         } = *retire;
-        if self.retired(node_id).is_none() {
-            if self.tables.retired.len() >= RETIRED_NODES_MAX {
-                return Err(Refusal::Overloaded(StateLimit::RetiredNodes));
+        if self.retired_store_uuid(node_id).is_none() {
+            if self.tables.retired_nodes.len() >= RETIRED_NODES_MAX {
+                return Err(Rejection::Overloaded(StateLimit::RetiredNodes));
             }
-            self.tables.retired.put(
+            self.tables.retired_nodes.put(
                 RetiredNode {
                     node_id,
                     store_uuid,
@@ -62,29 +62,29 @@ impl State {
                 &mut self.ledger,
             );
         }
-        Ok(CommandResult::once(StoredOutcome::Done(())))
+        Ok(CommandResult::applied(StoredOutcome::Done(())))
     }
 
-    pub(super) fn bound_session_bytes(&mut self, average: u64) -> Outcome {
+    pub(super) fn limit_session_bytes(&mut self, average: u64) -> Outcome {
         self.tables
-            .bytes_bound
-            .put(BytesBound { average }, &mut self.ledger);
+            .session_byte_limit
+            .put(SessionByteLimit { average }, &mut self.ledger);
         Outcome::Done(())
     }
 
     /// The format level never decreases, because rows may already use the newer format.
-    pub(super) fn raise_level(&mut self, level: u32) -> Outcome {
-        let present = self.tables.cluster.only().cloned();
-        if let Some(facts) = present.filter(|facts| facts.format_level < level) {
-            if (facts.format_level + 1..=level).contains(&APPLICATIONS_LEVEL) {
+    pub(super) fn raise_format_level(&mut self, level: u32) -> Outcome {
+        let current = self.tables.cluster.singleton().cloned();
+        if let Some(cluster) = current.filter(|cluster| cluster.format_level < level) {
+            if (cluster.format_level + 1..=level).contains(&APPLICATIONS_LEVEL) {
                 // Releases at this level can identify users that older ones missed.
                 self.begin_reindex();
             }
-            let facts = ClusterFacts {
+            let cluster = ClusterMetadata {
                 format_level: level,
-                ..ClusterFacts::clone(&facts)
+                ..ClusterMetadata::clone(&cluster)
             };
-            self.tables.cluster.put(facts, &mut self.ledger);
+            self.tables.cluster.put(cluster, &mut self.ledger);
             self.ledger.digest.raise_level(level);
         }
         Outcome::Done(())
@@ -97,6 +97,6 @@ impl State {
             },
             &mut self.ledger,
         );
-        CommandResult::once(StoredOutcome::Done(()))
+        CommandResult::applied(StoredOutcome::Done(()))
     }
 }

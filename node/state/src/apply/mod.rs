@@ -5,30 +5,30 @@ mod api_key;
 mod application;
 mod audit;
 mod ca;
+mod clock_recovery;
 mod cluster;
+mod compromise;
+mod deduplication;
 mod invitation;
-mod keys;
 mod policy;
 mod provider;
-mod recover;
-mod remember;
 mod reseal;
 mod restore;
 pub(crate) mod sessions;
-mod stolen;
+mod signing_keys;
 mod stored;
 mod webhook;
 
-pub(crate) use policy::Replaced;
-pub use remember::IdempotentEnding;
-pub use restore::{INDEX_GAP, NewCluster, OldSessions};
+pub use deduplication::IdempotencyMatch;
+pub(crate) use policy::PolicyHistory;
+pub use restore::{INDEX_GAP, NewCluster, SessionRestoreMode};
 
-use super::bounds::{FORGOTTEN_PER_ENTRY, KEYED_FORGOTTEN_PER_ENTRY};
+use super::limits::{IDEMPOTENT_WRITES_PRUNED_PER_ENTRY, OUTCOMES_PRUNED_PER_ENTRY};
 use super::rows::{ClusterTime, StoredOutcome};
-use super::{Applied, State};
-use curfew_model::command::{COMMAND_ID_LIFE_MS, Command, Outcome, Refusal, Request};
+use super::{ApplyResult, State};
+use curfew_model::command::{COMMAND_ID_TTL_MS, Command, Outcome, Rejection, Request};
 use curfew_model::domain::{LogIndex, Timestamp};
-use remember::{CommandResult, Drawn};
+use deduplication::{CommandMeta, CommandResult};
 
 /// The index and timestamp of a command in the log.
 #[derive(Clone, Copy)]
@@ -46,23 +46,23 @@ impl State {
     /// If `index` is not greater than the last applied index, because applying an entry twice would
     /// make this node's state diverge from the others. Also panics if the command violates a state
     /// invariant, which indicates a bug.
-    pub fn apply(&mut self, index: LogIndex, at: Timestamp, request: Request) -> Applied {
+    pub fn apply(&mut self, index: LogIndex, at: Timestamp, request: Request) -> ApplyResult {
         self.advance(index);
-        let before = (self.recoveries(), self.last_at());
+        let before = (self.clock_recoveries(), self.last_applied_at());
         let entry = Entry {
             index,
-            at: self.time_of(at, &request.command),
+            at: self.resolve_entry_time(at, &request.command),
         };
-        let (index, outcome) = self.decide(entry, request);
+        let (index, outcome) = self.apply_request(entry, request);
         assert!(
-            before <= (self.recoveries(), self.last_at()),
-            "entry {} sets cluster time back without a recovery (G5)",
+            before <= (self.clock_recoveries(), self.last_applied_at()),
+            "entry {} moves cluster time backward without a recovery (G5)",
             entry.index
         );
         assert!(index <= entry.index, "an outcome is newer than the log");
         self.assert_counts();
         let (rows, events) = self.ledger.take();
-        Applied {
+        ApplyResult {
             index,
             outcome,
             rows,
@@ -93,206 +93,229 @@ impl State {
 
     /// Determines the entry's cluster time. `RecoverClock` is stamped with the incorrect time that
     /// it is meant to fix, so it never advances cluster time, whether or not it succeeds.
-    fn time_of(&mut self, at: Timestamp, command: &Command) -> Timestamp {
+    fn resolve_entry_time(&mut self, at: Timestamp, command: &Command) -> Timestamp {
         if matches!(command, Command::RecoverClock(_)) {
-            self.last_at()
+            self.last_applied_at()
         } else {
-            self.pass(at)
+            self.advance_time(at)
         }
     }
 
     /// Advances cluster time, never moving it backward, and prunes expired outcomes.
-    fn pass(&mut self, at: Timestamp) -> Timestamp {
+    fn advance_time(&mut self, at: Timestamp) -> Timestamp {
         // `plus_ms(0)` clamps the timestamp to the latest representable value.
-        let at = at.plus_ms(0).max(self.last_at());
-        let before = self.tables.time.only();
+        let at = at.plus_ms(0).max(self.last_applied_at());
+        let previous = self.tables.time.singleton();
         // Entries in the same batch share a timestamp, so the row often needs no update.
-        if before.is_none_or(|before| before.last_at != at) {
+        if previous.is_none_or(|previous| previous.last_at != at) {
             let time = ClusterTime {
                 last_at: at,
-                ..before.map_or_else(ClusterTime::default, |time| ClusterTime::clone(time))
+                ..previous.map_or_else(ClusterTime::default, |time| ClusterTime::clone(time))
             };
             self.tables.time.put(time, &mut self.ledger);
         }
-        self.step_activity(at);
-        self.forget_outcomes(at, FORGOTTEN_PER_ENTRY);
-        self.forget_keyed(at, KEYED_FORGOTTEN_PER_ENTRY);
+        self.advance_activity(at);
+        self.prune_outcomes(at, OUTCOMES_PRUNED_PER_ENTRY);
+        self.prune_idempotent_writes(at, IDEMPOTENT_WRITES_PRUNED_PER_ENTRY);
         at
     }
 
     /// Returns the outcome and the index of the entry that produced it. If the command has already
     /// been applied, this is the index of the earlier entry.
-    fn decide(&mut self, entry: Entry, request: Request) -> (LogIndex, Outcome) {
-        let here = |outcome| (entry.index, outcome);
+    fn apply_request(&mut self, entry: Entry, request: Request) -> (LogIndex, Outcome) {
+        let with_index = |outcome| (entry.index, outcome);
         let is_init = matches!(request.command, Command::Init(_));
         if is_init == self.cluster().is_some() {
-            return here(Outcome::Refused(Refusal::WrongPhase(())));
+            return with_index(Outcome::Rejected(Rejection::WrongPhase(())));
         }
         if request
             .sequence_id
-            .is_some_and(|sequence_id| !self.use_sequence_id(entry.index, sequence_id))
+            .is_some_and(|sequence_id| !self.consume_sequence_id(entry.index, sequence_id))
         {
-            return here(Outcome::Refused(Refusal::SequenceIdClosed(())));
+            return with_index(Outcome::Rejected(Rejection::SequenceIdClosed(())));
         }
-        let by_any_clock = matches!(request.command, Command::RecoverClock(_));
-        if !by_any_clock && entry.at.ms_since(request.drawn_at) > COMMAND_ID_LIFE_MS {
-            return here(Outcome::Refused(Refusal::CommandTooOld(())));
+        let is_clock_recovery = matches!(request.command, Command::RecoverClock(_));
+        if !is_clock_recovery && entry.at.ms_since(request.created_at) > COMMAND_ID_TTL_MS {
+            return with_index(Outcome::Rejected(Rejection::CommandTooOld(())));
         }
-        let drawn = Drawn {
+        let meta = CommandMeta {
             id: request.id,
-            at: request.drawn_at,
-            is_remembered: remember::is_remembered(&request),
+            created_at: request.created_at,
+            should_store_outcome: deduplication::needs_stored_outcome(&request),
         };
         match request.idempotency {
-            None => self.act(entry, drawn, request.command),
-            Some(idempotency) => self.keyed(entry, drawn, idempotency, request.command),
+            None => self.dispatch(entry, meta, request.command),
+            Some(idempotency) => self.apply_idempotent(entry, meta, idempotency, request.command),
         }
     }
 
-    fn act(&mut self, entry: Entry, drawn: Drawn, command: Command) -> (LogIndex, Outcome) {
-        let here = |outcome| (entry.index, outcome);
-        let counted =
-            |done: Result<u64, Refusal>| done.map_or_else(Outcome::Refused, Outcome::Count);
+    fn dispatch(
+        &mut self,
+        entry: Entry,
+        meta: CommandMeta,
+        command: Command,
+    ) -> (LogIndex, Outcome) {
+        let with_index = |outcome| (entry.index, outcome);
+        let count_outcome =
+            |result: Result<u64, Rejection>| result.map_or_else(Outcome::Rejected, Outcome::Count);
         match command {
-            Command::Init(init) => here(self.init(entry, init)),
-            Command::Start(start) => self.start(entry, start).map_or_else(
-                |refusal| here(Outcome::Refused(refusal)),
+            Command::Init(init) => with_index(self.init(entry, init)),
+            Command::Start(start) => self.start_session(entry, start).map_or_else(
+                |rejection| with_index(Outcome::Rejected(rejection)),
                 |session| (session.rev, Outcome::Session(session)),
             ),
-            Command::Patch(patch) => self.once(entry, drawn, |state| state.patch(entry, patch)),
+            Command::Patch(patch) => {
+                self.apply_once(entry, meta, |state| state.patch(entry, patch))
+            }
             Command::Extend(extend) => {
-                self.once(entry, drawn, |state| state.extend(entry, &extend))
+                self.apply_once(entry, meta, |state| state.extend(entry, &extend))
             }
             Command::Refresh(refresh) => {
-                self.once(entry, drawn, |state| state.refresh(entry, refresh))
+                self.apply_once(entry, meta, |state| state.refresh(entry, refresh))
             }
-            Command::Touch(touch) => here(self.touch(entry, &touch)),
-            Command::Expire(expire) => here(self.expire(entry, &expire)),
-            Command::Revoke(revoke) => self.once(entry, drawn, |state| state.revoke(entry, revoke)),
-            Command::FinalizeEndings(reap) => here(self.finalize_endings(entry, &reap)),
-            Command::DeleteExpired(trim) => here(self.delete_expired(entry, &trim)),
+            Command::Touch(touch) => with_index(self.touch(entry, &touch)),
+            Command::Expire(expire) => with_index(self.expire(entry, &expire)),
+            Command::Revoke(revoke) => {
+                self.apply_once(entry, meta, |state| state.revoke(entry, revoke))
+            }
+            Command::FinalizeEndings(finalize) => {
+                with_index(self.finalize_revocations(entry, &finalize))
+            }
+            Command::DeleteExpired(delete) => with_index(self.delete_expired(entry, &delete)),
             Command::RetireNode(retire) => {
-                self.once(entry, drawn, |state| state.retire_node(&retire))
+                self.apply_once(entry, meta, |state| state.retire_node(&retire))
             }
             Command::ResetRoot(reset) => {
-                self.once(entry, drawn, |state| Ok(state.reset_root(&reset)))
+                self.apply_once(entry, meta, |state| Ok(state.reset_root(&reset)))
             }
             Command::RotateSigningKey(rotate) => {
-                self.once(entry, drawn, |state| state.rotate_key(entry, rotate))
+                self.apply_once(entry, meta, |state| state.rotate_key(entry, rotate))
             }
             Command::WithdrawSigningKey(withdraw) => {
-                self.once(entry, drawn, |state| state.withdraw_key(entry, withdraw))
+                self.apply_once(entry, meta, |state| state.withdraw_key(entry, withdraw))
             }
             Command::RetireSigningKeys(retire) => {
-                self.once(entry, drawn, |state| state.retire_keys(entry, retire))
+                self.apply_once(entry, meta, |state| state.retire_keys(entry, retire))
             }
             Command::RewrapSigningKeys(rewrap) => {
-                self.once(entry, drawn, |state| state.rewrap_keys(rewrap))
+                self.apply_once(entry, meta, |state| state.rewrap_keys(rewrap))
             }
-            Command::ChangeCa(change) => self.once(entry, drawn, |state| state.change_ca(change)),
-            Command::Reseal(reseal) => here(Outcome::Count(self.reseal(reseal))),
+            Command::ChangeCa(change) => {
+                self.apply_once(entry, meta, |state| state.change_ca(change))
+            }
+            Command::Reseal(reseal) => with_index(Outcome::Count(self.reseal(reseal))),
             Command::SetPolicy(set) => {
-                self.once(entry, drawn, |state| state.set_policy(entry, set))
+                self.apply_once(entry, meta, |state| state.set_policy(entry, set))
             }
             Command::CreateApiKey(create) => {
-                self.once(entry, drawn, |state| state.create_api_key(entry, create))
+                self.apply_once(entry, meta, |state| state.create_api_key(entry, create))
             }
             Command::RotateApiKey(rotate) => {
-                self.once(entry, drawn, |state| state.rotate_api_key(entry, &rotate))
+                self.apply_once(entry, meta, |state| state.rotate_api_key(entry, &rotate))
             }
             Command::RevokeApiKey(revoke) => {
-                self.once(entry, drawn, |state| state.revoke_api_key(&revoke))
+                self.apply_once(entry, meta, |state| state.revoke_api_key(&revoke))
             }
-            Command::NoteApiKeys(note) => here(self.note_api_keys(entry, &note)),
-            Command::RecoverClock(recover) => self.recover_clock(entry, drawn, recover),
-            Command::NoteAccepting(note) => here(self.note_accepting(entry, note)),
-            Command::Note(number) => here(Outcome::Count(number)),
+            Command::NoteApiKeys(command) => with_index(self.record_api_key_uses(entry, &command)),
+            Command::RecoverClock(recover) => self.recover_clock(entry, meta, recover),
+            Command::NoteAccepting(command) => {
+                with_index(self.record_stale_acceptance(entry, command))
+            }
+            Command::Note(number) => with_index(Outcome::Count(number)),
             Command::SetIssuer(set) => {
-                self.once(entry, drawn, |state| state.set_issuer(entry, set))
+                self.apply_once(entry, meta, |state| state.set_issuer(entry, set))
             }
             Command::SetJwtTyp(set) => {
-                self.once(entry, drawn, |state| state.set_jwt_typ(entry, set))
+                self.apply_once(entry, meta, |state| state.set_jwt_typ(entry, set))
             }
             Command::CreateInvitation(create) => {
-                self.once(entry, drawn, |state| state.create_invitation(entry, create))
+                self.apply_once(entry, meta, |state| state.create_invitation(entry, create))
             }
-            Command::UseInvitation(used) => {
-                self.once(entry, drawn, |state| state.use_invitation(entry, used))
+            Command::UseInvitation(command) => {
+                self.apply_once(entry, meta, |state| state.use_invitation(entry, command))
             }
             Command::RevokeInvitation(id) => {
-                self.once(entry, drawn, |state| state.revoke_invitation(id))
+                self.apply_once(entry, meta, |state| state.revoke_invitation(id))
             }
             Command::Audit(records) => {
-                self.once(entry, drawn, |state| Ok(state.append_audit(records)))
+                self.apply_once(entry, meta, |state| Ok(state.append_audit(records)))
             }
-            Command::BoundSessionBytes(average) => here(self.bound_session_bytes(average)),
-            Command::ShareAuditLog(()) => here(self.share_audit_log()),
-            Command::RaiseLevel(level) => here(self.raise_level(level)),
-            Command::StoreSession(put) => self.put_under_key(entry, drawn, put),
-            Command::EndStoredSession(end) => self.once(entry, drawn, |state| {
-                state.must_be_recent(entry, drawn)?;
-                state.remove_key(entry, end)
+            Command::BoundSessionBytes(average) => with_index(self.limit_session_bytes(average)),
+            Command::ShareAuditLog(()) => with_index(self.enable_fair_audit_pruning()),
+            Command::RaiseLevel(level) => with_index(self.raise_format_level(level)),
+            Command::StoreSession(put) => self.save_session_once(entry, meta, put),
+            Command::EndStoredSession(end) => self.apply_once(entry, meta, |state| {
+                state.check_write_age(entry, meta)?;
+                state.delete_stored_session(entry, end)
             }),
-            Command::RenewStoredSession(renew) => here(
-                self.must_be_recent(entry, drawn)
-                    .map_or_else(Outcome::Refused, |()| self.renew_key(entry, renew)),
+            Command::RenewStoredSession(renew) => with_index(
+                self.check_write_age(entry, meta)
+                    .map_or_else(Outcome::Rejected, |()| {
+                        self.renew_stored_session(entry, renew)
+                    }),
             ),
-            Command::Transaction(writes) => {
-                self.once(entry, drawn, |state| state.transact(entry, drawn, writes))
-            }
-            Command::WritePlain(write) => self.once(entry, drawn, |state| {
-                state.must_be_recent(entry, drawn)?;
-                let number = state.write_plain(entry, write)?.cast_unsigned();
-                Ok(CommandResult::once(StoredOutcome::Count(number)))
+            Command::Transaction(writes) => self.apply_once(entry, meta, |state| {
+                state.apply_transaction(entry, meta, writes)
             }),
-            Command::MoveKeys(step) => here(counted(self.move_keys(entry, step))),
-            Command::NoteSessionRead(token) => here(self.note_key_read(entry, &token, None)),
+            Command::WritePlain(write) => self.apply_once(entry, meta, |state| {
+                state.check_write_age(entry, meta)?;
+                let number = state.apply_non_session_write(entry, write)?.cast_unsigned();
+                Ok(CommandResult::applied(StoredOutcome::Count(number)))
+            }),
+            Command::MoveKeys(step) => with_index(count_outcome(self.move_keys(entry, step))),
+            Command::NoteSessionRead(token) => {
+                with_index(self.record_key_read(entry, &token, None))
+            }
             Command::NoteApplicationRead(read) => {
-                here(self.note_key_read(entry, &read.token, Some(&read.client_id)))
+                with_index(self.record_key_read(entry, &read.token, Some(&read.client_id)))
             }
             Command::AddApplication(add) => {
-                self.once(entry, drawn, |state| state.add_application(entry, add))
+                self.apply_once(entry, meta, |state| state.add_application(entry, add))
             }
             Command::RemoveApplication(name) => {
-                self.once(entry, drawn, |state| state.remove_application(&name))
+                self.apply_once(entry, meta, |state| state.remove_application(&name))
             }
             Command::AddProvider(provider) => {
-                self.once(entry, drawn, |state| state.add_provider(entry, *provider))
+                self.apply_once(entry, meta, |state| state.add_provider(entry, *provider))
             }
             Command::RemoveProvider(name) => {
-                self.once(entry, drawn, |state| state.remove_provider(&name))
+                self.apply_once(entry, meta, |state| state.remove_provider(&name))
             }
-            Command::LogOut(logout) => here(counted(self.log_out(entry, logout))),
-            Command::ContinueLogout(()) => here(counted(self.continue_logout(entry))),
-            Command::NoteProvider(note) => here(self.note_provider(entry, note)),
+            Command::LogOut(logout) => {
+                with_index(count_outcome(self.apply_provider_logout(entry, logout)))
+            }
+            Command::ContinueLogout(()) => with_index(count_outcome(self.continue_logout(entry))),
+            Command::NoteProvider(command) => {
+                with_index(self.record_provider_status(entry, command))
+            }
             Command::ChangeWebhook(change) => {
-                self.once(entry, drawn, |state| state.change_webhook(entry, change))
+                self.apply_once(entry, meta, |state| state.change_webhook(entry, change))
             }
-            Command::NoteDelivery(note) => here(self.note_delivery(entry, note)),
+            Command::NoteDelivery(command) => with_index(self.record_delivery(entry, command)),
             Command::SetFields(set) => {
-                self.once(entry, drawn, |state| state.set_fields(entry, set))
+                self.apply_once(entry, meta, |state| state.set_fields(entry, set))
             }
-            Command::Reread(reread) => {
-                here(self.gather_revocations(entry, |state| state.reread(entry, reread)))
-            }
+            Command::Reread(reread) => with_index(
+                self.batch_revocations(entry, |state| state.apply_reindex_batch(entry, reread)),
+            ),
             Command::OpenImport(open) => {
-                self.once(entry, drawn, |state| state.open_import(entry, &open))
+                self.apply_once(entry, meta, |state| state.open_import(entry, &open))
             }
-            Command::Exclude(exclude) => here(self.exclude_listed(entry, &exclude)),
-            Command::DropVisitors(revs) => here(self.drop_visitors(entry, &revs)),
-            Command::PutData(put) => self.once(entry, drawn, |state| {
-                state.must_be_recent(entry, drawn)?;
+            Command::Exclude(exclude) => with_index(self.apply_exclusions(entry, &exclude)),
+            Command::DropVisitors(revs) => with_index(self.remove_anonymous_sessions(entry, &revs)),
+            Command::PutData(put) => self.apply_once(entry, meta, |state| {
+                state.check_write_age(entry, meta)?;
                 state.put_data(entry, put)
             }),
-            Command::KeepReceipt(receipt) => here(self.keep_receipt(*receipt)),
-            Command::SetAuditEntriesMax(set) => self.once(entry, drawn, |state| {
-                state.set_audit_entries_max(entry, set)
-            }),
-            Command::SetSettings(set) => {
-                self.once(entry, drawn, |state| state.set_settings(entry, set))
+            Command::KeepReceipt(receipt) => with_index(self.store_receipt(*receipt)),
+            Command::SetAuditEntriesMax(set) => {
+                self.apply_once(entry, meta, |state| state.set_audit_entries_max(entry, set))
             }
-            Command::RevokeExposed(end) => {
-                self.once(entry, drawn, |state| state.end_stolen(entry, end))
+            Command::SetSettings(set) => {
+                self.apply_once(entry, meta, |state| state.set_settings(entry, set))
+            }
+            Command::RevokeExposed(revoke) => {
+                self.apply_once(entry, meta, |state| state.revoke_exposed(entry, revoke))
             }
         }
     }

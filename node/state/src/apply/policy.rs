@@ -4,44 +4,44 @@
 //! settings, which are not in the log.
 
 use super::Entry;
-use super::keys::made;
-use super::remember::CommandResult;
+use super::deduplication::CommandResult;
+use super::signing_keys::as_next_key;
 use crate::rows::{Issuers, StoredOutcome};
-use crate::{AUDIT_ENTRIES_MAX, EARLIER_ISSUERS_MAX, State};
+use crate::{AUDIT_ENTRIES_MAX, PREVIOUS_ISSUERS_MAX, State};
 use curfew_model::command::{
-    Event, Refusal, SetAuditEntriesMax, SetIssuer, SetJwtTyp, SetPolicy, SetSettings,
+    Event, Rejection, SetAuditEntriesMax, SetIssuer, SetJwtTyp, SetPolicy, SetSettings,
 };
 use curfew_model::domain::{
-    Keyring, LogIndex, Policy, PolicyInForce, SigningKeyRecord, SigningKeyState,
+    ActivePolicy, Keyring, LogIndex, Policy, SigningKeyRecord, SigningKeyState,
 };
 use std::collections::VecDeque;
 use std::sync::Arc;
 
-const REPLACED_MAX: usize = 1_000;
+const POLICY_HISTORY_MAX: usize = 1_000;
 
 /// The policies replaced since this node loaded the state. Not persisted.
 #[derive(Clone, Default)]
-pub(crate) struct Replaced {
+pub(crate) struct PolicyHistory {
     /// The history includes every policy in effect after this entry.
-    from: LogIndex,
+    complete_after: LogIndex,
     /// Each replaced policy, with the index of the entry that replaced it.
     policies: VecDeque<(LogIndex, Arc<Policy>)>,
 }
 
-impl Replaced {
-    pub(crate) fn after(from: LogIndex) -> Self {
+impl PolicyHistory {
+    pub(crate) fn new(complete_after: LogIndex) -> Self {
         Self {
-            from,
+            complete_after,
             policies: VecDeque::new(),
         }
     }
 
     fn add(&mut self, index: LogIndex, policy: Arc<Policy>) {
         self.policies.push_back((index, policy));
-        if self.policies.len() > REPLACED_MAX
+        if self.policies.len() > POLICY_HISTORY_MAX
             && let Some((index, _)) = self.policies.pop_front()
         {
-            self.from = index;
+            self.complete_after = index;
         }
     }
 }
@@ -51,120 +51,120 @@ impl State {
     /// history is incomplete.
     pub fn policies_after(&self, index: LogIndex) -> Option<impl Iterator<Item = &Arc<Policy>>> {
         let replaced = self
-            .replaced
+            .policy_history
             .policies
             .iter()
             .filter(move |(end, _)| *end > index)
             .map(|(_, policy)| policy);
-        (index >= self.replaced.from).then(|| replaced.chain([self.policy()]))
+        (index >= self.policy_history.complete_after).then(|| replaced.chain([self.policy()]))
     }
 
     pub(super) fn set_policy(
         &mut self,
         entry: Entry,
         command: SetPolicy,
-    ) -> Result<CommandResult, Refusal> {
+    ) -> Result<CommandResult, Rejection> {
         let SetPolicy {
             expected_version,
             policy,
             next,
         } = command;
-        let present = self.policy_in_force().clone();
-        if present.version != expected_version {
-            return Err(Refusal::PolicyChanged(present.version));
+        let current = self.active_policy().clone();
+        if current.version != expected_version {
+            return Err(Rejection::PolicyChanged(current.version));
         }
-        if *present.policy == policy {
-            return Ok(CommandResult::once(StoredOutcome::Done(())));
+        if *current.policy == policy {
+            return Ok(CommandResult::applied(StoredOutcome::Done(())));
         }
-        self.follow_policy(entry, &present.policy, &policy, next)?;
-        self.replaced.add(entry.index, present.policy.clone());
+        self.adapt_keyring_to_policy(entry, &current.policy, &policy, next)?;
+        self.policy_history.add(entry.index, current.policy.clone());
         let (longest_jwt_seconds, max_staleness_ms) =
             (self.longest_jwt_ttl_seconds(), policy.max_staleness_ms);
         self.tables.policy.put(
-            present.replaced_by(policy, entry.at, longest_jwt_seconds),
+            current.next_version(policy, entry.at, longest_jwt_seconds),
             &mut self.ledger,
         );
-        self.ledger.tell(Event::Policy { max_staleness_ms });
-        Ok(CommandResult::once(StoredOutcome::Done(())))
+        self.ledger.emit(Event::Policy { max_staleness_ms });
+        Ok(CommandResult::applied(StoredOutcome::Done(())))
     }
 
     pub(super) fn set_issuer(
         &mut self,
         entry: Entry,
         command: SetIssuer,
-    ) -> Result<CommandResult, Refusal> {
+    ) -> Result<CommandResult, Rejection> {
         let SetIssuer {
             expected_version,
             issuer,
         } = command;
-        let policy = self.policy_in_force().clone();
+        let policy = self.active_policy().clone();
         if policy.version != expected_version {
-            return Err(Refusal::PolicyChanged(policy.version));
+            return Err(Rejection::PolicyChanged(policy.version));
         }
-        let present = self.issuer().unwrap_or_default().to_owned();
-        if present == issuer {
-            return Ok(CommandResult::once(StoredOutcome::Done(())));
+        let current = self.issuer().unwrap_or_default().to_owned();
+        if current == issuer {
+            return Ok(CommandResult::applied(StoredOutcome::Done(())));
         }
-        let mut earlier: Vec<String> = self
-            .earlier_issuers()
-            .filter(|known| *known != issuer)
+        let mut previous: Vec<String> = self
+            .previous_issuers()
+            .filter(|previous| *previous != issuer)
             .map(str::to_owned)
             .collect();
-        earlier.push(present);
-        let too_many = earlier.len().saturating_sub(EARLIER_ISSUERS_MAX);
-        earlier.drain(..too_many);
+        previous.push(current);
+        let excess = previous.len().saturating_sub(PREVIOUS_ISSUERS_MAX);
+        previous.drain(..excess);
         self.tables.issuers.put(
             Issuers {
-                present: issuer,
-                earlier,
+                current: issuer,
+                previous,
             },
             &mut self.ledger,
         );
         self.tables.policy.put(
-            PolicyInForce {
+            ActivePolicy {
                 version: policy.version + 1,
                 since: entry.at,
-                ..PolicyInForce::clone(&policy)
+                ..ActivePolicy::clone(&policy)
             },
             &mut self.ledger,
         );
-        Ok(CommandResult::once(StoredOutcome::Done(())))
+        Ok(CommandResult::applied(StoredOutcome::Done(())))
     }
 
     pub(super) fn set_jwt_typ(
         &mut self,
         entry: Entry,
         command: SetJwtTyp,
-    ) -> Result<CommandResult, Refusal> {
+    ) -> Result<CommandResult, Rejection> {
         let SetJwtTyp {
             expected_version,
             typ,
         } = command;
-        let policy = self.policy_in_force().clone();
+        let policy = self.active_policy().clone();
         if policy.version != expected_version {
-            return Err(Refusal::PolicyChanged(policy.version));
+            return Err(Rejection::PolicyChanged(policy.version));
         }
         if self.jwt_typ() != typ {
             self.tables.jwt_typ.put(typ, &mut self.ledger);
             self.tables.policy.put(
-                PolicyInForce {
+                ActivePolicy {
                     version: policy.version + 1,
                     since: entry.at,
-                    ..PolicyInForce::clone(&policy)
+                    ..ActivePolicy::clone(&policy)
                 },
                 &mut self.ledger,
             );
             // Every node must sign with the new header from now on.
-            self.ledger.tell_once(Event::SigningKeys);
+            self.ledger.emit_once(Event::SigningKeys);
         }
-        Ok(CommandResult::once(StoredOutcome::Done(())))
+        Ok(CommandResult::applied(StoredOutcome::Done(())))
     }
 
     pub(super) fn set_settings(
         &mut self,
         entry: Entry,
         command: SetSettings,
-    ) -> Result<CommandResult, Refusal> {
+    ) -> Result<CommandResult, Rejection> {
         let SetSettings {
             policy,
             issuer,
@@ -174,81 +174,81 @@ impl State {
         } = command;
         // Only this check and `set_policy` can fail, so the update is atomic.
         if audit_entries_max.is_some_and(|max| max > AUDIT_ENTRIES_MAX) {
-            return Err(Refusal::AboveCap(AUDIT_ENTRIES_MAX));
+            return Err(Rejection::AboveCap(AUDIT_ENTRIES_MAX));
         }
         let version = policy.expected_version;
-        let mut done = self.set_policy(entry, policy)?;
+        let mut result = self.set_policy(entry, policy)?;
         if let Some(issuer) = issuer {
-            done = self.set_issuer(
+            result = self.set_issuer(
                 entry,
                 SetIssuer {
-                    expected_version: self.policy_in_force().version,
+                    expected_version: self.active_policy().version,
                     issuer,
                 },
             )?;
         }
         if let Some(typ) = jwt_typ {
-            done = self.set_jwt_typ(
+            result = self.set_jwt_typ(
                 entry,
                 SetJwtTyp {
-                    expected_version: self.policy_in_force().version,
+                    expected_version: self.active_policy().version,
                     typ,
                 },
             )?;
         }
         if let Some(max) = audit_entries_max {
-            done = self.set_audit_entries_max(
+            result = self.set_audit_entries_max(
                 entry,
                 SetAuditEntriesMax {
-                    expected_version: self.policy_in_force().version,
+                    expected_version: self.active_policy().version,
                     max,
                 },
             )?;
         }
         if let Some(seconds) = audit_retention_seconds {
             let limit = (seconds > 0).then_some(seconds);
-            self.limit_audit_log(entry, |chain| chain.retention_seconds = limit);
+            self.update_audit_limits(entry, |chain| chain.retention_seconds = limit);
         }
         // Each step incremented the version, but callers should see a single change.
-        let changed = self.policy_in_force().clone();
-        if changed.version > version {
+        let updated = self.active_policy().clone();
+        if updated.version > version {
             self.tables.policy.put(
-                PolicyInForce {
+                ActivePolicy {
                     version: version + 1,
-                    ..PolicyInForce::clone(&changed)
+                    ..ActivePolicy::clone(&updated)
                 },
                 &mut self.ledger,
             );
         }
-        Ok(done)
+        Ok(result)
     }
 
     /// Adapts the keyring to a new policy. The next key must use the policy's algorithm, and the
     /// signing key must record the longest JWT lifetime that it has used.
-    fn follow_policy(
+    fn adapt_keyring_to_policy(
         &mut self,
         entry: Entry,
         old: &Policy,
         new: &Policy,
         next: Option<SigningKeyRecord>,
-    ) -> Result<(), Refusal> {
+    ) -> Result<(), Rejection> {
         let mut keyring = Keyring::clone(self.keyring());
-        let other_alg = old.jwt_alg != new.jwt_alg;
-        if other_alg {
+        let alg_changed = old.jwt_alg != new.jwt_alg;
+        if alg_changed {
             // The new key must be encrypted with the same cluster secret as the signing key.
             // Otherwise, it was generated before a rewrap.
             let secret_id = keyring.signing().map(|signer| signer.wrapped.secret_id);
-            let fits = |key: &SigningKeyRecord| {
+            let is_compatible = |key: &SigningKeyRecord| {
                 key.alg == new.jwt_alg && secret_id.is_none_or(|id| id == key.wrapped.secret_id)
             };
-            let next = next.filter(|key| fits(key) && keyring.get(&key.kid).is_none());
-            let next = next.ok_or(Refusal::KeyringChanged(keyring.generation))?;
+            let next = next.filter(|key| is_compatible(key) && keyring.get(&key.kid).is_none());
+            let next = next.ok_or(Rejection::KeyringChanged(keyring.generation))?;
             // The old next key has never signed, so it can be removed. The lead time restarts with
             // the new key.
             keyring
                 .keys
                 .retain(|key| !matches!(key.state, SigningKeyState::Next(())));
-            keyring.keys.push(made(entry, next));
+            keyring.keys.push(as_next_key(entry, next));
         }
         if let Some(signer) = keyring
             .keys
@@ -257,7 +257,7 @@ impl State {
         {
             signer.max_jwt_ttl_seconds = signer.max_jwt_ttl_seconds.max(new.jwt_ttl_seconds);
         }
-        if other_alg {
+        if alg_changed {
             self.put_keyring(keyring);
         } else {
             // The keys are unchanged, so keep the generation to avoid invalidating in-flight

@@ -5,17 +5,17 @@
 //! sessions stay active, and only the signing keys and the root API key are replaced.
 
 use super::Entry;
-use super::sessions::ending::OPERATOR;
-use super::sessions::session::capped;
-use crate::bounds::PROVIDER_LOGOUT_LIFE_MS;
-use crate::index::live::UserHash;
-use crate::providers::KeptLogout;
-use crate::rows::{ClusterFacts, RootKey, SessionData};
+use super::sessions::session::cap_idle_timeout;
+use super::sessions::termination::OPERATOR;
+use crate::index::live_sessions::UserHash;
+use crate::limits::PROVIDER_LOGOUT_RETENTION_MS;
+use crate::providers::LogoutRecord;
+use crate::rows::{ClusterMetadata, RootKey, SessionData};
 use crate::{LoadError, State};
 use curfew_model::codec::{self, DecodeError, LINEAGE_LEVEL};
 use curfew_model::domain::{
-    ApiKey, AuditRecord, Cause, ClusterId, Ending, Fingerprint, Keyring, LogIndex, RevocationScope,
-    Revoked, SecretHash, Session, SessionId, SessionStatus, Timestamp,
+    ApiKey, AuditRecord, ClusterId, EndCause, Fingerprint, Keyring, LogIndex, RevocationDetails,
+    RevocationScope, SecretHash, Session, SessionEnd, SessionId, SessionStatus, Timestamp,
 };
 use std::sync::Arc;
 
@@ -24,7 +24,7 @@ use std::sync::Arc;
 /// the new cluster cover them. The gap allows for a year at 30,000 writes per second, and JSON
 /// numbers stay exact for thousands of restores.
 pub const INDEX_GAP: LogIndex = 1_000_000_000_000;
-const REASON: &str = "the cluster was restored from a backup";
+const REASON_RESTORED: &str = "the cluster was restored from a backup";
 
 /// Parameters for the cluster that a restore creates.
 #[derive(Clone, Debug)]
@@ -32,7 +32,7 @@ pub struct NewCluster {
     pub id: ClusterId,
     /// The current time. Cluster time resumes from here, unless the backup has a later timestamp.
     pub now: Timestamp,
-    pub sessions: OldSessions,
+    pub sessions: SessionRestoreMode,
     /// The audit record for the restore.
     pub record: AuditRecord,
     /// Whether this is a drill. A drill records no ancestors, so it can never fence them.
@@ -41,9 +41,9 @@ pub struct NewCluster {
 
 /// How a restore treats the old cluster's sessions and signing keys.
 #[derive(Clone, Debug)]
-pub enum OldSessions {
+pub enum SessionRestoreMode {
     /// Revokes every session and installs new signing keys.
-    End(Keyring),
+    RevokeAll(Keyring),
     /// Keeps the sessions still active after replaying later revocations. Replaces the signing keys
     /// and root API key, because only the old cluster knows whether they are still valid.
     Keep(Keyring, SecretHash),
@@ -59,10 +59,10 @@ impl State {
     /// # Errors
     /// If the state is uninitialized or the log index would overflow.
     pub fn restore(&mut self, new: NewCluster) -> Result<LogIndex, LoadError> {
-        let facts = self
+        let cluster = self
             .cluster()
-            .ok_or(LoadError::Contradiction("they name no cluster"))?;
-        let facts = ClusterFacts {
+            .ok_or(LoadError::Inconsistent("they name no cluster"))?;
+        let cluster = ClusterMetadata {
             cluster_id: new.id,
             ancestors: if new.is_drill {
                 Vec::new()
@@ -70,51 +70,51 @@ impl State {
                 self.lineage().0
             },
             is_drill: new.is_drill,
-            ..ClusterFacts::clone(facts)
+            ..ClusterMetadata::clone(cluster)
         };
         let index = self
             .last_applied
             .checked_add(INDEX_GAP)
-            .ok_or(LoadError::Contradiction("the log index is too high"))?;
+            .ok_or(LoadError::Inconsistent("the log index is too high"))?;
         self.advance(index);
         let entry = Entry {
             index,
-            at: self.pass(new.now),
+            at: self.advance_time(new.now),
         };
-        self.tables.cluster.put(facts, &mut self.ledger);
+        self.tables.cluster.put(cluster, &mut self.ledger);
         let retired: Vec<_> = self
             .tables
-            .retired
+            .retired_nodes
             .values()
             .map(|node| node.node_id)
             .collect();
         for id in retired {
-            self.tables.retired.remove(id, &mut self.ledger);
+            self.tables.retired_nodes.remove(id, &mut self.ledger);
         }
-        self.revoke_every_invitation();
+        self.revoke_all_invitations();
         self.close_imports();
-        self.clear_anchors();
-        self.end_plain_lifetimes();
-        self.forget_plain(entry.at, usize::MAX);
+        self.clear_refresh_anchors();
+        self.expire_values_with_ttl();
+        self.prune_non_session_values(entry.at, usize::MAX);
         self.pause_restored_webhooks(entry);
         let until = entry.at.plus_ms(self.revocation_retention_ms(entry.at));
         match new.sessions {
-            OldSessions::End(keyring) => {
-                self.end_everything(entry, REASON, until);
-                self.begin_keys_again(entry, keyring, |key| key);
+            SessionRestoreMode::RevokeAll(keyring) => {
+                self.revoke_all_sessions(entry, REASON_RESTORED, until);
+                self.replace_signing_keys(entry, keyring, |key| key);
             }
-            OldSessions::Keep(keyring, root_key) => {
-                self.revoke_signed(entry, REASON, until, None);
-                self.begin_keys_again(entry, keyring, |key| key);
+            SessionRestoreMode::Keep(keyring, root_key) => {
+                self.revoke_all_jwts(entry, REASON_RESTORED, until, None);
+                self.replace_signing_keys(entry, keyring, |key| key);
                 self.tables
                     .root_key
                     .put(RootKey { hash: root_key }, &mut self.ledger);
             }
-            OldSessions::Resurrect => {}
+            SessionRestoreMode::Resurrect => {}
         }
         self.append_audit(vec![new.record]);
         // The only member of the new cluster runs this release, so it can read the ancestors.
-        self.raise_level(LINEAGE_LEVEL);
+        self.raise_format_level(LINEAGE_LEVEL);
         // Subscribers must not resume from a position in the old cluster.
         self.put_revocations_floor(index);
         self.ledger.digest = self.tables.compute_digest();
@@ -125,42 +125,42 @@ impl State {
     }
 }
 
-const REASON_OF_EXPORT: &str = "the session ended after the backup";
-const REASON_OF_DOUBT: &str =
+const REASON_ENDED_AFTER_BACKUP: &str = "the session ended after the backup";
+const REASON_STATUS_UNKNOWN: &str =
     "the cluster was restored, and the session may have ended since the backup";
-const REASON_OF_LINK: &str =
+const REASON_PROVIDER_STATUS_UNKNOWN: &str =
     "the cluster was restored, and the provider may have ended this login since the backup";
 
 /// Methods that replay revocations made after the backup. Call them before [`State::restore`].
 impl State {
     /// Revokes the sessions that `other` has revoked or no longer contains. The two states share
     /// their history up to the index `fork`.
-    pub fn end_revoked_in(&mut self, other: &Self, fork: LogIndex) {
-        let at = self.last_at();
+    pub fn merge_revocations(&mut self, other: &Self, fork: LogIndex) {
+        let at = self.last_applied_at();
         let shared: Vec<_> = self.indexes.live.range(0, fork.saturating_add(1)).collect();
         for rev in shared {
             let is_revoked = other.session_by_rev(rev).is_none_or(|session| {
                 let status = other.session_status(&session, at);
-                matches!(status, SessionStatus::Ended(ending) if !matches!(ending.cause, Cause::Expired(_)))
+                matches!(status, SessionStatus::Ended(end) if !matches!(end.cause, EndCause::Expired(_)))
             });
             if is_revoked {
-                self.end_later(rev, at);
+                self.revoke_restored_session(rev, at);
             }
         }
-        let Some(early_ends) = other.early_ends_after(fork) else {
+        let Some(early_expiries) = other.early_expiries_after(fork) else {
             // Some logouts that only changed a value or a TTL are no longer on record.
-            return self.end_stored(fork.saturating_add(1), at);
+            return self.revoke_stored_sessions(fork.saturating_add(1), at);
         };
-        for (id, expires_at) in early_ends {
-            self.end_early(&id, expires_at, at);
+        for (id, expires_at) in early_expiries {
+            self.replay_early_expiry(&id, expires_at, at);
         }
     }
 
     /// Keeps only the sessions and API keys that are still valid and unchanged in `later`, a later
     /// state of the same cluster. Each session gets the earlier of its two deadlines.
-    pub fn retain_valid_in(&mut self, later: &Self) {
-        let (fork, at) = (self.last_applied, later.last_at());
-        self.end_revoked_in(later, fork);
+    pub fn retain_still_valid(&mut self, later: &Self) {
+        let (fork, at) = (self.last_applied, later.last_applied_at());
+        self.merge_revocations(later, fork);
         let revs: Vec<_> = self.indexes.live.range(0, LogIndex::MAX).collect();
         for rev in revs {
             let Some((old, new)) = self.session_by_rev(rev).zip(later.session_by_rev(rev)) else {
@@ -168,14 +168,14 @@ impl State {
             };
             if later.session_status(&new, at) != SessionStatus::Active
                 || old.user_id != new.user_id
-                || Fingerprint::of_session(&old) != Fingerprint::of_session(&new)
+                || Fingerprint::from_session(&old) != Fingerprint::from_session(&new)
             {
-                self.end_later(rev, at);
+                self.revoke_restored_session(rev, at);
                 continue;
             }
-            let idle_timeout_ms = capped(old.idle_timeout_ms, new.idle_timeout_ms);
+            let idle_timeout_ms = cap_idle_timeout(old.idle_timeout_ms, new.idle_timeout_ms);
             if idle_timeout_ms != old.idle_timeout_ms {
-                self.put_session(
+                self.update_session(
                     &old,
                     Session {
                         idle_timeout_ms,
@@ -183,10 +183,10 @@ impl State {
                     },
                 );
             }
-            self.end_early(&old.id, new.expires_at, at);
+            self.replay_early_expiry(&old.id, new.expires_at, at);
         }
         for logout in later.tables.logouts.range(fork.saturating_add(1)..) {
-            self.keep_logout(KeptLogout::clone(logout));
+            self.restore_logout_record(LogoutRecord::clone(logout));
         }
         self.retain_api_keys(|key| {
             later
@@ -196,81 +196,87 @@ impl State {
     }
 
     /// Applies a revocation that happened after the backup.
-    pub fn end_revoked(&mut self, scope: &RevocationScope, at: Timestamp) {
+    pub fn replay_revocation(&mut self, scope: &RevocationScope, at: Timestamp) {
         let revs: Vec<LogIndex> = match scope {
-            RevocationScope::Session(it) => self
-                .session(&it.session_id)
+            RevocationScope::Session(scope) => self
+                .session(&scope.session_id)
                 .map(|session| session.rev)
                 .into_iter()
                 .collect(),
-            RevocationScope::User(it) => {
-                let sessions =
-                    self.active_sessions_of(UserHash::for_user(Some(&it.user_id)), 0, Timestamp(0));
+            RevocationScope::User(scope) => {
+                let sessions = self.active_user_sessions(
+                    UserHash::for_user(Some(&scope.user_id)),
+                    0,
+                    Timestamp(0),
+                );
                 sessions
                     .filter(|session| {
-                        session.rev < it.rev_below && Some(session.id) != it.except_session_id
+                        session.rev < scope.rev_below && Some(session.id) != scope.except_session_id
                     })
                     .map(|session| session.rev)
                     .collect()
             }
-            RevocationScope::All(it) => self.indexes.live.range(0, it.rev_below).collect(),
+            RevocationScope::All(scope) => self.indexes.live.range(0, scope.rev_below).collect(),
             // The new cluster has new signing keys, so no older JWT is valid.
             RevocationScope::Key(_) | RevocationScope::Change(_) => Vec::new(),
         };
-        revs.into_iter().for_each(|rev| self.end_later(rev, at));
+        revs.into_iter()
+            .for_each(|rev| self.revoke_restored_session(rev, at));
     }
 
     /// Revokes the stored sessions below a start index, replaying a compromise recovery.
-    pub fn end_stored(&mut self, rev_below: LogIndex, at: Timestamp) {
+    pub fn revoke_stored_sessions(&mut self, rev_below: LogIndex, at: Timestamp) {
         let sessions = self.tables.sessions.range(..rev_below);
-        let stored = sessions.filter(|session| session.own_key.is_some());
+        let stored = sessions.filter(|session| session.stored_key.is_some());
         let revs: Vec<LogIndex> = stored.map(|session| session.rev).collect();
-        revs.into_iter().for_each(|rev| self.end_later(rev, at));
+        revs.into_iter()
+            .for_each(|rev| self.revoke_restored_session(rev, at));
     }
 
     /// Revokes anonymous sessions that are linked to a provider, because exports omit their
     /// logouts.
-    pub fn end_linked_without_user(&mut self, at: Timestamp) {
+    pub fn revoke_linked_anonymous_sessions(&mut self, at: Timestamp) {
         let linked = self
             .tables
             .links
             .range(..)
-            .filter_map(|it| self.session_by_rev(it.rev));
+            .filter_map(|row| self.session_by_rev(row.rev));
         let revs: Vec<_> = linked
-            .filter(|it| it.user_id.is_none())
-            .map(|it| it.rev)
+            .filter(|session| session.user_id.is_none())
+            .map(|session| session.rev)
             .collect();
         revs.into_iter()
-            .for_each(|rev| self.end_because(rev, at, REASON_OF_LINK));
+            .for_each(|rev| self.revoke_with_reason(rev, at, REASON_PROVIDER_STATUS_UNKNOWN));
     }
 
     /// Revokes every anonymous session, because there is no record of which ones have ended.
-    pub fn end_all_without_user(&mut self, at: Timestamp) {
-        let revs: Vec<_> = self.indexes.visitors.revs().collect();
+    pub fn revoke_all_anonymous_sessions(&mut self, at: Timestamp) {
+        let revs: Vec<_> = self.indexes.anonymous.revs().collect();
         revs.into_iter()
-            .for_each(|rev| self.end_because(rev, at, REASON_OF_DOUBT));
+            .for_each(|rev| self.revoke_with_reason(rev, at, REASON_STATUS_UNKNOWN));
     }
 
-    pub fn end_session(&mut self, id: &SessionId, at: Timestamp) {
+    pub fn replay_session_end(&mut self, id: &SessionId, at: Timestamp) {
         if let Some(session) = self.session(id) {
-            self.end_later(session.rev, at);
+            self.revoke_restored_session(session.rev, at);
         }
     }
 
     /// Applies an expiry from [`State::early_expiries_after`]. `until` is a time that the old
     /// cluster is known to have reached.
-    pub fn end_early(&mut self, id: &SessionId, expires_at: Timestamp, until: Timestamp) {
+    pub fn replay_early_expiry(&mut self, id: &SessionId, expires_at: Timestamp, until: Timestamp) {
         if expires_at <= until {
-            return self.end_session(id, until);
+            return self.replay_session_end(id, until);
         }
-        let is_longer = |it: &Arc<Session>| it.ended.is_none() && it.expires_at > expires_at;
-        if let Some(old) = self.session(id).filter(is_longer) {
+        let expires_later =
+            |session: &Arc<Session>| session.ended.is_none() && session.expires_at > expires_at;
+        if let Some(old) = self.session(id).filter(expires_later) {
             let new = Session {
                 expires_at,
                 ..Session::clone(&old)
             };
-            self.put_session(&old, new);
-            if let Some(data) = self.data(old.rev) {
+            self.update_session(&old, new);
+            if let Some(data) = self.session_data(old.rev) {
                 let ttl_ms = Some(expires_at.ms_since(until));
                 self.write_data(SessionData { ttl_ms, ..data });
             }
@@ -283,49 +289,49 @@ impl State {
     ///
     /// # Errors
     /// If the bytes are not an encoded logout.
-    pub fn keep_provider_logout(&mut self, bytes: &[u8]) -> Result<(), DecodeError> {
-        codec::decode(bytes).map(|logout| self.keep_logout(logout))
+    pub fn restore_provider_logout(&mut self, bytes: &[u8]) -> Result<(), DecodeError> {
+        codec::decode(bytes).map(|logout| self.restore_logout_record(logout))
     }
 
-    fn keep_logout(&mut self, kept: KeptLogout) {
-        if self.tables.logouts.get(kept.index).is_none() {
+    fn restore_logout_record(&mut self, record: LogoutRecord) {
+        if self.tables.logouts.get(record.index).is_none() {
             while let Some(oldest) = self.tables.logouts.first().cloned()
-                && oldest.next.is_none()
-                && kept.at.ms_since(oldest.at) > PROVIDER_LOGOUT_LIFE_MS
+                && oldest.resume_from.is_none()
+                && record.at.ms_since(oldest.at) > PROVIDER_LOGOUT_RETENTION_MS
             {
-                self.forget_logout(oldest.index);
+                self.remove_logout(oldest.index);
             }
-            self.indexes.providers.put_logout(&kept);
-            self.tables.logouts.put(kept, &mut self.ledger);
+            self.indexes.providers.put_logout(&record);
+            self.tables.logouts.put(record, &mut self.ledger);
             self.ledger.take();
         }
     }
 
     /// Revokes a session if its token or claims changed after the backup.
-    pub fn end_changed(&mut self, id: &SessionId, fingerprint: Fingerprint, at: Timestamp) {
+    pub fn revoke_if_changed(&mut self, id: &SessionId, fingerprint: Fingerprint, at: Timestamp) {
         if let Some(session) = self
             .session(id)
-            .filter(|session| Fingerprint::of_session(session) != fingerprint)
+            .filter(|session| Fingerprint::from_session(session) != fingerprint)
         {
-            self.end_later(session.rev, at);
+            self.revoke_restored_session(session.rev, at);
         }
     }
 
     /// Caps the lifetime and idle timeout of every session, as an extension under these limits
     /// would.
     pub fn limit_lifetimes(&mut self, ttl_max_ms: u64, idle_timeout_max_ms: Option<u64>) {
-        let last = self.last_at().plus_ms(ttl_max_ms);
+        let max_expiry = self.last_applied_at().plus_ms(ttl_max_ms);
         let revs: Vec<LogIndex> = self.indexes.live.range(0, LogIndex::MAX).collect();
         for rev in revs {
             let Some(old) = self.session_by_rev(rev) else {
                 continue;
             };
             let (expires_at, idle_timeout_ms) = (
-                old.expires_at.min(last),
-                capped(old.idle_timeout_ms, idle_timeout_max_ms),
+                old.expires_at.min(max_expiry),
+                cap_idle_timeout(old.idle_timeout_ms, idle_timeout_max_ms),
             );
             if (expires_at, idle_timeout_ms) != (old.expires_at, old.idle_timeout_ms) {
-                self.put_session(
+                self.update_session(
                     &old,
                     Session {
                         expires_at,
@@ -339,32 +345,34 @@ impl State {
     }
 
     /// Revokes the API keys for which `keep` returns `false`. Returns the number revoked.
-    pub fn retain_api_keys(&mut self, exists: impl Fn(&ApiKey) -> bool) -> u64 {
-        let gone: Vec<Arc<ApiKey>> = self
+    pub fn retain_api_keys(&mut self, keep: impl Fn(&ApiKey) -> bool) -> u64 {
+        let revoked: Vec<Arc<ApiKey>> = self
             .tables
             .api_keys
             .values()
-            .filter(|key| !exists(key))
+            .filter(|key| !keep(key))
             .cloned()
             .collect();
-        gone.iter().for_each(|key| self.remove_api_key(key));
-        gone.len() as u64
+        revoked.iter().for_each(|key| self.remove_api_key(key));
+        revoked.len() as u64
     }
 
     /// Counts the sessions active at `now`, using a full scan.
     #[must_use]
     pub fn count_active_at(&self, now: Timestamp) -> u64 {
-        self.active_at(now).count() as u64
+        self.sessions_active_at(now).count() as u64
     }
 
     /// Like [`State::count_active_at`], but counts only anonymous sessions.
     #[must_use]
-    pub fn count_visitors_at(&self, now: Timestamp) -> u64 {
-        let visitors = self.active_at(now).filter(|it| it.user_id.is_none());
-        visitors.count() as u64
+    pub fn count_anonymous_at(&self, now: Timestamp) -> u64 {
+        let anonymous = self
+            .sessions_active_at(now)
+            .filter(|session| session.user_id.is_none());
+        anonymous.count() as u64
     }
 
-    fn active_at(&self, now: Timestamp) -> impl Iterator<Item = Arc<Session>> {
+    fn sessions_active_at(&self, now: Timestamp) -> impl Iterator<Item = Arc<Session>> {
         let revs = self
             .indexes
             .live
@@ -374,11 +382,11 @@ impl State {
     }
 
     /// Revokes a session as of `at` or the last entry's time, whichever is later.
-    fn end_later(&mut self, rev: LogIndex, at: Timestamp) {
-        self.end_because(rev, at, REASON_OF_EXPORT);
+    fn revoke_restored_session(&mut self, rev: LogIndex, at: Timestamp) {
+        self.revoke_with_reason(rev, at, REASON_ENDED_AFTER_BACKUP);
     }
 
-    fn end_because(&mut self, rev: LogIndex, at: Timestamp, reason: &str) {
+    fn revoke_with_reason(&mut self, rev: LogIndex, at: Timestamp, reason: &str) {
         let Some(session) = self
             .session_by_rev(rev)
             .filter(|session| session.ended.is_none())
@@ -387,18 +395,20 @@ impl State {
         };
         let entry = Entry {
             index: self.last_applied,
-            at: at.max(self.last_at()),
+            at: at.max(self.last_applied_at()),
         };
-        let revoked = Revoked {
+        let revoked = RevocationDetails {
             by: OPERATOR.to_owned(),
             reason: Some(reason.to_owned()),
         };
-        let ending = self.ending_of(entry, &session).unwrap_or(Ending {
-            at: entry.at,
-            index: entry.index,
-            cause: Cause::Revoked(revoked),
-        });
-        self.end(&session, ending);
+        let end = self
+            .resolve_session_end(entry, &session)
+            .unwrap_or(SessionEnd {
+                at: entry.at,
+                index: entry.index,
+                cause: EndCause::Revoked(revoked),
+            });
+        self.mark_ended(&session, end);
         // Discard the changes, because the caller persists the entire state.
         self.ledger.take();
     }

@@ -1,18 +1,18 @@
 //! Updates webhooks, and keeps each revocation in the outbox until it has been delivered.
 
 use super::Entry;
-use super::remember::CommandResult;
+use super::deduplication::CommandResult;
 use crate::State;
-use crate::bounds::{OUTBOX_SIZE_MAX, WEBHOOK_OVERLAP_MS, WEBHOOKS_MAX};
+use crate::limits::{OUTBOX_SIZE_MAX, WEBHOOK_OVERLAP_MS, WEBHOOKS_MAX};
 use crate::outbox::OutboxEntry;
 use crate::rows::StoredOutcome;
 use curfew_model::command::{
-    ChangeWebhook, NewWebhook, NoteDelivery, Outcome, Refusal, Resealed, SWEEP_ENTRY_MAX,
+    ChangeWebhook, NewWebhook, NoteDelivery, Outcome, Rejection, ResealedValue, SWEEP_ENTRY_MAX,
     WebhookChange,
 };
 use curfew_model::domain::{
-    Attempts, LogIndex, Revocation, RevocationEntry, RevocationScope, RevokedSession, Session,
-    StateLimit, Timestamp, Webhook, WebhookHeaders, WebhookPause, WebhookSecret,
+    AttemptHistory, LogIndex, Revocation, RevocationEntry, RevocationScope, RevokedSession,
+    Session, StateLimit, Timestamp, Webhook, WebhookHeaders, WebhookPause, WebhookSecret,
 };
 use std::collections::BTreeSet;
 use std::ops::RangeInclusive;
@@ -22,20 +22,20 @@ impl State {
         &mut self,
         entry: Entry,
         ChangeWebhook { name, change }: ChangeWebhook,
-    ) -> Result<CommandResult, Refusal> {
-        let done = CommandResult::once(StoredOutcome::Done(()));
-        let present = self.webhook(&name).map(|it| Webhook::clone(it));
-        let mut webhook = match (change, present) {
-            (WebhookChange::Add(_), Some(_)) => return Err(Refusal::WebhookExists(())),
+    ) -> Result<CommandResult, Rejection> {
+        let result = CommandResult::applied(StoredOutcome::Done(()));
+        let existing = self.webhook(&name).map(|webhook| Webhook::clone(webhook));
+        let mut webhook = match (change, existing) {
+            (WebhookChange::Add(_), Some(_)) => return Err(Rejection::WebhookExists(())),
             (WebhookChange::Add(new), None) => self.new_webhook(entry, name, new)?,
-            (_, None) => return Err(Refusal::UnknownWebhook(())),
+            (_, None) => return Err(Rejection::UnknownWebhook(())),
             (WebhookChange::Remove(()), Some(webhook)) => {
                 self.tables.webhooks.remove(webhook.index, &mut self.ledger);
                 self.indexes.outbox.backlogs.remove(&webhook.index);
-                return Ok(done);
+                return Ok(result);
             }
             (WebhookChange::Resume(()), Some(webhook)) if webhook.secrets.is_empty() => {
-                return Err(Refusal::WebhookLacksSecret(()));
+                return Err(Rejection::WebhookSecretMissing(()));
             }
             (WebhookChange::Resume(()), Some(webhook)) => Webhook {
                 pause: None,
@@ -43,29 +43,31 @@ impl State {
             },
             (WebhookChange::SetHeaders(headers), Some(webhook)) => Webhook { headers, ..webhook },
             (WebhookChange::Skip(index), Some(mut webhook)) => {
-                if self.pass_next(&mut webhook, index..=index) {
+                if self.advance_cursor(&mut webhook, index..=index) {
                     webhook.dropped_through = webhook.dropped_through.max(Some(index));
                 }
                 webhook
             }
             (WebhookChange::SkipGap(through), Some(mut webhook)) => {
-                webhook.dropped_through.take_if(|it| *it == through);
+                webhook.dropped_through.take_if(|index| *index == through);
                 webhook
             }
             (WebhookChange::Rotate(sealed), Some(mut webhook)) => {
                 webhook.secrets.truncate(1);
-                for earlier in &mut webhook.secrets {
-                    earlier.until = Some(entry.at.plus_ms(WEBHOOK_OVERLAP_MS));
+                for previous in &mut webhook.secrets {
+                    previous.until = Some(entry.at.plus_ms(WEBHOOK_OVERLAP_MS));
                 }
                 let until = None;
                 webhook.secrets.insert(0, WebhookSecret { sealed, until });
-                webhook.pause.take_if(|it| *it == WebhookPause::Stolen(()));
+                webhook
+                    .pause
+                    .take_if(|pause| *pause == WebhookPause::Compromised(()));
                 webhook
             }
         };
         webhook.changed_at = entry.index;
         self.tables.webhooks.put(webhook, &mut self.ledger);
-        Ok(done)
+        Ok(result)
     }
 
     fn new_webhook(
@@ -73,13 +75,13 @@ impl State {
         entry: Entry,
         name: String,
         new: NewWebhook,
-    ) -> Result<Webhook, Refusal> {
+    ) -> Result<Webhook, Rejection> {
         if self.tables.webhooks.len() >= WEBHOOKS_MAX {
-            return Err(Refusal::Overloaded(StateLimit::Webhooks));
+            return Err(Rejection::Overloaded(StateLimit::Webhooks));
         }
         let application = new.application.map(|name| match self.application(&name) {
             Some(application) => Ok((name, application.users)),
-            None => Err(Refusal::UnknownApplication(())),
+            None => Err(Rejection::UnknownApplication(())),
         });
         let application = application.transpose()?;
         let backlogs = &mut self.indexes.outbox.backlogs;
@@ -97,33 +99,33 @@ impl State {
             dropped_through: None,
             pause: None,
             changed_at: entry.index,
-            attempts: Attempts::default(),
+            attempts: AttemptHistory::default(),
             created_at: entry.at,
-            created_by: new.by,
+            created_by: new.created_by,
             headers: WebhookHeaders::default(),
         })
     }
 
     /// Removes up to [`SWEEP_ENTRY_MAX`] delivered messages from the backlog.
-    pub(super) fn note_delivery(&mut self, entry: Entry, note: NoteDelivery) -> Outcome {
-        let Some(webhook) = self.tables.webhooks.get(note.webhook) else {
-            return Outcome::Refused(Refusal::UnknownWebhook(()));
+    pub(super) fn record_delivery(&mut self, entry: Entry, delivery: NoteDelivery) -> Outcome {
+        let Some(webhook) = self.tables.webhooks.get(delivery.webhook) else {
+            return Outcome::Rejected(Rejection::UnknownWebhook(()));
         };
         let mut webhook = Webhook::clone(webhook);
         let before = (webhook.cursor, webhook.dropped_through);
         for _ in 0..SWEEP_ENTRY_MAX {
-            if !self.pass_next(&mut webhook, 0..=note.cursor) {
+            if !self.advance_cursor(&mut webhook, 0..=delivery.cursor) {
                 break;
             }
         }
-        (webhook.dropped_through).take_if(|it| Some(*it) <= note.dropped_through);
+        (webhook.dropped_through).take_if(|index| Some(*index) <= delivery.dropped_through);
         if before != (webhook.cursor, webhook.dropped_through) {
-            webhook.attempts.note(entry.at, None);
+            webhook.attempts.record(entry.at, None);
         }
-        if note.error.is_some() {
-            webhook.attempts.note(entry.at, note.error);
+        if delivery.error.is_some() {
+            webhook.attempts.record(entry.at, delivery.error);
         }
-        if note.is_gone {
+        if delivery.is_gone {
             webhook.pause.get_or_insert(WebhookPause::Gone(()));
         }
         self.tables.webhooks.put(webhook, &mut self.ledger);
@@ -131,58 +133,68 @@ impl State {
     }
 
     /// Advances the cursor past the next backlog entry if its index is in `range`.
-    fn pass_next(&mut self, webhook: &mut Webhook, within: RangeInclusive<LogIndex>) -> bool {
+    fn advance_cursor(&mut self, webhook: &mut Webhook, range: RangeInclusive<LogIndex>) -> bool {
         let backlog = self.indexes.outbox.backlogs.get_mut(&webhook.index);
         let backlog = backlog.expect("each webhook has a backlog");
-        let Some(index) = backlog.first().copied().filter(|it| within.contains(it)) else {
+        let Some(index) = backlog
+            .first()
+            .copied()
+            .filter(|index| range.contains(index))
+        else {
             return false;
         };
         backlog.remove(&index);
         webhook.cursor = index;
-        if !self.indexes.outbox.is_awaited(index) {
+        if !self.indexes.outbox.is_pending(index) {
             self.drop_from_outbox(index);
         }
         true
     }
 
     /// Adds revocations to the outbox if they end logins that a webhook subscribes to.
-    pub(super) fn post(&mut self, entry: Entry, revocations: &[Revocation]) {
+    pub(super) fn enqueue_for_webhooks(&mut self, entry: Entry, revocations: &[Revocation]) {
         if self.tables.webhooks.len() == 0 {
             return;
         }
-        let is_of_console = |scope: &RevocationScope| {
-            matches!(scope, RevocationScope::Session(it)
-                if self.session(&it.session_id).is_some_and(|it| it.is_of_console()))
+        let is_console_session = |scope: &RevocationScope| {
+            matches!(scope, RevocationScope::Session(scope)
+                if self.session(&scope.session_id).is_some_and(|session| session.is_console()))
         };
-        let logins = revocations.iter();
-        let logins = logins.filter(|it| it.scope.ends_logins() && !is_of_console(&it.scope));
-        let logins: Vec<Revocation> = logins.cloned().collect();
+        let logouts = revocations.iter();
+        let logouts = logouts.filter(|revocation| {
+            revocation.scope.revokes_sessions() && !is_console_session(&revocation.scope)
+        });
+        let logouts: Vec<Revocation> = logouts.cloned().collect();
         let has_row = self.tables.outbox.get(entry.index).is_some();
-        match &mut self.gathered {
-            Some(gathered) if has_row => gathered.posted.extend(logins),
-            _ => self.append_to_outbox(entry, logins),
+        match &mut self.revocation_batch {
+            Some(batch) if has_row => batch.outbox.extend(logouts),
+            _ => self.append_to_outbox(entry, logouts),
         }
     }
 
-    pub(super) fn append_to_outbox(&mut self, entry: Entry, logins: Vec<Revocation>) {
-        let earlier = self.tables.outbox.get(entry.index).cloned();
-        let all = earlier.iter().flat_map(|it| &it.0.revocations);
+    pub(super) fn append_to_outbox(&mut self, entry: Entry, logouts: Vec<Revocation>) {
+        let existing = self.tables.outbox.get(entry.index).cloned();
+        let queued = existing.iter().flat_map(|row| &row.0.revocations);
         let row = OutboxEntry(RevocationEntry {
             index: entry.index,
             at: entry.at,
             until: entry.at.plus_ms(self.revocation_retention_ms(entry.at)),
-            revocations: all.cloned().chain(logins).collect(),
+            revocations: queued.cloned().chain(logouts).collect(),
         });
-        if row.0.revocations.is_empty() || !self.webhooks().any(|it| it.hears(&row.0)) {
+        if row.0.revocations.is_empty()
+            || !self
+                .webhooks()
+                .any(|webhook| webhook.should_deliver(&row.0))
+        {
             return;
         }
-        if let Some(earlier) = earlier {
-            self.indexes.outbox.remove(&earlier);
+        if let Some(existing) = existing {
+            self.indexes.outbox.remove(&existing);
         }
         self.indexes.outbox.add(&self.tables, &row);
         self.tables.outbox.put(row, &mut self.ledger);
         while self.indexes.outbox.size > OUTBOX_SIZE_MAX
-            && let Some(oldest) = self.tables.outbox.first().map(|it| it.0.index)
+            && let Some(oldest) = self.tables.outbox.first().map(|row| row.0.index)
             && oldest < entry.index
         {
             self.drop_from_outbox(oldest);
@@ -190,10 +202,15 @@ impl State {
     }
 
     /// Notifies webhooks of revoked sessions that the feed omits because they have no valid JWTs.
-    pub(super) fn post_ended(&mut self, entry: Entry, sessions: &[Session], reason: &str) {
+    pub(super) fn enqueue_ended_sessions(
+        &mut self,
+        entry: Entry,
+        sessions: &[Session],
+        reason: &str,
+    ) {
         let revocations = sessions.iter().filter_map(|session| {
             let mut revocation =
-                super::sessions::session::of_session(session, Some(reason.to_owned()))?;
+                super::sessions::session::session_revocation(session, Some(reason.to_owned()))?;
             revocation.sessions.push(RevokedSession {
                 session_id: session.id,
                 users: self.user_group(&session.client_id),
@@ -201,7 +218,7 @@ impl State {
             Some(revocation)
         });
         let revocations: Vec<_> = revocations.collect();
-        self.post(entry, &revocations);
+        self.enqueue_for_webhooks(entry, &revocations);
     }
 
     /// Removes an outbox entry. Webhooks that have not delivered it will report a gap to their
@@ -210,58 +227,58 @@ impl State {
         let Some(row) = self.tables.outbox.remove(index, &mut self.ledger) else {
             return;
         };
-        let waited = self.indexes.outbox.remove(&row);
-        if waited.is_empty() {
+        let affected = self.indexes.outbox.remove(&row);
+        if affected.is_empty() {
             return;
         }
-        self.change_webhooks(|webhook| {
-            if waited.contains(&webhook.index) {
+        self.update_all_webhooks(|webhook| {
+            if affected.contains(&webhook.index) {
                 webhook.dropped_through = webhook.dropped_through.max(Some(index));
             }
         });
     }
 
-    pub(super) fn forget_outbox(&mut self, now: Timestamp, max: usize) -> u64 {
-        let mut forgotten = 0;
-        while forgotten < max as u64
-            && let Some(index) = self.old_outbox_entry(now)
+    pub(super) fn prune_outbox(&mut self, now: Timestamp, max: usize) -> u64 {
+        let mut pruned = 0;
+        while pruned < max as u64
+            && let Some(index) = self.prunable_outbox_entry(now)
         {
             self.drop_from_outbox(index);
-            forgotten += 1;
+            pruned += 1;
         }
-        forgotten
+        pruned
     }
 
     /// Pauses all webhooks, because the new cluster cannot know what was revoked or delivered after
     /// the backup.
     pub(super) fn pause_restored_webhooks(&mut self, entry: Entry) {
-        self.change_webhooks(|webhook| {
+        self.update_all_webhooks(|webhook| {
             webhook.pause = Some(WebhookPause::Restored(()));
             webhook.dropped_through = Some(entry.index - 1);
         });
     }
 
-    pub(super) fn end_stolen_webhook_secrets(&mut self) {
-        self.change_webhooks(|webhook| {
+    pub(super) fn clear_webhook_secrets(&mut self) {
+        self.update_all_webhooks(|webhook| {
             webhook.secrets.clear();
             webhook.headers.values = None;
-            webhook.pause.get_or_insert(WebhookPause::Stolen(()));
+            webhook.pause.get_or_insert(WebhookPause::Compromised(()));
         });
     }
 
-    pub(super) fn reseal_webhook_secret(&mut self, value: Resealed) -> Option<()> {
-        let mut webhook = Webhook::clone(self.tables.webhooks.get(value.place)?);
-        let secrets = webhook.secrets.iter_mut().map(|it| &mut it.sealed);
-        let mut all = secrets.chain(&mut webhook.headers.values);
-        *all.find(|it| it.nonce == value.old_nonce)? = value.sealed;
+    pub(super) fn reseal_webhook_secret(&mut self, value: ResealedValue) -> Option<()> {
+        let mut webhook = Webhook::clone(self.tables.webhooks.get(value.slot)?);
+        let secrets = webhook.secrets.iter_mut().map(|secret| &mut secret.sealed);
+        let mut sealed_values = secrets.chain(&mut webhook.headers.values);
+        *sealed_values.find(|secret| secret.nonce == value.old_nonce)? = value.sealed;
         self.tables.webhooks.put(webhook, &mut self.ledger);
         Some(())
     }
 
-    fn change_webhooks(&mut self, change: impl Fn(&mut Webhook)) {
+    fn update_all_webhooks(&mut self, update: impl Fn(&mut Webhook)) {
         for old in self.webhooks().cloned().collect::<Vec<_>>() {
             let mut new = Webhook::clone(&old);
-            change(&mut new);
+            update(&mut new);
             if new != *old {
                 self.tables.webhooks.put(new, &mut self.ledger);
             }

@@ -1,6 +1,6 @@
 //! Indexes live anonymous sessions in eviction order.
 
-use super::live::LiveRevs;
+use super::live_sessions::SessionBitmap;
 use curfew_model::domain::{LogIndex, Session};
 
 /// A session's position in the eviction order. Sessions that were never modified come first, and
@@ -23,7 +23,7 @@ impl EvictionRank {
 
 /// One bitmap of unmodified sessions, and one of modified sessions.
 #[derive(Clone, Default, PartialEq)]
-pub(crate) struct AnonymousSessions([LiveRevs; 2]);
+pub(crate) struct AnonymousSessions([SessionBitmap; 2]);
 
 impl AnonymousSessions {
     pub(super) fn insert(&mut self, rank: EvictionRank) {
@@ -39,21 +39,21 @@ impl AnonymousSessions {
     }
 
     pub(crate) fn len(&self) -> u64 {
-        self.0.iter().map(LiveRevs::len).sum()
+        self.0.iter().map(SessionBitmap::len).sum()
     }
 
     /// Counts the sessions that started before `rev`.
-    pub(super) fn below(&self, rev: LogIndex) -> u64 {
-        self.0.iter().map(|group| group.below(rev)).sum()
+    pub(super) fn count_below(&self, rev: LogIndex) -> u64 {
+        self.0.iter().map(|group| group.count_below(rev)).sum()
     }
 
     /// Returns all start indexes in eviction order.
     pub(crate) fn revs(&self) -> impl Iterator<Item = LogIndex> {
-        self.starting_at(EvictionRank::default()).map(|it| it.rev)
+        self.iter_from(EvictionRank::default()).map(|rank| rank.rev)
     }
 
     /// Returns the ranks from `first` onward, in eviction order.
-    pub(crate) fn starting_at(&self, first: EvictionRank) -> impl Iterator<Item = EvictionRank> {
+    pub(crate) fn iter_from(&self, first: EvictionRank) -> impl Iterator<Item = EvictionRank> {
         let next_group = (!first.is_modified).then_some(EvictionRank {
             is_modified: true,
             rev: 0,
@@ -94,11 +94,11 @@ mod tests {
             }
             let revs = || expected.iter().map(|rank| rank.rev);
             prop_assert!(index.revs().eq(revs()));
-            prop_assert!(index.starting_at(first).eq(expected.range(first..).copied()));
+            prop_assert!(index.iter_from(first).eq(expected.range(first..).copied()));
             prop_assert_eq!(index.len(), expected.len() as u64);
             prop_assert_eq!(index.contains(first.rev), revs().any(|rev| rev == first.rev));
             let below = revs().filter(|rev| *rev < first.rev).count();
-            prop_assert_eq!(index.below(first.rev), below as u64);
+            prop_assert_eq!(index.count_below(first.rev), below as u64);
         }
     }
 }

@@ -2,27 +2,27 @@
 //! never stored. A hash map is never iterated where its order could change the rows.
 
 pub(crate) mod anonymous;
-mod api_key_index;
-pub(crate) mod census;
-pub(crate) mod live;
-mod revs_by_key;
+mod api_keys;
+pub(crate) mod live_sessions;
+mod prefix_index;
+pub(crate) mod session_totals;
 
-use super::bounds::SessionBytes;
+use super::limits::SessionBytes;
 use super::load::LoadError;
+use super::non_session::NonSessionIndex;
 use super::outbox::OutboxIndex;
-use super::plain::PlainIndex;
 use super::providers::ProviderIndex;
-use super::receipts::ReceiptShares;
-use super::rows::{Cutoff, Reach, Remembered, StateTables};
+use super::receipts::ReceiptIndex;
+use super::rows::{Cutoff, CutoffScope, OutcomeRecord, StateTables};
 use crate::parallel::Workers;
-use crate::queries::stores::StoredIndex;
+use crate::queries::application_stores::StoredIndex;
 use crate::table::PackedTable;
 use anonymous::{AnonymousSessions, EvictionRank};
-use api_key_index::ApiKeyIndex;
-use census::RecordsByApplication;
-use curfew_model::domain::{CommandId, Ending, LogIndex, Session, StoredSessionKey, Timestamp};
-use live::{LiveRevs, UserHash, UserIndex};
-use revs_by_key::{PrefixEntry, RevsByPrefix, first_bytes};
+use api_keys::ApiKeyIndex;
+use curfew_model::domain::{CommandId, LogIndex, Session, SessionEnd, StoredSessionKey, Timestamp};
+use live_sessions::{SessionBitmap, UserHash, UserIndex};
+use prefix_index::{PrefixEntry, PrefixIndex, key_prefix};
+use session_totals::TotalsByApplication;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::hash::{BuildHasherDefault, Hasher};
 use std::sync::{Arc, Mutex};
@@ -31,16 +31,16 @@ use std::sync::{Arc, Mutex};
 /// a cutoff covers it.
 #[derive(Clone, Default, PartialEq)]
 pub(crate) struct Indexes {
-    pub(crate) by_id: RevsByPrefix,
+    pub(crate) by_id: PrefixIndex,
     /// Includes tombstones, so that a token's holder can learn why the session ended.
-    pub(crate) by_token: RevsByPrefix,
+    pub(crate) by_token: PrefixIndex,
     pub(crate) by_command: RandomKeyMap<CommandId>,
     /// Idempotent writes by scope.
     pub(crate) by_scope: RandomKeyMap<[u8; 32]>,
     pub(crate) bytes: SessionBytes,
     pub(crate) users: UserIndex,
-    pub(crate) live: LiveRevs,
-    pub(crate) wide: WideCutoffs,
+    pub(crate) live: SessionBitmap,
+    pub(crate) global_cutoffs: GlobalCutoffs,
     pub(crate) api_keys: ApiKeyIndex,
     /// Applications by name.
     pub(crate) applications: HashMap<String, LogIndex>,
@@ -48,159 +48,165 @@ pub(crate) struct Indexes {
     pub(crate) stores: HashMap<String, LogIndex>,
     pub(crate) stored: StoredIndex,
     /// Stale acceptance records by API key name.
-    pub(crate) accepting: HashMap<String, LogIndex>,
+    pub(crate) stale_acceptances: HashMap<String, LogIndex>,
     /// Live sessions by deadline.
     pub(crate) deadlines: BTreeSet<(Timestamp, LogIndex)>,
     /// Tombstones by end time.
-    pub(crate) ends: BTreeSet<(Timestamp, LogIndex)>,
+    pub(crate) tombstones: BTreeSet<(Timestamp, LogIndex)>,
     /// Tombstones of stored sessions, which are retained longer to detect late saves.
-    pub(crate) key_ends: BTreeSet<(Timestamp, LogIndex)>,
-    pub(crate) visitors: AnonymousSessions,
-    pub(crate) records: RecordsByApplication,
+    pub(crate) stored_tombstones: BTreeSet<(Timestamp, LogIndex)>,
+    pub(crate) anonymous: AnonymousSessions,
+    pub(crate) records: TotalsByApplication,
     /// Live impersonation sessions, as `(actor's start index, session's start index)`.
-    pub(crate) acting: BTreeSet<(LogIndex, LogIndex)>,
+    pub(crate) impersonations: BTreeSet<(LogIndex, LogIndex)>,
     /// Live console sessions.
-    consoles: BTreeSet<(UserHash, LogIndex)>,
-    pub(crate) receipts: ReceiptShares,
+    console_sessions: BTreeSet<(UserHash, LogIndex)>,
+    pub(crate) receipts: ReceiptIndex,
     pub(crate) providers: ProviderIndex,
     pub(crate) outbox: OutboxIndex,
-    pub(crate) plain: PlainIndex,
+    pub(crate) non_session: NonSessionIndex,
     /// The total size of the data attached to sessions.
     pub(crate) data_bytes: u64,
 }
 
 /// Returns the session's key if its tombstone must be retained even when the state is full. Deleted
 /// anonymous sessions don't qualify, because a crawler can create many of them.
-fn kept_key(session: &Session) -> Option<&StoredSessionKey> {
+fn protected_key(session: &Session) -> Option<&StoredSessionKey> {
     session
-        .own_key
+        .stored_key
         .as_ref()
-        .filter(|key| !key.notes.was_deleted)
+        .filter(|key| !key.metadata.was_deleted)
 }
 
 /// Returns when the retention period of a stored session's tombstone starts.
-fn kept_from(ending: &Ending, key: &StoredSessionKey) -> Timestamp {
-    key.refused_at.map_or(ending.at, |at| at.max(ending.at))
+fn retention_start(end: &SessionEnd, key: &StoredSessionKey) -> Timestamp {
+    key.rejected_at.map_or(end.at, |at| at.max(end.at))
 }
 
 /// Returns the key in [`Indexes::impersonations`] for a live impersonation session.
-fn acting_place(session: &Session) -> Option<(LogIndex, LogIndex)> {
+fn impersonation_key(session: &Session) -> Option<(LogIndex, LogIndex)> {
     let actor = session.actor.as_ref().filter(|_| session.ended.is_none())?;
     Some((actor.rev, session.rev))
 }
 
 /// Returns the key in [`Indexes::console_sessions`] for a live console session.
-fn console_place(session: &Session) -> Option<(UserHash, LogIndex)> {
-    (session.is_of_console() && session.ended.is_none())
+fn console_key(session: &Session) -> Option<(UserHash, LogIndex)> {
+    (session.is_console() && session.ended.is_none())
         .then(|| (UserHash::for_user(session.user_id.as_deref()), session.rev))
 }
 
 impl Indexes {
-    pub(crate) fn rebuilt(
+    pub(crate) fn build(
         tables: &StateTables,
-        found: FoundSessions,
+        entries: SessionIndexEntries,
         workers: Workers,
     ) -> Result<Self, LoadError> {
         let mut indexes = Self {
-            providers: ProviderIndex::rebuilt(tables),
-            outbox: OutboxIndex::rebuilt(tables),
-            plain: PlainIndex::rebuilt(tables),
+            providers: ProviderIndex::build(tables),
+            outbox: OutboxIndex::build(tables),
+            non_session: NonSessionIndex::build(tables),
             ..Self::default()
         };
         for cutoff in tables.cutoffs.values() {
-            match cutoff.reach {
-                Reach::User(_) => indexes.users.expect(cutoff.clone()),
-                Reach::All(rev_below) => indexes.wide.insert(rev_below, cutoff.clone()),
+            match cutoff.scope {
+                CutoffScope::User(_) => indexes.users.load_cutoff(cutoff.clone()),
+                CutoffScope::All(rev_below) => {
+                    indexes.global_cutoffs.insert(rev_below, cutoff.clone())
+                }
             }
         }
-        indexes.find_sessions(tables, found, workers)?;
+        indexes.index_sessions(tables, entries, workers)?;
         for outcome in tables.outcomes.values() {
-            indexes.remembered(outcome)?;
+            indexes.index_outcome(outcome)?;
         }
-        for keyed in tables.keyed.values() {
-            if indexes.by_scope.insert(keyed.scope, keyed.index).is_some() {
-                return Err(LoadError::Contradiction(
+        for write in tables.idempotent_writes.values() {
+            if indexes.by_scope.insert(write.scope, write.index).is_some() {
+                return Err(LoadError::Inconsistent(
                     "two idempotent writes have the same name",
                 ));
             }
         }
         for key in tables.api_keys.values() {
-            indexes.api_keys.found(key)?;
+            indexes.api_keys.try_insert(key)?;
         }
         for application in tables.applications.values() {
             let (name, index) = (application.name.clone(), application.index);
             if indexes.applications.insert(name, index).is_some() {
-                return Err(LoadError::Contradiction(
+                return Err(LoadError::Inconsistent(
                     "two applications have the same name",
                 ));
             }
         }
         let stores = tables.stores.values();
         indexes.stores = stores
-            .map(|it| (it.application.clone(), it.index))
+            .map(|store| (store.application.clone(), store.index))
             .collect();
         for receipt in tables.receipts.values() {
             indexes.receipts.add(receipt);
         }
-        for row in tables.accepting.values() {
+        for row in tables.stale_acceptances.values() {
             if indexes
-                .accepting
+                .stale_acceptances
                 .insert(row.key_name.clone(), row.index)
                 .is_some()
             {
-                return Err(LoadError::Contradiction(
+                return Err(LoadError::Inconsistent(
                     "two rows of verifiers that accept while stale have the same name",
                 ));
             }
         }
-        if !indexes.users.is_coherent() || !indexes.wide.is_coherent(indexes.live.first()) {
-            return Err(LoadError::Contradiction("a cutoff covers no session"));
+        if !indexes.users.is_consistent()
+            || !indexes.global_cutoffs.is_consistent(indexes.live.first())
+        {
+            return Err(LoadError::Inconsistent("a cutoff covers no session"));
         }
         Ok(indexes)
     }
 
-    fn find_sessions(
+    fn index_sessions(
         &mut self,
         tables: &StateTables,
-        found: FoundSessions,
+        entries: SessionIndexEntries,
         workers: Workers,
     ) -> Result<(), LoadError> {
-        let FoundSessions {
+        let SessionIndexEntries {
             ids,
             tokens,
             live,
             ended,
             deadlines,
-            ends,
-            key_ends,
-            visitors,
-            acting,
-            consoles,
+            tombstones,
+            stored_tombstones,
+            anonymous,
+            impersonations,
+            console_sessions,
             bytes,
             stored,
             records,
-        } = found;
+        } = entries;
         self.records = records;
-        let by_user = || {
+        let index_by_user = || {
             live.iter().for_each(|(_, rev)| self.live.insert(*rev));
-            self.users.found(live, ended);
+            self.users.load_sessions(live, ended);
         };
-        let by_key = || {
-            self.by_id = RevsByPrefix::from_entries(ids);
-            self.by_token = RevsByPrefix::from_entries(tokens);
+        let index_by_key = || {
+            self.by_id = PrefixIndex::from_entries(ids);
+            self.by_token = PrefixIndex::from_entries(tokens);
         };
-        let by_time = || {
+        let index_by_time = || {
             self.deadlines = deadlines.into_iter().collect();
-            self.ends = ends.into_iter().collect();
-            self.key_ends = key_ends.into_iter().collect();
-            visitors.into_iter().for_each(|it| self.visitors.insert(it));
+            self.tombstones = tombstones.into_iter().collect();
+            self.stored_tombstones = stored_tombstones.into_iter().collect();
+            anonymous
+                .into_iter()
+                .for_each(|rank| self.anonymous.insert(rank));
         };
-        workers.join(by_user, || workers.join(by_key, by_time));
+        workers.join(index_by_user, || workers.join(index_by_key, index_by_time));
         self.bytes = bytes;
-        self.acting = acting.into_iter().collect();
-        self.consoles = consoles.into_iter().collect();
+        self.impersonations = impersonations.into_iter().collect();
+        self.console_sessions = console_sessions.into_iter().collect();
         (self.data_bytes, self.stored) = (tables.data.total_bytes(), stored);
-        let twins = |rev: LogIndex, index: &RevsByPrefix, key: fn(&Session) -> &[u8]| {
+        let duplicates = |rev: LogIndex, index: &PrefixIndex, key: fn(&Session) -> &[u8]| {
             let Some(session) = tables.sessions.get(rev) else {
                 return Vec::new();
             };
@@ -215,77 +221,77 @@ impl Indexes {
         };
         if self
             .by_id
-            .alike()
-            .any(|rev| !twins(rev, &self.by_id, |session| &session.id.0).is_empty())
+            .collisions()
+            .any(|rev| !duplicates(rev, &self.by_id, |session| &session.id.0).is_empty())
         {
-            return Err(LoadError::Contradiction("two sessions have the same id"));
+            return Err(LoadError::Inconsistent("two sessions have the same id"));
         }
         // Stored sessions may reuse a token, as long as at most one of them is live.
         if self
             .by_token
-            .alike()
-            .any(|rev| twins(rev, &self.by_token, |session| &session.token.0).contains(&true))
+            .collisions()
+            .any(|rev| duplicates(rev, &self.by_token, |session| &session.token.0).contains(&true))
         {
-            return Err(LoadError::Contradiction("two sessions have the same token"));
+            return Err(LoadError::Inconsistent("two sessions have the same token"));
         }
         Ok(())
     }
 
-    fn remembered(&mut self, outcome: &Remembered) -> Result<(), LoadError> {
+    fn index_outcome(&mut self, outcome: &OutcomeRecord) -> Result<(), LoadError> {
         match self.by_command.insert(outcome.id, outcome.index) {
             None => Ok(()),
-            Some(_) => Err(LoadError::Contradiction(
+            Some(_) => Err(LoadError::Inconsistent(
                 "two outcomes of the same command are stored",
             )),
         }
     }
 
-    pub(crate) fn started(&mut self, session: &Session) {
-        self.users.started(session);
+    pub(crate) fn insert_session(&mut self, session: &Session) {
+        self.users.insert_session(session);
         self.records.add(session);
-        self.set_times(session);
+        self.add_secondary_entries(session);
         self.live.insert(session.rev);
         self.by_id.insert(&session.id.0, session.rev);
         self.by_token.insert(&session.token.0, session.rev);
     }
 
     /// Reindexes a modified session. Returns the cutoffs that became obsolete.
-    pub(crate) fn changed(&mut self, old: &Session, new: &Session) -> Vec<LogIndex> {
-        self.unset_times(old);
-        self.set_times(new);
-        self.records.change(old, new);
+    pub(crate) fn update_session(&mut self, old: &Session, new: &Session) -> Vec<LogIndex> {
+        self.remove_secondary_entries(old);
+        self.add_secondary_entries(new);
+        self.records.update(old, new);
         if old.token != new.token {
             self.by_token.remove(&old.token.0, old.rev);
             self.by_token.insert(&new.token.0, new.rev);
         }
         if old.ended.is_none() && new.ended.is_some() {
-            self.ended(new)
+            self.mark_ended(new)
         } else {
             Vec::new()
         }
     }
 
-    fn ended(&mut self, session: &Session) -> Vec<LogIndex> {
+    fn mark_ended(&mut self, session: &Session) -> Vec<LogIndex> {
         self.live.remove(session.rev);
-        let mut useless: Vec<LogIndex> = self.users.ended(session).into_iter().collect();
+        let mut obsolete: Vec<LogIndex> = self.users.mark_ended(session).into_iter().collect();
         // Check for cutoffs first, because finding the first live session is slow.
-        while !self.wide.is_empty()
-            && let Some(index) = self.wide.take_useless(self.live.first())
+        while !self.global_cutoffs.is_empty()
+            && let Some(index) = self.global_cutoffs.pop_obsolete(self.live.first())
         {
-            useless.push(index);
+            obsolete.push(index);
         }
-        useless
+        obsolete
     }
 
     /// Returns the earliest cutoff that covers a session, even if it has already ended.
     pub(crate) fn earliest_cutoff(&self, session: &Session) -> Option<&Arc<Cutoff>> {
-        let (of_user, of_all) = (
+        let (user_cutoff, global_cutoff) = (
             self.users.earliest_cutoff(session),
-            self.wide.earliest_cutoff(session.rev),
+            self.global_cutoffs.earliest_cutoff(session.rev),
         );
-        of_user
+        user_cutoff
             .into_iter()
-            .chain(of_all)
+            .chain(global_cutoff)
             .min_by_key(|cutoff| cutoff.index)
     }
 
@@ -295,13 +301,14 @@ impl Indexes {
         user: UserHash,
         from: LogIndex,
     ) -> impl DoubleEndedIterator<Item = LogIndex> {
-        self.users.uncovered_revs(user, from.max(self.wide.floor()))
+        self.users
+            .uncovered_revs(user, from.max(self.global_cutoffs.floor()))
     }
 
     /// Counts the user's live sessions that no cutoff covers.
-    pub(crate) fn active_of(&self, user: UserHash) -> u64 {
-        let floor = self.wide.floor();
-        let uncovered = self.users.uncovered_of(user);
+    pub(crate) fn count_active_for_user(&self, user: UserHash) -> u64 {
+        let floor = self.global_cutoffs.floor();
+        let uncovered = self.users.count_uncovered(user);
         // Iterate only if a global cutoff is pending and the user has sessions.
         if floor == 0 || uncovered == 0 {
             uncovered
@@ -311,83 +318,94 @@ impl Indexes {
     }
 
     /// Counts the live sessions that started before `rev` and that no cutoff covers.
-    pub(crate) fn active_below(&self, rev: LogIndex) -> u64 {
-        let floor = self.wide.floor();
+    pub(crate) fn count_active_below(&self, rev: LogIndex) -> u64 {
+        let floor = self.global_cutoffs.floor();
         if rev <= floor {
             return 0;
         }
-        let live = self.live.below(rev).strict_sub(self.live.below(floor));
-        live.strict_sub(self.users.waiting_within(floor, rev))
+        let live = self
+            .live
+            .count_below(rev)
+            .strict_sub(self.live.count_below(floor));
+        live.strict_sub(self.users.count_covered(floor, rev))
     }
 
     /// Counts the live anonymous sessions that no cutoff covers.
-    pub(crate) fn active_visitors(&self) -> u64 {
-        let covered = self.visitors.below(self.wide.floor());
-        self.visitors.len().strict_sub(covered)
+    pub(crate) fn count_active_anonymous(&self) -> u64 {
+        let covered = self.anonymous.count_below(self.global_cutoffs.floor());
+        self.anonymous.len().strict_sub(covered)
     }
 
     /// Counts the live console sessions that started before `rev` and that no cutoff covers,
     /// optionally for a single user.
-    pub(crate) fn active_consoles(&self, user: Option<UserHash>, rev: LogIndex) -> u64 {
-        let consoles = match user {
-            Some(user) => self.consoles.range((user, 0)..(user, rev)),
-            None => self.consoles.range(..),
+    pub(crate) fn count_active_console_sessions(
+        &self,
+        user: Option<UserHash>,
+        rev: LogIndex,
+    ) -> u64 {
+        let sessions = match user {
+            Some(user) => self.console_sessions.range((user, 0)..(user, rev)),
+            None => self.console_sessions.range(..),
         };
-        let uncovered = self.wide.floor()..rev;
+        let uncovered = self.global_cutoffs.floor()..rev;
         let is_active = |(user, rev): &&(UserHash, LogIndex)| {
-            uncovered.contains(rev) && self.users.covering_key(*user, *rev).is_none()
+            uncovered.contains(rev) && self.users.find_cutoff_key(*user, *rev).is_none()
         };
-        consoles.filter(is_active).count() as u64
+        sessions.filter(is_active).count() as u64
     }
 
     /// Returns up to `max` live sessions covered by `cutoff`, oldest first.
-    pub(crate) fn waiting_under(&self, cutoff: &Cutoff, max: usize) -> Vec<LogIndex> {
-        match &cutoff.reach {
-            Reach::User(user) => self.users.waiting_under(cutoff.index, user, max),
-            Reach::All(rev_below) => self.live.range(0, *rev_below).take(max).collect(),
+    pub(crate) fn covered_revs(&self, cutoff: &Cutoff, max: usize) -> Vec<LogIndex> {
+        match &cutoff.scope {
+            CutoffScope::User(user) => self.users.covered_revs(cutoff.index, user, max),
+            CutoffScope::All(rev_below) => self.live.range(0, *rev_below).take(max).collect(),
         }
     }
 
-    pub(crate) fn forgotten(&mut self, session: &Session) {
-        self.users.forgotten(session);
+    pub(crate) fn remove_tombstone(&mut self, session: &Session) {
+        self.users.remove_tombstone(session);
         self.records.remove(session);
-        self.unset_times(session);
+        self.remove_secondary_entries(session);
         self.by_id.remove(&session.id.0, session.rev);
         self.by_token.remove(&session.token.0, session.rev);
     }
 
-    fn set_times(&mut self, session: &Session) {
+    fn add_secondary_entries(&mut self, session: &Session) {
         let rev = session.rev;
-        match (&session.ended, kept_key(session)) {
-            (Some(ending), Some(key)) => self.key_ends.insert((kept_from(ending, key), rev)),
-            (Some(ending), None) => self.ends.insert((ending.at, rev)),
+        match (&session.ended, protected_key(session)) {
+            (Some(end), Some(key)) => self
+                .stored_tombstones
+                .insert((retention_start(end, key), rev)),
+            (Some(end), None) => self.tombstones.insert((end.at, rev)),
             (None, _) => self.deadlines.insert((session.deadline().at, rev)),
         };
         if let Some(rank) = EvictionRank::for_session(session) {
-            self.visitors.insert(rank);
+            self.anonymous.insert(rank);
         }
-        self.acting.extend(acting_place(session));
-        self.consoles.extend(console_place(session));
+        self.impersonations.extend(impersonation_key(session));
+        self.console_sessions.extend(console_key(session));
         self.stored.add(session);
     }
 
-    fn unset_times(&mut self, session: &Session) {
+    fn remove_secondary_entries(&mut self, session: &Session) {
         let rev = session.rev;
-        let was_there = match (&session.ended, kept_key(session)) {
-            (Some(ending), Some(key)) => self.key_ends.remove(&(kept_from(ending, key), rev)),
-            (Some(ending), None) => self.ends.remove(&(ending.at, rev)),
+        let was_indexed = match (&session.ended, protected_key(session)) {
+            (Some(end), Some(key)) => self
+                .stored_tombstones
+                .remove(&(retention_start(end, key), rev)),
+            (Some(end), None) => self.tombstones.remove(&(end.at, rev)),
             (None, _) => self.deadlines.remove(&(session.deadline().at, rev)),
         };
-        assert!(was_there, "the indexes have another time of session {rev}");
+        assert!(was_indexed, "session {rev} is missing from the time index");
         self.stored.remove(session);
         if let Some(rank) = EvictionRank::for_session(session) {
-            self.visitors.remove(rank);
+            self.anonymous.remove(rank);
         }
-        if let Some(place) = acting_place(session) {
-            self.acting.remove(&place);
+        if let Some(key) = impersonation_key(session) {
+            self.impersonations.remove(&key);
         }
-        if let Some(place) = console_place(session) {
-            self.consoles.remove(&place);
+        if let Some(key) = console_key(session) {
+            self.console_sessions.remove(&key);
         }
     }
 }
@@ -395,29 +413,29 @@ impl Indexes {
 /// Session index entries collected during loading. Building each index in bulk from sorted entries
 /// is much faster than inserting them individually.
 #[derive(Default)]
-pub(crate) struct FoundSessions {
+pub(crate) struct SessionIndexEntries {
     ids: Vec<PrefixEntry>,
     tokens: Vec<PrefixEntry>,
     live: Vec<(UserHash, LogIndex)>,
     ended: Vec<(UserHash, LogIndex)>,
     deadlines: Vec<(Timestamp, LogIndex)>,
-    ends: Vec<(Timestamp, LogIndex)>,
-    key_ends: Vec<(Timestamp, LogIndex)>,
-    visitors: Vec<EvictionRank>,
-    acting: Vec<(LogIndex, LogIndex)>,
-    consoles: Vec<(UserHash, LogIndex)>,
+    tombstones: Vec<(Timestamp, LogIndex)>,
+    stored_tombstones: Vec<(Timestamp, LogIndex)>,
+    anonymous: Vec<EvictionRank>,
+    impersonations: Vec<(LogIndex, LogIndex)>,
+    console_sessions: Vec<(UserHash, LogIndex)>,
     bytes: SessionBytes,
     stored: StoredIndex,
-    records: RecordsByApplication,
+    records: TotalsByApplication,
 }
 
-impl FoundSessions {
+impl SessionIndexEntries {
     /// Validates the rows of all sessions, and collects their index entries.
     pub(crate) fn collect(
         sessions: &PackedTable<Session>,
         workers: Workers,
     ) -> Result<Self, LoadError> {
-        let found = Mutex::new(Self {
+        let entries = Mutex::new(Self {
             ids: Vec::with_capacity(sessions.len()),
             tokens: Vec::with_capacity(sessions.len()),
             ..Self::default()
@@ -426,27 +444,29 @@ impl FoundSessions {
             // Hashing is the slow part, so it happens outside the lock.
             let users = batch.iter().map(|(session, _)| session.user_id.as_deref());
             let users: Vec<_> = users.map(UserHash::for_user).collect();
-            let mut found = found.lock().expect("no loader thread has panicked");
+            let mut entries = entries.lock().expect("no loader thread has panicked");
             for ((session, bytes), user) in batch.iter().zip(users) {
-                found.add(session, user, *bytes);
+                entries.add(session, user, *bytes);
             }
         })?;
-        Ok(found.into_inner().expect("no loader thread has panicked"))
+        Ok(entries.into_inner().expect("no loader thread has panicked"))
     }
 
     /// Adds a session. `bytes` is the length of its row.
     fn add(&mut self, session: &Session, user: UserHash, bytes: usize) {
         let rev = session.rev;
-        self.ids.push((first_bytes(&session.id.0), rev));
-        self.tokens.push((first_bytes(&session.token.0), rev));
-        self.visitors.extend(EvictionRank::for_session(session));
-        self.acting.extend(acting_place(session));
-        self.consoles.extend(console_place(session));
-        if let Some(ending) = &session.ended {
+        self.ids.push((key_prefix(&session.id.0), rev));
+        self.tokens.push((key_prefix(&session.token.0), rev));
+        self.anonymous.extend(EvictionRank::for_session(session));
+        self.impersonations.extend(impersonation_key(session));
+        self.console_sessions.extend(console_key(session));
+        if let Some(end) = &session.ended {
             self.ended.push((user, rev));
-            match kept_key(session) {
-                Some(key) => self.key_ends.push((kept_from(ending, key), rev)),
-                None => self.ends.push((ending.at, rev)),
+            match protected_key(session) {
+                Some(key) => self
+                    .stored_tombstones
+                    .push((retention_start(end, key), rev)),
+                None => self.tombstones.push((end.at, rev)),
             }
         } else {
             self.live.push((user, rev));
@@ -459,16 +479,16 @@ impl FoundSessions {
 }
 
 /// Maps a random ID or a hash to the index of its row.
-pub(crate) type RandomKeyMap<K> = HashMap<K, LogIndex, BuildHasherDefault<FirstBytes>>;
+pub(crate) type RandomKeyMap<K> = HashMap<K, LogIndex, BuildHasherDefault<PrefixHasher>>;
 
 /// A hasher for keys that are already random. It uses their first eight bytes.
 #[derive(Default)]
-pub(crate) struct FirstBytes(u64);
+pub(crate) struct PrefixHasher(u64);
 
-impl Hasher for FirstBytes {
+impl Hasher for PrefixHasher {
     fn write(&mut self, bytes: &[u8]) {
-        for (at, byte) in bytes.iter().take(8).enumerate() {
-            self.0 ^= u64::from(*byte) << (8 * at);
+        for (position, byte) in bytes.iter().take(8).enumerate() {
+            self.0 ^= u64::from(*byte) << (8 * position);
         }
     }
 
@@ -483,11 +503,11 @@ impl Hasher for FirstBytes {
 /// Cutoffs that apply to all users and still cover a live session. Each covers more sessions than
 /// the previous one.
 #[derive(Clone, Default, PartialEq)]
-pub(crate) struct WideCutoffs {
+pub(crate) struct GlobalCutoffs {
     cutoffs: BTreeMap<LogIndex, (LogIndex, Arc<Cutoff>)>,
 }
 
-impl WideCutoffs {
+impl GlobalCutoffs {
     /// Adds a cutoff. It must cover more sessions than the existing ones.
     pub(crate) fn insert(&mut self, rev_below: LogIndex, cutoff: Arc<Cutoff>) {
         self.cutoffs.insert(cutoff.index, (rev_below, cutoff));
@@ -511,7 +531,7 @@ impl WideCutoffs {
 
     /// Removes and returns the oldest cutoff if it covers no live session. `first_live` is the
     /// lowest start index of a live session.
-    pub(crate) fn take_useless(&mut self, first_live: Option<LogIndex>) -> Option<LogIndex> {
+    pub(crate) fn pop_obsolete(&mut self, first_live: Option<LogIndex>) -> Option<LogIndex> {
         let oldest = self.cutoffs.first_entry()?;
         let rev_below = oldest.get().0;
         if first_live.is_some_and(|rev| rev < rev_below) {
@@ -522,14 +542,14 @@ impl WideCutoffs {
     }
 
     /// Whether each cutoff covers more than the one before it, and the oldest covers a session.
-    pub(crate) fn is_coherent(&self, first_live: Option<LogIndex>) -> bool {
+    pub(crate) fn is_consistent(&self, first_live: Option<LogIndex>) -> bool {
         let floors: Vec<LogIndex> = self
             .cutoffs
             .values()
             .map(|(rev_below, _)| *rev_below)
             .collect();
         let covers = |floor: &LogIndex| first_live.is_some_and(|rev| rev < *floor);
-        floors.is_sorted_by(|one, other| one < other) && floors.first().is_none_or(covers)
+        floors.is_sorted_by(|a, b| a < b) && floors.first().is_none_or(covers)
     }
 
     pub(crate) fn is_empty(&self) -> bool {

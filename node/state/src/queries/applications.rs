@@ -43,12 +43,13 @@ impl State {
     /// Returns the oldest application in a user group, or `None` for the common group.
     #[must_use]
     pub fn first_application(&self, users: UserGroup) -> Option<&Arc<Application>> {
-        self.applications().find(|it| it.users == users)
+        self.applications()
+            .find(|application| application.users == users)
     }
 
     /// Whether two `client_id`s share a user ID namespace.
     #[must_use]
-    pub fn share_users(&self, one: &str, other: &str) -> bool {
-        one == other || self.user_group(one) == self.user_group(other)
+    pub fn in_same_user_group(&self, a: &str, b: &str) -> bool {
+        a == b || self.user_group(a) == self.user_group(b)
     }
 }

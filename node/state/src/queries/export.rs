@@ -1,8 +1,8 @@
 //! Finds sessions whose token or claims have changed, for inclusion in revocation exports.
 
 use crate::rows::StoredOutcome;
-use crate::{Frozen, State};
-use curfew_model::command::COMMAND_ID_LIFE_MS;
+use crate::{FrozenState, State};
+use curfew_model::command::COMMAND_ID_TTL_MS;
 use curfew_model::domain::{LogIndex, Session, Timestamp};
 use std::collections::BTreeSet;
 use std::ops::Bound;
@@ -10,14 +10,14 @@ use std::sync::Arc;
 
 /// How far back the stored outcomes are guaranteed to cover every change. The 10-second margin
 /// allows for clock skew between members.
-const CHANGES_KNOWN_MS: u64 = COMMAND_ID_LIFE_MS - 10_000;
+const CHANGE_HISTORY_MS: u64 = COMMAND_ID_TTL_MS - 10_000;
 
 impl State {
     /// Returns the index of the last entry that changed a stored session's user, if it is later
     /// than `after`. Replaying that user's revocations on the older state would miss the session.
     #[must_use]
-    pub fn users_changed_after(&self, after: LogIndex) -> Option<LogIndex> {
-        Some(self.floor().other_user_at).filter(|index| *index > after)
+    pub fn last_user_change_after(&self, after: LogIndex) -> Option<LogIndex> {
+        Some(self.watermarks().last_user_change).filter(|index| *index > after)
     }
 
     /// Returns the sessions modified after index `after`, whose timestamp is `since`. Returns
@@ -28,7 +28,7 @@ impl State {
         after: LogIndex,
         since: Timestamp,
     ) -> Option<Vec<Arc<Session>>> {
-        if self.last_at().ms_since(since) > CHANGES_KNOWN_MS {
+        if self.last_applied_at().ms_since(since) > CHANGE_HISTORY_MS {
             return None;
         }
         let outcomes = self
@@ -36,8 +36,8 @@ impl State {
             .outcomes
             .range((Bound::Excluded(after), Bound::Unbounded));
         let revs: BTreeSet<LogIndex> = outcomes
-            .filter_map(|it| {
-                if let StoredOutcome::Session(rev) = it.answer {
+            .filter_map(|record| {
+                if let StoredOutcome::Session(rev) = record.outcome {
                     Some(rev)
                 } else {
                     None
@@ -53,7 +53,7 @@ impl State {
     }
 }
 
-impl Frozen {
+impl FrozenState {
     /// Returns all modified user sessions that have not ended. This scans every session.
     pub fn changed_sessions(&self) -> impl Iterator<Item = Session> {
         self.tables.sessions.range(..).filter(has_changed)

@@ -1,14 +1,14 @@
 //! Read-only queries on the state.
 
+pub(crate) mod application_stores;
 mod applications;
-mod dropped;
-pub(crate) mod encrypted;
+mod capacity;
+pub(crate) mod disk_use;
+mod dropped_commands;
+pub(crate) mod encrypted_values;
 pub(crate) mod exclusions;
 mod export;
-pub(crate) mod growth;
-mod keys_read;
 pub(crate) mod late_saves;
 mod read;
-mod room;
 pub(crate) mod search;
-pub(crate) mod stores;
+mod stored_sessions;

@@ -1,17 +1,19 @@
 //! General read-only queries on the state.
 
-use crate::bounds::REMEMBERED_MAX_MS;
-use crate::index::live::UserHash;
-use crate::rows::{AuditChain, ClusterFacts, Floor, Stolen, StolenEnded};
+use crate::index::live_sessions::UserHash;
+use crate::limits::OUTCOME_RETENTION_MAX_MS;
+use crate::rows::{
+    AuditChain, ClusterMetadata, CompromiseRecovery, ExposedCredentials, Watermarks,
+};
 use crate::table::SessionRow;
 use crate::{
-    COUNTED_EXACTLY_MAX, EXPIRED_API_KEY_LIFE_MS, EXPIRED_INVITATION_LIFE_MS, State,
-    TOMBSTONE_LIFE_MIN_MS, USER_COUNTED_EXACTLY_MAX,
+    EXACT_COUNT_MAX, EXPIRED_API_KEY_RETENTION_MS, EXPIRED_INVITATION_RETENTION_MS, State,
+    TOMBSTONE_RETENTION_MIN_MS, USER_EXACT_COUNT_MAX,
 };
 use curfew_model::command::Selector;
 use curfew_model::domain::{
-    ApiKey, ApiKeyId, ApiKeyStatus, AuditEntry, Ending, Invitation, InvitationId, JwtTyp, Keyring,
-    LogIndex, NodeId, Policy, PolicyInForce, RevocationEntry, SecretHash, Session, SessionId,
+    ActivePolicy, ApiKey, ApiKeyId, ApiKeyStatus, AuditEntry, Invitation, InvitationId, JwtTyp,
+    Keyring, LogIndex, NodeId, Policy, RevocationEntry, SecretHash, Session, SessionEnd, SessionId,
     SessionStatus, StoreUuid, Timestamp, TokenHash,
 };
 use std::collections::BTreeSet;
@@ -19,41 +21,41 @@ use std::ops::{Bound, Range};
 use std::sync::Arc;
 
 /// Maximum sessions scanned per call when listing an application's sessions.
-const VISITED_MAX: usize = 5_000;
+const SCAN_MAX: usize = 5_000;
 
 impl State {
     /// Returns the cluster's identity, or `None` before initialization.
     #[must_use]
-    pub fn cluster(&self) -> Option<&ClusterFacts> {
-        self.tables.cluster.only().map(|it| &**it)
+    pub fn cluster(&self) -> Option<&ClusterMetadata> {
+        self.tables.cluster.singleton().map(|cluster| &**cluster)
     }
 
     /// Whether every member can read records of this format level.
     #[must_use]
     pub fn has_level(&self, level: u32) -> bool {
         self.cluster()
-            .is_some_and(|facts| facts.format_level >= level)
+            .is_some_and(|cluster| cluster.format_level >= level)
     }
 
     /// Returns the `iss` claim for new JWTs, or `None` before initialization.
     #[must_use]
     pub fn issuer(&self) -> Option<&str> {
-        let changed = self
+        let configured = self
             .tables
             .issuers
-            .only()
-            .map(|issuers| issuers.present.as_str());
-        changed.or_else(|| self.cluster().map(|facts| facts.issuer.as_str()))
+            .singleton()
+            .map(|issuers| issuers.current.as_str());
+        configured.or_else(|| self.cluster().map(|cluster| cluster.issuer.as_str()))
     }
 
     /// Returns the previous issuers, whose JWTs remain valid until they expire or their signing key
     /// is retired or withdrawn.
-    pub fn earlier_issuers(&self) -> impl Iterator<Item = &str> {
+    pub fn previous_issuers(&self) -> impl Iterator<Item = &str> {
         self.tables
             .issuers
-            .only()
+            .singleton()
             .into_iter()
-            .flat_map(|issuers| issuers.earlier.iter().map(String::as_str))
+            .flat_map(|issuers| issuers.previous.iter().map(String::as_str))
     }
 
     /// Returns the `typ` header for new JWTs.
@@ -61,34 +63,37 @@ impl State {
     pub fn jwt_typ(&self) -> JwtTyp {
         self.tables
             .jwt_typ
-            .only()
+            .singleton()
             .map_or(JwtTyp::AccessToken(()), |typ| **typ)
     }
 
     /// Returns the cluster-wide policy, or the default policy before initialization.
     #[must_use]
     pub fn policy(&self) -> &Arc<Policy> {
-        &self.policy_in_force().policy
+        &self.active_policy().policy
     }
 
     /// Returns the policy along with its version and any limits carried over from previous
     /// policies.
     #[must_use]
-    pub fn policy_in_force(&self) -> &Arc<PolicyInForce> {
-        self.tables.policy.only().unwrap_or(&self.unformed.policy)
+    pub fn active_policy(&self) -> &Arc<ActivePolicy> {
+        self.tables
+            .policy
+            .singleton()
+            .unwrap_or(&self.defaults.policy)
     }
 
     /// Returns how long a revocation made at `now` must be retained.
     #[must_use]
     pub fn revocation_retention_ms(&self, now: Timestamp) -> u64 {
-        self.policy_in_force()
+        self.active_policy()
             .retention_ms(now, self.longest_jwt_ttl_seconds())
     }
 
     /// Returns a revocation's original retention deadline, or a later one if the policy now
     /// requires it.
     #[must_use]
-    pub(crate) fn known_until(&self, entry: &RevocationEntry, now: Timestamp) -> Timestamp {
+    pub(crate) fn retention_deadline(&self, entry: &RevocationEntry, now: Timestamp) -> Timestamp {
         entry
             .until
             .max(entry.at.plus_ms(self.revocation_retention_ms(now)))
@@ -97,42 +102,54 @@ impl State {
     /// Returns the keyring, which is empty before initialization.
     #[must_use]
     pub fn keyring(&self) -> &Arc<Keyring> {
-        self.tables.keyring.only().unwrap_or(&self.unformed.keyring)
+        self.tables
+            .keyring
+            .singleton()
+            .unwrap_or(&self.defaults.keyring)
     }
 
     /// Returns the hash of the root API key, or `None` before initialization.
     #[must_use]
     pub fn root_key(&self) -> Option<&SecretHash> {
-        self.tables.root_key.only().map(|it| &it.hash)
+        self.tables.root_key.singleton().map(|key| &key.hash)
     }
 
     /// Returns the ID of the retired node that used this store, if any.
     #[must_use]
-    pub fn retired_store(&self, store_uuid: StoreUuid) -> Option<NodeId> {
+    pub fn retired_node_id(&self, store_uuid: StoreUuid) -> Option<NodeId> {
         self.tables
-            .retired
+            .retired_nodes
             .values()
-            .find(|it| it.store_uuid == store_uuid)
-            .map(|it| it.node_id)
+            .find(|node| node.store_uuid == store_uuid)
+            .map(|node| node.node_id)
     }
 
     #[must_use]
-    pub fn stolen_ended(&self) -> Option<&StolenEnded> {
-        self.tables.stolen_ended.only().map(|it| &**it)
+    pub fn last_compromise_recovery(&self) -> Option<&CompromiseRecovery> {
+        self.tables
+            .compromise_recovery
+            .singleton()
+            .map(|recovery| &**recovery)
     }
 
     /// Counts the credentials that `RevokeExposed` would revoke at `now`. `exposed_sessions` is the
     /// number of sessions to revoke, or `None` to revoke all of them.
     #[must_use]
-    pub fn stolen(&self, now: Timestamp, kept_except: Option<u64>, keep_api_keys: bool) -> Stolen {
+    pub fn count_exposed_credentials(
+        &self,
+        now: Timestamp,
+        exposed_sessions: Option<u64>,
+        keep_api_keys: bool,
+    ) -> ExposedCredentials {
         let keyring = self.keyring();
-        Stolen {
+        ExposedCredentials {
             signing_keys: keyring
                 .keys
                 .iter()
-                .filter(|key| keyring.verifies(&key.kid))
+                .filter(|key| keyring.can_verify(&key.kid))
                 .count() as u64,
-            sessions: kept_except.unwrap_or_else(|| self.count_active_below(LogIndex::MAX, now)),
+            sessions: exposed_sessions
+                .unwrap_or_else(|| self.count_active_below(LogIndex::MAX, now)),
             api_keys: if keep_api_keys {
                 0
             } else {
@@ -144,17 +161,20 @@ impl State {
 
     /// Returns the API keys that have not been given a new secret since the last compromise.
     pub fn api_keys_without_secret(&self) -> impl Iterator<Item = &Arc<ApiKey>> {
-        let ended_at = self.stolen_ended().map(|ended| ended.at);
+        let revoked_at = self.last_compromise_recovery().map(|recovery| recovery.at);
         self.tables
             .api_keys
             .values()
-            .filter(move |key| ended_at.is_some() && key.rotated_at == ended_at)
+            .filter(move |key| revoked_at.is_some() && key.rotated_at == revoked_at)
     }
 
     /// Returns the UUID of a retired node's store, or `None` if the node is not retired.
     #[must_use]
-    pub fn retired(&self, node_id: NodeId) -> Option<StoreUuid> {
-        self.tables.retired.get(node_id).map(|it| it.store_uuid)
+    pub fn retired_store_uuid(&self, node_id: NodeId) -> Option<StoreUuid> {
+        self.tables
+            .retired_nodes
+            .get(node_id)
+            .map(|node| node.store_uuid)
     }
 }
 
@@ -195,31 +215,31 @@ impl State {
 
     /// Whether `hash` matches the root key or an API key secret that is valid at `now`.
     #[must_use]
-    pub fn still_opens(&self, hash: &SecretHash, now: Timestamp) -> bool {
-        let of_api_key = || {
+    pub fn is_api_key_valid(&self, hash: &SecretHash, now: Timestamp) -> bool {
+        let matches_api_key = || {
             self.api_key_by_hash(hash)
-                .is_some_and(|key| key.status(hash, now) == ApiKeyStatus::Good)
+                .is_some_and(|key| key.status(hash, now) == ApiKeyStatus::Valid)
         };
-        self.root_key() == Some(hash) || of_api_key()
+        self.root_key() == Some(hash) || matches_api_key()
     }
 
     #[must_use]
     pub fn audit_chain(&self) -> AuditChain {
         self.tables
             .audit_chain
-            .only()
+            .singleton()
             .map_or_else(AuditChain::default, |chain| **chain)
     }
 
     /// Whether `ShareAuditLog` has yet to be applied. Until then, the oldest audit entries are
     /// deleted regardless of their kind.
     #[must_use]
-    pub fn must_share_audit_log(&self) -> bool {
-        self.tables.audit_shares.only().is_none()
+    pub fn needs_audit_log_sharing(&self) -> bool {
+        self.tables.audit_counts.singleton().is_none()
     }
 
     /// Returns the audit entries with an index above `after`, oldest first.
-    pub fn audit_after(&self, after: u64) -> impl Iterator<Item = &Arc<AuditEntry>> {
+    pub fn audit_entries_after(&self, after: u64) -> impl Iterator<Item = &Arc<AuditEntry>> {
         self.tables
             .audit
             .range((Bound::Excluded(after), Bound::Unbounded))
@@ -236,19 +256,21 @@ impl State {
     }
 
     /// Returns the oldest invitation that expired long enough ago to be deleted.
-    pub(crate) fn old_invitation(&self, now: Timestamp) -> Option<LogIndex> {
+    pub(crate) fn prunable_invitation(&self, now: Timestamp) -> Option<LogIndex> {
         self.invitations()
-            .find(|invitation| now.ms_since(invitation.expires_at) >= EXPIRED_INVITATION_LIFE_MS)
+            .find(|invitation| {
+                now.ms_since(invitation.expires_at) >= EXPIRED_INVITATION_RETENTION_MS
+            })
             .map(|invitation| invitation.index)
     }
 
     /// Returns an API key that expired long enough ago to be deleted.
-    pub(crate) fn old_api_key(&self, now: Timestamp) -> Option<&Arc<ApiKey>> {
+    pub(crate) fn prunable_api_key(&self, now: Timestamp) -> Option<&Arc<ApiKey>> {
         let (_, index) = self
             .indexes
             .api_keys
             .first_expiry()
-            .filter(|(at, _)| now.ms_since(*at) > EXPIRED_API_KEY_LIFE_MS)?;
+            .filter(|(expires_at, _)| now.ms_since(*expires_at) > EXPIRED_API_KEY_RETENTION_MS)?;
         self.tables.api_keys.get(index)
     }
 }
@@ -290,7 +312,7 @@ impl State {
 
     /// Returns the session's row, provided that the stored record equals `session`.
     #[must_use]
-    pub fn row_of(&self, session: &Session) -> Option<SessionRow> {
+    pub fn session_row(&self, session: &Session) -> Option<SessionRow> {
         self.has_record(session)
             .then(|| self.tables.sessions.row(session.rev))
             .flatten()
@@ -307,21 +329,24 @@ impl State {
     pub fn is_unchanged(&self, row: &SessionRow) -> bool {
         let is_revoked = || {
             self.session_by_rev(row.rev())
-                .is_none_or(|session| self.pending_ending(&session).is_some())
+                .is_none_or(|session| self.pending_revocation(&session).is_some())
         };
-        let has_pending = self.tables.cutoffs.len() > 0 || self.pending_theft().is_some();
-        self.tables.sessions.has(row) && !(has_pending && is_revoked())
+        let has_pending =
+            self.tables.cutoffs.len() > 0 || self.pending_compromise_recovery().is_some();
+        self.tables.sessions.is_current(row) && !(has_pending && is_revoked())
     }
 
     /// Returns the earliest cutoff or compromise recovery that covers the session, ignoring the
     /// status in its record.
-    pub(crate) fn pending_ending(&self, session: &Session) -> Option<Ending> {
+    pub(crate) fn pending_revocation(&self, session: &Session) -> Option<SessionEnd> {
         let cutoff = self
             .indexes
             .earliest_cutoff(session)
-            .map(|cutoff| cutoff.ending());
-        let endings = cutoff.into_iter().chain(self.theft_ending(session));
-        endings.min_by_key(|ending| ending.index)
+            .map(|cutoff| cutoff.to_session_end());
+        let revocations = cutoff
+            .into_iter()
+            .chain(self.pending_compromise_revocation(session));
+        revocations.min_by_key(|revocation| revocation.index)
     }
 
     /// Computes a session's status at `now` from its record, its deadline, and any bulk
@@ -331,19 +356,19 @@ impl State {
     #[must_use]
     pub fn session_status(&self, session: &Session, now: Timestamp) -> SessionStatus {
         if session.ended.is_none()
-            && let Some(ending) = self.pending_ending(session)
+            && let Some(revocation) = self.pending_revocation(session)
         {
-            return match session.status_by_record(ending.at) {
-                SessionStatus::Active => SessionStatus::Ended(ending),
+            return match session.status_from_record(revocation.at) {
+                SessionStatus::Active => SessionStatus::Ended(revocation),
                 expired => expired,
             };
         }
-        session.status_by_record(now)
+        session.status_from_record(now)
     }
 
     /// Returns up to `limit` of a user's sessions with a `rev` above `after`, oldest first.
     #[must_use]
-    pub fn sessions_of_user(
+    pub fn list_user_sessions(
         &self,
         user: &str,
         active_only: bool,
@@ -357,7 +382,7 @@ impl State {
         };
         if active_only {
             return self
-                .active_sessions_of(user, from, now)
+                .active_user_sessions(user, from, now)
                 .take(limit)
                 .collect();
         }
@@ -376,35 +401,38 @@ impl State {
 
     /// Returns up to `limit` of a user's active sessions, newest first.
     #[must_use]
-    pub fn newest_sessions_of_user(
+    pub fn newest_user_sessions(
         &self,
         user: &str,
         now: Timestamp,
-        most: usize,
+        limit: usize,
     ) -> Vec<Arc<Session>> {
-        let sessions = self.active_sessions_of(UserHash::for_user(Some(user)), 0, now);
-        sessions.rev().take(most).collect()
+        let sessions = self.active_user_sessions(UserHash::for_user(Some(user)), 0, now);
+        sessions.rev().take(limit).collect()
     }
 
     /// Returns the start indexes of an application's active sessions, oldest first, and the index
     /// to resume from. Each call scans a limited number of sessions because it blocks writers.
     #[must_use]
-    pub fn sessions_of_application(
+    pub fn list_application_sessions(
         &self,
         application: &str,
         now: Timestamp,
-        within: Range<LogIndex>,
-        most: usize,
+        range: Range<LogIndex>,
+        limit: usize,
     ) -> (Vec<LogIndex>, Option<LogIndex>) {
-        let mut found = Vec::new();
-        for (looked_at, rev) in self
+        let mut revs = Vec::new();
+        for (scanned, rev) in self
             .indexes
             .live
-            .range(within.start.max(self.indexes.wide.floor()), within.end)
+            .range(
+                range.start.max(self.indexes.global_cutoffs.floor()),
+                range.end,
+            )
             .enumerate()
         {
-            if found.len() == most || looked_at == VISITED_MAX {
-                return (found, Some(rev));
+            if revs.len() == limit || scanned == SCAN_MAX {
+                return (revs, Some(rev));
             }
             let session = self
                 .session_by_rev(rev)
@@ -412,26 +440,26 @@ impl State {
             if session
                 .is_some_and(|session| self.session_status(&session, now) == SessionStatus::Active)
             {
-                found.push(rev);
+                revs.push(rev);
             }
         }
-        (found, None)
+        (revs, None)
     }
 
     /// Returns a user's active sessions, oldest first.
-    pub(crate) fn active_sessions_of(
+    pub(crate) fn active_user_sessions(
         &self,
         user: UserHash,
         from: LogIndex,
         now: Timestamp,
     ) -> impl DoubleEndedIterator<Item = Arc<Session>> {
-        let uncovered = self
+        let candidates = self
             .indexes
             .active_revs(user, from)
             .filter_map(|rev| self.session_by_rev(rev));
-        uncovered.filter(move |session| {
-            session.status_by_record(now) == SessionStatus::Active
-                && self.theft_ending(session).is_none()
+        candidates.filter(move |session| {
+            session.status_from_record(now) == SessionStatus::Active
+                && self.pending_compromise_revocation(session).is_none()
         })
     }
 
@@ -442,55 +470,55 @@ impl State {
             Selector::SessionId(id) => self.count_active(self.session(id), now),
             Selector::Version(session) => self.count_active(self.session(&session.session_id), now),
             Selector::Token(token) => self.count_active(self.session_by_token(token), now),
-            Selector::IssuedBefore(moment) => {
-                self.count_active_below(self.first_rev_from(*moment), now)
+            Selector::IssuedBefore(time) => {
+                self.count_active_below(self.first_rev_since(*time), now)
             }
             Selector::Listed(revs) => revs
                 .iter()
                 .map(|rev| self.count_active(self.session_by_rev(*rev), now))
                 .sum(),
             Selector::User(user) => {
-                let excepted = user
+                let exempt_session = user
                     .except_session_id
                     .and_then(|id| self.session(&id))
-                    .filter(|it| it.user_id.as_ref() == Some(&user.user_id));
-                self.count_active_of(UserHash::for_user(Some(&user.user_id)), now, |_| true)
-                    - self.count_active(excepted, now)
+                    .filter(|session| session.user_id.as_ref() == Some(&user.user_id));
+                self.count_active_for_user(UserHash::for_user(Some(&user.user_id)), now, |_| true)
+                    - self.count_active(exempt_session, now)
             }
         }
     }
 
     fn count_active(&self, session: Option<Arc<Session>>, now: Timestamp) -> u64 {
-        session.map_or(0, |it| {
-            u64::from(self.session_status(&it, now) == SessionStatus::Active)
+        session.map_or(0, |session| {
+            u64::from(self.session_status(&session, now) == SessionStatus::Active)
         })
     }
 
     /// Counts a user's active sessions that match `filter`. Above [`USER_EXACT_COUNT_MAX`], this is
     /// an upper bound that ignores `filter` and includes sessions not yet marked as expired.
-    pub(crate) fn count_active_of(
+    pub(crate) fn count_active_for_user(
         &self,
         user: UserHash,
         now: Timestamp,
-        counts: impl Fn(&Session) -> bool,
+        filter: impl Fn(&Session) -> bool,
     ) -> u64 {
-        let at_most = self.indexes.active_of(user);
-        if at_most > USER_COUNTED_EXACTLY_MAX {
-            return at_most;
+        let upper_bound = self.indexes.count_active_for_user(user);
+        if upper_bound > USER_EXACT_COUNT_MAX {
+            return upper_bound;
         }
-        self.active_sessions_of(user, 0, now)
-            .filter(|session| counts(session))
+        self.active_user_sessions(user, 0, now)
+            .filter(|session| filter(session))
             .count() as u64
     }
 
     /// Counts the active sessions below `rev`. Above [`EXACT_COUNT_MAX`], the count includes
     /// sessions not yet marked as expired.
     pub(crate) fn count_active_below(&self, rev: LogIndex, now: Timestamp) -> u64 {
-        let at_most = self.indexes.active_below(rev);
-        if at_most > COUNTED_EXACTLY_MAX {
-            return at_most;
+        let upper_bound = self.indexes.count_active_below(rev);
+        if upper_bound > EXACT_COUNT_MAX {
+            return upper_bound;
         }
-        let from = self.indexes.wide.floor();
+        let from = self.indexes.global_cutoffs.floor();
         let live = self
             .indexes
             .live
@@ -502,19 +530,23 @@ impl State {
 
     /// Returns the lowest start index from which all sessions started at or after `time`. Start
     /// indexes increase with time, which allows a binary search.
-    pub(crate) fn first_rev_from(&self, moment: Timestamp) -> LogIndex {
+    pub(crate) fn first_rev_since(&self, time: Timestamp) -> LogIndex {
         // Skip sessions that predate a clock recovery: they have ended, and their times are wrong.
-        let set_back = self.tables.time.only().map_or(0, |time| time.recovered_by);
-        let (mut low, mut high) = (set_back, self.last_applied + 1);
+        let recovery_index = self
+            .tables
+            .time
+            .singleton()
+            .map_or(0, |clock| clock.recovery_index);
+        let (mut low, mut high) = (recovery_index, self.last_applied + 1);
         while low < high {
             let middle = low + (high - low) / 2;
-            let earlier = self
+            let is_earlier = self
                 .tables
                 .sessions
                 .range(middle..)
                 .next()
-                .is_some_and(|session| session.started_at < moment);
-            if earlier {
+                .is_some_and(|session| session.started_at < time);
+            if is_earlier {
                 low = middle + 1
             } else {
                 high = middle
@@ -525,14 +557,14 @@ impl State {
 
     /// Counts the active sessions, including any not yet marked as expired.
     #[must_use]
-    pub fn active_sessions(&self) -> u64 {
-        self.indexes.active_below(LogIndex::MAX)
+    pub fn active_session_count(&self) -> u64 {
+        self.indexes.count_active_below(LogIndex::MAX)
     }
 
     /// Counts the sessions that are marked as ended.
     #[must_use]
-    pub fn tombstones(&self) -> u64 {
-        self.indexes.users.ended_sessions()
+    pub fn tombstone_count(&self) -> u64 {
+        self.indexes.users.tombstone_count()
     }
 }
 
@@ -542,7 +574,7 @@ impl State {
     /// Returns the `rev` and deadline of up to `max` sessions that need to be marked as expired,
     /// earliest deadline first.
     #[must_use]
-    pub fn due(&self, now: Timestamp, max: usize) -> Vec<(LogIndex, Timestamp)> {
+    pub fn overdue_sessions(&self, now: Timestamp, max: usize) -> Vec<(LogIndex, Timestamp)> {
         self.indexes
             .deadlines
             .range(..=(now, LogIndex::MAX))
@@ -553,79 +585,85 @@ impl State {
 
     /// Counts the sessions that were revoked in bulk but are not yet marked as ended.
     #[must_use]
-    pub fn endings_to_finalize(&self) -> u64 {
-        self.indexes.live.len() - self.active_sessions()
+    pub fn unfinalized_session_count(&self) -> u64 {
+        self.indexes.live.len() - self.active_session_count()
     }
 
     /// Whether `DeleteExpired` would delete anything at `now`.
     #[must_use]
     pub fn has_expired_records(&self, now: Timestamp) -> bool {
-        let of_sessions = self.old_tombstone(now).is_some() || self.old_revocation(now).is_some();
-        let of_callers = self.old_outcome(now).is_some()
-            || self.old_keyed(now).is_some()
-            || self.old_api_key(now).is_some();
-        let is_stolen = self
-            .stolen_ended()
-            .is_some_and(|ended| ended.clean_from.is_none());
-        of_sessions
-            || of_callers
-            || is_stolen
-            || self.old_invitation(now).is_some()
-            || self.has_audit_to_forget(now)
-            || self.idle_import(now).is_some()
-            || self.expired_plain(now).next().is_some()
-            || self.old_logout(now).is_some()
-            || self.old_outbox_entry(now).is_some()
+        let has_session_records =
+            self.prunable_tombstone(now).is_some() || self.prunable_revocation(now).is_some();
+        let has_caller_records = self.prunable_outcome(now).is_some()
+            || self.prunable_idempotent_write(now).is_some()
+            || self.prunable_api_key(now).is_some();
+        let has_compromised_data = self
+            .last_compromise_recovery()
+            .is_some_and(|recovery| recovery.clean_from.is_none());
+        has_session_records
+            || has_caller_records
+            || has_compromised_data
+            || self.prunable_invitation(now).is_some()
+            || self.has_prunable_audit_entries(now)
+            || self.find_idle_import(now).is_some()
+            || self.expired_non_session_values(now).next().is_some()
+            || self.prunable_logout(now).is_some()
+            || self.prunable_outbox_entry(now).is_some()
             || self.tables.exclusions.len() > 0 && !self.needs_exclusions()
     }
 
     /// Whether the audit log exceeds its size or age limit.
-    pub(crate) fn has_audit_to_forget(&self, now: Timestamp) -> bool {
+    pub(crate) fn has_prunable_audit_entries(&self, now: Timestamp) -> bool {
         let (chain, entries) = (self.audit_chain(), &self.tables.audit);
         entries.len() as u64 > chain.entries_max
-            || entries.first().is_some_and(|it| chain.is_too_old(it, now))
+            || entries
+                .first()
+                .is_some_and(|entry| chain.is_too_old(entry, now))
     }
 
-    pub(crate) fn old_tombstone(&self, now: Timestamp) -> Option<LogIndex> {
-        let old = self.tombstone_older_than(
+    pub(crate) fn prunable_tombstone(&self, now: Timestamp) -> Option<LogIndex> {
+        let expired = self.tombstone_older_than(
             self.policy()
                 .tombstone_retention_ms
-                .max(TOMBSTONE_LIFE_MIN_MS),
+                .max(TOMBSTONE_RETENTION_MIN_MS),
             now,
         );
-        let from_the_future = |ends: &BTreeSet<(Timestamp, LogIndex)>| {
-            let last = ends.last().filter(|(at, _)| *at > now);
+        let find_future_dated = |tombstones: &BTreeSet<(Timestamp, LogIndex)>| {
+            let last = tombstones.last().filter(|(at, _)| *at > now);
             last.map(|(_, rev)| *rev)
         };
-        old.or_else(|| from_the_future(&self.indexes.ends))
-            .or_else(|| from_the_future(&self.indexes.key_ends))
+        expired
+            .or_else(|| find_future_dated(&self.indexes.tombstones))
+            .or_else(|| find_future_dated(&self.indexes.stored_tombstones))
     }
 
     /// Returns the oldest revocation that is no longer needed, allowing an extra `max_staleness`
     /// for nodes that learned of it late. Clock recovery revocations are retained for years, so the
     /// search skips them. This is safe because subscribers must resynchronize after a recovery
     /// anyway.
-    pub(crate) fn old_revocation(&self, now: Timestamp) -> Option<LogIndex> {
-        let margin_ms = self.policy_in_force().max_staleness_ms(now);
-        let useless = |it: &&Arc<RevocationEntry>| {
-            now.ms_since(self.known_until(it, now)) > margin_ms || it.at > now
+    pub(crate) fn prunable_revocation(&self, now: Timestamp) -> Option<LogIndex> {
+        let margin_ms = self.active_policy().max_staleness_ms(now);
+        let is_obsolete = |entry: &&Arc<RevocationEntry>| {
+            now.ms_since(self.retention_deadline(entry, now)) > margin_ms || entry.at > now
         };
-        let of_recoveries = usize::from(self.recoveries());
+        let recovery_count = usize::from(self.clock_recoveries());
         self.tables
             .revocations
             .values()
-            .take(of_recoveries.saturating_add(1))
-            .find(useless)
-            .map(|it| it.index)
+            .take(recovery_count.saturating_add(1))
+            .find(is_obsolete)
+            .map(|entry| entry.index)
     }
 
     /// Returns the oldest stored outcome, if its command can no longer be retried.
-    pub(crate) fn old_outcome(&self, now: Timestamp) -> Option<LogIndex> {
+    pub(crate) fn prunable_outcome(&self, now: Timestamp) -> Option<LogIndex> {
         self.tables
             .outcomes
             .first()
-            .filter(|it| now > it.until || it.until > now.plus_ms(REMEMBERED_MAX_MS))
-            .map(|it| it.index)
+            .filter(|record| {
+                now > record.until || record.until > now.plus_ms(OUTCOME_RETENTION_MAX_MS)
+            })
+            .map(|record| record.index)
     }
 }
 
@@ -636,14 +674,14 @@ impl State {
     pub fn revocations_after(
         &self,
         after: LogIndex,
-        upto: LogIndex,
+        up_to: LogIndex,
         max: usize,
     ) -> Vec<Arc<RevocationEntry>> {
         match after.checked_add(1) {
-            Some(from) if from <= upto => self
+            Some(from) if from <= up_to => self
                 .tables
                 .revocations
-                .range(from..=upto)
+                .range(from..=up_to)
                 .take(max)
                 .cloned()
                 .collect(),
@@ -653,7 +691,7 @@ impl State {
 
     /// Returns the last retained revocation entry at or below `index`.
     #[must_use]
-    pub fn last_revocation_upto(&self, index: LogIndex) -> Option<&Arc<RevocationEntry>> {
+    pub fn last_revocation_up_to(&self, index: LogIndex) -> Option<&Arc<RevocationEntry>> {
         self.tables.revocations.range(..=index).next_back()
     }
 
@@ -661,10 +699,14 @@ impl State {
     /// below it has missed a revocation.
     #[must_use]
     pub fn revocations_floor(&self) -> LogIndex {
-        self.floor().revocations
+        self.watermarks().revocations
     }
 
-    pub(crate) fn floor(&self) -> Floor {
-        self.tables.floor.only().map(|it| **it).unwrap_or_default()
+    pub(crate) fn watermarks(&self) -> Watermarks {
+        self.tables
+            .watermarks
+            .singleton()
+            .map(|watermarks| **watermarks)
+            .unwrap_or_default()
     }
 }

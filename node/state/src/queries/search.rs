@@ -2,44 +2,44 @@
 //! writers wait while a reader holds the lock.
 
 use crate::State;
-use crate::index::live::UserHash;
-use curfew_model::codec::decode_head;
+use crate::index::live_sessions::UserHash;
+use curfew_model::codec::decode_prefix;
 use curfew_model::domain::{LogIndex, Session, SessionStatus, Timestamp};
 
 /// Maximum sessions to decode when counting. Applies separately to live and ended sessions.
-const READ_MAX: usize = if cfg!(test) { 4 } else { 500 };
+const DECODE_MAX: usize = if cfg!(test) { 4 } else { 500 };
 /// Maximum entries to scan in each index when counting a user's sessions.
-const COUNTED_MAX: usize = 100_000;
+const INDEX_SCAN_MAX: usize = 100_000;
 
 /// An encoded session row. Reading a single field is much faster than decoding the entire row.
 #[derive(Clone, Copy)]
-pub struct StoredSession<'a> {
+pub struct EncodedSession<'a> {
     /// The start index of the session.
     pub rev: LogIndex,
     row: &'a [u8],
 }
 
 /// The leading fields of [`Session`]: `id`, `rev`, and `user_id`.
-type UpToUser<'a> = ([u8; 16], u64, &'a str);
+type UserPrefix<'a> = ([u8; 16], u64, &'a str);
 /// Extends [`UserPrefix`] with `token` and `client_id`.
-type UpToClient<'a> = (UpToUser<'a>, [u8; 32], &'a str);
+type ClientPrefix<'a> = (UserPrefix<'a>, [u8; 32], &'a str);
 /// Extends [`ClientPrefix`] with three timestamps, `idle_timeout_ms`, and `attributes`.
-type UpToAttributes<'a> = (UpToClient<'a>, u64, u64, u64, Option<u64>, &'a str);
+type AttributesPrefix<'a> = (ClientPrefix<'a>, u64, u64, u64, Option<u64>, &'a str);
 
-impl<'a> StoredSession<'a> {
+impl<'a> EncodedSession<'a> {
     #[must_use]
     pub fn user(self) -> &'a str {
-        decode_head::<UpToUser>(self.row).map_or("", |head| head.2)
+        decode_prefix::<UserPrefix>(self.row).map_or("", |prefix| prefix.2)
     }
 
     #[must_use]
     pub fn client_id(self) -> &'a str {
-        decode_head::<UpToClient>(self.row).map_or("", |head| head.2)
+        decode_prefix::<ClientPrefix>(self.row).map_or("", |prefix| prefix.2)
     }
 
     #[must_use]
     pub fn attributes(self) -> &'a str {
-        decode_head::<UpToAttributes>(self.row).map_or("", |head| head.5)
+        decode_prefix::<AttributesPrefix>(self.row).map_or("", |prefix| prefix.5)
     }
 }
 
@@ -66,29 +66,29 @@ impl SessionCounts {
 impl State {
     /// Iterates over active and ended sessions below a start index, newest first. Callers should
     /// take only a few hundred at a time while holding the lock.
-    pub fn stored_sessions(&self, below: LogIndex) -> impl Iterator<Item = StoredSession<'_>> {
-        let rows = self.tables.sessions.stored_below(below);
-        rows.map(|(rev, row)| StoredSession { rev: *rev, row })
+    pub fn encoded_sessions(&self, below: LogIndex) -> impl Iterator<Item = EncodedSession<'_>> {
+        let rows = self.tables.sessions.encoded_rows_below(below);
+        rows.map(|(rev, row)| EncodedSession { rev: *rev, row })
     }
 
     /// Returns the start indexes of up to `limit` of a user's sessions before `below`, newest
     /// first.
     #[must_use]
-    pub fn newest_revs_of_user(
+    pub fn newest_user_revs(
         &self,
         user: &str,
-        with_ended: bool,
+        include_ended: bool,
         below: LogIndex,
-        most: usize,
+        limit: usize,
     ) -> Vec<LogIndex> {
         let [live, ended] = self
             .indexes
             .users
             .newest_revs(UserHash::for_user(Some(user)), below);
-        let ended = ended.take(if with_ended { most } else { 0 });
-        let mut revs: Vec<LogIndex> = live.take(most).chain(ended).collect();
-        revs.sort_unstable_by(|one, other| other.cmp(one));
-        revs.truncate(most);
+        let ended = ended.take(if include_ended { limit } else { 0 });
+        let mut revs: Vec<LogIndex> = live.take(limit).chain(ended).collect();
+        revs.sort_unstable_by(|a, b| b.cmp(a));
+        revs.truncate(limit);
         revs
     }
 
@@ -97,17 +97,17 @@ impl State {
     /// Only the newest sessions are decoded. If the user has more, the counts come from the
     /// indexes, which treat a session as active until it is marked as expired.
     #[must_use]
-    pub fn count_sessions_of_user(&self, user: &str, now: Timestamp) -> SessionCounts {
+    pub fn count_user_sessions(&self, user: &str, now: Timestamp) -> SessionCounts {
         let user = UserHash::for_user(Some(user));
         let revs = || self.indexes.users.newest_revs(user, LogIndex::MAX);
-        let newest = revs().into_iter().flat_map(|revs| revs.take(READ_MAX));
+        let newest = revs().into_iter().flat_map(|revs| revs.take(DECODE_MAX));
         let mut counts = SessionCounts::default();
         for session in newest.filter_map(|rev| self.tables.sessions.get(rev)) {
             counts.add(&session, &self.session_status(&session, now));
         }
-        let [live, ended] = revs().map(|revs| revs.take(COUNTED_MAX).count());
-        if live.max(ended) > READ_MAX {
-            counts.active = self.indexes.active_of(user);
+        let [live, ended] = revs().map(|revs| revs.take(INDEX_SCAN_MAX).count());
+        if live.max(ended) > DECODE_MAX {
+            counts.active = self.indexes.count_active_for_user(user);
             counts.ended = (live as u64).saturating_sub(counts.active) + ended as u64;
         }
         counts

@@ -4,9 +4,9 @@
 use crate::AUDIT_ENTRIES_DEFAULT;
 use crate::table::Record;
 use curfew_model::codec::Since;
-use curfew_model::command::GivenAwayCounts;
+use curfew_model::command::ExposedSessionCounts;
 use curfew_model::domain::{
-    AUDIT_KINDS, ApiKey, AuditEntry, AuditHash, AuditKind, Invitation, LogIndex, SecretHash,
+    AUDIT_KIND_COUNT, ApiKey, AuditEntry, AuditHash, AuditKind, Invitation, LogIndex, SecretHash,
     Timestamp,
 };
 use serde::{Deserialize, Serialize};
@@ -53,7 +53,7 @@ impl Record for Invitation {
 
 /// Counts of the credentials available to an attacker who has the data and the cluster secret.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug, Serialize, Deserialize)]
-pub struct Stolen {
+pub struct ExposedCredentials {
     /// Signing keys whose JWTs are accepted.
     pub signing_keys: u64,
     /// Active sessions.
@@ -64,29 +64,29 @@ pub struct Stolen {
 
 /// The result of a `RevokeExposed` command and the progress of its background cleanup.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub struct StolenEnded {
+pub struct CompromiseRecovery {
     /// The log index of the command.
     pub index: LogIndex,
     /// The cluster time at which the command was applied.
     pub at: Timestamp,
     /// The ID of the new cluster secret.
     pub secret_id: [u8; 8],
-    pub ended: Stolen,
+    pub revoked: ExposedCredentials,
     /// Idempotent writes at or after this index may still contain compromised secrets to purge.
-    pub(crate) answers_from: LogIndex,
+    pub(crate) purge_from: LogIndex,
     /// The log index at which the last compromised secret was purged.
     pub clean_from: Option<LogIndex>,
     /// The exposed sessions that were revoked despite `keep_sessions`.
     #[serde(with = "Since::<21>")]
-    pub given_away: GivenAwayCounts,
+    pub exposed_sessions: ExposedSessionCounts,
     /// Stored sessions from this start index up to `index` are revoked but not yet marked as ended.
     #[serde(with = "Since::<21>")]
-    pub(crate) stored_from: Option<LogIndex>,
+    pub(crate) finalize_from: Option<LogIndex>,
     #[serde(with = "Since::<21>")]
-    pub cas: u64,
+    pub revoked_cas: u64,
 }
 
-impl Record for StolenEnded {
+impl Record for CompromiseRecovery {
     const TAG: u8 = 20;
     type Key = ();
 
@@ -154,34 +154,34 @@ impl Record for AuditChain {
 // deleted regardless of kind, as in older releases. Those releases reject a state that contains it.
 
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug, Serialize, Deserialize)]
-pub(crate) struct AuditShares {
-    entries: [u64; AUDIT_KINDS],
+pub(crate) struct AuditCounts {
+    entries: [u64; AUDIT_KIND_COUNT],
 }
 
-impl AuditShares {
-    pub(crate) fn entries_of(&mut self, kind: AuditKind) -> &mut u64 {
-        &mut self.entries[place(kind)]
+impl AuditCounts {
+    pub(crate) fn count_mut(&mut self, kind: AuditKind) -> &mut u64 {
+        &mut self.entries[kind_index(kind)]
     }
 
     /// Whether no other kind has more entries.
-    pub(crate) fn has_the_most(&self, kind: AuditKind) -> bool {
+    pub(crate) fn is_most_common(&self, kind: AuditKind) -> bool {
         self.entries
             .iter()
-            .all(|others| *others <= self.entries[place(kind)])
+            .all(|count| *count <= self.entries[kind_index(kind)])
     }
 }
 
 /// Returns the kind's position in the stored array.
-fn place(kind: AuditKind) -> usize {
+fn kind_index(kind: AuditKind) -> usize {
     match kind {
         AuditKind::Change => 0,
         AuditKind::Revocation => 1,
         AuditKind::Read => 2,
-        AuditKind::Refusal => 3,
+        AuditKind::Rejection => 3,
     }
 }
 
-impl Record for AuditShares {
+impl Record for AuditCounts {
     const TAG: u8 = 22;
     type Key = ();
 
@@ -191,13 +191,13 @@ impl Record for AuditShares {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::table::assert_order;
+    use crate::table::assert_key_order;
     use proptest::prelude::*;
 
     proptest! {
         #[test]
-        fn audit_entries_sort_by_their_place(one: u64, other: u64) {
-            assert_order::<AuditEntry>(one, other);
+        fn audit_entries_sort_by_index(a: u64, b: u64) {
+            assert_key_order::<AuditEntry>(a, b);
         }
     }
 }

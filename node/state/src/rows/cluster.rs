@@ -3,7 +3,7 @@
 use crate::table::Record;
 use curfew_model::codec::{LevelNumber, Since};
 use curfew_model::domain::{
-    CaRing, ClusterId, JwtTyp, Keyring, LogIndex, NodeId, PolicyInForce, StoreUuid, Timestamp,
+    ActivePolicy, CaRing, ClusterId, JwtTyp, Keyring, LogIndex, NodeId, StoreUuid, Timestamp,
 };
 use serde::{Deserialize, Serialize};
 
@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 
 /// Cluster properties that are set at initialization. Only the format level changes afterward.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub struct ClusterFacts {
+pub struct ClusterMetadata {
     pub cluster_id: ClusterId,
     /// The initial `iss` claim, which [`Issuers`] overrides.
     pub(crate) issuer: String,
@@ -29,7 +29,7 @@ pub struct ClusterFacts {
     pub(crate) is_drill: bool,
 }
 
-impl Record for ClusterFacts {
+impl Record for ClusterMetadata {
     const TAG: u8 = 1;
     type Key = ();
 
@@ -38,7 +38,7 @@ impl Record for ClusterFacts {
 
 // Key space 2: the policy (a single row). Written at initialization and on every policy change.
 
-impl Record for PolicyInForce {
+impl Record for ActivePolicy {
     const TAG: u8 = 2;
     type Key = ();
 
@@ -50,10 +50,10 @@ impl Record for PolicyInForce {
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub(crate) struct Issuers {
     /// The `iss` claim for new JWTs.
-    pub(crate) present: String,
+    pub(crate) current: String,
     /// Previous issuers, oldest first. Their JWTs remain valid until they expire or their signing
     /// key is retired or withdrawn.
-    pub(crate) earlier: Vec<String>,
+    pub(crate) previous: Vec<String>,
 }
 
 impl Record for Issuers {
@@ -76,12 +76,12 @@ impl Record for JwtTyp {
 // as in older releases. Those releases reject a state that contains it.
 
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub(crate) struct BytesBound {
+pub(crate) struct SessionByteLimit {
     /// The maximum average session size in bytes when the cluster holds `sessions_max` sessions.
     pub(crate) average: u64,
 }
 
-impl Record for BytesBound {
+impl Record for SessionByteLimit {
     const TAG: u8 = 21;
     type Key = ();
 
@@ -117,7 +117,7 @@ pub(crate) struct ClusterTime {
     /// The number of clock recoveries so far.
     pub(crate) recoveries: u16,
     /// The log index of the last clock recovery, or 0.
-    pub(crate) recovered_by: LogIndex,
+    pub(crate) recovery_index: LogIndex,
 }
 
 impl Record for ClusterTime {
@@ -148,13 +148,13 @@ impl Record for RetiredNode {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::table::assert_order;
+    use crate::table::assert_key_order;
     use proptest::prelude::*;
 
     proptest! {
         #[test]
-        fn retired_nodes_sort_by_their_id(one: u64, other: u64) {
-            assert_order::<RetiredNode>(one, other);
+        fn retired_nodes_sort_by_id(a: u64, b: u64) {
+            assert_key_order::<RetiredNode>(a, b);
         }
     }
 }

@@ -2,82 +2,76 @@
 //! is also their key order.
 
 mod access;
+mod application_stores;
 mod cluster;
-#[allow(
-    unreachable_pub,
-    reason = "the macro declares what crosses the log, which is public"
-)]
+#[allow(unreachable_pub, reason = "the tagged! macro generates public items")]
 mod outcomes;
-#[allow(
-    unreachable_pub,
-    reason = "the macro declares what crosses the log, which is public"
-)]
+#[allow(unreachable_pub, reason = "the tagged! macro generates public items")]
 mod sessions;
-mod stores;
 
-pub use access::{AuditChain, Stolen, StolenEnded};
-pub(crate) use access::{AuditShares, RootKey};
-pub use cluster::ClusterFacts;
-pub(crate) use cluster::{BytesBound, ClusterTime, Issuers, RetiredNode};
-pub(crate) use outcomes::{IdempotentWrite, Remembered, StoredOutcome};
+pub use access::{AuditChain, CompromiseRecovery, ExposedCredentials};
+pub(crate) use access::{AuditCounts, RootKey};
+pub use application_stores::{ApplicationStore, DroppedSaves, ObservedBehavior, Reindex};
+pub(crate) use application_stores::{Exclusion, Import, KeyMigration};
+pub use cluster::ClusterMetadata;
+pub(crate) use cluster::{ClusterTime, Issuers, RetiredNode, SessionByteLimit};
+pub(crate) use outcomes::{IdempotentWrite, OutcomeRecord, StoredOutcome};
 pub use sessions::SessionData;
-pub(crate) use sessions::{Cutoff, Floor, Reach, UserReach};
-pub use stores::{ApplicationStore, Behavior, DroppedSaves, Reindex};
-pub(crate) use stores::{Exclusion, Import, KeyMove};
+pub(crate) use sessions::{Cutoff, CutoffScope, UserCutoff, Watermarks};
 
-use super::accepting::Accepting;
-use super::early_ends::EarlyEnd;
+use super::early_expiry::EarlyExpiry;
 use super::load::LoadError;
+use super::non_session::NonSessionValue;
 use super::outbox::OutboxEntry;
-use super::plain::PlainValue;
 use super::proposers::ProposerWindow;
-use super::providers::{AddedProvider, KeptLogout, LinkedSession};
+use super::providers::{LinkedSession, LogoutRecord, ProviderRecord};
+use super::stale_acceptance::StaleAcceptance;
 use super::table::{PackedTable, Record, Table};
 use curfew_model::digest::Digest;
 use curfew_model::domain::{
-    ApiKey, Application, AuditEntry, CaRing, Invitation, JwtTyp, Keyring, PolicyInForce, Receipt,
+    ActivePolicy, ApiKey, Application, AuditEntry, CaRing, Invitation, JwtTyp, Keyring, Receipt,
     RevocationEntry, Session, Webhook,
 };
 
 #[derive(Clone, Default)]
 pub(crate) struct StateTables {
-    pub(crate) cluster: Table<ClusterFacts>,
-    pub(crate) policy: Table<PolicyInForce>,
+    pub(crate) cluster: Table<ClusterMetadata>,
+    pub(crate) policy: Table<ActivePolicy>,
     pub(crate) keyring: Table<Keyring>,
     pub(crate) root_key: Table<RootKey>,
     pub(crate) sessions: PackedTable<Session>,
     pub(crate) revocations: Table<RevocationEntry>,
     pub(crate) cutoffs: Table<Cutoff>,
-    pub(crate) outcomes: Table<Remembered>,
-    pub(crate) retired: Table<RetiredNode>,
+    pub(crate) outcomes: Table<OutcomeRecord>,
+    pub(crate) retired_nodes: Table<RetiredNode>,
     pub(crate) time: Table<ClusterTime>,
-    pub(crate) floor: Table<Floor>,
+    pub(crate) watermarks: Table<Watermarks>,
     pub(crate) api_keys: Table<ApiKey>,
-    pub(crate) keyed: Table<IdempotentWrite>,
-    pub(crate) accepting: Table<Accepting>,
+    pub(crate) idempotent_writes: Table<IdempotentWrite>,
+    pub(crate) stale_acceptances: Table<StaleAcceptance>,
     pub(crate) invitations: Table<Invitation>,
     pub(crate) issuers: Table<Issuers>,
     pub(crate) jwt_typ: Table<JwtTyp>,
     pub(crate) audit: Table<AuditEntry>,
     pub(crate) audit_chain: Table<AuditChain>,
-    pub(crate) stolen_ended: Table<StolenEnded>,
-    pub(crate) bytes_bound: Table<BytesBound>,
-    pub(crate) audit_shares: Table<AuditShares>,
+    pub(crate) compromise_recovery: Table<CompromiseRecovery>,
+    pub(crate) session_byte_limit: Table<SessionByteLimit>,
+    pub(crate) audit_counts: Table<AuditCounts>,
     pub(crate) data: PackedTable<SessionData>,
     pub(crate) receipts: Table<Receipt>,
     pub(crate) applications: Table<Application>,
     pub(crate) stores: Table<ApplicationStore>,
     pub(crate) exclusions: Table<Exclusion>,
     pub(crate) reindex: Table<Reindex>,
-    pub(crate) cas: Table<CaRing>,
-    pub(crate) providers: Table<AddedProvider>,
+    pub(crate) ca_ring: Table<CaRing>,
+    pub(crate) providers: Table<ProviderRecord>,
     pub(crate) links: PackedTable<LinkedSession>,
-    pub(crate) logouts: Table<KeptLogout>,
+    pub(crate) logouts: Table<LogoutRecord>,
     pub(crate) webhooks: Table<Webhook>,
     pub(crate) outbox: Table<OutboxEntry>,
     pub(crate) proposers: Table<ProposerWindow>,
-    pub(crate) plain: Table<PlainValue>,
-    pub(crate) early_ends: Table<EarlyEnd>,
+    pub(crate) non_session: Table<NonSessionValue>,
+    pub(crate) early_expiries: Table<EarlyExpiry>,
 }
 
 impl StateTables {
@@ -91,51 +85,54 @@ impl StateTables {
             .chain(self.revocations.rows())
             .chain(self.cutoffs.rows())
             .chain(self.outcomes.rows())
-            .chain(self.retired.rows())
+            .chain(self.retired_nodes.rows())
             .chain(self.time.rows())
-            .chain(self.floor.rows())
+            .chain(self.watermarks.rows())
             .chain(self.api_keys.rows())
-            .chain(self.keyed.rows())
-            .chain(self.accepting.rows())
+            .chain(self.idempotent_writes.rows())
+            .chain(self.stale_acceptances.rows())
             .chain(self.invitations.rows())
             .chain(self.issuers.rows())
             .chain(self.jwt_typ.rows())
             .chain(self.audit.rows())
             .chain(self.audit_chain.rows())
-            .chain(self.stolen_ended.rows())
-            .chain(self.bytes_bound.rows())
-            .chain(self.audit_shares.rows())
+            .chain(self.compromise_recovery.rows())
+            .chain(self.session_byte_limit.rows())
+            .chain(self.audit_counts.rows())
             .chain(self.data.rows())
             .chain(self.receipts.rows())
             .chain(self.applications.rows())
             .chain(self.stores.rows())
             .chain(self.exclusions.rows())
             .chain(self.reindex.rows())
-            .chain(self.cas.rows())
+            .chain(self.ca_ring.rows())
             .chain(self.providers.rows())
             .chain(self.links.rows())
             .chain(self.logouts.rows())
             .chain(self.webhooks.rows())
             .chain(self.outbox.rows())
             .chain(self.proposers.rows())
-            .chain(self.plain.rows())
-            .chain(self.early_ends.rows())
+            .chain(self.non_session.rows())
+            .chain(self.early_expiries.rows())
     }
 
     /// Hashes every row. This is necessary when the cluster ID, which seeds the digest, changes.
     pub(crate) fn compute_digest(&self) -> Digest {
-        let empty = self.cluster.only().map_or_else(Digest::default, |facts| {
-            Digest::new(facts.cluster_id, facts.format_level)
-        });
+        let empty = self
+            .cluster
+            .singleton()
+            .map_or_else(Digest::default, |cluster| {
+                Digest::new(cluster.cluster_id, cluster.format_level)
+            });
         empty.with_rows(self.rows())
     }
 
     /// Saves memory by sharing a row's allocation with `previous` if the rows are equal. Only the
     /// largest tables are shared.
-    pub(crate) fn share(&mut self, key: &[u8], earlier: &Self) {
+    pub(crate) fn share_row(&mut self, key: &[u8], previous: &Self) {
         match key.first() {
-            Some(&Session::TAG) => self.sessions.share(key, &earlier.sessions),
-            Some(&SessionData::TAG) => self.data.share(key, &earlier.data),
+            Some(&Session::TAG) => self.sessions.share_row(key, &previous.sessions),
+            Some(&SessionData::TAG) => self.data.share_row(key, &previous.data),
             _ => {}
         }
     }
@@ -143,43 +140,43 @@ impl StateTables {
     /// Loads one row from a snapshot or the store.
     pub(crate) fn load(&mut self, key: &[u8], value: &[u8]) -> Result<(), LoadError> {
         match *key.first().ok_or(LoadError::EmptyKey)? {
-            ClusterFacts::TAG => self.cluster.load(key, value),
-            PolicyInForce::TAG => self.policy.load(key, value),
+            ClusterMetadata::TAG => self.cluster.load(key, value),
+            ActivePolicy::TAG => self.policy.load(key, value),
             Keyring::TAG => self.keyring.load(key, value),
             RootKey::TAG => self.root_key.load(key, value),
             Session::TAG => self.sessions.load(key, value),
             RevocationEntry::TAG => self.revocations.load(key, value),
             Cutoff::TAG => self.cutoffs.load(key, value),
-            Remembered::TAG => self.outcomes.load(key, value),
-            RetiredNode::TAG => self.retired.load(key, value),
+            OutcomeRecord::TAG => self.outcomes.load(key, value),
+            RetiredNode::TAG => self.retired_nodes.load(key, value),
             ClusterTime::TAG => self.time.load(key, value),
-            Floor::TAG => self.floor.load(key, value),
+            Watermarks::TAG => self.watermarks.load(key, value),
             ApiKey::TAG => self.api_keys.load(key, value),
-            IdempotentWrite::TAG => self.keyed.load(key, value),
-            Accepting::TAG => self.accepting.load(key, value),
+            IdempotentWrite::TAG => self.idempotent_writes.load(key, value),
+            StaleAcceptance::TAG => self.stale_acceptances.load(key, value),
             Invitation::TAG => self.invitations.load(key, value),
             Issuers::TAG => self.issuers.load(key, value),
             JwtTyp::TAG => self.jwt_typ.load(key, value),
             AuditEntry::TAG => self.audit.load(key, value),
             AuditChain::TAG => self.audit_chain.load(key, value),
-            StolenEnded::TAG => self.stolen_ended.load(key, value),
-            BytesBound::TAG => self.bytes_bound.load(key, value),
-            AuditShares::TAG => self.audit_shares.load(key, value),
+            CompromiseRecovery::TAG => self.compromise_recovery.load(key, value),
+            SessionByteLimit::TAG => self.session_byte_limit.load(key, value),
+            AuditCounts::TAG => self.audit_counts.load(key, value),
             SessionData::TAG => self.data.load(key, value),
             Receipt::TAG => self.receipts.load(key, value),
             Application::TAG => self.applications.load(key, value),
             ApplicationStore::TAG => self.stores.load(key, value),
             Exclusion::TAG => self.exclusions.load(key, value),
             Reindex::TAG => self.reindex.load(key, value),
-            CaRing::TAG => self.cas.load(key, value),
-            AddedProvider::TAG => self.providers.load(key, value),
+            CaRing::TAG => self.ca_ring.load(key, value),
+            ProviderRecord::TAG => self.providers.load(key, value),
             LinkedSession::TAG => self.links.load(key, value),
-            KeptLogout::TAG => self.logouts.load(key, value),
+            LogoutRecord::TAG => self.logouts.load(key, value),
             Webhook::TAG => self.webhooks.load(key, value),
             OutboxEntry::TAG => self.outbox.load(key, value),
             ProposerWindow::TAG => self.proposers.load(key, value),
-            PlainValue::TAG => self.plain.load(key, value),
-            EarlyEnd::TAG => self.early_ends.load(key, value),
+            NonSessionValue::TAG => self.non_session.load(key, value),
+            EarlyExpiry::TAG => self.early_expiries.load(key, value),
             unknown => Err(LoadError::UnknownTag(unknown)),
         }
     }

@@ -10,13 +10,13 @@ use serde::{Deserialize, Serialize};
 
 /// The outcome of a command's first application, which is returned to retries.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub(crate) struct Remembered {
+pub(crate) struct OutcomeRecord {
     /// The log index at which the command was first applied.
     pub(crate) index: LogIndex,
     pub(crate) id: CommandId,
     /// The deadline for retries (inclusive).
     pub(crate) until: Timestamp,
-    pub(crate) answer: StoredOutcome,
+    pub(crate) outcome: StoredOutcome,
 }
 
 tagged! {
@@ -30,7 +30,7 @@ tagged! {
     }
 }
 
-impl Record for Remembered {
+impl Record for OutcomeRecord {
     const TAG: u8 = 8;
     type Key = LogIndex;
 
@@ -47,13 +47,13 @@ impl Record for Remembered {
 pub(crate) struct IdempotentWrite {
     /// The log index at which the write was first applied.
     pub(crate) index: LogIndex,
-    pub(crate) at: Timestamp,
+    pub(crate) applied_at: Timestamp,
     /// Distinguishes a node retrying its proposal (same ID) from a client retrying its request.
-    pub(crate) command: CommandId,
+    pub(crate) command_id: CommandId,
     /// Identifies the write; see [`curfew_model::domain::Idempotency`].
     pub(crate) scope: [u8; 32],
-    pub(crate) body: [u8; 32],
-    pub(crate) answer: StoredOutcome,
+    pub(crate) body_hash: [u8; 32],
+    pub(crate) outcome: StoredOutcome,
     /// The secret returned in the original response.
     pub(crate) sealed: Option<SealedSecret>,
 }
@@ -62,7 +62,7 @@ impl IdempotentWrite {
     /// Whether the write is more than `ms` old. A future-dated write also counts as old, because it
     /// predates a clock recovery and would otherwise be retained for years.
     pub(crate) fn is_older_than(&self, ms: u64, now: Timestamp) -> bool {
-        self.at > now || now.ms_since(self.at) > ms
+        self.applied_at > now || now.ms_since(self.applied_at) > ms
     }
 }
 
@@ -78,18 +78,18 @@ impl Record for IdempotentWrite {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::table::assert_order;
+    use crate::table::assert_key_order;
     use proptest::prelude::*;
 
     proptest! {
         #[test]
-        fn outcomes_sort_by_their_entry(one: u64, other: u64) {
-            assert_order::<Remembered>(one, other);
+        fn outcomes_sort_by_log_index(a: u64, b: u64) {
+            assert_key_order::<OutcomeRecord>(a, b);
         }
 
         #[test]
-        fn keyed_writes_sort_by_their_entry(one: u64, other: u64) {
-            assert_order::<IdempotentWrite>(one, other);
+        fn idempotent_writes_sort_by_log_index(a: u64, b: u64) {
+            assert_key_order::<IdempotentWrite>(a, b);
         }
     }
 }

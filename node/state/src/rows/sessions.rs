@@ -3,8 +3,8 @@
 use crate::table::Record;
 use curfew_model::codec::Since;
 use curfew_model::domain::{
-    Blob, Cause, Ending, ImportOrigin, LogIndex, RevocationEntry, Revoked, SealedSecret, Session,
-    Timestamp,
+    Blob, EndCause, ImportOrigin, LogIndex, RevocationDetails, RevocationEntry, SealedSecret,
+    Session, SessionEnd, Timestamp,
 };
 use curfew_model::tagged;
 use serde::{Deserialize, Serialize};
@@ -37,24 +37,24 @@ impl Record for RevocationEntry {
 
 /// High-water marks that cannot be recomputed from the remaining rows.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug, Serialize, Deserialize)]
-pub(crate) struct Floor {
+pub(crate) struct Watermarks {
     /// The highest index of any pruned revocation.
     pub(crate) revocations: LogIndex,
     /// Sessions below this start index may have had their token in a pruned idempotency record.
     #[serde(with = "Since::<21>")]
-    pub(crate) shown_tokens_below: LogIndex,
+    pub(crate) pruned_tokens_below: LogIndex,
     /// The index of the last entry that changed a session's user.
     #[serde(with = "Since::<21>")]
-    pub(crate) other_user_at: LogIndex,
+    pub(crate) last_user_change: LogIndex,
     /// The highest ID ever assigned to a non-session value.
     #[serde(with = "Since::<22>")]
-    pub(crate) last_plain_id: u64,
+    pub(crate) last_non_session_id: u64,
     /// Incremented to expire all non-session values that have a TTL.
     #[serde(with = "Since::<22>")]
-    pub(crate) plain_era: u64,
+    pub(crate) non_session_era: u64,
 }
 
-impl Record for Floor {
+impl Record for Watermarks {
     const TAG: u8 = 11;
     type Key = ();
 
@@ -69,18 +69,18 @@ impl Record for Floor {
 pub(crate) struct Cutoff {
     pub(crate) index: LogIndex,
     pub(crate) at: Timestamp,
-    pub(crate) reach: Reach,
+    pub(crate) scope: CutoffScope,
     /// The name of the caller's API key, or `operator`.
-    pub(crate) by: String,
+    pub(crate) revoked_by: String,
     pub(crate) reason: Option<String>,
 }
 
 tagged! {
     /// The sessions that a cutoff covers.
     #[derive(Clone, PartialEq, Eq, Debug)]
-    pub(crate) enum Reach {
+    pub(crate) enum CutoffScope {
         /// One user's sessions that started before the cutoff.
-        1 => User(UserReach),
+        1 => User(UserCutoff),
         /// All sessions with a `rev` below this index.
         2 => All(LogIndex),
     }
@@ -88,7 +88,7 @@ tagged! {
 
 /// The sessions of one user, with at most one exception.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub(crate) struct UserReach {
+pub(crate) struct UserCutoff {
     pub(crate) user_id: String,
     /// The `rev` of the exempt session, which was active at the time of the cutoff.
     pub(crate) except: Option<LogIndex>,
@@ -98,26 +98,26 @@ impl Cutoff {
     /// Whether the cutoff covers the session at `rev`. For a user cutoff, the caller must ensure
     /// that the session belongs to that user.
     pub(crate) fn covers_rev(&self, rev: LogIndex) -> bool {
-        match &self.reach {
-            Reach::User(user) => rev < self.index && user.except != Some(rev),
-            Reach::All(rev_below) => rev < *rev_below,
+        match &self.scope {
+            CutoffScope::User(user) => rev < self.index && user.except != Some(rev),
+            CutoffScope::All(rev_below) => rev < *rev_below,
         }
     }
 
     /// Returns the affected user, or `None` for a global cutoff.
-    pub(crate) fn user(&self) -> Option<&UserReach> {
-        match &self.reach {
-            Reach::User(user) => Some(user),
-            Reach::All(_) => None,
+    pub(crate) fn user(&self) -> Option<&UserCutoff> {
+        match &self.scope {
+            CutoffScope::User(user) => Some(user),
+            CutoffScope::All(_) => None,
         }
     }
 
-    pub(crate) fn ending(&self) -> Ending {
-        let cause = Cause::Revoked(Revoked {
-            by: self.by.clone(),
+    pub(crate) fn to_session_end(&self) -> SessionEnd {
+        let cause = EndCause::Revoked(RevocationDetails {
+            by: self.revoked_by.clone(),
             reason: self.reason.clone(),
         });
-        Ending {
+        SessionEnd {
             at: self.at,
             index: self.index,
             cause,
@@ -152,7 +152,7 @@ pub struct SessionData {
     /// Whether the data was imported and has not been modified since.
     pub is_imported: bool,
     /// The IDs of recent writes, used to deduplicate retried proposals.
-    pub(crate) writes: Vec<u64>,
+    pub(crate) recent_write_ids: Vec<u64>,
     pub data: Blob,
     /// The import source. Only set while `is_imported` is true.
     #[serde(with = "Since::<21>")]
@@ -171,23 +171,23 @@ impl Record for SessionData {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::table::assert_order;
+    use crate::table::assert_key_order;
     use proptest::prelude::*;
 
     proptest! {
         #[test]
-        fn sessions_sort_by_their_start(one: u64, other: u64) {
-            assert_order::<Session>(one, other);
+        fn sessions_sort_by_start_index(a: u64, b: u64) {
+            assert_key_order::<Session>(a, b);
         }
 
         #[test]
-        fn revocations_sort_by_their_entry(one: u64, other: u64) {
-            assert_order::<RevocationEntry>(one, other);
+        fn revocations_sort_by_log_index(a: u64, b: u64) {
+            assert_key_order::<RevocationEntry>(a, b);
         }
 
         #[test]
-        fn cutoffs_sort_by_their_entry(one: u64, other: u64) {
-            assert_order::<Cutoff>(one, other);
+        fn cutoffs_sort_by_log_index(a: u64, b: u64) {
+            assert_key_order::<Cutoff>(a, b);
         }
     }
 }

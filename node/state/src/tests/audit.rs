@@ -23,13 +23,13 @@ fn record(n: u64) -> AuditRecord {
     }
 }
 
-fn audit(calls: u64) -> Command {
-    Command::Audit((0..calls).map(record).collect())
+fn audit_revocations(count: u64) -> Command {
+    Command::Audit((0..count).map(record).collect())
 }
 
-fn changes(calls: u64) -> Command {
+fn audit_changes(count: u64) -> Command {
     Command::Audit(
-        (0..calls)
+        (0..count)
             .map(|n| AuditRecord {
                 path: "/admin/v1/policy".to_owned(),
                 request_id: format!("change-{n}"),
@@ -39,32 +39,32 @@ fn changes(calls: u64) -> Command {
     )
 }
 
-fn keep(world: &World, max: u64) -> Command {
+fn set_entry_limit(env: &TestEnv, max: u64) -> Command {
     Command::SetAuditEntriesMax(SetAuditEntriesMax {
-        expected_version: world.state.policy_in_force().version,
+        expected_version: env.state.active_policy().version,
         max,
     })
 }
 
 /// Verifies the hash chain from the last deleted entry to the head.
-fn assert_provable(state: &State) {
+fn assert_chain_valid(state: &State) {
     let chain = state.audit_chain();
-    let mut before = (chain.deleted, chain.deleted_hash);
-    for entry in state.audit_after(0) {
-        assert_eq!((entry.index, entry.previous), (before.0 + 1, before.1));
-        assert_eq!(entry.hash, AuditHash::from_text(&entry.text()));
-        before = (entry.index, entry.hash);
+    let mut previous = (chain.deleted, chain.deleted_hash);
+    for entry in state.audit_entries_after(0) {
+        assert_eq!((entry.index, entry.previous), (previous.0 + 1, previous.1));
+        assert_eq!(entry.hash, AuditHash::from_text(&entry.canonical_json()));
+        previous = (entry.index, entry.hash);
     }
-    assert_eq!(before, (chain.last, chain.last_hash));
+    assert_eq!(previous, (chain.last, chain.last_hash));
 }
 
-fn reloaded(
+fn load(
     rows: impl IntoIterator<Item = (Vec<u8>, Vec<u8>)>,
     last_applied: LogIndex,
 ) -> Result<State, LoadError> {
     let mut loader = Loader::new();
     rows.into_iter()
-        .try_for_each(|(key, value)| loader.row(&key, &value))?;
+        .try_for_each(|(key, value)| loader.add_row(&key, &value))?;
     loader.finish(last_applied)
 }
 
@@ -72,123 +72,125 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(32))]
 
     #[test]
-    fn trimmed_audit_log_stays_provable(steps in prop::collection::vec((0_u64..40, 0_u64..60, any::<bool>(), 0_u64..9), 1..20)) {
-        let (mut world, mut restarted) = (World::new(), World::new());
-        for (calls, max, trims, other) in steps {
-            let trim = trims.then_some(Command::DeleteExpired(DeleteExpired { max: 25 }));
-            let other = if other == 0 { Command::ShareAuditLog(()) } else { changes(other) };
-            for command in [audit(calls), keep(&world, max), other].into_iter().chain(trim) {
-                prop_assert_eq!(world.apply(command.clone()), restarted.apply(command));
+    fn hash_chain_stays_valid_after_pruning(steps in prop::collection::vec((0_u64..40, 0_u64..60, any::<bool>(), 0_u64..9), 1..20)) {
+        let (mut env, mut restarted) = (TestEnv::new(), TestEnv::new());
+        for (revocations, max, should_prune, changes) in steps {
+            let prune = should_prune.then_some(Command::DeleteExpired(DeleteExpired { max: 25 }));
+            let extra_command = if changes == 0 { Command::ShareAuditLog(()) } else { audit_changes(changes) };
+            for command in [audit_revocations(revocations), set_entry_limit(&env, max), extra_command].into_iter().chain(prune) {
+                prop_assert_eq!(env.apply(command.clone()), restarted.apply(command));
             }
-            assert_provable(&world.state);
-            restarted.state = reloaded(world.state.rows(), world.index).expect("the rows are a state");
-            prop_assert_eq!(world.state.digest(), restarted.state.digest());
+            assert_chain_valid(&env.state);
+            restarted.state = load(env.state.rows(), env.index).expect("state should load");
+            prop_assert_eq!(env.state.digest(), restarted.state.digest());
         }
-        while world.state.has_expired_records(world.now) {
-            world.trim();
+        while env.state.has_expired_records(env.now) {
+            env.delete_expired();
         }
-        let kept = world.state.audit_after(0).count() as u64;
-        prop_assert!(kept <= world.state.audit_chain().entries_max);
-        assert_provable(&world.state);
+        let retained = env.state.audit_entries_after(0).count() as u64;
+        prop_assert!(retained <= env.state.audit_chain().entries_max);
+        assert_chain_valid(&env.state);
     }
 }
 
 /// Returns the request IDs of all admin changes in the audit log.
-fn changes_in(state: &State) -> Vec<String> {
+fn change_request_ids(state: &State) -> Vec<String> {
     let ids = state
-        .audit_after(0)
+        .audit_entries_after(0)
         .map(|entry| entry.record.request_id.clone());
     ids.filter(|id| id.starts_with("change-")).collect()
 }
 
 #[test]
-fn revocations_leave_changes_by_admins() {
-    for begins_late in [false, true] {
-        let mut world = World::new();
-        world.run(keep(&world, 40));
-        let share = |world: &mut World| {
-            assert_eq!(world.run(Command::ShareAuditLog(())), Outcome::Done(()))
-        };
-        if !begins_late {
-            share(&mut world);
+fn revocation_entries_do_not_evict_admin_changes() {
+    for enable_late in [false, true] {
+        let mut env = TestEnv::new();
+        env.run(set_entry_limit(&env, 40));
+        let enable_sharing =
+            |env: &mut TestEnv| assert_eq!(env.run(Command::ShareAuditLog(())), Outcome::Done(()));
+        if !enable_late {
+            enable_sharing(&mut env);
         }
-        world.run(changes(12));
-        world.run(audit(25));
-        if begins_late {
-            share(&mut world);
+        env.run(audit_changes(12));
+        env.run(audit_revocations(25));
+        if enable_late {
+            enable_sharing(&mut env);
         }
-        let before = changes_in(&world.state);
+        let before = change_request_ids(&env.state);
         for _ in 0..30 {
-            world.run(audit(50));
-            while world.state.has_expired_records(world.now) {
-                world.trim();
+            env.run(audit_revocations(50));
+            while env.state.has_expired_records(env.now) {
+                env.delete_expired();
             }
-            assert_provable(&world.state);
-            assert_eq!(world.state.audit_after(0).count(), 40);
+            assert_chain_valid(&env.state);
+            assert_eq!(env.state.audit_entries_after(0).count(), 40);
         }
-        let mut after = changes_in(&world.state);
-        after.sort_by_key(|id| before.iter().position(|it| it == id));
-        assert_eq!(after, before, "each of them is there once");
-        world.run(changes(50));
-        while world.state.has_expired_records(world.now) {
-            world.trim();
+        let mut after = change_request_ids(&env.state);
+        after.sort_by_key(|id| before.iter().position(|original| original == id));
+        assert_eq!(after, before, "each change appears exactly once");
+        env.run(audit_changes(50));
+        while env.state.has_expired_records(env.now) {
+            env.delete_expired();
         }
         assert_eq!(
-            changes_in(&world.state).len(),
+            change_request_ids(&env.state).len(),
             20,
-            "changes leave room for revocations too"
+            "changes must not evict all revocations"
         );
     }
 }
 
 #[test]
-fn audit_log_is_not_shared_before_the_command() {
-    let mut world = World::new();
-    world.run(keep(&world, 40));
-    world.run(changes(12));
-    world.run(audit(40));
-    world.trim();
+fn oldest_entries_are_pruned_until_sharing_is_enabled() {
+    let mut env = TestEnv::new();
+    env.run(set_entry_limit(&env, 40));
+    env.run(audit_changes(12));
+    env.run(audit_revocations(40));
+    env.delete_expired();
     assert!(
-        changes_in(&world.state).is_empty() && world.state.must_share_audit_log(),
-        "members with an earlier release delete the oldest"
+        change_request_ids(&env.state).is_empty() && env.state.needs_audit_log_sharing(),
+        "older releases delete the oldest entries"
     );
 }
 
 #[test]
-fn repeated_command_appends_its_calls_once() {
-    let mut world = World::new();
-    let request = world.request(audit(3));
+fn retried_command_appends_entries_once() {
+    let mut env = TestEnv::new();
+    let request = env.request(audit_revocations(3));
     assert_eq!(
-        world.apply_request(request.clone()).outcome,
+        env.apply_request(request.clone()).outcome,
         Outcome::Count(3)
     );
-    assert_eq!(world.apply_request(request).outcome, Outcome::Count(3));
-    assert_eq!(world.state.audit_chain().last, 3);
+    assert_eq!(env.apply_request(request).outcome, Outcome::Count(3));
+    assert_eq!(env.state.audit_chain().last, 3);
 }
 
 #[test]
-fn audit_log_has_bounds() {
-    let mut world = World::new();
+fn audit_log_limits_are_enforced() {
+    let mut env = TestEnv::new();
     assert_eq!(
-        world.run(audit(AUDIT_BATCH_MAX as u64 + 1)),
+        env.run(audit_revocations(AUDIT_BATCH_MAX as u64 + 1)),
         Outcome::Count(AUDIT_BATCH_MAX as u64)
     );
     assert_eq!(
-        refused(world.run(keep(&world, AUDIT_ENTRIES_MAX + 1))),
-        Refusal::AboveCap(AUDIT_ENTRIES_MAX)
+        expect_rejection(env.run(set_entry_limit(&env, AUDIT_ENTRIES_MAX + 1))),
+        Rejection::AboveCap(AUDIT_ENTRIES_MAX)
     );
-    let old = keep(&world, 7);
-    let version = world.state.policy_in_force().version;
-    assert_eq!(world.run(keep(&world, 5)), Outcome::Done(()));
-    assert_eq!(refused(world.run(old)), Refusal::PolicyChanged(version + 1));
-    assert_eq!(world.state.audit_chain().entries_max, 5);
+    let stale_command = set_entry_limit(&env, 7);
+    let version = env.state.active_policy().version;
+    assert_eq!(env.run(set_entry_limit(&env, 5)), Outcome::Done(()));
+    assert_eq!(
+        expect_rejection(env.run(stale_command)),
+        Rejection::PolicyChanged(version + 1)
+    );
+    assert_eq!(env.state.audit_chain().entries_max, 5);
 }
 
 #[test]
-fn loading_finds_a_missing_audit_entry() {
-    let mut world = World::new();
-    world.run(audit(5));
-    let rows: Vec<_> = world.state.rows().collect();
+fn load_detects_missing_audit_entry() {
+    let mut env = TestEnv::new();
+    env.run(audit_revocations(5));
+    let rows: Vec<_> = env.state.rows().collect();
     let entries: Vec<_> = rows
         .iter()
         .filter(|(key, _)| key[0] == 18)
@@ -198,20 +200,20 @@ fn loading_finds_a_missing_audit_entry() {
     for missing in entries {
         let rest = rows.iter().filter(|(key, _)| *key != missing).cloned();
         assert!(matches!(
-            reloaded(rest, world.index).map(|_| ()),
-            Err(LoadError::Contradiction("the audit log lacks an entry"))
+            load(rest, env.index).map(|_| ()),
+            Err(LoadError::Inconsistent("the audit log lacks an entry"))
         ));
     }
 }
 
 #[test]
-fn old_entries_go_and_the_rest_stays_provable() {
-    let mut world = World::newest();
-    world.run(Command::ShareAuditLog(()));
-    world.run(Command::SetSettings(SetSettings {
+fn expired_entries_are_pruned_without_breaking_chain() {
+    let mut env = TestEnv::at_newest_level();
+    env.run(Command::ShareAuditLog(()));
+    env.run(Command::SetSettings(SetSettings {
         policy: SetPolicy {
-            expected_version: world.state.policy_in_force().version,
-            policy: Policy::clone(world.state.policy()),
+            expected_version: env.state.active_policy().version,
+            policy: Policy::clone(env.state.policy()),
             next: None,
         },
         issuer: None,
@@ -220,7 +222,7 @@ fn old_entries_go_and_the_rest_stays_provable() {
         audit_retention_seconds: Some(60),
     }));
     // The first entry would survive size-based pruning. The second is dated in the future.
-    let (now, path) = (world.now, "/admin/v1/policy".to_owned());
+    let (now, path) = (env.now, "/admin/v1/policy".to_owned());
     let change = AuditRecord {
         at: now,
         path,
@@ -230,14 +232,14 @@ fn old_entries_go_and_the_rest_stays_provable() {
         at: now.plus_ms(ms),
         ..record(1)
     });
-    world.run(Command::Audit([change].into_iter().chain(later).collect()));
-    for (ms, left) in [(59_000, 4), (2_000, 2), (30_000, 0)] {
-        world.wait(ms);
-        world.reload();
-        while world.state.has_expired_records(world.now) {
-            world.trim();
+    env.run(Command::Audit([change].into_iter().chain(later).collect()));
+    for (ms, remaining) in [(59_000, 4), (2_000, 2), (30_000, 0)] {
+        env.advance(ms);
+        env.reload();
+        while env.state.has_expired_records(env.now) {
+            env.delete_expired();
         }
-        assert_eq!(world.state.audit_after(0).count(), left);
-        assert_provable(&world.state);
+        assert_eq!(env.state.audit_entries_after(0).count(), remaining);
+        assert_chain_valid(&env.state);
     }
 }

@@ -1,20 +1,21 @@
 //! No sequence of commands violates an invariant, no matter how tight the limits are. The logs in
 //! `tests/offline/replay.rs` cover neither stored sessions nor impersonation.
 
-use super::providers::{link, provider, unlinked};
-use super::stored::found_later::{open_import, set_fields};
-use super::stored::own_keys::{EXPRESS, GORILLA, PHP};
+use super::providers::{link, provider, unlinked_sessions};
+use super::stored::exclusions::{open_import, set_fields};
+use super::stored::sessions::{EXPRESS, GORILLA, PHP};
 use super::*;
 use curfew_model::command::{
-    AskedLifetime, EndStoredSession, PutCondition, PutData, RemoveCondition, RenewStoredSession,
-    Reread, RereadSession, StartActor, StoreSession, WebhookChange, WriteFacts,
+    EndStoredSession, ImpersonationRequest, PutCondition, PutData, ReindexedSession,
+    RemoveCondition, RenewStoredSession, RequestedLifetime, Reread, StoreSession, WebhookChange,
+    WriteMetadata,
 };
 use curfew_model::domain::{Blob, LimitMode, ProviderLogout, SessionLimit};
 use proptest::prelude::*;
 
 const USERS: [Option<&str>; 3] = [None, Some("ann"), Some("bob")];
 
-fn visitor(n: u8) -> Command {
+fn start_anonymous(n: u8) -> Command {
     Command::Start(Start {
         user_id: None,
         ..start("", n)
@@ -22,59 +23,59 @@ fn visitor(n: u8) -> Command {
 }
 
 #[test]
-fn oldest_visitor_logs_in_at_the_limit() {
-    let mut world = World::with(|policy| policy.sessions_max = 2);
-    world.run(visitor(1));
-    world.start("bob", 2);
+fn oldest_anonymous_session_can_log_in_at_session_limit() {
+    let mut env = TestEnv::with_policy(|policy| policy.sessions_max = 2);
+    env.run(start_anonymous(1));
+    env.start("bob", 2);
     let login = Start {
-        visitor: Some(token(1)),
+        anonymous_token: Some(token(1)),
         ..start("ann", 3)
     };
-    world.run(Command::Start(login));
-    assert!(world.is_active(2) && world.is_active(3));
-    assert_eq!(world.state.active_sessions(), 2);
-    world.state.assert_consistent();
+    env.run(Command::Start(login));
+    assert!(env.is_active(2) && env.is_active(3));
+    assert_eq!(env.state.active_session_count(), 2);
+    env.state.assert_consistent();
 }
 
 #[test]
 #[should_panic(expected = "loses its ending")]
-fn revived_session_is_caught() {
-    let mut world = World::new();
-    let active = world.start("ann", 1);
-    world.run(revoke(Selector::SessionId(id(1))));
-    let ended = world.session(1);
-    world.state.put_session(&ended, Session::clone(&active));
+fn detects_revived_session() {
+    let mut env = TestEnv::new();
+    let active = env.start("ann", 1);
+    env.run(revoke(Selector::SessionId(id(1))));
+    let ended = env.session(1);
+    env.state.update_session(&ended, Session::clone(&active));
 }
 
 #[test]
 #[should_panic(expected = "sessions by time")]
-fn lost_index_entry_is_caught() {
-    let mut world = World::new();
-    world.start("ann", 1);
-    world.state.indexes.deadlines.clear();
-    world.start("ann", 2);
+fn detects_missing_index_entry() {
+    let mut env = TestEnv::new();
+    env.start("ann", 1);
+    env.state.indexes.deadlines.clear();
+    env.start("ann", 2);
 }
 
 #[test]
 #[should_panic(expected = "an index misses a change")]
-fn wrong_counter_is_caught() {
-    let mut world = World::new();
-    world.state.indexes.data_bytes += 1;
-    world.state.assert_consistent();
+fn detects_incorrect_counter() {
+    let mut env = TestEnv::new();
+    env.state.indexes.data_bytes += 1;
+    env.state.assert_consistent();
 }
 
 /// Builds the `n`th command of a log. `seed` selects the key, the user, and an existing session.
-fn command(world: &World, n: u8, kind: u8, pick: u8) -> Command {
-    let (key, user_id) = (token(200 + pick % 4), USERS[usize::from(pick % 3)]);
-    let stored: Vec<_> = world.state.tables.sessions.range(..).collect();
-    let other = stored.get(usize::from(pick) % stored.len().max(1));
-    let (session_id, rev) = other.map_or((id(0), 0), |it| (it.id, it.rev));
-    let data = Blob(vec![0; usize::from(pick)].into());
+fn build_command(env: &TestEnv, n: u8, kind: u8, seed: u8) -> Command {
+    let (key, user_id) = (token(200 + seed % 4), USERS[usize::from(seed % 3)]);
+    let sessions: Vec<_> = env.state.tables.sessions.range(..).collect();
+    let existing = sessions.get(usize::from(seed) % sessions.len().max(1));
+    let (session_id, rev) = existing.map_or((id(0), 0), |session| (session.id, session.rev));
+    let data = Blob(vec![0; usize::from(seed)].into());
     let (sid, name) = (
-        [None, Some("a"), Some("b")][usize::from(pick / 7 % 3)],
-        ["one", "two"][usize::from(pick % 2)],
+        [None, Some("a"), Some("b")][usize::from(seed / 7 % 3)],
+        ["one", "two"][usize::from(seed % 2)],
     );
-    let link = (pick > 99).then(|| link(sid, u64::from(n / 8)));
+    let link = (seed > 99).then(|| link(sid, u64::from(n / 8)));
     let start = Start {
         link,
         user_id: user_id.map(str::to_owned),
@@ -83,19 +84,19 @@ fn command(world: &World, n: u8, kind: u8, pick: u8) -> Command {
     match kind {
         0 => Command::Start(start),
         1 => Command::Start(Start {
-            visitor: other.map(|it| it.token),
+            anonymous_token: existing.map(|session| session.token),
             data: Some(data),
             ..start
         }),
         2 => Command::Start(Start {
             token: key,
-            own_token: true,
+            has_custom_token: true,
             ..start
         }),
         3 | 4 => Command::Start(Start {
             token: if kind == 3 { start.token } else { key },
-            own_token: kind == 4,
-            actor: Some(StartActor {
+            has_custom_token: kind == 4,
+            actor: Some(ImpersonationRequest {
                 session_id,
                 reason: "support".to_owned(),
             }),
@@ -106,25 +107,25 @@ fn command(world: &World, n: u8, kind: u8, pick: u8) -> Command {
             token: key,
             user_id: start.user_id,
             client_id: start.client_id,
-            lifetime: AskedLifetime::Ms(HOUR),
+            lifetime: RequestedLifetime::Ms(HOUR),
             data,
-            name: None,
+            encrypted_key: None,
             condition: PutCondition::Always(()),
             writer: [PHP, EXPRESS, GORILLA][usize::from(kind - 5)],
-            read: 0,
-            facts: WriteFacts {
-                database: u16::from(pick % 2),
-                is_unreadable: pick.is_multiple_of(5),
-                fields_version: world.state.fields_version("shop"),
+            last_read: 0,
+            metadata: WriteMetadata {
+                database: u16::from(seed % 2),
+                is_unreadable: seed.is_multiple_of(5),
+                fields_version: env.state.fields_version("shop"),
                 link: link.map(Box::new),
-                ..WriteFacts::default()
+                ..WriteMetadata::default()
             },
         }),
         8 => Command::EndStoredSession(EndStoredSession {
             token: key,
             condition: RemoveCondition::Always(()),
             client_id: start.client_id,
-            by: "shop".to_owned(),
+            revoked_by: "shop".to_owned(),
         }),
         9 => Command::RenewStoredSession(RenewStoredSession { rev, ttl_ms: None }),
         10 => Command::NoteSessionRead(key),
@@ -140,64 +141,64 @@ fn command(world: &World, n: u8, kind: u8, pick: u8) -> Command {
             except_session_id: Some(session_id),
         })),
         15 => revoke(Selector::IssuedBefore(
-            other.map_or(world.now, |it| it.started_at),
+            existing.map_or(env.now, |session| session.started_at),
         )),
         16 => Command::FinalizeEndings(FinalizeEndings {
-            max: u64::from(pick % 4),
+            max: u64::from(seed % 4),
         }),
         17 => Command::Expire(Expire {
-            due: world.state.due(world.now, 3),
+            due: env.state.overdue_sessions(env.now, 3),
         }),
         18 => set_fields(),
-        19 => open_import(pick.is_multiple_of(2)),
+        19 => open_import(seed.is_multiple_of(2)),
         20..=22 => Command::Reread(Reread {
-            reindex: world.state.reindex().map_or(0, |reindex| reindex.index),
-            sessions: vec![RereadSession {
+            reindex: env.state.reindex().map_or(0, |reindex| reindex.index),
+            sessions: vec![ReindexedSession {
                 link,
                 rev,
                 versions: (
-                    other.map_or(0, |it| it.version),
-                    world.state.data(rev).map_or(0, |it| it.version),
+                    existing.map_or(0, |session| session.version),
+                    env.state.session_data(rev).map_or(0, |data| data.version),
                 ),
                 user_id: start.user_id,
                 is_unreadable: false,
                 attributes: "{}".to_owned(),
             }],
-            next: Some(rev * u64::from(pick % 3)),
+            next: Some(rev * u64::from(seed % 3)),
         }),
         23 => Command::RaiseLevel(curfew_model::codec::NEWEST_LEVEL),
         25 => Command::AddProvider(Box::new(provider())),
         26 | 27 => Command::LogOut(ProviderLogout {
-            unlinked: user_id.and_then(|user| unlinked(user, world.now)),
-            sid: sid.map(|sid| provider().session(sid)),
-            ..world.logout(sid, u64::from(n / 8))
+            unlinked: user_id.and_then(|user| unlinked_sessions(user, env.now)),
+            sid: sid.map(|sid| provider().session_subject(sid)),
+            ..env.build_logout(sid, u64::from(n / 8))
         }),
-        28 => webhooks::add(name, None),
-        29 if pick < 50 => webhooks::change(name, WebhookChange::Remove(())),
-        29 if pick < 100 => webhooks::change(name, WebhookChange::Skip(rev)),
-        29 => Command::NoteDelivery(world.delivered(name, rev)),
+        28 => webhooks::add_webhook(name, None),
+        29 if seed < 50 => webhooks::change_webhook(name, WebhookChange::Remove(())),
+        29 if seed < 100 => webhooks::change_webhook(name, WebhookChange::Skip(rev)),
+        29 => Command::NoteDelivery(env.delivery(name, rev)),
         _ => Command::DeleteExpired(DeleteExpired { max: 3 }),
     }
 }
 
 proptest! {
     #[test]
-    fn tight_limits_break_no_invariant(
+    fn invariants_hold_under_tight_limits(
         limits in (2u64..12, 1u64..4, 1u64..4, 200u64..2_000),
         steps in prop::collection::vec((0u8..30, any::<u8>(), 0u64..8), 1..100),
     ) {
-        let mut world = World::with(|policy| {
+        let mut env = TestEnv::with_policy(|policy| {
             let max;
             (policy.sessions_max, policy.visitors_max, max, policy.data_total_max_bytes) = limits;
             policy.sessions_per_user = Some(SessionLimit { max, mode: LimitMode::EvictOldest(()) });
         });
-        for (n, (kind, pick, minutes)) in (1..).zip(steps) {
-            world.wait(minutes * MINUTE);
-            world.run(command(&world, n, kind, pick));
+        for (n, (kind, seed, minutes)) in (1..).zip(steps) {
+            env.advance(minutes * MINUTE);
+            env.run(build_command(&env, n, kind, seed));
         }
-        world.state.assert_consistent();
-        let keyed = world.state.tables.sessions.range(..).filter(|it| it.own_key.is_some());
-        let active = keyed.filter(|it| world.state.session_status(it, world.now) == SessionStatus::Active);
-        prop_assert_eq!(world.state.count_stored(|_| true, world.now), active.count() as u64);
+        env.state.assert_consistent();
+        let stored_sessions = env.state.tables.sessions.range(..).filter(|session| session.stored_key.is_some());
+        let active = stored_sessions.filter(|session| env.state.session_status(session, env.now) == SessionStatus::Active);
+        prop_assert_eq!(env.state.count_stored_sessions(|_| true, env.now), active.count() as u64);
     }
 }

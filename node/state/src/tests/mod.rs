@@ -1,31 +1,31 @@
 //! Tests of the individual rules of `apply`. Properties that hold for every log are tested in
 //! `tests/offline/replay.rs`.
 
-mod accepting;
 mod audit;
+mod clock_recovery;
+mod deduplication;
+mod idempotency;
 mod invariants;
-mod keyed;
 mod load;
-mod memory;
 mod policy;
 mod providers;
 mod receipts;
-mod recover;
 mod restore;
 pub(crate) mod secrets;
 mod sequence_ids;
 pub(crate) mod sessions;
+mod stale_acceptance;
 pub(crate) mod stored;
 mod time;
 mod webhooks;
 
-use super::{Applied, State};
+use super::{ApplyResult, State};
 use curfew_model::command::{
-    Command, DeleteExpired, Event, Expire, FinalizeEndings, Init, Outcome, Patch, Refusal, Request,
-    Revoke, SWEEP_ENTRY_MAX, Selector, Start, Touch, UserSelector,
+    Command, DeleteExpired, Event, Expire, FinalizeEndings, Init, Outcome, Patch, Rejection,
+    Request, Revoke, SWEEP_ENTRY_MAX, Selector, Start, Touch, UserSelector,
 };
 use curfew_model::domain::{
-    ClusterId, CommandId, Ending, Keyring, LogIndex, Policy, Revocation, SecretHash, Session,
+    ClusterId, CommandId, Keyring, LogIndex, Policy, Revocation, SecretHash, Session, SessionEnd,
     SessionId, SessionStatus, StateLimit, Timestamp, TokenHash,
 };
 use std::sync::Arc;
@@ -36,33 +36,33 @@ const HOUR: u64 = 60 * MINUTE;
 const DAY: u64 = 24 * HOUR;
 
 /// A state machine with a simulated log index and clock.
-pub(crate) struct World {
+pub(crate) struct TestEnv {
     state: State,
     index: LogIndex,
     now: Timestamp,
 }
 
-impl World {
+impl TestEnv {
     fn new() -> Self {
-        Self::with(|_| ())
+        Self::with_policy(|_| ())
     }
 
-    fn with(change: impl FnOnce(&mut Policy)) -> Self {
+    fn with_policy(configure: impl FnOnce(&mut Policy)) -> Self {
         let mut policy = Policy::default();
-        change(&mut policy);
-        let mut world = Self::unformed();
-        assert_eq!(world.run(init(policy)), Outcome::Done(()));
-        world
+        configure(&mut policy);
+        let mut env = Self::uninitialized();
+        assert_eq!(env.run(init(policy)), Outcome::Done(()));
+        env
     }
 
     /// Creates a cluster at the newest format level.
-    fn newest() -> Self {
-        let mut world = Self::new();
-        world.run(Command::RaiseLevel(curfew_model::codec::NEWEST_LEVEL));
-        world
+    fn at_newest_level() -> Self {
+        let mut env = Self::new();
+        env.run(Command::RaiseLevel(curfew_model::codec::NEWEST_LEVEL));
+        env
     }
 
-    fn unformed() -> Self {
+    fn uninitialized() -> Self {
         Self {
             state: State::default(),
             index: 0,
@@ -70,25 +70,25 @@ impl World {
         }
     }
 
-    fn wait(&mut self, ms: u64) {
+    fn advance(&mut self, ms: u64) {
         self.now = self.now.plus_ms(ms);
     }
 
     fn request(&self, command: Command) -> Request {
         Request {
             id: CommandId(u128::from(self.index).to_be_bytes()),
-            drawn_at: self.now.max(self.state.last_at()),
+            created_at: self.now.max(self.state.last_applied_at()),
             command,
             idempotency: None,
             sequence_id: None,
         }
     }
 
-    fn apply(&mut self, command: Command) -> Applied {
+    fn apply(&mut self, command: Command) -> ApplyResult {
         self.apply_request(self.request(command))
     }
 
-    fn apply_request(&mut self, request: Request) -> Applied {
+    fn apply_request(&mut self, request: Request) -> ApplyResult {
         self.index += 1;
         self.state.apply(self.index, self.now, request)
     }
@@ -101,12 +101,12 @@ impl World {
     fn start(&mut self, user: &str, n: u8) -> Arc<Session> {
         match self.run(Command::Start(start(user, n))) {
             Outcome::Session(session) => session,
-            other => panic!("the start came to {other:?}"),
+            other => panic!("expected a session, got {other:?}"),
         }
     }
 
     fn session(&self, n: u8) -> Arc<Session> {
-        self.state.session(&id(n)).expect("the session is known")
+        self.state.session(&id(n)).expect("session should exist")
     }
 
     fn status(&self, n: u8) -> SessionStatus {
@@ -117,14 +117,14 @@ impl World {
         self.status(n) == SessionStatus::Active
     }
 
-    fn ending(&self, n: u8) -> Ending {
+    fn session_end(&self, n: u8) -> SessionEnd {
         self.session(n)
             .ended
             .clone()
-            .expect("the record says how the session ended")
+            .expect("session should be marked as ended")
     }
 
-    fn revoke_user(&mut self, user: &str, except: Option<u8>) -> Applied {
+    fn revoke_user(&mut self, user: &str, except: Option<u8>) -> ApplyResult {
         self.apply(revoke_user(user, except))
     }
 
@@ -132,23 +132,25 @@ impl World {
     fn reload(&mut self) {
         let mut loader = super::Loader::new();
         for (key, value) in self.state.rows() {
-            loader.row(&key, &value).expect("a row");
+            loader.add_row(&key, &value).expect("a row");
         }
         self.state = loader.finish(self.index).expect("a state");
     }
 
-    fn trim(&mut self) -> Outcome {
+    fn delete_expired(&mut self) -> Outcome {
         self.run(Command::DeleteExpired(DeleteExpired {
             max: SWEEP_ENTRY_MAX,
         }))
     }
 
-    fn reap(&mut self, max: u64) -> Outcome {
+    fn finalize_revocations(&mut self, max: u64) -> Outcome {
         self.run(Command::FinalizeEndings(FinalizeEndings { max }))
     }
 
-    fn expire_due(&mut self) -> Outcome {
-        let due = self.state.due(self.now, SWEEP_ENTRY_MAX as usize);
+    fn expire_overdue(&mut self) -> Outcome {
+        let due = self
+            .state
+            .overdue_sessions(self.now, SWEEP_ENTRY_MAX as usize);
         self.run(Command::Expire(Expire { due }))
     }
 
@@ -192,9 +194,9 @@ fn start(user: &str, n: u8) -> Start {
         claims: "{}".to_owned(),
         factors: Vec::new(),
         audience: vec!["curfew".to_owned()],
-        own_token: false,
-        visitor: None,
-        earlier: None,
+        has_custom_token: false,
+        anonymous_token: None,
+        previous_login: None,
         link: None,
         data: None,
         actor: None,
@@ -206,7 +208,7 @@ fn revoke(selector: Selector) -> Command {
     Command::Revoke(Revoke {
         selector,
         reason: Some("logout".to_owned()),
-        by: "root".to_owned(),
+        revoked_by: "root".to_owned(),
     })
 }
 
@@ -225,13 +227,13 @@ fn patch(session: &Session) -> Patch {
         claims: None,
         add_factor: None,
         token: None,
-        at_once: false,
+        revoke_old_jwts: false,
     }
 }
 
 /// Returns the revocations that an entry published to the feed.
-fn reported(applied: &Applied) -> Vec<Revocation> {
-    let entries = applied.events.iter().filter_map(|event| {
+fn published_revocations(result: &ApplyResult) -> Vec<Revocation> {
+    let entries = result.events.iter().filter_map(|event| {
         if let Event::Revoked(entry) = event {
             Some(entry)
         } else {
@@ -243,9 +245,9 @@ fn reported(applied: &Applied) -> Vec<Revocation> {
         .collect()
 }
 
-fn refused(outcome: Outcome) -> Refusal {
+fn expect_rejection(outcome: Outcome) -> Rejection {
     match outcome {
-        Outcome::Refused(refusal) => refusal,
-        other => panic!("was not refused, but came to {other:?}"),
+        Outcome::Rejected(rejection) => rejection,
+        other => panic!("expected a rejection, got {other:?}"),
     }
 }

@@ -10,17 +10,17 @@ use curfew_model::domain::{
 };
 
 fn key(kid: &str, alg: Alg, state: SigningKeyState) -> SigningKeyRecord {
-    let signs = matches!(state, SigningKeyState::Signing(()));
+    let is_signing = matches!(state, SigningKeyState::Signing(()));
     SigningKeyRecord {
         kid: kid.to_owned(),
         alg,
         state,
         created_at: Timestamp(1),
-        signs_from: signs.then_some(Timestamp(1)),
+        signs_from: is_signing.then_some(Timestamp(1)),
         signed_until: None,
         unpublished_at: None,
         retires_at: None,
-        max_jwt_ttl_seconds: if signs { 300 } else { 0 },
+        max_jwt_ttl_seconds: if is_signing { 300 } else { 0 },
         public: vec![4; 65],
         wrapped: WrappedSigningKey {
             secret_id: [0; 8],
@@ -31,17 +31,17 @@ fn key(kid: &str, alg: Alg, state: SigningKeyState) -> SigningKeyRecord {
 }
 
 /// Creates a cluster with a signing key and a next key.
-fn world() -> World {
-    let mut world = World::unformed();
+fn setup() -> TestEnv {
+    let mut env = TestEnv::uninitialized();
     let keys = vec![
         key("one", Alg::Es256(()), SigningKeyState::Signing(())),
         key("two", Alg::Es256(()), SigningKeyState::Next(())),
     ];
     let Command::Init(init) = init(Policy::default()) else {
-        unreachable!("it is an init")
+        unreachable!("expected an Init command")
     };
     assert_eq!(
-        world.run(Command::Init(Init {
+        env.run(Command::Init(Init {
             keyring: Keyring {
                 generation: 1,
                 keys
@@ -50,26 +50,26 @@ fn world() -> World {
         })),
         Outcome::Done(())
     );
-    world
+    env
 }
 
-impl World {
-    fn version(&self) -> u64 {
-        self.state.policy_in_force().version
+impl TestEnv {
+    fn policy_version(&self) -> u64 {
+        self.state.active_policy().version
     }
 
-    fn change_policy(&mut self, change: impl FnOnce(&mut Policy)) -> Applied {
+    fn change_policy(&mut self, change: impl FnOnce(&mut Policy)) -> ApplyResult {
         let mut policy = Policy::clone(self.state.policy());
         change(&mut policy);
         self.apply(Command::SetPolicy(SetPolicy {
-            expected_version: self.version(),
+            expected_version: self.policy_version(),
             policy,
             next: None,
         }))
     }
 
     /// Applies an entry that changes only the cluster time.
-    fn touch_time(&mut self) {
+    fn commit_time(&mut self) {
         self.run(Command::Touch(Touch { seen: Vec::new() }));
     }
 
@@ -82,12 +82,12 @@ impl World {
 }
 
 #[test]
-fn policy_from_an_old_version_is_refused() {
-    let mut world = world();
-    world.wait(SECOND);
-    let applied = world.change_policy(|it| it.jwt_ttl_seconds = 60);
+fn update_based_on_stale_policy_version_is_rejected() {
+    let mut env = setup();
+    env.advance(SECOND);
+    let result = env.change_policy(|policy| policy.jwt_ttl_seconds = 60);
     assert_eq!(
-        (applied.outcome, applied.events),
+        (result.outcome, result.events),
         (
             Outcome::Done(()),
             vec![Event::Policy {
@@ -95,64 +95,60 @@ fn policy_from_an_old_version_is_refused() {
             }]
         )
     );
-    let in_force = world.state.policy_in_force();
+    let active = env.state.active_policy();
     assert_eq!(
-        (
-            in_force.version,
-            in_force.since,
-            in_force.policy.jwt_ttl_seconds
-        ),
-        (2, world.now, 60)
+        (active.version, active.since, active.policy.jwt_ttl_seconds),
+        (2, env.now, 60)
     );
-    world.touch_time();
-    let late = SetPolicy {
+    env.commit_time();
+    let stale_update = SetPolicy {
         expected_version: 1,
         policy: Policy::default(),
         next: None,
     };
-    let digest = world.state.digest();
+    let digest = env.state.digest();
     assert_eq!(
-        refused(world.run(Command::SetPolicy(late))),
-        Refusal::PolicyChanged(2)
+        expect_rejection(env.run(Command::SetPolicy(stale_update))),
+        Rejection::PolicyChanged(2)
     );
-    assert_eq!((world.state.digest(), world.version()), (digest, 2));
+    assert_eq!((env.state.digest(), env.policy_version()), (digest, 2));
 }
 
 #[test]
-fn the_same_policy_is_no_change() {
-    let mut world = world();
-    let applied = world.change_policy(|_| ());
+fn setting_identical_policy_is_no_op() {
+    let mut env = setup();
+    let result = env.change_policy(|_| ());
     assert_eq!(
-        (applied.outcome, applied.events, world.version()),
+        (result.outcome, result.events, env.policy_version()),
         (Outcome::Done(()), Vec::new(), 1)
     );
 }
 
 #[test]
-fn repeated_command_changes_the_policy_once() {
-    let mut world = world();
+fn retried_command_changes_policy_once() {
+    let mut env = setup();
     let policy = Policy {
         jwt_ttl_seconds: 60,
         ..Policy::default()
     };
-    let request = world.request(Command::SetPolicy(SetPolicy {
+    let request = env.request(Command::SetPolicy(SetPolicy {
         expected_version: 1,
         policy,
         next: None,
     }));
-    let first = world.apply_request(request.clone());
-    world.wait(SECOND);
-    let again = world.apply_request(request);
+    let first = env.apply_request(request.clone());
+    env.advance(SECOND);
+    let retry = env.apply_request(request);
     assert_eq!(
-        (again.index, again.outcome, world.version()),
+        (retry.index, retry.outcome, env.policy_version()),
         (first.index, Outcome::Done(()), 2)
     );
 }
 
 #[test]
 fn new_algorithm_replaces_only_the_next_key() {
-    let mut world = world();
-    world.wait(SECOND);
+    let mut env = setup();
+    env.advance(SECOND);
     let rs256 = Policy {
         jwt_alg: Alg::Rs256(()),
         ..Policy::default()
@@ -164,23 +160,26 @@ fn new_algorithm_replaces_only_the_next_key() {
             next,
         })
     };
-    world.touch_time();
-    let digest = world.state.digest();
-    for wrong in [
+    env.commit_time();
+    let digest = env.state.digest();
+    for invalid_key in [
         None,
         Some(key("three", Alg::Es256(()), SigningKeyState::Next(()))),
         Some(key("one", Alg::Rs256(()), SigningKeyState::Next(()))),
     ] {
-        assert_eq!(refused(world.run(set(wrong))), Refusal::KeyringChanged(1));
+        assert_eq!(
+            expect_rejection(env.run(set(invalid_key))),
+            Rejection::KeyringChanged(1)
+        );
     }
-    assert_eq!((world.version(), world.state.digest()), (1, digest));
-    let applied = world.apply(set(Some(key(
+    assert_eq!((env.policy_version(), env.state.digest()), (1, digest));
+    let result = env.apply(set(Some(key(
         "three",
         Alg::Rs256(()),
         SigningKeyState::Signing(()),
     ))));
     assert_eq!(
-        (applied.outcome, applied.events),
+        (result.outcome, result.events),
         (
             Outcome::Done(()),
             vec![
@@ -191,11 +190,11 @@ fn new_algorithm_replaces_only_the_next_key() {
             ]
         )
     );
-    let keyring = world.state.keyring();
+    let keyring = env.state.keyring();
     let kids: Vec<_> = keyring
         .keys
         .iter()
-        .map(|it| (it.kid.as_str(), it.state))
+        .map(|key| (key.kid.as_str(), key.state))
         .collect();
     assert_eq!(
         kids,
@@ -210,209 +209,203 @@ fn new_algorithm_replaces_only_the_next_key() {
             keyring.keys[1].created_at,
             keyring.keys[1].signs_from
         ),
-        (2, world.now, None)
+        (2, env.now, None)
     );
 }
 
 #[test]
 fn revocation_outlives_jwts_of_earlier_policies() {
-    let mut world = world();
-    world.change_policy(|it| it.jwt_ttl_seconds = 3_600);
-    world.start("ann", 1);
-    world.start("ann", 2);
-    world.wait(SECOND);
-    world.change_policy(|it| it.jwt_ttl_seconds = 60);
+    let mut env = setup();
+    env.change_policy(|policy| policy.jwt_ttl_seconds = 3_600);
+    env.start("ann", 1);
+    env.start("ann", 2);
+    env.advance(SECOND);
+    env.change_policy(|policy| policy.jwt_ttl_seconds = 60);
     assert_eq!(
-        world
-            .state
+        env.state
             .keyring()
             .signing()
-            .map(|it| it.max_jwt_ttl_seconds),
+            .map(|key| key.max_jwt_ttl_seconds),
         Some(3_600)
     );
-    world.run(revoke(Selector::SessionId(id(1))));
-    let made = world.now;
-    let retained = world.state.revocations_after(0, LogIndex::MAX, 10);
+    env.run(revoke(Selector::SessionId(id(1))));
+    let revoked_at = env.now;
+    let retained = env.state.revocations_after(0, LogIndex::MAX, 10);
     assert_eq!(
         retained[0].until,
-        made.plus_ms((3_600 + 5 + 2 + 10) * SECOND)
+        revoked_at.plus_ms((3_600 + 5 + 2 + 10) * SECOND)
     );
-    world.now = retained[0].until;
-    world.trim();
-    assert_eq!(world.state.revocations_after(0, LogIndex::MAX, 10).len(), 1);
-    world.wait(2 * SECOND + 1);
-    world.trim();
-    assert!(
-        world
-            .state
-            .revocations_after(0, LogIndex::MAX, 10)
-            .is_empty()
-    );
+    env.now = retained[0].until;
+    env.delete_expired();
+    assert_eq!(env.state.revocations_after(0, LogIndex::MAX, 10).len(), 1);
+    env.advance(2 * SECOND + 1);
+    env.delete_expired();
+    assert!(env.state.revocations_after(0, LogIndex::MAX, 10).is_empty());
 }
 
 #[test]
-fn lowered_leeway_or_staleness_still_counts_for_revocations() {
-    let mut world = world();
-    world.change_policy(|it| (it.leeway_seconds, it.max_staleness_ms) = (30, 60_000));
-    world.wait(SECOND);
-    world.change_policy(|it| (it.leeway_seconds, it.max_staleness_ms) = (0, 2_000));
-    let retention = |world: &World| world.state.revocation_retention_ms(world.now);
-    assert_eq!(retention(&world), (300 + 30 + 60 + 10) * SECOND);
-    world.wait(70 * SECOND);
+fn revocation_retention_honors_previous_leeway_and_staleness() {
+    let mut env = setup();
+    env.change_policy(|policy| (policy.leeway_seconds, policy.max_staleness_ms) = (30, 60_000));
+    env.advance(SECOND);
+    env.change_policy(|policy| (policy.leeway_seconds, policy.max_staleness_ms) = (0, 2_000));
+    let retention = |env: &TestEnv| env.state.revocation_retention_ms(env.now);
+    assert_eq!(retention(&env), (300 + 30 + 60 + 10) * SECOND);
+    env.advance(70 * SECOND);
     assert_eq!(
-        retention(&world),
+        retention(&env),
         (300 + 30 + 2 + 10) * SECOND,
-        "no freshness lasts for longer"
+        "the previous staleness limit no longer applies"
     );
-    world.wait(HOUR);
-    assert_eq!(retention(&world), (300 + 2 + 10) * SECOND);
+    env.advance(HOUR);
+    assert_eq!(retention(&env), (300 + 2 + 10) * SECOND);
 }
 
 #[test]
-fn wider_policy_keeps_earlier_revocations_longer() {
-    let mut world = world();
-    world.change_policy(|it| it.leeway_seconds = 0);
-    world.wait(HOUR);
-    world.start("ann", 1);
-    world.run(revoke(Selector::SessionId(id(1))));
-    let until = world.state.revocations_after(0, LogIndex::MAX, 10)[0].until;
-    world.change_policy(|it| it.leeway_seconds = 30);
-    world.now = until.plus_ms(2 * SECOND + 1);
-    world.trim();
+fn raising_leeway_extends_retention_of_existing_revocations() {
+    let mut env = setup();
+    env.change_policy(|policy| policy.leeway_seconds = 0);
+    env.advance(HOUR);
+    env.start("ann", 1);
+    env.run(revoke(Selector::SessionId(id(1))));
+    let until = env.state.revocations_after(0, LogIndex::MAX, 10)[0].until;
+    env.change_policy(|policy| policy.leeway_seconds = 30);
+    env.now = until.plus_ms(2 * SECOND + 1);
+    env.delete_expired();
     assert_eq!(
-        world.state.revocations_after(0, LogIndex::MAX, 10).len(),
+        env.state.revocations_after(0, LogIndex::MAX, 10).len(),
         1,
-        "a JWT of the session may be granted half a minute more"
+        "the session's JWTs may be accepted for another 30 seconds"
     );
-    world.wait(30 * SECOND);
-    world.trim();
-    assert!(
-        world
-            .state
-            .revocations_after(0, LogIndex::MAX, 10)
-            .is_empty()
-    );
+    env.advance(30 * SECOND);
+    env.delete_expired();
+    assert!(env.state.revocations_after(0, LogIndex::MAX, 10).is_empty());
 }
 
 #[test]
 fn idle_cap_applies_at_the_next_extension() {
-    let mut world = world();
-    world.start("ann", 1);
-    world.run(Command::Start(Start {
+    let mut env = setup();
+    env.start("ann", 1);
+    env.run(Command::Start(Start {
         idle_timeout_ms: Some(2 * HOUR),
         ttl_ms: Some(DAY),
         ..start("ann", 2)
     }));
-    world.change_policy(|it| it.idle_timeout_max_ms = Some(20 * MINUTE));
-    world.wait(30 * MINUTE);
-    assert!(world.is_active(1) && world.is_active(2));
+    env.change_policy(|policy| policy.idle_timeout_max_ms = Some(20 * MINUTE));
+    env.advance(30 * MINUTE);
+    assert!(env.is_active(1) && env.is_active(2));
     assert_eq!(
         (
-            world.session(1).idle_timeout_ms,
-            world.session(2).idle_timeout_ms
+            env.session(1).idle_timeout_ms,
+            env.session(2).idle_timeout_ms
         ),
         (None, Some(2 * HOUR))
     );
     for n in [1, 2] {
-        world.extend(n, HOUR);
+        env.extend(n, HOUR);
         assert_eq!(
-            world.session(n).idle_expires_at(),
-            Some(world.now.plus_ms(20 * MINUTE))
+            env.session(n).idle_expires_at(),
+            Some(env.now.plus_ms(20 * MINUTE))
         );
     }
-    let new = world.start("ann", 3);
+    let new = env.start("ann", 3);
     assert_eq!(new.idle_timeout_ms, Some(20 * MINUTE));
     assert!(
-        refused(world.run(Command::Start(Start {
+        expect_rejection(env.run(Command::Start(Start {
             idle_timeout_ms: Some(HOUR),
             ..start("ann", 4)
-        }))) == Refusal::AboveCap(20 * MINUTE)
+        }))) == Rejection::AboveCap(20 * MINUTE)
     );
 }
 
 #[test]
 fn lifetime_cap_applies_at_the_next_extension() {
-    let mut world = world();
-    world.run(Command::Start(Start {
+    let mut env = setup();
+    env.run(Command::Start(Start {
         ttl_ms: Some(30 * DAY),
         ..start("ann", 1)
     }));
-    let end = world.session(1).expires_at;
-    world.change_policy(|it| (it.session_ttl_ms, it.session_ttl_max_ms) = (HOUR, HOUR));
+    let original_expiry = env.session(1).expires_at;
+    env.change_policy(|policy| (policy.session_ttl_ms, policy.session_ttl_max_ms) = (HOUR, HOUR));
     assert_eq!(
-        world.session(1).expires_at,
-        end,
-        "a change alone ends nothing earlier"
+        env.session(1).expires_at,
+        original_expiry,
+        "a policy change alone does not shorten sessions"
     );
     assert_eq!(
-        refused(world.run(Command::Start(Start {
+        expect_rejection(env.run(Command::Start(Start {
             ttl_ms: Some(DAY),
             ..start("ann", 2)
         }))),
-        Refusal::AboveCap(HOUR)
+        Rejection::AboveCap(HOUR)
     );
-    world.wait(MINUTE);
-    assert_eq!(refused(world.extend(1, HOUR + 1)), Refusal::AboveCap(HOUR));
-    world.extend(1, MINUTE);
-    assert_eq!(world.session(1).expires_at, world.now.plus_ms(HOUR));
+    env.advance(MINUTE);
+    assert_eq!(
+        expect_rejection(env.extend(1, HOUR + 1)),
+        Rejection::AboveCap(HOUR)
+    );
+    env.extend(1, MINUTE);
+    assert_eq!(env.session(1).expires_at, env.now.plus_ms(HOUR));
 }
 
 #[test]
 fn no_jwt_outlives_a_shortened_session() {
-    let mut world = world();
-    world.run(Command::Start(Start {
+    let mut env = setup();
+    env.run(Command::Start(Start {
         ttl_ms: Some(DAY),
         ..start("ann", 1)
     }));
-    world.change_policy(|it| (it.session_ttl_ms, it.session_ttl_max_ms) = (MINUTE, MINUTE));
-    world.extend(1, MINUTE);
+    env.change_policy(|policy| {
+        (policy.session_ttl_ms, policy.session_ttl_max_ms) = (MINUTE, MINUTE)
+    });
+    env.extend(1, MINUTE);
     assert_eq!(
-        world.session(1).expires_at,
-        world.now.plus_ms(300 * SECOND),
-        "a JWT that was made a moment ago lives so long"
+        env.session(1).expires_at,
+        env.now.plus_ms(300 * SECOND),
+        "the session must outlive a JWT that was just issued"
     );
 }
 
 #[test]
 fn session_limit_applies_at_the_next_start() {
-    let mut world = world();
+    let mut env = setup();
     for n in 1..=6 {
-        world.start("ann", n);
+        env.start("ann", n);
     }
-    world.change_policy(|it| {
-        it.sessions_per_user = Some(SessionLimit {
+    env.change_policy(|policy| {
+        policy.sessions_per_user = Some(SessionLimit {
             max: 3,
-            mode: LimitMode::Refuse(()),
+            mode: LimitMode::Reject(()),
         })
     });
-    assert_eq!(world.state.active_sessions(), 6);
+    assert_eq!(env.state.active_session_count(), 6);
     assert_eq!(
-        refused(world.run(Command::Start(start("ann", 7)))),
-        Refusal::SessionLimit(3)
+        expect_rejection(env.run(Command::Start(start("ann", 7)))),
+        Rejection::SessionLimit(3)
     );
-    world.change_policy(|it| {
-        it.sessions_per_user = Some(SessionLimit {
+    env.change_policy(|policy| {
+        policy.sessions_per_user = Some(SessionLimit {
             max: 3,
             mode: LimitMode::EvictOldest(()),
         })
     });
-    world.start("ann", 7);
-    let active: Vec<_> = (1..=7).filter(|n| world.is_active(*n)).collect();
+    env.start("ann", 7);
+    let active: Vec<_> = (1..=7).filter(|n| env.is_active(*n)).collect();
     assert_eq!(active, [5, 6, 7]);
-    world.change_policy(|it| it.sessions_max = 2);
+    env.change_policy(|policy| policy.sessions_max = 2);
     assert!(
         matches!(
-            refused(world.run(Command::Start(start("bob", 8)))),
-            Refusal::Overloaded(_)
+            expect_rejection(env.run(Command::Start(start("bob", 8)))),
+            Rejection::Overloaded(_)
         ),
-        "ended sessions stay for a minute"
+        "tombstones are retained for a minute"
     );
 }
 
 #[test]
 fn session_limit_ignores_expired_sessions() {
-    let mut world = World::with(|policy| policy.sessions_per_user = None);
-    let many = |n: u16, ttl_ms| Start {
+    let mut env = TestEnv::with_policy(|policy| policy.sessions_per_user = None);
+    let bot_session = |n: u16, ttl_ms| Start {
         session_id: SessionId(
             [n.to_be_bytes(); 8]
                 .concat()
@@ -429,56 +422,58 @@ fn session_limit_ignores_expired_sessions() {
         ..start("bot", 0)
     };
     for n in 1..=1_500 {
-        world.run(Command::Start(many(n, SECOND)));
+        env.run(Command::Start(bot_session(n, SECOND)));
     }
-    world.wait(SECOND);
+    env.advance(SECOND);
     for n in 2_001..=2_003 {
-        world.run(Command::Start(many(n, HOUR)));
+        env.run(Command::Start(bot_session(n, HOUR)));
     }
-    world.change_policy(|it| {
-        it.sessions_per_user = Some(SessionLimit {
+    env.change_policy(|policy| {
+        policy.sessions_per_user = Some(SessionLimit {
             max: 4,
             mode: LimitMode::EvictOldest(()),
         })
     });
-    let reported = reported(&world.apply(Command::Start(many(2_004, HOUR))));
-    assert_eq!(reported, [], "there was room for one more");
+    let revocations = published_revocations(&env.apply(Command::Start(bot_session(2_004, HOUR))));
+    assert_eq!(revocations, [], "the limit has not been exceeded");
     assert_eq!(
-        world.apply(Command::Start(many(2_005, HOUR))).events.len(),
+        env.apply(Command::Start(bot_session(2_005, HOUR)))
+            .events
+            .len(),
         2,
-        "the oldest goes"
+        "the oldest session is evicted"
     );
 }
 
 #[test]
 fn jwt_type_can_be_changed() {
-    let mut world = World::new();
-    assert_eq!(world.state.jwt_typ(), JwtTyp::AccessToken(()));
+    let mut env = TestEnv::new();
+    assert_eq!(env.state.jwt_typ(), JwtTyp::AccessToken(()));
     let set = |expected_version, typ| {
         Command::SetJwtTyp(SetJwtTyp {
             expected_version,
             typ,
         })
     };
-    let applied = world.apply(set(1, JwtTyp::Plain(())));
+    let result = env.apply(set(1, JwtTyp::Plain(())));
     assert_eq!(
-        (applied.outcome, applied.events),
+        (result.outcome, result.events),
         (Outcome::Done(()), vec![Event::SigningKeys])
     );
     assert_eq!(
-        (world.state.jwt_typ(), world.state.policy_in_force().version),
+        (env.state.jwt_typ(), env.state.active_policy().version),
         (JwtTyp::Plain(()), 2)
     );
     assert_eq!(
-        world.run(set(1, JwtTyp::AccessToken(()))),
-        Outcome::Refused(Refusal::PolicyChanged(2))
+        env.run(set(1, JwtTyp::AccessToken(()))),
+        Outcome::Rejected(Rejection::PolicyChanged(2))
     );
-    assert!(world.apply(set(2, JwtTyp::Plain(()))).events.is_empty());
+    assert!(env.apply(set(2, JwtTyp::Plain(()))).events.is_empty());
 }
 
 #[test]
-fn several_settings_are_one_change() {
-    let mut world = World::new();
+fn multiple_settings_change_atomically() {
+    let mut env = TestEnv::new();
     let settings = |expected_version, audit_entries_max| {
         Command::SetSettings(SetSettings {
             policy: SetPolicy {
@@ -495,22 +490,22 @@ fn several_settings_are_one_change() {
             audit_retention_seconds: None,
         })
     };
-    let before = world.state.digest();
+    let before = env.state.digest();
     assert_eq!(
-        refused(world.run(settings(1, AUDIT_ENTRIES_MAX + 1))),
-        Refusal::AboveCap(AUDIT_ENTRIES_MAX)
+        expect_rejection(env.run(settings(1, AUDIT_ENTRIES_MAX + 1))),
+        Rejection::AboveCap(AUDIT_ENTRIES_MAX)
     );
     assert_eq!(
-        refused(world.run(settings(7, 5))),
-        Refusal::PolicyChanged(1)
+        expect_rejection(env.run(settings(7, 5))),
+        Rejection::PolicyChanged(1)
     );
     assert_eq!(
-        world.state.digest(),
+        env.state.digest(),
         before,
-        "a refused change changes nothing"
+        "a rejected update must not modify the state"
     );
-    assert_eq!(world.run(settings(1, 5)), Outcome::Done(()));
-    let state = &world.state;
+    assert_eq!(env.run(settings(1, 5)), Outcome::Done(()));
+    let state = &env.state;
     assert_eq!(
         (
             state.issuer(),
@@ -520,69 +515,66 @@ fn several_settings_are_one_change() {
         (Some("https://id.example"), JwtTyp::Plain(()), 5)
     );
     assert_eq!(
-        (
-            state.policy().leeway_seconds,
-            state.policy_in_force().version
-        ),
+        (state.policy().leeway_seconds, state.active_policy().version),
         (1, 2)
     );
-    assert_eq!(world.run(settings(2, 5)), Outcome::Done(()));
+    assert_eq!(env.run(settings(2, 5)), Outcome::Done(()));
     assert_eq!(
-        world.state.policy_in_force().version,
+        env.state.active_policy().version,
         2,
-        "what changes nothing makes no version"
+        "a no-op must not bump the version"
     );
 }
 
 #[test]
-fn earlier_issuers_are_remembered() {
-    let mut world = World::new();
-    let mut change = |version, issuer: &str| {
-        world.run(Command::SetIssuer(SetIssuer {
+fn previous_issuers_are_retained() {
+    let mut env = TestEnv::new();
+    let mut set_issuer = |version, issuer: &str| {
+        env.run(Command::SetIssuer(SetIssuer {
             expected_version: version,
             issuer: issuer.to_owned(),
         }))
     };
-    assert_eq!(change(1, "https://one"), Outcome::Done(()));
+    assert_eq!(set_issuer(1, "https://one"), Outcome::Done(()));
     assert_eq!(
-        change(1, "https://two"),
-        Outcome::Refused(Refusal::PolicyChanged(2))
+        set_issuer(1, "https://two"),
+        Outcome::Rejected(Rejection::PolicyChanged(2))
     );
-    assert_eq!(change(2, "https://two"), Outcome::Done(()));
-    assert_eq!(change(3, "https://one"), Outcome::Done(()));
-    assert_eq!(change(4, "https://one"), Outcome::Done(()));
-    assert_eq!(world.state.issuer(), Some("https://one"));
+    assert_eq!(set_issuer(2, "https://two"), Outcome::Done(()));
+    assert_eq!(set_issuer(3, "https://one"), Outcome::Done(()));
+    assert_eq!(set_issuer(4, "https://one"), Outcome::Done(()));
+    assert_eq!(env.state.issuer(), Some("https://one"));
     assert_eq!(
-        world.state.earlier_issuers().collect::<Vec<_>>(),
+        env.state.previous_issuers().collect::<Vec<_>>(),
         ["https://curfew.test", "https://two"]
     );
     assert_eq!(
-        world.state.policy_in_force().version,
+        env.state.active_policy().version,
         4,
-        "what changes nothing makes no version"
+        "a no-op must not bump the version"
     );
 }
 
 #[test]
-fn replaced_policies_are_known_until_the_state_is_loaded_again() {
-    let mut world = world();
-    let before = world.index;
+fn policy_history_is_available_until_reload() {
+    let mut env = setup();
+    let before = env.index;
     for session_ttl_max_ms in [DAY, 2 * HOUR, 3 * DAY] {
         let policy = Policy {
             session_ttl_max_ms,
             session_ttl_ms: HOUR,
-            ..Policy::clone(world.state.policy())
+            ..Policy::clone(env.state.policy())
         };
         assert_eq!(
-            world.run(Command::SetPolicy(SetPolicy {
-                expected_version: world.version(),
+            env.run(Command::SetPolicy(SetPolicy {
+                expected_version: env.policy_version(),
                 policy,
                 next: None
             })),
             Outcome::Done(())
         );
     }
-    let lowest = |state: &State, index| {
+    let lowest_ttl_cap = |state: &State, index| {
         Some(
             state
                 .policies_after(index)?
@@ -592,19 +584,21 @@ fn replaced_policies_are_known_until_the_state_is_loaded_again() {
     };
     assert_eq!(
         (
-            lowest(&world.state, before),
-            lowest(&world.state, world.index)
+            lowest_ttl_cap(&env.state, before),
+            lowest_ttl_cap(&env.state, env.index)
         ),
         (Some(Some(2 * HOUR)), Some(Some(3 * DAY)))
     );
     let mut loader = super::super::Loader::new();
-    world
-        .state
+    env.state
         .rows()
-        .for_each(|(key, value)| loader.row(&key, &value).expect("a row"));
-    let loaded = loader.finish(world.index).expect("a state");
+        .for_each(|(key, value)| loader.add_row(&key, &value).expect("a row"));
+    let loaded = loader.finish(env.index).expect("a state");
     assert_eq!(
-        (lowest(&loaded, before), lowest(&loaded, world.index)),
+        (
+            lowest_ttl_cap(&loaded, before),
+            lowest_ttl_cap(&loaded, env.index)
+        ),
         (None, Some(Some(3 * DAY)))
     );
 }

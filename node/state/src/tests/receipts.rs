@@ -1,8 +1,8 @@
 //! The receipts of confirmed revocations.
 
 use super::*;
-use crate::{OldSessions, RECEIPT_MAX_BYTES};
-use curfew_model::domain::{Position, Receipt, ReceiptScope, Revoked};
+use crate::{RECEIPT_MAX_BYTES, SessionRestoreMode};
+use curfew_model::domain::{Position, Receipt, ReceiptScope, RevocationDetails};
 
 const CLUSTER: ClusterId = ClusterId(0x7f3a_c210);
 
@@ -13,8 +13,8 @@ fn receipt(index: LogIndex) -> Receipt {
         first_index: index,
         at: Timestamp(DAY),
         node_id: 1,
-        is_of_admin: true,
-        revoked: Revoked {
+        is_admin: true,
+        details: RevocationDetails {
             by: "root".to_owned(),
             reason: Some("logout".to_owned()),
         },
@@ -29,111 +29,114 @@ fn receipt(index: LogIndex) -> Receipt {
     }
 }
 
-impl World {
-    fn keep(&mut self, receipt: Receipt) -> Outcome {
+impl TestEnv {
+    fn store_receipt(&mut self, receipt: Receipt) -> Outcome {
         self.run(Command::KeepReceipt(Box::new(receipt)))
     }
 
     /// Returns the index of the receipt for session `n`'s revocation.
-    fn receipt_of(&self, n: u8) -> Option<LogIndex> {
-        let SessionStatus::Ended(ending) = self.status(n) else {
+    fn receipt_index(&self, n: u8) -> Option<LogIndex> {
+        let SessionStatus::Ended(end) = self.status(n) else {
             panic!("session {n} has not ended");
         };
         self.state
-            .receipt_of(&self.session(n), &ending)
-            .map(|it| it.index)
+            .find_session_receipt(&self.session(n), &end)
+            .map(|receipt| receipt.index)
     }
 }
 
 #[test]
-fn api_receipts_never_push_out_admin_receipts() {
-    let mut world = World::new();
-    world.keep(receipt(1));
+fn api_receipts_never_evict_admin_receipts() {
+    let mut env = TestEnv::new();
+    env.store_receipt(receipt(1));
     for index in 2..=9 {
-        world.keep(Receipt {
-            is_of_admin: false,
+        env.store_receipt(Receipt {
+            is_admin: false,
             ..receipt(index)
         });
         if index == 4 {
-            world.reload();
+            env.reload();
         }
     }
-    let kept: Vec<_> = (1..=9)
-        .filter(|index| world.state.receipt_at(*index).is_some())
+    let retained: Vec<_> = (1..=9)
+        .filter(|index| env.state.receipt_by_index(*index).is_some())
         .collect();
-    assert_eq!(kept, [1, 6, 7, 8, 9]);
+    assert_eq!(retained, [1, 6, 7, 8, 9]);
 }
 
 #[test]
-fn first_receipt_stays() {
-    let mut world = World::new();
-    world.keep(receipt(1));
+fn duplicate_receipt_does_not_overwrite_original() {
+    let mut env = TestEnv::new();
+    env.store_receipt(receipt(1));
     assert_eq!(
-        world.keep(Receipt {
+        env.store_receipt(Receipt {
             elapsed_ms: 2,
             ..receipt(1)
         }),
         Outcome::Done(())
     );
-    assert_eq!(world.state.receipt_at(1).map(|it| it.elapsed_ms), Some(13));
+    assert_eq!(
+        env.state
+            .receipt_by_index(1)
+            .map(|receipt| receipt.elapsed_ms),
+        Some(13)
+    );
 }
 
 #[test]
-fn large_or_future_receipt_is_refused() {
-    let mut world = World::new();
+fn oversized_or_future_receipt_is_rejected() {
+    let mut env = TestEnv::new();
     let nodes = " ".repeat(RECEIPT_MAX_BYTES);
-    refused(world.keep(Receipt {
+    expect_rejection(env.store_receipt(Receipt {
         nodes,
         ..receipt(1)
     }));
-    refused(world.keep(receipt(99)));
-    assert!(world.state.receipt_at(1).is_none() && world.state.receipt_at(99).is_none());
+    expect_rejection(env.store_receipt(receipt(99)));
+    assert!(env.state.receipt_by_index(1).is_none() && env.state.receipt_by_index(99).is_none());
 }
 
 #[test]
-fn session_under_a_cutoff_finds_its_receipt() {
-    let mut world = World::new();
-    world.start("ann", 1);
-    world.start("ann", 2);
-    world.run(revoke(Selector::SessionId(id(1))));
-    let index = world.revoke_user("ann", None).index;
-    world.keep(receipt(index));
+fn finds_receipt_for_session_revoked_in_bulk() {
+    let mut env = TestEnv::new();
+    env.start("ann", 1);
+    env.start("ann", 2);
+    env.run(revoke(Selector::SessionId(id(1))));
+    let index = env.revoke_user("ann", None).index;
+    env.store_receipt(receipt(index));
     assert_eq!(
-        (world.receipt_of(1), world.receipt_of(2)),
+        (env.receipt_index(1), env.receipt_index(2)),
         (None, Some(index))
     );
-    world.reap(10);
-    assert_eq!(world.receipt_of(2), Some(index));
+    env.finalize_revocations(10);
+    assert_eq!(env.receipt_index(2), Some(index));
 }
 
 #[test]
-fn several_entries_share_one_receipt() {
-    let mut world = World::new();
-    let revs = [("ann", 1), ("bob", 2), ("ann", 3)].map(|(user, n)| world.start(user, n).rev);
+fn receipt_can_span_multiple_log_entries() {
+    let mut env = TestEnv::new();
+    let revs = [("ann", 1), ("bob", 2), ("ann", 3)].map(|(user, n)| env.start(user, n).rev);
     let [first_index, _, index] =
-        revs.map(|rev| world.apply(revoke(Selector::Listed(vec![rev]))).index);
-    world.keep(Receipt {
+        revs.map(|rev| env.apply(revoke(Selector::Listed(vec![rev]))).index);
+    env.store_receipt(Receipt {
         first_index,
         ..receipt(index)
     });
     assert_eq!(
-        [1, 2, 3].map(|n| world.receipt_of(n)),
+        [1, 2, 3].map(|n| env.receipt_index(n)),
         [Some(index), None, Some(index)]
     );
 }
 
 #[test]
 fn restored_receipt_keeps_its_position() {
-    let mut world = World::new();
-    world.keep(receipt(1));
-    world.restore(OldSessions::Resurrect);
-    world.reload();
-    let new = world.state.cluster().expect("a cluster").cluster_id;
-    let is_kept = |cluster| {
-        world
-            .state
-            .receipt(Position { cluster, index: 1 })
-            .is_some()
-    };
-    assert_eq!((is_kept(CLUSTER), is_kept(new)), (true, false));
+    let mut env = TestEnv::new();
+    env.store_receipt(receipt(1));
+    env.restore(SessionRestoreMode::Resurrect);
+    env.reload();
+    let new_cluster = env.state.cluster().expect("a cluster").cluster_id;
+    let has_receipt = |cluster| env.state.receipt(Position { cluster, index: 1 }).is_some();
+    assert_eq!(
+        (has_receipt(CLUSTER), has_receipt(new_cluster)),
+        (true, false)
+    );
 }

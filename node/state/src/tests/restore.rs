@@ -1,16 +1,16 @@
 //! The initial state of a cluster restored from a backup.
 
-use super::recover::key;
+use super::clock_recovery::key;
 use super::*;
-use crate::{Loader, NewCluster, OldSessions};
+use crate::{Loader, NewCluster, SessionRestoreMode};
 use curfew_model::command::RotateApiKey;
 use curfew_model::command::{CreateApiKey, CreateInvitation, RetireNode};
 use curfew_model::domain::{
-    AllScope, ApiKeyId, AuditRecord, Cause, Fingerprint, InvitationId, RevocationScope,
+    AllScope, ApiKeyId, AuditRecord, EndCause, Fingerprint, InvitationId, RevocationScope,
     SessionScope, SigningKeyScope, SigningKeyState, StoreUuid, UserScope,
 };
 
-const NEW: ClusterId = ClusterId(0x0bad_cafe);
+const NEW_CLUSTER_ID: ClusterId = ClusterId(0x0bad_cafe);
 
 fn keyring(kids: [&str; 2]) -> Keyring {
     Keyring {
@@ -24,35 +24,35 @@ fn keyring(kids: [&str; 2]) -> Keyring {
 
 /// Creates a cluster with an active session, a revoked session, a retired node, an invitation, and
 /// an API key.
-fn backed_up() -> World {
-    let mut world = World::unformed();
-    let Command::Init(plain) = init(Policy {
+fn source_cluster() -> TestEnv {
+    let mut env = TestEnv::uninitialized();
+    let Command::Init(defaults) = init(Policy {
         session_ttl_max_ms: 2 * DAY,
         ..Policy::default()
     }) else {
         unreachable!()
     };
     assert_eq!(
-        world.run(Command::Init(Init {
+        env.run(Command::Init(Init {
             keyring: keyring(["a", "b"]),
-            ..plain
+            ..defaults
         })),
         Outcome::Done(())
     );
-    world.start("ann", 1);
-    world.start("bob", 2);
-    world.run(revoke(Selector::SessionId(id(1))));
-    world.run(Command::RetireNode(RetireNode {
+    env.start("ann", 1);
+    env.start("bob", 2);
+    env.run(revoke(Selector::SessionId(id(1))));
+    env.run(Command::RetireNode(RetireNode {
         node_id: 2,
         store_uuid: StoreUuid([9; 16]),
     }));
     let hash = SecretHash([8; 32]);
-    world.run(Command::CreateInvitation(CreateInvitation {
+    env.run(Command::CreateInvitation(CreateInvitation {
         id: InvitationId([1; 12]),
         hash,
         uses: 2,
-        life_ms: HOUR,
-        by: "root".to_owned(),
+        ttl_ms: HOUR,
+        created_by: "root".to_owned(),
     }));
     let (name, application) = ("shop-1".to_owned(), "shop".to_owned());
     let create = CreateApiKey {
@@ -62,13 +62,13 @@ fn backed_up() -> World {
         scopes: 5,
         hash: SecretHash([6; 32]),
         expires_at: None,
-        by: "root".to_owned(),
+        created_by: "root".to_owned(),
     };
-    assert_eq!(world.run(Command::CreateApiKey(create)), Outcome::Done(()));
-    world
+    assert_eq!(env.run(Command::CreateApiKey(create)), Outcome::Done(()));
+    env
 }
 
-fn new_cluster(now: Timestamp, sessions: OldSessions) -> NewCluster {
+fn new_cluster(now: Timestamp, sessions: SessionRestoreMode) -> NewCluster {
     let text = |text: &str| text.to_owned();
     let record = AuditRecord {
         at: now,
@@ -85,7 +85,7 @@ fn new_cluster(now: Timestamp, sessions: OldSessions) -> NewCluster {
         count: 1,
     };
     NewCluster {
-        id: NEW,
+        id: NEW_CLUSTER_ID,
         now,
         sessions,
         record,
@@ -93,56 +93,59 @@ fn new_cluster(now: Timestamp, sessions: OldSessions) -> NewCluster {
     }
 }
 
-impl World {
+impl TestEnv {
     /// Restores the state a minute later.
-    pub(super) fn restore(&mut self, sessions: OldSessions) -> LogIndex {
-        self.wait(MINUTE);
+    pub(super) fn restore(&mut self, sessions: SessionRestoreMode) -> LogIndex {
+        self.advance(MINUTE);
         self.index = self.state.restore(new_cluster(self.now, sessions)).unwrap();
         self.index
     }
 }
 
-fn end() -> OldSessions {
-    OldSessions::End(keyring(["c", "d"]))
+fn revoke_all_mode() -> SessionRestoreMode {
+    SessionRestoreMode::RevokeAll(keyring(["c", "d"]))
 }
 
 #[test]
 fn restored_cluster_keeps_policy_and_api_keys_only() {
-    let mut world = backed_up();
-    let policy = world.state.policy().clone();
-    world.restore(end());
+    let mut env = source_cluster();
+    let policy = env.state.policy().clone();
+    env.restore(revoke_all_mode());
     assert_eq!(
-        world.state.cluster().map(|facts| facts.cluster_id),
-        Some(NEW)
+        env.state.cluster().map(|cluster| cluster.cluster_id),
+        Some(NEW_CLUSTER_ID)
     );
     assert_eq!(
-        (world.state.policy(), world.state.issuer()),
+        (env.state.policy(), env.state.issuer()),
         (&policy, Some("https://curfew.test"))
     );
-    assert!(world.state.api_key(ApiKeyId([1; 12])).is_some() && world.state.root_key().is_some());
+    assert!(env.state.api_key(ApiKeyId([1; 12])).is_some() && env.state.root_key().is_some());
     assert_eq!(
-        (world.state.retired(2), world.state.invitations().count()),
+        (
+            env.state.retired_store_uuid(2),
+            env.state.invitations().count()
+        ),
         (None, 0)
     );
 }
 
 #[test]
-fn restore_ends_every_session_and_key() {
-    let mut world = backed_up();
-    let index = world.restore(end());
-    let SessionStatus::Ended(Ending {
-        cause: Cause::Revoked(revoked),
+fn restore_revokes_all_sessions_and_signing_keys() {
+    let mut env = source_cluster();
+    let index = env.restore(revoke_all_mode());
+    let SessionStatus::Ended(SessionEnd {
+        cause: EndCause::Revoked(details),
         ..
-    }) = world.status(2)
+    }) = env.status(2)
     else {
         panic!("the session has not ended")
     };
     assert_eq!(
-        (revoked.by.as_str(), revoked.reason.as_deref()),
+        (details.by.as_str(), details.reason.as_deref()),
         ("operator", Some("the cluster was restored from a backup"))
     );
-    assert!(!world.is_active(1) && world.state.active_sessions() == 0);
-    let states: Vec<_> = world
+    assert!(!env.is_active(1) && env.state.active_session_count() == 0);
+    let states: Vec<_> = env
         .state
         .keyring()
         .keys
@@ -164,13 +167,13 @@ fn restore_ends_every_session_and_key() {
         ]
     );
     // Verifiers must fetch the revocation list again instead of resuming from an old position.
-    let listed = world.state.revocations_after(index - 1, index, 9).remove(0);
-    let scopes: Vec<_> = listed
+    let entry = env.state.revocations_after(index - 1, index, 9).remove(0);
+    let scopes: Vec<_> = entry
         .revocations
         .iter()
-        .map(|it| it.scope.clone())
+        .map(|revocation| revocation.scope.clone())
         .collect();
-    let kid = |kid: &str| {
+    let key_scope = |kid: &str| {
         RevocationScope::Key(SigningKeyScope {
             kid: kid.to_owned(),
         })
@@ -179,217 +182,214 @@ fn restore_ends_every_session_and_key() {
         scopes,
         [
             RevocationScope::All(AllScope { rev_below: index }),
-            kid("a"),
-            kid("b")
+            key_scope("a"),
+            key_scope("b")
         ]
     );
-    assert!(
-        listed.until >= world.now.plus_ms(300 * SECOND) && world.state.revocations_floor() == index
-    );
+    assert!(entry.until >= env.now.plus_ms(300 * SECOND) && env.state.revocations_floor() == index);
 }
 
 #[test]
-fn accepted_sessions_stay_with_their_keys() {
-    let mut world = backed_up();
-    let before = world.state.keyring().clone();
-    let index = world.restore(OldSessions::Resurrect);
-    assert!(world.is_active(2) && !world.is_active(1));
+fn resurrect_mode_preserves_sessions_and_signing_keys() {
+    let mut env = source_cluster();
+    let before = env.state.keyring().clone();
+    let index = env.restore(SessionRestoreMode::Resurrect);
+    assert!(env.is_active(2) && !env.is_active(1));
     assert_eq!(
-        (world.state.keyring(), world.state.revocations_floor()),
+        (env.state.keyring(), env.state.revocations_floor()),
         (&before, index)
     );
 }
 
 #[test]
-fn wide_revocation_covers_sessions_after_the_backup() {
-    let mut world = backed_up();
-    let mut old = World {
-        state: world.state.clone(),
-        index: world.index,
-        now: world.now,
+fn user_revocation_covers_sessions_created_after_backup() {
+    let mut env = source_cluster();
+    let mut old_cluster = TestEnv {
+        state: env.state.clone(),
+        index: env.index,
+        now: env.now,
     };
-    let unknown = old.start("bob", 3);
-    world.restore(OldSessions::Resurrect);
-    let scopes: Vec<_> = reported(&world.revoke_user("bob", None))
+    let lost_session = old_cluster.start("bob", 3);
+    env.restore(SessionRestoreMode::Resurrect);
+    let scopes: Vec<_> = published_revocations(&env.revoke_user("bob", None))
         .into_iter()
-        .map(|it| it.scope)
+        .map(|revocation| revocation.scope)
         .collect();
     assert!(
-        matches!(&scopes[..], [RevocationScope::User(user)] if unknown.rev < user.rev_below),
+        matches!(&scopes[..], [RevocationScope::User(user)] if lost_session.rev < user.rev_below),
         "{scopes:?}"
     );
 }
 
 #[test]
-fn restored_state_goes_on_after_a_reload() {
-    let mut world = backed_up();
-    let index = world.restore(end());
+fn restored_state_is_usable_after_reload() {
+    let mut env = source_cluster();
+    let index = env.restore(revoke_all_mode());
     let mut loader = Loader::new();
-    world
-        .state
+    env.state
         .rows()
-        .for_each(|(key, value)| loader.row(&key, &value).unwrap());
-    let digest = world.state.digest();
-    world.state = loader.finish(index).unwrap();
-    assert_eq!(world.state.digest(), digest);
-    assert_eq!(world.start("ann", 4).rev, index + 1);
-    assert!(world.is_active(4));
-    assert_eq!(world.reap(SWEEP_ENTRY_MAX), Outcome::Count(1));
-    assert!(world.is_active(4) && matches!(world.ending(2).cause, Cause::Revoked(_)));
+        .for_each(|(key, value)| loader.add_row(&key, &value).unwrap());
+    let digest = env.state.digest();
+    env.state = loader.finish(index).unwrap();
+    assert_eq!(env.state.digest(), digest);
+    assert_eq!(env.start("ann", 4).rev, index + 1);
+    assert!(env.is_active(4));
+    assert_eq!(env.finalize_revocations(SWEEP_ENTRY_MAX), Outcome::Count(1));
+    assert!(env.is_active(4) && matches!(env.session_end(2).cause, EndCause::Revoked(_)));
 }
 
 #[test]
-fn time_of_a_restore_never_goes_back() {
+fn restore_never_moves_time_backward() {
     for (now, expected) in [(Timestamp(1), DAY), (Timestamp(9 * DAY), 9 * DAY)] {
-        let mut world = backed_up();
-        world
-            .state
-            .restore(new_cluster(now, OldSessions::Resurrect))
+        let mut env = source_cluster();
+        env.state
+            .restore(new_cluster(now, SessionRestoreMode::Resurrect))
             .unwrap();
-        assert_eq!(world.state.last_at(), Timestamp(expected));
+        assert_eq!(env.state.last_applied_at(), Timestamp(expected));
     }
 }
 
 #[test]
-fn state_without_a_cluster_is_not_restored() {
-    let refused = State::default().restore(new_cluster(Timestamp(1), OldSessions::Resurrect));
-    assert!(refused.unwrap_err().to_string().contains("name no cluster"));
+fn uninitialized_state_cannot_be_restored() {
+    let result = State::default().restore(new_cluster(Timestamp(1), SessionRestoreMode::Resurrect));
+    assert!(result.unwrap_err().to_string().contains("name no cluster"));
 }
 
 #[test]
-fn kept_sessions_get_new_keys() {
-    let mut world = backed_up();
-    let index = world.restore(OldSessions::Keep(keyring(["c", "d"]), SecretHash([9; 32])));
-    assert!(world.is_active(2) && !world.is_active(1));
-    assert_eq!(world.state.root_key(), Some(&SecretHash([9; 32])));
+fn keep_mode_preserves_sessions_but_replaces_keys() {
+    let mut env = source_cluster();
+    let index = env.restore(SessionRestoreMode::Keep(
+        keyring(["c", "d"]),
+        SecretHash([9; 32]),
+    ));
+    assert!(env.is_active(2) && !env.is_active(1));
+    assert_eq!(env.state.root_key(), Some(&SecretHash([9; 32])));
     assert_eq!(
-        world.state.keyring().signing().map(|key| key.kid.as_str()),
+        env.state.keyring().signing().map(|key| key.kid.as_str()),
         Some("c")
     );
     // A global revocation would also invalidate new JWTs for the preserved sessions.
-    let listed = world.state.revocations_after(index - 1, index, 9).remove(0);
+    let entry = env.state.revocations_after(index - 1, index, 9).remove(0);
     assert!(
-        listed
+        entry
             .revocations
             .iter()
-            .all(|it| matches!(it.scope, RevocationScope::Key(_)))
-            && listed.revocations.len() == 2
+            .all(|revocation| matches!(revocation.scope, RevocationScope::Key(_)))
+            && entry.revocations.len() == 2
     );
-    let entries: Vec<_> = world
+    let entries: Vec<_> = env
         .state
-        .audit_after(0)
+        .audit_entries_after(0)
         .map(|entry| entry.record.path.as_str())
         .collect();
     assert_eq!(entries, ["curfew restore"]);
 }
 
 #[test]
-fn every_kind_of_later_end_holds() {
-    let mut world = backed_up();
-    for (user, nth) in [("bob", 3), ("bob", 4), ("cid", 5), ("dan", 6)] {
-        world.start(user, nth);
+fn replays_every_kind_of_revocation_made_after_backup() {
+    let mut env = source_cluster();
+    for (user, n) in [("bob", 3), ("bob", 4), ("cid", 5), ("dan", 6)] {
+        env.start(user, n);
     }
-    let after = world.index + 1;
-    let ended = |world: &World| {
-        (2..=6)
-            .filter(|nth| !world.is_active(*nth))
-            .collect::<Vec<_>>()
-    };
-    let state = |world: &mut World, scope| world.state.end_revoked(&scope, Timestamp(0));
-    state(
-        &mut world,
+    let next_index = env.index + 1;
+    let ended_sessions = |env: &TestEnv| (2..=6).filter(|n| !env.is_active(*n)).collect::<Vec<_>>();
+    let replay = |env: &mut TestEnv, scope| env.state.replay_revocation(&scope, Timestamp(0));
+    replay(
+        &mut env,
         RevocationScope::User(UserScope {
             user_id: "bob".to_owned(),
-            rev_below: after,
+            rev_below: next_index,
             except_session_id: Some(id(3)),
         }),
     );
-    assert_eq!(ended(&world), [2, 4]);
-    state(
-        &mut world,
+    assert_eq!(ended_sessions(&env), [2, 4]);
+    replay(
+        &mut env,
         RevocationScope::Session(SessionScope {
             session_id: id(5),
             user_id: "cid".to_owned(),
         }),
     );
-    assert_eq!(ended(&world), [2, 4, 5]);
-    let same = Fingerprint::of_session(&world.state.session(&id(6)).unwrap());
-    world.state.end_changed(&id(6), same, Timestamp(0));
-    assert_eq!(ended(&world), [2, 4, 5]);
-    world
-        .state
-        .end_changed(&id(6), Fingerprint([0; 16]), Timestamp(0));
-    assert_eq!(ended(&world), [2, 4, 5, 6]);
-    state(
-        &mut world,
-        RevocationScope::All(AllScope { rev_below: after }),
+    assert_eq!(ended_sessions(&env), [2, 4, 5]);
+    let fingerprint = Fingerprint::from_session(&env.state.session(&id(6)).unwrap());
+    env.state
+        .revoke_if_changed(&id(6), fingerprint, Timestamp(0));
+    assert_eq!(ended_sessions(&env), [2, 4, 5]);
+    env.state
+        .revoke_if_changed(&id(6), Fingerprint([0; 16]), Timestamp(0));
+    assert_eq!(ended_sessions(&env), [2, 4, 5, 6]);
+    replay(
+        &mut env,
+        RevocationScope::All(AllScope {
+            rev_below: next_index,
+        }),
     );
     assert_eq!(
-        (ended(&world), world.state.count_active_at(world.now)),
+        (ended_sessions(&env), env.state.count_active_at(env.now)),
         (vec![2, 3, 4, 5, 6], 0)
     );
 }
 
 #[test]
-fn shorter_lifetimes_since_the_backup_hold() {
-    let mut world = backed_up();
-    world.state.limit_lifetimes(HOUR, Some(MINUTE));
-    let session = world.state.session(&id(2)).unwrap();
+fn lifetime_limits_lowered_after_backup_are_applied() {
+    let mut env = source_cluster();
+    env.state.limit_lifetimes(HOUR, Some(MINUTE));
+    let session = env.state.session(&id(2)).unwrap();
     assert_eq!(
         (session.expires_at, session.idle_timeout_ms),
-        (world.state.last_at().plus_ms(HOUR), Some(MINUTE))
+        (env.state.last_applied_at().plus_ms(HOUR), Some(MINUTE))
     );
-    assert_eq!(world.state.count_active_at(world.now.plus_ms(MINUTE)), 0);
+    assert_eq!(env.state.count_active_at(env.now.plus_ms(MINUTE)), 0);
 }
 
 #[test]
-fn replaced_api_key_is_revoked() {
-    let mut world = backed_up();
+fn api_key_rotated_after_backup_is_revoked() {
+    let mut env = source_cluster();
     let key = ApiKeyId([1; 12]);
-    let before = Fingerprint::of_api_key(world.state.api_key(key).unwrap());
+    let before = Fingerprint::from_api_key(env.state.api_key(key).unwrap());
     assert_eq!(
-        world
-            .state
-            .retain_api_keys(|key| Fingerprint::of_api_key(key) == before),
+        env.state
+            .retain_api_keys(|key| Fingerprint::from_api_key(key) == before),
         0
     );
-    world.run(Command::RotateApiKey(RotateApiKey {
+    env.run(Command::RotateApiKey(RotateApiKey {
         id: key,
         hash: SecretHash([42; 32]),
         overlap_ms: 0,
     }));
     assert_eq!(
-        world
-            .state
-            .retain_api_keys(|key| Fingerprint::of_api_key(key) == before),
+        env.state
+            .retain_api_keys(|key| Fingerprint::from_api_key(key) == before),
         1
     );
     assert!(
-        world.state.api_key(key).is_none()
-            && world.state.api_key_by_hash(&SecretHash([42; 32])).is_none()
+        env.state.api_key(key).is_none()
+            && env.state.api_key_by_hash(&SecretHash([42; 32])).is_none()
     );
 }
 
 #[test]
 fn restores_record_their_ancestors_and_drills_do_not() {
-    let mut world = backed_up();
-    let original = world.state.lineage();
+    let mut env = source_cluster();
+    let original = env.state.lineage();
     let (old, fork) = original.0[0];
-    let index = world.restore(end());
-    world.reload();
-    let restored = world.state.lineage();
-    assert_eq!(restored.0, [(old, fork), (NEW, index)]);
+    let index = env.restore(revoke_all_mode());
+    env.reload();
+    let restored = env.state.lineage();
+    assert_eq!(restored.0, [(old, fork), (NEW_CLUSTER_ID, index)]);
     let continued = crate::Lineage(vec![(old, fork + 9)]);
-    assert_eq!(restored.fork_with(&continued), Some(fork));
-    assert!(restored.may_descend_from(old, fork) && !original.may_descend_from(NEW, index));
-    assert!(!restored.may_descend_from(ClusterId(9), 1) && !world.state.is_drill());
+    assert_eq!(restored.fork_point(&continued), Some(fork));
+    assert!(
+        restored.may_descend_from(old, fork) && !original.may_descend_from(NEW_CLUSTER_ID, index)
+    );
+    assert!(!restored.may_descend_from(ClusterId(9), 1) && !env.state.is_drill());
 
     let drill = NewCluster {
         id: ClusterId(9),
         is_drill: true,
-        ..new_cluster(world.now, OldSessions::Resurrect)
+        ..new_cluster(env.now, SessionRestoreMode::Resurrect)
     };
-    world.state.restore(drill).unwrap();
-    assert!(world.state.is_drill());
-    assert_eq!(world.state.lineage().fork_with(&restored), None);
+    env.state.restore(drill).unwrap();
+    assert!(env.state.is_drill());
+    assert_eq!(env.state.lineage().fork_point(&restored), None);
 }

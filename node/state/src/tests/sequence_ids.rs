@@ -1,6 +1,6 @@
 //! Sequence IDs ensure that all attempts of a write have a single outcome.
 
-use super::stored::transactions::end;
+use super::stored::transactions::end_session;
 use super::*;
 use crate::proposers::{GAPS_MAX, PROPOSERS_MAX};
 use curfew_model::command::{RenewStoredSession, WriteSequenceId};
@@ -8,34 +8,34 @@ use curfew_model::domain::{LimitMode, SessionLimit};
 use proptest::prelude::*;
 use std::collections::BTreeSet;
 
-const CLOSED: Outcome = Outcome::Refused(Refusal::SequenceIdClosed(()));
+const CLOSED: Outcome = Outcome::Rejected(Rejection::SequenceIdClosed(()));
 
-impl World {
+impl TestEnv {
     /// Applies one attempt of a write while all earlier writes are still pending.
-    fn attempt(&mut self, number: u64, command: Command) -> Applied {
-        self.attempt_with(
+    fn attempt(&mut self, number: u64, command: Command) -> ApplyResult {
+        self.attempt_with_id(
             WriteSequenceId {
                 proposer: 7,
                 number,
-                oldest_open: 0,
+                oldest_pending: 0,
             },
             command,
         )
     }
 
-    fn attempt_with(&mut self, sequence_id: WriteSequenceId, command: Command) -> Applied {
+    fn attempt_with_id(&mut self, sequence_id: WriteSequenceId, command: Command) -> ApplyResult {
         self.apply_request(Request {
             sequence_id: Some(sequence_id),
             ..self.request(command)
         })
     }
 
-    fn is_decided(&mut self, proposer: u64, number: u64, oldest_open: u64) -> bool {
-        self.attempt_with(
+    fn try_write(&mut self, proposer: u64, number: u64, oldest_pending: u64) -> bool {
+        self.attempt_with_id(
             WriteSequenceId {
                 proposer,
                 number,
-                oldest_open,
+                oldest_pending,
             },
             Command::Note(1),
         )
@@ -43,113 +43,113 @@ impl World {
             != CLOSED
     }
 
-    fn assert_late_attempt_does_nothing(&mut self, number: u64, command: Command) {
+    fn assert_late_attempt_is_ignored(&mut self, number: u64, command: Command) {
         self.reload();
-        let late = self.attempt(number, command.clone());
+        let result = self.attempt(number, command.clone());
         assert_eq!(
-            (late.outcome, late.rows, late.events),
+            (result.outcome, result.rows, result.events),
             (CLOSED, vec![], vec![])
         );
         assert!(
             !self.apply(command).rows.is_empty(),
-            "without a ticket, it changes the state"
+            "without a sequence ID, the command changes the state"
         );
     }
 }
 
 #[test]
-fn g7_refused_start_never_happens() {
-    let mut world = World::with(|policy| {
+fn rejected_start_is_not_applied_by_late_attempt() {
+    let mut env = TestEnv::with_policy(|policy| {
         policy.sessions_per_user = Some(SessionLimit {
             max: 1,
-            mode: LimitMode::Refuse(()),
+            mode: LimitMode::Reject(()),
         });
     });
-    world.run(Command::RaiseLevel(curfew_model::codec::NEWEST_LEVEL));
-    world.run(world.write_of(1, "ada").into());
-    let refused = Command::Start(start("ada", 2));
+    env.run(Command::RaiseLevel(curfew_model::codec::NEWEST_LEVEL));
+    env.run(env.build_write(1, "ada").into());
+    let command = Command::Start(start("ada", 2));
     assert!(matches!(
-        world.attempt(0, refused.clone()).outcome,
-        Outcome::Refused(_)
+        env.attempt(0, command.clone()).outcome,
+        Outcome::Rejected(_)
     ));
-    world.run(end(1).into());
-    world.assert_late_attempt_does_nothing(0, refused);
+    env.run(end_session(1).into());
+    env.assert_late_attempt_is_ignored(0, command);
 }
 
 #[test]
-fn g7_ending_of_nothing_ends_nothing_later() {
+fn late_attempt_of_no_op_revocation_does_not_revoke_new_session() {
     let revoke = Revoke {
         selector: Selector::Token(token(1)),
         reason: None,
-        by: "shop".to_owned(),
+        revoked_by: "shop".to_owned(),
     };
-    for ending in [end(1).into(), Command::Revoke(revoke)] {
-        let mut world = World::newest();
-        assert_eq!(world.attempt(0, ending.clone()).outcome, Outcome::Count(0));
-        world.run(world.write_of(1, "ada").into());
-        world.assert_late_attempt_does_nothing(0, ending);
+    for command in [end_session(1).into(), Command::Revoke(revoke)] {
+        let mut env = TestEnv::at_newest_level();
+        assert_eq!(env.attempt(0, command.clone()).outcome, Outcome::Count(0));
+        env.run(env.build_write(1, "ada").into());
+        env.assert_late_attempt_is_ignored(0, command);
     }
 }
 
 #[test]
-fn g7_late_renewal_undoes_no_newer_one() {
-    let mut world = World::newest();
-    world.run(world.write_of(1, "ada").into());
-    let rev = world.index;
+fn late_renewal_does_not_override_newer_renewal() {
+    let mut env = TestEnv::at_newest_level();
+    env.run(env.build_write(1, "ada").into());
+    let rev = env.index;
     let renew = |ms| {
         Command::RenewStoredSession(RenewStoredSession {
             rev,
             ttl_ms: Some(ms),
         })
     };
-    world.attempt(0, renew(DAY));
-    world.attempt(1, renew(MINUTE));
-    world.assert_late_attempt_does_nothing(0, renew(DAY));
+    env.attempt(0, renew(DAY));
+    env.attempt(1, renew(MINUTE));
+    env.assert_late_attempt_is_ignored(0, renew(DAY));
 }
 
 #[test]
-fn saves_add_no_rows() {
-    let mut world = World::newest();
+fn repeated_saves_do_not_increase_row_count() {
+    let mut env = TestEnv::at_newest_level();
     let mut save = |number| {
-        let saved = world.attempt(number, world.write_of(1, "ada").into());
-        assert_eq!(saved.outcome, Outcome::Count(number + 1));
-        world.state.rows().count()
+        let result = env.attempt(number, env.build_write(1, "ada").into());
+        assert_eq!(result.outcome, Outcome::Count(number + 1));
+        env.state.rows().count()
     };
     let rows = save(0);
     assert!((1..100).all(|number| save(number) == rows));
 }
 
 #[test]
-fn g7_later_write_closes_an_abandoned_one() {
-    let mut world = World::newest();
-    assert!(world.is_decided(7, 2, 1));
-    assert!(!world.is_decided(7, 0, 0) && world.is_decided(7, 1, 0) && world.is_decided(8, 0, 0));
+fn later_write_closes_abandoned_sequence_id() {
+    let mut env = TestEnv::at_newest_level();
+    assert!(env.try_write(7, 2, 1));
+    assert!(!env.try_write(7, 0, 0) && env.try_write(7, 1, 0) && env.try_write(8, 0, 0));
 }
 
 #[test]
-fn too_many_gaps_close_the_oldest() {
-    let mut world = World::newest();
-    assert!((0..=GAPS_MAX as u64).all(|gap| world.is_decided(7, 2 * gap + 1, 0)));
-    assert!(!world.is_decided(7, 0, 0) && world.is_decided(7, 2, 0));
+fn oldest_gap_is_closed_when_limit_is_exceeded() {
+    let mut env = TestEnv::at_newest_level();
+    assert!((0..=GAPS_MAX as u64).all(|gap| env.try_write(7, 2 * gap + 1, 0)));
+    assert!(!env.try_write(7, 0, 0) && env.try_write(7, 2, 0));
 }
 
 #[test]
-fn longest_silent_proposer_is_forgotten() {
-    let (mut world, max) = (World::newest(), PROPOSERS_MAX as u64);
-    assert!((0..max).all(|proposer| world.is_decided(proposer, 0, 0)));
-    assert!(world.is_decided(0, 1, 0) && world.is_decided(max, 0, 0));
-    let proposers = &world.state.tables.proposers;
+fn least_recently_active_proposer_is_evicted() {
+    let (mut env, max) = (TestEnv::at_newest_level(), PROPOSERS_MAX as u64);
+    assert!((0..max).all(|proposer| env.try_write(proposer, 0, 0)));
+    assert!(env.try_write(0, 1, 0) && env.try_write(max, 0, 0));
+    let proposers = &env.state.tables.proposers;
     assert!(proposers.len() == PROPOSERS_MAX && proposers.get(1).is_none());
 }
 
 proptest! {
     #[test]
-    fn g7_each_open_ticket_is_decided_once(attempts in prop::collection::vec((0..60_u64, 0..90_u64), 0..100)) {
-        let (mut world, mut closed) = (World::newest(), BTreeSet::new());
-        for (number, waiting) in attempts {
-            let (oldest_open, is_open) = (number.saturating_sub(waiting), closed.insert(number));
-            prop_assert_eq!(world.is_decided(7, number, oldest_open), is_open);
-            closed.extend((0..oldest_open).filter(|_| is_open));
+    fn each_open_sequence_id_is_accepted_once(attempts in prop::collection::vec((0..60_u64, 0..90_u64), 0..100)) {
+        let (mut env, mut closed) = (TestEnv::at_newest_level(), BTreeSet::new());
+        for (number, pending_count) in attempts {
+            let (oldest_pending, is_open) = (number.saturating_sub(pending_count), closed.insert(number));
+            prop_assert_eq!(env.try_write(7, number, oldest_pending), is_open);
+            closed.extend((0..oldest_pending).filter(|_| is_open));
         }
     }
 }

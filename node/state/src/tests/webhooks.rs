@@ -1,19 +1,19 @@
 //! The outbox: what each webhook receives, and what happens when a receiver is unavailable.
 
-use super::secrets::stolen::end_stolen;
-use super::stored::own_keys::{EXPRESS, Read};
+use super::secrets::compromise::revoke_exposed;
+use super::stored::sessions::{EXPRESS, LastRead};
 use super::*;
-use crate::OldSessions;
-use crate::bounds::{OUTBOX_LIFE_MS, OUTBOX_SIZE_MAX};
+use crate::SessionRestoreMode;
+use crate::limits::{OUTBOX_RETENTION_MS, OUTBOX_SIZE_MAX};
 use curfew_model::command::{
-    AddApplication, ChangeWebhook, CreateApiKey, GivenAway, GivenAwayCounts, NewWebhook,
-    NoteDelivery, Reseal, Resealed, RevokeExposed, WebhookChange,
+    AddApplication, ChangeWebhook, CreateApiKey, ExposedSessionCounts, ExposedSessions, NewWebhook,
+    NoteDelivery, Reseal, ResealedValue, RevokeExposed, WebhookChange,
 };
 use curfew_model::domain::{
     ApiKeyId, EncryptedKind, RevocationScope, SealedSecret, Webhook, WebhookHeaders, WebhookPause,
 };
 
-fn sealed(n: u8) -> SealedSecret {
+fn sealed_secret(n: u8) -> SealedSecret {
     SealedSecret {
         secret_id: [n; 8],
         nonce: [n; 12],
@@ -21,28 +21,28 @@ fn sealed(n: u8) -> SealedSecret {
     }
 }
 
-pub(super) fn change(name: &str, change: WebhookChange) -> Command {
+pub(super) fn change_webhook(name: &str, change: WebhookChange) -> Command {
     let name = name.to_owned();
     Command::ChangeWebhook(ChangeWebhook { name, change })
 }
 
-pub(super) fn add(name: &str, application: Option<&str>) -> Command {
-    let new = NewWebhook {
+pub(super) fn add_webhook(name: &str, application: Option<&str>) -> Command {
+    let webhook = NewWebhook {
         url: "https://crm.test/".to_owned(),
         application: application.map(str::to_owned),
-        secret: sealed(1),
-        by: "root".to_owned(),
+        secret: sealed_secret(1),
+        created_by: "root".to_owned(),
     };
-    change(name, WebhookChange::Add(new))
+    change_webhook(name, WebhookChange::Add(webhook))
 }
 
-impl World {
+impl TestEnv {
     fn with_webhooks(names: &[&str]) -> Self {
-        let mut world = Self::newest();
+        let mut env = Self::at_newest_level();
         names
             .iter()
-            .for_each(|name| drop(world.run(add(name, None))));
-        world
+            .for_each(|name| drop(env.run(add_webhook(name, None))));
+        env
     }
 
     fn webhook(&self, name: &str) -> Arc<Webhook> {
@@ -55,68 +55,71 @@ impl World {
         self.apply(revoke(Selector::SessionId(id(n)))).index
     }
 
-    pub(super) fn delivered(&self, name: &str, cursor: LogIndex) -> NoteDelivery {
+    pub(super) fn delivery(&self, name: &str, cursor: LogIndex) -> NoteDelivery {
         NoteDelivery {
-            webhook: self.state.webhook(name).map_or(0, |it| it.index),
+            webhook: self.state.webhook(name).map_or(0, |webhook| webhook.index),
             cursor,
             ..NoteDelivery::default()
         }
     }
 
     /// Returns the scopes of all revocations queued for a webhook.
-    fn waiting(&self, name: &str) -> Vec<RevocationScope> {
+    fn queued_scopes(&self, name: &str) -> Vec<RevocationScope> {
         let next = |after| self.state.next_message(&self.webhook(name), after);
-        let messages = std::iter::successors(next(0), |it| next(it.index));
+        let messages = std::iter::successors(next(0), |message| next(message.index));
         messages
-            .flat_map(|it| it.revocations)
-            .map(|it| it.scope)
+            .flat_map(|message| message.revocations)
+            .map(|revocation| revocation.scope)
             .collect()
     }
 }
 
 #[test]
-fn message_stays_until_each_receiver_has_it() {
-    let mut world = World::with_webhooks(&[]);
-    world.start_and_revoke(1);
-    assert_eq!(world.state.tables.outbox.len(), 0);
-    world.run(add("live", None));
-    world.run(add("dead", None));
-    let [first, second] = [2, 3].map(|n| world.start_and_revoke(n));
+fn message_is_retained_until_delivered_to_every_webhook() {
+    let mut env = TestEnv::with_webhooks(&[]);
+    env.start_and_revoke(1);
+    assert_eq!(env.state.tables.outbox.len(), 0);
+    env.run(add_webhook("live", None));
+    env.run(add_webhook("dead", None));
+    let [first, second] = [2, 3].map(|n| env.start_and_revoke(n));
     for cursor in [second, first] {
-        world.run(Command::NoteDelivery(world.delivered("live", cursor)));
+        env.run(Command::NoteDelivery(env.delivery("live", cursor)));
     }
-    world.wait(3 * DAY + HOUR);
-    world.trim();
-    world.reload();
-    assert_eq!(["live", "dead"].map(|it| world.waiting(it).len()), [0, 2]);
-    world.run(Command::NoteDelivery(world.delivered("dead", first)));
+    env.advance(3 * DAY + HOUR);
+    env.delete_expired();
+    env.reload();
+    assert_eq!(
+        ["live", "dead"].map(|name| env.queued_scopes(name).len()),
+        [0, 2]
+    );
+    env.run(Command::NoteDelivery(env.delivery("dead", first)));
     assert_eq!(
         (
-            world.state.tables.outbox.len(),
-            world.webhook("dead").dropped_through
+            env.state.tables.outbox.len(),
+            env.webhook("dead").dropped_through
         ),
         (1, None)
     );
-    world.run(change("dead", WebhookChange::Remove(())));
-    world.trim();
-    assert_eq!(world.state.tables.outbox.len(), 0);
-    world.state.assert_consistent();
+    env.run(change_webhook("dead", WebhookChange::Remove(())));
+    env.delete_expired();
+    assert_eq!(env.state.tables.outbox.len(), 0);
+    env.state.assert_consistent();
 }
 
 #[test]
-fn receiver_learns_of_dropped_messages() {
-    let mut world = World::with_webhooks(&["dead"]);
-    let all: Vec<_> = (1..=22).map(|n| world.start_and_revoke(n)).collect();
-    assert_eq!(world.waiting("dead").len(), OUTBOX_SIZE_MAX);
-    assert_eq!(world.webhook("dead").dropped_through, Some(all[1]));
-    world.wait(OUTBOX_LIFE_MS + 1);
-    world.trim();
-    for (reported, left) in [(all[1], Some(all[21])), (all[21], None)] {
-        world.run(Command::NoteDelivery(NoteDelivery {
+fn dropped_messages_are_tracked_until_reported() {
+    let mut env = TestEnv::with_webhooks(&["dead"]);
+    let indexes: Vec<_> = (1..=22).map(|n| env.start_and_revoke(n)).collect();
+    assert_eq!(env.queued_scopes("dead").len(), OUTBOX_SIZE_MAX);
+    assert_eq!(env.webhook("dead").dropped_through, Some(indexes[1]));
+    env.advance(OUTBOX_RETENTION_MS + 1);
+    env.delete_expired();
+    for (reported, unreported) in [(indexes[1], Some(indexes[21])), (indexes[21], None)] {
+        env.run(Command::NoteDelivery(NoteDelivery {
             dropped_through: Some(reported),
-            ..world.delivered("dead", 0)
+            ..env.delivery("dead", 0)
         }));
-        assert_eq!(world.webhook("dead").dropped_through, left);
+        assert_eq!(env.webhook("dead").dropped_through, unreported);
     }
 }
 
@@ -129,7 +132,7 @@ fn add_application(name: &str, key: u8, shares_users_with: Option<&str>) -> Comm
             scopes: 1,
             hash: SecretHash([key; 32]),
             expires_at: None,
-            by: "root".to_owned(),
+            created_by: "root".to_owned(),
         },
         audience: name.to_owned(),
         shares_users_with: shares_users_with.map(str::to_owned),
@@ -137,154 +140,166 @@ fn add_application(name: &str, key: u8, shares_users_with: Option<&str>) -> Comm
 }
 
 #[test]
-fn shared_users_count_for_the_oldest_remaining_application() {
-    let mut world = World::newest();
-    world.run(add_application("wiki", 1, None));
-    world.run(add_application("forum", 2, Some("wiki")));
-    let users = world.state.user_group("forum");
-    let oldest = |world: &World| Some(world.state.first_application(users)?.name.clone());
-    assert_eq!(oldest(&world).as_deref(), Some("wiki"));
+fn shared_users_are_attributed_to_oldest_remaining_application() {
+    let mut env = TestEnv::at_newest_level();
+    env.run(add_application("wiki", 1, None));
+    env.run(add_application("forum", 2, Some("wiki")));
+    let user_group = env.state.user_group("forum");
+    let oldest = |env: &TestEnv| Some(env.state.first_application(user_group)?.name.clone());
+    assert_eq!(oldest(&env).as_deref(), Some("wiki"));
     let id = ApiKeyId([1; 12]);
-    world.run(Command::RevokeApiKey(curfew_model::command::RevokeApiKey {
+    env.run(Command::RevokeApiKey(curfew_model::command::RevokeApiKey {
         id,
     }));
-    world.run(Command::RemoveApplication("wiki".to_owned()));
-    assert_eq!(oldest(&world).as_deref(), Some("forum"));
+    env.run(Command::RemoveApplication("wiki".to_owned()));
+    assert_eq!(oldest(&env).as_deref(), Some("forum"));
 }
 
 #[test]
-fn application_hears_only_of_its_own_logins() {
-    let mut world = World::with_webhooks(&["all"]);
-    world.run(add_application("forum", 1, None));
-    world.run(add("forum", Some("forum")));
-    world.start_and_revoke(1);
-    let in_shop = world.start("ann", 2);
-    world.run(Command::Patch(Patch {
-        at_once: true,
-        ..patch(&in_shop)
+fn application_webhook_receives_only_its_own_revocations() {
+    let mut env = TestEnv::with_webhooks(&["all"]);
+    env.run(add_application("forum", 1, None));
+    env.run(add_webhook("forum", Some("forum")));
+    env.start_and_revoke(1);
+    let shop_session = env.start("ann", 2);
+    env.run(Command::Patch(Patch {
+        revoke_old_jwts: true,
+        ..patch(&shop_session)
     }));
     let client_id = "forum".to_owned();
-    world.run(Command::Start(Start {
+    env.run(Command::Start(Start {
         client_id,
         ..start("ann", 3)
     }));
-    world.revoke_user("ann", None);
+    env.revoke_user("ann", None);
     assert!(
-        matches!(&world.waiting("forum")[..], [RevocationScope::Session(it)] if it.session_id == id(3))
+        matches!(&env.queued_scopes("forum")[..], [RevocationScope::Session(scope)] if scope.session_id == id(3))
     );
     assert!(matches!(
-        world.waiting("all")[..],
+        env.queued_scopes("all")[..],
         [RevocationScope::Session(_), RevocationScope::User(_)]
     ));
-    world.state.assert_consistent();
+    env.state.assert_consistent();
 }
 
 #[test]
-fn both_secrets_of_a_rotation_are_rewrapped() {
-    let (mut world, kind) = (
-        World::with_webhooks(&["crm"]),
+fn current_and_previous_secrets_are_both_rewrapped() {
+    let (mut env, kind) = (
+        TestEnv::with_webhooks(&["crm"]),
         EncryptedKind::WebhookSecret(()),
     );
-    world.run(change("crm", WebhookChange::Rotate(sealed(2))));
-    let values = world.state.encrypted(kind, 0, world.now).values.into_iter();
-    let values = values.map(|it| Resealed {
-        place: it.place,
-        old_nonce: it.sealed.nonce,
-        sealed: sealed(it.sealed.nonce[0] + 10),
+    env.run(change_webhook(
+        "crm",
+        WebhookChange::Rotate(sealed_secret(2)),
+    ));
+    let values = env
+        .state
+        .encrypted_values(kind, 0, env.now)
+        .values
+        .into_iter();
+    let values = values.map(|value| ResealedValue {
+        slot: value.slot,
+        old_nonce: value.sealed.nonce,
+        sealed: sealed_secret(value.sealed.nonce[0] + 10),
     });
-    world.run(Command::Reseal(Reseal {
+    env.run(Command::Reseal(Reseal {
         kind,
         values: values.collect(),
     }));
-    let signing = |now| {
-        world
-            .webhook("crm")
-            .secrets_at(now)
+    let active_secrets = |now| {
+        env.webhook("crm")
+            .active_secrets(now)
             .cloned()
             .collect::<Vec<_>>()
     };
-    assert_eq!(signing(world.now), [sealed(12), sealed(11)]);
-    assert_eq!(signing(world.now.plus_ms(DAY)), [sealed(12)]);
+    assert_eq!(
+        active_secrets(env.now),
+        [sealed_secret(12), sealed_secret(11)]
+    );
+    assert_eq!(active_secrets(env.now.plus_ms(DAY)), [sealed_secret(12)]);
 }
 
 #[test]
-fn theft_deletes_the_secret_and_reports_stored_logins() {
-    let mut world = World::with_webhooks(&["crm"]);
-    world.put(EXPRESS, Read::default(), 1, "ann", "data");
-    world.run(Command::RevokeExposed(RevokeExposed {
+fn compromise_recovery_clears_secret_and_queues_revocations() {
+    let mut env = TestEnv::with_webhooks(&["crm"]);
+    env.put(EXPRESS, LastRead::default(), 1, "ann", "data");
+    env.run(Command::RevokeExposed(RevokeExposed {
         keep_sessions: true,
-        given_away: Some(GivenAway {
+        exposed: Some(ExposedSessions {
             rev_below: 0,
             listed: Vec::new(),
-            counts: GivenAwayCounts::default(),
+            counts: ExposedSessionCounts::default(),
         }),
-        ..end_stolen(["a", "b"], [2; 8])
+        ..revoke_exposed(["a", "b"], [2; 8])
     }));
-    world.trim();
+    env.delete_expired();
     assert!(
-        matches!(&world.waiting("crm")[..], [RevocationScope::Session(it)] if it.user_id == "ann")
+        matches!(&env.queued_scopes("crm")[..], [RevocationScope::Session(scope)] if scope.user_id == "ann")
     );
-    let resumed = world.run(change("crm", WebhookChange::Resume(())));
-    assert_eq!(refused(resumed), Refusal::WebhookLacksSecret(()));
-    world.run(change("crm", WebhookChange::Rotate(sealed(2))));
+    let outcome = env.run(change_webhook("crm", WebhookChange::Resume(())));
     assert_eq!(
-        (
-            world.webhook("crm").pause,
-            world.webhook("crm").secrets.len()
-        ),
+        expect_rejection(outcome),
+        Rejection::WebhookSecretMissing(())
+    );
+    env.run(change_webhook(
+        "crm",
+        WebhookChange::Rotate(sealed_secret(2)),
+    ));
+    assert_eq!(
+        (env.webhook("crm").pause, env.webhook("crm").secrets.len()),
         (None, 1)
     );
 }
 
 #[test]
-fn restored_cluster_calls_nobody() {
-    let mut world = World::with_webhooks(&["crm"]);
-    world.restore(OldSessions::Resurrect);
-    assert_eq!(world.webhook("crm").pause, Some(WebhookPause::Restored(())));
-    assert!(world.webhook("crm").dropped_through.is_some());
+fn webhooks_are_paused_after_restore() {
+    let mut env = TestEnv::with_webhooks(&["crm"]);
+    env.restore(SessionRestoreMode::Resurrect);
+    assert_eq!(env.webhook("crm").pause, Some(WebhookPause::Restored(())));
+    assert!(env.webhook("crm").dropped_through.is_some());
 }
 
 #[test]
-fn skipped_message_leaves_a_gap_for_one_receiver() {
-    let mut world = World::with_webhooks(&["stuck", "other"]);
-    let [first, second] = [1, 2].map(|n| world.start_and_revoke(n));
-    for (wanted, waiting, gap) in [
+fn skipping_message_affects_only_one_webhook() {
+    let mut env = TestEnv::with_webhooks(&["stuck", "other"]);
+    let [first, second] = [1, 2].map(|n| env.start_and_revoke(n));
+    for (skip, queued, gap) in [
         (WebhookChange::Skip(second), 2, None),
         (WebhookChange::Skip(first), 1, Some(first)),
         (WebhookChange::Skip(first), 1, Some(first)),
         (WebhookChange::SkipGap(second), 1, Some(first)),
         (WebhookChange::SkipGap(first), 1, None),
     ] {
-        world.run(change("stuck", wanted));
-        world.reload();
-        let seen = (
-            world.waiting("stuck").len(),
-            world.webhook("stuck").dropped_through,
+        env.run(change_webhook("stuck", skip));
+        env.reload();
+        let actual = (
+            env.queued_scopes("stuck").len(),
+            env.webhook("stuck").dropped_through,
         );
-        assert_eq!(seen, (waiting, gap));
+        assert_eq!(actual, (queued, gap));
     }
-    assert_eq!(world.waiting("other").len(), 2);
-    world.state.assert_consistent();
+    assert_eq!(env.queued_scopes("other").len(), 2);
+    env.state.assert_consistent();
 }
 
 #[test]
-fn values_of_headers_are_on_the_encrypted_list() {
-    let (mut world, kind) = (
-        World::with_webhooks(&["crm"]),
+fn header_values_can_be_rewrapped() {
+    let (mut env, kind) = (
+        TestEnv::with_webhooks(&["crm"]),
         EncryptedKind::WebhookSecret(()),
     );
     let headers = WebhookHeaders {
         names: vec!["authorization".to_owned()],
-        values: Some(sealed(7)),
+        values: Some(sealed_secret(7)),
     };
-    world.run(change("crm", WebhookChange::SetHeaders(headers)));
-    let listed = world.state.encrypted(kind, 0, world.now).values;
-    assert_eq!(listed[1].sealed, sealed(7));
-    let values = vec![Resealed {
-        place: listed[1].place,
-        old_nonce: sealed(7).nonce,
-        sealed: sealed(8),
+    env.run(change_webhook("crm", WebhookChange::SetHeaders(headers)));
+    let encrypted = env.state.encrypted_values(kind, 0, env.now).values;
+    assert_eq!(encrypted[1].sealed, sealed_secret(7));
+    let values = vec![ResealedValue {
+        slot: encrypted[1].slot,
+        old_nonce: sealed_secret(7).nonce,
+        sealed: sealed_secret(8),
     }];
-    world.run(Command::Reseal(Reseal { kind, values }));
-    assert_eq!(world.webhook("crm").headers.values, Some(sealed(8)));
+    env.run(Command::Reseal(Reseal { kind, values }));
+    assert_eq!(env.webhook("crm").headers.values, Some(sealed_secret(8)));
 }

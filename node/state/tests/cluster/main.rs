@@ -9,7 +9,7 @@ use curfew_model::domain::{
     ClusterId, CommandId, Keyring, Policy, SecretHash, SessionId, SessionStatus, Timestamp,
     TokenHash,
 };
-use curfew_state::{Applied, State};
+use curfew_state::{ApplyResult, State};
 
 const SESSIONS: u64 = 200_000;
 const STARTED_AT: Timestamp = Timestamp(86_400_000);
@@ -17,7 +17,7 @@ const REVOKED_AT: Timestamp = Timestamp(86_400_001);
 
 /// Updating every session in a single log entry would stall all nodes.
 #[test]
-fn many_sessions_end_with_one_small_entry() {
+fn revoking_many_sessions_writes_few_rows() {
     let mut state = initialized_state();
     for number in 0..SESSIONS {
         apply(&mut state, STARTED_AT, start(number));
@@ -25,17 +25,17 @@ fn many_sessions_end_with_one_small_entry() {
     let revoke = Command::Revoke(Revoke {
         selector: Selector::IssuedBefore(REVOKED_AT),
         reason: Some("logout".to_owned()),
-        by: "root".to_owned(),
+        revoked_by: "root".to_owned(),
     });
-    let Applied { outcome, rows, .. } = apply(&mut state, REVOKED_AT, revoke);
+    let ApplyResult { outcome, rows, .. } = apply(&mut state, REVOKED_AT, revoke);
     assert_eq!(outcome, Outcome::Count(SESSIONS));
     assert!(rows.len() <= 4, "the entry wrote {} rows", rows.len());
 
     apply(&mut state, REVOKED_AT, start(SESSIONS));
-    let later = state.session(&session_id(SESSIONS)).expect("a new session");
-    let status = state.session_status(&later, REVOKED_AT);
+    let new_session = state.session(&session_id(SESSIONS)).expect("a new session");
+    let status = state.session_status(&new_session, REVOKED_AT);
     assert_eq!(status, SessionStatus::Active);
-    assert_eq!(state.active_sessions(), 1);
+    assert_eq!(state.active_session_count(), 1);
 
     let max = SWEEP_ENTRY_MAX;
     let full_batches = (0..).take_while(|_| {
@@ -43,8 +43,8 @@ fn many_sessions_end_with_one_small_entry() {
         apply(&mut state, REVOKED_AT, finalize).outcome == Outcome::Count(max)
     });
     assert_eq!(full_batches.count(), 200);
-    assert_eq!(state.endings_to_finalize(), 0);
-    assert_eq!(state.tombstones(), SESSIONS);
+    assert_eq!(state.unfinalized_session_count(), 0);
+    assert_eq!(state.tombstone_count(), SESSIONS);
 }
 
 fn initialized_state() -> State {
@@ -58,16 +58,16 @@ fn initialized_state() -> State {
         root_key: SecretHash([7; 32]),
     };
     let mut state = State::default();
-    let applied = apply(&mut state, STARTED_AT, Command::Init(init));
-    assert_eq!(applied.outcome, Outcome::Done(()));
+    let result = apply(&mut state, STARTED_AT, Command::Init(init));
+    assert_eq!(result.outcome, Outcome::Done(()));
     state
 }
 
-fn apply(state: &mut State, now: Timestamp, command: Command) -> Applied {
+fn apply(state: &mut State, now: Timestamp, command: Command) -> ApplyResult {
     let index = state.last_applied() + 1;
     let request = Request {
         id: CommandId(u128::from(index).to_be_bytes()),
-        drawn_at: now,
+        created_at: now,
         command,
         idempotency: None,
         sequence_id: None,
@@ -77,8 +77,8 @@ fn apply(state: &mut State, now: Timestamp, command: Command) -> Applied {
 
 /// Scrambles `number` into an ID, because the indexes use the first bytes as a hash.
 fn session_id(number: u64) -> SessionId {
-    let spread = u128::from(number).wrapping_mul(0x9e37_79b9_7f4a_7c15_f39c_c060_5ced_c835);
-    SessionId(spread.to_be_bytes())
+    let scrambled = u128::from(number).wrapping_mul(0x9e37_79b9_7f4a_7c15_f39c_c060_5ced_c835);
+    SessionId(scrambled.to_be_bytes())
 }
 
 fn start(number: u64) -> Command {
@@ -94,9 +94,9 @@ fn start(number: u64) -> Command {
         claims: "{}".to_owned(),
         factors: Vec::new(),
         audience: vec!["curfew".to_owned()],
-        own_token: false,
-        visitor: None,
-        earlier: None,
+        has_custom_token: false,
+        anonymous_token: None,
+        previous_login: None,
         link: None,
         data: None,
         actor: None,

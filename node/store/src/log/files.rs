@@ -20,7 +20,7 @@ pub(crate) struct LogFiles {
     pub(crate) db: Database,
     pub(super) segments: Segments,
     pub(super) directory: Directory,
-    pub(super) store: StoreUuid,
+    pub(super) store_id: StoreUuid,
     pub(super) syncer: Arc<dyn Syncer>,
 }
 
@@ -28,14 +28,19 @@ impl LogFiles {
     pub(crate) fn open(
         directory: Directory,
         cache_bytes: u64,
-        store: StoreUuid,
+        store_id: StoreUuid,
         syncer: Arc<dyn Syncer>,
     ) -> Result<Self, OpenError> {
         Ok(Self {
-            db: Database::open(&directory.log(), cache_bytes, store, Arc::clone(&syncer))?,
-            segments: Segments::empty(directory.segments()),
+            db: Database::open(
+                &directory.log_dir(),
+                cache_bytes,
+                store_id,
+                Arc::clone(&syncer),
+            )?,
+            segments: Segments::empty(directory.segments_dir()),
             directory,
-            store,
+            store_id,
             syncer,
         })
     }
@@ -43,13 +48,19 @@ impl LogFiles {
     /// Reads and verifies the stored entries in `range`.
     pub(super) fn entries(
         &self,
-        wanted: Range<u64>,
+        range: Range<u64>,
     ) -> Result<impl Iterator<Item = Result<LogEntry, StoreError>> + '_, StoreError> {
-        let earlier = wanted.start..wanted.end.min(self.segments.begin().unwrap_or(u64::MAX));
-        let in_database = (!earlier.is_empty())
-            .then(|| layout::entries(&self.db, earlier))
+        let database_range = range.start
+            ..range
+                .end
+                .min(self.segments.first_index().unwrap_or(u64::MAX));
+        let database_entries = (!database_range.is_empty())
+            .then(|| layout::read_entries(&self.db, database_range))
             .transpose()?;
-        let in_segments = self.segments.entries(wanted);
-        Ok(in_database.into_iter().flatten().chain(in_segments))
+        let segment_entries = self.segments.entries(range);
+        Ok(database_entries
+            .into_iter()
+            .flatten()
+            .chain(segment_entries))
     }
 }

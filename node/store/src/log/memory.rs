@@ -23,23 +23,23 @@ pub(super) struct LogMemory {
     pub(super) vote: Option<Vote>,
     pub(super) committed: Option<LogPos>,
     /// Whether `committed` still has to be written.
-    pub(super) committed_unwritten: bool,
+    pub(super) is_committed_dirty: bool,
     /// Incremented whenever entries are removed, so that concurrent disk reads know to retry.
     pub(super) epoch: u64,
-    first: u64,
+    first_index: u64,
     pub(super) sizes: LogSizes,
-    tail: Tail,
+    tail: TailCache,
 }
 
 /// The number of bytes that a read may still return.
-pub(super) struct Allowance(pub(super) usize);
+pub(super) struct ReadBudget(pub(super) usize);
 
-impl Allowance {
+impl ReadBudget {
     /// Charges `entry` to the budget. Returns false if the budget was already exhausted.
-    pub(super) fn takes(&mut self, entry: &LogEntry) -> bool {
-        let takes = self.0 > 0;
-        self.0 = self.0.saturating_sub(entry.weight());
-        takes
+    pub(super) fn try_consume(&mut self, entry: &LogEntry) -> bool {
+        let has_budget = self.0 > 0;
+        self.0 = self.0.saturating_sub(entry.memory_size());
+        has_budget
     }
 }
 
@@ -53,14 +53,14 @@ pub(super) struct ReadPlan {
 impl LogMemory {
     pub(super) fn new(
         bounds: LogBounds,
-        first: u64,
+        first_index: u64,
         vote: Option<Vote>,
         committed: Option<LogPos>,
         sizes: LogSizes,
     ) -> Self {
         Self {
             bounds,
-            first,
+            first_index,
             vote,
             committed,
             sizes,
@@ -70,26 +70,26 @@ impl LogMemory {
 
     /// Appends entries, which must be contiguous with the log.
     pub(super) fn push(&mut self, entries: &[LogEntry]) -> Result<(), StoreError> {
-        let Some(front) = entries.first() else {
+        let Some(first_entry) = entries.first() else {
             return Ok(());
         };
-        let next = self
+        let next_index = self
             .bounds
             .last
-            .map_or(front.at.index, |last| last.index.saturating_add(1));
+            .map_or(first_entry.pos.index, |last| last.index.saturating_add(1));
         if !entries
             .iter()
-            .zip(next..)
-            .all(|(entry, index)| entry.at.index == index)
+            .zip(next_index..)
+            .all(|(entry, index)| entry.pos.index == index)
         {
-            return Err(StoreError::Refused(
+            return Err(StoreError::Rejected(
                 "the entries do not follow the last entry of the log",
             ));
         }
         if self.bounds.last.is_none() {
-            self.first = front.at.index;
+            self.first_index = first_entry.pos.index;
         }
-        self.bounds.last = entries.last().map(|entry| entry.at);
+        self.bounds.last = entries.last().map(|entry| entry.pos);
         for entry in entries {
             self.sizes.push(entry);
             self.tail.push(entry.clone());
@@ -99,9 +99,9 @@ impl LogMemory {
 
     /// Removes all entries after `after`, and returns whether any were removed.
     pub(super) fn truncate_after(&mut self, after: Option<LogPos>) -> bool {
-        let floor = self.bounds.last_purged;
-        let after = if after.map(|pos| pos.index) < floor.map(|pos| pos.index) {
-            floor
+        let last_purged = self.bounds.last_purged;
+        let after = if after.map(|pos| pos.index) < last_purged.map(|pos| pos.index) {
+            last_purged
         } else {
             after
         };
@@ -130,9 +130,9 @@ impl LogMemory {
         if self.bounds.last.is_none_or(|last| last.index < upto.index) {
             self.bounds.last = Some(upto);
         }
-        self.first = self.first.max(upto.index.saturating_add(1));
-        self.sizes.purge(self.first);
-        self.tail.purge(self.first);
+        self.first_index = self.first_index.max(upto.index.saturating_add(1));
+        self.sizes.purge(self.first_index);
+        self.tail.purge(self.first_index);
         true
     }
 
@@ -149,26 +149,26 @@ impl LogMemory {
     }
 
     /// Evicts the oldest durable entries until at most `entries_max` remain.
-    pub(super) fn prune(&mut self, synced: LogPos, keep: usize) {
-        self.tail.prune(synced.index, keep);
+    pub(super) fn prune(&mut self, synced: LogPos, entries_max: usize) {
+        self.tail.prune(synced.index, entries_max);
     }
 
     /// Splits `range` into its on-disk and cached parts, taking about `bytes_max` bytes of cached
     /// entries at most.
-    pub(super) fn plan(&self, range: Range<u64>, bytes_max: usize) -> ReadPlan {
+    pub(super) fn plan_read(&self, range: Range<u64>, bytes_max: usize) -> ReadPlan {
         let end = range.end.min(
             self.bounds
                 .last
                 .map_or(0, |last| last.index.saturating_add(1)),
         );
-        let start = range.start.max(self.first).min(end);
-        let middle = self
+        let start = range.start.max(self.first_index).min(end);
+        let tail_start = self
             .tail
             .first_index()
             .map_or(end, |first| first.clamp(start, end));
         ReadPlan {
-            on_disk: start..middle,
-            tail: self.tail.get(middle..end, Allowance(bytes_max)),
+            on_disk: start..tail_start,
+            tail: self.tail.get(tail_start..end, ReadBudget(bytes_max)),
             epoch: self.epoch,
         }
     }
@@ -176,43 +176,43 @@ impl LogMemory {
 
 /// A contiguous cache of the most recent entries.
 #[derive(Default)]
-struct Tail {
+struct TailCache {
     entries: VecDeque<LogEntry>,
     bytes: usize,
 }
 
-impl Tail {
+impl TailCache {
     fn first_index(&self) -> Option<u64> {
-        self.entries.front().map(|entry| entry.at.index)
+        self.entries.front().map(|entry| entry.pos.index)
     }
 
     fn push(&mut self, entry: LogEntry) {
-        self.bytes += entry.weight();
+        self.bytes += entry.memory_size();
         self.entries.push_back(entry);
     }
 
     fn truncate(&mut self, from: u64) {
-        while let Some(entry) = self.entries.pop_back_if(|entry| entry.at.index >= from) {
-            self.bytes = self.bytes.strict_sub(entry.weight());
+        while let Some(entry) = self.entries.pop_back_if(|entry| entry.pos.index >= from) {
+            self.bytes = self.bytes.strict_sub(entry.memory_size());
         }
     }
 
     fn purge(&mut self, below: u64) {
-        while let Some(entry) = self.entries.pop_front_if(|entry| entry.at.index < below) {
-            self.bytes = self.bytes.strict_sub(entry.weight());
+        while let Some(entry) = self.entries.pop_front_if(|entry| entry.pos.index < below) {
+            self.bytes = self.bytes.strict_sub(entry.memory_size());
         }
     }
 
-    fn prune(&mut self, synced: u64, keep: usize) {
-        while self.entries.len() > keep || self.bytes > TAIL_BYTES_MAX {
-            let Some(entry) = self.entries.pop_front_if(|entry| entry.at.index <= synced) else {
+    fn prune(&mut self, synced: u64, entries_max: usize) {
+        while self.entries.len() > entries_max || self.bytes > TAIL_BYTES_MAX {
+            let Some(entry) = self.entries.pop_front_if(|entry| entry.pos.index <= synced) else {
                 break;
             };
-            self.bytes = self.bytes.strict_sub(entry.weight());
+            self.bytes = self.bytes.strict_sub(entry.memory_size());
         }
     }
 
-    fn get(&self, range: Range<u64>, mut allowance: Allowance) -> Vec<LogEntry> {
+    fn get(&self, range: Range<u64>, mut budget: ReadBudget) -> Vec<LogEntry> {
         let Some(first) = self.first_index() else {
             return Vec::new();
         };
@@ -220,7 +220,7 @@ impl Tail {
         let take = usize::try_from(range.end.saturating_sub(range.start)).unwrap_or(usize::MAX);
         let entries = self.entries.iter().skip(skip).take(take);
         entries
-            .take_while(|entry| allowance.takes(entry))
+            .take_while(|entry| budget.try_consume(entry))
             .cloned()
             .collect()
     }
@@ -231,15 +231,15 @@ mod tests {
     use super::super::super::entry::Payload;
     use super::*;
 
-    fn at(index: u64) -> LogPos {
+    fn log_pos(index: u64) -> LogPos {
         LogPos { term: 1, index }
     }
 
-    fn memory(indexes: Range<u64>) -> LogMemory {
+    fn memory_with_entries(indexes: Range<u64>) -> LogMemory {
         let mut memory = LogMemory::default();
         let entries: Vec<_> = indexes
             .map(|index| LogEntry {
-                at: at(index),
+                pos: log_pos(index),
                 payload: Payload::Blank,
             })
             .collect();
@@ -247,68 +247,71 @@ mod tests {
         memory
     }
 
-    fn tail(plan: &ReadPlan) -> Vec<u64> {
-        plan.tail.iter().map(|entry| entry.at.index).collect()
+    fn tail_indexes(plan: &ReadPlan) -> Vec<u64> {
+        plan.tail.iter().map(|entry| entry.pos.index).collect()
     }
 
     #[test]
     fn truncation_after_the_end_changes_nothing() {
-        let mut memory = memory(0..11);
-        assert!(!memory.truncate_after(Some(at(11))));
-        assert_eq!(memory.bounds.last, Some(at(10)));
-        assert!(memory.truncate_after(Some(at(5))));
-        assert_eq!(tail(&memory.plan(0..100, usize::MAX)), [0, 1, 2, 3, 4, 5]);
+        let mut memory = memory_with_entries(0..11);
+        assert!(!memory.truncate_after(Some(log_pos(11))));
+        assert_eq!(memory.bounds.last, Some(log_pos(10)));
+        assert!(memory.truncate_after(Some(log_pos(5))));
+        assert_eq!(
+            tail_indexes(&memory.plan_read(0..100, usize::MAX)),
+            [0, 1, 2, 3, 4, 5]
+        );
         assert!(memory.truncate_after(None));
         assert_eq!(memory.bounds, LogBounds::default());
     }
 
     #[test]
     fn pruned_entries_are_read_from_the_disk() {
-        let mut memory = memory(1..11);
-        memory.prune(at(4), 3);
-        let plan = memory.plan(2..8, usize::MAX);
-        assert_eq!(plan.on_disk, 2..5, "more was pruned than is durable");
-        assert_eq!(tail(&plan), [5, 6, 7]);
-        assert_eq!(memory.plan(3..4, usize::MAX).on_disk, 3..4);
-        assert!(memory.plan(11..20, usize::MAX).on_disk.is_empty());
+        let mut memory = memory_with_entries(1..11);
+        memory.prune(log_pos(4), 3);
+        let plan = memory.plan_read(2..8, usize::MAX);
+        assert_eq!(plan.on_disk, 2..5, "unsynced entries were pruned");
+        assert_eq!(tail_indexes(&plan), [5, 6, 7]);
+        assert_eq!(memory.plan_read(3..4, usize::MAX).on_disk, 3..4);
+        assert!(memory.plan_read(11..20, usize::MAX).on_disk.is_empty());
     }
 
     #[test]
-    fn purge_may_pass_the_end_of_the_log() {
-        let mut memory = memory(1..11);
-        assert!(memory.purge(at(4)));
-        assert!(!memory.purge(at(3)));
-        assert_eq!(tail(&memory.plan(0..7, usize::MAX)), [5, 6]);
-        memory.purge(at(50));
+    fn purge_can_extend_past_end_of_log() {
+        let mut memory = memory_with_entries(1..11);
+        assert!(memory.purge(log_pos(4)));
+        assert!(!memory.purge(log_pos(3)));
+        assert_eq!(tail_indexes(&memory.plan_read(0..7, usize::MAX)), [5, 6]);
+        memory.purge(log_pos(50));
         assert_eq!(
             memory.bounds,
             LogBounds {
-                last_purged: Some(at(50)),
-                last: Some(at(50))
+                last_purged: Some(log_pos(50)),
+                last: Some(log_pos(50))
             }
         );
-        assert!(memory.plan(0..100, usize::MAX).on_disk.is_empty());
+        assert!(memory.plan_read(0..100, usize::MAX).on_disk.is_empty());
         assert!(
             memory
                 .push(&[LogEntry {
-                    at: at(60),
+                    pos: log_pos(60),
                     payload: Payload::Blank
                 }])
                 .is_err(),
-            "a gap was taken"
+            "a gap was accepted"
         );
         memory
             .push(&[LogEntry {
-                at: at(51),
+                pos: log_pos(51),
                 payload: Payload::Blank,
             }])
             .unwrap();
-        assert_eq!(tail(&memory.plan(0..100, usize::MAX)), [51]);
+        assert_eq!(tail_indexes(&memory.plan_read(0..100, usize::MAX)), [51]);
         memory.truncate_after(None);
         assert_eq!(
             memory.bounds.last,
-            Some(at(50)),
-            "a purged entry was cut off"
+            Some(log_pos(50)),
+            "truncation went below the purged position"
         );
     }
 }

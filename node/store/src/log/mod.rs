@@ -7,17 +7,17 @@
 mod files;
 mod layout;
 mod memory;
-mod recover;
-mod round;
+mod recovery;
 mod segments;
-mod shared;
 mod sizes;
+mod state;
+mod write_batch;
 mod writer;
 
 pub(crate) use files::LogFiles;
 pub use memory::LogBounds;
-pub(crate) use recover::RecoveredLog;
-pub(crate) use shared::{LogState, WatchedLog};
+pub(crate) use recovery::RecoveredLog;
+pub(crate) use state::{LogState, LogWatcher};
 
 use super::entry::{ENTRY_BYTES_MAX, LogEntry, LogPos, Vote};
 use super::error::StoreError;
@@ -27,32 +27,32 @@ use memory::LogMemory;
 use std::ops::Range;
 use std::sync::Arc;
 use tokio::sync::{Semaphore, mpsc, oneshot, watch};
-use writer::{LogJob, LogWork, LogWriter, OnWritten};
+use writer::{LogJob, LogOperation, LogWriter, WriteCallback};
 
 const LOG_TARGET: &str = "curfew_consensus::store::log";
 
 /// Appends wait once this many KiB are queued for writing.
 const QUEUE_KIB_MAX: u32 = 64 << 10;
 /// Reads wait once this many are queued for the reader thread.
-const READS_MAX: usize = 64;
+const QUEUED_READS_MAX: usize = 64;
 
 /// A shared handle to the log. Dropping the last clone waits for queued writes to finish.
 #[derive(Clone)]
-pub struct Log(Arc<LogParts>);
+pub struct Log(Arc<LogInner>);
 
-struct LogParts {
+struct LogInner {
     shared: Arc<LogState>,
-    room: Arc<Semaphore>,
-    jobs: mpsc::UnboundedSender<LogJob>,
-    reads: Option<mpsc::Sender<Read>>,
+    queue_capacity: Arc<Semaphore>,
+    job_tx: mpsc::UnboundedSender<LogJob>,
+    read_tx: Option<mpsc::Sender<ReadRequest>>,
     threads: [Thread; 2],
     maintenance: Option<MaintenanceThread>,
 }
 
-struct Read {
+struct ReadRequest {
     range: Range<u64>,
     bytes_max: usize,
-    answer: oneshot::Sender<Result<Vec<LogEntry>, StoreError>>,
+    response_tx: oneshot::Sender<Result<Vec<LogEntry>, StoreError>>,
 }
 
 impl Log {
@@ -61,29 +61,29 @@ impl Log {
         tables_durable: watch::Receiver<Option<LogPos>>,
         maintenance: MaintenanceThread,
     ) -> Result<Self, StoreError> {
-        let (jobs, queue) = mpsc::unbounded_channel();
-        let (reads, mut asked) = mpsc::channel::<Read>(READS_MAX);
+        let (job_tx, job_rx) = mpsc::unbounded_channel();
+        let (read_tx, mut read_rx) = mpsc::channel::<ReadRequest>(QUEUED_READS_MAX);
         let writer = LogWriter::new(Arc::clone(&shared), tables_durable)?;
         let reader = Arc::clone(&shared);
         let threads = [
             shared
                 .health
-                .spawn("log-writer", move || writer.run(queue))?,
+                .spawn("log-writer", move || writer.run(job_rx))?,
             shared.health.spawn("log-reader", move || {
-                while let Some(asked) = asked.blocking_recv() {
+                while let Some(request) = read_rx.blocking_recv() {
                     // Sending fails if the caller has stopped waiting.
-                    let _ = asked
-                        .answer
-                        .send(reader.read(&asked.range, asked.bytes_max));
+                    let _ = request
+                        .response_tx
+                        .send(reader.read(&request.range, request.bytes_max));
                 }
             })?,
         ];
-        let room = Arc::new(Semaphore::new(QUEUE_KIB_MAX as usize));
-        Ok(Self(Arc::new(LogParts {
+        let queue_capacity = Arc::new(Semaphore::new(QUEUE_KIB_MAX as usize));
+        Ok(Self(Arc::new(LogInner {
             shared,
-            room,
-            jobs,
-            reads: Some(reads),
+            queue_capacity,
+            job_tx,
+            read_tx: Some(read_tx),
             threads,
             maintenance: Some(maintenance),
         })))
@@ -99,18 +99,18 @@ impl Log {
     pub async fn append(
         &self,
         entries: Vec<LogEntry>,
-        done: impl FnOnce(Result<(), StoreError>) + Send + 'static,
+        callback: impl FnOnce(Result<(), StoreError>) + Send + 'static,
     ) -> Result<(), StoreError> {
         if entries
             .iter()
             .any(|entry| entry.payload.len() > ENTRY_BYTES_MAX)
         {
-            return Err(StoreError::Refused("a log entry is larger than 16 MiB"));
+            return Err(StoreError::Rejected("a log entry is larger than 16 MiB"));
         }
-        let bytes: usize = entries.iter().map(LogEntry::weight).sum();
-        self.ask(bytes, Box::new(done), |memory| {
+        let bytes: usize = entries.iter().map(LogEntry::memory_size).sum();
+        self.submit(bytes, Box::new(callback), |memory| {
             memory.push(&entries)?;
-            Ok(Some(LogWork::Append(entries)))
+            Ok(Some(LogOperation::Append(entries)))
         })
         .await
     }
@@ -120,7 +120,8 @@ impl Log {
     /// # Errors
     /// Fails if the store fails, in which case the node must not send this vote.
     pub async fn save_vote(&self, vote: Vote) -> Result<(), StoreError> {
-        self.ask_and_wait(|_| Ok(Some(LogWork::Vote(vote)))).await
+        self.submit_and_wait(|_| Ok(Some(LogOperation::Vote(vote))))
+            .await
     }
 
     /// Returns the last durable vote.
@@ -133,7 +134,7 @@ impl Log {
     /// and to the marker within a second.
     pub fn save_committed(&self, committed: Option<LogPos>) {
         let mut memory = self.0.shared.memory();
-        memory.committed_unwritten |= memory.committed != committed;
+        memory.is_committed_dirty |= memory.committed != committed;
         memory.committed = committed;
     }
 
@@ -144,8 +145,8 @@ impl Log {
 
     /// Returns the committed position in the marker, which is guaranteed to survive a crash.
     #[must_use]
-    pub fn promised(&self) -> Option<LogPos> {
-        self.0.shared.marker.promise().committed
+    pub fn durable_committed(&self) -> Option<LogPos> {
+        self.0.shared.marker.data().committed
     }
 
     /// Durably removes all entries after `after`, or all entries if it is `None`.
@@ -153,9 +154,9 @@ impl Log {
     /// # Errors
     /// Fails if the store fails.
     pub async fn truncate_after(&self, after: Option<LogPos>) -> Result<(), StoreError> {
-        self.ask_and_wait(|memory| {
-            let cut = memory.truncate_after(after);
-            Ok(cut.then_some(LogWork::TruncateAfter(memory.bounds.last)))
+        self.submit_and_wait(|memory| {
+            let was_truncated = memory.truncate_after(after);
+            Ok(was_truncated.then_some(LogOperation::TruncateAfter(memory.bounds.last)))
         })
         .await
     }
@@ -167,8 +168,8 @@ impl Log {
     /// # Errors
     /// Fails if the store has failed.
     pub async fn purge(&self, upto: LogPos) -> Result<(), StoreError> {
-        self.ask(0, Box::new(|_| ()), |memory| {
-            Ok(memory.purge(upto).then_some(LogWork::Purge(upto)))
+        self.submit(0, Box::new(|_| ()), |memory| {
+            Ok(memory.purge(upto).then_some(LogOperation::Purge(upto)))
         })
         .await
     }
@@ -179,13 +180,13 @@ impl Log {
     /// # Errors
     /// Fails if the store fails.
     pub async fn upgrade_format(&self) -> Result<(), StoreError> {
-        self.ask_and_wait(|_| Ok(Some(LogWork::UpgradeFormat)))
+        self.submit_and_wait(|_| Ok(Some(LogOperation::UpgradeFormat)))
             .await
     }
 
     /// Returns the log's bounds, including unsynced entries.
     #[must_use]
-    pub fn state(&self) -> LogBounds {
+    pub fn bounds(&self) -> LogBounds {
         self.0.shared.memory().bounds
     }
 
@@ -194,7 +195,7 @@ impl Log {
     /// # Errors
     /// Fails if the store has failed or an entry is corrupt, which is fatal.
     pub async fn read(&self, range: Range<u64>) -> Result<Vec<LogEntry>, StoreError> {
-        self.read_some(range, usize::MAX).await
+        self.read_limited(range, usize::MAX).await
     }
 
     /// Like [`Self::read`], but stops once the entries total `bytes_max` bytes. Returns at least
@@ -202,25 +203,25 @@ impl Log {
     ///
     /// # Errors
     /// See [`Self::read`].
-    pub async fn read_some(
+    pub async fn read_limited(
         &self,
         range: Range<u64>,
         bytes_max: usize,
     ) -> Result<Vec<LogEntry>, StoreError> {
-        if let Some(entries) = self.read_memory(range.clone(), bytes_max)? {
+        if let Some(entries) = self.read_cached(range.clone(), bytes_max)? {
             return Ok(entries);
         }
-        let (answer, answered) = oneshot::channel();
-        let reads = self.0.reads.as_ref().ok_or(StoreError::Closed)?;
-        reads
-            .send(Read {
+        let (response_tx, response_rx) = oneshot::channel();
+        let read_tx = self.0.read_tx.as_ref().ok_or(StoreError::Closed)?;
+        read_tx
+            .send(ReadRequest {
                 range,
                 bytes_max,
-                answer,
+                response_tx,
             })
             .await
-            .map_err(|_| self.over())?;
-        answered.await.map_err(|_| self.over())?
+            .map_err(|_| self.shutdown_error())?;
+        response_rx.await.map_err(|_| self.shutdown_error())?
     }
 
     /// Like [`Self::read_limited`], but blocks the calling thread.
@@ -236,13 +237,13 @@ impl Log {
     ///
     /// # Errors
     /// Fails if the store has failed.
-    pub(crate) fn read_memory(
+    pub(crate) fn read_cached(
         &self,
         range: Range<u64>,
         bytes_max: usize,
     ) -> Result<Option<Vec<LogEntry>>, StoreError> {
         self.0.shared.health.check()?;
-        let plan = self.0.shared.memory().plan(range, bytes_max);
+        let plan = self.0.shared.memory().plan_read(range, bytes_max);
         Ok(plan.on_disk.is_empty().then_some(plan.tail))
     }
 
@@ -254,64 +255,64 @@ impl Log {
 
     /// Returns the index at which the last `bytes` bytes of the log start, accurate to about 1 MiB.
     #[must_use]
-    pub fn last_within(&self, bytes: u64) -> u64 {
-        self.0.shared.memory().sizes.last_within(bytes)
+    pub fn tail_start_index(&self, bytes: u64) -> u64 {
+        self.0.shared.memory().sizes.tail_start_index(bytes)
     }
 
     /// Subscribes to the position of the last synced entry.
     #[must_use]
-    pub fn synced(&self) -> watch::Receiver<Option<LogPos>> {
-        self.0.shared.synced()
+    pub fn watch_synced(&self) -> watch::Receiver<Option<LogPos>> {
+        self.0.shared.watch_synced()
     }
 
-    async fn ask_and_wait(
+    async fn submit_and_wait(
         &self,
-        change: impl FnOnce(&mut LogMemory) -> Result<Option<LogWork>, StoreError>,
+        change: impl FnOnce(&mut LogMemory) -> Result<Option<LogOperation>, StoreError>,
     ) -> Result<(), StoreError> {
-        let (reported, ending) = oneshot::channel();
-        let answer = Box::new(move |result| {
+        let (tx, rx) = oneshot::channel();
+        let callback = Box::new(move |result| {
             // Sending fails if the caller has stopped waiting.
-            let _ = reported.send(result);
+            let _ = tx.send(result);
         });
-        self.ask(0, answer, change).await?;
-        ending.await.unwrap_or_else(|_| Err(self.over()))
+        self.submit(0, callback, change).await?;
+        rx.await.unwrap_or_else(|_| Err(self.shutdown_error()))
     }
 
     /// Applies `change` in memory and queues the resulting disk operation under one lock, so that
     /// both happen in the same order. If there is nothing to write, `callback` runs immediately.
-    async fn ask(
+    async fn submit(
         &self,
         bytes: usize,
-        answer: OnWritten,
-        change: impl FnOnce(&mut LogMemory) -> Result<Option<LogWork>, StoreError>,
+        callback: WriteCallback,
+        change: impl FnOnce(&mut LogMemory) -> Result<Option<LogOperation>, StoreError>,
     ) -> Result<(), StoreError> {
         let inner = &*self.0;
         let kib = u32::try_from(bytes / 1024 + 1)
             .unwrap_or(QUEUE_KIB_MAX)
             .min(QUEUE_KIB_MAX);
-        let room = Arc::clone(&inner.room)
+        let permit = Arc::clone(&inner.queue_capacity)
             .acquire_many_owned(kib)
             .await
-            .map_err(|_| self.over())?;
+            .map_err(|_| self.shutdown_error())?;
         inner.shared.health.check()?;
         let mut memory = inner.shared.memory();
-        let Some(work) = change(&mut memory)? else {
+        let Some(operation) = change(&mut memory)? else {
             drop(memory);
-            answer(Ok(()));
+            callback(Ok(()));
             return Ok(());
         };
         memory.assert_bounds();
         inner
-            .jobs
+            .job_tx
             .send(LogJob::Write {
-                work,
-                answer,
-                _room: room,
+                operation,
+                callback,
+                _permit: permit,
             })
-            .map_err(|_| self.over())
+            .map_err(|_| self.shutdown_error())
     }
 
-    fn over(&self) -> StoreError {
+    fn shutdown_error(&self) -> StoreError {
         self.0
             .shared
             .health
@@ -321,19 +322,19 @@ impl Log {
     }
 }
 
-impl Drop for LogParts {
+impl Drop for LogInner {
     fn drop(&mut self) {
-        self.reads = None;
+        self.read_tx = None;
         // Sending fails if the writer has already exited.
-        let _ = self.jobs.send(LogJob::Close);
+        let _ = self.job_tx.send(LogJob::Close);
         self.threads.iter_mut().for_each(Thread::join);
         self.maintenance = None;
-        let promised = self
+        let result = self
             .shared
             .health
             .check()
-            .and_then(|()| self.shared.promise_committed());
-        if let Err(error) = self.shared.health.watched(promised) {
+            .and_then(|()| self.shared.update_marker());
+        if let Err(error) = self.shared.health.fail_on_error(result) {
             tracing::error!(target: LOG_TARGET, %error, "the store cannot write the marker before it closes");
         }
     }

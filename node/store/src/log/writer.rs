@@ -7,9 +7,9 @@ use super::super::error::StoreError;
 use super::super::health::Stats;
 use super::LogState;
 use super::layout;
-use super::recover::after;
-use super::round::{AppendedEntries, BATCH_BYTES_MAX, RoundChanges};
-use super::segments::{FoundSegments, SegmentWriter};
+use super::recovery::next_index;
+use super::segments::{SegmentScan, SegmentWriter};
+use super::write_batch::{AppendStats, BATCH_BYTES_MAX, WriteBatch};
 use futures::executor::block_on;
 use std::sync::{Arc, PoisonError};
 use tokio::sync::mpsc::UnboundedReceiver;
@@ -19,27 +19,27 @@ const LOG_TARGET: &str = "curfew_consensus::store::log::writer";
 
 /// The maximum number of keys that a purge step removes while the log is idle. Appends run between
 /// steps.
-const PURGE_CHUNK: usize = 1_000;
+const PURGE_STEP_KEYS_MAX: usize = 1_000;
 /// Guarantees that a purge makes progress under any load.
-const PURGE_CHUNK_MIN: usize = 2;
+const PURGE_STEP_KEYS_MIN: usize = 2;
 
-pub(super) type OnWritten = Box<dyn FnOnce(Result<(), StoreError>) + Send>;
+pub(super) type WriteCallback = Box<dyn FnOnce(Result<(), StoreError>) + Send>;
 
 /// A request to the writer. The permit holds queue capacity until the job completes.
 pub(super) enum LogJob {
     Write {
-        work: LogWork,
-        answer: OnWritten,
-        _room: OwnedSemaphorePermit,
+        operation: LogOperation,
+        callback: WriteCallback,
+        _permit: OwnedSemaphorePermit,
     },
     Close,
 }
 
 impl LogJob {
-    fn bytes(&self) -> usize {
+    fn append_size(&self) -> usize {
         match self {
             Self::Write {
-                work: LogWork::Append(entries),
+                operation: LogOperation::Append(entries),
                 ..
             } => entries.iter().map(LogEntry::encoded_len).sum(),
             _ => 0,
@@ -47,7 +47,7 @@ impl LogJob {
     }
 }
 
-pub(super) enum LogWork {
+pub(super) enum LogOperation {
     Append(Vec<LogEntry>),
     Vote(Vote),
     TruncateAfter(Option<LogPos>),
@@ -61,7 +61,7 @@ pub(super) struct LogWriter {
     tables_durable: watch::Receiver<Option<LogPos>>,
     /// The last entry written, including the current batch.
     last: Option<LogPos>,
-    purge: Purge,
+    purge: PurgeState,
     /// `None` in a format 3 store.
     segments: Option<SegmentWriter>,
 }
@@ -70,40 +70,43 @@ pub(super) struct LogWriter {
 /// its position is written. It completes when `next_index` passes that position and no more
 /// segments can be deleted.
 #[derive(Default)]
-struct Purge {
-    wanted: Option<LogPos>,
-    granted: Option<LogPos>,
+struct PurgeState {
+    pending: Option<LogPos>,
+    active: Option<LogPos>,
     /// The index at which the next step resumes removing database keys.
-    next: u64,
-    deletes_segments: bool,
-    chunk: usize,
+    next_index: u64,
+    is_deleting_segments: bool,
+    keys_per_step: usize,
 }
 
-impl Purge {
-    fn is_removing(&self) -> bool {
-        self.is_removing_keys() || self.deletes_segments
+impl PurgeState {
+    fn is_in_progress(&self) -> bool {
+        self.is_removing_keys() || self.is_deleting_segments
     }
 
     fn is_removing_keys(&self) -> bool {
-        self.granted.is_some_and(|upto| self.next <= upto.index)
+        self.active
+            .is_some_and(|upto| self.next_index <= upto.index)
     }
 
-    fn grant(&mut self, upto: LogPos) {
-        (self.granted, self.deletes_segments) = (Some(upto), true);
-        self.wanted = self.wanted.filter(|wanted| wanted.index > upto.index);
+    fn activate(&mut self, upto: LogPos) {
+        (self.active, self.is_deleting_segments) = (Some(upto), true);
+        self.pending = self.pending.filter(|target| target.index > upto.index);
     }
 
     /// Sizes the next step so that it doesn't delay appends for long. After a batch, a step removes
     /// up to twice as much as was appended, so the purge outpaces log growth. While the log is
     /// idle, the step size doubles, so an append waits about as long as the idle period at most.
-    fn pace(&mut self, appended: Option<AppendedEntries>) {
-        let chunk = match appended {
-            Some(AppendedEntries {
-                entries, more_keys, ..
-            }) => (2 * entries).min(PURGE_CHUNK) + 2 * more_keys,
-            None => (2 * self.chunk).min(PURGE_CHUNK),
+    fn adjust_step_size(&mut self, append_stats: Option<AppendStats>) {
+        let keys = match append_stats {
+            Some(AppendStats {
+                entries,
+                continuation_keys,
+                ..
+            }) => (2 * entries).min(PURGE_STEP_KEYS_MAX) + 2 * continuation_keys,
+            None => (2 * self.keys_per_step).min(PURGE_STEP_KEYS_MAX),
         };
-        self.chunk = chunk.max(PURGE_CHUNK_MIN);
+        self.keys_per_step = keys.max(PURGE_STEP_KEYS_MIN);
     }
 }
 
@@ -113,8 +116,8 @@ impl LogWriter {
         tables_durable: watch::Receiver<Option<LogPos>>,
     ) -> Result<Self, StoreError> {
         let bounds = shared.memory().bounds;
-        let found = (shared
-            .found_segments
+        let scan = (shared
+            .segment_scan
             .lock()
             .unwrap_or_else(PoisonError::into_inner))
         .take();
@@ -122,29 +125,29 @@ impl LogWriter {
             shared,
             tables_durable,
             last: bounds.last,
-            purge: Purge::default(),
+            purge: PurgeState::default(),
             segments: None,
         };
-        if let Some(found) = found {
-            writer.resume_segments(found)?;
+        if let Some(scan) = scan {
+            writer.resume_segments(scan)?;
         }
         // Resume any interrupted purge.
         if let Some(upto) = bounds.last_purged {
-            writer.purge.grant(upto);
+            writer.purge.activate(upto);
         }
         Ok(writer)
     }
 
-    fn resume_segments(&mut self, found: FoundSegments) -> Result<(), StoreError> {
+    fn resume_segments(&mut self, scan: SegmentScan) -> Result<(), StoreError> {
         let files = &self.shared.files;
         let committed = self.shared.memory().committed;
         self.segments = Some(SegmentWriter::resume(
             files.segments.clone(),
-            found,
-            files.store,
+            scan,
+            files.store_id,
             Arc::clone(&files.syncer),
-            after(self.last),
-            committed.filter(|committed| covers(self.last, *committed)),
+            next_index(self.last),
+            committed.filter(|committed| has_reached(self.last, *committed)),
         )?);
         Ok(())
     }
@@ -152,39 +155,39 @@ impl LogWriter {
     /// Runs until the store is closed.
     pub(super) fn run(mut self, mut jobs: UnboundedReceiver<LogJob>) {
         loop {
-            let first = if self.purge.is_removing() {
+            let first = if self.purge.is_in_progress() {
                 None
             } else {
-                block_on(self.next(&mut jobs))
+                block_on(self.next_job(&mut jobs))
             };
-            let waiting = jobs_of_next_round(first, &mut jobs);
-            let closing = waiting.iter().any(|job| matches!(job, LogJob::Close))
+            let batch = collect_batch(first, &mut jobs);
+            let is_closing = batch.iter().any(|job| matches!(job, LogJob::Close))
                 || jobs.is_closed() && jobs.is_empty();
-            let appended = (!waiting.is_empty()).then(|| self.round(waiting));
-            if closing {
+            let append_stats = (!batch.is_empty()).then(|| self.process_batch(batch));
+            if is_closing {
                 break;
             }
-            self.purge.pace(appended);
-            let step = self.shared.health.check().and_then(|()| self.purge_step());
-            if self.shared.health.watched(step).is_err() {
-                self.purge = Purge::default();
+            self.purge.adjust_step_size(append_stats);
+            let result = self.shared.health.check().and_then(|()| self.purge_step());
+            if self.shared.health.fail_on_error(result).is_err() {
+                self.purge = PurgeState::default();
             }
         }
-        self.round(Vec::new());
+        self.process_batch(Vec::new());
     }
 
     /// Waits for the next job, or returns `None` once a pending purge can proceed.
-    async fn next(&mut self, jobs: &mut UnboundedReceiver<LogJob>) -> Option<LogJob> {
-        let Some(wanted) = self.purge.wanted else {
+    async fn next_job(&mut self, jobs: &mut UnboundedReceiver<LogJob>) -> Option<LogJob> {
+        let Some(target) = self.purge.pending else {
             return jobs.recv().await;
         };
         tokio::select! {
             biased;
             job = jobs.recv() => job,
-            durable = self.tables_durable.wait_for(|durable| covers(*durable, wanted)) => {
+            durable = self.tables_durable.wait_for(|durable| has_reached(*durable, target)) => {
                 if durable.is_err() {
                     // The tables are closed, so they will never be durable up to that position.
-                    self.purge.wanted = None;
+                    self.purge.pending = None;
                 }
                 None
             }
@@ -192,93 +195,108 @@ impl LogWriter {
     }
 
     /// Writes and syncs the jobs, then passes the same result to every callback.
-    fn round(&mut self, jobs: Vec<LogJob>) -> AppendedEntries {
-        let (mut works, mut reported) = (Vec::new(), Vec::new());
+    fn process_batch(&mut self, jobs: Vec<LogJob>) -> AppendStats {
+        let (mut operations, mut callbacks) = (Vec::new(), Vec::new());
         for job in jobs {
             if let LogJob::Write {
-                work,
-                answer,
-                _room,
+                operation,
+                callback,
+                _permit,
             } = job
             {
-                works.push(work);
-                reported.push((answer, _room));
+                operations.push(operation);
+                callbacks.push((callback, _permit));
             }
         }
-        let written = self.shared.health.check().and_then(|()| self.write(works));
-        let ending = self.shared.health.watched(written);
-        for (answer, _room) in reported {
-            answer(ending.as_ref().map(|_| ()).map_err(Clone::clone));
+        let result = self
+            .shared
+            .health
+            .check()
+            .and_then(|()| self.write(operations));
+        let result = self.shared.health.fail_on_error(result);
+        for (callback, _permit) in callbacks {
+            callback(result.as_ref().map(|_| ()).map_err(Clone::clone));
         }
-        ending.unwrap_or_default()
+        result.unwrap_or_default()
     }
 
-    fn write(&mut self, works: Vec<LogWork>) -> Result<AppendedEntries, StoreError> {
+    fn write(&mut self, operations: Vec<LogOperation>) -> Result<AppendStats, StoreError> {
         let shared = Arc::clone(&self.shared);
-        let mut changes = RoundChanges::new(&shared.files.db, self.segments.as_mut());
-        let mut wants_upgrade = false;
-        for work in works {
-            match work {
-                LogWork::Append(entries) => {
+        let mut batch = WriteBatch::new(&shared.files.db, self.segments.as_mut());
+        let mut should_upgrade = false;
+        for operation in operations {
+            match operation {
+                LogOperation::Append(entries) => {
                     for entry in &entries {
-                        let next = self.last.map_or(entry.at.index, |last| after(Some(last)));
-                        assert_eq!(entry.at.index, next, "the log gets a gap");
-                        changes.append(entry)?;
-                        self.last = Some(entry.at);
+                        let expected_index = self
+                            .last
+                            .map_or(entry.pos.index, |last| next_index(Some(last)));
+                        assert_eq!(
+                            entry.pos.index, expected_index,
+                            "log entries must be contiguous"
+                        );
+                        batch.append(entry)?;
+                        self.last = Some(entry.pos);
                     }
                 }
-                LogWork::Vote(vote) => changes.put_vote(vote),
-                LogWork::TruncateAfter(last) => {
-                    assert!(index(last) < index(self.last), "a truncation adds entries");
+                LogOperation::Vote(vote) => batch.put_vote(vote),
+                LogOperation::TruncateAfter(last) => {
                     assert!(
-                        index(last) >= index(self.purge.granted),
-                        "a truncation reaches purged entries"
+                        index(last) < index(self.last),
+                        "truncation must shorten the log"
                     );
-                    changes.truncate(after(last))?;
+                    assert!(
+                        index(last) >= index(self.purge.active),
+                        "cannot truncate purged entries"
+                    );
+                    batch.truncate(next_index(last))?;
                     self.last = last;
                 }
-                LogWork::Purge(upto) if !covers(self.last, upto) => {
+                LogOperation::Purge(upto) if !has_reached(self.last, upto) => {
                     // A snapshot extends past the end of the log and the next entries will follow
                     // it, so this purge can't be deferred.
-                    shared.promise_committed()?;
-                    changes.put_purged(upto)?;
+                    shared.update_marker()?;
+                    batch.put_purged(upto)?;
                     self.last = Some(upto);
-                    self.purge.grant(upto);
+                    self.purge.activate(upto);
                 }
-                LogWork::Purge(upto) => self.purge.wanted = Some(upto),
-                LogWork::UpgradeFormat => wants_upgrade = true,
+                LogOperation::Purge(upto) => self.purge.pending = Some(upto),
+                LogOperation::UpgradeFormat => should_upgrade = true,
             }
         }
-        if let Some(committed) = committed_to_write(&shared, self.last) {
-            changes.put_committed(committed);
+        if let Some(committed) = take_dirty_committed(&shared, self.last) {
+            batch.put_committed(committed);
         }
-        let (has_synced, vote, appended) = (changes.sync()?, changes.vote, changes.appended);
+        let (has_synced, vote, append_stats) = (batch.sync()?, batch.vote, batch.append_stats);
         if let Some(vote) = vote {
-            shared.marker.promise_vote(vote)?;
+            shared.marker.save_vote(vote)?;
             shared.memory().vote = Some(vote);
         }
         if has_synced {
-            self.publish(appended);
+            self.publish_sync(append_stats);
         }
-        if wants_upgrade && self.segments.is_none() {
+        if should_upgrade && self.segments.is_none() {
             // Purge steps may have left unsynced changes.
             shared.files.db.sync()?;
-            shared.files.directory.upgrade_format(shared.files.store)?;
-            self.resume_segments(FoundSegments::none())?;
+            shared
+                .files
+                .directory
+                .upgrade_format(shared.files.store_id)?;
+            self.resume_segments(SegmentScan::empty())?;
             tracing::info!(target: LOG_TARGET, "the data directory was upgraded to the newest format");
         }
-        Ok(appended)
+        Ok(append_stats)
     }
 
-    fn publish(&self, appended: AppendedEntries) {
+    fn publish_sync(&self, append_stats: AppendStats) {
         let stats = self.shared.health.stats();
         Stats::add(&stats.syncs, 1);
-        let entries = appended.entries;
+        let entries = append_stats.entries;
         if entries > 0 {
             let count = f64::from(u32::try_from(entries).unwrap_or(u32::MAX));
             metrics::histogram!(curfew_telemetry::names::STORE_SYNC_ENTRIES).record(count);
             Stats::add(&stats.synced_entries, entries);
-            Stats::add(&stats.synced_bytes, appended.bytes);
+            Stats::add(&stats.synced_bytes, append_stats.payload_bytes);
             stats
                 .last_batch_entries
                 .store(entries as u64, std::sync::atomic::Ordering::Relaxed);
@@ -293,20 +311,27 @@ impl LogWriter {
     /// entries.
     fn purge_step(&mut self) -> Result<(), StoreError> {
         let durable = *self.tables_durable.borrow();
-        if let Some(upto) = self.purge.wanted.filter(|wanted| covers(durable, *wanted)) {
-            self.shared.promise_committed()?;
+        if let Some(upto) = self
+            .purge
+            .pending
+            .filter(|target| has_reached(durable, *target))
+        {
+            self.shared.update_marker()?;
             let mut batch = Batch::default();
             layout::put_purged(&mut batch, upto);
             self.apply(batch)?;
-            self.purge.grant(upto);
+            self.purge.activate(upto);
             if let Some(segments) = &mut self.segments {
                 segments.close_segment();
             }
         }
-        let Some(upto) = self.purge.granted else {
+        let Some(upto) = self.purge.active else {
             return Ok(());
         };
-        assert!(covers(self.last, upto), "a purge passes the end of the log");
+        assert!(
+            has_reached(self.last, upto),
+            "cannot purge past the end of the log"
+        );
         let removed = if self.purge.is_removing_keys() {
             self.remove_keys(upto.index)?
         } else {
@@ -319,21 +344,22 @@ impl LogWriter {
     /// Removes some entries from the database and returns how many.
     fn remove_keys(&mut self, upto: u64) -> Result<usize, StoreError> {
         let db = &self.shared.files.db;
-        let removal = layout::remove_first(db, self.purge.next, upto, self.purge.chunk)?;
-        if removal.batch.len() > 0 {
-            self.apply(removal.batch)?;
+        let step =
+            layout::build_purge_step(db, self.purge.next_index, upto, self.purge.keys_per_step)?;
+        if step.batch.len() > 0 {
+            self.apply(step.batch)?;
         }
-        self.purge.next = removal.next.unwrap_or_else(|| upto.saturating_add(1));
-        Ok(removal.entries)
+        self.purge.next_index = step.next_index.unwrap_or_else(|| upto.saturating_add(1));
+        Ok(step.entry_count)
     }
 
     /// Deletes the oldest segment if it is fully purged, and returns its entry count.
     fn delete_segment(&mut self, upto: u64) -> Result<usize, StoreError> {
         let deleted = match &mut self.segments {
-            Some(segments) if self.purge.deletes_segments => segments.delete_oldest(upto)?,
+            Some(segments) if self.purge.is_deleting_segments => segments.delete_oldest(upto)?,
             _ => None,
         };
-        self.purge.deletes_segments = deleted.is_some();
+        self.purge.is_deleting_segments = deleted.is_some();
         Ok(usize::try_from(deleted.unwrap_or(0)).unwrap_or(usize::MAX))
     }
 
@@ -352,31 +378,31 @@ impl LogWriter {
 /// Returns the committed position if it has changed and is not past `last`, and clears its dirty
 /// flag.
 #[allow(clippy::option_option)]
-fn committed_to_write(shared: &LogState, last: Option<LogPos>) -> Option<Option<LogPos>> {
+fn take_dirty_committed(shared: &LogState, last: Option<LogPos>) -> Option<Option<LogPos>> {
     let mut memory = shared.memory();
-    let due = memory.committed_unwritten && index(memory.committed) <= index(last);
-    memory.committed_unwritten &= !due;
-    due.then_some(memory.committed)
+    let should_write = memory.is_committed_dirty && index(memory.committed) <= index(last);
+    memory.is_committed_dirty &= !should_write;
+    should_write.then_some(memory.committed)
 }
 
 /// Collects queued jobs up to [`BATCH_BYTES_MAX`]. The limit bounds latency, because every job
 /// waits for the whole batch.
-fn jobs_of_next_round(first: Option<LogJob>, jobs: &mut UnboundedReceiver<LogJob>) -> Vec<LogJob> {
-    let mut waiting: Vec<_> = first.into_iter().collect();
-    let mut bytes: usize = waiting.iter().map(LogJob::bytes).sum();
+fn collect_batch(first: Option<LogJob>, jobs: &mut UnboundedReceiver<LogJob>) -> Vec<LogJob> {
+    let mut batch: Vec<_> = first.into_iter().collect();
+    let mut bytes: usize = batch.iter().map(LogJob::append_size).sum();
     while bytes < BATCH_BYTES_MAX
         && let Ok(job) = jobs.try_recv()
     {
-        bytes += job.bytes();
-        waiting.push(job);
+        bytes += job.append_size();
+        batch.push(job);
     }
-    waiting
+    batch
 }
 
 fn index(pos: Option<LogPos>) -> Option<u64> {
     pos.map(|pos| pos.index)
 }
 
-fn covers(durable: Option<LogPos>, wanted: LogPos) -> bool {
-    index(durable) >= Some(wanted.index)
+fn has_reached(pos: Option<LogPos>, target: LogPos) -> bool {
+    index(pos) >= Some(target.index)
 }

@@ -23,7 +23,7 @@ use tracing::warn;
 
 const LOG_TARGET: &str = "curfew_consensus::store::snapshots";
 
-const ENDING: &str = "snap";
+const EXTENSION: &str = "snap";
 /// The maximum size of a received snapshot.
 const SNAPSHOT_BYTES_MAX: u64 = 256 << 30;
 /// The free space that installing a snapshot must leave for the log and sled's overhead.
@@ -31,35 +31,35 @@ const INSTALL_MARGIN_BYTES: u64 = 16 << 20;
 
 /// A shared handle to the store's snapshots.
 #[derive(Clone)]
-pub struct Snapshots(Arc<SnapshotParts>);
+pub struct Snapshots(Arc<SnapshotsInner>);
 
-struct SnapshotParts {
+struct SnapshotsInner {
     directory: Directory,
     health: Health,
-    kept: usize,
+    retained_max: usize,
     /// The verified snapshots, oldest first.
     files: Mutex<Vec<SnapshotFile>>,
     /// The last purged log entry as of startup.
-    purged: Option<LogPos>,
-    drafts: AtomicU64,
+    last_purged: Option<LogPos>,
+    next_temp_id: AtomicU64,
 }
 
 impl Snapshots {
-    pub fn start(
+    pub fn new(
         directory: Directory,
         health: Health,
-        kept: usize,
-        found: FoundSnapshots,
-        purged: Option<LogPos>,
+        retained_max: usize,
+        existing: VerifiedSnapshots,
+        last_purged: Option<LogPos>,
     ) -> Self {
-        let files = Mutex::new(found.into_files());
-        Self(Arc::new(SnapshotParts {
+        let files = Mutex::new(existing.into_files());
+        Self(Arc::new(SnapshotsInner {
             directory,
             health,
-            kept: kept.max(1),
+            retained_max: retained_max.max(1),
             files,
-            purged,
-            drafts: AtomicU64::new(0),
+            last_purged,
+            next_temp_id: AtomicU64::new(0),
         }))
     }
 
@@ -69,7 +69,7 @@ impl Snapshots {
     pub fn newest(&self) -> Option<SnapshotFile> {
         self.files()
             .last()
-            .filter(|file| file.reaches(self.0.purged))
+            .filter(|file| file.covers(self.0.last_purged))
             .cloned()
     }
 
@@ -84,34 +84,33 @@ impl Snapshots {
         meta: SnapshotMeta,
         rows: impl Iterator<Item = (Vec<u8>, Vec<u8>)>,
     ) -> Result<SnapshotFile, StoreError> {
-        let draft = self.draft("made")?;
+        let temp = self.create_temp_file("made")?;
         file::write(
-            draft
-                .file
+            temp.file
                 .try_clone()
-                .map_err(|error| draft.failed(error))?,
-            &draft.path,
+                .map_err(|error| temp.write_error(error))?,
+            &temp.path,
             meta,
             rows,
         )?;
-        self.keep(draft)
+        self.commit(temp)
     }
 
     /// Starts receiving a snapshot into a temporary file whose name includes `name_hint`.
     ///
     /// # Errors
     /// Fails if the file cannot be created.
-    pub fn receive(&self, name_hint: &str) -> Result<Receiving, StoreError> {
-        Ok(Receiving {
-            draft: self.draft(name_hint)?,
-            received: 0,
+    pub fn receive(&self, name_hint: &str) -> Result<SnapshotReceiver, StoreError> {
+        Ok(SnapshotReceiver {
+            temp: self.create_temp_file(name_hint)?,
+            received_bytes: 0,
             snapshots: self.clone(),
         })
     }
 
     /// Returns how many bytes must be freed to receive the rest of a snapshot and install it.
     #[must_use]
-    pub fn missing_space(&self, total_bytes: u64, received_bytes: u64) -> u64 {
+    pub fn space_shortfall(&self, total_bytes: u64, received_bytes: u64) -> u64 {
         let health = &self.0.health;
         // If the old and the new tables don't both fit, the old ones are deleted first.
         let tables_growth = total_bytes
@@ -129,49 +128,52 @@ impl Snapshots {
     pub fn remove_before(&self, index: u64) {
         let mut files = self.files();
         while files.len() > 1 && files[0].meta().index() < index {
-            remove(files.remove(0).path());
+            remove_or_warn(files.remove(0).path());
         }
     }
 
-    fn draft(&self, hint: &str) -> Result<SnapshotDraft, StoreError> {
+    fn create_temp_file(&self, hint: &str) -> Result<TempSnapshot, StoreError> {
         let hint: String = hint
             .chars()
             .filter(char::is_ascii_alphanumeric)
             .take(40)
             .collect();
-        let number = self.0.drafts.fetch_add(1, Ordering::Relaxed);
+        let number = self.0.next_temp_id.fetch_add(1, Ordering::Relaxed);
         let path = self
             .0
             .directory
-            .snapshots()
-            .join(format!("{hint}-{number}.{}", disk::PART));
-        let file = disk::private().create(true).truncate(true).open(&path);
-        Ok(SnapshotDraft {
-            file: file.map_err(|error| StoreError::failed("create", &path, error))?,
+            .snapshots_dir()
+            .join(format!("{hint}-{number}.{}", disk::TEMP_EXTENSION));
+        let file = disk::private_options()
+            .create(true)
+            .truncate(true)
+            .open(&path);
+        Ok(TempSnapshot {
+            file: file.map_err(|error| StoreError::io("create", &path, error))?,
             path,
         })
     }
 
     /// Verifies a synced temporary file and renames it into place. Then removes older snapshots
     /// that exceed the retention limit or are much larger than the new one.
-    fn keep(&self, draft: SnapshotDraft) -> Result<SnapshotFile, StoreError> {
-        let file = SnapshotFile::open(&draft.path)?;
+    fn commit(&self, temp: TempSnapshot) -> Result<SnapshotFile, StoreError> {
+        let file = SnapshotFile::open(&temp.path)?;
         file.verify_checksum()?;
         let path = self
             .0
             .directory
-            .snapshots()
-            .join(format!("{:020}.{ENDING}", file.meta().index()));
+            .snapshots_dir()
+            .join(format!("{:020}.{EXTENSION}", file.meta().index()));
         let mut files = self.files();
-        disk::rename(&draft.path, &path).map_err(|error| draft.failed(error))?;
-        let file = file.named(path);
-        files.retain(|other| other.path() != file.path());
+        disk::rename(&temp.path, &path).map_err(|error| temp.write_error(error))?;
+        let file = file.with_path(path);
+        files.retain(|existing| existing.path() != file.path());
         files.push(file.clone());
         files.sort_by_key(|file| file.meta().index());
-        while files.len() > self.0.kept
+        while files.len() > self.0.retained_max
             || files[0].meta().index() < file.meta().index() && files[0].is_oversized(file.len())
         {
-            remove(files.remove(0).path());
+            remove_or_warn(files.remove(0).path());
         }
         Stats::add(&self.0.health.stats().snapshots, 1);
         Ok(file)
@@ -183,30 +185,30 @@ impl Snapshots {
 }
 
 /// Writes an incoming snapshot to disk. Dropping it before `finish` deletes the partial file.
-pub struct Receiving {
-    draft: SnapshotDraft,
-    received: u64,
+pub struct SnapshotReceiver {
+    temp: TempSnapshot,
+    received_bytes: u64,
     snapshots: Snapshots,
 }
 
-impl Receiving {
+impl SnapshotReceiver {
     /// Writes a chunk at its offset. A chunk may be written more than once. Blocking.
     ///
     /// # Errors
     /// Fails if the chunk would leave a gap, the snapshot exceeds 256 GiB, or the write fails.
     pub fn write_at(&mut self, offset: u64, chunk: &[u8]) -> Result<(), StoreError> {
-        if offset > self.received {
-            return Err(StoreError::Refused("a chunk of a snapshot is missing"));
+        if offset > self.received_bytes {
+            return Err(StoreError::Rejected("a chunk of a snapshot is missing"));
         }
         let end = offset.saturating_add(chunk.len() as u64);
         if end > SNAPSHOT_BYTES_MAX {
-            return Err(StoreError::Refused("a snapshot is larger than 256 GiB"));
+            return Err(StoreError::Rejected("a snapshot is larger than 256 GiB"));
         }
-        self.draft
+        self.temp
             .file
             .write_all_at(chunk, offset)
-            .map_err(|error| self.draft.failed(error))?;
-        self.received = self.received.max(end);
+            .map_err(|error| self.temp.write_error(error))?;
+        self.received_bytes = self.received_bytes.max(end);
         Ok(())
     }
 
@@ -215,34 +217,34 @@ impl Receiving {
     /// # Errors
     /// Fails and deletes the file if the snapshot is incomplete or corrupt.
     pub fn finish(self) -> Result<SnapshotFile, StoreError> {
-        self.draft
+        self.temp
             .file
             .sync_all()
-            .map_err(|error| self.draft.failed(error))?;
-        SnapshotFile::open(&self.draft.path)?.verify()?;
-        self.snapshots.keep(self.draft)
+            .map_err(|error| self.temp.write_error(error))?;
+        SnapshotFile::open(&self.temp.path)?.verify()?;
+        self.snapshots.commit(self.temp)
     }
 }
 
 /// An unverified snapshot file, which is deleted on drop unless it has been renamed.
-struct SnapshotDraft {
+struct TempSnapshot {
     file: File,
     path: PathBuf,
 }
 
-impl SnapshotDraft {
-    fn failed(&self, error: std::io::Error) -> StoreError {
-        StoreError::failed("write the snapshot", &self.path, error)
+impl TempSnapshot {
+    fn write_error(&self, error: std::io::Error) -> StoreError {
+        StoreError::io("write the snapshot", &self.path, error)
     }
 }
 
-impl Drop for SnapshotDraft {
+impl Drop for TempSnapshot {
     fn drop(&mut self) {
-        remove(&self.path);
+        remove_or_warn(&self.path);
     }
 }
 
-fn remove(path: &Path) {
+fn remove_or_warn(path: &Path) {
     match fs::remove_file(path) {
         Err(error) if error.kind() != std::io::ErrorKind::NotFound => {
             warn!(target: LOG_TARGET, %error, path = %path.display(), "cannot remove a snapshot")
@@ -254,41 +256,42 @@ fn remove(path: &Path) {
 // Every snapshot is verified at startup. A corrupt one doesn't prevent startup, but is renamed so
 // that an operator can examine it. Only the newest corrupt file is retained.
 
-const DAMAGED: &str = "damaged";
+const DAMAGED_EXTENSION: &str = "damaged";
 
 /// The valid snapshots found at startup, oldest first.
-pub struct FoundSnapshots(Vec<SnapshotFile>);
+pub struct VerifiedSnapshots(Vec<SnapshotFile>);
 
-impl FoundSnapshots {
-    pub fn none() -> Self {
+impl VerifiedSnapshots {
+    pub fn empty() -> Self {
         Self(Vec::new())
     }
 
     /// Verifies the snapshots in `dir`, renames damaged ones, and removes unfinished ones.
     pub fn find_and_verify(dir: &Path) -> Result<Self, OpenError> {
         let (mut files, mut damaged) = (Vec::new(), Vec::new());
-        for path in paths(dir)? {
-            match path.extension().and_then(|ending| ending.to_str()) {
-                Some(disk::PART) => fs::remove_file(&path)
-                    .map_err(|error| OpenError::failed("remove", &path, error))?,
-                Some(DAMAGED) => damaged.push(path),
-                Some(ENDING) => match verified(&path) {
+        for path in list_files(dir)? {
+            match path.extension().and_then(|extension| extension.to_str()) {
+                Some(disk::TEMP_EXTENSION) => {
+                    fs::remove_file(&path).map_err(|error| OpenError::io("remove", &path, error))?
+                }
+                Some(DAMAGED_EXTENSION) => damaged.push(path),
+                Some(EXTENSION) => match open_and_verify(&path) {
                     Some(file) => files.push(file),
-                    None => damaged.extend(set_aside(&path)),
+                    None => damaged.extend(quarantine(&path)),
                 },
                 _ => {}
             }
         }
         damaged.sort();
         damaged.pop();
-        damaged.iter().for_each(|path| remove(path));
+        damaged.iter().for_each(|path| remove_or_warn(path));
         files.sort_by_key(|file| file.meta().index());
         Ok(Self(files))
     }
 
     /// Returns the newest snapshot, unless there is a gap between it and the log.
     pub fn newest(&self, purged: Option<LogPos>) -> Option<&SnapshotFile> {
-        self.0.last().filter(|file| file.reaches(purged))
+        self.0.last().filter(|file| file.covers(purged))
     }
 
     pub(crate) fn into_files(self) -> Vec<SnapshotFile> {
@@ -296,23 +299,23 @@ impl FoundSnapshots {
     }
 }
 
-fn paths(dir: &Path) -> Result<Vec<PathBuf>, OpenError> {
+fn list_files(dir: &Path) -> Result<Vec<PathBuf>, OpenError> {
     let entries =
         fs::read_dir(dir).and_then(|entries| entries.map(|entry| Ok(entry?.path())).collect());
-    entries.map_err(|error| OpenError::failed("read", dir, error))
+    entries.map_err(|error| OpenError::io("read", dir, error))
 }
 
-fn verified(path: &Path) -> Option<SnapshotFile> {
+fn open_and_verify(path: &Path) -> Option<SnapshotFile> {
     let file = SnapshotFile::open(path).and_then(|file| file.verify_checksum().map(|()| file));
     file.inspect_err(|error| warn!(target: LOG_TARGET, %error, "a snapshot is damaged, so the node does not use it"))
         .ok()
 }
 
 /// Renames a damaged file and returns its new path, or `None` if it cannot be renamed.
-fn set_aside(path: &Path) -> Option<PathBuf> {
-    let aside = path.with_extension(DAMAGED);
-    match fs::rename(path, &aside) {
-        Ok(()) => Some(aside),
+fn quarantine(path: &Path) -> Option<PathBuf> {
+    let new_path = path.with_extension(DAMAGED_EXTENSION);
+    match fs::rename(path, &new_path) {
+        Ok(()) => Some(new_path),
         Err(error) => {
             warn!(target: LOG_TARGET, %error, path = %path.display(), "cannot rename a damaged snapshot");
             None

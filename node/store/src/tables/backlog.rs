@@ -3,7 +3,7 @@
 //! changes, and a short-lived row is never written.
 
 use super::super::entry::LogPos;
-use super::super::row::stored_bytes;
+use super::super::row::stored_size;
 use bytes::Bytes;
 use curfew_state::Row;
 use smallvec::SmallVec;
@@ -12,13 +12,13 @@ use std::collections::{HashMap, VecDeque};
 use std::sync::Arc;
 
 /// The fixed cost of replaying one change, expressed as an equivalent number of row bytes.
-const CHANGE_BYTES: u64 = 700;
+const REPLAY_OVERHEAD_BYTES: u64 = 700;
 /// A checkpoint is due when the replay cost reaches this value or the total row size, whichever is
 /// larger.
-const REPLAY_BYTES_MIN: u64 = 256 << 20;
+const CHECKPOINT_THRESHOLD_BYTES_MIN: u64 = 256 << 20;
 /// Writes block at this multiple of the checkpoint threshold, which bounds replay time after a
 /// crash.
-const OVERDUE_FACTOR: u64 = 4;
+const BACKPRESSURE_FACTOR: u64 = 4;
 /// Each KiB of row data counts as one extra row toward the limit on unsynced rows.
 const ROW_WEIGHT_BYTES: usize = 1_024;
 
@@ -43,7 +43,7 @@ pub(super) type RowChange<'a> = (&'a [u8], Option<&'a [u8]>);
 type InlineKey = SmallVec<[u8; 16]>;
 
 /// A row's latest value. The bytes are shared with the in-memory state.
-struct LastValue {
+struct PendingValue {
     value: Option<Arc<[u8]>>,
     /// Whether the row did not exist before these changes.
     is_new: bool,
@@ -55,7 +55,7 @@ pub(super) struct Checkpoint {
     /// The last entry included, or `None` if the checkpoint is empty.
     pub(super) applied: Option<LogPos>,
     pub(super) membership: Option<(LogPos, Bytes)>,
-    rows: HashMap<InlineKey, LastValue, foldhash::fast::RandomState>,
+    rows: HashMap<InlineKey, PendingValue, foldhash::fast::RandomState>,
     /// The disk space that these changes need.
     pub(super) bytes: u64,
     replay_bytes: u64,
@@ -71,33 +71,33 @@ impl Checkpoint {
             old_len,
         } in changes.rows
         {
-            let key_bytes = stored_bytes(&key, 0);
-            let bytes_with = |value: &Option<Arc<[u8]>>| {
-                key_bytes + value.as_ref().map_or(0, |it| it.len() as u64)
+            let key_bytes = stored_size(&key, 0);
+            let row_size = |value: &Option<Arc<[u8]>>| {
+                key_bytes + value.as_ref().map_or(0, |value| value.len() as u64)
             };
-            self.replay_bytes += bytes_with(&value) + CHANGE_BYTES;
-            self.bytes += bytes_with(&value);
+            self.replay_bytes += row_size(&value) + REPLAY_OVERHEAD_BYTES;
+            self.bytes += row_size(&value);
             match self.rows.entry(InlineKey::from_slice(&key)) {
-                Entry::Vacant(first) => {
-                    first.insert(LastValue {
+                Entry::Vacant(entry) => {
+                    entry.insert(PendingValue {
                         value,
                         is_new: old_len.is_none(),
                     });
                 }
-                Entry::Occupied(last) if last.get().is_new && value.is_none() => {
-                    self.bytes -= bytes_with(&last.remove().value) + key_bytes;
+                Entry::Occupied(entry) if entry.get().is_new && value.is_none() => {
+                    self.bytes -= row_size(&entry.remove().value) + key_bytes;
                 }
-                Entry::Occupied(mut last) => {
-                    self.bytes -= bytes_with(&std::mem::replace(&mut last.get_mut().value, value));
+                Entry::Occupied(mut entry) => {
+                    self.bytes -= row_size(&std::mem::replace(&mut entry.get_mut().value, value));
                 }
             }
         }
     }
 
     /// Returns the changes in key order.
-    pub(super) fn sorted(&self) -> Vec<RowChange<'_>> {
+    pub(super) fn sorted_changes(&self) -> Vec<RowChange<'_>> {
         let mut changes: Vec<_> = (self.rows.iter())
-            .map(|(key, last)| (&key[..], last.value.as_deref()))
+            .map(|(key, pending)| (&key[..], pending.value.as_deref()))
             .collect();
         changes.sort_unstable_by_key(|(key, _)| *key);
         changes
@@ -106,7 +106,7 @@ impl Checkpoint {
 
 /// The changes waiting for the table writer.
 #[derive(Default)]
-pub(super) struct PendingChanges {
+pub(super) struct Backlog {
     /// The last entry that was queued or written.
     pub(super) last: Option<LogPos>,
     /// The total size of all rows as of `last`, or `None` until the tables are loaded.
@@ -118,9 +118,9 @@ pub(super) struct PendingChanges {
     unsynced_weight: usize,
 }
 
-impl PendingChanges {
+impl Backlog {
     /// Creates an empty backlog for tables that end at `last`.
-    pub(super) fn after(last: Option<LogPos>, rows_bytes: Option<u64>) -> Self {
+    pub(super) fn new(last: Option<LogPos>, rows_bytes: Option<u64>) -> Self {
         Self {
             last,
             rows_bytes,
@@ -129,11 +129,11 @@ impl PendingChanges {
     }
 
     pub(super) fn push(&mut self, changes: AppliedRows) {
-        if let Some(all) = &mut self.rows_bytes {
+        if let Some(total) = &mut self.rows_bytes {
             for row in &changes.rows {
-                let bytes = |len: Option<usize>| len.map_or(0, |len| stored_bytes(&row.key, len));
-                *all += bytes(row.value.as_deref().map(<[u8]>::len));
-                *all = all.saturating_sub(bytes(row.old_len));
+                let row_size = |len: Option<usize>| len.map_or(0, |len| stored_size(&row.key, len));
+                *total += row_size(row.value.as_deref().map(<[u8]>::len));
+                *total = total.saturating_sub(row_size(row.old_len));
             }
         }
         self.last = Some(changes.applied);
@@ -151,16 +151,16 @@ impl PendingChanges {
     }
 
     /// Requeues changes that could not be written. Newer changes take precedence over them.
-    pub(super) fn put_back(&mut self, older: Checkpoint) {
+    pub(super) fn requeue(&mut self, older: Checkpoint) {
         let newer = std::mem::replace(&mut self.ready, older);
         let Some(applied) = newer.applied else { return };
         let replay_bytes = self.ready.replay_bytes + newer.replay_bytes;
-        let row = |(key, LastValue { value, is_new }): (InlineKey, _)| Row {
+        let to_row = |(key, PendingValue { value, is_new }): (InlineKey, _)| Row {
             key: key.into_vec(),
             value,
             old_len: (!is_new).then_some(0),
         };
-        let rows = newer.rows.into_iter().map(row).collect();
+        let rows = newer.rows.into_iter().map(to_row).collect();
         self.ready.add(AppliedRows {
             applied,
             membership: newer.membership,
@@ -170,38 +170,40 @@ impl PendingChanges {
     }
 
     /// Returns the index that the log must sync before more changes become ready.
-    pub(super) fn awaited(&self) -> Option<u64> {
+    pub(super) fn next_unsynced_index(&self) -> Option<u64> {
         self.unsynced.front().map(|changes| changes.applied.index)
     }
 
     /// Returns whether the ready changes would take too long to replay after a crash.
-    pub(super) fn is_due(&self) -> bool {
-        self.ready.replay_bytes >= self.due_bytes()
+    pub(super) fn is_checkpoint_due(&self) -> bool {
+        self.ready.replay_bytes >= self.checkpoint_threshold()
     }
 
     /// Returns whether new changes must wait for the log or the table writer to catch up.
     pub(super) fn is_full(&self, unsynced_rows_max: usize) -> bool {
         self.unsynced_weight >= unsynced_rows_max
-            || self.ready.replay_bytes >= OVERDUE_FACTOR * self.due_bytes()
+            || self.ready.replay_bytes >= BACKPRESSURE_FACTOR * self.checkpoint_threshold()
     }
 
-    fn due_bytes(&self) -> u64 {
-        self.rows_bytes.unwrap_or(0).max(REPLAY_BYTES_MIN)
+    fn checkpoint_threshold(&self) -> u64 {
+        self.rows_bytes
+            .unwrap_or(0)
+            .max(CHECKPOINT_THRESHOLD_BYTES_MIN)
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::testing::at;
+    use crate::testing::log_pos;
 
-    fn change(
-        backlog: &mut PendingChanges,
+    fn push_change(
+        backlog: &mut Backlog,
         key: u8,
         old_len: Option<usize>,
         value: Option<Arc<[u8]>>,
     ) {
-        let applied = at(backlog.last.map_or(0, |last| last.index + 1));
+        let applied = log_pos(backlog.last.map_or(0, |last| last.index + 1));
         let rows = vec![Row {
             key: vec![key],
             value,
@@ -216,44 +218,44 @@ mod tests {
     }
 
     #[test]
-    fn only_the_last_lasting_change_is_written() {
-        let mut backlog = PendingChanges::after(None, Some(2 * stored_bytes(&[0], 1)));
-        for (key, old_len, last) in [
+    fn changes_to_same_row_are_coalesced() {
+        let mut backlog = Backlog::new(None, Some(2 * stored_size(&[0], 1)));
+        for (key, old_len, final_value) in [
             (1, Some(1), Some([9].into())),
             (2, Some(1), None),
             (3, None, None),
         ] {
-            change(&mut backlog, key, old_len, Some([7, 7].into()));
-            change(&mut backlog, key, Some(2), last);
+            push_change(&mut backlog, key, old_len, Some([7, 7].into()));
+            push_change(&mut backlog, key, Some(2), final_value);
         }
         let expected: [RowChange<'_>; 2] = [(&[1], Some(&[9])), (&[2], None)];
-        assert_eq!(backlog.ready.sorted(), expected);
+        assert_eq!(backlog.ready.sorted_changes(), expected);
         assert_eq!(
             backlog.ready.bytes,
-            stored_bytes(&[1], 1) + stored_bytes(&[2], 0)
+            stored_size(&[1], 1) + stored_size(&[2], 0)
         );
-        assert_eq!(backlog.rows_bytes, Some(stored_bytes(&[1], 1)));
+        assert_eq!(backlog.rows_bytes, Some(stored_size(&[1], 1)));
     }
 
     #[test]
-    fn newer_changes_win_over_those_put_back() {
-        let mut backlog = PendingChanges::default();
-        (1..=3).for_each(|key| change(&mut backlog, key, None, Some([1].into())));
-        let taken = std::mem::take(&mut backlog.ready);
-        change(&mut backlog, 2, Some(1), Some([2].into()));
-        (3..=4).for_each(|key| change(&mut backlog, key, Some(1), None));
-        backlog.put_back(taken);
+    fn newer_changes_override_requeued_changes() {
+        let mut backlog = Backlog::default();
+        (1..=3).for_each(|key| push_change(&mut backlog, key, None, Some([1].into())));
+        let checkpoint = std::mem::take(&mut backlog.ready);
+        push_change(&mut backlog, 2, Some(1), Some([2].into()));
+        (3..=4).for_each(|key| push_change(&mut backlog, key, Some(1), None));
+        backlog.requeue(checkpoint);
         let expected: [RowChange<'_>; 3] = [(&[1], Some(&[1])), (&[2], Some(&[2])), (&[4], None)];
-        assert_eq!(backlog.ready.sorted(), expected);
+        assert_eq!(backlog.ready.sorted_changes(), expected);
         assert_eq!(backlog.ready.applied, backlog.last);
     }
 
     #[test]
-    fn replay_of_one_hot_row_is_bounded() {
-        let (mut backlog, value) = (PendingChanges::default(), Arc::from(vec![0; 1 << 20]));
+    fn repeated_row_updates_trigger_checkpoint_and_backpressure() {
+        let (mut backlog, value) = (Backlog::default(), Arc::from(vec![0; 1 << 20]));
         for megabytes in 1..=1_024 {
-            change(&mut backlog, 1, Some(1 << 20), Some(Arc::clone(&value)));
-            assert_eq!(backlog.is_due(), megabytes >= 256);
+            push_change(&mut backlog, 1, Some(1 << 20), Some(Arc::clone(&value)));
+            assert_eq!(backlog.is_checkpoint_due(), megabytes >= 256);
             assert_eq!(backlog.is_full(1), megabytes == 1_024);
         }
     }

@@ -5,13 +5,15 @@
 //! `[key length u16][value length u16][key][value]` for each row, in key order. Blocks never
 //! overlap. All keys in a block start with the same byte, which releases before level 22 rely on.
 
+use super::super::codec::{
+    CHECKSUM_BYTES, CHUNK_BYTES, FieldReader, add_checksum, verify_checksum,
+};
 use super::super::database::{Database, StoredBytes};
 use super::super::error::StoreError;
-use super::super::fields::{FieldReader, PART_BYTES, SEAL_BYTES, seal, unseal};
 use super::super::row::ROW_KEY_BYTES_MAX;
-use super::filler::Filler;
+use super::bulk_loader::BulkLoader;
 
-pub(super) const BLOCKS: (&[u8], &[u8]) = (b"b", b"c");
+pub(super) const BLOCK_KEY_RANGE: (&[u8], &[u8]) = (b"b", b"c");
 /// A block is flushed once it reaches this size.
 const BLOCK_BYTES: usize = 3 * 1024;
 /// Larger values are stored separately, because packing them saves little.
@@ -21,29 +23,30 @@ pub(super) const VALUE_BYTES_MAX: usize = 1_024;
 pub(super) type RowBytes<'a> = (&'a [u8], &'a [u8]);
 
 #[derive(Default)]
-pub(super) struct OpenBlock {
+pub(super) struct BlockBuilder {
     body: Vec<u8>,
     last_key: Vec<u8>,
 }
 
-impl OpenBlock {
+impl BlockBuilder {
     /// Adds a small row, starting a new block if necessary.
     pub(super) fn add(
         &mut self,
-        filler: &mut Filler<'_>,
+        loader: &mut BulkLoader<'_>,
         key: &[u8],
         value: &[u8],
     ) -> Result<(), StoreError> {
         const {
             assert!(
-                SEAL_BYTES + BLOCK_BYTES + 4 + ROW_KEY_BYTES_MAX + VALUE_BYTES_MAX <= PART_BYTES
+                CHECKSUM_BYTES + BLOCK_BYTES + 4 + ROW_KEY_BYTES_MAX + VALUE_BYTES_MAX
+                    <= CHUNK_BYTES
             )
         };
         if self.body.len() >= BLOCK_BYTES || self.last_key.first() != key.first() {
-            self.close(filler)?;
+            self.flush(loader)?;
         }
         for len in [key.len(), value.len()] {
-            let len = u16::try_from(len).expect("keys and short values have two bytes of length");
+            let len = u16::try_from(len).expect("length fits in a u16");
             self.body.extend_from_slice(&len.to_be_bytes());
         }
         self.body.extend_from_slice(key);
@@ -53,14 +56,14 @@ impl OpenBlock {
     }
 
     /// Writes the block unless it is empty.
-    pub(super) fn close(&mut self, filler: &mut Filler<'_>) -> Result<(), StoreError> {
+    pub(super) fn flush(&mut self, loader: &mut BulkLoader<'_>) -> Result<(), StoreError> {
         if self.body.is_empty() {
             return Ok(());
         }
-        let key = [BLOCKS.0, &self.last_key].concat();
-        let record = seal(&key, &self.body);
+        let key = [BLOCK_KEY_RANGE.0, &self.last_key].concat();
+        let record = add_checksum(&key, &self.body);
         self.body.clear();
-        filler.put(key, record)
+        loader.put(key, record)
     }
 }
 
@@ -71,29 +74,29 @@ pub(super) struct Block {
 
 impl Block {
     /// Iterates over all blocks in key order.
-    pub(super) fn all(db: &Database) -> impl Iterator<Item = Result<Self, StoreError>> {
-        let pairs = db.range(BLOCKS.0, BLOCKS.1);
+    pub(super) fn read_all(db: &Database) -> impl Iterator<Item = Result<Self, StoreError>> {
+        let pairs = db.range(BLOCK_KEY_RANGE.0, BLOCK_KEY_RANGE.1);
         pairs.map(|pair| pair.map(|(key, record)| Self { key, record }))
     }
 
     /// Verifies the checksum and returns the rows in key order.
     pub(super) fn rows(&self, db: &Database) -> Result<Vec<RowBytes<'_>>, StoreError> {
-        unseal(&self.key, &self.record)
+        verify_checksum(&self.key, &self.record)
             .and_then(decode)
             .ok_or_else(|| {
                 let key = curfew_crypto::secret::hex(&self.key[1..]);
-                db.damaged(format!("the rows up to {key} have a wrong checksum"))
+                db.corruption_error(format!("the rows up to {key} have a wrong checksum"))
             })
     }
 }
 
 fn decode(body: &[u8]) -> Option<Vec<RowBytes<'_>>> {
-    let (mut fields, mut rows) = (FieldReader(body), Vec::new());
-    while fields.end().is_none() {
-        let (key_len, value_len) = (fields.u16()?, fields.u16()?);
+    let (mut reader, mut rows) = (FieldReader(body), Vec::new());
+    while reader.expect_end().is_none() {
+        let (key_len, value_len) = (reader.u16()?, reader.u16()?);
         rows.push((
-            fields.bytes(key_len.into())?,
-            fields.bytes(value_len.into())?,
+            reader.bytes(key_len.into())?,
+            reader.bytes(value_len.into())?,
         ));
     }
     Some(rows)

@@ -9,36 +9,36 @@
 //! they modify the base. The runs are therefore valid only while the base ends at the entry
 //! recorded in `mruns`.
 
+use super::super::codec::FieldReader;
 use super::super::database::{Batch, Database};
 use super::super::entry::LogPos;
 use super::super::error::StoreError;
-use super::super::fields::FieldReader;
 use super::super::row::{self, SnapshotMeta, TablesMeta};
 
-const APPLIED: &[u8] = b"mapplied";
-const INSTALLED: &[u8] = b"minstalled";
-const LOADING: &[u8] = b"mloading";
-const MEMBERSHIP: &[u8] = b"mmembership";
-const RUNS: &[u8] = b"mruns";
+const APPLIED_KEY: &[u8] = b"mapplied";
+const INSTALLED_KEY: &[u8] = b"minstalled";
+const LOADING_KEY: &[u8] = b"mloading";
+const MEMBERSHIP_KEY: &[u8] = b"mmembership";
+const RUNS_KEY: &[u8] = b"mruns";
 
 /// Describes the contents of a table database.
 #[derive(Clone, Default)]
-pub(super) struct Contents {
+pub(super) struct Manifest {
     /// The last entry and membership, including all runs.
-    pub(super) end: TablesMeta,
-    pub(super) runs: u32,
+    pub(super) meta: TablesMeta,
+    pub(super) run_count: u32,
     base_applied: Option<LogPos>,
-    pub(super) installed: Option<LogPos>,
+    pub(super) installed_snapshot: Option<LogPos>,
     pub(super) is_incomplete: bool,
 }
 
-impl Contents {
+impl Manifest {
     /// Returns the manifest for a base without runs.
-    pub(super) fn of_base(end: TablesMeta, installed: Option<LogPos>) -> Self {
+    pub(super) fn for_base(meta: TablesMeta, installed_snapshot: Option<LogPos>) -> Self {
         Self {
-            base_applied: end.last_applied,
-            end,
-            installed,
+            base_applied: meta.last_applied,
+            meta,
+            installed_snapshot,
             ..Self::default()
         }
     }
@@ -53,61 +53,64 @@ impl Contents {
 
     pub(super) fn read(db: &Database) -> Result<Self, StoreError> {
         let base = TablesMeta {
-            last_applied: db.record(APPLIED, LogPos::from_bytes)?,
-            membership: db.record(MEMBERSHIP, row::decode_membership)?,
+            last_applied: db.get_decoded(APPLIED_KEY, LogPos::from_bytes)?,
+            membership: db.get_decoded(MEMBERSHIP_KEY, row::decode_membership)?,
         };
-        let mut contents = Self::of_base(base, db.record(INSTALLED, LogPos::from_bytes)?);
-        contents.is_incomplete = db.sealed(LOADING)?.is_some();
-        if let Some((runs, base_applied, end)) = db.record(RUNS, decode_runs)?
-            && base_applied == contents.base_applied
+        let mut manifest = Self::for_base(base, db.get_decoded(INSTALLED_KEY, LogPos::from_bytes)?);
+        manifest.is_incomplete = db.get_verified(LOADING_KEY)?.is_some();
+        if let Some((run_count, base_applied, meta)) = db.get_decoded(RUNS_KEY, decode_runs)?
+            && base_applied == manifest.base_applied
         {
-            (contents.runs, contents.end) = (runs, end);
+            (manifest.run_count, manifest.meta) = (run_count, meta);
         }
-        Ok(contents)
+        Ok(manifest)
     }
 
     /// Writes the metadata for a new database's base.
     pub(super) fn write_base(&self, db: &Database) -> Result<(), StoreError> {
         let mut batch = Batch::default();
-        for (key, pos) in [(APPLIED, self.base_applied), (INSTALLED, self.installed)] {
+        for (key, pos) in [
+            (APPLIED_KEY, self.base_applied),
+            (INSTALLED_KEY, self.installed_snapshot),
+        ] {
             if let Some(pos) = pos {
-                batch.seal(key, &pos.to_bytes());
+                batch.insert_with_checksum(key, &pos.to_bytes());
             }
         }
-        if let Some((at, membership)) = &self.end.membership {
-            batch.seal(MEMBERSHIP, &row::encode_membership(*at, membership));
+        if let Some((pos, membership)) = &self.meta.membership {
+            batch.insert_with_checksum(MEMBERSHIP_KEY, &row::encode_membership(*pos, membership));
         }
         if self.is_incomplete {
-            batch.seal(LOADING, &SnapshotMeta::default().encode());
+            batch.insert_with_checksum(LOADING_KEY, &SnapshotMeta::default().encode());
         } else {
-            batch.remove(LOADING);
+            batch.remove(LOADING_KEY);
         }
         db.apply(batch)
     }
 
     /// Commits the runs by writing their metadata.
-    pub(super) fn write_runs(&self, db: &Database) -> Result<(), StoreError> {
-        let mut body = self.runs.to_be_bytes().to_vec();
-        row::put_pos(&mut body, self.base_applied);
-        row::put_pos(&mut body, self.end.last_applied);
-        if let Some((at, membership)) = &self.end.membership {
-            body.extend(row::encode_membership(*at, membership));
+    pub(super) fn commit_runs(&self, db: &Database) -> Result<(), StoreError> {
+        let mut body = self.run_count.to_be_bytes().to_vec();
+        row::write_pos(&mut body, self.base_applied);
+        row::write_pos(&mut body, self.meta.last_applied);
+        if let Some((pos, membership)) = &self.meta.membership {
+            body.extend(row::encode_membership(*pos, membership));
         }
         let mut batch = Batch::default();
-        batch.seal(RUNS, &body);
+        batch.insert_with_checksum(RUNS_KEY, &body);
         db.apply(batch)
     }
 }
 
 fn decode_runs(body: &[u8]) -> Option<(u32, Option<LogPos>, TablesMeta)> {
-    let mut fields = FieldReader(body);
-    let (runs, base_applied) = (fields.u32()?, row::take_pos(&mut fields)?);
-    let end = TablesMeta {
-        last_applied: row::take_pos(&mut fields)?,
-        membership: match fields.0 {
+    let mut reader = FieldReader(body);
+    let (run_count, base_applied) = (reader.u32()?, row::read_pos(&mut reader)?);
+    let meta = TablesMeta {
+        last_applied: row::read_pos(&mut reader)?,
+        membership: match reader.0 {
             [] => None,
             rest => Some(row::decode_membership(rest)?),
         },
     };
-    Some((runs, base_applied, end))
+    Some((run_count, base_applied, meta))
 }

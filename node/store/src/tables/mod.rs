@@ -8,21 +8,21 @@
 mod backlog;
 mod base;
 mod blocks;
-mod filler;
+mod bulk_loader;
 mod meta;
-mod rows;
-mod runs;
+mod row_store;
+mod sorted_runs;
 mod writer;
 
-pub(crate) use rows::Rows;
+pub(crate) use row_store::RowStore;
 
 use super::entry::LogPos;
 use super::error::StoreError;
 use super::health::{Health, Stats, Thread};
-use super::log::WatchedLog;
-use super::row::{MEMBERSHIP_BYTES_MAX, TablesMeta, check_sizes, stored_bytes};
+use super::log::LogWatcher;
+use super::row::{MEMBERSHIP_BYTES_MAX, TablesMeta, check_sizes, stored_size};
 use super::snapshots::SnapshotFile;
-use backlog::{AppliedRows, PendingChanges};
+use backlog::{AppliedRows, Backlog};
 use bytes::Bytes;
 use curfew_state::Row;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -30,49 +30,49 @@ use std::sync::mpsc::{Sender, channel, sync_channel};
 use std::sync::{Arc, Mutex};
 use std::{mem, thread};
 use tokio::sync::{Notify, oneshot};
-use writer::{OnDurable, TableJob, TableState, TableWriter};
+use writer::{ResponseSender, TableJob, TableState, TableWriter};
 
 const LOG_TARGET: &str = "curfew_consensus::store::tables";
 
 /// The approximate size of each batch of rows read at startup.
-const READ_BYTES: usize = 128 << 10;
-const READ_BATCHES_MAX: usize = 8;
+const READ_BATCH_BYTES: usize = 128 << 10;
+const READ_AHEAD_BATCHES_MAX: usize = 8;
 
 /// A shared handle to the tables. Dropping the last clone waits for a final checkpoint.
 #[derive(Clone)]
-pub struct Tables(Arc<TableParts>);
+pub struct Tables(Arc<TablesInner>);
 
-struct TableParts {
+struct TablesInner {
     state: Arc<TableState>,
     queued_rows_max: usize,
-    jobs: Sender<TableJob>,
+    job_tx: Sender<TableJob>,
     thread: Thread,
 }
 
 impl Tables {
     pub(crate) fn start(
-        rows: Rows,
+        row_store: RowStore,
         health: Health,
         queued_rows_max: usize,
-        log: WatchedLog,
+        log: LogWatcher,
     ) -> Result<Self, StoreError> {
         let state = Arc::new(TableState {
-            backlog: Mutex::new(PendingChanges::after(rows.written(), None)),
-            rows: Mutex::new(rows),
-            taken: Notify::new(),
+            backlog: Mutex::new(Backlog::new(row_store.last_applied(), None)),
+            row_store: Mutex::new(row_store),
+            backlog_drained: Notify::new(),
             is_stopping: AtomicBool::new(false),
             is_replacing: AtomicBool::new(false),
             log,
             health,
         });
-        let ((jobs, queue), writer) = (channel(), TableWriter::new(Arc::clone(&state)));
+        let ((job_tx, job_rx), writer) = (channel(), TableWriter::new(Arc::clone(&state)));
         let thread = state
             .health
-            .spawn("table-writer", move || writer.run(&queue))?;
-        Ok(Self(Arc::new(TableParts {
+            .spawn("table-writer", move || writer.run(&job_rx))?;
+        Ok(Self(Arc::new(TablesInner {
             state,
             queued_rows_max: queued_rows_max.max(1),
-            jobs,
+            job_tx,
             thread,
         })))
     }
@@ -106,12 +106,14 @@ impl Tables {
             .as_ref()
             .is_some_and(|(_, bytes)| bytes.len() > MEMBERSHIP_BYTES_MAX)
         {
-            return Err(StoreError::Refused("a membership is larger than 32 KiB"));
+            return Err(StoreError::Rejected("a membership is larger than 32 KiB"));
         }
         self.0.state.health.check()?;
         let mut backlog = self.0.state.backlog();
         if backlog.last.is_some_and(|last| last.index >= applied.index) {
-            return Err(StoreError::Refused("the tables already have these entries"));
+            return Err(StoreError::Rejected(
+                "the tables already have these entries",
+            ));
         }
         backlog.push(AppliedRows {
             applied,
@@ -132,12 +134,14 @@ impl Tables {
     /// # Errors
     /// Fails if the store fails before or during the call.
     pub async fn sync(&self) -> Result<Option<LogPos>, StoreError> {
-        let queued = self.0.state.backlog().last;
-        let reaches = |end: Option<LogPos>, index| end.is_some_and(|end| end.index >= index);
-        let is_coming = |index| reaches(queued, index) && reaches(self.0.state.log.end(), index);
-        self.wait_while(|backlog| backlog.awaited().is_some_and(is_coming))
+        let last_queued = self.0.state.backlog().last;
+        let has_reached = |end: Option<LogPos>, index| end.is_some_and(|end| end.index >= index);
+        let is_sync_pending = |index| {
+            has_reached(last_queued, index) && has_reached(self.0.state.log.last_pos(), index)
+        };
+        self.wait_while(|backlog| backlog.next_unsynced_index().is_some_and(is_sync_pending))
             .await?;
-        self.ask(TableJob::Sync).await
+        self.submit_and_wait(TableJob::Sync).await
     }
 
     /// Returns the disk space that the next [`Self::sync`] needs.
@@ -159,18 +163,20 @@ impl Tables {
     #[allow(clippy::type_complexity)]
     pub fn load(
         &self,
-        each: &mut dyn FnMut(&[u8], &[u8]) -> Result<(), String>,
+        visit: &mut dyn FnMut(&[u8], &[u8]) -> Result<(), String>,
     ) -> Result<TablesMeta, StoreError> {
         let state = &self.0.state;
-        let (rows, mut bytes) = (state.rows(), 0);
-        state.health.watched(read_ahead(&rows, |key, value| {
-            Stats::add(&state.health.stats().loaded_rows, 1);
-            bytes += stored_bytes(key, value.len());
-            each(key, value).map_err(|reason| rows.db().damaged(reason))
-        }))?;
+        let (row_store, mut bytes) = (state.row_store(), 0);
+        state
+            .health
+            .fail_on_error(visit_with_read_ahead(&row_store, |key, value| {
+                Stats::add(&state.health.stats().loaded_rows, 1);
+                bytes += stored_size(key, value.len());
+                visit(key, value).map_err(|reason| row_store.db().corruption_error(reason))
+            }))?;
         state.backlog().rows_bytes.get_or_insert(bytes);
         Stats::set(&state.health.stats().rows_bytes, bytes);
-        Ok(rows.meta())
+        Ok(row_store.meta())
     }
 
     /// Durably replaces all rows with a verified snapshot, which must be the newest one. The caller
@@ -183,60 +189,67 @@ impl Tables {
         {
             let (mut backlog, last) = (self.0.state.backlog(), snapshot.meta().last);
             if backlog.last.map(|queued| queued.index) > last.map(|last| last.index) {
-                return Err(StoreError::Refused("the snapshot is older than the tables"));
+                return Err(StoreError::Rejected(
+                    "the snapshot is older than the tables",
+                ));
             }
-            *backlog = PendingChanges::after(last, Some(snapshot.len()));
+            *backlog = Backlog::new(last, Some(snapshot.len()));
             Stats::set(&self.0.state.health.stats().rows_bytes, snapshot.len());
             self.0.state.is_replacing.store(true, Ordering::Relaxed);
         }
-        self.ask(|answer| TableJob::Replace(snapshot, answer))
+        self.submit_and_wait(|response_tx| TableJob::Replace(snapshot, response_tx))
             .await
             .map(drop)
     }
 
     /// See [`super::OpenStore::shrink_tables`].
-    pub(crate) fn rewrite_if_stuck(
+    pub(crate) fn rewrite_if_needed(
         &self,
-        all: impl Iterator<Item = (Vec<u8>, Vec<u8>)>,
+        rows: impl Iterator<Item = (Vec<u8>, Vec<u8>)>,
     ) -> Result<(), StoreError> {
         let state = &self.0.state;
-        let (mut rows, mut backlog) = (state.rows(), state.backlog());
-        let is_stuck = |bytes| rows.is_oversized(bytes, 0) && !rows.has_room_for_copy(bytes);
-        if !backlog.rows_bytes.is_some_and(is_stuck) {
+        let (mut row_store, mut backlog) = (state.row_store(), state.backlog());
+        let needs_rewrite =
+            |bytes| row_store.is_oversized(bytes, 0) && !row_store.has_space_for_copy(bytes);
+        if !backlog.rows_bytes.is_some_and(needs_rewrite) {
             return Ok(());
         }
-        assert_eq!(backlog.awaited(), None, "the tables pass the log");
+        assert_eq!(
+            backlog.next_unsynced_index(),
+            None,
+            "the tables are ahead of the log"
+        );
         tracing::warn!(
             target: LOG_TARGET,
             "there is not enough disk space to compact the tables; the node is rewriting them from memory"
         );
         state
             .health
-            .watched(rows.rewrite(&mem::take(&mut backlog.ready), all))
+            .fail_on_error(row_store.rewrite(&mem::take(&mut backlog.ready), rows))
     }
 
     /// Waits until `condition` is false or the log is closed.
-    async fn wait_while(&self, holds: impl Fn(&PendingChanges) -> bool) -> Result<(), StoreError> {
+    async fn wait_while(&self, condition: impl Fn(&Backlog) -> bool) -> Result<(), StoreError> {
         let state = &self.0.state;
         let mut synced = state.log.synced.clone();
         loop {
-            let taken = state.taken.notified();
-            if !holds(&state.backlog()) {
+            let backlog_drained = state.backlog_drained.notified();
+            if !condition(&state.backlog()) {
                 return Ok(());
             }
             tokio::select! {
-                () = taken => {}
+                () = backlog_drained => {}
                 change = synced.changed() => if change.is_err() { return Ok(()) },
-                error = state.health.fatal() => return Err(error),
+                error = state.health.wait_for_failure() => return Err(error),
             }
         }
     }
 
-    async fn ask(
+    async fn submit_and_wait(
         &self,
-        job: impl FnOnce(OnDurable) -> TableJob,
+        build_job: impl FnOnce(ResponseSender) -> TableJob,
     ) -> Result<Option<LogPos>, StoreError> {
-        let over = || {
+        let shutdown_error = || {
             self.0
                 .state
                 .health
@@ -244,46 +257,52 @@ impl Tables {
                 .err()
                 .unwrap_or(StoreError::Closed)
         };
-        let (answer, answered) = oneshot::channel();
-        self.0.jobs.send(job(answer)).map_err(|_| over())?;
-        answered.await.unwrap_or_else(|_| Err(over()))
+        let (response_tx, response_rx) = oneshot::channel();
+        self.0
+            .job_tx
+            .send(build_job(response_tx))
+            .map_err(|_| shutdown_error())?;
+        response_rx.await.unwrap_or_else(|_| Err(shutdown_error()))
     }
 }
 
 /// Visits every row in key order. A second thread reads ahead, because reading takes about as long
 /// as `visit`.
-fn read_ahead(
-    stored: &Rows,
-    mut each: impl FnMut(&[u8], &[u8]) -> Result<(), StoreError>,
+fn visit_with_read_ahead(
+    row_store: &RowStore,
+    mut visit: impl FnMut(&[u8], &[u8]) -> Result<(), StoreError>,
 ) -> Result<(), StoreError> {
     thread::scope(|scope| {
-        let (rows, reading) = sync_channel(READ_BATCHES_MAX);
+        let (batch_tx, batch_rx) = sync_channel(READ_AHEAD_BATCHES_MAX);
         let reader = scope.spawn(move || {
             // A batch consists of one buffer plus the lengths of its keys and values.
             let (mut bytes, mut lengths) = (Vec::new(), Vec::new());
-            let send = |batch| rows.send(batch).map_err(|_| StoreError::Closed);
-            stored.each_row(&mut |key, value| {
+            let send = |batch| batch_tx.send(batch).map_err(|_| StoreError::Closed);
+            row_store.for_each_row(&mut |key, value| {
                 bytes.extend_from_slice(key);
                 bytes.extend_from_slice(value);
                 lengths.push((key.len(), value.len()));
-                if bytes.len() < READ_BYTES {
+                if bytes.len() < READ_BATCH_BYTES {
                     return Ok(());
                 }
-                let next = Vec::with_capacity(2 * READ_BYTES);
-                send((mem::replace(&mut bytes, next), mem::take(&mut lengths)))
+                let next_buffer = Vec::with_capacity(2 * READ_BATCH_BYTES);
+                send((
+                    mem::replace(&mut bytes, next_buffer),
+                    mem::take(&mut lengths),
+                ))
             })?;
             send((bytes, lengths))
         });
-        let loaded = reading.into_iter().try_for_each(|(bytes, lengths)| {
+        let result = batch_rx.into_iter().try_for_each(|(bytes, lengths)| {
             let mut start = 0;
             lengths.into_iter().try_for_each(|(key_len, value_len)| {
                 let (key, value) = bytes[start..][..key_len + value_len].split_at(key_len);
                 start += key_len + value_len;
-                each(key, value)
+                visit(key, value)
             })
         });
         // Prefer the visitor's error, because the reader then fails only with a closed channel.
-        loaded.and(
+        result.and(
             reader
                 .join()
                 .unwrap_or(Err(StoreError::Panicked("reader of the tables"))),
@@ -291,11 +310,11 @@ fn read_ahead(
     })
 }
 
-impl Drop for TableParts {
+impl Drop for TablesInner {
     fn drop(&mut self) {
         self.state.is_stopping.store(true, Ordering::Relaxed);
         // Sending fails if the writer has already exited.
-        let _ = self.jobs.send(TableJob::Close);
+        let _ = self.job_tx.send(TableJob::Close);
         self.thread.join();
     }
 }

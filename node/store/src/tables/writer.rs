@@ -3,10 +3,10 @@
 use super::super::entry::LogPos;
 use super::super::error::StoreError;
 use super::super::health::{Health, Stats};
-use super::super::log::WatchedLog;
+use super::super::log::LogWatcher;
 use super::super::snapshots::SnapshotFile;
-use super::backlog::{Checkpoint, PendingChanges};
-use super::rows::Rows;
+use super::backlog::{Backlog, Checkpoint};
+use super::row_store::RowStore;
 use curfew_platform::clock::wait::{self, Deadline};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc::{Receiver, RecvTimeoutError};
@@ -17,48 +17,50 @@ use tracing::{info, warn};
 
 const LOG_TARGET: &str = "curfew_consensus::store::tables::writer";
 
-const LOOK_EVERY: Duration = Duration::from_millis(250);
-const GATHER_MAX: Duration = Duration::from_secs(60);
-const COMPACTION_RETRY: Duration = Duration::from_secs(30);
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
+const CHECKPOINT_INTERVAL_MAX: Duration = Duration::from_secs(60);
+const COMPACTION_RETRY_DELAY: Duration = Duration::from_secs(30);
 /// A checkpoint is forced once it needs a quarter of the free space, so that it is written while it
 /// still fits.
-const FREE_SPACE_PARTS: u64 = 4;
+const FREE_SPACE_DIVISOR: u64 = 4;
 
 /// Reports the position up to which the tables are durable.
-pub(super) type OnDurable = oneshot::Sender<Result<Option<LogPos>, StoreError>>;
+pub(super) type ResponseSender = oneshot::Sender<Result<Option<LogPos>, StoreError>>;
 
 /// A request to the writer.
 pub(super) enum TableJob {
-    Sync(OnDurable),
-    Replace(SnapshotFile, OnDurable),
+    Sync(ResponseSender),
+    Replace(SnapshotFile, ResponseSender),
     Close,
 }
 
 /// State shared between the `Tables` handle and the writer thread.
 pub(super) struct TableState {
-    pub(super) rows: Mutex<Rows>,
-    pub(super) backlog: Mutex<PendingChanges>,
-    pub(super) taken: Notify,
+    pub(super) row_store: Mutex<RowStore>,
+    pub(super) backlog: Mutex<Backlog>,
+    pub(super) backlog_drained: Notify,
     /// Cancels any running compaction and prevents new ones.
     pub(super) is_stopping: AtomicBool,
     /// Cancels compaction while a snapshot is waiting to be installed. Set while holding the
     /// backlog lock.
     pub(super) is_replacing: AtomicBool,
-    pub(super) log: WatchedLog,
+    pub(super) log: LogWatcher,
     pub(super) health: Health,
 }
 
 impl TableState {
-    fn wants_compaction(&self) -> bool {
+    fn is_compaction_allowed(&self) -> bool {
         !self.is_stopping.load(Ordering::Relaxed) && !self.is_replacing.load(Ordering::Relaxed)
     }
 
-    pub(super) fn rows(&self) -> MutexGuard<'_, Rows> {
-        self.rows.lock().unwrap_or_else(PoisonError::into_inner)
+    pub(super) fn row_store(&self) -> MutexGuard<'_, RowStore> {
+        self.row_store
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Locks the backlog and advances it to the log's synced position.
-    pub(super) fn backlog(&self) -> MutexGuard<'_, PendingChanges> {
+    pub(super) fn backlog(&self) -> MutexGuard<'_, Backlog> {
         let mut backlog = self.backlog.lock().unwrap_or_else(PoisonError::into_inner);
         let synced = *self.log.synced.borrow();
         if let Some(synced) = synced {
@@ -73,16 +75,16 @@ pub(super) struct TableWriter {
     next_checkpoint: Deadline,
     next_compaction: Deadline,
     /// Whether the last checkpoint was skipped for lack of space.
-    lacks_room: bool,
+    is_out_of_space: bool,
 }
 
 impl TableWriter {
     pub(super) fn new(state: Arc<TableState>) -> Self {
         Self {
             state,
-            next_checkpoint: Deadline::after(GATHER_MAX),
+            next_checkpoint: Deadline::after(CHECKPOINT_INTERVAL_MAX),
             next_compaction: Deadline::after(Duration::ZERO),
-            lacks_room: false,
+            is_out_of_space: false,
         }
     }
 
@@ -90,23 +92,26 @@ impl TableWriter {
     pub(super) fn run(mut self, jobs: &Receiver<TableJob>) {
         let state = Arc::clone(&self.state);
         loop {
-            let job = match wait::receive(jobs, LOOK_EVERY) {
+            let job = match wait::recv_timeout(jobs, POLL_INTERVAL) {
                 Err(RecvTimeoutError::Timeout) => None,
                 job => Some(job.unwrap_or(TableJob::Close)),
             };
-            let mut rows = state.rows();
-            let worked = state.health.check().and_then(|()| match &job {
+            let mut row_store = state.row_store();
+            let result = state.health.check().and_then(|()| match &job {
                 Some(TableJob::Replace(snapshot, _)) => {
                     state.is_replacing.store(false, Ordering::Relaxed);
-                    rows.replace(snapshot)
+                    row_store.replace(snapshot)
                 }
-                job => self.checkpoint(&mut rows, job.is_some()),
+                job => self.checkpoint(&mut row_store, job.is_some()),
             });
-            let durable = state.health.watched(worked).map(|()| rows.written());
+            let durable = state
+                .health
+                .fail_on_error(result)
+                .map(|()| row_store.last_applied());
             match job {
                 // Sending fails if the caller has stopped waiting.
-                Some(TableJob::Sync(answer) | TableJob::Replace(_, answer)) => {
-                    drop(answer.send(durable))
+                Some(TableJob::Sync(response_tx) | TableJob::Replace(_, response_tx)) => {
+                    drop(response_tx.send(durable))
                 }
                 Some(TableJob::Close) => return,
                 None => {}
@@ -115,55 +120,66 @@ impl TableWriter {
     }
 
     /// Writes the backlog if a checkpoint is requested or due, or if the file needs compaction.
-    fn checkpoint(&mut self, rows: &mut Rows, is_asked: bool) -> Result<(), StoreError> {
-        let (bytes, rows_bytes, is_long) = {
+    fn checkpoint(
+        &mut self,
+        row_store: &mut RowStore,
+        is_requested: bool,
+    ) -> Result<(), StoreError> {
+        let (bytes, rows_bytes, is_backlog_large) = {
             let backlog = self.state.backlog();
-            (backlog.ready.bytes, backlog.rows_bytes, backlog.is_due())
+            (
+                backlog.ready.bytes,
+                backlog.rows_bytes,
+                backlog.is_checkpoint_due(),
+            )
         };
-        let is_due = is_asked
-            || is_long
+        let is_due = is_requested
+            || is_backlog_large
             || self.next_checkpoint.has_passed()
-            || bytes > self.state.health.free_space() / FREE_SPACE_PARTS;
-        let added = if is_due { bytes } else { 0 };
-        if rows_bytes
-            .is_some_and(|all| rows.is_oversized(all, added) && self.may_compact(rows, all))
-            && self.compact(rows)?
+            || bytes > self.state.health.free_space() / FREE_SPACE_DIVISOR;
+        let added_bytes = if is_due { bytes } else { 0 };
+        if rows_bytes.is_some_and(|total| {
+            row_store.is_oversized(total, added_bytes) && self.can_compact(row_store, total)
+        }) && self.compact(row_store)?
         {
             return Ok(());
         }
-        if is_due && self.may_append(rows) {
-            rows.append(&self.take_changes())?;
+        if is_due && self.can_append(row_store) {
+            row_store.append(&self.take_changes())?;
         }
         Ok(())
     }
 
     fn take_changes(&mut self) -> Checkpoint {
         let changes = std::mem::take(&mut self.state.backlog().ready);
-        self.state.taken.notify_waiters();
-        self.next_checkpoint = Deadline::after(GATHER_MAX);
+        self.state.backlog_drained.notify_waiters();
+        self.next_checkpoint = Deadline::after(CHECKPOINT_INTERVAL_MAX);
         changes
     }
 
-    fn may_append(&mut self, rows: &Rows) -> bool {
+    fn can_append(&mut self, row_store: &RowStore) -> bool {
         let bytes = self.state.backlog().ready.bytes;
-        let lacked_room = std::mem::replace(&mut self.lacks_room, !rows.has_room_for_run(bytes));
-        if self.lacks_room && !lacked_room {
+        let was_out_of_space = std::mem::replace(
+            &mut self.is_out_of_space,
+            !row_store.has_space_for_run(bytes),
+        );
+        if self.is_out_of_space && !was_out_of_space {
             warn!(
                 target: LOG_TARGET,
                 bytes,
                 "there is not enough disk space to update the tables, so the changes stay in the log; free some space"
             );
         }
-        !self.lacks_room
+        !self.is_out_of_space
     }
 
-    fn may_compact(&mut self, rows: &Rows, rows_bytes: u64) -> bool {
-        if !self.state.wants_compaction() || !self.next_compaction.has_passed() {
+    fn can_compact(&mut self, row_store: &RowStore, rows_bytes: u64) -> bool {
+        if !self.state.is_compaction_allowed() || !self.next_compaction.has_passed() {
             return false;
         }
-        let has_room = rows.has_room_for_copy(rows_bytes);
-        if !has_room {
-            self.next_compaction = Deadline::after(COMPACTION_RETRY);
+        let has_space = row_store.has_space_for_copy(rows_bytes);
+        if !has_space {
+            self.next_compaction = Deadline::after(COMPACTION_RETRY_DELAY);
             warn!(
                 target: LOG_TARGET,
                 rows_bytes,
@@ -171,18 +187,18 @@ impl TableWriter {
                 "there is not enough disk space to compact the tables, so they keep growing; free some space, or restart the node"
             );
         }
-        has_room
+        has_space
     }
 
     /// Compacts the tables and returns whether that succeeded. Failing to write the copy is not
     /// fatal, because no acknowledged write depends on it.
-    fn compact(&mut self, rows: &mut Rows) -> Result<bool, StoreError> {
+    fn compact(&mut self, row_store: &mut RowStore) -> Result<bool, StoreError> {
         let changes = self.take_changes();
         let file_bytes = || Stats::get(&self.state.health.stats().tables_bytes);
-        match rows.compacted(&changes, || self.state.wants_compaction()) {
-            Ok(new) => {
+        match row_store.write_compacted_copy(&changes, || self.state.is_compaction_allowed()) {
+            Ok(new_tables) => {
                 let bytes_before = file_bytes();
-                rows.switch_to(new)?;
+                row_store.switch_to(new_tables)?;
                 info!(target: LOG_TARGET, bytes_before, bytes = file_bytes(), "compacted the tables");
                 return Ok(true);
             }
@@ -192,10 +208,10 @@ impl TableWriter {
                 warn!(target: LOG_TARGET, %error, "the node could not compact the tables, so they keep growing; it will retry")
             }
         }
-        self.next_compaction = Deadline::after(COMPACTION_RETRY);
+        self.next_compaction = Deadline::after(COMPACTION_RETRY_DELAY);
         let mut backlog = self.state.backlog();
         if !self.state.is_replacing.load(Ordering::Relaxed) {
-            backlog.put_back(changes);
+            backlog.requeue(changes);
         }
         Ok(false)
     }

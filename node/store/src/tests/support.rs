@@ -1,22 +1,22 @@
 //! Helpers that write and read a store through its public API. `tests/process` uses them too.
 
-use crate::testing::{at, entries};
+use crate::testing::{entries, log_pos};
 use curfew_state::Row;
-use curfew_store::{LogEntry, Opened, Tables, TablesMeta};
+use curfew_store::{LogEntry, OpenStore, Tables, TablesMeta};
 use futures::executor::block_on;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::mpsc::channel;
 
-pub(super) fn append(opened: &Opened, new: Vec<LogEntry>) {
-    let (reported, ending) = channel();
+pub(super) fn append(store: &OpenStore, new_entries: Vec<LogEntry>) {
+    let (tx, rx) = channel();
     block_on(
-        opened
+        store
             .log
-            .append(new, move |result| reported.send(result).unwrap()),
+            .append(new_entries, move |result| tx.send(result).unwrap()),
     )
     .unwrap();
-    ending.recv().unwrap().unwrap();
+    rx.recv().unwrap().unwrap();
 }
 
 pub(super) fn row(key: u64, value: Option<Vec<u8>>) -> Row {
@@ -43,7 +43,7 @@ pub(super) struct ExpectedRows(pub(super) BTreeMap<Vec<u8>, Vec<u8>>);
 
 impl ExpectedRows {
     /// Durably writes `rows` as the next log entry's changes, and updates the model.
-    pub(super) fn write(&mut self, opened: &Opened, rows: impl IntoIterator<Item = Row>) {
+    pub(super) fn write(&mut self, store: &OpenStore, rows: impl IntoIterator<Item = Row>) {
         let with_old_len = |row: Row| {
             let old = match &row.value {
                 Some(value) => self.0.insert(row.key.clone(), value.to_vec()),
@@ -55,14 +55,14 @@ impl ExpectedRows {
             }
         };
         let rows = rows.into_iter().map(with_old_len).collect();
-        let index = opened.log.state().last.map_or(0, |last| last.index + 1);
-        append(opened, entries(index..index + 1, 1));
-        block_on(opened.tables.write(at(index), None, rows)).unwrap();
-        assert_eq!(block_on(opened.tables.sync()).unwrap(), Some(at(index)));
+        let index = store.log.bounds().last.map_or(0, |last| last.index + 1);
+        append(store, entries(index..index + 1, 1));
+        block_on(store.tables.write(log_pos(index), None, rows)).unwrap();
+        assert_eq!(block_on(store.tables.sync()).unwrap(), Some(log_pos(index)));
     }
 
-    pub(super) fn are_in(&self, opened: &Opened) -> bool {
-        load(&opened.tables)
+    pub(super) fn matches_store(&self, store: &OpenStore) -> bool {
+        load(&store.tables)
             .0
             .iter()
             .map(|(key, value)| (key, value))
@@ -71,14 +71,14 @@ impl ExpectedRows {
 
     /// Grows the file to 30 MB for 3 MB of rows. This works because tables aren't compacted until
     /// they are loaded.
-    pub(super) fn in_grown_file(opened: &Opened) -> Self {
+    pub(super) fn write_bloated_tables(store: &OpenStore) -> Self {
         let mut expected = Self::default();
-        (0..10).for_each(|round| expected.write(opened, filled(0..60, round, 50_000)));
+        (0..10).for_each(|round| expected.write(store, filled_rows(0..60, round, 50_000)));
         expected
     }
 }
 
-pub(super) fn filled(
+pub(super) fn filled_rows(
     keys: std::ops::Range<u64>,
     byte: u8,
     len: usize,

@@ -1,40 +1,41 @@
 //! The console: its page, its cookie, and the access that the cookie grants.
 
 use crate::client::send;
-use crate::node::{HttpNode, KEY, node, start_in};
+use crate::node::{HttpNode, ROOT_KEY, node, start_node};
 use serde_json::{Value, json};
 use test_support::http::HttpResponse;
 use test_support::wait_until;
 
-const SESSION: &str = "/console/session";
+const SESSION_PATH: &str = "/console/session";
 /// Browsers add this header to same-origin requests.
-const OWN: (&str, &str) = ("Sec-Fetch-Site", "same-origin");
+const SAME_ORIGIN: (&str, &str) = ("Sec-Fetch-Site", "same-origin");
 
 fn sign_in(node: HttpNode, key: &str) -> HttpResponse {
     let bearer = format!("Bearer {key}");
     send(
         node.admin,
         "POST",
-        SESSION,
-        &[("Authorization", &bearer), OWN],
+        SESSION_PATH,
+        &[("Authorization", &bearer), SAME_ORIGIN],
         b"",
     )
 }
 
 /// Extracts the cookie from a sign-in response.
-fn cookie(signed_in: &HttpResponse) -> String {
-    let set = signed_in.header("set-cookie").expect("a cookie");
+fn extract_cookie(response: &HttpResponse) -> String {
+    let set_cookie = response.header("set-cookie").expect("a cookie");
     assert!(
-        set.ends_with("; Path=/; Secure; HttpOnly; SameSite=Strict"),
-        "{set}"
+        set_cookie.ends_with("; Path=/; Secure; HttpOnly; SameSite=Strict"),
+        "{set_cookie}"
     );
-    set.split(';')
+    set_cookie
+        .split(';')
         .next()
         .expect("a name and a value")
         .to_owned()
 }
 
-fn ask(
+fn console_request(
     node: HttpNode,
     cookie: &str,
     method: &str,
@@ -42,27 +43,30 @@ fn ask(
     body: Option<&Value>,
 ) -> HttpResponse {
     let text = body.map(Value::to_string).unwrap_or_default();
-    let mut headers = vec![("Cookie", cookie), OWN];
+    let mut headers = vec![("Cookie", cookie), SAME_ORIGIN];
     headers.extend(body.map(|_| ("Content-Type", "application/json")));
     send(node.admin, method, target, &headers, text.as_bytes())
 }
 
-fn make_key(node: HttpNode, name: &str, scopes: &[&str]) -> (String, String) {
-    let made = node
+fn create_key(node: HttpNode, name: &str, scopes: &[&str]) -> (String, String) {
+    let response = node
         .post(
             "/admin/v1/api-keys",
             &json!({"name": name, "scopes": scopes}),
         )
         .expect(201, "");
-    (made.text_of("/api_key/id"), made.text_of("/key"))
+    (
+        response.json_string("/api_key/id"),
+        response.json_string("/key"),
+    )
 }
 
 /// Returns the ID of the console session for `key`, which is `root` or an API key ID.
-fn session_of(node: HttpNode, key: &str) -> String {
-    let found = node
+fn console_session_id(node: HttpNode, key: &str) -> String {
+    let response = node
         .get(&format!("/v1/users/console:{key}/sessions"))
         .expect(200, "");
-    found.text_of("/sessions/0/session_id")
+    response.json_string("/sessions/0/session_id")
 }
 
 #[test]
@@ -115,23 +119,23 @@ fn page_is_served_with_strict_headers() {
 }
 
 #[test]
-fn cookie_stands_for_the_api_key() {
+fn cookie_authenticates_as_the_api_key() {
     let node = node();
-    let signed_in = sign_in(node, KEY).expect(201, "");
+    let response = sign_in(node, ROOT_KEY).expect(201, "");
     assert!(
-        signed_in.body["key_name"] == "root" && !signed_in.text.contains("cft_"),
-        "{signed_in:?}"
+        response.body["key_name"] == "root" && !response.text.contains("cft_"),
+        "{response:?}"
     );
-    let cookie = cookie(&signed_in);
+    let cookie = extract_cookie(&response);
     assert_eq!(
-        ask(node, &cookie, "GET", SESSION, None)
+        console_request(node, &cookie, "GET", SESSION_PATH, None)
             .expect(200, "")
             .body,
-        signed_in.body
+        response.body
     );
-    ask(node, &cookie, "GET", "/admin/v1/cluster", None).expect(200, "");
-    ask(node, &cookie, "GET", "/v1/users/ada/sessions", None).expect(200, "");
-    ask(
+    console_request(node, &cookie, "GET", "/admin/v1/cluster", None).expect(200, "");
+    console_request(node, &cookie, "GET", "/v1/users/ada/sessions", None).expect(200, "");
+    console_request(
         node,
         &cookie,
         "POST",
@@ -140,8 +144,8 @@ fn cookie_stands_for_the_api_key() {
     )
     .expect(200, "");
 
-    let elsewhere = [("Cookie", cookie.as_str()), ("Sec-Fetch-Site", "same-site")];
-    send(node.admin, "GET", "/admin/v1/cluster", &elsewhere, b"").expect(400, "invalid_request");
+    let cross_origin = [("Cookie", cookie.as_str()), ("Sec-Fetch-Site", "same-site")];
+    send(node.admin, "GET", "/admin/v1/cluster", &cross_origin, b"").expect(400, "invalid_request");
     send(
         node.admin,
         "GET",
@@ -154,30 +158,30 @@ fn cookie_stands_for_the_api_key() {
         node.api,
         "GET",
         "/v1/users/ada/sessions",
-        &[("Cookie", &cookie), OWN],
+        &[("Cookie", &cookie), SAME_ORIGIN],
         b"",
     )
     .expect(401, "api_key_missing");
-    ask(node, &cookie, "POST", SESSION, None).expect(401, "api_key_missing");
+    console_request(node, &cookie, "POST", SESSION_PATH, None).expect(401, "api_key_missing");
 
-    ask(node, &cookie, "DELETE", SESSION, None).expect(200, "");
-    ask(node, &cookie, "GET", SESSION, None).expect(401, "api_key_invalid");
+    console_request(node, &cookie, "DELETE", SESSION_PATH, None).expect(200, "");
+    console_request(node, &cookie, "GET", SESSION_PATH, None).expect(401, "api_key_invalid");
 }
 
 #[test]
-fn console_sign_in_needs_page_and_key() {
+fn sign_in_requires_same_origin_and_admin_key() {
     let node = node();
-    let bearer = format!("Bearer {KEY}");
+    let bearer = format!("Bearer {ROOT_KEY}");
     send(
         node.admin,
         "POST",
-        SESSION,
+        SESSION_PATH,
         &[("Authorization", &bearer)],
         b"",
     )
     .expect(400, "invalid_request");
     sign_in(node, "a-wrong-root-key-of-32-characters-or-more").expect(401, "api_key_invalid");
-    let (_, key) = make_key(node, "console-reader", &["sessions:read"]);
+    let (_, key) = create_key(node, "console-reader", &["sessions:read"]);
     assert!(
         sign_in(node, &key)
             .expect(403, "insufficient_scope")
@@ -187,12 +191,13 @@ fn console_sign_in_needs_page_and_key() {
 }
 
 #[test]
-fn console_ends_with_its_key_and_its_session() {
+fn cookie_is_invalidated_with_its_key_or_session() {
     let node = node();
-    let (id, key) = make_key(node, "console-ops", &["admin:read", "sessions:read"]);
-    let first = cookie(&sign_in(node, &key).expect(201, ""));
-    ask(node, &first, "POST", "/admin/v1/keys/rotate", None).expect(403, "insufficient_scope");
-    ask(
+    let (id, key) = create_key(node, "console-ops", &["admin:read", "sessions:read"]);
+    let first = extract_cookie(&sign_in(node, &key).expect(201, ""));
+    console_request(node, &first, "POST", "/admin/v1/keys/rotate", None)
+        .expect(403, "insufficient_scope");
+    console_request(
         node,
         &first,
         "POST",
@@ -201,33 +206,33 @@ fn console_ends_with_its_key_and_its_session() {
     )
     .expect(403, "insufficient_scope");
 
-    let revoked = node
+    let revocation = node
         .post(
             "/v1/sessions/revoke",
-            &json!({"session_id": session_of(node, &id)}),
+            &json!({"session_id": console_session_id(node, &id)}),
         )
         .expect(200, "");
-    assert_eq!(revoked.body["revoked"], 1);
-    ask(node, &first, "GET", "/admin/v1/cluster", None).expect(401, "api_key_invalid");
+    assert_eq!(revocation.body["revoked"], 1);
+    console_request(node, &first, "GET", "/admin/v1/cluster", None).expect(401, "api_key_invalid");
 
-    let second = cookie(&sign_in(node, &key).expect(201, ""));
+    let second = extract_cookie(&sign_in(node, &key).expect(201, ""));
     let path = format!("/admin/v1/api-keys/{id}");
-    let rotated = node
+    let rotation = node
         .post(&format!("{path}/rotate"), &json!({"overlap_seconds": 0}))
         .expect(200, "");
-    ask(node, &second, "GET", "/admin/v1/cluster", None).expect(401, "api_key_invalid");
+    console_request(node, &second, "GET", "/admin/v1/cluster", None).expect(401, "api_key_invalid");
 
-    let third = cookie(&sign_in(node, &rotated.text_of("/key")).expect(201, ""));
-    ask(node, &third, "GET", "/admin/v1/cluster", None).expect(200, "");
-    node.ask("DELETE", &path, None).expect(200, "");
-    ask(node, &third, "GET", "/admin/v1/cluster", None).expect(401, "api_key_invalid");
+    let third = extract_cookie(&sign_in(node, &rotation.json_string("/key")).expect(201, ""));
+    console_request(node, &third, "GET", "/admin/v1/cluster", None).expect(200, "");
+    node.request("DELETE", &path, None).expect(200, "");
+    console_request(node, &third, "GET", "/admin/v1/cluster", None).expect(401, "api_key_invalid");
 }
 
 #[test]
-fn applications_cannot_use_or_make_a_console() {
+fn applications_cannot_use_or_forge_console_sessions() {
     let node = node();
-    let (id, key) = make_key(node, "console-app", &["admin:read"]);
-    let cookie = cookie(&sign_in(node, &key).expect(201, ""));
+    let (id, key) = create_key(node, "console-app", &["admin:read"]);
+    let cookie = extract_cookie(&sign_in(node, &key).expect(201, ""));
     let token = cookie.split_once('=').expect("a value").1;
     node.post(
         "/v1/sessions/authenticate",
@@ -238,21 +243,21 @@ fn applications_cannot_use_or_make_a_console() {
     // Try to obtain a console token by creating a session for the same user, and by rotating the
     // console session's token.
     let user = format!("console:{id}");
-    let made = node
+    let created_token = node
         .post("/v1/sessions", &json!({"user_id": user}))
         .expect(201, "")
-        .text_of("/session_token");
-    let path = format!("/v1/sessions/{}", session_of(node, &id));
-    let changed = node
-        .ask(
+        .json_string("/session_token");
+    let path = format!("/v1/sessions/{}", console_session_id(node, &id));
+    let rotated_token = node
+        .request(
             "PATCH",
             &path,
             Some(&json!({"add_factor": {"method": "otp"}})),
         )
         .expect(200, "")
-        .text_of("/session_token");
-    for token in [made, changed] {
-        ask(
+        .json_string("/session_token");
+    for token in [created_token, rotated_token] {
+        console_request(
             node,
             &format!("__Host-curfew-console={token}"),
             "GET",
@@ -264,9 +269,9 @@ fn applications_cannot_use_or_make_a_console() {
 }
 
 #[test]
-fn audit_log_leaves_out_the_consoles_reads() {
-    let (node, _stopper) = start_in("http-console-audit");
-    let (_, key) = make_key(
+fn console_reads_are_not_audited() {
+    let (node, _stopper) = start_node("http-console-audit");
+    let (_, key) = create_key(
         node,
         "night",
         &[
@@ -276,7 +281,7 @@ fn audit_log_leaves_out_the_consoles_reads() {
             "sessions:revoke",
         ],
     );
-    let cookie = cookie(&sign_in(node, &key).expect(201, ""));
+    let cookie = extract_cookie(&sign_in(node, &key).expect(201, ""));
     let search = json!({"text": "a-pasted-secret"});
     for (method, target, body, status) in [
         ("GET", "/admin/v1/cluster", None, 200),
@@ -310,22 +315,23 @@ fn audit_log_leaves_out_the_consoles_reads() {
         ("POST", "/admin/v1/keys/rotate", None, 403),
     ] {
         assert_eq!(
-            ask(node, &cookie, method, target, body.as_ref()).status,
+            console_request(node, &cookie, method, target, body.as_ref()).status,
             status,
             "{target}"
         );
     }
-    node.ask_as(&key, "POST", "/admin/v1/search", Some(&search))
+    node.request_as(&key, "POST", "/admin/v1/search", Some(&search))
         .expect(200, "");
     // A write also flushes pending audit entries.
-    ask(node, &cookie, "DELETE", SESSION, None).expect(200, "");
+    console_request(node, &cookie, "DELETE", SESSION_PATH, None).expect(200, "");
     let log = || node.get("/admin/v1/audit?key_name=night").expect(200, "");
     wait_until("the sign-out is recorded", || log().text.contains("DELETE"));
     let log = log();
     let entries = log.body["entries"].as_array().expect("a list").iter();
-    let call =
-        |it: &Value| format!("{} {} x{}", it["method"], it["path"], it["count"]).replace('"', "");
-    let mut calls: Vec<String> = entries.map(call).collect();
+    let describe = |entry: &Value| {
+        format!("{} {} x{}", entry["method"], entry["path"], entry["count"]).replace('"', "")
+    };
+    let mut calls: Vec<String> = entries.map(describe).collect();
     calls.sort();
     assert_eq!(
         calls,
@@ -344,13 +350,13 @@ fn audit_log_leaves_out_the_consoles_reads() {
 }
 
 #[test]
-fn console_users_are_found_only_when_meant() {
+fn search_hides_console_users_unless_requested() {
     let node = node();
-    let (id, key) = make_key(node, "console-found", &["admin:read"]);
+    let (id, key) = create_key(node, "console-found", &["admin:read"]);
     sign_in(node, &key).expect(201, "");
     let is_found = |text: &str| {
-        let found = node.post("/admin/v1/search", &json!({"text": text, "limit": 100}));
-        found.expect(200, "").text.contains(&id)
+        let response = node.post("/admin/v1/search", &json!({"text": text, "limit": 100}));
+        response.expect(200, "").text.contains(&id)
     };
     assert_eq!((is_found("consol"), is_found("Console")), (false, true));
 }

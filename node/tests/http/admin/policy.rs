@@ -1,42 +1,45 @@
 //! The policy over HTTP. Each test has its own node.
 
 use crate::client::send_once;
-use crate::node::{HttpNode, KEY, start_in};
+use crate::node::{HttpNode, ROOT_KEY, start_node};
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use serde_json::{Value, json};
 use test_support::wait_until;
 
 #[test]
-fn status_says_when_few_logins_fit() {
-    let (node, _stopper) = start_in("http-few-logins");
-    node.ask(
+fn status_warns_when_session_capacity_is_low() {
+    let (node, _stopper) = start_node("http-few-logins");
+    node.request(
         "PATCH",
         "/admin/v1/policy",
         Some(&json!({"sessions_max": 11})),
     )
     .expect(200, "");
-    let verdict = || node.get("/admin/v1/cluster").text_of("/findings/0/name");
+    let verdict = || {
+        node.get("/admin/v1/cluster")
+            .json_string("/findings/0/name")
+    };
     for user in 1..=9 {
-        node.start(&format!("user-{user}"));
+        node.create_session(&format!("user-{user}"));
     }
     assert_eq!(verdict(), "healthy");
-    node.start("user-10");
+    node.create_session("user-10");
     assert_eq!(verdict(), "sessions_almost_full");
-    wait_until("the metric says so too", || {
+    wait_until("the metric is updated", || {
         node.get("/metrics")
             .text
             .contains("curfew_sessions_almost_full 1")
     });
-    node.start("user-11");
+    node.create_session("user-11");
     assert_eq!(verdict(), "sessions_full");
     let headers = [
-        ("Authorization", &*format!("Bearer {KEY}")),
+        ("Authorization", &*format!("Bearer {ROOT_KEY}")),
         ("Content-Type", "application/json"),
     ];
     let body = br#"{"user_id": "user-12"}"#;
     send_once(node.api, "POST", "/v1/sessions", &headers, body).expect(503, "overloaded");
-    node.ask(
+    node.request(
         "PATCH",
         "/admin/v1/policy",
         Some(&json!({"sessions_max": 100})),
@@ -46,71 +49,71 @@ fn status_says_when_few_logins_fit() {
 }
 
 #[test]
-fn policy_can_be_read_tried_and_changed() {
-    let (node, stopper) = start_in("http-policy");
-    let policy = |body: &Value| node.ask("PUT", "/admin/v1/policy", Some(body));
-    let shown = node.get("/admin/v1/policy").expect(200, "");
+fn policy_supports_read_dry_run_and_update() {
+    let (node, stopper) = start_node("http-policy");
+    let put_policy = |body: &Value| node.request("PUT", "/admin/v1/policy", Some(body));
+    let initial = node.get("/admin/v1/policy").expect(200, "");
     assert_eq!(
         (
-            shown.header("etag"),
-            &shown.body["version"],
-            &shown.body["policy"]["jwt_ttl_seconds"]
+            initial.header("etag"),
+            &initial.body["version"],
+            &initial.body["policy"]["jwt_ttl_seconds"]
         ),
         (Some("\"1\""), &json!(1), &json!(300))
     );
-    assert_eq!(shown.body["policy"]["session_ttl_seconds"], 2_592_000);
+    assert_eq!(initial.body["policy"]["session_ttl_seconds"], 2_592_000);
 
-    let rehearsed = policy(&json!({"dry_run": true, "preset": "aal2"})).expect(200, "");
+    let dry_run = put_policy(&json!({"dry_run": true, "preset": "aal2"})).expect(200, "");
     assert_eq!(
         (
-            &rehearsed.body["dry_run"],
-            &rehearsed.body["policy"]["session_ttl_seconds"]
+            &dry_run.body["dry_run"],
+            &dry_run.body["policy"]["session_ttl_seconds"]
         ),
         (&json!(true), &json!(86_400))
     );
     assert_eq!(
         node.get("/admin/v1/policy").expect(200, "").body["policy"],
-        shown.body["policy"],
+        initial.body["policy"],
         "nothing was changed"
     );
 
-    let changed = policy(&json!({"jwt_ttl_seconds": 20, "sessions_per_user_max": 2, "sessions_per_user_mode": "refuse"})).expect(200, "");
+    let update = put_policy(&json!({"jwt_ttl_seconds": 20, "sessions_per_user_max": 2, "sessions_per_user_mode": "refuse"})).expect(200, "");
     assert_eq!(
-        (changed.header("etag"), &changed.body["version"]),
+        (update.header("etag"), &update.body["version"]),
         (Some("\"2\""), &json!(2))
     );
     assert_eq!(
-        changed.header("curfew-position"),
-        Some(changed.text_of("/position").as_str())
+        update.header("curfew-position"),
+        Some(update.json_string("/position").as_str())
     );
     assert_eq!(
-        changed.body["changed"][0],
+        update.body["changed"][0],
         json!({"name": "jwt_ttl_seconds", "from": 300, "to": 20})
     );
-    let whole = node
+    let current_policy = node
         .get("/admin/v1/policy?consistency=strict")
         .expect(200, "")
         .body["policy"]
         .clone();
     assert_eq!(
-        policy(&whole).expect(200, "").body["changed"],
+        put_policy(&current_policy).expect(200, "").body["changed"],
         json!([]),
-        "what was got may be put"
+        "the returned policy can be sent back"
     );
     let document = node
         .get("/admin/v1/policy?consistency=strict")
         .expect(200, "")
         .body;
     assert_eq!(
-        policy(&document).expect(200, "").body["changed"],
+        put_policy(&document).expect(200, "").body["changed"],
         json!([]),
-        "the whole of it, too"
+        "the entire response can be sent back"
     );
-    policy(&json!({"policy": {}, "version": 1})).expect(412, "version_mismatch");
-    policy(&json!({"policy": {}, "jwt_ttl_seconds": 20})).expect(400, "unknown_field");
+    put_policy(&json!({"policy": {}, "version": 1})).expect(412, "version_mismatch");
+    put_policy(&json!({"policy": {}, "jwt_ttl_seconds": 20})).expect(400, "unknown_field");
 
     for stale in ["\"1\"", "\"3\""] {
-        node.ask_with(
+        node.request_with_headers(
             "PUT",
             "/admin/v1/policy",
             &[("If-Match", stale)],
@@ -118,23 +121,23 @@ fn policy_can_be_read_tried_and_changed() {
         )
         .expect(412, "version_mismatch");
     }
-    node.ask_with(
+    node.request_with_headers(
         "PUT",
         "/admin/v1/policy",
         &[("If-Match", "\"2\"")],
         Some(&json!({"leeway_seconds": 1})),
     )
     .expect(200, "");
-    let refused = policy(&json!({"leeway_seconds": 31})).expect(400, "invalid_field");
+    let rejection = put_policy(&json!({"leeway_seconds": 31})).expect(400, "invalid_field");
     assert!(
-        refused
-            .text_of("/detail")
+        rejection
+            .json_string("/detail")
             .contains("leeway_seconds: must be 0 to 30, not 31")
     );
-    policy(&json!({"leeway": 1})).expect(400, "unknown_field");
+    put_policy(&json!({"leeway": 1})).expect(400, "unknown_field");
     let merge = [("Content-Type", "application/merge-patch+json")];
-    let patched = node
-        .ask_with(
+    let patch_response = node
+        .request_with_headers(
             "PATCH",
             "/admin/v1/policy",
             &merge,
@@ -142,20 +145,23 @@ fn policy_can_be_read_tried_and_changed() {
         )
         .expect(200, "");
     assert_eq!(
-        (&patched.body["changed"], &patched.body["version"]),
+        (
+            &patch_response.body["changed"],
+            &patch_response.body["version"]
+        ),
         (&json!([]), &json!(3))
     );
 
-    node.start("policy-1");
-    let second = node.start("policy-1");
+    node.create_session("policy-1");
+    let second = node.create_session("policy-1");
     node.post("/v1/sessions", &json!({"user_id": "policy-1"}))
         .expect(409, "session_limit_reached");
     assert_eq!(
-        life(
+        jwt_ttl_seconds(
             &node
                 .authenticate(&json!({"session_token": second.token}))
                 .expect(200, "")
-                .text_of("/session_jwt")
+                .json_string("/session_jwt")
         ),
         20
     );
@@ -164,86 +170,89 @@ fn policy_can_be_read_tried_and_changed() {
 
 #[test]
 fn jwts_stay_valid_when_the_issuer_changes() {
-    let (node, stopper) = start_in("http-policy-issuer");
-    let before = node.start("issuer-1");
+    let (node, stopper) = start_node("http-policy-issuer");
+    let old_session = node.create_session("issuer-1");
     let issuer = "https://sessions.example/new";
-    node.ask(
+    node.request(
         "PUT",
         "/admin/v1/policy",
         Some(&json!({"issuer": "id.example"})),
     )
     .expect(400, "invalid_field");
-    let changed = node
-        .ask("PUT", "/admin/v1/policy", Some(&json!({"issuer": issuer})))
+    let update = node
+        .request("PUT", "/admin/v1/policy", Some(&json!({"issuer": issuer})))
         .expect(200, "");
     assert_eq!(
         (
-            &changed.body["version"],
-            &changed.body["policy"]["issuer"],
-            &changed.body["changed"][0]["to"]
+            &update.body["version"],
+            &update.body["policy"]["issuer"],
+            &update.body["changed"][0]["to"]
         ),
         (&json!(2), &json!(issuer), &json!(issuer))
     );
-    node.authenticate(&json!({"session_jwt": before.jwt}))
+    node.authenticate(&json!({"session_jwt": old_session.jwt}))
         .expect(200, "");
-    assert_eq!(claims(&node.start("issuer-1").jwt)["iss"], issuer);
-    assert_ne!(claims(&before.jwt)["iss"], issuer);
+    assert_eq!(
+        jwt_claims(&node.create_session("issuer-1").jwt)["iss"],
+        issuer
+    );
+    assert_ne!(jwt_claims(&old_session.jwt)["iss"], issuer);
     assert_eq!(stopper.stop(), Ok(()));
 }
 
 #[test]
 fn saved_policy_is_restored_in_one_step() {
-    let (node, stopper) = start_in("http-policy-saved");
+    let (node, stopper) = start_node("http-policy-saved");
     let put = |headers: &[(&str, &str)], body: &Value| {
-        node.ask_with("PUT", "/admin/v1/policy", headers, Some(body))
+        node.request_with_headers("PUT", "/admin/v1/policy", headers, Some(body))
     };
-    let saved = node.get("/admin/v1/policy").expect(200, "").body["policy"].clone();
-    let other = json!({"leeway_seconds": 1, "jwt_alg": "EdDSA", "issuer": "https://other.example", "jwt_typ": "JWT", "audit_entries_max": 5_000});
+    let saved_policy = node.get("/admin/v1/policy").expect(200, "").body["policy"].clone();
+    let new_policy = json!({"leeway_seconds": 1, "jwt_alg": "EdDSA", "issuer": "https://other.example", "jwt_typ": "JWT", "audit_entries_max": 5_000});
 
     // A request with an invalid value or the wrong version changes nothing.
-    let mut wrong = other.clone();
-    wrong["audit_entries_max"] = json!(1_000_001);
-    put(&[], &wrong).expect(400, "invalid_field");
-    put(&[("If-Match", "\"7\"")], &other).expect(412, "version_mismatch");
-    let tried = put(&[], &json!({"dry_run": true, "policy": other})).expect(200, "");
+    let mut invalid_policy = new_policy.clone();
+    invalid_policy["audit_entries_max"] = json!(1_000_001);
+    put(&[], &invalid_policy).expect(400, "invalid_field");
+    put(&[("If-Match", "\"7\"")], &new_policy).expect(412, "version_mismatch");
+    let dry_run = put(&[], &json!({"dry_run": true, "policy": new_policy})).expect(200, "");
     assert_eq!(
         (
-            &tried.body["policy"]["issuer"],
-            &tried.body["policy"]["jwt_typ"]
+            &dry_run.body["policy"]["issuer"],
+            &dry_run.body["policy"]["jwt_typ"]
         ),
-        (&other["issuer"], &other["jwt_typ"])
+        (&new_policy["issuer"], &new_policy["jwt_typ"])
     );
     assert_eq!(
         node.get("/admin/v1/policy?consistency=strict")
             .expect(200, "")
             .body["policy"],
-        saved
+        saved_policy
     );
 
-    let changed = put(&[("If-Match", "\"1\"")], &other).expect(200, "");
+    let update = put(&[("If-Match", "\"1\"")], &new_policy).expect(200, "");
     assert_eq!(
         (
-            &changed.body["version"],
-            changed.body["changed"].as_array().map(Vec::len)
+            &update.body["version"],
+            update.body["changed"].as_array().map(Vec::len)
         ),
         (&json!(2), Some(5)),
-        "{changed:?}"
+        "{update:?}"
     );
     assert!(
-        other
+        new_policy
             .as_object()
             .expect("an object")
             .iter()
-            .all(|(name, value)| changed.body["policy"][name] == *value),
-        "{changed:?}"
+            .all(|(name, value)| update.body["policy"][name] == *value),
+        "{update:?}"
     );
 
     let key = [("Idempotency-Key", "restore-1")];
     for _ in 0..2 {
-        let restored = put(&key, &saved).expect(200, "");
+        let response = put(&key, &saved_policy).expect(200, "");
         assert_eq!(
-            (&restored.body["version"], &restored.body["policy"]),
-            (&json!(3), &saved)
+            (&response.body["version"], &response.body["policy"]),
+            (&json!(3), &saved_policy)
         );
     }
     assert_eq!(stopper.stop(), Ok(()));
@@ -251,27 +260,27 @@ fn saved_policy_is_restored_in_one_step() {
 
 #[test]
 fn policy_sets_the_type_of_new_jwts() {
-    let (node, stopper) = start_in("http-policy-typ");
-    let typ = |jwt: &str| part(jwt, 0)["typ"].clone();
-    let before = node.start("typ-1");
+    let (node, stopper) = start_node("http-policy-typ");
+    let typ = |jwt: &str| decode_segment(jwt, 0)["typ"].clone();
+    let old_session = node.create_session("typ-1");
     let change = |value: &str| {
-        node.ask(
+        node.request(
             "PATCH",
             "/admin/v1/policy",
             Some(&json!({"jwt_typ": value})),
         )
     };
-    let changed = change("JWT").expect(200, "");
+    let update = change("JWT").expect(200, "");
     assert_eq!(
-        changed.body["changed"],
+        update.body["changed"],
         json!([{"name": "jwt_typ", "from": "at+jwt", "to": "JWT"}])
     );
-    let after = node.start("typ-1");
+    let new_session = node.create_session("typ-1");
     assert_eq!(
-        (typ(&before.jwt), typ(&after.jwt)),
+        (typ(&old_session.jwt), typ(&new_session.jwt)),
         (json!("at+jwt"), json!("JWT"))
     );
-    for jwt in [&before.jwt, &after.jwt] {
+    for jwt in [&old_session.jwt, &new_session.jwt] {
         node.authenticate(&json!({"session_jwt": jwt}))
             .expect(200, "");
     }
@@ -282,10 +291,10 @@ fn policy_sets_the_type_of_new_jwts() {
 #[test]
 fn concurrent_policy_changes_are_all_applied() {
     const CHANGES: u64 = 20;
-    let (node, stopper) = start_in("http-policy-races");
+    let (node, stopper) = start_node("http-policy-races");
     std::thread::scope(|scope| {
-        for at in 1..=CHANGES {
-            scope.spawn(move || set(&node, &json!({"sessions_max": 1_000 + at})));
+        for index in 1..=CHANGES {
+            scope.spawn(move || set_policy(&node, &json!({"sessions_max": 1_000 + index})));
         }
     });
     assert_eq!(
@@ -295,34 +304,34 @@ fn concurrent_policy_changes_are_all_applied() {
     assert_eq!(stopper.stop(), Ok(()));
 }
 
-fn set(node: &HttpNode, change: &Value) {
-    node.ask("PUT", "/admin/v1/policy", Some(change))
+fn set_policy(node: &HttpNode, change: &Value) {
+    node.request("PUT", "/admin/v1/policy", Some(change))
         .expect(200, "");
 }
 
 #[test]
 fn policy_decides_whether_expired_jwts_are_exchanged() {
-    let (node, stopper) = start_in("http-policy-exchange");
-    set(
+    let (node, stopper) = start_node("http-policy-exchange");
+    set_policy(
         &node,
         &json!({"jwt_ttl_seconds": 10, "leeway_seconds": 0, "refresh_by_expired_jwt": "off"}),
     );
-    let session = node.start("exchange-1");
+    let session = node.create_session("exchange-1");
     let exchange = || node.authenticate(&json!({"session_jwt": session.jwt}));
     exchange().expect(200, "");
     wait_until("the JWT has expired", || exchange().status != 200);
     exchange().expect(401, "jwt_too_old_to_refresh");
     node.authenticate(&json!({"session_token": session.token}))
         .expect(200, "");
-    set(&node, &json!({"refresh_by_expired_jwt": "on"}));
+    set_policy(&node, &json!({"refresh_by_expired_jwt": "on"}));
     let fresh = exchange().expect(200, "");
-    assert_ne!(fresh.text_of("/session_jwt"), session.jwt);
-    set(
+    assert_ne!(fresh.json_string("/session_jwt"), session.jwt);
+    set_policy(
         &node,
         &json!({"refresh_by_expired_jwt": {"within_seconds": 3600}}),
     );
     exchange().expect(200, "");
-    set(
+    set_policy(
         &node,
         &json!({"refresh_by_expired_jwt": {"within_seconds": 1}}),
     );
@@ -330,53 +339,53 @@ fn policy_decides_whether_expired_jwts_are_exchanged() {
         exchange().status != 200
     });
     exchange().expect(401, "jwt_too_old_to_refresh");
-    set(&node, &json!({"refresh_by_expired_jwt": "within"}));
+    set_policy(&node, &json!({"refresh_by_expired_jwt": "within"}));
     exchange().expect(200, "");
 
     // A long-lived JWT issued under an earlier policy stays valid.
-    set(&node, &json!({"jwt_ttl_seconds": 3600}));
-    let long = node.start("exchange-2");
-    assert_eq!(life(&long.jwt), 3_600);
-    set(&node, &json!({"jwt_ttl_seconds": 10}));
-    node.authenticate(&json!({"session_jwt": long.jwt}))
+    set_policy(&node, &json!({"jwt_ttl_seconds": 3600}));
+    let long_lived = node.create_session("exchange-2");
+    assert_eq!(jwt_ttl_seconds(&long_lived.jwt), 3_600);
+    set_policy(&node, &json!({"jwt_ttl_seconds": 10}));
+    node.authenticate(&json!({"session_jwt": long_lived.jwt}))
         .expect(200, "");
-    let revoked = node
-        .post("/v1/sessions/revoke", &json!({"session_id": long.id}))
+    let revocation = node
+        .post("/v1/sessions/revoke", &json!({"session_id": long_lived.id}))
         .expect(200, "");
-    let after = format!("/v1/revocations?after={}", session.position);
-    let listed = node.get(&after).expect(200, "").body["revocations"][0].clone();
-    assert_eq!(listed["index"], revoked.body["index"]);
+    let path = format!("/v1/revocations?after={}", session.position);
+    let entry = node.get(&path).expect(200, "").body["revocations"][0].clone();
+    assert_eq!(entry["index"], revocation.body["index"]);
     let seconds = |name: &str| {
-        listed[name]
+        entry[name]
             .as_str()
             .and_then(|text| text.parse::<jiff::Timestamp>().ok())
-            .expect("a moment")
+            .expect("a timestamp")
             .as_second()
     };
-    assert!(seconds("until") - seconds("at") >= 3_600, "{listed}");
+    assert!(seconds("until") - seconds("at") >= 3_600, "{entry}");
     assert_eq!(stopper.stop(), Ok(()));
 }
 
 #[test]
 fn caps_and_factors_follow_the_policy() {
-    let (node, stopper) = start_in("http-policy-caps");
-    let old = node.start_with(&json!({"user_id": "caps-1", "factors": [{"method": "pwd", "at": "2026-01-01T10:00:00.000Z"}]}));
-    set(
+    let (node, stopper) = start_node("http-policy-caps");
+    let old = node.create_session_with(&json!({"user_id": "caps-1", "factors": [{"method": "pwd", "at": "2026-01-01T10:00:00.000Z"}]}));
+    set_policy(
         &node,
         &json!({"session_ttl_seconds": 600, "session_ttl_max_seconds": 1200, "idle_timeout_max_seconds": 900}),
     );
-    for (member, cap) in [("ttl_seconds", 1200), ("idle_timeout_seconds", 900)] {
-        let above = node
+    for (field, cap) in [("ttl_seconds", 1200), ("idle_timeout_seconds", 900)] {
+        let rejection = node
             .post(
                 "/v1/sessions",
-                &json!({"user_id": "caps-2", member: cap + 1}),
+                &json!({"user_id": "caps-2", field: cap + 1}),
             )
             .expect(400, "above_policy_cap");
         assert!(
-            above
+            rejection
                 .detail()
-                .contains(&format!("{member} may be at most {cap}")),
-            "{above:?}"
+                .contains(&format!("{field} may be at most {cap}")),
+            "{rejection:?}"
         );
     }
     let session = node
@@ -387,16 +396,16 @@ fn caps_and_factors_follow_the_policy() {
     assert_eq!(
         session["idle_expires_at"],
         Value::Null,
-        "a session that is there is left alone"
+        "existing sessions are unaffected"
     );
-    let above = node
+    let rejection = node
         .authenticate(&json!({"session_token": old.token, "extend_seconds": 1201}))
         .expect(400, "above_policy_cap");
     assert!(
-        above
+        rejection
             .detail()
             .contains("extend_seconds may be at most 1200"),
-        "{above:?}"
+        "{rejection:?}"
     );
     let extended = node
         .authenticate(&json!({"session_token": old.token, "extend_seconds": 60}))
@@ -411,39 +420,39 @@ fn caps_and_factors_follow_the_policy() {
 
     // `pwd` alone is aal1 until the policy says otherwise. `auth_time` is the time of the newest
     // factor.
-    let ask = |more: Value| {
+    let authenticate = |extra_fields: Value| {
         let mut body = json!({"session_token": old.token});
         body.as_object_mut()
             .unwrap()
-            .extend(more.as_object().unwrap().clone());
+            .extend(extra_fields.as_object().unwrap().clone());
         node.authenticate(&body)
     };
-    ask(json!({"required_acr": "aal2"})).expect(401, "reauthentication_required");
-    set(
+    authenticate(json!({"required_acr": "aal2"})).expect(401, "reauthentication_required");
+    set_policy(
         &node,
         &json!({"acr": {"aal2": [["pwd"]], "aal3": [["pwd", "otp"]]}}),
     );
-    let stepped = ask(json!({"required_acr": "aal2"})).expect(200, "");
-    let said = claims(&stepped.text_of("/session_jwt"));
+    let response = authenticate(json!({"required_acr": "aal2"})).expect(200, "");
+    let claims = jwt_claims(&response.json_string("/session_jwt"));
     assert_eq!(
-        (&said["acr"], &said["amr"], &said["auth_time"]),
+        (&claims["acr"], &claims["amr"], &claims["auth_time"]),
         (&json!("aal2"), &json!(["pwd"]), &json!(1_767_261_600))
     );
     let factor = json!({"add_factor": {"method": "otp", "at": "2026-01-01T11:00:00.000Z"}});
-    let patched = node
-        .ask("PATCH", &format!("/v1/sessions/{}", old.id), Some(&factor))
+    let patch_response = node
+        .request("PATCH", &format!("/v1/sessions/{}", old.id), Some(&factor))
         .expect(200, "");
     node.authenticate(&json!({"session_token": old.token}))
         .expect(401, "session_not_found");
-    let token = patched.text_of("/session_token");
-    let said = claims(
+    let token = patch_response.json_string("/session_token");
+    let claims = jwt_claims(
         &node
             .authenticate(&json!({"session_token": token, "required_acr": "aal3"}))
             .expect(200, "")
-            .text_of("/session_jwt"),
+            .json_string("/session_jwt"),
     );
     assert_eq!(
-        (&said["acr"], &said["amr"], &said["auth_time"]),
+        (&claims["acr"], &claims["amr"], &claims["auth_time"]),
         (
             &json!("aal3"),
             &json!(["pwd", "otp"]),
@@ -453,49 +462,52 @@ fn caps_and_factors_follow_the_policy() {
     node.authenticate(&json!({"session_token": token, "max_factor_age_seconds": 60}))
         .expect(401, "reauthentication_required");
 
-    set(&node, &json!({"rotate_on_reauthentication": false}));
-    let patched = node
-        .ask("PATCH", &format!("/v1/sessions/{}", old.id), Some(&factor))
+    set_policy(&node, &json!({"rotate_on_reauthentication": false}));
+    let patch_response = node
+        .request("PATCH", &format!("/v1/sessions/{}", old.id), Some(&factor))
         .expect(200, "");
-    assert!(patched.body.get("session_token").is_none());
+    assert!(patch_response.body.get("session_token").is_none());
     node.authenticate(&json!({"session_token": token}))
         .expect(200, "");
     assert_eq!(stopper.stop(), Ok(()));
 }
 
-fn life(jwt: &str) -> u64 {
-    let claims = claims(jwt);
+fn jwt_ttl_seconds(jwt: &str) -> u64 {
+    let claims = jwt_claims(jwt);
     claims["exp"].as_u64().expect("exp") - claims["iat"].as_u64().expect("iat")
 }
 
-fn claims(jwt: &str) -> Value {
-    part(jwt, 1)
+fn jwt_claims(jwt: &str) -> Value {
+    decode_segment(jwt, 1)
 }
 
-fn part(jwt: &str, at: usize) -> Value {
-    let text = jwt.split('.').nth(at).expect("three parts");
+fn decode_segment(jwt: &str, index: usize) -> Value {
+    let text = jwt.split('.').nth(index).expect("three parts");
     serde_json::from_slice(&URL_SAFE_NO_PAD.decode(text).expect("base64url")).expect("JSON")
 }
 
 #[test]
-fn policy_bounds_the_data_of_a_session() {
-    let (node, stopper) = start_in("http-policy-data");
+fn policy_limits_session_data_size() {
+    let (node, stopper) = start_node("http-policy-data");
     let start = |role: &str| {
         let body = json!({"user_id": "ada", "claims": {"role": role}, "attributes": {"a": 1}});
-        node.ask("POST", "/v1/sessions", Some(&body))
+        node.request("POST", "/v1/sessions", Some(&body))
     };
-    let older = start(&"x".repeat(40)).expect(201, "");
-    set(&node, &json!({"session_data_max_bytes": 30}));
+    let existing = start(&"x".repeat(40)).expect(201, "");
+    set_policy(&node, &json!({"session_data_max_bytes": 30}));
     start("admin").expect(201, "");
-    let refused = start(&"x".repeat(40)).expect(400, "invalid_field");
+    let rejection = start(&"x".repeat(40)).expect(400, "invalid_field");
     assert!(
-        refused
-            .text_of("/detail")
+        rejection
+            .json_string("/detail")
             .contains("session_data_max_bytes allows 30"),
-        "{refused:?}"
+        "{rejection:?}"
     );
-    let path = format!("/v1/sessions/{}", older.text_of("/session/session_id"));
-    let change = |body: &Value| node.ask("PATCH", &path, Some(body));
+    let path = format!(
+        "/v1/sessions/{}",
+        existing.json_string("/session/session_id")
+    );
+    let change = |body: &Value| node.request("PATCH", &path, Some(body));
     change(&json!({"attributes": {"a": 2}})).expect(200, "");
     change(&json!({"attributes": {"a": 20}})).expect(400, "invalid_field");
     assert_eq!(stopper.stop(), Ok(()));

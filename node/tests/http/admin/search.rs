@@ -2,7 +2,7 @@
 
 use crate::node::{HttpNode, node};
 use serde_json::{Value, json};
-use test_support::concurrently;
+use test_support::run_concurrently;
 
 const CHROME_ON_MAC: &str = "Mozilla/5.0 (Macintosh; Intel Mac OS X 10_15_7) \
     AppleWebKit/537.36 (KHTML, like Gecko) Chrome/131.0.0.0 Safari/537.36";
@@ -12,25 +12,25 @@ fn search(node: HttpNode, body: &Value) -> Value {
 }
 
 /// Extracts the field `name` from each entry in `list`.
-fn each(list: &Value, name: &str) -> Value {
+fn field_values(list: &Value, name: &str) -> Value {
     list.as_array()
         .expect("a list")
         .iter()
-        .map(|it| it[name].clone())
+        .map(|entry| entry[name].clone())
         .collect()
 }
 
 /// Collects the session IDs from all pages.
-fn listed(node: HttpNode, query: &str) -> Vec<String> {
+fn list_session_ids(node: HttpNode, query: &str) -> Vec<String> {
     let (mut ids, mut cursor) = (Vec::new(), String::new());
     loop {
         let page = node
             .get(&format!("/admin/v1/sessions?{query}{cursor}"))
             .expect(200, "")
             .body;
-        let on_page: Vec<String> =
-            serde_json::from_value(each(&page["sessions"], "session_id")).unwrap();
-        ids.extend(on_page);
+        let page_ids: Vec<String> =
+            serde_json::from_value(field_values(&page["sessions"], "session_id")).unwrap();
+        ids.extend(page_ids);
         match page["next_cursor"].as_str() {
             Some(next) => cursor = format!("&cursor={next}"),
             None => return ids,
@@ -39,7 +39,7 @@ fn listed(node: HttpNode, query: &str) -> Vec<String> {
 }
 
 #[test]
-fn users_are_found_by_their_beginning() {
+fn search_matches_user_id_prefix() {
     let node = node();
     for user in [
         "find-ä-2",
@@ -51,21 +51,24 @@ fn users_are_found_by_their_beginning() {
         "find-b",
         "not-find-ä",
     ] {
-        node.start(user);
+        node.create_session(user);
     }
     node.post("/v1/sessions/revoke", &json!({"user_id": "Find-Ä-1"}))
         .expect(200, "");
-    let found = search(node, &json!({"text": "find-ä", "limit": 4}));
+    let results = search(node, &json!({"text": "find-ä", "limit": 4}));
     assert_eq!(
-        each(&found["users"], "user_id"),
+        field_values(&results["users"], "user_id"),
         json!(["find-ä", "FIND-Ä", "Find-Ä-1", "find-ä-2"])
     );
     assert_eq!(
-        each(&found["users"], "active_sessions"),
+        field_values(&results["users"], "active_sessions"),
         json!([2, 1, 0, 1])
     );
-    assert_eq!(each(&found["users"], "ended_sessions"), json!([0, 0, 1, 0]));
-    assert_eq!(found["more_users"], true);
+    assert_eq!(
+        field_values(&results["users"], "ended_sessions"),
+        json!([0, 0, 1, 0])
+    );
+    assert_eq!(results["more_users"], true);
     assert_eq!(
         search(node, &json!({"text": "FIND-ä", "limit": 6}))["more_users"],
         false
@@ -77,9 +80,9 @@ fn users_are_found_by_their_beginning() {
 }
 
 #[test]
-fn users_are_found_by_any_part() {
+fn search_matches_user_id_substring() {
     let node = node();
-    let best_first = [
+    let ranked_users = [
         "Lövelace",
         "lövelace-2",
         "ada.LÖVELACE@example.com",
@@ -87,28 +90,31 @@ fn users_are_found_by_any_part() {
         "AdaLövelace",
         "zlövelace",
     ];
-    for at in [4, 1, 5, 3, 0, 2] {
-        node.start(best_first[at]);
+    for index in [4, 1, 5, 3, 0, 2] {
+        node.create_session(ranked_users[index]);
     }
-    for limit in 1..=best_first.len() {
-        let found = search(node, &json!({"text": "löveLace", "limit": limit}));
-        assert_eq!(each(&found["users"], "user_id"), json!(best_first[..limit]));
-        assert_eq!(found["more_users"], limit < best_first.len());
+    for limit in 1..=ranked_users.len() {
+        let results = search(node, &json!({"text": "löveLace", "limit": limit}));
+        assert_eq!(
+            field_values(&results["users"], "user_id"),
+            json!(ranked_users[..limit])
+        );
+        assert_eq!(results["more_users"], limit < ranked_users.len());
     }
 }
 
 #[test]
-fn address_leads_to_its_sessions() {
+fn sessions_can_be_found_by_ip_address() {
     let node = node();
     let start = |attributes| {
-        node.start_with(&json!({"user_id": "address-1", "attributes": attributes}))
+        node.create_session_with(&json!({"user_id": "address-1", "attributes": attributes}))
             .id
     };
-    let old = start(json!({"ip_address": "2001:db8:31::1"}));
-    let ended = start(json!({"ip": "2001:DB8:31:0::1"}));
-    let new = start(json!({"ip": "2001:db8:31::1"}));
+    let old_id = start(json!({"ip_address": "2001:db8:31::1"}));
+    let revoked_id = start(json!({"ip": "2001:DB8:31:0::1"}));
+    let new_id = start(json!({"ip": "2001:db8:31::1"}));
     start(json!({"ip": "2001:db8:31::11"}));
-    node.post("/v1/sessions/revoke", &json!({"session_id": ended}))
+    node.post("/v1/sessions/revoke", &json!({"session_id": revoked_id}))
         .expect(200, "");
     assert_eq!(
         search(node, &json!({"text": "2001:0db8:0031:0:0:0:0:1"}))["addresses"],
@@ -119,20 +125,20 @@ fn address_leads_to_its_sessions() {
         json!([])
     );
     assert_eq!(
-        listed(node, "ip_address=2001:db8:31::1&limit=1"),
-        [new, old]
+        list_session_ids(node, "ip_address=2001:db8:31::1&limit=1"),
+        [new_id, old_id]
     );
     assert_eq!(
-        listed(node, "ip_address=2001:db8:31::1&status=ended"),
-        [ended]
+        list_session_ids(node, "ip_address=2001:db8:31::1&status=ended"),
+        [revoked_id]
     );
 }
 
 #[test]
-fn long_lists_have_each_session_once() {
+fn long_lists_contain_each_session_exactly_once() {
     let node = node();
     // Create more sessions than a list or scan processes in one batch.
-    let mut sessions = concurrently(520, |_| node.start("many-1"));
+    let mut sessions = run_concurrently(520, |_| node.create_session("many-1"));
     // Positions differ only in their log index, so the shorter one is earlier.
     sessions.sort_by_key(|session| (session.position.len(), session.position.clone()));
     let mut ids: Vec<String> = sessions.into_iter().map(|session| session.id).collect();
@@ -140,19 +146,22 @@ fn long_lists_have_each_session_once() {
     node.post("/v1/sessions/revoke", &json!({"session_id": oldest}))
         .expect(200, "");
     ids.reverse();
-    assert_eq!(listed(node, "user_id=many-1&limit=300"), ids);
-    assert_eq!(listed(node, "user_id=many-1&status=ended"), [oldest]);
+    assert_eq!(list_session_ids(node, "user_id=many-1&limit=300"), ids);
+    assert_eq!(
+        list_session_ids(node, "user_id=many-1&status=ended"),
+        [oldest]
+    );
     let page = node.get("/admin/v1/sessions?user_id=many-1&limit=1").body;
     assert_eq!(
         json!([page["active_sessions"], page["ended_sessions"]]),
         json!([519, 1])
     );
 
-    node.start("many-0");
-    concurrently(520, |_| node.start("many-2"));
-    let found = search(node, &json!({"text": "many-"}));
+    node.create_session("many-0");
+    run_concurrently(520, |_| node.create_session("many-2"));
+    let results = search(node, &json!({"text": "many-"}));
     assert_eq!(
-        each(&found["users"], "active_sessions"),
+        field_values(&results["users"], "active_sessions"),
         json!([1, 519, 520])
     );
 }
@@ -162,31 +171,32 @@ fn session_shows_its_device() {
     let node = node();
     let attributes = json!({"device_name": "MacBook Air", "device": "laptop", "user_agent": CHROME_ON_MAC,
         "place": "Berlin", "ip": "192.0.2.31"});
-    let session = node.start_with(&json!({"user_id": "device-31", "attributes": attributes}));
-    let shown = node
+    let session =
+        node.create_session_with(&json!({"user_id": "device-31", "attributes": attributes}));
+    let response = node
         .get(&format!("/admin/v1/sessions/{}", session.id))
         .expect(200, "");
-    let at = shown.text_of("/session/started_at");
-    let wanted = json!({"session_id": session.id, "user_id": "device-31", "status": "active", "name": "MacBook Air",
+    let started_at = response.json_string("/session/started_at");
+    let expected = json!({"session_id": session.id, "user_id": "device-31", "status": "active", "name": "MacBook Air",
         "browser": "Chrome", "system": "macOS", "place": "Berlin", "ip_address": "192.0.2.31",
-        "attributes": attributes, "application": "root", "started_at": at, "last_seen_at": at, "ended_at": null,
+        "attributes": attributes, "application": "root", "started_at": started_at, "last_seen_at": started_at, "ended_at": null,
         "revoked": null, "actor": null, "receipt": null});
-    assert_eq!(shown.body["session"], wanted);
+    assert_eq!(response.body["session"], expected);
 }
 
 #[test]
-fn bound_key_cannot_search() {
+fn own_sessions_key_cannot_search() {
     let node = node();
-    let make = |scopes| {
+    let create_key = |scopes| {
         let body = json!({"name": "search bound", "scopes": scopes, "own_sessions": true});
         node.post("/admin/v1/api-keys", &body)
     };
     // Admin routes rely on this check, because they expose the sessions of all applications.
-    make(json!(["admin:read", "sessions:read"])).expect(400, "invalid_field");
-    let key = make(json!(["sessions:read"]))
+    create_key(json!(["admin:read", "sessions:read"])).expect(400, "invalid_field");
+    let key = create_key(json!(["sessions:read"]))
         .expect(201, "")
-        .text_of("/key");
-    node.ask_as(
+        .json_string("/key");
+    node.request_as(
         &key,
         "POST",
         "/admin/v1/search",
@@ -196,7 +206,7 @@ fn bound_key_cannot_search() {
 }
 
 #[test]
-fn invalid_searches_are_refused() {
+fn invalid_searches_are_rejected() {
     let node = node();
     for body in [
         json!({"text": "a", "limit": 0}),

@@ -1,6 +1,6 @@
 //! Commands that both read and write a key are atomic, even when clients compete.
 
-use crate::node::KEY;
+use crate::node::ROOT_KEY;
 use crate::redis::{new_key, node};
 use std::collections::BTreeSet;
 use test_support::redis::{RedisClient, bulk, encode};
@@ -8,26 +8,26 @@ use test_support::redis::{RedisClient, bulk, encode};
 const ROUNDS: usize = 30;
 
 fn clients<const N: usize>() -> [RedisClient; N] {
-    [(); N].map(|()| node().redis_as(KEY))
+    [(); N].map(|()| node().redis_as(ROOT_KEY))
 }
 
 /// Sends a command on every client before reading any reply.
 fn race<const N: usize>(clients: &mut [RedisClient; N], commands: [&[&str]; N]) -> [String; N] {
-    for (client, words) in clients.iter_mut().zip(commands) {
-        client.send_raw(&encode(words));
+    for (client, args) in clients.iter_mut().zip(commands) {
+        client.send_raw(&encode(args));
     }
     clients.each_mut().map(RedisClient::read_raw)
 }
 
 #[test]
-fn one_client_gets_the_value_of_getdel() {
+fn concurrent_getdel_returns_the_value_once() {
     let mut clients = clients();
     for _ in 0..ROUNDS {
         let key = new_key();
         clients[0].call(&["SET", &key, "token"]);
-        let mut answers = race(&mut clients, [&["GETDEL", &key]; 3]);
-        answers.sort();
-        assert_eq!(answers, ["$-1\r\n", "$-1\r\n", &bulk("token")]);
+        let mut replies = race(&mut clients, [&["GETDEL", &key]; 3]);
+        replies.sort();
+        assert_eq!(replies, ["$-1\r\n", "$-1\r\n", &bulk("token")]);
     }
 }
 
@@ -36,18 +36,18 @@ fn set_with_get_returns_each_value_once() {
     let mut clients = clients();
     for _ in 0..ROUNDS {
         let key = new_key();
-        let answers = race(
+        let replies = race(
             &mut clients,
             [&["SET", &key, "a", "GET"], &["SET", &key, "b", "GET"]],
         );
         let last = clients[0].call(&["GET", &key]);
-        let seen: BTreeSet<_> = answers.into_iter().chain([last]).collect();
+        let seen: BTreeSet<_> = replies.into_iter().chain([last]).collect();
         assert_eq!(seen, ["$-1\r\n".to_owned(), bulk("a"), bulk("b")].into());
     }
 }
 
 #[test]
-fn one_of_two_watching_transactions_runs() {
+fn only_one_of_two_conflicting_transactions_commits() {
     let mut clients = clients::<2>();
     for round in 0..ROUNDS {
         let (key, log) = (new_key(), new_key());
@@ -56,16 +56,16 @@ fn one_of_two_watching_transactions_runs() {
         }
         for (client, value) in clients.iter_mut().zip(["a", "b"]) {
             client.call(&["WATCH", &key]);
-            client.say("MULTI");
+            client.run("MULTI");
             client.call(&["SET", &log, value]);
             client.call(&["SET", &key, value]);
         }
-        let answers = race(&mut clients, [&["EXEC"]; 2]);
-        let (ran, stopped) = ("*2\r\n+OK\r\n+OK\r\n", "*-1\r\n");
-        let winner = if answers[0] == ran { "a" } else { "b" };
+        let replies = race(&mut clients, [&["EXEC"]; 2]);
+        let (committed, aborted) = ("*2\r\n+OK\r\n+OK\r\n", "*-1\r\n");
+        let winner = if replies[0] == committed { "a" } else { "b" };
         assert!(
-            answers == [ran, stopped] || answers == [stopped, ran],
-            "{answers:?}"
+            replies == [committed, aborted] || replies == [aborted, committed],
+            "{replies:?}"
         );
         assert_eq!(
             clients[0].call(&["MGET", &key, &log]),
@@ -75,44 +75,44 @@ fn one_of_two_watching_transactions_runs() {
 }
 
 #[test]
-fn watching_transaction_sees_its_own_writes() {
+fn transaction_with_watch_sees_its_own_writes() {
     let [mut client] = clients();
-    let (kept, gone, new) = (new_key(), new_key(), new_key());
-    client.call(&["SET", &kept, "1"]);
-    client.call(&["SET", &gone, "1"]);
-    client.call(&["WATCH", &kept]);
-    client.say("MULTI");
+    let (watched_key, deleted_key, created_key) = (new_key(), new_key(), new_key());
+    client.call(&["SET", &watched_key, "1"]);
+    client.call(&["SET", &deleted_key, "1"]);
+    client.call(&["WATCH", &watched_key]);
+    client.run("MULTI");
     let steps: [(&[&str], &str); 9] = [
-        (&["SET", &kept, "2", "NX"], "$-1\r\n"),
-        (&["EXPIRE", &kept, "3000"], ":1\r\n"),
-        (&["TTL", &kept], ":3000\r\n"),
-        (&["GETDEL", &gone], "$1\r\n1\r\n"),
-        (&["EXISTS", &gone], ":0\r\n"),
-        (&["SET", &new, "3", "EX", "2000"], "+OK\r\n"),
-        (&["SET", &new, "4", "KEEPTTL", "GET"], "$1\r\n3\r\n"),
-        (&["DEL", &gone], ":0\r\n"),
-        (&["TTL", &new], ":2000\r\n"),
+        (&["SET", &watched_key, "2", "NX"], "$-1\r\n"),
+        (&["EXPIRE", &watched_key, "3000"], ":1\r\n"),
+        (&["TTL", &watched_key], ":3000\r\n"),
+        (&["GETDEL", &deleted_key], "$1\r\n1\r\n"),
+        (&["EXISTS", &deleted_key], ":0\r\n"),
+        (&["SET", &created_key, "3", "EX", "2000"], "+OK\r\n"),
+        (&["SET", &created_key, "4", "KEEPTTL", "GET"], "$1\r\n3\r\n"),
+        (&["DEL", &deleted_key], ":0\r\n"),
+        (&["TTL", &created_key], ":2000\r\n"),
     ];
-    for (words, _) in steps {
-        assert_eq!(client.call(words), "+QUEUED\r\n");
+    for (args, _) in steps {
+        assert_eq!(client.call(args), "+QUEUED\r\n");
     }
     assert_eq!(
-        client.say("EXEC"),
-        format!("*9\r\n{}", steps.map(|(_, answer)| answer).concat())
+        client.run("EXEC"),
+        format!("*9\r\n{}", steps.map(|(_, reply)| reply).concat())
     );
     assert_eq!(
-        client.call(&["MGET", &kept, &gone, &new]),
+        client.call(&["MGET", &watched_key, &deleted_key, &created_key]),
         "*3\r\n$1\r\n1\r\n$-1\r\n$1\r\n4\r\n"
     );
-    assert_ne!(client.call(&["TTL", &kept]), ":-1\r\n");
+    assert_ne!(client.call(&["TTL", &watched_key]), ":-1\r\n");
 }
 
 #[test]
-fn half_closed_client_gets_its_answers() {
+fn half_closed_client_receives_its_replies() {
     let [mut client] = clients();
     let key = new_key();
     client.send_raw(&[encode(&["SET", &key, "1"]), encode(&["GETDEL", &key])].concat());
-    client.stop_sending().unwrap();
+    client.shutdown_write().unwrap();
     assert_eq!(
         [client.read_raw(), client.read_raw()],
         ["+OK\r\n", &bulk("1")]

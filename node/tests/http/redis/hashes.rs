@@ -1,6 +1,6 @@
 //! Sessions stored as hashes, using the same commands as Spring Session with Jackson.
 
-use super::stored::{NIL, OK, Shop, node};
+use super::stored_sessions::{NIL, OK, TestApp, node};
 use crate::redis::new_key;
 use curfew_platform::clock::Clock;
 use test_support::redis::bulk;
@@ -8,15 +8,15 @@ use test_support::redis::bulk;
 const IDLE_MS: u64 = 1_800_000;
 const USER_FIELD: &str = "sessionAttr:org.springframework.session.FindByIndexNameSessionRepository.PRINCIPAL_NAME_INDEX_NAME";
 
-impl Shop {
+impl TestApp {
     fn spring_login(&mut self, user: &str, at_ms: u64) -> String {
-        let (old, key) = (new_key(), new_key());
+        let (old_key, key) = (new_key(), new_key());
         let times =
             format!("creationTime {at_ms} lastAccessedTime {at_ms} maxInactiveInterval 1800");
-        self.expect(&[
-            (&format!("HMSET {old} {times}"), OK),
-            (&format!("PEXPIREAT {old} {}", at_ms + IDLE_MS), ":1"),
-            (&format!("RENAME {old} {key}"), OK),
+        self.assert_replies(&[
+            (&format!("HMSET {old_key} {times}"), OK),
+            (&format!("PEXPIREAT {old_key} {}", at_ms + IDLE_MS), ":1"),
+            (&format!("RENAME {old_key} {key}"), OK),
             (&format!("HMSET {key} {USER_FIELD} \"{user}\""), OK),
             (&format!("PEXPIREAT {key} {}", at_ms + IDLE_MS), ":1"),
         ]);
@@ -30,9 +30,9 @@ fn now_ms() -> u64 {
 
 #[test]
 fn hash_lists_its_fields() {
-    let (mut shop, key) = (Shop::new("lister"), new_key());
+    let (mut app, key) = (TestApp::new("lister"), new_key());
     let [a, one, b, two] = ["a", "1", "b", "2"].map(bulk);
-    shop.expect(&[
+    app.assert_replies(&[
         (&format!("HSET {key} b 2 a 1"), ":2"),
         (
             &format!("HGETALL {key}"),
@@ -52,11 +52,11 @@ fn hash_lists_its_fields() {
 }
 
 #[test]
-fn late_save_of_spring_stores_nothing() {
-    let mut shop = Shop::new("spring");
-    let key = shop.spring_login("ann", now_ms());
-    assert_eq!(shop.revoke("ann")["revoked"], 1);
-    shop.expect(&[
+fn late_spring_save_is_dropped() {
+    let mut app = TestApp::new("spring");
+    let key = app.spring_login("ann", now_ms());
+    assert_eq!(app.revoke("ann")["revoked"], 1);
+    app.assert_replies(&[
         (
             &format!(
                 "HMSET {key} lastAccessedTime {} sessionAttr:cart 1",
@@ -72,50 +72,47 @@ fn late_save_of_spring_stores_nothing() {
 }
 
 #[test]
-fn page_views_of_spring_write_nothing() {
-    let mut shop = Shop::new("views");
+fn spring_page_views_cause_no_writes() {
+    let mut app = TestApp::new("views");
     let started_ms = now_ms() - 5_000;
-    let key = shop.spring_login("ann", started_ms);
-    let id = shop.explain(&key)["session_id"]
-        .as_str()
-        .unwrap()
-        .to_owned();
-    let stored = |shop: &mut Shop| {
+    let key = app.spring_login("ann", started_ms);
+    let id = app.explain(&key)["session_id"].as_str().unwrap().to_owned();
+    let expiry_and_version = |app: &mut TestApp| {
         let data = node()
             .get(&format!("/v1/sessions/{id}/data"))
             .expect(200, "");
         (
-            shop.number(&["PEXPIRETIME", &key]),
+            app.call_integer(&["PEXPIRETIME", &key]),
             data.header("etag").unwrap().to_owned(),
         )
     };
-    let before = stored(&mut shop);
+    let before = expiry_and_version(&mut app);
     for page in 0..50 {
         let at_ms = started_ms + 5_000 - page * 7;
-        shop.expect(&[
+        app.assert_replies(&[
             (&format!("HMSET {key} lastAccessedTime {at_ms}"), OK),
             (&format!("PEXPIREAT {key} {}", at_ms + IDLE_MS), ":1"),
         ]);
     }
-    assert_eq!(stored(&mut shop), before);
-    // Spring would end the session early if it saw the stored time.
-    let shown = shop.redis.call(&["HGET", &key, "lastAccessedTime"]);
-    let shown_ms: u64 = shown.lines().nth(1).unwrap().parse().unwrap();
+    assert_eq!(expiry_and_version(&mut app), before);
+    // The reply must contain a recent time, or Spring would expire the session early.
+    let reply = app.redis.call(&["HGET", &key, "lastAccessedTime"]);
+    let last_accessed_ms: u64 = reply.lines().nth(1).unwrap().parse().unwrap();
     assert!(
-        started_ms + 1_000 < shown_ms && shown_ms < now_ms() + 4_000,
-        "{shown_ms} after a login at {started_ms}"
+        started_ms + 1_000 < last_accessed_ms && last_accessed_ms < now_ms() + 4_000,
+        "{last_accessed_ms} after a login at {started_ms}"
     );
 }
 
 #[test]
-fn indexed_repository_learns_its_remedy() {
-    let mut shop = Shop::new("indexed");
+fn indexed_repository_commands_return_a_hint() {
+    let mut app = TestApp::new("indexed");
     for command in [
         "CONFIG SET notify-keyspace-events Egx",
         "PSUBSCRIBE spring:session:event:0:created:*",
     ] {
         assert!(
-            shop.redis.say(command).contains("repository-type=indexed"),
+            app.redis.run(command).contains("repository-type=indexed"),
             "{command}"
         );
     }

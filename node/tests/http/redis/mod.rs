@@ -1,17 +1,16 @@
-//! Applications that keep their sessions in Redis talk to a real node. The tests compare the bytes
-//! of the replies.
+//! Tests the Redis-compatible endpoint of a real node by comparing raw replies.
 
 mod atomic;
 
+mod findings;
 mod hashes;
-mod plain;
-mod refused;
+mod non_session;
 mod scripts;
-mod stored;
+mod stored_sessions;
 mod verdicts;
 
-use crate::node::{HttpNode, KEY, Stopper, start_shared, start_with};
-use curfew_server::config::{Config, Listen};
+use crate::node::{HttpNode, ROOT_KEY, StopHandle, start_node_with, start_shared};
+use curfew_server::config::{Config, ListenAddress};
 use rcgen::{CertificateParams, KeyPair};
 use rustls::pki_types::ServerName;
 use rustls::{ClientConfig, ClientConnection, RootCertStore, StreamOwned};
@@ -25,10 +24,10 @@ use test_support::redis::{RedisClient, bulk, encode};
 use test_support::wait_until;
 
 pub(crate) fn with_redis(config: &mut Config) {
-    config.redis.listen = Some(Listen::loopback(0));
+    config.redis.listen = Some(ListenAddress::loopback(0));
 }
 
-/// The node of all tests that do not stop it.
+/// Returns the node shared by all tests that don't stop it.
 pub(crate) fn node() -> HttpNode {
     static NODE: OnceLock<HttpNode> = OnceLock::new();
     *NODE.get_or_init(|| start_shared("redis", with_redis))
@@ -38,28 +37,27 @@ fn address(node: &HttpNode) -> SocketAddr {
     node.redis.expect("the listener is on")
 }
 
-/// A key as connect-redis makes it. No two tests share one.
+/// Returns a unique key in the format that connect-redis uses.
 pub(crate) fn new_key() -> String {
-    static LAST: AtomicU64 = AtomicU64::new(0);
-    let number = LAST.fetch_add(1, Ordering::Relaxed);
+    static COUNTER: AtomicU64 = AtomicU64::new(0);
+    let number = COUNTER.fetch_add(1, Ordering::Relaxed);
     format!("sess:GzQoI0jwT5yQ2bLkXv7nPd{number:010}")
 }
 
-/// A client with the root key.
 fn root_client() -> RedisClient {
-    node().redis_as(KEY)
+    node().redis_as(ROOT_KEY)
 }
 
 #[test]
 fn clients_of_all_frameworks_can_connect() {
-    let hello_in_3 = [
+    let resp3_hello = [
         "%7\r\n$6\r\nserver\r\n$5\r\nredis\r\n$7\r\nversion\r\n$5\r\n7.2.0\r\n$5\r\nproto\r\n:3\r\n$2\r\nid\r\n:",
         "\r\n$4\r\nmode\r\n$10\r\nstandalone\r\n$4\r\nrole\r\n$6\r\nmaster\r\n$7\r\nmodules\r\n*0\r\n",
     ];
     // node-redis, ioredis, redis-py and go-redis send these in one packet.
     let mut client = node().anonymous_redis();
     let packet = [
-        encode(&["HELLO", "3", "AUTH", "default", KEY]),
+        encode(&["HELLO", "3", "AUTH", "default", ROOT_KEY]),
         encode(&["CLIENT", "SETINFO", "LIB-NAME", "node-redis"]),
         encode(&["CLIENT", "SETINFO", "LIB-VER", "6.4.0"]),
         encode(&[
@@ -73,7 +71,7 @@ fn clients_of_all_frameworks_can_connect() {
     client.send_raw(&packet.concat());
     let hello = client.read_raw();
     assert!(
-        hello.starts_with(hello_in_3[0]) && hello.ends_with(hello_in_3[1]),
+        hello.starts_with(resp3_hello[0]) && hello.ends_with(resp3_hello[1]),
         "{hello}"
     );
     assert_eq!(
@@ -84,28 +82,29 @@ fn clients_of_all_frameworks_can_connect() {
     assert_eq!(client.read_raw(), "+OK\r\n");
     assert_eq!(client.call(&["GET", &new_key()]), "_\r\n");
 
-    // PHP, Ruby and gorilla; ioredis asks for `INFO` before it is ready.
+    // The handshake of PHP, Ruby, and gorilla. ioredis also sends `INFO` as a readiness check.
     let mut client = node().anonymous_redis();
-    assert_eq!(client.call(&["auth", "default", KEY]), "+OK\r\n");
-    assert_eq!(client.call(&["AUTH", "", KEY]), "+OK\r\n");
-    assert_eq!(client.say("SELECT 3"), "+OK\r\n");
-    assert_eq!(client.say("PING"), "+PONG\r\n");
-    let info = client.say("INFO");
+    assert_eq!(client.call(&["auth", "default", ROOT_KEY]), "+OK\r\n");
+    assert_eq!(client.call(&["AUTH", "", ROOT_KEY]), "+OK\r\n");
+    assert_eq!(client.run("SELECT 3"), "+OK\r\n");
+    assert_eq!(client.run("PING"), "+PONG\r\n");
+    let info = client.run("INFO");
     assert!(info.contains("\r\nredis_version:7.2.0\r\n") && info.contains("\r\nloading:0\r\n"));
-    assert!(client.say("HELLO 2").starts_with("*14\r\n"));
+    assert!(client.run("HELLO 2").starts_with("*14\r\n"));
     assert_eq!(client.call(&["GET", &new_key()]), "$-1\r\n");
-    assert_eq!(client.say("QUIT"), "+OK\r\n");
+    assert_eq!(client.run("QUIT"), "+OK\r\n");
     assert_eq!(client.read_to_end(), "");
 }
 
-/// Each line is a command and Redis's reply, without the line break. `K` stands for a key.
+/// Each case is a command and Redis's reply without the final CRLF. `K` and `O` are placeholders
+/// for keys.
 #[test]
-fn answers_are_those_of_redis() {
+fn replies_match_redis() {
     let mut client = root_client();
-    let (key, other) = (new_key(), new_key());
+    let (key, other_key) = (new_key(), new_key());
     let clock = curfew_platform::clock::Clock::system();
     let started = clock.boot();
-    for (command, answer) in [
+    for (command, expected) in [
         ("GET K", "$-1"),
         ("DEL K", ":0"),
         ("SET K v EX 100", "+OK"),
@@ -174,26 +173,28 @@ fn answers_are_those_of_redis() {
             "-ERR INCR is not supported on session keys. Declare counters as non-session keys with `curfew applications fields NAME --plain PATTERN`",
         ),
     ] {
-        let words: Vec<_> = command
+        let args: Vec<_> = command
             .split(' ')
-            .map(|word| match word {
+            .map(|arg| match arg {
                 "K" => key.as_str(),
-                "O" => other.as_str(),
-                word => word,
+                "O" => other_key.as_str(),
+                arg => arg,
             })
             .collect();
-        let got = client.call(&words);
+        let actual = client.call(&args);
         let seconds = |text: &str| text.trim_end().strip_prefix(':')?.parse::<i64>().ok();
-        if let (true, Some(asked), Some(left)) =
-            (command.starts_with("TTL "), seconds(answer), seconds(&got))
-        {
+        if let (true, Some(expected_ttl), Some(actual_ttl)) = (
+            command.starts_with("TTL "),
+            seconds(expected),
+            seconds(&actual),
+        ) {
             let elapsed = clock.boot().ms_since(started).cast_signed() / 1_000 + 2;
             assert!(
-                (asked - elapsed..=asked).contains(&left),
-                "{command}: {left}"
+                (expected_ttl - elapsed..=expected_ttl).contains(&actual_ttl),
+                "{command}: {actual_ttl}"
             );
         } else {
-            assert_eq!(got, format!("{answer}\r\n"), "{command}");
+            assert_eq!(actual, format!("{expected}\r\n"), "{command}");
         }
     }
 }
@@ -207,12 +208,12 @@ fn sessions_are_listed_by_pattern() {
         assert_eq!(client.call(&["SET", key, "v"]), "+OK\r\n");
     }
     let pattern = format!("{prefix}:*");
-    let (mut cursor, mut found) = ("0".to_owned(), Vec::new());
+    let (mut cursor, mut scanned_keys) = ("0".to_owned(), Vec::new());
     loop {
         let page = client.call(&["SCAN", &cursor, "MATCH", &pattern, "COUNT", "10"]);
         let lines: Vec<_> = page.lines().collect();
         cursor = lines[2].to_owned();
-        found.extend(
+        scanned_keys.extend(
             lines[4..]
                 .iter()
                 .skip(1)
@@ -223,12 +224,12 @@ fn sessions_are_listed_by_pattern() {
             break;
         }
     }
-    found.sort();
-    assert_eq!(found, keys);
+    scanned_keys.sort();
+    assert_eq!(scanned_keys, keys);
     assert!(client.call(&["KEYS", &pattern]).starts_with("*25\r\n"));
-    let mut words = vec!["DEL"];
-    words.extend(keys.iter().map(String::as_str));
-    assert_eq!(client.call(&words), ":25\r\n");
+    let mut args = vec!["DEL"];
+    args.extend(keys.iter().map(String::as_str));
+    assert_eq!(client.call(&args), ":25\r\n");
     assert_eq!(client.call(&["KEYS", &pattern]), "*0\r\n");
 }
 
@@ -243,38 +244,38 @@ fn pipeline_may_be_split_anywhere() {
         encode(&["DEL", &key]),
     ]
     .concat();
-    for at in 0..packet.len() {
-        client.send_raw(&packet[..at]);
-        client.send_raw(&packet[at..]);
-        let answers = [(); 4].map(|()| client.read_raw());
+    for split in 0..packet.len() {
+        client.send_raw(&packet[..split]);
+        client.send_raw(&packet[split..]);
+        let replies = [(); 4].map(|()| client.read_raw());
         assert_eq!(
-            answers,
+            replies,
             ["+OK\r\n", "$4\r\na\r\nb\r\n", "+PONG\r\n", ":1\r\n"]
         );
     }
 }
 
 #[test]
-fn commands_of_a_packet_keep_their_order() {
+fn pipelined_commands_run_in_order() {
     let mut client = root_client();
     let keys: Vec<_> = (0..300).map(|_| new_key()).collect();
     let (mut packet, mut expected) = (Vec::new(), String::new());
     for (number, key) in keys.iter().enumerate() {
         let value = number.to_string();
-        for (words, answer) in [
+        for (args, reply) in [
             (vec!["SET", key, &value], "+OK\r\n".to_owned()),
             (vec!["GET", key], bulk(&value)),
         ] {
-            packet.extend_from_slice(&encode(&words));
-            expected.push_str(&answer);
+            packet.extend_from_slice(&encode(&args));
+            expected.push_str(&reply);
         }
     }
     let reads = keys.iter().map(|key| encode(&["GET", key]));
     packet.extend(reads.flatten());
     expected.extend((0..300).map(|number| bulk(&number.to_string())));
     client.send_raw(&packet);
-    let answers: String = (0..900).map(|_| client.read_raw()).collect();
-    assert_eq!(answers, expected);
+    let replies: String = (0..900).map(|_| client.read_raw()).collect();
+    assert_eq!(replies, expected);
 }
 
 #[test]
@@ -287,7 +288,7 @@ fn wrong_password_is_reported_once() {
             encode(&["GET", "key"]),
             encode(&["SET", "key", &"x".repeat(10_000)]),
             encode(&["MULTI"]),
-            encode(&["AUTH", "nobody", KEY]),
+            encode(&["AUTH", "nobody", ROOT_KEY]),
         ]
         .concat(),
     );
@@ -300,52 +301,52 @@ fn wrong_password_is_reported_once() {
             .read_raw()
             .starts_with("-WRONGPASS the username must be")
     );
-    assert_eq!(client.call(&["AUTH", "root", KEY]), "+OK\r\n");
-    assert_eq!(client.say("PING"), "+PONG\r\n");
+    assert_eq!(client.call(&["AUTH", "root", ROOT_KEY]), "+OK\r\n");
+    assert_eq!(client.run("PING"), "+PONG\r\n");
 }
 
 #[test]
-fn revoked_api_key_ends_at_once() {
-    let key = node().api_key("redis-revoked", &["sessions:read"]);
+fn revoked_api_key_is_rejected_immediately() {
+    let key = node().create_api_key("redis-revoked", &["sessions:read"]);
     let mut client = node().redis_as(&key.key);
     assert_eq!(client.call(&["GET", &new_key()]), "$-1\r\n");
-    node().ask("DELETE", &key.path(), None).expect(200, "");
-    assert_eq!(client.say("PING"), "-NOAUTH Authentication required.\r\n");
+    node().request("DELETE", &key.path(), None).expect(200, "");
+    assert_eq!(client.run("PING"), "-NOAUTH Authentication required.\r\n");
 }
 
 #[test]
 fn commands_need_their_scope() {
-    let key = node().api_key("redis-reader", &["sessions:read"]);
+    let key = node().create_api_key("redis-reader", &["sessions:read"]);
     let mut client = node().redis_as(&key.key);
     let session = new_key();
     assert_eq!(client.call(&["GET", &session]), "$-1\r\n");
-    for (words, scope) in [
+    for (args, scope) in [
         (vec!["SET", &session, "v"], "sessions:write"),
         (vec!["EXPIRE", &session, "9"], "sessions:write"),
         (vec!["DEL", &session], "sessions:revoke"),
         (vec!["GETDEL", &session], "sessions:revoke"),
         (vec!["FLUSHDB"], "sessions:revoke"),
     ] {
-        let refused = format!("-NOPERM this API key lacks the scope {scope}");
-        assert!(client.call(&words).starts_with(&refused), "{words:?}");
+        let expected = format!("-NOPERM this API key lacks the scope {scope}");
+        assert!(client.call(&args).starts_with(&expected), "{args:?}");
     }
-    let audited = || {
+    let is_audited = || {
         let log = node().get("/admin/v1/audit").text;
         log.contains("redis-reader") && log.contains("\"REDIS\"") && log.contains("\"FLUSHDB\"")
     };
-    wait_until("the audit log has the refusals", audited);
+    wait_until("the audit log contains the rejections", is_audited);
 }
 
 #[test]
-fn too_large_value_leaves_the_connection_usable() {
+fn oversized_value_leaves_the_connection_usable() {
     let mut client = root_client();
     let key = new_key();
     let largest = "x".repeat(65_536);
     assert_eq!(client.call(&["SET", &key, &largest]), "+OK\r\n");
     assert_eq!(client.call(&["GET", &key]), bulk(&largest));
-    let refused = client.call(&["SET", &key, &(largest.clone() + "x")]);
+    let error = client.call(&["SET", &key, &(largest.clone() + "x")]);
     for part in ["-ERR", "65537", "65536", "session_data_max_bytes"] {
-        assert!(refused.contains(part), "{refused}");
+        assert!(error.contains(part), "{error}");
     }
     assert_eq!(client.call(&["STRLEN", &key]), ":65536\r\n");
 }
@@ -354,12 +355,12 @@ fn too_large_value_leaves_the_connection_usable() {
 fn transaction_runs_in_order() {
     let mut client = root_client();
     let key = new_key();
-    let at = "32503680000000";
-    for (words, answer) in [
+    let expires_at = "32503680000000";
+    for (args, expected) in [
         (vec!["EXEC"], "-ERR EXEC without MULTI"),
         (vec!["MULTI"], "+OK"),
         (vec!["SET", &key, "v"], "+QUEUED"),
-        (vec!["PEXPIREAT", &key, at], "+QUEUED"),
+        (vec!["PEXPIREAT", &key, expires_at], "+QUEUED"),
         (vec!["GET", &key], "+QUEUED"),
         (vec!["EXEC"], "*3\r\n+OK\r\n:1\r\n$1\r\nv"),
         (vec!["MULTI"], "+OK"),
@@ -377,43 +378,43 @@ fn transaction_runs_in_order() {
         ),
         (vec!["EXISTS", &key], ":1"),
     ] {
-        assert_eq!(client.call(&words), format!("{answer}\r\n"), "{words:?}");
+        assert_eq!(client.call(&args), format!("{expected}\r\n"), "{args:?}");
     }
 }
 
 #[test]
-fn changed_session_stops_the_transaction() {
-    let (mut client, mut other) = (root_client(), root_client());
+fn changing_a_watched_key_aborts_the_transaction() {
+    let (mut client, mut other_client) = (root_client(), root_client());
     let key = new_key();
     let transact = |client: &mut RedisClient, value: &str| {
-        assert_eq!(client.say("MULTI"), "+OK\r\n");
+        assert_eq!(client.run("MULTI"), "+OK\r\n");
         assert_eq!(client.call(&["SETEX", &key, "100", value]), "+QUEUED\r\n");
-        client.say("EXEC")
+        client.run("EXEC")
     };
     let watch = |client: &mut RedisClient| assert_eq!(client.call(&["WATCH", &key]), "+OK\r\n");
 
     watch(&mut client);
     assert_eq!(transact(&mut client, "first"), "*1\r\n+OK\r\n");
     watch(&mut client);
-    assert_eq!(other.call(&["SET", &key, "second"]), "+OK\r\n");
+    assert_eq!(other_client.call(&["SET", &key, "second"]), "+OK\r\n");
     assert_eq!(transact(&mut client, "third"), "*-1\r\n");
     assert_eq!(client.call(&["GET", &key]), bulk("second"));
 
     watch(&mut client);
-    assert_eq!(other.call(&["DEL", &key]), ":1\r\n");
-    assert_eq!(client.say("UNWATCH"), "+OK\r\n");
+    assert_eq!(other_client.call(&["DEL", &key]), ":1\r\n");
+    assert_eq!(client.run("UNWATCH"), "+OK\r\n");
     assert_eq!(transact(&mut client, "fourth"), "*1\r\n+OK\r\n");
 
     watch(&mut client);
-    assert_eq!(other.call(&["SET", &key, "fifth"]), "+OK\r\n");
-    assert_eq!(client.say("MULTI"), "+OK\r\n");
-    assert_eq!(client.say("UNWATCH"), "+QUEUED\r\n");
-    assert_eq!(client.say("EXEC"), "*-1\r\n");
+    assert_eq!(other_client.call(&["SET", &key, "fifth"]), "+OK\r\n");
+    assert_eq!(client.run("MULTI"), "+OK\r\n");
+    assert_eq!(client.run("UNWATCH"), "+QUEUED\r\n");
+    assert_eq!(client.run("EXEC"), "*-1\r\n");
 }
 
-/// If `XX` fails, actix-session saves what it has under a new key. So the login would be back.
+/// If `SET XX` failed, actix-session would save the session under a new key and undo the logout.
 #[test]
-fn late_change_counts_as_stored() {
+fn late_save_with_xx_is_acknowledged_but_dropped() {
     let mut client = root_client();
     let (key, login) = (
         new_key(),
@@ -432,7 +433,7 @@ fn lock_is_released_by_its_owner_only() {
     let hash = "b70c2384248f88e6b75b9f89241a180f856ad852";
     let lock = new_key() + "_LOCK";
     let mut client = root_client();
-    for (words, answer) in [
+    for (args, expected) in [
         (vec!["SET", &lock, "mine", "NX", "EX", "600"], "+OK"),
         (vec!["SET", &lock, "yours", "NX", "EX", "600"], "$-1"),
         (vec!["EVALSHA", hash, "1", &lock, "yours"], ":0"),
@@ -442,7 +443,7 @@ fn lock_is_released_by_its_owner_only() {
             "-NOSCRIPT No matching script. Please use EVAL.",
         ),
     ] {
-        assert_eq!(client.call(&words), format!("{answer}\r\n"), "{words:?}");
+        assert_eq!(client.call(&args), format!("{expected}\r\n"), "{args:?}");
     }
     assert!(
         client
@@ -452,18 +453,20 @@ fn lock_is_released_by_its_owner_only() {
 }
 
 #[test]
-fn browser_gets_an_http_answer() {
+fn http_request_gets_an_http_error() {
     let mut client = node().anonymous_redis();
     client.send_raw(b"GET / HTTP/1.1\r\nHost: localhost\r\n\r\n");
-    let answer = client.read_to_end();
-    assert!(answer.starts_with("HTTP/1.1 400 ") && answer.contains("speaks the Redis protocol"));
+    let response = client.read_to_end();
+    assert!(
+        response.starts_with("HTTP/1.1 400 ") && response.contains("speaks the Redis protocol")
+    );
 }
 
 #[test]
-fn page_has_every_command() {
+fn every_command_is_documented() {
     let page = include_str!("../../../../docs/reference/redis.md");
-    let listed = root_client().say("COMMAND LIST").to_uppercase();
-    let names: Vec<_> = listed.lines().skip(2).step_by(2).collect();
+    let command_list = root_client().run("COMMAND LIST").to_uppercase();
+    let names: Vec<_> = command_list.lines().skip(2).step_by(2).collect();
     assert!(names.len() > 30);
     for name in names {
         assert!(page.contains(&format!("`{name}`")), "{name}");
@@ -471,25 +474,28 @@ fn page_has_every_command() {
 }
 
 #[test]
-fn certificate_makes_clients_use_tls() {
+fn listener_with_certificate_requires_tls() {
     let dir = tempfile::tempdir().unwrap();
     let path = |name| dir.path().join(name);
-    let authority = KeyPair::generate().unwrap();
+    let key_pair = KeyPair::generate().unwrap();
     let certificate = CertificateParams::new(["127.0.0.1".to_owned()])
         .unwrap()
-        .self_signed(&authority)
+        .self_signed(&key_pair)
         .unwrap();
     fs::write(path("redis.pem"), certificate.pem()).unwrap();
-    fs::write(path("redis.key"), authority.serialize_pem()).unwrap();
+    fs::write(path("redis.key"), key_pair.serialize_pem()).unwrap();
     fs::set_permissions(path("redis.key"), Permissions::from_mode(0o600)).unwrap();
-    let (node, _stopper) = start_with("redis-tls", |config| {
+    let (node, _stopper) = start_node_with("redis-tls", |config| {
         with_redis(config);
         config.redis.certificate_file = Some(path("redis.pem"));
         config.redis.private_key_file = Some(path("redis.key"));
     });
 
-    let plain = node.anonymous_redis().call(&["AUTH", KEY]);
-    assert!(plain.starts_with("-ERR this port speaks TLS") && plain.contains("rediss://"));
+    let plaintext_reply = node.anonymous_redis().call(&["AUTH", ROOT_KEY]);
+    assert!(
+        plaintext_reply.starts_with("-ERR this port speaks TLS")
+            && plaintext_reply.contains("rediss://")
+    );
 
     let mut roots = RootCertStore::empty();
     roots.add(certificate.der().clone()).unwrap();
@@ -502,17 +508,17 @@ fn certificate_makes_clients_use_tls() {
     let name = ServerName::from(address(&node).ip());
     let session = ClientConnection::new(Arc::new(config), name).unwrap();
     let mut stream = StreamOwned::new(session, test_support::connect(address(&node)).unwrap());
-    stream.write_all(&encode(&["AUTH", KEY])).unwrap();
+    stream.write_all(&encode(&["AUTH", ROOT_KEY])).unwrap();
     stream.write_all(&encode(&["PING"])).unwrap();
-    let mut answers = [0; 12];
-    stream.read_exact(&mut answers).unwrap();
-    assert_eq!(&answers, b"+OK\r\n+PONG\r\n");
+    let mut replies = [0; 12];
+    stream.read_exact(&mut replies).unwrap();
+    assert_eq!(&replies, b"+OK\r\n+PONG\r\n");
 }
 
 #[test]
 fn stopping_node_closes_idle_connections() {
-    let (node, stopper): (HttpNode, Stopper) = start_with("redis-stop", with_redis);
-    let mut idle = node.redis_as(KEY);
+    let (node, stopper): (HttpNode, StopHandle) = start_node_with("redis-stop", with_redis);
+    let mut idle = node.redis_as(ROOT_KEY);
     stopper.stop().unwrap();
     assert_eq!(idle.read_to_end(), "");
 }

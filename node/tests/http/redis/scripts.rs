@@ -1,10 +1,10 @@
 //! Scripts from lock libraries and rate limiters, identified by the hash of their source.
 
-use super::stored::{NIL, OK, Shop};
+use super::stored_sessions::{NIL, OK, TestApp};
 
 #[test]
-fn redislock_0_9_has_one_holder() {
-    Shop::with_plain("redislock-9", &["?"]).expect(&[
+fn redislock_0_9_lock_is_exclusive() {
+    TestApp::with_non_session_keys("redislock-9", &["?"]).assert_replies(&[
         (
             "EVALSHA 80a1b5f2cfccec3b7119ba7721d2127682b691a7 1 l ann1 3 900000",
             OK,
@@ -43,8 +43,8 @@ fn redislock_0_9_has_one_holder() {
 }
 
 #[test]
-fn redislock_0_10_takes_all_keys_or_none() {
-    Shop::with_plain("redislock-10", &["?"]).expect(&[
+fn redislock_0_10_locks_all_keys_or_none() {
+    TestApp::with_non_session_keys("redislock-10", &["?"]).assert_replies(&[
         (
             "EVALSHA eb0c00d98f6f33b4262419a509002884540f30be 1 a ann 3 900000",
             OK,
@@ -82,8 +82,8 @@ fn redislock_0_10_takes_all_keys_or_none() {
 }
 
 #[test]
-fn redsync_tells_a_lost_lock() {
-    Shop::with_plain("redsync", &["?"]).expect(&[
+fn redsync_detects_a_lost_lock() {
+    TestApp::with_non_session_keys("redsync", &["?"]).assert_replies(&[
         (
             "EVALSHA e950836ed1e694540c503ef9972b8de518044d3b 1 l ann",
             ":-1",
@@ -113,7 +113,7 @@ fn redsync_tells_a_lost_lock() {
 
 #[test]
 fn redis_py_extends_its_lock() {
-    Shop::with_plain("redis-py", &["?"]).expect(&[
+    TestApp::with_non_session_keys("redis-py", &["?"]).assert_replies(&[
         ("SET l ann NX PX 3999000", OK),
         (
             "EVALSHA f335028e570b0f7f958d558097d9857b8dd9b09b 1 l bob 1000 0",
@@ -137,8 +137,8 @@ fn redis_py_extends_its_lock() {
 }
 
 #[test]
-fn redlock_counts_its_keys() {
-    Shop::with_plain("redlock", &["?"]).expect(&[
+fn redlock_returns_the_number_of_affected_keys() {
+    TestApp::with_non_session_keys("redlock", &["?"]).assert_replies(&[
         (
             "EVALSHA 96da70f7716f27d278a5218544df37fd8b0a5e4c 2 a b ann 900000",
             ":2",
@@ -159,8 +159,8 @@ fn redlock_counts_its_keys() {
 }
 
 #[test]
-fn window_begins_with_its_first_count() {
-    Shop::with_plain("windows", &["?"]).expect(&[
+fn rate_limit_window_starts_at_first_hit() {
+    TestApp::with_non_session_keys("windows", &["?"]).assert_replies(&[
         (
             "EVALSHA ebd3cc05b1e73798b9e59a5db2d6c5dc10c862cc 1 a 5999",
             ":1",
@@ -207,13 +207,13 @@ fn window_begins_with_its_first_count() {
 
 #[test]
 fn rate_limit_redis_discards_a_count_without_a_ttl() {
-    let mut shop = Shop::with_plain("late-decrements", &["n"]);
+    let mut app = TestApp::with_non_session_keys("late-decrements", &["n"]);
     for hit in [
         "EVALSHA 895b92e1712734e1b464999be23953485475357b 1 n 600000",
         "EVALSHA 81dbecea94d2d10514719b20ed51faf711529d9d 1 n 0 600000",
         "EVALSHA 81dbecea94d2d10514719b20ed51faf711529d9d 1 n 1 600000",
     ] {
-        shop.expect(&[
+        app.assert_replies(&[
             ("DECRBY n 5", ":-5"),
             (hit, "*2\r\n:1\r\n"),
             (hit, "*2\r\n:2\r\n"),

@@ -5,42 +5,52 @@ use base64::Engine as _;
 use base64::engine::general_purpose::{STANDARD, URL_SAFE_NO_PAD};
 use serde_json::{Value, json};
 
-fn part(value: &Value) -> String {
+fn encode_segment(value: &Value) -> String {
     URL_SAFE_NO_PAD.encode(value.to_string())
 }
 
-fn read(part: &str) -> Value {
-    serde_json::from_slice(&URL_SAFE_NO_PAD.decode(part).expect("base64url")).expect("JSON")
+fn decode_segment(segment: &str) -> Value {
+    serde_json::from_slice(&URL_SAFE_NO_PAD.decode(segment).expect("base64url")).expect("JSON")
 }
 
 /// A valid JWT, split into its parts.
-struct Good {
-    head: Value,
+struct ValidJwt {
+    header: Value,
     claims: Value,
     parts: [String; 3],
 }
 
-impl Good {
+impl ValidJwt {
     fn from_jwt(jwt: &str) -> Self {
         let parts: Vec<String> = jwt.split('.').map(ToOwned::to_owned).collect();
         let parts: [String; 3] = parts.try_into().expect("three parts");
         Self {
-            head: read(&parts[0]),
-            claims: read(&parts[1]),
+            header: decode_segment(&parts[0]),
+            claims: decode_segment(&parts[1]),
             parts,
         }
     }
 
-    fn with_head(&self, member: &str, value: Value) -> String {
-        let mut head = self.head.clone();
-        head[member] = value;
-        format!("{}.{}.{}", part(&head), self.parts[1], self.parts[2])
+    fn with_header(&self, field: &str, value: Value) -> String {
+        let mut header = self.header.clone();
+        header[field] = value;
+        format!(
+            "{}.{}.{}",
+            encode_segment(&header),
+            self.parts[1],
+            self.parts[2]
+        )
     }
 
-    fn with_claim(&self, member: &str, value: Value) -> String {
+    fn with_claim(&self, field: &str, value: Value) -> String {
         let mut claims = self.claims.clone();
-        claims[member] = value;
-        format!("{}.{}.{}", self.parts[0], part(&claims), self.parts[2])
+        claims[field] = value;
+        format!(
+            "{}.{}.{}",
+            self.parts[0],
+            encode_segment(&claims),
+            self.parts[2]
+        )
     }
 
     fn with_signature(&self, signature: &str) -> String {
@@ -48,20 +58,20 @@ impl Good {
     }
 
     fn forgeries(&self) -> Vec<String> {
-        let [head, claims, signature] = &self.parts;
+        let [header, claims, signature] = &self.parts;
         let jwt = self.parts.join(".");
         let mut forged: Vec<String> = [
             "none", "None", "NONE", "", "HS256", "RS256", "PS256", "ES384", "EdDSA",
         ]
-        .map(|alg| self.with_head("alg", json!(alg)))
+        .map(|alg| self.with_header("alg", json!(alg)))
         .to_vec();
         forged.extend(
-            [Value::Null, json!(1), json!(["ES256"])].map(|alg| self.with_head("alg", alg)),
+            [Value::Null, json!(1), json!(["ES256"])].map(|alg| self.with_header("alg", alg)),
         );
         forged.extend(["none", "None"].map(|alg| {
-            let mut head = self.head.clone();
-            head["alg"] = json!(alg);
-            format!("{}.{claims}.", part(&head))
+            let mut header = self.header.clone();
+            header["alg"] = json!(alg);
+            format!("{}.{claims}.", encode_segment(&header))
         }));
         let kids = [
             json!("../../dev/null"),
@@ -72,26 +82,26 @@ impl Good {
             Value::Null,
             json!(""),
         ];
-        forged.extend(kids.map(|kid| self.with_head("kid", kid)));
+        forged.extend(kids.map(|kid| self.with_header("kid", kid)));
         let injected = [
             ("jwk", json!({"kty": "EC"})),
             ("jku", json!("https://example.com/jwks")),
             ("x5u", json!("https://example.com")),
             ("x5c", json!(["AA"])),
         ];
-        forged.extend(injected.map(|(name, value)| self.with_head(name, value)));
+        forged.extend(injected.map(|(name, value)| self.with_header(name, value)));
         let extensions = [
             ("crit", json!(["exp"])),
             ("b64", json!(false)),
             ("zip", json!("DEF")),
             ("cty", json!("JWT")),
         ];
-        forged.extend(extensions.map(|(name, value)| self.with_head(name, value)));
+        forged.extend(extensions.map(|(name, value)| self.with_header(name, value)));
         forged.extend(
             ["JWT", "secevent+jwt", "dpop+jwt", "logout+jwt"]
-                .map(|typ| self.with_head("typ", json!(typ))),
+                .map(|typ| self.with_header("typ", json!(typ))),
         );
-        let claims_changed = [
+        let tampered_claims = [
             ("sub", json!("somebody else")),
             ("exp", json!(9_999_999_999_u64)),
             ("exp", json!("soon")),
@@ -101,7 +111,7 @@ impl Good {
             ("sid", json!("ses_AAAAAAAAAAAAAAAAAAAAAA")),
             ("rev", json!(0)),
         ];
-        forged.extend(claims_changed.map(|(name, value)| self.with_claim(name, value)));
+        forged.extend(tampered_claims.map(|(name, value)| self.with_claim(name, value)));
         let zero = URL_SAFE_NO_PAD.encode([0; 64]);
         let padded = STANDARD.encode(URL_SAFE_NO_PAD.decode(signature).expect("base64url"));
         forged.extend(
@@ -116,15 +126,15 @@ impl Good {
             .map(|sig| self.with_signature(sig)),
         );
         forged.extend([
-            format!("{head}.{claims}"),
+            format!("{header}.{claims}"),
             format!("{jwt}."),
             format!(".{jwt}"),
             format!("{jwt}.{signature}.AA"),
             format!(" {jwt}"),
             format!("{jwt}\n"),
-            format!("{head}=.{claims}.{signature}"),
-            format!("{head}.{claims}{}.{signature}", "A".repeat(1_024)),
-            json!({"protected": head, "payload": claims, "signature": signature}).to_string(),
+            format!("{header}=.{claims}.{signature}"),
+            format!("{header}.{claims}{}.{signature}", "A".repeat(1_024)),
+            json!({"protected": header, "payload": claims, "signature": signature}).to_string(),
             "a".repeat(60_000),
             "..".to_owned(),
             String::new(),
@@ -134,27 +144,27 @@ impl Good {
 }
 
 #[test]
-fn every_forged_jwt_gets_the_same_refusal() {
+fn every_forged_jwt_gets_the_same_error() {
     let node = node();
-    let session = node.start("attacks-1");
-    let forged = Good::from_jwt(&session.jwt).forgeries();
+    let session = node.create_session("attacks-1");
+    let forged = ValidJwt::from_jwt(&session.jwt).forgeries();
     assert!(forged.len() > 50);
     for jwt in &forged {
-        let reply = node
+        let response = node
             .authenticate(&json!({"session_jwt": jwt}))
             .expect(401, "token_invalid");
         assert_eq!(
-            reply.detail(),
+            response.detail(),
             "the JWT is malformed, forged, from another cluster, or signed with a key that is no longer valid"
         );
         assert!(
-            reply
+            response
                 .header("www-authenticate")
                 .is_some_and(|challenge| challenge.contains("invalid_token"))
         );
         assert!(
-            jwt.len() < 8 || !reply.text.contains(jwt.as_str()),
-            "a credential was repeated"
+            jwt.len() < 8 || !response.text.contains(jwt.as_str()),
+            "a credential was echoed"
         );
         let revoke = node
             .post("/v1/sessions/revoke", &json!({"session_jwt": jwt}))
@@ -166,9 +176,9 @@ fn every_forged_jwt_gets_the_same_refusal() {
 }
 
 #[test]
-fn no_malformed_token_is_looked_up() {
+fn malformed_tokens_are_rejected_without_a_lookup() {
     let node = node();
-    let session = node.start("attacks-2");
+    let session = node.create_session("attacks-2");
     let body = session.token.trim_start_matches("cft_");
     let last = if session.token.ends_with('A') {
         "B"
@@ -186,12 +196,12 @@ fn no_malformed_token_is_looked_up() {
         format!("cft_{}", "+".repeat(43)),
         "x".repeat(60_000),
     ] {
-        let reply = node
+        let response = node
             .authenticate(&json!({"session_token": token}))
             .expect(401, "token_invalid");
         assert!(
-            token.len() < 8 || !reply.text.contains(&token),
-            "a credential was repeated"
+            token.len() < 8 || !response.text.contains(&token),
+            "a credential was echoed"
         );
     }
     // These are well-formed custom tokens, so they are looked up.

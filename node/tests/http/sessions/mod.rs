@@ -1,15 +1,15 @@
 //! Tests for the session routes.
 
-mod acting;
-mod again;
+mod anonymous;
 mod attacks;
-mod changed;
+mod custom_tokens;
 mod devices;
-mod input;
-mod keyed;
-mod life;
+mod idempotency;
+mod immediate_changes;
+mod impersonation;
+mod lifecycle;
 mod own_sessions;
-mod own_tokens;
 mod refresh;
+mod response_cache;
 mod session_data;
-mod visitors;
+mod validation;

@@ -3,26 +3,29 @@
 use crate::client::send;
 use crate::node::{HttpNode, NewApiKey, node};
 use serde_json::{Value, json};
-use test_support::concurrently;
+use test_support::run_concurrently;
 
 const SCOPES: [&str; 3] = ["sessions:read", "sessions:write", "sessions:revoke"];
 
-fn key(node: HttpNode, name: &str, own_sessions: bool) -> NewApiKey {
+fn create_key(node: HttpNode, name: &str, own_sessions: bool) -> NewApiKey {
     let body = json!({"name": name, "scopes": SCOPES, "own_sessions": own_sessions});
-    let made = node.post("/admin/v1/api-keys", &body).expect(201, "");
-    assert_eq!(made.body["api_key"]["own_sessions"], own_sessions);
+    let response = node.post("/admin/v1/api-keys", &body).expect(201, "");
+    assert_eq!(response.body["api_key"]["own_sessions"], own_sessions);
     NewApiKey {
-        id: made.text_of("/api_key/id"),
-        key: made.text_of("/key"),
+        id: response.json_string("/api_key/id"),
+        key: response.json_string("/key"),
     }
 }
 
 #[test]
-fn bound_key_sees_only_its_own_sessions() {
+fn restricted_key_sees_only_its_own_sessions() {
     let node = node();
-    let (bound, free) = (key(node, "own bound", true), key(node, "own free", false));
+    let (restricted, unrestricted) = (
+        create_key(node, "own bound", true),
+        create_key(node, "own free", false),
+    );
     let start = |key: &NewApiKey| {
-        node.ask_as(
+        node.request_as(
             &key.key,
             "POST",
             "/v1/sessions",
@@ -31,9 +34,9 @@ fn bound_key_sees_only_its_own_sessions() {
         .expect(201, "")
         .body
     };
-    let (own, foreign) = (start(&bound), start(&free));
-    let ask = |key: &NewApiKey, method: &str, path: &str, body: Option<&Value>| {
-        node.ask_as(&key.key, method, path, body)
+    let (own_session, other_session) = (start(&restricted), start(&unrestricted));
+    let request = |key: &NewApiKey, method: &str, path: &str, body: Option<&Value>| {
+        node.request_as(&key.key, method, path, body)
     };
     let path = |session: &Value| {
         format!(
@@ -41,34 +44,39 @@ fn bound_key_sees_only_its_own_sessions() {
             session["session"]["session_id"].as_str().expect("an id")
         )
     };
-    let present = |session: &Value| json!({"session_token": session["session_token"]});
+    let credential = |session: &Value| json!({"session_token": session["session_token"]});
 
-    ask(&bound, "GET", &path(&own), None).expect(200, "");
-    ask(&bound, "GET", &path(&foreign), None).expect(404, "session_not_found");
-    ask(&bound, "GET", &format!("{}/explain", path(&foreign)), None)
-        .expect(404, "session_not_found");
-    ask(
-        &bound,
+    request(&restricted, "GET", &path(&own_session), None).expect(200, "");
+    request(&restricted, "GET", &path(&other_session), None).expect(404, "session_not_found");
+    request(
+        &restricted,
+        "GET",
+        &format!("{}/explain", path(&other_session)),
+        None,
+    )
+    .expect(404, "session_not_found");
+    request(
+        &restricted,
         "PATCH",
-        &path(&foreign),
+        &path(&other_session),
         Some(&json!({"add_factor": {"method": "otp"}})),
     )
     .expect(404, "session_not_found");
-    ask(
-        &bound,
+    request(
+        &restricted,
         "POST",
         "/v1/sessions/authenticate",
-        Some(&present(&own)),
+        Some(&credential(&own_session)),
     )
     .expect(200, "");
-    ask(
-        &bound,
+    request(
+        &restricted,
         "POST",
         "/v1/sessions/authenticate",
-        Some(&present(&foreign)),
+        Some(&credential(&other_session)),
     )
     .expect(401, "session_not_found");
-    let forward = |session: &Value| {
+    let forward_auth = |session: &Value| {
         let token = format!(
             "Bearer {}",
             session["session_token"].as_str().expect("a token")
@@ -77,45 +85,51 @@ fn bound_key_sees_only_its_own_sessions() {
             node.api,
             "GET",
             "/v1/forward-auth",
-            &[("Curfew-Api-Key", &bound.key), ("Authorization", &token)],
+            &[
+                ("Curfew-Api-Key", &restricted.key),
+                ("Authorization", &token),
+            ],
             b"",
         )
         .status
     };
-    assert_eq!((forward(&own), forward(&foreign)), (200, 401));
-    let listed = ask(&bound, "GET", "/v1/users/own-1/sessions", None).expect(200, "");
-    assert_eq!(listed.body["sessions"].as_array().map(Vec::len), Some(1));
+    assert_eq!(
+        (forward_auth(&own_session), forward_auth(&other_session)),
+        (200, 401)
+    );
+    let list = request(&restricted, "GET", "/v1/users/own-1/sessions", None).expect(200, "");
+    assert_eq!(list.body["sessions"].as_array().map(Vec::len), Some(1));
 
     assert_eq!(
-        ask(&bound, "DELETE", &path(&foreign), None)
+        request(&restricted, "DELETE", &path(&other_session), None)
             .expect(200, "")
             .body["revoked"],
         0
     );
-    for by in [
-        present(&foreign),
-        json!({"session_jwt": foreign["session_jwt"]}),
+    for selector in [
+        credential(&other_session),
+        json!({"session_jwt": other_session["session_jwt"]}),
         json!({"application": "own bound", "dry_run": true}),
     ] {
-        let count = u64::from(by.get("dry_run").is_some());
+        let count = u64::from(selector.get("dry_run").is_some());
         assert_eq!(
-            ask(&bound, "POST", "/v1/sessions/revoke", Some(&by))
+            request(&restricted, "POST", "/v1/sessions/revoke", Some(&selector))
                 .expect(200, "")
                 .body["revoked"],
             count,
-            "{by}"
+            "{selector}"
         );
     }
-    ask(
-        &bound,
+    request(
+        &restricted,
         "POST",
         "/v1/sessions/revoke",
         Some(&json!({"application": "own free"})),
     )
     .expect(403, "insufficient_scope");
     assert_eq!(
-        ask(
-            &bound,
+        request(
+            &restricted,
             "POST",
             "/v1/sessions/revoke",
             Some(&json!({"user_id": "own-1"}))
@@ -124,18 +138,18 @@ fn bound_key_sees_only_its_own_sessions() {
         .body["revoked"],
         1
     );
-    ask(
-        &free,
+    request(
+        &unrestricted,
         "POST",
         "/v1/sessions/authenticate",
-        Some(&present(&foreign)),
+        Some(&credential(&other_session)),
     )
     .expect(200, "");
-    ask(
-        &free,
+    request(
+        &unrestricted,
         "POST",
         "/v1/sessions/authenticate",
-        Some(&present(&own)),
+        Some(&credential(&own_session)),
     )
     .expect(401, "session_revoked");
     let admin = json!({"name": "own admin", "scopes": ["admin:write"], "own_sessions": true});
@@ -148,29 +162,33 @@ fn bound_key_sees_only_its_own_sessions() {
 }
 
 #[test]
-fn one_call_ends_everything_a_key_started() {
+fn revoking_by_application_revokes_all_its_sessions() {
     let node = node();
-    let (leaked, other) = (
-        key(node, "own leaked", false),
-        key(node, "own other", false),
+    let (leaked_key, other_key) = (
+        create_key(node, "own leaked", false),
+        create_key(node, "own other", false),
     );
     let start = |key: &NewApiKey, user: usize| {
         let body = json!({"user_id": format!("own-2-{user}")});
-        node.ask_as(&key.key, "POST", "/v1/sessions", Some(&body))
+        node.request_as(&key.key, "POST", "/v1/sessions", Some(&body))
             .expect(201, "")
-            .text_of("/session_token")
+            .json_string("/session_token")
     };
     // More sessions than one log entry can list.
-    let tokens = concurrently(300, |user| start(&leaked, user));
-    let kept = start(&other, 0);
-    node.ask("DELETE", &format!("/admin/v1/api-keys/{}", leaked.id), None)
-        .expect(200, "");
-    let revoke = |more: Value| {
+    let tokens = run_concurrently(300, |user| start(&leaked_key, user));
+    let other_token = start(&other_key, 0);
+    node.request(
+        "DELETE",
+        &format!("/admin/v1/api-keys/{}", leaked_key.id),
+        None,
+    )
+    .expect(200, "");
+    let revoke = |extra_fields: Value| {
         let mut body = json!({"application": "own leaked", "reason": "leak"});
         body.as_object_mut()
             .expect("an object")
-            .extend(more.as_object().expect("an object").clone());
-        node.ask_with(
+            .extend(extra_fields.as_object().expect("an object").clone());
+        node.request_with_headers(
             "POST",
             "/v1/sessions/revoke",
             &[("Idempotency-Key", "own-leak")],
@@ -186,21 +204,21 @@ fn one_call_ends_everything_a_key_started() {
         .body["revoked"],
         300
     );
-    let ended = revoke(json!({"confirm": "everywhere"})).expect(200, "");
+    let revocation = revoke(json!({"confirm": "everywhere"})).expect(200, "");
     assert!(
-        ended.body["revoked"] == 300 && ended.body["confirmed"].is_object(),
-        "{ended:?}"
+        revocation.body["revoked"] == 300 && revocation.body["confirmed"].is_object(),
+        "{revocation:?}"
     );
-    let again = revoke(json!({"confirm": "everywhere"})).expect(200, "");
+    let retry = revoke(json!({"confirm": "everywhere"})).expect(200, "");
     assert_eq!(
-        (&again.body["revoked"], again.header("idempotency-replayed")),
+        (&retry.body["revoked"], retry.header("idempotency-replayed")),
         (&json!(300), Some("true"))
     );
     for token in [&tokens[0], &tokens[299]] {
         node.authenticate(&json!({"session_token": token}))
             .expect(401, "session_revoked");
     }
-    node.authenticate(&json!({"session_token": kept}))
+    node.authenticate(&json!({"session_token": other_token}))
         .expect(200, "");
     node.post(
         "/v1/sessions/revoke",

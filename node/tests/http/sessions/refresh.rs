@@ -1,7 +1,7 @@
 //! Refresh token rotation through the HTTP API.
 
 use crate::client::send;
-use crate::node::{KEY, node, start_in};
+use crate::node::{ROOT_KEY, node, start_node};
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use serde_json::{Value, json};
@@ -13,15 +13,15 @@ fn log_in() -> HttpResponse {
     node().post("/v1/sessions", &login).expect(201, "")
 }
 
-fn token_of(response: &HttpResponse) -> String {
-    response.text_of("/refresh_token")
+fn refresh_token(response: &HttpResponse) -> String {
+    response.json_string("/refresh_token")
 }
 
 fn refresh(token: &str) -> HttpResponse {
     node().post("/v1/sessions/refresh", &json!({"refresh_token": token}))
 }
 
-fn edited(token: &str, edit: impl FnOnce(&mut Vec<u8>)) -> String {
+fn edit_token(token: &str, edit: impl FnOnce(&mut Vec<u8>)) -> String {
     let mut bytes = URL_SAFE_NO_PAD.decode(&token[4..]).unwrap();
     edit(&mut bytes);
     format!("cft_{}", URL_SAFE_NO_PAD.encode(bytes))
@@ -30,12 +30,12 @@ fn edited(token: &str, edit: impl FnOnce(&mut Vec<u8>)) -> String {
 /// Backdates a token so that it rotates, and returns its successor.
 #[track_caller]
 fn rotate(token: &str) -> String {
-    token_of(&refresh(&edited(token, |bytes| bytes[64..].fill(0))).expect(200, ""))
+    refresh_token(&refresh(&edit_token(token, |bytes| bytes[64..].fill(0))).expect(200, ""))
 }
 
 fn update(login: &HttpResponse, change: &Value) -> HttpResponse {
     let path = login.header("location").unwrap();
-    node().ask("PATCH", path, Some(change)).expect(200, "")
+    node().request("PATCH", path, Some(change)).expect(200, "")
 }
 
 #[test]
@@ -44,19 +44,19 @@ fn rotation_is_opt_in_and_idempotent() {
     let key = [("Idempotency-Key", "rotating-login")];
     let [first, retry] = [(); 2].map(|()| {
         node()
-            .ask_with("POST", "/v1/sessions", &key, Some(&body))
+            .request_with_headers("POST", "/v1/sessions", &key, Some(&body))
             .expect(201, "")
     });
-    assert_eq!(token_of(&first), token_of(&retry));
+    assert_eq!(refresh_token(&first), refresh_token(&retry));
     assert_eq!(first.body.get("session_token"), None);
     assert_eq!(first.body["session"]["rotation"], true);
     let ordinary = node().post("/v1/sessions", &json!({"user_id": "not-rotating"}));
     assert_eq!(ordinary.body.get("refresh_token"), None);
     assert_eq!(ordinary.body["session"]["rotation"], false);
-    let own_token = "a-token-that-the-application-chose";
+    let custom_token = "a-token-that-the-application-chose";
     for body in [
         json!({"rotation": true}),
-        json!({"rotation": true, "user_id": "a", "session_token": own_token}),
+        json!({"rotation": true, "user_id": "a", "session_token": custom_token}),
     ] {
         node()
             .post("/v1/sessions", &body)
@@ -65,49 +65,55 @@ fn rotation_is_opt_in_and_idempotent() {
 }
 
 #[test]
-fn racing_tabs_and_lost_responses_raise_no_alarm() {
-    let mut held = token_of(&log_in());
+fn concurrent_refreshes_and_lost_responses_are_not_treated_as_reuse() {
+    let mut current = refresh_token(&log_in());
     for _ in 0..3 {
-        let (lost, slow, fast) = (rotate(&held), rotate(&held), rotate(&held));
+        let (lost, slow, fast) = (rotate(&current), rotate(&current), rotate(&current));
         assert!(lost != slow && slow != fast);
-        for young in [&fast, &slow, &fast] {
-            let response = refresh(young).expect(200, "");
+        for new_token in [&fast, &slow, &fast] {
+            let response = refresh(new_token).expect(200, "");
             // An echoed token could overwrite a newer one if its response were slow.
             assert_eq!(response.body.get("refresh_token"), None);
-            let jwt = json!({"session_jwt": response.text_of("/session_jwt")});
+            let jwt = json!({"session_jwt": response.json_string("/session_jwt")});
             node().authenticate(&jwt).expect(200, "");
         }
-        held = slow;
+        current = slow;
     }
 }
 
 #[test]
-fn attacker_who_keeps_pace_is_detected_and_reported() {
+fn stolen_token_rotated_in_parallel_is_detected() {
     let login = log_in();
-    let (owner, attacker) = (rotate(&token_of(&login)), rotate(&token_of(&login)));
+    let (owner, attacker) = (
+        rotate(&refresh_token(&login)),
+        rotate(&refresh_token(&login)),
+    );
     let attacker = rotate(&attacker);
     refresh(&owner).expect(401, "refresh_token_reused");
     refresh(&attacker).expect(401, "session_revoked");
-    let jwt = json!({"session_jwt": login.text_of("/session_jwt")});
+    let jwt = json!({"session_jwt": login.json_string("/session_jwt")});
     node().authenticate(&jwt).expect(401, "session_revoked");
 
-    let why = node().post("/v1/sessions/explain", &json!({"session_token": owner}));
-    assert_eq!(why.body["revoked"]["reason"], "refresh token reused");
+    let explanation = node().post("/v1/sessions/explain", &json!({"session_token": owner}));
+    assert_eq!(
+        explanation.body["revoked"]["reason"],
+        "refresh token reused"
+    );
 }
 
 #[test]
 fn refresh_works_after_a_step_up() {
     let login = log_in();
-    let old = rotate(&rotate(&token_of(&login)));
-    let new = token_of(&update(&login, &json!({"add_factor": {"method": "otp"}})));
-    refresh(&old).expect(401, "session_not_found");
-    refresh(&rotate(&new)).expect(200, "");
+    let old_token = rotate(&rotate(&refresh_token(&login)));
+    let new_token = refresh_token(&update(&login, &json!({"add_factor": {"method": "otp"}})));
+    refresh(&old_token).expect(401, "session_not_found");
+    refresh(&rotate(&new_token)).expect(200, "");
 }
 
 #[test]
 fn outdated_jwt_must_be_replaced_by_a_refresh() {
     let login = log_in();
-    let jwt = json!({"session_jwt": login.text_of("/session_jwt")});
+    let jwt = json!({"session_jwt": login.json_string("/session_jwt")});
     update(&login, &json!({"claims": {"role": "admin"}}));
     assert_eq!(
         node().authenticate(&jwt).body["session_jwt"],
@@ -118,18 +124,18 @@ fn outdated_jwt_must_be_replaced_by_a_refresh() {
         &json!({"claims": {"role": "guest"}, "apply": "now"}),
     );
     node().authenticate(&jwt).expect(401, "session_changed");
-    let jwt = json!({"session_jwt": refresh(&token_of(&login)).text_of("/session_jwt")});
+    let jwt = json!({"session_jwt": refresh(&refresh_token(&login)).json_string("/session_jwt")});
     node().authenticate(&jwt).expect(200, "");
 }
 
 #[test]
 fn copied_jwt_cannot_renew_itself_and_reuse_is_audited() {
-    let (node, _stopper) = start_in("http-rotation");
+    let (node, _stopper) = start_node("http-rotation");
     let policy = json!({"jwt_ttl_seconds": 10, "leeway_seconds": 0});
-    node.ask("PATCH", "/admin/v1/policy", Some(&policy))
+    node.request("PATCH", "/admin/v1/policy", Some(&policy))
         .expect(200, "");
     let login = node.post("/v1/sessions", &json!({"user_id": "ada", "rotation": true}));
-    let jwt = json!({"session_jwt": login.text_of("/session_jwt")});
+    let jwt = json!({"session_jwt": login.json_string("/session_jwt")});
     wait_until("the JWT expires", || {
         node.authenticate(&jwt).body["session_jwt"] != jwt["session_jwt"]
     });
@@ -137,12 +143,12 @@ fn copied_jwt_cannot_renew_itself_and_reuse_is_audited() {
         .expect(401, "jwt_too_old_to_refresh");
 
     for (nonce, status, code) in [(0, 200, ""), (1, 401, "refresh_token_reused")] {
-        let token = edited(&token_of(&login), |bytes| bytes[32..].fill(nonce));
+        let token = edit_token(&refresh_token(&login), |bytes| bytes[32..].fill(nonce));
         node.post("/v1/sessions/refresh", &json!({"refresh_token": token}))
             .expect(status, code);
     }
     let audit = node.get("/admin/v1/audit").body.to_string();
-    let id = login.text_of("/session/session_id");
+    let id = login.json_string("/session/session_id");
     assert!(
         audit.contains("refresh_token_reused") && audit.contains(&id),
         "{audit}"
@@ -152,23 +158,24 @@ fn copied_jwt_cannot_renew_itself_and_reuse_is_audited() {
 #[test]
 fn refresh_does_not_extend_the_absolute_lifetime() {
     let body = json!({"user_id": "rotating", "rotation": true, "ttl_seconds": 1});
-    let token = edited(&token_of(&node().post("/v1/sessions", &body)), |bytes| {
-        bytes[64..].fill(0)
-    });
+    let token = edit_token(
+        &refresh_token(&node().post("/v1/sessions", &body)),
+        |bytes| bytes[64..].fill(0),
+    );
     wait_until("the session expires", || refresh(&token).status != 200);
     refresh(&token).expect(401, "session_expired");
 }
 
 #[test]
 fn refresh_tokens_and_session_tokens_are_not_interchangeable() {
-    let token = token_of(&log_in());
-    let secret = edited(&token, |bytes| bytes.truncate(32));
+    let token = refresh_token(&log_in());
+    let secret = edit_token(&token, |bytes| bytes.truncate(32));
     for (text, code) in [(&secret, "session_not_found"), (&token, "token_invalid")] {
         node()
             .authenticate(&json!({"session_token": text}))
             .expect(401, code);
     }
-    let padded = edited(&node().start("not-rotating").token, |bytes| {
+    let padded = edit_token(&node().create_session("not-rotating").token, |bytes| {
         bytes.resize(72, 0)
     });
     refresh(&padded).expect(401, "session_not_found");
@@ -186,12 +193,12 @@ fn refresh_tokens_and_session_tokens_are_not_interchangeable() {
 
 #[test]
 fn another_application_cannot_refresh_or_trigger_reuse() {
-    let (node, _stopper) = start_in("http-rotation-applications");
+    let (node, _stopper) = start_node("http-rotation-applications");
     let [shop, blog] = ["shop", "blog"].map(|name| {
         node.post("/admin/v1/applications", &json!({"name": name}))
-            .text_of("/key")
+            .json_string("/key")
     });
-    let login = node.ask_as(
+    let login = node.request_as(
         &shop,
         "POST",
         "/v1/sessions",
@@ -203,15 +210,14 @@ fn another_application_cannot_refresh_or_trigger_reuse() {
         (&blog, 1, 401, "session_not_found"),
         (&shop, 0, 200, ""),
     ] {
-        let body =
-            json!({"refresh_token": edited(&token_of(&login), |bytes| bytes[32..].fill(nonce))});
-        node.ask_as(key, "POST", "/v1/sessions/refresh", Some(&body))
+        let body = json!({"refresh_token": edit_token(&refresh_token(&login), |bytes| bytes[32..].fill(nonce))});
+        node.request_as(key, "POST", "/v1/sessions/refresh", Some(&body))
             .expect(status, code);
     }
 }
 
 #[test]
-fn even_a_retired_token_can_log_out() {
+fn retired_token_can_still_log_out() {
     let logouts: [fn(&str) -> HttpResponse; 3] = [
         |token| node().post("/v1/sessions/revoke", &json!({"session_token": token})),
         |token| {
@@ -221,7 +227,7 @@ fn even_a_retired_token_can_log_out() {
             )
         },
         |token| {
-            let bearer = format!("Bearer {KEY}");
+            let bearer = format!("Bearer {ROOT_KEY}");
             let headers = [
                 ("Authorization", &*bearer),
                 ("Content-Type", "application/x-www-form-urlencoded"),
@@ -236,7 +242,7 @@ fn even_a_retired_token_can_log_out() {
         },
     ];
     for log_out in logouts {
-        let retired = token_of(&log_in());
+        let retired = refresh_token(&log_in());
         let current = rotate(&rotate(&retired));
         assert!(log_out(&retired).status < 300);
         refresh(&current).expect(401, "session_revoked");

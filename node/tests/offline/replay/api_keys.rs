@@ -1,10 +1,10 @@
 //! The reference model of API keys: a single list that every query searches linearly.
 
-use curfew_model::command::{CreateApiKey, NoteApiKeys, Outcome, Refusal, RotateApiKey};
+use curfew_model::command::{CreateApiKey, NoteApiKeys, Outcome, Rejection, RotateApiKey};
 use curfew_model::domain::{
     ApiKey, ApiKeyId, LogIndex, PreviousApiKey, ROOT_KEY_NAME, SecretHash, Timestamp,
 };
-use curfew_state::{API_KEY_NOTE_INTERVAL_MS, EXPIRED_API_KEY_LIFE_MS};
+use curfew_state::{API_KEY_USAGE_INTERVAL_MS, EXPIRED_API_KEY_RETENTION_MS};
 
 #[derive(Default)]
 pub(super) struct ApiKeys {
@@ -14,16 +14,19 @@ pub(super) struct ApiKeys {
 }
 
 impl ApiKeys {
-    fn is_taken(&self, hash: SecretHash) -> bool {
+    fn is_hash_in_use(&self, hash: SecretHash) -> bool {
         self.root == Some(hash)
-            || self
-                .keys
-                .iter()
-                .any(|it| it.hash == hash || it.previous.as_ref().is_some_and(|it| it.hash == hash))
+            || self.keys.iter().any(|key| {
+                key.hash == hash
+                    || key
+                        .previous
+                        .as_ref()
+                        .is_some_and(|previous| previous.hash == hash)
+            })
     }
 
     fn find(&mut self, id: ApiKeyId) -> Option<&mut ApiKey> {
-        self.keys.iter_mut().find(|it| it.id == id)
+        self.keys.iter_mut().find(|key| key.id == id)
     }
 
     pub(super) fn create(
@@ -32,11 +35,11 @@ impl ApiKeys {
         now: Timestamp,
         create: &CreateApiKey,
     ) -> Outcome {
-        if self.find(create.id).is_some() || self.is_taken(create.hash) {
-            return Outcome::Refused(Refusal::Taken(()));
+        if self.find(create.id).is_some() || self.is_hash_in_use(create.hash) {
+            return Outcome::Rejected(Rejection::AlreadyInUse(()));
         }
-        if create.name == ROOT_KEY_NAME || self.keys.iter().any(|it| it.name == create.name) {
-            return Outcome::Refused(Refusal::NameTaken(()));
+        if create.name == ROOT_KEY_NAME || self.keys.iter().any(|key| key.name == create.name) {
+            return Outcome::Rejected(Rejection::NameTaken(()));
         }
         let CreateApiKey {
             id,
@@ -45,10 +48,10 @@ impl ApiKeys {
             scopes,
             hash,
             expires_at,
-            by,
+            created_by,
         } = create.clone();
         let (previous, rotated_at, last_used_at) = (None, None, None);
-        let (created_at, created_by) = (now, by);
+        let (created_at, created_by) = (now, created_by);
         self.keys.push(ApiKey {
             index,
             id,
@@ -68,12 +71,12 @@ impl ApiKeys {
 
     pub(super) fn rotate(&mut self, now: Timestamp, rotate: &RotateApiKey) -> Outcome {
         if self.find(rotate.id).is_none() {
-            return Outcome::Refused(Refusal::UnknownApiKey(()));
+            return Outcome::Rejected(Rejection::UnknownApiKey(()));
         }
-        if self.is_taken(rotate.hash) {
-            return Outcome::Refused(Refusal::Taken(()));
+        if self.is_hash_in_use(rotate.hash) {
+            return Outcome::Rejected(Rejection::AlreadyInUse(()));
         }
-        let key = self.find(rotate.id).expect("it was there");
+        let key = self.find(rotate.id).expect("checked above");
         let old = std::mem::replace(&mut key.hash, rotate.hash);
         key.previous = if rotate.overlap_ms == 0 {
             None
@@ -89,40 +92,40 @@ impl ApiKeys {
 
     pub(super) fn revoke(&mut self, id: ApiKeyId) -> Outcome {
         let before = self.keys.len();
-        self.keys.retain(|it| it.id != id);
+        self.keys.retain(|key| key.id != id);
         if self.keys.len() < before {
             Outcome::Done(())
         } else {
-            Outcome::Refused(Refusal::UnknownApiKey(()))
+            Outcome::Rejected(Rejection::UnknownApiKey(()))
         }
     }
 
-    pub(super) fn note(&mut self, now: Timestamp, note: &NoteApiKeys) -> Outcome {
-        let mut noted = 0;
-        for (id, at) in &note.used {
-            let used = (*at).min(now);
+    pub(super) fn record_usage(&mut self, now: Timestamp, usage: &NoteApiKeys) -> Outcome {
+        let mut updated = 0;
+        for (id, at) in &usage.last_used {
+            let used_at = (*at).min(now);
             if let Some(key) = self.find(*id)
                 && key
                     .last_used_at
-                    .is_none_or(|last| used.0 >= last.0 + API_KEY_NOTE_INTERVAL_MS)
+                    .is_none_or(|last| used_at.0 >= last.0 + API_KEY_USAGE_INTERVAL_MS)
             {
-                key.last_used_at = Some(used);
-                noted += 1;
+                key.last_used_at = Some(used_at);
+                updated += 1;
             }
         }
-        Outcome::Count(noted)
+        Outcome::Count(updated)
     }
 
-    pub(super) fn trim(&mut self, now: Timestamp, max: u64) {
-        let old = |it: &ApiKey| {
-            it.expires_at
-                .filter(|at| now.ms_since(*at) > EXPIRED_API_KEY_LIFE_MS)
-                .map(|at| (at, it.index))
+    pub(super) fn prune(&mut self, now: Timestamp, max: u64) {
+        let expiry_if_prunable = |key: &ApiKey| {
+            key.expires_at
+                .filter(|at| now.ms_since(*at) > EXPIRED_API_KEY_RETENTION_MS)
+                .map(|at| (at, key.index))
         };
-        let mut all: Vec<_> = self.keys.iter().filter_map(old).collect();
-        all.sort_unstable();
-        all.truncate(usize::try_from(max.min(1_000)).expect("bounded"));
+        let mut expired: Vec<_> = self.keys.iter().filter_map(expiry_if_prunable).collect();
+        expired.sort_unstable();
+        expired.truncate(usize::try_from(max.min(1_000)).expect("bounded"));
         self.keys
-            .retain(|it| !all.iter().any(|(_, index)| *index == it.index));
+            .retain(|key| !expired.iter().any(|(_, index)| *index == key.index));
     }
 }

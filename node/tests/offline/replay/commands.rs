@@ -1,7 +1,7 @@
 //! Generates the commands that `log.rs` omits or rarely gets accepted. Each is built from the
 //! current state, so that it is usually accepted. Encrypted values are placeholders.
 
-use super::keys::key;
+use super::keyring::new_key;
 use curfew_model::codec::{LAST_UNRECORDED_LEVEL, NEWEST_LEVEL};
 use curfew_model::command::*;
 use curfew_model::domain::*;
@@ -13,15 +13,15 @@ use std::sync::Arc;
 /// Lists every `Command` variant, so that a new variant doesn't compile until it is listed.
 /// `log.rs` generates the first group, and [`Generator`] the second, with the given weights.
 macro_rules! commands {
-    (recipes: $($recipe:ident),+; generator: $($kind:ident $weight:literal),+;) => {
+    (log_steps: $($step:ident),+; generator: $($kind:ident $weight:literal),+;) => {
         #[derive(Clone, Copy, Debug)]
         pub(super) enum Kind { $($kind),+ }
 
-        pub(super) const NAMES: &[&str] = &[$(stringify!($recipe),)+ $(stringify!($kind)),+];
+        pub(super) const NAMES: &[&str] = &[$(stringify!($step),)+ $(stringify!($kind)),+];
 
         pub(super) fn name(command: &Command) -> &'static str {
             match command {
-                $(Command::$recipe(_) => stringify!($recipe),)+
+                $(Command::$step(_) => stringify!($step),)+
                 $(Command::$kind(_) => stringify!($kind),)+
             }
         }
@@ -33,7 +33,7 @@ macro_rules! commands {
 }
 
 commands! {
-    recipes: Init, Expire, Revoke, FinalizeEndings, DeleteExpired, RetireNode,
+    log_steps: Init, Expire, Revoke, FinalizeEndings, DeleteExpired, RetireNode,
         ResetRoot, RotateSigningKey, WithdrawSigningKey, RewrapSigningKeys,
         SetPolicy, CreateApiKey, NoteAccepting;
     generator: Start 6, RecoverClock 1, Note 1, SetIssuer 1, SetJwtTyp 1, Audit 3,
@@ -69,27 +69,32 @@ impl<'a> Generator<'a> {
     /// nothing for it to act on.
     pub(super) fn commands(&self, kind: Kind) -> Option<Vec<Command>> {
         let state = self.state;
-        let expected_version = self.sometimes_stale(state.policy_in_force().version);
+        let expected_version = self.maybe_stale(state.active_policy().version);
         let command = match kind {
             Kind::Start => Command::Start(self.start()),
             Kind::Patch => Command::Patch(self.patch()?),
             Kind::Extend => Command::Extend(Extend {
-                session_id: self.pick(self.active())?.id,
-                ttl_ms: self.below(600_000),
+                session_id: self.pick(self.active_sessions())?.id,
+                ttl_ms: self.random_below(600_000),
             }),
             Kind::Refresh => Command::Refresh(self.refresh()?),
             Kind::Touch => Command::Touch(Touch {
-                seen: vec![(self.pick(self.active())?.rev, self.now)],
+                seen: vec![(self.pick(self.active_sessions())?.rev, self.now)],
             }),
-            Kind::RetireSigningKeys if !state.retirement_due(self.now) => return None,
+            Kind::RetireSigningKeys if !state.is_retirement_due(self.now) => return None,
             Kind::RetireSigningKeys => Command::RetireSigningKeys(RetireSigningKeys {
                 generation: state.keyring().generation,
             }),
             Kind::RecoverClock => Command::RecoverClock(RecoverClock {
-                to: Timestamp(state.last_at().0.saturating_sub(self.below(60_000))),
+                to: Timestamp(
+                    state
+                        .last_applied_at()
+                        .0
+                        .saturating_sub(self.random_below(60_000)),
+                ),
                 keyring: self.keyring(),
             }),
-            Kind::Note => Command::Note(self.below(9)),
+            Kind::Note => Command::Note(self.random_below(9)),
             Kind::SetIssuer => Command::SetIssuer(SetIssuer {
                 expected_version,
                 issuer: self.url(),
@@ -98,31 +103,33 @@ impl<'a> Generator<'a> {
                 expected_version,
                 typ: self.jwt_typ(),
             }),
-            Kind::Audit => Command::Audit(self.several(|| self.audit_record())),
+            Kind::Audit => Command::Audit(self.random_vec(|| self.audit_record())),
             Kind::SetAuditEntriesMax => Command::SetAuditEntriesMax(SetAuditEntriesMax {
                 expected_version,
-                max: self.below(6),
+                max: self.random_below(6),
             }),
             Kind::RevokeExposed => Command::RevokeExposed(self.revoke_exposed()),
-            Kind::BoundSessionBytes => Command::BoundSessionBytes(1_024 + self.below(1_024)),
+            Kind::BoundSessionBytes => Command::BoundSessionBytes(1_024 + self.random_below(1_024)),
             Kind::SetSettings => Command::SetSettings(self.settings(expected_version)),
             Kind::ShareAuditLog => Command::ShareAuditLog(()),
             Kind::RaiseLevel => {
                 let level = state.cluster()?.format_level.max(LAST_UNRECORDED_LEVEL);
                 Command::RaiseLevel(NEWEST_LEVEL.min(level + 1))
             }
-            Kind::StoreSession => Command::StoreSession(self.store()),
-            Kind::EndStoredSession => Command::EndStoredSession(self.end_stored()?),
+            Kind::StoreSession => Command::StoreSession(self.store_session()),
+            Kind::EndStoredSession => Command::EndStoredSession(self.end_stored_session()?),
             Kind::RenewStoredSession => Command::RenewStoredSession(self.renew()?),
-            Kind::NoteSessionRead => Command::NoteSessionRead(self.unread_logout()?.token),
-            Kind::NoteApplicationRead => Command::NoteApplicationRead(self.unread_logout()?),
+            Kind::NoteSessionRead => Command::NoteSessionRead(self.unrecorded_read()?.token),
+            Kind::NoteApplicationRead => Command::NoteApplicationRead(self.unrecorded_read()?),
             Kind::DropVisitors => {
-                let anonymous = self.active().filter(|session| session.user_id.is_none());
+                let anonymous = self
+                    .active_sessions()
+                    .filter(|session| session.user_id.is_none());
                 Command::DropVisitors(vec![self.pick(anonymous)?.rev])
             }
             Kind::PutData => Command::PutData(PutData {
-                session_id: self.pick(self.active())?.id,
-                expected_version: self.one_in(4).then(|| self.below(3)),
+                session_id: self.pick(self.active_sessions())?.id,
+                expected_version: self.one_in(4).then(|| self.random_below(3)),
                 data: self.blob(),
             }),
             Kind::KeepReceipt => Command::KeepReceipt(Box::new(self.receipt()?)),
@@ -130,10 +137,10 @@ impl<'a> Generator<'a> {
             Kind::RemoveApplication => return self.remove_application(),
             Kind::Transaction => Command::Transaction(self.transaction()),
             Kind::SetFields => Command::SetFields(self.set_fields()),
-            Kind::Reread => Command::Reread(self.reread()?),
+            Kind::Reread => Command::Reread(self.reindex_batch()?),
             Kind::OpenImport => Command::OpenImport(OpenImport {
                 application: self.application(),
-                anew: self.one_in(2),
+                restart: self.one_in(2),
             }),
             Kind::Reseal => Command::Reseal(self.reseal()?),
             Kind::Exclude => Command::Exclude(self.exclude()),
@@ -145,10 +152,10 @@ impl<'a> Generator<'a> {
             Kind::LogOut => Command::LogOut(self.logout()?),
             Kind::ContinueLogout if state.has_unfinished_logouts() => Command::ContinueLogout(()),
             Kind::ContinueLogout => return self.large_logout(),
-            Kind::NoteProvider => Command::NoteProvider(self.note_provider()?),
+            Kind::NoteProvider => Command::NoteProvider(self.provider_status()?),
             Kind::ChangeWebhook => Command::ChangeWebhook(self.change_webhook()),
-            Kind::NoteDelivery => Command::NoteDelivery(self.note_delivery()?),
-            Kind::WritePlain => Command::WritePlain(self.write_plain()),
+            Kind::NoteDelivery => Command::NoteDelivery(self.delivery_status()?),
+            Kind::WritePlain => Command::WritePlain(self.non_session_write()),
             Kind::MoveKeys => Command::MoveKeys(self.move_keys()?),
             Kind::RotateApiKey => Command::RotateApiKey(RotateApiKey {
                 id: self.api_key()?,
@@ -159,14 +166,14 @@ impl<'a> Generator<'a> {
                 id: self.api_key()?,
             }),
             Kind::NoteApiKeys => Command::NoteApiKeys(NoteApiKeys {
-                used: vec![(self.api_key()?, self.now)],
+                last_used: vec![(self.api_key()?, self.now)],
             }),
             Kind::CreateInvitation => Command::CreateInvitation(CreateInvitation {
                 id: InvitationId(self.bytes()),
                 hash: SecretHash(self.bytes()),
                 uses: 2,
-                life_ms: 600_000,
-                by: "root".to_owned(),
+                ttl_ms: 600_000,
+                created_by: "root".to_owned(),
             }),
             Kind::UseInvitation => Command::UseInvitation(UseInvitation {
                 id: self.pick(state.invitations())?.id,
@@ -184,22 +191,31 @@ impl Generator<'_> {
         (1..=self.state.last_applied()).filter_map(|rev| self.state.session_by_rev(rev))
     }
 
-    fn active(&self) -> impl Iterator<Item = Arc<Session>> {
+    fn active_sessions(&self) -> impl Iterator<Item = Arc<Session>> {
         self.sessions()
             .filter(|session| self.state.session_status(session, self.now) == SessionStatus::Active)
     }
 
-    fn stored(&self) -> impl Iterator<Item = Arc<Session>> {
-        self.active().filter(|session| session.own_key.is_some())
+    fn stored_sessions(&self) -> impl Iterator<Item = Arc<Session>> {
+        self.active_sessions()
+            .filter(|session| session.stored_key.is_some())
     }
 
     fn data_version(&self, session: &Session) -> u64 {
-        self.state.data(session.rev).map_or(0, |data| data.version)
+        self.state
+            .session_data(session.rev)
+            .map_or(0, |data| data.version)
     }
 
     fn start(&self) -> Start {
         let client_id = self.application();
-        let replaced = || Some(self.pick(self.active()).filter(|_| self.one_in(3))?.token);
+        let pick_token = || {
+            Some(
+                self.pick(self.active_sessions())
+                    .filter(|_| self.one_in(3))?
+                    .token,
+            )
+        };
         Start {
             session_id: SessionId(self.bytes()),
             token: TokenHash(self.bytes()),
@@ -210,14 +226,14 @@ impl Generator<'_> {
             claims: "{}".to_owned(),
             factors: Vec::new(),
             audience: vec![client_id.clone()],
-            own_token: self.one_in(4),
+            has_custom_token: self.one_in(4),
             rotation: self.one_in(2),
-            visitor: replaced(),
+            anonymous_token: pick_token(),
             data: self.one_in(2).then(|| self.blob()),
             actor: None,
-            earlier: replaced().map(|token| EarlierLogin {
+            previous_login: pick_token().map(|token| PreviousLogin {
                 token,
-                is_of_any_application: self.one_in(2),
+                allow_any_application: self.one_in(2),
             }),
             link: self.link(&client_id),
             client_id,
@@ -225,7 +241,9 @@ impl Generator<'_> {
     }
 
     fn refresh(&self) -> Option<Refresh> {
-        let rotating = self.active().filter(|session| session.rotation.is_some());
+        let rotating = self
+            .active_sessions()
+            .filter(|session| session.rotation.is_some());
         let nonce = || TokenHash([self.one_of([0, 1, 2]); 32]);
         let token = HashedRefreshToken {
             secret: self.pick(rotating)?.token,
@@ -235,121 +253,130 @@ impl Generator<'_> {
         };
         Some(Refresh {
             token,
-            by: "root".to_owned(),
+            caller: "root".to_owned(),
         })
     }
 
     fn patch(&self) -> Option<Patch> {
-        let session = self.pick(self.active())?;
+        let session = self.pick(self.active_sessions())?;
         Some(Patch {
             session_id: session.id,
-            expected_version: self.sometimes_stale(session.version),
+            expected_version: self.maybe_stale(session.version),
             attributes: None,
             claims: Some(format!(r#"{{"role":"{}"}}"#, self.name("role"))),
             add_factor: None,
-            token: (session.own_key.is_none() && self.one_in(3)).then(|| TokenHash(self.bytes())),
-            at_once: self.one_in(2),
+            token: (session.stored_key.is_none() && self.one_in(3))
+                .then(|| TokenHash(self.bytes())),
+            revoke_old_jwts: self.one_in(2),
         })
     }
 
-    fn store(&self) -> StoreSession {
-        let (token, client_id, user_id) = match self.pick(self.stored()).filter(|_| self.one_in(3))
-        {
-            Some(saved) => (saved.token, saved.client_id.clone(), saved.user_id.clone()),
-            None => (
-                self.session_key(),
-                self.application(),
-                self.user_or_anonymous(),
-            ),
-        };
+    fn store_session(&self) -> StoreSession {
+        let (token, client_id, user_id) =
+            match self.pick(self.stored_sessions()).filter(|_| self.one_in(3)) {
+                Some(session) => (
+                    session.token,
+                    session.client_id.clone(),
+                    session.user_id.clone(),
+                ),
+                None => (
+                    self.session_key(),
+                    self.application(),
+                    self.user_or_anonymous(),
+                ),
+            };
         let is_import = self.state.has_open_import(&client_id) && self.one_in(3);
         StoreSession {
             session_id: SessionId(self.bytes()),
             token,
             lifetime: self.lifetime(),
             data: self.blob(),
-            name: Some(self.sealed()),
-            condition: match self.below(8) {
+            encrypted_key: Some(self.sealed_secret()),
+            condition: match self.random_below(8) {
                 _ if is_import => PutCondition::Import(()),
                 0 => PutCondition::IfAbsent(()),
                 1 => PutCondition::IfPresent(()),
                 _ => PutCondition::Always(()),
             },
-            writer: match self.below(6) {
-                0 => SessionWriter::ReadsOnItsConnection(()),
+            writer: match self.random_below(6) {
+                0 => SessionWriter::ReadsBeforeWrite(()),
                 1 => SessionWriter::NewKeyIfEmpty(()),
                 2 => SessionWriter::NewKeyAtLogin(()),
                 _ => SessionWriter::Unknown(()),
             },
-            read: self.one_of([0, self.state.last_applied()]),
-            facts: WriteFacts {
+            last_read: self.one_of([0, self.state.last_applied()]),
+            metadata: WriteMetadata {
                 is_unreadable: user_id.is_none() && self.one_in(3),
-                fields_version: self.sometimes_stale(self.state.fields_version(&client_id)),
+                fields_version: self.maybe_stale(self.state.fields_version(&client_id)),
                 origin: is_import.then(|| self.origin()),
                 link: self.link(&client_id).map(Box::new),
-                value_digest: self.one_in(2).then(|| self.below(2)),
+                value_digest: self.one_in(2).then(|| self.random_below(2)),
                 is_remembered: user_id.is_some() && self.one_in(8),
-                ..WriteFacts::default()
+                ..WriteMetadata::default()
             },
             user_id,
             client_id,
         }
     }
 
-    fn end_stored(&self) -> Option<EndStoredSession> {
-        let session = self.pick(self.stored())?;
+    fn end_stored_session(&self) -> Option<EndStoredSession> {
+        let session = self.pick(self.stored_sessions())?;
         Some(EndStoredSession {
             token: session.token,
-            condition: match self.below(6) {
+            condition: match self.random_below(6) {
                 0 => RemoveCondition::Imported(()),
-                1 => RemoveCondition::Version(self.sometimes_stale(self.data_version(&session))),
+                1 => RemoveCondition::Version(self.maybe_stale(self.data_version(&session))),
                 _ => RemoveCondition::Always(()),
             },
             client_id: session.client_id.clone(),
-            by: session.client_id.clone(),
+            revoked_by: session.client_id.clone(),
         })
     }
 
     fn renew(&self) -> Option<RenewStoredSession> {
         Some(RenewStoredSession {
-            rev: self.pick(self.stored())?.rev,
+            rev: self.pick(self.stored_sessions())?.rev,
             ttl_ms: self.ttl_ms(),
         })
     }
 
-    fn unread_logout(&self) -> Option<ApplicationRead> {
-        let stored = self.sessions().filter(|session| session.own_key.is_some());
+    fn unrecorded_read(&self) -> Option<ApplicationRead> {
+        let stored = self
+            .sessions()
+            .filter(|session| session.stored_key.is_some());
         let reads = stored.map(|session| ApplicationRead {
             token: session.token,
             client_id: session.client_id.clone(),
         });
         self.pick(reads.filter(|read| {
             self.state
-                .must_note_read(&read.token, &read.client_id, self.now)
+                .must_record_read(&read.token, &read.client_id, self.now)
         }))
     }
 
-    fn write_plain(&self) -> PlainWrite {
+    fn non_session_write(&self) -> NonSessionWrite {
         let application = self.application();
-        PlainWrite {
-            fields_version: self.sometimes_stale(self.state.fields_version(&application)),
+        NonSessionWrite {
+            fields_version: self.maybe_stale(self.state.fields_version(&application)),
             application,
             token: self.session_key(),
-            name: Some(self.sealed()),
+            encrypted_key: Some(self.sealed_secret()),
             database: 0,
-            change: match self.below(14) {
-                0 | 1 => PlainChange::Add(AddToCounter {
+            change: match self.random_below(14) {
+                0 | 1 => NonSessionChange::Add(CounterIncrement {
                     amount: self.one_of([1, -3, i64::MAX]),
-                    first_ttl_ms: self.ttl_ms(),
-                    restarts: self.one_in(2),
+                    initial_ttl_ms: self.ttl_ms(),
+                    reset_if_no_ttl: self.one_in(2),
                 }),
-                2 => PlainChange::Expire(self.ttl_ms()),
-                3 | 4 => PlainChange::Delete(()),
-                5 => PlainChange::Import((self.blob(), self.origin())),
-                6 => PlainChange::DeleteImported(()),
-                7 => PlainChange::UpdateHash(HashUpdate::Add((self.blob(), 1))),
-                8 => PlainChange::UpdateHash(HashUpdate::Set(vec![(self.blob(), self.blob())])),
-                _ => PlainChange::Set(SetPlain {
+                2 => NonSessionChange::Expire(self.ttl_ms()),
+                3 | 4 => NonSessionChange::Delete(()),
+                5 => NonSessionChange::Import((self.blob(), self.origin())),
+                6 => NonSessionChange::DeleteImported(()),
+                7 => NonSessionChange::UpdateHash(HashUpdate::Add((self.blob(), 1))),
+                8 => {
+                    NonSessionChange::UpdateHash(HashUpdate::Set(vec![(self.blob(), self.blob())]))
+                }
+                _ => NonSessionChange::Set(SetValue {
                     value: self.blob(),
                     lifetime: self.lifetime(),
                     must_exist: self.one_in(4).then(|| self.one_in(2)),
@@ -359,21 +386,21 @@ impl Generator<'_> {
     }
 
     fn transaction(&self) -> Transaction {
-        let read = self.pick(self.stored()).map(|session| {
-            let version = self.sometimes_stale(self.data_version(&session));
+        let read = self.pick(self.stored_sessions()).map(|session| {
+            let version = self.maybe_stale(self.data_version(&session));
             (session.token, Some(StoredVersion::new(&session, version)))
         });
-        let writes = self.several(|| {
-            let write = match self.below(4) {
-                0 => self.end_stored().map(StoredWrite::End),
+        let writes = self.random_vec(|| {
+            let write = match self.random_below(4) {
+                0 => self.end_stored_session().map(StoredWrite::End),
                 1 => self.renew().map(StoredWrite::Renew),
-                2 => Some(StoredWrite::Plain(self.write_plain())),
+                2 => Some(StoredWrite::NonSession(self.non_session_write())),
                 _ => None,
             };
-            write.unwrap_or_else(|| StoredWrite::Store(self.store()))
+            write.unwrap_or_else(|| StoredWrite::Store(self.store_session()))
         });
         Transaction {
-            read: read.into_iter().collect(),
+            read_set: read.into_iter().collect(),
             writes,
         }
     }
@@ -386,27 +413,27 @@ impl Generator<'_> {
             browser: paths(),
             address: paths(),
             keys: SetKeyRules {
-                plain: (!self.one_in(4)).then(|| PlainKeys {
+                non_session: (!self.one_in(4)).then(|| NonSessionPatterns {
                     patterns: vec![self.name("*")],
                     exceptions: Vec::new(),
                 }),
-                ends_logins: self.one_in(2),
-                plain_quota_bytes: self.one_in(4).then(|| self.below(4_000)),
+                revoke_logins: self.one_in(2),
+                plain_quota_bytes: self.one_in(4).then(|| self.random_below(4_000)),
                 new_key_at_login: self.one_in(4).then(|| self.one_in(2)),
-                quarantine_ms: self.one_in(2).then(|| self.below(3) * 1_000),
+                quarantine_ms: self.one_in(2).then(|| self.random_below(3) * 1_000),
             },
         }
     }
 
-    fn reread(&self) -> Option<Reread> {
+    fn reindex_batch(&self) -> Option<Reread> {
         let reindex = self.state.reindex()?;
         let pending = self
-            .stored()
-            .filter(|session| self.state.reindex_before(session.rev).is_some());
-        let sessions = pending.take(2).map(|session| RereadSession {
+            .stored_sessions()
+            .filter(|session| self.state.pending_reindex(session.rev).is_some());
+        let sessions = pending.take(2).map(|session| ReindexedSession {
             rev: session.rev,
             versions: (
-                self.sometimes_stale(session.version),
+                self.maybe_stale(session.version),
                 self.data_version(&session),
             ),
             user_id: self.user_or_anonymous(),
@@ -423,14 +450,16 @@ impl Generator<'_> {
     }
 
     fn move_keys(&self) -> Option<MoveKeys> {
-        let store = self.pick(self.state.moving_stores())?;
-        let (values, _) = self.state.plain_page(&store.application, self.now, 0, 10);
+        let store = self.pick(self.state.migrating_stores())?;
+        let (values, _) = self
+            .state
+            .scan_non_session_values(&store.application, self.now, 0, 10);
         let sessions = self
-            .stored()
+            .stored_sessions()
             .filter(|session| session.client_id == store.application);
-        let to_plain = sessions.map(|session| MoveStep::ToPlain(vec![session.rev]));
+        let to_non_session = sessions.map(|session| MoveStep::ToNonSession(vec![session.rev]));
         let to_session = values.iter().map(|value| {
-            MoveStep::ToSession(MovedValue {
+            MoveStep::ToSession(SessionConversion {
                 token: value.token,
                 session_id: SessionId(self.bytes()),
                 user_id: self.user_or_anonymous(),
@@ -439,8 +468,8 @@ impl Generator<'_> {
         });
         Some(MoveKeys {
             application: store.application.clone(),
-            fields_version: self.sometimes_stale(store.fields_version),
-            step: self.pick(to_plain.chain(to_session).chain([MoveStep::Done(())]))?,
+            fields_version: self.maybe_stale(store.fields_version),
+            step: self.pick(to_non_session.chain(to_session).chain([MoveStep::Done(())]))?,
         })
     }
 
@@ -448,9 +477,9 @@ impl Generator<'_> {
         Exclude {
             applications: vec![self.application()],
             subjects: vec![self.one_of([
-                Excluded::User(self.user()),
-                Excluded::Key(self.session_key()),
-                Excluded::All(()),
+                ExclusionTarget::User(self.user()),
+                ExclusionTarget::Key(self.session_key()),
+                ExclusionTarget::All(()),
             ])],
             before: self.one_in(3).then_some(self.now),
         }
@@ -469,22 +498,22 @@ impl Generator<'_> {
                 scopes: 3,
                 hash: SecretHash(self.bytes()),
                 expires_at: None,
-                by: "root".to_owned(),
+                created_by: "root".to_owned(),
             },
             audience: name,
-            shares_users_with: self.added_application().filter(|_| self.one_in(2)),
+            shares_users_with: self.registered_application().filter(|_| self.one_in(2)),
         }
     }
 
-    fn added_application(&self) -> Option<String> {
+    fn registered_application(&self) -> Option<String> {
         Some(self.pick(self.state.applications())?.name.clone())
     }
 
     fn remove_application(&self) -> Option<Vec<Command>> {
-        let name = self.added_application()?;
+        let name = self.registered_application()?;
         let keys = self.state.api_keys_after(None, usize::MAX);
-        let own = keys.iter().filter(|key| key.application == name);
-        let revocations = own.map(|key| Command::RevokeApiKey(RevokeApiKey { id: key.id }));
+        let app_keys = keys.iter().filter(|key| key.application == name);
+        let revocations = app_keys.map(|key| Command::RevokeApiKey(RevokeApiKey { id: key.id }));
         Some(
             revocations
                 .chain([Command::RemoveApplication(name.clone())])
@@ -504,32 +533,32 @@ impl Generator<'_> {
             signals: None,
             created_by: "root".to_owned(),
             urls: ProviderUrls::default(),
-            max_session_lifetime_ms: self.one_in(3).then(|| 1_000 + self.below(600_000)),
+            max_session_lifetime_ms: self.one_in(3).then(|| 1_000 + self.random_below(600_000)),
         }
     }
 
-    fn link(&self, application: &str) -> Option<Link> {
-        let provider = self.pick(self.state.providers_of(application)?.iter())?;
+    fn link(&self, application: &str) -> Option<ProviderLink> {
+        let provider = self.pick(self.state.application_providers(application)?.iter())?;
         let sid = self.one_in(2).then(|| self.name("sid"));
         self.one_in(2)
             .then(|| provider.link(&self.user(), sid.as_deref(), self.now))
     }
 
     fn logout(&self) -> Option<ProviderLogout> {
-        let added = self.pick(self.state.providers())?;
-        let (provider, user_id) = (&added.provider, self.user());
+        let record = self.pick(self.state.providers())?;
+        let (provider, user_id) = (&record.provider, self.user());
         let sid = self.one_in(3).then(|| self.name("sid"));
         Some(ProviderLogout {
-            provider: added.index,
-            subjects: provider.logged_out(Some(&user_id), sid.as_deref()),
+            provider: record.index,
+            subjects: provider.logout_subjects(Some(&user_id), sid.as_deref()),
             issued_at: self.now,
             unlinked: provider.sub_is_user.then(|| UnlinkedSessions {
                 application: provider.application.clone(),
                 user_id,
-                started_by: self.now,
+                started_at_max: self.now,
             }),
             reason: "logout".to_owned(),
-            sid: sid.map(|sid| provider.session(&sid)),
+            sid: sid.map(|sid| provider.session_subject(&sid)),
             is_signal: self.one_in(4),
         })
     }
@@ -537,30 +566,30 @@ impl Generator<'_> {
     /// Creates more sessions than one entry can revoke, then logs them all out. This makes the log
     /// several times longer, so it has the lowest weight.
     fn large_logout(&self) -> Option<Vec<Command>> {
-        let has_capacity = self.state.policy().sessions_max > 2 * LISTED_MAX as u64;
-        let added = self.pick(self.state.providers()).filter(|_| has_capacity)?;
+        let has_capacity = self.state.policy().sessions_max > 2 * LISTED_SESSIONS_MAX as u64;
+        let record = self.pick(self.state.providers()).filter(|_| has_capacity)?;
         let subject = format!("shared-{}", self.state.last_applied());
-        let logins = (0..=LISTED_MAX).map(|number| {
+        let logins = (0..=LISTED_SESSIONS_MAX).map(|number| {
             Command::Start(Start {
                 user_id: Some(format!("{subject}-{number}")),
-                client_id: added.provider.application.clone(),
+                client_id: record.provider.application.clone(),
                 ttl_ms: None,
-                link: Some(added.provider.link(&subject, None, self.now)),
+                link: Some(record.provider.link(&subject, None, self.now)),
                 ..self.start()
             })
         });
         let logout = Command::LogOut(ProviderLogout {
-            provider: added.index,
-            subjects: added.provider.logged_out(Some(&subject), None),
+            provider: record.index,
+            subjects: record.provider.logout_subjects(Some(&subject), None),
             unlinked: None,
             sid: None,
             ..self.logout()?
         });
-        let rest = (!self.one_in(4)).then_some(Command::ContinueLogout(()));
-        Some(logins.chain([logout]).chain(rest).collect())
+        let continuation = (!self.one_in(4)).then_some(Command::ContinueLogout(()));
+        Some(logins.chain([logout]).chain(continuation).collect())
     }
 
-    fn note_provider(&self) -> Option<NoteProvider> {
+    fn provider_status(&self) -> Option<NoteProvider> {
         Some(NoteProvider {
             provider: self.pick(self.state.providers())?.index,
             error: self.one_in(2).then(|| self.name("error")),
@@ -576,17 +605,17 @@ impl Generator<'_> {
         let change = match self.state.webhook(&name) {
             None => WebhookChange::Add(NewWebhook {
                 url: self.url(),
-                application: self.added_application().filter(|_| self.one_in(2)),
-                secret: self.sealed(),
-                by: "root".to_owned(),
+                application: self.registered_application().filter(|_| self.one_in(2)),
+                secret: self.sealed_secret(),
+                created_by: "root".to_owned(),
             }),
             Some(webhook) => self.one_of([
-                WebhookChange::Rotate(self.sealed()),
+                WebhookChange::Rotate(self.sealed_secret()),
                 WebhookChange::Resume(()),
                 WebhookChange::Remove(()),
                 WebhookChange::SetHeaders(WebhookHeaders {
                     names: vec![self.name("header")],
-                    values: Some(self.sealed()),
+                    values: Some(self.sealed_secret()),
                 }),
                 WebhookChange::Skip(self.next_message(webhook)),
                 WebhookChange::SkipGap(webhook.dropped_through.unwrap_or(0)),
@@ -600,7 +629,7 @@ impl Generator<'_> {
         next.map_or(webhook.cursor, |message| message.index)
     }
 
-    fn note_delivery(&self) -> Option<NoteDelivery> {
+    fn delivery_status(&self) -> Option<NoteDelivery> {
         let webhook = self.pick(self.state.webhooks())?;
         Some(NoteDelivery {
             webhook: webhook.index,
@@ -627,7 +656,7 @@ impl Generator<'_> {
             },
             issuer: self.one_in(2).then(|| self.url()),
             jwt_typ: self.one_in(2).then(|| self.jwt_typ()),
-            audit_entries_max: self.one_in(2).then(|| self.below(6)),
+            audit_entries_max: self.one_in(2).then(|| self.random_below(6)),
             audit_retention_seconds: self.one_in(2).then(|| self.one_of([0, 86_400])),
         }
     }
@@ -656,15 +685,17 @@ impl Generator<'_> {
     }
 
     fn receipt(&self) -> Option<Receipt> {
-        let revocation = self.state.last_revocation_upto(self.state.last_applied())?;
+        let revocation = self
+            .state
+            .last_revocation_up_to(self.state.last_applied())?;
         Some(Receipt {
             cluster: self.state.cluster()?.cluster_id,
             index: revocation.index,
             first_index: revocation.index,
             at: revocation.at,
             node_id: 1,
-            is_of_admin: self.one_in(2),
-            revoked: Revoked {
+            is_admin: self.one_in(2),
+            details: RevocationDetails {
                 by: "root".to_owned(),
                 reason: None,
             },
@@ -673,7 +704,7 @@ impl Generator<'_> {
             user_id: Some(self.user()),
             application: None,
             device: None,
-            elapsed_ms: self.below(100),
+            elapsed_ms: self.random_below(100),
             confirmed: "{}".to_owned(),
             nodes: "[]".to_owned(),
         })
@@ -681,7 +712,8 @@ impl Generator<'_> {
 
     fn keyring(&self) -> Keyring {
         let states = [SigningKeyState::Signing(()), SigningKeyState::Next(())];
-        let keys = states.map(|state| key(&format!("k-{:x}", self.below(u64::MAX)), state));
+        let keys =
+            states.map(|state| new_key(&format!("k-{:x}", self.random_below(u64::MAX)), state));
         Keyring {
             generation: 1,
             keys: keys.into(),
@@ -690,19 +722,22 @@ impl Generator<'_> {
 
     fn revoke_exposed(&self) -> RevokeExposed {
         let keep_sessions = !self.one_in(3);
-        let exposed = self.pick(self.active().filter(|session| session.own_key.is_none()));
+        let exposed = self.pick(
+            self.active_sessions()
+                .filter(|session| session.stored_key.is_none()),
+        );
         RevokeExposed {
             secret_id: self.bytes(),
             keyring: self.keyring(),
             root_key: SecretHash(self.bytes()),
             keep_sessions,
-            api_key_filler: self.one_in(2).then(|| SecretHash(self.bytes())),
-            given_away: keep_sessions.then(|| GivenAway {
-                rev_below: self.state.shown_tokens_below(),
+            api_key_hash_seed: self.one_in(2).then(|| SecretHash(self.bytes())),
+            exposed: keep_sessions.then(|| ExposedSessions {
+                rev_below: self.state.pruned_tokens_below(),
                 listed: exposed.iter().map(|session| session.rev).collect(),
-                counts: GivenAwayCounts {
-                    session_keys: self.stored().count() as u64,
-                    shown_tokens: exposed.is_some().into(),
+                counts: ExposedSessionCounts {
+                    session_keys: self.stored_sessions().count() as u64,
+                    cached_tokens: exposed.is_some().into(),
                 },
             }),
         }
@@ -710,11 +745,15 @@ impl Generator<'_> {
 
     fn reseal(&self) -> Option<Reseal> {
         let commands = EncryptedKind::ALL.iter().map(|&kind| {
-            let values = self.state.encrypted(kind, 0, self.now).values.into_iter();
-            let values = values.map(|value| Resealed {
-                place: value.place,
+            let values = self
+                .state
+                .encrypted_values(kind, 0, self.now)
+                .values
+                .into_iter();
+            let values = values.map(|value| ResealedValue {
+                slot: value.slot,
                 old_nonce: value.sealed.nonce,
-                sealed: self.sealed(),
+                sealed: self.sealed_secret(),
             });
             Reseal {
                 kind,
@@ -725,7 +764,7 @@ impl Generator<'_> {
     }
 
     fn change_ca(&self) -> CaChange {
-        let key = self.sealed();
+        let key = self.sealed_secret();
         let ca = Ca {
             fingerprint: self.bytes(),
             name: self.name("ca"),
@@ -735,16 +774,16 @@ impl Generator<'_> {
             first_secret_id: key.secret_id,
             key,
         };
-        let Some(ring) = self.state.cas() else {
+        let Some(ring) = self.state.ca_ring() else {
             return CaChange::Create(ca);
         };
         let signer = ring.signing.fingerprint;
-        match &ring.other {
+        match &ring.secondary {
             _ if self.one_in(6) => CaChange::Reset(signer),
-            Some(other) if other.is_next => CaChange::Activate(signer),
+            Some(secondary) if secondary.is_next => CaChange::Activate(signer),
             Some(_) => CaChange::Retire(signer),
             None => {
-                let next = OtherCa {
+                let next = SecondaryCa {
                     ca,
                     is_next: true,
                     issued_pem: self.name("pem"),
@@ -759,7 +798,7 @@ impl Generator<'_> {
 /// Random values. Names and keys come from small sets, so that commands collide.
 impl Generator<'_> {
     /// Returns a random number in `0..limit`, using SplitMix64.
-    fn below(&self, limit: u64) -> u64 {
+    fn random_below(&self, limit: u64) -> u64 {
         let mut bits = self.rng.get().wrapping_add(0x9e37_79b9_7f4a_7c15);
         self.rng.set(bits);
         bits = (bits ^ (bits >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
@@ -768,33 +807,33 @@ impl Generator<'_> {
     }
 
     fn one_in(&self, count: u64) -> bool {
-        self.below(count) == 0
+        self.random_below(count) == 0
     }
 
     fn pick<T>(&self, items: impl IntoIterator<Item = T>) -> Option<T> {
         let mut items: Vec<T> = items.into_iter().collect();
         let count = items.len() as u64;
-        (count > 0).then(|| items.swap_remove(self.below(count) as usize))
+        (count > 0).then(|| items.swap_remove(self.random_below(count) as usize))
     }
 
     fn one_of<T, const N: usize>(&self, items: [T; N]) -> T {
         self.pick(items).expect("the array is not empty")
     }
 
-    fn several<T>(&self, generate: impl Fn() -> T) -> Vec<T> {
-        (0..=self.below(3)).map(|_| generate()).collect()
+    fn random_vec<T>(&self, generate: impl Fn() -> T) -> Vec<T> {
+        (0..=self.random_below(3)).map(|_| generate()).collect()
     }
 
     fn bytes<const N: usize>(&self) -> [u8; N] {
-        std::array::from_fn(|_| self.below(256) as u8)
+        std::array::from_fn(|_| self.random_below(256) as u8)
     }
 
-    fn sometimes_stale(&self, version: u64) -> u64 {
+    fn maybe_stale(&self, version: u64) -> u64 {
         version.saturating_sub(self.one_in(10).into())
     }
 
     fn name(&self, prefix: &str) -> String {
-        format!("{prefix}-{}", self.below(3))
+        format!("{prefix}-{}", self.random_below(3))
     }
 
     fn url(&self) -> String {
@@ -806,7 +845,7 @@ impl Generator<'_> {
     }
 
     fn user(&self) -> String {
-        user_id(self.below(3) as u8)
+        user_id(self.random_below(3) as u8)
     }
 
     fn user_or_anonymous(&self) -> Option<String> {
@@ -814,7 +853,7 @@ impl Generator<'_> {
     }
 
     fn session_key(&self) -> TokenHash {
-        TokenHash([100 + self.below(6) as u8; 32])
+        TokenHash([100 + self.random_below(6) as u8; 32])
     }
 
     fn jwt_typ(&self) -> JwtTyp {
@@ -822,12 +861,15 @@ impl Generator<'_> {
     }
 
     fn ttl_ms(&self) -> Option<u64> {
-        (!self.one_in(4)).then(|| 1_000 + self.below(500_000))
+        (!self.one_in(4)).then(|| 1_000 + self.random_below(500_000))
     }
 
-    fn lifetime(&self) -> AskedLifetime {
-        let unspecified = self.one_of([AskedLifetime::Any(()), AskedLifetime::Keep(())]);
-        self.ttl_ms().map_or(unspecified, AskedLifetime::Ms)
+    fn lifetime(&self) -> RequestedLifetime {
+        let unspecified = self.one_of([
+            RequestedLifetime::Unspecified(()),
+            RequestedLifetime::Keep(()),
+        ]);
+        self.ttl_ms().map_or(unspecified, RequestedLifetime::Ms)
     }
 
     fn origin(&self) -> ImportOrigin {
@@ -840,13 +882,13 @@ impl Generator<'_> {
     /// Returns random digits. The shorter values also parse as counters.
     fn blob(&self) -> Blob {
         let text = self
-            .below(1_000)
+            .random_below(1_000)
             .to_string()
             .repeat(self.one_of([1, 2, 40]));
         Blob(text.into_bytes().into())
     }
 
-    fn sealed(&self) -> SealedSecret {
+    fn sealed_secret(&self) -> SealedSecret {
         SealedSecret {
             secret_id: self.state.common_secret_id().unwrap_or_default(),
             nonce: self.bytes(),

@@ -1,8 +1,8 @@
 //! The reference model of invitations: a single list that every query searches linearly.
 
-use curfew_model::command::{CreateInvitation, Outcome, Refusal, SWEEP_ENTRY_MAX, UseInvitation};
+use curfew_model::command::{CreateInvitation, Outcome, Rejection, SWEEP_ENTRY_MAX, UseInvitation};
 use curfew_model::domain::{Invitation, InvitationId, LogIndex, Timestamp};
-use curfew_state::EXPIRED_INVITATION_LIFE_MS;
+use curfew_state::EXPIRED_INVITATION_RETENTION_MS;
 
 /// All invitations, in creation order.
 #[derive(Default)]
@@ -19,13 +19,13 @@ impl Invitations {
             id,
             hash,
             uses,
-            life_ms,
-            by,
+            ttl_ms,
+            created_by,
         } = create.clone();
-        if self.0.iter().any(|it| it.id == id) {
-            return Outcome::Refused(Refusal::Taken(()));
+        if self.0.iter().any(|invitation| invitation.id == id) {
+            return Outcome::Rejected(Rejection::AlreadyInUse(()));
         }
-        let (created_at, expires_at) = (now, now.plus_ms(life_ms));
+        let (created_at, expires_at) = (now, now.plus_ms(ttl_ms));
         self.0.push(Invitation {
             index,
             id,
@@ -34,41 +34,46 @@ impl Invitations {
             used_by: Vec::new(),
             created_at,
             expires_at,
-            created_by: by,
+            created_by: created_by,
         });
         Outcome::Done(())
     }
 
     pub(super) fn join(&mut self, now: Timestamp, join: &UseInvitation) -> Outcome {
-        let Some(known) = self.0.iter_mut().find(|it| it.id == join.id) else {
-            return Outcome::Refused(Refusal::UnknownInvitation(()));
+        let Some(invitation) = self
+            .0
+            .iter_mut()
+            .find(|invitation| invitation.id == join.id)
+        else {
+            return Outcome::Rejected(Rejection::UnknownInvitation(()));
         };
-        if known.used_by.contains(&join.store_uuid) {
+        if invitation.used_by.contains(&join.store_uuid) {
             return Outcome::Done(());
         }
-        if now >= known.expires_at || known.used_by.len() as u64 >= known.uses {
-            return Outcome::Refused(Refusal::InvitationClosed(()));
+        if now >= invitation.expires_at || invitation.used_by.len() as u64 >= invitation.uses {
+            return Outcome::Rejected(Rejection::InvitationClosed(()));
         }
-        known.used_by.push(join.store_uuid);
+        invitation.used_by.push(join.store_uuid);
         Outcome::Done(())
     }
 
     pub(super) fn revoke(&mut self, id: InvitationId) -> Outcome {
         let before = self.0.len();
-        self.0.retain(|it| it.id != id);
+        self.0.retain(|invitation| invitation.id != id);
         if self.0.len() < before {
             Outcome::Done(())
         } else {
-            Outcome::Refused(Refusal::UnknownInvitation(()))
+            Outcome::Rejected(Rejection::UnknownInvitation(()))
         }
     }
 
-    pub(super) fn trim(&mut self, now: Timestamp, max: u64) {
-        let mut left = max.min(SWEEP_ENTRY_MAX);
-        self.0.retain(|it| {
-            let goes = left > 0 && now.ms_since(it.expires_at) >= EXPIRED_INVITATION_LIFE_MS;
-            left -= u64::from(goes);
-            !goes
+    pub(super) fn prune(&mut self, now: Timestamp, max: u64) {
+        let mut remaining = max.min(SWEEP_ENTRY_MAX);
+        self.0.retain(|invitation| {
+            let should_remove = remaining > 0
+                && now.ms_since(invitation.expires_at) >= EXPIRED_INVITATION_RETENTION_MS;
+            remaining -= u64::from(should_remove);
+            !should_remove
         });
     }
 }

@@ -3,14 +3,16 @@
 
 pub(crate) use super::commands::user_id;
 use super::commands::{Generator, Kind, kinds};
-use super::keys::{first_keyring, key};
-use curfew_model::codec::{LAST_UNRECORDED_LEVEL, NEWEST_LEVEL, SEQUENCE_IDS_LEVEL, level_of};
+use super::keyring::{initial_keyring, new_key};
+use curfew_model::codec::{
+    LAST_UNRECORDED_LEVEL, NEWEST_LEVEL, SEQUENCE_IDS_LEVEL, required_level,
+};
 use curfew_model::command::{
-    Command, CreateApiKey, CreateInvitation, DeleteExpired, Expire, Extend, FinalizeEndings, Init,
-    NoteAccepting, NoteApiKeys, Patch, Request, ResetRoot, RetireNode, RetireSigningKeys, Revoke,
-    RevokeApiKey, RewrapSigningKeys, RotateApiKey, RotateSigningKey, Selector, SessionVersion,
-    SetPolicy, Start, StartActor, Touch, UseInvitation, UserSelector, WithdrawSigningKey,
-    WriteSequenceId,
+    Command, CreateApiKey, CreateInvitation, DeleteExpired, Expire, Extend, FinalizeEndings,
+    ImpersonationRequest, Init, NoteAccepting, NoteApiKeys, Patch, Request, ResetRoot, RetireNode,
+    RetireSigningKeys, Revoke, RevokeApiKey, RewrapSigningKeys, RotateApiKey, RotateSigningKey,
+    Selector, SessionVersion, SetPolicy, Start, Touch, UseInvitation, UserSelector,
+    WithdrawSigningKey, WriteSequenceId,
 };
 use curfew_model::domain::{
     ApiKeyId, ClusterId, CommandId, Factor, Idempotency, InvitationId, LimitMode, LogIndex, Policy,
@@ -32,7 +34,7 @@ pub(crate) struct ReplayEntry {
     pub(crate) request: Option<Request>,
 }
 
-pub(crate) fn apply(state: &mut State, entry: &ReplayEntry) -> Option<curfew_state::Applied> {
+pub(crate) fn apply(state: &mut State, entry: &ReplayEntry) -> Option<curfew_state::ApplyResult> {
     match &entry.request {
         Some(request) => Some(state.apply(entry.index, entry.at, request.clone())),
         None => {
@@ -61,37 +63,37 @@ pub(crate) fn logs(max: usize) -> impl Strategy<Value = Vec<ReplayEntry>> {
         Just(NEWEST_LEVEL)
     ];
     // Time rarely jumps, so that sessions last long enough for several commands to act on them.
-    let stamps = prop_oneof![3 => 0i64..1_000, 1 => stamps()];
+    let offsets = prop_oneof![3 => 0i64..1_000, 1 => clock_offsets()];
     let generated = (kinds(), any::<u64>().no_shrink(), any::<bool>()).prop_map(
-        |(kind, seed, has_sequence_id)| Recipe::Generated {
+        |(kind, seed, has_sequence_id)| LogStep::Generated {
             kind,
             seed,
             has_sequence_id,
         },
     );
     let steps = vec(
-        (stamps, prop_oneof![2 => recipes(), 3 => generated]),
+        (offsets, prop_oneof![2 => log_steps(), 3 => generated]),
         1..max,
     );
     (policies(), levels, steps).prop_map(|(policy, level, steps)| {
-        let mut scribe = Scribe::new(policy, level);
-        scribe.raises_level = true;
-        scribe.write_all(steps)
+        let mut builder = LogBuilder::new(policy, level);
+        builder.raises_level = true;
+        builder.build(steps)
     })
 }
 
 /// Generates logs of the commands that the reference model covers, with fewer than `max` entries
 /// after `Init`.
 pub(crate) fn modeled_logs(max: usize) -> impl Strategy<Value = Vec<ReplayEntry>> {
-    (policies(), vec((stamps(), recipes()), 1..max))
-        .prop_map(|(policy, steps)| Scribe::new(policy, 1).write_all(steps))
+    (policies(), vec((clock_offsets(), log_steps()), 1..max))
+        .prop_map(|(policy, steps)| LogBuilder::new(policy, 1).build(steps))
 }
 
 fn policies() -> impl Strategy<Value = Policy> {
     let limits = prop_oneof![
         2 => Just(None),
         2 => (1u64..4).prop_map(|max| Some(SessionLimit { max, mode: LimitMode::EvictOldest(()) })),
-        1 => (1u64..4).prop_map(|max| Some(SessionLimit { max, mode: LimitMode::Refuse(()) })),
+        1 => (1u64..4).prop_map(|max| Some(SessionLimit { max, mode: LimitMode::Reject(()) })),
     ];
     let totals = prop_oneof![3 => Just(1_000u64), 1 => 2u64..8];
     let retentions = prop_oneof![Just(0u64), Just(90_000), Just(86_400_000)];
@@ -115,7 +117,7 @@ fn policies() -> impl Strategy<Value = Policy> {
 }
 
 /// Generates policies that also vary the timing settings that nodes and verifiers rely on.
-fn changed_policies() -> impl Strategy<Value = Policy> {
+fn policy_updates() -> impl Strategy<Value = Policy> {
     let caps = prop_oneof![Just(600_000u64), 1_000u64..600_000];
     (policies(), 10u64..40, 0u64..30, 500u64..5_000, caps).prop_map(
         |(policy, jwt_ttl_seconds, leeway_seconds, max_staleness_ms, session_ttl_max_ms)| Policy {
@@ -129,7 +131,7 @@ fn changed_policies() -> impl Strategy<Value = Policy> {
 }
 
 /// Generates the leader's clock offset from cluster time, in milliseconds.
-fn stamps() -> impl Strategy<Value = i64> {
+fn clock_offsets() -> impl Strategy<Value = i64> {
     prop_oneof![
         6 => Just(1i64),
         4 => 0i64..3_000,
@@ -143,7 +145,7 @@ fn stamps() -> impl Strategy<Value = i64> {
 
 /// A template for the next command. [`LogBuilder`] fills in the details from the state.
 #[derive(Clone, Debug)]
-enum Recipe {
+enum LogStep {
     Blank,
     Start {
         user: u8,
@@ -173,7 +175,7 @@ enum Recipe {
         max: usize,
     },
     /// Repeats the last `Expire`, whose deadlines may be outdated by now.
-    ExpireAgain,
+    RepeatExpire,
     RevokeOne {
         pick: Index,
         by_token: bool,
@@ -198,16 +200,16 @@ enum Recipe {
     DeleteExpired {
         max: u64,
     },
-    Retire {
+    RetireNode {
         node: u64,
     },
-    Reset {
+    ResetRoot {
         byte: u8,
     },
     RotateSigningKey {
         stale: bool,
         force: bool,
-        twice: bool,
+        duplicate_kid: bool,
     },
     WithdrawSigningKey {
         pick: Index,
@@ -216,28 +218,28 @@ enum Recipe {
     RetireSigningKeys,
     RewrapSigningKeys {
         stale: bool,
-        unknown: bool,
+        unknown_kid: bool,
         secret: u8,
     },
     ApiKey {
-        verb: ApiKeyVerb,
+        action: ApiKeyAction,
         id: u8,
         hash: u8,
         ms: u64,
     },
-    Accepting {
+    StaleAcceptance {
         key: u8,
         seconds: u64,
     },
     /// Resends an earlier request with the same command ID.
-    Again {
+    Duplicate {
         pick: Index,
     },
     Invitation {
-        verb: InvitationVerb,
+        action: InvitationAction,
         id: u8,
         uses: u64,
-        life_ms: u64,
+        ttl_ms: u64,
     },
     /// A new or unchanged policy, based on the current version or an earlier one.
     Policy {
@@ -246,12 +248,12 @@ enum Recipe {
     },
     /// Resends an earlier command with a new ID and an idempotency key, like a client retrying
     /// through another node.
-    Keyed {
+    IdempotentRetry {
         pick: Index,
         scope: u8,
         body: u8,
     },
-    InitAgain,
+    RepeatInit,
     RaiseLevel,
     /// A step from [`Generator`].
     Generated {
@@ -262,25 +264,25 @@ enum Recipe {
 }
 
 #[derive(Clone, Copy, Debug)]
-enum ApiKeyVerb {
+enum ApiKeyAction {
     Create,
     Rotate,
     Revoke,
-    Note,
+    RecordUsage,
 }
 
 #[derive(Clone, Copy, Debug)]
-enum InvitationVerb {
+enum InvitationAction {
     Create,
     Use,
     Revoke,
 }
 
-pub(crate) const SCOPES: u8 = 8;
+pub(crate) const IDEMPOTENCY_KEY_COUNT: u8 = 8;
 
 /// Builds an idempotency key and body hash. The hash is independent of the command, so a retry
 /// often carries a different command from the first write.
-pub(crate) fn name(scope: u8, body: u8, secret: u64) -> Idempotency {
+pub(crate) fn idempotency_key(scope: u8, body: u8, secret: u64) -> Idempotency {
     let sealed = SealedSecret {
         secret_id: [1; 8],
         nonce: [2; 12],
@@ -293,126 +295,131 @@ pub(crate) fn name(scope: u8, body: u8, secret: u64) -> Idempotency {
     }
 }
 
-fn recipes() -> impl Strategy<Value = Recipe> {
+fn log_steps() -> impl Strategy<Value = LogStep> {
     let ttl = prop::option::weighted(
         0.8,
         prop_oneof![Just(0u64), Just(1_000), 1_000u64..600_000, Just(600_001)],
     );
     let idle = prop_oneof![2 => Just(None), 3 => (1_000u64..60_000).prop_map(Some)];
     prop_oneof![
-        1 => Just(Recipe::Blank),
+        1 => Just(LogStep::Blank),
         10 => (0u8..4, 0u8..40, 0u8..40, ttl, idle, prop::option::weighted(0.3, any::<Index>()))
-            .prop_map(|(user, id, token, ttl_ms, idle_ms, actor)| Recipe::Start { user, id, token, ttl_ms, idle_ms, actor }),
+            .prop_map(|(user, id, token, ttl_ms, idle_ms, actor)| LogStep::Start { user, id, token, ttl_ms, idle_ms, actor }),
         3 => (any::<Index>(), prop::bool::weighted(0.2), prop::option::of(0u8..40), any::<bool>())
-            .prop_map(|(pick, stale, token, factor)| Recipe::Patch { pick, stale, token, factor }),
-        2 => (any::<Index>(), 0u64..650_000).prop_map(|(pick, ttl_ms)| Recipe::Extend { pick, ttl_ms }),
-        4 => (vec(any::<Index>(), 0..4), -5_000i64..30_000).prop_map(|(picks, ago_ms)| Recipe::Touch { picks, ago_ms }),
-        3 => (0u64..5_000, 1usize..5).prop_map(|(ahead_ms, max)| Recipe::Expire { ahead_ms, max }),
-        1 => Just(Recipe::ExpireAgain),
-        3 => (any::<Index>(), any::<bool>()).prop_map(|(pick, by_token)| Recipe::RevokeOne { pick, by_token }),
-        2 => (any::<Index>(), 1u64..3).prop_map(|(pick, version)| Recipe::RevokeVersion { pick, version }),
-        4 => (0u8..3, prop::option::of(any::<Index>())).prop_map(|(user, except)| Recipe::RevokeUser { user, except }),
-        2 => prop_oneof![-2_000i64..60_000, 0i64..3_000].prop_map(|ago_ms| Recipe::RevokeBefore { ago_ms }),
-        2 => prop::collection::vec(any::<Index>(), 0..4).prop_map(|picks| Recipe::RevokeListed { picks }),
-        3 => (0u64..4).prop_map(|max| Recipe::FinalizeEndings { max }),
-        3 => prop_oneof![0u64..3, Just(u64::MAX)].prop_map(|max| Recipe::DeleteExpired { max }),
-        1 => (1u64..4).prop_map(|node| Recipe::Retire { node }),
-        1 => any::<u8>().prop_map(|byte| Recipe::Reset { byte }),
+            .prop_map(|(pick, stale, token, factor)| LogStep::Patch { pick, stale, token, factor }),
+        2 => (any::<Index>(), 0u64..650_000).prop_map(|(pick, ttl_ms)| LogStep::Extend { pick, ttl_ms }),
+        4 => (vec(any::<Index>(), 0..4), -5_000i64..30_000).prop_map(|(picks, ago_ms)| LogStep::Touch { picks, ago_ms }),
+        3 => (0u64..5_000, 1usize..5).prop_map(|(ahead_ms, max)| LogStep::Expire { ahead_ms, max }),
+        1 => Just(LogStep::RepeatExpire),
+        3 => (any::<Index>(), any::<bool>()).prop_map(|(pick, by_token)| LogStep::RevokeOne { pick, by_token }),
+        2 => (any::<Index>(), 1u64..3).prop_map(|(pick, version)| LogStep::RevokeVersion { pick, version }),
+        4 => (0u8..3, prop::option::of(any::<Index>())).prop_map(|(user, except)| LogStep::RevokeUser { user, except }),
+        2 => prop_oneof![-2_000i64..60_000, 0i64..3_000].prop_map(|ago_ms| LogStep::RevokeBefore { ago_ms }),
+        2 => prop::collection::vec(any::<Index>(), 0..4).prop_map(|picks| LogStep::RevokeListed { picks }),
+        3 => (0u64..4).prop_map(|max| LogStep::FinalizeEndings { max }),
+        3 => prop_oneof![0u64..3, Just(u64::MAX)].prop_map(|max| LogStep::DeleteExpired { max }),
+        1 => (1u64..4).prop_map(|node| LogStep::RetireNode { node }),
+        1 => any::<u8>().prop_map(|byte| LogStep::ResetRoot { byte }),
         3 => (prop::bool::weighted(0.2), any::<bool>(), prop::bool::weighted(0.1))
-            .prop_map(|(stale, force, twice)| Recipe::RotateSigningKey { stale, force, twice }),
-        2 => (any::<Index>(), prop::bool::weighted(0.2)).prop_map(|(pick, stale)| Recipe::WithdrawSigningKey { pick, stale }),
-        2 => Just(Recipe::RetireSigningKeys),
-        6 => (api_key_verbs(), 0u8..5, 0u8..9, prop_oneof![Just(0u64), 1_000u64..90_000])
-            .prop_map(|(verb, id, hash, ms)| Recipe::ApiKey { verb, id, hash, ms }),
+            .prop_map(|(stale, force, duplicate_kid)| LogStep::RotateSigningKey { stale, force, duplicate_kid }),
+        2 => (any::<Index>(), prop::bool::weighted(0.2)).prop_map(|(pick, stale)| LogStep::WithdrawSigningKey { pick, stale }),
+        2 => Just(LogStep::RetireSigningKeys),
+        6 => (api_key_actions(), 0u8..5, 0u8..9, prop_oneof![Just(0u64), 1_000u64..90_000])
+            .prop_map(|(action, id, hash, ms)| LogStep::ApiKey { action, id, hash, ms }),
         1 => (prop::bool::weighted(0.2), prop::bool::weighted(0.2), 0u8..3)
-            .prop_map(|(stale, unknown, secret)| Recipe::RewrapSigningKeys { stale, unknown, secret }),
-        2 => (0u8..4, prop_oneof![1u64..100, Just(86_400), Just(86_401)]).prop_map(|(key, seconds)| Recipe::Accepting { key, seconds }),
-        3 => (invitation_verbs(), 0u8..3, 0u64..3, prop_oneof![Just(0u64), 1_000u64..90_000])
-            .prop_map(|(verb, id, uses, life_ms)| Recipe::Invitation { verb, id, uses, life_ms }),
-        3 => any::<Index>().prop_map(|pick| Recipe::Again { pick }),
-        2 => (changed_policies(), prop::bool::weighted(0.2)).prop_map(|(policy, stale)| Recipe::Policy { policy: Box::new(policy), stale }),
-        6 => (any::<Index>(), 0..SCOPES, prop_oneof![6 => Just(0u8), 1 => Just(1)]).prop_map(|(pick, scope, body)| Recipe::Keyed { pick, scope, body }),
-        1 => Just(Recipe::InitAgain),
-        1 => Just(Recipe::RaiseLevel),
+            .prop_map(|(stale, unknown_kid, secret)| LogStep::RewrapSigningKeys { stale, unknown_kid, secret }),
+        2 => (0u8..4, prop_oneof![1u64..100, Just(86_400), Just(86_401)]).prop_map(|(key, seconds)| LogStep::StaleAcceptance { key, seconds }),
+        3 => (invitation_actions(), 0u8..3, 0u64..3, prop_oneof![Just(0u64), 1_000u64..90_000])
+            .prop_map(|(action, id, uses, ttl_ms)| LogStep::Invitation { action, id, uses, ttl_ms }),
+        3 => any::<Index>().prop_map(|pick| LogStep::Duplicate { pick }),
+        2 => (policy_updates(), prop::bool::weighted(0.2)).prop_map(|(policy, stale)| LogStep::Policy { policy: Box::new(policy), stale }),
+        6 => (any::<Index>(), 0..IDEMPOTENCY_KEY_COUNT, prop_oneof![6 => Just(0u8), 1 => Just(1)]).prop_map(|(pick, scope, body)| LogStep::IdempotentRetry { pick, scope, body }),
+        1 => Just(LogStep::RepeatInit),
+        1 => Just(LogStep::RaiseLevel),
     ]
 }
 
-fn api_key_verbs() -> impl Strategy<Value = ApiKeyVerb> {
-    prop_oneof![3 => Just(ApiKeyVerb::Create), 2 => Just(ApiKeyVerb::Rotate), 1 => Just(ApiKeyVerb::Revoke), 2 => Just(ApiKeyVerb::Note)]
+fn api_key_actions() -> impl Strategy<Value = ApiKeyAction> {
+    prop_oneof![3 => Just(ApiKeyAction::Create), 2 => Just(ApiKeyAction::Rotate), 1 => Just(ApiKeyAction::Revoke), 2 => Just(ApiKeyAction::RecordUsage)]
 }
 
-fn invitation_verbs() -> impl Strategy<Value = InvitationVerb> {
-    prop_oneof![3 => Just(InvitationVerb::Create), 3 => Just(InvitationVerb::Use), 1 => Just(InvitationVerb::Revoke)]
+fn invitation_actions() -> impl Strategy<Value = InvitationAction> {
+    prop_oneof![3 => Just(InvitationAction::Create), 3 => Just(InvitationAction::Use), 1 => Just(InvitationAction::Revoke)]
 }
 
 /// Builds a log, applying each entry immediately so that later commands can depend on the state.
-struct Scribe {
+struct LogBuilder {
     state: State,
     entries: Vec<ReplayEntry>,
-    due: Vec<(LogIndex, Timestamp)>,
+    last_expire_batch: Vec<(LogIndex, Timestamp)>,
     policy: Policy,
     /// Whether to raise the format level before an entry that requires a higher one.
     raises_level: bool,
 }
 
-impl Scribe {
+impl LogBuilder {
     fn new(policy: Policy, format_level: u32) -> Self {
         let entries = vec![ReplayEntry {
             index: 1,
             at: Timestamp(0),
             request: None,
         }];
-        let mut scribe = Self {
+        let mut builder = Self {
             state: State::default(),
             entries,
-            due: Vec::new(),
+            last_expire_batch: Vec::new(),
             policy: policy.clone(),
             raises_level: false,
         };
-        scribe.state.skip(1);
+        builder.state.skip(1);
         let init = Init {
             format_level,
             ..init(policy)
         };
-        scribe.append(Timestamp(1_000_000), Some(Command::Init(init)));
-        scribe
+        builder.append(Timestamp(1_000_000), Some(Command::Init(init)));
+        builder
     }
 
-    fn write_all(mut self, steps: Vec<(i64, Recipe)>) -> Vec<ReplayEntry> {
-        for (stamp, recipe) in steps {
-            self.write(stamp, &recipe);
+    fn build(mut self, steps: Vec<(i64, LogStep)>) -> Vec<ReplayEntry> {
+        for (offset_ms, step) in steps {
+            self.add_step(offset_ms, &step);
         }
         self.entries
     }
 
-    fn write(&mut self, stamp: i64, recipe: &Recipe) {
-        let at = Timestamp(self.state.last_at().0.saturating_add_signed(stamp));
-        if let Recipe::Generated {
+    fn add_step(&mut self, offset_ms: i64, step: &LogStep) {
+        let at = Timestamp(
+            self.state
+                .last_applied_at()
+                .0
+                .saturating_add_signed(offset_ms),
+        );
+        if let LogStep::Generated {
             kind,
             seed,
             has_sequence_id,
-        } = *recipe
+        } = *step
         {
-            let generator = Generator::new(&self.state, at.max(self.state.last_at()), seed);
+            let generator = Generator::new(&self.state, at.max(self.state.last_applied_at()), seed);
             for command in generator.commands(kind).unwrap_or_default() {
                 self.append_generated(at, command, has_sequence_id);
             }
             return;
         }
-        if let Recipe::Again { pick } = recipe {
-            let sent: Vec<&Request> = self
+        if let LogStep::Duplicate { pick } = step {
+            let requests: Vec<&Request> = self
                 .entries
                 .iter()
-                .filter_map(|it| it.request.as_ref())
+                .filter_map(|entry| entry.request.as_ref())
                 .collect();
-            let request = (*pick.get(&sent)).clone();
+            let request = (*pick.get(&requests)).clone();
             return self.push(at, Some(request));
         }
-        if let Recipe::Keyed { pick, scope, body } = recipe {
-            let sent: Vec<&Request> = self
+        if let LogStep::IdempotentRetry { pick, scope, body } = step {
+            let requests: Vec<&Request> = self
                 .entries
                 .iter()
-                .filter_map(|it| it.request.as_ref())
+                .filter_map(|entry| entry.request.as_ref())
                 // These commands never have an idempotency key, and a node generates new session
                 // IDs for each of them.
                 .filter(|request| {
@@ -422,47 +429,48 @@ impl Scribe {
                     )
                 })
                 .collect();
-            let command = pick.get(&sent).command.clone();
+            let command = pick.get(&requests).command.clone();
             let index = self.state.last_applied();
             let id = CommandId(u128::from(index).to_be_bytes());
-            let drawn_at = self.state.last_at().max(at);
+            let created_at = self.state.last_applied_at().max(at);
             return self.push(
                 at,
                 Some(Request {
                     id,
-                    drawn_at,
+                    created_at,
                     command,
-                    idempotency: Some(name(*scope, *body, index)),
+                    idempotency: Some(idempotency_key(*scope, *body, index)),
                     sequence_id: None,
                 }),
             );
         }
-        let command = self.command(at.max(self.state.last_at()), recipe);
+        let command = self.build_command(at.max(self.state.last_applied_at()), step);
         self.append(at, command);
     }
 
     fn append_generated(&mut self, at: Timestamp, command: Command, has_sequence_id: bool) {
-        self.raise_level_for(at, &command);
+        self.raise_level_if_needed(at, &command);
         let index = self.state.last_applied();
         let has_sequence_id = has_sequence_id && self.state.has_level(SEQUENCE_IDS_LEVEL);
         // A `Note` has no effect other than recording its idempotency key.
         let is_note = matches!(command, Command::Note(_));
         let request = Request {
             id: CommandId(u128::from(index).to_be_bytes()),
-            drawn_at: self.state.last_at().max(at),
+            created_at: self.state.last_applied_at().max(at),
             command,
-            idempotency: is_note.then(|| name(index as u8 % SCOPES, 0, index)),
+            idempotency: is_note
+                .then(|| idempotency_key(index as u8 % IDEMPOTENCY_KEY_COUNT, 0, index)),
             sequence_id: has_sequence_id.then_some(WriteSequenceId {
                 proposer: index % 3,
                 number: index,
-                oldest_open: index.saturating_sub(10),
+                oldest_pending: index.saturating_sub(10),
             }),
         };
         self.push(at, Some(request));
     }
 
-    fn raise_level_for(&mut self, at: Timestamp, command: &Command) {
-        let level = level_of(command);
+    fn raise_level_if_needed(&mut self, at: Timestamp, command: &Command) {
+        let level = required_level(command);
         if level > LAST_UNRECORDED_LEVEL && !self.state.has_level(level) {
             self.append(at, Some(Command::RaiseLevel(level)));
         }
@@ -472,15 +480,15 @@ impl Scribe {
         if self.raises_level
             && let Some(command) = &command
         {
-            self.raise_level_for(at, command);
+            self.raise_level_if_needed(at, command);
         }
         let id = CommandId(u128::from(self.state.last_applied()).to_be_bytes());
-        let drawn_at = self.state.last_at().max(at);
+        let created_at = self.state.last_applied_at().max(at);
         self.push(
             at,
             command.map(|command| Request {
                 id,
-                drawn_at,
+                created_at,
                 command,
                 idempotency: None,
                 sequence_id: None,
@@ -499,29 +507,32 @@ impl Scribe {
     }
 
     /// Picks an impersonator's session. It is usually active, but may have ended or been deleted.
-    fn own_session(&self, pick: &Index) -> Option<SessionId> {
-        let (state, now) = (&self.state, self.state.last_at());
+    fn pick_impersonator(&self, pick: &Index) -> Option<SessionId> {
+        let (state, now) = (&self.state, self.state.last_applied_at());
         let sessions = (1..=state.last_applied()).filter_map(|rev| state.session_by_rev(rev));
-        let can_act = |it: &Arc<Session>| {
-            it.user_id.is_some()
-                && it.actor.is_none()
-                && state.session_status(it, now) == SessionStatus::Active
+        let can_impersonate = |session: &Arc<Session>| {
+            session.user_id.is_some()
+                && session.actor.is_none()
+                && state.session_status(session, now) == SessionStatus::Active
         };
-        let active: Vec<SessionId> = sessions.filter(can_act).map(|it| it.id).collect();
+        let active: Vec<SessionId> = sessions
+            .filter(can_impersonate)
+            .map(|session| session.id)
+            .collect();
         if active.is_empty() || pick.index(5) == 0 {
-            self.started(pick).map(|it| it.session_id)
+            self.pick_start_command(pick).map(|start| start.session_id)
         } else {
             Some(*pick.get(&active))
         }
     }
 
-    fn started(&self, pick: &Index) -> Option<&Start> {
+    fn pick_start_command(&self, pick: &Index) -> Option<&Start> {
         let starts: Vec<&Start> = self
             .entries
             .iter()
-            .filter_map(|it| {
-                if let Command::Start(it) = &it.request.as_ref()?.command {
-                    Some(it)
+            .filter_map(|entry| {
+                if let Command::Start(start) = &entry.request.as_ref()?.command {
+                    Some(start)
                 } else {
                     None
                 }
@@ -530,14 +541,14 @@ impl Scribe {
         (!starts.is_empty()).then(|| *pick.get(&starts))
     }
 
-    fn command(&mut self, now: Timestamp, recipe: &Recipe) -> Option<Command> {
-        let by = "root".to_owned();
-        Some(match recipe {
-            Recipe::Blank
-            | Recipe::Again { .. }
-            | Recipe::Keyed { .. }
-            | Recipe::Generated { .. } => return None,
-            Recipe::Start {
+    fn build_command(&mut self, now: Timestamp, step: &LogStep) -> Option<Command> {
+        let revoked_by = "root".to_owned();
+        Some(match step {
+            LogStep::Blank
+            | LogStep::Duplicate { .. }
+            | LogStep::IdempotentRetry { .. }
+            | LogStep::Generated { .. } => return None,
+            LogStep::Start {
                 user,
                 id,
                 token,
@@ -546,49 +557,52 @@ impl Scribe {
                 actor,
             } => Command::Start(Start {
                 actor: actor
-                    .and_then(|pick| self.own_session(&pick))
-                    .map(|session_id| StartActor {
+                    .and_then(|pick| self.pick_impersonator(&pick))
+                    .map(|session_id| ImpersonationRequest {
                         session_id,
                         reason: "ticket".to_owned(),
                     }),
                 ..start(*user, *id, *token, *ttl_ms, *idle_ms)
             }),
-            Recipe::Patch {
+            LogStep::Patch {
                 pick,
                 stale,
                 token,
                 factor,
-            } => {
-                Command::Patch(self.patch(self.started(pick)?.session_id, *stale, *token, *factor))
-            }
-            Recipe::Extend { pick, ttl_ms } => Command::Extend(Extend {
-                session_id: self.started(pick)?.session_id,
+            } => Command::Patch(self.patch(
+                self.pick_start_command(pick)?.session_id,
+                *stale,
+                *token,
+                *factor,
+            )),
+            LogStep::Extend { pick, ttl_ms } => Command::Extend(Extend {
+                session_id: self.pick_start_command(pick)?.session_id,
                 ttl_ms: *ttl_ms,
             }),
-            Recipe::Touch { picks, ago_ms } => {
-                let seen = Timestamp(now.0.saturating_add_signed(-ago_ms));
-                let revs = picks
+            LogStep::Touch { picks, ago_ms } => {
+                let seen_at = Timestamp(now.0.saturating_add_signed(-ago_ms));
+                let sessions = picks
                     .iter()
-                    .filter_map(|pick| self.started(pick))
-                    .filter_map(|it| self.state.session(&it.session_id));
+                    .filter_map(|pick| self.pick_start_command(pick))
+                    .filter_map(|start| self.state.session(&start.session_id));
                 Command::Touch(Touch {
-                    seen: revs
-                        .map(|it| (it.rev, seen))
-                        .chain([(999_999, seen)])
+                    seen: sessions
+                        .map(|session| (session.rev, seen_at))
+                        .chain([(999_999, seen_at)])
                         .collect(),
                 })
             }
-            Recipe::Expire { ahead_ms, max } => {
-                self.due = self.state.due(now.plus_ms(*ahead_ms), *max);
+            LogStep::Expire { ahead_ms, max } => {
+                self.last_expire_batch = self.state.overdue_sessions(now.plus_ms(*ahead_ms), *max);
                 Command::Expire(Expire {
-                    due: self.due.clone(),
+                    due: self.last_expire_batch.clone(),
                 })
             }
-            Recipe::ExpireAgain => Command::Expire(Expire {
-                due: self.due.clone(),
+            LogStep::RepeatExpire => Command::Expire(Expire {
+                due: self.last_expire_batch.clone(),
             }),
-            Recipe::RevokeOne { pick, by_token } => {
-                let session = self.started(pick)?;
+            LogStep::RevokeOne { pick, by_token } => {
+                let session = self.pick_start_command(pick)?;
                 let selector = if *by_token {
                     Selector::Token(session.token)
                 } else {
@@ -597,24 +611,24 @@ impl Scribe {
                 Command::Revoke(Revoke {
                     selector,
                     reason: None,
-                    by,
+                    revoked_by,
                 })
             }
-            Recipe::RevokeVersion { pick, version } => {
-                let session_id = self.started(pick)?.session_id;
+            LogStep::RevokeVersion { pick, version } => {
+                let session_id = self.pick_start_command(pick)?.session_id;
                 Command::Revoke(Revoke {
                     selector: Selector::Version(SessionVersion {
                         session_id,
                         version: *version,
                     }),
                     reason: None,
-                    by,
+                    revoked_by,
                 })
             }
-            Recipe::RevokeUser { user, except } => {
+            LogStep::RevokeUser { user, except } => {
                 let except_session_id = except
-                    .and_then(|pick| self.started(&pick))
-                    .map(|it| it.session_id);
+                    .and_then(|pick| self.pick_start_command(&pick))
+                    .map(|start| start.session_id);
                 let selector = Selector::User(UserSelector {
                     user_id: user_id(*user),
                     except_session_id,
@@ -622,55 +636,56 @@ impl Scribe {
                 Command::Revoke(Revoke {
                     selector,
                     reason: Some("all".to_owned()),
-                    by,
+                    revoked_by,
                 })
             }
-            Recipe::RevokeBefore { ago_ms } => {
+            LogStep::RevokeBefore { ago_ms } => {
                 let selector =
                     Selector::IssuedBefore(Timestamp(now.0.saturating_add_signed(-ago_ms)));
                 Command::Revoke(Revoke {
                     selector,
                     reason: None,
-                    by,
+                    revoked_by,
                 })
             }
-            Recipe::RevokeListed { picks } => {
+            LogStep::RevokeListed { picks } => {
                 let listed = picks
                     .iter()
-                    .filter_map(|pick| self.started(pick))
-                    .filter_map(|it| self.state.session(&it.session_id));
-                let selector = Selector::Listed(listed.map(|it| it.rev).chain([999_999]).collect());
+                    .filter_map(|pick| self.pick_start_command(pick))
+                    .filter_map(|start| self.state.session(&start.session_id));
+                let selector =
+                    Selector::Listed(listed.map(|session| session.rev).chain([999_999]).collect());
                 Command::Revoke(Revoke {
                     selector,
                     reason: None,
-                    by,
+                    revoked_by,
                 })
             }
-            Recipe::FinalizeEndings { max } => {
+            LogStep::FinalizeEndings { max } => {
                 Command::FinalizeEndings(FinalizeEndings { max: *max })
             }
-            Recipe::DeleteExpired { max } => Command::DeleteExpired(DeleteExpired { max: *max }),
-            Recipe::Retire { node } => Command::RetireNode(RetireNode {
+            LogStep::DeleteExpired { max } => Command::DeleteExpired(DeleteExpired { max: *max }),
+            LogStep::RetireNode { node } => Command::RetireNode(RetireNode {
                 node_id: *node,
                 store_uuid: StoreUuid([*node as u8; 16]),
             }),
-            Recipe::Reset { byte } => Command::ResetRoot(ResetRoot {
+            LogStep::ResetRoot { byte } => Command::ResetRoot(ResetRoot {
                 root_key: SecretHash([*byte; 32]),
             }),
-            Recipe::Policy { policy, stale } => {
-                let expected_version = self.state.policy_in_force().version - u64::from(*stale);
+            LogStep::Policy { policy, stale } => {
+                let expected_version = self.state.active_policy().version - u64::from(*stale);
                 Command::SetPolicy(SetPolicy {
                     expected_version,
                     policy: Policy::clone(policy),
                     next: None,
                 })
             }
-            Recipe::RotateSigningKey {
+            LogStep::RotateSigningKey {
                 stale,
                 force,
-                twice,
+                duplicate_kid,
             } => {
-                let kid = if *twice {
+                let kid = if *duplicate_kid {
                     "k1".to_owned()
                 } else {
                     self.new_kid()
@@ -678,11 +693,11 @@ impl Scribe {
                 Command::RotateSigningKey(RotateSigningKey {
                     generation: self.generation(*stale),
                     force: *force,
-                    next: key(&kid, SigningKeyState::Next(())),
+                    next: new_key(&kid, SigningKeyState::Next(())),
                 })
             }
-            Recipe::WithdrawSigningKey { pick, stale } => {
-                let known = self
+            LogStep::WithdrawSigningKey { pick, stale } => {
+                let kids = self
                     .state
                     .keyring()
                     .keys
@@ -690,8 +705,8 @@ impl Scribe {
                     .map(|key| key.kid.clone())
                     .chain(["unknown".to_owned()])
                     .collect::<Vec<_>>();
-                let next = key(&self.new_kid(), SigningKeyState::Next(()));
-                let (generation, kid) = (self.generation(*stale), pick.get(&known).clone());
+                let next = new_key(&self.new_kid(), SigningKeyState::Next(()));
+                let (generation, kid) = (self.generation(*stale), pick.get(&kids).clone());
                 Command::WithdrawSigningKey(WithdrawSigningKey {
                     generation,
                     kid,
@@ -699,23 +714,28 @@ impl Scribe {
                     reason: None,
                 })
             }
-            Recipe::RetireSigningKeys => Command::RetireSigningKeys(RetireSigningKeys {
+            LogStep::RetireSigningKeys => Command::RetireSigningKeys(RetireSigningKeys {
                 generation: self.generation(false),
             }),
-            Recipe::ApiKey { verb, id, hash, ms } => api_key(now, *verb, *id, *hash, *ms),
-            Recipe::Invitation {
-                verb,
+            LogStep::ApiKey {
+                action,
+                id,
+                hash,
+                ms,
+            } => api_key_command(now, *action, *id, *hash, *ms),
+            LogStep::Invitation {
+                action,
                 id,
                 uses,
-                life_ms,
-            } => invitation(*verb, *id, *uses, *life_ms),
-            Recipe::Accepting { key, seconds } => Command::NoteAccepting(NoteAccepting {
+                ttl_ms,
+            } => invitation_command(*action, *id, *uses, *ttl_ms),
+            LogStep::StaleAcceptance { key, seconds } => Command::NoteAccepting(NoteAccepting {
                 key_name: format!("key-{key}"),
                 accept_seconds: *seconds,
             }),
-            Recipe::RewrapSigningKeys {
+            LogStep::RewrapSigningKeys {
                 stale,
-                unknown,
+                unknown_kid,
                 secret,
             } => {
                 let keys = &self.state.keyring().keys;
@@ -728,7 +748,7 @@ impl Scribe {
                         )
                     })
                     .map(|key| key.kid.clone());
-                let under = |kid| {
+                let rewrap = |kid| {
                     (
                         kid,
                         WrappedSigningKey {
@@ -739,16 +759,16 @@ impl Scribe {
                     )
                 };
                 let wrapped = kids
-                    .chain(unknown.then(|| "unknown".to_owned()))
-                    .map(under)
+                    .chain(unknown_kid.then(|| "unknown".to_owned()))
+                    .map(rewrap)
                     .collect();
                 Command::RewrapSigningKeys(RewrapSigningKeys {
                     generation: self.generation(*stale),
                     wrapped,
                 })
             }
-            Recipe::InitAgain => Command::Init(init(self.policy.clone())),
-            Recipe::RaiseLevel => Command::RaiseLevel(NEWEST_LEVEL),
+            LogStep::RepeatInit => Command::Init(init(self.policy.clone())),
+            LogStep::RaiseLevel => Command::RaiseLevel(NEWEST_LEVEL),
         })
     }
 
@@ -761,7 +781,10 @@ impl Scribe {
     }
 
     fn patch(&self, session_id: SessionId, stale: bool, token: Option<u8>, factor: bool) -> Patch {
-        let version = self.state.session(&session_id).map_or(1, |it| it.version);
+        let version = self
+            .state
+            .session(&session_id)
+            .map_or(1, |session| session.version);
         Patch {
             session_id,
             expected_version: if stale { version - 1 } else { version },
@@ -772,49 +795,49 @@ impl Scribe {
                 at: Timestamp(7),
             }),
             token: token.map(|byte| TokenHash([byte; 32])),
-            at_once: factor,
+            revoke_old_jwts: factor,
         }
     }
 }
 
-fn invitation(verb: InvitationVerb, id: u8, uses: u64, life_ms: u64) -> Command {
+fn invitation_command(action: InvitationAction, id: u8, uses: u64, ttl_ms: u64) -> Command {
     let (id, hash) = (InvitationId([id; 12]), SecretHash([id; 32]));
-    match verb {
-        InvitationVerb::Create => Command::CreateInvitation(CreateInvitation {
+    match action {
+        InvitationAction::Create => Command::CreateInvitation(CreateInvitation {
             id,
             hash,
             uses,
-            life_ms,
-            by: "root".to_owned(),
+            ttl_ms,
+            created_by: "root".to_owned(),
         }),
-        InvitationVerb::Use => Command::UseInvitation(UseInvitation {
+        InvitationAction::Use => Command::UseInvitation(UseInvitation {
             id,
             store_uuid: StoreUuid([uses as u8; 16]),
         }),
-        InvitationVerb::Revoke => Command::RevokeInvitation(id),
+        InvitationAction::Revoke => Command::RevokeInvitation(id),
     }
 }
 
-fn api_key(now: Timestamp, verb: ApiKeyVerb, id: u8, hash: u8, ms: u64) -> Command {
+fn api_key_command(now: Timestamp, action: ApiKeyAction, id: u8, hash: u8, ms: u64) -> Command {
     let (id, hash) = (ApiKeyId([id; 12]), SecretHash([hash; 32]));
-    match verb {
-        ApiKeyVerb::Create => Command::CreateApiKey(CreateApiKey {
+    match action {
+        ApiKeyAction::Create => Command::CreateApiKey(CreateApiKey {
             id,
             name: format!("key-{}", hash.0[0] % 4),
             application: "app".to_owned(),
             scopes: 3,
             hash,
             expires_at: (ms > 0).then(|| now.plus_ms(ms)),
-            by: "root".to_owned(),
+            created_by: "root".to_owned(),
         }),
-        ApiKeyVerb::Rotate => Command::RotateApiKey(RotateApiKey {
+        ApiKeyAction::Rotate => Command::RotateApiKey(RotateApiKey {
             id,
             hash,
             overlap_ms: ms,
         }),
-        ApiKeyVerb::Revoke => Command::RevokeApiKey(RevokeApiKey { id }),
-        ApiKeyVerb::Note => Command::NoteApiKeys(NoteApiKeys {
-            used: vec![(id, Timestamp(now.0.saturating_sub(ms)))],
+        ApiKeyAction::Revoke => Command::RevokeApiKey(RevokeApiKey { id }),
+        ApiKeyAction::RecordUsage => Command::NoteApiKeys(NoteApiKeys {
+            last_used: vec![(id, Timestamp(now.0.saturating_sub(ms)))],
         }),
     }
 }
@@ -826,7 +849,7 @@ fn init(policy: Policy) -> Init {
         default_audience: "curfew".to_owned(),
         format_level: 1,
         policy,
-        keyring: first_keyring(),
+        keyring: initial_keyring(),
         root_key: SecretHash([7; 32]),
     }
 }
@@ -844,9 +867,9 @@ fn start(user: u8, id: u8, token: u8, ttl_ms: Option<u64>, idle_timeout_ms: Opti
         claims: "{}".to_owned(),
         factors: Vec::new(),
         audience: vec!["curfew".to_owned()],
-        own_token: false,
-        visitor: None,
-        earlier: None,
+        has_custom_token: false,
+        anonymous_token: None,
+        previous_login: None,
         link: None,
         data: None,
         actor: None,

@@ -3,17 +3,19 @@
 
 use super::api_keys::ApiKeys;
 use super::invitations::Invitations;
-use super::keys::ModelKeyring;
+use super::keyring::ModelKeyring;
 use curfew_model::command::{
-    COMMAND_ID_LIFE_MS, Command, Expire, Extend, Outcome, Patch, Refusal, Replayed, Request,
+    COMMAND_ID_TTL_MS, Command, Expire, Extend, Outcome, Patch, Rejection, ReplayedWrite, Request,
     Revoke, Selector, SetPolicy, Start, Touch,
 };
 use curfew_model::domain::{
-    Actor, Cause, CommandId, Ending, Evicted, Expired, Idempotency, LimitMode, LogIndex, Policy,
-    PolicyInForce, Revoked, Session, SessionId, SessionStatus, StateLimit, Timestamp,
+    ActivePolicy, Actor, CommandId, EndCause, EvictionDetails, ExpiryDetails, Idempotency,
+    LimitMode, LogIndex, Policy, RevocationDetails, Session, SessionEnd, SessionId, SessionStatus,
+    StateLimit, Timestamp,
 };
 use curfew_state::{
-    ACCEPT_SECONDS_MAX, EVICTIONS_MAX, FACTORS_MAX, KEYED_LIFE_MIN_MS, TOMBSTONE_LIFE_MIN_MS,
+    EVICTIONS_MAX, FACTORS_MAX, IDEMPOTENCY_RETENTION_MIN_MS, STALE_ACCEPTANCE_MAX_SECONDS,
+    TOMBSTONE_RETENTION_MIN_MS,
 };
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -23,71 +25,73 @@ pub(super) struct ModelSession {
     /// The stored record. `record.ended` is `None` until the session is finalized.
     pub(super) record: Session,
     /// Set as soon as the session is revoked or evicted.
-    end: Option<Ending>,
+    end: Option<SessionEnd>,
     /// The index of the bulk revocation that covers this session, until `FinalizeEndings` processes
     /// it.
-    waits_for: Option<LogIndex>,
+    pending_revocation: Option<LogIndex>,
 }
 
 impl ModelSession {
     pub(super) fn status(&self, now: Timestamp) -> SessionStatus {
         match (&self.record.ended, &self.end) {
-            (None, Some(ending)) => SessionStatus::Ended(ending.clone()),
-            (Some(_), _) | (None, None) => self.record.status_by_record(now),
+            (None, Some(end)) => SessionStatus::Ended(end.clone()),
+            (Some(_), _) | (None, None) => self.record.status_from_record(now),
         }
     }
 
-    fn ending(&self, index: LogIndex, now: Timestamp) -> Option<Ending> {
+    fn compute_end(&self, index: LogIndex, now: Timestamp) -> Option<SessionEnd> {
         match self.status(now) {
             SessionStatus::Active => None,
-            SessionStatus::Ended(ending) => Some(ending),
-            SessionStatus::Expired(it) => Some(Ending {
+            SessionStatus::Ended(end) => Some(end),
+            SessionStatus::Expired(deadline) => Some(SessionEnd {
                 at: now,
                 index,
-                cause: Cause::Expired(Expired { idle: it.idle }),
+                cause: EndCause::Expired(ExpiryDetails {
+                    idle: deadline.idle,
+                }),
             }),
         }
     }
 
-    fn write_ending(&mut self, index: LogIndex, now: Timestamp) -> bool {
-        let unwritten = self.record.ended.is_none();
-        if unwritten {
-            self.record.ended = self.ending(index, now);
-            self.waits_for = None;
+    fn finalize(&mut self, index: LogIndex, now: Timestamp) -> bool {
+        let was_unfinalized = self.record.ended.is_none();
+        if was_unfinalized {
+            self.record.ended = self.compute_end(index, now);
+            self.pending_revocation = None;
         }
-        unwritten && self.record.ended.is_some()
+        was_unfinalized && self.record.ended.is_some()
     }
 }
 
 #[derive(Default)]
 pub(super) struct Model {
-    policy: Option<PolicyInForce>,
+    policy: Option<ActivePolicy>,
     pub(super) now: Timestamp,
     pub(super) sessions: BTreeMap<LogIndex, ModelSession>,
     /// Outcomes by command ID, for deduplication. Never pruned.
-    answers: BTreeMap<CommandId, ExpectedOutcome>,
+    outcomes: BTreeMap<CommandId, ExpectedOutcome>,
     pub(super) keys: ModelKeyring,
     pub(super) api_keys: ApiKeys,
     pub(super) invitations: Invitations,
     /// How many seconds stale verifiers keep accepting JWTs, by API key name.
-    pub(super) accepting: BTreeMap<String, u64>,
+    pub(super) stale_acceptances: BTreeMap<String, u64>,
     /// The last write for each idempotency key. Never pruned.
-    keyed: BTreeMap<[u8; 32], RecordedWrite>,
-    is_newest: bool,
+    idempotent_writes: BTreeMap<[u8; 32], RecordedWrite>,
+    has_newest_format: bool,
 }
 
 struct RecordedWrite {
     command: CommandId,
     body: [u8; 32],
     at: Timestamp,
-    first: Replayed,
+    replay: ReplayedWrite,
     /// The original outcome, if modeled. For a session, only `rev` is used.
     outcome: Option<Outcome>,
 }
 
 enum ExpectedOutcome {
-    Whole(Outcome),
-    PresentSession(LogIndex),
+    Exact(Outcome),
+    CurrentSession(LogIndex),
 }
 
 impl Model {
@@ -100,141 +104,143 @@ impl Model {
     ) -> Option<Outcome> {
         self.now = self.now.max(at.plus_ms(0));
         if matches!(request.command, Command::Init(_)) == self.policy.is_some() {
-            return Some(Outcome::Refused(Refusal::WrongPhase(())));
+            return Some(Outcome::Rejected(Rejection::WrongPhase(())));
         }
-        if self.now.ms_since(request.drawn_at) > COMMAND_ID_LIFE_MS {
-            return Some(Outcome::Refused(Refusal::CommandTooOld(())));
+        if self.now.ms_since(request.created_at) > COMMAND_ID_TTL_MS {
+            return Some(Outcome::Rejected(Rejection::CommandTooOld(())));
         }
-        let Some(name) = &request.idempotency else {
-            return self.once(index, request);
+        let Some(key) = &request.idempotency else {
+            return self.apply_once(index, request);
         };
         let retention_ms = self
             .policy()
             .idempotency_retention_ms
-            .max(KEYED_LIFE_MIN_MS);
-        if let Some(known) = self
-            .keyed
-            .get(&name.scope)
-            .filter(|it| self.now.ms_since(it.at) <= retention_ms)
+            .max(IDEMPOTENCY_RETENTION_MIN_MS);
+        if let Some(write) = self
+            .idempotent_writes
+            .get(&key.scope)
+            .filter(|write| self.now.ms_since(write.at) <= retention_ms)
         {
-            return self.repeated(known, request.id, name);
+            return self.retry_outcome(write, request.id, key);
         }
-        let known_by_id = self.answers.contains_key(&request.id);
-        let outcome = self.once(index, request);
+        let is_duplicate = self.outcomes.contains_key(&request.id);
+        let outcome = self.apply_once(index, request);
         let is_new = match &outcome {
-            Some(Outcome::Session(it)) => {
-                !matches!(request.command, Command::Start(_)) || it.rev == index
+            Some(Outcome::Session(session)) => {
+                !matches!(request.command, Command::Start(_)) || session.rev == index
             }
-            Some(Outcome::Refused(_)) => false,
+            Some(Outcome::Rejected(_)) => false,
             _ => true,
         };
-        if is_new && !known_by_id {
-            self.keep_name(index, request, name, outcome.clone());
+        if is_new && !is_duplicate {
+            self.record_idempotent_write(index, request, key, outcome.clone());
         }
         outcome
     }
 
-    fn repeated(
+    fn retry_outcome(
         &self,
-        known: &RecordedWrite,
+        write: &RecordedWrite,
         id: CommandId,
-        name: &Idempotency,
+        key: &Idempotency,
     ) -> Option<Outcome> {
-        let outcome = known.outcome.clone();
-        if known.command == id {
+        let outcome = write.outcome.clone();
+        if write.command == id {
             return outcome.map(|outcome| match outcome {
-                Outcome::Session(it) => {
-                    Outcome::Session(Arc::new(self.sessions[&it.rev].record.clone()))
+                Outcome::Session(session) => {
+                    Outcome::Session(Arc::new(self.sessions[&session.rev].record.clone()))
                 }
                 other => other,
             });
         }
-        if known.body != name.body {
-            return Some(Outcome::Refused(Refusal::OtherBody(())));
+        if write.body != key.body {
+            return Some(Outcome::Rejected(Rejection::BodyMismatch(())));
         }
-        let session = known
-            .first
+        let session = write
+            .replay
             .session
             .as_ref()
-            .and_then(|it| self.sessions.get(&it.rev))
-            .map(|it| Arc::new(it.record.clone()));
+            .and_then(|session| self.sessions.get(&session.rev))
+            .map(|session| Arc::new(session.record.clone()));
         outcome.map(|_| {
-            Outcome::Replayed(Replayed {
+            Outcome::Replayed(ReplayedWrite {
                 session,
-                ..known.first.clone()
+                ..write.replay.clone()
             })
         })
     }
 
     /// Returns the log index of the write that a retry with this key would replay.
-    pub(super) fn first_of(&self, name: &Idempotency) -> Option<LogIndex> {
+    pub(super) fn original_write_index(&self, key: &Idempotency) -> Option<LogIndex> {
         let retention_ms = self
             .policy()
             .idempotency_retention_ms
-            .max(KEYED_LIFE_MIN_MS);
-        self.keyed
-            .get(&name.scope)
-            .filter(|it| self.now.ms_since(it.at) <= retention_ms)
-            .map(|it| it.first.index)
+            .max(IDEMPOTENCY_RETENTION_MIN_MS);
+        self.idempotent_writes
+            .get(&key.scope)
+            .filter(|write| self.now.ms_since(write.at) <= retention_ms)
+            .map(|write| write.replay.index)
     }
 
-    fn keep_name(
+    fn record_idempotent_write(
         &mut self,
         index: LogIndex,
         request: &Request,
-        name: &Idempotency,
+        key: &Idempotency,
         outcome: Option<Outcome>,
     ) {
         let (session, count) = match &outcome {
-            Some(Outcome::Session(it)) => (Some(it.clone()), None),
+            Some(Outcome::Session(session)) => (Some(session.clone()), None),
             Some(Outcome::Count(count)) => (None, Some(*count)),
             _ => (None, None),
         };
-        let first = Replayed {
+        let replay = ReplayedWrite {
             index,
             session,
             count,
-            sealed: name.sealed.clone(),
+            sealed: key.sealed.clone(),
         };
-        self.keyed.insert(
-            name.scope,
+        self.idempotent_writes.insert(
+            key.scope,
             RecordedWrite {
                 command: request.id,
-                body: name.body,
+                body: key.body,
                 at: self.now,
-                first,
+                replay,
                 outcome,
             },
         );
     }
 
-    fn once(&mut self, index: LogIndex, request: &Request) -> Option<Outcome> {
-        match self.answers.get(&request.id) {
-            Some(ExpectedOutcome::Whole(outcome)) => return Some(outcome.clone()),
-            Some(ExpectedOutcome::PresentSession(rev)) => {
+    fn apply_once(&mut self, index: LogIndex, request: &Request) -> Option<Outcome> {
+        match self.outcomes.get(&request.id) {
+            Some(ExpectedOutcome::Exact(outcome)) => return Some(outcome.clone()),
+            Some(ExpectedOutcome::CurrentSession(rev)) => {
                 return Some(Outcome::Session(Arc::new(
                     self.sessions[rev].record.clone(),
                 )));
             }
             None => {}
         }
-        let outcome = self.decide(index, &request.command);
-        self.end_acting(index);
-        self.keep_in_mind(request, outcome.as_ref());
+        let outcome = self.execute(index, &request.command);
+        self.revoke_orphaned_impersonations(index);
+        self.record_outcome(request, outcome.as_ref());
         outcome
     }
 
-    fn keep_in_mind(&mut self, request: &Request, outcome: Option<&Outcome>) {
-        let answer = match (&request.command, outcome) {
-            (Command::Patch(_) | Command::Extend(_), Some(Outcome::Session(it))) => {
-                ExpectedOutcome::PresentSession(it.rev)
+    fn record_outcome(&mut self, request: &Request, outcome: Option<&Outcome>) {
+        let expected = match (&request.command, outcome) {
+            (Command::Patch(_) | Command::Extend(_), Some(Outcome::Session(session))) => {
+                ExpectedOutcome::CurrentSession(session.rev)
             }
-            (Command::Revoke(_), Some(Outcome::Refused(_))) => return,
-            (Command::Revoke(it), Some(outcome))
-                if matches!(it.selector, Selector::User(_) | Selector::IssuedBefore(_))
-                    || *outcome != Outcome::Count(0) =>
+            (Command::Revoke(_), Some(Outcome::Rejected(_))) => return,
+            (Command::Revoke(revoke), Some(outcome))
+                if matches!(
+                    revoke.selector,
+                    Selector::User(_) | Selector::IssuedBefore(_)
+                ) || *outcome != Outcome::Count(0) =>
             {
-                ExpectedOutcome::Whole(outcome.clone())
+                ExpectedOutcome::Exact(outcome.clone())
             }
             (
                 Command::RotateSigningKey(_)
@@ -243,194 +249,218 @@ impl Model {
                 | Command::RewrapSigningKeys(_)
                 | Command::SetPolicy(_),
                 Some(Outcome::Done(())),
-            ) => ExpectedOutcome::Whole(Outcome::Done(())),
+            ) => ExpectedOutcome::Exact(Outcome::Done(())),
             (
                 Command::CreateApiKey(_)
                 | Command::RotateApiKey(_)
                 | Command::RevokeApiKey(_)
                 | Command::ResetRoot(_),
                 Some(Outcome::Done(())),
-            ) => ExpectedOutcome::Whole(Outcome::Done(())),
+            ) => ExpectedOutcome::Exact(Outcome::Done(())),
             (
                 Command::CreateInvitation(_)
                 | Command::UseInvitation(_)
                 | Command::RevokeInvitation(_),
                 Some(Outcome::Done(())),
-            ) => ExpectedOutcome::Whole(Outcome::Done(())),
+            ) => ExpectedOutcome::Exact(Outcome::Done(())),
             _ => return,
         };
-        self.answers.insert(request.id, answer);
+        self.outcomes.insert(request.id, expected);
     }
 
-    fn decide(&mut self, index: LogIndex, command: &Command) -> Option<Outcome> {
+    fn execute(&mut self, index: LogIndex, command: &Command) -> Option<Outcome> {
         let count = |count: usize| Some(Outcome::Count(count as u64));
         match command {
             Command::Init(init) => {
-                self.policy = Some(PolicyInForce::first(init.policy.clone(), self.now));
-                self.keys.begin(self.now, init.policy.jwt_ttl_seconds);
+                self.policy = Some(ActivePolicy::initial(init.policy.clone(), self.now));
+                self.keys.init(self.now, init.policy.jwt_ttl_seconds);
                 self.api_keys.root = Some(init.root_key);
                 Some(Outcome::Done(()))
             }
-            Command::Start(it) => Some(self.start(index, it).unwrap_or_else(Outcome::Refused)),
-            Command::Patch(it) => Some(self.patch(index, it).unwrap_or_else(Outcome::Refused)),
-            Command::Extend(it) => Some(self.extend(index, it).unwrap_or_else(Outcome::Refused)),
-            Command::Touch(it) => count(self.touch(it)),
-            Command::Expire(it) => count(self.expire(index, it)),
-            Command::Revoke(it) if matches!(it.selector, Selector::IssuedBefore(moment) if moment > self.now) => {
-                Some(Outcome::Refused(Refusal::InFuture(self.now)))
+            Command::Start(command) => {
+                Some(self.start(index, command).unwrap_or_else(Outcome::Rejected))
+            }
+            Command::Patch(command) => {
+                Some(self.patch(index, command).unwrap_or_else(Outcome::Rejected))
+            }
+            Command::Extend(command) => Some(
+                self.extend(index, command)
+                    .unwrap_or_else(Outcome::Rejected),
+            ),
+            Command::Touch(command) => count(self.touch(command)),
+            Command::Expire(command) => count(self.expire(index, command)),
+            Command::Revoke(command) if matches!(command.selector, Selector::IssuedBefore(cutoff) if cutoff > self.now) => {
+                Some(Outcome::Rejected(Rejection::InFuture(self.now)))
             }
             Command::Revoke(Revoke {
-                selector: Selector::Version(shown),
+                selector: Selector::Version(expected),
                 ..
             }) if self
-                .version_of(&shown.session_id)
-                .is_some_and(|it| it != shown.version) =>
+                .session_version(&expected.session_id)
+                .is_some_and(|version| version != expected.version) =>
             {
-                self.version_of(&shown.session_id)
-                    .map(|version| Outcome::Refused(Refusal::VersionConflict(version)))
+                self.session_version(&expected.session_id)
+                    .map(|version| Outcome::Rejected(Rejection::VersionConflict(version)))
             }
-            Command::Revoke(it) => count(self.revoke(
+            Command::Revoke(command) => count(self.revoke(
                 index,
-                &it.selector,
-                &Revoked {
-                    by: it.by.clone(),
-                    reason: it.reason.clone(),
+                &command.selector,
+                &RevocationDetails {
+                    by: command.revoked_by.clone(),
+                    reason: command.reason.clone(),
                 },
             )),
-            Command::FinalizeEndings(it) => count(self.reap(index, it.max)),
-            Command::DeleteExpired(it) => {
-                self.trim(it.max);
-                self.api_keys.trim(self.now, it.max);
-                self.invitations.trim(self.now, it.max);
+            Command::FinalizeEndings(command) => count(self.finalize_pending(index, command.max)),
+            Command::DeleteExpired(command) => {
+                self.prune_tombstones(command.max);
+                self.api_keys.prune(self.now, command.max);
+                self.invitations.prune(self.now, command.max);
                 None
             }
-            Command::SetPolicy(it) => Some(self.set_policy(it)),
+            Command::SetPolicy(command) => Some(self.set_policy(command)),
             Command::RetireNode(_) => Some(Outcome::Done(())),
-            Command::ResetRoot(it) => {
-                self.api_keys.root = Some(it.root_key);
+            Command::ResetRoot(command) => {
+                self.api_keys.root = Some(command.root_key);
                 Some(Outcome::Done(()))
             }
-            Command::CreateApiKey(it) => Some(self.api_keys.create(index, self.now, it)),
-            Command::RotateApiKey(it) => Some(self.api_keys.rotate(self.now, it)),
-            Command::RevokeApiKey(it) => Some(self.api_keys.revoke(it.id)),
-            Command::NoteApiKeys(it) => Some(self.api_keys.note(self.now, it)),
+            Command::CreateApiKey(command) => Some(self.api_keys.create(index, self.now, command)),
+            Command::RotateApiKey(command) => Some(self.api_keys.rotate(self.now, command)),
+            Command::RevokeApiKey(command) => Some(self.api_keys.revoke(command.id)),
+            Command::NoteApiKeys(command) => Some(self.api_keys.record_usage(self.now, command)),
             Command::RaiseLevel(_) => {
-                self.is_newest = true;
+                self.has_newest_format = true;
                 Some(Outcome::Done(()))
             }
-            Command::NoteAccepting(it) if it.accept_seconds > ACCEPT_SECONDS_MAX => {
-                Some(Outcome::Refused(Refusal::AboveCap(ACCEPT_SECONDS_MAX)))
+            Command::NoteAccepting(command)
+                if command.accept_seconds > STALE_ACCEPTANCE_MAX_SECONDS =>
+            {
+                Some(Outcome::Rejected(Rejection::AboveCap(
+                    STALE_ACCEPTANCE_MAX_SECONDS,
+                )))
             }
-            Command::NoteAccepting(it) => {
-                let known = self.accepting.entry(it.key_name.clone()).or_default();
-                *known = it.accept_seconds.max(*known);
+            Command::NoteAccepting(command) => {
+                let seconds = self
+                    .stale_acceptances
+                    .entry(command.key_name.clone())
+                    .or_default();
+                *seconds = command.accept_seconds.max(*seconds);
                 Some(Outcome::Done(()))
             }
-            Command::CreateInvitation(it) => Some(self.invitations.create(index, self.now, it)),
-            Command::UseInvitation(it) => Some(self.invitations.join(self.now, it)),
+            Command::CreateInvitation(command) => {
+                Some(self.invitations.create(index, self.now, command))
+            }
+            Command::UseInvitation(command) => Some(self.invitations.join(self.now, command)),
             Command::RevokeInvitation(id) => Some(self.invitations.revoke(*id)),
-            Command::RotateSigningKey(it) => Some(self.keys.rotate(&self.in_force(), self.now, it)),
-            Command::WithdrawSigningKey(it) => {
-                Some(self.keys.withdraw(&self.in_force(), self.now, it))
+            Command::RotateSigningKey(command) => {
+                Some(self.keys.rotate(&self.active_policy(), self.now, command))
             }
-            Command::RetireSigningKeys(it) => Some(self.keys.retire(self.now, it.generation)),
-            Command::RewrapSigningKeys(it) => Some(self.keys.rewrap(it)),
+            Command::WithdrawSigningKey(command) => {
+                Some(self.keys.withdraw(&self.active_policy(), self.now, command))
+            }
+            Command::RetireSigningKeys(command) => {
+                Some(self.keys.retire(self.now, command.generation))
+            }
+            Command::RewrapSigningKeys(command) => Some(self.keys.rewrap(command)),
             // Other commands have their own tests.
             _ => None,
         }
     }
 
-    fn set_policy(&mut self, set: &SetPolicy) -> Outcome {
-        let present = self.in_force();
-        if set.expected_version != present.version {
-            return Outcome::Refused(Refusal::PolicyChanged(present.version));
+    fn set_policy(&mut self, command: &SetPolicy) -> Outcome {
+        let current = self.active_policy();
+        if command.expected_version != current.version {
+            return Outcome::Rejected(Rejection::PolicyChanged(current.version));
         }
-        if *present.policy != set.policy {
-            self.keys.live_longer(set.policy.jwt_ttl_seconds);
-            let longest = self.keys.longest_life().max(present.policy.jwt_ttl_seconds);
-            self.policy = Some(present.replaced_by(set.policy.clone(), self.now, longest));
+        if *current.policy != command.policy {
+            self.keys.record_jwt_ttl(command.policy.jwt_ttl_seconds);
+            let longest = self
+                .keys
+                .longest_jwt_ttl_seconds()
+                .max(current.policy.jwt_ttl_seconds);
+            self.policy = Some(current.next_version(command.policy.clone(), self.now, longest));
         }
         Outcome::Done(())
     }
 
     /// Returns the active policy, including the bounds of earlier policies that still apply.
-    fn in_force(&self) -> PolicyInForce {
+    fn active_policy(&self) -> ActivePolicy {
         self.policy.clone().expect("the cluster has formed")
     }
 
     fn policy(&self) -> Policy {
-        Policy::clone(&self.in_force().policy)
+        Policy::clone(&self.active_policy().policy)
     }
 
     fn find(&self, id: &SessionId) -> Option<LogIndex> {
         self.sessions
             .values()
-            .find(|it| it.record.id == *id)
-            .map(|it| it.record.rev)
+            .find(|session| session.record.id == *id)
+            .map(|session| session.record.rev)
     }
 
     /// Returns a user's active sessions, oldest first.
-    pub(super) fn active_of(&self, user_id: &str) -> Vec<LogIndex> {
-        let of_user = self
+    pub(super) fn active_user_sessions(&self, user_id: &str) -> Vec<LogIndex> {
+        let user_sessions = self
             .sessions
             .values()
-            .filter(|it| it.record.user_id.as_deref() == Some(user_id));
-        of_user
-            .filter(|it| it.status(self.now) == SessionStatus::Active)
-            .map(|it| it.record.rev)
+            .filter(|session| session.record.user_id.as_deref() == Some(user_id));
+        user_sessions
+            .filter(|session| session.status(self.now) == SessionStatus::Active)
+            .map(|session| session.record.rev)
             .collect()
     }
 
-    fn start(&mut self, index: LogIndex, start: &Start) -> Result<Outcome, Refusal> {
+    fn start(&mut self, index: LogIndex, start: &Start) -> Result<Outcome, Rejection> {
         let policy = self.policy();
         if let Some(rev) = self.find(&start.session_id) {
-            let known = &self.sessions[&rev].record;
-            let same =
-                (known.token == start.token || known.version > 1) && known.user_id == start.user_id;
-            return if same {
-                Ok(Outcome::Session(Arc::new(known.clone())))
+            let existing = &self.sessions[&rev].record;
+            let is_retry = (existing.token == start.token || existing.version > 1)
+                && existing.user_id == start.user_id;
+            return if is_retry {
+                Ok(Outcome::Session(Arc::new(existing.clone())))
             } else {
-                Err(Refusal::Taken(()))
+                Err(Rejection::AlreadyInUse(()))
             };
         }
         if self
             .sessions
             .values()
-            .any(|it| it.record.token == start.token)
+            .any(|session| session.record.token == start.token)
         {
-            return Err(Refusal::Taken(()));
+            return Err(Rejection::AlreadyInUse(()));
         }
         if start.ttl_ms.unwrap_or(0) > policy.session_ttl_max_ms {
-            return Err(Refusal::AboveCap(policy.session_ttl_max_ms));
+            return Err(Rejection::AboveCap(policy.session_ttl_max_ms));
         }
-        if let (Some(cap), Some(asked)) = (policy.idle_timeout_max_ms, start.idle_timeout_ms)
-            && asked > cap
+        if let (Some(cap), Some(requested)) = (policy.idle_timeout_max_ms, start.idle_timeout_ms)
+            && requested > cap
         {
-            return Err(Refusal::AboveCap(cap));
+            return Err(Rejection::AboveCap(cap));
         }
-        let actor = self.actor(index, start)?;
+        let actor = self.resolve_impersonator(index, start)?;
         let evicted = match &start.user_id {
-            Some(user_id) if actor.is_none() => self.over_the_limit(&policy, user_id)?,
+            Some(user_id) if actor.is_none() => self.sessions_to_evict(&policy, user_id)?,
             _ => Vec::new(),
         };
-        self.make_room(&policy)?;
+        self.ensure_capacity(&policy)?;
         for rev in evicted {
-            let ending = Ending {
+            let end = SessionEnd {
                 at: self.now,
                 index,
-                cause: Cause::Evicted(Evicted {
-                    by: start.session_id,
+                cause: EndCause::Evicted(EvictionDetails {
+                    replaced_by: start.session_id,
                 }),
             };
-            let known = self.sessions.get_mut(&rev).expect("it was listed");
-            (known.end, known.record.ended) = (Some(ending.clone()), Some(ending));
+            let session = self.sessions.get_mut(&rev).expect("session exists");
+            (session.end, session.record.ended) = (Some(end.clone()), Some(end));
         }
-        let own = actor
+        let actor_session = actor
             .as_ref()
             .map(|actor| &self.sessions[&actor.rev].record);
-        let (own_expiry, own_idle_ms) = own.map_or((Timestamp(u64::MAX), None), |own| {
-            (own.expires_at, own.idle_timeout_ms)
-        });
+        let (actor_expiry, actor_idle_ms) = actor_session
+            .map_or((Timestamp(u64::MAX), None), |session| {
+                (session.expires_at, session.idle_timeout_ms)
+            });
         let record = Session {
             id: start.session_id,
             rev: index,
@@ -443,17 +473,17 @@ impl Model {
                 .now
                 .plus_ms(match &start.user_id {
                     Some(_) => start.ttl_ms.unwrap_or(policy.session_ttl_ms),
-                    None => start
-                        .ttl_ms
-                        .map_or(policy.visitor_ttl_ms, |own| own.min(policy.visitor_ttl_ms)),
+                    None => start.ttl_ms.map_or(policy.visitor_ttl_ms, |ttl_ms| {
+                        ttl_ms.min(policy.visitor_ttl_ms)
+                    }),
                 })
-                .min(own_expiry),
+                .min(actor_expiry),
             idle_timeout_ms: start
                 .idle_timeout_ms
                 .or(policy.idle_timeout_ms)
                 .or(policy.idle_timeout_max_ms)
                 .into_iter()
-                .chain(own_idle_ms)
+                .chain(actor_idle_ms)
                 .min(),
             attributes: start.attributes.clone(),
             claims: start.claims.clone(),
@@ -461,7 +491,7 @@ impl Model {
             audience: start.audience.clone(),
             version: 1,
             ended: None,
-            own_key: None,
+            stored_key: None,
             changed_at: 0,
             actor,
             rotation: None,
@@ -471,66 +501,79 @@ impl Model {
             ModelSession {
                 record: record.clone(),
                 end: None,
-                waits_for: None,
+                pending_revocation: None,
             },
         );
         Ok(Outcome::Session(Arc::new(record)))
     }
 
     /// Only a logged-in user can impersonate another user.
-    fn actor(&self, index: LogIndex, start: &Start) -> Result<Option<Actor>, Refusal> {
-        let Some(asked) = &start.actor else {
+    fn resolve_impersonator(
+        &self,
+        index: LogIndex,
+        start: &Start,
+    ) -> Result<Option<Actor>, Rejection> {
+        let Some(request) = &start.actor else {
             return Ok(None);
         };
-        let own = &self.sessions[&self.active(index, &asked.session_id)?].record;
-        match &own.user_id {
-            Some(user_id) if own.actor.is_none() && start.user_id.is_some() => Ok(Some(Actor {
-                rev: own.rev,
-                session_id: own.id,
-                user_id: user_id.clone(),
-                reason: asked.reason.clone(),
-            })),
-            _ => Err(Refusal::SessionNotFound(())),
+        let actor_session =
+            &self.sessions[&self.require_active(index, &request.session_id)?].record;
+        match &actor_session.user_id {
+            Some(user_id) if actor_session.actor.is_none() && start.user_id.is_some() => {
+                Ok(Some(Actor {
+                    rev: actor_session.rev,
+                    session_id: actor_session.id,
+                    user_id: user_id.clone(),
+                    reason: request.reason.clone(),
+                }))
+            }
+            _ => Err(Rejection::SessionNotFound(())),
         }
     }
 
     /// Revokes the sessions whose impersonator's session has ended.
-    fn end_acting(&mut self, index: LogIndex) {
+    fn revoke_orphaned_impersonations(&mut self, index: LogIndex) {
         let ended: Vec<LogIndex> = self
             .sessions
             .values()
-            .filter(|it| it.record.ended.is_some() || it.waits_for.is_some())
-            .map(|it| it.record.rev)
+            .filter(|session| {
+                session.record.ended.is_some() || session.pending_revocation.is_some()
+            })
+            .map(|session| session.record.rev)
             .collect();
         let now = self.now;
-        for known in self.sessions.values_mut() {
-            let Some(actor) = &known.record.actor else {
+        for session in self.sessions.values_mut() {
+            let Some(actor) = &session.record.actor else {
                 continue;
             };
-            if ended.contains(&actor.rev) && known.status(now) == SessionStatus::Active {
-                let revoked = Revoked {
+            if ended.contains(&actor.rev) && session.status(now) == SessionStatus::Active {
+                let details = RevocationDetails {
                     by: actor.session_id.to_string(),
                     reason: Some("the session of the actor has ended".to_owned()),
                 };
-                let ending = Ending {
+                let end = SessionEnd {
                     at: now,
                     index,
-                    cause: Cause::Revoked(revoked),
+                    cause: EndCause::Revoked(details),
                 };
-                (known.end, known.record.ended) = (Some(ending.clone()), Some(ending));
+                (session.end, session.record.ended) = (Some(end.clone()), Some(end));
             }
         }
     }
 
-    fn over_the_limit(&self, policy: &Policy, user_id: &str) -> Result<Vec<LogIndex>, Refusal> {
-        let active = self.active_of(user_id);
+    fn sessions_to_evict(
+        &self,
+        policy: &Policy,
+        user_id: &str,
+    ) -> Result<Vec<LogIndex>, Rejection> {
+        let active = self.active_user_sessions(user_id);
         let active: Vec<LogIndex> = active
             .into_iter()
             .filter(|rev| self.sessions[rev].record.actor.is_none())
             .collect();
         match policy.sessions_per_user {
             Some(limit) if active.len() as u64 >= limit.max => match limit.mode {
-                LimitMode::Refuse(()) => Err(Refusal::SessionLimit(limit.max)),
+                LimitMode::Reject(()) => Err(Rejection::SessionLimit(limit.max)),
                 LimitMode::EvictOldest(()) => {
                     let excess = active.len() + 1 - limit.max as usize;
                     Ok(active.into_iter().take(excess.min(EVICTIONS_MAX)).collect())
@@ -540,29 +583,29 @@ impl Model {
         }
     }
 
-    fn make_room(&mut self, policy: &Policy) -> Result<(), Refusal> {
-        let mut replaces_visitor = false;
+    fn ensure_capacity(&mut self, policy: &Policy) -> Result<(), Rejection> {
+        let mut evicted_anonymous = false;
         for _ in 0..2 {
             if self.sessions.len() as u64 >= policy.sessions_max {
                 let before = self.sessions.len();
-                self.forget_oldest_tombstone(TOMBSTONE_LIFE_MIN_MS);
+                self.prune_oldest_tombstone(TOMBSTONE_RETENTION_MIN_MS);
                 if self.sessions.len() == before {
-                    self.drop_oldest_visitor();
-                    replaces_visitor |= self.is_newest && self.sessions.len() < before;
+                    self.evict_oldest_anonymous();
+                    evicted_anonymous |= self.has_newest_format && self.sessions.len() < before;
                 }
             }
         }
-        if replaces_visitor || (self.sessions.len() as u64) < policy.sessions_max {
+        if evicted_anonymous || (self.sessions.len() as u64) < policy.sessions_max {
             Ok(())
         } else {
-            Err(Refusal::Overloaded(StateLimit::Sessions))
+            Err(Rejection::Overloaded(StateLimit::Sessions))
         }
     }
 
     /// Evicts an anonymous session, preferring those that were never changed.
-    fn drop_oldest_visitor(&mut self) {
-        let visitors = self.sessions.values().map(|it| &it.record);
-        let oldest = visitors
+    fn evict_oldest_anonymous(&mut self) {
+        let records = self.sessions.values().map(|session| &session.record);
+        let oldest = records
             .filter(|record| record.user_id.is_none() && record.ended.is_none())
             .map(|record| (record.version > 1, record.rev))
             .min();
@@ -572,49 +615,50 @@ impl Model {
     }
 
     /// Expired anonymous sessions leave no tombstone.
-    fn forget_expired_visitors(&mut self) {
-        self.sessions.retain(|_, it| {
-            let ending = it.record.ended.as_ref();
-            it.record.user_id.is_some()
-                || !ending.is_some_and(|ending| matches!(ending.cause, Cause::Expired(_)))
+    fn remove_expired_anonymous(&mut self) {
+        self.sessions.retain(|_, session| {
+            let end = session.record.ended.as_ref();
+            session.record.user_id.is_some()
+                || !end.is_some_and(|end| matches!(end.cause, EndCause::Expired(_)))
         });
     }
 
-    fn forget_oldest_tombstone(&mut self, older_than_ms: u64) {
-        let ends = self.sessions.values().filter_map(|it| {
-            it.record
+    fn prune_oldest_tombstone(&mut self, older_than_ms: u64) {
+        let tombstones = self.sessions.values().filter_map(|session| {
+            session
+                .record
                 .ended
                 .as_ref()
-                .map(|ending| (ending.at, it.record.rev))
+                .map(|end| (end.at, session.record.rev))
         });
-        if let Some((at, rev)) = ends.min()
+        if let Some((at, rev)) = tombstones.min()
             && self.now.ms_since(at) > older_than_ms
         {
             self.sessions.remove(&rev);
         }
     }
 
-    fn active(&self, index: LogIndex, id: &SessionId) -> Result<LogIndex, Refusal> {
-        let rev = self.find(id).ok_or(Refusal::SessionNotFound(()))?;
-        match self.sessions[&rev].ending(index, self.now) {
+    fn require_active(&self, index: LogIndex, id: &SessionId) -> Result<LogIndex, Rejection> {
+        let rev = self.find(id).ok_or(Rejection::SessionNotFound(()))?;
+        match self.sessions[&rev].compute_end(index, self.now) {
             None => Ok(rev),
-            Some(ending) => Err(Refusal::SessionEnded(Arc::new(Session {
-                ended: Some(ending),
+            Some(end) => Err(Rejection::SessionEnded(Arc::new(Session {
+                ended: Some(end),
                 ..self.sessions[&rev].record.clone()
             }))),
         }
     }
 
-    fn patch(&mut self, index: LogIndex, patch: &Patch) -> Result<Outcome, Refusal> {
-        let rev = self.active(index, &patch.session_id)?;
-        let taken = patch.token.is_some_and(|token| {
+    fn patch(&mut self, index: LogIndex, patch: &Patch) -> Result<Outcome, Rejection> {
+        let rev = self.require_active(index, &patch.session_id)?;
+        let is_token_in_use = patch.token.is_some_and(|token| {
             self.sessions
                 .values()
-                .any(|it| it.record.token == token && it.record.rev != rev)
+                .any(|session| session.record.token == token && session.record.rev != rev)
         });
-        let record = &mut self.sessions.get_mut(&rev).expect("it is active").record;
+        let record = &mut self.sessions.get_mut(&rev).expect("session exists").record;
         if record.version != patch.expected_version {
-            return Err(Refusal::VersionConflict(record.version));
+            return Err(Rejection::VersionConflict(record.version));
         }
         // At the factor limit, replace the oldest factor with the same method.
         let mut replaced = None;
@@ -623,17 +667,21 @@ impl Model {
             .as_ref()
             .filter(|_| record.factors.len() == FACTORS_MAX)
         {
-            let mut same: Vec<usize> = (0..FACTORS_MAX)
-                .filter(|at| record.factors[*at].method == factor.method)
+            let mut same_method: Vec<usize> = (0..FACTORS_MAX)
+                .filter(|i| record.factors[*i].method == factor.method)
                 .collect();
-            same.sort_by_key(|at| record.factors[*at].at);
-            replaced = Some(*same.first().ok_or(Refusal::AboveCap(FACTORS_MAX as u64))?);
+            same_method.sort_by_key(|i| record.factors[*i].at);
+            replaced = Some(
+                *same_method
+                    .first()
+                    .ok_or(Rejection::AboveCap(FACTORS_MAX as u64))?,
+            );
         }
-        if taken {
-            return Err(Refusal::Taken(()));
+        if is_token_in_use {
+            return Err(Rejection::AlreadyInUse(()));
         }
         record.version += 1;
-        if patch.at_once && record.user_id.is_some() {
+        if patch.revoke_old_jwts && record.user_id.is_some() {
             record.changed_at = index;
         }
         record.attributes = patch
@@ -643,28 +691,32 @@ impl Model {
         if patch.add_factor.is_some() {
             record.last_seen_at = self.now;
         }
-        if let Some(at) = replaced {
-            record.factors.remove(at);
+        if let Some(i) = replaced {
+            record.factors.remove(i);
         }
         record.factors.extend(patch.add_factor.clone());
         record.token = patch.token.unwrap_or(record.token);
         Ok(Outcome::Session(Arc::new(record.clone())))
     }
 
-    fn extend(&mut self, index: LogIndex, extend: &Extend) -> Result<Outcome, Refusal> {
-        let rev = self.active(index, &extend.session_id)?;
+    fn extend(&mut self, index: LogIndex, extend: &Extend) -> Result<Outcome, Rejection> {
+        let rev = self.require_active(index, &extend.session_id)?;
         let policy = self.policy();
         let cap = policy.session_ttl_max_ms;
         if extend.ttl_ms > cap {
-            return Err(Refusal::AboveCap(cap));
+            return Err(Rejection::AboveCap(cap));
         }
-        let longest_jwt_ms = 1000 * self.keys.longest_life().max(policy.jwt_ttl_seconds);
+        let longest_jwt_ms = 1000
+            * self
+                .keys
+                .longest_jwt_ttl_seconds()
+                .max(policy.jwt_ttl_seconds);
         let actor = self.sessions[&rev].record.actor.as_ref();
-        let own_expiry = actor.map_or(Timestamp(u64::MAX), |actor| {
+        let actor_expiry = actor.map_or(Timestamp(u64::MAX), |actor| {
             self.sessions[&actor.rev].record.expires_at
         });
-        let record = &mut self.sessions.get_mut(&rev).expect("it is active").record;
-        let last = self.now.plus_ms(match record.user_id {
+        let record = &mut self.sessions.get_mut(&rev).expect("session exists").record;
+        let latest_expiry = self.now.plus_ms(match record.user_id {
             // The session must outlive any JWT that was just issued.
             Some(_) => cap.max(longest_jwt_ms),
             None => policy.visitor_ttl_ms,
@@ -672,13 +724,13 @@ impl Model {
         record.expires_at = record
             .expires_at
             .max(self.now.plus_ms(extend.ttl_ms))
-            .min(last)
-            .min(own_expiry);
+            .min(latest_expiry)
+            .min(actor_expiry);
         if let Some(idle_cap) = policy.idle_timeout_max_ms {
             record.idle_timeout_ms = Some(
                 record
                     .idle_timeout_ms
-                    .map_or(idle_cap, |own| own.min(idle_cap)),
+                    .map_or(idle_cap, |idle_ms| idle_ms.min(idle_cap)),
             );
         }
         record.last_seen_at = self.now;
@@ -687,13 +739,15 @@ impl Model {
 
     fn touch(&mut self, touch: &Touch) -> usize {
         let mut touched = 0;
-        for (rev, seen) in &touch.seen {
-            let Some(known) = self.sessions.get_mut(rev) else {
+        for (rev, seen_at) in &touch.seen {
+            let Some(session) = self.sessions.get_mut(rev) else {
                 continue;
             };
-            let seen = (*seen).min(self.now);
-            if seen > known.record.last_seen_at && known.status(self.now) == SessionStatus::Active {
-                known.record.last_seen_at = seen;
+            let seen_at = (*seen_at).min(self.now);
+            if seen_at > session.record.last_seen_at
+                && session.status(self.now) == SessionStatus::Active
+            {
+                session.record.last_seen_at = seen_at;
                 touched += 1;
             }
         }
@@ -704,127 +758,135 @@ impl Model {
         let now = self.now;
         let mut expired = 0;
         for (rev, deadline) in &expire.due {
-            if let Some(known) = self
+            if let Some(session) = self
                 .sessions
                 .get_mut(rev)
-                .filter(|it| it.record.deadline().at == *deadline)
+                .filter(|session| session.record.deadline().at == *deadline)
             {
-                expired += usize::from(known.write_ending(index, now));
+                expired += usize::from(session.finalize(index, now));
             }
         }
-        self.forget_expired_visitors();
+        self.remove_expired_anonymous();
         expired
     }
 
-    fn version_of(&self, id: &SessionId) -> Option<u64> {
+    fn session_version(&self, id: &SessionId) -> Option<u64> {
         self.sessions
             .values()
-            .find(|it| it.record.id == *id)
-            .map(|it| it.record.version)
+            .find(|session| session.record.id == *id)
+            .map(|session| session.record.version)
     }
 
     /// Returns the active sessions that match `selector`.
-    pub(super) fn revocable(&self, selector: &Selector) -> Vec<LogIndex> {
-        let chosen = |it: &&ModelSession| match selector {
-            Selector::SessionId(id) => it.record.id == *id,
-            Selector::Token(token) => it.record.token == *token,
-            Selector::Version(shown) => it.record.id == shown.session_id,
-            Selector::IssuedBefore(moment) => it.record.started_at < *moment,
-            Selector::Listed(revs) => revs.contains(&it.record.rev),
+    pub(super) fn revocable_sessions(&self, selector: &Selector) -> Vec<LogIndex> {
+        let is_selected = |session: &&ModelSession| match selector {
+            Selector::SessionId(id) => session.record.id == *id,
+            Selector::Token(token) => session.record.token == *token,
+            Selector::Version(expected) => session.record.id == expected.session_id,
+            Selector::IssuedBefore(cutoff) => session.record.started_at < *cutoff,
+            Selector::Listed(revs) => revs.contains(&session.record.rev),
             Selector::User(user) => {
-                it.record.user_id.as_ref() == Some(&user.user_id)
-                    && Some(it.record.id) != user.except_session_id
+                session.record.user_id.as_ref() == Some(&user.user_id)
+                    && Some(session.record.id) != user.except_session_id
             }
         };
-        let chosen = self.sessions.values().filter(chosen);
-        chosen
-            .filter(|it| it.status(self.now) == SessionStatus::Active)
-            .map(|it| it.record.rev)
+        let selected = self.sessions.values().filter(is_selected);
+        selected
+            .filter(|session| session.status(self.now) == SessionStatus::Active)
+            .map(|session| session.record.rev)
             .collect()
     }
 
-    fn revoke(&mut self, index: LogIndex, selector: &Selector, revoked: &Revoked) -> usize {
-        let ending = Ending {
+    fn revoke(
+        &mut self,
+        index: LogIndex,
+        selector: &Selector,
+        details: &RevocationDetails,
+    ) -> usize {
+        let end = SessionEnd {
             at: self.now,
             index,
-            cause: Cause::Revoked(revoked.clone()),
+            cause: EndCause::Revoked(details.clone()),
         };
-        let revs = self.revocable(selector);
+        let revs = self.revocable_sessions(selector);
         for rev in &revs {
-            let known = self.sessions.get_mut(rev).expect("it was listed");
-            let actor = known.record.actor.as_ref().map(|actor| actor.rev);
-            if matches!(selector, Selector::Listed(_)) && actor.is_some_and(|it| revs.contains(&it))
+            let session = self.sessions.get_mut(rev).expect("session exists");
+            let actor = session.record.actor.as_ref().map(|actor| actor.rev);
+            if matches!(selector, Selector::Listed(_))
+                && actor.is_some_and(|rev| revs.contains(&rev))
             {
                 // This session is revoked along with the impersonator's session.
                 continue;
             }
-            known.end = Some(ending.clone());
+            session.end = Some(end.clone());
             match selector {
-                Selector::User(_) | Selector::IssuedBefore(_) => known.waits_for = Some(index),
-                _ => known.record.ended = Some(ending.clone()),
+                Selector::User(_) | Selector::IssuedBefore(_) => {
+                    session.pending_revocation = Some(index)
+                }
+                _ => session.record.ended = Some(end.clone()),
             }
         }
-        let is_wide = matches!(selector, Selector::User(_) | Selector::IssuedBefore(_));
-        if is_wide && !revs.is_empty() {
+        let is_bulk = matches!(selector, Selector::User(_) | Selector::IssuedBefore(_));
+        if is_bulk && !revs.is_empty() {
             // `FinalizeEndings` also finalizes any expired sessions in the revocation's scope.
             let now = self.now;
-            let within = |it: &&mut ModelSession| match selector {
-                Selector::IssuedBefore(moment) => it.record.started_at < *moment,
-                Selector::User(user) => it.record.user_id.as_ref() == Some(&user.user_id),
+            let is_in_scope = |session: &&mut ModelSession| match selector {
+                Selector::IssuedBefore(cutoff) => session.record.started_at < *cutoff,
+                Selector::User(user) => session.record.user_id.as_ref() == Some(&user.user_id),
                 Selector::SessionId(_)
                 | Selector::Version(_)
                 | Selector::Token(_)
                 | Selector::Listed(_) => false,
             };
-            let unwritten = self
+            let unfinalized = self
                 .sessions
                 .values_mut()
-                .filter(within)
-                .filter(|it| it.record.ended.is_none());
-            for known in unwritten
-                .filter(|it| it.waits_for.is_none() && it.status(now) != SessionStatus::Active)
-            {
-                known.waits_for = Some(index);
+                .filter(is_in_scope)
+                .filter(|session| session.record.ended.is_none());
+            for session in unfinalized.filter(|session| {
+                session.pending_revocation.is_none() && session.status(now) != SessionStatus::Active
+            }) {
+                session.pending_revocation = Some(index);
             }
         }
         revs.len()
     }
 
-    fn reap(&mut self, index: LogIndex, max: u64) -> usize {
+    fn finalize_pending(&mut self, index: LogIndex, max: u64) -> usize {
         let now = self.now;
-        let mut waiting: Vec<(LogIndex, LogIndex)> = self
+        let mut pending: Vec<(LogIndex, LogIndex)> = self
             .sessions
             .values()
-            .filter_map(|it| Some((it.waits_for?, it.record.rev)))
+            .filter_map(|session| Some((session.pending_revocation?, session.record.rev)))
             .collect();
-        waiting.sort_unstable();
-        waiting.truncate(max as usize);
-        for (_, rev) in &waiting {
+        pending.sort_unstable();
+        pending.truncate(max as usize);
+        for (_, rev) in &pending {
             assert!(
                 self.sessions
                     .get_mut(rev)
-                    .expect("it was listed")
-                    .write_ending(index, now)
+                    .expect("session exists")
+                    .finalize(index, now)
             );
         }
-        self.forget_expired_visitors();
-        waiting.len()
+        self.remove_expired_anonymous();
+        pending.len()
     }
 
-    fn trim(&mut self, max: u64) {
+    fn prune_tombstones(&mut self, max: u64) {
         let retention = self
             .policy()
             .tombstone_retention_ms
-            .max(TOMBSTONE_LIFE_MIN_MS);
+            .max(TOMBSTONE_RETENTION_MIN_MS);
         for _ in 0..max.min(1_000) {
-            self.forget_oldest_tombstone(retention);
+            self.prune_oldest_tombstone(retention);
         }
     }
 
-    pub(super) fn waiting(&self) -> usize {
+    pub(super) fn unfinalized_count(&self) -> usize {
         self.sessions
             .values()
-            .filter(|it| it.waits_for.is_some())
+            .filter(|session| session.pending_revocation.is_some())
             .count()
     }
 }

@@ -1,7 +1,7 @@
 //! Tests restoring from a node's continuous archive.
 
-use super::destination::{Destination, cluster_id, files, new_key, revoke};
-use crate::node::{ApiClient, CommandExt as _, OperatedNode, curfew, text};
+use super::destination::{Destination, cluster_id, create_api_key, files_with_extension, revoke};
+use crate::node::{ApiClient, CommandExt as _, LocalNode, curfew, path_str};
 use curfew_backup::BackupHeader;
 use serde_json::json;
 use std::fs;
@@ -11,20 +11,20 @@ use test_support::wait_until;
 #[test]
 fn restore_keeps_everything_written_since_the_backup() {
     let destination = Destination::new();
-    let old = destination.start("old", "7");
-    let leaked = new_key(&old, "leaked");
-    let [ada, bob] = ["ada", "bob"].map(|user| old.root().start(user));
-    let added = old.run(&["applications", "add", "shop"], 0);
-    let start = added.find("cfk_").expect("an API key");
-    let is_in_key = |c: &char| c.is_ascii_alphanumeric() || "_-".contains(*c);
-    let shop: String = added[start..].chars().take_while(is_in_key).collect();
-    let ask = |command: &str| destination.ask_redis(&shop, command);
+    let old = destination.start_node("old", "7");
+    let leaked = create_api_key(&old, "leaked");
+    let [ada, bob] = ["ada", "bob"].map(|user| old.root().create_session(user));
+    let output = old.run(&["applications", "add", "shop"], 0);
+    let start = output.find("cfk_").expect("an API key");
+    let is_key_char = |c: &char| c.is_ascii_alphanumeric() || "_-".contains(*c);
+    let shop: String = output[start..].chars().take_while(is_key_char).collect();
+    let redis = |command: &str| destination.call_redis(&shop, command);
     for command in [
         "SET renewed a EX 600",
         "SET deleted a EX 600",
         "SET user:1 account",
     ] {
-        assert_eq!(ask(command), "+OK");
+        assert_eq!(redis(command), "+OK");
     }
     destination.back_up(&old);
 
@@ -41,22 +41,22 @@ fn restore_keeps_everything_written_since_the_backup() {
     );
     old.run(&["api-keys", "revoke", "leaked"], 0);
     old.run(&["policy", "set", "sessions_max=12345"], 0);
-    let added_later = new_key(&old, "later");
+    let later_key = create_api_key(&old, "later");
     assert_eq!(
-        [ask("EXPIRE renewed 9999"), ask("DEL deleted")],
+        [redis("EXPIRE renewed 9999"), redis("DEL deleted")],
         [":1", ":1"]
     );
-    let cai = old.root().start("cai");
+    let cai = old.root().create_session("cai");
     // The node is killed before it has archived this logout, and archives it after its restart.
     revoke(&old.root(), "bob");
     drop(old);
-    let old = destination.start("old", "7");
-    destination.wait_for(&old, 3);
+    let old = destination.start_node("old", "7");
+    destination.wait_until_archived(&old, 3);
     // A clean shutdown loses nothing.
-    let dan = old.root().start("dan");
+    let dan = old.root().create_session("dan");
     assert!(old.node.terminate().success());
     assert_eq!(
-        files(&destination.backups, "backup").len(),
+        files_with_extension(&destination.backups, "backup").len(),
         1,
         "a restart needs no full backup"
     );
@@ -71,34 +71,37 @@ fn restore_keeps_everything_written_since_the_backup() {
         output.contains("stay active: 4\n") && output.contains("is not fenced"),
         "{output}"
     );
-    let new = destination.start("new", "7");
+    let new = destination.start_node("new", "7");
     assert!(new.run(&["config", "check"], 0).contains("127.0.0.2"));
     let accepted = [ada, bob, cai, dan].map(|session| new.root().accepts(&session[0]));
     assert_eq!(accepted, [[true; 3], [false; 3], [true; 3], [true; 3]]);
-    assert_eq!([ask("EXISTS deleted"), ask("TTL user:1")], [":0", ":-1"]);
-    assert!(ask("TTL renewed")[1..].parse::<u64>().unwrap() > 9_000);
+    assert_eq!(
+        [redis("EXISTS deleted"), redis("TTL user:1")],
+        [":0", ":-1"]
+    );
+    assert!(redis("TTL renewed")[1..].parse::<u64>().unwrap() > 9_000);
     assert!(new.run(&["policy", "get"], 0).contains("12345"));
     let log_in = |key: String| {
         ApiClient::new(new.node.api, &key)
             .post("/v1/sessions", &json!({"user_id": "eve"}))
             .status
     };
-    assert_eq!([leaked, added_later].map(log_in), [401, 201]);
+    assert_eq!([leaked, later_key].map(log_in), [401, 201]);
 }
 
 #[test]
-fn restore_refuses_a_gap_and_the_node_repairs_it() {
+fn archive_gap_blocks_restore_until_node_repairs_it() {
     let destination = Destination::new();
-    let old = destination.start("old", "7");
-    let archive = destination.archive(&cluster_id(&old));
-    old.root().start("ada");
-    destination.wait_for(&old, 1);
+    let old = destination.start_node("old", "7");
+    let archive = destination.archive_dir(&cluster_id(&old));
+    old.root().create_session("ada");
+    destination.wait_until_archived(&old, 1);
     revoke(&old.root(), "ada");
-    destination.wait_for(&old, 0);
+    destination.wait_until_archived(&old, 0);
     assert!(old.node.terminate().success());
 
     // Restore falls back to the full backup if the archive's base is corrupt.
-    files(&archive, "base")
+    files_with_extension(&archive, "base")
         .iter()
         .for_each(|base| fs::write(base, "CURF").unwrap());
     assert!(
@@ -107,11 +110,11 @@ fn restore_refuses_a_gap_and_the_node_repairs_it() {
             .contains("stay active: 0\n")
     );
 
-    let segments = files(&archive, "segment");
+    let segments = files_with_extension(&archive, "segment");
     let last = segments.last().unwrap();
-    let (other, intact) = (fs::read(&segments[0]).unwrap(), fs::read(last).unwrap());
+    let (wrong_segment, intact) = (fs::read(&segments[0]).unwrap(), fs::read(last).unwrap());
     for (bytes, problem) in [
-        (&other[..], "does not match its name"),
+        (&wrong_segment[..], "does not match its name"),
         (&intact[..intact.len() - 1], "is incomplete"),
     ] {
         fs::write(last, bytes).unwrap();
@@ -133,118 +136,120 @@ fn restore_refuses_a_gap_and_the_node_repairs_it() {
         "{output}"
     );
 
-    let old = destination.start("old", "7");
+    let old = destination.start_node("old", "7");
     old.node
         .wait_for_stderr("files were missing from the archive");
     wait_until("the node has written a new base", || {
-        files(&archive, "base").len() > 1
+        files_with_extension(&archive, "base").len() > 1
     });
-    old.wait_without("backup_gap");
-    destination.wait_for(&old, 0);
+    old.wait_until_finding_clears("backup_gap");
+    destination.wait_until_archived(&old, 0);
 }
 
 #[test]
-fn g5_shortened_and_flushed_sessions_stay_ended() {
+fn restore_preserves_shortened_ttls_and_flushes() {
     let destination = Destination::new();
-    let old = destination.start("old", "7");
-    let shop = new_key(&old, "shop");
-    let ask = |command: &str| destination.ask_redis(&shop, command);
-    let [expired, shortened, stays] = ["a", "b", "c"].map(|it| format!("sess:{}", it.repeat(32)));
+    let old = destination.start_node("old", "7");
+    let shop = create_api_key(&old, "shop");
+    let redis = |command: &str| destination.call_redis(&shop, command);
+    let [expired, shortened, unchanged] =
+        ["a", "b", "c"].map(|suffix| format!("sess:{}", suffix.repeat(32)));
     let login = r#"{"cookie":{},"passport":{"user":"ada"}}"#;
-    for key in [&expired, &shortened, &stays] {
-        assert_eq!(ask(&format!("SET {key} {login} EX 9999")), "+OK");
+    for key in [&expired, &shortened, &unchanged] {
+        assert_eq!(redis(&format!("SET {key} {login} EX 9999")), "+OK");
     }
-    assert_eq!(ask("SET flushed encrypted EX 9999"), "+OK");
+    assert_eq!(redis("SET flushed encrypted EX 9999"), "+OK");
     let backup = destination.back_up(&old);
-    assert_eq!(ask(&format!("EXPIRE {shortened} 3000")), ":1");
-    assert_eq!(ask(&format!("PEXPIRE {expired} 1")), ":1");
+    assert_eq!(redis(&format!("EXPIRE {shortened} 3000")), ":1");
+    assert_eq!(redis(&format!("PEXPIRE {expired} 1")), ":1");
     // With this API key, `FLUSHDB` removes only anonymous sessions.
-    assert_eq!(ask("FLUSHDB"), "+OK");
-    destination.wait_for(&old, 2);
+    assert_eq!(redis("FLUSHDB"), "+OK");
+    destination.wait_until_archived(&old, 2);
     drop(old);
 
     destination.restore("latest", &["--yes"], true);
     let output = destination.restore_file("older", &backup);
     assert!(!output.contains("anonymous"), "{output}");
-    let left = |key: &str| {
-        ask(&format!("TTL {key}"))[1..]
+    let ttl = |key: &str| {
+        redis(&format!("TTL {key}"))[1..]
             .parse::<i64>()
             .expect("a number")
     };
     for name in ["latest", "older"] {
-        let _node = destination.start(name, "7");
-        assert_eq!([left(&expired), left("flushed")], [-2, -2]);
-        assert!((2800..=3000).contains(&left(&shortened)) && left(&stays) > 9000);
+        let _node = destination.start_node(name, "7");
+        assert_eq!([ttl(&expired), ttl("flushed")], [-2, -2]);
+        assert!((2800..=3000).contains(&ttl(&shortened)) && ttl(&unchanged) > 9000);
     }
 }
 
 #[test]
 fn archive_that_ends_before_the_backup_is_reported() {
     let destination = Destination::new();
-    drop(destination.start("old", "7"));
-    let old = OperatedNode::start(&destination.home, "old", &[]);
+    drop(destination.start_node("old", "7"));
+    let old = LocalNode::start(&destination.dir, "old", &[]);
     wait_until("the archive is much older than the backup", || {
         destination.back_up(&old);
-        let output = old.run(&["backup", "check", text(&destination.backups)], 0);
+        let output = old.run(&["backup", "check", path_str(&destination.backups)], 0);
         output.contains("no logout after the backup is known")
     });
 }
 
 #[test]
-fn key_that_lived_only_around_the_backup_is_gone() {
+fn restore_drops_short_lived_api_key_revoked_after_backup() {
     let destination = Destination::new();
-    let old = destination.start("old", "7");
-    old.root().start("ada");
-    new_key(&old, "brief");
+    let old = destination.start_node("old", "7");
+    old.root().create_session("ada");
+    create_api_key(&old, "brief");
     let backup = destination.back_up(&old);
     old.run(&["api-keys", "revoke", "brief"], 0);
     revoke(&old.root(), "ada");
-    destination.wait_for(&old, 0);
+    destination.wait_until_archived(&old, 0);
     drop(old);
     let output = destination.restore_file("new", &backup);
     assert!(output.contains("replaced since: 1"), "{output}");
 }
 
 #[test]
-fn new_ca_and_new_secret_bring_a_backup() {
+fn ca_or_secret_rotation_triggers_backup() {
     let destination = Destination::new();
     let start = |secrets: &str| {
         let settings = [
-            ("CURFEW__BACKUP__DIRECTORY", text(&destination.backups)),
+            ("CURFEW__BACKUP__DIRECTORY", path_str(&destination.backups)),
             ("CURFEW__NODE__TLS", "true"),
             ("CURFEW_CLUSTER_SECRET", secrets),
         ];
-        OperatedNode::start(&destination.home, "old", &settings)
+        LocalNode::start(&destination.dir, "old", &settings)
     };
-    let [old, new] =
-        ["old", "new"].map(|it| format!("the-{it}-secret-0123456789-abcdefghijklmnop"));
-    let node = start(&old);
-    let made_with = || {
-        let newest = fs::File::open(files(&destination.backups, "backup").pop()?).ok()?;
-        BackupHeader::read_from(newest).ok()?.made_with
+    let [old_secret, new_secret] =
+        ["old", "new"].map(|name| format!("the-{name}-secret-0123456789-abcdefghijklmnop"));
+    let node = start(&old_secret);
+    let latest_fingerprint = || {
+        let newest =
+            fs::File::open(files_with_extension(&destination.backups, "backup").pop()?).ok()?;
+        BackupHeader::read_from(newest).ok()?.config_fingerprint
     };
-    let first = wait_until("the cluster has a backup", made_with);
+    let first = wait_until("the cluster has a backup", latest_fingerprint);
     node.run(&["ca", "add"], 0);
     node.run(&["ca", "activate"], 0);
     wait_until("a backup has the new CA", || {
-        made_with().filter(|it| *it != first)
+        latest_fingerprint().filter(|fingerprint| *fingerprint != first)
     });
     drop(node);
-    let node = start(&format!("{new} {old}"));
+    let node = start(&format!("{new_secret} {old_secret}"));
     node.run(&["secret", "rewrap"], 0);
     drop(node);
 
-    let (_node, file) = (start(&new), destination.home.path("new.secret"));
-    fs::write(&file, new).expect("written");
+    let (_node, file) = (start(&new_secret), destination.dir.path("new.secret"));
+    fs::write(&file, new_secret).expect("write file");
     fs::set_permissions(&file, fs::Permissions::from_mode(0o600)).expect("a private file");
     wait_until("the new secret alone opens the newest backup", || {
         let mut check = curfew();
         check.args([
             "backup",
             "check",
-            text(&destination.backups),
+            path_str(&destination.backups),
             "--secret-file",
-            text(&file),
+            path_str(&file),
         ]);
         let output = check.run().stderr;
         String::from_utf8_lossy(&output).contains("intact and fully readable")
@@ -252,14 +257,14 @@ fn new_ca_and_new_secret_bring_a_backup() {
 }
 
 #[test]
-fn lag_is_found_and_leaves_no_gap() {
+fn archive_reports_lag_and_catches_up_without_gap() {
     let destination = Destination::new();
-    let old = destination.start("old", "7");
-    old.root().start("ada");
+    let old = destination.start_node("old", "7");
+    old.root().create_session("ada");
     destination.back_up(&old);
-    destination.wait_for(&old, 1);
-    let away = destination.home.path("away");
-    fs::rename(&destination.backups, &away).expect("moved");
+    destination.wait_until_archived(&old, 1);
+    let moved_dir = destination.dir.path("away");
+    fs::rename(&destination.backups, &moved_dir).expect("moved");
     revoke(&old.root(), "ada");
     let admin = ApiClient::admin(&old.node);
     wait_until("the metric shows the lag", || {
@@ -267,21 +272,21 @@ fn lag_is_found_and_leaves_no_gap() {
             .metric("curfew_backup_lag_seconds")
             .filter(|seconds| *seconds > 10.0)
     });
-    let lag = wait_until("the lag is found", || old.finding("backup_lags"));
+    let lag = wait_until("the lag is reported", || old.finding("backup_lags"));
     assert!(
         lag["remedy"].to_string().contains("cannot be written"),
         "{lag}"
     );
 
-    fs::rename(&away, &destination.backups).expect("moved");
-    old.wait_without("backup_lags");
-    old.wait_without("backup_failed");
-    old.wait_without("backup_gap");
-    destination.wait_for(&old, 0);
+    fs::rename(&moved_dir, &destination.backups).expect("moved");
+    old.wait_until_finding_clears("backup_lags");
+    old.wait_until_finding_clears("backup_failed");
+    old.wait_until_finding_clears("backup_gap");
+    destination.wait_until_archived(&old, 0);
     assert_eq!(
         (
             old.finding("backup_gap"),
-            files(&destination.backups, "backup").len()
+            files_with_extension(&destination.backups, "backup").len()
         ),
         (None, 1)
     );
@@ -290,9 +295,11 @@ fn lag_is_found_and_leaves_no_gap() {
 #[test]
 fn hanging_destination_blocks_neither_requests_nor_shutdown() {
     let destination = Destination::new();
-    let old = destination.start("old", "7");
+    let old = destination.start_node("old", "7");
     // Opening a named pipe blocks forever, like a file on an unresponsive network file system.
-    let pipe = destination.archive(&cluster_id(&old)).join("head.1.part");
+    let pipe = destination
+        .archive_dir(&cluster_id(&old))
+        .join("head.1.part");
     wait_until("the pipe exists", || {
         std::process::Command::new("mkfifo")
             .arg(&pipe)
@@ -304,7 +311,7 @@ fn hanging_destination_blocks_neither_requests_nor_shutdown() {
     wait_until("the archive lags", || {
         admin.metric("curfew_backup_lag_seconds") > Some(7.0)
     });
-    old.root().start("ada");
+    old.root().create_session("ada");
     revoke(&old.root(), "ada");
     assert!(old.node.terminate().success());
     old.node

@@ -1,6 +1,6 @@
 //! A test fixture for a backup directory and the nodes that write to it.
 
-use crate::node::{ApiClient, OperatedNode, TestFolders, run_curfew, text};
+use crate::node::{ApiClient, LocalNode, TestDir, path_str, run_curfew};
 use serde_json::{Value, json};
 use std::fs;
 use std::net::SocketAddr;
@@ -9,63 +9,63 @@ use test_support::redis::RedisClient;
 use test_support::{free_address, wait_until};
 
 pub(super) struct Destination {
-    pub(super) home: TestFolders,
+    pub(super) dir: TestDir,
     pub(super) backups: PathBuf,
     redis: SocketAddr,
 }
 
 impl Destination {
     pub(super) fn new() -> Self {
-        let home = TestFolders::new();
-        let backups = home.path("backups");
-        fs::create_dir(&backups).expect("a folder");
+        let dir = TestDir::new();
+        let backups = dir.path("backups");
+        fs::create_dir(&backups).expect("create directory");
         Self {
-            home,
+            dir,
             backups,
             redis: free_address(),
         }
     }
 
-    pub(super) fn start(&self, name: &str, keep: &str) -> OperatedNode {
+    pub(super) fn start_node(&self, name: &str, keep: &str) -> LocalNode {
         let settings = [
-            ("CURFEW__BACKUP__DIRECTORY", text(&self.backups)),
+            ("CURFEW__BACKUP__DIRECTORY", path_str(&self.backups)),
             ("CURFEW__BACKUP__KEEP", keep),
             ("CURFEW__REDIS__LISTEN", &self.redis.to_string()),
         ];
-        let started = OperatedNode::start(&self.home, name, &settings);
+        let node = LocalNode::start(&self.dir, name, &settings);
         wait_until("the cluster has a backup and an archive", || {
-            started.finding("backup_made").is_some()
-                && self.archive(&cluster_id(&started)).join("head").exists()
+            node.finding("backup_made").is_some()
+                && self.archive_dir(&cluster_id(&node)).join("head").exists()
         });
-        started
+        node
     }
 
-    pub(super) fn back_up(&self, node: &OperatedNode) -> PathBuf {
+    pub(super) fn back_up(&self, node: &LocalNode) -> PathBuf {
         let file = self.backups.join("by-hand");
-        node.run(&["backup", "--force", "--out", text(&file)], 0);
+        node.run(&["backup", "--force", "--out", path_str(&file)], 0);
         file
     }
 
     /// Waits until all writes are archived, then asserts how many sessions a restore would keep.
-    pub(super) fn wait_for(&self, node: &OperatedNode, sessions: u64) {
-        let (id, written) = (
+    pub(super) fn wait_until_archived(&self, node: &LocalNode, expected_sessions: u64) {
+        let (id, last_index) = (
             cluster_id(node),
             status(node)["node"]["digest"]["index"].as_u64(),
         );
-        assert!(written.is_some());
+        assert!(last_index.is_some());
         wait_until("the writes are archived", || {
-            let head = fs::File::open(self.archive(&id).join("head")).expect("a head");
+            let head = fs::File::open(self.archive_dir(&id).join("head")).expect("a head");
             Some(
                 curfew_backup::BackupHeader::read_from(head)
                     .expect("a header")
                     .index,
-            ) >= written
+            ) >= last_index
         });
         let output = node.run(
             &[
                 "backup",
                 "check",
-                text(&self.backups),
+                path_str(&self.backups),
                 "--cluster",
                 &id,
                 "--json",
@@ -73,98 +73,103 @@ impl Destination {
             0,
         );
         assert_eq!(
-            first_line(&output)["sessions_that_stay"],
-            sessions,
+            parse_first_line(&output)["sessions_that_stay"],
+            expected_sessions,
             "{output}"
         );
     }
 
     /// Runs a `curfew backup` subcommand on the destination with the first cluster's secret.
     #[track_caller]
-    pub(super) fn manage(&self, verb: &str, more: &[&str], succeeds: bool) -> String {
-        let secret = self.home.path("old/cluster.secret");
+    pub(super) fn run_backup_command(
+        &self,
+        subcommand: &str,
+        extra_args: &[&str],
+        succeeds: bool,
+    ) -> String {
+        let secret = self.dir.path("old/cluster.secret");
         let args = [
             "backup",
-            verb,
-            text(&self.backups),
+            subcommand,
+            path_str(&self.backups),
             "--secret-file",
-            text(&secret),
+            path_str(&secret),
         ];
-        run_curfew(&[&args, more].concat(), succeeds)
+        run_curfew(&[&args, extra_args].concat(), succeeds)
     }
 
     /// Restores a single backup file and applies the later revocations.
     #[track_caller]
     pub(super) fn restore_file(&self, name: &str, file: &Path) -> String {
         let data_dir = self
-            .home
-            .with_secret(name, &self.home.path("old/cluster.secret"));
+            .dir
+            .data_dir_with_secret(name, &self.dir.path("old/cluster.secret"));
         let args = [
             "restore",
-            text(file),
+            path_str(file),
             "--revocations",
-            text(&self.backups),
+            path_str(&self.backups),
             "--yes",
         ];
         run_curfew(
-            &[&args[..], &["--data-dir", text(&data_dir)]].concat(),
+            &[&args[..], &["--data-dir", path_str(&data_dir)]].concat(),
             true,
         )
     }
 
     #[track_caller]
-    pub(super) fn restore(&self, name: &str, more: &[&str], succeeds: bool) -> String {
-        let (data_dir, secret) = (self.home.path(name), self.home.path("old/cluster.secret"));
+    pub(super) fn restore(&self, name: &str, extra_args: &[&str], succeeds: bool) -> String {
+        let (data_dir, secret) = (self.dir.path(name), self.dir.path("old/cluster.secret"));
         let args = [
             "restore",
-            text(&self.backups),
+            path_str(&self.backups),
             "--data-dir",
-            text(&data_dir),
+            path_str(&data_dir),
             "--secret-file",
-            text(&secret),
+            path_str(&secret),
         ];
-        let output = run_curfew(&[&args, more].concat(), succeeds);
+        let output = run_curfew(&[&args, extra_args].concat(), succeeds);
         assert_eq!(data_dir.exists(), succeeds, "{output}");
         output
     }
 
     /// Runs a Redis command and returns the trimmed reply.
-    pub(super) fn ask_redis(&self, key: &str, command: &str) -> String {
+    pub(super) fn call_redis(&self, key: &str, command: &str) -> String {
         RedisClient::log_in(self.redis, key)
-            .say(command)
+            .run(command)
             .trim_end()
             .to_owned()
     }
 
-    pub(super) fn archive(&self, cluster: &str) -> PathBuf {
+    pub(super) fn archive_dir(&self, cluster: &str) -> PathBuf {
         self.backups.join("changes").join(cluster)
     }
 }
 
-pub(super) fn first_line(output: &str) -> Value {
+pub(super) fn parse_first_line(output: &str) -> Value {
     serde_json::from_str(output.lines().next().expect("a line")).expect("JSON")
 }
 
-fn status(node: &OperatedNode) -> Value {
+fn status(node: &LocalNode) -> Value {
     ApiClient::admin(&node.node).get("/admin/v1/cluster").body
 }
 
-pub(super) fn cluster_id(node: &OperatedNode) -> String {
+pub(super) fn cluster_id(node: &LocalNode) -> String {
     status(node)["cluster_id"]
         .as_str()
         .expect("a cluster ID")
         .to_owned()
 }
 
-pub(super) fn files(folder: &Path, ending: &str) -> Vec<PathBuf> {
-    let paths = fs::read_dir(folder)
-        .expect("a folder")
-        .map(|it| it.expect("an entry").path());
-    let mut found: Vec<_> = paths
-        .filter(|it| it.extension().is_some_and(|it| it == ending))
+pub(super) fn files_with_extension(dir: &Path, extension: &str) -> Vec<PathBuf> {
+    let paths = fs::read_dir(dir)
+        .expect("read directory")
+        .map(|entry| entry.expect("an entry").path());
+    let mut files: Vec<_> = paths
+        .filter(|path| path.extension().is_some_and(|ext| ext == extension))
         .collect();
-    found.sort();
-    found
+    files.sort();
+    files
 }
 
 pub(super) fn revoke(client: &ApiClient, user: &str) {
@@ -176,7 +181,7 @@ pub(super) fn revoke(client: &ApiClient, user: &str) {
     );
 }
 
-pub(super) fn new_key(node: &OperatedNode, name: &str) -> String {
+pub(super) fn create_api_key(node: &LocalNode, name: &str) -> String {
     let output = node.run(
         &[
             "api-keys",
@@ -189,7 +194,7 @@ pub(super) fn new_key(node: &OperatedNode, name: &str) -> String {
     );
     output
         .split_whitespace()
-        .find(|it| it.starts_with("cfk_"))
+        .find(|word| word.starts_with("cfk_"))
         .expect("the key")
         .to_owned()
 }

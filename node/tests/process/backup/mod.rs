@@ -1,13 +1,13 @@
 //! End-to-end tests of backup and restore.
 
 mod archive;
+mod compatibility;
 mod destination;
-mod released;
 mod s3;
-mod several_clusters;
+mod shared_destination;
 
 use crate::node::{
-    ApiClient, CommandExt as _, TestFolders, curfew, exit_reason, run_curfew, serve, text,
+    ApiClient, CommandExt as _, TestDir, curfew, exit_reason, path_str, run_curfew, serve,
 };
 use serde_json::{Value, json};
 use std::fs;
@@ -17,7 +17,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use test_support::{ServeProcess, wait_until};
 
 /// A backup of the `released/format-3` data directory, encrypted with its cluster secret.
-const RELEASED: &str = concat!(
+const RELEASED_BACKUP: &str = concat!(
     env!("CARGO_MANIFEST_DIR"),
     "/tests/released/format-1.backup"
 );
@@ -28,16 +28,16 @@ const RELEASED_SECRET: &str = concat!(
 const RELEASED_ROOT_KEY: &str = include_str!("../../released/format-3/root.key");
 const RELEASED_SECRET_ID: &str = "d0cbda2ce2afab9e";
 /// Credentials in [`RELEASED_BACKUP`].
-const ANNA: &str = "cft_V8DHICoe403Ike_j6TX4vpWS7SsD3m-AW7v4umFAVck";
-const BEN: &str = "cft_ciKTYVR_PcDO_-I1uUQYLmcYsAhRNIk4VTbUoi_8UZM";
-const SHOP: &str = "cfk_ruEnppRzvvTr3KypmoRmp3W0OUYiQWkyEpkCGShDH_Y";
+const ACTIVE_TOKEN: &str = "cft_V8DHICoe403Ike_j6TX4vpWS7SsD3m-AW7v4umFAVck";
+const REVOKED_TOKEN: &str = "cft_ciKTYVR_PcDO_-I1uUQYLmcYsAhRNIk4VTbUoi_8UZM";
+const SHOP_API_KEY: &str = "cfk_ruEnppRzvvTr3KypmoRmp3W0OUYiQWkyEpkCGShDH_Y";
 
 #[test]
-fn restored_cluster_accepts_no_old_credential() {
-    let home = TestFolders::new();
-    let (old, backup) = (home.path("old"), home.path("state.backup"));
-    let node = serve(&old);
-    let root_file = old.join("root.key");
+fn restore_invalidates_old_session_credentials() {
+    let dir = TestDir::new();
+    let (old_dir, backup) = (dir.path("old"), dir.path("state.backup"));
+    let node = serve(&old_dir);
+    let root_file = old_dir.join("root.key");
     let root = ApiClient::root(&node);
     let (api, admin) = (
         format!("http://{}", node.api),
@@ -49,7 +49,7 @@ fn restored_cluster_accepts_no_old_credential() {
         "--admin-url",
         &admin,
         "--key-file",
-        text(&root_file),
+        path_str(&root_file),
     ];
     let run = |args: &[&str]| run_curfew(&[args, &target].concat(), true);
     let shop_key = run(&[
@@ -62,25 +62,25 @@ fn restored_cluster_accepts_no_old_credential() {
     run(&["policy", "set", "jwt_ttl_seconds=240"]);
     let mut credentials: Vec<String> = ["ann", "bob", "bob"]
         .iter()
-        .flat_map(|user| root.start(user))
+        .flat_map(|user| root.create_session(user))
         .collect();
 
     let is_done = AtomicBool::new(false);
-    let during = std::thread::scope(|scope| {
-        let starts = scope.spawn(|| {
-            let mut started = Vec::from(root.start("cid"));
+    let concurrent_credentials = std::thread::scope(|scope| {
+        let writer = scope.spawn(|| {
+            let mut issued = Vec::from(root.create_session("cid"));
             while !is_done.load(Ordering::Relaxed) {
-                started.extend(root.start("cid"));
+                issued.extend(root.create_session("cid"));
             }
-            started
+            issued
         });
-        let said = run(&["backup", "--out", text(&backup)]);
+        let output = run(&["backup", "--out", path_str(&backup)]);
         is_done.store(true, Ordering::Relaxed);
-        assert!(said.contains("cluster secret"), "{said}");
-        starts.join().expect("every start succeeds")
+        assert!(output.contains("cluster secret"), "{output}");
+        writer.join().expect("writer thread succeeds")
     });
 
-    credentials.extend(during);
+    credentials.extend(concurrent_credentials);
     assert_eq!(
         fs::metadata(&backup)
             .expect("the backup")
@@ -89,36 +89,47 @@ fn restored_cluster_accepts_no_old_credential() {
             & 0o777,
         0o600
     );
-    assert!(!home.path("state.backup.part").exists());
-    assert!(last_backup(&node) > 1_767_225_600.0);
+    assert!(!dir.path("state.backup.part").exists());
+    assert!(last_backup_timestamp(&node) > 1_767_225_600.0);
     assert!(
         run_curfew(
-            &[&["backup", "--out", text(&backup)][..], &target].concat(),
+            &[&["backup", "--out", path_str(&backup)][..], &target].concat(),
             false
         )
         .contains("add --force")
     );
     run(&["session", "revoke", "--user", "bob"]);
-    let checked = run_curfew(
-        &["backup", "check", text(&backup), "--data-dir", text(&old)],
+    let output = run_curfew(
+        &[
+            "backup",
+            "check",
+            path_str(&backup),
+            "--data-dir",
+            path_str(&old_dir),
+        ],
         true,
     );
     assert!(
-        checked.contains("intact and fully readable") && checked.contains("active sessions"),
-        "{checked}"
+        output.contains("intact and fully readable") && output.contains("active sessions"),
+        "{output}"
     );
     assert!(node.terminate().success());
 
-    let new = home.with_secret("new", &old.join("cluster.secret"));
-    let restore = ["restore", text(&backup), "--data-dir", text(&new)];
-    let said = run_curfew(&restore, true);
+    let new_dir = dir.data_dir_with_secret("new", &old_dir.join("cluster.secret"));
+    let restore = [
+        "restore",
+        path_str(&backup),
+        "--data-dir",
+        path_str(&new_dir),
+    ];
+    let output = run_curfew(&restore, true);
     assert!(
-        said.contains("must log in again")
-            && said.contains(&format!("curfew serve --data-dir {}", text(&new))),
-        "{said}"
+        output.contains("must log in again")
+            && output.contains(&format!("curfew serve --data-dir {}", path_str(&new_dir))),
+        "{output}"
     );
     assert!(run_curfew(&restore, false).contains("already contains a node's data"));
-    let node = serve(&new);
+    let node = serve(&new_dir);
     let shop = shop_key
         .split_whitespace()
         .find(|word| word.starts_with("cfk_"))
@@ -136,13 +147,16 @@ fn restored_cluster_accepts_no_old_credential() {
                 "an old credential works after the restore"
             );
         }
-        for credential in caller.start("ann") {
+        for credential in caller.create_session("ann") {
             assert_eq!(caller.accepts(&credential), [true; 3]);
         }
     }
     assert!(
-        run_curfew(&["api-keys", "reset-root", "--data-dir", text(&new)], true)
-            .contains("is valid now")
+        run_curfew(
+            &["api-keys", "reset-root", "--data-dir", path_str(&new_dir)],
+            true
+        )
+        .contains("is valid now")
     );
     let admin = format!("http://{}", node.admin);
     let policy = run_curfew(
@@ -152,7 +166,7 @@ fn restored_cluster_accepts_no_old_credential() {
             "--admin-url",
             &admin,
             "--key-file",
-            text(&new.join("root.key")),
+            path_str(&new_dir.join("root.key")),
         ],
         true,
     );
@@ -165,123 +179,131 @@ fn restored_cluster_accepts_no_old_credential() {
     assert!(node.terminate().success());
 }
 
-fn last_backup(node: &ServeProcess) -> f64 {
+fn last_backup_timestamp(node: &ServeProcess) -> f64 {
     ApiClient::admin(node)
         .metric("curfew_backup_last_success_timestamp_seconds")
-        .expect("the metric is always there")
+        .expect("the metric is always exported")
 }
 
 #[test]
-fn backup_counts_when_its_caller_has_stored_it() {
-    let home = TestFolders::new();
-    let node = serve(&home.path("data"));
+fn backup_is_not_recorded_until_client_confirms_storage() {
+    let dir = TestDir::new();
+    let node = serve(&dir.path("data"));
     let root = ApiClient::admin(&node);
-    let send = |headers: &[(&str, &str)]| {
+    let request_backup = |headers: &[(&str, &str)]| {
         let backup = root.send("POST", "/admin/v1/backup", headers, &Value::Null);
         assert!(backup.text.starts_with("CURFBKUP"));
         backup.header("curfew-backup-counts").is_some()
     };
-    let stored = |position: &str| {
+    let confirm_stored = |position: &str| {
         root.post("/admin/v1/backup/stored", &json!({ "position": position }))
             .status
     };
     // This client opts in to confirming the backup, but never sends a valid confirmation.
-    assert!(send(&[("Curfew-Backup-Counts", "when-stored")]));
-    assert_eq!((stored("00000001.1"), last_backup(&node)), (400, 0.0));
+    assert!(request_backup(&[("Curfew-Backup-Counts", "when-stored")]));
+    assert_eq!(
+        (confirm_stored("00000001.1"), last_backup_timestamp(&node)),
+        (400, 0.0)
+    );
     // Without the header, the backup is recorded immediately.
-    assert!(!send(&[]));
-    assert!(last_backup(&node) > 0.0);
+    assert!(!request_backup(&[]));
+    assert!(last_backup_timestamp(&node) > 0.0);
 }
 
 #[test]
-fn released_backup_is_restored_with_its_sessions() {
-    let home = TestFolders::new();
-    let data_dir = home.with_secret("data", Path::new(RELEASED_SECRET));
-    let said = run_curfew(
+fn backup_from_older_release_restores_with_sessions() {
+    let dir = TestDir::new();
+    let data_dir = dir.data_dir_with_secret("data", Path::new(RELEASED_SECRET));
+    let output = run_curfew(
         &[
             "restore",
-            RELEASED,
+            RELEASED_BACKUP,
             "--accept-resurrection",
             "--data-dir",
-            text(&data_dir),
+            path_str(&data_dir),
         ],
         true,
     );
-    assert!(said.contains("stay active (2)"), "{said}");
+    assert!(output.contains("stay active (2)"), "{output}");
     let node = serve(&data_dir);
     let root = ApiClient::new(node.api, RELEASED_ROOT_KEY);
     assert_eq!(
-        (root.accepts(ANNA), root.accepts(BEN)),
+        (root.accepts(ACTIVE_TOKEN), root.accepts(REVOKED_TOKEN)),
         ([true; 3], [false; 3])
     );
     assert!(
-        ApiClient::new(node.api, SHOP).accepts(ANNA)[0],
+        ApiClient::new(node.api, SHOP_API_KEY).accepts(ACTIVE_TOKEN)[0],
         "the API key is in the backup"
     );
     node.wait_for_stderr("audit: the cluster was restored with its sessions");
     // The marker must be deleted, or the next startup would log the message again.
-    wait_until("the node deletes the note", || {
+    wait_until("the node deletes the restore marker", || {
         !data_dir.join("restored.json").exists()
     });
 }
 
 #[test]
-fn backup_with_a_passphrase_needs_no_old_secret() {
-    let home = TestFolders::new();
-    let (old, new, backup, passphrase) = (
-        home.path("old"),
-        home.path("new"),
-        home.path("state.backup"),
-        home.path("passphrase"),
+fn passphrase_backup_restores_without_old_secret() {
+    let dir = TestDir::new();
+    let (old_dir, new_dir, backup, passphrase) = (
+        dir.path("old"),
+        dir.path("new"),
+        dir.path("state.backup"),
+        dir.path("passphrase"),
     );
-    fs::write(&passphrase, "correct horse battery staple\n").expect("written");
-    let node = serve(&old);
-    let root_key = old.join("root.key");
+    fs::write(&passphrase, "correct horse battery staple\n").expect("write file");
+    let node = serve(&old_dir);
+    let root_key = old_dir.join("root.key");
     let [token, _] = ApiClient::new(
         node.api,
         &fs::read_to_string(&root_key).expect("the root key"),
     )
-    .start("ann");
+    .create_session("ann");
     let admin = format!("http://{}", node.admin);
-    let make = [
+    let backup_args = [
         "backup",
         "--out",
-        text(&backup),
+        path_str(&backup),
         "--passphrase-file",
-        text(&passphrase),
+        path_str(&passphrase),
         "--admin-url",
         &admin,
         "--key-file",
-        text(&root_key),
+        path_str(&root_key),
     ];
-    assert!(run_curfew(&make, true).contains("passphrase"));
+    assert!(run_curfew(&backup_args, true).contains("passphrase"));
     assert!(node.terminate().success());
-    let restore = ["restore", text(&backup), "--data-dir", text(&new)];
+    let restore = [
+        "restore",
+        path_str(&backup),
+        "--data-dir",
+        path_str(&new_dir),
+    ];
     assert!(run_curfew(&restore, false).contains("--passphrase-file"));
-    let restore = [&restore[..], &["--passphrase-file", text(&passphrase)]].concat();
+    let restore = [&restore[..], &["--passphrase-file", path_str(&passphrase)]].concat();
     assert!(
         run_curfew(&[&restore[..], &["--accept-resurrection"]].concat(), false)
             .contains("secret of the old cluster")
     );
-    assert!(!new.exists());
+    assert!(!new_dir.exists());
     run_curfew(&restore, true);
-    let node = serve(&new);
+    let node = serve(&new_dir);
     let root = ApiClient::new(
         node.api,
         &fs::read_to_string(&root_key).expect("the root key"),
     );
     assert_eq!(root.accepts(&token), [false; 3]);
     assert!(
-        root.accepts(&root.start("ann")[0])[0],
+        root.accepts(&root.create_session("ann")[0])[0],
         "the old root key works"
     );
 }
 
 #[test]
-fn restored_node_needs_the_same_variable() {
-    let home = TestFolders::new();
+fn restored_node_requires_same_cluster_secret_env_var() {
+    let dir = TestDir::new();
     let (data_dir, secret) = (
-        home.path("data"),
+        dir.path("data"),
         fs::read_to_string(RELEASED_SECRET).expect("the secret"),
     );
     let with_secret = || {
@@ -289,112 +311,130 @@ fn restored_node_needs_the_same_variable() {
         command.env("CURFEW_CLUSTER_SECRET", &secret);
         command
     };
-    let restored = with_secret()
-        .args(["restore", RELEASED, "--data-dir", text(&data_dir)])
+    let output = with_secret()
+        .args([
+            "restore",
+            RELEASED_BACKUP,
+            "--data-dir",
+            path_str(&data_dir),
+        ])
         .run();
-    let said = String::from_utf8_lossy(&restored.stderr);
+    let stderr = String::from_utf8_lossy(&output.stderr);
     assert!(
-        said.contains("next, with the same CURFEW_CLUSTER_SECRET:\n  curfew serve"),
-        "{said}"
+        stderr.contains("next, with the same CURFEW_CLUSTER_SECRET:\n  curfew serve"),
+        "{stderr}"
     );
-    let (code, said) = exit_reason(&ServeProcess::spawn(&mut curfew(), &data_dir));
+    let (code, message) = exit_reason(&ServeProcess::spawn(&mut curfew(), &data_dir));
     assert!(
-        code == Some(2) && said.contains("set CURFEW_CLUSTER_SECRET"),
-        "{said}"
+        code == Some(2) && message.contains("set CURFEW_CLUSTER_SECRET"),
+        "{message}"
     );
     ServeProcess::spawn(&mut with_secret(), &data_dir)
         .wait_for_stderr("audit: the cluster was restored");
 }
 
 #[test]
-fn unusable_backup_leaves_no_directory() {
-    let home = TestFolders::new();
-    let (data_dir, file) = (home.path("data"), home.path("state.backup"));
-    let good = fs::read(RELEASED).expect("the backup");
-    let mut altered = good.clone();
-    let middle = altered.len() / 2;
-    altered[middle] ^= 1;
-    let cut = good[..good.len() - 1].to_vec();
-    for (bytes, why) in [
-        (cut, "is incomplete"),
-        (altered, "is damaged"),
+fn failed_restore_creates_no_data_dir() {
+    let dir = TestDir::new();
+    let (data_dir, file) = (dir.path("data"), dir.path("state.backup"));
+    let intact = fs::read(RELEASED_BACKUP).expect("the backup");
+    let mut corrupt = intact.clone();
+    let middle = corrupt.len() / 2;
+    corrupt[middle] ^= 1;
+    let truncated = intact[..intact.len() - 1].to_vec();
+    for (bytes, expected_error) in [
+        (truncated, "is incomplete"),
+        (corrupt, "is damaged"),
         (b"thesis".to_vec(), "is not a backup"),
-        (good, RELEASED_SECRET_ID),
+        (intact, RELEASED_SECRET_ID),
     ] {
-        fs::write(&file, bytes).expect("written");
-        let said = run_curfew(
-            &["restore", text(&file), "--data-dir", text(&data_dir)],
+        fs::write(&file, bytes).expect("write file");
+        let output = run_curfew(
+            &[
+                "restore",
+                path_str(&file),
+                "--data-dir",
+                path_str(&data_dir),
+            ],
             false,
         );
-        assert!(said.contains(why), "{said}");
-        assert!(!data_dir.exists(), "{why}");
+        assert!(output.contains(expected_error), "{output}");
+        assert!(!data_dir.exists(), "{expected_error}");
     }
     let (settings, secret) = (
-        home.path("curfew.toml"),
-        home.with_secret("secrets", Path::new(RELEASED_SECRET))
+        dir.path("curfew.toml"),
+        dir.data_dir_with_secret("secrets", Path::new(RELEASED_SECRET))
             .join("cluster.secret"),
     );
     fs::write(
         &settings,
         format!("[cluster]\nissuer = 'https://other.example'\nsecret_file = {secret:?}"),
     )
-    .expect("written");
-    let said = run_curfew(
+    .expect("write file");
+    let output = run_curfew(
         &[
             "restore",
-            RELEASED,
+            RELEASED_BACKUP,
             "--config",
-            text(&settings),
+            path_str(&settings),
             "--data-dir",
-            text(&data_dir),
+            path_str(&data_dir),
         ],
         false,
     );
     assert!(
-        said.contains("cluster.issuer") && !data_dir.exists(),
-        "{said}"
+        output.contains("cluster.issuer") && !data_dir.exists(),
+        "{output}"
     );
-    fs::create_dir(&data_dir).expect("a folder");
-    fs::write(data_dir.join("thesis.txt"), "years of work").expect("written");
+    fs::create_dir(&data_dir).expect("create directory");
+    fs::write(data_dir.join("thesis.txt"), "years of work").expect("write file");
     assert!(
-        run_curfew(&["restore", RELEASED, "--data-dir", text(&data_dir)], false)
-            .contains("choose an empty directory")
+        run_curfew(
+            &[
+                "restore",
+                RELEASED_BACKUP,
+                "--data-dir",
+                path_str(&data_dir)
+            ],
+            false
+        )
+        .contains("choose an empty directory")
     );
 }
 
 #[test]
-fn node_makes_the_first_scheduled_backup_at_once() {
-    let home = TestFolders::new();
-    let (data_dir, directory) = (home.path("data"), home.path("backups"));
-    fs::create_dir(&directory).expect("a folder");
+fn first_scheduled_backup_runs_immediately() {
+    let dir = TestDir::new();
+    let (data_dir, backup_dir) = (dir.path("data"), dir.path("backups"));
+    fs::create_dir(&backup_dir).expect("create directory");
     let mut command = curfew();
     command
-        .env("CURFEW__BACKUP__DIRECTORY", &directory)
+        .env("CURFEW__BACKUP__DIRECTORY", &backup_dir)
         .env("CURFEW__BACKUP__EVERY", "12h");
     let node = ServeProcess::spawn(&mut command, &data_dir);
     node.wait_for_stderr("a backup was made by=\"schedule\"");
-    let backups: Vec<_> = fs::read_dir(&directory)
-        .expect("the folder")
+    let backups: Vec<_> = fs::read_dir(&backup_dir)
+        .expect("directory exists")
         .map(|entry| entry.expect("an entry").path())
         .filter(|path| !path.ends_with("changes"))
         .collect();
     assert_eq!(backups.len(), 1, "{backups:?}");
     let cluster = ApiClient::admin(&node).get("/admin/v1/cluster").body;
-    let shown = &cluster["members"][0]["backups"];
+    let status = &cluster["members"][0]["backups"];
     assert!(
-        shown["every_seconds"] == 43_200
-            && shown["last_at"].is_string()
-            && shown["failed_at"].is_null(),
-        "{shown}"
+        status["every_seconds"] == 43_200
+            && status["last_at"].is_string()
+            && status["failed_at"].is_null(),
+        "{status}"
     );
     assert!(
         run_curfew(
             &[
                 "backup",
                 "check",
-                text(&backups[0]),
+                path_str(&backups[0]),
                 "--data-dir",
-                text(&data_dir)
+                path_str(&data_dir)
             ],
             true
         )

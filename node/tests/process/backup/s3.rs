@@ -1,7 +1,7 @@
 //! Tests S3 backups against a local `moto_server` (Python package `moto[server]`). The tests are
 //! skipped if it is not installed.
 
-use crate::node::{ApiClient, CommandExt as _, TestFolders, curfew, serve, text};
+use crate::node::{ApiClient, CommandExt as _, TestDir, curfew, path_str, serve};
 use curfew_server::bucket::{Bucket, S3Address, S3Settings};
 use serde_json::json;
 use std::fs;
@@ -14,33 +14,33 @@ use test_support::http::HttpConnection;
 use test_support::{Process, ServeProcess, clean_command, free_address, wait_until};
 
 /// Large enough to require a multipart upload.
-const LARGE_BYTES: usize = 20 << 20;
+const LARGE_OBJECT_BYTES: usize = 20 << 20;
 
 /// A fake S3 server with a `backups` bucket. The process is killed on drop.
-struct Storage {
+struct S3Server {
     _process: Process,
     address: SocketAddr,
     credentials: PathBuf,
 }
 
-impl Storage {
+impl S3Server {
     /// Returns `None` if `moto_server` is not installed.
-    fn start(home: &TestFolders) -> Option<Self> {
+    fn start(dir: &TestDir) -> Option<Self> {
         let address = free_address();
-        let credentials = home.path("credentials");
+        let credentials = dir.path("credentials");
         fs::write(
             &credentials,
             "[default]\naws_access_key_id = tester\naws_secret_access_key = of-no-value\n",
         )
-        .expect("written");
+        .expect("write file");
         let program = std::env::var("MOTO_SERVER").unwrap_or_else(|_| "moto_server".to_owned());
         if test_support::skip_unless_installed(&[&program]) {
             return None;
         }
         let (host, port) = (address.ip().to_string(), address.port().to_string());
         let process = Process::spawn(clean_command(program).args(["-H", &host, "-p", &port]));
-        let created = HttpConnection::open(address).request("PUT", "/backups", b"");
-        created.expect("a response").expect(200, "");
+        let response = HttpConnection::open(address).request("PUT", "/backups", b"");
+        response.expect("a response").expect(200, "");
         Some(Self {
             _process: process,
             address,
@@ -77,141 +77,145 @@ impl Storage {
             .env("AWS_ACCESS_KEY_ID", "tester")
             .env("AWS_SECRET_ACCESS_KEY", "of-no-value")
             .env("NO_PROXY", "*");
-        let printed = command.args(args).printed(succeeds);
-        assert!(!printed.contains("of-no-value"), "a secret was printed");
-        printed
+        let output = command.args(args).run_checked(succeeds);
+        assert!(!output.contains("of-no-value"), "a secret was printed");
+        output
     }
 }
 
 #[test]
-fn backup_in_a_bucket_is_restored() {
-    let home = TestFolders::new();
-    let Some(storage) = Storage::start(&home) else {
+fn backs_up_to_and_restores_from_s3() {
+    let dir = TestDir::new();
+    let Some(s3) = S3Server::start(&dir) else {
         return;
     };
-    let (old, new, backup) = (
-        home.path("old"),
-        home.path("new"),
+    let (old_dir, new_dir, backup) = (
+        dir.path("old"),
+        dir.path("new"),
         "s3://backups/curfew/state.backup",
     );
-    let node = storage.start_node(&storage.endpoint(), &old);
-    let (admin, root_key) = (format!("http://{}", node.admin), old.join("root.key"));
-    let make = [
+    let node = s3.start_node(&s3.endpoint(), &old_dir);
+    let (admin, root_key) = (format!("http://{}", node.admin), old_dir.join("root.key"));
+    let backup_args = [
         "backup",
         "--out",
         backup,
         "--admin-url",
         &admin,
         "--key-file",
-        text(&root_key),
+        path_str(&root_key),
     ];
-    assert!(storage.curfew(&make, true).contains("position"));
-    assert!(storage.curfew(&make, false).contains("add --force"));
-    storage.curfew(&[&make[..], &["--force"]].concat(), true);
+    assert!(s3.curfew(&backup_args, true).contains("position"));
+    assert!(s3.curfew(&backup_args, false).contains("add --force"));
+    s3.curfew(&[&backup_args[..], &["--force"]].concat(), true);
     let root = ApiClient::root(&node);
-    let [kept, ended] = ["ada", "bob"].map(|user| root.start(user));
-    let mut later = make;
-    later[2] = "s3://backups/daily/later.backup";
-    storage.curfew(&later, true);
+    let [active, revoked] = ["ada", "bob"].map(|user| root.create_session(user));
+    let mut later_args = backup_args;
+    later_args[2] = "s3://backups/daily/later.backup";
+    s3.curfew(&later_args, true);
     assert_eq!(
         root.post("/v1/sessions/revoke", &json!({"user_id": "bob"}))
             .status,
         200
     );
     wait_until("the bucket has the logout", || {
-        let said = storage.curfew(
+        let output = s3.curfew(
             &[
                 "backup",
                 "check",
                 "s3://backups/daily/",
                 "--data-dir",
-                text(&old),
+                path_str(&old_dir),
                 "--json",
             ],
             true,
         );
-        said.contains("\"sessions_that_stay\":1")
+        output.contains("\"sessions_that_stay\":1")
     });
     assert!(node.terminate().success());
-    let (with_sessions, secret) = (home.path("with-sessions"), old.join("cluster.secret"));
+    let (with_sessions, secret) = (dir.path("with-sessions"), old_dir.join("cluster.secret"));
     let restore = [
         "restore",
         "s3://backups/daily",
         "--yes",
         "--data-dir",
-        text(&with_sessions),
+        path_str(&with_sessions),
         "--secret-file",
-        text(&secret),
+        path_str(&secret),
     ];
-    storage.curfew(&restore, true);
+    s3.curfew(&restore, true);
     let node = serve(&with_sessions);
     let root = ApiClient::root(&node);
     assert_eq!(
-        [root.accepts(&kept[0]), root.accepts(&ended[0])],
+        [root.accepts(&active[0]), root.accepts(&revoked[0])],
         [[true; 3], [false; 3]]
     );
     assert!(
-        storage
-            .curfew(&["backup", "check", backup, "--data-dir", text(&old)], true)
-            .contains("intact and fully readable")
+        s3.curfew(
+            &["backup", "check", backup, "--data-dir", path_str(&old_dir)],
+            true
+        )
+        .contains("intact and fully readable")
     );
-    let missing = storage.curfew(
+    let output = s3.curfew(
         &[
             "backup",
             "check",
             "s3://backups/missing",
             "--data-dir",
-            text(&old),
+            path_str(&old_dir),
         ],
         false,
     );
-    assert!(missing.contains("does not exist"), "{missing}");
-    let new = home.with_secret(
-        new.file_name()
+    assert!(output.contains("does not exist"), "{output}");
+    let new_dir = dir.data_dir_with_secret(
+        new_dir
+            .file_name()
             .and_then(|name| name.to_str())
             .expect("a name"),
-        &old.join("cluster.secret"),
+        &old_dir.join("cluster.secret"),
     );
-    storage.curfew(&["restore", backup, "--data-dir", text(&new)], true);
-    serve(&new);
+    s3.curfew(&["restore", backup, "--data-dir", path_str(&new_dir)], true);
+    serve(&new_dir);
     let settings = S3Settings {
-        endpoint: Some(storage.endpoint()),
+        endpoint: Some(s3.endpoint()),
         allow_http: true,
-        credentials_file: Some(storage.credentials.clone()),
+        credentials_file: Some(s3.credentials.clone()),
         ..S3Settings::default()
     };
     let daily: S3Address = "s3://backups/daily".parse().expect("an address");
-    let listed = Bucket::open(&daily, &settings)
+    let objects = Bucket::open(&daily, &settings)
         .and_then(|bucket| bucket.list(&daily))
         .expect("a list");
     assert!(
-        matches!(&listed[..], [own, _] if own.name.starts_with("curfew-1-") && own.written > 0),
-        "{listed:?}"
+        matches!(&objects[..], [scheduled, _] if scheduled.name.starts_with("curfew-1-") && scheduled.modified_at > 0),
+        "{objects:?}"
     );
 }
 
 /// Forwards requests to `target`. When `stall_put` is set, the next PUT gets no response.
-fn unreliable_proxy(target: SocketAddr, swallow: Arc<AtomicBool>) -> SocketAddr {
+fn unreliable_proxy(target: SocketAddr, stall_put: Arc<AtomicBool>) -> SocketAddr {
     let listener = TcpListener::bind("127.0.0.1:0").expect("a free port");
     let address = listener.local_addr().expect("an address");
-    let forward = move |mut client: TcpStream, swallow: Arc<AtomicBool>| -> std::io::Result<u64> {
-        // The server closes the connection after each response.
-        let mut method = [0; 3];
-        client.read_exact(&mut method)?;
-        if &method == b"PUT" && swallow.swap(false, Ordering::SeqCst) {
-            return std::io::copy(&mut client, &mut std::io::sink());
-        }
-        let server = TcpStream::connect(target)?;
-        std::thread::scope(|scope| {
-            scope.spawn(|| std::io::copy(&mut method.chain(&client), &mut &server));
-            let copied = std::io::copy(&mut &server, &mut &client);
-            client.shutdown(Shutdown::Both).and(copied)
-        })
-    };
+    let forward =
+        move |mut client: TcpStream, stall_put: Arc<AtomicBool>| -> std::io::Result<u64> {
+            // The server closes the connection after each response.
+            let mut method = [0; 3];
+            client.read_exact(&mut method)?;
+            if &method == b"PUT" && stall_put.swap(false, Ordering::SeqCst) {
+                return std::io::copy(&mut client, &mut std::io::sink());
+            }
+            let server = TcpStream::connect(target)?;
+            std::thread::scope(|scope| {
+                scope.spawn(|| std::io::copy(&mut method.chain(&client), &mut &server));
+                let result = std::io::copy(&mut &server, &mut &client);
+                client.shutdown(Shutdown::Both).and(result)
+            })
+        };
     std::thread::spawn(move || {
         for client in listener.incoming().flatten() {
-            let swallow = swallow.clone();
-            std::thread::spawn(move || forward(client, swallow));
+            let stall_put = stall_put.clone();
+            std::thread::spawn(move || forward(client, stall_put));
         }
     });
     address
@@ -219,17 +223,17 @@ fn unreliable_proxy(target: SocketAddr, swallow: Arc<AtomicBool>) -> SocketAddr 
 
 /// The retry must not depend on the five-minute idle timeout, which exceeds the test's deadline.
 #[test]
-fn unanswered_put_is_retried() {
-    let home = TestFolders::new();
-    let Some(storage) = Storage::start(&home) else {
+fn stalled_put_is_retried() {
+    let dir = TestDir::new();
+    let Some(s3) = S3Server::start(&dir) else {
         return;
     };
-    let (swallow, data_dir) = (Arc::new(AtomicBool::new(false)), home.path("node"));
-    let proxy = unreliable_proxy(storage.address, swallow.clone());
-    let node = storage.start_node(&format!("http://{proxy}"), &data_dir);
-    swallow.store(true, Ordering::SeqCst);
-    wait_until("a PUT hangs", || !swallow.load(Ordering::SeqCst));
-    ApiClient::root(&node).start("ada");
+    let (stall_put, data_dir) = (Arc::new(AtomicBool::new(false)), dir.path("node"));
+    let proxy = unreliable_proxy(s3.address, stall_put.clone());
+    let node = s3.start_node(&format!("http://{proxy}"), &data_dir);
+    stall_put.store(true, Ordering::SeqCst);
+    wait_until("a PUT hangs", || !stall_put.load(Ordering::SeqCst));
+    ApiClient::root(&node).create_session("ada");
     wait_until("the login is archived", || {
         let check = [
             "backup",
@@ -237,55 +241,53 @@ fn unanswered_put_is_retried() {
             "s3://backups/daily",
             "--json",
             "--data-dir",
-            text(&data_dir),
+            path_str(&data_dir),
         ];
-        storage
-            .curfew(&check, true)
-            .contains("\"sessions_that_stay\":1")
+        s3.curfew(&check, true).contains("\"sessions_that_stay\":1")
     });
 }
 
 #[test]
-fn object_appears_only_when_it_is_whole() {
-    let home = TestFolders::new();
-    let Some(storage) = Storage::start(&home) else {
+fn object_is_visible_only_after_upload_finishes() {
+    let dir = TestDir::new();
+    let Some(s3) = S3Server::start(&dir) else {
         return;
     };
     let settings = S3Settings {
-        endpoint: Some(storage.endpoint()),
+        endpoint: Some(s3.endpoint()),
         allow_http: true,
-        credentials_file: Some(storage.credentials.clone()),
+        credentials_file: Some(s3.credentials.clone()),
         ..S3Settings::default()
     };
-    let address = S3Address::of_object(Path::new("s3://backups/large")).expect("an address");
+    let address = S3Address::parse_object(Path::new("s3://backups/large")).expect("an address");
     let bucket = Bucket::open(&address, &settings).expect("the settings are complete");
-    let content: Vec<u8> = (0..LARGE_BYTES)
-        .map(|at| (at % 251).to_le_bytes()[0])
+    let content: Vec<u8> = (0..LARGE_OBJECT_BYTES)
+        .map(|i| (i % 251).to_le_bytes()[0])
         .collect();
-    let mut broken = bucket.write(&address).expect("an upload");
-    broken.write_all(&content).expect("sent");
-    drop(broken);
+    let mut aborted_upload = bucket.write(&address).expect("an upload");
+    aborted_upload.write_all(&content).expect("sent");
+    drop(aborted_upload);
     assert_eq!(bucket.size(&address), Ok(None));
-    let mut whole = bucket.write(&address).expect("an upload");
-    whole.write_all(&content).expect("sent");
+    let mut upload = bucket.write(&address).expect("an upload");
+    upload.write_all(&content).expect("sent");
     assert_eq!(bucket.size(&address), Ok(None));
-    whole.finish().expect("finished");
-    assert_eq!(bucket.size(&address), Ok(Some(LARGE_BYTES as u64)));
-    let mut read = Vec::new();
+    upload.finish().expect("finished");
+    assert_eq!(bucket.size(&address), Ok(Some(LARGE_OBJECT_BYTES as u64)));
+    let mut downloaded = Vec::new();
     bucket
         .read(&address)
         .expect("the object")
-        .read_to_end(&mut read)
-        .expect("all of it");
-    assert!(read == content, "the object has another content");
+        .read_to_end(&mut downloaded)
+        .expect("download succeeds");
+    assert!(downloaded == content, "downloaded content differs");
     bucket.delete(&address).expect("deleted");
     assert_eq!(bucket.size(&address), Ok(None));
 }
 
 /// No server is needed, because the command must fail before sending a request.
 #[test]
-fn missing_credentials_are_named() {
-    let home = TestFolders::new();
+fn missing_credentials_are_reported() {
+    let dir = TestDir::new();
     let mut command = curfew();
     command.env("AWS_ENDPOINT_URL", format!("https://{}", free_address()));
     command.args([
@@ -293,11 +295,11 @@ fn missing_credentials_are_named() {
         "check",
         "s3://backups/x",
         "--data-dir",
-        text(&home.path("data")),
+        path_str(&dir.path("data")),
     ]);
-    let refusal = command.printed(false);
+    let error = command.run_checked(false);
     assert!(
-        refusal.contains("set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY"),
-        "{refusal}"
+        error.contains("set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY"),
+        "{error}"
     );
 }

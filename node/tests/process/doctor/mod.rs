@@ -1,10 +1,10 @@
 //! Tests `curfew doctor` and `curfew health` against a node with TLS on its API and Redis
 //! listeners.
 
-mod production;
+mod production_readiness;
 
 use crate::node::{ApiClient, CommandExt as _, curfew};
-use crate::tls::{TestAuthority, new_ca};
+use crate::tls::{TestPki, new_ca};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use curfew_platform::clock::Clock;
@@ -15,16 +15,16 @@ use std::process::Output;
 use std::time::Duration;
 use test_support::{ServeProcess, free_address, wait_until};
 
-struct Stage {
+struct Fixture {
     node: ServeProcess,
-    home: TestAuthority,
+    pki: TestPki,
     redis: SocketAddr,
     sentinel: SocketAddr,
     /// The API key of the application `shop`.
     key: String,
 }
 
-const OF_A_TRIAL: [&str; 5] = [
+const SINGLE_NODE_FINDINGS: [&str; 5] = [
     "few_voters",
     "backup_missing",
     "service_missing",
@@ -33,32 +33,32 @@ const OF_A_TRIAL: [&str; 5] = [
 ];
 
 /// The exit code and the names of all warnings and failures, except [`SINGLE_NODE_FINDINGS`].
-type Found = (i32, Vec<String>);
+type Diagnosis = (i32, Vec<String>);
 
-impl Stage {
+impl Fixture {
     fn new() -> Self {
-        Self::with(&[])
+        Self::with_settings(&[])
     }
 
-    fn with(settings: &[(&str, &str)]) -> Self {
-        let (home, redis, sentinel) = (TestAuthority::new(), free_address(), free_address());
+    fn with_settings(settings: &[(&str, &str)]) -> Self {
+        let (pki, redis, sentinel) = (TestPki::new(), free_address(), free_address());
         let mut command = curfew();
         command
             .envs(settings.iter().copied())
             .env("CURFEW__REDIS__LISTEN", redis.to_string())
             .env("CURFEW__SENTINEL__LISTEN", sentinel.to_string())
-            .env("CURFEW__REDIS__CERTIFICATE_FILE", home.path("server.pem"))
-            .env("CURFEW__REDIS__PRIVATE_KEY_FILE", home.path("server.key"));
-        let (node, key) = (home.start(command), String::new());
-        let mut stage = Self {
+            .env("CURFEW__REDIS__CERTIFICATE_FILE", pki.path("server.pem"))
+            .env("CURFEW__REDIS__PRIVATE_KEY_FILE", pki.path("server.key"));
+        let (node, key) = (pki.start_node(command), String::new());
+        let mut fixture = Self {
             node,
-            home,
+            pki,
             redis,
             sentinel,
             key,
         };
-        stage.key = stage.post("applications", &json!({"name": "shop"}));
-        stage
+        fixture.key = fixture.post("applications", &json!({"name": "shop"}));
+        fixture
     }
 
     /// Posts to the admin API and returns the API key in the response, if any.
@@ -81,82 +81,82 @@ impl Stage {
 
     /// Runs `curfew doctor` on a CRLF env file that contains `shop`'s settings followed by
     /// `overrides`.
-    fn output(&self, more: &str, flags: &[&str]) -> Output {
+    fn run_doctor(&self, overrides: &str, flags: &[&str]) -> Output {
         let Self {
             redis,
             sentinel,
             key,
             ..
         } = self;
-        let (api, file) = (self.node.api, self.home.path("shop.env"));
+        let (api, file) = (self.node.api, self.pki.path("shop.env"));
         let lines = format!(
             "export CURFEW_URL=\"https://{api}\"\nCURFEW_API_KEY='{key}'\nCURFEW_AUDIENCE=shop\nCURFEW_CA_FILE=ca.pem\n\
-             REDIS_URL=rediss://:{key}@{redis}\nREDIS_SENTINELS={sentinel}\nREDIS_SENTINEL_NAME=curfew\n{more}\n"
+             REDIS_URL=rediss://:{key}@{redis}\nREDIS_SENTINELS={sentinel}\nREDIS_SENTINEL_NAME=curfew\n{overrides}\n"
         );
-        fs::write(&file, lines.replace('\n', "\r\n")).expect("written");
+        fs::write(&file, lines.replace('\n', "\r\n")).expect("write file");
         let mut command = curfew();
         command
             .args(["doctor", "--env-file", "shop.env"])
             .args(flags);
-        let output = command.current_dir(self.home.path("")).run();
+        let output = command.current_dir(self.pki.path("")).run();
         assert!(!format!("{output:?}").contains("cfk_"), "{output:?}");
         output
     }
 
-    fn doctor(&self, more: &str) -> Found {
-        found(&self.output(more, &["--json"]))
+    fn diagnose(&self, overrides: &str) -> Diagnosis {
+        parse_diagnosis(&self.run_doctor(overrides, &["--json"]))
     }
 
-    fn beside(&self, args: &[&str]) -> Output {
+    fn run_on_node_host(&self, args: &[&str]) -> Output {
         let mut command = curfew();
         command
             .env("CURFEW__ADMIN__LISTEN", self.node.admin.to_string())
-            .env("CURFEW__NODE__DATA_DIR", self.home.path("data"))
-            .env("CURFEW_CA_FILE", self.home.path("ca.pem"));
+            .env("CURFEW__NODE__DATA_DIR", self.pki.path("data"))
+            .env("CURFEW_CA_FILE", self.pki.path("ca.pem"));
         command.args(args).run()
     }
 }
 
-fn found(output: &Output) -> Found {
+fn parse_diagnosis(output: &Output) -> Diagnosis {
     let report: Value =
         serde_json::from_slice(&output.stdout).unwrap_or_else(|_| panic!("{output:?}"));
     let findings = report["findings"].as_array().expect("findings").iter();
     let names = findings
-        .filter(|it| it["level"] != "ok")
-        .filter_map(|it| it["name"].as_str());
-    let names = names.filter(|name| !OF_A_TRIAL.contains(name));
+        .filter(|finding| finding["level"] != "ok")
+        .filter_map(|finding| finding["name"].as_str());
+    let names = names.filter(|name| !SINGLE_NODE_FINDINGS.contains(name));
     (
         output.status.code().expect("a code"),
         names.map(str::to_owned).collect(),
     )
 }
 
-fn expect(code: i32, names: &str) -> Found {
+fn diagnosis(code: i32, names: &str) -> Diagnosis {
     (code, names.split_whitespace().map(str::to_owned).collect())
 }
 
 #[test]
-fn doctor_names_each_mistake_of_an_application() {
-    let stage = Stage::new().with_login();
-    let Stage {
+fn doctor_detects_application_misconfigurations() {
+    let fixture = Fixture::new().with_login();
+    let Fixture {
         redis,
         sentinel,
         key,
         ..
-    } = &stage;
-    let (api, admin) = (stage.node.api, stage.node.admin);
-    fs::write(stage.home.path("other.pem"), new_ca().1).expect("written");
-    let reader = stage.post(
+    } = &fixture;
+    let (api, admin) = (fixture.node.api, fixture.node.admin);
+    fs::write(fixture.pki.path("other.pem"), new_ca().1).expect("write file");
+    let reader_key = fixture.post(
         "api-keys",
         &json!({"name": "reader", "scopes": ["revocations:read"]}),
     );
     let scopes = ["admin:read", "revocations:read"];
-    let wide = stage.post(
+    let overprivileged_key = fixture.post(
         "api-keys",
         &json!({"name": "wide", "scopes": scopes, "expires_in_seconds": 3_600}),
     );
-    let (closed, by_name) = (free_address(), format!("localhost:{}", api.port()));
-    for (more, code, names) in [
+    let (closed_port, localhost_address) = (free_address(), format!("localhost:{}", api.port()));
+    for (overrides, code, names) in [
         (String::new(), 0, ""),
         (
             "CURFEW_CA_FILE=other.pem".to_owned(),
@@ -164,7 +164,7 @@ fn doctor_names_each_mistake_of_an_application() {
             "certificate_untrusted certificate_untrusted certificate_untrusted not_checked",
         ),
         (
-            format!("CURFEW_URL=https://{api},https://{by_name}"),
+            format!("CURFEW_URL=https://{api},https://{localhost_address}"),
             1,
             "certificate_name_wrong",
         ),
@@ -179,12 +179,12 @@ fn doctor_names_each_mistake_of_an_application() {
             "scheme_wrong scheme_wrong",
         ),
         (
-            format!("CURFEW_URL=https://{api},https://{closed}"),
+            format!("CURFEW_URL=https://{api},https://{closed_port}"),
             0,
             "address_fails",
         ),
         (
-            format!("REDIS_SENTINELS={closed}"),
+            format!("REDIS_SENTINELS={closed_port}"),
             1,
             "address_fails no_address_works",
         ),
@@ -207,17 +207,17 @@ fn doctor_names_each_mistake_of_an_application() {
         ),
         (format!("REDIS_URL=rediss://{redis}"), 1, "key_refused"),
         (
-            format!("REDIS_URL=rediss://:{reader}@{redis}"),
+            format!("REDIS_URL=rediss://:{reader_key}@{redis}"),
             1,
             "setting_wrong key_unfit",
         ),
         (
-            format!("CURFEW_API_KEY={reader}\nREDIS_URL=\nREDIS_SENTINELS="),
+            format!("CURFEW_API_KEY={reader_key}\nREDIS_URL=\nREDIS_SENTINELS="),
             0,
             "key_lacks_scope",
         ),
         (
-            format!("CURFEW_API_KEY={wide}\nREDIS_URL=\nREDIS_SENTINELS="),
+            format!("CURFEW_API_KEY={overprivileged_key}\nREDIS_URL=\nREDIS_SENTINELS="),
             0,
             "key_lacks_scope key_too_wide key_expires",
         ),
@@ -242,175 +242,193 @@ fn doctor_names_each_mistake_of_an_application() {
             "audience_wrong issuer_wrong",
         ),
     ] {
-        assert_eq!(stage.doctor(&more), expect(code, names), "{more}");
+        assert_eq!(
+            fixture.diagnose(&overrides),
+            diagnosis(code, names),
+            "{overrides}"
+        );
     }
-    assert_eq!(stage.doctor(""), expect(0, ""));
-    let said = String::from_utf8(stage.output("CURFEW_AUDIENCE=blog", &[]).stdout).expect("text");
+    assert_eq!(fixture.diagnose(""), diagnosis(0, ""));
+    let stdout = String::from_utf8(fixture.run_doctor("CURFEW_AUDIENCE=blog", &[]).stdout)
+        .expect("valid UTF-8");
     for line in [
         format!("ok       Redis at {redis} responds\n"),
         "failure  JWTs have the audience shop, but the application expects blog [audience_wrong]\n"
             .to_owned(),
         "         - Set `CURFEW_AUDIENCE=shop`.\n".to_owned(),
     ] {
-        assert!(said.contains(&line), "{said}");
+        assert!(stdout.contains(&line), "{stdout}");
     }
-    let output = stage.output("CURFEW_API_KEY=YOUR_API_KEY", &[]);
-    let said = String::from_utf8_lossy(&output.stdout);
+    let output = fixture.run_doctor("CURFEW_API_KEY=YOUR_API_KEY", &[]);
+    let stdout = String::from_utf8_lossy(&output.stdout);
     assert!(
-        said.contains("the placeholder YOUR_API_KEY") && !said.contains("reset-root"),
-        "{said}"
+        stdout.contains("the placeholder YOUR_API_KEY") && !stdout.contains("reset-root"),
+        "{stdout}"
     );
 }
 
 #[test]
-fn marks_of_a_windows_file_are_noticed() {
-    let folder = tempfile::tempdir().expect("a folder");
-    let file = folder.path().join("shop.env");
-    fs::write(&file, "\u{feff}CURFEW_URL=no-address\n").expect("written");
+fn doctor_detects_bom_and_carriage_return() {
+    let dir = tempfile::tempdir().expect("create temp directory");
+    let file = dir.path().join("shop.env");
+    fs::write(&file, "\u{feff}CURFEW_URL=no-address\n").expect("write file");
     let output = curfew()
         .args(["doctor", "--json", "--env-file"])
         .arg(&file)
         .run();
-    assert_eq!(found(&output), expect(1, "setting_doubtful setting_wrong"));
+    assert_eq!(
+        parse_diagnosis(&output),
+        diagnosis(1, "setting_doubtful setting_wrong")
+    );
     let output = curfew()
         .arg("doctor")
         .env("CURFEW_URL", "no-address\r")
         .run();
-    let said = String::from_utf8(output.stdout).expect("text");
+    let stdout = String::from_utf8(output.stdout).expect("valid UTF-8");
     assert!(
-        said.contains("CURFEW_URL ends with a carriage return"),
-        "{said}"
+        stdout.contains("CURFEW_URL ends with a carriage return"),
+        "{stdout}"
     );
 }
 
 #[test]
 fn application_sees_only_its_own_sessions() {
-    let stage = Stage::new();
-    stage.post("applications", &json!({"name": "blog"}));
+    let fixture = Fixture::new();
+    fixture.post("applications", &json!({"name": "blog"}));
     let store = |application: &str| {
         let session = json!({"key": STANDARD.encode(format!("sess:{application}")), "value": STANDARD.encode("{}")});
-        stage.post(
+        fixture.post(
             "sessions/import",
             &json!({"application": application, "sessions": [session]}),
         );
     };
     store("blog");
-    let output = stage.output("", &["--json"]);
-    assert_eq!(found(&output), expect(0, "logins_missing"));
+    let output = fixture.run_doctor("", &["--json"]);
+    assert_eq!(parse_diagnosis(&output), diagnosis(0, "logins_missing"));
     assert!(!format!("{output:?}").contains("blog"), "{output:?}");
     store("shop");
-    let of_each = "users_not_seen values_will_end";
-    assert_eq!(stage.doctor(""), expect(0, of_each));
-    let of_operator = found(&stage.beside(&["doctor", "--json"]));
-    assert_eq!(of_operator, expect(0, &format!("{of_each} {of_each}")));
+    let per_app_findings = "users_not_seen values_will_end";
+    assert_eq!(fixture.diagnose(""), diagnosis(0, per_app_findings));
+    let operator_diagnosis = parse_diagnosis(&fixture.run_on_node_host(&["doctor", "--json"]));
+    assert_eq!(
+        operator_diagnosis,
+        diagnosis(0, &format!("{per_app_findings} {per_app_findings}"))
+    );
 
-    let saved = stage.home.path("saved").display().to_string();
+    let save_dir = fixture.pki.path("saved").display().to_string();
     assert!(
-        stage
-            .beside(&["secret", "save", "--out", &saved])
+        fixture
+            .run_on_node_host(&["secret", "save", "--out", &save_dir])
             .status
             .success()
     );
     assert_eq!(
-        found(&stage.beside(&["doctor", "--json"])),
-        expect(0, "not_checked")
+        parse_diagnosis(&fixture.run_on_node_host(&["doctor", "--json"])),
+        diagnosis(0, "not_checked")
     );
     let with_key = [
         "doctor",
         "--json",
         "--key-file",
-        &format!("{saved}/root.key"),
+        &format!("{save_dir}/root.key"),
     ];
-    assert_eq!(found(&stage.beside(&with_key)), of_operator);
+    assert_eq!(
+        parse_diagnosis(&fixture.run_on_node_host(&with_key)),
+        operator_diagnosis
+    );
 }
 
 #[test]
 fn application_is_warned_of_an_unreachable_issuer() {
     let issuer = format!("https://{}", free_address());
-    let stage = Stage::with(&[("CURFEW__CLUSTER__ISSUER", &issuer)]).with_login();
-    assert_eq!(stage.doctor(""), expect(0, "address_fails"));
+    let fixture = Fixture::with_settings(&[("CURFEW__CLUSTER__ISSUER", &issuer)]).with_login();
+    assert_eq!(fixture.diagnose(""), diagnosis(0, "address_fails"));
 }
 
 #[test]
 fn node_with_expired_certificate_is_not_ready() {
-    let stage = Stage::new();
-    let status = || found(&stage.beside(&["cluster", "status", "--json"]));
-    assert_eq!(status(), expect(0, ""));
-    stage.home.issue("127.0.0.1", 2020);
+    let fixture = Fixture::new();
+    let status = || parse_diagnosis(&fixture.run_on_node_host(&["cluster", "status", "--json"]));
+    assert_eq!(status(), diagnosis(0, ""));
+    fixture.pki.issue("127.0.0.1", 2020);
     wait_until("both listeners show the expired certificate", || {
-        let said = stage.beside(&["cluster", "status"]).stdout;
-        String::from_utf8_lossy(&said).contains("for api and redis expired")
+        let stdout = fixture.run_on_node_host(&["cluster", "status"]).stdout;
+        String::from_utf8_lossy(&stdout).contains("for api and redis expired")
     });
-    assert_eq!(status(), expect(1, "certificate_expired"));
-    let health = stage.beside(&["health"]);
-    let said = String::from_utf8_lossy(&health.stderr);
-    assert_eq!(health.status.code(), Some(1), "{said}");
+    assert_eq!(status(), diagnosis(1, "certificate_expired"));
+    let health = fixture.run_on_node_host(&["health"]);
+    let stderr = String::from_utf8_lossy(&health.stderr);
+    assert_eq!(health.status.code(), Some(1), "{stderr}");
     assert!(
-        said.contains("not ready: certificate\n")
-            && said.contains("api certificate expired at 2020-01-01"),
-        "{said}"
+        stderr.contains("not ready: certificate\n")
+            && stderr.contains("api certificate expired at 2020-01-01"),
+        "{stderr}"
     );
     assert_eq!(
-        stage.doctor(""),
-        expect(1, &("certificate_expired ".repeat(3) + "not_checked"))
+        fixture.diagnose(""),
+        diagnosis(1, &("certificate_expired ".repeat(3) + "not_checked"))
     );
     assert_eq!(
-        found(&stage.beside(&["doctor", "--json"])),
-        expect(1, &"certificate_expired ".repeat(4))
+        parse_diagnosis(&fixture.run_on_node_host(&["doctor", "--json"])),
+        diagnosis(1, &"certificate_expired ".repeat(4))
     );
 
-    stage.home.issue("127.0.0.1", 2100);
+    fixture.pki.issue("127.0.0.1", 2100);
     wait_until("the node is ready again", || {
-        stage.beside(&["health"]).status.success()
+        fixture.run_on_node_host(&["health"]).status.success()
     });
 }
 
 #[test]
-fn findings_end_with_a_better_certificate() {
-    let stage = Stage::new();
+fn certificate_findings_track_validity_period() {
+    let fixture = Fixture::new();
     let now = rcgen::date_time_ymd(1970, 1, 1) + Duration::from_millis(Clock::system().wall_ms());
     let day = Duration::from_hours(24);
     for (from, until, expected) in [
         (
             now + day,
             now + 90 * day,
-            expect(1, "certificate_not_yet_valid"),
+            diagnosis(1, "certificate_not_yet_valid"),
         ),
-        (now - 90 * day, now + day, expect(0, "certificate_expires")),
-        (now - day, now + 90 * day, expect(0, "")),
+        (
+            now - 90 * day,
+            now + day,
+            diagnosis(0, "certificate_expires"),
+        ),
+        (now - day, now + 90 * day, diagnosis(0, "")),
     ] {
         let mut params = rcgen::CertificateParams::new(["127.0.0.1".to_owned()]).expect("a name");
         (params.not_before, params.not_after) = (from, until);
-        stage.home.issue_with(&params);
+        fixture.pki.issue_from_params(&params);
         wait_until(&format!("the status has {expected:?}"), || {
-            found(&stage.beside(&["cluster", "status", "--json"])) == expected
+            parse_diagnosis(&fixture.run_on_node_host(&["cluster", "status", "--json"])) == expected
         });
     }
 }
 
 #[test]
-fn sentinel_that_names_a_closed_port_is_found() {
-    let closed = free_address();
-    let stage = Stage::with(&[("CURFEW__REDIS__ADVERTISE", &closed.to_string())]);
+fn doctor_detects_sentinel_advertising_closed_port() {
+    let closed_port = free_address();
+    let fixture = Fixture::with_settings(&[("CURFEW__REDIS__ADVERTISE", &closed_port.to_string())]);
     assert!(
-        stage
-            .doctor("")
+        fixture
+            .diagnose("")
             .1
             .contains(&"master_unreachable".to_owned())
     );
-    assert_eq!(Stage::new().with_login().doctor(""), expect(0, ""));
+    assert_eq!(Fixture::new().with_login().diagnose(""), diagnosis(0, ""));
 }
 
 #[test]
-fn certificates_of_the_cluster_ca_need_no_flag() {
-    let folder = tempfile::tempdir().expect("a folder");
-    let (data_dir, mut command) = (folder.path().join("data"), curfew());
+fn doctor_trusts_cluster_ca_automatically() {
+    let dir = tempfile::tempdir().expect("create temp directory");
+    let (data_dir, mut command) = (dir.path().join("data"), curfew());
     command
         .env("CURFEW__NODE__TLS", "true")
         .env("CURFEW__REDIS__LISTEN", free_address().to_string())
         .env("CURFEW__SENTINEL__LISTEN", free_address().to_string());
     let node = ServeProcess::start(&mut command, &data_dir);
-    let beside = |args: &[&str]| {
+    let run_on_node_host = |args: &[&str]| {
         let mut command = curfew();
         command
             .env("CURFEW__ADMIN__LISTEN", node.admin.to_string())
@@ -418,15 +436,15 @@ fn certificates_of_the_cluster_ca_need_no_flag() {
         command.args(args).run()
     };
     wait_until("the node has its certificate", || {
-        beside(&["health"]).status.success()
+        run_on_node_host(&["health"]).status.success()
     });
-    let output = beside(&["doctor", "--json"]);
-    assert_eq!(found(&output), expect(0, ""), "{output:?}");
-    let said = String::from_utf8_lossy(&output.stdout);
+    let output = run_on_node_host(&["doctor", "--json"]);
+    assert_eq!(parse_diagnosis(&output), diagnosis(0, ""), "{output:?}");
+    let stdout = String::from_utf8_lossy(&output.stdout);
     assert!(
-        said.matches("address_works").count() == 3 && said.contains("HTTP at https://"),
-        "{said}"
+        stdout.matches("address_works").count() == 3 && stdout.contains("HTTP at https://"),
+        "{stdout}"
     );
-    let status = beside(&["cluster", "status"]).stdout;
+    let status = run_on_node_host(&["cluster", "status"]).stdout;
     assert!(String::from_utf8_lossy(&status).contains("certificate until"));
 }

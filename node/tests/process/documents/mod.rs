@@ -1,28 +1,25 @@
-//! Runs the commands of README.md and of the pages in `docs/`, and compares their output with what
-//! the pages show.
+//! Runs the commands in README.md and `docs/`, and compares their output with the documented
+//! output.
 //!
-//! Each page's commands run from top to bottom on dedicated [`DocumentMachines`]. Every block of
-//! code is checked, here or by another test, or [`NOT_RUN`] says why not.
+//! Each page runs from top to bottom in its own [`Sandbox`]. Every code block must be checked here,
+//! checked by another test, or listed in [`NOT_RUN`].
 
-mod machines;
-mod page;
+mod markdown;
 mod rust;
+mod sandbox;
 
-use machines::DocumentMachines;
-use page::{Block, Section};
+use markdown::{CodeBlock, Section};
+use sandbox::Sandbox;
 use std::net::TcpListener;
 use std::sync::Mutex;
 use std::thread;
 use test_support::repository::{pages, root};
 
-/// How many pages are checked at the same time.
-const PAGES_AT_ONCE: usize = 2;
+const CONCURRENT_PAGES: usize = 2;
 
-/// The programs that the commands need.
-const PROGRAMS: &[&str] = &["bash", "curl", "openssl"];
+const REQUIRED_PROGRAMS: &[&str] = &["bash", "curl", "openssl"];
 
-/// Commands, and blocks in other languages, that do not run here: the page, a part of their text,
-/// and the reason.
+/// Commands and code blocks to skip, as (page, substring, reason).
 const NOT_RUN: &[(&str, &str, &str)] = &[
     (
         "README.md",
@@ -34,16 +31,16 @@ const NOT_RUN: &[(&str, &str, &str)] = &[
         "export PATH=",
         "the test puts `curfew` on the PATH itself",
     ),
-    ("README.md", "browser --", "it is a drawing"),
+    ("README.md", "browser --", "it is a diagram"),
     (
         "docs/run/install.md",
         "cargo install",
-        "the test runs the program that cargo has built for it",
+        "the test runs the binary that cargo built",
     ),
     (
         "docs/run/install.md",
         "scripts/package",
-        "it builds a release; scripts/check-package tries the package",
+        "it builds a release; scripts/check-package tests the package",
     ),
     (
         "docs/run/install.md",
@@ -92,12 +89,12 @@ const NOT_RUN: &[(&str, &str, &str)] = &[
     (
         "docs/run/cluster.md",
         "10.0.1.",
-        "it needs machines with new addresses; cluster-tests/tests/cluster/members/renumbered_machines.rs has them",
+        "it needs machines with new addresses; cluster-tests/tests/cluster/members/address_change.rs has them",
     ),
     (
         "docs/contribute/simulator.md",
         "scripts/simulate",
-        "it needs a build of its own; scripts/interop runs the simulator",
+        "it needs a separate build; scripts/interop runs the simulator",
     ),
     (
         "docs/run/failed-entry.md",
@@ -170,7 +167,7 @@ const NOT_RUN: &[(&str, &str, &str)] = &[
     (
         "docs/use/providers.md",
         "[outbound]",
-        "it needs a CA of your own",
+        "it needs a custom CA",
     ),
     (
         "docs/use/single-page-apps.md",
@@ -227,12 +224,12 @@ const NOT_RUN: &[(&str, &str, &str)] = &[
     ),
 ];
 
-/// Other tests that read blocks of a page. They name the heading and the language of each block, or
-/// read all blocks of a language.
+/// Pages covered by other tests, as (page, test file). A block counts as covered if the test
+/// mentions its heading and language, or reads all blocks in that language.
 const OTHER_TESTS: &[(&str, &str)] = &[
     (
         "docs/getting-started.md",
-        "cluster-tests/interop/tests/applications/six_commands.rs",
+        "cluster-tests/interop/tests/applications/getting_started.rs",
     ),
     (
         "docs/use/verifiers.md",
@@ -256,7 +253,10 @@ const OTHER_TESTS: &[(&str, &str)] = &[
     ("docs/use/java.md", "clients/suite/java_manual.py"),
     ("docs/use/aspnet.md", "clients/suite/aspnet.py"),
     ("docs/use/spring.md", "clients/suite/spring.py"),
-    ("docs/use/http.md", "cluster-tests/interop/src/languages.rs"),
+    (
+        "docs/use/http.md",
+        "cluster-tests/interop/src/client_examples.rs",
+    ),
     (
         "docs/use/redis.md",
         "cluster-tests/interop/src/applications/mod.rs",
@@ -267,7 +267,7 @@ const OTHER_TESTS: &[(&str, &str)] = &[
     ),
     (
         "docs/use/redis-clients.md",
-        "cluster-tests/interop/src/applications/programs.rs",
+        "cluster-tests/interop/src/applications/runtimes.rs",
     ),
     (
         "docs/use/import.md",
@@ -275,16 +275,16 @@ const OTHER_TESTS: &[(&str, &str)] = &[
     ),
 ];
 
-/// The pages whose own commands start the nodes. The others begin with a cluster of three.
-const START_NODES: &[&str] = &[
+/// Pages that start their own nodes. All others begin with a running three-node cluster.
+const PAGES_THAT_START_NODES: &[&str] = &[
     "README.md",
     "docs/getting-started.md",
     "docs/run/node.md",
     "docs/run/cluster.md",
 ];
 
-/// Commands that run before a section, because the text of the section assumes their result.
-const BEFORE: &[(&str, &str, &str)] = &[
+/// Prerequisites to run before a section, as (page, heading, commands).
+const SETUP_COMMANDS: &[(&str, &str, &str)] = &[
     (
         "docs/concepts/guarantees.md",
         "Confirm a revocation everywhere",
@@ -371,25 +371,25 @@ const BEFORE: &[(&str, &str, &str)] = &[
     ),
 ];
 
-/// The sections of a page with what is to be checked here.
-fn sections(page: &str) -> Vec<Section> {
-    let mut sections = page::sections(&root().join(page));
+/// Returns a page's sections, without the blocks that are skipped or covered elsewhere.
+fn runnable_sections(page: &str) -> Vec<Section> {
+    let mut sections = markdown::parse_sections(&root().join(page));
     for section in &mut sections {
         section
             .blocks
-            .retain(|block| !is_read_by_another_test(page, &section.heading, &block.language));
+            .retain(|block| !is_covered_elsewhere(page, &section.heading, &block.language));
         for block in &mut section.blocks {
-            let is_run = |text: &String| {
-                !NOT_RUN
-                    .iter()
-                    .any(|(of, part, _)| *of == page && text.contains(part))
+            let should_run = |text: &String| {
+                !NOT_RUN.iter().any(|(entry_page, substring, _)| {
+                    *entry_page == page && text.contains(substring)
+                })
             };
             let parts = if block.language == "sh" {
-                page::commands(&block.text)
+                markdown::split_commands(&block.text)
             } else {
                 vec![block.text.clone()]
             };
-            block.text = parts.into_iter().filter(is_run).collect();
+            block.text = parts.into_iter().filter(should_run).collect();
         }
         section.blocks.retain(|block| !block.text.is_empty());
     }
@@ -397,71 +397,77 @@ fn sections(page: &str) -> Vec<Section> {
     sections
 }
 
-fn is_read_by_another_test(page: &str, heading: &str, language: &str) -> bool {
+fn is_covered_elsewhere(page: &str, heading: &str, language: &str) -> bool {
     OTHER_TESTS
         .iter()
-        .filter(|(read, _)| *read == page)
+        .filter(|(entry_page, _)| *entry_page == page)
         .any(|(_, test)| {
-            let test = std::fs::read_to_string(root().join(test)).expect("the test is there");
-            let names = |name: &str| test.contains(&format!("{name:?}"));
-            test.contains(&format!("```{language}\\n")) || names(heading) && names(language)
+            let source = std::fs::read_to_string(root().join(test)).expect("file exists");
+            let mentions = |name: &str| source.contains(&format!("{name:?}"));
+            source.contains(&format!("```{language}\\n")) || mentions(heading) && mentions(language)
         })
 }
 
-/// Runs and checks sections of a page from top to bottom.
-fn check(
-    page: &str,
-    sections: Vec<Section>,
-    machines: &mut DocumentMachines,
-) -> Result<(), String> {
+fn check_sections(page: &str, sections: Vec<Section>, sandbox: &mut Sandbox) -> Result<(), String> {
     for Section { heading, blocks } in sections {
-        for (_, _, commands) in BEFORE
+        for (_, _, commands) in SETUP_COMMANDS
             .iter()
-            .filter(|(of, before, _)| *of == page && *before == heading)
+            .filter(|(entry_page, entry_heading, _)| {
+                *entry_page == page && *entry_heading == heading
+            })
         {
-            machines
+            sandbox
                 .run(commands, None)
-                .map_err(|why| format!("{page}, before section {heading:?}: {why}"))?;
+                .map_err(|error| format!("{page}, before section {heading:?}: {error}"))?;
         }
         let mut blocks = blocks.iter().peekable();
         while let Some(block) = blocks.next() {
             let result = match &*block.language {
-                "sh" => machines.run(&block.text, blocks.next_if(|next| next.is_output())),
-                "toml" => machines.configure(&block.text),
+                "sh" => sandbox.run(&block.text, blocks.next_if(|next| next.is_output())),
+                "toml" => sandbox.configure(&block.text),
                 "rust" => rust::check(&block.text),
-                _ if block.is_output() => machines.show(block),
+                _ if block.is_output() => sandbox.expect_output(block),
                 _ => Err("This test cannot check this language.".to_owned()),
             };
-            result.map_err(|why| explain(page, &heading, block, &why))?;
+            result.map_err(|error| format_failure(page, &heading, block, &error))?;
         }
     }
     Ok(())
 }
 
-fn explain(page: &str, heading: &str, Block { language, text }: &Block, why: &str) -> String {
+fn format_failure(
+    page: &str,
+    heading: &str,
+    CodeBlock { language, text }: &CodeBlock,
+    error: &str,
+) -> String {
     format!(
-        "{page}, section {heading:?}:\n```{language}\n{text}```\n{why}\nCorrect the page. If the block cannot run in a test, add it to NOT_RUN \
+        "{page}, section {heading:?}:\n```{language}\n{text}```\n{error}\nCorrect the page. If the block cannot run in a test, add it to NOT_RUN \
          in node/tests/process/documents/mod.rs, with the reason.\n"
     )
 }
 
 fn check_page(page: &str) -> Result<(), String> {
-    let sections = sections(page);
+    let sections = runnable_sections(page);
     if sections.is_empty() {
         return Ok(());
     }
-    let mut machines = DocumentMachines::new();
-    if !START_NODES.contains(&page) {
-        let (page, mut forming) = ("docs/run/cluster.md", self::sections("docs/run/cluster.md"));
-        forming.retain(|section| section.heading == "Form a cluster from configuration files");
-        check(page, forming, &mut machines)?;
+    let mut sandbox = Sandbox::new();
+    if !PAGES_THAT_START_NODES.contains(&page) {
+        let (page, mut cluster_setup) = (
+            "docs/run/cluster.md",
+            self::runnable_sections("docs/run/cluster.md"),
+        );
+        cluster_setup
+            .retain(|section| section.heading == "Form a cluster from configuration files");
+        check_sections(page, cluster_setup, &mut sandbox)?;
     }
-    check(page, sections, &mut machines)
+    check_sections(page, sections, &mut sandbox)
 }
 
 #[test]
-fn documented_commands_print_what_pages_show() {
-    if test_support::skip_unless_installed(PROGRAMS) {
+fn documented_commands_produce_documented_output() {
+    if test_support::skip_unless_installed(REQUIRED_PROGRAMS) {
         return;
     }
     if TcpListener::bind("127.0.0.2:0").is_err() {
@@ -470,11 +476,11 @@ fn documented_commands_print_what_pages_show() {
     let (pages, failures) = (Mutex::new(pages()), Mutex::new(String::new()));
     let next_page = || pages.lock().expect("no thread panics").pop();
     thread::scope(|scope| {
-        for _ in 0..PAGES_AT_ONCE {
+        for _ in 0..CONCURRENT_PAGES {
             scope.spawn(|| {
                 while let Some(page) = next_page() {
-                    let why = check_page(&page).err().unwrap_or_default();
-                    *failures.lock().expect("no thread panics") += &why;
+                    let error = check_page(&page).err().unwrap_or_default();
+                    *failures.lock().expect("no thread panics") += &error;
                 }
             });
         }
@@ -484,30 +490,36 @@ fn documented_commands_print_what_pages_show() {
 }
 
 #[test]
-fn lists_name_what_pages_have() {
-    for (page, part, reason) in NOT_RUN {
+fn skip_and_setup_lists_have_no_stale_entries() {
+    for (page, substring, reason) in NOT_RUN {
         for test in reason
             .split_whitespace()
             .filter(|word| word.ends_with(".rs"))
         {
             assert!(
                 root().join(test).exists(),
-                "{test} should run {part:?} of {page}, but does not exist: correct NOT_RUN"
+                "{test} should run {substring:?} of {page}, but does not exist: correct NOT_RUN"
             );
         }
-        let has_part =
-            |section: &Section| section.blocks.iter().any(|block| block.text.contains(part));
+        let has_match = |section: &Section| {
+            section
+                .blocks
+                .iter()
+                .any(|block| block.text.contains(substring))
+        };
         assert!(
-            page::sections(&root().join(page)).iter().any(has_part),
-            "{page} has no code with {part:?}: remove it from NOT_RUN"
+            markdown::parse_sections(&root().join(page))
+                .iter()
+                .any(has_match),
+            "{page} has no code with {substring:?}: remove it from NOT_RUN"
         );
     }
-    for (page, heading, _) in BEFORE {
+    for (page, heading, _) in SETUP_COMMANDS {
         assert!(
-            sections(page)
+            runnable_sections(page)
                 .iter()
                 .any(|section| section.heading == *heading),
-            "{page} has nothing to run under {heading:?}: correct BEFORE"
+            "{page} has nothing to run under {heading:?}: correct SETUP_COMMANDS"
         );
     }
 }

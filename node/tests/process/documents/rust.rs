@@ -4,7 +4,7 @@ use curfew_verifier::{BuildError, Refused, Verifier};
 
 /// Checks that a snippet appears in this file, ignoring whitespace and trailing commas.
 pub(super) fn check(code: &str) -> Result<(), String> {
-    let without_spaces = |text: &str| {
+    let normalize = |text: &str| {
         let text: String = text.split_whitespace().collect();
         text.replace(",]", "]").replace(",)", ")")
     };
@@ -13,8 +13,8 @@ pub(super) fn check(code: &str) -> Result<(), String> {
         .lines()
         .filter(|line| !line.starts_with("use "))
         .collect();
-    let is_here = without_spaces(include_str!("rust.rs")).contains(&without_spaces(&code));
-    if is_here {
+    let is_present = normalize(include_str!("rust.rs")).contains(&normalize(&code));
+    if is_present {
         Ok(())
     } else {
         Err(
@@ -25,7 +25,7 @@ pub(super) fn check(code: &str) -> Result<(), String> {
 }
 
 #[expect(dead_code, reason = "it only has to compile")]
-async fn verifiers(key: String, jwt: String) -> Result<(), BuildError> {
+async fn verifier_example(key: String, jwt: String) -> Result<(), BuildError> {
     let verifier = Verifier::builder()
         .nodes([
             "http://127.0.0.1:7410",

@@ -1,7 +1,7 @@
 //! Checks the alert rules and the dashboard in `configs/monitoring/` with `promtool` (Debian package
 //! `prometheus`).
 
-use crate::node::{CommandExt as _, TestFolders, text};
+use crate::node::{CommandExt as _, TestDir, path_str};
 use serde_json::{Value, json};
 use std::fs;
 use std::process::Command;
@@ -14,22 +14,22 @@ fn alert_rules_pass_their_tests() {
 
 /// promtool does not check dashboards, so this test turns each query into a rule.
 #[test]
-fn queries_of_the_dashboard_are_valid() {
+fn dashboard_queries_are_valid() {
     let dashboard = fs::read(root().join("configs/monitoring/dashboard.json")).expect("a file");
     let dashboard: Value = serde_json::from_slice(&dashboard).expect("JSON");
     let panels = dashboard["panels"].as_array().expect("panels").iter();
     let targets = panels.filter_map(|panel| panel["targets"].as_array());
-    let rule = |(at, target): (usize, &Value)| {
+    let rule = |(i, target): (usize, &Value)| {
         let query = target["expr"].as_str().expect("a query");
-        json!({"record": format!("query:{at}"), "expr": query.replace("$__rate_interval", "1m")})
+        json!({"record": format!("query:{i}"), "expr": query.replace("$__rate_interval", "1m")})
     };
     let rules: Vec<Value> = targets.flatten().enumerate().map(rule).collect();
-    let home = TestFolders::new();
-    let file = home.path("rules.yaml");
+    let dir = TestDir::new();
+    let file = dir.path("rules.yaml");
     // Every JSON document is also YAML.
     let groups = json!({"groups": [{"name": "dashboard", "rules": rules}]});
-    fs::write(&file, groups.to_string()).expect("written");
-    promtool(&["check", "rules", text(&file)]);
+    fs::write(&file, groups.to_string()).expect("write file");
+    promtool(&["check", "rules", path_str(&file)]);
 }
 
 fn promtool(args: &[&str]) {
@@ -39,5 +39,5 @@ fn promtool(args: &[&str]) {
     Command::new("promtool")
         .args(args)
         .current_dir(root().join("configs/monitoring"))
-        .printed(true);
+        .run_checked(true);
 }

@@ -4,7 +4,7 @@
 //! The values have no user, and the TTLs are either long or already past, so neither late saves nor
 //! the clock can affect a reply.
 
-use crate::node::{ApiClient, TestFolders, curfew};
+use crate::node::{ApiClient, TestDir, curfew};
 use curfew_platform::clock::Clock;
 use serde_json::json;
 use std::process::Command;
@@ -22,7 +22,7 @@ const TOLERANCE_SECONDS: i64 = 300;
 ///
 /// Placeholders: `k` key, `v` value, `f` field, `n` number, `o` option, `r` expiry condition,
 /// `s`/`m` TTL in seconds/milliseconds, and `S`/`M` Unix time in seconds/milliseconds.
-const COMMANDS: &[&str] = &[
+const COMMAND_TEMPLATES: &[&str] = &[
     "SET k v",
     "SET k v o",
     "SET k v o o",
@@ -79,7 +79,7 @@ const COMMANDS: &[&str] = &[
     "FLUSHDB v",
 ];
 /// Counters work only on non-session keys.
-const COUNTERS: &[&str] = &[
+const COUNTER_TEMPLATES: &[&str] = &[
     "INCR k",
     "INCR k",
     "DECR k",
@@ -87,7 +87,7 @@ const COUNTERS: &[&str] = &[
     "DECRBY k n",
     "SET k n",
 ];
-const ODD_NUMBERS: &[&str] = &[
+const EDGE_CASE_NUMBERS: &[&str] = &[
     "0",
     "-1",
     "1.5",
@@ -100,15 +100,15 @@ const ODD_NUMBERS: &[&str] = &[
     "9223372036854775808",
 ];
 
-struct RandomCommands {
+struct CommandGenerator {
     state: u64,
     /// Keeps TTLs distinct, because comparing equal TTLs would depend on timing.
-    lifetimes: u64,
+    ttl_counter: u64,
     now_seconds: u64,
 }
 
-impl RandomCommands {
-    fn below(&mut self, bound: usize) -> usize {
+impl CommandGenerator {
+    fn random_below(&mut self, bound: usize) -> usize {
         self.state = self
             .state
             .wrapping_mul(6_364_136_223_846_793_005)
@@ -116,18 +116,18 @@ impl RandomCommands {
         usize::try_from(self.state >> 33).expect("31 bits") % bound
     }
 
-    fn one_of(&mut self, words: &[&'static str]) -> &'static str {
-        words[self.below(words.len())]
+    fn one_of(&mut self, choices: &[&'static str]) -> &'static str {
+        choices[self.random_below(choices.len())]
     }
 
-    fn time(&mut self, unit: &str) -> String {
-        if self.below(5) == 0 {
+    fn random_expiry(&mut self, unit: &str) -> String {
+        if self.random_below(5) == 0 {
             // Avoid `i64::MAX` as a timestamp: Redis accepts it, but Curfew's policy caps the TTL.
-            let odd = self.one_of(ODD_NUMBERS);
-            return odd.replace("807", if unit == "M" { "809" } else { "807" });
+            let edge_case = self.one_of(EDGE_CASE_NUMBERS);
+            return edge_case.replace("807", if unit == "M" { "809" } else { "807" });
         }
-        self.lifetimes += 1;
-        let seconds = 3_600 + self.lifetimes * 37 % 1_009 * 1_000;
+        self.ttl_counter += 1;
+        let seconds = 3_600 + self.ttl_counter * 37 % 1_009 * 1_000;
         let base = if matches!(unit, "S" | "M") {
             self.now_seconds
         } else {
@@ -136,14 +136,14 @@ impl RandomCommands {
         ((base + seconds) * if matches!(unit, "m" | "M") { 1_000 } else { 1 }).to_string()
     }
 
-    fn words(&mut self, template: &str) -> Vec<String> {
-        let mut words = Vec::new();
+    fn expand_template(&mut self, template: &str) -> Vec<String> {
+        let mut args = Vec::new();
         for part in template.split(' ') {
             match part {
-                "k" => words.push(self.one_of(&["a", "b", "c"]).to_owned()),
-                "v" => words.push(self.one_of(&["one", "two", "", "t h r e e"]).to_owned()),
-                "f" => words.push(self.one_of(&["x", "y"]).to_owned()),
-                "n" => words.push(
+                "k" => args.push(self.one_of(&["a", "b", "c"]).to_owned()),
+                "v" => args.push(self.one_of(&["one", "two", "", "t h r e e"]).to_owned()),
+                "f" => args.push(self.one_of(&["x", "y"]).to_owned()),
+                "n" => args.push(
                     self.one_of(&[
                         "7",
                         "-3",
@@ -154,99 +154,106 @@ impl RandomCommands {
                     ])
                     .to_owned(),
                 ),
-                "r" => words.push(
+                "r" => args.push(
                     self.one_of(&["NX", "XX", "gt", "LT", "GT", "lt", "EX"])
                         .to_owned(),
                 ),
-                "s" | "m" | "S" | "M" => words.push(self.time(part)),
+                "s" | "m" | "S" | "M" => args.push(self.random_expiry(part)),
                 "o" => {
                     let option = self.one_of(&[
                         "NX", "xx", "GET", "KEEPTTL", "PERSIST", "EX s", "px m", "EXAT S", "PXAT M",
                     ]);
-                    words.extend(self.words(option));
+                    args.extend(self.expand_template(option));
                 }
-                word => words.push(word.to_owned()),
+                word => args.push(word.to_owned()),
             }
         }
-        words
+        args
     }
 }
 
 /// Returns whether two replies are equal, allowing for the time that passed between them.
-fn are_alike(ours: &str, theirs: &str) -> bool {
+fn replies_match(actual: &str, expected: &str) -> bool {
     let number = |line: &str| {
         line.strip_prefix(':')?
             .parse::<i64>()
             .ok()
-            .filter(|it| *it > 1_000)
+            .filter(|value| *value > 1_000)
     };
-    let is_near = |(ours, theirs): (i64, i64)| {
-        let is_in_ms = (2_000_000..1_500_000_000).contains(&theirs) || theirs > 100_000_000_000;
-        (ours - theirs).abs() <= TOLERANCE_SECONDS * if is_in_ms { 1_000 } else { 1 }
+    let is_near = |(actual, expected): (i64, i64)| {
+        let is_in_ms = (2_000_000..1_500_000_000).contains(&expected) || expected > 100_000_000_000;
+        (actual - expected).abs() <= TOLERANCE_SECONDS * if is_in_ms { 1_000 } else { 1 }
     };
-    let is_alike =
-        |(ours, theirs)| ours == theirs || number(ours).zip(number(theirs)).is_some_and(is_near);
-    ours.lines().count() == theirs.lines().count() && ours.lines().zip(theirs.lines()).all(is_alike)
+    let lines_match = |(actual, expected)| {
+        actual == expected || number(actual).zip(number(expected)).is_some_and(is_near)
+    };
+    actual.lines().count() == expected.lines().count()
+        && actual.lines().zip(expected.lines()).all(lines_match)
 }
 
 #[test]
-fn random_commands_get_the_answers_of_redis() {
+fn replies_to_random_commands_match_redis() {
     if test_support::skip_unless_installed(&["redis-server"]) {
         return;
     }
-    let (home, ours, theirs) = (TestFolders::new(), free_address(), free_address());
+    let (dir, curfew_address, redis_address) = (TestDir::new(), free_address(), free_address());
     let _redis = Process::spawn(
         Command::new("redis-server")
             .args(["--bind", "127.0.0.1", "--save", ""])
-            .args(["--port", &theirs.port().to_string()])
-            .current_dir(home.path("")),
+            .args(["--port", &redis_address.port().to_string()])
+            .current_dir(dir.path("")),
     );
-    wait_until("redis-server listens", || test_support::connect(theirs));
+    wait_until("redis-server listens", || {
+        test_support::connect(redis_address)
+    });
     let node = ServeProcess::start(
-        curfew().env("CURFEW__REDIS__LISTEN", ours.to_string()),
-        &home.path("data"),
+        curfew().env("CURFEW__REDIS__LISTEN", curfew_address.to_string()),
+        &dir.path("data"),
     );
     let admin = ApiClient::admin(&node);
-    let added = admin.post("/admin/v1/applications", &json!({"name": "shop"}));
-    let key = added.expect(201, "").text_of("/key");
+    let response = admin.post("/admin/v1/applications", &json!({"name": "shop"}));
+    let key = response.expect(201, "").json_string("/key");
     let first_seed = std::env::var("CURFEW_TEST_SEED").map_or(0, |seed| {
         seed.parse::<u64>().expect("CURFEW_TEST_SEED is a number")
     });
     for round in 0..ROUNDS {
         let seed = first_seed.wrapping_add(round);
-        let mut clients = [RedisClient::log_in(ours, &key), RedisClient::open(theirs)];
-        let mut templates = COMMANDS.to_vec();
+        let mut clients = [
+            RedisClient::log_in(curfew_address, &key),
+            RedisClient::open(redis_address),
+        ];
+        let mut templates = COMMAND_TEMPLATES.to_vec();
         if round >= ROUNDS / 2 {
-            let plain = json!({"plain": {"patterns": ["?"]}});
+            let body = json!({"plain": {"patterns": ["?"]}});
             admin
-                .post("/admin/v1/applications/shop/fields", &plain)
+                .post("/admin/v1/applications/shop/fields", &body)
                 .expect(200, "");
-            clients[0].say("DEL a b c");
-            templates.extend(COUNTERS);
+            clients[0].run("DEL a b c");
+            templates.extend(COUNTER_TEMPLATES);
         }
         assert_eq!(
-            clients.each_mut().map(|it| it.say("FLUSHALL")),
+            clients.each_mut().map(|client| client.run("FLUSHALL")),
             ["+OK\r\n"; 2]
         );
         let now_seconds = Clock::system().wall_ms() / 1000;
-        let (mut random, mut sent) = (
-            RandomCommands {
+        let (mut generator, mut history) = (
+            CommandGenerator {
                 state: seed,
-                lifetimes: 0,
+                ttl_counter: 0,
                 now_seconds,
             },
             Vec::new(),
         );
         for _ in 0..COMMANDS_PER_ROUND {
-            let template = random.one_of(&templates);
-            let words = random.words(template);
-            let words: Vec<&str> = words.iter().map(String::as_str).collect();
-            let [ours, theirs] = clients.each_mut().map(|it| it.call(&words));
-            sent.push(words.join(" "));
-            let last = &sent[sent.len().saturating_sub(30)..];
+            let template = generator.one_of(&templates);
+            let args = generator.expand_template(template);
+            let args: Vec<&str> = args.iter().map(String::as_str).collect();
+            let [actual, expected] = clients.each_mut().map(|client| client.call(&args));
+            history.push(args.join(" "));
+            let recent = &history[history.len().saturating_sub(30)..];
             assert!(
-                are_alike(&ours, &theirs),
-                "CURFEW_TEST_SEED={first_seed}, round {round}: {ours:?}, but Redis {theirs:?}, after {last:#?}"
+                replies_match(&actual, &expected),
+                "CURFEW_TEST_SEED={first_seed}, round {round}: {actual:?}, but Redis {expected:?}, after {recent:#?}"
             );
         }
     }

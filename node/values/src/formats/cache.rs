@@ -1,6 +1,6 @@
 //! Classifies the non-dictionary values that Python caches store.
 
-use crate::names::find_word;
+use crate::field_names::find_word;
 
 /// The minimum size of a nonce, an encrypted login, and a signature.
 const ENCRYPTED_MIN_BYTES: usize = 64;

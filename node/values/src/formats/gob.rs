@@ -19,65 +19,65 @@ const MAP: u64 = 4;
 const SCS_VALUES: GroupId = 1;
 
 pub(super) fn read<'a, 'n>(value: &'a [u8], scan: &'n Scan<'n>) -> Option<Fields<'a, 'n>> {
-    let mut parts = GobParts {
+    let mut stream = GobStream {
         reader: Reader::new(value),
-        left_after: value.len(),
+        trailing_bytes: value.len(),
     };
-    let session = read_definitions(&mut parts)?;
+    let session = read_definitions(&mut stream)?;
     let mut fields = Fields::new(scan);
-    if session.is_map_of_anything() {
+    if session.is_interface_map() {
         // A zero byte precedes every value that is not a struct.
-        parts.reader.expect(&[0])?;
-        read_map(&mut parts, &mut fields, ROOT, read_any)?;
+        stream.reader.expect(&[0])?;
+        read_map(&mut stream, &mut fields, ROOT, read_interface)?;
     } else if session.is_scs() {
         // Each field is preceded by its field number delta, and a zero ends the struct.
-        parts.reader.expect(&[1])?;
-        read_counted_bytes(&mut parts.reader)?;
-        fields.keep(ROOT, Value::Text(b"Values"), Value::Group(SCS_VALUES));
+        stream.reader.expect(&[1])?;
+        read_bytes(&mut stream.reader)?;
+        fields.record(ROOT, Value::Text(b"Values"), Value::Group(SCS_VALUES));
         fields.enter("Values")?;
-        if parts.reader.expect(&[1]).is_some() {
+        if stream.reader.expect(&[1]).is_some() {
             let read_name =
-                |parts: &mut GobParts<'a>| read_counted_bytes(&mut parts.reader).map(Value::Text);
-            read_map(&mut parts, &mut fields, SCS_VALUES, read_name)?;
+                |stream: &mut GobStream<'a>| read_bytes(&mut stream.reader).map(Value::Text);
+            read_map(&mut stream, &mut fields, SCS_VALUES, read_name)?;
         }
-        parts.reader.expect(&[0])?;
+        stream.reader.expect(&[0])?;
     } else {
         return None;
     }
-    (parts.reader.is_empty() && parts.left_after == 0).then_some(fields)
+    (stream.reader.is_empty() && stream.trailing_bytes == 0).then_some(fields)
 }
 
 /// A sequence of length-prefixed messages. Every type definition ends a message, even in the middle
 /// of a value.
-struct GobParts<'a> {
+struct GobStream<'a> {
     reader: Reader<'a>,
     /// The number of bytes after the current message.
-    left_after: usize,
+    trailing_bytes: usize,
 }
 
-impl GobParts<'_> {
+impl GobStream<'_> {
     /// Returns `None` if the current message has not been fully read.
-    fn next(&mut self) -> Option<()> {
-        if self.reader.rest().len() != self.left_after {
+    fn next_message(&mut self) -> Option<()> {
+        if self.reader.rest().len() != self.trailing_bytes {
             return None;
         }
-        let length = usize::try_from(unsigned(&mut self.reader)?).ok()?;
-        self.left_after = self.reader.rest().len().checked_sub(length)?;
+        let length = usize::try_from(read_uint(&mut self.reader)?).ok()?;
+        self.trailing_bytes = self.reader.rest().len().checked_sub(length)?;
         Some(())
     }
 }
 
-struct Definition<'a> {
+struct TypeDefinition<'a> {
     kind: u64,
     /// The fields of a struct.
     fields: Vec<&'a [u8]>,
     /// A map's key and value types.
-    content: Vec<i64>,
+    element_types: Vec<i64>,
 }
 
-impl Definition<'_> {
-    fn is_map_of_anything(&self) -> bool {
-        self.kind == MAP && self.content == [INTERFACE, INTERFACE]
+impl TypeDefinition<'_> {
+    fn is_interface_map(&self) -> bool {
+        self.kind == MAP && self.element_types == [INTERFACE, INTERFACE]
     }
 
     fn is_scs(&self) -> bool {
@@ -86,39 +86,39 @@ impl Definition<'_> {
 }
 
 /// Reads the leading type definitions and returns the first, which describes the value.
-fn read_definitions<'a>(parts: &mut GobParts<'a>) -> Option<Definition<'a>> {
+fn read_definitions<'a>(stream: &mut GobStream<'a>) -> Option<TypeDefinition<'a>> {
     let mut first = None;
     loop {
-        parts.next()?;
-        if integer(&mut parts.reader)? >= 0 {
+        stream.next_message()?;
+        if read_int(&mut stream.reader)? >= 0 {
             return first;
         }
-        let definition = read_definition(&mut parts.reader)?;
+        let definition = read_definition(&mut stream.reader)?;
         first.get_or_insert(definition);
     }
 }
 
-fn read_definition<'a>(reader: &mut Reader<'a>) -> Option<Definition<'a>> {
-    let mut definition = Definition {
-        kind: unsigned(reader)?,
+fn read_definition<'a>(reader: &mut Reader<'a>) -> Option<TypeDefinition<'a>> {
+    let mut definition = TypeDefinition {
+        kind: read_uint(reader)?,
         fields: Vec::new(),
-        content: Vec::new(),
+        element_types: Vec::new(),
     };
     let mut field = 0_u64;
-    while let distance @ 1.. = unsigned(reader)? {
-        field = field.checked_add(distance)?;
+    while let delta @ 1.. = read_uint(reader)? {
+        field = field.checked_add(delta)?;
         match (definition.kind, field) {
             (_, 1) => {
                 read_name(reader)?;
             }
             (STRUCT, 2) => {
-                for _ in 0..unsigned(reader)? {
+                for _ in 0..read_uint(reader)? {
                     definition.fields.push(read_name(reader)?);
                     // Three fields are enough to rule out the scs struct.
                     definition.fields.truncate(3);
                 }
             }
-            (_, 2 | 3) => definition.content.push(integer(reader)?),
+            (_, 2 | 3) => definition.element_types.push(read_int(reader)?),
             _ => return None,
         }
     }
@@ -130,12 +130,12 @@ fn read_definition<'a>(reader: &mut Reader<'a>) -> Option<Definition<'a>> {
 fn read_name<'a>(reader: &mut Reader<'a>) -> Option<&'a [u8]> {
     let mut name: &[u8] = b"";
     let mut field = 0_u64;
-    while let distance @ 1.. = unsigned(reader)? {
-        field = field.checked_add(distance)?;
+    while let delta @ 1.. = read_uint(reader)? {
+        field = field.checked_add(delta)?;
         match field {
-            1 => name = read_counted_bytes(reader)?,
+            1 => name = read_bytes(reader)?,
             2 => {
-                integer(reader)?;
+                read_int(reader)?;
             }
             _ => return None,
         }
@@ -144,39 +144,39 @@ fn read_name<'a>(reader: &mut Reader<'a>) -> Option<&'a [u8]> {
 }
 
 fn read_map<'a>(
-    parts: &mut GobParts<'a>,
+    stream: &mut GobStream<'a>,
     fields: &mut Fields<'a, '_>,
     group: GroupId,
-    read_name: impl Fn(&mut GobParts<'a>) -> Option<Value<'a>>,
+    read_name: impl Fn(&mut GobStream<'a>) -> Option<Value<'a>>,
 ) -> Option<()> {
-    for _ in 0..unsigned(&mut parts.reader)? {
-        let name = read_name(parts)?;
-        let value = read_any(parts)?;
-        fields.count_part()?;
-        fields.keep(group, name, value);
+    for _ in 0..read_uint(&mut stream.reader)? {
+        let name = read_name(stream)?;
+        let value = read_interface(stream)?;
+        fields.count_element()?;
+        fields.record(group, name, value);
     }
     Some(())
 }
 
 /// Reads an interface value: its type name, type definitions, type ID, and content.
-fn read_any<'a>(parts: &mut GobParts<'a>) -> Option<Value<'a>> {
-    if read_counted_bytes(&mut parts.reader)?.is_empty() {
+fn read_interface<'a>(stream: &mut GobStream<'a>) -> Option<Value<'a>> {
+    if read_bytes(&mut stream.reader)?.is_empty() {
         return Some(Value::Null);
     }
-    let mut kind = integer(&mut parts.reader)?;
-    while kind < 0 {
-        read_definition(&mut parts.reader)?;
-        parts.next()?;
-        kind = integer(&mut parts.reader)?;
+    let mut type_id = read_int(&mut stream.reader)?;
+    while type_id < 0 {
+        read_definition(&mut stream.reader)?;
+        stream.next_message()?;
+        type_id = read_int(&mut stream.reader)?;
     }
-    let mut content = Reader::new(read_counted_bytes(&mut parts.reader)?);
-    let value = match kind {
+    let mut content = Reader::new(read_bytes(&mut stream.reader)?);
+    let value = match type_id {
         INT | UINT | STRING => {
             content.expect(&[0])?;
-            match kind {
-                INT => Value::Integer(integer(&mut content)?),
-                UINT => Value::Unsigned(unsigned(&mut content)?),
-                _ => Value::Text(read_counted_bytes(&mut content)?),
+            match type_id {
+                INT => Value::Integer(read_int(&mut content)?),
+                UINT => Value::Unsigned(read_uint(&mut content)?),
+                _ => Value::Text(read_bytes(&mut content)?),
             }
         }
         BOOL if content.rest() == [0, 0] => return Some(Value::Null),
@@ -185,23 +185,23 @@ fn read_any<'a>(parts: &mut GobParts<'a>) -> Option<Value<'a>> {
     content.is_empty().then_some(value)
 }
 
-fn read_counted_bytes<'a>(reader: &mut Reader<'a>) -> Option<&'a [u8]> {
-    let length = unsigned(reader)?;
+fn read_bytes<'a>(reader: &mut Reader<'a>) -> Option<&'a [u8]> {
+    let length = read_uint(reader)?;
     reader.take(usize::try_from(length).ok()?)
 }
 
 /// Values below 128 take one byte. Larger values are prefixed with their negated byte count.
-fn unsigned(reader: &mut Reader) -> Option<u64> {
+fn read_uint(reader: &mut Reader) -> Option<u64> {
     match reader.byte()? {
         byte @ 0..=0x7f => Some(byte.into()),
-        byte @ 0xf8..=0xff => reader.big_endian(usize::from(byte.wrapping_neg())),
+        byte @ 0xf8..=0xff => reader.read_uint_be(usize::from(byte.wrapping_neg())),
         _ => None,
     }
 }
 
 /// If the lowest bit is set, the remaining bits are complemented.
-fn integer(reader: &mut Reader) -> Option<i64> {
-    let bits = unsigned(reader)?;
+fn read_int(reader: &mut Reader) -> Option<i64> {
+    let bits = read_uint(reader)?;
     let number = (bits >> 1).cast_signed();
     Some(if bits & 1 == 0 { number } else { !number })
 }

@@ -3,7 +3,7 @@
 use crate::fields::{Fields, Value};
 use crate::reader::Reader;
 use crate::scan::Scan;
-use crate::tree::{Kind, Tree};
+use crate::tree::{GroupKind, Tree};
 
 pub(super) fn read<'a, 'n>(
     value: &'a [u8],
@@ -13,10 +13,10 @@ pub(super) fn read<'a, 'n>(
     // Skip the version.
     reader.take(4)?;
     let mut tree = Tree::new(scan);
-    let mut texts = Vec::new();
+    let mut strings = Vec::new();
     loop {
-        next(&mut reader, &mut tree, &mut texts)?;
-        tree.close_full();
+        read_element(&mut reader, &mut tree, &mut strings)?;
+        tree.close_full_groups();
         if tree.depth() == 0 {
             return reader.is_empty().then(|| tree.finish())?;
         }
@@ -25,10 +25,10 @@ pub(super) fn read<'a, 'n>(
 
 /// Reads a value or the start of a group. `strings` collects the strings seen so far, because the
 /// format stores each one only once.
-fn next<'a>(
+fn read_element<'a>(
     reader: &mut Reader<'a>,
     tree: &mut Tree<'a, '_>,
-    texts: &mut Vec<&'a [u8]>,
+    strings: &mut Vec<&'a [u8]>,
 ) -> Option<()> {
     let mut kind = reader.byte()?;
     // This marker precedes a shared value.
@@ -42,22 +42,22 @@ fn next<'a>(
         // References to earlier arrays and objects.
         0x01..=0x03 => skip(reader.take(1 << (kind - 0x01)))?,
         0x22..=0x24 => skip(reader.take(1 << (kind - 0x22)))?,
-        0x06 | 0x08 | 0x0a => Value::Unsigned(reader.big_endian(1 << ((kind - 0x06) / 2))?),
-        0x20 => Value::Unsigned(reader.big_endian(8)?),
-        0x07 | 0x09 | 0x0b => negative(reader.big_endian(1 << ((kind - 0x07) / 2))?)?,
-        0x21 => negative(reader.big_endian(8)?)?,
+        0x06 | 0x08 | 0x0a => Value::Unsigned(reader.read_uint_be(1 << ((kind - 0x06) / 2))?),
+        0x20 => Value::Unsigned(reader.read_uint_be(8)?),
+        0x07 | 0x09 | 0x0b => negate(reader.read_uint_be(1 << ((kind - 0x07) / 2))?)?,
+        0x21 => negate(reader.read_uint_be(8)?)?,
         0x0c => skip(reader.take(8))?,
         0x0d => Value::Text(b""),
-        0x0e..=0x10 => Value::Text(earlier_text(reader, texts, kind - 0x0e)?),
-        0x11..=0x13 => Value::Text(new_text(reader, texts, kind - 0x11)?),
-        0x14..=0x16 => return open(reader, tree, Kind::Map, kind - 0x14),
+        0x0e..=0x10 => Value::Text(read_string_ref(reader, strings, kind - 0x0e)?),
+        0x11..=0x13 => Value::Text(read_string(reader, strings, kind - 0x11)?),
+        0x14..=0x16 => return open_group(reader, tree, GroupKind::Map, kind - 0x14),
         0x17..=0x19 => {
-            new_text(reader, texts, kind - 0x17)?;
-            return object(reader, tree, texts);
+            read_string(reader, strings, kind - 0x17)?;
+            return read_object(reader, tree, strings);
         }
         0x1a..=0x1c => {
-            earlier_text(reader, texts, kind - 0x1a)?;
-            return object(reader, tree, texts);
+            read_string_ref(reader, strings, kind - 0x1a)?;
+            return read_object(reader, tree, strings);
         }
         _ => return None,
     };
@@ -65,19 +65,19 @@ fn next<'a>(
 }
 
 /// Reads the object that follows a class name.
-fn object<'a>(
+fn read_object<'a>(
     reader: &mut Reader<'a>,
     tree: &mut Tree<'a, '_>,
-    texts: &mut Vec<&'a [u8]>,
+    strings: &mut Vec<&'a [u8]>,
 ) -> Option<()> {
     match reader.byte()? {
-        kind @ 0x14..=0x16 => return open(reader, tree, Kind::Object, kind - 0x14),
+        kind @ 0x14..=0x16 => return open_group(reader, tree, GroupKind::Object, kind - 0x14),
         // An object with custom serialization.
-        kind @ 0x1d..=0x1f => skip(reader.counted(1 << (kind - 0x1d)))?,
+        kind @ 0x1d..=0x1f => skip(reader.take_prefixed(1 << (kind - 0x1d)))?,
         // An enum case.
         0x27 => match reader.byte()? {
-            kind @ 0x0e..=0x10 => skip(earlier_text(reader, texts, kind - 0x0e))?,
-            kind @ 0x11..=0x13 => skip(new_text(reader, texts, kind - 0x11))?,
+            kind @ 0x0e..=0x10 => skip(read_string_ref(reader, strings, kind - 0x0e))?,
+            kind @ 0x11..=0x13 => skip(read_string(reader, strings, kind - 0x11))?,
             _ => return None,
         },
         _ => return None,
@@ -85,23 +85,31 @@ fn object<'a>(
     tree.add(Value::Other)
 }
 
-fn open(reader: &mut Reader, tree: &mut Tree, kind: Kind, size: u8) -> Option<()> {
-    let count = usize::try_from(reader.big_endian(1 << size)?).ok()?;
+fn open_group(reader: &mut Reader, tree: &mut Tree, kind: GroupKind, width_log2: u8) -> Option<()> {
+    let count = usize::try_from(reader.read_uint_be(1 << width_log2)?).ok()?;
     tree.open(kind, Some(count.checked_mul(2)?))
 }
 
-fn new_text<'a>(reader: &mut Reader<'a>, texts: &mut Vec<&'a [u8]>, size: u8) -> Option<&'a [u8]> {
-    let text = reader.counted(1 << size)?;
-    texts.push(text);
+fn read_string<'a>(
+    reader: &mut Reader<'a>,
+    strings: &mut Vec<&'a [u8]>,
+    width_log2: u8,
+) -> Option<&'a [u8]> {
+    let text = reader.take_prefixed(1 << width_log2)?;
+    strings.push(text);
     Some(text)
 }
 
-fn earlier_text<'a>(reader: &mut Reader, texts: &[&'a [u8]], size: u8) -> Option<&'a [u8]> {
-    let index = usize::try_from(reader.big_endian(1 << size)?).ok()?;
-    texts.get(index).copied()
+fn read_string_ref<'a>(
+    reader: &mut Reader,
+    strings: &[&'a [u8]],
+    width_log2: u8,
+) -> Option<&'a [u8]> {
+    let index = usize::try_from(reader.read_uint_be(1 << width_log2)?).ok()?;
+    strings.get(index).copied()
 }
 
-fn negative<'a>(magnitude: u64) -> Option<Value<'a>> {
+fn negate<'a>(magnitude: u64) -> Option<Value<'a>> {
     0_i64.checked_sub_unsigned(magnitude).map(Value::Integer)
 }
 

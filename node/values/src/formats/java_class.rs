@@ -6,18 +6,18 @@ use crate::fields::Value;
 pub(super) struct JavaClass<'a> {
     pub(super) name: &'a [u8],
     pub(super) flags: u8,
-    pub(super) content: Content,
+    pub(super) layout: Layout,
     /// The type code and name of each field.
-    pub(super) members: Vec<(u8, &'a [u8])>,
+    pub(super) fields: Vec<(u8, &'a [u8])>,
     /// The superclass's index in the stream's class table.
     pub(super) parent: Option<usize>,
-    pub(super) ancestors: usize,
+    pub(super) ancestor_count: usize,
 }
 
 /// How to interpret a class's serialized data.
 #[derive(Clone, Copy, PartialEq)]
-pub(super) enum Content {
-    Members,
+pub(super) enum Layout {
+    Fields,
     /// The object wraps its first field.
     Wrapper,
     /// Alternating keys and values follow the fields.
@@ -27,8 +27,8 @@ pub(super) enum Content {
     /// The result of `Map.of`, `List.of`, or `Set.of`, as indicated by the first field.
     Immutable,
     /// The two fields are a key and its value.
-    OneEntry,
-    OneElement,
+    SingletonMap,
+    SingletonList,
     Uuid,
     /// Collection internals, which are ignored.
     Internal,
@@ -39,20 +39,20 @@ impl<'a> JavaClass<'a> {
         Self {
             name,
             flags,
-            content: Content::in_class(name),
-            members: Vec::new(),
+            layout: Layout::for_class(name),
+            fields: Vec::new(),
             parent: None,
-            ancestors: 0,
+            ancestor_count: 0,
         }
     }
 
     pub(super) fn is_collection(&self) -> bool {
-        self.content != Content::Members
+        self.layout != Layout::Fields
     }
 }
 
-impl Content {
-    fn in_class(class: &[u8]) -> Self {
+impl Layout {
+    fn for_class(class: &[u8]) -> Self {
         if let Some(b"Boolean" | b"Byte" | b"Integer" | b"Long" | b"Short") =
             class.strip_prefix(b"java.lang.")
         {
@@ -69,20 +69,20 @@ impl Content {
                 Self::List
             }
             b"CollSer" => Self::Immutable,
-            b"Collections$SingletonMap" => Self::OneEntry,
-            b"Collections$SingletonList" | b"Collections$SingletonSet" => Self::OneElement,
+            b"Collections$SingletonMap" => Self::SingletonMap,
+            b"Collections$SingletonList" | b"Collections$SingletonSet" => Self::SingletonList,
             b"UUID" => Self::Uuid,
             b"Collections$EmptyList"
             | b"Collections$EmptyMap"
             | b"Collections$EmptySet"
             | b"LinkedHashMap"
             | b"TreeSet" => Self::Internal,
-            _ => Self::Members,
+            _ => Self::Fields,
         }
     }
 
-    pub(super) fn with_first_member(self, first: Value) -> Self {
-        match (self, first) {
+    pub(super) fn resolve_immutable(self, tag: Value) -> Self {
+        match (self, tag) {
             (Self::Immutable, Value::Integer(3)) => Self::Map,
             (Self::Immutable, _) => Self::List,
             _ => self,

@@ -4,9 +4,9 @@ use crate::escapes::read_escape;
 use crate::fields::{Fields, Value};
 use crate::reader::Reader;
 use crate::scan::Scan;
-use crate::tree::{Kind, Tree};
+use crate::tree::{GroupKind, Tree};
 
-const WORDS: &[&str] = &["true", "NaN", "Infinity", "-Infinity"];
+const LITERALS: &[&str] = &["true", "NaN", "Infinity", "-Infinity"];
 
 pub(crate) fn read<'a, 'n>(value: &'a [u8], scan: &'n Scan<'n>) -> Option<Fields<'a, 'n>> {
     read_with_root(value, scan).map(|(_, fields)| fields)
@@ -20,24 +20,24 @@ pub(super) fn read_with_root<'a, 'n>(
     let mut reader = Reader::new(value);
     let mut tree = Tree::new(scan);
     loop {
-        let opened = value_or_start(&mut reader, &mut tree)?;
-        if !next_place(&mut reader, &mut tree, opened)? {
+        let opened = read_element(&mut reader, &mut tree)?;
+        if !advance(&mut reader, &mut tree, opened)? {
             return tree.finish().filter(|_| reader.is_empty());
         }
     }
 }
 
 /// Reads a value, or the start of a group. Returns whether a group was opened.
-fn value_or_start<'a>(reader: &mut Reader<'a>, tree: &mut Tree<'a, '_>) -> Option<bool> {
-    let kind = match skip_space(reader)? {
-        b'{' => Kind::Map,
-        b'[' => Kind::List,
+fn read_element<'a>(reader: &mut Reader<'a>, tree: &mut Tree<'a, '_>) -> Option<bool> {
+    let kind = match skip_whitespace(reader)? {
+        b'{' => GroupKind::Map,
+        b'[' => GroupKind::List,
         b'"' => {
-            tree.add(text(reader)?)?;
+            tree.add(read_string(reader)?)?;
             return Some(false);
         }
         _ => {
-            tree.add(number_or_word(reader)?)?;
+            tree.add(read_literal(reader)?)?;
             return Some(false);
         }
     };
@@ -47,14 +47,14 @@ fn value_or_start<'a>(reader: &mut Reader<'a>, tree: &mut Tree<'a, '_>) -> Optio
 }
 
 /// Closes finished groups and advances to the next value. Returns `false` at the end.
-fn next_place<'a>(
+fn advance<'a>(
     reader: &mut Reader<'a>,
     tree: &mut Tree<'a, '_>,
     mut at_start: bool,
 ) -> Option<bool> {
-    while let Some(kind) = tree.innermost() {
-        let end = if kind == Kind::Map { b'}' } else { b']' };
-        let next = skip_space(reader)?;
+    while let Some(kind) = tree.innermost_kind() {
+        let end = if kind == GroupKind::Map { b'}' } else { b']' };
+        let next = skip_whitespace(reader)?;
         if next == end {
             reader.byte()?;
             tree.close()?;
@@ -64,34 +64,34 @@ fn next_place<'a>(
         if !at_start {
             reader.expect(b",")?;
         }
-        if kind == Kind::Map {
-            skip_space(reader)?;
-            tree.add(text(reader)?)?;
-            skip_space(reader)?;
+        if kind == GroupKind::Map {
+            skip_whitespace(reader)?;
+            tree.add(read_string(reader)?)?;
+            skip_whitespace(reader)?;
             reader.expect(b":")?;
         }
         return Some(true);
     }
-    skip_space(reader);
+    skip_whitespace(reader);
     Some(false)
 }
 
 /// Skips whitespace and returns the next byte without consuming it.
-fn skip_space(reader: &mut Reader) -> Option<u8> {
+fn skip_whitespace(reader: &mut Reader) -> Option<u8> {
     while let Some(b' ' | b'\t' | b'\n' | b'\r') = reader.peek() {
         reader.byte();
     }
     reader.peek()
 }
 
-fn text<'a>(reader: &mut Reader<'a>) -> Option<Value<'a>> {
+fn read_string<'a>(reader: &mut Reader<'a>) -> Option<Value<'a>> {
     reader.expect(b"\"")?;
-    let whole = reader.rest();
+    let input = reader.rest();
     let mut has_escapes = false;
     loop {
         let is_special = |byte: &u8| matches!(byte, b'"' | b'\\' | 0..=0x1f);
-        let plain = reader.rest().iter().position(is_special)?;
-        reader.take(plain)?;
+        let literal_len = reader.rest().iter().position(is_special)?;
+        reader.take(literal_len)?;
         match reader.byte()? {
             b'"' => break,
             b'\\' => {
@@ -101,49 +101,51 @@ fn text<'a>(reader: &mut Reader<'a>) -> Option<Value<'a>> {
             _ => return None,
         }
     }
-    let text = &whole[..whole.len() - reader.rest().len() - 1];
+    let text = &input[..input.len() - reader.rest().len() - 1];
     Some(match has_escapes {
         true => Value::EscapedJson(str::from_utf8(text).ok()?),
         false => Value::Text(text),
     })
 }
 
-fn number_or_word<'a>(reader: &mut Reader<'a>) -> Option<Value<'a>> {
-    let is_part = |byte: &u8| byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'+' | b'.');
+fn read_literal<'a>(reader: &mut Reader<'a>) -> Option<Value<'a>> {
+    let is_literal_byte =
+        |byte: &u8| byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'+' | b'.');
     let rest = reader.rest();
-    let length = rest.iter().position(|byte| !is_part(byte));
-    let word = reader.take(length.unwrap_or(rest.len()))?;
-    let digits = word.strip_prefix(b"-").unwrap_or(word);
-    if is_whole_number(digits) {
-        return Some(Value::from_digits(word));
+    let length = rest.iter().position(|byte| !is_literal_byte(byte));
+    let literal = reader.take(length.unwrap_or(rest.len()))?;
+    let digits = literal.strip_prefix(b"-").unwrap_or(literal);
+    if is_integer(digits) {
+        return Some(Value::from_digits(literal));
     }
-    if matches!(word, b"null" | b"false") {
+    if matches!(literal, b"null" | b"false") {
         return Some(Value::Null);
     }
-    let word = str::from_utf8(word).ok()?;
-    (WORDS.contains(&word) || is_fraction(digits)).then_some(Value::Other)
+    let literal = str::from_utf8(literal).ok()?;
+    (LITERALS.contains(&literal) || is_float(digits)).then_some(Value::Other)
 }
 
-fn is_whole_number(digits: &[u8]) -> bool {
-    let has_extra_zero = digits.len() > 1 && digits[0] == b'0';
-    !digits.is_empty() && digits.iter().all(u8::is_ascii_digit) && !has_extra_zero
+fn is_integer(digits: &[u8]) -> bool {
+    let has_leading_zero = digits.len() > 1 && digits[0] == b'0';
+    !digits.is_empty() && digits.iter().all(u8::is_ascii_digit) && !has_leading_zero
 }
 
-fn is_fraction(number: &[u8]) -> bool {
+fn is_float(number: &[u8]) -> bool {
     let end = number.iter().position(|byte| !byte.is_ascii_digit());
-    let (whole, rest) = number.split_at(end.unwrap_or(number.len()));
-    let are_digits = |it: &[u8]| !it.is_empty() && it.iter().all(u8::is_ascii_digit);
+    let (integer, rest) = number.split_at(end.unwrap_or(number.len()));
+    let are_digits = |bytes: &[u8]| !bytes.is_empty() && bytes.iter().all(u8::is_ascii_digit);
     let (fraction, exponent) = match rest.iter().position(|byte| matches!(byte, b'e' | b'E')) {
-        Some(at) => (&rest[..at], Some(&rest[at + 1..])),
+        Some(index) => (&rest[..index], Some(&rest[index + 1..])),
         None => (rest, None),
     };
-    is_whole_number(whole)
+    is_integer(integer)
         && (fraction.is_empty() || fraction.strip_prefix(b".").is_some_and(are_digits))
-        && exponent.is_none_or(|it| {
+        && exponent.is_none_or(|exponent| {
             are_digits(
-                it.strip_prefix(b"+")
-                    .or(it.strip_prefix(b"-"))
-                    .unwrap_or(it),
+                exponent
+                    .strip_prefix(b"+")
+                    .or(exponent.strip_prefix(b"-"))
+                    .unwrap_or(exponent),
             )
         })
 }

@@ -3,28 +3,25 @@
 use crate::fields::{Fields, Value};
 use crate::reader::Reader;
 use crate::scan::Scan;
-use crate::tree::{Kind, Tree};
+use crate::tree::{GroupKind, Tree};
 
 pub(super) fn read<'a, 'n>(value: &'a [u8], scan: &'n Scan<'n>) -> Option<Fields<'a, 'n>> {
-    let mut marshal = Marshal {
+    let mut parser = MarshalParser {
         reader: Reader::new(value),
         tree: Tree::new(scan),
         symbols: Vec::new(),
         objects: Vec::new(),
-        late_objects: Vec::new(),
+        deferred_objects: Vec::new(),
     };
-    marshal.reader.expect(&[4, 8])?;
+    parser.reader.expect(&[4, 8])?;
     loop {
-        marshal.next()?;
-        marshal.end_groups();
-        if marshal.tree.depth() == 0 {
+        parser.read_element()?;
+        parser.close_groups();
+        if parser.tree.depth() == 0 {
             break;
         }
     }
-    let (root, mut fields) = marshal
-        .tree
-        .finish()
-        .filter(|_| marshal.reader.is_empty())?;
+    let (root, mut fields) = parser.tree.finish().filter(|_| parser.reader.is_empty())?;
     if !matches!(root, Value::Group(_)) && !fields.is_blank(root) {
         fields.mark_incomplete();
     } else if value.starts_with(CACHE_ENTRY) {
@@ -36,22 +33,22 @@ pub(super) fn read<'a, 'n>(value: &'a [u8], scan: &'n Scan<'n>) -> Option<Fields
     Some(fields)
 }
 
-struct Marshal<'a, 'n> {
+struct MarshalParser<'a, 'n> {
     reader: Reader<'a>,
     tree: Tree<'a, 'n>,
     symbols: Vec<&'a [u8]>,
     /// The object table that links refer to. Only strings are retained.
     objects: Vec<Option<&'a [u8]>>,
     /// The depths of objects that join the table only after their instance variables are read.
-    late_objects: Vec<usize>,
+    deferred_objects: Vec<usize>,
 }
 
 /// The Rails 6.1 cache stores the session in this object's `@value`.
 const CACHE_ENTRY: &[u8] = b"\x04\x08o:\x20ActiveSupport::Cache::Entry";
 
-impl<'a> Marshal<'a, '_> {
+impl<'a> MarshalParser<'a, '_> {
     /// Reads a value, or the start of a group.
-    fn next(&mut self) -> Option<()> {
+    fn read_element(&mut self) -> Option<()> {
         let mut kind = self.reader.byte()?;
         let has_variables = kind == b'I';
         if has_variables {
@@ -59,131 +56,138 @@ impl<'a> Marshal<'a, '_> {
         }
         // Skip the names of subclasses and extending modules.
         while matches!(kind, b'C' | b'e') {
-            self.tree.count_part()?;
-            self.symbol()?;
+            self.tree.count_element()?;
+            self.read_symbol()?;
             kind = self.reader.byte()?;
         }
         let value = match kind {
             b'0' | b'F' => Value::Null,
             b'T' => Value::Other,
-            b'i' => Value::Integer(self.number()?),
-            b':' => Value::Text(self.new_symbol()?),
-            b';' => Value::Text(self.earlier_symbol()?),
-            b'@' => self.link()?,
+            b'i' => Value::Integer(self.read_int()?),
+            b':' => Value::Text(self.read_new_symbol()?),
+            b';' => Value::Text(self.read_symbol_ref()?),
+            b'@' => self.read_link()?,
             b'"' => {
-                let text = self.bytes()?;
+                let text = self.read_bytes()?;
                 self.objects.push(Some(text));
                 Value::Text(text)
             }
             b'f' | b'c' | b'm' | b'M' => {
                 self.objects.push(None);
-                self.bytes()?;
+                self.read_bytes()?;
                 Value::Other
             }
             // A regular expression and its options.
             b'/' => {
                 self.objects.push(None);
-                self.bytes()?;
+                self.read_bytes()?;
                 self.reader.byte()?;
                 Value::Other
             }
             b'l' => {
                 self.objects.push(None);
-                self.large_number()?
+                self.read_bignum()?
             }
-            b'[' if !has_variables => return self.open(Kind::List, 0),
-            b'{' if !has_variables => return self.open(Kind::Map, 0),
+            b'[' if !has_variables => return self.open_group(GroupKind::List, 0),
+            b'{' if !has_variables => return self.open_group(GroupKind::Map, 0),
             // A hash followed by its default value.
-            b'}' if !has_variables => return self.open(Kind::Map, 1),
+            b'}' if !has_variables => return self.open_group(GroupKind::Map, 1),
             b'o' | b'S' if !has_variables => {
-                self.symbol()?;
-                return self.open(Kind::Map, 0);
+                self.read_symbol()?;
+                return self.open_group(GroupKind::Map, 0);
             }
             // An object serialized with `marshal_dump`.
             b'U' if !has_variables => {
-                self.symbol()?;
+                self.read_symbol()?;
                 self.objects.push(None);
-                return self.tree.open(Kind::List, Some(1));
+                return self.tree.open(GroupKind::List, Some(1));
             }
             // An object with custom serialization.
             b'u' => {
-                self.symbol()?;
-                self.bytes()?;
-                self.late_objects.push(self.tree.depth());
+                self.read_symbol()?;
+                self.read_bytes()?;
+                self.deferred_objects.push(self.tree.depth());
                 Value::Other
             }
             _ => return None,
         };
         self.tree.add(value)?;
         if has_variables {
-            let count = self.count()?;
-            self.tree.open_appendix(count.checked_mul(2)?)?;
+            let count = self.read_usize()?;
+            self.tree.open_metadata(count.checked_mul(2)?)?;
         }
         Some(())
     }
 
-    fn end_groups(&mut self) {
-        self.tree.close_full();
+    fn close_groups(&mut self) {
+        self.tree.close_full_groups();
         let depth = self.tree.depth();
-        while self.late_objects.pop_if(|it| depth <= *it).is_some() {
+        while self
+            .deferred_objects
+            .pop_if(|object_depth| depth <= *object_depth)
+            .is_some()
+        {
             self.objects.push(None);
         }
     }
 
     /// Opens a group. `extra` is the number of values after its content.
-    fn open(&mut self, kind: Kind, extra: usize) -> Option<()> {
+    fn open_group(&mut self, kind: GroupKind, extra: usize) -> Option<()> {
         self.objects.push(None);
-        let parts = if kind == Kind::Map { 2 } else { 1 };
-        let left = self.count()?.checked_mul(parts)?.checked_add(extra)?;
-        self.tree.open(kind, Some(left))
+        let per_entry = if kind == GroupKind::Map { 2 } else { 1 };
+        let element_count = self
+            .read_usize()?
+            .checked_mul(per_entry)?
+            .checked_add(extra)?;
+        self.tree.open(kind, Some(element_count))
     }
 
-    fn link(&mut self) -> Option<Value<'a>> {
-        let number = self.count()?;
-        Some(self.objects.get(number)?.map_or(Value::Other, Value::Text))
+    fn read_link(&mut self) -> Option<Value<'a>> {
+        let index = self.read_usize()?;
+        Some(self.objects.get(index)?.map_or(Value::Other, Value::Text))
     }
 
-    fn symbol(&mut self) -> Option<&'a [u8]> {
+    fn read_symbol(&mut self) -> Option<&'a [u8]> {
         match self.reader.byte()? {
-            b':' => self.new_symbol(),
-            b';' => self.earlier_symbol(),
+            b':' => self.read_new_symbol(),
+            b';' => self.read_symbol_ref(),
             _ => None,
         }
     }
 
-    fn new_symbol(&mut self) -> Option<&'a [u8]> {
-        let symbol = self.bytes()?;
+    fn read_new_symbol(&mut self) -> Option<&'a [u8]> {
+        let symbol = self.read_bytes()?;
         self.symbols.push(symbol);
         Some(symbol)
     }
 
-    fn earlier_symbol(&mut self) -> Option<&'a [u8]> {
-        let number = self.count()?;
-        self.symbols.get(number).copied()
+    fn read_symbol_ref(&mut self) -> Option<&'a [u8]> {
+        let index = self.read_usize()?;
+        self.symbols.get(index).copied()
     }
 
-    fn bytes(&mut self) -> Option<&'a [u8]> {
-        let length = self.count()?;
+    fn read_bytes(&mut self) -> Option<&'a [u8]> {
+        let length = self.read_usize()?;
         self.reader.take(length)
     }
 
-    fn count(&mut self) -> Option<usize> {
-        usize::try_from(self.number()?).ok()
+    fn read_usize(&mut self) -> Option<usize> {
+        usize::try_from(self.read_int()?).ok()
     }
 
-    fn number(&mut self) -> Option<i64> {
-        number_from(&mut self.reader)
+    fn read_int(&mut self) -> Option<i64> {
+        read_fixnum(&mut self.reader)
     }
 
     /// Reads the sign, the length in 16-bit words, and the magnitude.
-    fn large_number(&mut self) -> Option<Value<'a>> {
+    fn read_bignum(&mut self) -> Option<Value<'a>> {
         let sign = self.reader.byte()?;
-        let length = self.count()?.checked_mul(2)?;
+        let length = self.read_usize()?.checked_mul(2)?;
         let mut bytes = Reader::new(self.reader.take(length)?);
         if length > 8 {
             return Some(Value::Other);
         }
-        let magnitude = bytes.little_endian(length)?;
+        let magnitude = bytes.read_uint_le(length)?;
         match sign {
             b'+' => Some(Value::Unsigned(magnitude)),
             b'-' => 0_i64.checked_sub_unsigned(magnitude).map(Value::Integer),
@@ -193,16 +197,16 @@ impl<'a> Marshal<'a, '_> {
 }
 
 /// Small values take one byte. Others are prefixed with a byte count that carries the sign.
-fn number_from(reader: &mut Reader) -> Option<i64> {
+fn read_fixnum(reader: &mut Reader) -> Option<i64> {
     let first = i64::from(reader.byte()?.cast_signed());
     Some(match first {
         0 => 0,
         5.. => first - 5,
         ..=-5 => first + 5,
-        1..=4 => reader.little_endian(first as usize)?.cast_signed(),
+        1..=4 => reader.read_uint_le(first as usize)?.cast_signed(),
         _ => {
             let length = first.unsigned_abs() as usize;
-            reader.little_endian(length)?.cast_signed() - (1 << (8 * length))
+            reader.read_uint_le(length)?.cast_signed() - (1 << (8 * length))
         }
     })
 }

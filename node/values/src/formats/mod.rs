@@ -5,12 +5,12 @@ mod cache;
 mod gob;
 pub(crate) mod hash;
 mod igbinary;
-pub(crate) mod inner;
 pub(crate) mod java;
 mod java_class;
 pub(crate) mod json;
 mod marshal;
 mod msgpack;
+pub(crate) mod nested;
 pub(crate) mod php;
 mod pickle;
 
@@ -32,11 +32,11 @@ pub(crate) enum Format {
     /// Any PHP serializer.
     Php,
     /// A session inside a serialized PHP string, as written by Laravel's cache.
-    PhpInText,
+    PhpString,
     /// Python.
     Pickle,
     /// Pickle or JSON inside a pickled string, as Beaker and CTFd write it.
-    PickledText,
+    PickledString,
 }
 
 /// Extracts the relevant fields. Returns `None` if the value is corrupt or its format is unknown.
@@ -47,12 +47,12 @@ pub(crate) fn read<'a, 'n>(
     let format = Format::detect(value);
     let fields = match format {
         _ if cache::is_number(scan.key, value) => return read_scalar(Value::Other, scan),
-        Format::CacheEntry | Format::Hash | Format::PickledText => None,
+        Format::CacheEntry | Format::Hash | Format::PickledString => None,
         Format::Gob => gob::read(value, scan),
         Format::Json => json::read(value, scan),
         Format::Marshal => marshal::read(value, scan),
         Format::Msgpack => msgpack::read(value, scan),
-        Format::Php | Format::PhpInText => return read_php(value, scan),
+        Format::Php | Format::PhpString => return read_php(value, scan),
         Format::Pickle => match pickle::read(value, scan)? {
             (Value::Group(ROOT), fields) => Some(fields),
             (other, _) => return read_scalar(other, scan),
@@ -63,9 +63,9 @@ pub(crate) fn read<'a, 'n>(
 
 /// Reads a value that is not a dictionary: either JSON in a string, or a cache entry.
 fn read_scalar<'a, 'n>(root: Value<'a>, scan: &'n Scan<'n>) -> Option<(Format, Fields<'a, 'n>)> {
-    let text = root.stored_bytes().unwrap_or_default();
+    let text = root.raw_bytes().unwrap_or_default();
     if text.starts_with(b"{\"") || text == b"{}" {
-        return Some((Format::PickledText, json::read(text, scan)?));
+        return Some((Format::PickledString, json::read(text, scan)?));
     }
     (!cache::may_be_login(scan.key, text)).then(|| (Format::CacheEntry, Fields::new(scan)))
 }
@@ -76,7 +76,7 @@ pub(crate) fn read_php<'a, 'n>(
     scan: &'n Scan<'n>,
 ) -> Option<(Format, Fields<'a, 'n>)> {
     Some(match php::read(value, scan)? {
-        (true, fields) => (Format::PhpInText, fields),
+        (true, fields) => (Format::PhpString, fields),
         (false, fields) => (Format::Php, fields),
     })
 }

@@ -5,7 +5,7 @@ use super::{igbinary, json, msgpack};
 use crate::fields::{Fields, Value};
 use crate::reader::Reader;
 use crate::scan::Scan;
-use crate::tree::{Kind, Tree};
+use crate::tree::{GroupKind, Tree};
 
 /// The maximum nesting depth of serialized strings. Laravel's cache serializes a session that is
 /// already a string, and phpredis can serialize it once more.
@@ -14,11 +14,11 @@ const LAYERS_MAX: usize = 3;
 /// Parses a session, and reports whether it was wrapped in a string. Encrypted sessions are marked
 /// incomplete.
 pub(super) fn read<'a, 'n>(value: &'a [u8], scan: &'n Scan<'n>) -> Option<(bool, Fields<'a, 'n>)> {
-    let (mut root, mut fields) = read_by_serializer(value, scan)?;
-    let is_in_text = matches!(root, Value::Text(_));
+    let (mut root, mut fields) = read_any_format(value, scan)?;
+    let is_wrapped = matches!(root, Value::Text(_));
     for _ in 0..LAYERS_MAX {
         let Value::Text(text) = root else { break };
-        let Some(inner) = read_by_serializer(text, scan) else {
+        let Some(inner) = read_any_format(text, scan) else {
             break;
         };
         (root, fields) = inner;
@@ -26,11 +26,12 @@ pub(super) fn read<'a, 'n>(value: &'a [u8], scan: &'n Scan<'n>) -> Option<(bool,
     if matches!(root, Value::Text(_)) {
         fields.mark_incomplete();
     }
-    Some((is_in_text, fields))
+    Some((is_wrapped, fields))
 }
 
-pub(crate) fn has_known_start(value: &[u8]) -> bool {
-    let is_variable = |it: &[u8]| matches!(it, [b'|', b'N', b';'] | [b'|', b'A'..=b'z', b':']);
+pub(crate) fn looks_like_php(value: &[u8]) -> bool {
+    let is_variable =
+        |window: &[u8]| matches!(window, [b'|', b'N', b';'] | [b'|', b'A'..=b'z', b':']);
     match value {
         [b'a' | b's' | b'O', b':', b'0'..=b'9', ..] | [0, 0, 0, 1 | 2, ..] | [b'{', b'"', ..] => {
             true
@@ -43,14 +44,14 @@ pub(crate) fn has_known_start(value: &[u8]) -> bool {
 }
 
 /// Whether a string starts with a name, a `|`, and a value, as PHP sessions do by default.
-pub(super) fn has_variable_start(text: &[u8]) -> bool {
+pub(super) fn starts_with_variable(text: &[u8]) -> bool {
     let start = &text[..text.len().min(256)];
-    let bar = start
+    let pipe = start
         .iter()
-        .position(|it| *it == b'|')
-        .filter(|_| has_bars(start));
+        .position(|byte| *byte == b'|')
+        .filter(|_| is_pipe_delimited(start));
     matches!(
-        bar.map(|it| &text[it + 1..]),
+        pipe.map(|index| &text[index + 1..]),
         Some(
             [b'N', b';', ..]
                 | [
@@ -63,7 +64,7 @@ pub(super) fn has_variable_start(text: &[u8]) -> bool {
     )
 }
 
-fn read_by_serializer<'a, 'n>(
+fn read_any_format<'a, 'n>(
     value: &'a [u8],
     scan: &'n Scan<'n>,
 ) -> Option<(Value<'a>, Fields<'a, 'n>)> {
@@ -71,8 +72,8 @@ fn read_by_serializer<'a, 'n>(
         // PHP stores an empty session as an empty string.
         [] => Some((Value::Other, Fields::new(scan))),
         [0, 0, 0, 1 | 2, ..] => igbinary::read(value, scan),
-        [0x80..=0x8f | 0xde, ..] => msgpack::read(value, scan).map(|it| (Value::Other, it)),
-        [b'{', ..] => json::read(value, scan).map(|it| (Value::Other, it)),
+        [0x80..=0x8f | 0xde, ..] => msgpack::read(value, scan).map(|fields| (Value::Other, fields)),
+        [b'{', ..] => json::read(value, scan).map(|fields| (Value::Other, fields)),
         [b'a' | b's' | b'O', b':', ..] => read_serialized(value, scan),
         _ => read_variables(value, scan),
     }
@@ -96,12 +97,12 @@ pub(super) fn read_variables<'a, 'n>(
 ) -> Option<(Value<'a>, Fields<'a, 'n>)> {
     let mut reader = Reader::new(value);
     let mut tree = Tree::new(scan);
-    tree.open(Kind::Map, None)?;
-    let has_bars = has_bars(value);
+    tree.open(GroupKind::Map, None)?;
+    let uses_pipes = is_pipe_delimited(value);
     while !reader.is_empty() {
-        let name = match has_bars {
-            true => reader.until(b'|')?,
-            false => reader.counted(1)?,
+        let name = match uses_pipes {
+            true => reader.take_until(b'|')?,
+            false => reader.take_prefixed(1)?,
         };
         tree.add(Value::Text(name))?;
         read_value(&mut reader, &mut tree)?;
@@ -113,16 +114,16 @@ pub(super) fn read_variables<'a, 'n>(
 /// Whether each name is followed by `|` (`php`) rather than preceded by its length (`php_binary`).
 ///
 /// A `|` can also appear in user input, but only after a quote.
-fn has_bars(value: &[u8]) -> bool {
-    let is_sign = |byte: &u8| matches!(byte, b'|' | b'"' | 0..=0x1f);
-    value.iter().find(|byte| is_sign(byte)) == Some(&b'|')
+fn is_pipe_delimited(value: &[u8]) -> bool {
+    let is_delimiter = |byte: &u8| matches!(byte, b'|' | b'"' | 0..=0x1f);
+    value.iter().find(|byte| is_delimiter(byte)) == Some(&b'|')
 }
 
 /// Reads a value, including nested values.
 fn read_value<'a>(reader: &mut Reader<'a>, tree: &mut Tree<'a, '_>) -> Option<()> {
     let depth = tree.depth();
     loop {
-        read_part(reader, tree)?;
+        read_element(reader, tree)?;
         while tree.depth() > depth && tree.is_full() {
             reader.expect(b"}")?;
             tree.close()?;
@@ -134,7 +135,7 @@ fn read_value<'a>(reader: &mut Reader<'a>, tree: &mut Tree<'a, '_>) -> Option<()
 }
 
 /// Reads a value, or the start of a group.
-fn read_part<'a>(reader: &mut Reader<'a>, tree: &mut Tree<'a, '_>) -> Option<()> {
+fn read_element<'a>(reader: &mut Reader<'a>, tree: &mut Tree<'a, '_>) -> Option<()> {
     let kind = reader.byte()?;
     if kind == b'N' {
         reader.expect(b";")?;
@@ -142,35 +143,35 @@ fn read_part<'a>(reader: &mut Reader<'a>, tree: &mut Tree<'a, '_>) -> Option<()>
     }
     reader.expect(b":")?;
     match kind {
-        b'i' => tree.add(Value::Text(whole_number(reader.until(b';')?)?)),
+        b'i' => tree.add(Value::Text(validate_integer(reader.take_until(b';')?)?)),
         b'b' if reader.expect(b"0;").is_some() => tree.add(Value::Null),
         // True, a float, or a back reference.
         b'b' | b'd' | b'r' | b'R' => {
-            reader.until(b';')?;
+            reader.take_until(b';')?;
             tree.add(Value::Other)
         }
         b's' => {
-            let text = quoted(reader)?;
+            let text = read_quoted(reader)?;
             reader.expect(b";")?;
             tree.add(Value::Text(text))
         }
         // An enum case.
         b'E' => {
-            quoted(reader)?;
+            read_quoted(reader)?;
             reader.expect(b";")?;
             tree.add(Value::Other)
         }
-        b'a' => open(reader, tree, Kind::Map),
+        b'a' => open_group(reader, tree, GroupKind::Map),
         b'O' => {
-            quoted(reader)?;
+            read_quoted(reader)?;
             reader.expect(b":")?;
-            open(reader, tree, Kind::Object)
+            open_group(reader, tree, GroupKind::Object)
         }
         // An object with custom serialization.
         b'C' => {
-            quoted(reader)?;
+            read_quoted(reader)?;
             reader.expect(b":")?;
-            let length = number(reader.until(b':')?)?;
+            let length = parse_length(reader.take_until(b':')?)?;
             reader.expect(b"{")?;
             reader.take(length)?;
             reader.expect(b"}")?;
@@ -180,27 +181,27 @@ fn read_part<'a>(reader: &mut Reader<'a>, tree: &mut Tree<'a, '_>) -> Option<()>
     }
 }
 
-fn open(reader: &mut Reader, tree: &mut Tree, kind: Kind) -> Option<()> {
-    let count = number(reader.until(b':')?)?;
+fn open_group(reader: &mut Reader, tree: &mut Tree, kind: GroupKind) -> Option<()> {
+    let count = parse_length(reader.take_until(b':')?)?;
     reader.expect(b"{")?;
     tree.open(kind, Some(count.checked_mul(2)?))
 }
 
-fn quoted<'a>(reader: &mut Reader<'a>) -> Option<&'a [u8]> {
-    let length = number(reader.until(b':')?)?;
+fn read_quoted<'a>(reader: &mut Reader<'a>) -> Option<&'a [u8]> {
+    let length = parse_length(reader.take_until(b':')?)?;
     reader.expect(b"\"")?;
     let text = reader.take(length)?;
     reader.expect(b"\"")?;
     Some(text)
 }
 
-fn number(digits: &[u8]) -> Option<usize> {
+fn parse_length(digits: &[u8]) -> Option<usize> {
     let digits = str::from_utf8(digits).ok()?;
     let is_number = digits.bytes().all(|byte| byte.is_ascii_digit());
     is_number.then(|| digits.parse().ok())?
 }
 
-fn whole_number(text: &[u8]) -> Option<&[u8]> {
+fn validate_integer(text: &[u8]) -> Option<&[u8]> {
     let digits = text.strip_prefix(b"-").unwrap_or(text);
     let is_number = !digits.is_empty() && digits.iter().all(u8::is_ascii_digit);
     is_number.then_some(text)

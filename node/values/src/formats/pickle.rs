@@ -4,7 +4,7 @@
 //! the stack holds only strings, numbers, and the IDs of dictionaries and objects.
 
 use crate::fields::{Fields, GroupId, ROOT, Value};
-use crate::reader::{Reader, signed};
+use crate::reader::{Reader, sign_extend};
 use crate::scan::Scan;
 
 /// Returns the outermost value. The fields belong to it only if it is the group `ROOT`.
@@ -17,7 +17,7 @@ pub(super) fn read<'a, 'n>(
         fields: Fields::new(scan),
         stack: Vec::new(),
         memo: Vec::new(),
-        next: ROOT,
+        next_id: ROOT,
     };
     while machine.step()? {}
     let root = machine.pop()?;
@@ -30,15 +30,15 @@ struct PickleMachine<'a, 'n> {
     /// `None` represents pickle's `MARK`.
     stack: Vec<Option<Value<'a>>>,
     memo: Vec<Value<'a>>,
-    next: GroupId,
+    next_id: GroupId,
 }
 
 impl<'a> PickleMachine<'a, '_> {
     /// Runs one instruction. Returns whether another follows.
     fn step(&mut self) -> Option<bool> {
-        self.fields.count_part()?;
-        let code = self.reader.byte()?;
-        match code {
+        self.fields.count_element()?;
+        let opcode = self.reader.byte()?;
+        match opcode {
             b'.' => return Some(false),
             // Skip the protocol version and frame length.
             0x80 => self.skip(1)?,
@@ -46,8 +46,8 @@ impl<'a> PickleMachine<'a, '_> {
             b'(' => self.stack.push(None),
             b'0' => self.stack.pop().map(|_| ())?,
             b'1' => self.drop_to_mark()?,
-            b'a' | b'b' => self.drop_values(1).and_then(|()| self.fill())?,
-            b'e' | 0x90 => self.drop_to_mark().and_then(|()| self.fill())?,
+            b'a' | b'b' => self.drop_values(1).and_then(|()| self.mark_nonempty())?,
+            b'e' | 0x90 => self.drop_to_mark().and_then(|()| self.mark_nonempty())?,
             b'2' => self.push(self.top()?),
             // None, False, and an empty list, tuple or set.
             b'N' | 0x89 | b']' | b')' | 0x8f => self.push(Value::Null),
@@ -60,28 +60,28 @@ impl<'a> PickleMachine<'a, '_> {
                 self.push_group();
             }
             b'F' | b'I' | b'L' | b'S' | b'V' => {
-                let line = self.reader.until(b'\n')?;
-                self.push(line_value(code, line));
+                let line = self.reader.take_until(b'\n')?;
+                self.push(parse_line(opcode, line));
             }
             b'K' | b'M' => {
-                let length = if code == b'K' { 1 } else { 2 };
-                let number = self.reader.little_endian(length)?;
+                let length = if opcode == b'K' { 1 } else { 2 };
+                let number = self.reader.read_uint_le(length)?;
                 self.push(Value::Unsigned(number));
             }
             b'J' => self.push_integer(4)?,
             0x8a => {
-                let length = self.length(1)?;
+                let length = self.read_length(1)?;
                 self.push_integer(length)?;
             }
             0x8b => {
-                let length = self.length(4)?;
+                let length = self.read_length(4)?;
                 self.push_integer(length)?;
             }
             // `T` and `U` are Python 2 strings.
             b'X' | b'T' => self.push_text(4)?,
             0x8c | b'U' => self.push_text(1)?,
             0x8d => self.push_text(8)?,
-            b'G' => self.push_skipped(8)?,
+            b'G' => self.push_opaque(8)?,
             b'C' => self.push_bytes(1)?,
             b'B' => self.push_bytes(4)?,
             0x8e | 0x96 => self.push_bytes(8)?,
@@ -91,29 +91,29 @@ impl<'a> PickleMachine<'a, '_> {
                 self.drop_to_mark()?;
                 self.push(if is_empty { Value::Null } else { Value::Other });
             }
-            0x85..=0x87 => self.replace(usize::from(code - 0x84))?,
+            0x85..=0x87 => self.collapse(usize::from(opcode - 0x84))?,
             b's' => {
                 let value = self.pop()?;
                 let name = self.pop()?;
-                self.set(self.top()?, name, value);
+                self.set_item(self.top()?, name, value);
             }
-            b'u' => self.set_all()?,
+            b'u' => self.set_items()?,
             // A class or function reference.
-            0x93 => self.replace(2)?,
+            0x93 => self.collapse(2)?,
             b'c' => {
-                self.reader.until(b'\n')?;
-                self.reader.until(b'\n')?;
+                self.reader.take_until(b'\n')?;
+                self.reader.take_until(b'\n')?;
                 self.push(Value::Other);
             }
             // Construct an object from the top two or three values. It may be a `dict` subclass,
             // such as Authlib's user.
             b'R' | 0x81 | 0x92 => {
-                self.drop_values(if code == 0x92 { 3 } else { 2 })?;
+                self.drop_values(if opcode == 0x92 { 3 } else { 2 })?;
                 self.push_group();
             }
             0x94 => self.memo.push(self.top()?),
-            b'p' | b'q' | b'r' => self.remember(code)?,
-            b'g' | b'h' | b'j' => self.recall(code)?,
+            b'p' | b'q' | b'r' => self.memo_put(opcode)?,
+            b'g' | b'h' | b'j' => self.memo_get(opcode)?,
             _ => return None,
         }
         Some(true)
@@ -124,8 +124,8 @@ impl<'a> PickleMachine<'a, '_> {
     }
 
     fn push_group(&mut self) {
-        self.push(Value::Group(self.next));
-        self.next += 1;
+        self.push(Value::Group(self.next_id));
+        self.next_id += 1;
     }
 
     /// Returns `None` if the stack is empty or has a mark on top.
@@ -150,36 +150,36 @@ impl<'a> PickleMachine<'a, '_> {
     }
 
     /// Replaces the top `count` values with one opaque value.
-    fn replace(&mut self, count: usize) -> Option<()> {
+    fn collapse(&mut self, count: usize) -> Option<()> {
         self.drop_values(count)?;
         self.push(Value::Other);
         Some(())
     }
 
     /// Marks the top list, set, or object as nonempty without tracking its content.
-    fn fill(&mut self) -> Option<()> {
+    fn mark_nonempty(&mut self) -> Option<()> {
         match self.top()? {
-            Value::Null => self.replace(1)?,
-            object => self.set(object, Value::Other, Value::Other),
+            Value::Null => self.collapse(1)?,
+            object => self.set_item(object, Value::Other, Value::Other),
         }
         Some(())
     }
 
-    fn set(&mut self, dictionary: Value<'a>, name: Value<'a>, value: Value<'a>) {
+    fn set_item(&mut self, dictionary: Value<'a>, name: Value<'a>, value: Value<'a>) {
         if let Value::Group(id) = dictionary {
-            self.fields.keep(id, name, value);
+            self.fields.record(id, name, value);
         }
     }
 
     /// Inserts the key-value pairs above the mark into the dictionary below it.
-    fn set_all(&mut self) -> Option<()> {
+    fn set_items(&mut self) -> Option<()> {
         let mark = self.stack.iter().rposition(Option::is_none)?;
         let dictionary = (*self.stack.get(mark.checked_sub(1)?)?)?;
-        let mut place = mark + 1;
-        while let Some(name) = self.stack.get(place) {
-            let value = *self.stack.get(place + 1)?;
-            self.set(dictionary, (*name)?, value?);
-            place += 2;
+        let mut index = mark + 1;
+        while let Some(name) = self.stack.get(index) {
+            let value = *self.stack.get(index + 1)?;
+            self.set_item(dictionary, (*name)?, value?);
+            index += 2;
         }
         self.stack.truncate(mark);
         Some(())
@@ -189,25 +189,25 @@ impl<'a> PickleMachine<'a, '_> {
         self.reader.take(length).map(|_| ())
     }
 
-    fn push_skipped(&mut self, length: usize) -> Option<()> {
+    fn push_opaque(&mut self, length: usize) -> Option<()> {
         self.skip(length)?;
         self.push(Value::Other);
         Some(())
     }
 
-    fn length(&mut self, size: usize) -> Option<usize> {
-        usize::try_from(self.reader.little_endian(size)?).ok()
+    fn read_length(&mut self, width: usize) -> Option<usize> {
+        usize::try_from(self.reader.read_uint_le(width)?).ok()
     }
 
-    fn push_bytes(&mut self, size: usize) -> Option<()> {
-        let length = self.length(size)?;
+    fn push_bytes(&mut self, width: usize) -> Option<()> {
+        let length = self.read_length(width)?;
         let bytes = self.reader.take(length)?;
         self.push(Value::Bytes(bytes));
         Some(())
     }
 
-    fn push_text(&mut self, size: usize) -> Option<()> {
-        let length = self.length(size)?;
+    fn push_text(&mut self, width: usize) -> Option<()> {
+        let length = self.read_length(width)?;
         let text = self.reader.take(length)?;
         self.push(Value::Text(text));
         Some(())
@@ -216,42 +216,45 @@ impl<'a> PickleMachine<'a, '_> {
     fn push_integer(&mut self, length: usize) -> Option<()> {
         let value = match length {
             0 => Value::Integer(0),
-            1..=8 => Value::Integer(signed(self.reader.little_endian(length)?, length)),
-            _ => return self.push_skipped(length),
+            1..=8 => Value::Integer(sign_extend(self.reader.read_uint_le(length)?, length)),
+            _ => return self.push_opaque(length),
         };
         self.push(value);
         Some(())
     }
 
     /// Stores the top value in the memo. Indexes are sequential, starting at 0 or 1.
-    fn remember(&mut self, code: u8) -> Option<()> {
-        let number = self.memo_number(code)?;
+    fn memo_put(&mut self, opcode: u8) -> Option<()> {
+        let index = self.read_memo_index(opcode)?;
         let value = self.top()?;
-        if self.memo.is_empty() && number == 1 {
+        if self.memo.is_empty() && index == 1 {
             self.memo.push(Value::Other);
         }
-        (number == self.memo.len()).then(|| self.memo.push(value))
+        (index == self.memo.len()).then(|| self.memo.push(value))
     }
 
-    fn recall(&mut self, code: u8) -> Option<()> {
-        let number = self.memo_number(code)?;
-        self.push(*self.memo.get(number)?);
+    fn memo_get(&mut self, opcode: u8) -> Option<()> {
+        let index = self.read_memo_index(opcode)?;
+        self.push(*self.memo.get(index)?);
         Some(())
     }
 
-    fn memo_number(&mut self, code: u8) -> Option<usize> {
-        match code {
-            b'q' | b'h' => self.length(1),
-            b'r' | b'j' => self.length(4),
-            _ => str::from_utf8(self.reader.until(b'\n')?).ok()?.parse().ok(),
+    fn read_memo_index(&mut self, opcode: u8) -> Option<usize> {
+        match opcode {
+            b'q' | b'h' => self.read_length(1),
+            b'r' | b'j' => self.read_length(4),
+            _ => str::from_utf8(self.reader.take_until(b'\n')?)
+                .ok()?
+                .parse()
+                .ok(),
         }
     }
 }
 
 /// Parses a protocol 0 number or string, each of which is written as one line.
-fn line_value(code: u8, line: &[u8]) -> Value<'_> {
+fn parse_line(opcode: u8, line: &[u8]) -> Value<'_> {
     let is_plain = line.is_ascii() && !line.contains(&b'\\');
-    match (code, line) {
+    match (opcode, line) {
         // False and true.
         (b'I', b"00") => Value::Null,
         (b'I', b"01") => Value::Other,

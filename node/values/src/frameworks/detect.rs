@@ -6,9 +6,9 @@
 
 use super::lookup::Lookup;
 use super::{auth_js, better_auth, gitea, php, roundcube, warden};
+use crate::field_names::{SPRING_CONTEXT, SPRING_PRINCIPAL_NAME};
 use crate::fields::{Fields, ROOT, Value};
 use crate::formats::Format;
-use crate::names::{SPRING_CONTEXT, SPRING_PRINCIPAL_NAME};
 
 #[derive(Clone, Copy, PartialEq)]
 pub(super) enum Framework {
@@ -39,12 +39,12 @@ pub(super) enum Framework {
     Symfony,
     Yii,
     /// Beaker, CTFd, and non-Spring hashes, which require a configured path.
-    WithoutLogin,
+    NoBuiltInLogin,
     Other,
 }
 
 /// Fields that are unique to one framework. The first match wins.
-const MARKS: &[(&str, Framework)] = &[
+const MARKERS: &[(&str, Framework)] = &[
     ("_auth_user_backend", Framework::Django),
     ("_fresh", Framework::Flask),
     ("_csrftoken", Framework::Django),
@@ -53,7 +53,7 @@ const MARKS: &[(&str, Framework)] = &[
     ("__metadata__", Framework::Starlette),
 ];
 
-const SPRING_MARKS: &[&str] = &[
+const SPRING_MARKERS: &[&str] = &[
     "creationTime",
     "lastAccessedTime",
     "maxInactiveInterval",
@@ -64,30 +64,36 @@ const SPRING_MARKS: &[&str] = &[
 impl Framework {
     pub(super) fn detect(format: Format, fields: &Fields) -> Self {
         match format {
-            Format::Php | Format::PhpInText => detect_php(format, fields),
+            Format::Php | Format::PhpString => detect_php(format, fields),
             Format::Marshal => Self::Rack,
             Format::Gob if fields.top() != ROOT => Self::Scs,
             Format::Gob if gitea::is_login(fields) => Self::Gitea,
             Format::Gob => Self::Other,
-            Format::Hash if SPRING_MARKS.iter().any(|it| fields.has(ROOT, it)) => Self::Spring,
-            Format::CacheEntry | Format::PickledText | Format::Hash => Self::WithoutLogin,
-            Format::Json | Format::Msgpack | Format::Pickle => detect_by_start(format, fields)
-                .or_else(|| detect_by_mark(fields))
-                .or_else(|| (format == Format::Json).then(|| detect_json(fields))?)
-                .unwrap_or_else(|| detect_by_login(fields)),
+            Format::Hash if SPRING_MARKERS.iter().any(|marker| fields.has(ROOT, marker)) => {
+                Self::Spring
+            }
+            Format::CacheEntry | Format::PickledString | Format::Hash => Self::NoBuiltInLogin,
+            Format::Json | Format::Msgpack | Format::Pickle => {
+                detect_by_first_field(format, fields)
+                    .or_else(|| detect_by_marker(fields))
+                    .or_else(|| (format == Format::Json).then(|| detect_json(fields))?)
+                    .unwrap_or_else(|| detect_by_login(fields))
+            }
         }
     }
 }
 
 /// Whether the format or the first field identifies the framework.
-pub(super) fn has_framework_start(format: Format, fields: &Fields) -> bool {
+pub(super) fn has_framework_signature(format: Format, fields: &Fields) -> bool {
     match format {
-        Format::Php | Format::PhpInText => fields.begins_with(ROOT, "_token"),
-        Format::CacheEntry | Format::PickledText | Format::Gob | Format::Hash | Format::Marshal => {
-            true
-        }
+        Format::Php | Format::PhpString => fields.is_first_field(ROOT, "_token"),
+        Format::CacheEntry
+        | Format::PickledString
+        | Format::Gob
+        | Format::Hash
+        | Format::Marshal => true,
         Format::Json | Format::Msgpack | Format::Pickle => {
-            detect_by_start(format, fields).is_some()
+            detect_by_first_field(format, fields).is_some()
         }
     }
 }
@@ -95,14 +101,18 @@ pub(super) fn has_framework_start(format: Format, fields: &Fields) -> bool {
 /// Returns every framework that could have written the value, in case user input misled detection.
 pub(super) fn candidates(format: Format, fields: &Fields) -> Vec<Framework> {
     let has = |name| fields.has(fields.top(), name);
-    let is_open = !has_framework_start(format, fields);
+    let is_undetermined = !has_framework_signature(format, fields);
     let rows = match format {
-        Format::CacheEntry | Format::PickledText | Format::Gob | Format::Hash | Format::Marshal => {
+        Format::CacheEntry
+        | Format::PickledString
+        | Format::Gob
+        | Format::Hash
+        | Format::Marshal => {
             vec![]
         }
-        Format::Php | Format::PhpInText => vec![
+        Format::Php | Format::PhpString => vec![
             (
-                has("_token") || has("_flash") || format == Format::PhpInText,
+                has("_token") || has("_flash") || format == Format::PhpString,
                 Framework::Laravel,
             ),
             (has("__authKey"), Framework::Yii),
@@ -110,25 +120,28 @@ pub(super) fn candidates(format: Format, fields: &Fields) -> Vec<Framework> {
         ],
         Format::Json | Format::Msgpack | Format::Pickle => {
             let is_node = format != Format::Pickle && (has("cookie") || is_koa(fields));
-            let is_rack = format == Format::Json && (is_open || has("_csrf_token"));
+            let is_rack = format == Format::Json && (is_undetermined || has("_csrf_token"));
             let others = [
                 (is_node, Framework::Node),
                 (is_rack, Framework::Rack),
-                (is_open, Framework::Other),
+                (is_undetermined, Framework::Other),
             ];
-            let marked = MARKS.iter().map(|&(mark, it)| (has(mark), it));
-            marked.chain(others).collect()
+            let by_marker = MARKERS
+                .iter()
+                .map(|&(marker, framework)| (has(marker), framework));
+            by_marker.chain(others).collect()
         }
     };
     let rows = rows.into_iter();
-    rows.filter_map(|(fits, it)| fits.then_some(it)).collect()
+    rows.filter_map(|(is_match, framework)| is_match.then_some(framework))
+        .collect()
 }
 
-fn detect_by_start(format: Format, fields: &Fields) -> Option<Framework> {
+fn detect_by_first_field(format: Format, fields: &Fields) -> Option<Framework> {
     let top = fields.top();
-    let starts_with = |name, member| {
+    let starts_with = |name, field| {
         let group = fields.group(top, name);
-        group.is_some_and(|it| fields.has(it, member)) && fields.begins_with(top, name)
+        group.is_some_and(|group| fields.has(group, field)) && fields.is_first_field(top, name)
     };
     let is_node = starts_with("cookie", "originalMaxAge") || starts_with("cookie", "httpOnly");
     if is_node && format != Format::Pickle {
@@ -136,12 +149,14 @@ fn detect_by_start(format: Format, fields: &Fields) -> Option<Framework> {
     } else if format == Format::Json && starts_with("header", "uat") {
         Some(Framework::ExpressOpenId)
     } else {
-        (fields.begins_with(top, "_permanent")).then_some(Framework::Flask)
+        (fields.is_first_field(top, "_permanent")).then_some(Framework::Flask)
     }
 }
 
-fn detect_by_mark(fields: &Fields) -> Option<Framework> {
-    let (_, framework) = MARKS.iter().find(|(it, _)| fields.has(fields.top(), it))?;
+fn detect_by_marker(fields: &Fields) -> Option<Framework> {
+    let (_, framework) = MARKERS
+        .iter()
+        .find(|(marker, _)| fields.has(fields.top(), marker))?;
     Some(*framework)
 }
 
@@ -150,19 +165,19 @@ fn detect_json(fields: &Fields) -> Option<Framework> {
     let has_csrf_token = fields.has(top, "_csrf_token");
     if is_koa(fields) || fields.group(top, "cookie").is_some() && !has_csrf_token {
         Some(Framework::Node)
-    } else if has_csrf_token || warden::user(fields) != Lookup::Absent {
+    } else if has_csrf_token || warden::find_user(fields) != Lookup::Absent {
         Some(Framework::Rack)
     } else if auth_js::is_session(fields) {
         Some(Framework::AuthJs)
     } else {
-        better_auth::user(fields).map(|_| Framework::BetterAuth)
+        better_auth::find_user(fields).map(|_| Framework::BetterAuth)
     }
 }
 
 /// Koa writes an expiry time, or `_session: true` for a browser-session cookie.
 fn is_koa(fields: &Fields) -> bool {
     let get = |name| fields.get(fields.top(), name);
-    get("_expire").is_some_and(Value::is_time) || get("_session") == Some(Value::Other)
+    get("_expire").is_some_and(Value::is_timestamp) || get("_session") == Some(Value::Other)
 }
 
 fn detect_by_login(fields: &Fields) -> Framework {
@@ -186,9 +201,9 @@ fn detect_php(format: Format, fields: &Fields) -> Framework {
         Framework::Roundcube
     } else if has("__id") && has("__authKey") {
         Framework::Yii
-    } else if has("_sf2_meta") || fields.begins_with(ROOT, "_sf2_attributes") {
+    } else if has("_sf2_meta") || fields.is_first_field(ROOT, "_sf2_attributes") {
         Framework::Symfony
-    } else if format == Format::PhpInText {
+    } else if format == Format::PhpString {
         Framework::Laravel
     } else {
         Framework::Php

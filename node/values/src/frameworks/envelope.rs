@@ -13,8 +13,8 @@ struct Envelope {
     session: &'static str,
     formats: &'static [Format],
     /// A required field and a predicate for its value.
-    mark: (&'static str, fn(Value) -> bool),
-    others: &'static [&'static str],
+    marker: (&'static str, fn(Value) -> bool),
+    optional_fields: &'static [&'static str],
 }
 
 const NODE: &[Format] = &[Format::Json];
@@ -24,47 +24,52 @@ const ENVELOPES: &[Envelope] = &[
     Envelope {
         session: ADONIS,
         formats: NODE,
-        mark: ("purpose", |it| matches!(it, Value::Text(_))),
-        others: &["expiryDate"],
+        marker: ("purpose", |value| matches!(value, Value::Text(_))),
+        optional_fields: &["expiryDate"],
     },
     // Keyv and cache-manager. `expires` is null if the entry never expires.
     Envelope {
         session: KEYV,
         formats: NODE,
-        mark: ("expires", |it| it.is_time() || it == Value::Null),
-        others: &[],
+        marker: ("expires", |value| {
+            value.is_timestamp() || value == Value::Null
+        }),
+        optional_fields: &[],
     },
     // hapi's cache, where yar stores sessions.
     Envelope {
         session: "item",
         formats: NODE,
-        mark: ("stored", |it| it.is_time()),
-        others: &["ttl"],
+        marker: ("stored", |value| value.is_timestamp()),
+        optional_fields: &["ttl"],
     },
     // aiohttp-session.
     Envelope {
         session: "session",
         formats: PYTHON,
-        mark: ("created", |it| it.is_time()),
-        others: &[],
+        marker: ("created", |value| value.is_timestamp()),
+        optional_fields: &[],
     },
     // pyramid-session-redis.
     Envelope {
         session: "m",
         formats: PYTHON,
-        mark: ("c", |it| it.is_time()),
-        others: &["t", "v", "x"],
+        marker: ("c", |value| value.is_timestamp()),
+        optional_fields: &["t", "v", "x"],
     },
 ];
 
 /// Descends into the envelope's session field and returns its name, or `None` without an envelope.
 pub(super) fn open(format: Format, fields: &mut Fields) -> Option<&'static str> {
     let envelope = ENVELOPES.iter().find(|envelope| {
-        let (mark, is_right) = envelope.mark;
-        let others = envelope.others.iter().filter(|it| fields.has(ROOT, it));
+        let (marker, is_valid) = envelope.marker;
+        let optional = envelope
+            .optional_fields
+            .iter()
+            .filter(|name| fields.has(ROOT, name));
         envelope.formats.contains(&format)
-            && fields.get(ROOT, mark).is_some_and(is_right)
-            && fields.root_count() == 2 + others.count()
+            && fields.get(ROOT, marker).is_some_and(is_valid)
+            && fields.root_count() == 2 + optional.count()
     })?;
     fields.enter(envelope.session)?;
     Some(envelope.session)

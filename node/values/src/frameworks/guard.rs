@@ -1,7 +1,7 @@
 //! Sessions with several logins, such as a customer's and an administrator's.
 
 use super::lookup::Lookup;
-use super::user_id::user_id;
+use super::user_id::parse_user_id;
 use crate::fields::Value;
 
 /// Selects the login under the framework's default guard, or otherwise under the first guard by
@@ -11,11 +11,11 @@ use crate::fields::Value;
 /// latter is identified as `admin:7`.
 pub(super) fn choose_login<'n, T: Copy>(
     logins: impl Iterator<Item = (&'n str, T)>,
-    usual: &[&str],
+    default_guards: &[&str],
     mut read: impl FnMut(T) -> Lookup,
 ) -> Lookup {
     let mut logins: Vec<_> = logins.collect();
-    logins.sort_by_key(|(guard, _)| (!usual.contains(guard), *guard));
+    logins.sort_by_key(|(guard, _)| (!default_guards.contains(guard), *guard));
     Lookup::first(logins.chunk_by(|a, b| a.0 == b.0).map(|same_guard| {
         let ids = same_guard
             .iter()
@@ -25,10 +25,10 @@ pub(super) fn choose_login<'n, T: Copy>(
             (None, _) => Lookup::Absent,
             // Reject colons so that a user can't choose an ID like `admin:7`.
             (Some((guard, Lookup::Found(id))), None) if !id.contains(':') => {
-                if usual.contains(&guard) {
+                if default_guards.contains(&guard) {
                     return Lookup::Found(id);
                 }
-                let id = user_id(Value::Text(format!("{guard}:{id}").as_bytes()));
+                let id = parse_user_id(Value::Text(format!("{guard}:{id}").as_bytes()));
                 id.map_or(Lookup::Unreadable, Lookup::Found)
             }
             _ => Lookup::Unreadable,

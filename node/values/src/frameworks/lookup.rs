@@ -1,6 +1,6 @@
 //! The result of looking up a field that may contain a login.
 
-use super::user_id::user_id;
+use super::user_id::parse_user_id;
 use crate::fields::{Fields, GroupId, Value};
 
 #[derive(Clone, PartialEq)]
@@ -18,7 +18,7 @@ impl Lookup {
         if fields.is_blank(value) {
             return Self::Absent;
         }
-        user_id(value).map_or(Self::Unreadable, Self::Found)
+        parse_user_id(value).map_or(Self::Unreadable, Self::Found)
     }
 
     /// Returns `Found` with an empty string if the value is truthy.
@@ -34,9 +34,9 @@ impl Lookup {
     }
 
     /// Calls `find` if the value is a group.
-    pub(super) fn inside(value: Option<Value>, look: impl FnOnce(GroupId) -> Self) -> Self {
+    pub(super) fn descend(value: Option<Value>, find: impl FnOnce(GroupId) -> Self) -> Self {
         match value {
-            Some(Value::Group(group)) => look(group),
+            Some(Value::Group(group)) => find(group),
             // A reference or a duplicate field might be a group.
             Some(Value::Other | Value::Bytes(_)) => Self::Unreadable,
             _ => Self::Absent,
@@ -63,7 +63,7 @@ impl Lookup {
         }
     }
 
-    pub(super) fn found(self) -> Option<String> {
+    pub(super) fn into_option(self) -> Option<String> {
         match self {
             Self::Found(text) => Some(text),
             _ => None,

@@ -9,7 +9,7 @@ mod guard;
 mod lookup;
 mod openid;
 mod passport;
-mod path;
+mod path_resolver;
 mod php;
 mod roundcube;
 mod spring;
@@ -19,46 +19,46 @@ mod warden;
 use detect::Framework;
 use lookup::Lookup;
 pub(crate) use php::is_firewall;
-pub(crate) use user_id::user_id;
+pub(crate) use user_id::parse_user_id;
 
 use crate::fields::{Fields, GroupId};
 use crate::formats::Format;
-use crate::{Inspected, Reading, Writer};
+use crate::{Inspection, ParseStatus, Writer};
 
-pub(crate) fn inspect(format: Format, mut fields: Fields) -> Inspected {
-    let (framework, starts) = enter_session(format, &mut fields);
-    let user = path::find(&fields, &starts, Lookup::id)
-        .or_else(|| certain_login(framework, format, &fields));
-    let reading = match user {
-        Lookup::Unreadable => Reading::Unreadable,
-        Lookup::Absent if fields.is_incomplete() => Reading::Unreadable,
-        _ => Reading::Read,
+pub(crate) fn inspect(format: Format, mut fields: Fields) -> Inspection {
+    let (framework, roots) = enter_session(format, &mut fields);
+    let user = path_resolver::find(&fields, &roots, Lookup::id)
+        .or_else(|| find_unambiguous_login(framework, format, &fields));
+    let status = match user {
+        Lookup::Unreadable => ParseStatus::Unreadable,
+        Lookup::Absent if fields.is_incomplete() => ParseStatus::Unreadable,
+        _ => ParseStatus::Parsed,
     };
     let is_remembered = match (&user, framework) {
         (Lookup::Found(_), Framework::Spring) => spring::is_remembered(&fields),
         (Lookup::Found(_), Framework::Symfony) => php::is_remembered(&fields),
         _ => false,
     };
-    Inspected {
-        writer: writer(framework, format, &fields),
-        user: user.found(),
-        reading,
+    Inspection {
+        writer: classify_writer(framework, format, &fields),
+        user: user.into_option(),
+        status,
         is_remembered,
     }
 }
 
-pub(crate) fn text_at(format: Format, mut fields: Fields) -> Option<String> {
-    let (_, starts) = enter_session(format, &mut fields);
-    path::find(&fields, &starts, |_, value| {
-        user_id::printable(value).map_or(Lookup::Absent, Lookup::Found)
+pub(crate) fn extract_text(format: Format, mut fields: Fields) -> Option<String> {
+    let (_, roots) = enter_session(format, &mut fields);
+    path_resolver::find(&fields, &roots, |_, value| {
+        user_id::printable_text(value).map_or(Lookup::Absent, Lookup::Found)
     })
-    .found()
+    .into_option()
 }
 
 /// Returns the group where the framework stores application data.
 pub(crate) fn application_data(format: Format, fields: &mut Fields) -> GroupId {
-    let (_, starts) = enter_session(format, fields);
-    starts.last().copied().unwrap_or(fields.top())
+    let (_, roots) = enter_session(format, fields);
+    roots.last().copied().unwrap_or(fields.top())
 }
 
 /// Unwraps any envelope. Returns the framework and the groups where a path can start: the top level
@@ -70,7 +70,9 @@ fn enter_session(format: Format, fields: &mut Fields) -> (Framework, Vec<GroupId
         Some(envelope::ADONIS) => Framework::Adonis,
         // Keyv is a store that other Node.js frameworks use.
         Some(envelope::KEYV) => match Framework::detect(format, fields) {
-            it @ (Framework::BetterAuth | Framework::ExpressOpenId | Framework::Node) => it,
+            framework @ (Framework::BetterAuth | Framework::ExpressOpenId | Framework::Node) => {
+                framework
+            }
             _ => Framework::Other,
         },
         Some(_) => Framework::Other,
@@ -80,66 +82,77 @@ fn enter_session(format: Format, fields: &mut Fields) -> (Framework, Vec<GroupId
         Framework::Symfony => fields.group(fields.top(), "_sf2_attributes"),
         _ => None,
     };
-    let mut starts = vec![outer, data.unwrap_or(fields.top())];
-    starts.dedup();
-    (framework, starts)
+    let mut roots = vec![outer, data.unwrap_or(fields.top())];
+    roots.dedup();
+    (framework, roots)
 }
 
 /// Returns the login, or `Unreadable` if another plausible framework yields a different one,
 /// because user input can imitate a framework's markers. A user found in a value with the
 /// framework's signature is always trusted.
-fn certain_login(framework: Framework, format: Format, fields: &Fields) -> Lookup {
-    let own = login(framework, fields);
-    let is_found = matches!(own, Lookup::Found(_));
-    if framework == Framework::Adonis || is_found && detect::has_framework_start(format, fields) {
-        return own;
+fn find_unambiguous_login(framework: Framework, format: Format, fields: &Fields) -> Lookup {
+    let primary = find_login(framework, fields);
+    let is_found = matches!(primary, Lookup::Found(_));
+    if framework == Framework::Adonis || is_found && detect::has_framework_signature(format, fields)
+    {
+        return primary;
     }
     let mut others = detect::candidates(format, fields);
     // Django and Flask fall back to Authlib only if they have no native login.
     let uses_authlib = matches!(framework, Framework::Django | Framework::Flask);
-    others.retain(|it| *it != framework && !(uses_authlib && *it == Framework::Other));
-    let is_disputed = others.into_iter().any(|it| match login(it, fields) {
-        Lookup::Absent => false,
-        Lookup::Unreadable => !is_found,
-        found => found != own,
+    others.retain(|candidate| {
+        *candidate != framework && !(uses_authlib && *candidate == Framework::Other)
     });
-    if is_disputed { Lookup::Unreadable } else { own }
+    let is_ambiguous = others
+        .into_iter()
+        .any(|candidate| match find_login(candidate, fields) {
+            Lookup::Absent => false,
+            Lookup::Unreadable => !is_found,
+            alternative => alternative != primary,
+        });
+    if is_ambiguous {
+        Lookup::Unreadable
+    } else {
+        primary
+    }
 }
 
-fn writer(framework: Framework, format: Format, fields: &Fields) -> Writer {
+fn classify_writer(framework: Framework, format: Format, fields: &Fields) -> Writer {
     use Framework::*;
     match framework {
-        Laravel | Php | Roundcube | Symfony | Yii => Writer::ReadsOnItsConnection,
+        Laravel | Php | Roundcube | Symfony | Yii => Writer::ReadsBeforeWrite,
         // Flask-Session before 0.7 uses pickle and reuses the keys of ended sessions.
         Flask if format == Format::Pickle => Writer::Unknown,
         Django | ExpressOpenId | Flask | Node | Rack | Scs | Spring => Writer::NewKeyIfEmpty,
         AuthJs | BetterAuth => Writer::NewKeyAtLogin,
-        Gitea => gitea::writer(fields),
-        Adonis | Starlette | WithoutLogin | Other => Writer::Unknown,
+        Gitea => gitea::classify_writer(fields),
+        Adonis | Starlette | NoBuiltInLogin | Other => Writer::Unknown,
     }
 }
 
 /// Looks up the user in the framework's built-in login field.
-fn login(framework: Framework, fields: &Fields) -> Lookup {
+fn find_login(framework: Framework, fields: &Fields) -> Lookup {
     let field = |name| Lookup::id_at(fields, fields.top(), name);
     let authlib = || openid::authlib_user(fields);
     match framework {
         Framework::Adonis => field("auth_web"),
         Framework::AuthJs => field("userId"),
-        Framework::BetterAuth => better_auth::user(fields).map_or(Lookup::Absent, Lookup::Found),
+        Framework::BetterAuth => {
+            better_auth::find_user(fields).map_or(Lookup::Absent, Lookup::Found)
+        }
         Framework::Django => field("_auth_user_id").or_else(authlib),
         Framework::ExpressOpenId => openid::express_user(fields),
         Framework::Flask => field("_user_id").or_else(authlib),
         Framework::Gitea => field("uid"),
         Framework::Laravel => php::laravel_user(fields),
-        Framework::Node => passport::user(fields),
-        Framework::Rack => warden::user(fields),
-        Framework::Roundcube => roundcube::user(fields),
-        Framework::Spring => spring::user(fields),
+        Framework::Node => passport::find_user(fields),
+        Framework::Rack => warden::find_user(fields),
+        Framework::Roundcube => roundcube::find_user(fields),
+        Framework::Spring => spring::find_user(fields),
         // A Django or Flask session may have no framework marker.
         Framework::Starlette | Framework::Other => authlib(),
         Framework::Symfony => php::symfony_user(fields),
         Framework::Yii => field("__id"),
-        Framework::Php | Framework::Scs | Framework::WithoutLogin => Lookup::Absent,
+        Framework::Php | Framework::Scs | Framework::NoBuiltInLogin => Lookup::Absent,
     }
 }

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use super::guard::choose_login;
 use super::lookup::Lookup;
-use super::user_id::user_id;
+use super::user_id::parse_user_id;
 use crate::fields::{Fields, ROOT, Value};
 use crate::formats::php::read_serialized;
 use crate::scan::Scan;
@@ -12,13 +12,13 @@ use crate::scan::Scan;
 pub(super) const SYMFONY_PREFIX: &str = "_security_";
 
 /// The username properties of Symfony's in-memory users, which have no ID.
-const IN_MEMORY_USER: &[&str] = &[
+const IN_MEMORY_USERNAME_FIELDS: &[&str] = &[
     "\0Symfony\\Component\\Security\\Core\\User\\InMemoryUser\0username",
     "\0Symfony\\Component\\Security\\Core\\User\\User\0username",
 ];
 
 pub(super) fn laravel_user(fields: &Fields) -> Lookup {
-    let logins = fields.between(fields.top(), "login_", "");
+    let logins = fields.matching(fields.top(), "login_", "");
     let logins = logins.filter_map(|(name, id)| Some((laravel_guard(name)?, id)));
     choose_login(logins, &["web"], |id| Lookup::id(fields, id))
 }
@@ -28,15 +28,15 @@ pub(super) fn symfony_user(fields: &Fields) -> Lookup {
     let mut ids = BTreeMap::new();
     let read = |login| match login {
         Value::Text(token) if is_token(token) => {
-            let read = || token_id(token, fields.scan()).unwrap_or(Lookup::Unreadable);
+            let read = || token_user_id(token, fields.scan()).unwrap_or(Lookup::Unreadable);
             ids.entry(token.as_ptr()).or_insert_with(read).clone()
         }
         Value::Other => Lookup::Unreadable,
         _ => Lookup::Absent,
     };
-    Lookup::inside(fields.get(fields.top(), "_sf2_attributes"), |attributes| {
+    Lookup::descend(fields.get(fields.top(), "_sf2_attributes"), |attributes| {
         choose_login(
-            fields.between(attributes, SYMFONY_PREFIX, ""),
+            fields.matching(attributes, SYMFONY_PREFIX, ""),
             &["main"],
             read,
         )
@@ -45,12 +45,12 @@ pub(super) fn symfony_user(fields: &Fields) -> Lookup {
 
 /// Whether Symfony restored a login from a remember-me cookie.
 pub(super) fn is_remembered(fields: &Fields) -> bool {
-    const START: &[u8] =
+    const PREFIX: &[u8] =
         br#"O:68:"Symfony\Component\Security\Core\Authentication\Token\RememberMeToken":"#;
     let attributes = fields.group(fields.top(), "_sf2_attributes");
     attributes.is_some_and(|attributes| {
-        let mut logins = fields.between(attributes, SYMFONY_PREFIX, "");
-        logins.any(|(_, login)| matches!(login, Value::Text(token) if token.starts_with(START)))
+        let mut logins = fields.matching(attributes, SYMFONY_PREFIX, "");
+        logins.any(|(_, login)| matches!(login, Value::Text(token) if token.starts_with(PREFIX)))
     })
 }
 
@@ -73,18 +73,20 @@ fn laravel_guard(name: &str) -> Option<&str> {
 }
 
 /// Returns the user's database ID, or the name of an in-memory user.
-fn token_id(token: &[u8], scan: &Scan) -> Option<Lookup> {
+fn token_user_id(token: &[u8], scan: &Scan) -> Option<Lookup> {
     let (fields, user) = read_token(token, scan)?;
     let Value::Group(user) = user else {
         return Some(Lookup::id(&fields, user));
     };
-    let name = IN_MEMORY_USER.iter().find_map(|it| fields.get(user, it));
+    let name = IN_MEMORY_USERNAME_FIELDS
+        .iter()
+        .find_map(|field| fields.get(user, field));
     let id = match name.or_else(|| fields.get(user, "id"))? {
         // Symfony's UUIDs and ULIDs are objects with one field.
         Value::Group(id) => fields.get(id, "uid")?,
         id => id,
     };
-    user_id(id).map(Lookup::Found)
+    parse_user_id(id).map(Lookup::Found)
 }
 
 /// Parses a Symfony security token and returns its user. Each token class nests its parent class's
@@ -94,9 +96,9 @@ pub(super) fn read_token<'a, 'n>(
     scan: &'n Scan<'n>,
 ) -> Option<(Fields<'a, 'n>, Value<'a>)> {
     let (_, fields) = read_serialized(token, scan)?;
-    let wider = |login| ["2", "1"].iter().find_map(|name| fields.group(login, name));
-    let mut login = wider(ROOT)?;
-    while let Some(next) = wider(login) {
+    let parent_data = |login| ["2", "1"].iter().find_map(|name| fields.group(login, name));
+    let mut login = parent_data(ROOT)?;
+    while let Some(next) = parent_data(login) {
         login = next;
     }
     let user = fields.get(login, "0")?;

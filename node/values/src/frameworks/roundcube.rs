@@ -2,23 +2,26 @@
 
 use super::lookup::Lookup;
 use crate::fields::{Fields, ROOT, Value};
-use crate::formats::inner;
+use crate::formats::nested;
 
 /// Requires exactly Roundcube's three fields. In any other session, `vars` may be user input.
 pub(super) fn is_session(fields: &Fields) -> bool {
     let changed = fields.get(ROOT, "changed");
-    matches!(changed, Some(Value::Text(it)) if Value::from_digits(it).is_time())
-        && fields.begins_with(ROOT, "changed")
+    matches!(changed, Some(Value::Text(digits)) if Value::from_digits(digits).is_timestamp())
+        && fields.is_first_field(ROOT, "changed")
         && fields.has(ROOT, "ip")
         && fields.has(ROOT, "vars")
         && fields.root_count() == 3
 }
 
-pub(super) fn user(fields: &Fields) -> Lookup {
-    let Some(vars) = fields.get(ROOT, "vars").filter(|it| !fields.is_blank(*it)) else {
+pub(super) fn find_user(fields: &Fields) -> Lookup {
+    let Some(vars) = fields
+        .get(ROOT, "vars")
+        .filter(|vars| !fields.is_blank(*vars))
+    else {
         return Lookup::Absent;
     };
-    let user = inner::read(vars, fields.scan(), |_, session| {
+    let user = nested::read(vars, fields.scan(), |_, session| {
         Lookup::id_at(session, ROOT, "user_id")
     });
     user.unwrap_or(Lookup::Unreadable)

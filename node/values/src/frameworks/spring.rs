@@ -1,14 +1,14 @@
 //! Spring Session and Spring Security.
 
 use super::lookup::Lookup;
+use crate::field_names::{SPRING_CONTEXT, SPRING_PRINCIPAL_NAME};
 use crate::fields::{Fields, GroupId, ROOT, Value};
-use crate::formats::{inner, java::CLASS};
-use crate::names::{SPRING_CONTEXT, SPRING_PRINCIPAL_NAME};
+use crate::formats::{java::CLASS_FIELD, nested};
 
-pub(super) fn user(fields: &Fields) -> Lookup {
-    match in_attribute(fields, SPRING_PRINCIPAL_NAME, Lookup::id) {
-        Lookup::Absent => in_attribute(fields, SPRING_CONTEXT, context_user),
-        named => named,
+pub(super) fn find_user(fields: &Fields) -> Lookup {
+    match find_in_attribute(fields, SPRING_PRINCIPAL_NAME, Lookup::id) {
+        Lookup::Absent => find_in_attribute(fields, SPRING_CONTEXT, context_user),
+        lookup => lookup,
     }
 }
 
@@ -16,35 +16,38 @@ pub(super) fn user(fields: &Fields) -> Lookup {
 pub(super) fn is_remembered(fields: &Fields) -> bool {
     const TOKEN: &str = ".RememberMeAuthenticationToken";
     let find_token = |fields: &Fields, context: Value| {
-        Lookup::inside(Some(context), |context| {
+        Lookup::descend(Some(context), |context| {
             let token = fields.group(context, "authentication");
-            let token = token.filter(|token| is_of_class(fields, *token, TOKEN));
+            let token = token.filter(|token| has_class(fields, *token, TOKEN));
             token.map_or(Lookup::Absent, |_| Lookup::Found(String::new()))
         })
     };
     // The substring search is an optimization that avoids parsing ordinary logins twice.
     let context = fields.get(ROOT, SPRING_CONTEXT);
-    let bytes = context.and_then(Value::stored_bytes).unwrap_or_default();
-    let mut parts = bytes.windows(TOKEN.len());
-    parts.any(|part| part == TOKEN.as_bytes())
-        && (in_attribute(fields, SPRING_CONTEXT, find_token).found()).is_some()
+    let bytes = context.and_then(Value::raw_bytes).unwrap_or_default();
+    let mut windows = bytes.windows(TOKEN.len());
+    windows.any(|window| window == TOKEN.as_bytes())
+        && (find_in_attribute(fields, SPRING_CONTEXT, find_token).into_option()).is_some()
 }
 
-fn in_attribute(fields: &Fields, name: &str, look: fn(&Fields, Value) -> Lookup) -> Lookup {
-    let Some(attribute) = fields.get(ROOT, name).filter(|it| !fields.is_blank(*it)) else {
+fn find_in_attribute(fields: &Fields, name: &str, find: fn(&Fields, Value) -> Lookup) -> Lookup {
+    let Some(attribute) = fields
+        .get(ROOT, name)
+        .filter(|value| !fields.is_blank(*value))
+    else {
         return Lookup::Absent;
     };
     // Retain all fields, because any attribute may be an OAuth2 user's name.
-    let found = fields.scan().with_all_fields(|scan| {
-        inner::read(attribute, scan, |root, inner| {
+    let result = fields.scan().with_all_fields(|scan| {
+        nested::read(attribute, scan, |root, inner| {
             if inner.is_incomplete() {
                 Lookup::Unreadable
             } else {
-                look(inner, root)
+                find(inner, root)
             }
         })
     });
-    found.unwrap_or(Lookup::Unreadable)
+    result.unwrap_or(Lookup::Unreadable)
 }
 
 fn context_user(fields: &Fields, context: Value) -> Lookup {
@@ -56,7 +59,7 @@ fn context_user(fields: &Fields, context: Value) -> Lookup {
     match fields.get(context, "authentication") {
         Some(Value::Group(token)) => token_user(fields, token),
         Some(Value::Null) => Lookup::Absent,
-        None if is_of_class(fields, context, ".SecurityContextImpl") => Lookup::Absent,
+        None if has_class(fields, context, ".SecurityContextImpl") => Lookup::Absent,
         _ => Lookup::Unreadable,
     }
 }
@@ -64,7 +67,7 @@ fn context_user(fields: &Fields, context: Value) -> Lookup {
 /// Jackson omits `authenticated` for token types that are always authenticated.
 fn token_user(fields: &Fields, token: GroupId) -> Lookup {
     if fields.get(token, "authenticated") == Some(Value::Null)
-        || is_of_class(fields, token, ".AnonymousAuthenticationToken")
+        || has_class(fields, token, ".AnonymousAuthenticationToken")
     {
         return Lookup::Absent;
     }
@@ -72,7 +75,7 @@ fn token_user(fields: &Fields, token: GroupId) -> Lookup {
         Some(Value::Group(principal)) => principal_name(fields, principal),
         text => text,
     };
-    let id = name.and_then(|it| Lookup::id(fields, it).found());
+    let id = name.and_then(|name| Lookup::id(fields, name).into_option());
     id.map_or(Lookup::Unreadable, Lookup::Found)
 }
 
@@ -81,7 +84,7 @@ fn principal_name<'a>(fields: &Fields<'a, '_>, principal: GroupId) -> Option<Val
     if let Some(key) = fields.get(principal, "nameAttributeKey") {
         return attribute(fields, principal, str::from_utf8(&key.text()?).ok()?);
     }
-    let is_saml = is_of_class(fields, principal, ".DefaultSaml2AuthenticatedPrincipal");
+    let is_saml = has_class(fields, principal, ".DefaultSaml2AuthenticatedPrincipal");
     fields.get(principal, if is_saml { "name" } else { "username" })
 }
 
@@ -96,6 +99,6 @@ fn attribute<'a>(fields: &Fields<'a, '_>, user: GroupId, name: &str) -> Option<V
     })
 }
 
-fn is_of_class(fields: &Fields, object: GroupId, end: &str) -> bool {
-    matches!(fields.get(object, CLASS), Some(Value::Text(it)) if it.ends_with(end.as_bytes()))
+fn has_class(fields: &Fields, object: GroupId, suffix: &str) -> bool {
+    matches!(fields.get(object, CLASS_FIELD), Some(Value::Text(class)) if class.ends_with(suffix.as_bytes()))
 }

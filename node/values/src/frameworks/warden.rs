@@ -4,8 +4,8 @@ use super::guard::choose_login;
 use super::lookup::Lookup;
 use crate::fields::{Fields, Value};
 
-pub(super) fn user(fields: &Fields) -> Lookup {
-    let logins = fields.between(fields.top(), "warden.user.", ".key");
+pub(super) fn find_user(fields: &Fields) -> Lookup {
+    let logins = fields.matching(fields.top(), "warden.user.", ".key");
     choose_login(logins, &["user", "default"], |login| {
         Lookup::id(fields, user_key(fields, login).unwrap_or(login))
     })

@@ -2,10 +2,10 @@
 
 use std::slice;
 
-use super::usual::{self, UserRank};
-use super::walk::Sightings;
+use super::common_fields::{self, UserRank};
+use super::inventory::FieldInventory;
+use crate::extract_text;
 use crate::formats::Format;
-use crate::text_at;
 
 const CANDIDATES_MAX: usize = 8;
 
@@ -28,14 +28,14 @@ impl UserCandidate {
 }
 
 /// Returns a value's candidates, best first.
-pub(super) fn find(key: &[u8], value: &[u8], seen: &Sightings) -> Vec<UserCandidate> {
-    let has = |path: &[&str]| seen.paths.keys().any(|known| known == path);
-    let ranked = seen
+pub(super) fn find(key: &[u8], value: &[u8], inventory: &FieldInventory) -> Vec<UserCandidate> {
+    let has = |path: &[&str]| inventory.paths.keys().any(|known| known == path);
+    let ranked = inventory
         .paths
         .iter()
         .filter_map(|(path, field)| match &path[..] {
             [name]
-                if name == usual::OPENIDC_USER
+                if name == common_fields::OPENIDC_USER
                     && key.starts_with(b"s:")
                     && has(&["idc", "sub"]) =>
             {
@@ -53,9 +53,9 @@ pub(super) fn find(key: &[u8], value: &[u8], seen: &Sightings) -> Vec<UserCandid
         .take(CANDIDATES_MAX)
         .filter_map(|(mut rank, names)| {
             let path = names.join(".");
-            let id = text_at(key, value, slice::from_ref(&path))?;
+            let id = extract_text(key, value, slice::from_ref(&path))?;
             // FreshRSS sets this field for every visitor, and omits its flag until the login.
-            rank.needs_flag |= path == "currentUser" && seen.format == Format::Php;
+            rank.needs_flag |= path == "currentUser" && inventory.format == Format::Php;
             // Unless it is a row number, `id` usually identifies the session itself.
             if path == "id" && !matches!(id.parse(), Ok(-1..100_000_000)) {
                 return None;
@@ -63,7 +63,7 @@ pub(super) fn find(key: &[u8], value: &[u8], seen: &Sightings) -> Vec<UserCandid
             let is_placeholder = is_placeholder(&id);
             let is_anonymous = *is_anonymous.get_or_insert(is_placeholder);
             let is_placeholder = is_placeholder || is_anonymous && rank.is_name;
-            let flag = login_flag(names, seen);
+            let flag = login_flag(names, inventory);
             Some(UserCandidate {
                 path,
                 rank,
@@ -80,11 +80,11 @@ pub(super) fn is_placeholder(id: &str) -> bool {
 }
 
 /// Finds a login flag next to the user field or at the top level.
-fn login_flag(user: &[String], seen: &Sightings) -> Option<(String, bool)> {
-    let flags = seen.paths.iter().filter_map(|(path, field)| {
+fn login_flag(user: &[String], inventory: &FieldInventory) -> Option<(String, bool)> {
+    let flags = inventory.paths.iter().filter_map(|(path, field)| {
         let (name, parent) = path.split_last()?;
         let is_near = parent.is_empty() || parent == user.split_last()?.1;
-        (field.is_leaf && is_near && usual::is_login_flag(name))
+        (field.is_leaf && is_near && common_fields::is_login_flag(name))
             .then(|| (path.join("."), field.is_truthy))
     });
     flags.max_by_key(|(_, is_set)| *is_set)

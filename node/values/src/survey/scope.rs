@@ -3,56 +3,67 @@
 
 use std::collections::BTreeSet;
 
+use super::key_groups::{KeyGroup, KeySample};
 use super::pattern;
-use super::shapes::{Sampled, Shape};
-use super::users::UserProposal;
+use super::user_paths::UserProposal;
 use crate::{Writer, check_path};
 
 /// The surveyed keys, partitioned into sessions and other records.
 pub(super) struct Scope<'s> {
-    sessions: Vec<Shape<'s>>,
-    others: Vec<Shape<'s>>,
+    sessions: Vec<KeyGroup<'s>>,
+    others: Vec<KeyGroup<'s>>,
 }
 
 impl<'s> Scope<'s> {
-    pub(super) fn new(shapes: &[Shape<'s>], is_plain: &[bool]) -> Self {
-        let kinds = shapes.iter().zip(is_plain);
-        let kinds = kinds.flat_map(|(shape, is_plain)| shape.kinds().map(|it| (it, *is_plain)));
-        let kinds: Vec<_> = kinds.collect();
-        let open = || {
-            kinds
+    pub(super) fn new(groups: &[KeyGroup<'s>], is_non_session: &[bool]) -> Self {
+        let subgroups = groups.iter().zip(is_non_session);
+        let subgroups = subgroups.flat_map(|(group, is_non_session)| {
+            group
+                .subgroups()
+                .map(|subgroup| (subgroup, *is_non_session))
+        });
+        let subgroups: Vec<_> = subgroups.collect();
+        let candidates = || {
+            subgroups
                 .iter()
-                .filter(|(_, is_plain)| !is_plain)
-                .map(|(it, _)| it)
+                .filter(|(_, is_non_session)| !is_non_session)
+                .map(|(group, _)| group)
         };
         // Use the strongest evidence available. A heuristic applies only if it selects exactly one
         // group.
-        let weak_signs: [fn(&Shape) -> bool; 2] = [
-            |it| has_users(it) && it.any(|it| it.writer != Writer::Unknown),
-            |it| has_users(it) && !it.any(|it| !it.has_lifetime),
+        let heuristics: [fn(&KeyGroup) -> bool; 2] = [
+            |group| has_users(group) && group.any(|sample| sample.writer != Writer::Unknown),
+            |group| has_users(group) && !group.any(|sample| !sample.has_ttl),
         ];
-        let is_session: fn(&Shape) -> bool = if kinds.len() == 1 {
-            |shape| !shape.any(|key| key.is_cache_entry)
-        } else if open().any(Shape::has_sessions) {
-            |it| it.has_sessions()
+        let is_session: fn(&KeyGroup) -> bool = if subgroups.len() == 1 {
+            |group| !group.any(|key| key.is_cache_entry)
+        } else if candidates().any(KeyGroup::has_sessions) {
+            |group| group.has_sessions()
         } else {
-            let is_clear = |sign: &fn(&Shape) -> bool| open().filter(|it| sign(it)).count() == 1;
-            weak_signs.into_iter().find(is_clear).unwrap_or(|_| false)
+            let is_decisive = |heuristic: &fn(&KeyGroup) -> bool| {
+                candidates().filter(|group| heuristic(group)).count() == 1
+            };
+            heuristics
+                .into_iter()
+                .find(is_decisive)
+                .unwrap_or(|_| false)
         };
-        let is_single = kinds.len() == 1;
+        let is_single = subgroups.len() == 1;
         let (mut sessions, mut others) = (Vec::new(), Vec::new());
-        for (kind, is_plain) in kinds {
-            if (is_single || !is_plain) && is_session(&kind) {
-                sessions.push(kind);
+        for (group, is_non_session) in subgroups {
+            if (is_single || !is_non_session) && is_session(&group) {
+                sessions.push(group);
             } else {
-                others.push(kind);
+                others.push(group);
             }
         }
         Self { sessions, others }
     }
 
-    pub(super) fn sessions(&self) -> impl Iterator<Item = &'s Sampled> {
-        self.sessions.iter().flat_map(|it| it.keys.iter().copied())
+    pub(super) fn sessions(&self) -> impl Iterator<Item = &'s KeySample> {
+        self.sessions
+            .iter()
+            .flat_map(|group| group.keys.iter().copied())
     }
 
     /// Returns settings that restrict a path to session keys, or none if no key prefix can do so.
@@ -62,26 +73,33 @@ impl<'s> Scope<'s> {
         if self.others.is_empty() && user.path != "id" {
             return vec![path.to_owned()];
         }
-        let has_path = |it: &Sampled| it.candidates.iter().any(|field| field.path == user.path);
-        let shapes = self.sessions.iter().filter(|it| it.any(has_path));
-        let prefixes: BTreeSet<_> = shapes.map(|it| pattern::prefix(&it.pattern)).collect();
-        let others = self.others.iter().flat_map(|it| &it.keys);
-        let at_risk: Vec<_> = others.filter(|it| has_path(it)).collect();
+        let has_path = |sample: &KeySample| {
+            sample
+                .candidates
+                .iter()
+                .any(|field| field.path == user.path)
+        };
+        let groups = self.sessions.iter().filter(|group| group.any(has_path));
+        let prefixes: BTreeSet<_> = groups
+            .map(|group| pattern::prefix(&group.pattern))
+            .collect();
+        let others = self.others.iter().flat_map(|group| &group.keys);
+        let at_risk: Vec<_> = others.filter(|sample| has_path(sample)).collect();
         (prefixes.into_iter().take(settings_max))
             .filter(|prefix| {
                 !at_risk
                     .iter()
-                    .any(|it| it.key.starts_with(prefix.as_bytes()))
+                    .any(|sample| sample.key.starts_with(prefix.as_bytes()))
             })
             .map(|prefix| match prefix {
                 "" => path.to_owned(),
                 _ => format!("{prefix}*={path}"),
             })
-            .filter(|it| check_path(it).is_ok())
+            .filter(|setting| check_path(setting).is_ok())
             .collect()
     }
 }
 
-fn has_users(shape: &Shape) -> bool {
-    shape.any(|it| it.user.is_some())
+fn has_users(group: &KeyGroup) -> bool {
+    group.any(|sample| sample.user.is_some())
 }

@@ -3,18 +3,18 @@
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use curfew_values::Writer::{NewKeyAtLogin, Unknown};
-use curfew_values::{Reading, Survey, inspect};
+use curfew_values::{ParseStatus, Survey, inspect};
 
-use super::{inspect_with, sample, user_in};
+use super::{find_user, inspect_with_paths, sample};
 
 const LARAVEL_LOGIN: &str = r#"s:50:"login_web_59ba36addc2b2f9401580f014c7f58ea4e30989d";i:7;"#;
 
-fn php_text(text: &[u8]) -> Vec<u8> {
+fn php_string(text: &[u8]) -> Vec<u8> {
     [format!("s:{}:\"", text.len()).as_bytes(), text, b"\";"].concat()
 }
 
 #[test]
-fn gitea_is_told_from_gorilla_and_gogs() {
+fn distinguishes_gitea_from_gorilla_and_gogs() {
     let gorilla = "session_NZXW4ZLTEBQXEZJAOJQW4ZDPNUQGC3TEEBWG63THEBSW433VM5UA";
     for (name, key, writer, user) in [
         ("gitea", "5f1c0de97ab34c21", NewKeyAtLogin, Some("4711")),
@@ -36,9 +36,9 @@ fn gitea_is_told_from_gorilla_and_gogs() {
             None,
         ),
     ] {
-        let found = inspect(key.as_bytes(), &sample(name), &[]);
+        let inspection = inspect(key.as_bytes(), &sample(name), &[]);
         assert_eq!(
-            (found.writer, found.user.as_deref()),
+            (inspection.writer, inspection.user.as_deref()),
             (writer, user),
             "{name}, {key}"
         );
@@ -46,16 +46,16 @@ fn gitea_is_told_from_gorilla_and_gogs() {
 }
 
 #[test]
-fn auth_js_has_users_only_in_sessions() {
+fn auth_js_user_is_detected_only_under_session_key() {
     let value = br#"{"sessionToken":"t0","userId":"u1","expires":"2099-01-01T00:00:00.000Z"}"#;
     for key in [
         "user:session:t0",
         "shop:user:session:t0",
         "shopuser:session:t0",
     ] {
-        let found = inspect(key.as_bytes(), value, &[]);
+        let inspection = inspect(key.as_bytes(), value, &[]);
         assert_eq!(
-            (found.writer, found.user.as_deref()),
+            (inspection.writer, inspection.user.as_deref()),
             (NewKeyAtLogin, Some("u1"))
         );
     }
@@ -65,30 +65,38 @@ fn auth_js_has_users_only_in_sessions() {
         "user:session:by-user-id:t0",
         "user:session:t1",
     ] {
-        let found = inspect(key.as_bytes(), value, &[]);
-        assert_eq!((found.writer, found.user), (Unknown, None), "{key}");
+        let inspection = inspect(key.as_bytes(), value, &[]);
+        assert_eq!(
+            (inspection.writer, inspection.user),
+            (Unknown, None),
+            "{key}"
+        );
     }
 }
 
 #[test]
-fn path_and_survey_reach_inner_fields() {
-    let name = user_in(&sample("roundcube"), &["vars.username"]);
+fn paths_and_survey_find_nested_serialized_fields() {
+    let name = find_user(&sample("roundcube"), &["vars.username"]);
     assert_eq!(name.as_deref(), Some("alice"));
     assert_eq!(
-        user_in(&sample("roundcube-visitor"), &["vars.user_id"]),
+        find_user(&sample("roundcube-visitor"), &["vars.user_id"]),
         None
     );
-    for (name, path, proposed) in [("roundcube", "vars.user_id", 0), ("beaker", "user_id", 1)] {
+    for (name, path, proposal_count) in [("roundcube", "vars.user_id", 0), ("beaker", "user_id", 1)]
+    {
         let mut survey = Survey::default();
         survey.add(b"key", &sample(name), true);
-        let found = survey.finish();
-        assert!(found.fields.iter().any(|it| it.path == path), "{name}");
-        assert_eq!(found.user_fields, [path][..proposed]);
+        let report = survey.finish();
+        assert!(
+            report.fields.iter().any(|field| field.path == path),
+            "{name}"
+        );
+        assert_eq!(report.user_fields, [path][..proposal_count]);
     }
 }
 
 #[test]
-fn only_a_path_enters_serialized_text() {
+fn serialized_string_is_parsed_only_with_explicit_path() {
     let pickle = b"\x80\x04}\x8c\x02idK\x07s.";
     for inner in [
         &b"id|i:7;"[..],
@@ -97,36 +105,36 @@ fn only_a_path_enters_serialized_text() {
         pickle,
     ] {
         for text in [inner, STANDARD.encode(inner).as_bytes()] {
-            let value = [b"vars|", &php_text(text)[..]].concat();
-            let shown = value.escape_ascii();
+            let value = [b"vars|", &php_string(text)[..]].concat();
+            let escaped = value.escape_ascii();
             assert_eq!(
-                user_in(&value, &["vars.id"]).as_deref(),
+                find_user(&value, &["vars.id"]).as_deref(),
                 Some("7"),
-                "{shown}"
+                "{escaped}"
             );
-            assert_eq!(user_in(&value, &["id"]), None, "{shown}");
+            assert_eq!(find_user(&value, &["id"]), None, "{escaped}");
         }
     }
     let bytes = [b"\x80\x04}\x8c\x01aC\x0b", &pickle[..], b"s."].concat();
-    assert_eq!(user_in(&bytes, &["a.id"]).as_deref(), Some("7"));
+    assert_eq!(find_user(&bytes, &["a.id"]).as_deref(), Some("7"));
 }
 
 #[test]
-fn damaged_or_deep_text_is_unreadable() {
-    let wrap = |text: &[u8]| [b"a|", &php_text(text)[..]].concat();
-    let deep = (0..3).fold(b"id|i:7;".to_vec(), |it, _| wrap(&it));
-    assert_eq!(user_in(&deep, &["a.a.a.id"]).as_deref(), Some("7"));
-    for (text, reading) in [
-        (&deep[..], Reading::Unreadable),
-        (b"id|i:7", Reading::Unreadable),
-        (b"{\"id\":", Reading::Unreadable),
-        (b"[guest]", Reading::Read),
-        (b"tea|coffee", Reading::Read),
+fn corrupt_or_deeply_nested_string_is_unreadable() {
+    let wrap = |text: &[u8]| [b"a|", &php_string(text)[..]].concat();
+    let deep = (0..3).fold(b"id|i:7;".to_vec(), |inner, _| wrap(&inner));
+    assert_eq!(find_user(&deep, &["a.a.a.id"]).as_deref(), Some("7"));
+    for (text, status) in [
+        (&deep[..], ParseStatus::Unreadable),
+        (b"id|i:7", ParseStatus::Unreadable),
+        (b"{\"id\":", ParseStatus::Unreadable),
+        (b"[guest]", ParseStatus::Parsed),
+        (b"tea|coffee", ParseStatus::Parsed),
     ] {
-        let found = inspect_with(&wrap(text), &["a.id", "a.a.a.a.id"]);
+        let inspection = inspect_with_paths(&wrap(text), &["a.id", "a.a.a.a.id"]);
         assert_eq!(
-            (found.reading, found.user),
-            (reading, None),
+            (inspection.status, inspection.user),
+            (status, None),
             "{}",
             text.escape_ascii()
         );
@@ -134,31 +142,31 @@ fn damaged_or_deep_text_is_unreadable() {
 }
 
 #[test]
-fn typed_text_is_no_session_of_roundcube() {
+fn session_with_extra_field_is_not_detected_as_roundcube() {
     let fields = r#"s:7:"changed";i:1798000000;s:2:"ip";N;s:4:"vars";s:12:"user_id|i:7;";"#;
     assert_eq!(
-        user_in(format!("a:3:{{{fields}}}").as_bytes(), &[]).as_deref(),
+        find_user(format!("a:3:{{{fields}}}").as_bytes(), &[]).as_deref(),
         Some("7")
     );
     assert_eq!(
-        user_in(format!("a:4:{{{fields}i:0;N;}}").as_bytes(), &[]),
+        find_user(format!("a:4:{{{fields}i:0;N;}}").as_bytes(), &[]),
         None
     );
 }
 
 #[test]
-fn pickled_text_has_no_login_of_django() {
+fn django_login_inside_pickled_string_is_ignored() {
     let text = STANDARD.encode(sample("django"));
     let length = u32::try_from(text.len()).unwrap().to_le_bytes();
     let value = [b"\x80\x04X", &length[..], text.as_bytes(), b"\x94."].concat();
-    assert_eq!(user_in(&value, &[]), None);
+    assert_eq!(find_user(&value, &[]), None);
 }
 
 #[test]
-fn login_after_a_flush_has_its_user() {
+fn detects_login_after_session_flush() {
     let flash = r#"s:6:"_flash";a:2:{s:3:"old";a:0:{}s:3:"new";a:0:{}}"#;
     let laravel = format!("a:2:{{{LARAVEL_LOGIN}{flash}}}");
-    let token = php_text(b"a:1:{i:1;a:1:{i:0;i:7;}}");
+    let token = php_string(b"a:1:{i:1;a:1:{i:0;i:7;}}");
     let symfony = [
         br#"_sf2_attributes|a:1:{s:14:"_security_main";"#,
         &token[..],
@@ -167,7 +175,7 @@ fn login_after_a_flush_has_its_user() {
     .concat();
     for value in [
         laravel.as_bytes(),
-        &php_text(laravel.as_bytes()),
+        &php_string(laravel.as_bytes()),
         &symfony,
         b"__flash|a:0:{}__id|i:7;__authKey|N;",
         br#"{"_auth_user_id":"7","_auth_user_backend":"b","_auth_user_hash":"h"}"#,
@@ -179,25 +187,25 @@ fn login_after_a_flush_has_its_user() {
         br#"{"passport":{"user":7},"_expire":1798212789628}"#,
     ] {
         assert_eq!(
-            user_in(value, &[]).as_deref(),
+            find_user(value, &[]).as_deref(),
             Some("7"),
             "{}",
             value.escape_ascii()
         );
     }
-    let typed = format!(r#"a:2:{{{LARAVEL_LOGIN}s:6:"_flash";s:1:"x";}}"#);
-    assert_eq!(user_in(typed.as_bytes(), &[]), None);
+    let forged = format!(r#"a:2:{{{LARAVEL_LOGIN}s:6:"_flash";s:1:"x";}}"#);
+    assert_eq!(find_user(forged.as_bytes(), &[]), None);
 }
 
 #[test]
-fn symfony_login_can_be_remembered() {
+fn detects_symfony_remember_me_login() {
     let class = r"Symfony\Component\Security\Core\Authentication\Token\RememberMeToken";
     let token = format!(
         "O:{}:\"{class}\":3:{{i:0;N;i:1;N;i:2;a:1:{{i:0;i:7;}}}}",
         class.len()
     );
     let start = br#"_sf2_attributes|a:1:{s:14:"_security_main";"#;
-    let value = [start, &php_text(token.as_bytes())[..], b"}"].concat();
-    assert!(inspect_with(&value, &[]).is_remembered);
-    assert!(!inspect_with(&sample("symfony"), &[]).is_remembered);
+    let value = [start, &php_string(token.as_bytes())[..], b"}"].concat();
+    assert!(inspect_with_paths(&value, &[]).is_remembered);
+    assert!(!inspect_with_paths(&sample("symfony"), &[]).is_remembered);
 }

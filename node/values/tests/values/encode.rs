@@ -27,50 +27,55 @@ pub(super) const ENCODERS: &[Encoder] = &[
 ];
 
 /// An application-defined user field.
-pub(super) const OWN_FIELD: &str = "user_id";
+pub(super) const CUSTOM_FIELD: &str = "user_id";
 
 const LARAVEL_FIELD: &str = "login_web_59ba36addc2b2f9401580f014c7f58ea4e30989d";
 
 impl Encoder {
     /// Encodes a session that contains `texts`, with the login inserted at `login_index`.
-    pub(super) fn encode(self, texts: &[Vec<u8>], user: Option<&str>, before: usize) -> Vec<u8> {
+    pub(super) fn encode(
+        self,
+        texts: &[Vec<u8>],
+        user: Option<&str>,
+        login_index: usize,
+    ) -> Vec<u8> {
         let mut fields: Vec<_> = texts
             .iter()
             .enumerate()
-            .map(|(number, text)| (format!("note{number}"), self.text(text)))
+            .map(|(index, text)| (format!("note{index}"), self.encode_string(text)))
             .collect();
         if let Some(user) = user {
-            let before = before.min(fields.len());
-            fields.insert(before, self.login(user));
+            let login_index = login_index.min(fields.len());
+            fields.insert(login_index, self.encode_login(user));
         }
-        self.session(&fields)
+        self.encode_session(&fields)
     }
 
-    fn login(self, user: &str) -> (String, Vec<u8>) {
-        let text = self.text(user.as_bytes());
+    fn encode_login(self, user: &str) -> (String, Vec<u8>) {
+        let text = self.encode_string(user.as_bytes());
         match self {
             Self::Django => ("_auth_user_id".into(), text),
             Self::Express => ("passport".into(), [b"{\"user\":", &text[..], b"}"].concat()),
             Self::Flask => ("_user_id".into(), text),
             Self::Laravel => (LARAVEL_FIELD.into(), text),
             Self::Rails => {
-                let key = [b"[\x07[\x06", &text[..], &self.text(b"salt")].concat();
+                let key = [b"[\x07[\x06", &text[..], &self.encode_string(b"salt")].concat();
                 ("warden.user.user.key".into(), key)
             }
-            _ => (OWN_FIELD.into(), text),
+            _ => (CUSTOM_FIELD.into(), text),
         }
     }
 
-    fn text(self, text: &[u8]) -> Vec<u8> {
+    fn encode_string(self, text: &[u8]) -> Vec<u8> {
         let length = text.len();
         match self {
             Self::Django => {
-                let length = long(length).to_le_bytes();
+                let length = to_u32(length).to_le_bytes();
                 [b"X", &length[..], text, b"\x94"].concat()
             }
-            Self::Express => json(text),
+            Self::Express => json_string(text),
             Self::Flask => {
-                let length = long(length).to_be_bytes();
+                let length = to_u32(length).to_be_bytes();
                 [b"\xdb", &length[..], text].concat()
             }
             Self::Gorilla => {
@@ -79,7 +84,7 @@ impl Encoder {
                 [b"\x06string\x0c", &content[..], b"\0", &text[..]].concat()
             }
             Self::Igbinary => {
-                let length = long(length).to_be_bytes();
+                let length = to_u32(length).to_be_bytes();
                 [b"\x13", &length[..], text].concat()
             }
             Self::Laravel | Self::Php | Self::PhpBinary => {
@@ -89,19 +94,20 @@ impl Encoder {
         }
     }
 
-    fn session(self, fields: &[(String, Vec<u8>)]) -> Vec<u8> {
-        let count = short(fields.len());
-        let all = |encode: &dyn Fn(&String) -> Vec<u8>| -> Vec<u8> {
+    fn encode_session(self, fields: &[(String, Vec<u8>)]) -> Vec<u8> {
+        let count = to_u8(fields.len());
+        let encode_fields = |encode: &dyn Fn(&String) -> Vec<u8>| -> Vec<u8> {
             let fields = fields.iter();
             fields
                 .flat_map(|(name, value)| [encode(name), value.clone()].concat())
                 .collect()
         };
-        let texts = || all(&|name| self.text(name.as_bytes()));
+        let texts = || encode_fields(&|name| self.encode_string(name.as_bytes()));
         match self {
             Self::Django => [b"\x80\x05}\x94(", &texts()[..], b"u."].concat(),
             Self::Express => {
-                let fields = all(&|name| [b",", &json(name.as_bytes())[..], b":"].concat());
+                let fields =
+                    encode_fields(&|name| [b",", &json_string(name.as_bytes())[..], b":"].concat());
                 [b"{\"cookie\":{}", &fields[..], b"}"].concat()
             }
             Self::Flask => [&[0xde, 0, count], &texts()[..]].concat(),
@@ -113,11 +119,11 @@ impl Encoder {
             Self::Igbinary => [&[0, 0, 0, 2, 0x14, count], &texts()[..]].concat(),
             Self::Laravel => {
                 let inner = format!("a:{count}:{{").into_bytes();
-                self.text(&[&inner[..], &texts(), b"}"].concat())
+                self.encode_string(&[&inner[..], &texts(), b"}"].concat())
             }
-            Self::Php => all(&|name| format!("{name}|").into_bytes()),
-            Self::PhpBinary => all(&|name| {
-                let length = short(name.len());
+            Self::Php => encode_fields(&|name| format!("{name}|").into_bytes()),
+            Self::PhpBinary => encode_fields(&|name| {
+                let length = to_u8(name.len());
                 [&[length], name.as_bytes()].concat()
             }),
             Self::Rails => [&[4, 8, b'{', count + 5], &texts()[..]].concat(),
@@ -125,13 +131,13 @@ impl Encoder {
     }
 }
 
-fn json(text: &[u8]) -> Vec<u8> {
+fn json_string(text: &[u8]) -> Vec<u8> {
     let mut json = String::from("\"");
-    for letter in String::from_utf8_lossy(text).chars() {
-        match letter {
-            '"' | '\\' => json.extend(['\\', letter]),
-            '\0'..='\x1f' => json += &format!("\\u{:04x}", u32::from(letter)),
-            _ => json.push(letter),
+    for c in String::from_utf8_lossy(text).chars() {
+        match c {
+            '"' | '\\' => json.extend(['\\', c]),
+            '\0'..='\x1f' => json += &format!("\\u{:04x}", u32::from(c)),
+            _ => json.push(c),
         }
     }
     (json + "\"").into_bytes()
@@ -140,7 +146,7 @@ fn json(text: &[u8]) -> Vec<u8> {
 fn gob_length(length: usize) -> Vec<u8> {
     match u8::try_from(length) {
         Ok(length @ ..=0x7f) => vec![length],
-        _ => [&[0xfc], &long(length).to_be_bytes()[..]].concat(),
+        _ => [&[0xfc], &to_u32(length).to_be_bytes()[..]].concat(),
     }
 }
 
@@ -148,14 +154,14 @@ fn ruby_length(length: usize) -> Vec<u8> {
     match u8::try_from(length) {
         Ok(0) => vec![0],
         Ok(length @ ..=122) => vec![length + 5],
-        _ => [&[4], &long(length).to_le_bytes()[..]].concat(),
+        _ => [&[4], &to_u32(length).to_le_bytes()[..]].concat(),
     }
 }
 
-fn long(length: usize) -> u32 {
-    length.try_into().expect("the texts are short")
+fn to_u32(length: usize) -> u32 {
+    length.try_into().expect("the length fits in a u32")
 }
 
-fn short(length: usize) -> u8 {
-    length.try_into().expect("the names are short, and few")
+fn to_u8(length: usize) -> u8 {
+    length.try_into().expect("the length fits in a u8")
 }

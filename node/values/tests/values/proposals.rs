@@ -1,6 +1,6 @@
 //! Tests that the survey proposes working settings that don't match anonymous sessions.
 
-use curfew_values::{Reading, Survey, Surveyed, Writer, check_path, inspect, text_at};
+use curfew_values::{ParseStatus, Survey, SurveyReport, Writer, check_path, extract_text, inspect};
 use proptest::prelude::*;
 use proptest::sample::select;
 
@@ -9,7 +9,7 @@ use super::sample;
 const KEY: &str = "sess:q7m2c9d4e1f8a3b6c5d0e7f2a1";
 const CTFD_KEY: &str = "flask_cache_session9872629b-966c-44b4-9b5d-8debbc380ead";
 
-fn survey(rows: &[(&str, impl AsRef<[u8]>)]) -> Surveyed {
+fn survey(rows: &[(&str, impl AsRef<[u8]>)]) -> SurveyReport {
     let mut survey = Survey::default();
     for (key, value) in rows {
         survey.add(key.as_bytes(), value.as_ref(), true);
@@ -17,12 +17,12 @@ fn survey(rows: &[(&str, impl AsRef<[u8]>)]) -> Surveyed {
     survey.finish()
 }
 
-fn user(value: &str, paths: &[String]) -> Option<String> {
+fn find_user(value: &str, paths: &[String]) -> Option<String> {
     inspect(KEY.as_bytes(), value.as_bytes(), paths).user
 }
 
 /// Encodes a string the way Flask-Caching does.
-fn cached(text: &str) -> Vec<u8> {
+fn flask_cache_entry(text: &str) -> Vec<u8> {
     let length = u32::try_from(text.len())
         .expect("the text is short")
         .to_le_bytes();
@@ -71,7 +71,7 @@ fn one_login_is_enough_for_a_proposal() {
         let (expected, login) = row.split_once(" => ").unwrap();
         let paths = survey(&[(KEY, login)]).user_fields;
         assert_eq!(paths, [expected]);
-        assert_eq!(user(login, &paths).as_deref(), Some("7"), "{row}");
+        assert_eq!(find_user(login, &paths).as_deref(), Some("7"), "{row}");
     }
 }
 
@@ -86,8 +86,8 @@ fn proposals_find_the_users_of_real_applications() {
     ] {
         let paths = survey(&[(KEY, sample(name))]).user_fields;
         assert_eq!(paths, [path]);
-        let found = inspect(KEY.as_bytes(), &sample(name), &paths);
-        assert_eq!(found.user.as_deref(), Some(user));
+        let inspection = inspect(KEY.as_bytes(), &sample(name), &paths);
+        assert_eq!(inspection.user.as_deref(), Some(user));
     }
 }
 
@@ -104,21 +104,21 @@ fn anonymous_sessions_get_no_proposal() {
 }
 
 #[test]
-fn proposal_skips_fields_that_visitors_also_have() {
-    for (login, visitor, expected) in [
+fn proposed_path_does_not_match_anonymous_sessions() {
+    for (login, anonymous, expected) in [
         (r#"{"uid":7}"#, r#"{"uid":0}"#, Some("uid if uid")),
         (r#"{"uid":7}"#, r#"{"uid":-1}"#, None),
         ("uid|i:7;loginOk|b:1;", "uid|i:7;", Some("uid if loginOk")),
         (r#"{"_user_id":7,"uid":1}"#, r#"{"uid":2}"#, None),
     ] {
-        let paths = survey(&[(KEY, visitor), (KEY, login)]).user_fields;
-        assert_eq!(paths, expected.as_slice(), "{visitor}");
-        assert_eq!(user(visitor, &paths), None);
+        let paths = survey(&[(KEY, anonymous), (KEY, login)]).user_fields;
+        assert_eq!(paths, expected.as_slice(), "{anonymous}");
+        assert_eq!(find_user(anonymous, &paths), None);
     }
 }
 
 #[test]
-fn properties_of_a_class_are_shown_after_one_login() {
+fn php_class_properties_are_not_masked() {
     let value = "a|O:1:\"A\":1:{s:9:\"\0*\0handle\";i:7;}b|a:1:{s:5:\"alice\";i:1;}";
     let fields = survey(&[(KEY, value)]).fields;
     let paths: Vec<_> = fields.iter().map(|field| &field.path).collect();
@@ -128,8 +128,8 @@ fn properties_of_a_class_are_shown_after_one_login() {
 #[test]
 fn cache_entries_are_separated_from_sessions() {
     let entries = [
-        cached("Ab3dEf"),
-        cached(&"<p>Hello, world</p>".repeat(20)),
+        flask_cache_entry("Ab3dEf"),
+        flask_cache_entry(&"<p>Hello, world</p>".repeat(20)),
         b"1798000000".to_vec(),
         b"!\x80\x05N.".to_vec(),
         b"!\x80\x05K\x07.".to_vec(),
@@ -140,42 +140,48 @@ fn cache_entries_are_separated_from_sessions() {
         .map(|entry| ("flask_cache_kM6JqI7E+ZXS", entry))
         .to_vec();
     for (key, entry) in &rows {
-        let found = inspect(key.as_bytes(), entry, &["id".to_owned()]);
-        assert_eq!((found.reading, found.user), (Reading::Read, None));
+        let inspection = inspect(key.as_bytes(), entry, &["id".to_owned()]);
+        assert_eq!(
+            (inspection.status, inspection.user),
+            (ParseStatus::Parsed, None)
+        );
     }
-    rows.push(("flask_cache_Zqx81LmnT0", cached(r#"{"id":8}"#)));
-    let found = survey(&rows);
-    assert!(found.plain_patterns.is_empty() && found.user_fields.is_empty());
+    rows.push(("flask_cache_Zqx81LmnT0", flask_cache_entry(r#"{"id":8}"#)));
+    let report = survey(&rows);
+    assert!(report.plain_patterns.is_empty() && report.user_fields.is_empty());
 
-    let login = cached(r#"{"_permanent":true,"id":7,"nonce":"a"}"#);
+    let login = flask_cache_entry(r#"{"_permanent":true,"id":7,"nonce":"a"}"#);
     rows.push((CTFD_KEY, login.clone()));
-    let found = survey(&rows);
-    assert_eq!(found.user_fields, ["flask_cache_session*=id"]);
-    assert_eq!(found.plain_patterns, ["flask_cache_*"]);
-    assert_eq!(found.plain_exceptions, ["flask_cache_session*"]);
-    let found = inspect(CTFD_KEY.as_bytes(), &login, &found.user_fields);
+    let report = survey(&rows);
+    assert_eq!(report.user_fields, ["flask_cache_session*=id"]);
+    assert_eq!(report.plain_patterns, ["flask_cache_*"]);
+    assert_eq!(report.plain_exceptions, ["flask_cache_session*"]);
+    let inspection = inspect(CTFD_KEY.as_bytes(), &login, &report.user_fields);
     assert_eq!(
-        (found.user.as_deref(), found.writer),
+        (inspection.user.as_deref(), inspection.writer),
         (Some("7"), Writer::Unknown)
     );
 
-    for login in [cached(&"gAAAAAB1".repeat(20)), cached(r#"{"user_id":7}"#)] {
+    for login in [
+        flask_cache_entry(&"gAAAAAB1".repeat(20)),
+        flask_cache_entry(r#"{"user_id":7}"#),
+    ] {
         let rows = [&rows[..], &[("flask_cache_x81Lm", login)]].concat();
         assert!(survey(&rows).plain_patterns.is_empty());
     }
 }
 
 #[test]
-fn pickle_that_may_be_a_login_stays_unreadable() {
+fn opaque_value_that_may_be_a_login_is_unreadable() {
     for (key, value) in [
-        ("cache:1", cached(&"gAAAAAB1".repeat(8))),
-        ("cache:1", cached(r#"{"id":"#)),
-        (CTFD_KEY, cached("alice")),
+        ("cache:1", flask_cache_entry(&"gAAAAAB1".repeat(8))),
+        ("cache:1", flask_cache_entry(r#"{"id":"#)),
+        (CTFD_KEY, flask_cache_entry("alice")),
         ("token:1", b"7".to_vec()),
     ] {
         assert_eq!(
-            inspect(key.as_bytes(), &value, &[]).reading,
-            Reading::Unreadable
+            inspect(key.as_bytes(), &value, &[]).status,
+            ParseStatus::Unreadable
         );
     }
 }
@@ -236,7 +242,7 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(500))]
 
     #[test]
-    fn printed_paths_are_accepted_and_match(
+    fn reported_paths_are_valid_and_match_sessions(
         sessions in prop::collection::vec(session(), 1..4),
         format in 0..2_usize,
     ) {
@@ -252,25 +258,25 @@ proptest! {
         let texts = |path: String| -> Vec<String> {
             let paths = [path];
             let values = rows.iter().map(|(_, value)| value.as_bytes());
-            values.filter_map(|value| text_at(KEY.as_bytes(), value, &paths)).collect()
+            values.filter_map(|value| extract_text(KEY.as_bytes(), value, &paths)).collect()
         };
-        let found = survey(&rows);
-        let printed = format!("{found:?}");
+        let report = survey(&rows);
+        let printed = format!("{report:?}");
         for secret in ["SECRET", "5ec2e7", "4711", "192.0", "q7m2"] {
             prop_assert!(!printed.contains(secret), "{printed}");
         }
-        for field in found.fields {
+        for field in report.fields {
             prop_assert_eq!(check_path(&field.path), Ok(()));
-            let claimed = if field.path.contains('*') { 1 } else { field.sessions };
+            let min_matches = if field.path.contains('*') { 1 } else { field.sessions };
             let matches = texts(format!("probe if {}", field.path)).len() as u64;
-            prop_assert!(matches >= claimed, "{field:?}");
+            prop_assert!(matches >= min_matches, "{field:?}");
         }
-        for path in found.user_fields {
+        for path in report.user_fields {
             prop_assert_eq!(check_path(&path), Ok(()));
             let users = texts(path.clone());
             prop_assert!(!users.is_empty() && !users.contains(&"guest".to_owned()), "{path}");
         }
-        if let Some(path) = found.address_field {
+        if let Some(path) = report.address_field {
             prop_assert_eq!(check_path(&path), Ok(()));
             prop_assert!(texts(path).contains(&"192.0.2.7".to_owned()));
         }

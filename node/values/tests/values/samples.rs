@@ -1,9 +1,9 @@
 //! Tests user and framework detection on sample sessions.
 
-use curfew_values::Reading;
+use curfew_values::ParseStatus;
 use curfew_values::Writer::{self, *};
 
-use super::{inspect_with, sample, user_in};
+use super::{find_user, inspect_with_paths, sample};
 
 /// The file name, expected writer, and expected user.
 pub(super) const SAMPLES: &[(&str, Writer, Option<&str>)] = &[
@@ -58,25 +58,25 @@ pub(super) const SAMPLES: &[(&str, Writer, Option<&str>)] = &[
     ("keyv", Unknown, None),
     ("koa", NewKeyIfEmpty, Some("alice-4711")),
     ("koa-visitor", NewKeyIfEmpty, None),
-    ("laravel", ReadsOnItsConnection, Some("4711")),
-    ("laravel-admin", ReadsOnItsConnection, Some("admin:4711")),
-    ("laravel-encrypted", ReadsOnItsConnection, None),
-    ("laravel-igbinary", ReadsOnItsConnection, Some("4711")),
-    ("laravel-lz4", ReadsOnItsConnection, Some("4711")),
-    ("laravel-lzf", ReadsOnItsConnection, Some("4711")),
-    ("laravel-lzf-igbinary", ReadsOnItsConnection, Some("4711")),
-    ("laravel-serializer", ReadsOnItsConnection, Some("4711")),
-    ("laravel-text", ReadsOnItsConnection, Some("alice-4711")),
-    ("laravel-two-guards", ReadsOnItsConnection, Some("4711")),
-    ("laravel-visitor", ReadsOnItsConnection, None),
-    ("laravel-zstd", ReadsOnItsConnection, Some("4711")),
-    ("php", ReadsOnItsConnection, None),
-    ("php-binary", ReadsOnItsConnection, None),
-    ("php-igbinary", ReadsOnItsConnection, None),
-    ("php-msgpack", ReadsOnItsConnection, None),
-    ("php-number", ReadsOnItsConnection, None),
-    ("php-serialize", ReadsOnItsConnection, None),
-    ("php-visitor", ReadsOnItsConnection, None),
+    ("laravel", ReadsBeforeWrite, Some("4711")),
+    ("laravel-admin", ReadsBeforeWrite, Some("admin:4711")),
+    ("laravel-encrypted", ReadsBeforeWrite, None),
+    ("laravel-igbinary", ReadsBeforeWrite, Some("4711")),
+    ("laravel-lz4", ReadsBeforeWrite, Some("4711")),
+    ("laravel-lzf", ReadsBeforeWrite, Some("4711")),
+    ("laravel-lzf-igbinary", ReadsBeforeWrite, Some("4711")),
+    ("laravel-serializer", ReadsBeforeWrite, Some("4711")),
+    ("laravel-text", ReadsBeforeWrite, Some("alice-4711")),
+    ("laravel-two-guards", ReadsBeforeWrite, Some("4711")),
+    ("laravel-visitor", ReadsBeforeWrite, None),
+    ("laravel-zstd", ReadsBeforeWrite, Some("4711")),
+    ("php", ReadsBeforeWrite, None),
+    ("php-binary", ReadsBeforeWrite, None),
+    ("php-igbinary", ReadsBeforeWrite, None),
+    ("php-msgpack", ReadsBeforeWrite, None),
+    ("php-number", ReadsBeforeWrite, None),
+    ("php-serialize", ReadsBeforeWrite, None),
+    ("php-visitor", ReadsBeforeWrite, None),
     ("pyramid", Unknown, None),
     ("rails", NewKeyIfEmpty, Some("4711")),
     ("rails-admin", NewKeyIfEmpty, Some("admin_user:4711")),
@@ -89,31 +89,35 @@ pub(super) const SAMPLES: &[(&str, Writer, Option<&str>)] = &[
     ("rails-linked", NewKeyIfEmpty, Some("alice-4711")),
     ("rails-own", NewKeyIfEmpty, None),
     ("rails-visitor", NewKeyIfEmpty, None),
-    ("roundcube", ReadsOnItsConnection, Some("4711")),
-    ("roundcube-visitor", ReadsOnItsConnection, None),
+    ("roundcube", ReadsBeforeWrite, Some("4711")),
+    ("roundcube-visitor", ReadsBeforeWrite, None),
     ("scs", NewKeyIfEmpty, None),
     ("scs-visitor", NewKeyIfEmpty, None),
-    ("symfony", ReadsOnItsConnection, Some("4711")),
-    ("symfony-memory", ReadsOnItsConnection, Some("alice-4711")),
-    ("symfony-switch", ReadsOnItsConnection, Some("4711")),
-    ("symfony-visitor", ReadsOnItsConnection, None),
+    ("symfony", ReadsBeforeWrite, Some("4711")),
+    ("symfony-memory", ReadsBeforeWrite, Some("alice-4711")),
+    ("symfony-switch", ReadsBeforeWrite, Some("4711")),
+    ("symfony-visitor", ReadsBeforeWrite, None),
     ("yar", Unknown, None),
-    ("yii", ReadsOnItsConnection, Some("alice-4711")),
+    ("yii", ReadsBeforeWrite, Some("alice-4711")),
 ];
 
 #[test]
-fn each_framework_is_understood() {
+fn detects_user_for_each_framework() {
     for &(name, writer, user) in SAMPLES {
-        let found = inspect_with(&sample(name), &[]);
+        let inspection = inspect_with_paths(&sample(name), &[]);
         let is_unreadable = matches!(name, "django-lzma" | "laravel-encrypted");
-        assert_eq!(found.reading != Reading::Read, is_unreadable, "{name}");
-        assert_eq!(found.writer, writer, "{name}");
-        assert_eq!(found.user.as_deref(), user, "{name}");
+        assert_eq!(
+            inspection.status != ParseStatus::Parsed,
+            is_unreadable,
+            "{name}"
+        );
+        assert_eq!(inspection.writer, writer, "{name}");
+        assert_eq!(inspection.user.as_deref(), user, "{name}");
     }
 }
 
 #[test]
-fn configured_fields_name_the_user() {
+fn finds_user_in_configured_field() {
     for (name, user) in [
         ("beaker", "alice-4711"),
         ("beaker-json", "alice-4711"),
@@ -131,65 +135,69 @@ fn configured_fields_name_the_user() {
     ] {
         let value = sample(name);
         assert_eq!(
-            user_in(&value, &["user_id"]).as_deref(),
+            find_user(&value, &["user_id"]).as_deref(),
             Some(user),
             "{name}"
         );
-        assert_eq!(user_in(&value, &["userid"]), None, "{name}");
+        assert_eq!(find_user(&value, &["userid"]), None, "{name}");
     }
 }
 
 #[test]
-fn session_in_an_envelope_has_its_fields() {
+fn finds_user_inside_envelope() {
     for name in ["aiohttp", "keyv", "pyramid", "yar"] {
         let value = sample(name);
-        let user = user_in(&value, &["userId", "user_id"]);
+        let user = find_user(&value, &["userId", "user_id"]);
         assert_eq!(user.as_deref(), Some("alice-4711"), "{name}");
     }
     let express = br#"{"cookie":{},"value":{"userId":"bob"},"expires":1}"#;
-    assert_eq!(user_in(express, &["userId"]), None);
+    assert_eq!(find_user(express, &["userId"]), None);
 }
 
 #[test]
-fn path_names_a_field_in_a_field() {
+fn path_selects_nested_field() {
     let value = sample("express-own");
     assert_eq!(
-        user_in(&value, &["account.id"]).as_deref(),
+        find_user(&value, &["account.id"]).as_deref(),
         Some("alice-4711")
     );
-    assert_eq!(user_in(&value, &["account.name"]), None);
-    assert_eq!(user_in(&value, &["account"]), None, "an object is no user");
+    assert_eq!(find_user(&value, &["account.name"]), None);
     assert_eq!(
-        user_in(&sample("php"), &["account.id"]).as_deref(),
+        find_user(&value, &["account"]),
+        None,
+        "an object is not an ID"
+    );
+    assert_eq!(
+        find_user(&sample("php"), &["account.id"]).as_deref(),
         Some("7")
     );
 
-    let email = user_in(&sample("symfony"), &["_security_main.email"]);
+    let email = find_user(&sample("symfony"), &["_security_main.email"]);
     assert_eq!(email.as_deref(), Some("alice@example.com"));
 }
 
 #[test]
-fn first_configured_field_with_an_id_decides() {
+fn first_configured_field_with_an_id_wins() {
     let value = br#"{"cookie":{},"admin":null,"userId":7,"id":8,"passport":{"user":"alice"}}"#;
     assert_eq!(
-        user_in(value, &["admin", "userId", "id"]).as_deref(),
+        find_user(value, &["admin", "userId", "id"]).as_deref(),
         Some("7")
     );
-    assert_eq!(user_in(value, &["admin"]).as_deref(), Some("alice"));
+    assert_eq!(find_user(value, &["admin"]).as_deref(), Some("alice"));
 }
 
 /// Laravel 13 can write JSON inside a serialized string.
 #[test]
-fn json_of_laravel_names_the_user() {
+fn detects_user_in_laravel_json_session() {
     let session = r#"{"_token":"x","login_web_59ba36addc2b2f9401580f014c7f58ea4e30989d":4711}"#;
     let value = format!("s:{}:\"{session}\";", session.len());
-    let found = inspect_with(value.as_bytes(), &[]);
-    assert_eq!(found.writer, ReadsOnItsConnection);
-    assert_eq!(found.user.as_deref(), Some("4711"));
+    let inspection = inspect_with_paths(value.as_bytes(), &[]);
+    assert_eq!(inspection.writer, ReadsBeforeWrite);
+    assert_eq!(inspection.user.as_deref(), Some("4711"));
 }
 
 #[test]
-fn path_has_any_depth() {
+fn paths_resolve_at_any_depth() {
     for (name, path, user) in [
         ("authlib-token", "user.userinfo.name", "bob"),
         ("django-protocol-0", "n", "4711"),
@@ -202,10 +210,10 @@ fn path_has_any_depth() {
         ("php-msgpack", "basket.user_id", "bob"),
         ("rails", "nested.warden.user.user.key.0.0", "4712"),
     ] {
-        let found = user_in(&sample(name), &[path]);
-        assert_eq!(found.as_deref(), Some(user), "{name}: {path}");
+        let actual = find_user(&sample(name), &[path]);
+        assert_eq!(actual.as_deref(), Some(user), "{name}: {path}");
     }
     let value = format!("{}7{}", "{\"a\":".repeat(64), "}".repeat(64));
-    let user = user_in(value.as_bytes(), &[&["a"; 64].join(".")]);
+    let user = find_user(value.as_bytes(), &[&["a"; 64].join(".")]);
     assert_eq!(user.as_deref(), Some("7"));
 }

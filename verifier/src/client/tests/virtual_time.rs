@@ -26,7 +26,7 @@ pub(super) fn advance(duration: Duration) {
 }
 
 /// Runs the other tasks of this thread until none of them has a request in flight.
-pub(super) async fn settle() {
+pub(super) async fn run_until_idle() {
     let requests = REQUESTS.with(Clone::clone);
     loop {
         // Each yield polls the sockets and moves their data to the next task.

@@ -1,61 +1,61 @@
 //! Message contents that every verifier must accept or must reject.
 
-use super::Tell;
-use crate::forge::{Jwt, session_id};
-use crate::node::{A, CLUSTER, KEEP_MS, ScriptedNode, moment};
+use super::BuildFn;
+use crate::node::{A, CLUSTER, RETENTION_MS, ScriptedNode, format_timestamp};
 use crate::scenario::Verdict::{Accepted, SessionRevoked, VerifierStale};
-use crate::scenario::{Act, Teller};
+use crate::scenario::{Action, ScenarioBuilder};
+use crate::signer::{Jwt, session_id};
 
-pub(crate) const STORIES: &[(&str, &str, Tell)] = &[
+pub(crate) const SCENARIOS: &[(&str, &str, BuildFn)] = &[
     (
         "message-json",
         "A message is as strict as the payload of a JWT, also in members that are not known.",
-        json,
+        json_is_parsed_strictly,
     ),
     (
         "message-integers",
         "An integer goes up to 2^53 and has no sign, fraction or exponent, also in a position.",
-        integers,
+        integers_must_be_canonical,
     ),
     (
         "message-times",
         "A time is in UTC, and is one that the calendar and the clock have.",
-        times,
+        timestamps_must_be_valid_utc,
     ),
     (
         "message-types",
         "A known member has its type even where it is not needed, and null counts as missing.",
-        types,
+        known_fields_are_type_checked,
     ),
     (
         "message-texts",
         "Texts are compared after their escapes are decoded, and without any other change.",
-        texts,
+        strings_are_unescaped_but_not_normalized,
     ),
     (
         "message-order",
         "What came before an unreadable event counts, and no part of that event does.",
-        order,
+        invalid_event_is_discarded_atomically,
     ),
     (
         "message-responses",
         "The list and the response to an acknowledgement are as strict as an event.",
-        responses,
+        responses_are_parsed_strictly,
     ),
 ];
 
-const LARGEST: &str = "9007199254740992";
-const ABOVE_LARGEST: &str = "9007199254740993";
+const INTEGER_MAX: &str = "9007199254740992";
+const INTEGER_MAX_PLUS_ONE: &str = "9007199254740993";
 
 /// A session revocation. The given fields, as raw JSON, replace the default ones or are appended.
-fn revocation(session: u8, members: &[(&str, &str)]) -> String {
+fn revocation(session: u8, fields: &[(&str, &str)]) -> String {
     let quoted = |text: String| format!("\"{text}\"");
     let (id, at, until) = (
         quoted(session_id(session)),
-        quoted(moment(0)),
-        quoted(moment(KEEP_MS)),
+        quoted(format_timestamp(0)),
+        quoted(format_timestamp(RETENTION_MS)),
     );
-    let mut all = vec![
+    let mut defaults = vec![
         ("index", "101"),
         ("scope", "\"session\""),
         ("session_id", id.as_str()),
@@ -63,56 +63,62 @@ fn revocation(session: u8, members: &[(&str, &str)]) -> String {
         ("at", at.as_str()),
         ("until", until.as_str()),
     ];
-    all.retain(|(usual, _)| members.iter().all(|(name, _)| name != usual));
-    let all: Vec<String> = all
+    defaults.retain(|(default_name, _)| fields.iter().all(|(name, _)| name != default_name));
+    let pairs: Vec<String> = defaults
         .iter()
-        .chain(members)
+        .chain(fields)
         .map(|(name, json)| format!("\"{name}\":{json}"))
         .collect();
-    format!("{{{}}}", all.join(","))
+    format!("{{{}}}", pairs.join(","))
 }
 
 /// The event that revokes bob's first session.
-fn event(members: &[(&str, &str)]) -> String {
-    A.to(101).revoked(&[revocation(2, members)])
+fn event(fields: &[(&str, &str)]) -> String {
+    A.at_index(101).revocation_event(&[revocation(2, fields)])
 }
 
-fn position(index: impl std::fmt::Display) -> Act {
-    Act::Position(format!("{CLUSTER}.{index}"))
+fn position(index: impl std::fmt::Display) -> Action {
+    Action::Position(format!("{CLUSTER}.{index}"))
 }
 
 /// Expects `text` to make the verifier reconnect without advancing its position.
-fn left(t: &mut Teller, text: &str) {
-    t.stream_due(text, &["reconnect"])
+fn expect_reconnect(builder: &mut ScenarioBuilder, text: &str) {
+    builder
+        .stream_expecting(text, &["reconnect"])
         .step(position(100))
-        .follow(&A);
+        .subscribe(&A);
 }
 
 /// Like [`expect_reconnect`], and also checks that bob's session was not revoked.
-fn unreadable(t: &mut Teller, text: &str) {
-    left(t, text);
-    t.verify("bob", Accepted);
+fn expect_rejected(builder: &mut ScenarioBuilder, text: &str) {
+    expect_reconnect(builder, text);
+    builder.verify("bob", Accepted);
 }
 
 /// Expects a revocation with these fields to take effect on a new session.
-fn readable(t: &mut Teller, members: &[(&str, &str)]) {
-    let session = u8::try_from(t.scenario.jwts.len() + 1).expect("few sessions");
+fn expect_applied(builder: &mut ScenarioBuilder, fields: &[(&str, &str)]) {
+    let session = u8::try_from(builder.scenario.jwts.len() + 1).expect("few sessions");
     let name = format!("session-{session}");
-    t.jwts(&[(&name, Jwt::valid("bob", session, 20))])
+    builder
+        .add_jwts(&[(&name, Jwt::valid("bob", session, 20))])
         .verify(&name, Accepted)
-        .stream(&A.to(101).revoked(&[revocation(session, members)]))
+        .stream(
+            &A.at_index(101)
+                .revocation_event(&[revocation(session, fields)]),
+        )
         .verify(&name, SessionRevoked);
 }
 
-fn nested(depth: usize) -> String {
+fn nested_arrays(depth: usize) -> String {
     "[".repeat(depth) + &"]".repeat(depth)
 }
 
-fn json(t: &mut Teller) {
-    t.begun(&A);
+fn json_is_parsed_strictly(builder: &mut ScenarioBuilder) {
+    builder.bootstrap(&A);
     // The event, its array, and the revocation already use three nesting levels.
-    let (deepest, too_deep, very_deep) = (nested(13), nested(14), nested(2_000));
-    for member in [
+    let (deepest, too_deep, very_deep) =
+        (nested_arrays(13), nested_arrays(14), nested_arrays(2_000));
+    for field in [
         ("scope", r#""later","scope":"session""#),
         ("sc\\u006fpe", r#""session""#),
         ("later", r#"1,"later":1"#),
@@ -127,74 +133,86 @@ fn json(t: &mut Teller) {
         ("later", too_deep.as_str()),
         ("later", very_deep.as_str()),
     ] {
-        unreadable(t, &event(&[member]));
+        expect_rejected(builder, &event(&[field]));
     }
-    let (bob, whole) = (revocation(2, &[]), event(&[]));
+    let (bob, valid_event) = (revocation(2, &[]), event(&[]));
     let values = format!(
         r#"[101,"session","{}",null,null,null,null,null,"{}","{}"]"#,
         session_id(2),
-        moment(0),
-        moment(KEEP_MS)
+        format_timestamp(0),
+        format_timestamp(RETENTION_MS)
     );
     for text in [
-        whole.replace("]}\n", "],\"revocations\":[]}\n"),
-        whole.replace("]}\n", "]}{}\n"),
-        whole.replace("data: ", "data: \u{feff}"),
+        valid_event.replace("]}\n", "],\"revocations\":[]}\n"),
+        valid_event.replace("]}\n", "]}{}\n"),
+        valid_event.replace("data: ", "data: \u{feff}"),
         format!("event: revocation\ndata: [101,[{bob}]]\n\n"),
-        A.to(101).revoked(&[values]),
+        A.at_index(101).revocation_event(&[values]),
         "event: confirm\ndata: [100]\n\n".to_owned(),
         "event: revocation\ndata\n\n".to_owned(),
     ] {
-        unreadable(t, &text);
+        expect_rejected(builder, &text);
     }
-    t.stream_due("event: keys\ndata: not JSON\n\n", &["keys"]);
-    for member in [
+    builder.stream_expecting("event: keys\ndata: not JSON\n\n", &["keys"]);
+    for field in [
         ("later", deepest.as_str()),
         ("later", "[-0,-7,1.5,1e308,1e-400,99999999999999999999999]"),
         ("later", r#"{"scope":"all","index":1.0}"#),
         ("__proto__", r#"{"kid":5}"#),
         ("reason", r#""\\ud800 \ud83d\udd11 \" 1.0 \\""#),
     ] {
-        readable(t, &[member]);
+        expect_applied(builder, &[field]);
     }
 }
 
-fn integers(t: &mut Teller) {
-    t.begun(&A);
-    let (whole, beat) = (event(&[]), A.to(101).beat(0));
+fn integers_must_be_canonical(builder: &mut ScenarioBuilder) {
+    builder.bootstrap(&A);
+    let (valid_event, heartbeat) = (event(&[]), A.at_index(101).heartbeat(0));
     let huge = "18446744073709551616";
-    for odd in ["101.0", "101e0", "-0", "-101", "true", ABOVE_LARGEST, huge] {
+    for invalid in [
+        "101.0",
+        "101e0",
+        "-0",
+        "-101",
+        "true",
+        INTEGER_MAX_PLUS_ONE,
+        huge,
+    ] {
         for text in [
-            whole.replacen("\"index\":101", &format!("\"index\":{odd}"), 1),
-            event(&[("scope", "\"change\""), ("index", odd)]),
-            event(&[("scope", "\"all\""), ("rev_below", odd)]),
-            beat.replace(":2000,", &format!(":{odd},")),
+            valid_event.replacen("\"index\":101", &format!("\"index\":{invalid}"), 1),
+            event(&[("scope", "\"change\""), ("index", invalid)]),
+            event(&[("scope", "\"all\""), ("rev_below", invalid)]),
+            heartbeat.replace(":2000,", &format!(":{invalid},")),
         ] {
-            unreadable(t, &text);
+            expect_rejected(builder, &text);
         }
     }
-    for odd in [
+    for invalid in [
         "",
         "+101",
         "0101",
         "101.0",
         "101 ",
         "\u{661}",
-        ABOVE_LARGEST,
+        INTEGER_MAX_PLUS_ONE,
         huge,
     ] {
-        left(t, &format!("id: {CLUSTER}.{odd}\nevent: later\ndata:\n\n"));
+        expect_reconnect(
+            builder,
+            &format!("id: {CLUSTER}.{invalid}\nevent: later\ndata:\n\n"),
+        );
     }
-    left(t, "id:\nevent: later\ndata:\n\n");
-    let largest = event(&[("scope", "\"all\""), ("rev_below", LARGEST)]);
-    t.stream(&largest.replace("101", LARGEST))
-        .step(position(LARGEST))
+    expect_reconnect(builder, "id:\nevent: later\ndata:\n\n");
+    let largest = event(&[("scope", "\"all\""), ("rev_below", INTEGER_MAX)]);
+    builder
+        .stream(&largest.replace("101", INTEGER_MAX))
+        .step(position(INTEGER_MAX))
         .verify("ada", SessionRevoked);
 }
 
-fn times(t: &mut Teller) {
-    t.begun(&A);
-    for odd in [
+fn timestamps_must_be_valid_utc(builder: &mut ScenarioBuilder) {
+    builder.bootstrap(&A);
+    for invalid in [
         "2099-02-29T00:00:00.000Z",
         "2100-02-29T00:00:00.000Z",
         "2099-04-31T00:00:00.000Z",
@@ -218,12 +236,12 @@ fn times(t: &mut Teller) {
         "+002099-01-01T00:00:00.000Z",
         "2099-01-01T00:00:0\u{661}Z",
     ] {
-        unreadable(t, &event(&[("until", &format!("\"{odd}\""))]));
+        expect_rejected(builder, &event(&[("until", &format!("\"{invalid}\""))]));
     }
-    for early in ["\"1969-12-31T23:59:59.9999Z\"", "\"0070-01-01T00:00:00Z\""] {
-        unreadable(t, &event(&[("at", early)]));
+    for before_epoch in ["\"1969-12-31T23:59:59.9999Z\"", "\"0070-01-01T00:00:00Z\""] {
+        expect_rejected(builder, &event(&[("at", before_epoch)]));
     }
-    for member in [
+    for field in [
         ("at", "\"1970-01-01T00:00:00.000Z\""),
         ("until", "\"2096-02-29T23:59:59Z\""),
         ("until", "\"2099-01-01T00:00:00.5Z\""),
@@ -231,13 +249,13 @@ fn times(t: &mut Teller) {
         // Sub-millisecond digits are truncated, so this is not after `until`.
         ("at", "\"2026-01-01T10:05:17.000999Z\""),
     ] {
-        readable(t, &[member]);
+        expect_applied(builder, &[field]);
     }
 }
 
-fn types(t: &mut Teller) {
-    t.begun(&A);
-    for member in [
+fn known_fields_are_type_checked(builder: &mut ScenarioBuilder) {
+    builder.bootstrap(&A);
+    for field in [
         ("reason", "5"),
         ("user_id", "5"),
         ("kid", "[]"),
@@ -248,23 +266,26 @@ fn types(t: &mut Teller) {
         ("scope", "\"Session\""),
         ("session_id", "null"),
     ] {
-        unreadable(t, &event(&[member]));
+        expect_rejected(builder, &event(&[field]));
     }
-    let all = [
+    let revoke_all_fields = [
         ("scope", "\"all\""),
         ("rev_below", "30"),
         ("session_id", "5"),
     ];
-    unreadable(t, &event(&all));
-    unreadable(t, &event(&[("scope", "\"change\""), ("index", "null")]));
+    expect_rejected(builder, &event(&revoke_all_fields));
+    expect_rejected(
+        builder,
+        &event(&[("scope", "\"change\""), ("index", "null")]),
+    );
     // An invalid `hello` must not clear the memory, even if it has a different cluster ID.
-    let elsewhere = ScriptedNode {
+    let foreign_node = ScriptedNode {
         cluster: "0badcafe",
         ..A
     };
-    let hello = elsewhere.hello(0, Some("odd")).replace("\"odd\"", "5");
-    t.step(Act::Opened(true));
-    unreadable(t, &hello);
+    let hello = foreign_node.hello(0, Some("odd")).replace("\"odd\"", "5");
+    builder.step(Action::Opened(true));
+    expect_rejected(builder, &hello);
     let optional = [
         "index",
         "reason",
@@ -273,12 +294,12 @@ fn types(t: &mut Teller) {
         "except_session_id",
         "rev_below",
     ];
-    readable(t, &optional.map(|name| (name, "null")));
+    expect_applied(builder, &optional.map(|name| (name, "null")));
 }
 
-fn texts(t: &mut Teller) {
-    t.begun(&A);
-    for (user, written, other) in [
+fn strings_are_unescaped_but_not_normalized(builder: &mut ScenarioBuilder) {
+    builder.bootstrap(&A);
+    for (user, escaped, similar_user) in [
         ("\u{e9}", "\\u00e9", "e\u{301}"),
         ("\u{1f511}", "\\uD83D\\udd11", "\u{1f512}"),
         ("a\0b", "a\\u0000b", "a"),
@@ -286,37 +307,41 @@ fn texts(t: &mut Teller) {
         ("\u{feff}z ", "\u{feff}z ", "z"),
         ("__proto__", "__proto__", "constructor"),
     ] {
-        let written = format!("\"{written}\"");
-        let members = [
+        let escaped = format!("\"{escaped}\"");
+        let fields = [
             ("scope", "\"user\""),
-            ("user_id", written.as_str()),
+            ("user_id", escaped.as_str()),
             ("rev_below", "99"),
         ];
-        t.jwts(&[
-            (user, Jwt::valid(user, 5, 50)),
-            (other, Jwt::valid(other, 6, 60)),
-        ])
-        .stream(&event(&members))
-        .verify(user, SessionRevoked)
-        .verify(other, Accepted);
+        builder
+            .add_jwts(&[
+                (user, Jwt::valid(user, 5, 50)),
+                (similar_user, Jwt::valid(similar_user, 6, 60)),
+            ])
+            .stream(&event(&fields))
+            .verify(user, SessionRevoked)
+            .verify(similar_user, Accepted);
     }
 }
 
-fn order(t: &mut Teller) {
-    t.begun(&A);
-    let half = [revocation(3, &[]), revocation(4, &[("reason", "5")])];
-    let text = event(&[]) + &A.to(102).revoked(&half);
-    t.stream_due(&text, &["reconnect"])
+fn invalid_event_is_discarded_atomically(builder: &mut ScenarioBuilder) {
+    builder.bootstrap(&A);
+    let partly_invalid = [revocation(3, &[]), revocation(4, &[("reason", "5")])];
+    let text = event(&[]) + &A.at_index(102).revocation_event(&partly_invalid);
+    builder
+        .stream_expecting(&text, &["reconnect"])
         .step(position(101))
         .verify("bob", SessionRevoked)
         .verify("bob2", Accepted);
     // An event is complete at its final CR. A following LF belongs to the same line ending.
-    let text = A.to(102).revoked(&[revocation(3, &[])]);
-    t.follow(&A.to(101))
+    let text = A.at_index(102).revocation_event(&[revocation(3, &[])]);
+    builder
+        .subscribe(&A.at_index(101))
         .stream(&text.replace('\n', "\r"))
         .verify("bob2", SessionRevoked);
-    let text = A.to(103).revoked(&[revocation(4, &[])]);
-    t.stream(&format!("\n{}", text.trim_end()))
+    let text = A.at_index(103).revocation_event(&[revocation(4, &[])]);
+    builder
+        .stream(&format!("\n{}", text.trim_end()))
         .stream("\r")
         .stream("\n")
         .verify("cyd", Accepted)
@@ -324,7 +349,7 @@ fn order(t: &mut Teller) {
         .verify("cyd", SessionRevoked);
 }
 
-fn responses(t: &mut Teller) {
+fn responses_are_parsed_strictly(builder: &mut ScenarioBuilder) {
     let faults: [fn(String) -> String; 5] = [
         |body| format!("\u{feff}{body}"),
         |body| body.replacen('{', "{\"fresh\":true,", 1),
@@ -332,12 +357,13 @@ fn responses(t: &mut Teller) {
         |body| body.replace("\"index\":100", "\"index\":100.0"),
         |body| body.replace("Z\"", "+00:00\""),
     ];
-    let keys = t.forge.jwks();
-    t.jwks("all", keys);
+    let keys = builder.signer.jwks();
+    builder.deliver_jwks("all", keys);
     for fault in faults {
-        let nonce = t.ask();
-        t.step(Act::List(fault(A.list(0, Some(&nonce), &[], None))))
-            .follow(&A)
+        let nonce = builder.send_request();
+        builder
+            .step(Action::List(fault(A.list(0, Some(&nonce), &[], None))))
+            .subscribe(&A)
             .verify("ada", VerifierStale);
     }
     // Only acknowledgments can anchor this stream.
@@ -345,17 +371,20 @@ fn responses(t: &mut Teller) {
         boot: "boot-c",
         ..A
     };
-    t.listed(&A, &[])
-        .step(Act::Opened(true))
+    builder
+        .fetch_list(&A, &[])
+        .step(Action::Opened(true))
         .stream(&node.hello(0, None));
     for fault in faults {
-        let nonce = t.ask();
-        t.step(Act::Ack(fault(node.ack(0, Some(&nonce)))))
-            .stream(&node.beat(0))
+        let nonce = builder.send_request();
+        builder
+            .step(Action::Ack(fault(node.ack_response(0, Some(&nonce)))))
+            .stream(&node.heartbeat(0))
             .verify("ada", VerifierStale);
     }
-    let nonce = t.ask();
-    t.step(Act::Ack(node.ack(0, Some(&nonce))))
-        .stream(&node.beat(0))
+    let nonce = builder.send_request();
+    builder
+        .step(Action::Ack(node.ack_response(0, Some(&nonce))))
+        .stream(&node.heartbeat(0))
         .verify("ada", Accepted);
 }

@@ -1,36 +1,39 @@
 //! The scenarios, grouped by topic.
 
-mod changed;
 mod clocks;
-mod ended;
-mod fresh;
+mod framing;
+mod freshness;
 mod keys;
 mod messages;
-mod start;
-mod text;
+mod revocations;
+mod session_changes;
+mod startup;
 mod tokens;
 
-use super::forge::Forge;
-use super::scenario::{Scenario, Teller};
+use super::scenario::{Scenario, ScenarioBuilder};
+use super::signer::Signer;
 
-type Tell = fn(&mut Teller);
+type BuildFn = fn(&mut ScenarioBuilder);
 
-pub(crate) fn all(forge: &Forge) -> Vec<Scenario> {
-    let rooms = [
-        start::STORIES,
-        fresh::STORIES,
-        clocks::STORIES,
-        ended::STORIES,
-        changed::STORIES,
-        text::STORIES,
-        messages::STORIES,
-        keys::STORIES,
-        tokens::STORIES,
+pub(crate) fn build_all(signer: &Signer) -> Vec<Scenario> {
+    let groups = [
+        startup::SCENARIOS,
+        freshness::SCENARIOS,
+        clocks::SCENARIOS,
+        revocations::SCENARIOS,
+        session_changes::SCENARIOS,
+        framing::SCENARIOS,
+        messages::SCENARIOS,
+        keys::SCENARIOS,
+        tokens::SCENARIOS,
     ];
-    let received = rooms.into_iter().flatten().map(|(name, says, tell)| {
-        let mut teller = Teller::new(forge, name, says);
-        tell(&mut teller);
-        teller.scenario
-    });
-    received.collect()
+    let scenarios = groups
+        .into_iter()
+        .flatten()
+        .map(|(name, description, build)| {
+            let mut builder = ScenarioBuilder::new(signer, name, description);
+            build(&mut builder);
+            builder.scenario
+        });
+    scenarios.collect()
 }

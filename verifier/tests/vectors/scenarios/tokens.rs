@@ -1,60 +1,60 @@
 //! JWTs that must be rejected. Each one violates exactly one rule, so no other rule can reject it.
 
-use super::Tell;
-use crate::forge::{AUDIENCE, Jwt, Key, NOW, encode, message};
+use super::BuildFn;
 use crate::node::A;
-use crate::scenario::Teller;
+use crate::scenario::ScenarioBuilder;
 use crate::scenario::Verdict::{Accepted, TokenExpired, TokenInvalid, VerifierStale};
+use crate::signer::{AUDIENCE, Jwt, Key, NOW, encode, signing_input};
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 
-pub(crate) const STORIES: &[(&str, &str, Tell)] = &[
+pub(crate) const SCENARIOS: &[(&str, &str, BuildFn)] = &[
     (
         "token-shape",
         "Three canonical parts of base64url, and nothing else.",
-        shape,
+        malformed_encodings,
     ),
     (
         "token-algorithms",
         "none, HMAC with the public key, near-miss algorithm names, and out-of-range ES256 signatures.",
-        algorithms,
+        invalid_algorithms,
     ),
     (
         "token-header",
         "Members that change what a signature means, another type, another key.",
-        header,
+        invalid_headers,
     ),
     (
         "token-json",
         "What two readers could read in two ways.",
-        json,
+        ambiguous_json,
     ),
     (
         "token-claims",
         "Claims that are absent, of the wrong type, or somebody else's.",
-        claims,
+        invalid_claims,
     ),
     (
         "token-edges",
         "Numbers, escapes and names at the limits of what is allowed.",
-        edges,
+        json_edge_cases,
     ),
     (
         "token-two-faults",
         "A JWT is expired only if nothing else is wrong, and its key is looked up only if its form is right.",
-        two_faults,
+        error_precedence,
     ),
 ];
 
-fn ada() -> Jwt {
+fn valid_jwt() -> Jwt {
     Jwt::valid("ada", 1, 10)
 }
 
 /// Expects every JWT in the scenario to be rejected, except for the default ones and those whose
 /// name starts with `good`.
-fn all_refused(t: &mut Teller) {
-    t.begun(&A).verify("ada", Accepted);
-    let names: Vec<String> = t
+fn expect_invalid_jwts_rejected(builder: &mut ScenarioBuilder) {
+    builder.bootstrap(&A).verify("ada", Accepted);
+    let names: Vec<String> = builder
         .scenario
         .jwts
         .keys()
@@ -62,7 +62,7 @@ fn all_refused(t: &mut Teller) {
         .cloned()
         .collect();
     for name in names {
-        t.verify(
+        builder.verify(
             &name,
             if name.starts_with("good") {
                 Accepted
@@ -73,13 +73,13 @@ fn all_refused(t: &mut Teller) {
     }
 }
 
-fn shape(t: &mut Teller) {
-    let good = t.forge.sign(&ada());
+fn malformed_encodings(builder: &mut ScenarioBuilder) {
+    let good = builder.signer.sign(&valid_jwt());
     let parts: Vec<&str> = good.split('.').collect();
     let [header, claims, signature] = parts[..] else {
         return;
     };
-    let shapes = [
+    let cases = [
         ("empty", String::new()),
         ("dots", "..".to_owned()),
         ("two-parts", format!("{header}.{claims}")),
@@ -123,45 +123,46 @@ fn shape(t: &mut Teller) {
                 "{{\"payload\":\"{claims}\",\"protected\":\"{header}\",\"signature\":\"{signature}\"}}"
             ),
         ),
-        ("unused-bits", unused_bits(&good)),
+        ("unused-bits", set_trailing_bit(&good)),
     ];
-    for (name, text) in shapes {
-        t.token(name, text);
+    for (name, text) in cases {
+        builder.add_token(name, text);
     }
-    let long =
-        |letters: usize| ada().claim("filler", Some(&format!("\"{}\"", "x".repeat(letters))));
-    let over = (0..)
-        .map(|letters| t.forge.sign(&long(5_700 + letters)))
+    let padded_jwt =
+        |length: usize| valid_jwt().claim("filler", Some(&format!("\"{}\"", "x".repeat(length))));
+    let too_long = (0..)
+        .map(|length| builder.signer.sign(&padded_jwt(5_700 + length)))
         .find(|text| text.len() > 8_192)
         .unwrap_or_default();
-    t.token("too-long", over);
-    t.jwts(&[("good-long", long(5_000))]);
-    all_refused(t);
+    builder.add_token("too-long", too_long);
+    builder.add_jwts(&[("good-long", padded_jwt(5_000))]);
+    expect_invalid_jwts_rejected(builder);
 }
 
 /// Sets one of the four unused bits in the last character of a 64-byte signature.
-fn unused_bits(jwt: &str) -> String {
-    const LETTERS: &str = "ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789-_";
+fn set_trailing_bit(jwt: &str) -> String {
+    const ALPHABET: &str = "ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789-_";
     let last = jwt
         .chars()
         .last()
-        .and_then(|last| LETTERS.find(last))
+        .and_then(|last| ALPHABET.find(last))
         .unwrap_or_default();
-    format!("{}{}", &jwt[..jwt.len() - 1], &LETTERS[last + 1..last + 2])
+    format!("{}{}", &jwt[..jwt.len() - 1], &ALPHABET[last + 1..last + 2])
 }
 
-fn algorithms(t: &mut Teller) {
+fn invalid_algorithms(builder: &mut ScenarioBuilder) {
     for alg in [
         "none", "None", "nOnE", "", "es256", "ES256K", "ES384", "RS256", "EdDSA", "Ed25519",
     ] {
-        let jwt = ada().header("alg", Some(&format!("\"{alg}\"")));
-        let signed = t.forge.sign(&jwt);
+        let jwt = valid_jwt().header("alg", Some(&format!("\"{alg}\"")));
+        let signed = builder.signer.sign(&jwt);
         let unsigned = signed
             .rsplit_once('.')
-            .map(|it| it.0.to_owned())
+            .map(|parts| parts.0.to_owned())
             .unwrap_or_default();
-        t.token(&format!("alg-{alg}"), signed)
-            .token(&format!("alg-{alg}-unsigned"), format!("{unsigned}."));
+        builder
+            .add_token(&format!("alg-{alg}"), signed)
+            .add_token(&format!("alg-{alg}-unsigned"), format!("{unsigned}."));
     }
     for (name, json) in [
         ("number", Some("7")),
@@ -169,23 +170,23 @@ fn algorithms(t: &mut Teller) {
         ("list", Some("[\"ES256\"]")),
         ("absent", None),
     ] {
-        t.jwts(&[(&format!("alg-{name}"), ada().header("alg", json))]);
+        builder.add_jwts(&[(&format!("alg-{name}"), valid_jwt().header("alg", json))]);
     }
-    let confused = t
-        .forge
-        .sign_with_public_key(&ada().header("alg", Some("\"HS256\"")));
-    t.token("hs256-with-the-public-key", confused);
-    let confused = t.forge.sign_with_public_key(&ada());
-    t.token("hmac-called-es256", confused);
-    add_out_of_range_signatures(t);
-    all_refused(t);
+    let forged = builder
+        .signer
+        .sign_with_public_key(&valid_jwt().header("alg", Some("\"HS256\"")));
+    builder.add_token("hs256-with-the-public-key", forged);
+    let forged = builder.signer.sign_with_public_key(&valid_jwt());
+    builder.add_token("hmac-called-es256", forged);
+    add_out_of_range_signatures(builder);
+    expect_invalid_jwts_rejected(builder);
 }
 
 /// Adds ES256 signatures in which `r` or `s` is zero or the order of the curve (CVE-2022-21449).
-fn add_out_of_range_signatures(t: &mut Teller) {
+fn add_out_of_range_signatures(builder: &mut ScenarioBuilder) {
     const P256_ORDER: &str = "_____wAAAAD__________7zm-q2nF56E87nKwvxjJVE";
     let decode = |text: &str| URL_SAFE_NO_PAD.decode(text).expect("valid base64url");
-    let jwt = t.forge.sign(&ada());
+    let jwt = builder.signer.sign(&valid_jwt());
     let (signed, signature) = jwt.rsplit_once('.').expect("a JWT has a signature");
     let (signature, order, zero) = (decode(signature), decode(P256_ORDER), [0_u8; 32]);
     let (valid_r, valid_s) = signature.split_at(32);
@@ -194,15 +195,15 @@ fn add_out_of_range_signatures(t: &mut Teller) {
         for (s_name, s) in [("zero", zero), ("order", order), ("valid", valid_s)] {
             if (r_name, s_name) != ("valid", "valid") {
                 let forged = format!("{signed}.{}", encode(&[r, s].concat()));
-                t.token(&format!("r-{r_name}-s-{s_name}"), forged);
+                builder.add_token(&format!("r-{r_name}-s-{s_name}"), forged);
             }
         }
     }
 }
 
-fn header(t: &mut Teller) {
-    let jwk = t.forge.jwk(Key::Second).to_string();
-    let members: &[(&str, &str, Option<&str>)] = &[
+fn invalid_headers(builder: &mut ScenarioBuilder) {
+    let jwk = builder.signer.jwk(Key::Second).to_string();
+    let cases: &[(&str, &str, Option<&str>)] = &[
         ("crit-unknown", "crit", Some("[\"x\"]")),
         ("crit-b64", "crit", Some("[\"b64\"]")),
         ("crit-empty", "crit", Some("[]")),
@@ -233,35 +234,35 @@ fn header(t: &mut Teller) {
         ("good-typ-case", "typ", Some("\"AT+JWT\"")),
         ("good-unknown", "unknown", Some("{\"a\":[1]}")),
     ];
-    for (name, member, json) in members {
-        t.jwts(&[(name, ada().header(member, *json))]);
+    for (name, field, json) in cases {
+        builder.add_jwts(&[(name, valid_jwt().header(field, *json))]);
     }
     let long = format!("\"{}\"", "k".repeat(65));
     // The token contains its own key, and is signed with it.
-    let brought = Jwt {
+    let self_signed = Jwt {
         key: Key::Second,
-        ..ada().header("jwk", Some(&jwk))
+        ..valid_jwt().header("jwk", Some(&jwk))
     };
-    t.jwts(&[
-        ("kid-too-long", ada().header("kid", Some(&long))),
-        ("jwk", brought),
-        ("jwk-null", ada().header("jwk", Some("null"))),
+    builder.add_jwts(&[
+        ("kid-too-long", valid_jwt().header("kid", Some(&long))),
+        ("jwk", self_signed),
+        ("jwk-null", valid_jwt().header("jwk", Some("null"))),
     ]);
-    t.jwts(&[(
+    builder.add_jwts(&[(
         "other-key",
         Jwt {
             key: Key::Second,
-            ..ada()
+            ..valid_jwt()
         },
     )]);
-    all_refused(t);
+    expect_invalid_jwts_rejected(builder);
 }
 
-fn json(t: &mut Teller) {
-    let (forge, first) = (t.forge.clone(), Key::First);
+fn ambiguous_json(builder: &mut ScenarioBuilder) {
+    let (signer, key) = (builder.signer.clone(), Key::First);
     let good_header = r#"{"alg":"ES256","typ":"at+jwt","kid":"k1"}"#;
     let good_claims = {
-        let claims: Vec<String> = ada()
+        let claims: Vec<String> = valid_jwt()
             .claims
             .iter()
             .map(|(name, json)| format!("\"{name}\":{json}"))
@@ -269,7 +270,7 @@ fn json(t: &mut Teller) {
         format!("{{{}}}", claims.join(","))
     };
     let mut add = |name: &str, header: &str, claims: &str| {
-        t.token(name, forge.sign_text(first, &message(header, claims)));
+        builder.add_token(name, signer.sign_text(key, &signing_input(header, claims)));
     };
     for (name, header) in [
         (
@@ -316,44 +317,44 @@ fn json(t: &mut Teller) {
     ] {
         add(name, header, &good_claims);
     }
-    let with = |more: &str| format!("{},{more}}}", &good_claims[..good_claims.len() - 1]);
+    let with_claims = |extra: &str| format!("{},{extra}}}", &good_claims[..good_claims.len() - 1]);
     for (name, claims) in [
-        ("claims-twice", with(r#""sub":"ada""#)),
-        ("claims-twice-escaped", with(r#""\u0073ub":"bob""#)),
-        ("claims-twice-within", with(r#""x":[{"a":1,"a":2}]"#)),
+        ("claims-twice", with_claims(r#""sub":"ada""#)),
+        ("claims-twice-escaped", with_claims(r#""\u0073ub":"bob""#)),
+        ("claims-twice-within", with_claims(r#""x":[{"a":1,"a":2}]"#)),
         ("claims-list", format!("[{good_claims}]")),
         ("claims-more", format!("{good_claims}{good_claims}")),
         ("claims-text", "\"ada\"".to_owned()),
-        ("claims-nan", with(r#""x":NaN"#)),
-        ("claims-infinity", with(r#""x":-Infinity"#)),
+        ("claims-nan", with_claims(r#""x":NaN"#)),
+        ("claims-infinity", with_claims(r#""x":-Infinity"#)),
         (
             "claims-long-integer",
-            with(&format!("\"x\":{}", "9".repeat(400))),
+            with_claims(&format!("\"x\":{}", "9".repeat(400))),
         ),
-        ("claims-leading-zero", with(r#""x":01"#)),
-        ("claims-half-a-pair-in-a-name", with(r#""\udc00":1"#)),
-        ("claims-control", with("\"x\":\"\u{1}\"")),
-        ("claims-half-a-pair", with(r#""x":"\ud800""#)),
-        ("claims-infinite", with(r#""x":1e400"#)),
+        ("claims-leading-zero", with_claims(r#""x":01"#)),
+        ("claims-half-a-pair-in-a-name", with_claims(r#""\udc00":1"#)),
+        ("claims-control", with_claims("\"x\":\"\u{1}\"")),
+        ("claims-half-a-pair", with_claims(r#""x":"\ud800""#)),
+        ("claims-infinite", with_claims(r#""x":1e400"#)),
         (
             "claims-deep",
-            with(&format!("\"x\":{}{}", "[".repeat(16), "]".repeat(16))),
+            with_claims(&format!("\"x\":{}{}", "[".repeat(16), "]".repeat(16))),
         ),
         (
             "claims-very-deep",
-            with(&format!("\"x\":{}{}", "[".repeat(2_500), "]".repeat(2_500))),
+            with_claims(&format!("\"x\":{}{}", "[".repeat(2_500), "]".repeat(2_500))),
         ),
         (
             "good-claims-deep",
-            with(&format!("\"x\":{}{}", "[".repeat(15), "]".repeat(15))),
+            with_claims(&format!("\"x\":{}{}", "[".repeat(15), "]".repeat(15))),
         ),
         (
             "good-claims-numbers",
-            with(r#""x":[-0,-7,99999999999999999999999999,1e308,1e-400]"#),
+            with_claims(r#""x":[-0,-7,99999999999999999999999999,1e308,1e-400]"#),
         ),
         (
             "good-claims-unknown",
-            with(r#""x":{"y":[1.5e3,null,true,"\u20ac"]}"#),
+            with_claims(r#""x":{"y":[1.5e3,null,true,"\u20ac"]}"#),
         ),
     ] {
         add(name, good_header, &claims);
@@ -363,11 +364,11 @@ fn json(t: &mut Teller) {
         encode(good_header.as_bytes()),
         encode(&[b"{\"x\":\"\xff\",".as_slice(), &good_claims.as_bytes()[1..]].concat())
     );
-    t.token("claims-not-utf8", forge.sign_text(first, &not_utf8));
-    all_refused(t);
+    builder.add_token("claims-not-utf8", signer.sign_text(key, &not_utf8));
+    expect_invalid_jwts_rejected(builder);
 }
 
-fn claims(t: &mut Teller) {
+fn invalid_claims(builder: &mut ScenarioBuilder) {
     for name in [
         "iss",
         "sub",
@@ -379,7 +380,7 @@ fn claims(t: &mut Teller) {
         "sid",
         "rev",
     ] {
-        t.jwts(&[(&format!("{name}-absent"), ada().claim(name, None))]);
+        builder.add_jwts(&[(&format!("{name}-absent"), valid_jwt().claim(name, None))]);
         for (kind, json) in [
             ("null", "null"),
             ("list", "[]"),
@@ -387,7 +388,10 @@ fn claims(t: &mut Teller) {
             ("bool", "true"),
             ("empty", "\"\""),
         ] {
-            t.jwts(&[(&format!("{name}-{kind}"), ada().claim(name, Some(json)))]);
+            builder.add_jwts(&[(
+                &format!("{name}-{kind}"),
+                valid_jwt().claim(name, Some(json)),
+            )]);
         }
     }
     for (kind, json) in [
@@ -398,10 +402,13 @@ fn claims(t: &mut Teller) {
         ("empty", "\"\""),
         ("too-large", "9007199254740993"),
     ] {
-        t.jwts(&[(&format!("nbf-{kind}"), ada().claim("nbf", Some(json)))]);
+        builder.add_jwts(&[(&format!("nbf-{kind}"), valid_jwt().claim("nbf", Some(json)))]);
     }
     for name in ["rev", "nbf"] {
-        t.jwts(&[(&format!("{name}-minus-zero"), ada().claim(name, Some("-0")))]);
+        builder.add_jwts(&[(
+            &format!("{name}-minus-zero"),
+            valid_jwt().claim(name, Some("-0")),
+        )]);
     }
     for name in ["exp", "iat", "rev", "nbf"] {
         let value = if name == "rev" {
@@ -409,14 +416,17 @@ fn claims(t: &mut Teller) {
         } else {
             NOW + if name == "exp" { 290 } else { 0 }
         };
-        let shapes = [
+        let cases = [
             ("text", format!("\"{value}\"")),
             ("fraction", format!("{value}.0")),
             ("exponent", format!("{value}e0")),
             ("negative", "-1".to_owned()),
         ];
-        for (kind, json) in shapes {
-            t.jwts(&[(&format!("{name}-{kind}"), ada().claim(name, Some(&json)))]);
+        for (kind, json) in cases {
+            builder.add_jwts(&[(
+                &format!("{name}-{kind}"),
+                valid_jwt().claim(name, Some(&json)),
+            )]);
         }
     }
     let aud = format!("[\"other\",\"{AUDIENCE}\"]");
@@ -444,17 +454,17 @@ fn claims(t: &mut Teller) {
         ("good-nbf", "nbf", "0"),
     ];
     for (name, claim, json) in claims {
-        t.jwts(&[(name, ada().claim(claim, Some(json)))]);
+        builder.add_jwts(&[(name, valid_jwt().claim(claim, Some(json)))]);
     }
-    all_refused(t);
+    expect_invalid_jwts_rejected(builder);
 }
 
-fn edges(t: &mut Teller) {
+fn json_edge_cases(builder: &mut ScenarioBuilder) {
     let (fits, too_large) = ("9".repeat(308), "9".repeat(309));
     let long_fraction = format!("0.{}1", "0".repeat(5_000));
     let names: Vec<String> = (0..40).map(|nth| format!("\"n{nth}\":0")).collect();
-    let many = format!("{{{}}}", names.join(","));
-    let many_twice = format!("{{{},\"n39\":0}}", names.join(","));
+    let many_fields = format!("{{{}}}", names.join(","));
+    let with_duplicate = format!("{{{},\"n39\":0}}", names.join(","));
     for (name, claim, json) in [
         ("good-largest-double", "x", "1.7976931348623158e308"),
         ("above-largest-double", "x", "1.7976931348623159e308"),
@@ -463,8 +473,8 @@ fn edges(t: &mut Teller) {
         ("309-digits", "x", too_large.as_str()),
         ("good-long-fraction", "x", long_fraction.as_str()),
         ("good-huge-exponent", "x", "0e99999999999999999999"),
-        ("good-many-names", "x", many.as_str()),
-        ("many-names-one-twice", "x", many_twice.as_str()),
+        ("good-many-names", "x", many_fields.as_str()),
+        ("many-names-one-twice", "x", with_duplicate.as_str()),
         (
             "good-name-in-two-objects",
             "x",
@@ -487,11 +497,11 @@ fn edges(t: &mut Teller) {
         ("aud-nested", "aud", r#"[["billing"]]"#),
         ("good-aud-twice", "aud", r#"["billing","billing"]"#),
     ] {
-        t.jwts(&[(name, ada().claim(claim, Some(json)))]);
+        builder.add_jwts(&[(name, valid_jwt().claim(claim, Some(json)))]);
     }
-    let no_sub = ada().claim("sub", None);
+    let no_sub = valid_jwt().claim("sub", None);
     let dotless = "\"appl\u{131}cation/at+jwt\"";
-    t.jwts(&[
+    builder.add_jwts(&[
         (
             "sub-in-proto",
             no_sub.clone().claim("__proto__", Some(r#"{"sub":"ada"}"#)),
@@ -500,20 +510,27 @@ fn edges(t: &mut Teller) {
             "good-escaped-name",
             no_sub.claim("s\\u0075b", Some("\"ada\"")),
         ),
-        ("escaped-crit", ada().header("cr\\u0069t", Some("null"))),
-        ("typ-dotless-i", ada().header("typ", Some(dotless))),
-        ("typ-line-feed", ada().header("typ", Some(r#""at+jwt\n""#))),
+        (
+            "escaped-crit",
+            valid_jwt().header("cr\\u0069t", Some("null")),
+        ),
+        ("typ-dotless-i", valid_jwt().header("typ", Some(dotless))),
+        (
+            "typ-line-feed",
+            valid_jwt().header("typ", Some(r#""at+jwt\n""#)),
+        ),
     ]);
-    all_refused(t);
+    expect_invalid_jwts_rejected(builder);
 }
 
-fn two_faults(t: &mut Teller) {
-    t.begun(&A);
-    let expired = ada().lives(-900, -600);
-    t.jwts(&[("expired", expired.clone())])
+fn error_precedence(builder: &mut ScenarioBuilder) {
+    builder.bootstrap(&A);
+    let expired = valid_jwt().valid_between(-900, -600);
+    builder
+        .add_jwts(&[("expired", expired.clone())])
         .verify("expired", TokenExpired);
     let later = (NOW + 900).to_string();
-    let by_another_key = Jwt {
+    let wrong_signature = Jwt {
         key: Key::Second,
         ..expired.clone()
     };
@@ -527,13 +544,15 @@ fn two_faults(t: &mut Teller) {
             expired.clone().claim("aud", Some("\"x\"")),
         ),
         ("expired-bound", expired.claim("cnf", Some("{}"))),
-        ("expired-long-life", ada().lives(-9_000, -600)),
-        ("expired-wrong-signature", by_another_key),
+        ("expired-long-life", valid_jwt().valid_between(-9_000, -600)),
+        ("expired-wrong-signature", wrong_signature),
     ] {
-        t.jwts(&[(name, jwt)]).verify(name, TokenInvalid);
+        builder.add_jwts(&[(name, jwt)]).verify(name, TokenInvalid);
     }
-    let stranger = t.forge.sign(&Jwt::by(Key::Second, "ada", 1, 10));
-    let parts: Vec<&str> = stranger.split('.').collect();
+    let unknown_key_jwt = builder
+        .signer
+        .sign(&Jwt::with_key(Key::Second, "ada", 1, 10));
+    let parts: Vec<&str> = unknown_key_jwt.split('.').collect();
     let (header, payload, signature) = (parts[0], parts[1], parts[2]);
     for (name, payload, signature) in [
         ("unknown-kid-no-payload", "", signature),
@@ -541,9 +560,11 @@ fn two_faults(t: &mut Teller) {
         ("unknown-kid-signature-unused-bits", payload, "AAAAAB"),
         ("unknown-kid-signature-one-more", payload, "AAAAA"),
     ] {
-        t.token(name, format!("{header}.{payload}.{signature}"))
+        builder
+            .add_token(name, format!("{header}.{payload}.{signature}"))
             .verify(name, TokenInvalid);
     }
-    t.token("unknown-kid", stranger.clone())
+    builder
+        .add_token("unknown-kid", unknown_key_jwt.clone())
         .verify("unknown-kid", VerifierStale);
 }

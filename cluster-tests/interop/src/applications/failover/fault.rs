@@ -1,14 +1,14 @@
 //! The ways in which an application's node can fail.
 
-use crate::faults::Silence;
+use crate::faults::BlackHole;
 use cluster_tests::clock;
 use cluster_tests::cluster::TestCluster;
-use cluster_tests::facts::wait_until;
+use cluster_tests::conditions::wait_until;
 use serde_json::json;
 use std::time::Duration;
 
 /// Pausing the node first ensures that each browser has a command in flight.
-const LAST_TIMESTAMP: Duration = Duration::from_millis(200);
+const PAUSE_BEFORE_KILL: Duration = Duration::from_millis(200);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Fault {
@@ -19,34 +19,35 @@ pub(super) enum Fault {
     /// SIGSTOP.
     Pause,
     /// The node is partitioned from the other nodes, but clients can still reach it.
-    Cut,
+    Partition,
     /// SIGKILL, after which connection attempts time out.
-    Gone,
+    Unreachable,
 }
 
 impl Fault {
     /// Drop the result before calling [`Self::recover`].
-    pub(super) fn begin(self, cluster: &TestCluster, node: u64) -> Option<[Silence; 2]> {
+    pub(super) fn inject(self, cluster: &TestCluster, node: u64) -> Option<[BlackHole; 2]> {
         match self {
             Self::Restart => assert!(cluster.terminate(node).success()),
-            Self::Kill | Self::Gone => {
+            Self::Kill | Self::Unreachable => {
                 cluster.pause(node);
-                clock::park(LAST_TIMESTAMP);
+                clock::sleep(PAUSE_BEFORE_KILL);
                 cluster.kill(node);
             }
             Self::Pause => cluster.pause(node),
-            Self::Cut => cluster.cut_off(node),
+            Self::Partition => cluster.isolate(node),
         }
-        (self == Self::Gone).then(|| [cluster.sentinel(node), cluster.redis(node)].map(Silence::at))
+        (self == Self::Unreachable)
+            .then(|| [cluster.sentinel(node), cluster.redis(node)].map(BlackHole::bind))
     }
 
-    pub(super) fn end(self, cluster: &TestCluster, node: u64) {
+    pub(super) fn recover(self, cluster: &TestCluster, node: u64) {
         match self {
-            Self::Restart | Self::Kill | Self::Gone => cluster.start(node),
+            Self::Restart | Self::Kill | Self::Unreachable => cluster.start(node),
             Self::Pause => cluster.resume(node),
-            Self::Cut => cluster.heal(),
+            Self::Partition => cluster.heal(),
         }
-        cluster.all_fresh();
+        cluster.wait_all_fresh();
     }
 }
 
@@ -58,7 +59,7 @@ pub(super) enum Role {
 }
 
 impl Role {
-    pub(super) fn give_to(self, cluster: &TestCluster, node: u64) {
+    pub(super) fn assign(self, cluster: &TestCluster, node: u64) {
         let leader = match self {
             Self::Leader => node,
             Self::Follower => node % 3 + 1,
@@ -68,12 +69,12 @@ impl Role {
             json!({"node_id": leader}),
         );
         wait_until(&format!("node {leader} leads"), || {
-            if cluster.all_fresh() == leader {
+            if cluster.wait_all_fresh() == leader {
                 return Ok(());
             }
             let client = cluster.client("interop");
-            let answer = client.ask_admin(node, "POST", path, Some(&body));
-            Err(format!("{answer:?}"))
+            let response = client.admin_request(node, "POST", path, Some(&body));
+            Err(format!("{response:?}"))
         });
     }
 }

@@ -4,25 +4,25 @@
 //! application is connected to the target node.
 
 mod fault;
-mod visitor;
+mod simulated_user;
 
-use super::server::ApplicationStart;
-use super::{Application, Route};
-use crate::{ExampleResult, Running, api_key, installed};
+use super::server::ServerConfig;
+use super::{Application, ConnectionMode};
+use crate::{ChildGuard, ExampleResult, create_scoped_key, find_program};
 use cluster_tests::clock;
 use cluster_tests::cluster::TestCluster;
-use cluster_tests::facts::wait_until;
+use cluster_tests::conditions::wait_until;
 use fault::{Fault, Role};
+use simulated_user::{Progress, SimulatedUser};
 use std::net::{SocketAddr, TcpStream};
 use std::path::Path;
 use std::process::{Command, Stdio};
 use std::thread;
 use std::time::Duration;
 use test_support::free_address;
-use visitor::{Progress, Visitor};
 
 /// The node that fails. Every setup in the manual lists it first.
-const NODE: u64 = 1;
+const TARGET_NODE: u64 = 1;
 const HAPROXY_FILE: &str = concat!(
     env!("CARGO_MANIFEST_DIR"),
     "/../../configs/haproxy-redis.cfg"
@@ -31,36 +31,36 @@ const HAPROXY_FILE: &str = concat!(
 /// slow Sentinel.
 const RESTARTS_MAX: usize = 5;
 /// Successful page loads required during and after each fault.
-const PAGES: usize = 5;
-const PAGES_WITHIN: Duration = Duration::from_secs(15);
+const PAGES_MIN: usize = 5;
+const PAGES_TIMEOUT: Duration = Duration::from_secs(15);
 
 #[derive(Clone, Copy)]
-pub(super) struct Demands {
+pub(super) struct FailoverPlan {
     faults: &'static [(Fault, Role)],
     /// The maximum time between successful page loads.
     gap_max: Option<Duration>,
 }
 
-impl Demands {
+impl FailoverPlan {
     /// Covers every guarantee in the manual.
-    pub(super) const PAGE: Self = Self {
+    pub(super) const FULL: Self = Self {
         faults: &[
             (Fault::Restart, Role::Leader),
             (Fault::Kill, Role::Leader),
             (Fault::Pause, Role::Leader),
-            (Fault::Cut, Role::Leader),
-            (Fault::Cut, Role::Follower),
-            (Fault::Gone, Role::Follower),
+            (Fault::Partition, Role::Leader),
+            (Fault::Partition, Role::Follower),
+            (Fault::Unreachable, Role::Follower),
         ],
         gap_max: Some(Duration::from_secs(3)),
     };
     /// A subset that runs in 30 seconds on a busy machine.
-    pub(super) const STORY: Self = Self {
+    pub(super) const QUICK: Self = Self {
         faults: &[
             (Fault::Restart, Role::Leader),
             (Fault::Kill, Role::Leader),
             (Fault::Pause, Role::Leader),
-            (Fault::Cut, Role::Leader),
+            (Fault::Partition, Role::Leader),
         ],
         gap_max: None,
     };
@@ -73,101 +73,103 @@ pub(super) fn title(application: &Application) -> String {
 /// Reports one result per application, labeled with the longest outage for each fault.
 pub(super) fn run(
     cluster: &TestCluster,
-    folder: &Path,
+    dir: &Path,
     applications: &[&Application],
-    demands: Demands,
-    tell: &mut impl FnMut(&str, &ExampleResult),
+    plan: FailoverPlan,
+    on_result: &mut impl FnMut(&str, &ExampleResult),
 ) {
-    let (mut haproxy, mut visitors) = (None, Vec::new());
+    let (mut haproxy, mut users) = (None, Vec::new());
     for application in applications {
         let name = title(application);
-        let mut start = ApplicationStart::new(cluster, &folder.join(&name), application);
-        if application.route == Route::HaProxy {
+        let mut config = ServerConfig::new(cluster, &dir.join(&name), application);
+        if application.mode == ConnectionMode::HaProxy {
             match haproxy.get_or_insert_with(|| start_haproxy(cluster)) {
-                Ok((_, listen)) => start.store = *listen,
+                Ok((_, listen)) => config.store = *listen,
                 Err(result) => {
-                    tell(&format!("{name:46}"), result);
+                    on_result(&format!("{name:46}"), result);
                     continue;
                 }
             }
         }
-        match Visitor::log_in(start) {
-            Ok(visitor) => visitors.push(visitor),
-            Err(result) => tell(&format!("{name:46}"), &result),
+        match SimulatedUser::log_in(config) {
+            Ok(user) => users.push(user),
+            Err(result) => on_result(&format!("{name:46}"), &result),
         }
     }
-    if visitors.is_empty() {
+    if users.is_empty() {
         return;
     }
-    for &(fault, role) in demands.faults {
-        role.give_to(cluster, NODE);
-        bring_to_node(&mut visitors);
-        browse_during(cluster, &mut visitors, fault, role, demands);
+    for &(fault, role) in plan.faults {
+        role.assign(cluster, TARGET_NODE);
+        reconnect_to_target(&mut users);
+        browse_during_fault(cluster, &mut users, fault, role, plan);
     }
-    for visitor in visitors {
-        let (name, result) = visitor.finish();
-        tell(&name, &result);
+    for user in users {
+        let (name, result) = user.finish();
+        on_result(&name, &result);
     }
 }
 
 /// Restarts applications until they use the target node, because most clients never fail back.
-fn bring_to_node(visitors: &mut [Visitor<'_>]) {
+fn reconnect_to_target(users: &mut [SimulatedUser<'_>]) {
     for restarts in 0..=RESTARTS_MAX {
-        let elsewhere: Vec<_> = visitors
+        let pending: Vec<_> = users
             .iter_mut()
-            .filter_map(|it| (!it.uses(NODE)).then_some(it))
+            .filter_map(|user| (!user.is_served_by(TARGET_NODE)).then_some(user))
             .collect();
-        if elsewhere.is_empty() {
+        if pending.is_empty() {
             return;
         }
         thread::scope(|scope| {
-            for visitor in elsewhere {
+            for user in pending {
                 if restarts < RESTARTS_MAX {
-                    scope.spawn(move || visitor.restart());
+                    scope.spawn(move || user.restart());
                 } else {
-                    visitor.note(format!("the application does not use node {NODE}"));
+                    user.record_problem(format!("the application does not use node {TARGET_NODE}"));
                 }
             }
         });
     }
 }
 
-fn browse_during(
+fn browse_during_fault(
     cluster: &TestCluster,
-    visitors: &mut [Visitor<'_>],
+    users: &mut [SimulatedUser<'_>],
     fault: Fault,
     role: Role,
-    demands: Demands,
+    plan: FailoverPlan,
 ) {
-    let progress: Vec<_> = visitors.iter().map(|_| Progress::default()).collect();
+    let progress: Vec<_> = users.iter().map(|_| Progress::default()).collect();
     thread::scope(|scope| {
         // Stop the browsers even if this thread panics.
         let _stop = StopOnDrop(&progress);
-        for (visitor, progress) in visitors.iter_mut().zip(&progress) {
-            scope.spawn(move || visitor.browse(progress, fault, role, demands.gap_max));
+        for (user, progress) in users.iter_mut().zip(&progress) {
+            scope.spawn(move || user.browse(progress, fault, role, plan.gap_max));
         }
         wait_for_pages(&progress);
-        let silence = fault.begin(cluster, NODE);
+        let black_holes = fault.inject(cluster, TARGET_NODE);
         wait_for_pages(&progress);
-        drop(silence);
-        fault.end(cluster, NODE);
+        drop(black_holes);
+        fault.recover(cluster, TARGET_NODE);
         wait_for_pages(&progress);
     });
 }
 
 /// Waits for each browser to load `PAGES_MIN` pages, marking it as stuck on timeout.
-fn wait_for_pages(all: &[Progress]) {
-    let before: Vec<_> = all.iter().map(Progress::good_pages).collect();
-    let behind = || {
-        let pairs = all.iter().zip(&before);
-        pairs.filter(|(it, before)| !it.is_stuck() && it.good_pages() < **before + PAGES)
+fn wait_for_pages(browsers: &[Progress]) {
+    let before: Vec<_> = browsers.iter().map(Progress::loaded_pages).collect();
+    let lagging = || {
+        let pairs = browsers.iter().zip(&before);
+        pairs.filter(|(progress, before)| {
+            !progress.is_stuck() && progress.loaded_pages() < **before + PAGES_MIN
+        })
     };
-    let began_us = clock::now_us();
-    while behind().next().is_some() {
-        if Duration::from_micros(clock::now_us() - began_us) > PAGES_WITHIN {
-            behind().for_each(|(it, _)| it.mark_stuck());
+    let start_us = clock::now_us();
+    while lagging().next().is_some() {
+        if Duration::from_micros(clock::now_us() - start_us) > PAGES_TIMEOUT {
+            lagging().for_each(|(progress, _)| progress.mark_stuck());
         }
-        clock::park(Duration::from_millis(20));
+        clock::sleep(Duration::from_millis(20));
     }
 }
 
@@ -180,18 +182,18 @@ impl Drop for StopOnDrop<'_> {
 }
 
 /// Starts HAProxy with the unmodified example configuration.
-fn start_haproxy(cluster: &TestCluster) -> Result<(Running, SocketAddr), ExampleResult> {
-    let (mut command, listen) = (Command::new(installed("haproxy")?), free_address());
-    let key = api_key(cluster, "haproxy-redis", "haproxy", &["sessions:read"]);
+fn start_haproxy(cluster: &TestCluster) -> Result<(ChildGuard, SocketAddr), ExampleResult> {
+    let (mut command, listen) = (Command::new(find_program("haproxy")?), free_address());
+    let key = create_scoped_key(cluster, "haproxy-redis", "haproxy", &["sessions:read"]);
     command
         .args(["-f", HAPROXY_FILE])
         .env("LISTEN", listen.to_string())
         .envs((1..=3).map(|node| (format!("NODE_{node}"), cluster.redis(node).to_string())))
         .env("CURFEW_API_KEY", key)
         .stdout(Stdio::null());
-    let running = Running::start(&mut command)?;
+    let process = ChildGuard::start(&mut command)?;
     wait_until("HAProxy listens", || {
         TcpStream::connect(listen).map_err(|error| error.to_string())
     });
-    Ok((running, listen))
+    Ok((process, listen))
 }

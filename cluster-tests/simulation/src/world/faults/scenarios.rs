@@ -1,19 +1,19 @@
 //! Scripted faults with deadlines. Random faults are repaired before the simulator checks for
 //! progress, so they can't show that a cluster recovers quickly, or while a fault persists.
 
-use super::{limit_bandwidth, wrong_row};
+use super::{corruption, limit_bandwidth};
 use crate::history::{NewSession, Request};
 use crate::world::hosts::Hosts;
 use crate::world::invariants::require;
 use crate::world::node::Node;
 use crate::world::plan::Plan;
-use crate::world::{RECOVERY_MAX_MS, callers, notes, policy, writes};
+use crate::world::{RECOVERY_MAX_MS, policy, recorder, workload, writes};
 use curfew_model::command::{Command, DeleteExpired, Start};
 use curfew_model::domain::Policy;
 use futures::future::join_all;
 use history_checker::Violation;
-use simulated_machine::chance::{magnitude, one_in, pick, within};
 use simulated_machine::network::{self, Host};
+use simulated_machine::rng::{log_uniform, one_in, pick, uniform};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -49,81 +49,81 @@ impl Scenario {
     ];
 
     pub(in crate::world) fn run(self, plan: &Plan, hosts: &mut Hosts) -> Result<(), Violation> {
-        hosts.run_until("all calls end", RECOVERY_MAX_MS, Hosts::are_idle)?;
+        hosts.run_until("all calls complete", RECOVERY_MAX_MS, Hosts::are_idle)?;
         // The random policy could reject the sessions that a scenario needs.
-        on_leader(hosts, async |node| {
+        run_on_leader(hosts, async |node| {
             let policy = Policy {
                 max_staleness_ms: node.plan.initial_policy.max_staleness_ms,
                 ..Policy::default()
             };
-            let command = policy::command(&node, &node.cluster.view().read(), policy);
-            writes::propose_other(&node, command).await;
-            writes::write(node, Request::Start(login())).await;
+            let command = policy::build_command(&node, &node.cluster.view().read(), policy);
+            writes::propose_opaque(&node, command).await;
+            writes::write(node, Request::Start(login_params())).await;
         })?;
-        pass_time(hosts, within(0..=1_000))?;
+        advance_time(hosts, uniform(0..=1_000))?;
         tracing::info!(scenario = ?self);
         match self {
-            Self::Outvote => outvote(plan, hosts),
-            Self::Dispute => dispute(plan, hosts),
-            Self::SlowCatchUp => slow_catch_up(hosts),
-            Self::SnapshotRebuild => snapshot_rebuild(hosts),
-            Self::SnapshotWithoutSpace => snapshot_without_space(hosts),
+            Self::Outvote => run_outvote(plan, hosts),
+            Self::Dispute => run_dispute(plan, hosts),
+            Self::SlowCatchUp => run_slow_catch_up(hosts),
+            Self::SnapshotRebuild => run_snapshot_rebuild(hosts),
+            Self::SnapshotWithoutSpace => run_snapshot_without_space(hosts),
         }
     }
 }
 
-fn outvote(plan: &Plan, hosts: &mut Hosts) -> Result<(), Violation> {
-    let id = leader_or_follower(hosts)?;
-    if one_in(3) && wrong_row::inject_on_disk(hosts.node(id)) {
+fn run_outvote(plan: &Plan, hosts: &mut Hosts) -> Result<(), Violation> {
+    let id = pick_leader_or_follower(hosts)?;
+    if one_in(3) && corruption::inject_on_disk(hosts.node(id)) {
         // If all nodes restart, the corrupt node can win the election.
         let restarted = if one_in(2) {
             id..=id
         } else {
-            1..=plan.founders
+            1..=plan.initial_nodes
         };
         for id in restarted {
             hosts.node(id).kill();
             hosts.node(id).start_process();
         }
-        pass_time(hosts, 100)?;
+        advance_time(hosts, 100)?;
     } else {
-        wrong_row::inject_in_memory(hosts.node(id));
+        corruption::inject_in_memory(hosts.node(id));
     }
     wait_for_detection(hosts)?;
-    callers::write_everywhere(hosts);
+    workload::write_on_all_nodes(hosts);
     hosts.run_until(
-        "the majority disables the wrong node and resumes",
+        "the majority disables the corrupt node and resumes",
         RESUME_MAX_MS,
         |hosts| {
             hosts
-                .serving()
-                .all(|node| node.is_disabled() || !wrong_row::is_wrong(&node))
-                && callers::have_written_everywhere(hosts)
+                .started_nodes()
+                .all(|node| node.is_disabled() || !corruption::is_corrupt(&node))
+                && workload::all_members_have_written(hosts)
         },
     )?;
-    notes::reach("scenarios: wrong nodes outvoted");
+    recorder::count_event("scenarios: corrupt nodes outvoted");
     Ok(())
 }
 
-fn dispute(plan: &Plan, hosts: &mut Hosts) -> Result<(), Violation> {
-    let stopped = (0..(plan.founders - 1) / 2).map(|_| stop_follower(hosts));
+fn run_dispute(plan: &Plan, hosts: &mut Hosts) -> Result<(), Violation> {
+    let stopped = (0..(plan.initial_nodes - 1) / 2).map(|_| stop_follower(hosts));
     let stopped = stopped.collect::<Result<Vec<_>, _>>()?;
     if one_in(2) {
         purge_log(hosts, stopped[0])?;
     }
-    let id = leader_or_follower(hosts)?;
-    if one_in(2) && wrong_row::inject_on_disk(hosts.node(id)) {
+    let id = pick_leader_or_follower(hosts)?;
+    if one_in(2) && corruption::inject_on_disk(hosts.node(id)) {
         // Unresponsive voters delay the first comparison, and the node must not serve meanwhile.
         network::with(|network| stopped.iter().for_each(|id| network.power_off(*id)));
         hosts.node(id).kill();
         hosts.node(id).start_process();
-        pass_time(hosts, 100)?;
+        advance_time(hosts, 100)?;
     } else {
-        wrong_row::inject_in_memory(hosts.node(id));
+        corruption::inject_in_memory(hosts.node(id));
     }
     wait_for_detection(hosts)?;
-    pass_time(hosts, OBSERVATION_MS)?;
-    for node in hosts.serving() {
+    advance_time(hosts, OBSERVATION_MS)?;
+    for node in hosts.started_nodes() {
         let rule = "G9: a node was disabled although no majority agrees";
         require(!node.is_disabled(), rule, &node, || {
             format!("nodes {stopped:?} are stopped")
@@ -132,26 +132,26 @@ fn dispute(plan: &Plan, hosts: &mut Hosts) -> Result<(), Violation> {
     for id in stopped {
         hosts.node(id).start_process();
     }
-    notes::reach("scenarios: disputes without a majority");
+    recorder::count_event("scenarios: disputes without a majority");
     Ok(())
 }
 
-fn slow_catch_up(hosts: &mut Hosts) -> Result<(), Violation> {
+fn run_slow_catch_up(hosts: &mut Hosts) -> Result<(), Violation> {
     let id = stop_follower(hosts)?;
-    let sessions = within(10..=40) as usize;
-    on_leader(hosts, async move |node| {
+    let sessions = uniform(10..=40) as usize;
+    run_on_leader(hosts, async move |node| {
         let commands = (0..sessions).map(|number| {
             Command::Start(Start {
                 attributes: format!(r#"{{"padding":"{}"}}"#, "x".repeat(LARGE_SESSION_BYTES)),
-                ..writes::start(&node, usize::MAX - number, login())
+                ..writes::build_start(&node, usize::MAX - number, login_params())
             })
         });
-        join_all(commands.map(|command| writes::propose_other(&node, command))).await;
+        join_all(commands.map(|command| writes::propose_opaque(&node, command))).await;
     })?;
     if one_in(2) {
         purge_log(hosts, id)?;
     }
-    let bytes_per_ms = magnitude(20..=250) as usize;
+    let bytes_per_ms = log_uniform(20..=250) as usize;
     limit_bandwidth(id, Some(bytes_per_ms));
     hosts.node(id).start_process();
     let transfer_ms = (sessions * LARGE_SESSION_BYTES / bytes_per_ms) as u64;
@@ -163,11 +163,11 @@ fn slow_catch_up(hosts: &mut Hosts) -> Result<(), Violation> {
     );
     // Heartbeats share the link, and the leader may resend a batch while it locates the log's end.
     wait_for_catch_up(hosts, id, 2 * transfer_ms + RESUME_MAX_MS)?;
-    notes::reach("scenarios: catch-ups on a slow link");
+    recorder::count_event("scenarios: catch-ups on a slow link");
     Ok(())
 }
 
-fn snapshot_rebuild(hosts: &mut Hosts) -> Result<(), Violation> {
+fn run_snapshot_rebuild(hosts: &mut Hosts) -> Result<(), Violation> {
     let id = stop_follower(hosts)?;
     purge_log(hosts, id)?;
     for host in &hosts.nodes {
@@ -175,11 +175,11 @@ fn snapshot_rebuild(hosts: &mut Hosts) -> Result<(), Violation> {
     }
     hosts.node(id).start_process();
     wait_for_catch_up(hosts, id, RECOVERY_MAX_MS)?;
-    notes::reach("scenarios: damaged snapshots rebuilt");
+    recorder::count_event("scenarios: damaged snapshots rebuilt");
     Ok(())
 }
 
-fn snapshot_without_space(hosts: &mut Hosts) -> Result<(), Violation> {
+fn run_snapshot_without_space(hosts: &mut Hosts) -> Result<(), Violation> {
     let id = stop_follower(hosts)?;
     purge_log(hosts, id)?;
     // This is enough space for log entries, but not for a snapshot.
@@ -189,73 +189,73 @@ fn snapshot_without_space(hosts: &mut Hosts) -> Result<(), Violation> {
         "the follower reports its lack of space",
         DETECTION_MAX_MS,
         |hosts| {
-            let follower = hosts.serving().find(|node| node.id == id);
+            let follower = hosts.started_nodes().find(|node| node.id == id);
             let problem = follower.and_then(|node| node.cluster.replication_problem());
             problem.is_some_and(|problem| problem.contains("disk space"))
         },
     )?;
-    pass_time(hosts, within(0..=OBSERVATION_MS))?;
+    advance_time(hosts, uniform(0..=OBSERVATION_MS))?;
     hosts.node(id).limit_disk(None);
     wait_for_catch_up(hosts, id, RECOVERY_MAX_MS)?;
-    notes::reach("scenarios: snapshots that waited for space");
+    recorder::count_event("scenarios: snapshots that waited for space");
     Ok(())
 }
 
-fn login() -> NewSession {
+fn login_params() -> NewSession {
     NewSession {
         user: Some(0),
         ..NewSession::default()
     }
 }
 
-fn leader(hosts: &mut Hosts) -> Result<Arc<Node>, Violation> {
-    hosts.run_until("a node leads", RECOVERY_MAX_MS, |hosts| {
+fn wait_for_leader(hosts: &mut Hosts) -> Result<Arc<Node>, Violation> {
+    hosts.run_until("a leader is elected", RECOVERY_MAX_MS, |hosts| {
         hosts.leader().is_some()
     })?;
-    Ok(hosts.leader().expect("a node leads"))
+    Ok(hosts.leader().expect("a leader was elected"))
 }
 
-fn follower(hosts: &mut Hosts) -> Result<Host, Violation> {
-    let leader = leader(hosts)?.id;
-    let ids = hosts.serving().map(|node| node.id);
+fn pick_follower(hosts: &mut Hosts) -> Result<Host, Violation> {
+    let leader = wait_for_leader(hosts)?.id;
+    let ids = hosts.started_nodes().map(|node| node.id);
     let followers: Vec<_> = ids.filter(|id| *id != leader).collect();
     Ok(*pick(&followers).expect("a majority is running"))
 }
 
-fn leader_or_follower(hosts: &mut Hosts) -> Result<Host, Violation> {
+fn pick_leader_or_follower(hosts: &mut Hosts) -> Result<Host, Violation> {
     match one_in(2) {
-        true => Ok(leader(hosts)?.id),
-        false => follower(hosts),
+        true => Ok(wait_for_leader(hosts)?.id),
+        false => pick_follower(hosts),
     }
 }
 
 fn stop_follower(hosts: &mut Hosts) -> Result<Host, Violation> {
-    let id = follower(hosts)?;
+    let id = pick_follower(hosts)?;
     hosts.node(id).kill();
     Ok(id)
 }
 
 /// Runs a task on the leader until it completes.
-fn on_leader<F>(hosts: &mut Hosts, task: impl FnOnce(Arc<Node>) -> F) -> Result<(), Violation>
+fn run_on_leader<F>(hosts: &mut Hosts, task: impl FnOnce(Arc<Node>) -> F) -> Result<(), Violation>
 where
     F: Future<Output = ()> + Send + 'static,
 {
-    let id = leader(hosts)?.id;
+    let id = wait_for_leader(hosts)?.id;
     hosts.node(id).call(task);
-    hosts.run_until("all calls end", RECOVERY_MAX_MS, Hosts::are_idle)
+    hosts.run_until("all calls complete", RECOVERY_MAX_MS, Hosts::are_idle)
 }
 
 /// Makes the running nodes purge entries that a stopped follower lacks.
 fn purge_log(hosts: &mut Hosts, stopped: Host) -> Result<(), Violation> {
-    on_leader(hosts, async |node| {
+    run_on_leader(hosts, async |node| {
         let write =
-            |_| writes::propose_other(&node, Command::DeleteExpired(DeleteExpired { max: 0 }));
+            |_| writes::propose_opaque(&node, Command::DeleteExpired(DeleteExpired { max: 0 }));
         join_all((0..node.plan.log_keep_entries + 2).map(write)).await;
     })?;
     for host in &hosts.nodes {
         host.call(async |node| {
             let _ = node.cluster.barrier().await;
-            let _ = node.cluster.new_snapshot(Duration::from_secs(5)).await;
+            let _ = node.cluster.ensure_snapshot(Duration::from_secs(5)).await;
         });
     }
     let last = hosts.node(stopped).disk.log_bounds().last;
@@ -268,24 +268,30 @@ fn purge_log(hosts: &mut Hosts, stopped: Host) -> Result<(), Violation> {
 /// Waits until the corrupt row is detected or deleted.
 fn wait_for_detection(hosts: &mut Hosts) -> Result<(), Violation> {
     // Nodes compare the digests that they recorded after an entry, so the log must advance.
-    callers::write_everywhere(hosts);
-    hosts.run_until("a node detects the wrong row", DETECTION_MAX_MS, |hosts| {
+    workload::write_on_all_nodes(hosts);
+    hosts.run_until(
+        "a node detects the corrupt row",
+        DETECTION_MAX_MS,
+        |hosts| {
+            hosts
+                .started_nodes()
+                .any(|node| node.cluster.data_problem().is_some())
+                || !hosts
+                    .started_nodes()
+                    .any(|node| corruption::is_corrupt(&node))
+        },
+    )
+}
+
+fn wait_for_catch_up(hosts: &mut Hosts, id: Host, timeout_ms: u64) -> Result<(), Violation> {
+    let index = wait_for_leader(hosts)?.cluster.last_applied();
+    hosts.run_until("the follower catches up", timeout_ms, |hosts| {
         hosts
-            .serving()
-            .any(|node| node.cluster.data_problem().is_some())
-            || !hosts.serving().any(|node| wrong_row::is_wrong(&node))
+            .started_nodes()
+            .any(|node| node.id == id && node.cluster.last_applied() >= index)
     })
 }
 
-fn wait_for_catch_up(hosts: &mut Hosts, id: Host, within_ms: u64) -> Result<(), Violation> {
-    let index = leader(hosts)?.cluster.applied();
-    hosts.run_until("the follower catches up", within_ms, |hosts| {
-        hosts
-            .serving()
-            .any(|node| node.id == id && node.cluster.applied() >= index)
-    })
-}
-
-fn pass_time(hosts: &mut Hosts, ms: u64) -> Result<(), Violation> {
+fn advance_time(hosts: &mut Hosts, ms: u64) -> Result<(), Violation> {
     (0..ms).try_for_each(|_| hosts.tick())
 }

@@ -2,7 +2,7 @@
 //! therefore found even if no crash happens to follow it.
 
 use crate::world::node::NodeHost;
-use crate::world::notes;
+use crate::world::recorder;
 use curfew_model::codec;
 use curfew_model::domain::NodeId;
 use history_checker::Violation;
@@ -20,7 +20,7 @@ const LEADER_INCOMPLETE: &str = "G1: a new leader lacks a committed entry";
 type Voters = Vec<BTreeSet<NodeId>>;
 
 #[derive(Default)]
-pub(in crate::world) struct Durability {
+pub(in crate::world) struct DurabilityChecker {
     /// Every membership that any node has appended.
     memberships: BTreeMap<LogPos, Voters>,
     /// The nodes that have synced a vote, by term and candidate.
@@ -29,7 +29,7 @@ pub(in crate::world) struct Durability {
     leaders: BTreeMap<u64, NodeId>,
 }
 
-impl Durability {
+impl DurabilityChecker {
     pub(in crate::world) fn check(&mut self, nodes: &[NodeHost]) -> Result<(), Violation> {
         let mut elections = Vec::new();
         for node in nodes {
@@ -37,7 +37,7 @@ impl Durability {
                 match event {
                     LogEvent::MembershipAppended(position, bytes) => {
                         // The voters are the first field after the byte that identifies the format.
-                        let voters = codec::decode_head(&bytes[1..]).expect("a node encoded it");
+                        let voters = codec::decode_prefix(&bytes[1..]).expect("a valid membership");
                         self.memberships.insert(position, voters);
                     }
                     LogEvent::VoteSynced(vote) => {
@@ -68,7 +68,7 @@ impl Durability {
     }
 
     /// Whether these nodes have ever been a majority of the voters.
-    pub(in crate::world) fn were_majority(&self, nodes: &BTreeSet<Host>) -> bool {
+    pub(in crate::world) fn was_ever_majority(&self, nodes: &BTreeSet<Host>) -> bool {
         self.is_quorum(LogPos::default(), |id| nodes.contains(&(id as Host)))
     }
 
@@ -125,7 +125,9 @@ impl Durability {
 
     fn memberships_from(&self, applied: LogPos) -> impl Iterator<Item = &Voters> {
         let is_committed = |position: &&LogPos| {
-            notes::probe(|probes| probes.terms.get(&position.index) == Some(&position.term))
+            recorder::with_probes(|probes| {
+                probes.terms.get(&position.index) == Some(&position.term)
+            })
         };
         let mut earlier = self
             .memberships
@@ -144,7 +146,7 @@ fn is_majority(voters: &Voters, is_selected: impl Fn(NodeId) -> bool) -> bool {
 
 /// Returns the last applied entry from a term before `term`.
 fn last_applied_before(term: u64) -> Option<LogPos> {
-    notes::probe(|probes| {
+    recorder::with_probes(|probes| {
         let mut entries = probes
             .terms
             .iter()
@@ -154,12 +156,12 @@ fn last_applied_before(term: u64) -> Option<LogPos> {
 }
 
 fn require(
-    holds: bool,
+    condition: bool,
     rule: &'static str,
-    facts: impl FnOnce() -> String,
+    details: impl FnOnce() -> String,
 ) -> Result<(), Violation> {
-    holds.then_some(()).ok_or_else(|| Violation {
+    condition.then_some(()).ok_or_else(|| Violation {
         rule,
-        evidence: vec![format!("at {} ms: {}", now_ms(), facts())],
+        evidence: vec![format!("at {} ms: {}", now_ms(), details())],
     })
 }

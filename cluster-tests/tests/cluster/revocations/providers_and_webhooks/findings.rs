@@ -1,124 +1,136 @@
 //! Each problem that can drop a logout raises a finding, which clears once the problem is fixed.
 
-use super::{Login, SHOP, Shop, WAITING, new_user, settled, text};
-use cluster_tests::facts::{self, wait_until};
+use super::{IDLE_SCENARIO, Login, SHOP, Shop, expect_status, expect_string, new_user};
+use cluster_tests::conditions::{self, wait_until};
 use cluster_tests::mock::MockProvider;
-use cluster_tests::stored::{login_value, new_key};
+use cluster_tests::stored_sessions::{login_value, new_key};
 use serde_json::{Value, json};
 
 #[test]
-fn each_missing_step_of_a_provider_is_named() {
-    let shop = Shop::open_as(WAITING, 3);
-    shop.wait_for_verdict(&["provider_at_one_node"]);
-    let added = shop.change_provider(&json!({}));
-    assert!(text(&added["warnings"][1]).contains("only to"), "{added}");
+fn incomplete_provider_setup_raises_findings() {
+    let shop = Shop::launch_with(IDLE_SCENARIO, 3);
+    shop.wait_for_findings(&["provider_at_one_node"]);
+    let response = shop.update_provider(&json!({}));
+    assert!(
+        expect_string(&response["warnings"][1]).contains("only to"),
+        "{response}"
+    );
     let mut settings = json!({"cluster_url": "https://proxy.test/"});
-    let added = shop.change_provider(&settings);
+    let response = shop.update_provider(&settings);
     assert_eq!(
-        added["provider"]["logout_url"],
+        response["provider"]["logout_url"],
         "https://proxy.test/v1/providers/shop/logout"
     );
-    shop.wait_for_verdict(&["healthy"]);
+    shop.wait_for_findings(&["healthy"]);
 
     shop.push_logout(2, &shop.provider.logout_token(SHOP, "bea", None), 200);
-    shop.wait_for_verdict(&["logins_missing"]);
-    shop.change_provider(&settings);
+    shop.wait_for_findings(&["logins_missing"]);
+    shop.update_provider(&settings);
 
     let (user, token) = (new_user(), new_key());
     let mut value = login_value(&user, 0);
     value["login"] = json!({"raw": shop.provider.id_token(SHOP, &user, &user)});
-    shop.command(1, &["SET", &token, &value.to_string()]);
-    shop.wait_for_verdict(&["logins_unlinked"]);
-    let checkup = || settled(200, || shop.client().ask(1, "GET", "/v1/findings", None)).to_string();
+    shop.redis_command(1, &["SET", &token, &value.to_string()]);
+    shop.wait_for_findings(&["logins_unlinked"]);
+    let findings = || {
+        expect_status(200, || {
+            shop.client().request(1, "GET", "/v1/findings", None)
+        })
+        .to_string()
+    };
     assert!(
-        checkup().contains("--id-token-field 'login.raw'"),
+        findings().contains("--id-token-field 'login.raw'"),
         "{}",
-        checkup()
+        findings()
     );
     settings["id_token_fields"] = json!(["login.raw"]);
-    shop.change_provider(&settings);
-    shop.wait_for_verdict(&["provider_untried"]);
-    assert!(!checkup().contains("id_token_unlinked"));
+    shop.update_provider(&settings);
+    shop.wait_for_findings(&["provider_untried"]);
+    assert!(!findings().contains("id_token_unlinked"));
     shop.push_logout(2, &shop.logout_token(&Login { user, token }), 200);
-    shop.wait_for_verdict(&["healthy"]);
+    shop.wait_for_findings(&["healthy"]);
 
-    shop.api(1, "/v1/sessions", &json!({"user_id": "ada"}), 201);
+    shop.post_api(1, "/v1/sessions", &json!({"user_id": "ada"}), 201);
     shop.push_logout(2, &shop.provider.logout_token(SHOP, "ada", None), 200);
-    shop.wait_for_verdict(&["logins_unlinked"]);
-    shop.end_by_logout(3);
-    shop.wait_for_verdict(&["healthy"]);
+    shop.wait_for_findings(&["logins_unlinked"]);
+    shop.revoke_by_logout(3);
+    shop.wait_for_findings(&["healthy"]);
 
     // Keycloak nests the status in an object.
-    for (status, verdict) in [
+    for (status, finding) in [
         (json!("paused"), "signals_stopped"),
         (json!({"status": "enabled"}), "healthy"),
     ] {
         let (api, token) = (
             shop.cluster.api(2),
-            shop.provider.stream_updated(SHOP, &status),
+            shop.provider.stream_updated_token(SHOP, &status),
         );
-        settled(202, || MockProvider::push_signal(&api, SHOP, &token));
-        shop.wait_for_verdict(&[verdict]);
+        expect_status(202, || MockProvider::push_signal(&api, SHOP, &token));
+        shop.wait_for_findings(&[finding]);
     }
 }
 
 #[test]
-fn refused_logout_of_a_login_is_a_finding() {
-    let shop = Shop::open_as(WAITING, 1);
-    shop.end_by_logout(1);
-    let (api, login) = (shop.cluster.api(1), shop.start(1));
+fn rejected_provider_logout_raises_a_finding() {
+    let shop = Shop::launch_with(IDLE_SCENARIO, 1);
+    shop.revoke_by_logout(1);
+    let (api, login) = (shop.cluster.api(1), shop.start_session(1));
     let (claims, key) = (
         shop.provider.logout_claims(SHOP, &login.user, None),
         shop.provider.key(),
     );
-    let (good, mut unsigned) = (
+    let (valid, mut forged) = (
         key.sign("logout+jwt", &claims),
         key.sign("logout+jwt", &claims),
     );
-    unsigned.replace_range(unsigned.rfind('.').expect("a signature").., ".AAAA");
-    for (name, token, status) in [("typo", &good, 404), (SHOP, &unsigned, 400)] {
-        shop.wait_for_verdict(&["healthy"]);
-        settled(status, || MockProvider::push_logout(&api, name, token));
-        shop.wait_for_verdict(&["provider_failing"]);
-        shop.end_by_logout(1);
+    forged.replace_range(forged.rfind('.').expect("a signature").., ".AAAA");
+    for (name, token, status) in [("typo", &valid, 404), (SHOP, &forged, 400)] {
+        shop.wait_for_findings(&["healthy"]);
+        expect_status(status, || MockProvider::push_logout(&api, name, token));
+        shop.wait_for_findings(&["provider_failing"]);
+        shop.revoke_by_logout(1);
     }
-    shop.wait_for_verdict(&["healthy"]);
+    shop.wait_for_findings(&["healthy"]);
 
-    let signal = shop.provider.stream_updated("another", &json!("enabled"));
-    settled(400, || MockProvider::push_signal(&api, SHOP, &signal));
-    shop.wait_for_verdict(&["provider_failing"]);
-    shop.end_by_logout(1);
-    shop.wait_for_verdict(&["provider_failing"]);
-    shop.change_provider(&json!({}));
-    shop.wait_for_verdict(&["healthy"]);
+    let signal = shop
+        .provider
+        .stream_updated_token("another", &json!("enabled"));
+    expect_status(400, || MockProvider::push_signal(&api, SHOP, &signal));
+    shop.wait_for_findings(&["provider_failing"]);
+    shop.revoke_by_logout(1);
+    shop.wait_for_findings(&["provider_failing"]);
+    shop.update_provider(&json!({}));
+    shop.wait_for_findings(&["healthy"]);
 }
 
 #[test]
-fn provider_may_be_reached_under_another_name() {
-    let shop = Shop::open_as(WAITING, 1);
-    let (inside, issuer) = (shop.provider.issuer(), "https://outside.invalid");
+fn provider_keys_url_may_differ_from_issuer() {
+    let shop = Shop::launch_with(IDLE_SCENARIO, 1);
+    let (internal_url, issuer) = (shop.provider.issuer(), "https://outside.invalid");
     let mut body = json!({"name": "inner", "issuer": issuer, "client_id": SHOP});
-    body["metadata_url"] = json!(format!("{inside}/.well-known/openid-configuration"));
-    let refused = shop.admin("providers", &body, 400);
+    body["metadata_url"] = json!(format!("{internal_url}/.well-known/openid-configuration"));
+    let rejection = shop.post_admin("providers", &body, 400);
     assert!(
-        text(&refused["detail"]).contains("specifies a different issuer"),
-        "{refused}"
+        expect_string(&rejection["detail"]).contains("specifies a different issuer"),
+        "{rejection}"
     );
-    (body["metadata_url"], body["keys_url"]) = (Value::Null, json!(format!("{inside}/keys")));
+    (body["metadata_url"], body["keys_url"]) = (Value::Null, json!(format!("{internal_url}/keys")));
     body["signals_audience"] = json!(SHOP);
-    shop.admin("providers", &body, 201);
+    shop.post_admin("providers", &body, 201);
 
     let mut claims = shop.provider.logout_claims(SHOP, "ada", Some("one"));
     claims["iss"] = json!(issuer);
-    let start = json!({"user_id": "ada", "id_token": shop.provider.key().sign("JWT", &claims)});
-    let token = text(&shop.api(1, "/v1/sessions", &start, 201)["session_token"]);
+    let login_request =
+        json!({"user_id": "ada", "id_token": shop.provider.key().sign("JWT", &claims)});
+    let token =
+        expect_string(&shop.post_api(1, "/v1/sessions", &login_request, 201)["session_token"]);
     // Backdate the logout token by a second, as Zitadel does.
     claims["iat"] = json!(claims["iat"].as_i64().expect("a time") - 1);
     let (api, logout) = (
         shop.cluster.api(1),
         shop.provider.key().sign("logout+jwt", &claims),
     );
-    settled(200, || MockProvider::push_logout(&api, "inner", &logout));
+    expect_status(200, || MockProvider::push_logout(&api, "inner", &logout));
     shop.authenticate(
         1,
         &Login {
@@ -130,76 +142,78 @@ fn provider_may_be_reached_under_another_name() {
 }
 
 #[test]
-fn operator_gets_a_webhook_past_its_refusals() {
-    let shop = Shop::open_as(WAITING, 1);
+fn operator_can_skip_a_rejected_webhook_message() {
+    let shop = Shop::launch_with(IDLE_SCENARIO, 1);
     let crm = shop.add_webhook("crm", Some(400));
-    let [refused, later] = [1, 1].map(|node| shop.end_by_token(node).user);
-    shop.wait_for_verdict(&["webhook_failing"]);
+    let [skipped_user, next_user] = [1, 1].map(|node| shop.revoke_by_token(node).user);
+    shop.wait_for_findings(&["webhook_failing"]);
 
-    let file = shop.cluster.spare_file("basic");
+    let file = shop.cluster.scratch_path("basic");
     std::fs::write(&file, "\u{feff}ada:open sesame\r\n").expect("a file");
     let credential = "YWRhOm9wZW4gc2VzYW1l";
-    shop.cluster.recorder().secrets.learn(credential);
-    shop.operate(&["headers", "crm", "--basic-file", &file]);
-    assert!(!shop.operate(&["list", "--json"]).contains(credential));
+    shop.cluster.recorder().secrets.add(credential);
+    shop.run_webhooks_command(&["headers", "crm", "--basic-file", &file]);
+    assert!(
+        !shop
+            .run_webhooks_command(&["list", "--json"])
+            .contains(credential)
+    );
 
-    let shown = shop.operate(&["next", "crm"]);
-    assert!(shown.contains(&format!("\"{refused}\"")), "{shown}");
-    shop.admin("webhooks/crm/skip", &json!({"id": "another"}), 409);
-    shop.operate(&[
+    let output = shop.run_webhooks_command(&["next", "crm"]);
+    assert!(output.contains(&format!("\"{skipped_user}\"")), "{output}");
+    shop.post_admin("webhooks/crm/skip", &json!({"id": "another"}), 409);
+    shop.run_webhooks_command(&[
         "skip",
         "crm",
-        shown.split_whitespace().last().expect("an id"),
+        output.split_whitespace().last().expect("an id"),
     ]);
-    facts::wait_for("the leader sends the next message", || {
+    conditions::wait_for("the leader sends the next message", || {
         let last = crm.receiver.messages().pop()?;
         last.body.contains("events.dropped").then_some(())
     });
-    shop.repair(&crm);
-    shop.wait_for_state(&crm, |it| it["backlog"] == 0);
-    shop.wait_for_verdict(&["healthy"]);
+    shop.resume_webhook(&crm);
+    shop.wait_for_webhook_state(&crm, |state| state["backlog"] == 0);
+    shop.wait_for_findings(&["healthy"]);
     let mut accepted = crm.receiver.messages();
-    accepted.retain(|it| it.is_accepted);
-    accepted.dedup_by_key(|it| it.id.clone());
+    accepted.retain(|message| message.is_accepted);
+    accepted.dedup_by_key(|message| message.id.clone());
     let [gap, next] = &accepted[..] else {
         panic!("{accepted:?}");
     };
-    assert!(gap.body.contains("events.dropped") && next.body.contains(&format!("\"{later}\"")));
+    assert!(gap.body.contains("events.dropped") && next.body.contains(&format!("\"{next_user}\"")));
     assert_eq!(next.authorization, format!("Basic {credential}"));
 }
 
 impl Shop {
     /// Waits until `cluster status` reports exactly these findings.
     #[track_caller]
-    fn wait_for_verdict(&self, names: &[&str]) {
+    fn wait_for_findings(&self, names: &[&str]) {
         let client = self.cluster.client("operator");
-        wait_until(&format!("the verdict is {names:?}"), || {
-            let status = settled(200, || {
-                client.ask_admin(1, "GET", "/admin/v1/cluster", None)
+        wait_until(&format!("the findings are {names:?}"), || {
+            let status = expect_status(200, || {
+                client.admin_request(1, "GET", "/admin/v1/cluster", None)
             });
             let findings = status["findings"].as_array().expect("findings");
-            let is_wanted = findings
+            let is_match = findings
                 .iter()
-                .map(|it| text(&it["name"]))
+                .map(|finding| expect_string(&finding["name"]))
                 .eq(names.iter().copied());
-            is_wanted
-                .then_some(())
-                .ok_or(status["findings"].to_string())
+            is_match.then_some(()).ok_or(status["findings"].to_string())
         });
     }
 
     #[track_caller]
-    fn change_provider(&self, settings: &Value) -> Value {
+    fn update_provider(&self, settings: &Value) -> Value {
         let mut body = settings.clone();
-        for member in ["name", "client_id", "signals_audience"] {
-            body[member] = json!(SHOP);
+        for field in ["name", "client_id", "signals_audience"] {
+            body[field] = json!(SHOP);
         }
         body["issuer"] = json!(self.provider.issuer());
-        self.admin("providers", &body, 201)
+        self.post_admin("providers", &body, 201)
     }
 
     #[track_caller]
-    fn operate(&self, words: &[&str]) -> String {
-        self.cluster.run_command(&[&["webhooks"], words].concat())
+    fn run_webhooks_command(&self, args: &[&str]) -> String {
+        self.cluster.run_command(&[&["webhooks"], args].concat())
     }
 }

@@ -4,9 +4,9 @@ use super::*;
 
 impl FeedNode {
     /// Applies an entry that changes the signing or published keys.
-    fn keys_changed(&mut self) -> LogIndex {
-        let session = session_of(self.view.read().last_applied() + 1);
-        let (index, _, _) = self.applied(start(session));
+    fn change_keys(&mut self) -> LogIndex {
+        let session = test_session_id(self.view.read().last_applied() + 1);
+        let (index, _, _) = self.apply(start_command(session));
         self.hub.publish(index, &[Event::SigningKeys]);
         index
     }
@@ -14,75 +14,78 @@ impl FeedNode {
 
 #[test]
 fn key_change_reaches_every_stream() {
-    let mut node = FeedNode::formed();
+    let mut node = FeedNode::new();
     let mut readers = [
-        node.follow(None),
-        node.follow(Some(node.hub.reported())),
-        node.follow(None),
+        node.subscribe(None),
+        node.subscribe(Some(node.hub.last_published())),
+        node.subscribe(None),
     ];
-    readers.iter_mut().for_each(|reader| drop(reader.now()));
-    node.keys_changed();
+    readers.iter_mut().for_each(|reader| drop(reader.drain()));
+    node.change_keys();
     for reader in &mut readers {
-        assert_eq!(events(&reader.now()), ["keys"]);
+        assert_eq!(event_names(&reader.drain()), ["keys"]);
     }
 }
 
 #[test]
-fn resumed_stream_hears_of_missed_key_change() {
-    let mut node = FeedNode::formed();
-    node.revoked();
-    let before = node.hub.reported();
-    let revoked = node.revoked();
-    let changed = node.keys_changed();
-    let heard = node.follow(Some(before)).now();
+fn resumed_stream_receives_missed_key_change() {
+    let mut node = FeedNode::new();
+    node.revoke_new_session();
+    let before = node.hub.last_published();
+    let revoked = node.revoke_new_session();
+    let key_change_index = node.change_keys();
+    let frames = node.subscribe(Some(before)).drain();
     assert_eq!(
-        (events(&heard), revocations(&heard)),
+        (event_names(&frames), revocation_indexes(&frames)),
         (vec!["hello", "keys", "revocation"], vec![revoked])
     );
     // A client that received this index or a later one has also received `keys`.
-    assert_eq!(events(&node.follow(Some(changed)).now()), ["hello"]);
-    let later = node.revoked();
-    let heard = node.follow(Some(changed)).now();
     assert_eq!(
-        (events(&heard), revocations(&heard)),
+        event_names(&node.subscribe(Some(key_change_index)).drain()),
+        ["hello"]
+    );
+    let later = node.revoke_new_session();
+    let frames = node.subscribe(Some(key_change_index)).drain();
+    assert_eq!(
+        (event_names(&frames), revocation_indexes(&frames)),
         (vec!["hello", "revocation"], vec![later])
     );
     // A new client fetches the keys anyway.
-    assert_eq!(events(&node.follow(None).now()), ["hello"]);
+    assert_eq!(event_names(&node.subscribe(None).drain()), ["hello"]);
 }
 
 #[test]
-fn keys_event_follows_a_missed_snapshot() {
-    let mut ahead = FeedNode::formed();
-    let behind = FeedNode::formed();
-    let before = behind.hub.reported();
-    let revoked = ahead.revoked();
+fn resuming_after_snapshot_sends_keys_event() {
+    let mut ahead = FeedNode::new();
+    let behind = FeedNode::new();
+    let before = behind.hub.last_published();
+    let revoked = ahead.revoke_new_session();
     *behind.state.write() = ahead.view.read().clone();
-    behind.hub.installed(ahead.hub.reported());
-    let heard = behind.follow(Some(before)).now();
+    behind.hub.publish_snapshot(ahead.hub.last_published());
+    let frames = behind.subscribe(Some(before)).drain();
     assert_eq!(
-        (events(&heard), revocations(&heard)),
+        (event_names(&frames), revocation_indexes(&frames)),
         (vec!["hello", "keys", "revocation"], vec![revoked])
     );
 }
 
 #[test]
-fn keys_event_follows_a_restart() {
-    let mut node = FeedNode::formed();
-    let before = node.hub.reported();
-    let revoked = node.revoked();
+fn resuming_after_restart_sends_keys_event() {
+    let mut node = FeedNode::new();
+    let before = node.hub.last_published();
+    let revoked = node.revoke_new_session();
     let restarted = Hub::new(node.view.clone(), node.clock.clone(), SETTINGS);
-    let heard = FrameReader::new(
+    let frames = FrameReader::new(
         restarted
-            .subscribe(asked(Some(Position {
+            .subscribe(new_subscription(Some(Position {
                 cluster: CLUSTER,
                 index: before,
             })))
             .unwrap(),
     )
-    .now();
+    .drain();
     assert_eq!(
-        (events(&heard), revocations(&heard)),
+        (event_names(&frames), revocation_indexes(&frames)),
         (vec!["hello", "keys", "revocation"], vec![revoked])
     );
 }

@@ -5,7 +5,7 @@ use super::handle::Cluster;
 use crate::machine;
 use crate::raft::engine::types::{Member, Promotion, encode_membership};
 use crate::raft::peers::former_cluster::{OldCluster, OtherCluster};
-use crate::raft::peers::local::Advertised;
+use crate::raft::peers::local_node::AdvertisedAddresses;
 use crate::raft::peers::wire::{BackupStatus, ProductionReadiness};
 use bytes::Bytes;
 use curfew_model::domain::{ClusterId, NodeId, StoreUuid};
@@ -16,12 +16,12 @@ use std::collections::BTreeMap;
 use std::sync::PoisonError;
 use std::time::Duration;
 
-const CHECK_INTERVAL: Duration = Duration::from_millis(20);
+const SNAPSHOT_POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 impl Cluster {
     /// Updates the backup status that this node reports to other members.
-    pub fn note_backups(&self, change: impl FnOnce(&mut BackupStatus)) {
-        change(
+    pub fn update_backup_status(&self, update: impl FnOnce(&mut BackupStatus)) {
+        update(
             &mut self
                 .0
                 .status
@@ -33,32 +33,34 @@ impl Cluster {
 
     /// Gives access to the production readiness that this node reports to other members.
     pub fn with_readiness<T>(&self, visit: impl FnOnce(&mut ProductionReadiness) -> T) -> T {
-        let provision = &self.0.status.provision;
-        visit(&mut provision.lock().unwrap_or_else(PoisonError::into_inner))
+        let readiness = &self.0.status.production_readiness;
+        visit(&mut readiness.lock().unwrap_or_else(PoisonError::into_inner))
     }
 
     /// Stops this node from serving requests because a fence marker was found at `marker`.
     pub fn fence(&self, successor: ClusterId, marker: &str) {
-        let undo = format!("stop the new cluster, delete {marker}");
-        self.0.local.contradiction.replaced_by(successor, &undo);
+        let undo_hint = format!("stop the new cluster, delete {marker}");
+        self.0.local.consistency.fence(successor, &undo_hint);
     }
 
     /// Records that a related cluster is writing to the backup destination.
-    pub fn note_other_cluster(&self, other: ClusterId, is_successor: bool) {
-        self.0.local.note_cluster(Some(other), is_successor);
+    pub fn record_other_cluster(&self, other: ClusterId, is_successor: bool) {
+        self.0.local.record_peer_cluster(Some(other), is_successor);
     }
 
     /// Returns the cluster that fenced this node, or otherwise one that it encountered recently.
     #[must_use]
     pub fn other_cluster(&self) -> Option<OtherCluster> {
         let local = &self.0.local;
-        match local.cluster_id().zip(local.contradiction.successor()) {
-            Some((own, other)) => Some(OtherCluster {
-                own,
+        match local.cluster_id().zip(local.consistency.successor()) {
+            Some((local, other)) => Some(OtherCluster {
+                local,
                 other,
                 old: OldCluster::This,
             }),
-            None => local.former_cluster.recent_meeting(local.clock.boot()),
+            None => local
+                .former_cluster
+                .recent_other_cluster(local.clock.boot()),
         }
     }
 
@@ -67,7 +69,7 @@ impl Cluster {
     ///
     /// # Errors
     /// Returns a message for the operator if the snapshot fails or times out.
-    pub async fn new_snapshot(&self, within: Duration) -> Result<SnapshotFile, String> {
+    pub async fn ensure_snapshot(&self, timeout: Duration) -> Result<SnapshotFile, String> {
         self.data_problem().map_or(Ok(()), Err)?;
         let raft = self
             .0
@@ -75,46 +77,49 @@ impl Cluster {
             .raft()
             .cloned()
             .ok_or("Raft is still starting")?;
-        let wanted = self.applied();
-        let built = async || {
+        let min_index = self.last_applied();
+        let find_snapshot = async || {
             let newest = self.0.local.store.snapshots.newest();
-            let file =
-                newest.filter(|file| file.meta().last.is_some_and(|last| last.index >= wanted))?;
-            let verified = machine::spawn_blocking(move || file.verify_checksum().map(|()| file));
-            let report = |error: &_| {
+            let file = newest
+                .filter(|file| file.meta().last.is_some_and(|last| last.index >= min_index))?;
+            let verification =
+                machine::spawn_blocking(move || file.verify_checksum().map(|()| file));
+            let log_corruption = |error: &_| {
                 let message = "this node's snapshot is damaged and is being rebuilt";
-                self.0.local.warn_of_peer("", &format!("{error}"), message);
+                self.0
+                    .local
+                    .warn_throttled("", &format!("{error}"), message);
             };
-            verified.await.ok()?.inspect_err(report).ok()
+            verification.await.ok()?.inspect_err(log_corruption).ok()
         };
-        if let Some(file) = built().await {
+        if let Some(file) = find_snapshot().await {
             return Ok(file);
         }
-        let deadline = Deadline::after(within);
-        let mut pause = Duration::from_secs(1);
+        let deadline = Deadline::after(timeout);
+        let mut backoff = Duration::from_secs(1);
         // openraft ignores the request while it is building another snapshot, so retry with
         // backoff.
         while !deadline.has_passed() {
-            if !self.writable() {
+            if !self.is_writable() {
                 return Err("the disk has too little free space".to_owned());
             }
             let trigger = raft.clone();
-            let asked = self
+            let result = self
                 .0
                 .runtime
                 .spawn(async move { trigger.trigger().snapshot().await })
                 .await;
-            asked
+            result
                 .map_err(|error| error.to_string())?
                 .map_err(|error| error.to_string())?;
-            let next = Deadline::after(pause);
-            while !next.has_passed() && !deadline.has_passed() {
-                if let Some(file) = built().await {
+            let retry_at = Deadline::after(backoff);
+            while !retry_at.has_passed() && !deadline.has_passed() {
+                if let Some(file) = find_snapshot().await {
                     return Ok(file);
                 }
-                wait::sleep(CHECK_INTERVAL).await;
+                wait::sleep(SNAPSHOT_POLL_INTERVAL).await;
             }
-            pause *= 2;
+            backoff *= 2;
         }
         Err("it took too long; the log of the node says why".to_owned())
     }
@@ -125,8 +130,12 @@ impl Cluster {
 /// # Panics
 /// Does not panic in practice, because the only voter is also a member.
 #[must_use]
-pub fn only_member(node_id: NodeId, advertised: Advertised, store_uuid: StoreUuid) -> Bytes {
-    let Advertised { peer, api } = advertised;
+pub fn single_node_membership(
+    node_id: NodeId,
+    advertised: AdvertisedAddresses,
+    store_uuid: StoreUuid,
+) -> Bytes {
+    let AdvertisedAddresses { peer, api } = advertised;
     // The node announces its key when it first starts.
     let member = Member {
         peer,

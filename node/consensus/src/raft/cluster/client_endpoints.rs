@@ -2,11 +2,11 @@
 //! connection settings.
 
 use super::handle::Cluster;
-use crate::raft::peers::wire::{Answered, ClientEndpoints, PeerRequest};
+use crate::raft::peers::wire::{ClientEndpoints, PeerRequest, PeerResponse};
 use curfew_model::domain::NodeId;
 use futures::future::join_all;
 
-const ANSWER_TIMEOUT_MS: u64 = 1_000;
+const RESPONSE_TIMEOUT_MS: u64 = 1_000;
 
 /// The addresses at which a member serves clients.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -28,24 +28,24 @@ impl Cluster {
     /// Queries all members, including this node, for their endpoints. The result is sorted by node
     /// ID.
     pub async fn client_endpoints(&self) -> Vec<MemberEndpoints> {
-        let asked = self.member_addresses().into_keys().map(async |node_id| {
+        let requests = self.member_addresses().into_keys().map(async |node_id| {
             Some(MemberEndpoints {
                 node_id,
                 recorded_api: self.0.local.member(node_id)?.api,
-                reported: self.endpoints_of(node_id).await,
+                reported: self.fetch_endpoints(node_id).await,
             })
         });
-        join_all(asked).await.into_iter().flatten().collect()
+        join_all(requests).await.into_iter().flatten().collect()
     }
 
-    async fn endpoints_of(&self, member: NodeId) -> Option<ClientEndpoints> {
+    async fn fetch_endpoints(&self, member: NodeId) -> Option<ClientEndpoints> {
         if member == self.node_id() {
             return Some(self.0.local.settings.endpoints.clone());
         }
         let (calls, request) = (self.0.calls.clone(), PeerRequest::Endpoints(()));
-        let asked = async move { calls.ask(member, request, ANSWER_TIMEOUT_MS).await };
-        match self.0.runtime.spawn(asked).await {
-            Ok(Ok(Answered::Endpoints(endpoints))) => Some(endpoints),
+        let call = async move { calls.request(member, request, RESPONSE_TIMEOUT_MS).await };
+        match self.0.runtime.spawn(call).await {
+            Ok(Ok(PeerResponse::Endpoints(endpoints))) => Some(endpoints),
             _ => None,
         }
     }

@@ -1,23 +1,23 @@
 //! The components of the `cluster` module and how they are wired together.
 
-use super::confirm::Confirmations;
-use super::followers::{Acks, FollowerCounts};
+use super::confirm::ConfirmCoordinator;
 use super::leadership::Leadership;
 use super::members::admission::Admission;
 use super::members::announce::Announcer;
-use super::members::changes::Changes;
-use super::members::forming::Forming;
-use super::members::membership::Membership;
+use super::members::bootstrap::Bootstrap;
+use super::members::changes::ChangeDispatcher;
+use super::members::membership::MembershipManager;
 use super::monitor::MemberMonitor;
 use super::reads::Reads;
 use super::reads::read_index::ReadIndexRounds;
 use super::status::StatusReporter;
+use super::verifiers::{AckRouter, VerifierTracker};
 use super::writes::Writes;
 use crate::feed::Hub;
 use crate::raft::engine::member_history::MemberHistory;
 use crate::raft::engine::state_machine::AppliedIndex;
-use crate::raft::peers::calls::Calls;
-use crate::raft::peers::local::Local;
+use crate::raft::peers::local_node::LocalNode;
+use crate::raft::peers::rpc::PeerCalls;
 use crate::raft::peers::wire::RedisEndpoint;
 use arc_swap::ArcSwapOption;
 use curfew_model::command::Init;
@@ -26,21 +26,21 @@ use std::sync::{Arc, Mutex};
 use tokio::runtime::Handle;
 
 /// Builds the `Init` command for a new cluster.
-pub type MakeInit = Arc<dyn Fn(ClusterId, Timestamp) -> Result<Init, String> + Send + Sync>;
+pub type InitFactory = Arc<dyn Fn(ClusterId, Timestamp) -> Result<Init, String> + Send + Sync>;
 
 /// The components shared by all `Cluster` handles.
 pub(crate) struct ClusterCore {
-    pub(crate) local: Arc<Local>,
-    pub(crate) calls: Arc<Calls>,
+    pub(crate) local: Arc<LocalNode>,
+    pub(crate) calls: Arc<PeerCalls>,
     /// The runtime that runs openraft and this module's tasks.
     pub(crate) runtime: Handle,
     pub(crate) writes: Arc<Writes>,
     pub(crate) reads: Arc<Reads>,
     pub(crate) monitor: Arc<MemberMonitor>,
-    pub(crate) confirmations: Arc<Confirmations>,
-    pub(crate) acks: Arc<Acks>,
-    pub(crate) changes: Arc<Changes>,
-    pub(crate) forming: Arc<Forming>,
+    pub(crate) confirmations: Arc<ConfirmCoordinator>,
+    pub(crate) acks: Arc<AckRouter>,
+    pub(crate) changes: Arc<ChangeDispatcher>,
+    pub(crate) bootstrap: Arc<Bootstrap>,
     pub(crate) status: Arc<StatusReporter>,
     pub(crate) member_history: Arc<Mutex<MemberHistory>>,
     /// This node's Redis-compatible endpoint, if it has one.
@@ -51,14 +51,14 @@ impl ClusterCore {
     /// Builds the components and spawns the read and write tasks. Must be called on the Raft
     /// runtime.
     pub(crate) fn start(
-        local: &Arc<Local>,
-        calls: &Arc<Calls>,
+        local: &Arc<LocalNode>,
+        calls: &Arc<PeerCalls>,
         hub: Hub,
         applied: &AppliedIndex,
         member_history: Arc<Mutex<MemberHistory>>,
     ) -> Self {
         let monitor = Arc::new(MemberMonitor::new(local.clone(), calls.clone()));
-        let followers = Arc::new(FollowerCounts::new(hub.clone(), local.started));
+        let verifier_tracker = Arc::new(VerifierTracker::new(hub.clone(), local.started_at));
         let writes = Arc::new(Writes::start(
             local.clone(),
             calls.clone(),
@@ -70,20 +70,20 @@ impl ClusterCore {
             calls: calls.clone(),
             applied: applied.clone(),
             monitor: monitor.clone(),
-            followers: followers.clone(),
+            verifier_tracker: verifier_tracker.clone(),
             writes: writes.clone(),
-            compared: Mutex::default(),
-            comparing: tokio::sync::Mutex::default(),
+            last_comparison: Mutex::default(),
+            comparison_lock: tokio::sync::Mutex::default(),
         });
-        let confirmations = Confirmations::new(
+        let confirmations = ConfirmCoordinator::new(
             local.clone(),
             calls.clone(),
             hub.clone(),
             applied.clone(),
-            followers.clone(),
+            verifier_tracker.clone(),
             member_history.clone(),
         );
-        let membership = Arc::new(Membership::new(
+        let membership = Arc::new(MembershipManager::new(
             local.clone(),
             writes.clone(),
             applied.clone(),
@@ -95,7 +95,7 @@ impl ClusterCore {
             membership.clone(),
             reads.clone(),
         ));
-        let changes = Changes {
+        let changes = ChangeDispatcher {
             local: local.clone(),
             calls: calls.clone(),
             admission: Admission::new(
@@ -113,17 +113,17 @@ impl ClusterCore {
                 reads.clone(),
             )),
         };
-        let forming = Arc::new(Forming::new(local.clone()));
+        let bootstrap = Arc::new(Bootstrap::new(local.clone()));
         let status = StatusReporter {
             local: local.clone(),
             calls: calls.clone(),
             reads: reads.clone(),
             monitor: monitor.clone(),
-            forming: forming.clone(),
+            forming: bootstrap.clone(),
             leadership: changes.leadership.clone(),
             announcer,
-            followers,
-            provision: Mutex::default(),
+            verifier_tracker,
+            production_readiness: Mutex::default(),
             backups: Mutex::default(),
             health: std::sync::OnceLock::new(),
         };
@@ -135,13 +135,13 @@ impl ClusterCore {
             reads,
             monitor,
             confirmations: Arc::new(confirmations),
-            acks: Arc::new(Acks {
+            acks: Arc::new(AckRouter {
                 node_id: local.node_id(),
                 calls: calls.clone(),
                 hub,
             }),
             changes: Arc::new(changes),
-            forming,
+            bootstrap,
             status: Arc::new(status),
             member_history,
             redis: ArcSwapOption::empty(),

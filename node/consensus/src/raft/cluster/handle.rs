@@ -1,17 +1,19 @@
 //! [`Cluster`], the handle through which the rest of the node uses the cluster.
 
-use super::confirm::{ConfirmPlace, Confirmable, Confirmed, Reports};
+use super::confirm::{ConfirmOutcome, ConfirmPermit, ConfirmProgress, ConfirmTarget};
 use super::core::ClusterCore;
-use super::members::forming::InitError;
+use super::members::bootstrap::InitError;
 use super::members::membership::NewMember;
 use super::members::rejoin::admit;
 use super::membership_error::MembershipError;
 use super::reads::{BarrierError, CatchUpError, Freshness};
-use super::rewrap::{Holders, Rewrap, RewrapError, holders_that_encrypt, rewrap};
+use super::rewrap::{
+    MemberSecretIds, RewrapError, RewrapPlan, check_active_secret, prepare_rewrap,
+};
 use super::status::{ClusterStatus, NodeStatus};
 use crate::feed::{AckError, FreshnessFields};
-use crate::propose::{Done, ProposeError, WriteDeadline};
-use crate::raft::peers::join::Admitted;
+use crate::propose::{CommittedWrite, ProposeError, WriteDeadline};
+use crate::raft::peers::join::JoinGrant;
 use crate::raft::peers::join::invitation_code::InvitationCode;
 use crate::raft::peers::wire::{Ack, MemberHealth, NewLearner, PeerRequest, Replacement};
 use curfew_model::command::Command;
@@ -28,13 +30,12 @@ use std::time::Duration;
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 
-/// How long a node that stops waits for its tables.
-const LAST_CHECKPOINT_WAIT: Duration = Duration::from_secs(2);
+/// How long shutdown waits for the tables to sync.
+const SHUTDOWN_SYNC_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// How many member addresses an invitation contains.
+/// Maximum number of member addresses in an invitation.
 const INVITATION_ADDRESSES_MAX: usize = 7;
-/// The handle of a node to its cluster. Clones share the same state, and can be used from any
-/// thread and runtime.
+/// A cloneable handle to the cluster that can be used from any thread or runtime.
 #[derive(Clone)]
 pub struct Cluster(pub(super) Arc<ClusterCore>);
 
@@ -47,39 +48,45 @@ impl Cluster {
     /// # Errors
     /// [`ProposeError`] indicates whether the command was definitely not applied or its outcome is
     /// unknown.
-    pub async fn propose(&self, id: CommandId, command: Command) -> Result<Done, ProposeError> {
+    pub async fn propose(
+        &self,
+        id: CommandId,
+        command: Command,
+    ) -> Result<CommittedWrite, ProposeError> {
         self.0.writes.propose(id, command).await
     }
 
-    /// Like [`Self::propose`], with an optional idempotency key. If a write was done under that key
-    /// before, the outcome is [`Outcome::Replayed`](curfew_model::command::Outcome::Replayed).
+    /// Like [`Self::propose`], with an optional idempotency key. If a write with that key was
+    /// already applied, the outcome is
+    /// [`Outcome::ReplayedWrite`](curfew_model::command::Outcome::Replayed).
     ///
     /// # Errors
-    /// As [`Self::propose`].
-    pub async fn propose_keyed(
+    /// See [`Self::propose`].
+    pub async fn propose_idempotent(
         &self,
         id: CommandId,
         command: Command,
         idempotency: Option<Idempotency>,
-    ) -> Result<Done, ProposeError> {
-        let deadline = WriteDeadline::usual(self.0.local.clock.boot());
-        self.propose_until(deadline, id, command, idempotency).await
+    ) -> Result<CommittedWrite, ProposeError> {
+        let deadline = WriteDeadline::starting_at(self.0.local.clock.boot());
+        self.propose_with_deadline(deadline, id, command, idempotency)
+            .await
     }
 
-    /// Like [`Self::propose_keyed`], for a write that has already waited for some time.
+    /// Like [`Self::propose_idempotent`], but with an explicit deadline.
     ///
     /// # Errors
-    /// As [`Self::propose`].
-    pub async fn propose_until(
+    /// See [`Self::propose`].
+    pub async fn propose_with_deadline(
         &self,
         deadline: WriteDeadline,
         id: CommandId,
         command: Command,
         idempotency: Option<Idempotency>,
-    ) -> Result<Done, ProposeError> {
+    ) -> Result<CommittedWrite, ProposeError> {
         let writes = &self.0.writes;
         writes
-            .propose_until(deadline, id, command, idempotency)
+            .propose_with_deadline(deadline, id, command, idempotency)
             .await
     }
 
@@ -96,146 +103,144 @@ impl Cluster {
     ///
     /// # Errors
     /// See [`CatchUpError`].
-    pub async fn caught_up(&self, index: LogIndex, within: Duration) -> Result<(), CatchUpError> {
-        self.0.reads.caught_up(index, within).await
+    pub async fn wait_for_applied(
+        &self,
+        index: LogIndex,
+        timeout: Duration,
+    ) -> Result<(), CatchUpError> {
+        self.0.reads.wait_for_applied(index, timeout).await
     }
 
-    /// For how long this node has run.
     #[must_use]
     pub fn uptime_seconds(&self) -> u64 {
         let local = &self.0.local;
-        local.clock.boot().ms_since(local.started) / 1000
+        local.clock.boot().ms_since(local.started_at) / 1000
     }
 
-    /// How fresh this node is. The caller must call this before it reads the state.
+    /// Returns this node's freshness. Call this before reading the state, not after.
     #[must_use]
     pub fn freshness(&self) -> Freshness {
-        self.freshness_at(self.0.local.clock.reading())
+        self.freshness_at(self.0.local.clock.read())
     }
 
-    /// How fresh this node is at `reading`, an earlier reading of its clock.
+    /// Returns this node's freshness as of an earlier clock reading.
     #[must_use]
     pub fn freshness_at(&self, reading: ClockReading) -> Freshness {
         self.0.reads.freshness_at(reading)
     }
 
-    /// Cluster time.
+    /// Returns the current cluster time.
     #[must_use]
     pub fn now(&self) -> Timestamp {
         self.0.local.time.now()
     }
 
-    /// The clock of this node.
     #[must_use]
     pub fn clock(&self) -> &Clock {
         &self.0.local.clock
     }
 
-    /// Why this node does not follow its wall clock; `None` when it does.
+    /// Returns the reason this node is ignoring its wall clock, if any.
     #[must_use]
-    pub fn clock_disbelief(&self) -> Option<ClockRejection> {
-        self.0.local.time.disbelief()
+    pub fn clock_rejection(&self) -> Option<ClockRejection> {
+        self.0.local.time.rejection()
     }
 
-    /// Why the cluster does not know the time; `None` when it does.
+    /// Returns the outage that made the cluster lose track of time, if any.
     #[must_use]
     pub fn outage(&self) -> Option<Outage> {
         self.0.local.time.outage()
     }
 
-    /// How far the wall clock of this node is ahead of cluster time, milliseconds; negative when it
-    /// is behind.
+    /// Returns the wall clock's offset from cluster time. It is positive if the wall clock is
+    /// ahead.
     #[must_use]
     pub fn clock_offset_ms(&self) -> i64 {
         self.0.local.time.offset_ms()
     }
 
-    /// The replicated state, for reading.
+    /// Returns a read-only view of the replicated state.
     #[must_use]
     pub fn view(&self) -> &View {
         &self.0.local.view
     }
 
-    /// The last log index that this node has applied.
     #[must_use]
-    pub fn applied(&self) -> LogIndex {
+    pub fn last_applied(&self) -> LogIndex {
         self.0.reads.applied()
     }
 
-    /// The id of the cluster; `None` before this node belongs to one.
+    /// Returns `None` until this node belongs to a cluster.
     #[must_use]
     pub fn cluster_id(&self) -> Option<ClusterId> {
         self.0.local.cluster_id()
     }
 
-    /// The id of this node.
     #[must_use]
     pub fn node_id(&self) -> NodeId {
         self.0.local.node_id()
     }
 
-    /// The leader, as long as this node is fresh. A node that is cut off may remember a leader that
-    /// is gone.
+    /// Returns the leader, but only while this node is fresh, because a partitioned node may
+    /// remember a former leader.
     #[must_use]
-    pub fn leader_heard(&self) -> Option<NodeId> {
-        self.0.reads.leader_heard()
+    pub fn leader_if_fresh(&self) -> Option<NodeId> {
+        self.0.reads.live_leader()
     }
 
-    /// Whether this node is the leader.
     #[must_use]
     pub fn is_leader(&self) -> bool {
         self.0.local.is_leader()
     }
 
-    /// The current term.
     #[must_use]
     pub fn term(&self) -> u64 {
         self.0.status.term()
     }
 
-    /// How often this node has seen the leader change.
+    /// Returns the number of leader changes that this node has observed.
     #[must_use]
     pub fn leader_changes(&self) -> u64 {
         self.0.changes.leadership.leader_changes()
     }
 
-    /// On the leader: how many entries each other member lacks. Empty on other nodes.
+    /// Returns each follower's lag in log entries, or an empty list if this node is not the leader.
     #[must_use]
     pub fn replication_lags(&self) -> Vec<(NodeId, LogIndex)> {
         self.0.monitor.replication_lags()
     }
 
-    /// How many voters the cluster has, as far as this node knows. On the leader, also how many
-    /// more may fail before no majority is left.
+    /// Returns the number of voters and, on the leader, how many more can fail without losing
+    /// quorum.
     #[must_use]
-    pub fn voters(&self) -> (usize, Option<usize>) {
-        self.0.status.voters()
+    pub fn voter_counts(&self) -> (usize, Option<usize>) {
+        self.0.status.voter_count_and_tolerance()
     }
 
-    /// Why no cluster has formed yet; `None` once there is one.
+    /// Describes what is preventing the cluster from forming, or returns `None` once it has formed.
     #[must_use]
-    pub fn waiting_for(&self) -> Option<String> {
-        self.0.forming.waiting_for()
+    pub fn bootstrap_blocker(&self) -> Option<String> {
+        self.0.bootstrap.blocker()
     }
 
-    /// Why this node cannot work with other members: in the last handshake one side refused the
-    /// other, or no member answers at all. Names the members. `None` if neither is the case.
+    /// Describes why this node cannot communicate with its peers, if a handshake was rejected or no
+    /// member responds.
     #[must_use]
-    pub fn refusals(&self) -> Option<String> {
+    pub fn peer_problem(&self) -> Option<String> {
         self.0
             .local
-            .refusals()
-            .or_else(|| self.0.changes.announcer.silence())
+            .describe_rejections()
+            .or_else(|| self.0.changes.announcer.isolation_problem())
     }
 
-    /// Why the other members cannot reach this node at the address in its settings; `None` when
-    /// they can, or when this node has not asked them yet.
+    /// Describes why other members cannot reach this node's advertised address. Returns `None` if
+    /// they can, or if the address has not been checked yet.
     #[must_use]
     pub fn address_problem(&self) -> Option<String> {
-        self.0.changes.announcer.problem()
+        self.0.changes.announcer.address_problem()
     }
 
-    /// The address of the peer listener of each member.
+    /// Returns each member's peer address.
     #[must_use]
     pub fn member_addresses(&self) -> BTreeMap<NodeId, String> {
         let membership = self.0.local.effective_membership();
@@ -247,40 +252,40 @@ impl Cluster {
         })
     }
 
-    /// The newest peer protocol that each other member has announced, as far as this node knows it.
-    /// The next process of this node needs it, because a member may be down when that process
-    /// leads.
+    /// Returns the latest protocol version announced by each peer. The versions must survive a
+    /// restart, because a member may be down when this node next becomes the leader.
     #[must_use]
     pub fn member_protocols(&self) -> BTreeMap<NodeId, u32> {
         self.0.local.member_protocols()
     }
 
     #[cfg(test)]
-    pub(crate) fn local(&self) -> &Arc<crate::raft::peers::local::Local> {
+    pub(crate) fn local(&self) -> &Arc<crate::raft::peers::local_node::LocalNode> {
         &self.0.local
     }
 
-    /// Why the data of this node contradicts the cluster, and what to do; `None` if it does not.
-    /// Such a node serves nothing.
+    /// If this node's data contradicts the cluster's, describes the problem and the fix. The node
+    /// serves no requests in that case.
     #[must_use]
     pub fn contradiction(&self) -> Option<&str> {
-        self.0.local.contradiction.why()
+        self.0.local.consistency.stop_reason()
     }
 
-    /// Which nodes disagree with this node's state, if no majority has decided yet.
+    /// Describes which nodes disagree with this node's state, until a majority settles the dispute.
     #[must_use]
     pub fn dispute(&self) -> Option<String> {
         self.0.local.dispute.describe()
     }
 
-    /// Why this node's data must not be served or backed up: a contradiction or a dispute.
+    /// Describes the contradiction or dispute that makes this node's data unsafe to serve or back
+    /// up, if any.
     #[must_use]
     pub fn data_problem(&self) -> Option<String> {
         let contradiction = self.contradiction().map(str::to_owned);
         contradiction.or_else(|| self.dispute())
     }
 
-    /// Why this node can't catch up or, on the leader, why other members can't.
+    /// Describes why replication to this node, or from this leader, has stalled.
     #[must_use]
     pub fn replication_problem(&self) -> Option<String> {
         let local = &self.0.local;
@@ -290,14 +295,15 @@ impl Cluster {
             .describe(|id| id == local.node_id() || is_follower(id))
     }
 
-    /// Whether this node belongs to a cluster with other nodes; `None` before it knows its members.
+    /// Returns whether this node is in a multi-node cluster, or `None` if the membership is not
+    /// known yet.
     #[must_use]
     pub fn has_other_members(&self) -> Option<bool> {
         let (local, members) = (&self.0.local, self.0.local.members());
         let was_removed = || {
             members
                 .iter()
-                .any(|(id, _)| local.known_peers.says_removed(*id))
+                .any(|(id, _)| local.known_peers.has_reported_removal(*id))
         };
         let has_others = || {
             members.len() > 1
@@ -307,27 +313,29 @@ impl Cluster {
         (!members.is_empty()).then(has_others)
     }
 
-    /// Whether the disk has room for new sessions.
+    /// Returns whether there is enough disk space for new sessions.
     #[must_use]
-    pub fn writable(&self) -> bool {
-        self.0.local.store.health.writable()
+    pub fn is_writable(&self) -> bool {
+        self.0.local.store.health.is_writable()
     }
 
-    /// The status of this node, without a request to another node.
+    /// Returns this node's status without contacting other nodes.
     #[must_use]
     pub fn node_status(&self) -> NodeStatus {
         self.0.status.node()
     }
 
-    /// Sets where this node gets what it tells the members about its health. `source` runs on the
-    /// thread of Raft, so it must not wait.
-    pub fn report_health(&self, source: impl Fn() -> Option<MemberHealth> + Send + Sync + 'static) {
-        let set = self.0.status.health.set(Box::new(source));
-        debug_assert!(set.is_ok(), "a node starts once");
+    /// Sets the callback that reports this node's health to other members. It runs on the Raft
+    /// thread, so it must not block.
+    pub fn set_health_source(
+        &self,
+        source: impl Fn() -> Option<MemberHealth> + Send + Sync + 'static,
+    ) {
+        let result = self.0.status.health.set(Box::new(source));
+        debug_assert!(result.is_ok(), "the health source is already set");
     }
 
-    /// The status of the cluster as this node sees it. Asks the leader what it knows about the
-    /// members.
+    /// Returns the cluster's status, querying the leader for member details.
     pub async fn status(&self) -> ClusterStatus {
         let status = self.0.status.clone();
         match self
@@ -346,17 +354,17 @@ impl Cluster {
     /// # Errors
     /// See [`InitError`].
     pub async fn init(&self) -> Result<(), InitError> {
-        let forming = self.0.forming.clone();
-        let formed = self
+        let bootstrap = self.0.bootstrap.clone();
+        let result = self
             .0
             .runtime
-            .spawn(async move { forming.try_form().await })
+            .spawn(async move { bootstrap.try_form_cluster().await })
             .await;
-        formed.unwrap_or_else(|error| Err(InitError::Failed(error.to_string())))
+        result.unwrap_or_else(|error| Err(InitError::Failed(error.to_string())))
     }
 
-    /// The code of an invitation with this id and secret; `None` before the cluster has formed. The
-    /// invitation itself is created by a command, before or after this call.
+    /// Builds an invitation code, or returns `None` if the cluster has not formed. The invitation
+    /// itself must be created by a separate command.
     #[must_use]
     pub fn invitation_code(&self, id: InvitationId, secret: [u8; 32]) -> Option<InvitationCode> {
         let membership = self.0.local.effective_membership()?;
@@ -380,14 +388,14 @@ impl Cluster {
     ///
     /// # Errors
     /// See [`MembershipError`].
-    pub async fn add_learner(&self, new: NewMember) -> Result<LogIndex, MembershipError> {
+    pub async fn add_learner(&self, member: NewMember) -> Result<LogIndex, MembershipError> {
         let NewMember {
             node_id,
             peer,
             api,
             store_uuid,
-        } = new;
-        self.change(PeerRequest::AddLearner(NewLearner {
+        } = member;
+        self.submit_change(PeerRequest::AddLearner(NewLearner {
             node_id,
             peer,
             api,
@@ -396,138 +404,148 @@ impl Cluster {
         .await
     }
 
-    /// Admits an empty node as a new member, under a new id. `id` is the one in the settings of
-    /// that node. Also returns the new id.
+    /// Admits an empty node under a new ID. `configured_id` is the ID in that node's settings.
+    /// Returns the log index and the new ID.
     ///
     /// # Errors
     /// See [`MembershipError`].
     pub async fn admit(
         &self,
-        id: NodeId,
-        by: String,
+        configured_id: NodeId,
+        admitted_by: String,
     ) -> Result<(LogIndex, NodeId), MembershipError> {
         let core = self.0.clone();
-        let admitted = self
+        let result = self
             .0
             .runtime
-            .spawn(async move { admit(&core.local, &core.writes, id, by).await })
+            .spawn(
+                async move { admit(&core.local, &core.writes, configured_id, admitted_by).await },
+            )
             .await;
-        admitted.unwrap_or(Err(MembershipError::Unknown))
+        result.unwrap_or(Err(MembershipError::Unknown))
     }
 
-    /// Completes when the cluster has admitted this node, which had lost its data, under a new id.
-    /// The node must then start again as that member.
-    pub async fn admitted(&self) -> Admitted {
-        self.0.forming.admitted().await
+    /// Waits until this node is readmitted under a new ID after losing its data. The node must then
+    /// restart with that ID.
+    pub async fn wait_for_admission(&self) -> JoinGrant {
+        self.0.bootstrap.wait_for_admission().await
     }
 
-    /// Gives a learner a vote.
+    /// Promotes a learner to voter.
     ///
     /// # Errors
     /// See [`MembershipError`].
     pub async fn promote(&self, id: NodeId) -> Result<LogIndex, MembershipError> {
-        self.change(PeerRequest::Promote(id)).await
+        self.submit_change(PeerRequest::Promote(id)).await
     }
 
-    /// Removes a node. Its id is never used again. If the node leads, it first transfers the
-    /// leadership.
+    /// Removes a node and permanently retires its ID. If it is the leader, leadership is
+    /// transferred first.
     ///
     /// # Errors
     /// See [`MembershipError`].
     pub async fn remove(&self, id: NodeId) -> Result<LogIndex, MembershipError> {
-        self.change_after_handing_on(PeerRequest::Remove(id)).await
+        self.submit_with_leader_transfer(PeerRequest::Remove(id))
+            .await
     }
 
-    /// Takes the vote of a member, which stays as a learner. If the member leads, it first
-    /// transfers the leadership.
+    /// Demotes a voter to learner. If it is the leader, leadership is transferred first.
     ///
     /// # Errors
     /// See [`MembershipError`].
     pub async fn demote(&self, id: NodeId) -> Result<LogIndex, MembershipError> {
-        self.change_after_handing_on(PeerRequest::Demote(id)).await
+        self.submit_with_leader_transfer(PeerRequest::Demote(id))
+            .await
     }
 
-    /// Replaces a member by another one, in one change of the voters. If the old member leads, it
-    /// first transfers the leadership.
+    /// Replaces `old` with `new` in a single membership change. If `old` is the leader, leadership
+    /// is transferred first.
     ///
     /// # Errors
     /// See [`MembershipError`].
     pub async fn replace(&self, old: NodeId, new: NodeId) -> Result<LogIndex, MembershipError> {
-        self.change_after_handing_on(PeerRequest::Replace(Replacement { old, new }))
+        self.submit_with_leader_transfer(PeerRequest::Replace(Replacement { old, new }))
             .await
     }
 
-    async fn change_after_handing_on(
+    async fn submit_with_leader_transfer(
         &self,
-        call: PeerRequest,
+        request: PeerRequest,
     ) -> Result<LogIndex, MembershipError> {
-        match self.change(call.clone()).await {
+        match self.submit_change(request.clone()).await {
             Err(MembershipError::IsLeader) => {
-                self.change(PeerRequest::TransferTo(None)).await?;
-                self.change(call).await
+                self.submit_change(PeerRequest::TransferTo(None)).await?;
+                self.submit_change(request).await
             }
             other => other,
         }
     }
 
-    /// Transfers the leadership to a voter; without `to`, to the fittest voter that is reachable.
+    /// Transfers leadership to `target`, or to the healthiest reachable voter if `target` is
+    /// `None`.
     ///
     /// # Errors
     /// See [`MembershipError`].
-    pub async fn transfer(&self, to: Option<NodeId>) -> Result<LogIndex, MembershipError> {
-        self.change(PeerRequest::TransferTo(to)).await
+    pub async fn transfer_leadership(
+        &self,
+        target: Option<NodeId>,
+    ) -> Result<LogIndex, MembershipError> {
+        self.submit_change(PeerRequest::TransferTo(target)).await
     }
 
-    /// Prepares the command that wraps the current and the next signing key with the first cluster
-    /// secret of this node.
+    /// Prepares a command that rewraps the current and next signing keys with this node's first
+    /// cluster secret.
     ///
     /// # Errors
     /// See [`RewrapError`].
-    pub async fn rewrap(&self) -> Result<Rewrap, RewrapError> {
+    pub async fn prepare_rewrap(&self) -> Result<RewrapPlan, RewrapError> {
         let core = self.0.clone();
         self.0
             .runtime
-            .spawn(async move { rewrap(&core.local, &core.reads, &core.monitor).await })
+            .spawn(async move { prepare_rewrap(&core.local, &core.reads, &core.monitor).await })
             .await
             .unwrap_or(Err(RewrapError::NoLeader))
     }
 
-    /// The cluster secrets that each member has announced, if all members encrypt with the first
-    /// secret of this node.
+    /// Checks that all members encrypt with this node's first secret, and returns the secret IDs
+    /// that each has announced.
     ///
     /// # Errors
     /// See [`RewrapError`].
-    pub async fn holders_that_encrypt(&self) -> Result<Holders, RewrapError> {
+    pub async fn check_active_secret(&self) -> Result<MemberSecretIds, RewrapError> {
         let core = self.0.clone();
-        let holders =
-            async move { holders_that_encrypt(&core.local, &core.reads, &core.monitor).await };
+        let check =
+            async move { check_active_secret(&core.local, &core.reads, &core.monitor).await };
         self.0
             .runtime
-            .spawn(holders)
+            .spawn(check)
             .await
             .unwrap_or(Err(RewrapError::NoLeader))
     }
 
-    /// Records which index a subscriber has acknowledged, and how long ago it applied that index.
-    /// If another node serves the stream, this node forwards the acknowledgement. Returns the
-    /// present freshness of the node that serves the stream.
+    /// Records a subscriber's acknowledgment, forwarding it if another node serves the stream.
+    /// Returns the current freshness of the serving node.
     ///
     /// # Errors
-    /// See [`AckError`]. A node that does not respond counts as not having the stream.
+    /// See [`AckError`]. If the serving node does not respond, the subscriber is reported as
+    /// unknown.
     pub async fn ack(
         &self,
         subscriber: String,
         key_name: String,
         index: LogIndex,
-        held_ms: u64,
+        ack_delay_ms: u64,
     ) -> Result<FreshnessFields, AckError> {
-        // Use the Raft runtime only to forward: the switch costs more than the rest of the request,
-        // and a thousand verifiers may acknowledge each revocation.
-        let Some(node) = self.0.acks.other_node(&subscriber) else {
-            return self.0.acks.record(&subscriber, &key_name, index, held_ms);
+        // Switch to the Raft runtime only when forwarding. The switch costs more than the rest of
+        // the request, and a thousand verifiers may acknowledge each revocation.
+        let Some(node) = self.0.acks.forward_target(&subscriber) else {
+            return self
+                .0
+                .acks
+                .record(&subscriber, &key_name, index, ack_delay_ms);
         };
         let acks = self.0.acks.clone();
-        let acked = self
+        let result = self
             .0
             .runtime
             .spawn(async move {
@@ -537,59 +555,59 @@ impl Cluster {
                         subscriber,
                         key_name,
                         index,
-                        held_ms,
+                        ack_delay_ms,
                     },
                 )
                 .await
             })
             .await;
-        acked.unwrap_or(Err(AckError::NotHere))
+        result.unwrap_or(Err(AckError::UnknownSubscriber))
     }
 
-    /// Reserves a place for a confirmation. The caller must do this before it proposes the write.
-    /// `None` when no place becomes free within a second.
-    pub async fn admit_confirm(&self) -> Option<ConfirmPlace> {
-        self.0.confirmations.place().await
+    /// Acquires a confirmation permit, or returns `None` after waiting one second. Call this before
+    /// proposing the write.
+    pub async fn acquire_confirm_permit(&self) -> Option<ConfirmPermit> {
+        self.0.confirmations.acquire_permit().await
     }
 
-    /// The number of confirmations that this node is currently running.
     #[must_use]
-    pub fn confirms_under_way(&self) -> u64 {
-        self.0.confirmations.under_way()
+    pub fn confirms_in_flight(&self) -> u64 {
+        self.0.confirmations.in_flight()
     }
 
-    /// Describes an earlier write that is to be confirmed from now on.
+    /// Prepares to confirm an earlier write. The lease timer starts now.
     #[must_use]
-    pub fn confirmable(&self, index: LogIndex) -> Confirmable {
-        self.0.confirmations.confirmable(index)
+    pub fn confirm_target(&self, index: LogIndex) -> ConfirmTarget {
+        self.0.confirmations.confirm_target(index)
     }
 
-    /// Waits until no node and no counted verifier accepts what a write has revoked. This takes at
-    /// most as long as a lease, whatever fails. Dropping the future cancels the wait. `None` when
-    /// this node is being stopped. The caller can watch in `received` what the members report.
+    /// Waits until no node or tracked verifier accepts the sessions that a write revoked. This
+    /// takes at most one lease duration, even if nodes fail. Member reports are published to
+    /// `progress` as they arrive. Returns `None` if this node is shutting down. Dropping the future
+    /// cancels the wait.
     pub async fn confirm(
         &self,
-        what: Confirmable,
-        place: ConfirmPlace,
-        received: watch::Sender<Reports>,
-    ) -> Option<Confirmed> {
+        target: ConfirmTarget,
+        permit: ConfirmPermit,
+        progress: watch::Sender<ConfirmProgress>,
+    ) -> Option<ConfirmOutcome> {
         let confirmations = self.0.confirmations.clone();
-        let mut task = Dropped(
+        let mut task = AbortOnDrop(
             self.0
                 .runtime
-                .spawn(async move { confirmations.confirm(what, place, received).await }),
+                .spawn(async move { confirmations.confirm(target, permit, progress).await }),
         );
         (&mut task.0).await.ok()
     }
 
-    /// How many verifiers do not know changes, and accept the older JWTs of a changed session until
-    /// these expire. `None` if a member did not answer.
-    pub async fn older_verifiers(&self) -> Option<u64> {
+    /// Counts the verifiers that do not support session changes, and therefore accept a changed
+    /// session's older JWTs until they expire. Returns `None` if any member fails to respond.
+    pub async fn count_legacy_verifiers(&self) -> Option<u64> {
         let confirmations = self.0.confirmations.clone();
-        let mut task = Dropped(
+        let mut task = AbortOnDrop(
             self.0
                 .runtime
-                .spawn(async move { confirmations.older_verifiers().await }),
+                .spawn(async move { confirmations.count_legacy_verifiers().await }),
         );
         (&mut task.0).await.ok().flatten()
     }
@@ -597,18 +615,18 @@ impl Cluster {
     /// Builds a snapshot on this node and returns its last index. Waits at most a minute.
     ///
     /// # Errors
-    /// A sentence for the operator.
+    /// Returns a message for the operator if the snapshot fails or times out.
     pub async fn snapshot(&self) -> Result<LogIndex, String> {
-        let file = self.new_snapshot(Duration::from_secs(60)).await?;
+        let file = self.ensure_snapshot(Duration::from_secs(60)).await?;
         Ok(file.meta().last.map_or(0, |last| last.index))
     }
 
-    /// Prepares this node to stop: ends its periodic tasks and, if it leads, transfers the
+    /// Prepares for shutdown by stopping periodic tasks and, on the leader, transferring
     /// leadership.
     pub async fn drain(&self) {
         self.0.local.draining.store(true, Ordering::Relaxed);
         if self.is_leader()
-            && let Err(error) = self.transfer(None).await
+            && let Err(error) = self.transfer_leadership(None).await
         {
             tracing::info!(reason = %error, "leadership transfer failed");
         }
@@ -617,35 +635,35 @@ impl Cluster {
     /// Stops openraft and syncs the tables.
     ///
     /// # Errors
-    /// A sentence for the operator.
+    /// Returns a message for the operator if either step fails.
     pub async fn shutdown(&self) -> Result<(), String> {
         self.0.local.is_stopped.store(true, Ordering::Relaxed);
         let raft = self.0.local.raft().cloned();
         let tables = self.0.local.store.tables.clone();
-        let stopped = async move {
+        let shutdown = async move {
             if let Some(raft) = raft {
                 raft.shutdown().await.map_err(|error| error.to_string())?;
             }
             tables.stop_compacting();
-            let Ok(synced) =
-                curfew_platform::clock::wait::timeout(LAST_CHECKPOINT_WAIT, tables.sync()).await
+            let Ok(result) =
+                curfew_platform::clock::wait::timeout(SHUTDOWN_SYNC_TIMEOUT, tables.sync()).await
             else {
                 tracing::warn!(
                     "the tables are not fully up to date; the remaining entries will be replayed from the log at the next start"
                 );
                 return Ok(());
             };
-            synced.map(drop).map_err(|error| error.to_string())
+            result.map(drop).map_err(|error| error.to_string())
         };
         self.0
             .runtime
-            .spawn(stopped)
+            .spawn(shutdown)
             .await
             .map_err(|error| error.to_string())?
     }
 
-    /// Completes when openraft has failed, with the reason. The process must then end.
-    pub async fn died(&self) -> String {
+    /// Waits for openraft to fail and returns the error. The process must then exit.
+    pub async fn wait_for_fatal_error(&self) -> String {
         let Some(raft) = self.0.local.raft() else {
             return std::future::pending().await;
         };
@@ -663,21 +681,20 @@ impl Cluster {
         }
     }
 
-    async fn change(&self, call: PeerRequest) -> Result<LogIndex, MembershipError> {
+    async fn submit_change(&self, request: PeerRequest) -> Result<LogIndex, MembershipError> {
         let changes = self.0.changes.clone();
-        let changed = self
+        let result = self
             .0
             .runtime
-            .spawn(async move { changes.change(call).await })
+            .spawn(async move { changes.submit(request).await })
             .await;
-        changed.unwrap_or(Err(MembershipError::Unknown))
+        result.unwrap_or(Err(MembershipError::Unknown))
     }
 }
 
-/// A task that is aborted when this handle is dropped.
-struct Dropped<T>(JoinHandle<T>);
+struct AbortOnDrop<T>(JoinHandle<T>);
 
-impl<T> Drop for Dropped<T> {
+impl<T> Drop for AbortOnDrop<T> {
     fn drop(&mut self) {
         self.0.abort();
     }

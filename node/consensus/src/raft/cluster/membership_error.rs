@@ -1,8 +1,8 @@
 //! Errors for membership changes, and their wire format.
 
-use crate::propose::{NotDone, ProposeError};
+use crate::propose::{NotApplied, ProposeError};
 use crate::raft::peers::wire::{
-    Answered, CallRefusal, REFUSED_MEMBERSHIP, REFUSED_NOT_LEADER, REFUSED_NOT_MEMBER,
+    CallRejection, PeerResponse, REJECTED_MEMBERSHIP, REJECTED_NOT_LEADER, REJECTED_NOT_MEMBER,
 };
 use curfew_model::domain::{LogIndex, NodeId};
 
@@ -13,7 +13,7 @@ pub enum MembershipError {
     NoLeader,
     /// Another change is in progress, so this one was not applied.
     #[error("another membership change is under way; try again when it is done")]
-    UnderWay,
+    InProgress,
     #[error("the leader's disk is full; nothing was done. Free some space there, then retry")]
     DiskFull,
     #[error("the membership may or may not have changed; look at the members before you try again")]
@@ -23,50 +23,50 @@ pub enum MembershipError {
     NotAMember(String),
     /// The change is invalid or not currently possible. The message explains the fix.
     #[error("{0}")]
-    Refused(String),
+    Rejected(String),
     /// This node is no longer a member, so the request must be sent to another node.
     #[error("{0}")]
-    NotOurs(String),
+    LocalNodeRemoved(String),
     #[error("the leader cannot remove, demote or replace itself; transfer the leadership first")]
     IsLeader,
 }
 
-const NOT_A_MEMBER: u8 = REFUSED_MEMBERSHIP;
-const REFUSED: u8 = REFUSED_MEMBERSHIP + 1;
-const IS_LEADER: u8 = REFUSED_MEMBERSHIP + 2;
-const UNKNOWN: u8 = REFUSED_MEMBERSHIP + 3;
-const FULL: u8 = REFUSED_MEMBERSHIP + 4;
-const UNDER_WAY: u8 = REFUSED_MEMBERSHIP + 5;
+const NOT_A_MEMBER: u8 = REJECTED_MEMBERSHIP;
+const REJECTED: u8 = REJECTED_MEMBERSHIP + 1;
+const IS_LEADER: u8 = REJECTED_MEMBERSHIP + 2;
+const UNKNOWN: u8 = REJECTED_MEMBERSHIP + 3;
+const DISK_FULL: u8 = REJECTED_MEMBERSHIP + 4;
+const IN_PROGRESS: u8 = REJECTED_MEMBERSHIP + 5;
 
 impl MembershipError {
-    pub(crate) fn into_answer(self) -> Answered {
+    pub(crate) fn into_response(self) -> PeerResponse {
         let code = match self {
-            Self::NoLeader => REFUSED_NOT_LEADER,
-            Self::DiskFull => FULL,
-            Self::UnderWay => UNDER_WAY,
+            Self::NoLeader => REJECTED_NOT_LEADER,
+            Self::DiskFull => DISK_FULL,
+            Self::InProgress => IN_PROGRESS,
             Self::Unknown => UNKNOWN,
             Self::NotAMember(_) => NOT_A_MEMBER,
-            Self::Refused(_) => REFUSED,
-            Self::NotOurs(_) => REFUSED_NOT_MEMBER,
+            Self::Rejected(_) => REJECTED,
+            Self::LocalNodeRemoved(_) => REJECTED_NOT_MEMBER,
             Self::IsLeader => IS_LEADER,
         };
-        Answered::Refused(CallRefusal {
+        PeerResponse::Rejected(CallRejection {
             code,
             detail: self.to_string(),
         })
     }
 
-    pub(crate) fn from_refusal(refusal: CallRefusal) -> Self {
-        match refusal.code {
-            NOT_A_MEMBER => Self::NotAMember(refusal.detail),
-            REFUSED => Self::Refused(refusal.detail),
-            REFUSED_NOT_MEMBER => Self::NotOurs(format!(
+    pub(crate) fn from_rejection(rejection: CallRejection) -> Self {
+        match rejection.code {
+            NOT_A_MEMBER => Self::NotAMember(rejection.detail),
+            REJECTED => Self::Rejected(rejection.detail),
+            REJECTED_NOT_MEMBER => Self::LocalNodeRemoved(format!(
                 "{}; nothing was done. Send the request to a member",
-                refusal.detail
+                rejection.detail
             )),
             IS_LEADER => Self::IsLeader,
-            FULL => Self::DiskFull,
-            UNDER_WAY => Self::UnderWay,
+            DISK_FULL => Self::DiskFull,
+            IN_PROGRESS => Self::InProgress,
             UNKNOWN => Self::Unknown,
             _ => Self::NoLeader,
         }
@@ -76,23 +76,26 @@ impl MembershipError {
 impl From<ProposeError> for MembershipError {
     fn from(error: ProposeError) -> Self {
         match error {
-            ProposeError::NotDone(NotDone::DiskFull) => Self::DiskFull,
-            ProposeError::NotDone(_) => Self::NoLeader,
+            ProposeError::NotApplied(NotApplied::DiskFull) => Self::DiskFull,
+            ProposeError::NotApplied(_) => Self::NoLeader,
             ProposeError::Unknown => Self::Unknown,
         }
     }
 }
 
-pub(crate) type Changed = Result<LogIndex, MembershipError>;
+pub(crate) type MembershipResult = Result<LogIndex, MembershipError>;
 
-pub(crate) fn answer(changed: Changed) -> Answered {
-    changed.map_or_else(MembershipError::into_answer, Answered::Changed)
+pub(crate) fn to_peer_response(result: MembershipResult) -> PeerResponse {
+    result.map_or_else(
+        MembershipError::into_response,
+        PeerResponse::MembershipChanged,
+    )
 }
 
-pub(crate) fn only_voter(id: NodeId) -> MembershipError {
-    MembershipError::Refused(format!("node {id} is the only voter"))
+pub(crate) fn only_voter_error(id: NodeId) -> MembershipError {
+    MembershipError::Rejected(format!("node {id} is the only voter"))
 }
 
-pub(crate) fn not_a_member(id: NodeId) -> MembershipError {
+pub(crate) fn not_a_member_error(id: NodeId) -> MembershipError {
     MembershipError::NotAMember(format!("node {id} is not a member"))
 }

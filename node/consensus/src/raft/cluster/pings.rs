@@ -1,12 +1,12 @@
 //! Keeps a connection open to each member and measures its round-trip time. This way, a vote never
 //! waits for a handshake, and a new leader knows which log entries each member can decode.
 
-use crate::raft::peers::calls::Calls;
 use crate::raft::peers::handshake::dial_member;
-use crate::raft::peers::local::Local;
+use crate::raft::peers::local_node::LocalNode;
+use crate::raft::peers::rpc::PeerCalls;
 use crate::raft::peers::wire::ConnectionKind;
 use curfew_model::domain::NodeId;
-use curfew_platform::clock::wait::ticks;
+use curfew_platform::clock::wait::ticker;
 use futures::StreamExt as _;
 use futures::future::join_all;
 use futures::stream::FuturesUnordered;
@@ -14,41 +14,41 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-const INTERVAL: Duration = Duration::from_millis(500);
+const PING_INTERVAL: Duration = Duration::from_millis(500);
 /// Spare connections are kept only to members with at least this round-trip time.
-const FAR_US: u64 = 5_000;
+const HIGH_RTT_US: u64 = 5_000;
 /// A single measurement this high is enough to open spare connections, because a voter may become
 /// the leader soon after it starts.
-const CLEARLY_FAR_US: u64 = 50_000;
+const VERY_HIGH_RTT_US: u64 = 50_000;
 /// Ping intervals to wait before warning about a member that has never responded. A joining node
 /// becomes a member a few seconds before it starts responding.
-const UNHEARD_INTERVALS: u32 = 20;
+const WARN_AFTER_INTERVALS: u32 = 20;
 
 /// Pings the members until shutdown. Pings run concurrently, so an unresponsive member does not
 /// delay the others.
-pub(crate) async fn run(local: Arc<Local>, calls: Arc<Calls>) {
-    let (mut tick, mut pings) = (ticks(INTERVAL), FuturesUnordered::new());
-    let (mut under_way, mut unheard) = (BTreeSet::new(), BTreeMap::new());
+pub(crate) async fn run(local: Arc<LocalNode>, calls: Arc<PeerCalls>) {
+    let (mut tick, mut pings) = (ticker(PING_INTERVAL), FuturesUnordered::new());
+    let (mut in_flight, mut missed_intervals) = (BTreeSet::new(), BTreeMap::new());
     let ping = async |id| {
         let pong = calls.ping(id).await;
-        let place = pong.and_then(|pong| pong.place);
-        local.known_peers.note_place(id, place);
-        renew_spares(&local, id, pong.is_some()).await;
+        let placement = pong.and_then(|pong| pong.leader_rank);
+        local.known_peers.record_leader_rank(id, placement);
+        refresh_spare_connections(&local, id, pong.is_some()).await;
         id
     };
     while !local.is_draining() {
         tokio::select! {
             Some(id) = pings.next() => {
-                under_way.remove(&id);
+                in_flight.remove(&id);
             }
             () = tick.next() => {
                 for (id, _) in local.members() {
-                    if id != local.node_id() && under_way.insert(id) {
+                    if id != local.node_id() && in_flight.insert(id) {
                         pings.push(ping(id));
                     }
                 }
-                local.spares.keep(|id| local.member(id).is_some());
-                warn_of_unheard(&local, &mut unheard);
+                local.spare_connections.retain(|id| local.member(id).is_some());
+                warn_about_unseen_members(&local, &mut missed_intervals);
             }
         }
     }
@@ -56,30 +56,30 @@ pub(crate) async fn run(local: Arc<Local>, calls: Arc<Calls>) {
 
 /// Tops up a voter's spare connections to a distant member. After a failed ping, closes them
 /// instead, because they may have been dropped silently.
-async fn renew_spares(local: &Local, id: NodeId, is_reachable: bool) {
-    let is_far = local.round_trips.certain_us_to(id) >= Some(FAR_US)
-        || local.round_trips.us_to(id) >= Some(CLEARLY_FAR_US);
-    let is_wanted = is_reachable && is_far && local.is_voter();
-    let Some(member) = local.member(id).filter(|_| is_wanted) else {
-        return local.spares.keep(|other| other != id);
+async fn refresh_spare_connections(local: &LocalNode, id: NodeId, is_reachable: bool) {
+    let is_distant = local.round_trips.reliable_rtt_us(id) >= Some(HIGH_RTT_US)
+        || local.round_trips.rtt_us(id) >= Some(VERY_HIGH_RTT_US);
+    let needs_spares = is_reachable && is_distant && local.is_voter();
+    let Some(member) = local.member(id).filter(|_| needs_spares) else {
+        return local.spare_connections.retain(|other| other != id);
     };
-    let missing = 0..local.spares.missing(id);
+    let missing = 0..local.spare_connections.missing_count(id);
     let dial = |_| dial_member(local, id, &member.peer, ConnectionKind::Appends(()));
-    for frames in join_all(missing.map(dial)).await.into_iter().flatten() {
-        local.spares.add(id, frames);
+    for connection in join_all(missing.map(dial)).await.into_iter().flatten() {
+        local.spare_connections.add(id, connection);
     }
 }
 
-fn warn_of_unheard(local: &Local, intervals: &mut BTreeMap<NodeId, u32>) {
-    for (id, address) in local.unheard_members() {
-        let intervals = intervals.entry(id).or_default();
+fn warn_about_unseen_members(local: &LocalNode, missed_intervals: &mut BTreeMap<NodeId, u32>) {
+    for (id, address) in local.members_with_unknown_protocol() {
+        let intervals = missed_intervals.entry(id).or_default();
         *intervals = intervals.saturating_add(1);
-        if *intervals >= UNHEARD_INTERVALS {
+        if *intervals >= WARN_AFTER_INTERVALS {
             let reason = format!(
                 "this node has never heard from node {id} at {address}, which may be running an earlier release"
             );
-            let what = "if this node is the leader, audit log entries and invitations are on hold; start that member or remove it";
-            local.warn_of_peer(&address, &reason, what);
+            let message = "if this node is the leader, audit log entries and invitations are on hold; start that member or remove it";
+            local.warn_throttled(&address, &reason, message);
         }
     }
 }

@@ -4,10 +4,10 @@ use super::clock_recovery;
 use super::core::ClusterCore;
 use super::membership_error::MembershipError;
 use super::outage;
-use crate::raft::peers::comparison;
-use crate::raft::peers::join::Decision;
+use crate::raft::peers::join::AdmissionResponse;
 use crate::raft::peers::requests::Handler;
-use crate::raft::peers::wire::{Answered, Hello, Newcomer, PeerRequest};
+use crate::raft::peers::state_comparison;
+use crate::raft::peers::wire::{Hello, InvitedNode, PeerRequest, PeerResponse};
 use bytes::Bytes;
 use curfew_model::codec;
 use curfew_model::command::{Command, Request};
@@ -15,52 +15,57 @@ use std::sync::PoisonError;
 use std::time::Duration;
 
 /// How long to wait for a newly admitted node to appear in the local membership.
-const VISIBLE_WAIT_MS: u64 = 5_000;
+const ADMISSION_APPLY_TIMEOUT_MS: u64 = 5_000;
 /// How long a node may keep writing to the audit log after its removal.
-const LAST_CALLS_MS: u64 = 10_000;
+const AUDIT_GRACE_PERIOD_MS: u64 = 10_000;
 
 impl Handler for ClusterCore {
-    async fn respond(&self, from: &Hello, call: PeerRequest) -> Answered {
-        match call {
-            PeerRequest::ReadIndex(asked) => self.reads.rounds.respond(from, &asked, None).await,
-            PeerRequest::PairRead((asked, vote)) => {
-                self.reads.rounds.respond(from, &asked, Some(vote)).await
+    async fn respond(&self, from: &Hello, request: PeerRequest) -> PeerResponse {
+        match request {
+            PeerRequest::ReadIndex(query) => self.reads.rounds.respond(from, &query, None).await,
+            PeerRequest::PairRead((query, vote)) => {
+                self.reads.rounds.respond(from, &query, Some(vote)).await
             }
             PeerRequest::Digest(request) => {
-                comparison::respond(&self.local, &self.reads.rounds.applied, request).await
+                state_comparison::respond(&self.local, &self.reads.rounds.applied, request).await
             }
-            PeerRequest::LeaderState(()) => self.reads.rounds.respond_state(),
+            PeerRequest::LeaderState(()) => self.reads.rounds.handle_leader_state(),
             PeerRequest::Propose(requests) if requests.is_empty() => {
-                self.changes.leadership.respond_disk_fault()
+                self.changes.leadership.handle_disk_probe()
             }
             PeerRequest::Propose(requests) => {
                 self.writes.propose_forwarded(requests, from.protocol).await
             }
-            PeerRequest::Members(()) => Answered::Members(self.monitor.member_facts()),
-            PeerRequest::AcceptClock(wall_ms) => clock_recovery::respond(&self.local, wall_ms),
-            PeerRequest::Clock(()) => outage::respond(&self.local),
-            PeerRequest::Ack(ack) => self.acks.respond(&ack),
-            PeerRequest::Facts(()) => Answered::Facts(self.status.node_facts()),
-            PeerRequest::Health(()) => Answered::Health(self.status.health(from.protocol)),
-            PeerRequest::Confirm(ask) => self.confirmations.respond(&ask).await,
-            PeerRequest::OlderVerifiers(()) => {
-                Answered::OlderVerifiers(self.acks.hub.without_changes())
+            PeerRequest::Members(()) => PeerResponse::Members(self.monitor.member_states()),
+            PeerRequest::AcceptClock(wall_ms) => {
+                clock_recovery::handle_accept_clock(&self.local, wall_ms)
             }
-            PeerRequest::Redis(()) => Answered::Redis(self.redis.load().as_deref().cloned()),
+            PeerRequest::Clock(()) => outage::handle_clock_request(&self.local),
+            PeerRequest::Ack(ack) => self.acks.handle_forwarded_ack(&ack),
+            PeerRequest::Info(()) => PeerResponse::Info(self.status.node_info()),
+            PeerRequest::Health(()) => PeerResponse::Health(self.status.health(from.protocol)),
+            PeerRequest::Confirm(query) => self.confirmations.handle_request(&query).await,
+            PeerRequest::OlderVerifiers(()) => {
+                PeerResponse::OlderVerifiers(self.acks.hub.legacy_verifier_count())
+            }
+            PeerRequest::Redis(()) => PeerResponse::Redis(self.redis.load().as_deref().cloned()),
             PeerRequest::Endpoints(()) => {
-                Answered::Endpoints(self.local.settings.endpoints.clone())
+                PeerResponse::Endpoints(self.local.settings.endpoints.clone())
             }
             PeerRequest::Announce(addresses) => {
-                self.changes.announcer.respond(from, addresses).await
+                self.changes
+                    .announcer
+                    .handle_announce(from, addresses)
+                    .await
             }
-            change => self.changes.make(change, from.node_id, from.key).await,
+            change => self.changes.execute(change, from.node_id, from.key).await,
         }
     }
 
     /// Lets a removed node flush its pending audit records, which may include its own removal. It
     /// can use its existing connection to the leader, but cannot open a new one.
-    fn takes_from_removed(&self, from: &Hello, call: &PeerRequest) -> bool {
-        let PeerRequest::Propose(requests) = call else {
+    fn allows_non_member(&self, from: &Hello, request: &PeerRequest) -> bool {
+        let PeerRequest::Propose(requests) = request else {
             return false;
         };
         let is_audit = |body: &Bytes| {
@@ -72,36 +77,36 @@ impl Handler for ClusterCore {
                 })
             )
         };
-        let has_just_left = || {
+        let was_recently_removed = || {
             let history = self
                 .member_history
                 .lock()
                 .unwrap_or_else(PoisonError::into_inner);
             history
-                .left(self.local.clock.boot(), LAST_CALLS_MS)
+                .recent_departures(self.local.clock.boot(), AUDIT_GRACE_PERIOD_MS)
                 .contains(&from.node_id)
         };
-        !requests.is_empty() && has_just_left() && requests.iter().all(is_audit)
+        !requests.is_empty() && was_recently_removed() && requests.iter().all(is_audit)
     }
 
     /// Asks the leader to admit the node.
-    async fn admit(&self, new: Newcomer) -> Decision {
-        let store_uuid = new.store_uuid;
-        match self.changes.change(PeerRequest::Admit(new)).await {
+    async fn admit(&self, newcomer: InvitedNode) -> AdmissionResponse {
+        let store_uuid = newcomer.store_uuid;
+        match self.changes.submit(PeerRequest::Admit(newcomer)).await {
             Ok(index) => match self
                 .reads
-                .caught_up(index, Duration::from_millis(VISIBLE_WAIT_MS))
+                .wait_for_applied(index, Duration::from_millis(ADMISSION_APPLY_TIMEOUT_MS))
                 .await
             {
-                Ok(()) => Decision::by_membership(&self.local, store_uuid),
-                Err(error) => Decision::NotNow(error.to_string()),
+                Ok(()) => AdmissionResponse::from_membership(&self.local, store_uuid),
+                Err(error) => AdmissionResponse::RetryLater(error.to_string()),
             },
             Err(
-                why @ (MembershipError::Refused(_)
+                error @ (MembershipError::Rejected(_)
                 | MembershipError::NotAMember(_)
                 | MembershipError::IsLeader),
-            ) => Decision::Refused(why.to_string()),
-            Err(why) => Decision::NotNow(why.to_string()),
+            ) => AdmissionResponse::Rejected(error.to_string()),
+            Err(error) => AdmissionResponse::RetryLater(error.to_string()),
         }
     }
 }

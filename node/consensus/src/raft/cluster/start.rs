@@ -1,31 +1,31 @@
 //! Starts this node's consensus components.
 
-use super::core::{ClusterCore, MakeInit};
+use super::core::{ClusterCore, InitFactory};
 use super::handle::Cluster;
 use super::leadership::watch_leader;
+use super::maintenance::{self, persist_disk_history};
 use super::members::announce;
-use super::members::forming::form_or_wait;
-use super::upkeep::{self, keep_disk_history};
-use super::writes::lease_renewal::keep_write_lease;
-use super::{pings, timers};
+use super::members::bootstrap::run_bootstrap;
+use super::writes::lease_renewal::run_lease_renewal;
+use super::{election_timer, pings};
 use crate::feed::Hub;
 use crate::machine::{self, BoundListener};
 use crate::raft::engine::Raft;
 use crate::raft::engine::log_storage::LogStorage;
 use crate::raft::engine::member_history::MemberHistory;
-use crate::raft::engine::recovered::Recovered;
+use crate::raft::engine::recovery::RecoveredState;
 use crate::raft::engine::state_machine::{AppliedIndex, Listener, StateMachine};
 use crate::raft::engine::types::{decode_membership, member_ids};
-use crate::raft::peers::calls::Calls;
-use crate::raft::peers::comparison;
-use crate::raft::peers::local::{ConsensusSettings, Local};
+use crate::raft::peers::local_node::{ConsensusSettings, LocalNode};
 use crate::raft::peers::network::Network;
+use crate::raft::peers::rpc::PeerCalls;
 use crate::raft::peers::server::{self, PeerServer};
+use crate::raft::peers::state_comparison;
 use crate::raft::peers::tls::{NodeKey, Tls};
 use curfew_crypto::secret::SecretRing;
 use curfew_platform::clock::{Clock, ClusterClock};
 use curfew_platform::random;
-use curfew_store::Opened;
+use curfew_store::OpenStore;
 use futures::future::BoxFuture;
 use openraft::{Config, SnapshotPolicy};
 use std::sync::{Arc, Mutex};
@@ -36,11 +36,11 @@ use tokio::sync::watch;
 const APPEND_ENTRIES_MAX: usize = 300;
 
 /// The arguments to [`Cluster::start`].
-pub struct Parts {
+pub struct ClusterParams {
     pub settings: ConsensusSettings,
-    pub opened: Opened,
+    pub store: OpenStore,
     /// The state that [`recover`](crate::raft::recover) loaded from the store.
-    pub recovered: Recovered,
+    pub recovered: RecoveredState,
     pub secret: Arc<SecretRing>,
     pub node_key: NodeKey,
     pub clock: Clock,
@@ -50,11 +50,11 @@ pub struct Parts {
     /// This node's revocation feed.
     pub hub: Hub,
     /// Called if this node becomes the leader of an uninitialized cluster.
-    pub init: MakeInit,
+    pub init: InitFactory,
     pub peer_listener: BoundListener,
     /// The runtime for peer handshakes. Anyone can open a connection, so this work must not be able
     /// to block Raft.
-    pub handshakes: Handle,
+    pub handshake_runtime: Handle,
 }
 
 impl Cluster {
@@ -63,16 +63,16 @@ impl Cluster {
     ///
     /// # Errors
     /// Returns a message for the operator if startup fails.
-    pub fn start(parts: Parts) -> BoxFuture<'static, Result<Self, String>> {
+    pub fn start(params: ClusterParams) -> BoxFuture<'static, Result<Self, String>> {
         // Boxing instantiates openraft's generics in this crate rather than in the caller's, which
         // is unoptimized in test builds.
-        Box::pin(Self::start_tasks(parts))
+        Box::pin(Self::start_tasks(params))
     }
 
-    async fn start_tasks(parts: Parts) -> Result<Self, String> {
-        let Parts {
+    async fn start_tasks(params: ClusterParams) -> Result<Self, String> {
+        let ClusterParams {
             settings,
-            opened,
+            store,
             recovered,
             secret,
             node_key,
@@ -82,21 +82,21 @@ impl Cluster {
             hub,
             init,
             peer_listener,
-            handshakes,
-        } = parts;
+            handshake_runtime,
+        } = params;
         restore_time(&time, &recovered);
-        let local = Arc::new(Local::new(
+        let local = Arc::new(LocalNode::new(
             settings,
-            opened,
+            store,
             secret,
             Tls::new(&node_key)?,
             recovered.view.clone(),
             clock,
             time,
         ));
-        let calls = Arc::new(Calls::new(local.clone()));
-        let (machine, applied, member_history) = state_machine(&local, recovered, listener)?;
-        match local.contradiction.why() {
+        let calls = Arc::new(PeerCalls::new(local.clone()));
+        let (machine, applied, member_history) = build_state_machine(&local, recovered, listener)?;
+        match local.consistency.stop_reason() {
             Some(reason) => {
                 tracing::error!(reason, "this node is not participating in the cluster")
             }
@@ -109,55 +109,59 @@ impl Cluster {
             &applied,
             member_history,
         ));
-        serve_peers(&core, peer_listener, &handshakes)?;
-        if local.contradiction.why().is_none() {
-            tokio::spawn(form_or_wait(core.forming.clone()));
+        serve_peers(&core, peer_listener, &handshake_runtime)?;
+        if local.consistency.stop_reason().is_none() {
+            tokio::spawn(run_bootstrap(core.bootstrap.clone()));
         }
-        tokio::spawn(keep_disk_history(local.clone(), core.reads.clone()));
+        tokio::spawn(persist_disk_history(local.clone(), core.reads.clone()));
         tokio::spawn(watch_leader(core.changes.leadership.clone()));
-        tokio::spawn(timers::run(local.clone(), core.changes.leadership.clone()));
-        tokio::spawn(keep_write_lease(local.clone(), core.writes.clone()));
-        tokio::spawn(comparison::run(local.clone(), calls.clone()));
-        tokio::spawn(comparison::save_disputes(local.clone()));
+        tokio::spawn(election_timer::run(
+            local.clone(),
+            core.changes.leadership.clone(),
+        ));
+        tokio::spawn(run_lease_renewal(local.clone(), core.writes.clone()));
+        tokio::spawn(state_comparison::run(local.clone(), calls.clone()));
+        tokio::spawn(state_comparison::save_disputes(local.clone()));
         tokio::spawn(pings::run(local, calls));
         tokio::spawn(announce::run(core.changes.announcer.clone()));
-        tokio::spawn(upkeep::record_when_due(core.clone()));
-        tokio::spawn(upkeep::run(core.clone(), init));
+        tokio::spawn(maintenance::run_periodic_writes(core.clone()));
+        tokio::spawn(maintenance::run(core.clone(), init));
         Ok(Self(core))
     }
 }
 
 /// Resumes cluster time from the last applied entry.
-fn restore_time(time: &ClusterClock, recovered: &Recovered) {
-    if recovered.last.is_some() {
-        let (last_at, recoveries) = {
+fn restore_time(time: &ClusterClock, recovered: &RecoveredState) {
+    if recovered.last_applied.is_some() {
+        let (last_applied_at, recoveries) = {
             let state = recovered.view.read();
-            (state.last_at(), state.recoveries())
+            (state.last_applied_at(), state.clock_recoveries())
         };
-        time.applied(last_at, recoveries);
+        time.record_applied(last_applied_at, recoveries);
     }
 }
 
 /// Builds the state machine, along with handles to the applied index and member history that it
 /// updates.
-fn state_machine(
-    local: &Local,
-    recovered: Recovered,
+fn build_state_machine(
+    local: &LocalNode,
+    recovered: RecoveredState,
     listener: Arc<dyn Listener>,
 ) -> Result<(StateMachine, AppliedIndex, Arc<Mutex<MemberHistory>>), String> {
-    let Recovered {
+    let RecoveredState {
         view,
         changes,
         writer,
-        last,
+        last_applied,
         membership,
     } = recovered;
-    local
-        .contradiction
-        .start_again(last.map_or(0, |last| last.index), view.read().digest());
+    local.consistency.reset_digests(
+        last_applied.map_or(0, |last| last.index),
+        view.read().digest(),
+    );
     let members = member_ids(&decode_membership(&membership.1)?);
-    let member_history = Arc::new(Mutex::new(MemberHistory::new(members, local.started)));
-    let (applied, follow_applied) = watch::channel(last.map_or(0, |last| last.index));
+    let member_history = Arc::new(Mutex::new(MemberHistory::new(members, local.started_at)));
+    let (applied, applied_rx) = watch::channel(last_applied.map_or(0, |last| last.index));
     let machine = StateMachine {
         state: writer,
         changes,
@@ -167,21 +171,21 @@ fn state_machine(
         time: local.time.clone(),
         listener,
         applied,
-        last,
+        last_applied,
         membership,
         member_history: member_history.clone(),
         clock: local.clock.clone(),
-        contradiction: local.contradiction.clone(),
-        open_writes: local.open_writes.clone(),
+        consistency: local.consistency.clone(),
+        pending_writes: local.pending_writes.clone(),
         #[cfg(test)]
         gaps_allowed: false,
     };
-    Ok((machine, AppliedIndex(follow_applied), member_history))
+    Ok((machine, AppliedIndex(applied_rx), member_history))
 }
 
 async fn start_engine(
-    local: &Arc<Local>,
-    calls: &Arc<Calls>,
+    local: &Arc<LocalNode>,
+    calls: &Arc<PeerCalls>,
     machine: StateMachine,
 ) -> Result<(), String> {
     let config = Arc::new(engine_config(&local.settings)?);
@@ -189,19 +193,22 @@ async fn start_engine(
         local: local.clone(),
         calls: calls.clone(),
     };
-    let log = LogStorage::new(local.store.log.clone(), local.contradiction.clone());
-    let starting = local.clone();
-    let begun =
-        machine::spawn_blocking(move || starting.disks.begin(u64::from_le_bytes(random::bytes())));
-    begun.await.map_err(|error| error.to_string())?;
+    let log = LogStorage::new(local.store.log.clone(), local.consistency.clone());
+    let task_local = local.clone();
+    let task = machine::spawn_blocking(move || {
+        task_local
+            .disks
+            .record_start(u64::from_le_bytes(random::bytes()))
+    });
+    task.await.map_err(|error| error.to_string())?;
     let raft = Raft::new(local.node_id(), config, network, log, machine)
         .await
         .map_err(|error| error.to_string())?;
-    check_seat(local, &raft).await?;
+    check_node_identity(local, &raft).await?;
     local.set_raft(raft.clone());
-    let contradiction = local.contradiction.clone();
+    let contradiction = local.consistency.clone();
     tokio::spawn(async move {
-        contradiction.appeared().await;
+        contradiction.wait_until_stopped().await;
         // A node whose data contradicts the cluster must neither vote nor lead.
         let _ = raft.shutdown().await;
     });
@@ -219,14 +226,14 @@ fn engine_config(settings: &ConsensusSettings) -> Result<Config, String> {
         // could report that its disk was rolled back.
         enable_leader_restore: Some(false),
         allow_log_reversion: Some(false),
-        ..timers::engine_timers(settings)
+        ..election_timer::timer_config(settings)
     };
     config.validate().map_err(|error| error.to_string())
 }
 
 /// Checks that the node ID and the data directory belong to the same member.
-async fn check_seat(local: &Local, raft: &Raft) -> Result<(), String> {
-    let (id, disk) = (local.node_id(), local.store_uuid());
+async fn check_node_identity(local: &LocalNode, raft: &Raft) -> Result<(), String> {
+    let (id, local_store) = (local.node_id(), local.store_uuid());
     // Read openraft's state directly, because its metrics may lag during startup.
     let members = raft.with_raft_state(|state| {
         let effective = state.membership_state.effective();
@@ -236,14 +243,14 @@ async fn check_seat(local: &Local, raft: &Raft) -> Result<(), String> {
             .collect::<Vec<_>>()
     });
     for (member, store) in members.await.map_err(|error| error.to_string())? {
-        if store == disk && member != id {
+        if store == local_store && member != id {
             return Err(format!(
                 "this data directory belongs to node {member}, but node.id is {id}: start it as node {member}"
             ));
         }
-        if member == id && store != disk {
+        if member == id && store != local_store {
             return Err(format!(
-                "the cluster has node {id} registered with store {store}, but this data directory contains store {disk}: start the node with its own data directory"
+                "the cluster has node {id} registered with store {store}, but this data directory contains store {local_store}: start the node with its own data directory"
             ));
         }
     }
@@ -253,7 +260,7 @@ async fn check_seat(local: &Local, raft: &Raft) -> Result<(), String> {
 fn serve_peers(
     core: &Arc<ClusterCore>,
     listener: BoundListener,
-    handshakes: &Handle,
+    handshake_runtime: &Handle,
 ) -> Result<(), String> {
     listener
         .set_nonblocking(true)
@@ -263,6 +270,6 @@ fn serve_peers(
         handler: core.clone(),
         runtime: core.runtime.clone(),
     };
-    handshakes.spawn(server::serve(Arc::new(server), listener));
+    handshake_runtime.spawn(server::serve(Arc::new(server), listener));
     Ok(())
 }

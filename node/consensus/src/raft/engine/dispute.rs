@@ -17,8 +17,8 @@ pub(crate) fn is_majority(
     voters: &[BTreeSet<NodeId>],
     is_selected: impl Fn(NodeId) -> bool,
 ) -> bool {
-    let selected = |set: &BTreeSet<NodeId>| set.iter().filter(|id| is_selected(**id)).count();
-    !voters.is_empty() && voters.iter().all(|set| selected(set) * 2 > set.len())
+    let count_selected = |set: &BTreeSet<NodeId>| set.iter().filter(|id| is_selected(**id)).count();
+    !voters.is_empty() && voters.iter().all(|set| count_selected(set) * 2 > set.len())
 }
 
 /// Returns the digest that a majority of the voters share.
@@ -38,7 +38,7 @@ pub(crate) fn list_nodes<'a>(ids: impl Iterator<Item = &'a NodeId>) -> String {
 pub(crate) struct Dispute {
     /// The nodes that disagree, each with the index of its first mismatch. Unreachable nodes stay
     /// in the map, because losing contact doesn't resolve a mismatch.
-    opponents: Mutex<BTreeMap<NodeId, LogIndex>>,
+    mismatches: Mutex<BTreeMap<NodeId, LogIndex>>,
     /// Whether there are any mismatches. This is atomic because every request reads it.
     is_open: AtomicBool,
     was_confirmed: AtomicBool,
@@ -50,7 +50,7 @@ impl Dispute {
     /// Restores the mismatches saved before a restart.
     pub(crate) fn resume(saved: BTreeMap<NodeId, LogIndex>) -> Self {
         let dispute = Self::default();
-        dispute.update(|opponents| *opponents = saved);
+        dispute.update(|mismatches| *mismatches = saved);
         dispute
     }
 
@@ -65,11 +65,11 @@ impl Dispute {
 
     /// Records the result of a comparison with one node.
     pub(crate) fn record(&self, node: NodeId, index: LogIndex, agrees: bool) {
-        self.update(|opponents| {
+        self.update(|mismatches| {
             if !agrees {
-                opponents.entry(node).or_insert(index);
-            } else if opponents.get(&node) <= Some(&index) {
-                opponents.remove(&node);
+                mismatches.entry(node).or_insert(index);
+            } else if mismatches.get(&node) <= Some(&index) {
+                mismatches.remove(&node);
             }
         });
     }
@@ -77,33 +77,35 @@ impl Dispute {
     /// Records that a majority agreed with this node at `index`, which says nothing about later
     /// mismatches. A dispute with the leader also remains, because this node can't trust its results.
     pub(crate) fn confirm(&self, index: LogIndex, leader: Option<NodeId>) {
-        self.update(|opponents| opponents.retain(|id, at| *at > index || Some(*id) == leader));
+        self.update(|mismatches| {
+            mismatches.retain(|id, mismatch_index| *mismatch_index > index || Some(*id) == leader)
+        });
         self.was_confirmed.store(true, Ordering::Release);
     }
 
     /// Describes an open dispute and its remedy.
     pub(crate) fn describe(&self) -> Option<String> {
-        let opponents = self.opponents();
-        let index = opponents.values().min()?;
+        let mismatches = self.mismatches();
+        let index = mismatches.values().min()?;
         Some(format!(
             "this node's state differs from that of {} after log entry {index}. It is stale until a \
              majority of the voters decides which state is right. Start any voters that are down, and \
              keep every data directory. If the dispute continues, see \"Nodes disagree about the state\" in \
              docs/run/troubleshooting.md",
-            list_nodes(opponents.keys())
+            list_nodes(mismatches.keys())
         ))
     }
 
     fn update(&self, change: impl FnOnce(&mut BTreeMap<NodeId, LogIndex>)) {
-        let mut opponents = self.opponents();
-        let count_before = opponents.len();
-        change(&mut opponents);
-        if opponents.len() != count_before {
+        let mut mismatches = self.mismatches();
+        let count_before = mismatches.len();
+        change(&mut mismatches);
+        if mismatches.len() != count_before {
             self.changed.notify_one();
         }
-        let is_open = !opponents.is_empty();
+        let is_open = !mismatches.is_empty();
         let was_open = self.is_open.swap(is_open, Ordering::AcqRel);
-        drop(opponents);
+        drop(mismatches);
         if is_open && !was_open {
             tracing::warn!(reason = self.describe(), "this node's state is disputed");
         } else if was_open && !is_open {
@@ -111,9 +113,9 @@ impl Dispute {
         }
     }
 
-    pub(crate) fn opponents(&self) -> MutexGuard<'_, BTreeMap<NodeId, LogIndex>> {
-        let opponents = self.opponents.lock();
-        opponents.unwrap_or_else(PoisonError::into_inner)
+    pub(crate) fn mismatches(&self) -> MutexGuard<'_, BTreeMap<NodeId, LogIndex>> {
+        let mismatches = self.mismatches.lock();
+        mismatches.unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -122,7 +124,7 @@ mod tests {
     use super::*;
 
     /// Returns the majority's state, given the state of each node in ID order.
-    fn winner(voters: &[&[NodeId]], states: &[u8]) -> Option<u8> {
+    fn majority_state(voters: &[&[NodeId]], states: &[u8]) -> Option<u8> {
         let voters: Vec<_> = voters
             .iter()
             .map(|ids| ids.iter().copied().collect())
@@ -132,25 +134,25 @@ mod tests {
     }
 
     #[test]
-    fn only_a_majority_with_equal_digests_decides() {
-        assert_eq!(winner(&[&[1, 2, 3]], &[7, 8, 8]), Some(8));
-        assert_eq!(winner(&[&[1, 2, 3]], &[7, 8]), None);
-        assert_eq!(winner(&[&[1, 2, 3]], &[7, 8, 9]), None);
-        assert_eq!(winner(&[&[1, 2, 3, 4]], &[7, 7, 8, 8]), None);
-        assert_eq!(winner(&[&[1, 2, 3, 4, 5]], &[7, 8, 8]), None);
-        assert_eq!(winner(&[], &[7]), None);
+    fn majority_digest_requires_a_quorum() {
+        assert_eq!(majority_state(&[&[1, 2, 3]], &[7, 8, 8]), Some(8));
+        assert_eq!(majority_state(&[&[1, 2, 3]], &[7, 8]), None);
+        assert_eq!(majority_state(&[&[1, 2, 3]], &[7, 8, 9]), None);
+        assert_eq!(majority_state(&[&[1, 2, 3, 4]], &[7, 7, 8, 8]), None);
+        assert_eq!(majority_state(&[&[1, 2, 3, 4, 5]], &[7, 8, 8]), None);
+        assert_eq!(majority_state(&[], &[7]), None);
     }
 
     #[test]
-    fn learners_do_not_count() {
-        assert_eq!(winner(&[&[1]], &[7, 8, 8]), Some(7));
+    fn majority_digest_ignores_learners() {
+        assert_eq!(majority_state(&[&[1]], &[7, 8, 8]), Some(7));
     }
 
     #[test]
     fn joint_configuration_needs_both_majorities() {
         let joint: [&[NodeId]; 2] = [&[1, 2, 3], &[3, 4, 5]];
-        assert_eq!(winner(&joint, &[7, 7, 8, 8, 8]), None);
-        assert_eq!(winner(&joint, &[7, 8, 8, 8]), Some(8));
+        assert_eq!(majority_state(&joint, &[7, 7, 8, 8, 8]), None);
+        assert_eq!(majority_state(&joint, &[7, 8, 8, 8]), Some(8));
     }
 
     #[test]

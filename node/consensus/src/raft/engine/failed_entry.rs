@@ -6,7 +6,7 @@ use curfew_model::codec;
 use curfew_model::command::{Command, PeriodicTask, Request};
 use curfew_model::domain::{LogIndex, Stamp};
 use curfew_platform::faults;
-use curfew_state::{Applied, State};
+use curfew_state::{ApplyResult, State};
 use std::fmt;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
@@ -35,11 +35,11 @@ impl CommandKind {
     pub(super) fn new(command: &Command) -> Self {
         Self {
             name: command.variant(),
-            tasks: PeriodicTask::that_writes(command),
+            tasks: PeriodicTask::for_command(command),
         }
     }
 
-    pub(super) fn panicked_at(self, index: LogIndex) -> FailedEntry {
+    pub(super) fn into_failed_entry(self, index: LogIndex) -> FailedEntry {
         let cause = FailureCause::Panicked(self);
         FailedEntry { index, cause }
     }
@@ -92,10 +92,12 @@ pub(super) fn decode(
         cause: FailureCause::Undecodable(error.to_string()),
     };
     let (stamp, bytes) = proposal
-        .open()
+        .split()
         .ok_or_else(|| undecodable(&"it is too short to be a proposal"))?;
     let request: Box<Request> = codec::decode(bytes).map_err(|error| undecodable(&error))?;
-    if faults::enabled().is_some_and(|it| it.cannot_decode(request.command.variant())) {
+    if faults::enabled()
+        .is_some_and(|faults| faults.should_fail_decoding(request.command.variant()))
+    {
         return Err(undecodable(&"an injected fault"));
     }
     Ok((stamp, request))
@@ -105,14 +107,19 @@ pub(super) fn decode(
 ///
 /// # Panics
 /// Panics if [`State::apply`] does.
-pub(super) fn apply(state: &mut State, index: LogIndex, stamp: Stamp, request: Request) -> Applied {
+pub(super) fn apply(
+    state: &mut State,
+    index: LogIndex,
+    stamp: Stamp,
+    request: Request,
+) -> ApplyResult {
     let kind = request.command.variant();
-    let applied = state.apply(index, state.believed(stamp), request);
+    let result = state.apply(index, state.resolve_stamp(stamp), request);
     assert!(
-        !faults::enabled().is_some_and(|it| it.panics_in(kind)),
+        !faults::enabled().is_some_and(|faults| faults.should_panic(kind)),
         "an injected fault"
     );
-    applied
+    result
 }
 
 /// Decodes and applies an entry. After an error, the state may be partially modified and must not
@@ -121,9 +128,9 @@ pub(super) fn try_apply(
     state: &mut State,
     index: LogIndex,
     proposal: &Proposal,
-) -> Result<Applied, FailedEntry> {
+) -> Result<ApplyResult, FailedEntry> {
     let (stamp, request) = decode(index, proposal)?;
     let kind = CommandKind::new(&request.command);
     catch_unwind(AssertUnwindSafe(|| apply(state, index, stamp, *request)))
-        .map_err(|_| kind.panicked_at(index))
+        .map_err(|_| kind.into_failed_entry(index))
 }

@@ -3,13 +3,13 @@
 //!
 //! On every node, events originate only here, as a result of applying entries.
 
-use super::contradiction::Contradiction;
+use super::consistency::ConsistencyGuard;
 use super::failed_entry::{self, CommandKind, FailedEntry};
 use super::member_history::MemberHistory;
-use super::open_writes::OpenWrites;
+use super::pending_writes::PendingWrites;
 use super::types::{
-    AppliedOutcome, Engine, decode_membership, encode_membership, io_error, member_ids, pos,
-    snapshot_meta, stored_membership,
+    AppliedOutcome, TypeConfig, decode_membership, encode_membership, io_error, member_ids,
+    snapshot_meta, stored_membership, to_log_pos,
 };
 use crate::machine;
 use crate::spans;
@@ -17,7 +17,7 @@ use bytes::Bytes;
 use curfew_model::command::{Event, Outcome, Request};
 use curfew_model::domain::{LogIndex, NodeId, Stamp};
 use curfew_platform::clock::{Clock, ClusterClock};
-use curfew_state::{Applied, ChangeTracker, Frozen, Loader, Row, StateWriter};
+use curfew_state::{ApplyResult, ChangeTracker, FrozenState, Loader, Row, StateWriter};
 use curfew_store::{Health, LogPos, SnapshotFile, SnapshotMeta, Snapshots, Tables};
 use futures::{FutureExt as _, Stream, StreamExt};
 use openraft::storage::{EntryResponder, RaftSnapshotBuilder, RaftStateMachine};
@@ -38,11 +38,11 @@ const APPLY_BATCH_BYTES: usize = 128 * 1024;
 /// change is visible, and must not block.
 pub trait Listener: Send + Sync + 'static {
     /// Called once the entries up to `applied` are visible, with the events that they produced.
-    fn applied(&self, applied: LogIndex, events: &[Event]);
+    fn on_applied(&self, applied: LogIndex, events: &[Event]);
     /// Called after a snapshot ending at `applied` has replaced the state.
-    fn installed(&self, applied: LogIndex);
+    fn on_snapshot_installed(&self, applied: LogIndex);
     /// Called when an entry cannot be applied. Raft stops, and the process must exit.
-    fn failed(&self, _entry: &FailedEntry) {}
+    fn on_apply_failed(&self, _entry: &FailedEntry) {}
 }
 
 pub(crate) struct StateMachine {
@@ -55,68 +55,78 @@ pub(crate) struct StateMachine {
     pub(crate) time: ClusterClock,
     pub(crate) listener: Arc<dyn Listener>,
     pub(crate) applied: watch::Sender<LogIndex>,
-    pub(crate) last: Option<LogPos>,
+    pub(crate) last_applied: Option<LogPos>,
     pub(crate) membership: (Option<LogPos>, Bytes),
     pub(crate) member_history: Arc<Mutex<MemberHistory>>,
     pub(crate) clock: Clock,
     /// Receives the state digest after each entry.
-    pub(crate) contradiction: Contradiction,
+    pub(crate) consistency: ConsistencyGuard,
     /// Receives the outcomes of writes proposed by this process.
-    pub(crate) open_writes: Arc<OpenWrites>,
+    pub(crate) pending_writes: Arc<PendingWrites>,
     /// Whether entries may be applied without their predecessors. Only openraft's test suite does
     /// that.
     #[cfg(test)]
     pub(crate) gaps_allowed: bool,
 }
 
-enum Work {
-    Nothing,
+enum DecodedPayload {
+    Blank,
     Membership(Bytes, BTreeSet<NodeId>),
     Request(Stamp, Box<Request>),
 }
 
 impl StateMachine {
-    async fn apply_batch(&mut self, batch: Vec<EntryResponder<Engine>>) -> Result<(), io::Error> {
-        let mut work = Vec::with_capacity(batch.len());
+    async fn apply_batch(
+        &mut self,
+        batch: Vec<EntryResponder<TypeConfig>>,
+    ) -> Result<(), io::Error> {
+        let mut entries = Vec::with_capacity(batch.len());
         let mut responders = Vec::with_capacity(batch.len());
         // Keep these spans alive until the events are published, because the feed looks them up.
         let mut commit_spans = Vec::new();
         for (entry, responder) in batch {
-            let what = match &entry.payload {
-                EntryPayload::Blank => Work::Nothing,
-                EntryPayload::Membership(membership) => {
-                    Work::Membership(encode_membership(membership), member_ids(membership))
-                }
+            let payload = match &entry.payload {
+                EntryPayload::Blank => DecodedPayload::Blank,
+                EntryPayload::Membership(membership) => DecodedPayload::Membership(
+                    encode_membership(membership),
+                    member_ids(membership),
+                ),
                 EntryPayload::Normal(proposal) => {
                     let (stamp, request) = failed_entry::decode(entry.log_id.index, proposal)
-                        .map_err(|failed| self.fail(&failed))?;
+                        .map_err(|failure| self.report_failure(&failure))?;
                     commit_spans.extend(spans::commit(entry.log_id.index, &request));
-                    Work::Request(stamp, request)
+                    DecodedPayload::Request(stamp, request)
                 }
             };
-            work.push((pos(&entry.log_id), what));
+            entries.push((to_log_pos(&entry.log_id), payload));
             responders.push(responder);
         }
         // A panic must unwind through the state lock and poison it, so that no reader sees a
         // partially applied command. The batch's earlier entries are replayed from the log on
         // restart.
-        let mut applying = None;
-        let changed = catch_unwind(AssertUnwindSafe(|| self.change(work, &mut applying)));
-        let (answers, rows, events, membership) = match (changed, applying) {
-            (Ok(changed), _) => changed?,
-            (Err(_), Some((index, kind))) => return Err(self.fail(&kind.panicked_at(index))),
+        let mut current_command = None;
+        let result = catch_unwind(AssertUnwindSafe(|| {
+            self.apply_under_lock(entries, &mut current_command)
+        }));
+        let (outcomes, rows, events, membership) = match (result, current_command) {
+            (Ok(result), _) => result?,
+            (Err(_), Some((index, kind))) => {
+                return Err(self.report_failure(&kind.into_failed_entry(index)));
+            }
             (Err(panic), None) => resume_unwind(panic),
         };
-        let Some(last) = self.last else { return Ok(()) };
+        let Some(last) = self.last_applied else {
+            return Ok(());
+        };
         self.tables
             .write(last, membership, rows)
             .await
             .map_err(io_error)?;
-        self.tell(last.index, &events);
+        self.notify_applied(last.index, &events);
         drop(commit_spans);
-        for (responder, answer) in responders.into_iter().zip(answers) {
+        for (responder, outcome) in responders.into_iter().zip(outcomes) {
             if let Some(responder) = responder {
-                responder.send(answer);
+                responder.send(outcome);
             }
         }
         Ok(())
@@ -125,10 +135,10 @@ impl StateMachine {
     /// Applies a batch under the state lock, so it must not do slow work. If a command panics,
     /// `current_command` identifies it.
     #[allow(clippy::type_complexity)]
-    fn change(
+    fn apply_under_lock(
         &mut self,
-        work: Vec<(LogPos, Work)>,
-        applying: &mut Option<(LogIndex, CommandKind)>,
+        entries: Vec<(LogPos, DecodedPayload)>,
+        current_command: &mut Option<(LogIndex, CommandKind)>,
     ) -> Result<
         (
             Vec<AppliedOutcome>,
@@ -138,60 +148,66 @@ impl StateMachine {
         ),
         io::Error,
     > {
-        let (mut answers, mut rows, mut events, mut membership) =
-            (Vec::with_capacity(work.len()), Vec::new(), Vec::new(), None);
+        let (mut outcomes, mut rows, mut events, mut membership) = (
+            Vec::with_capacity(entries.len()),
+            Vec::new(),
+            Vec::new(),
+            None,
+        );
         let mut state = self.state.write();
-        for (at, what) in work {
-            self.check_next(at.index)?;
-            answers.push(match what {
-                Work::Request(stamp, request) => {
+        for (pos, payload) in entries {
+            self.check_contiguous(pos.index)?;
+            outcomes.push(match payload {
+                DecodedPayload::Request(stamp, request) => {
                     let sequence_id = request.sequence_id;
-                    *applying = Some((at.index, CommandKind::new(&request.command)));
-                    let Applied {
+                    *current_command = Some((pos.index, CommandKind::new(&request.command)));
+                    let ApplyResult {
                         index,
                         outcome,
-                        rows: changed,
-                        events: reported,
-                    } = failed_entry::apply(&mut state, at.index, stamp, *request);
-                    *applying = None;
+                        rows: new_rows,
+                        events: new_events,
+                    } = failed_entry::apply(&mut state, pos.index, stamp, *request);
+                    *current_command = None;
                     if let Some(sequence_id) = sequence_id {
-                        self.open_writes.note_applied(sequence_id, index, &outcome);
+                        self.pending_writes
+                            .record_outcome(sequence_id, index, &outcome);
                     }
-                    rows.extend(changed);
-                    events.extend(reported);
+                    rows.extend(new_rows);
+                    events.extend(new_events);
                     AppliedOutcome(index, outcome)
                 }
                 other => {
-                    state.skip(at.index);
-                    if let Work::Membership(bytes, members) = other {
+                    state.skip(pos.index);
+                    if let DecodedPayload::Membership(bytes, members) = other {
                         self.member_history
                             .lock()
                             .unwrap_or_else(PoisonError::into_inner)
-                            .changed(members, self.clock.boot());
-                        self.membership = (Some(at), bytes.clone());
-                        membership = Some((at, bytes));
+                            .record_change(members, self.clock.boot());
+                        self.membership = (Some(pos), bytes.clone());
+                        membership = Some((pos, bytes));
                     }
-                    AppliedOutcome(at.index, Outcome::Done(()))
+                    AppliedOutcome(pos.index, Outcome::Done(()))
                 }
             });
-            self.contradiction.note_digest(at.index, state.digest());
-            self.last = Some(at);
+            self.consistency.record_digest(pos.index, state.digest());
+            self.last_applied = Some(pos);
         }
-        self.time.applied(state.last_at(), state.recoveries());
+        self.time
+            .record_applied(state.last_applied_at(), state.clock_recoveries());
         if let Some(changes) = &self.changes {
             changes.record(&state, &rows);
         }
-        Ok((answers, rows, events, membership))
+        Ok((outcomes, rows, events, membership))
     }
 
     /// openraft applies entries without gaps. A truncated or foreign log would show here first;
     /// without this check, the state would silently diverge.
-    fn check_next(&self, index: LogIndex) -> Result<(), io::Error> {
+    fn check_contiguous(&self, index: LogIndex) -> Result<(), io::Error> {
         #[cfg(test)]
         if self.gaps_allowed {
             return Ok(());
         }
-        let expected = self.last.map_or(0, |last| last.index + 1);
+        let expected = self.last_applied.map_or(0, |last| last.index + 1);
         if index == expected {
             Ok(())
         } else {
@@ -202,41 +218,41 @@ impl StateMachine {
     }
 
     /// Reports the entry, and returns the error that stops openraft.
-    fn fail(&self, entry: &FailedEntry) -> io::Error {
-        self.listener.failed(entry);
+    fn report_failure(&self, entry: &FailedEntry) -> io::Error {
+        self.listener.on_apply_failed(entry);
         io_error(entry)
     }
 
-    fn tell(&self, applied: LogIndex, events: &[Event]) {
-        self.listener.applied(applied, events);
+    fn notify_applied(&self, applied: LogIndex, events: &[Event]) {
+        self.listener.on_applied(applied, events);
         self.applied.send_replace(applied);
     }
 
     fn meta(&self) -> SnapshotMeta {
         SnapshotMeta {
-            last: self.last,
+            last: self.last_applied,
             membership: self.membership.1.clone(),
-            membership_at: self.membership.0,
-            rows: 0,
+            membership_pos: self.membership.0,
+            row_count: 0,
         }
     }
 }
 
-impl RaftStateMachine<Engine> for StateMachine {
+impl RaftStateMachine<TypeConfig> for StateMachine {
     type SnapshotData = SnapshotFile;
-    type SnapshotBuilder = SnapshotWriting;
+    type SnapshotBuilder = StateSnapshotBuilder;
 
     async fn applied_state(
         &mut self,
-    ) -> Result<(Option<LogIdOf<Engine>>, StoredMembershipOf<Engine>), io::Error> {
+    ) -> Result<(Option<LogIdOf<TypeConfig>>, StoredMembershipOf<TypeConfig>), io::Error> {
         let membership =
             stored_membership(self.membership.0, &self.membership.1).map_err(io_error)?;
-        Ok((self.last.map(super::types::log_id), membership))
+        Ok((self.last_applied.map(super::types::to_log_id), membership))
     }
 
     async fn apply<Strm>(&mut self, entries: Strm) -> Result<(), io::Error>
     where
-        Strm: Stream<Item = Result<EntryResponder<Engine>, io::Error>> + Unpin + Send,
+        Strm: Stream<Item = Result<EntryResponder<TypeConfig>, io::Error>> + Unpin + Send,
     {
         let mut entries = entries.fuse();
         loop {
@@ -248,8 +264,8 @@ impl RaftStateMachine<Engine> for StateMachine {
         }
     }
 
-    async fn try_create_snapshot_builder(&mut self, force: bool) -> Option<SnapshotWriting> {
-        let needed = self.disk.snapshot_room() + self.tables.queued_bytes();
+    async fn try_create_snapshot_builder(&mut self, force: bool) -> Option<StateSnapshotBuilder> {
+        let needed = self.disk.required_snapshot_space() + self.tables.queued_bytes();
         if !force && self.disk.free_space() < needed {
             tracing::warn!(
                 needed,
@@ -261,11 +277,11 @@ impl RaftStateMachine<Engine> for StateMachine {
         Some(self.get_snapshot_builder().await)
     }
 
-    async fn get_snapshot_builder(&mut self) -> SnapshotWriting {
+    async fn get_snapshot_builder(&mut self) -> StateSnapshotBuilder {
         // openraft applies no entries until this returns. The copy shares its rows with the state,
         // so it takes only milliseconds even for millions of rows.
-        let state = Some(self.state.view().read().frozen());
-        SnapshotWriting {
+        let state = Some(self.state.view().read().freeze());
+        StateSnapshotBuilder {
             tables: self.tables.clone(),
             snapshots: self.snapshots.clone(),
             meta: self.meta(),
@@ -275,7 +291,7 @@ impl RaftStateMachine<Engine> for StateMachine {
 
     async fn install_snapshot(
         &mut self,
-        _meta: &SnapshotMetaOf<Engine>,
+        _meta: &SnapshotMetaOf<TypeConfig>,
         snapshot: SnapshotFile,
     ) -> Result<(), io::Error> {
         let meta = snapshot.meta().clone();
@@ -284,46 +300,46 @@ impl RaftStateMachine<Engine> for StateMachine {
         };
         let members = member_ids(&decode_membership(&meta.membership).map_err(io_error)?);
         let file = snapshot.clone();
-        let earlier = self.state.view().read().frozen();
-        let loaded = machine::spawn_blocking(move || {
-            let mut loader = Loader::sharing(earlier);
+        let previous = self.state.view().read().freeze();
+        let load_task = machine::spawn_blocking(move || {
+            let mut loader = Loader::with_previous(previous);
             for row in file.rows() {
                 let (key, value) = row.map_err(io_error)?;
-                loader.row(&key, &value).map_err(io_error)?;
+                loader.add_row(&key, &value).map_err(io_error)?;
             }
             loader.finish(last.index).map_err(io_error)
         });
-        let state = loaded.await.map_err(io_error)??;
+        let state = load_task.await.map_err(io_error)??;
         self.tables.replace(snapshot).await.map_err(io_error)?;
-        let (last_at, recoveries) = (state.last_at(), state.recoveries());
-        self.contradiction.start_again(last.index, state.digest());
+        let (last_applied_at, recoveries) = (state.last_applied_at(), state.clock_recoveries());
+        self.consistency.reset_digests(last.index, state.digest());
         // Drop the old state after the lock is released: it may be large, and readers must not wait
         // for that.
         let old = {
-            let mut shown = self.state.write();
-            self.time.applied(last_at, recoveries);
+            let mut current = self.state.write();
+            self.time.record_applied(last_applied_at, recoveries);
             if let Some(changes) = &self.changes {
                 changes.reset(&state);
             }
-            std::mem::replace(&mut *shown, state)
+            std::mem::replace(&mut *current, state)
         };
         machine::spawn_blocking(move || drop(old));
-        self.last = Some(last);
-        self.membership = (meta.membership_at, meta.membership);
+        self.last_applied = Some(last);
+        self.membership = (meta.membership_pos, meta.membership);
         self.member_history
             .lock()
             .unwrap_or_else(PoisonError::into_inner)
-            .installed(members, self.clock.boot());
+            .record_snapshot(members, self.clock.boot());
         tracing::info!(index = last.index, "installed a snapshot");
-        self.open_writes.note_snapshot();
-        self.listener.installed(last.index);
+        self.pending_writes.record_snapshot();
+        self.listener.on_snapshot_installed(last.index);
         self.applied.send_replace(last.index);
         Ok(())
     }
 
     async fn get_current_snapshot(
         &mut self,
-    ) -> Result<Option<SnapshotOf<Engine, SnapshotFile>>, io::Error> {
+    ) -> Result<Option<SnapshotOf<TypeConfig, SnapshotFile>>, io::Error> {
         self.snapshots.newest().map(open_snapshot).transpose()
     }
 }
@@ -331,8 +347,8 @@ impl RaftStateMachine<Engine> for StateMachine {
 /// Waits for an entry and batches it with any others that are ready. Returns an empty batch at the
 /// end of the stream.
 async fn next_batch(
-    entries: &mut (impl Stream<Item = Result<EntryResponder<Engine>, io::Error>> + Unpin),
-) -> Result<Vec<EntryResponder<Engine>>, io::Error> {
+    entries: &mut (impl Stream<Item = Result<EntryResponder<TypeConfig>, io::Error>> + Unpin),
+) -> Result<Vec<EntryResponder<TypeConfig>>, io::Error> {
     let (mut batch, mut bytes) = (Vec::new(), 0);
     let mut next = entries.next().await;
     while let Some(entry) = next {
@@ -352,7 +368,7 @@ async fn next_batch(
     Ok(batch)
 }
 
-fn open_snapshot(file: SnapshotFile) -> Result<SnapshotOf<Engine, SnapshotFile>, io::Error> {
+fn open_snapshot(file: SnapshotFile) -> Result<SnapshotOf<TypeConfig, SnapshotFile>, io::Error> {
     Ok(Snapshot {
         meta: snapshot_meta(file.meta()).map_err(io_error)?,
         snapshot: file,
@@ -360,17 +376,17 @@ fn open_snapshot(file: SnapshotFile) -> Result<SnapshotOf<Engine, SnapshotFile>,
 }
 
 /// Writes one snapshot from a frozen copy of the state, without blocking new entries.
-pub(crate) struct SnapshotWriting {
+pub(crate) struct StateSnapshotBuilder {
     tables: Tables,
     snapshots: Snapshots,
     meta: SnapshotMeta,
-    state: Option<Frozen>,
+    state: Option<FrozenState>,
 }
 
-impl RaftSnapshotBuilder<Engine> for SnapshotWriting {
+impl RaftSnapshotBuilder<TypeConfig> for StateSnapshotBuilder {
     type SnapshotData = SnapshotFile;
 
-    async fn build_snapshot(&mut self) -> Result<SnapshotOf<Engine, SnapshotFile>, io::Error> {
+    async fn build_snapshot(&mut self) -> Result<SnapshotOf<TypeConfig, SnapshotFile>, io::Error> {
         // Sync the tables first: the log may be purged up to the snapshot, but a restart replays it
         // from where the tables end.
         self.tables.sync().await.map_err(io_error)?;
@@ -378,14 +394,14 @@ impl RaftSnapshotBuilder<Engine> for SnapshotWriting {
             io_error("this snapshot builder has no state: each one builds a single snapshot")
         })?;
         let (snapshots, meta) = (self.snapshots.clone(), self.meta.clone());
-        let built = machine::spawn_blocking(move || snapshots.create(meta, state.rows()));
-        let file = match (built.await.map_err(io_error)?, self.snapshots.newest()) {
+        let build_task = machine::spawn_blocking(move || snapshots.create(meta, state.rows()));
+        let file = match (build_task.await.map_err(io_error)?, self.snapshots.newest()) {
             (Ok(file), _) => file,
             // An error would stop openraft, even though no acknowledged write depends on this
             // snapshot. Return the previous snapshot instead.
-            (Err(error), Some(older)) => {
+            (Err(error), Some(previous)) => {
                 tracing::error!(%error, "the node could not build a snapshot, so the log keeps growing");
-                return open_snapshot(older);
+                return open_snapshot(previous);
             }
             (Err(error), None) => return Err(io_error(error)),
         };
@@ -408,7 +424,7 @@ impl AppliedIndex {
     }
 
     /// Waits until this node has applied `index`. Never returns if the state machine has stopped.
-    pub(crate) async fn at_least(&self, index: LogIndex) {
+    pub(crate) async fn wait_for(&self, index: LogIndex) {
         if self
             .0
             .clone()

@@ -24,7 +24,7 @@ use std::fmt;
 
 openraft::declare_raft_types!(
     /// Configures openraft for one leader per term, with commands as opaque bytes.
-    pub(crate) Engine:
+    pub(crate) TypeConfig:
         D = Proposal,
         R = AppliedOutcome,
         NodeId = NodeId,
@@ -54,18 +54,18 @@ tagged! {
     #[derive(Clone, Copy, PartialEq, Eq, Debug)]
     pub enum Promotion {
         /// An operator promotes the node.
-        1 => ByOperator(()),
+        1 => Manual(()),
         /// The node joined by invitation. The leader promotes it when it has caught up.
-        2 => OnceCaughtUp(()),
+        2 => WhenCaughtUp(()),
         /// The node has caught up but is waiting for a second learner, because two voters tolerate
         /// no more failures than one.
-        3 => WithAnother(()),
+        3 => WithNextLearner(()),
     }
 }
 
 impl Default for Promotion {
     fn default() -> Self {
-        Self::ByOperator(())
+        Self::Manual(())
     }
 }
 
@@ -96,7 +96,7 @@ impl Proposal {
     }
 
     /// Returns the timestamp and the encoded request, or `None` if the proposal is truncated.
-    pub(crate) fn open(&self) -> Option<(Stamp, &[u8])> {
+    pub(crate) fn split(&self) -> Option<(Stamp, &[u8])> {
         let (stamp, request) = self.0.split_at_checked(STAMP_BYTES)?;
         Some((
             Stamp::from_bits(u64::from_be_bytes(stamp.try_into().ok()?)),
@@ -127,18 +127,18 @@ impl fmt::Display for AppliedOutcome {
     }
 }
 
-pub(crate) fn pos(id: &LogIdOf<Engine>) -> LogPos {
+pub(crate) fn to_log_pos(id: &LogIdOf<TypeConfig>) -> LogPos {
     LogPos {
         term: id.committed_leader_id().term,
         index: id.index(),
     }
 }
 
-pub(crate) fn log_id(pos: LogPos) -> LogIdOf<Engine> {
-    LogId::new(CommittedLeaderIdOf::<Engine>::new(pos.term), pos.index)
+pub(crate) fn to_log_id(pos: LogPos) -> LogIdOf<TypeConfig> {
+    LogId::new(CommittedLeaderIdOf::<TypeConfig>::new(pos.term), pos.index)
 }
 
-pub(crate) fn to_vote(vote: &VoteOf<Engine>) -> Vote {
+pub(crate) fn to_store_vote(vote: &VoteOf<TypeConfig>) -> Vote {
     Vote {
         term: vote.leader_id().term,
         node: vote.leader_id().voted_for,
@@ -146,16 +146,16 @@ pub(crate) fn to_vote(vote: &VoteOf<Engine>) -> Vote {
     }
 }
 
-pub(crate) fn from_vote(vote: Vote) -> VoteOf<Engine> {
+pub(crate) fn to_raft_vote(vote: Vote) -> VoteOf<TypeConfig> {
     if vote.committed {
-        VoteOf::<Engine>::new_committed(vote.term, vote.node)
+        VoteOf::<TypeConfig>::new_committed(vote.term, vote.node)
     } else {
-        VoteOf::<Engine>::new(vote.term, vote.node)
+        VoteOf::<TypeConfig>::new(vote.term, vote.node)
     }
 }
 
 #[derive(Serialize, Deserialize)]
-struct MembershipForm<M> {
+struct MembershipRecord<M> {
     configs: Vec<BTreeSet<NodeId>>,
     nodes: BTreeMap<NodeId, M>,
 }
@@ -235,23 +235,23 @@ impl From<Member> for MemberWithNodeKey {
 
 /// The format tag for a membership with node keys. The earliest format has no tag and starts with
 /// its version byte.
-const WITH_KEYS: u8 = b'K';
+const FORMAT_WITH_KEYS: u8 = b'K';
 /// The format tag for a membership that also includes each member's [`Promotion`].
-const WITH_PROMOTIONS: u8 = b'P';
+const FORMAT_WITH_PROMOTIONS: u8 = b'P';
 
 /// Encodes a membership in a format that older releases can read, unless a member that joined by
 /// invitation requires the newer format.
 pub(crate) fn encode_membership(membership: &Membership<NodeId, Member>) -> Bytes {
     fn encode<M: From<Member> + Serialize>(
-        form: u8,
+        format_tag: u8,
         membership: &Membership<NodeId, Member>,
     ) -> Bytes {
         let nodes: BTreeMap<NodeId, M> = membership
             .nodes()
             .map(|(id, member)| (*id, member.clone().into()))
             .collect();
-        let mut bytes = vec![form];
-        bytes.extend(codec::encode(&MembershipForm {
+        let mut bytes = vec![format_tag];
+        bytes.extend(codec::encode(&MembershipRecord {
             configs: membership.get_joint_config().clone(),
             nodes,
         }));
@@ -261,9 +261,9 @@ pub(crate) fn encode_membership(membership: &Membership<NodeId, Member>) -> Byte
         .nodes()
         .all(|(_, member)| member.promotion == Promotion::default())
     {
-        encode::<MemberWithNodeKey>(WITH_KEYS, membership)
+        encode::<MemberWithNodeKey>(FORMAT_WITH_KEYS, membership)
     } else {
-        encode::<Member>(WITH_PROMOTIONS, membership)
+        encode::<Member>(FORMAT_WITH_PROMOTIONS, membership)
     }
 }
 
@@ -282,9 +282,9 @@ pub(crate) fn decode_membership(bytes: &[u8]) -> Result<Membership<NodeId, Membe
     }
     fn decode<M: Into<Member> + DeserializeOwned>(
         bytes: &[u8],
-    ) -> Result<MembershipForm<Member>, DecodeError> {
-        let MembershipForm { configs, nodes } = codec::decode::<MembershipForm<M>>(bytes)?;
-        Ok(MembershipForm {
+    ) -> Result<MembershipRecord<Member>, DecodeError> {
+        let MembershipRecord { configs, nodes } = codec::decode::<MembershipRecord<M>>(bytes)?;
+        Ok(MembershipRecord {
             configs,
             nodes: nodes
                 .into_iter()
@@ -293,25 +293,25 @@ pub(crate) fn decode_membership(bytes: &[u8]) -> Result<Membership<NodeId, Membe
         })
     }
     let decoded = match bytes.split_first() {
-        Some((&WITH_PROMOTIONS, rest)) => decode::<Member>(rest),
-        Some((&WITH_KEYS, rest)) => decode::<MemberWithNodeKey>(rest),
+        Some((&FORMAT_WITH_PROMOTIONS, rest)) => decode::<Member>(rest),
+        Some((&FORMAT_WITH_KEYS, rest)) => decode::<MemberWithNodeKey>(rest),
         _ => decode::<MemberWithoutNodeKey>(bytes),
     };
-    let form = decoded.map_err(|error| error.to_string())?;
-    if form.configs.is_empty() {
+    let record = decoded.map_err(|error| error.to_string())?;
+    if record.configs.is_empty() {
         return Ok(Membership::default());
     }
-    Membership::new(form.configs, form.nodes).map_err(|error| error.to_string())
+    Membership::new(record.configs, record.nodes).map_err(|error| error.to_string())
 }
 
-pub(crate) fn to_entry(entry: EntryOf<Engine>) -> LogEntry {
+pub(crate) fn to_store_entry(entry: EntryOf<TypeConfig>) -> LogEntry {
     let payload = match entry.payload {
         EntryPayload::Blank => Payload::Blank,
         EntryPayload::Normal(proposal) => Payload::Command(proposal.0),
         EntryPayload::Membership(membership) => Payload::Membership(encode_membership(&membership)),
     };
     LogEntry {
-        at: pos(&entry.log_id),
+        pos: to_log_pos(&entry.log_id),
         payload,
     }
 }
@@ -320,14 +320,14 @@ pub(crate) fn to_entry(entry: EntryOf<Engine>) -> LogEntry {
 ///
 /// # Errors
 /// Fails if the entry contains an invalid membership.
-pub(crate) fn from_entry(entry: LogEntry) -> Result<EntryOf<Engine>, String> {
+pub(crate) fn to_raft_entry(entry: LogEntry) -> Result<EntryOf<TypeConfig>, String> {
     let payload = match entry.payload {
         Payload::Blank => EntryPayload::Blank,
         Payload::Command(bytes) => EntryPayload::Normal(Proposal(bytes)),
         Payload::Membership(bytes) => EntryPayload::Membership(decode_membership(&bytes)?),
     };
     Ok(openraft::Entry {
-        log_id: log_id(entry.at),
+        log_id: to_log_id(entry.pos),
         payload,
     })
 }
@@ -337,11 +337,11 @@ pub(crate) fn from_entry(entry: LogEntry) -> Result<EntryOf<Engine>, String> {
 /// # Errors
 /// Fails if the membership is invalid.
 pub(crate) fn stored_membership(
-    at: Option<LogPos>,
+    pos: Option<LogPos>,
     bytes: &[u8],
-) -> Result<StoredMembershipOf<Engine>, String> {
+) -> Result<StoredMembershipOf<TypeConfig>, String> {
     Ok(StoredMembership::new(
-        at.map(log_id),
+        pos.map(to_log_id),
         decode_membership(bytes)?,
     ))
 }
@@ -352,10 +352,10 @@ pub(crate) fn stored_membership(
 /// Fails if the snapshot's membership is invalid.
 pub(crate) fn snapshot_meta(
     meta: &curfew_store::SnapshotMeta,
-) -> Result<SnapshotMetaOf<Engine>, String> {
-    Ok(SnapshotMetaOf::<Engine> {
-        last_log_id: meta.last.map(log_id),
-        last_membership: stored_membership(meta.membership_at, &meta.membership)?,
+) -> Result<SnapshotMetaOf<TypeConfig>, String> {
+    Ok(SnapshotMetaOf::<TypeConfig> {
+        last_log_id: meta.last.map(to_log_id),
+        last_membership: stored_membership(meta.membership_pos, &meta.membership)?,
     })
 }
 
@@ -369,7 +369,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn entries_votes_and_memberships_survive_conversion() {
+    fn entries_votes_and_memberships_round_trip() {
         let member = |n: u8| Member {
             peer: format!("127.0.0.1:{n}"),
             api: format!("127.0.0.1:1{n}"),
@@ -377,11 +377,11 @@ mod tests {
             key: Some(NodeKeyHash([n; 32])),
             promotion: Promotion::default(),
         };
-        let joined = Member {
-            promotion: Promotion::WithAnother(()),
+        let learner = Member {
+            promotion: Promotion::WithNextLearner(()),
             ..member(3)
         };
-        let nodes: BTreeMap<NodeId, Member> = [(1, member(1)), (2, member(2)), (3, joined)].into();
+        let nodes: BTreeMap<NodeId, Member> = [(1, member(1)), (2, member(2)), (3, learner)].into();
         let membership =
             Membership::new(vec![[1, 2].into(), [1].into()], nodes).expect("a joint membership");
         assert_eq!(
@@ -393,11 +393,11 @@ mod tests {
             EntryPayload::Normal(Proposal::new(Stamp::default(), b"x")),
             EntryPayload::Membership(membership),
         ] {
-            let entry: EntryOf<Engine> = openraft::Entry {
-                log_id: log_id(LogPos { term: 3, index: 9 }),
+            let entry: EntryOf<TypeConfig> = openraft::Entry {
+                log_id: to_log_id(LogPos { term: 3, index: 9 }),
                 payload,
             };
-            assert_eq!(from_entry(to_entry(entry.clone())), Ok(entry));
+            assert_eq!(to_raft_entry(to_store_entry(entry.clone())), Ok(entry));
         }
         for committed in [false, true] {
             let vote = Vote {
@@ -405,26 +405,26 @@ mod tests {
                 node: 2,
                 committed,
             };
-            assert_eq!(to_vote(&from_vote(vote)), vote);
+            assert_eq!(to_store_vote(&to_raft_vote(vote)), vote);
         }
     }
 
     #[test]
-    fn membership_without_keys_is_read() {
+    fn decodes_legacy_membership_without_keys() {
         let member = |n: u8| MemberWithoutNodeKey {
             peer: format!("127.0.0.1:{n}"),
             api: format!("127.0.0.1:1{n}"),
             store_uuid: StoreUuid([n; 16]),
         };
         let (configs, nodes) = (vec![[1, 2].into()], [(1, member(1)), (2, member(2))].into());
-        let read = decode_membership(&codec::encode(&MembershipForm { configs, nodes }))
+        let decoded = decode_membership(&codec::encode(&MembershipRecord { configs, nodes }))
             .expect("a membership of an earlier release");
-        assert_eq!(read.get_node(&2), Some(&member(2).into()));
+        assert_eq!(decoded.get_node(&2), Some(&member(2).into()));
     }
 
     #[test]
-    fn membership_without_invited_nodes_has_the_earlier_form() {
-        let encoded = |promotion| {
+    fn membership_without_invited_nodes_uses_the_older_format() {
+        let encode = |promotion| {
             let member = Member {
                 promotion,
                 ..Member::default()
@@ -434,17 +434,20 @@ mod tests {
                     .expect("a membership"),
             )
         };
-        assert_eq!(encoded(Promotion::default())[0], WITH_KEYS);
-        assert_eq!(encoded(Promotion::OnceCaughtUp(()))[0], WITH_PROMOTIONS);
+        assert_eq!(encode(Promotion::default())[0], FORMAT_WITH_KEYS);
+        assert_eq!(
+            encode(Promotion::WhenCaughtUp(()))[0],
+            FORMAT_WITH_PROMOTIONS
+        );
     }
 
     #[test]
-    fn a_proposal_too_short_is_none() {
-        assert_eq!(Proposal(Bytes::from_static(b"1234567")).open(), None);
+    fn truncated_proposal_is_rejected() {
+        assert_eq!(Proposal(Bytes::from_static(b"1234567")).split(), None);
         let stamp = Stamp {
             recoveries: 2,
             at: curfew_model::domain::Timestamp(5),
         };
-        assert_eq!(Proposal::new(stamp, b"").open(), Some((stamp, &b""[..])));
+        assert_eq!(Proposal::new(stamp, b"").split(), Some((stamp, &b""[..])));
     }
 }

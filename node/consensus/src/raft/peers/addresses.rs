@@ -10,48 +10,48 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, ToSocketAddrs as _, UdpSo
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 #[derive(Default)]
-pub(crate) struct MovedMembers(Mutex<BTreeMap<NodeId, Moved>>);
+pub(crate) struct AddressOverrides(Mutex<BTreeMap<NodeId, AddressOverride>>);
 
 /// A member's current address. It applies only while the membership still lists `recorded`.
-struct Moved {
+struct AddressOverride {
     recorded: String,
-    present: String,
+    current: String,
 }
 
-impl MovedMembers {
+impl AddressOverrides {
     /// Stores a member's current address. `recorded` is its address in the membership.
-    pub(crate) fn note(&self, id: NodeId, recorded: &str, present: &str) {
-        if recorded == present {
+    pub(crate) fn set(&self, id: NodeId, recorded: &str, current: &str) {
+        if recorded == current {
             self.lock().remove(&id);
         } else {
             self.lock().insert(
                 id,
-                Moved {
+                AddressOverride {
                     recorded: recorded.to_owned(),
-                    present: present.to_owned(),
+                    current: current.to_owned(),
                 },
             );
         }
     }
 
     /// Returns a member's current address if it differs from `recorded`.
-    pub(crate) fn present(&self, id: NodeId, recorded: &str) -> Option<String> {
+    pub(crate) fn get(&self, id: NodeId, recorded: &str) -> Option<String> {
         self.lock()
             .get(&id)
-            .filter(|moved| moved.recorded == recorded)
-            .map(|moved| moved.present.clone())
+            .filter(|entry| entry.recorded == recorded)
+            .map(|entry| entry.current.clone())
     }
 
-    fn lock(&self) -> MutexGuard<'_, BTreeMap<NodeId, Moved>> {
+    fn lock(&self) -> MutexGuard<'_, BTreeMap<NodeId, AddressOverride>> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-fn parts(address: &str) -> (&str, &str) {
+fn split_host_port(address: &str) -> (&str, &str) {
     address.rsplit_once(':').unwrap_or((address, ""))
 }
 
-fn ip(host: &str) -> Option<IpAddr> {
+fn parse_ip(host: &str) -> Option<IpAddr> {
     host.trim_start_matches('[')
         .trim_end_matches(']')
         .parse()
@@ -61,34 +61,36 @@ fn ip(host: &str) -> Option<IpAddr> {
 /// Whether an address is a loopback address. The only host name that counts as one is `localhost`.
 #[must_use]
 pub fn is_loopback(address: &str) -> bool {
-    let (host, _) = parts(address);
+    let (host, _) = split_host_port(address);
     host.eq_ignore_ascii_case("localhost")
-        || ip(host).is_some_and(|ip| ip.to_canonical().is_loopback())
+        || parse_ip(host).is_some_and(|ip| ip.to_canonical().is_loopback())
 }
 
 /// Returns the local IP address that routes to `member`. Resolves the host name but sends no
 /// packets to the member.
 #[must_use]
-pub fn address_towards(member: &str) -> Option<IpAddr> {
+pub fn outbound_ip(member: &str) -> Option<IpAddr> {
     let member = member.to_socket_addrs().ok()?.next()?;
-    let any = if member.is_ipv4() {
+    let unspecified = if member.is_ipv4() {
         Ipv4Addr::UNSPECIFIED.into()
     } else {
         Ipv6Addr::UNSPECIFIED.into()
     };
-    let socket = UdpSocket::bind(SocketAddr::new(any, 0)).ok()?;
+    let socket = UdpSocket::bind(SocketAddr::new(unspecified, 0)).ok()?;
     socket.connect(member).ok()?;
     socket.local_addr().ok().map(|address| address.ip())
 }
 
 /// Suggests a fix for when `member` cannot reach this node at `advertised`. `setting` is the name
 /// of the setting that holds the address.
-pub(crate) fn advice(advertised: &str, member: &str, setting: &str) -> String {
-    let (host, port) = parts(advertised);
-    match address_towards(member).filter(|own| !own.is_loopback() && Some(*own) != ip(host)) {
-        Some(own) => format!(
+pub(crate) fn suggest_address_fix(advertised: &str, member: &str, setting: &str) -> String {
+    let (host, port) = split_host_port(advertised);
+    match outbound_ip(member)
+        .filter(|local_ip| !local_ip.is_loopback() && Some(*local_ip) != parse_ip(host))
+    {
+        Some(local_ip) => format!(
             "start this node with its correct address in {setting}, such as {}",
-            with_port(own, port)
+            format_address(local_ip, port)
         ),
         None => format!(
             "open port {port} between the machines, or start this node with its correct address in {setting}"
@@ -96,7 +98,7 @@ pub(crate) fn advice(advertised: &str, member: &str, setting: &str) -> String {
     }
 }
 
-fn with_port(ip: IpAddr, port: &str) -> String {
+fn format_address(ip: IpAddr, port: &str) -> String {
     if ip.is_ipv4() {
         format!("{ip}:{port}")
     } else {
@@ -109,17 +111,17 @@ mod tests {
     use super::*;
 
     #[test]
-    fn newer_membership_replaces_other_address() {
-        let moved = MovedMembers::default();
-        moved.note(2, "a:1", "b:1");
-        assert_eq!(moved.present(2, "a:1").as_deref(), Some("b:1"));
+    fn membership_change_invalidates_address_override() {
+        let overrides = AddressOverrides::default();
+        overrides.set(2, "a:1", "b:1");
+        assert_eq!(overrides.get(2, "a:1").as_deref(), Some("b:1"));
         assert_eq!(
-            moved.present(2, "c:1"),
+            overrides.get(2, "c:1"),
             None,
             "the membership has changed since"
         );
-        assert_eq!(moved.present(3, "a:1"), None);
-        moved.note(2, "a:1", "a:1");
-        assert_eq!(moved.present(2, "a:1"), None, "the member has moved back");
+        assert_eq!(overrides.get(3, "a:1"), None);
+        overrides.set(2, "a:1", "a:1");
+        assert_eq!(overrides.get(2, "a:1"), None, "the member has moved back");
     }
 }

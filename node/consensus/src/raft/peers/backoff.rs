@@ -6,20 +6,20 @@ use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-const FIRST_PAUSE: Duration = Duration::from_millis(20);
+const INITIAL_DELAY: Duration = Duration::from_millis(20);
 /// A restarted node resets the backoff by connecting to its peers, so this delay only matters when
 /// a partition heals.
-const PAUSE_MAX: Duration = Duration::from_millis(500);
+const DELAY_MAX: Duration = Duration::from_millis(500);
 
-struct Unreached {
-    pause: Duration,
+struct RetryState {
+    delay: Duration,
     next_attempt: Deadline,
-    why: String,
+    last_error: String,
 }
 
 /// The retry state of each node whose last connection attempt failed.
 #[derive(Default)]
-pub(crate) struct Backoff(Mutex<BTreeMap<NodeId, Unreached>>);
+pub(crate) struct Backoff(Mutex<BTreeMap<NodeId, RetryState>>);
 
 impl Backoff {
     /// Starts a connection attempt if one is due. The delay is measured from the start of the
@@ -27,35 +27,35 @@ impl Backoff {
     ///
     /// # Errors
     /// Returns the previous error if the next attempt is not due yet.
-    pub(crate) fn attempt(&self, id: NodeId) -> Result<(), String> {
-        let mut all = self.lock();
-        let Some(unreached) = all.get_mut(&id) else {
+    pub(crate) fn begin_attempt(&self, id: NodeId) -> Result<(), String> {
+        let mut nodes = self.lock();
+        let Some(state) = nodes.get_mut(&id) else {
             return Ok(());
         };
-        if !unreached.next_attempt.has_passed() {
-            return Err(unreached.why.clone());
+        if !state.next_attempt.has_passed() {
+            return Err(state.last_error.clone());
         }
-        unreached.pause = (unreached.pause * 2).min(PAUSE_MAX);
-        unreached.next_attempt = Deadline::after(unreached.pause);
+        state.delay = (state.delay * 2).min(DELAY_MAX);
+        state.next_attempt = Deadline::after(state.delay);
         Ok(())
     }
 
-    pub(crate) fn note_failure(&self, id: NodeId, why: String) {
-        let mut all = self.lock();
-        let unreached = all.entry(id).or_insert_with(|| Unreached {
-            pause: FIRST_PAUSE,
-            next_attempt: Deadline::after(FIRST_PAUSE),
-            why: String::new(),
+    pub(crate) fn record_failure(&self, id: NodeId, error: String) {
+        let mut nodes = self.lock();
+        let state = nodes.entry(id).or_insert_with(|| RetryState {
+            delay: INITIAL_DELAY,
+            next_attempt: Deadline::after(INITIAL_DELAY),
+            last_error: String::new(),
         });
-        unreached.why = why;
+        state.last_error = error;
     }
 
     /// Clears the backoff after a successful handshake in either direction.
-    pub(crate) fn note_reached(&self, id: NodeId) {
+    pub(crate) fn reset(&self, id: NodeId) {
         self.lock().remove(&id);
     }
 
-    fn lock(&self) -> MutexGuard<'_, BTreeMap<NodeId, Unreached>> {
+    fn lock(&self) -> MutexGuard<'_, BTreeMap<NodeId, RetryState>> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
@@ -66,23 +66,26 @@ mod tests {
     use crate::raft::testing::HANG_TIMEOUT;
 
     #[test]
-    fn dead_node_gets_few_attempts_until_it_calls() {
+    fn delay_doubles_until_reset() {
         let backoff = Backoff::default();
-        let due_in =
+        let schedule_attempt =
             |delay| backoff.lock().get_mut(&2).unwrap().next_attempt = Deadline::after(delay);
-        for pause_ms in [20, 40, 80, 160, 320, 500, 500] {
-            let pause = Duration::from_millis(pause_ms);
-            let earliest = Deadline::after(pause);
-            assert_eq!(backoff.attempt(2), Ok(()));
-            backoff.note_failure(2, "refused".to_owned());
-            assert_eq!(backoff.lock()[&2].pause, pause);
+        for delay_ms in [20, 40, 80, 160, 320, 500, 500] {
+            let delay = Duration::from_millis(delay_ms);
+            let earliest = Deadline::after(delay);
+            assert_eq!(backoff.begin_attempt(2), Ok(()));
+            backoff.record_failure(2, "refused".to_owned());
+            assert_eq!(backoff.lock()[&2].delay, delay);
             assert!(backoff.lock()[&2].next_attempt >= earliest);
-            due_in(Duration::ZERO);
+            schedule_attempt(Duration::ZERO);
         }
-        due_in(HANG_TIMEOUT);
-        assert_eq!(backoff.attempt(2), Err("refused".to_owned()));
-        assert_eq!(backoff.attempt(3), Ok(()), "another node");
-        backoff.note_reached(2);
-        assert_eq!((backoff.attempt(2), backoff.attempt(2)), (Ok(()), Ok(())));
+        schedule_attempt(HANG_TIMEOUT);
+        assert_eq!(backoff.begin_attempt(2), Err("refused".to_owned()));
+        assert_eq!(backoff.begin_attempt(3), Ok(()), "another node");
+        backoff.reset(2);
+        assert_eq!(
+            (backoff.begin_attempt(2), backoff.begin_attempt(2)),
+            (Ok(()), Ok(()))
+        );
     }
 }

@@ -12,7 +12,7 @@ use std::sync::{Mutex, PoisonError};
 
 /// How long another cluster is reported after it was last seen. A running cluster is seen more
 /// often than this.
-const REPORTED_MS: u64 = 15_000;
+const REPORT_DURATION_MS: u64 = 15_000;
 
 /// Which of two clusters was replaced by the other.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -29,7 +29,7 @@ pub enum OldCluster {
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct OtherCluster {
     /// The ID of this node's cluster.
-    pub own: ClusterId,
+    pub local: ClusterId,
     /// The ID of the other cluster.
     pub other: ClusterId,
     /// Which of the two clusters was replaced.
@@ -39,19 +39,19 @@ pub struct OtherCluster {
 /// The first sentence is the title of a finding, and the rest is the remedy.
 impl fmt::Display for OtherCluster {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { own, other, old } = self;
+        let Self { local, other, old } = self;
         match old {
             OldCluster::This => write!(
                 f,
-                "this cluster, {own}, is the old one, and {other} was restored from it"
+                "this cluster, {local}, is the old one, and {other} was restored from it"
             ),
             OldCluster::Other => write!(
                 f,
-                "cluster {other} is the old one, and this cluster, {own}, replaces it"
+                "cluster {other} is the old one, and this cluster, {local}, replaces it"
             ),
             OldCluster::Unknown => write!(
                 f,
-                "of this cluster, {own}, and {other}, the old one has the lower log index"
+                "of this cluster, {local}, and {other}, the old one has the lower log index"
             ),
         }?;
         f.write_str(
@@ -72,19 +72,19 @@ pub(crate) struct ForeignMember {
 /// Evidence of an existing cluster, collected from handshakes.
 #[derive(Default)]
 pub(crate) struct FormerCluster {
-    caller: Mutex<Option<ForeignMember>>,
-    answered: Mutex<Option<ClusterId>>,
+    inbound_member: Mutex<Option<ForeignMember>>,
+    dialed_cluster: Mutex<Option<ClusterId>>,
     /// The other cluster that was seen most recently, and when.
-    meeting: Mutex<Option<(BootTime, OtherCluster)>>,
+    other_cluster: Mutex<Option<(BootTime, OtherCluster)>>,
 }
 
 impl FormerCluster {
     /// Records an inbound connection. Members only dial other members, so this node must have been
     /// one. The peer is not authenticated, because a node that lost its data also lost the cluster
     /// secret.
-    pub(crate) fn note_caller(&self, hello: &Hello) {
-        if let Some(cluster) = cluster_of(hello) {
-            *lock(&self.caller) = Some(ForeignMember {
+    pub(crate) fn record_inbound(&self, hello: &Hello) {
+        if let Some(cluster) = formed_cluster_id(hello) {
+            *lock(&self.inbound_member) = Some(ForeignMember {
                 cluster,
                 node_id: hello.node_id,
             });
@@ -92,32 +92,32 @@ impl FormerCluster {
     }
 
     /// Records an outbound connection to a node that proved it has the cluster secret.
-    pub(crate) fn note_answer(&self, hello: &Hello) {
-        if let Some(cluster) = cluster_of(hello) {
-            *lock(&self.answered) = Some(cluster);
+    pub(crate) fn record_outbound(&self, hello: &Hello) {
+        if let Some(cluster) = formed_cluster_id(hello) {
+            *lock(&self.dialed_cluster) = Some(cluster);
         }
     }
 
-    pub(crate) fn note_meeting(&self, other: OtherCluster, now: BootTime) {
-        *lock(&self.meeting) = Some((now, other));
+    pub(crate) fn record_other_cluster(&self, other: OtherCluster, now: BootTime) {
+        *lock(&self.other_cluster) = Some((now, other));
     }
 
-    pub(crate) fn recent_meeting(&self, now: BootTime) -> Option<OtherCluster> {
-        let (at, other) = (*lock(&self.meeting))?;
-        (now.ms_since(at) < REPORTED_MS).then_some(other)
+    pub(crate) fn recent_other_cluster(&self, now: BootTime) -> Option<OtherCluster> {
+        let (seen_at, other) = (*lock(&self.other_cluster))?;
+        (now.ms_since(seen_at) < REPORT_DURATION_MS).then_some(other)
     }
 
-    pub(crate) fn caller(&self) -> Option<ForeignMember> {
-        *lock(&self.caller)
+    pub(crate) fn inbound_member(&self) -> Option<ForeignMember> {
+        *lock(&self.inbound_member)
     }
 
-    pub(crate) fn answered(&self) -> Option<ClusterId> {
-        *lock(&self.answered)
+    pub(crate) fn dialed_cluster(&self) -> Option<ClusterId> {
+        *lock(&self.dialed_cluster)
     }
 }
 
 /// Returns the peer's cluster ID, unless that cluster is still forming.
-fn cluster_of(hello: &Hello) -> Option<ClusterId> {
+fn formed_cluster_id(hello: &Hello) -> Option<ClusterId> {
     hello.cluster.filter(|_| !hello.members.is_empty())
 }
 

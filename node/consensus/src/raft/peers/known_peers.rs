@@ -1,6 +1,6 @@
 //! Per-peer state: handshake information, rejection reasons, and snapshot transfers in progress.
 
-use super::wire::{Place, WireError};
+use super::wire::{LeaderRank, WireError};
 use curfew_model::domain::{NodeId, StoreUuid};
 use curfew_platform::clock::{BootTime, Clock};
 use std::collections::BTreeMap;
@@ -8,7 +8,7 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 
 /// The information that an authenticated peer sent in its last handshake.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub(crate) struct Announced {
+pub(crate) struct PeerInfo {
     /// The newest protocol version that the peer supports.
     pub(crate) protocol: u32,
     pub(crate) release: String,
@@ -19,74 +19,76 @@ pub(crate) struct Announced {
 /// The results of the last handshakes and pings.
 #[derive(Default)]
 pub(crate) struct KnownPeers {
-    announced: Mutex<BTreeMap<NodeId, Announced>>,
-    refusals: Mutex<BTreeMap<NodeId, PeerRefusal>>,
-    places: Mutex<BTreeMap<NodeId, Option<Place>>>,
+    info: Mutex<BTreeMap<NodeId, PeerInfo>>,
+    rejections: Mutex<BTreeMap<NodeId, PeerRejection>>,
+    leader_ranks: Mutex<BTreeMap<NodeId, Option<LeaderRank>>>,
 }
 
 /// Why the last handshake with a peer failed.
-struct PeerRefusal {
-    why: String,
+struct PeerRejection {
+    reason: String,
     is_this_node_removed: bool,
 }
 
 impl KnownPeers {
-    pub(crate) fn note_announced(&self, id: NodeId, announced: Announced) {
-        lock(&self.announced).insert(id, announced);
+    pub(crate) fn record_info(&self, id: NodeId, info: PeerInfo) {
+        lock(&self.info).insert(id, info);
     }
 
-    pub(crate) fn announced(&self, id: NodeId) -> Option<Announced> {
-        lock(&self.announced).get(&id).cloned()
+    pub(crate) fn info(&self, id: NodeId) -> Option<PeerInfo> {
+        lock(&self.info).get(&id).cloned()
     }
 
     pub(crate) fn announced_protocol(&self, id: NodeId) -> Option<u32> {
-        lock(&self.announced)
-            .get(&id)
-            .map(|announced| announced.protocol)
+        lock(&self.info).get(&id).map(|info| info.protocol)
     }
 
     /// Whether a node is known to support only older protocol versions.
-    pub(crate) fn speaks_less_than(&self, id: NodeId, protocol: u32) -> bool {
+    pub(crate) fn has_protocol_below(&self, id: NodeId, protocol: u32) -> bool {
         self.announced_protocol(id)
             .is_some_and(|newest| newest < protocol)
     }
 
-    pub(crate) fn note_place(&self, id: NodeId, place: Option<Place>) {
-        lock(&self.places).insert(id, place);
+    pub(crate) fn record_leader_rank(&self, id: NodeId, rank: Option<LeaderRank>) {
+        lock(&self.leader_ranks).insert(id, rank);
     }
 
     /// Returns `None` if the node missed the last ping or is ineligible to lead.
-    pub(crate) fn place(&self, id: NodeId) -> Option<Place> {
-        *lock(&self.places).get(&id)?
+    pub(crate) fn leader_rank(&self, id: NodeId) -> Option<LeaderRank> {
+        *lock(&self.leader_ranks).get(&id)?
     }
 
     /// Records whether a connection attempt was rejected by either side.
-    pub(crate) fn note_dialled(&self, id: NodeId, error: Option<&WireError>) {
-        let refusal = error.and_then(WireError::refusal).map(|why| PeerRefusal {
-            why: why.to_owned(),
-            is_this_node_removed: matches!(error, Some(WireError::Removed(_))),
-        });
-        let mut refusals = lock(&self.refusals);
-        match refusal {
-            Some(refusal) => refusals.insert(id, refusal),
-            None => refusals.remove(&id),
+    pub(crate) fn record_dial_result(&self, id: NodeId, error: Option<&WireError>) {
+        let rejection = error
+            .and_then(WireError::rejection_reason)
+            .map(|reason| PeerRejection {
+                reason: reason.to_owned(),
+                is_this_node_removed: matches!(error, Some(WireError::Removed(_))),
+            });
+        let mut rejections = lock(&self.rejections);
+        match rejection {
+            Some(rejection) => rejections.insert(id, rejection),
+            None => rejections.remove(&id),
         };
     }
 
     /// Whether the peer rejected the last handshake because this node was removed.
-    pub(crate) fn says_removed(&self, id: NodeId) -> bool {
-        let refusals = lock(&self.refusals);
-        refusals.get(&id).is_some_and(|it| it.is_this_node_removed)
+    pub(crate) fn has_reported_removal(&self, id: NodeId) -> bool {
+        let rejections = lock(&self.rejections);
+        rejections
+            .get(&id)
+            .is_some_and(|rejection| rejection.is_this_node_removed)
     }
 
     /// Describes the rejected handshakes between this node and `members`.
-    pub(crate) fn refusals(&self, members: &[(NodeId, StoreUuid)]) -> Option<String> {
-        let refusals = lock(&self.refusals);
-        let of_members = refusals
+    pub(crate) fn describe_rejections(&self, members: &[(NodeId, StoreUuid)]) -> Option<String> {
+        let rejections = lock(&self.rejections);
+        let member_rejections = rejections
             .iter()
             .filter(|(id, _)| members.iter().any(|(member, _)| member == *id));
-        let reasons: Vec<_> = of_members
-            .map(|(id, refusal)| format!("node {id}: {}", refusal.why))
+        let reasons: Vec<_> = member_rejections
+            .map(|(id, rejection)| format!("node {id}: {}", rejection.reason))
             .collect();
         (!reasons.is_empty()).then(|| reasons.join("; "))
     }
@@ -97,7 +99,7 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 }
 
 /// The leader stops retaining entries for a member that has been unreachable for this long.
-pub(crate) const AWAY_MS: u64 = 3_000;
+pub(crate) const RETENTION_TIMEOUT_MS: u64 = 3_000;
 
 /// The members that are receiving a snapshot or recently received one. The leader retains the
 /// entries that they need next, even though they may not respond during installation.
@@ -106,12 +108,16 @@ pub(crate) struct SnapshotReceivers(Mutex<BTreeMap<NodeId, Option<BootTime>>>);
 
 impl SnapshotReceivers {
     /// Registers `id` as a receiver until [`RETENTION_TIMEOUT_MS`] after the guard is dropped.
-    pub(crate) fn enter<'a>(&'a self, clock: &'a Clock, id: NodeId) -> SendingSnapshot<'a> {
+    pub(crate) fn register<'a>(
+        &'a self,
+        clock: &'a Clock,
+        id: NodeId,
+    ) -> SnapshotTransferGuard<'a> {
         let now = clock.boot();
         let mut receivers = self.lock();
-        receivers.retain(|_, ended| is_present(*ended, now));
+        receivers.retain(|_, finished_at| is_active_or_recent(*finished_at, now));
         receivers.insert(id, None);
-        SendingSnapshot {
+        SnapshotTransferGuard {
             receivers: self,
             clock,
             id,
@@ -121,7 +127,7 @@ impl SnapshotReceivers {
     pub(crate) fn contains(&self, id: NodeId, now: BootTime) -> bool {
         self.lock()
             .get(&id)
-            .is_some_and(|ended| is_present(*ended, now))
+            .is_some_and(|finished_at| is_active_or_recent(*finished_at, now))
     }
 
     fn lock(&self) -> MutexGuard<'_, BTreeMap<NodeId, Option<BootTime>>> {
@@ -129,18 +135,18 @@ impl SnapshotReceivers {
     }
 }
 
-fn is_present(ended: Option<BootTime>, now: BootTime) -> bool {
-    ended.is_none_or(|at| now.ms_since(at) < AWAY_MS)
+fn is_active_or_recent(finished_at: Option<BootTime>, now: BootTime) -> bool {
+    finished_at.is_none_or(|at| now.ms_since(at) < RETENTION_TIMEOUT_MS)
 }
 
 /// Marks a snapshot transfer as finished when dropped.
-pub(crate) struct SendingSnapshot<'a> {
+pub(crate) struct SnapshotTransferGuard<'a> {
     receivers: &'a SnapshotReceivers,
     clock: &'a Clock,
     id: NodeId,
 }
 
-impl Drop for SendingSnapshot<'_> {
+impl Drop for SnapshotTransferGuard<'_> {
     fn drop(&mut self) {
         self.receivers
             .lock()

@@ -1,11 +1,13 @@
 //! Implements openraft's network interface with the peer protocol.
 
-use super::calls::{Calls, PeerCallError};
-use super::local::Local;
+use super::local_node::LocalNode;
 use super::replication::append_sender::AppendSender;
 use super::replication::snapshot_sender::SnapshotSender;
-use super::wire::{Answered, PeerRequest, Transfer, VoteAnswer, VoteCall};
-use crate::raft::engine::types::{Engine, Member, from_vote, log_id, pos, to_vote};
+use super::rpc::{PeerCallError, PeerCalls};
+use super::wire::{PeerRequest, PeerResponse, PeerVoteRequest, PeerVoteResponse, TransferRequest};
+use crate::raft::engine::types::{
+    Member, TypeConfig, to_log_id, to_log_pos, to_raft_vote, to_store_vote,
+};
 use curfew_model::domain::NodeId;
 use curfew_store::SnapshotFile;
 use futures::future::{BoxFuture, ready};
@@ -29,20 +31,20 @@ const BACKOFF_MS: u64 = 100;
 
 /// Creates a client for each peer.
 pub(crate) struct Network {
-    pub(crate) local: Arc<Local>,
-    pub(crate) calls: Arc<Calls>,
+    pub(crate) local: Arc<LocalNode>,
+    pub(crate) calls: Arc<PeerCalls>,
 }
 
 pub(crate) struct PeerClient {
-    local: Arc<Local>,
-    calls: Arc<Calls>,
+    local: Arc<LocalNode>,
+    calls: Arc<PeerCalls>,
     target: NodeId,
     address: String,
     appends: AppendSender,
     snapshots: SnapshotSender,
 }
 
-impl RaftNetworkFactory<Engine> for Network {
+impl RaftNetworkFactory<TypeConfig> for Network {
     type Network = PeerClient;
 
     async fn new_client(&mut self, target: NodeId, node: &Member) -> PeerClient {
@@ -57,29 +59,29 @@ impl RaftNetworkFactory<Engine> for Network {
     }
 }
 
-fn unreachable(error: &dyn std::fmt::Display) -> RPCError<Engine> {
+fn unreachable(error: &dyn std::fmt::Display) -> RPCError<TypeConfig> {
     RPCError::Unreachable(Unreachable::from_string(error))
 }
 
-impl From<PeerCallError> for RPCError<Engine> {
+impl From<PeerCallError> for RPCError<TypeConfig> {
     fn from(error: PeerCallError) -> Self {
         match error {
             PeerCallError::NotSent(..) => unreachable(&error),
-            PeerCallError::NoAnswer(_) => RPCError::Network(NetworkError::from_string(error)),
+            PeerCallError::NoResponse(_) => RPCError::Network(NetworkError::from_string(error)),
         }
     }
 }
 
-type AppendStep = Result<AppendResult<Engine>, RPCError<Engine>>;
+type AppendRpcResult = Result<AppendResult<TypeConfig>, RPCError<TypeConfig>>;
 
-impl RaftNetworkV2<Engine> for PeerClient {
+impl RaftNetworkV2<TypeConfig> for PeerClient {
     type SnapshotData = SnapshotFile;
 
     async fn append_entries(
         &mut self,
-        request: AppendEntriesRequest<Engine>,
+        request: AppendEntriesRequest<TypeConfig>,
         option: RPCOption,
-    ) -> AppendStep {
+    ) -> AppendRpcResult {
         let requests = futures::stream::iter([request]);
         let response = self.stream_append(requests, option).await?.next().await;
         response.unwrap_or_else(|| Err(unreachable(&"no response")))
@@ -89,9 +91,9 @@ impl RaftNetworkV2<Engine> for PeerClient {
         &'s mut self,
         input: S,
         _option: RPCOption,
-    ) -> BoxFuture<'s, Result<BoxStream<'s, AppendStep>, RPCError<Engine>>>
+    ) -> BoxFuture<'s, Result<BoxStream<'s, AppendRpcResult>, RPCError<TypeConfig>>>
     where
-        S: Stream<Item = AppendEntriesRequest<Engine>> + Send + Unpin + 'static,
+        S: Stream<Item = AppendEntriesRequest<TypeConfig>> + Send + Unpin + 'static,
     {
         let address = self.address();
         let responses = self.appends.stream(address, input);
@@ -101,32 +103,34 @@ impl RaftNetworkV2<Engine> for PeerClient {
 
     async fn vote(
         &mut self,
-        request: VoteRequest<Engine>,
+        request: VoteRequest<TypeConfig>,
         _option: RPCOption,
-    ) -> Result<VoteResponse<Engine>, RPCError<Engine>> {
-        self.ballot(PeerRequest::Vote(ballot(&request))).await
+    ) -> Result<VoteResponse<TypeConfig>, RPCError<TypeConfig>> {
+        self.request_vote(PeerRequest::Vote(to_peer_vote_request(&request)))
+            .await
     }
 
     async fn pre_vote(
         &mut self,
-        request: VoteRequest<Engine>,
+        request: VoteRequest<TypeConfig>,
         _option: RPCOption,
-    ) -> Result<VoteResponse<Engine>, RPCError<Engine>> {
-        self.ballot(PeerRequest::PreVote(ballot(&request))).await
+    ) -> Result<VoteResponse<TypeConfig>, RPCError<TypeConfig>> {
+        self.request_vote(PeerRequest::PreVote(to_peer_vote_request(&request)))
+            .await
     }
 
     async fn full_snapshot(
         &mut self,
-        vote: VoteOf<Engine>,
-        snapshot: SnapshotOf<Engine, SnapshotFile>,
+        vote: VoteOf<TypeConfig>,
+        snapshot: SnapshotOf<TypeConfig, SnapshotFile>,
         cancel: impl Future<Output = ReplicationClosed> + Send + 'static,
         _option: RPCOption,
-    ) -> Result<SnapshotResponse<Engine>, StreamingError<Engine>> {
+    ) -> Result<SnapshotResponse<TypeConfig>, StreamingError<TypeConfig>> {
         let address = self.address();
         tokio::select! {
             closed = cancel => Err(StreamingError::Closed(closed)),
-            sent = self.snapshots.send(&address, to_vote(&vote), &snapshot.snapshot) => match sent {
-                Ok(vote) => Ok(SnapshotResponse::new(from_vote(vote))),
+            result = self.snapshots.send(&address, to_store_vote(&vote), &snapshot.snapshot) => match result {
+                Ok(vote) => Ok(SnapshotResponse::new(to_raft_vote(vote))),
                 Err(error) => Err(StreamingError::Unreachable(Unreachable::from_string(error))),
             },
         }
@@ -134,20 +138,24 @@ impl RaftNetworkV2<Engine> for PeerClient {
 
     async fn transfer_leader(
         &mut self,
-        request: TransferLeaderRequest<Engine>,
+        request: TransferLeaderRequest<TypeConfig>,
         _option: RPCOption,
-    ) -> Result<openraft::raft::TransferLeaderResponse<Engine>, RPCError<Engine>> {
-        let call = Transfer {
-            from: to_vote(request.from_leader()),
+    ) -> Result<openraft::raft::TransferLeaderResponse<TypeConfig>, RPCError<TypeConfig>> {
+        let transfer = TransferRequest {
+            from: to_store_vote(request.from_leader()),
             to: *request.to_node_id(),
-            last: request.last_log_id().map(pos),
+            last_log_pos: request.last_log_id().map(to_log_pos),
         };
         match self
             .calls
-            .ask(self.target, PeerRequest::Transfer(call), VOTE_TIMEOUT_MS)
+            .request(
+                self.target,
+                PeerRequest::Transfer(transfer),
+                VOTE_TIMEOUT_MS,
+            )
             .await?
         {
-            Answered::Transfer(Ok(())) => Ok(Ok(())),
+            PeerResponse::Transfer(Ok(())) => Ok(Ok(())),
             other => Err(unreachable(&format!("the transfer was refused: {other:?}"))),
         }
     }
@@ -159,10 +167,10 @@ impl RaftNetworkV2<Engine> for PeerClient {
     }
 }
 
-fn ballot(request: &VoteRequest<Engine>) -> VoteCall {
-    VoteCall {
-        vote: to_vote(&request.vote),
-        last: request.last_log_id.as_ref().map(pos),
+fn to_peer_vote_request(request: &VoteRequest<TypeConfig>) -> PeerVoteRequest {
+    PeerVoteRequest {
+        vote: to_store_vote(&request.vote),
+        last_log_pos: request.last_log_id.as_ref().map(to_log_pos),
         leadership_transfer: request.leadership_transfer_from.is_some(),
     }
 }
@@ -176,23 +184,29 @@ impl PeerClient {
             .map_or_else(|| self.address.clone(), |member| member.peer)
     }
 
-    async fn ballot(&self, call: PeerRequest) -> Result<VoteResponse<Engine>, RPCError<Engine>> {
-        let answered = self.calls.ask(self.target, call, VOTE_TIMEOUT_MS).await?;
+    async fn request_vote(
+        &self,
+        request: PeerRequest,
+    ) -> Result<VoteResponse<TypeConfig>, RPCError<TypeConfig>> {
+        let response = self
+            .calls
+            .request(self.target, request, VOTE_TIMEOUT_MS)
+            .await?;
         // The handshake for this request may have just revealed that this node's disk was rolled
         // back.
-        if self.local.disks.went_back() {
+        if self.local.disks.is_rolled_back() {
             return Err(unreachable(
                 &"another member has a newer disk and must become the leader",
             ));
         }
-        match answered {
-            Answered::Vote(VoteAnswer {
+        match response {
+            PeerResponse::Vote(PeerVoteResponse {
                 vote,
                 granted,
-                last,
+                last_log_pos,
             }) => Ok(VoteResponse::new(
-                from_vote(vote),
-                last.map(log_id),
+                to_raft_vote(vote),
+                last_log_pos.map(to_log_id),
                 granted,
             )),
             other => Err(unreachable(&format!(

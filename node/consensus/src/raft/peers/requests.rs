@@ -1,15 +1,15 @@
 //! Serves peer requests. Pings and elections are handled here, and all other requests go to the
 //! cluster's handler.
 
-use super::handshake::known;
-use super::join::Decision;
-use super::local::Local;
+use super::handshake::lookup_member;
+use super::join::AdmissionResponse;
+use super::local_node::LocalNode;
 use super::wire::{
-    Answered, CallRefusal, Frames, Hello, Newcomer, Numbered, PeerRequest, Pong,
-    REFUSED_NOT_MEMBER, REFUSED_UNAVAILABLE, Transfer, VoteAnswer, VoteCall, WireError,
-    write_queued,
+    CallRejection, Envelope, FramedStream, Hello, InvitedNode, PeerRequest, PeerResponse,
+    PeerVoteRequest, PeerVoteResponse, Pong, REJECTED_NOT_MEMBER, REJECTED_UNAVAILABLE,
+    TransferRequest, WireError, write_queued,
 };
-use crate::raft::engine::types::{from_vote, log_id, pos, to_vote};
+use crate::raft::engine::types::{to_log_id, to_log_pos, to_raft_vote, to_store_vote};
 use bytes::Bytes;
 use curfew_model::codec;
 use futures::StreamExt;
@@ -25,51 +25,55 @@ const REQUESTS_MAX: usize = 512;
 /// Handles the requests that need cluster-level logic.
 pub(crate) trait Handler: Send + Sync + 'static {
     /// Responds to a member's request.
-    fn respond(&self, from: &Hello, call: PeerRequest) -> impl Future<Output = Answered> + Send;
+    fn respond(
+        &self,
+        from: &Hello,
+        request: PeerRequest,
+    ) -> impl Future<Output = PeerResponse> + Send;
     /// Whether a node that is not a member may still send this request.
-    fn takes_from_removed(&self, from: &Hello, call: &PeerRequest) -> bool;
+    fn allows_non_member(&self, from: &Hello, request: &PeerRequest) -> bool;
     /// Decides whether to admit a new node that has presented a valid invitation secret.
-    fn admit(&self, new: Newcomer) -> impl Future<Output = Decision> + Send;
+    fn admit(&self, node: InvitedNode) -> impl Future<Output = AdmissionResponse> + Send;
 }
 
 /// Whether openraft may handle messages from this peer: both nodes must be in the same cluster
 /// (G1).
-pub(crate) fn in_same_cluster(local: &Local, hello: &Hello) -> bool {
-    let mine = local.cluster_id();
-    mine.is_some() && hello.cluster == mine
+pub(crate) fn in_same_cluster(local: &LocalNode, hello: &Hello) -> bool {
+    let cluster = local.cluster_id();
+    cluster.is_some() && hello.cluster == cluster
 }
 
 /// Serves requests concurrently until the connection closes.
 pub(crate) async fn serve<H: Handler>(
-    local: &Arc<Local>,
+    local: &Arc<LocalNode>,
     handler: &Arc<H>,
-    frames: Frames,
+    frames: FramedStream,
     hello: Hello,
 ) -> Result<(), WireError> {
     let (sink, source) = frames.split();
-    let (responses, queued) = mpsc::channel::<Bytes>(REQUESTS_MAX);
+    let (responses, responses_rx) = mpsc::channel::<Bytes>(REQUESTS_MAX);
     tokio::select! {
-        ended = write_queued(sink, queued) => ended,
-        ended = take_requests(local, handler, source, Arc::new(hello), responses) => ended,
+        result = write_queued(sink, responses_rx) => result,
+        result = read_requests(local, handler, source, Arc::new(hello), responses) => result,
     }
 }
 
-async fn take_requests<H: Handler>(
-    local: &Arc<Local>,
+async fn read_requests<H: Handler>(
+    local: &Arc<LocalNode>,
     handler: &Arc<H>,
-    mut source: SplitStream<Frames>,
+    mut source: SplitStream<FramedStream>,
     hello: Arc<Hello>,
     responses: mpsc::Sender<Bytes>,
 ) -> Result<(), WireError> {
-    let places = Arc::new(Semaphore::new(REQUESTS_MAX));
+    let permits = Arc::new(Semaphore::new(REQUESTS_MAX));
     loop {
-        let Ok(place) = places.clone().acquire_owned().await else {
+        let Ok(permit) = permits.clone().acquire_owned().await else {
             return Ok(());
         };
         let Some(frame) = source.next().await else {
             return Ok(());
         };
-        let Numbered { number, body } = codec::decode::<Numbered<PeerRequest>>(&frame?)?;
+        let Envelope { request_id, body } = codec::decode::<Envelope<PeerRequest>>(&frame?)?;
         let (local, handler, hello, responses) = (
             local.clone(),
             handler.clone(),
@@ -79,54 +83,55 @@ async fn take_requests<H: Handler>(
         tokio::spawn(async move {
             let body = respond(&local, &*handler, &hello, body).await;
             let _ = responses
-                .send(Bytes::from(codec::encode(&Numbered { number, body })))
+                .send(Bytes::from(codec::encode(&Envelope { request_id, body })))
                 .await;
-            drop(place);
+            drop(permit);
         });
     }
 }
 
 /// Builds a rejection with one of the `REJECTED_*` codes.
-pub(crate) fn refuse(code: u8, detail: impl Into<String>) -> Answered {
-    Answered::Refused(CallRefusal {
+pub(crate) fn reject(code: u8, detail: impl Into<String>) -> PeerResponse {
+    PeerResponse::Rejected(CallRejection {
         code,
         detail: detail.into(),
     })
 }
 
 async fn respond(
-    local: &Local,
+    local: &LocalNode,
     handler: &impl Handler,
     hello: &Hello,
-    call: PeerRequest,
-) -> Answered {
+    request: PeerRequest,
+) -> PeerResponse {
     if local.raft().is_none() || !in_same_cluster(local, hello) {
-        return refuse(REFUSED_UNAVAILABLE, "this node is not in the cluster");
+        return reject(REJECTED_UNAVAILABLE, "this node is not in the cluster");
     }
-    match call {
-        PeerRequest::Ping(()) => Answered::Pong(Pong {
+    match request {
+        PeerRequest::Ping(()) => PeerResponse::Pong(Pong {
             vote: local.reliable_vote().await,
-            place: (!local.is_draining() && !local.disks.went_back()).then(|| local.place()),
+            leader_rank: (!local.is_draining() && !local.disks.is_rolled_back())
+                .then(|| local.leader_rank()),
             durable_index: local.durable_index(),
         }),
         // Election requests don't require a committed membership. Removed nodes are still rejected
         // here, because a connection may predate the removal.
         PeerRequest::Vote(_) | PeerRequest::PreVote(_) | PeerRequest::Transfer(_)
-            if known(local, hello.node_id).retired =>
+            if lookup_member(local, hello.node_id).is_retired =>
         {
-            refuse(
-                REFUSED_NOT_MEMBER,
+            reject(
+                REJECTED_NOT_MEMBER,
                 format!("node {} was removed from the cluster", hello.node_id),
             )
         }
-        PeerRequest::Vote(ballot) => vote(local, ballot, false).await,
-        PeerRequest::PreVote(ballot) => vote(local, ballot, true).await,
-        PeerRequest::Transfer(request) => transfer(local, request).await,
+        PeerRequest::Vote(request) => handle_vote(local, request, false).await,
+        PeerRequest::PreVote(request) => handle_vote(local, request, true).await,
+        PeerRequest::Transfer(request) => handle_transfer(local, request).await,
         _ if !local.is_member(hello.node_id, hello.store_uuid)
-            && !handler.takes_from_removed(hello, &call) =>
+            && !handler.allows_non_member(hello, &request) =>
         {
-            refuse(
-                REFUSED_NOT_MEMBER,
+            reject(
+                REJECTED_NOT_MEMBER,
                 format!("node {} is not a member", hello.node_id),
             )
         }
@@ -134,53 +139,57 @@ async fn respond(
     }
 }
 
-async fn vote(local: &Local, ballot: VoteCall, pre: bool) -> Answered {
+async fn handle_vote(
+    local: &LocalNode,
+    request: PeerVoteRequest,
+    is_pre_vote: bool,
+) -> PeerResponse {
     let Some(raft) = local.raft() else {
-        return refuse(REFUSED_UNAVAILABLE, "starting");
+        return reject(REJECTED_UNAVAILABLE, "starting");
     };
     // The target of a transfer campaigns in the term after that of the leader that chose it. A term
     // has only one leader, so this identifies the leader whose lease the request may override.
     let mut leadership_transfer_from = None;
-    if ballot.leadership_transfer {
-        let own = local
-            .read_raft_state(|state| to_vote(state.vote_ref()))
+    if request.leadership_transfer {
+        let local_vote = local
+            .read_raft_state(|state| to_store_vote(state.vote_ref()))
             .await;
-        leadership_transfer_from = own
-            .filter(|own| own.committed && own.term + 1 == ballot.vote.term)
-            .map(from_vote);
+        leadership_transfer_from = local_vote
+            .filter(|local_vote| local_vote.committed && local_vote.term + 1 == request.vote.term)
+            .map(to_raft_vote);
     }
     let request = VoteRequest {
-        vote: from_vote(ballot.vote),
-        last_log_id: ballot.last.map(log_id),
+        vote: to_raft_vote(request.vote),
+        last_log_id: request.last_log_pos.map(to_log_id),
         leadership_transfer_from,
     };
-    let voted = if pre {
+    let result = if is_pre_vote {
         raft.pre_vote(request).await
     } else {
         raft.vote(request).await
     };
-    match voted {
-        Ok(response) => Answered::Vote(VoteAnswer {
-            vote: to_vote(&response.vote),
+    match result {
+        Ok(response) => PeerResponse::Vote(PeerVoteResponse {
+            vote: to_store_vote(&response.vote),
             granted: response.vote_granted,
-            last: response.last_log_id.as_ref().map(pos),
+            last_log_pos: response.last_log_id.as_ref().map(to_log_pos),
         }),
-        Err(error) => refuse(REFUSED_UNAVAILABLE, error.to_string()),
+        Err(error) => reject(REJECTED_UNAVAILABLE, error.to_string()),
     }
 }
 
-async fn transfer(local: &Local, request: Transfer) -> Answered {
+async fn handle_transfer(local: &LocalNode, request: TransferRequest) -> PeerResponse {
     let Some(raft) = local.raft() else {
-        return refuse(REFUSED_UNAVAILABLE, "starting");
+        return reject(REJECTED_UNAVAILABLE, "starting");
     };
     let request = TransferLeaderRequest::new(
-        from_vote(request.from),
+        to_raft_vote(request.from),
         request.to,
-        request.last.map(log_id),
+        request.last_log_pos.map(to_log_id),
     );
     match raft.handle_transfer_leader(request).await {
-        Ok(Ok(())) => Answered::Transfer(Ok(())),
-        Ok(Err(error)) => Answered::Transfer(Err(error.to_string())),
-        Err(error) => Answered::Transfer(Err(error.to_string())),
+        Ok(Ok(())) => PeerResponse::Transfer(Ok(())),
+        Ok(Err(error)) => PeerResponse::Transfer(Err(error.to_string())),
+        Err(error) => PeerResponse::Transfer(Err(error.to_string())),
     }
 }

@@ -4,13 +4,13 @@
 //! Handshakes run on a dedicated runtime, because any machine can start one and each signature
 //! takes about 0.1 ms.
 
-use super::handshake::{Dialler, HANDSHAKE_TIMEOUT_MS, ProvenPeer, answer};
+use super::handshake::{AuthenticatedPeer, HANDSHAKE_TIMEOUT_MS, InboundConnection, accept};
 use super::join;
-use super::local::Local;
+use super::local_node::LocalNode;
 use super::replication::{append_receiver, snapshot_receiver};
 use super::requests::{self, Handler, in_same_cluster};
-use super::tls::Secured;
-use super::wire::{ConnectionKind, WireError, within};
+use super::tls::TlsConnection;
+use super::wire::{ConnectionKind, WireError, with_timeout};
 use crate::machine::{self, BoundListener, TcpListener, TcpStream};
 use curfew_platform::clock::wait::sleep;
 use curfew_telemetry::names;
@@ -22,11 +22,11 @@ use tokio::sync::Semaphore;
 use tokio::task::JoinHandle;
 
 /// Bounds for the concurrent handshake limit, which is needed because any machine can connect.
-const HANDSHAKES: RangeInclusive<usize> = 8..=32;
+const HANDSHAKE_LIMIT_RANGE: RangeInclusive<usize> = 8..=32;
 
 /// The state shared by all inbound peer connections.
 pub(crate) struct PeerServer<H> {
-    pub(crate) local: Arc<Local>,
+    pub(crate) local: Arc<LocalNode>,
     pub(crate) handler: Arc<H>,
     /// The runtime that serves connections after the handshake.
     pub(crate) runtime: Handle,
@@ -38,31 +38,34 @@ pub(crate) async fn serve<H: Handler>(server: Arc<PeerServer<H>>, listener: Boun
         Ok(listener) => listener,
         Err(error) => return tracing::error!(%error, "the peer listener cannot be used"),
     };
-    let share = machine::peer_connections_max();
+    let connections_max = machine::peer_connections_max();
     let mut handshakes = Handshakes {
-        max: (share / 4).clamp(*HANDSHAKES.start(), *HANDSHAKES.end()),
+        max: (connections_max / 4)
+            .clamp(*HANDSHAKE_LIMIT_RANGE.start(), *HANDSHAKE_LIMIT_RANGE.end()),
         running: VecDeque::new(),
     };
-    let places = Arc::new(Semaphore::new(share.saturating_sub(handshakes.max)));
+    let permits = Arc::new(Semaphore::new(
+        connections_max.saturating_sub(handshakes.max),
+    ));
     metrics::gauge!(names::CONNECTIONS_MAX, "listener" => "peer")
-        .set(u32::try_from(share).unwrap_or(u32::MAX));
+        .set(u32::try_from(connections_max).unwrap_or(u32::MAX));
     // Initialize the counters to 0, because an alert can't detect an increase from a missing value
     // to 1.
     ["idle", "full"]
         .into_iter()
-        .for_each(|reason| count_closed(reason, 0));
+        .for_each(|reason| record_closed_connections(reason, 0));
     loop {
         match listener.accept().await {
             Ok((stream, _)) => {
-                handshakes.make_room().await;
-                handshakes.running.push_back(tokio::spawn(admit(
+                handshakes.evict_oldest_if_full().await;
+                handshakes.running.push_back(tokio::spawn(accept_connection(
                     server.clone(),
-                    places.clone(),
+                    permits.clone(),
                     stream,
                 )));
             }
             Err(error) => {
-                server.local.warn_of_peer(
+                server.local.warn_throttled(
                     "",
                     &error.to_string(),
                     "a peer connection was not accepted",
@@ -82,74 +85,83 @@ struct Handshakes {
 impl Handshakes {
     /// Aborts the oldest handshake if the limit is reached. A real peer needs only milliseconds,
     /// and idle connections must not lock it out.
-    async fn make_room(&mut self) {
+    async fn evict_oldest_if_full(&mut self) {
         self.running.retain(|handshake| !handshake.is_finished());
         if self.running.len() >= self.max
             && let Some(oldest) = self.running.pop_front()
         {
             oldest.abort();
             let _ = oldest.await;
-            count_closed("full", 1);
+            record_closed_connections("full", 1);
         }
     }
 }
 
-fn count_closed(reason: &'static str, connections: u64) {
+fn record_closed_connections(reason: &'static str, connections: u64) {
     metrics::counter!(names::CONNECTIONS_CLOSED_TOTAL, "listener" => "peer", "reason" => reason)
         .increment(connections);
 }
 
 /// Performs the handshake and spawns a task to serve the authenticated peer.
-async fn admit<H: Handler>(server: Arc<PeerServer<H>>, places: Arc<Semaphore>, stream: TcpStream) {
+async fn accept_connection<H: Handler>(
+    server: Arc<PeerServer<H>>,
+    permits: Arc<Semaphore>,
+    stream: TcpStream,
+) {
     let address = stream
         .peer_addr()
         .map_or_else(|_| String::new(), |address| address.ip().to_string());
-    let proven = match answer(&server.local, stream).await {
-        Ok(Dialler::Peer(proven)) => *proven,
-        Ok(Dialler::New(secured)) => return admit_guest(&server, *secured).await,
-        Err(WireError::Refused(why)) => {
+    let peer = match accept(&server.local, stream).await {
+        Ok(InboundConnection::Peer(peer)) => *peer,
+        Ok(InboundConnection::Join(connection)) => return handle_join(&server, *connection).await,
+        Err(WireError::Rejected(reason)) => {
             return server
                 .local
-                .warn_of_peer(&address, &why, "a peer was refused");
+                .warn_throttled(&address, &reason, "a peer was refused");
         }
         Err(error) => {
             if matches!(error, WireError::TimedOut(_)) {
-                count_closed("idle", 1);
+                record_closed_connections("idle", 1);
             }
             return tracing::debug!(%error, "a handshake failed");
         }
     };
-    let Ok(place) = places.try_acquire_owned() else {
-        count_closed("full", 1);
-        let what =
+    let Ok(permit) = permits.try_acquire_owned() else {
+        record_closed_connections("full", 1);
+        let message =
             "a peer connection was closed because there are too many; raise the open file limit";
-        return server.local.warn_of_peer(
+        return server.local.warn_throttled(
             "",
             &format!(
                 "node {} opened an additional connection",
-                proven.hello.node_id
+                peer.hello.node_id
             ),
-            what,
+            message,
         );
     };
     server.runtime.clone().spawn(async move {
-        let open = metrics::gauge!(names::CONNECTIONS, "listener" => "peer");
-        open.increment(1);
-        connection(&server, proven).await;
-        open.decrement(1);
-        drop(place);
+        let open_connections = metrics::gauge!(names::CONNECTIONS, "listener" => "peer");
+        open_connections.increment(1);
+        serve_connection(&server, peer).await;
+        open_connections.decrement(1);
+        drop(permit);
     });
 }
 
 /// Handles a join request. The connection stops counting toward the handshake limit once its
 /// invitation is verified.
-async fn admit_guest<H: Handler>(server: &PeerServer<H>, secured: Secured) {
-    match within(HANDSHAKE_TIMEOUT_MS, join::greet(&server.local, secured)).await {
-        Ok(Some(guest)) => {
+async fn handle_join<H: Handler>(server: &PeerServer<H>, connection: TlsConnection) {
+    match with_timeout(
+        HANDSHAKE_TIMEOUT_MS,
+        join::authenticate(&server.local, connection),
+    )
+    .await
+    {
+        Ok(Some(pending)) => {
             let (local, handler) = (server.local.clone(), server.handler.clone());
             server.runtime.spawn(async move {
-                let decision = handler.admit(guest.newcomer.clone()).await;
-                guest.tell(&local, &decision).await;
+                let decision = handler.admit(pending.node.clone()).await;
+                pending.respond(&local, &decision).await;
             });
         }
         Ok(None) => {}
@@ -157,20 +169,20 @@ async fn admit_guest<H: Handler>(server: &PeerServer<H>, secured: Secured) {
     }
 }
 
-async fn connection<H: Handler>(
+async fn serve_connection<H: Handler>(
     server: &PeerServer<H>,
-    ProvenPeer { mut frames, hello }: ProvenPeer,
+    AuthenticatedPeer { mut frames, hello }: AuthenticatedPeer,
 ) {
     let (local, from) = (&server.local, hello.node_id);
     if let Err(error) = machine::move_here(frames.get_mut().get_mut().0) {
-        return local.warn_of_peer(
+        return local.warn_throttled(
             "",
             &format!("node {from}: {error}"),
             "a peer connection was closed",
         );
     }
     let protocol = hello.protocol.min(local.protocol());
-    let served = match hello.connection_kind {
+    let result = match hello.connection_kind {
         ConnectionKind::Calls(()) => requests::serve(local, &server.handler, frames, hello).await,
         ConnectionKind::Appends(()) if in_same_cluster(local, &hello) => {
             append_receiver::serve(local, frames, protocol).await
@@ -178,11 +190,11 @@ async fn connection<H: Handler>(
         ConnectionKind::Snapshot(()) if in_same_cluster(local, &hello) => {
             snapshot_receiver::serve(local, frames, protocol).await
         }
-        _ => Err(WireError::Refused(
+        _ => Err(WireError::Rejected(
             "this node does not belong to the cluster yet".to_owned(),
         )),
     };
-    if let Err(error) = served {
+    if let Err(error) = result {
         tracing::debug!(from, %error, "a peer connection ended");
     }
 }
@@ -190,61 +202,60 @@ async fn connection<H: Handler>(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::raft::testing::{Plan, TestNode};
+    use crate::raft::testing::{NodeOptions, TestNode};
     use std::sync::mpsc as blocking;
     use tokio::sync::mpsc;
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-    async fn peers_are_served_while_handshakes_wait() {
-        let own = tokio::runtime::Builder::new_multi_thread()
+    async fn peers_are_served_while_handshake_runtime_is_blocked() {
+        let handshake_runtime = tokio::runtime::Builder::new_multi_thread()
             .worker_threads(1)
             .enable_all()
             .build()
             .expect("a runtime");
-        let plans = [1, 2].map(|id| Plan::new(id).handshakes(own.handle().clone()));
-        let nodes = TestNode::together(plans.into()).await;
-        let (busy, is_busy) = blocking::channel();
-        let (release, released) = blocking::channel::<()>();
-        own.spawn(async move {
-            busy.send(()).expect("the test waits");
-            released.recv()
+        let plans = [1, 2]
+            .map(|id| NodeOptions::new(id).handshake_runtime(handshake_runtime.handle().clone()));
+        let nodes = TestNode::start_cluster(plans.into()).await;
+        let (blocked_tx, blocked_rx) = blocking::channel();
+        let (release_tx, release_rx) = blocking::channel::<()>();
+        handshake_runtime.spawn(async move {
+            blocked_tx.send(()).expect("the test is waiting");
+            release_rx.recv()
         });
-        is_busy
-            .recv()
-            .expect("the only thread for handshakes is taken");
+        blocked_rx.recv().expect("the handshake thread is blocked");
         for node in &nodes {
-            node.start_session().await.expect("both nodes take it");
+            node.start_session().await.expect("the write succeeds");
         }
-        drop(release);
-        own.shutdown_background();
+        drop(release_tx);
+        handshake_runtime.shutdown_background();
     }
 
     #[tokio::test]
-    async fn oldest_handshake_gives_way() {
+    async fn oldest_handshake_is_evicted_at_the_limit() {
         let mut handshakes = Handshakes {
             max: 2,
             running: VecDeque::new(),
         };
-        let (done, is_open) = (tokio::spawn(async {}), |left: &mpsc::Sender<()>| {
-            !left.is_closed()
+        let (finished, is_open) = (tokio::spawn(async {}), |sender: &mpsc::Sender<()>| {
+            !sender.is_closed()
         });
-        let mut silent = || {
-            let (left, held) = mpsc::channel::<()>(1);
+        let mut spawn_idle_handshake = || {
+            let (sender, receiver) = mpsc::channel::<()>(1);
             handshakes.running.push_back(tokio::spawn(async move {
                 std::future::pending::<()>().await;
-                drop(held);
+                drop(receiver);
             }));
-            left
+            sender
         };
-        let (first, second) = (silent(), silent());
-        handshakes.make_room().await;
+        let (first, second) = (spawn_idle_handshake(), spawn_idle_handshake());
+        handshakes.evict_oldest_if_full().await;
         assert!(!is_open(&first) && is_open(&second));
         // A finished handshake doesn't count toward the limit.
-        while !done.is_finished() {
+        while !finished.is_finished() {
             tokio::task::yield_now().await;
         }
-        handshakes.running.push_front(done);
-        handshakes.make_room().await;
+        handshakes.running.push_front(finished);
+        handshakes.evict_oldest_if_full().await;
         assert!(is_open(&second));
     }
 }

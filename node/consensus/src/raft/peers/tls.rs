@@ -34,7 +34,7 @@ use tokio_rustls::{TlsAcceptor, TlsConnector, TlsStream};
 /// The exporter label for the channel binding of a connection (RFC 9266).
 const BINDING_LABEL: &[u8] = b"EXPORTER-Channel-Binding";
 /// The ALPN protocol that a joining node requests (RFC 7301). Members don't use ALPN.
-const JOIN: &[u8] = b"curfew-join/1";
+const JOIN_ALPN: &[u8] = b"curfew-join/1";
 /// The first byte of every TLS connection (RFC 8446, section 5.1).
 const HANDSHAKE_RECORD: u8 = 22;
 
@@ -50,13 +50,13 @@ impl NodeKey {
 
     /// Encodes the key for storage.
     #[must_use]
-    pub fn to_text(&self) -> String {
+    pub fn to_base64(&self) -> String {
         URL_SAFE_NO_PAD.encode(self.0)
     }
 
     /// Decodes a stored key, or returns `None` if it is malformed.
     #[must_use]
-    pub fn from_text(text: &str) -> Option<Self> {
+    pub fn from_base64(text: &str) -> Option<Self> {
         URL_SAFE_NO_PAD
             .decode(text.trim())
             .ok()?
@@ -72,9 +72,9 @@ impl fmt::Debug for NodeKey {
     }
 }
 
-pub(crate) struct Secured {
+pub(crate) struct TlsConnection {
     pub(crate) stream: TlsStream<TcpStream>,
-    pub(crate) key: NodeKeyHash,
+    pub(crate) peer_key_hash: NodeKeyHash,
     /// The channel binding, which only the two ends of this connection know.
     pub(crate) binding: [u8; 32],
     /// Whether the join protocol was negotiated.
@@ -83,7 +83,7 @@ pub(crate) struct Secured {
 
 /// Adds TLS to the connections between nodes.
 pub(crate) struct Tls {
-    key: NodeKeyHash,
+    key_hash: NodeKeyHash,
     connector: TlsConnector,
     join_connector: TlsConnector,
     acceptor: TlsAcceptor,
@@ -91,78 +91,84 @@ pub(crate) struct Tls {
 
 impl Tls {
     pub(crate) fn new(key: &NodeKey) -> Result<Self, String> {
-        let text =
+        let key_error =
             |error: &dyn fmt::Display| format!("the key of this node cannot be used: {error}");
-        let pair = Ed25519KeyPair::from_seed_unchecked(&key.0).map_err(|error| text(&error))?;
-        let pkcs8 = pair.to_pkcs8v1().map_err(|error| text(&error))?;
+        let pair =
+            Ed25519KeyPair::from_seed_unchecked(&key.0).map_err(|error| key_error(&error))?;
+        let pkcs8 = pair.to_pkcs8v1().map_err(|error| key_error(&error))?;
         let signer = provider::sign::any_eddsa_type(&PrivatePkcs8KeyDer::from(pkcs8.as_ref()))
-            .map_err(|error| text(&error))?;
-        let public = signer
+            .map_err(|error| key_error(&error))?;
+        let public_key = signer
             .public_key()
-            .ok_or_else(|| text(&"it has no public part"))?;
-        let hash = hash_of(public.as_ref());
-        let shown = Arc::new(CertifiedKey::new(
-            vec![CertificateDer::from(public.as_ref().to_vec())],
+            .ok_or_else(|| key_error(&"it has no public part"))?;
+        let hash = hash_public_key(public_key.as_ref());
+        let certified_key = Arc::new(CertifiedKey::new(
+            vec![CertificateDer::from(public_key.as_ref().to_vec())],
             signer,
         ));
-        let any = Arc::new(AnyNode(Arc::new(provider::default_provider())));
-        let mut client = ClientConfig::builder_with_provider(any.0.clone())
+        let verifier = Arc::new(AnyKeyVerifier(Arc::new(provider::default_provider())));
+        let mut client = ClientConfig::builder_with_provider(verifier.0.clone())
             .with_protocol_versions(&[&TLS13])
-            .map_err(|error| text(&error))?
+            .map_err(|error| key_error(&error))?
             .dangerous()
-            .with_custom_certificate_verifier(any.clone())
+            .with_custom_certificate_verifier(verifier.clone())
             .with_client_cert_resolver(Arc::new(AlwaysResolvesClientRawPublicKeys::new(
-                shown.clone(),
+                certified_key.clone(),
             )));
         client.resumption = Resumption::disabled();
         client.enable_sni = false;
-        let mut server = ServerConfig::builder_with_provider(any.0.clone())
+        let mut server = ServerConfig::builder_with_provider(verifier.0.clone())
             .with_protocol_versions(&[&TLS13])
-            .map_err(|error| text(&error))?
-            .with_client_cert_verifier(any)
-            .with_cert_resolver(Arc::new(AlwaysResolvesServerRawPublicKeys::new(shown)));
+            .map_err(|error| key_error(&error))?
+            .with_client_cert_verifier(verifier)
+            .with_cert_resolver(Arc::new(AlwaysResolvesServerRawPublicKeys::new(
+                certified_key,
+            )));
         server.send_tls13_tickets = 0;
-        server.alpn_protocols = vec![JOIN.to_vec()];
-        let mut joining = client.clone();
-        joining.alpn_protocols = vec![JOIN.to_vec()];
+        server.alpn_protocols = vec![JOIN_ALPN.to_vec()];
+        let mut join_client = client.clone();
+        join_client.alpn_protocols = vec![JOIN_ALPN.to_vec()];
         Ok(Self {
-            key: hash,
+            key_hash: hash,
             connector: TlsConnector::from(Arc::new(client)),
-            join_connector: TlsConnector::from(Arc::new(joining)),
+            join_connector: TlsConnector::from(Arc::new(join_client)),
             acceptor: TlsAcceptor::from(Arc::new(server)),
         })
     }
 
     /// Returns the hash of this node's public key.
-    pub(crate) fn key(&self) -> NodeKeyHash {
-        self.key
+    pub(crate) fn key_hash(&self) -> NodeKeyHash {
+        self.key_hash
     }
 
-    pub(crate) async fn connect(&self, stream: TcpStream) -> Result<Secured, WireError> {
+    pub(crate) async fn connect(&self, stream: TcpStream) -> Result<TlsConnection, WireError> {
         connect(&self.connector, stream).await
     }
 
     /// Like [`Self::connect`], for a node that is not a member yet.
-    pub(crate) async fn connect_to_join(&self, stream: TcpStream) -> Result<Secured, WireError> {
+    pub(crate) async fn connect_to_join(
+        &self,
+        stream: TcpStream,
+    ) -> Result<TlsConnection, WireError> {
         connect(&self.join_connector, stream).await
     }
 
-    pub(crate) async fn accept(&self, stream: TcpStream) -> Result<Secured, WireError> {
-        let mut first = [0];
-        if stream.peek(&mut first).await? == 1 && first != [HANDSHAKE_RECORD] {
-            let why = "a connection to the peer port does not speak TLS: if it comes from a node of an earlier release, upgrade that node too";
-            return Err(WireError::Refused(why.to_owned()));
+    pub(crate) async fn accept(&self, stream: TcpStream) -> Result<TlsConnection, WireError> {
+        let mut first_byte = [0];
+        if stream.peek(&mut first_byte).await? == 1 && first_byte != [HANDSHAKE_RECORD] {
+            let reason = "a connection to the peer port does not speak TLS: if it comes from a node of an earlier release, upgrade that node too";
+            return Err(WireError::Rejected(reason.to_owned()));
         }
-        secured(TlsStream::Server(
+        finish_connection(TlsStream::Server(
             self.acceptor.accept(stream).await.map_err(WireError::Tls)?,
         ))
     }
 }
 
-async fn connect(connector: &TlsConnector, stream: TcpStream) -> Result<Secured, WireError> {
+async fn connect(connector: &TlsConnector, stream: TcpStream) -> Result<TlsConnection, WireError> {
     // TLS needs a name, but nodes are identified by their keys.
     let name = ServerName::IpAddress(std::net::Ipv4Addr::LOCALHOST.into());
-    secured(TlsStream::Client(
+    finish_connection(TlsStream::Client(
         connector
             .connect(name, stream)
             .await
@@ -170,13 +176,13 @@ async fn connect(connector: &TlsConnector, stream: TcpStream) -> Result<Secured,
     ))
 }
 
-fn secured(stream: TlsStream<TcpStream>) -> Result<Secured, WireError> {
+fn finish_connection(stream: TlsStream<TcpStream>) -> Result<TlsConnection, WireError> {
     let (key, is_join, binding) = {
         let (_, session) = stream.get_ref();
         let key = session
             .peer_certificates()
             .and_then(<[_]>::first)
-            .map(|key| hash_of(key));
+            .map(|key| hash_public_key(key));
         let binding = match &stream {
             TlsStream::Client(client) => {
                 client
@@ -191,21 +197,21 @@ fn secured(stream: TlsStream<TcpStream>) -> Result<Secured, WireError> {
                     .export_keying_material([0; 32], BINDING_LABEL, Some(&[]))
             }
         };
-        (key, session.alpn_protocol() == Some(JOIN), binding)
+        (key, session.alpn_protocol() == Some(JOIN_ALPN), binding)
     };
-    let refused = |why: &dyn fmt::Display| {
-        WireError::Refused(format!("the TLS connection cannot be used: {why}"))
+    let reject = |reason: &dyn fmt::Display| {
+        WireError::Rejected(format!("the TLS connection cannot be used: {reason}"))
     };
-    let key = key.ok_or_else(|| refused(&"the peer sent no key"))?;
-    Ok(Secured {
+    let peer_key_hash = key.ok_or_else(|| reject(&"the peer sent no key"))?;
+    Ok(TlsConnection {
         stream,
-        key,
-        binding: binding.map_err(|error| refused(&error))?,
+        peer_key_hash,
+        binding: binding.map_err(|error| reject(&error))?,
         is_join,
     })
 }
 
-fn hash_of(public_key: &[u8]) -> NodeKeyHash {
+fn hash_public_key(public_key: &[u8]) -> NodeKeyHash {
     NodeKeyHash(
         digest(&SHA256, public_key)
             .as_ref()
@@ -216,28 +222,28 @@ fn hash_of(public_key: &[u8]) -> NodeKeyHash {
 
 /// Accepts any public key, provided that the peer holds the matching private key.
 #[derive(Debug)]
-struct AnyNode(Arc<CryptoProvider>);
+struct AnyKeyVerifier(Arc<CryptoProvider>);
 
-impl AnyNode {
-    fn check(
+impl AnyKeyVerifier {
+    fn verify_signature(
         &self,
         message: &[u8],
         key: &CertificateDer<'_>,
-        signed: &DigitallySignedStruct,
+        signature: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
         let key = SubjectPublicKeyInfoDer::from(key.as_ref());
         verify_tls13_signature_with_raw_key(
             message,
             &key,
-            signed,
+            signature,
             &self.0.signature_verification_algorithms,
         )
     }
 }
 
-const TLS12: &str = "nodes speak TLS 1.3 only";
+const TLS12_UNSUPPORTED: &str = "nodes speak TLS 1.3 only";
 
-impl ServerCertVerifier for AnyNode {
+impl ServerCertVerifier for AnyKeyVerifier {
     fn verify_server_cert(
         &self,
         _: &CertificateDer<'_>,
@@ -255,16 +261,16 @@ impl ServerCertVerifier for AnyNode {
         _: &CertificateDer<'_>,
         _: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        Err(Error::General(TLS12.to_owned()))
+        Err(Error::General(TLS12_UNSUPPORTED.to_owned()))
     }
 
     fn verify_tls13_signature(
         &self,
         message: &[u8],
         key: &CertificateDer<'_>,
-        signed: &DigitallySignedStruct,
+        signature: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        self.check(message, key, signed)
+        self.verify_signature(message, key, signature)
     }
 
     fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
@@ -276,7 +282,7 @@ impl ServerCertVerifier for AnyNode {
     }
 }
 
-impl ClientCertVerifier for AnyNode {
+impl ClientCertVerifier for AnyKeyVerifier {
     fn root_hint_subjects(&self) -> &[DistinguishedName] {
         &[]
     }
@@ -296,16 +302,16 @@ impl ClientCertVerifier for AnyNode {
         _: &CertificateDer<'_>,
         _: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        Err(Error::General(TLS12.to_owned()))
+        Err(Error::General(TLS12_UNSUPPORTED.to_owned()))
     }
 
     fn verify_tls13_signature(
         &self,
         message: &[u8],
         key: &CertificateDer<'_>,
-        signed: &DigitallySignedStruct,
+        signature: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        self.check(message, key, signed)
+        self.verify_signature(message, key, signature)
     }
 
     fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
@@ -327,60 +333,67 @@ mod tests {
         Tls::new(&NodeKey::generate()).expect("a key")
     }
 
-    async fn connected(from: &Tls, to: &Tls) -> (Secured, Secured) {
+    async fn connect_pair(client: &Tls, server: &Tls) -> (TlsConnection, TlsConnection) {
         let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
-        let dialling = TcpStream::connect(listener.local_addr().expect("bound"))
+        let client_stream = TcpStream::connect(listener.local_addr().expect("bound"))
             .await
             .expect("connected");
-        let accepted = listener.accept().await.expect("accepted").0;
-        tokio::try_join!(from.connect(dialling), to.accept(accepted)).expect("a TLS connection")
+        let server_stream = listener.accept().await.expect("accepted").0;
+        tokio::try_join!(client.connect(client_stream), server.accept(server_stream))
+            .expect("a TLS connection")
     }
 
     #[tokio::test]
-    async fn both_ends_know_the_keys_and_one_binding() {
-        let (one, other) = (tls(), tls());
-        let (mut near, mut far) = connected(&one, &other).await;
-        assert_eq!((near.key, far.key), (other.key(), one.key()));
-        assert_eq!(near.binding, far.binding);
-        near.stream.write_all(b"hello").await.expect("written");
-        near.stream.flush().await.expect("sent");
-        let mut heard = [0; 5];
-        far.stream.read_exact(&mut heard).await.expect("read");
-        assert_eq!(&heard, b"hello");
+    async fn handshake_yields_peer_keys_and_a_unique_channel_binding() {
+        let (client_tls, server_tls) = (tls(), tls());
+        let (mut client, mut server) = connect_pair(&client_tls, &server_tls).await;
+        assert_eq!(
+            (client.peer_key_hash, server.peer_key_hash),
+            (server_tls.key_hash(), client_tls.key_hash())
+        );
+        assert_eq!(client.binding, server.binding);
+        client.stream.write_all(b"hello").await.expect("written");
+        client.stream.flush().await.expect("sent");
+        let mut received = [0; 5];
+        server.stream.read_exact(&mut received).await.expect("read");
+        assert_eq!(&received, b"hello");
         // A relay that terminates TLS has two connections, and each has its own binding.
-        let (again, _) = connected(&one, &other).await;
-        assert_ne!(again.binding, near.binding);
+        let (second, _) = connect_pair(&client_tls, &server_tls).await;
+        assert_ne!(second.binding, client.binding);
     }
 
     #[tokio::test]
-    async fn connection_without_tls_is_refused_by_name() {
+    async fn plaintext_connection_is_rejected_with_upgrade_hint() {
         let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
-        let mut dialling = TcpStream::connect(listener.local_addr().expect("bound"))
+        let mut client_stream = TcpStream::connect(listener.local_addr().expect("bound"))
             .await
             .expect("connected");
-        dialling.write_all(&[0, 0, 1, 0]).await.expect("written");
-        let accepted = listener.accept().await.expect("accepted").0;
-        let refused = tls()
-            .accept(accepted)
+        client_stream
+            .write_all(&[0, 0, 1, 0])
+            .await
+            .expect("written");
+        let server_stream = listener.accept().await.expect("accepted").0;
+        let error = tls()
+            .accept(server_stream)
             .await
             .err()
-            .expect("refused")
+            .expect("an error")
             .to_string();
         assert!(
-            refused.contains("does not speak TLS") && refused.contains("earlier release"),
-            "{refused}"
+            error.contains("does not speak TLS") && error.contains("earlier release"),
+            "{error}"
         );
     }
 
     #[test]
-    fn node_key_comes_back_from_its_text() {
+    fn node_key_round_trips_through_base64() {
         let key = NodeKey::generate();
-        let read = NodeKey::from_text(&format!("{}\n", key.to_text())).expect("a key");
+        let decoded = NodeKey::from_base64(&format!("{}\n", key.to_base64())).expect("a key");
         assert_eq!(
-            Tls::new(&key).expect("a key").key(),
-            Tls::new(&read).expect("a key").key()
+            Tls::new(&key).expect("a key").key_hash(),
+            Tls::new(&decoded).expect("a key").key_hash()
         );
-        assert!(NodeKey::from_text("").is_none() && NodeKey::from_text("AAAA").is_none());
+        assert!(NodeKey::from_base64("").is_none() && NodeKey::from_base64("AAAA").is_none());
         assert_eq!(format!("{key:?}"), "NodeKey(..)");
     }
 }

@@ -6,10 +6,10 @@ use bytes::Bytes;
 use curfew_model::codec::{self, DecodeError};
 use curfew_model::command::Outcome;
 use curfew_model::domain::{
-    ClusterId, DiskFacts, InvitationId, KnownDisk, LogIndex, NodeId, NodeKeyHash, StoreUuid,
+    ClusterId, DiskState, InvitationId, KnownDisk, LogIndex, NodeId, NodeKeyHash, StoreUuid,
     Timestamp, Validity,
 };
-use curfew_model::domain::{FailedHandshakes, RefusedCommands};
+use curfew_model::domain::{FailedHandshakes, RejectedCommands};
 use curfew_model::tagged;
 use curfew_platform::clock::wait::timeout;
 use curfew_store::{LogEntry, LogPos, SnapshotMeta, Vote};
@@ -29,7 +29,7 @@ pub(crate) const PROTOCOL: u32 = codec::NEWEST_LEVEL;
 /// The oldest supported protocol version.
 pub(crate) const OLDEST_PROTOCOL: u32 = codec::OLDEST_LEVEL;
 /// The first version in which nodes exchange disk reports.
-pub(crate) const DISKS_SINCE: u32 = 14;
+pub(crate) const DISK_REPORTS_SINCE: u32 = 14;
 /// The version that introduced [`PeerRequest::Announce`].
 pub(crate) const ANNOUNCE_SINCE: u32 = 14;
 /// The version that introduced [`PeerRequest::Clock`].
@@ -41,13 +41,13 @@ const REDIS_SINCE: u32 = 21;
 /// The version that introduced [`PeerRequest::Health`].
 const HEALTH_SINCE: u32 = 21;
 /// The version that introduced [`PeerRequest::Ping`] and [`PeerRequest::PairRead`].
-pub(crate) const DISTANCE_SINCE: u32 = 21;
+pub(crate) const PING_SINCE: u32 = 21;
 /// The maximum frame size. Appends are split to fit.
 pub(crate) const FRAME_MAX_BYTES: usize = 12 * 1024 * 1024;
 /// The maximum frame size before the peer is authenticated.
 pub(crate) const HELLO_MAX_BYTES: usize = 64 * 1024;
 
-pub(crate) type Frames = Framed<TlsStream<TcpStream>, LengthDelimitedCodec>;
+pub(crate) type FramedStream = Framed<TlsStream<TcpStream>, LengthDelimitedCodec>;
 
 /// An error on a peer connection.
 #[derive(Debug, thiserror::Error)]
@@ -65,7 +65,7 @@ pub(crate) enum WireError {
     #[error("the transfer made no progress for {0} ms; check the network and the receiver's disk")]
     Stalled(u64),
     #[error("{0}")]
-    Refused(String),
+    Rejected(String),
     /// The peer rejected this node because it was removed from the cluster.
     #[error("{0}")]
     Removed(String),
@@ -76,32 +76,35 @@ pub(crate) enum WireError {
 
 impl WireError {
     /// Returns the reason if either side rejected the other.
-    pub(crate) fn refusal(&self) -> Option<&str> {
+    pub(crate) fn rejection_reason(&self) -> Option<&str> {
         match self {
-            Self::Refused(why) | Self::Removed(why) => Some(why),
+            Self::Rejected(reason) | Self::Removed(reason) => Some(reason),
             _ => None,
         }
     }
 }
 
 /// Wraps a stream in the frame codec, with the size limit for unauthenticated peers.
-pub(crate) fn frames(stream: TlsStream<TcpStream>) -> Frames {
+pub(crate) fn into_framed(stream: TlsStream<TcpStream>) -> FramedStream {
     LengthDelimitedCodec::builder()
         .max_frame_length(HELLO_MAX_BYTES)
         .new_framed(stream)
 }
 
-pub(crate) async fn send<T: Serialize>(frames: &mut Frames, message: &T) -> Result<(), WireError> {
+pub(crate) async fn send<T: Serialize>(
+    frames: &mut FramedStream,
+    message: &T,
+) -> Result<(), WireError> {
     Ok(frames.send(Bytes::from(codec::encode(message))).await?)
 }
 
-pub(crate) async fn within<T>(
-    ms: u64,
-    work: impl Future<Output = Result<T, WireError>>,
+pub(crate) async fn with_timeout<T>(
+    timeout_ms: u64,
+    future: impl Future<Output = Result<T, WireError>>,
 ) -> Result<T, WireError> {
-    timeout(Duration::from_millis(ms), work)
+    timeout(Duration::from_millis(timeout_ms), future)
         .await
-        .unwrap_or(Err(WireError::TimedOut(ms)))
+        .unwrap_or(Err(WireError::TimedOut(timeout_ms)))
 }
 
 /// Writes queued frames until the connection fails or all senders are dropped. Frames that are
@@ -111,11 +114,11 @@ pub(crate) async fn within<T>(
 /// deadlock.
 pub(crate) async fn write_queued(
     mut sink: impl Sink<Bytes, Error = io::Error> + Unpin,
-    mut queued: mpsc::Receiver<Bytes>,
+    mut queue: mpsc::Receiver<Bytes>,
 ) -> Result<(), WireError> {
-    while let Some(frame) = queued.recv().await {
+    while let Some(frame) = queue.recv().await {
         sink.feed(frame).await?;
-        while let Ok(frame) = queued.try_recv() {
+        while let Ok(frame) = queue.try_recv() {
             sink.feed(frame).await?;
         }
         sink.flush().await?;
@@ -123,7 +126,9 @@ pub(crate) async fn write_queued(
     Ok(())
 }
 
-pub(crate) async fn receive<T: DeserializeOwned>(frames: &mut Frames) -> Result<T, WireError> {
+pub(crate) async fn receive<T: DeserializeOwned>(
+    frames: &mut FramedStream,
+) -> Result<T, WireError> {
     let frame = frames.next().await.ok_or(WireError::Closed)??;
     Ok(codec::decode(&frame)?)
 }
@@ -159,16 +164,16 @@ pub(crate) struct Hello {
     /// The IDs of the sender's cluster secrets. The first secret wraps keys.
     pub(crate) secret_ids: Vec<[u8; 8]>,
     /// Whether the sender has neither a log nor a membership.
-    pub(crate) empty: bool,
+    pub(crate) is_empty: bool,
     /// Sorted by node ID.
-    pub(crate) configured: Vec<(NodeId, String)>,
+    pub(crate) configured_peers: Vec<(NodeId, String)>,
     /// The sender's effective membership.
     pub(crate) members: Vec<(NodeId, StoreUuid)>,
 }
 
 /// The cluster secrets required by a node's copy of the keyring.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub(crate) struct Needs {
+pub(crate) struct RequiredSecrets {
     /// The last applied index, which determines whose keyring is newer.
     pub(crate) applied: LogIndex,
     /// The IDs of the secrets that wrap the current and next signing keys.
@@ -178,47 +183,47 @@ pub(crate) struct Needs {
 /// The second handshake message. It authenticates the transcript with the shared cluster secrets.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub(crate) struct Proof {
-    pub(crate) needs: Needs,
+    pub(crate) required_secrets: RequiredSecrets,
     pub(crate) tag: [u8; 32],
 }
 
 /// The disk information that a node sends after its [`Proof`]. Added in protocol 14.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub(crate) struct DiskReport {
-    pub(crate) own: DiskFacts,
+    pub(crate) sender_disk: DiskState,
     /// The sender's last known state of the receiver's disk.
-    pub(crate) yours: Option<KnownDisk>,
+    pub(crate) receiver_disk: Option<KnownDisk>,
 }
 
 tagged! {
     #[derive(Clone, PartialEq, Eq, Debug)]
-    pub(crate) enum PeerVerdict {
-        1 => Welcome(()),
-        2 => Refused(String),
+    pub(crate) enum HandshakeResult {
+        1 => Accepted(()),
+        2 => Rejected(String),
     }
 }
 
 /// Log entries from the leader, or a heartbeat if `entries` is empty.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub(crate) struct Append {
+pub(crate) struct AppendRequest {
     pub(crate) vote: Vote,
     pub(crate) prev: Option<LogPos>,
     pub(crate) entries: Vec<LogEntry>,
     pub(crate) committed: Option<LogPos>,
 }
 
-impl Append {
+impl AppendRequest {
     /// Returns the position of the last entry, or `prev` if there are no entries.
     pub(crate) fn last(&self) -> Option<LogPos> {
-        self.entries.last().map(|entry| entry.at).or(self.prev)
+        self.entries.last().map(|entry| entry.pos).or(self.prev)
     }
 }
 
 tagged! {
     #[derive(Clone, PartialEq, Eq, Debug)]
-    pub(crate) enum Appended {
+    pub(crate) enum AppendResponse {
         /// The entries up to this position are durable.
-        1 => Upto(Option<LogPos>),
+        1 => Success(Option<LogPos>),
         /// The logs differ at this position.
         2 => Conflict(LogPos),
         /// The receiver has seen a higher vote.
@@ -230,46 +235,46 @@ tagged! {
 }
 
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub(crate) struct VoteCall {
+pub(crate) struct PeerVoteRequest {
     pub(crate) vote: Vote,
-    pub(crate) last: Option<LogPos>,
+    pub(crate) last_log_pos: Option<LogPos>,
     pub(crate) leadership_transfer: bool,
 }
 
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub(crate) struct VoteAnswer {
+pub(crate) struct PeerVoteResponse {
     pub(crate) vote: Vote,
     pub(crate) granted: bool,
-    pub(crate) last: Option<LogPos>,
+    pub(crate) last_log_pos: Option<LogPos>,
 }
 
 /// Asks node `to` to take over as leader.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub(crate) struct Transfer {
+pub(crate) struct TransferRequest {
     pub(crate) from: Vote,
     pub(crate) to: NodeId,
-    pub(crate) last: Option<LogPos>,
+    pub(crate) last_log_pos: Option<LogPos>,
 }
 
 /// How many verifiers have an open stream on a node.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
-pub(crate) struct Followers {
+pub(crate) struct VerifierCounts {
     /// Verifiers that accept tokens only while they hold a lease.
     pub(crate) bounded: u64,
     /// Verifiers that keep accepting tokens while stale.
-    pub(crate) accepting: u64,
+    pub(crate) unbounded: u64,
 }
 
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub(crate) struct AskReadIndex {
+pub(crate) struct ReadIndexRequest {
     /// The sender's wall clock.
     pub(crate) wall_ms: u64,
     /// The verifiers subscribed to the sender.
-    pub(crate) followers: Followers,
+    pub(crate) verifiers: VerifierCounts,
 }
 
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub(crate) struct ReadIndex {
+pub(crate) struct ReadIndexResponse {
     pub(crate) index: LogIndex,
     /// Cluster time on the leader, as the bits of a [`Stamp`](curfew_model::domain::Stamp).
     pub(crate) stamp: u64,
@@ -278,17 +283,17 @@ pub(crate) struct ReadIndex {
     /// How far each member's wall clock is ahead of the leader's. Only recent offsets are included.
     pub(crate) offsets_ms: Vec<i64>,
     /// The verifier count of each recently seen member.
-    pub(crate) followers: Vec<(NodeId, Followers)>,
+    pub(crate) verifiers: Vec<(NodeId, VerifierCounts)>,
 }
 
 /// A node's suitability for leadership.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub(crate) struct Place {
+pub(crate) struct LeaderRank {
     /// The `raft.leader_priority` setting.
     pub(crate) priority: u64,
     /// The estimated network latency of a write if this node were the leader, or `None` until it
     /// has measured its RTT to every voter.
-    pub(crate) write_us: Option<u64>,
+    pub(crate) write_latency_us: Option<u64>,
 }
 
 /// The response to [`PeerRequest::Ping`].
@@ -298,7 +303,7 @@ pub(crate) struct Pong {
     /// one.
     pub(crate) vote: Option<Vote>,
     /// `None` if the node is shutting down or ineligible to lead.
-    pub(crate) place: Option<Place>,
+    pub(crate) leader_rank: Option<LeaderRank>,
     /// The last entry that the node has both applied and synced. Only protocols 21 to 23 use it.
     pub(crate) durable_index: LogIndex,
 }
@@ -308,7 +313,7 @@ pub(crate) struct Pong {
 pub(crate) struct MemberClock {
     pub(crate) wall_ms: u64,
     /// Whether the kernel reports that the wall clock is synchronized.
-    pub(crate) synchronised: bool,
+    pub(crate) is_synchronized: bool,
     /// Cluster time, as the bits of a [`Stamp`](curfew_model::domain::Stamp); `None` if the member does
     /// not know it.
     pub(crate) stamp: Option<u64>,
@@ -316,7 +321,7 @@ pub(crate) struct MemberClock {
 
 /// The leader's view of a member.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub(crate) struct MemberFacts {
+pub(crate) struct MemberInfo {
     pub(crate) node_id: NodeId,
     pub(crate) reachable: bool,
     pub(crate) matched: Option<LogIndex>,
@@ -329,7 +334,7 @@ pub(crate) struct MemberFacts {
 
 /// A node's self-reported status.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub(crate) struct NodeFacts {
+pub(crate) struct NodeInfo {
     pub(crate) fresh: bool,
     /// `None` if the node has not been fresh since it started.
     pub(crate) staleness_ms: Option<u64>,
@@ -349,12 +354,12 @@ pub struct MemberHealth {
     pub disk_full_in_seconds: Option<u64>,
     /// Client commands that the node recently rejected.
     #[serde(with = "codec::Since::<22>")]
-    pub refused: Vec<RefusedCommands>,
+    pub rejected_commands: Vec<RejectedCommands>,
     /// Failed TLS handshakes on the `api` listener.
     #[serde(with = "codec::Since::<22>")]
-    pub handshakes: Option<FailedHandshakes>,
+    pub failed_handshakes: Option<FailedHandshakes>,
     #[serde(with = "codec::Since::<22>")]
-    pub provision: Option<ProductionReadiness>,
+    pub production_readiness: Option<ProductionReadiness>,
     /// When a plain JWT library or an introspection client last used this node's own address.
     #[serde(with = "codec::Since::<23>")]
     pub used_directly_at: Option<Timestamp>,
@@ -372,7 +377,7 @@ pub struct ProductionReadiness {
     /// Whether scheduled backups are stored on the same file system as the data.
     pub backs_up_to_own_disk: bool,
     /// `None` if archiving is disabled.
-    pub parts: Option<PartsStatus>,
+    pub archive: Option<ArchiveStatus>,
     /// Clusters that have files in the backup destination but are not ancestors of this cluster.
     #[serde(with = "codec::Since::<23>")]
     pub foreign_backups: Vec<ClusterId>,
@@ -380,9 +385,9 @@ pub struct ProductionReadiness {
 
 /// The status of a node's archive. Nodes below level 23 report their revocation log instead.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
-pub struct PartsStatus {
+pub struct ArchiveStatus {
     /// The time up to which the archive is complete, or the node's start time if that is unknown.
-    pub until: Timestamp,
+    pub complete_until: Timestamp,
     /// Whether files that a restore needs are missing.
     pub has_gap: bool,
     /// Why the last attempt to read or write the archive failed.
@@ -486,7 +491,7 @@ pub(crate) struct Replacement {
 
 /// A new node that has presented a valid invitation secret.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub(crate) struct Newcomer {
+pub(crate) struct InvitedNode {
     pub(crate) invitation: InvitationId,
     pub(crate) store_uuid: StoreUuid,
     /// The hash of the node's TLS key.
@@ -497,7 +502,7 @@ pub(crate) struct Newcomer {
 
 /// The settings that a new node inherits from the member that admits it.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
-pub struct Inherited {
+pub struct InheritedSettings {
     /// The `node.tls` setting.
     pub tls: bool,
     /// The `node.redis` setting.
@@ -511,21 +516,21 @@ pub(crate) struct Ack {
     pub(crate) key_name: String,
     pub(crate) index: LogIndex,
     /// How long ago the subscriber applied the index, by its own clock.
-    pub(crate) held_ms: u64,
+    pub(crate) ack_delay_ms: u64,
 }
 
 /// Asks a node whether all of its verifiers have applied an index.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub(crate) struct AskConfirm {
+pub(crate) struct ConfirmRequest {
     pub(crate) index: LogIndex,
     /// How long the node may wait for its verifiers.
     pub(crate) wait_ms: u64,
     /// The time since the confirmation began. The report includes verifiers whose leases expired
     /// during that time.
-    pub(crate) asked_ms_ago: u64,
+    pub(crate) elapsed_ms: u64,
 }
 
-/// The wire format of a [`Report`](crate::feed::Report).
+/// The wire format of a [`AckReport`](crate::feed::Report).
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub(crate) struct ConfirmReport {
     pub(crate) complete: bool,
@@ -533,9 +538,9 @@ pub(crate) struct ConfirmReport {
     pub(crate) waiting: u64,
     pub(crate) expired: u64,
     pub(crate) unbounded: u64,
-    pub(crate) doubt: u8,
-    pub(crate) accepting_known_ms: u64,
-    pub(crate) caught_up: LogIndex,
+    pub(crate) incomplete_reason: u8,
+    pub(crate) unbounded_tracked_ms: u64,
+    pub(crate) caught_up_index: LogIndex,
     pub(crate) rows: Vec<ConfirmRow>,
 }
 
@@ -543,15 +548,15 @@ pub(crate) struct ConfirmReport {
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub(crate) struct ConfirmRow {
     pub(crate) key_name: String,
-    pub(crate) why: u8,
+    pub(crate) reason: u8,
     pub(crate) accept_seconds: Option<u64>,
     pub(crate) verifiers: u64,
 }
 
 /// The results of forwarded proposals, in request order.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub(crate) struct Proposed {
-    pub(crate) endings: Vec<ProposalResult>,
+pub(crate) struct ProposeResponse {
+    pub(crate) results: Vec<ProposalResult>,
     /// The largest `max_staleness` under which a lease may still be valid. The leader supplies it
     /// because the forwarding node's state may lag.
     pub(crate) lease_bound_ms: u64,
@@ -578,9 +583,9 @@ pub(crate) struct Addresses {
 
 /// The response to [`PeerRequest::Announce`] if the sender is reachable.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub(crate) struct Reached {
+pub(crate) struct AnnounceResponse {
     /// Whether the membership contains the addresses. Only the leader can record them.
-    pub(crate) recorded: bool,
+    pub(crate) is_recorded: bool,
     /// The other members' current addresses, which a member that has moved may not know yet.
     pub(crate) members: Vec<(NodeId, String)>,
 }
@@ -588,10 +593,10 @@ pub(crate) struct Reached {
 tagged! {
     #[derive(Clone, PartialEq, Eq, Debug)]
     pub(crate) enum PeerRequest {
-        1 => Vote(VoteCall),
-        2 => PreVote(VoteCall),
-        3 => Transfer(Transfer),
-        4 => ReadIndex(AskReadIndex),
+        1 => Vote(PeerVoteRequest),
+        2 => PreVote(PeerVoteRequest),
+        3 => Transfer(TransferRequest),
+        4 => ReadIndex(ReadIndexRequest),
         /// Encoded requests to propose. An empty list queries the disk's health (see the
         /// `leadership` module).
         5 => Propose(Vec<Bytes>),
@@ -606,12 +611,12 @@ tagged! {
         12 => Ack(Ack),
         /// An operator has confirmed the sender's wall clock, given here in milliseconds.
         13 => AcceptClock(u64),
-        14 => Confirm(AskConfirm),
-        15 => Admit(Newcomer),
+        14 => Confirm(ConfirmRequest),
+        15 => Admit(InvitedNode),
         /// Demotes a voter to a learner.
         16 => Demote(NodeId),
         17 => Replace(Replacement),
-        18 => Facts(()),
+        18 => Info(()),
         19 => LeaderState(()),
         /// Announces the sender's addresses and asks the receiver to check that they are reachable.
         20 => Announce(Addresses),
@@ -628,7 +633,7 @@ tagged! {
         /// Measures the round-trip time and requests the receiver's vote and leader rank.
         31 => Ping(()),
         /// Like `ReadIndex`, with the vote that the sender held after its read began.
-        32 => PairRead((AskReadIndex, Vote)),
+        32 => PairRead((ReadIndexRequest, Vote)),
         33 => Digest(DigestRequest),
     }
 }
@@ -647,15 +652,15 @@ impl PeerRequest {
 
     /// Returns the protocol version that introduced this request, or `None` if all peers support
     /// it.
-    pub(crate) fn needs_protocol(&self) -> Option<u32> {
+    pub(crate) fn required_protocol(&self) -> Option<u32> {
         match self {
-            Self::LeaderState(()) => Some(DISKS_SINCE),
+            Self::LeaderState(()) => Some(DISK_REPORTS_SINCE),
             Self::Announce(_) => Some(ANNOUNCE_SINCE),
             Self::Clock(()) => Some(CLOCK_SINCE),
             Self::OlderVerifiers(()) => Some(OLDER_VERIFIERS_SINCE),
             Self::Redis(()) | Self::Endpoints(()) => Some(REDIS_SINCE),
             Self::Health(()) => Some(HEALTH_SINCE),
-            Self::Ping(()) | Self::PairRead(_) => Some(DISTANCE_SINCE),
+            Self::Ping(()) | Self::PairRead(_) => Some(PING_SINCE),
             Self::Digest(_) => Some(codec::DIGEST_VOTE_LEVEL),
             _ => None,
         }
@@ -664,15 +669,15 @@ impl PeerRequest {
 
 tagged! {
     #[derive(Clone, PartialEq, Eq, Debug)]
-    pub(crate) enum Answered {
-        1 => Vote(VoteAnswer),
+    pub(crate) enum PeerResponse {
+        1 => Vote(PeerVoteResponse),
         2 => Transfer(Result<(), String>),
-        3 => ReadIndex(ReadIndex),
-        4 => Propose(Proposed),
-        5 => Members(Vec<MemberFacts>),
+        3 => ReadIndex(ReadIndexResponse),
+        4 => Propose(ProposeResponse),
+        5 => Members(Vec<MemberInfo>),
         /// The membership change was committed at this index.
-        6 => Changed(LogIndex),
-        7 => Refused(CallRefusal),
+        6 => MembershipChanged(LogIndex),
+        7 => Rejected(CallRejection),
         /// The acknowledgment was recorded. Contains the freshness of the node that serves the
         /// stream.
         8 => Acked(AckFreshness),
@@ -680,9 +685,9 @@ tagged! {
         9 => ClockAccepted(()),
         /// `None` if the node has not applied the index.
         10 => Confirm(Option<ConfirmReport>),
-        11 => Facts(NodeFacts),
+        11 => Info(NodeInfo),
         19 => LeaderState(LeaderState),
-        20 => Reached(Reached),
+        20 => Announce(AnnounceResponse),
         24 => Clock(MemberClock),
         /// The number of verifiers that don't support change events.
         25 => OlderVerifiers(u64),
@@ -699,54 +704,54 @@ tagged! {
 
 /// A stable error code and a human-readable message.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub(crate) struct CallRefusal {
+pub(crate) struct CallRejection {
     pub(crate) code: u8,
     pub(crate) detail: String,
 }
 
-pub(crate) const REFUSED_NOT_LEADER: u8 = 1;
+pub(crate) const REJECTED_NOT_LEADER: u8 = 1;
 /// The sender is not a member.
-pub(crate) const REFUSED_NOT_MEMBER: u8 = 2;
+pub(crate) const REJECTED_NOT_MEMBER: u8 = 2;
 /// The receiver is not in the cluster yet, or openraft could not respond.
-pub(crate) const REFUSED_UNAVAILABLE: u8 = 3;
+pub(crate) const REJECTED_UNAVAILABLE: u8 = 3;
 /// The stream is not open on the receiver.
-pub(crate) const REFUSED_NO_STREAM: u8 = 4;
+pub(crate) const REJECTED_NO_STREAM: u8 = 4;
 /// The acknowledged index has not been published. The detail contains the last published index.
-pub(crate) const REFUSED_NOT_TOLD: u8 = 5;
+pub(crate) const REJECTED_NOT_PUBLISHED: u8 = 5;
 /// The receiver's wall clock disagrees, or the leader has not established cluster time yet.
-pub(crate) const REFUSED_CLOCK: u8 = 6;
+pub(crate) const REJECTED_CLOCK: u8 = 6;
 /// The start of the code range for rejected membership changes.
-pub(crate) const REFUSED_MEMBERSHIP: u8 = 16;
+pub(crate) const REJECTED_MEMBERSHIP: u8 = 16;
 
 /// A message with the per-connection ID that matches a response to its request.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub(crate) struct Numbered<T> {
-    pub(crate) number: u64,
+pub(crate) struct Envelope<T> {
+    pub(crate) request_id: u64,
     pub(crate) body: T,
 }
 
 /// The receiver is not the leader.
-pub(crate) const NOT_DONE_NO_LEADER: u8 = 1;
+pub(crate) const NOT_APPLIED_NO_LEADER: u8 = 1;
 /// The write queue is full.
-pub(crate) const NOT_DONE_OVERLOADED: u8 = 2;
+pub(crate) const NOT_APPLIED_OVERLOADED: u8 = 2;
 /// The leader's disk is full.
-pub(crate) const NOT_DONE_DISK_FULL: u8 = 3;
+pub(crate) const NOT_APPLIED_DISK_FULL: u8 = 3;
 /// Used only in response to an empty `Propose` request.
-pub(crate) const NOT_DONE_DISK_SLOW: u8 = 4;
+pub(crate) const NOT_APPLIED_DISK_SLOW: u8 = 4;
 /// A member runs a release that cannot decode the command.
-pub(crate) const NOT_DONE_UNREADABLE: u8 = 5;
+pub(crate) const NOT_APPLIED_UNREADABLE: u8 = 5;
 /// The forwarding node was removed from the cluster.
-pub(crate) const NOT_DONE_REMOVED: u8 = 6;
+pub(crate) const NOT_APPLIED_REMOVED: u8 = 6;
 /// A member's protocol version is unknown, so it may be unable to decode the command.
-pub(crate) const NOT_DONE_UNHEARD: u8 = 7;
+pub(crate) const NOT_APPLIED_UNKNOWN_PROTOCOL: u8 = 7;
 
 tagged! {
     /// The result of a forwarded proposal on the leader.
     #[derive(Clone, PartialEq, Eq, Debug)]
     pub(crate) enum ProposalResult {
-        1 => Done((LogIndex, Outcome)),
+        1 => Applied((LogIndex, Outcome)),
         /// Definitely not applied. Contains one of the `NOT_APPLIED_*` codes.
-        2 => NotDone(u8),
+        2 => NotApplied(u8),
         /// The proposal may or may not have been applied.
         3 => Unknown(()),
     }
@@ -764,15 +769,15 @@ pub(crate) struct SnapshotOffer {
 pub(crate) struct SnapshotChunk {
     pub(crate) offset: u64,
     pub(crate) bytes: Bytes,
-    pub(crate) last: bool,
+    pub(crate) is_last: bool,
 }
 
 tagged! {
     /// The receiver's response to the offer and to each chunk.
     #[derive(Clone, PartialEq, Eq, Debug)]
-    pub(crate) enum SnapshotAnswer {
+    pub(crate) enum SnapshotResponse {
         /// Send the next chunk.
-        1 => More(()),
+        1 => Continue(()),
         /// The snapshot is installed. Contains the receiver's vote.
         2 => Installed(Vote),
         3 => Failed(String),

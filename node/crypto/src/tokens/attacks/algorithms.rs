@@ -1,9 +1,10 @@
 //! Tests each supported algorithm against invalid `alg` values, algorithm confusion, and forged
 //! signatures.
 
-use super::{ALG, Corpus, NOT_COMPACT, SIGNATURE, der, jws};
+use super::{ALG, AttackCorpus, NOT_COMPACT, SIGNATURE, der_signature, jws_error};
 use crate::tokens::fixtures::{
-    NOW, claims, encode, expect, header_of, keyring_of, keys_of, object, ring, sign, with, without,
+    NOW, cached_keyring, claims, encode, expectations, header_for_alg, keys_for_alg, secret_ring,
+    sign, to_json, with_field, without_field,
 };
 use crate::tokens::{MintError, SigningKeys};
 use aws_lc_rs::rand::SystemRandom;
@@ -16,7 +17,7 @@ use curfew_verifier::jwt::JwsError;
 use serde_json::Value;
 
 #[test]
-fn group_1_alg() {
+fn rejects_wrong_alg_header() {
     let names = [
         "none",
         "None",
@@ -42,54 +43,64 @@ fn group_1_alg() {
         "RS256",
         "EdDSA",
     ];
-    for own in Alg::ALL {
-        let mut corpus = Corpus::for_alg(own);
-        for alg in names.into_iter().filter(|name| *name != own.name()) {
-            corpus.header("alg", &format!("\"{alg}\""), ALG);
+    for key_alg in Alg::ALL {
+        let mut corpus = AttackCorpus::for_alg(key_alg);
+        for alg in names.into_iter().filter(|name| *name != key_alg.name()) {
+            corpus.add_header_field("alg", &format!("\"{alg}\""), ALG);
             let unsigned = format!(
                 "{}.{}.",
-                encode(object(&with(corpus.head(), "alg", &format!("\"{alg}\""))).as_bytes()),
+                encode(
+                    to_json(&with_field(
+                        corpus.valid_header(),
+                        "alg",
+                        &format!("\"{alg}\"")
+                    ))
+                    .as_bytes()
+                ),
                 encode(b"{}")
             );
-            corpus.token(
+            corpus.add_token(
                 &format!("alg {alg:?} and an empty signature"),
                 unsigned,
                 NOT_COMPACT,
             );
         }
         for json in ["null", "1", r#"["ES256"]"#, "true", "{}"] {
-            corpus.header("alg", json, jws(JwsError::Member("alg")));
+            corpus.add_header_field("alg", json, jws_error(JwsError::Member("alg")));
         }
-        let absent = object(&without(corpus.head(), "alg"));
-        corpus.raw_header("alg absent", absent.as_bytes(), ALG);
-        corpus.all_are_refused();
+        let without_alg = to_json(&without_field(corpus.valid_header(), "alg"));
+        corpus.add_raw_header("alg absent", without_alg.as_bytes(), ALG);
+        corpus.assert_all_rejected();
     }
 }
 
 #[test]
-fn group_2_public_key_used_as_shared_secret() {
-    for own in Alg::ALL {
-        let mut corpus = Corpus::for_alg(own);
+fn rejects_hmac_keyed_with_public_key() {
+    for key_alg in Alg::ALL {
+        let mut corpus = AttackCorpus::for_alg(key_alg);
         let pem = corpus.keys.pem(&corpus.kid).unwrap().to_owned();
-        let spki = spki(&pem);
+        let spki = pem_to_der(&pem);
         let jwks = corpus.keys.jwks().to_owned();
         let jwk = serde_json::from_str::<Value>(&jwks).unwrap()["keys"][0].to_string();
-        let public = keyring_of(own).keys[0].public.clone();
+        let public = cached_keyring(key_alg).keys[0].public.clone();
         let secrets: [(&str, &[u8]); 7] = [
             ("PEM", pem.as_bytes()),
-            ("PEM without its last line end", pem.trim_end().as_bytes()),
+            (
+                "PEM without its trailing newline",
+                pem.trim_end().as_bytes(),
+            ),
             ("DER", &spki),
             ("JWK", jwk.as_bytes()),
             ("JWKS", jwks.as_bytes()),
-            ("public part", &public),
+            ("raw public key", &public),
             ("nothing", b""),
         ];
         for (name, secret) in secrets {
-            let mac = |head: String| {
+            let mac = |header: String| {
                 let message = format!(
                     "{}.{}",
-                    encode(head.as_bytes()),
-                    encode(object(&claims()).as_bytes())
+                    encode(header.as_bytes()),
+                    encode(to_json(&claims()).as_bytes())
                 );
                 let mac = hmac::sign(
                     &hmac::Key::new(hmac::HMAC_SHA256, secret),
@@ -97,24 +108,28 @@ fn group_2_public_key_used_as_shared_secret() {
                 );
                 format!("{message}.{}", encode(mac.as_ref()))
             };
-            corpus.token(
+            corpus.add_token(
                 &format!("HS256 keyed by our {name}"),
-                mac(object(&with(corpus.head(), "alg", r#""HS256""#))),
+                mac(to_json(&with_field(
+                    corpus.valid_header(),
+                    "alg",
+                    r#""HS256""#,
+                ))),
                 ALG,
             );
             // With the key's real algorithm in the header, the MAC is rejected as an invalid
             // signature.
-            corpus.token(
-                &format!("a MAC called {}, keyed by {name}", own.name()),
-                mac(object(&corpus.head())),
+            corpus.add_token(
+                &format!("a MAC labeled as {}, keyed by {name}", key_alg.name()),
+                mac(to_json(&corpus.valid_header())),
                 SIGNATURE,
             );
         }
-        corpus.all_are_refused();
+        corpus.assert_all_rejected();
     }
 }
 
-fn spki(pem: &str) -> Vec<u8> {
+fn pem_to_der(pem: &str) -> Vec<u8> {
     let lines: String = pem
         .lines()
         .filter(|line| !line.starts_with("-----"))
@@ -125,60 +140,63 @@ fn spki(pem: &str) -> Vec<u8> {
 /// In a keyring with one key per algorithm, a token must verify only if both `alg` and `kid` match
 /// the key that signed it.
 #[test]
-fn token_passes_only_under_its_own_key() {
+fn token_verifies_only_with_its_signing_key() {
     let mut keyring = Keyring {
         generation: 1,
         keys: Vec::new(),
     };
     for alg in Alg::ALL {
-        let mut key = keyring_of(alg).keys[0].clone();
+        let mut key = cached_keyring(alg).keys[0].clone();
         key.state = SigningKeyState::Verifying(());
         keyring.keys.push(key);
     }
-    let together = SigningKeys::open(&keyring, &ring()).unwrap();
-    let mut passed = 0;
+    let all_keys = SigningKeys::load(&keyring, &secret_ring()).unwrap();
+    let mut accepted_count = 0;
     for signer in Alg::ALL {
-        let keys = keys_of(signer);
-        for (named, kid) in Alg::ALL
+        let keys = keys_for_alg(signer);
+        for (kid_alg, kid) in Alg::ALL
             .into_iter()
             .zip(keyring.keys.iter().map(|key| &key.kid))
         {
             for alg in Alg::ALL {
                 let token = sign(
                     &keys,
-                    object(&header_of(alg, kid)).as_bytes(),
-                    object(&claims()).as_bytes(),
+                    to_json(&header_for_alg(alg, kid)).as_bytes(),
+                    to_json(&claims()).as_bytes(),
                 );
-                let verified = together.verify(&token, expect()).map(|_| ());
-                let expected = match (alg == named, named == signer) {
+                let result = all_keys.verify(&token, expectations()).map(|_| ());
+                let expected = match (alg == kid_alg, kid_alg == signer) {
                     (true, true) => Ok(()),
                     (true, false) => Err(SIGNATURE),
                     (false, _) => Err(ALG),
                 };
                 assert_eq!(
-                    verified, expected,
-                    "signed with {signer:?}, kid of {named:?}, alg {alg:?}"
+                    result, expected,
+                    "signed with {signer:?}, kid of {kid_alg:?}, alg {alg:?}"
                 );
-                passed += usize::from(verified.is_ok());
+                accepted_count += usize::from(result.is_ok());
             }
         }
     }
-    assert_eq!(passed, 3);
-    let nobody = together.mint(crate::tokens::fixtures::mint(
+    assert_eq!(accepted_count, 3);
+    let result = all_keys.mint(crate::tokens::fixtures::mint_params(
         &crate::tokens::fixtures::session(),
         &curfew_model::domain::Policy::default(),
     ));
     assert_eq!(
-        nobody.unwrap_err(),
+        result.unwrap_err(),
         MintError::NoSigningKey,
-        "none of them signs"
+        "the keyring has no signing key"
     );
 }
 
 /// Replaces a valid token's signature with each forgery and asserts that the token is rejected.
-fn all_forged(mut corpus: Corpus, forge: impl Fn(&[u8]) -> Vec<(&'static str, Vec<u8>)>) {
-    let good = corpus.good();
-    let (message, signature) = good.rsplit_once('.').unwrap();
+fn assert_forgeries_rejected(
+    mut corpus: AttackCorpus,
+    forge: impl Fn(&[u8]) -> Vec<(&'static str, Vec<u8>)>,
+) {
+    let valid_token = corpus.valid_token();
+    let (message, signature) = valid_token.rsplit_once('.').unwrap();
     let signature = URL_SAFE_NO_PAD.decode(signature).unwrap();
     let common = [
         ("one byte", vec![0]),
@@ -195,21 +213,24 @@ fn all_forged(mut corpus: Corpus, forge: impl Fn(&[u8]) -> Vec<(&'static str, Ve
         ("reversed", signature.iter().rev().copied().collect()),
     ];
     for (name, forged) in common.into_iter().chain(forge(&signature)) {
-        assert_ne!(forged, signature, "{name}: this is the good signature");
-        corpus.token(
+        assert_ne!(
+            forged, signature,
+            "{name}: the forgery equals the valid signature"
+        );
+        corpus.add_token(
             &format!("signature: {name}"),
             format!("{message}.{}", encode(&forged)),
             SIGNATURE,
         );
     }
-    let (head, _) = message.split_once('.').unwrap();
-    let other = encode(object(&with(claims(), "sub", r#""root""#)).as_bytes());
-    corpus.token(
+    let (header, _) = message.split_once('.').unwrap();
+    let tampered_claims = encode(to_json(&with_field(claims(), "sub", r#""root""#)).as_bytes());
+    corpus.add_token(
         "the signature of other claims",
-        format!("{head}.{other}.{}", encode(&signature)),
+        format!("{header}.{tampered_claims}.{}", encode(&signature)),
         SIGNATURE,
     );
-    corpus.all_are_refused();
+    corpus.assert_all_rejected();
 }
 
 /// The order of P-256 (FIPS 186-4 D.1.2.3).
@@ -219,11 +240,11 @@ pub(super) const P256_ORDER: [u8; 32] = [
 ];
 
 #[test]
-fn group_11_signatures_of_p256() {
+fn rejects_forged_p256_signatures() {
     let zero = [0; 32];
     let one = [&[0; 31][..], &[1]].concat();
-    all_forged(Corpus::for_alg(Alg::Es256(())), |good| {
-        let (r, s) = good.split_at(32);
+    assert_forgeries_rejected(AttackCorpus::for_alg(Alg::Es256(())), |signature| {
+        let (r, s) = signature.split_at(32);
         vec![
             ("r is 0", [&zero[..], s].concat()),
             ("s is 0", [r, &zero].concat()),
@@ -231,8 +252,8 @@ fn group_11_signatures_of_p256() {
             ("r is n", [&P256_ORDER[..], s].concat()),
             ("s is n", [r, &P256_ORDER].concat()),
             ("r and s are n", [P256_ORDER, P256_ORDER].concat()),
-            ("r and s are changed about", [s, r].concat()),
-            ("DER", der(r, s)),
+            ("r and s are swapped", [s, r].concat()),
+            ("DER", der_signature(r, s)),
             ("r and s of 33 bytes", [&[0], r, &[0], s].concat()),
         ]
     });
@@ -245,27 +266,30 @@ const ED25519_ORDER: [u8; 32] = [
 ];
 
 #[test]
-fn group_11_signatures_of_ed25519() {
+fn rejects_forged_ed25519_signatures() {
     // The neutral element has small order, so some verifiers accept a signature built from it for
     // any message.
     let neutral = [&[1][..], &[0; 31]].concat();
-    all_forged(Corpus::for_alg(Alg::EdDsa(())), |good| {
-        let (r, s) = good.split_at(32);
+    assert_forgeries_rejected(AttackCorpus::for_alg(Alg::EdDsa(())), |signature| {
+        let (r, s) = signature.split_at(32);
         vec![
-            ("s + L, the other s", [r, &plus(s, &ED25519_ORDER)].concat()),
+            (
+                "non-canonical s + L",
+                [r, &add_little_endian(s, &ED25519_ORDER)].concat(),
+            ),
             ("s is L", [r, &ED25519_ORDER].concat()),
             ("s is 0", [r, &[0; 32]].concat()),
             ("r is neutral", [&neutral, s].concat()),
             ("r is neutral, s is 0", [&neutral[..], &[0; 32]].concat()),
-            ("r and s are changed about", [s, r].concat()),
+            ("r and s are swapped", [s, r].concat()),
         ]
     });
 }
 
-fn plus(one: &[u8], other: &[u8]) -> Vec<u8> {
+fn add_little_endian(left: &[u8], right: &[u8]) -> Vec<u8> {
     let mut carry = 0;
-    let digits = one.iter().zip(other).map(|(one, other)| {
-        let sum = u16::from(*one) + u16::from(*other) + carry;
+    let digits = left.iter().zip(right).map(|(left, right)| {
+        let sum = u16::from(*left) + u16::from(*right) + carry;
         carry = sum >> 8;
         u8::try_from(sum & 0xff).unwrap()
     });
@@ -273,14 +297,15 @@ fn plus(one: &[u8], other: &[u8]) -> Vec<u8> {
 }
 
 #[test]
-fn group_11_signatures_of_rsa() {
-    let record = &keyring_of(Alg::Rs256(())).keys[0];
+fn rejects_forged_rsa_signatures() {
+    let record = &cached_keyring(Alg::Rs256(())).keys[0];
     let private =
-        RsaKeyPair::from_pkcs8(&ring().unwrap(&record.kid, &record.wrapped).unwrap()).unwrap();
-    let corpus = Corpus::for_alg(Alg::Rs256(()));
-    let good = corpus.good();
-    let message = good.rsplit_once('.').unwrap().0.to_owned();
-    let signed = |padding: &'static dyn RsaEncoding| {
+        RsaKeyPair::from_pkcs8(&secret_ring().unwrap(&record.kid, &record.wrapped).unwrap())
+            .unwrap();
+    let corpus = AttackCorpus::for_alg(Alg::Rs256(()));
+    let valid_token = corpus.valid_token();
+    let message = valid_token.rsplit_once('.').unwrap().0.to_owned();
+    let sign_with_padding = |padding: &'static dyn RsaEncoding| {
         let mut signature = vec![0; private.public_modulus_len()];
         private
             .sign(
@@ -293,13 +318,13 @@ fn group_11_signatures_of_rsa() {
         signature
     };
     let modulus = modulus(&corpus.keys);
-    all_forged(corpus, |_| {
+    assert_forgeries_rejected(corpus, |_| {
         vec![
             ("1", [&[0; 255][..], &[1]].concat()),
             ("n", modulus.clone()),
             ("n - 1", [&modulus[..255], &[modulus[255] - 1]].concat()),
-            ("the padding of RS512", signed(&RSA_PKCS1_SHA512)),
-            ("the padding of PS256", signed(&RSA_PSS_SHA256)),
+            ("the padding of RS512", sign_with_padding(&RSA_PKCS1_SHA512)),
+            ("the padding of PS256", sign_with_padding(&RSA_PSS_SHA256)),
         ]
     });
 }
@@ -313,15 +338,15 @@ fn modulus(keys: &SigningKeys) -> Vec<u8> {
 
 /// Clusters use a fixed RSA key size and exponent, so any other key is invalid.
 #[test]
-fn rsa_key_of_another_size_does_not_open() {
-    let mut keyring = keyring_of(Alg::Rs256(())).clone();
+fn rsa_key_with_wrong_size_fails_to_load() {
+    let mut keyring = cached_keyring(Alg::Rs256(())).clone();
     let larger = rsa::KeyPair::generate(rsa::KeySize::Rsa3072).unwrap();
     use aws_lc_rs::signature::KeyPair as _;
     keyring.keys[0].public = larger.public_key().as_ref().to_vec();
-    let error = SigningKeys::open(&keyring, &ring()).unwrap_err();
+    let error = SigningKeys::load(&keyring, &secret_ring()).unwrap_err();
     assert_eq!(
         error,
-        crate::tokens::SigningKeyError::Public(keyring.keys[0].kid.clone())
+        crate::tokens::SigningKeyError::InvalidPublicKey(keyring.keys[0].kid.clone())
     );
     assert_eq!(keyring.keys[0].created_at, NOW);
 }

@@ -1,106 +1,119 @@
 //! Cluster-wide logins and logouts in the last hour, as counted by this node.
 
-use crate::format::display::{display, display_if_there};
+use crate::format::display::{display, display_option};
 use crate::request::call::{Call, HandlerResult};
 use crate::request::handler::ReadRequest;
-use crate::routes::sessions::device::{FoundDevice, SessionDevice};
-use crate::routes::sessions::shape::{RevokedShape, revoked_by};
+use crate::routes::sessions::device_info::{DeviceRecord, SessionDevice};
+use crate::routes::sessions::response::{RevokedShape, revocation_from_end};
 use actix_web::HttpResponse;
 use curfew_model::domain::{Position, Timestamp};
 use curfew_service::error::Problem;
 use curfew_service::scope::ApiScope;
-use curfew_state::{ACTIVITY_STEP_MS, ActivityPoint, Logout, LogoutScope, State};
+use curfew_state::{ACTIVITY_INTERVAL_MS, ActivityPoint, Logout, LogoutScope, State};
 use schemars::JsonSchema;
 use serde::Serialize;
 
 /// `GET /admin/v1/activity`
 pub(crate) struct ShowActivity;
 
-pub(crate) struct FoundActivity {
+pub(crate) struct ActivitySnapshot {
     now: Timestamp,
     since: Timestamp,
     points: Vec<ActivityPoint>,
-    logins: Vec<FoundDevice>,
-    logouts: Vec<FoundLogout>,
+    logins: Vec<DeviceRecord>,
+    logouts: Vec<LogoutDetails>,
 }
 
-struct FoundLogout {
+struct LogoutDetails {
     logout: Logout,
-    device: Option<FoundDevice>,
+    device: Option<DeviceRecord>,
     receipt: Option<Position>,
 }
 
 impl ReadRequest for ShowActivity {
-    type Found = FoundActivity;
+    type Output = ActivitySnapshot;
 
-    async fn read(_: &mut Call) -> Result<Self, Problem> {
+    async fn parse(_: &mut Call) -> Result<Self, Problem> {
         Ok(Self)
     }
 
-    fn decide(&self, call: &Call, state: &State, now: Timestamp) -> Result<FoundActivity, Problem> {
-        let mut found = FoundActivity {
+    fn evaluate(
+        &self,
+        call: &Call,
+        state: &State,
+        now: Timestamp,
+    ) -> Result<ActivitySnapshot, Problem> {
+        let mut activity = ActivitySnapshot {
             now,
             since: state.activity_since().unwrap_or(now),
             points: state.activity(now),
             logins: Vec::new(),
             logouts: Vec::new(),
         };
-        if call.caller.scopes.has(ApiScope::SessionsRead) {
+        if call.caller.scopes.contains(ApiScope::SessionsRead) {
             let logins = state
-                .newest_logins()
+                .recent_logins()
                 .filter_map(|rev| state.session_by_rev(rev));
-            found.logins = logins
-                .map(|session| FoundDevice::new(state, session, now))
+            activity.logins = logins
+                .map(|session| DeviceRecord::new(state, session, now))
                 .collect();
-            found.logouts = state
-                .newest_logouts()
-                .map(|it| FoundLogout::look_up(state, it, now))
+            activity.logouts = state
+                .recent_logouts()
+                .map(|logout| LogoutDetails::look_up(state, logout, now))
                 .collect();
         }
-        Ok(found)
+        Ok(activity)
     }
 
-    fn answer(&self, call: &Call, found: FoundActivity) -> HandlerResult {
-        let point = |&ActivityPoint {
-                         at,
-                         active,
-                         logins,
-                         logouts,
-                     }: &ActivityPoint| PointShape {
+    fn respond(&self, call: &Call, activity: ActivitySnapshot) -> HandlerResult {
+        let to_view = |&ActivityPoint {
+                           at,
+                           active,
+                           logins,
+                           logouts,
+                       }: &ActivityPoint| ActivityPointView {
             at,
             active: active.sessions,
-            visitors: active.visitors,
+            visitors: active.anonymous,
             logins,
             logouts,
-            jwts: call.shared.actors.signed_in_step(at),
+            jwts: call.shared.actors.signed_jwt_count(at),
         };
-        let active = found.points.last().map(|it| it.active).unwrap_or_default();
-        Ok(HttpResponse::Ok().json(ActivityShape {
-            now: found.now,
-            since: found.since,
+        let active = activity
+            .points
+            .last()
+            .map(|point| point.active)
+            .unwrap_or_default();
+        Ok(HttpResponse::Ok().json(ActivityView {
+            now: activity.now,
+            since: activity.since,
             active_sessions: active.sessions,
-            active_visitors: active.visitors,
-            logins: found.points.iter().map(|point| point.logins).sum(),
-            logouts: found.points.iter().map(|point| point.logouts).sum(),
-            step_seconds: ACTIVITY_STEP_MS / 1000,
-            points: found.points.iter().map(point).collect(),
-            newest_logins: found.logins.iter().map(SessionDevice::new).collect(),
-            newest_logouts: found.logouts.iter().filter_map(LogoutShape::new).collect(),
+            active_visitors: active.anonymous,
+            logins: activity.points.iter().map(|point| point.logins).sum(),
+            logouts: activity.points.iter().map(|point| point.logouts).sum(),
+            step_seconds: ACTIVITY_INTERVAL_MS / 1000,
+            points: activity.points.iter().map(to_view).collect(),
+            newest_logins: activity.logins.iter().map(SessionDevice::new).collect(),
+            newest_logouts: activity
+                .logouts
+                .iter()
+                .filter_map(LogoutView::new)
+                .collect(),
         }))
     }
 }
 
-impl FoundLogout {
+impl LogoutDetails {
     fn look_up(state: &State, logout: &Logout, now: Timestamp) -> Self {
         let session = match logout.scope {
             LogoutScope::Session(rev) => state.session_by_rev(rev),
             LogoutScope::User | LogoutScope::All => None,
         };
-        let device = session.map(|session| FoundDevice::new(state, session, now));
+        let device = session.map(|session| DeviceRecord::new(state, session, now));
         let receipt = match &device {
             Some(device) => device.receipt,
             None => state
-                .receipt_at(logout.ending.index)
+                .receipt_by_index(logout.end.index)
                 .map(|receipt| receipt.position()),
         };
         Self {
@@ -114,7 +127,7 @@ impl FoundLogout {
 /// The logins and logouts of the cluster in the last hour.
 #[derive(Serialize, JsonSchema)]
 #[schemars(rename = "Activity")]
-pub(crate) struct ActivityShape<'a> {
+pub(crate) struct ActivityView<'a> {
     #[serde(serialize_with = "display")]
     #[schemars(with = "String")]
     now: Timestamp,
@@ -134,16 +147,16 @@ pub(crate) struct ActivityShape<'a> {
     logouts: u64,
     step_seconds: u64,
     /// Up to 360 intervals, oldest first. The last interval is still in progress.
-    points: Vec<PointShape>,
+    points: Vec<ActivityPointView>,
     /// The most recent logins, up to 8.
     newest_logins: Vec<SessionDevice<'a>>,
     /// The most recent logouts, up to 8.
-    newest_logouts: Vec<LogoutShape<'a>>,
+    newest_logouts: Vec<LogoutView<'a>>,
 }
 
 #[derive(Serialize, JsonSchema)]
 #[schemars(rename = "ActivityPoint")]
-struct PointShape {
+struct ActivityPointView {
     /// The start of the interval.
     #[serde(serialize_with = "display")]
     #[schemars(with = "String")]
@@ -161,30 +174,30 @@ struct PointShape {
 /// A revocation and the number of sessions that it revoked.
 #[derive(Serialize, JsonSchema)]
 #[schemars(rename = "Logout")]
-struct LogoutShape<'a> {
+struct LogoutView<'a> {
     #[serde(flatten)]
     revoked: RevokedShape<'a>,
     /// `session`, `user` or `all`.
     scope: &'static str,
     sessions: u64,
     user_id: Option<&'a str>,
-    #[serde(serialize_with = "display_if_there")]
+    #[serde(serialize_with = "display_option")]
     #[schemars(with = "Option<String>")]
     receipt: Option<Position>,
     /// If the scope is `session`, the revoked session, as long as its record is retained.
     device: Option<SessionDevice<'a>>,
 }
 
-impl<'a> LogoutShape<'a> {
+impl<'a> LogoutView<'a> {
     fn new(
-        FoundLogout {
+        LogoutDetails {
             logout,
             device,
             receipt,
-        }: &'a FoundLogout,
+        }: &'a LogoutDetails,
     ) -> Option<Self> {
         Some(Self {
-            revoked: revoked_by(&logout.ending)?,
+            revoked: revocation_from_end(&logout.end)?,
             scope: match logout.scope {
                 LogoutScope::Session(_) => "session",
                 LogoutScope::User => "user",

@@ -4,25 +4,25 @@
 //! A caller can grant only scopes that its own key has. This also applies to rotation, because the
 //! response contains a secret.
 
-use crate::format::cursor::List;
-use crate::format::page::{cut, page};
-use crate::request::call::{Call, HandlerResult, about};
-use crate::request::handler::{ReadRequest, Unwritten, WriteRequest};
+use crate::format::cursor::CursorKind;
+use crate::format::pagination::{parse_page_params, truncate_to_page};
+use crate::request::call::{Call, HandlerResult, set_log_subject};
+use crate::request::handler::{EarlyReturn, ReadRequest, WriteRequest};
 use crate::request::position::WritePosition;
 use actix_web::http::header::{CACHE_CONTROL, LOCATION};
 use actix_web::{HttpResponse, HttpResponseBuilder};
 use curfew_crypto::tokens;
-use curfew_model::as_text::AsText;
-use curfew_model::command::{Command, CreateApiKey, Refusal, RevokeApiKey, RotateApiKey};
+use curfew_model::command::{Command, CreateApiKey, Rejection, RevokeApiKey, RotateApiKey};
 use curfew_model::domain::{
     ApiKey, ApiKeyId, LogIndex, NEW_KEY_AT_LOGIN, OWN_SESSIONS, Timestamp, check_name,
 };
+use curfew_model::serde_string::AsText;
 use curfew_platform::random;
 use curfew_service::caller::Caller;
 use curfew_service::error::{Kind, Problem, problems};
-use curfew_service::json::{DateTime, JsonObject, check_count, holds_credential, printable};
+use curfew_service::json::{DateTime, JsonObject, check_count, contains_credential, sanitize_name};
 use curfew_service::scope::{ApiScope, ApiScopes};
-use curfew_service::write::{AppliedWrite, still_there};
+use curfew_service::write::{AppliedWrite, require_for_replay};
 use curfew_state::{API_KEY_OVERLAP_MAX_MS, State};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -46,20 +46,22 @@ pub(crate) struct ListApiKeys {
 }
 
 impl ReadRequest for ListApiKeys {
-    type Found = (Vec<Arc<ApiKey>>, Timestamp);
+    type Output = (Vec<Arc<ApiKey>>, Timestamp);
 
-    async fn read(call: &mut Call) -> Result<Self, Problem> {
-        page(&call.query, List::ApiKeys).map(|(limit, after)| Self { limit, after })
+    async fn parse(call: &mut Call) -> Result<Self, Problem> {
+        parse_page_params(&call.query, CursorKind::ApiKeys)
+            .map(|(limit, after)| Self { limit, after })
     }
 
-    fn decide(&self, _: &Call, state: &State, now: Timestamp) -> Result<Self::Found, Problem> {
+    fn evaluate(&self, _: &Call, state: &State, now: Timestamp) -> Result<Self::Output, Problem> {
         Ok((state.api_keys_after(self.after, self.limit + 1), now))
     }
 
-    fn answer(&self, _: &Call, (mut found, now): Self::Found) -> HandlerResult {
-        let next_cursor = cut(&mut found, self.limit, List::ApiKeys, |key| key.index);
+    fn respond(&self, _: &Call, (mut keys, now): Self::Output) -> HandlerResult {
+        let next_cursor =
+            truncate_to_page(&mut keys, self.limit, CursorKind::ApiKeys, |key| key.index);
         Ok(HttpResponse::Ok().json(KeyPage {
-            api_keys: found.iter().map(|key| ApiKeyShape::new(key, now)).collect(),
+            api_keys: keys.iter().map(|key| ApiKeyShape::new(key, now)).collect(),
             next_cursor,
         }))
     }
@@ -69,17 +71,23 @@ impl ReadRequest for ListApiKeys {
 pub(crate) struct ShowApiKey(ApiKeyId);
 
 impl ReadRequest for ShowApiKey {
-    type Found = (Arc<ApiKey>, Timestamp);
+    type Output = (Arc<ApiKey>, Timestamp);
 
-    async fn read(call: &mut Call) -> Result<Self, Problem> {
-        id_of(call).map(Self)
+    async fn parse(call: &mut Call) -> Result<Self, Problem> {
+        parse_key_id(call).map(Self)
     }
 
-    fn decide(&self, _: &Call, state: &State, now: Timestamp) -> Result<Self::Found, Problem> {
-        Ok((state.api_key(self.0).cloned().ok_or_else(unknown)?, now))
+    fn evaluate(&self, _: &Call, state: &State, now: Timestamp) -> Result<Self::Output, Problem> {
+        Ok((
+            state
+                .api_key(self.0)
+                .cloned()
+                .ok_or_else(unknown_key_error)?,
+            now,
+        ))
     }
 
-    fn answer(&self, _: &Call, (key, now): Self::Found) -> HandlerResult {
+    fn respond(&self, _: &Call, (key, now): Self::Output) -> HandlerResult {
         Ok(HttpResponse::Ok().json(ApiKeyShown {
             api_key: ApiKeyShape::new(&key, now),
             key: None,
@@ -88,149 +96,152 @@ impl ReadRequest for ShowApiKey {
 }
 
 /// `POST /admin/v1/api-keys`
-pub(crate) struct ApiKeyCreation {
+pub(crate) struct CreateKey {
     request: NewKeyRequest,
-    made: Option<ApiKey>,
+    created_key: Option<ApiKey>,
 }
 
-impl WriteRequest for ApiKeyCreation {
-    async fn read(call: &mut Call) -> Result<Self, Problem> {
-        let request: NewKeyRequest = call.body().await?.read()?;
+impl WriteRequest for CreateKey {
+    async fn parse(call: &mut Call) -> Result<Self, Problem> {
+        let request: NewKeyRequest = call.body().await?.deserialize()?;
         // Validate at time 0 to skip the expiry check, because a retry may arrive after the key has
         // expired.
-        may_grant(
+        check_can_grant(
             &call.caller,
-            CheckedApiKey::check(request.clone(), Timestamp::default())?.scopes,
+            ValidatedApiKey::validate(request.clone(), Timestamp::default())?.scopes,
         )?;
         Ok(Self {
             request,
-            made: None,
+            created_key: None,
         })
     }
 
-    async fn act(&mut self, call: &Call) -> Result<AppliedWrite, Unwritten> {
-        let new = CheckedApiKey::check(self.request.clone(), call.shared.cluster.now())?;
-        let is_of_application = call
+    async fn execute(&mut self, call: &Call) -> Result<AppliedWrite, EarlyReturn> {
+        let new_key = ValidatedApiKey::validate(self.request.clone(), call.shared.cluster.now())?;
+        let is_registered = call
             .service()
             .state()
-            .application(&new.application)
+            .application(&new_key.application)
             .is_some();
-        if is_of_application && new.scopes.has_admin() {
+        if is_registered && new_key.scopes.has_admin() {
             let detail = "the API key of a registered application cannot have admin scopes; specify a different application";
-            return Err(Problem::field(detail).into());
+            return Err(Problem::invalid_field(detail).into());
         }
-        let drawn = random::token_bytes();
-        let scopes = new.bits();
+        let secret = random::token_bytes();
+        let scopes = new_key.bits();
         let command = CreateApiKey {
             id: random::api_key_id(),
-            name: new.name,
-            application: new.application,
+            name: new_key.name,
+            application: new_key.application,
             scopes,
-            hash: tokens::hash_key(&tokens::api_key_of(drawn)),
-            expires_at: new.expires_at,
-            by: call.caller.name().to_owned(),
+            hash: tokens::hash_api_key(&tokens::encode_api_key(secret)),
+            expires_at: new_key.expires_at,
+            created_by: call.caller.name().to_owned(),
         };
-        let written = AppliedWrite::from_done(
+        let write = AppliedWrite::from_applied(
             call.service()
-                .propose(Command::CreateApiKey(command.clone()), Some(&drawn))
+                .propose(Command::CreateApiKey(command.clone()), Some(&secret))
                 .await?,
         )?;
-        self.made = Some(command.made(written.index, call.shared.cluster.now()));
-        Ok(written.showing(Some(drawn)))
+        self.created_key = Some(command.into_api_key(write.index, call.shared.cluster.now()));
+        Ok(write.with_secret(Some(secret)))
     }
 
-    async fn answer(&self, call: &Call, written: AppliedWrite) -> HandlerResult {
+    async fn respond(&self, call: &Call, write: AppliedWrite) -> HandlerResult {
         let rows = call
             .shared
             .cluster
             .view()
             .read()
-            .api_keys_after(written.index.checked_sub(1), 1);
+            .api_keys_after(write.index.checked_sub(1), 1);
         let row = rows
             .first()
             .map(|row| &**row)
-            .filter(|row| row.index == written.index);
+            .filter(|row| row.index == write.index);
         // If this node hasn't applied the entry yet, use the key built from the request. Otherwise,
         // the secret would be lost.
-        let row = still_there("the API key", row.or(self.made.as_ref()))?;
-        let mut answer = HttpResponse::Created();
-        answer.insert_header((LOCATION, format!("/admin/v1/api-keys/{}", row.id)));
-        handed_over(call, answer, &written, row)
+        let row = require_for_replay("the API key", row.or(self.created_key.as_ref()))?;
+        let mut builder = HttpResponse::Created();
+        builder.insert_header((LOCATION, format!("/admin/v1/api-keys/{}", row.id)));
+        respond_with_secret(call, builder, &write, row)
     }
 }
 
 /// `POST /admin/v1/api-keys/{key_id}/rotate`
-pub(crate) struct ApiKeyRotation {
+pub(crate) struct RotateKey {
     id: ApiKeyId,
     overlap_ms: u64,
-    rotated: Option<ApiKey>,
+    rotated_key: Option<ApiKey>,
 }
 
-impl WriteRequest for ApiKeyRotation {
-    async fn read(call: &mut Call) -> Result<Self, Problem> {
-        let id = id_of(call)?;
+impl WriteRequest for RotateKey {
+    async fn parse(call: &mut Call) -> Result<Self, Problem> {
+        let id = parse_key_id(call)?;
         Ok(Self {
             id,
-            overlap_ms: overlap_ms(call.optional_body().await?)?,
-            rotated: None,
+            overlap_ms: parse_overlap_ms(call.optional_body().await?)?,
+            rotated_key: None,
         })
     }
 
-    async fn act(&mut self, call: &Call) -> Result<AppliedWrite, Unwritten> {
-        let (old, now) = (
-            row(call, self.id).ok_or_else(unknown)?,
+    async fn execute(&mut self, call: &Call) -> Result<AppliedWrite, EarlyReturn> {
+        let (old_key, now) = (
+            find_key(call, self.id).ok_or_else(unknown_key_error)?,
             call.shared.cluster.now(),
         );
-        may_grant(&call.caller, ApiScopes::of_bits(old.scopes))?;
-        if let Some(at) = old.expires_at.filter(|at| now >= *at) {
+        check_can_grant(&call.caller, ApiScopes::from_bits(old_key.scopes))?;
+        if let Some(at) = old_key.expires_at.filter(|at| now >= *at) {
             return Err(Problem::new(
                 Kind::Conflict,
                 format!("the API key expired at {at}; create a new one"),
             )
             .into());
         }
-        let drawn = random::token_bytes();
+        let secret = random::token_bytes();
         let command = RotateApiKey {
             id: self.id,
-            hash: tokens::hash_key(&tokens::api_key_of(drawn)),
+            hash: tokens::hash_api_key(&tokens::encode_api_key(secret)),
             overlap_ms: self.overlap_ms,
         };
-        let written = AppliedWrite::from_done(
+        let write = AppliedWrite::from_applied(
             call.service()
-                .propose(Command::RotateApiKey(command.clone()), Some(&drawn))
+                .propose(Command::RotateApiKey(command.clone()), Some(&secret))
                 .await?,
         )?;
-        self.rotated = Some(command.rotated(&old, now));
-        Ok(written.showing(Some(drawn)))
+        self.rotated_key = Some(command.apply_to(&old_key, now));
+        Ok(write.with_secret(Some(secret)))
     }
 
-    async fn answer(&self, call: &Call, written: AppliedWrite) -> HandlerResult {
-        let present = row(call, self.id);
-        let has_it = |row: &&ApiKey| {
-            self.rotated
+    async fn respond(&self, call: &Call, write: AppliedWrite) -> HandlerResult {
+        let current_key = find_key(call, self.id);
+        let has_new_secret = |row: &&ApiKey| {
+            self.rotated_key
                 .as_ref()
                 .is_none_or(|rotated| row.hash == rotated.hash)
         };
-        let row = still_there(
+        let row = require_for_replay(
             "the API key",
-            present.as_deref().filter(has_it).or(self.rotated.as_ref()),
+            current_key
+                .as_deref()
+                .filter(has_new_secret)
+                .or(self.rotated_key.as_ref()),
         )?;
-        handed_over(call, HttpResponse::Ok(), &written, row)
+        respond_with_secret(call, HttpResponse::Ok(), &write, row)
     }
 }
 
 /// `DELETE /admin/v1/api-keys/{key_id}`: revokes a key. The key may have scopes that the caller
 /// lacks, because a revocation grants nothing.
-pub(crate) struct ApiKeyRevocation(ApiKeyId);
+pub(crate) struct RevokeKey(ApiKeyId);
 
-impl WriteRequest for ApiKeyRevocation {
-    async fn read(call: &mut Call) -> Result<Self, Problem> {
-        id_of(call).map(Self)
+impl WriteRequest for RevokeKey {
+    async fn parse(call: &mut Call) -> Result<Self, Problem> {
+        parse_key_id(call).map(Self)
     }
 
-    async fn act(&mut self, call: &Call) -> Result<AppliedWrite, Unwritten> {
-        if let Some(row) = row(call, self.0) {
-            call.selects(Some(row.name.clone()), None);
+    async fn execute(&mut self, call: &Call) -> Result<AppliedWrite, EarlyReturn> {
+        if let Some(row) = find_key(call, self.0) {
+            call.set_audit_target(Some(row.name.clone()), None);
         }
         Ok(call
             .service()
@@ -238,15 +249,15 @@ impl WriteRequest for ApiKeyRevocation {
             .await?)
     }
 
-    async fn answer(&self, call: &Call, written: AppliedWrite) -> HandlerResult {
-        let mut response = WritePosition::at(call, written.index)?;
-        about(&mut response, &self.0.0);
+    async fn respond(&self, call: &Call, write: AppliedWrite) -> HandlerResult {
+        let mut response = WritePosition::response(call, write.index)?;
+        set_log_subject(&mut response, &self.0.0);
         Ok(response)
     }
 }
 
-fn id_of(call: &Call) -> Result<ApiKeyId, Problem> {
-    call.part("key_id")?.parse().map_err(|error| {
+fn parse_key_id(call: &Call) -> Result<ApiKeyId, Problem> {
+    call.path_param("key_id")?.parse().map_err(|error| {
         Problem::new(
             Kind::UnknownApiKey,
             format!("there is no such API key: {error}"),
@@ -254,46 +265,46 @@ fn id_of(call: &Call) -> Result<ApiKeyId, Problem> {
     })
 }
 
-fn row(call: &Call, id: ApiKeyId) -> Option<Arc<ApiKey>> {
+fn find_key(call: &Call, id: ApiKeyId) -> Option<Arc<ApiKey>> {
     call.shared.cluster.view().read().api_key(id).cloned()
 }
 
-fn unknown() -> Problem {
-    problems::refused(Refusal::UnknownApiKey(()))
+fn unknown_key_error() -> Problem {
+    problems::from_rejection(Rejection::UnknownApiKey(()))
 }
 
-pub(super) fn may_grant(caller: &Caller, wanted: ApiScopes) -> Result<(), Problem> {
+pub(super) fn check_can_grant(caller: &Caller, requested: ApiScopes) -> Result<(), Problem> {
     caller
         .scopes
-        .first_lacking(wanted)
-        .map_or(Ok(()), |lacking| Err(Problem::scope(lacking)))
+        .first_missing(requested)
+        .map_or(Ok(()), |scope| Err(Problem::insufficient_scope(scope)))
 }
 
 /// Builds the response that contains the secret. A retry fails if the secret has since been
 /// replaced.
-fn handed_over(
+fn respond_with_secret(
     call: &Call,
-    mut answer: HttpResponseBuilder,
-    written: &AppliedWrite,
+    mut builder: HttpResponseBuilder,
+    write: &AppliedWrite,
     row: &ApiKey,
 ) -> HandlerResult {
-    let key = tokens::api_key_of(written.must_have_shown()?);
-    let hash = tokens::hash_key(&key);
-    let opens = row.hash == hash
+    let key = tokens::encode_api_key(write.issued_secret()?);
+    let hash = tokens::hash_api_key(&key);
+    let is_valid = row.hash == hash
         || row
             .previous
             .as_ref()
             .is_some_and(|previous| previous.hash == hash);
-    still_there("the secret in that response", opens.then_some(()))?;
-    call.selects(Some(format!("key_id {} ({})", row.id, row.name)), None);
+    require_for_replay("the secret in that response", is_valid.then_some(()))?;
+    call.set_audit_target(Some(format!("key_id {} ({})", row.id, row.name)), None);
     let api_key = ApiKeyShape::new(row, call.shared.cluster.now());
-    let mut response = answer
+    let mut response = builder
         .insert_header((CACHE_CONTROL, "no-store"))
         .json(ApiKeyShown {
             api_key,
             key: Some(key),
         });
-    about(&mut response, &row.id.0);
+    set_log_subject(&mut response, &row.id.0);
     Ok(response)
 }
 
@@ -334,18 +345,18 @@ impl ApiKeyShape {
             id: AsText(key.id),
             name: key.name.clone(),
             application: key.application.clone(),
-            scopes: ApiScopes::of_bits(key.scopes)
+            scopes: ApiScopes::from_bits(key.scopes)
                 .names()
                 .into_iter()
                 .map(str::to_owned)
                 .collect(),
-            own_sessions: key.has_own_sessions_only(),
-            new_key_at_login: key.gets_new_key_at_login(),
+            own_sessions: key.is_limited_to_own_sessions(),
+            new_key_at_login: key.uses_new_key_at_login(),
             created_at: AsText(key.created_at),
             created_by: key.created_by.clone(),
             expires_at: key.expires_at.map(AsText),
             rotated_at: key.rotated_at.map(AsText),
-            overlap_until: key.overlap_until(now).map(AsText),
+            overlap_until: key.previous_secret_expiry(now).map(AsText),
             last_used_at: key.last_used_at.map(AsText),
         }
     }
@@ -353,7 +364,7 @@ impl ApiKeyShape {
 
 /// A validated [`NewKeyRequest`].
 #[derive(Debug)]
-struct CheckedApiKey {
+struct ValidatedApiKey {
     name: String,
     application: String,
     scopes: ApiScopes,
@@ -364,29 +375,32 @@ struct CheckedApiKey {
     expires_at: Option<Timestamp>,
 }
 
-impl CheckedApiKey {
+impl ValidatedApiKey {
     /// Returns the scopes and flags as the bit set that the state stores.
     fn bits(&self) -> u32 {
-        let bit = |yes, bit| if yes { bit } else { 0 };
+        let bit = |is_set, bit| if is_set { bit } else { 0 };
         self.scopes.bits()
             | bit(self.own_sessions, OWN_SESSIONS)
             | bit(self.new_key_at_login, NEW_KEY_AT_LOGIN)
     }
 
-    fn check(body: NewKeyRequest, now: Timestamp) -> Result<Self, Problem> {
+    fn validate(body: NewKeyRequest, now: Timestamp) -> Result<Self, Problem> {
         let (name, application) = (
-            name("name", body.name)?,
+            validate_name("name", body.name)?,
             body.application
-                .map(|text| name("application", text))
+                .map(|text| validate_name("application", text))
                 .transpose()?,
         );
-        let (scopes, own_sessions) = (scopes_of(body.scopes)?, body.own_sessions.unwrap_or(false));
+        let (scopes, own_sessions) = (
+            parse_scopes(body.scopes)?,
+            body.own_sessions.unwrap_or(false),
+        );
         if own_sessions && scopes.has_admin() {
-            return Err(Problem::field(
+            return Err(Problem::invalid_field(
                 "own_sessions cannot be combined with admin scopes; remove one or the other",
             ));
         }
-        let expires_at = expires_at(body.expires_in_seconds, body.expires_at, now)?;
+        let expires_at = resolve_expiry(body.expires_in_seconds, body.expires_at, now)?;
         Ok(Self {
             application: application.unwrap_or_else(|| name.clone()),
             name,
@@ -429,65 +443,65 @@ pub struct RotateKeyRequest {
     pub overlap_seconds: Option<u64>,
 }
 
-pub(super) fn name(member: &str, text: String) -> Result<String, Problem> {
-    if holds_credential(&text) {
-        return Err(Problem::field(format!(
-            "{member} contains a credential, and names appear in logs; choose a different name"
+pub(super) fn validate_name(field: &str, text: String) -> Result<String, Problem> {
+    if contains_credential(&text) {
+        return Err(Problem::invalid_field(format!(
+            "{field} contains a credential, and names appear in logs; choose a different name"
         )));
     }
-    check_name(member, &text).map_err(|error| Problem::field(error.to_string()))?;
+    check_name(field, &text).map_err(|error| Problem::invalid_field(error.to_string()))?;
     Ok(text)
 }
 
-fn scopes_of(names: Vec<String>) -> Result<ApiScopes, Problem> {
+fn parse_scopes(names: Vec<String>) -> Result<ApiScopes, Problem> {
     check_count("scopes", names.len(), SCOPES_MAX)?;
-    let known = || ApiScopes::ALL.names().join(", ");
+    let valid_names = || ApiScopes::ALL.names().join(", ");
     if names.is_empty() {
-        return Err(Problem::field(format!(
+        return Err(Problem::invalid_field(format!(
             "scopes must include at least one of {}",
-            known()
+            valid_names()
         )));
     }
     let mut scopes = ApiScopes::NONE;
     for name in names {
         let unknown = || {
-            Problem::field(format!(
+            Problem::invalid_field(format!(
                 "scopes: {} is not a scope; choose from {}",
-                printable(&name),
-                known()
+                sanitize_name(&name),
+                valid_names()
             ))
         };
-        scopes = scopes.with(ApiScope::of_name(&name).ok_or_else(unknown)?);
+        scopes = scopes.with(ApiScope::from_name(&name).ok_or_else(unknown)?);
     }
     Ok(scopes)
 }
 
-fn expires_at(
+fn resolve_expiry(
     in_seconds: Option<u64>,
     at: Option<DateTime>,
     now: Timestamp,
 ) -> Result<Option<Timestamp>, Problem> {
     match (in_seconds, at.map(|DateTime(at)| at)) {
-        (Some(_), Some(_)) => Err(Problem::field(
+        (Some(_), Some(_)) => Err(Problem::invalid_field(
             "expires_in_seconds and expires_at are mutually exclusive; send only one of them",
         )),
         (Some(seconds), None) if (1..=EXPIRES_IN_MAX_SECONDS).contains(&seconds) => {
             Ok(Some(now.plus_ms(seconds * 1000)))
         }
-        (Some(_), None) => Err(Problem::field(format!(
+        (Some(_), None) => Err(Problem::invalid_field(format!(
             "expires_in_seconds must be 1 to {EXPIRES_IN_MAX_SECONDS}"
         ))),
-        (None, Some(at)) if at <= now => Err(Problem::field(format!(
+        (None, Some(at)) if at <= now => Err(Problem::invalid_field(format!(
             "expires_at must be in the future; cluster time is {now}"
         ))),
         (None, at) => Ok(at),
     }
 }
 
-fn overlap_ms(body: JsonObject) -> Result<u64, Problem> {
+fn parse_overlap_ms(body: JsonObject) -> Result<u64, Problem> {
     const MAX_SECONDS: u64 = API_KEY_OVERLAP_MAX_MS / 1000;
-    match body.read::<RotateKeyRequest>()?.overlap_seconds {
-        Some(seconds) if seconds > MAX_SECONDS => Err(Problem::field(format!(
+    match body.deserialize::<RotateKeyRequest>()?.overlap_seconds {
+        Some(seconds) if seconds > MAX_SECONDS => Err(Problem::invalid_field(format!(
             "overlap_seconds must be at most {MAX_SECONDS}"
         ))),
         seconds => Ok(seconds.unwrap_or(0) * 1000),
@@ -503,45 +517,49 @@ mod tests {
 
     const NOW: Timestamp = Timestamp(1_767_261_600_000);
 
-    fn fields(body: &Value) -> JsonObject {
+    fn json_object(body: &Value) -> JsonObject {
         json::parse_object(body.to_string().as_bytes()).expect("an object")
     }
 
-    fn read(body: &Value) -> Result<CheckedApiKey, Problem> {
-        CheckedApiKey::check(fields(body).read()?, NOW)
+    fn parse_request(body: &Value) -> Result<ValidatedApiKey, Problem> {
+        ValidatedApiKey::validate(json_object(body).deserialize()?, NOW)
     }
 
     #[test]
-    fn a_new_key_is_read_with_its_defaults() {
-        let new = read(&json!({"name": "billing", "scopes": ["sessions:read", "sessions:write", "sessions:read"]})).expect("a key");
+    fn new_key_request_applies_defaults() {
+        let new_key = parse_request(&json!({"name": "billing", "scopes": ["sessions:read", "sessions:write", "sessions:read"]})).expect("a key");
         assert_eq!(
-            (new.name.as_str(), new.application.as_str(), new.expires_at),
+            (
+                new_key.name.as_str(),
+                new_key.application.as_str(),
+                new_key.expires_at
+            ),
             ("billing", "billing", None)
         );
-        assert_eq!(new.scopes.names(), ["sessions:read", "sessions:write"]);
-        let with = |more: Value| {
+        assert_eq!(new_key.scopes.names(), ["sessions:read", "sessions:write"]);
+        let parse_with = |extra_fields: Value| {
             let mut body =
                 json!({"name": "billing", "application": "shop", "scopes": ["admin:read"]});
             body.as_object_mut()
                 .expect("an object")
-                .extend(more.as_object().expect("an object").clone());
-            read(&body).expect("a key")
+                .extend(extra_fields.as_object().expect("an object").clone());
+            parse_request(&body).expect("a key")
         };
-        assert_eq!(with(json!({})).application, "shop");
+        assert_eq!(parse_with(json!({})).application, "shop");
         assert_eq!(
-            with(json!({"expires_in_seconds": 60})).expires_at,
+            parse_with(json!({"expires_in_seconds": 60})).expires_at,
             Some(NOW.plus_ms(60_000))
         );
         assert_eq!(
-            with(json!({"expires_at": "2026-01-01T10:00:00.001Z"})).expires_at,
+            parse_with(json!({"expires_at": "2026-01-01T10:00:00.001Z"})).expires_at,
             Some(NOW.plus_ms(1))
         );
     }
 
     #[test]
-    fn error_names_the_wrong_member() {
-        let good = json!({"name": "billing", "scopes": ["sessions:read"]});
-        for (member, wrong) in [
+    fn error_identifies_the_invalid_field() {
+        let valid = json!({"name": "billing", "scopes": ["sessions:read"]});
+        for (field, invalid) in [
             ("name", Value::Null),
             ("name", json!("")),
             ("name", json!("n".repeat(65))),
@@ -559,51 +577,55 @@ mod tests {
             ("expires_at", json!("tomorrow")),
             ("hash", json!("x")),
         ] {
-            let mut body = good.clone();
-            body[member] = wrong.clone();
+            let mut body = valid.clone();
+            body[field] = invalid.clone();
             assert!(
-                read(&body).expect_err(member).detail().contains(member),
-                "{member}: {wrong}"
+                parse_request(&body)
+                    .expect_err(field)
+                    .detail()
+                    .contains(field),
+                "{field}: {invalid}"
             );
         }
-        let unknown =
-            read(&json!({"name": "n", "scopes": ["sessions:admin"]})).expect_err("no such scope");
+        let error = parse_request(&json!({"name": "n", "scopes": ["sessions:admin"]}))
+            .expect_err("no such scope");
         for scope in ApiScope::ALL {
-            assert!(
-                unknown.detail().contains(scope.name()),
-                "{}",
-                unknown.detail()
-            );
+            assert!(error.detail().contains(scope.name()), "{}", error.detail());
         }
-        let both = read(
+        let result = parse_request(
             &json!({"name": "n", "scopes": ["admin:read"], "expires_in_seconds": 1, "expires_at": "2027-01-01T00:00:00.000Z"}),
         );
-        assert!(both.expect_err("two").detail().contains("only one"));
+        assert!(
+            result
+                .expect_err("conflicting fields")
+                .detail()
+                .contains("only one")
+        );
     }
 
     #[test]
     fn overlap_is_bounded_and_defaults_to_zero() {
-        let asked = |body: Value| overlap_ms(fields(&body));
-        assert_eq!(asked(json!({})).expect("none"), 0);
+        let parse = |body: Value| parse_overlap_ms(json_object(&body));
+        assert_eq!(parse(json!({})).expect("none"), 0);
         assert_eq!(
-            asked(json!({"overlap_seconds": 3600})).expect("an hour"),
+            parse(json!({"overlap_seconds": 3600})).expect("an hour"),
             3_600_000
         );
         assert_eq!(
-            asked(json!({"overlap_seconds": 2_592_000})).expect("30 days"),
+            parse(json!({"overlap_seconds": 2_592_000})).expect("30 days"),
             API_KEY_OVERLAP_MAX_MS
         );
         assert!(
-            asked(json!({"overlap_seconds": 2_592_001}))
-                .expect_err("more")
+            parse(json!({"overlap_seconds": 2_592_001}))
+                .expect_err("over the limit")
                 .detail()
                 .contains("overlap_seconds")
         );
-        assert!(asked(json!({"overlap_seconds": u64::MAX})).is_err());
+        assert!(parse(json!({"overlap_seconds": u64::MAX})).is_err());
     }
 
     #[test]
-    fn api_key_is_shown_without_secret_or_hash() {
+    fn api_key_response_omits_secret_and_hash() {
         let key = ApiKey {
             index: 7,
             id: ApiKeyId([1; 12]),
@@ -621,13 +643,13 @@ mod tests {
             last_used_at: Some(Timestamp(2)),
             created_by: "root".to_owned(),
         };
-        let shown =
-            |now| serde_json::to_value(ApiKeyShape::new(&key, now)).expect("a shape is JSON");
+        let to_json =
+            |now| serde_json::to_value(ApiKeyShape::new(&key, now)).expect("serializable");
         let expected = json!({"id": "key_AQEBAQEBAQEBAQEB", "name": "billing", "application": "shop", "scopes": ["sessions:read", "sessions:write"], "own_sessions": false, "new_key_at_login": false,
             "created_at": "1970-01-01T00:00:00.000Z", "created_by": "root", "expires_at": null, "rotated_at": "1970-01-01T00:00:00.001Z",
             "overlap_until": "2026-01-01T10:00:00.001Z", "last_used_at": "1970-01-01T00:00:00.002Z"});
-        assert_eq!(shown(NOW), expected);
-        assert_eq!(shown(NOW.plus_ms(1))["overlap_until"], Value::Null);
+        assert_eq!(to_json(NOW), expected);
+        assert_eq!(to_json(NOW.plus_ms(1))["overlap_until"], Value::Null);
     }
 
     #[test]
@@ -638,21 +660,21 @@ mod tests {
                 .with(ApiScope::SessionsRead),
             ..Caller::ROOT
         };
-        assert!(may_grant(&caller, ApiScopes::NONE.with(ApiScope::SessionsRead)).is_ok());
-        let problem = may_grant(
+        assert!(check_can_grant(&caller, ApiScopes::NONE.with(ApiScope::SessionsRead)).is_ok());
+        let problem = check_can_grant(
             &caller,
             ApiScopes::NONE
                 .with(ApiScope::SessionsRead)
                 .with(ApiScope::AdminKeys),
         )
-        .expect_err("too much");
+        .expect_err("missing scope");
         assert!(
             problem.kind() == Kind::InsufficientScope && problem.detail().contains("admin:keys")
         );
-        assert!(may_grant(&Caller::ROOT, ApiScopes::of_bits(u32::MAX)).is_ok());
+        assert!(check_can_grant(&Caller::ROOT, ApiScopes::from_bits(u32::MAX)).is_ok());
         assert!(
-            may_grant(&caller, ApiScopes::of_bits(1 << 31)).is_err(),
-            "what a newer release has granted is not given away either"
+            check_can_grant(&caller, ApiScopes::from_bits(1 << 31)).is_err(),
+            "unknown scopes from a newer release can't be granted either"
         );
     }
 }

@@ -1,14 +1,14 @@
 //! Routes to add, list, show, and remove applications. An application's API keys can access only
 //! its own sessions.
 
-use super::api_keys::{ApiKeyShape, may_grant, name};
-use super::connection::{ClusterAccess, ConnectionShape, KEY_PLACEHOLDER};
+use super::api_keys::{ApiKeyShape, check_can_grant, validate_name};
+use super::connection::{ClusterEndpoints, ConnectionShape, KEY_PLACEHOLDER};
 use crate::request::call::{Call, HandlerResult};
-use crate::request::handler::{ReadRequest, Unwritten, WriteRequest};
+use crate::request::handler::{EarlyReturn, ReadRequest, WriteRequest};
 use crate::request::position::WritePosition;
 use actix_web::HttpResponse;
 use curfew_crypto::tokens;
-use curfew_model::command::{AddApplication, Command, CreateApiKey, Refusal};
+use curfew_model::command::{AddApplication, Command, CreateApiKey, Rejection};
 use curfew_model::domain::{Application, NEW_KEY_AT_LOGIN, ROOT_KEY_NAME, Timestamp};
 use curfew_platform::random;
 use curfew_service::caller::{Access, Caller};
@@ -16,14 +16,14 @@ use curfew_service::consistency::ReadConsistency;
 use curfew_service::console;
 use curfew_service::error::{Kind, Problem, problems};
 use curfew_service::scope::{ApiScope, ApiScopes};
-use curfew_service::write::{AppliedWrite, still_there};
+use curfew_service::write::{AppliedWrite, require_for_replay};
 use curfew_state::State;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::slice;
 
 /// The scopes of an application's first API key, which cover both its server and its verifiers.
-pub(crate) const SCOPES: [ApiScope; 4] = [
+pub(crate) const APPLICATION_SCOPES: [ApiScope; 4] = [
     ApiScope::SessionsRead,
     ApiScope::SessionsWrite,
     ApiScope::SessionsRevoke,
@@ -66,19 +66,21 @@ pub struct ApplicationShape {
 
 impl ApplicationShape {
     fn new(state: &State, application: &Application, now: Timestamp) -> Self {
-        let sharing = state
+        let sharing_applications = state
             .applications()
-            .filter(|it| it.users == application.users && it.index != application.index);
-        let records = state.records_of_application(&application.name);
-        let mut shape = Self {
+            .filter(|other| other.users == application.users && other.index != application.index);
+        let totals = state.application_session_totals(&application.name);
+        let mut view = Self {
             name: application.name.clone(),
             audience: application.audience.clone(),
-            shares_users_with: sharing.map(|it| it.name.clone()).collect(),
+            shares_users_with: sharing_applications
+                .map(|other| other.name.clone())
+                .collect(),
             api_keys: Vec::new(),
             reached_by: Vec::new(),
             audience_named_by: Vec::new(),
-            sessions: records.sessions,
-            sessions_with_user: records.with_user(),
+            sessions: totals.sessions,
+            sessions_with_user: totals.user_sessions(),
             created_at: application.created_at.to_string(),
             created_by: application.created_by.clone(),
         };
@@ -86,36 +88,35 @@ impl ApplicationShape {
             let has_expired = key.expires_at.is_some_and(|at| now >= at);
             let caller = Caller::with_api_key(key);
             let name = || caller.name().to_owned();
-            match caller.added_application() {
-                Some(own) if own == application.name => shape.api_keys.push(name()),
+            match caller.scoped_application() {
+                Some(owner) if owner == application.name => view.api_keys.push(name()),
                 None if !has_expired => {
-                    shape
-                        .reached_by
-                        .extend(reaches(&caller, application).then(name));
-                    let starts = caller.scopes.has(ApiScope::SessionsWrite);
-                    shape.audience_named_by.extend(starts.then(name));
+                    view.reached_by
+                        .extend(can_access_sessions(&caller, application).then(name));
+                    let can_create = caller.scopes.contains(ApiScope::SessionsWrite);
+                    view.audience_named_by.extend(can_create.then(name));
                 }
                 _ => {}
             }
         }
-        shape
+        view
     }
 }
 
 /// Returns whether an API key has any access to the application's sessions. `admin:write` counts,
 /// because it allows importing sessions.
-fn reaches(caller: &Caller, application: &Application) -> bool {
+fn can_access_sessions(caller: &Caller, application: &Application) -> bool {
     let (name, audience) = (&application.name, slice::from_ref(&application.audience));
-    let by = |access, scopes: &[ApiScope]| {
-        scopes.iter().any(|scope| caller.scopes.has(*scope))
-            && caller.reaches(access, name, audience)
+    let allows = |access, scopes: &[ApiScope]| {
+        scopes.iter().any(|scope| caller.scopes.contains(*scope))
+            && caller.can_access(access, name, audience)
     };
-    by(Access::Sessions, &SCOPES[..3])
-        || by(
+    allows(Access::Sessions, &APPLICATION_SCOPES[..3])
+        || allows(
             Access::OAuth,
             &[ApiScope::SessionsRead, ApiScope::SessionsRevoke],
         )
-        || caller.scopes.has(ApiScope::AdminWrite)
+        || caller.scopes.contains(ApiScope::AdminWrite)
 }
 
 /// All applications, oldest first.
@@ -142,44 +143,51 @@ pub struct ApplicationShown {
 
 /// `GET /admin/v1/applications`
 pub(crate) async fn list(call: Call) -> HandlerResult {
-    let level =
+    let consistency =
         ReadConsistency::parse(call.query.get("consistency"), ReadConsistency::PreferStrict)?;
-    let now = level.ready(call.service()).await?;
-    let all: Vec<_> = call.service().state().applications().cloned().collect();
+    let now = consistency.ensure_readable(call.service()).await?;
+    let applications: Vec<_> = call.service().state().applications().cloned().collect();
     // Building each view scans all API keys, so release the lock between applications.
-    let shown = all
+    let views = applications
         .iter()
-        .map(|it| ApplicationShape::new(&call.service().state(), it, now));
-    let applications = shown.collect();
+        .map(|application| ApplicationShape::new(&call.service().state(), application, now));
+    let applications = views.collect();
     Ok(HttpResponse::Ok().json(ApplicationList { applications }))
 }
 
 /// `GET /admin/v1/applications/{application}`
 pub(crate) struct ShowApplication {
     name: String,
-    access: ClusterAccess,
+    endpoints: ClusterEndpoints,
 }
 
 impl ReadRequest for ShowApplication {
-    type Found = ApplicationShape;
+    type Output = ApplicationShape;
 
-    async fn read(call: &mut Call) -> Result<Self, Problem> {
+    async fn parse(call: &mut Call) -> Result<Self, Problem> {
         Ok(Self {
-            name: call.part("application")?,
-            access: ClusterAccess::gather(&call.shared).await,
+            name: call.path_param("application")?,
+            endpoints: ClusterEndpoints::fetch(&call.shared).await,
         })
     }
 
-    fn decide(&self, _: &Call, state: &State, now: Timestamp) -> Result<ApplicationShape, Problem> {
-        let application = state.application(&self.name).ok_or_else(unknown)?;
+    fn evaluate(
+        &self,
+        _: &Call,
+        state: &State,
+        now: Timestamp,
+    ) -> Result<ApplicationShape, Problem> {
+        let application = state
+            .application(&self.name)
+            .ok_or_else(unknown_application_error)?;
         Ok(ApplicationShape::new(state, application, now))
     }
 
-    fn answer(&self, _: &Call, application: ApplicationShape) -> HandlerResult {
+    fn respond(&self, _: &Call, application: ApplicationShape) -> HandlerResult {
         Ok(HttpResponse::Ok().json(ApplicationShown {
             connection: self
-                .access
-                .connection(&application.audience, KEY_PLACEHOLDER),
+                .endpoints
+                .connection_settings(&application.audience, KEY_PLACEHOLDER),
             application,
             api_key: None,
             key: None,
@@ -205,22 +213,22 @@ pub struct ApplicationRequest {
 }
 
 /// `POST /admin/v1/applications`
-pub(crate) struct ApplicationCreation(ApplicationRequest);
+pub(crate) struct CreateApplication(ApplicationRequest);
 
-impl WriteRequest for ApplicationCreation {
-    async fn read(call: &mut Call) -> Result<Self, Problem> {
-        let mut request: ApplicationRequest = call.body().await?.read()?;
-        request.name = name("name", request.name)?;
+impl WriteRequest for CreateApplication {
+    async fn parse(call: &mut Call) -> Result<Self, Problem> {
+        let mut request: ApplicationRequest = call.body().await?.deserialize()?;
+        request.name = validate_name("name", request.name)?;
         // The root key creates sessions under its own name, and `.` and `..` can't be used in a URL
         // path.
         if [ROOT_KEY_NAME, ".", ".."].contains(&request.name.as_str()) {
-            return Err(Problem::field(format!(
+            return Err(Problem::invalid_field(format!(
                 "name must not be {}; choose a different name",
                 request.name
             )));
         }
         if request.name.trim() != request.name {
-            return Err(Problem::field(
+            return Err(Problem::invalid_field(
                 "name begins or ends with whitespace; remove it",
             ));
         }
@@ -230,24 +238,24 @@ impl WriteRequest for ApplicationCreation {
             || !audience.bytes().all(|byte| byte.is_ascii_graphic())
         {
             // The audience must be valid in the `Curfew-Audience` header.
-            return Err(Problem::field(format!(
+            return Err(Problem::invalid_field(format!(
                 "audience, which defaults to the name, must be 1 to {AUDIENCE_MAX_BYTES} visible ASCII characters; set a different audience"
             )));
         }
         if RESERVED_AUDIENCES.contains(&audience.as_str()) {
             return Err(problems::audience_taken());
         }
-        call.selects(Some(format!("application {}", request.name)), None);
-        may_grant(&call.caller, scopes())?;
+        call.set_audit_target(Some(format!("application {}", request.name)), None);
+        check_can_grant(&call.caller, scopes())?;
         Ok(Self(request))
     }
 
-    async fn act(&mut self, call: &Call) -> Result<AppliedWrite, Unwritten> {
-        let (request, drawn) = (&self.0, random::token_bytes());
+    async fn execute(&mut self, call: &Call) -> Result<AppliedWrite, EarlyReturn> {
+        let (request, secret) = (&self.0, random::token_bytes());
         let new_key_at_login = request.new_key_at_login.unwrap_or(false);
         let api_key = CreateApiKey {
             id: random::api_key_id(),
-            name: free_key_name(&call.service().state(), &request.name),
+            name: unique_key_name(&call.service().state(), &request.name),
             application: request.name.clone(),
             scopes: scopes().bits()
                 | if new_key_at_login {
@@ -255,51 +263,53 @@ impl WriteRequest for ApplicationCreation {
                 } else {
                     0
                 },
-            hash: tokens::hash_key(&tokens::api_key_of(drawn)),
+            hash: tokens::hash_api_key(&tokens::encode_api_key(secret)),
             expires_at: None,
-            by: call.caller.name().to_owned(),
+            created_by: call.caller.name().to_owned(),
         };
-        let add = AddApplication {
+        let command = AddApplication {
             api_key,
             audience: request.audience.clone().unwrap_or_default(),
             shares_users_with: request.shares_users_with.clone(),
         };
         Ok(call
             .service()
-            .write(Command::AddApplication(add), Some(drawn))
+            .write(Command::AddApplication(command), Some(secret))
             .await?)
     }
 
-    async fn answer(&self, call: &Call, written: AppliedWrite) -> HandlerResult {
-        let key = tokens::api_key_of(written.must_have_shown()?);
-        let access = ClusterAccess::gather(&call.shared).await;
+    async fn respond(&self, call: &Call, write: AppliedWrite) -> HandlerResult {
+        let key = tokens::encode_api_key(write.issued_secret()?);
+        let endpoints = ClusterEndpoints::fetch(&call.shared).await;
         let (now, state) = (call.shared.cluster.now(), call.service().state());
-        if state.last_applied() < written.index {
+        if state.last_applied() < write.index {
             let detail = "the application was added, but this node has not applied the change \
                           yet. Retry with the same Idempotency-Key, or get a new secret with \
                           `curfew api-keys rotate`";
             return Err(Problem::new(Kind::OutcomeUnknown, detail));
         }
-        let api_key = still_there(
+        let api_key = require_for_replay(
             "the API key",
-            state.api_key_by_hash(&tokens::hash_key(&key)),
+            state.api_key_by_hash(&tokens::hash_api_key(&key)),
         )?;
-        let application = still_there("the application", state.application(&self.0.name))?;
+        let application = require_for_replay("the application", state.application(&self.0.name))?;
         Ok(HttpResponse::Created().json(ApplicationShown {
             application: ApplicationShape::new(&state, application, now),
             api_key: Some(ApiKeyShape::new(api_key, now)),
-            connection: access.connection(&application.audience, &key),
+            connection: endpoints.connection_settings(&application.audience, &key),
             key: Some(key),
         }))
     }
 }
 
 fn scopes() -> ApiScopes {
-    SCOPES.into_iter().fold(ApiScopes::NONE, ApiScopes::with)
+    APPLICATION_SCOPES
+        .into_iter()
+        .fold(ApiScopes::NONE, ApiScopes::with)
 }
 
 /// Returns the application's name, with a numeric suffix if an API key already has that name.
-fn free_key_name(state: &State, application: &str) -> String {
+fn unique_key_name(state: &State, application: &str) -> String {
     // Leave space for the suffix, because key names are limited to 64 bytes.
     let stem = &application[..application.floor_char_boundary(56)];
     let numbered = (2..).map(|number| format!("{stem}-{number}"));
@@ -310,21 +320,21 @@ fn free_key_name(state: &State, application: &str) -> String {
 }
 
 /// `DELETE /admin/v1/applications/{application}`
-pub(crate) struct ApplicationRemoval(String);
+pub(crate) struct DeleteApplication(String);
 
-impl WriteRequest for ApplicationRemoval {
-    async fn read(call: &mut Call) -> Result<Self, Problem> {
-        call.part("application").map(Self)
+impl WriteRequest for DeleteApplication {
+    async fn parse(call: &mut Call) -> Result<Self, Problem> {
+        call.path_param("application").map(Self)
     }
 
-    async fn act(&mut self, call: &Call) -> Result<AppliedWrite, Unwritten> {
+    async fn execute(&mut self, call: &Call) -> Result<AppliedWrite, EarlyReturn> {
         call.service()
             .state()
             .application(&self.0)
-            .ok_or_else(unknown)?;
-        call.selects(Some(format!("application {}", self.0)), None);
+            .ok_or_else(unknown_application_error)?;
+        call.set_audit_target(Some(format!("application {}", self.0)), None);
         // Otherwise, the next application with this name would inherit the active sessions.
-        let active = call.service().count_of_application(&self.0).await?;
+        let active = call.service().count_application_sessions(&self.0).await?;
         if active > 0 {
             let detail = format!(
                 "the application still has active sessions ({active}); revoke its API keys, then revoke the sessions with `curfew session revoke --application`"
@@ -337,11 +347,11 @@ impl WriteRequest for ApplicationRemoval {
             .await?)
     }
 
-    async fn answer(&self, call: &Call, written: AppliedWrite) -> HandlerResult {
-        WritePosition::at(call, written.index)
+    async fn respond(&self, call: &Call, write: AppliedWrite) -> HandlerResult {
+        WritePosition::response(call, write.index)
     }
 }
 
-fn unknown() -> Problem {
-    problems::refused(Refusal::UnknownApplication(()))
+fn unknown_application_error() -> Problem {
+    problems::from_rejection(Rejection::UnknownApplication(()))
 }

@@ -1,13 +1,13 @@
 //! The audit log route, which shows who called what, from where, and with what result.
 //! `request/audit_guard.rs` records the calls.
 
-use crate::format::cursor::{self, List};
-use crate::format::page::page;
+use crate::format::cursor::{self, CursorKind};
+use crate::format::pagination::parse_page_params;
 use crate::request::call::{Call, HandlerResult};
 use crate::request::handler::ReadRequest;
 use actix_web::HttpResponse;
-use curfew_model::as_text::AsText;
 use curfew_model::domain::{ApiKeyId, AuditEntry, Timestamp};
+use curfew_model::serde_string::AsText;
 use curfew_service::error::Problem;
 use curfew_state::{AuditChain, State};
 use schemars::JsonSchema;
@@ -15,7 +15,7 @@ use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 
 /// Maximum number of entries that one request scans when filtering by `key_name`.
-const COMPARED_MAX: usize = 10_000;
+const SCANNED_ENTRIES_MAX: usize = 10_000;
 
 #[derive(Serialize, Deserialize, JsonSchema)]
 pub struct AuditPage<Entry = AuditShape> {
@@ -120,10 +120,10 @@ pub(crate) struct AuditEntries {
 }
 
 impl ReadRequest for ListAudit {
-    type Found = AuditEntries;
+    type Output = AuditEntries;
 
-    async fn read(call: &mut Call) -> Result<Self, Problem> {
-        let (limit, cursor) = page(&call.query, List::Audit)?;
+    async fn parse(call: &mut Call) -> Result<Self, Problem> {
+        let (limit, cursor) = parse_page_params(&call.query, CursorKind::Audit)?;
         let after = cursor
             .or(call.query.number("after", 0..=u64::MAX)?)
             .unwrap_or(0);
@@ -134,11 +134,11 @@ impl ReadRequest for ListAudit {
         })
     }
 
-    fn decide(&self, _: &Call, state: &State, _: Timestamp) -> Result<AuditEntries, Problem> {
-        Ok(self.find(state))
+    fn evaluate(&self, _: &Call, state: &State, _: Timestamp) -> Result<AuditEntries, Problem> {
+        Ok(self.read_page(state))
     }
 
-    fn answer(
+    fn respond(
         &self,
         _: &Call,
         AuditEntries {
@@ -160,21 +160,21 @@ impl ReadRequest for ListAudit {
                 index: chain.deleted,
                 hash: chain.deleted_hash.to_string(),
             },
-            next_cursor: next_after.map(|after| cursor::write(List::Audit, after)),
+            next_cursor: next_after.map(|after| cursor::encode(CursorKind::Audit, after)),
         }))
     }
 }
 
 impl ListAudit {
-    fn find(&self, state: &State) -> AuditEntries {
-        let mut found = AuditEntries {
+    fn read_page(&self, state: &State) -> AuditEntries {
+        let mut page = AuditEntries {
             entries: Vec::new(),
             next_after: None,
             chain: state.audit_chain(),
         };
-        for (compared, entry) in state.audit_after(self.after).enumerate() {
-            if found.entries.len() == self.limit || compared == COMPARED_MAX {
-                found.next_after = Some(entry.index - 1);
+        for (scanned, entry) in state.audit_entries_after(self.after).enumerate() {
+            if page.entries.len() == self.limit || scanned == SCANNED_ENTRIES_MAX {
+                page.next_after = Some(entry.index - 1);
                 break;
             }
             if self
@@ -182,10 +182,10 @@ impl ListAudit {
                 .as_ref()
                 .is_none_or(|name| *name == entry.record.key_name)
             {
-                found.entries.push(entry.clone());
+                page.entries.push(entry.clone());
             }
         }
-        found
+        page
     }
 }
 
@@ -194,11 +194,11 @@ mod tests {
     use super::*;
     use curfew_model::domain::AuditHash;
     use curfew_model::domain::AuditRecord;
-    use curfew_service::json::canonical;
+    use curfew_service::json::to_canonical_string;
     use serde_json::Value;
 
     #[test]
-    fn shown_entry_has_the_text_that_is_hashed() {
+    fn response_json_matches_hashed_json() {
         let record = AuditRecord {
             at: Timestamp(1_767_261_600_000),
             key_name: "billing".to_owned(),
@@ -213,15 +213,15 @@ mod tests {
             code: Some("insufficient_scope".to_owned()),
             count: 7,
         };
-        let entry = AuditEntry::after(4, AuditHash([9; 32]), record);
-        let Ok(Value::Object(mut shown)) = serde_json::to_value(AuditShape::from_entry(&entry))
+        let entry = AuditEntry::chain_after(4, AuditHash([9; 32]), record);
+        let Ok(Value::Object(mut fields)) = serde_json::to_value(AuditShape::from_entry(&entry))
         else {
             panic!("an entry is an object")
         };
         assert_eq!(
-            shown.remove("hash"),
+            fields.remove("hash"),
             Some(Value::from(entry.hash.to_string()))
         );
-        assert_eq!(canonical(&shown), entry.text());
+        assert_eq!(to_canonical_string(&fields), entry.canonical_json());
     }
 }

@@ -3,12 +3,14 @@
 //! A caller can lose a backup after it has been sent, for example because of a full disk. A caller
 //! can therefore opt in to having the node count the backup only once the caller has stored it.
 
-use crate::format::header::one_header;
+use crate::format::header::single_header;
 use crate::request::call::{Call, HandlerResult};
 use actix_web::HttpResponse;
 use actix_web::http::header::{CACHE_CONTROL, CONTENT_TYPE, HeaderName};
 use bytes::Bytes;
-use curfew_backup::{self as backup, BackupHeader, BackupKey, PASSPHRASE_MIN_CHARS, Protection};
+use curfew_backup::{
+    self as backup, BackupHeader, BackupKey, BackupKeySource, PASSPHRASE_MIN_CHARS,
+};
 use curfew_consensus::raft::Cluster;
 use curfew_model::domain::{Position, Timestamp};
 use curfew_platform::random;
@@ -25,9 +27,9 @@ use tokio::task::{JoinHandle, spawn_blocking};
 const LOG_TARGET: &str = "curfew_api::admin::backup";
 
 const PASSPHRASE_MAX_BYTES: usize = 1_024;
-const SNAPSHOT_MAX: Duration = Duration::from_secs(600);
+const SNAPSHOT_TIMEOUT: Duration = Duration::from_secs(600);
 /// Maximum number of chunks, about 1 MiB each, buffered for a slow client.
-const PARTS_WAITING_MAX: usize = 2;
+const BUFFERED_CHUNKS_MAX: usize = 2;
 
 /// The backup is encrypted with `passphrase` or, if that is omitted, with the node's first cluster
 /// secret.
@@ -41,26 +43,26 @@ pub struct BackupRequest {
 
 /// Asks the node to record the backup only after the caller reports storing it. The node echoes the
 /// header if it agrees.
-static COUNTS: HeaderName = HeaderName::from_static("curfew-backup-counts");
+static BACKUP_COUNTS_HEADER: HeaderName = HeaderName::from_static("curfew-backup-counts");
 const WHEN_STORED: &str = "when-stored";
 
 /// Streams a backup that includes every write acknowledged before the request. Without a quorum, it
 /// includes only the writes that this node has applied.
-pub(crate) async fn make(mut call: Call) -> HandlerResult {
-    let BackupRequest { passphrase } = call.optional_body().await?.read()?;
-    let counts_when_stored = match one_header(call.headers(), &COUNTS)? {
+pub(crate) async fn create(mut call: Call) -> HandlerResult {
+    let BackupRequest { passphrase } = call.optional_body().await?.deserialize()?;
+    let will_confirm_storage = match single_header(call.headers(), &BACKUP_COUNTS_HEADER)? {
         Some(WHEN_STORED) => true,
         Some(_) => {
-            return Err(Problem::field(format!(
+            return Err(Problem::invalid_field(format!(
                 "Curfew-Backup-Counts must be {WHEN_STORED}, or absent"
             )));
         }
         None => false,
     };
-    if passphrase.as_ref().is_some_and(|it| {
-        it.chars().count() < PASSPHRASE_MIN_CHARS || it.len() > PASSPHRASE_MAX_BYTES
+    if passphrase.as_ref().is_some_and(|passphrase| {
+        passphrase.chars().count() < PASSPHRASE_MIN_CHARS || passphrase.len() > PASSPHRASE_MAX_BYTES
     }) {
-        return Err(Problem::field(format!(
+        return Err(Problem::invalid_field(format!(
             "passphrase must have at least {PASSPHRASE_MIN_CHARS} characters, and at most {PASSPHRASE_MAX_BYTES} bytes"
         )));
     }
@@ -68,45 +70,52 @@ pub(crate) async fn make(mut call: Call) -> HandlerResult {
     if cluster.cluster_id().is_none() {
         return Err(problems::not_formed());
     }
-    let protection = if passphrase.is_some() {
-        Protection::by_passphrase()
+    let key_source = if passphrase.is_some() {
+        BackupKeySource::passphrase()
     } else {
-        Protection::by_secret(&ring)
+        BackupKeySource::first_secret(&ring)
     };
-    let (snapshot, header, is_current) = begin_backup(&cluster, protection)
+    let (snapshot, header, is_current) = begin_backup(&cluster, key_source)
         .await
-        .map_err(|reason| problems::no_snapshot(&reason))?;
-    call.service().check_caller()?;
-    let (position, by) = (header.position(), call.caller.name().to_owned());
-    let (parts, sent) = channel(PARTS_WAITING_MAX);
+        .map_err(|reason| problems::snapshot_failed(&reason))?;
+    call.service().revalidate_caller()?;
+    let (position, requested_by) = (header.position(), call.caller.name().to_owned());
+    let (sender, receiver) = channel(BUFFERED_CHUNKS_MAX);
     let writer = spawn_blocking(move || {
         let key = BackupKey::derive(&header, Some(&ring), passphrase.as_deref())
             .map_err(io::Error::other)?;
-        backup::write(snapshot, &header, &key, PartSender(parts))
+        backup::write(snapshot, &header, &key, ChunkSender(sender))
     });
     // A backup that may be missing writes is never recorded as successful.
-    let waits = counts_when_stored && is_current;
-    let done = move || {
-        if waits {
+    let defer_recording = will_confirm_storage && is_current;
+    let on_complete = move || {
+        if defer_recording {
             tracing::info!(
                 target: LOG_TARGET,
-                by,
+                by = requested_by,
                 %position,
                 "a backup was sent; it counts when the caller has stored it"
             );
         } else {
-            note_backup(&cluster, &by, position, is_current);
+            record_backup(&cluster, &requested_by, position, is_current);
         }
     };
     let mut response = HttpResponse::Ok();
-    if waits {
-        response.insert_header((COUNTS.clone(), WHEN_STORED));
+    if defer_recording {
+        response.insert_header((BACKUP_COUNTS_HEADER.clone(), WHEN_STORED));
     }
     let mut response = response
         .insert_header((CONTENT_TYPE, "application/octet-stream"))
         .insert_header((CACHE_CONTROL, "no-store"))
-        .streaming(BackupBody { sent, writer, done }.stream());
-    call.end_by_closing(&mut response);
+        .streaming(
+            BackupBody {
+                receiver,
+                writer,
+                on_complete,
+            }
+            .into_stream(),
+        );
+    call.adapt_stream_for_http10(&mut response);
     Ok(response)
 }
 
@@ -125,18 +134,18 @@ pub(crate) struct BackupCounted {
 }
 
 /// `POST /admin/v1/backup/stored`
-pub(crate) async fn stored(mut call: Call) -> HandlerResult {
-    let StoredRequest { position } = call.request().await?;
+pub(crate) async fn confirm_stored(mut call: Call) -> HandlerResult {
+    let StoredRequest { position } = call.json().await?;
     let position: Position = position
         .parse()
-        .map_err(|error| Problem::field(format!("position: {error}")))?;
+        .map_err(|error| Problem::invalid_field(format!("position: {error}")))?;
     let cluster = &call.shared.cluster;
     if cluster.cluster_id() != Some(position.cluster) {
-        return Err(Problem::field(
+        return Err(Problem::invalid_field(
             "position belongs to another cluster; send the position of a backup of this one",
         ));
     }
-    let last_at = note_stored(cluster, call.caller.name(), position).to_string();
+    let last_at = record_success(cluster, call.caller.name(), position).to_string();
     Ok(HttpResponse::Ok().json(BackupCounted { last_at }))
 }
 
@@ -147,16 +156,16 @@ pub(crate) async fn stored(mut call: Call) -> HandlerResult {
 /// Returns an error message for the operator.
 pub async fn begin_backup(
     cluster: &Cluster,
-    protection: Protection,
+    key_source: BackupKeySource,
 ) -> Result<(impl Read + Send + use<>, BackupHeader, bool), String> {
     // Continue without a quorum, because that is when a backup is needed most.
     let is_current = cluster.barrier().await.is_ok();
-    let snapshot = cluster.new_snapshot(SNAPSHOT_MAX).await?;
+    let snapshot = cluster.ensure_snapshot(SNAPSHOT_TIMEOUT).await?;
     // An inconsistency may have been detected while the snapshot was being built.
     cluster.data_problem().map_or(Ok(()), Err)?;
     let header = BackupHeader {
         after: None,
-        made_with: None,
+        config_fingerprint: None,
         cluster: cluster
             .cluster_id()
             .ok_or("this node has not joined a cluster yet")?,
@@ -164,24 +173,24 @@ pub async fn begin_backup(
         at: if is_current {
             cluster.now()
         } else {
-            cluster.view().read().last_at()
+            cluster.view().read().last_applied_at()
         },
         release: env!("CARGO_PKG_VERSION").to_owned(),
         content_bytes: snapshot.len(),
-        protection,
+        key_source,
         salt: random::bytes(),
     };
     Ok((snapshot.reader(), header, is_current))
 }
 
 /// Logs a completed backup, and records it as successful if it is up to date.
-pub fn note_backup(cluster: &Cluster, by: &str, position: Position, is_current: bool) {
+pub fn record_backup(cluster: &Cluster, requested_by: &str, position: Position, is_current: bool) {
     if is_current {
-        note_stored(cluster, by, position);
+        record_success(cluster, requested_by, position);
     } else {
         tracing::warn!(
             target: LOG_TARGET,
-            by,
+            by = requested_by,
             %position,
             "a backup was made of a node that reaches no majority, so it may lack later writes"
         );
@@ -190,23 +199,23 @@ pub fn note_backup(cluster: &Cluster, by: &str, position: Position, is_current: 
 
 /// Records a stored backup that includes every previously acknowledged write. Returns the current
 /// time.
-fn note_stored(cluster: &Cluster, by: &str, position: Position) -> Timestamp {
+fn record_success(cluster: &Cluster, requested_by: &str, position: Position) -> Timestamp {
     let now = Timestamp(cluster.clock().wall_ms());
-    cluster.note_backups(|backups| backups.last_at = Some(now));
+    cluster.update_backup_status(|backups| backups.last_at = Some(now));
     metrics::gauge!(names::BACKUP_LAST_SUCCESS_TIMESTAMP_SECONDS)
         .set(u32::try_from(now.0 / 1_000).unwrap_or(u32::MAX));
-    tracing::info!(target: LOG_TARGET, by, %position, "a backup was made");
+    tracing::info!(target: LOG_TARGET, by = requested_by, %position, "a backup was made");
     now
 }
 
 /// Forwards writes to the response body. Blocks if the client is slow, and fails if it disconnects.
-struct PartSender(Sender<Bytes>);
+struct ChunkSender(Sender<Bytes>);
 
-impl Write for PartSender {
-    fn write(&mut self, part: &[u8]) -> io::Result<usize> {
-        let passed = self.0.blocking_send(Bytes::copy_from_slice(part));
-        passed
-            .map(|()| part.len())
+impl Write for ChunkSender {
+    fn write(&mut self, chunk: &[u8]) -> io::Result<usize> {
+        let result = self.0.blocking_send(Bytes::copy_from_slice(chunk));
+        result
+            .map(|()| chunk.len())
             .map_err(|_| io::ErrorKind::BrokenPipe.into())
     }
 
@@ -216,20 +225,20 @@ impl Write for PartSender {
 }
 
 struct BackupBody<F> {
-    sent: Receiver<Bytes>,
+    receiver: Receiver<Bytes>,
     writer: JoinHandle<io::Result<()>>,
     /// Called after the last chunk has been sent.
-    done: F,
+    on_complete: F,
 }
 
 impl<F: FnOnce()> BackupBody<F> {
     /// Yields the backup's chunks. On failure, the last item is an error, which closes the
     /// connection so that the client can tell that the backup is incomplete.
-    fn stream(self) -> impl Stream<Item = io::Result<Bytes>> {
+    fn into_stream(self) -> impl Stream<Item = io::Result<Bytes>> {
         stream::unfold(Some(self), |body| async {
             let mut body = body?;
-            if let Some(part) = body.sent.recv().await {
-                return Some((Ok(part), Some(body)));
+            if let Some(chunk) = body.receiver.recv().await {
+                return Some((Ok(chunk), Some(body)));
             }
             match body
                 .writer
@@ -237,7 +246,7 @@ impl<F: FnOnce()> BackupBody<F> {
                 .unwrap_or_else(|error| Err(io::Error::other(error)))
             {
                 Ok(()) => {
-                    (body.done)();
+                    (body.on_complete)();
                     None
                 }
                 Err(error) => {

@@ -2,20 +2,20 @@
 //! counters.
 
 use crate::request::call::{Call, HandlerResult};
-use crate::request::freshness::strict_if_asked;
-use crate::request::handler::{Unwritten, WriteRequest};
+use crate::request::consistency::catch_up_if_strict;
+use crate::request::handler::{EarlyReturn, WriteRequest};
 use crate::request::position;
 use crate::routes::health;
 use crate::routes::sessions::store_report::StoreReport;
 use actix_web::{HttpResponse, HttpResponseBuilder};
 use curfew_consensus::raft::{
-    BackupStatus, ClusterStatus, LeaderSeen, MemberStatus, NewMember, NodeStatus, Role,
+    BackupStatus, ClusterStatus, MemberStatus, NewMember, NodeStatus, ObservedLeader, Role,
 };
 use curfew_crypto::secret::hex;
 use curfew_findings::check::Finding;
-use curfew_model::as_text::AsText;
 use curfew_model::digest::DigestAlgorithm;
 use curfew_model::domain::{ClusterId, LogIndex, NodeId, StoreUuid, Timestamp, Validity};
+use curfew_model::serde_string::AsText;
 use curfew_service::error::{Kind, Problem, problems};
 use curfew_service::json::JsonObject;
 use curfew_service::write::AppliedWrite;
@@ -26,34 +26,34 @@ const ADDRESS_MAX_BYTES: usize = 255;
 
 /// `GET /admin/v1/cluster` returns this node's view of the cluster. Unless `consistency=strict` is
 /// set, it works even without a leader or a cluster.
-pub(crate) async fn cluster(call: Call) -> HandlerResult {
-    strict_if_asked(&call).await?;
-    let mut shape = ClusterShape::current(&call).await;
-    shape.stored_sessions = StoreReport::all(&call.service().state()).collect();
-    Ok(HttpResponse::Ok().json(shape))
+pub(crate) async fn get_status(call: Call) -> HandlerResult {
+    catch_up_if_strict(&call).await?;
+    let mut view = ClusterShape::current(&call).await;
+    view.stored_sessions = StoreReport::all(&call.service().state()).collect();
+    Ok(HttpResponse::Ok().json(view))
 }
 
 /// `POST /admin/v1/cluster/init`
 pub(crate) struct FormCluster;
 
 impl WriteRequest for FormCluster {
-    async fn read(call: &mut Call) -> Result<Self, Problem> {
-        call.no_members().await.map(|()| Self)
+    async fn parse(call: &mut Call) -> Result<Self, Problem> {
+        call.require_empty_body().await.map(|()| Self)
     }
 
-    async fn act(&mut self, call: &Call) -> Result<AppliedWrite, Unwritten> {
+    async fn execute(&mut self, call: &Call) -> Result<AppliedWrite, EarlyReturn> {
         let cluster = &call.shared.cluster;
         cluster.init().await.map_err(Problem::from)?;
         // Wait so that the response shows the working cluster. The cluster is formed even if this
         // wait fails.
         let _ = cluster.barrier().await;
-        Ok(record_for_retries(call, cluster.applied()).await)
+        Ok(record_for_retries(call, cluster.last_applied()).await)
     }
 
-    async fn answer(&self, call: &Call, written: AppliedWrite) -> HandlerResult {
-        let at = position::at(&call.shared, written.noted())?;
+    async fn respond(&self, call: &Call, write: AppliedWrite) -> HandlerResult {
+        let position = position::from_index(&call.shared, write.recorded_result())?;
         let mut response = HttpResponse::Ok().json(ClusterShape::current(call).await);
-        position::put(&mut response, at);
+        position::set_header(&mut response, position);
         Ok(response)
     }
 }
@@ -62,13 +62,13 @@ impl WriteRequest for FormCluster {
 pub(crate) struct AddMember(NewMember);
 
 impl WriteRequest for AddMember {
-    async fn read(call: &mut Call) -> Result<Self, Problem> {
-        let new = new_member(call.body().await?)?;
-        call.selects(Some(format!("node_id {}", new.node_id)), None);
-        Ok(Self(new))
+    async fn parse(call: &mut Call) -> Result<Self, Problem> {
+        let member = parse_new_member(call.body().await?)?;
+        call.set_audit_target(Some(format!("node_id {}", member.node_id)), None);
+        Ok(Self(member))
     }
 
-    async fn act(&mut self, call: &Call) -> Result<AppliedWrite, Unwritten> {
+    async fn execute(&mut self, call: &Call) -> Result<AppliedWrite, EarlyReturn> {
         let index = call
             .shared
             .cluster
@@ -78,14 +78,8 @@ impl WriteRequest for AddMember {
         Ok(record_for_retries(call, index).await)
     }
 
-    async fn answer(&self, call: &Call, written: AppliedWrite) -> HandlerResult {
-        respond_with_member(
-            HttpResponse::Accepted(),
-            call,
-            &written,
-            Some(self.0.node_id),
-        )
-        .await
+    async fn respond(&self, call: &Call, write: AppliedWrite) -> HandlerResult {
+        respond_with_member(HttpResponse::Accepted(), call, &write, Some(self.0.node_id)).await
     }
 }
 
@@ -93,12 +87,12 @@ impl WriteRequest for AddMember {
 pub(crate) struct PromoteMember(NodeId);
 
 impl WriteRequest for PromoteMember {
-    async fn read(call: &mut Call) -> Result<Self, Problem> {
+    async fn parse(call: &mut Call) -> Result<Self, Problem> {
         let id = member_id(call)?;
-        call.no_members().await.map(|()| Self(id))
+        call.require_empty_body().await.map(|()| Self(id))
     }
 
-    async fn act(&mut self, call: &Call) -> Result<AppliedWrite, Unwritten> {
+    async fn execute(&mut self, call: &Call) -> Result<AppliedWrite, EarlyReturn> {
         let index = call
             .shared
             .cluster
@@ -108,8 +102,8 @@ impl WriteRequest for PromoteMember {
         Ok(record_for_retries(call, index).await)
     }
 
-    async fn answer(&self, call: &Call, written: AppliedWrite) -> HandlerResult {
-        respond_with_member(HttpResponse::Ok(), call, &written, Some(self.0)).await
+    async fn respond(&self, call: &Call, write: AppliedWrite) -> HandlerResult {
+        respond_with_member(HttpResponse::Ok(), call, &write, Some(self.0)).await
     }
 }
 
@@ -117,12 +111,12 @@ impl WriteRequest for PromoteMember {
 pub(crate) struct DemoteMember(NodeId);
 
 impl WriteRequest for DemoteMember {
-    async fn read(call: &mut Call) -> Result<Self, Problem> {
+    async fn parse(call: &mut Call) -> Result<Self, Problem> {
         let id = member_id(call)?;
-        call.no_members().await.map(|()| Self(id))
+        call.require_empty_body().await.map(|()| Self(id))
     }
 
-    async fn act(&mut self, call: &Call) -> Result<AppliedWrite, Unwritten> {
+    async fn execute(&mut self, call: &Call) -> Result<AppliedWrite, EarlyReturn> {
         let index = call
             .shared
             .cluster
@@ -132,8 +126,8 @@ impl WriteRequest for DemoteMember {
         Ok(record_for_retries(call, index).await)
     }
 
-    async fn answer(&self, call: &Call, written: AppliedWrite) -> HandlerResult {
-        respond_with_member(HttpResponse::Ok(), call, &written, Some(self.0)).await
+    async fn respond(&self, call: &Call, write: AppliedWrite) -> HandlerResult {
+        respond_with_member(HttpResponse::Ok(), call, &write, Some(self.0)).await
     }
 }
 
@@ -141,11 +135,11 @@ impl WriteRequest for DemoteMember {
 pub(crate) struct RemoveMember(NodeId);
 
 impl WriteRequest for RemoveMember {
-    async fn read(call: &mut Call) -> Result<Self, Problem> {
+    async fn parse(call: &mut Call) -> Result<Self, Problem> {
         member_id(call).map(Self)
     }
 
-    async fn act(&mut self, call: &Call) -> Result<AppliedWrite, Unwritten> {
+    async fn execute(&mut self, call: &Call) -> Result<AppliedWrite, EarlyReturn> {
         let index = call
             .shared
             .cluster
@@ -155,37 +149,37 @@ impl WriteRequest for RemoveMember {
         Ok(record_for_retries(call, index).await)
     }
 
-    async fn answer(&self, call: &Call, written: AppliedWrite) -> HandlerResult {
-        respond_with_member(HttpResponse::Ok(), call, &written, None).await
+    async fn respond(&self, call: &Call, write: AppliedWrite) -> HandlerResult {
+        respond_with_member(HttpResponse::Ok(), call, &write, None).await
     }
 }
 
 /// `POST /admin/v1/cluster/members/{id}/replace`
 pub(crate) struct ReplaceMember {
-    old: NodeId,
-    new: NodeId,
+    old_id: NodeId,
+    new_id: NodeId,
 }
 
 impl WriteRequest for ReplaceMember {
-    async fn read(call: &mut Call) -> Result<Self, Problem> {
-        let old = member_id(call)?;
-        let ReplaceRequest { by: new } = call.body().await?.read()?;
-        call.selects(Some(format!("by node_id {new}")), None);
-        Ok(Self { old, new })
+    async fn parse(call: &mut Call) -> Result<Self, Problem> {
+        let old_id = member_id(call)?;
+        let ReplaceRequest { by: new_id } = call.body().await?.deserialize()?;
+        call.set_audit_target(Some(format!("by node_id {new_id}")), None);
+        Ok(Self { old_id, new_id })
     }
 
-    async fn act(&mut self, call: &Call) -> Result<AppliedWrite, Unwritten> {
+    async fn execute(&mut self, call: &Call) -> Result<AppliedWrite, EarlyReturn> {
         let index = call
             .shared
             .cluster
-            .replace(self.old, self.new)
+            .replace(self.old_id, self.new_id)
             .await
             .map_err(Problem::from)?;
         Ok(record_for_retries(call, index).await)
     }
 
-    async fn answer(&self, call: &Call, written: AppliedWrite) -> HandlerResult {
-        respond_with_member(HttpResponse::Ok(), call, &written, Some(self.new)).await
+    async fn respond(&self, call: &Call, write: AppliedWrite) -> HandlerResult {
+        respond_with_member(HttpResponse::Ok(), call, &write, Some(self.new_id)).await
     }
 }
 
@@ -193,51 +187,53 @@ impl WriteRequest for ReplaceMember {
 /// and assigns it a new ID.
 pub(crate) struct AdmitNode {
     id: NodeId,
-    new: Option<NodeId>,
+    new_id: Option<NodeId>,
 }
 
 impl WriteRequest for AdmitNode {
-    async fn read(call: &mut Call) -> Result<Self, Problem> {
+    async fn parse(call: &mut Call) -> Result<Self, Problem> {
         let id = member_id(call)?;
-        call.no_members().await.map(|()| Self { id, new: None })
+        call.require_empty_body()
+            .await
+            .map(|()| Self { id, new_id: None })
     }
 
-    async fn act(&mut self, call: &Call) -> Result<AppliedWrite, Unwritten> {
-        let (index, new) = call
+    async fn execute(&mut self, call: &Call) -> Result<AppliedWrite, EarlyReturn> {
+        let (index, new_id) = call
             .shared
             .cluster
             .admit(self.id, call.caller.name().to_owned())
             .await
             .map_err(Problem::from)?;
-        self.new = Some(new);
+        self.new_id = Some(new_id);
         Ok(record_for_retries(call, index).await)
     }
 
-    async fn answer(&self, call: &Call, written: AppliedWrite) -> HandlerResult {
-        respond_with_member(HttpResponse::Ok(), call, &written, self.new).await
+    async fn respond(&self, call: &Call, write: AppliedWrite) -> HandlerResult {
+        respond_with_member(HttpResponse::Ok(), call, &write, self.new_id).await
     }
 }
 
 /// `POST /admin/v1/cluster/leader/transfer`
-pub(crate) struct TransferLead(TransferRequest);
+pub(crate) struct TransferLeadership(TransferRequest);
 
-impl WriteRequest for TransferLead {
-    async fn read(call: &mut Call) -> Result<Self, Problem> {
-        call.optional_body().await?.read().map(Self)
+impl WriteRequest for TransferLeadership {
+    async fn parse(call: &mut Call) -> Result<Self, Problem> {
+        call.optional_body().await?.deserialize().map(Self)
     }
 
-    async fn act(&mut self, call: &Call) -> Result<AppliedWrite, Unwritten> {
+    async fn execute(&mut self, call: &Call) -> Result<AppliedWrite, EarlyReturn> {
         let index = call
             .shared
             .cluster
-            .transfer(self.0.node_id)
+            .transfer_leadership(self.0.node_id)
             .await
             .map_err(Problem::from)?;
         Ok(record_for_retries(call, index).await)
     }
 
-    async fn answer(&self, call: &Call, written: AppliedWrite) -> HandlerResult {
-        respond_with_member(HttpResponse::Ok(), call, &written, None).await
+    async fn respond(&self, call: &Call, write: AppliedWrite) -> HandlerResult {
+        respond_with_member(HttpResponse::Ok(), call, &write, None).await
     }
 }
 
@@ -245,24 +241,27 @@ impl WriteRequest for TransferLead {
 pub(crate) struct BuildSnapshot;
 
 impl WriteRequest for BuildSnapshot {
-    async fn read(call: &mut Call) -> Result<Self, Problem> {
-        call.no_members().await.map(|()| Self)
+    async fn parse(call: &mut Call) -> Result<Self, Problem> {
+        call.require_empty_body().await.map(|()| Self)
     }
 
-    async fn act(&mut self, call: &Call) -> Result<AppliedWrite, Unwritten> {
+    async fn execute(&mut self, call: &Call) -> Result<AppliedWrite, EarlyReturn> {
         let index = call
             .shared
             .cluster
             .snapshot()
             .await
-            .map_err(|reason| problems::no_snapshot(&reason))?;
+            .map_err(|reason| problems::snapshot_failed(&reason))?;
         Ok(record_for_retries(call, index).await)
     }
 
-    async fn answer(&self, call: &Call, written: AppliedWrite) -> HandlerResult {
-        let snapshot_index = written.noted();
+    async fn respond(&self, call: &Call, write: AppliedWrite) -> HandlerResult {
+        let snapshot_index = write.recorded_result();
         let mut response = HttpResponse::Ok().json(SnapshotBuilt { snapshot_index });
-        position::put(&mut response, position::at(&call.shared, snapshot_index)?);
+        position::set_header(
+            &mut response,
+            position::from_index(&call.shared, snapshot_index)?,
+        );
         Ok(response)
     }
 }
@@ -270,8 +269,8 @@ impl WriteRequest for BuildSnapshot {
 /// Records a change outside the replicated state, so that a retry with the same `Idempotency-Key`
 /// finds it.
 async fn record_for_retries(call: &Call, index: LogIndex) -> AppliedWrite {
-    call.service().note(index).await;
-    AppliedWrite::at(index)
+    call.service().record_idempotent_result(index).await;
+    AppliedWrite::at_index(index)
 }
 
 /// The node that replaces the member.
@@ -297,9 +296,9 @@ pub(crate) struct SnapshotBuilt {
 }
 
 /// `GET /admin/v1/actors`
-pub(crate) async fn actors(call: Call) -> HandlerResult {
-    let seen = call.shared.actors.observe();
-    Ok(HttpResponse::Ok().json(seen))
+pub(crate) async fn get_actor_stats(call: Call) -> HandlerResult {
+    let stats = call.shared.actors.stats();
+    Ok(HttpResponse::Ok().json(stats))
 }
 
 #[derive(Serialize, Deserialize, JsonSchema)]
@@ -312,30 +311,30 @@ pub struct MembershipChanged {
 
 /// Builds the response to a membership change, with its log position and the affected member.
 async fn respond_with_member(
-    mut answer: HttpResponseBuilder,
+    mut builder: HttpResponseBuilder,
     call: &Call,
-    written: &AppliedWrite,
-    member: Option<NodeId>,
+    write: &AppliedWrite,
+    node_id: Option<NodeId>,
 ) -> HandlerResult {
-    let index = written.noted();
-    let at = position::at(&call.shared, index)?;
+    let index = write.recorded_result();
+    let position = position::from_index(&call.shared, index)?;
     let status = call.shared.cluster.status().await;
     let member = status
         .members
         .iter()
-        .find(|known| Some(known.node_id) == member)
+        .find(|member| Some(member.node_id) == node_id)
         .map(MemberShape::from_status);
-    let mut response = answer.json(MembershipChanged {
+    let mut response = builder.json(MembershipChanged {
         index,
-        position: at.to_string(),
+        position: position.to_string(),
         member,
     });
-    position::put(&mut response, at);
+    position::set_header(&mut response, position);
     Ok(response)
 }
 
 fn member_id(call: &Call) -> Result<NodeId, Problem> {
-    call.part("id")?.parse().map_err(|_| {
+    call.path_param("id")?.parse().map_err(|_| {
         Problem::new(
             Kind::UnknownMember,
             "the id in the path must be the node id of a member, which is a number",
@@ -356,29 +355,29 @@ pub struct NewMemberRequest {
     pub store_uuid: Option<String>,
 }
 
-fn new_member(body: JsonObject) -> Result<NewMember, Problem> {
+fn parse_new_member(body: JsonObject) -> Result<NewMember, Problem> {
     let NewMemberRequest {
         node_id,
         peer,
         api,
         store_uuid,
-    } = body.read()?;
+    } = body.deserialize()?;
     if node_id == 0 {
-        return Err(Problem::field("node_id must be at least 1"));
+        return Err(Problem::invalid_field("node_id must be at least 1"));
     }
     let store_uuid = store_uuid
         .map(|text| text.parse())
         .transpose()
-        .map_err(|error| Problem::field(format!("store_uuid: {error}")))?;
+        .map_err(|error| Problem::invalid_field(format!("store_uuid: {error}")))?;
     Ok(NewMember {
         node_id,
-        peer: address("peer", peer)?,
-        api: address("api", api)?,
+        peer: validate_address("peer", peer)?,
+        api: validate_address("api", api)?,
         store_uuid,
     })
 }
 
-fn address(member: &str, text: String) -> Result<String, Problem> {
+fn validate_address(field: &str, text: String) -> Result<String, Problem> {
     let port = text
         .rsplit_once(':')
         .filter(|(host, _)| !host.is_empty())
@@ -389,8 +388,8 @@ fn address(member: &str, text: String) -> Result<String, Problem> {
     if well_formed {
         Ok(text)
     } else {
-        Err(Problem::field(format!(
-            "{member} must be a host and a port, for example 10.0.0.4:7402"
+        Err(Problem::invalid_field(format!(
+            "{field} must be a host and a port, for example 10.0.0.4:7402"
         )))
     }
 }
@@ -434,7 +433,7 @@ impl ClusterShape {
         let cluster = &call.shared.cluster;
         let status = cluster.status().await;
         Self {
-            findings: health::checked_cluster(&call.shared, &status, true, None).verdict(),
+            findings: health::cluster_checker(&call.shared, &status, true, None).check_health(),
             ..Self::from_status(&status)
         }
     }
@@ -446,8 +445,8 @@ impl ClusterShape {
             api: status
                 .members
                 .iter()
-                .find(|m| m.node_id == id)
-                .map(|m| m.api.clone()),
+                .find(|member| member.node_id == id)
+                .map(|member| member.api.clone()),
         });
         Self {
             cluster_id: status.cluster_id.map(AsText),
@@ -467,7 +466,7 @@ impl ClusterShape {
                 .map(LeaderSeenShape::new)
                 .collect(),
             failure_tolerance: status.failure_tolerance,
-            earlier_releases: status.earlier_releases.clone(),
+            earlier_releases: status.outdated_members.clone(),
             members: status
                 .members
                 .iter()
@@ -495,11 +494,17 @@ pub struct LeaderSeenShape {
 }
 
 impl LeaderSeenShape {
-    fn new(&LeaderSeen { node_id, term, at }: &LeaderSeen) -> Self {
+    fn new(
+        &ObservedLeader {
+            node_id,
+            term,
+            observed_at,
+        }: &ObservedLeader,
+    ) -> Self {
         Self {
             node_id,
             term,
-            at: AsText(at),
+            at: AsText(observed_at),
         }
     }
 }
@@ -552,8 +557,8 @@ impl CertificateShape {
     fn new((listener, validity): (&String, &Option<Validity>)) -> Self {
         Self {
             listener: listener.clone(),
-            valid_from: validity.and_then(|it| it.from).map(AsText),
-            expires_at: validity.and_then(|it| it.until).map(AsText),
+            valid_from: validity.and_then(|validity| validity.from).map(AsText),
+            expires_at: validity.and_then(|validity| validity.until).map(AsText),
         }
     }
 }
@@ -590,11 +595,14 @@ impl BackupShape {
 
 impl MemberShape {
     fn from_status(member: &MemberStatus) -> Self {
-        let mut release = member.version.iter().flat_map(|it| it.splitn(2, '+'));
+        let mut version_parts = member
+            .version
+            .iter()
+            .flat_map(|version| version.splitn(2, '+'));
         let health = member.health.as_ref();
         Self {
             node_id: member.node_id,
-            role: role(member.role).to_owned(),
+            role: role_name(member.role).to_owned(),
             voter: member.voter,
             peer: member.peer.clone(),
             api: member.api.clone(),
@@ -605,8 +613,8 @@ impl MemberShape {
             lag_ms: member.lag_ms,
             clock_offset_ms: member.clock_offset_ms,
             round_trip_us: member.round_trip_us,
-            version: release.next().map(str::to_owned),
-            commit: release.next().map(str::to_owned),
+            version: version_parts.next().map(str::to_owned),
+            commit: version_parts.next().map(str::to_owned),
             secret_ids: member
                 .secret_ids
                 .as_ref()
@@ -614,9 +622,14 @@ impl MemberShape {
             fresh: member.fresh,
             staleness_ms: member.staleness_ms,
             backups: member.backups.as_ref().map(BackupShape::from_status),
-            failing: health.map(|it| it.failing.keys().cloned().collect()),
-            certificates: health
-                .map(|it| it.certificates.iter().map(CertificateShape::new).collect()),
+            failing: health.map(|health| health.failing.keys().cloned().collect()),
+            certificates: health.map(|health| {
+                health
+                    .certificates
+                    .iter()
+                    .map(CertificateShape::new)
+                    .collect()
+            }),
         }
     }
 }
@@ -648,7 +661,7 @@ pub struct DigestShape {
 impl NodeShape {
     fn from_status(node: &NodeStatus) -> Self {
         Self {
-            role: role(node.role).to_owned(),
+            role: role_name(node.role).to_owned(),
             last_log_index: node.last_log_index,
             committed_index: node.committed_index,
             applied_index: node.applied_index,
@@ -667,7 +680,7 @@ impl NodeShape {
     }
 }
 
-fn role(role: Role) -> &'static str {
+fn role_name(role: Role) -> &'static str {
     match role {
         Role::Leader => "leader",
         Role::Follower => "follower",
@@ -712,9 +725,9 @@ mod tests {
                 failure: None,
             }),
             health: Some(MemberHealth {
-                refused: Vec::new(),
-                handshakes: None,
-                provision: None,
+                rejected_commands: Vec::new(),
+                failed_handshakes: None,
+                production_readiness: None,
                 disk_full_in_seconds: None,
                 failing: [("disk".to_owned(), "the disk is full".to_owned())].into(),
                 certificates: [(
@@ -747,10 +760,10 @@ mod tests {
             uptime_seconds: 61,
         };
         let cluster_id = Some(ClusterId(0x7f3a_c210));
-        let recent_leaders = vec![LeaderSeen {
+        let recent_leaders = vec![ObservedLeader {
             node_id: 1,
             term: 3,
-            at: AT,
+            observed_at: AT,
         }];
         ClusterStatus {
             cluster_id,
@@ -759,8 +772,8 @@ mod tests {
             term: 3,
             recent_leaders,
             failure_tolerance: Some(0),
-            earlier_releases: vec![3],
-            leader_change_added_ms: 0,
+            outdated_members: vec![3],
+            extra_failover_ms: 0,
             members: vec![member],
             node,
             waiting_for: None,
@@ -768,9 +781,9 @@ mod tests {
     }
 
     #[test]
-    fn cluster_response_has_the_documented_shape() {
-        let shown =
-            serde_json::to_value(ClusterShape::from_status(&status())).expect("a shape is JSON");
+    fn cluster_response_matches_documented_format() {
+        let body =
+            serde_json::to_value(ClusterShape::from_status(&status())).expect("serializable");
         let expected = json!({"cluster_id": "7f3ac210", "position": "7f3ac210.4711", "node_id": 2,
             "leader": {"node_id": 1, "api": "127.0.0.1:7410"}, "term": 3,
             "recent_leaders": [{"node_id": 1, "term": 3, "at": "2026-01-01T10:00:00.000Z"}], "failure_tolerance": 0,
@@ -784,12 +797,12 @@ mod tests {
             "node": {"role": "follower", "last_log_index": 4711, "committed_index": 4711, "applied_index": 4711, "snapshot_index": 4000,
                 "fresh": true, "staleness_ms": 12, "digest": {"index": 4711, "sha256": "ab".repeat(32), "algorithm": "xxh3"},
                 "version": "0.1.0", "uptime_seconds": 61}});
-        assert_eq!(shown, expected);
+        assert_eq!(body, expected);
     }
 
     #[test]
-    fn node_without_cluster_reports_what_it_waits_for() {
-        let unproven = Freshness {
+    fn node_reports_why_it_has_not_joined_a_cluster() {
+        let never_fresh = Freshness {
             fresh: false,
             staleness_ms: u64::MAX,
             max_staleness_ms: 2000,
@@ -797,10 +810,10 @@ mod tests {
         let waiting_for = Some("node 2 does not answer".to_owned());
         let node = NodeStatus {
             applied_index: None,
-            freshness: unproven,
+            freshness: never_fresh,
             ..status().node
         };
-        let alone = ClusterStatus {
+        let unformed_status = ClusterStatus {
             cluster_id: None,
             leader: None,
             members: Vec::new(),
@@ -808,28 +821,28 @@ mod tests {
             waiting_for,
             ..status()
         };
-        let shown =
-            serde_json::to_value(ClusterShape::from_status(&alone)).expect("a shape is JSON");
+        let body = serde_json::to_value(ClusterShape::from_status(&unformed_status))
+            .expect("serializable");
         assert_eq!(
-            (&shown["cluster_id"], &shown["position"], &shown["leader"]),
+            (&body["cluster_id"], &body["position"], &body["leader"]),
             (&Value::Null, &Value::Null, &Value::Null)
         );
         assert_eq!(
-            (&shown["waiting_for"], &shown["node"]["staleness_ms"]),
+            (&body["waiting_for"], &body["node"]["staleness_ms"]),
             (&json!("node 2 does not answer"), &Value::Null)
         );
     }
 
     #[test]
-    fn a_new_member_is_read_strictly() {
-        let read = |body: Value| {
-            new_member(json::parse_object(body.to_string().as_bytes()).expect("an object"))
+    fn new_member_request_rejects_invalid_fields() {
+        let parse = |body: Value| {
+            parse_new_member(json::parse_object(body.to_string().as_bytes()).expect("an object"))
         };
-        let good =
+        let valid =
             json!({"node_id": 4, "peer": "10.0.0.4:7402", "api": "[::1]:7400", "store_uuid": UUID});
-        let member = read(good.clone()).expect("a member");
+        let member = parse(valid.clone()).expect("a member");
         assert_eq!((member.node_id, member.store_uuid.is_some()), (4, true));
-        for (name, wrong) in [
+        for (name, invalid) in [
             ("node_id", json!(0)),
             ("node_id", json!("4")),
             ("node_id", Value::Null),
@@ -841,11 +854,11 @@ mod tests {
             ("store_uuid", json!("x")),
             ("role", json!("voter")),
         ] {
-            let mut body = good.clone();
-            body[name] = wrong.clone();
+            let mut body = valid.clone();
+            body[name] = invalid.clone();
             assert!(
-                read(body).expect_err(name).detail().contains(name),
-                "{name}: {wrong}"
+                parse(body).expect_err(name).detail().contains(name),
+                "{name}: {invalid}"
             );
         }
     }

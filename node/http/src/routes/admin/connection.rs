@@ -4,7 +4,7 @@
 use crate::request::context::ApiContext;
 use crate::routes::ca::trusted_pem;
 use curfew_consensus::raft::{Encryption, Endpoint, MemberEndpoints, is_loopback};
-use curfew_findings::logouts::only_node_at;
+use curfew_findings::logouts::find_single_node_by_url;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -34,20 +34,20 @@ pub struct VariableShape {
 }
 
 /// The connection details that are common to all applications.
-pub(super) struct ClusterAccess {
+pub(super) struct ClusterEndpoints {
     members: Vec<MemberEndpoints>,
     ca_pem: Option<String>,
     issuer: String,
 }
 
-impl ClusterAccess {
+impl ClusterEndpoints {
     /// Queries the members' endpoints, waiting up to a second for any member that is down.
-    pub(super) async fn gather(node: &ApiContext) -> Self {
+    pub(super) async fn fetch(node: &ApiContext) -> Self {
         let members = node.cluster.client_endpoints().await;
         let issuer = node.cluster.view().read().issuer().map(str::to_owned);
         // Include the CA only if it is needed, because a CA file can override the system's trust
         // store.
-        let uses_ca = |it: &Endpoint| it.encryption == Encryption::ClusterCa(());
+        let uses_ca = |endpoint: &Endpoint| endpoint.encryption == Encryption::ClusterCa(());
         let is_needed = members.iter().any(|member| has_listener(member, uses_ca));
         let ca_pem = trusted_pem(node).filter(|_| is_needed);
         Self {
@@ -61,14 +61,18 @@ impl ClusterAccess {
     pub(super) async fn public_url(node: &ApiContext) -> String {
         let issuer = node.cluster.view().read().issuer().map(str::to_owned);
         let issuer = issuer.unwrap_or_default();
-        if issuer.split('/').nth(2).is_some_and(|it| !is_loopback(it)) {
+        if issuer
+            .split('/')
+            .nth(2)
+            .is_some_and(|host| !is_loopback(host))
+        {
             return issuer.trim_end_matches('/').to_owned();
         }
-        let mut access = Self::gather(node).await;
-        access
+        let mut endpoints = Self::fetch(node).await;
+        endpoints
             .members
-            .sort_by_key(|it| it.node_id != node.cluster.node_id());
-        access.api_urls().into_iter().next().unwrap_or(issuer)
+            .sort_by_key(|member| member.node_id != node.cluster.node_id());
+        endpoints.api_urls().into_iter().next().unwrap_or(issuer)
     }
 
     /// Returns reasons why a provider's logout requests to `url` might not arrive.
@@ -76,12 +80,12 @@ impl ClusterAccess {
         let addresses = self
             .members
             .iter()
-            .map(|it| (it.node_id, &*it.recorded_api));
-        let Some(id) = only_node_at(url, addresses) else {
+            .map(|member| (member.node_id, &*member.recorded_api));
+        let Some(id) = find_single_node_by_url(url, addresses) else {
             return Vec::new();
         };
-        let member = self.members.iter().find(|it| it.node_id == id);
-        let encryption = member.and_then(|it| Some(it.reported.as_ref()?.api.encryption));
+        let member = self.members.iter().find(|member| member.node_id == id);
+        let encryption = member.and_then(|member| Some(member.reported.as_ref()?.api.encryption));
         let warnings = [
             (self.members.len() > 1).then(|| format!(
                 "the logout URL points only to node {id}, so logouts are lost while that node is down. Put a proxy in front of all nodes, and specify it with --cluster-url"
@@ -93,9 +97,9 @@ impl ClusterAccess {
         warnings.into_iter().flatten().collect()
     }
 
-    pub(super) fn connection(&self, audience: &str, api_key: &str) -> ConnectionShape {
+    pub(super) fn connection_settings(&self, audience: &str, api_key: &str) -> ConnectionShape {
         let sentinels: Vec<_> = self.sentinels().map(|(address, _)| address).collect();
-        let redis_url = self.redis().next().map(|redis| {
+        let redis_url = self.redis_endpoints().next().map(|redis| {
             let scheme = if has_tls(redis) { "rediss" } else { "redis" };
             format!("{scheme}://:{api_key}@{}", redis.address)
         });
@@ -134,8 +138,11 @@ impl ClusterAccess {
     /// Returns each member's API URL. An unresponsive member gets its recorded address and the
     /// other members' scheme.
     fn api_urls(&self) -> Vec<String> {
-        let mut reported = self.members.iter().filter_map(|it| it.reported.as_ref());
-        let any_has_tls = reported.any(|it| has_tls(&it.api));
+        let mut reported = self
+            .members
+            .iter()
+            .filter_map(|member| member.reported.as_ref());
+        let any_has_tls = reported.any(|endpoints| has_tls(&endpoints.api));
         let mut urls = Vec::new();
         for member in &self.members {
             let (address, has_tls) = match &member.reported {
@@ -151,9 +158,9 @@ impl ClusterAccess {
         urls
     }
 
-    fn redis(&self) -> impl Iterator<Item = &Endpoint> {
+    fn redis_endpoints(&self) -> impl Iterator<Item = &Endpoint> {
         let members = self.members.iter();
-        members.filter_map(|it| it.reported.as_ref()?.redis.as_ref())
+        members.filter_map(|member| member.reported.as_ref()?.redis.as_ref())
     }
 
     /// Returns each Sentinel's address and first master name.
@@ -165,36 +172,48 @@ impl ClusterAccess {
     }
 
     fn warnings(&self) -> Vec<String> {
-        let has_redis = self.redis().next().is_some();
-        let redis_schemes_differ = self.redis().any(has_tls) && !self.redis().all(has_tls);
+        let has_redis = self.redis_endpoints().next().is_some();
+        let redis_schemes_differ =
+            self.redis_endpoints().any(has_tls) && !self.redis_endpoints().all(has_tls);
         let by_node = [
             (
-                self.nodes(|it| it.reported.is_none()),
+                self.describe_nodes(|member| member.reported.is_none()),
                 "not responding, so some addresses may be missing. Start or upgrade the node, then run `curfew applications show`",
             ),
             (
-                self.nodes_with(|it| is_loopback(&it.address)),
+                self.describe_nodes_with_listener(|endpoint| is_loopback(&endpoint.address)),
                 "a loopback address, which works only on the node's own machine. To serve other machines, start the node with --advertise ADDRESS --tls",
             ),
             (
-                self.nodes(|it| {
-                    has_redis && it.reported.as_ref().is_some_and(|it| it.sentinel.is_none())
+                self.describe_nodes(|member| {
+                    has_redis
+                        && member
+                            .reported
+                            .as_ref()
+                            .is_some_and(|endpoints| endpoints.sentinel.is_none())
                 }),
                 "no Sentinel, so Redis clients cannot fail over to it. Start the node with --redis",
             ),
             (
-                self.nodes(|it| {
-                    let redis = it.reported.as_ref().and_then(|it| it.redis.as_ref());
-                    redis_schemes_differ && redis.is_some_and(|it| !has_tls(it))
+                self.describe_nodes(|member| {
+                    let redis = member
+                        .reported
+                        .as_ref()
+                        .and_then(|endpoints| endpoints.redis.as_ref());
+                    redis_schemes_differ && redis.is_some_and(|endpoint| !has_tls(endpoint))
                 }),
                 "no TLS for Redis clients, unlike other nodes, and a client cannot mix TLS and plaintext. Start the node with --tls",
             ),
             (
-                self.nodes_with(|it| it.encryption == Encryption::CertificateFiles(())),
+                self.describe_nodes_with_listener(|endpoint| {
+                    endpoint.encryption == Encryption::CertificateFiles(())
+                }),
                 "the certificate is loaded from a file, so the cluster does not know its CA. If you use a private CA, add it to the file in CURFEW_CA_FILE",
             ),
             (
-                self.nodes_with(|it| it.encryption == Encryption::Proxy(()) && has_tls(it)),
+                self.describe_nodes_with_listener(|endpoint| {
+                    endpoint.encryption == Encryption::Proxy(()) && has_tls(endpoint)
+                }),
                 "behind a TLS proxy, which the cluster cannot check. The variables must contain the proxy's address, and the application must trust the proxy's CA",
             ),
         ];
@@ -202,7 +221,7 @@ impl ClusterAccess {
             .into_iter()
             .filter_map(|(nodes, problem)| Some(format!("{}: {problem}", nodes?)))
             .collect();
-        if self.has_outgrown_its_issuer() {
+        if self.has_unreachable_issuer() {
             warnings.push(format!(
                 "the issuer is {}, so discovery returns URLs that other machines cannot reach. Run `curfew policy set issuer=URL` with the URL of a node, then update CURFEW_ISSUER in each application",
                 self.issuer
@@ -218,20 +237,26 @@ impl ClusterAccess {
     }
 
     /// Returns whether the issuer is a loopback URL even though a node serves other machines.
-    fn has_outgrown_its_issuer(&self) -> bool {
-        let mut reported = self.members.iter().filter_map(|it| it.reported.as_ref());
+    fn has_unreachable_issuer(&self) -> bool {
+        let mut reported = self
+            .members
+            .iter()
+            .filter_map(|member| member.reported.as_ref());
         self.issuer.split('/').nth(2).is_some_and(is_loopback)
-            && reported.any(|it| !is_loopback(&it.api.address))
+            && reported.any(|endpoints| !is_loopback(&endpoints.api.address))
     }
 
-    fn nodes_with(&self, is_meant: impl Fn(&Endpoint) -> bool) -> Option<String> {
-        self.nodes(|member| has_listener(member, &is_meant))
+    fn describe_nodes_with_listener(
+        &self,
+        predicate: impl Fn(&Endpoint) -> bool,
+    ) -> Option<String> {
+        self.describe_nodes(|member| has_listener(member, &predicate))
     }
 
     /// Formats the IDs of the matching members, or returns `None` if none match.
-    fn nodes(&self, is_meant: impl Fn(&MemberEndpoints) -> bool) -> Option<String> {
-        let members = self.members.iter().filter(|member| is_meant(member));
-        let ids: Vec<_> = members.map(|it| it.node_id.to_string()).collect();
+    fn describe_nodes(&self, predicate: impl Fn(&MemberEndpoints) -> bool) -> Option<String> {
+        let members = self.members.iter().filter(|member| predicate(member));
+        let ids: Vec<_> = members.map(|member| member.node_id.to_string()).collect();
         match &*ids {
             [] => None,
             [id] => Some(format!("node {id}")),
@@ -240,9 +265,11 @@ impl ClusterAccess {
     }
 }
 
-fn has_listener(member: &MemberEndpoints, is_meant: impl Fn(&Endpoint) -> bool) -> bool {
+fn has_listener(member: &MemberEndpoints, predicate: impl Fn(&Endpoint) -> bool) -> bool {
     let reported = member.reported.as_ref();
-    reported.is_some_and(|it| is_meant(&it.api) || it.redis.as_ref().is_some_and(&is_meant))
+    reported.is_some_and(|endpoints| {
+        predicate(&endpoints.api) || endpoints.redis.as_ref().is_some_and(&predicate)
+    })
 }
 
 fn has_tls(endpoint: &Endpoint) -> bool {
@@ -278,26 +305,26 @@ mod tests {
         }
     }
 
-    fn three_nodes() -> ClusterAccess {
+    fn three_nodes() -> ClusterEndpoints {
         let member = |id| member(id, &format!("n{id}"), Encryption::ClusterCa(()));
-        ClusterAccess {
+        ClusterEndpoints {
             members: (1..=3).map(member).collect(),
             ca_pem: Some("pem".to_owned()),
             issuer: "https://n1:7400".to_owned(),
         }
     }
 
-    fn lines(access: &ClusterAccess) -> Vec<String> {
-        let environment = access.connection("shop", "KEY").environment;
-        let line = |it: &VariableShape| format!("{}={}", it.name, it.value);
+    fn env_lines(endpoints: &ClusterEndpoints) -> Vec<String> {
+        let environment = endpoints.connection_settings("shop", "KEY").environment;
+        let line = |variable: &VariableShape| format!("{}={}", variable.name, variable.value);
         environment.iter().map(line).collect()
     }
 
     #[test]
-    fn three_nodes_give_all_lines_without_warnings() {
-        let access = three_nodes();
+    fn healthy_cluster_yields_all_variables_without_warnings() {
+        let endpoints = three_nodes();
         assert_eq!(
-            lines(&access),
+            env_lines(&endpoints),
             [
                 "CURFEW_URL=https://n1:7400,https://n2:7400,https://n3:7400",
                 "CURFEW_API_KEY=KEY",
@@ -309,28 +336,28 @@ mod tests {
                 "REDIS_SENTINEL_NAME=curfew",
             ]
         );
-        assert_eq!(access.warnings(), [""; 0]);
+        assert_eq!(endpoints.warnings(), [""; 0]);
     }
 
     #[test]
-    fn each_obstacle_has_its_warning() {
-        let changed = |change: fn(&mut ClientEndpoints)| {
+    fn each_connection_problem_produces_a_warning() {
+        let member_with = |change: fn(&mut ClientEndpoints)| {
             let mut second = member(2, "n2", Encryption::ClusterCa(()));
             second.reported.iter_mut().for_each(change);
             second
         };
-        let silent = MemberEndpoints {
+        let unresponsive = MemberEndpoints {
             reported: None,
-            ..changed(|_| {})
+            ..member_with(|_| {})
         };
         for (second, warning) in [
-            (silent, "node 2: not responding"),
+            (unresponsive, "node 2: not responding"),
             (
                 member(2, "127.0.0.1", Encryption::ClusterCa(())),
                 "node 2: a loopback",
             ),
             (
-                changed(|it| (it.redis, it.sentinel) = (None, None)),
+                member_with(|endpoints| (endpoints.redis, endpoints.sentinel) = (None, None)),
                 "node 2: no Sentinel",
             ),
             (
@@ -346,26 +373,26 @@ mod tests {
                 "node 2: behind a TLS proxy",
             ),
         ] {
-            let mut access = three_nodes();
-            access.members[1] = second;
-            let warnings = access.warnings();
+            let mut endpoints = three_nodes();
+            endpoints.members[1] = second;
+            let warnings = endpoints.warnings();
             assert!(
-                matches!(&*warnings, [only] if only.starts_with(warning)),
+                matches!(&*warnings, [actual] if actual.starts_with(warning)),
                 "{warning}: {warnings:?}"
             );
         }
-        let mut access = three_nodes();
-        access.members.pop();
-        assert!(access.warnings()[0].contains("but has 2"));
-        access.issuer = "http://127.0.0.1:7400".to_owned();
-        assert!(access.warnings()[0].contains("update CURFEW_ISSUER"));
+        let mut endpoints = three_nodes();
+        endpoints.members.pop();
+        assert!(endpoints.warnings()[0].contains("but has 2"));
+        endpoints.issuer = "http://127.0.0.1:7400".to_owned();
+        assert!(endpoints.warnings()[0].contains("update CURFEW_ISSUER"));
     }
 
     #[test]
-    fn silent_member_keeps_its_recorded_address() {
-        let mut access = three_nodes();
-        access.members[0].reported = None;
-        let lines = lines(&access);
+    fn unresponsive_member_uses_recorded_address() {
+        let mut endpoints = three_nodes();
+        endpoints.members[0].reported = None;
+        let lines = env_lines(&endpoints);
         assert_eq!(
             lines[0],
             "CURFEW_URL=https://n1:7400,https://n2:7400,https://n3:7400"

@@ -2,7 +2,7 @@
 //! identify the user and the device, and which keys are non-session keys.
 
 use crate::request::call::{Call, HandlerResult};
-use crate::request::handler::{Unwritten, WriteRequest};
+use crate::request::handler::{EarlyReturn, WriteRequest};
 use crate::request::position;
 use crate::routes::sessions::store_report::StoreReport;
 use actix_web::HttpResponse;
@@ -10,11 +10,11 @@ use curfew_findings::application::LogoutEvidence;
 use curfew_findings::logouts::linking_command;
 use curfew_model::codec::QUARANTINE_LEVEL;
 use curfew_model::command::{Command, SetFields, SetKeyRules};
-use curfew_model::domain::{PlainKeys, SUGGESTED_QUARANTINE_MS, has_condition};
+use curfew_model::domain::{NonSessionPatterns, SUGGESTED_QUARANTINE_MS, has_condition};
 use curfew_platform::clock::wait::{self, Deadline};
 use curfew_service::consistency::ReadConsistency;
 use curfew_service::error::{Kind, Problem};
-use curfew_service::stored::MoveCounts;
+use curfew_service::stored::ConversionCounts;
 use curfew_service::write::AppliedWrite;
 use curfew_values::check_path;
 use schemars::JsonSchema;
@@ -31,7 +31,7 @@ const QUOTA_MAX_BYTES: u64 = 16 << 30;
 /// Must be much shorter than the lifetime of a tombstone.
 const QUARANTINE_MAX_MS: u64 = 600_000;
 /// How long an update waits for the leader to reindex before responding.
-const REINDEX_WAIT_MAX: Duration = Duration::from_secs(2);
+const REINDEX_TIMEOUT: Duration = Duration::from_secs(2);
 const REINDEX_CHECK_INTERVAL: Duration = Duration::from_millis(20);
 
 /// Omitted settings are left unchanged. Each list can contain up to 16 paths or 32 patterns.
@@ -189,20 +189,22 @@ pub struct ProposedFields {
 
 /// `GET /admin/v1/applications/{application}/fields`
 pub(crate) async fn show(call: Call) -> HandlerResult {
-    ReadConsistency::PreferStrict.ready(call.service()).await?;
-    let application = known_application(&call)?;
-    Ok(HttpResponse::Ok().json(shape(&call, &application).await?))
+    ReadConsistency::PreferStrict
+        .ensure_readable(call.service())
+        .await?;
+    let application = application_from_path(&call)?;
+    Ok(HttpResponse::Ok().json(build_view(&call, &application).await?))
 }
 
 /// `POST /admin/v1/applications/{application}/fields`
 pub(crate) struct ChangeFields {
-    set: SetFields,
+    command: SetFields,
     is_dry_run: bool,
-    moves: MoveCounts,
+    moves: ConversionCounts,
 }
 
 impl WriteRequest for ChangeFields {
-    async fn read(call: &mut Call) -> Result<Self, Problem> {
+    async fn parse(call: &mut Call) -> Result<Self, Problem> {
         let FieldsRequest {
             user,
             browser,
@@ -213,35 +215,35 @@ impl WriteRequest for ChangeFields {
             new_key_at_login,
             quarantine_ms,
             dry_run,
-        } = call.body().await?.read()?;
-        for (member, paths) in [
+        } = call.body().await?.deserialize()?;
+        for (field, paths) in [
             ("user", &user),
             ("browser", &browser),
             ("address", &address),
         ] {
-            check_paths(member, paths.as_deref().unwrap_or_default())?;
+            check_paths(field, paths.as_deref().unwrap_or_default())?;
         }
-        let application = call.part("application")?;
-        call.selects(Some(format!("application {application}")), None);
-        if plain_quota_bytes.is_some_and(|it| it > QUOTA_MAX_BYTES) {
-            return Err(Problem::field(format!(
+        let application = call.path_param("application")?;
+        call.set_audit_target(Some(format!("application {application}")), None);
+        if plain_quota_bytes.is_some_and(|quota| quota > QUOTA_MAX_BYTES) {
+            return Err(Problem::invalid_field(format!(
                 "plain_quota_bytes must be at most {QUOTA_MAX_BYTES}"
             )));
         }
         if quarantine_ms > Some(QUARANTINE_MAX_MS) {
-            return Err(Problem::field(format!(
+            return Err(Problem::invalid_field(format!(
                 "quarantine_ms must be at most {QUARANTINE_MAX_MS}, which is 10 minutes"
             )));
         }
         let keys = SetKeyRules {
-            plain: plain.map(checked_patterns).transpose()?,
-            ends_logins: end_logins == Some(true),
+            non_session: plain.map(validate_patterns).transpose()?,
+            revoke_logins: end_logins == Some(true),
             plain_quota_bytes,
             new_key_at_login,
             quarantine_ms,
         };
         Ok(Self {
-            set: SetFields {
+            command: SetFields {
                 application,
                 user,
                 browser,
@@ -249,169 +251,179 @@ impl WriteRequest for ChangeFields {
                 keys,
             },
             is_dry_run: dry_run == Some(true),
-            moves: MoveCounts::default(),
+            moves: ConversionCounts::default(),
         })
     }
 
-    async fn act(&mut self, call: &Call) -> Result<AppliedWrite, Unwritten> {
+    async fn execute(&mut self, call: &Call) -> Result<AppliedWrite, EarlyReturn> {
         let service = call.service();
         service.catch_up().await?;
-        let (application, keys) = (known_application(call)?, &self.set.keys);
+        let (application, keys) = (application_from_path(call)?, &self.command.keys);
         if keys.quarantine_ms.is_some() {
             service
-                .need_level(QUARANTINE_LEVEL, "quarantine_ms")
+                .require_format_level(QUARANTINE_LEVEL, "quarantine_ms")
                 .await?;
         }
         // Earlier releases don't support conditions and would fail to find the user.
-        if self.set.user.as_deref().is_some_and(has_condition) {
+        if self.command.user.as_deref().is_some_and(has_condition) {
             service
-                .need_level(QUARANTINE_LEVEL, "a path with a condition")
+                .require_format_level(QUARANTINE_LEVEL, "a path with a condition")
                 .await?;
         }
-        if let Some(plain) = keys.plain.clone() {
-            self.moves = service.count_moves(&application, plain).await?;
+        if let Some(patterns) = keys.non_session.clone() {
+            self.moves = service.count_conversions(&application, patterns).await?;
         }
-        let quota =
-            (keys.plain_quota_bytes).unwrap_or_else(|| service.state().plain_quota(&application));
-        if self.moves.to_plain > 0 && self.moves.plain_bytes > quota {
+        let quota = (keys.plain_quota_bytes)
+            .unwrap_or_else(|| service.state().non_session_quota(&application));
+        if self.moves.to_non_session > 0 && self.moves.non_session_bytes > quota {
             return Err(Problem::new(Kind::Conflict, format!(
                 "the non-session keys would use {} bytes, which exceeds their quota of {quota}; raise the quota with --quota-mib, or narrow the patterns",
-                self.moves.plain_bytes
+                self.moves.non_session_bytes
             )).into());
         }
         if self.is_dry_run {
-            return Ok(AppliedWrite::at(call.shared.cluster.applied()));
+            return Ok(AppliedWrite::at_index(call.shared.cluster.last_applied()));
         }
         Ok(service
-            .write(Command::SetFields(self.set.clone()), None)
+            .write(Command::SetFields(self.command.clone()), None)
             .await?)
     }
 
-    async fn answer(&self, call: &Call, written: AppliedWrite) -> HandlerResult {
-        let (application, deadline) = (&self.set.application, Deadline::after(REINDEX_WAIT_MAX));
-        let is_at_work = || {
+    async fn respond(&self, call: &Call, write: AppliedWrite) -> HandlerResult {
+        let (application, deadline) = (&self.command.application, Deadline::after(REINDEX_TIMEOUT));
+        let is_pending = || {
             let state = call.service().state();
-            state.last_applied() < written.index
+            state.last_applied() < write.index
                 || StoreReport::new(&state, application).reading_again
         };
-        while !self.is_dry_run && is_at_work() && !deadline.has_passed() {
+        while !self.is_dry_run && is_pending() && !deadline.has_passed() {
             wait::sleep(REINDEX_CHECK_INTERVAL).await;
         }
-        let mut shape = shape(call, application).await?;
-        shape.keys.moves = self.is_dry_run.then_some(MovesShape {
-            to_plain: self.moves.to_plain,
-            logins_to_plain: self.moves.logins_to_plain,
+        let mut view = build_view(call, application).await?;
+        view.keys.moves = self.is_dry_run.then_some(MovesShape {
+            to_plain: self.moves.to_non_session,
+            logins_to_plain: self.moves.logins_to_non_session,
             to_sessions: self.moves.to_sessions,
         });
-        let mut response = HttpResponse::Ok().json(shape);
-        position::put(&mut response, position::at(&call.shared, written.index)?);
+        let mut response = HttpResponse::Ok().json(view);
+        position::set_header(
+            &mut response,
+            position::from_index(&call.shared, write.index)?,
+        );
         Ok(response)
     }
 }
 
-fn checked_patterns(
+fn validate_patterns(
     PlainKeysShape {
         patterns,
         exceptions,
     }: PlainKeysShape,
-) -> Result<PlainKeys, Problem> {
-    let is_wrong = |it: &String| {
-        it.is_empty()
-            || it.len() > PATTERN_MAX_BYTES
-            || it.trim() != it
-            || it.contains(char::is_control)
+) -> Result<NonSessionPatterns, Problem> {
+    let is_invalid = |pattern: &String| {
+        pattern.is_empty()
+            || pattern.len() > PATTERN_MAX_BYTES
+            || pattern.trim() != pattern
+            || pattern.contains(char::is_control)
     };
     if patterns.len().max(exceptions.len()) > PATTERNS_MAX {
-        Err(Problem::field(format!(
+        Err(Problem::invalid_field(format!(
             "plain can have at most {PATTERNS_MAX} patterns and the same number of exceptions"
         )))
-    } else if patterns.iter().chain(&exceptions).any(is_wrong) {
-        Err(Problem::field(format!(
+    } else if patterns.iter().chain(&exceptions).any(is_invalid) {
+        Err(Problem::invalid_field(format!(
             "a pattern must be 1 to {PATTERN_MAX_BYTES} bytes, without control characters or leading or trailing spaces"
         )))
-    } else if exceptions.is_empty() && patterns.iter().any(|it| it.bytes().all(|it| it == b'*')) {
-        Err(Problem::field(
+    } else if exceptions.is_empty()
+        && patterns
+            .iter()
+            .any(|pattern| pattern.bytes().all(|byte| byte == b'*'))
+    {
+        Err(Problem::invalid_field(
             "the pattern * leaves no keys for sessions; add the session keys as an exception",
         ))
     } else {
-        Ok(PlainKeys {
+        Ok(NonSessionPatterns {
             patterns,
             exceptions,
         })
     }
 }
 
-pub(super) fn check_paths(member: &str, paths: &[String]) -> Result<(), Problem> {
+pub(super) fn check_paths(field: &str, paths: &[String]) -> Result<(), Problem> {
     if paths.len() > PATHS_MAX {
-        return Err(Problem::field(format!(
-            "{member} can have at most {PATHS_MAX} paths"
+        return Err(Problem::invalid_field(format!(
+            "{field} can have at most {PATHS_MAX} paths"
         )));
     }
     let check = |path: &String| {
-        check_path(path).map_err(|error| Problem::field(format!("{member}: {error}")))
+        check_path(path).map_err(|error| Problem::invalid_field(format!("{field}: {error}")))
     };
     paths.iter().try_for_each(check)
 }
 
 /// Returns the application named in the path, which must exist.
-fn known_application(call: &Call) -> Result<String, Problem> {
-    let name = call.part("application")?;
-    must_know_application(call, &name).map(|()| name)
+fn application_from_path(call: &Call) -> Result<String, Problem> {
+    let name = call.path_param("application")?;
+    require_application(call, &name).map(|()| name)
 }
 
 /// Checks that the application is registered, has stored keys, or is named by an API key.
-pub(super) fn must_know_application(call: &Call, name: &str) -> Result<(), Problem> {
+pub(super) fn require_application(call: &Call, name: &str) -> Result<(), Problem> {
     let state = call.service().state();
-    let has_key = || {
+    let has_api_key = || {
         state
             .api_keys_after(None, usize::MAX)
             .iter()
             .any(|key| key.application == name)
     };
-    let has_keys =
-        state.stored_counts().contains_key(name) || state.plain_counts().contains_key(name);
-    if has_keys || state.application(name).is_some() || has_key() {
+    let has_stored_keys = state.stored_counts().contains_key(name)
+        || state.all_non_session_counts().contains_key(name);
+    if has_stored_keys || state.application(name).is_some() || has_api_key() {
         return Ok(());
     }
     let detail = "no application has this name; run `curfew api-keys list` to see the applications that have an API key";
     Err(Problem::new(Kind::UnknownApplication, detail))
 }
 
-async fn shape(call: &Call, application: &str) -> Result<FieldsShape, Problem> {
-    let surveyed = call.service().survey(application).await?;
+async fn build_view(call: &Call, application: &str) -> Result<FieldsShape, Problem> {
+    let survey = call.service().survey(application).await?;
     let unmatched = call.service().unmatched_paths(application).await?;
     let tokens = call.service().unlinked_tokens(application).await?;
     let state = call.service().state();
-    let tokens = tokens.into_iter().map(|it| UnlinkedIdToken {
-        command: linking_command(&state, application, &it),
-        issuer: it.issuer,
-        client_id: it.client_id,
-        path: it.path,
+    let tokens = tokens.into_iter().map(|token| UnlinkedIdToken {
+        command: linking_command(&state, application, &token),
+        issuer: token.issuer,
+        client_id: token.client_id,
+        path: token.path,
     });
-    let store = state.store_of(application).cloned().unwrap_or_default();
+    let store = state
+        .application_store(application)
+        .cloned()
+        .unwrap_or_default();
     let (fields, evidence) = (
         store.fields.clone(),
         LogoutEvidence::new(&state, application),
     );
-    let shapes = surveyed.shapes.into_iter().map(|it| ShapeOfKeys {
-        pattern: it.pattern,
-        keys: it.keys,
-        without_lifetime: it.without_lifetime,
-        with_user: it.with_user,
+    let key_groups = survey.key_patterns.into_iter().map(|group| ShapeOfKeys {
+        pattern: group.pattern,
+        keys: group.keys,
+        without_lifetime: group.without_lifetime,
+        with_user: group.with_user,
     });
     let keys = KeysShape {
         plain: PlainKeysShape {
-            patterns: store.plain.patterns.clone(),
-            exceptions: store.plain.exceptions.clone(),
+            patterns: store.non_session_patterns.patterns.clone(),
+            exceptions: store.non_session_patterns.exceptions.clone(),
         },
-        plain_bytes: state.plain_in(application).bytes,
-        plain_quota_bytes: state.plain_quota(application),
+        plain_bytes: state.non_session_counts(application).bytes,
+        plain_quota_bytes: state.non_session_quota(application),
         new_key_at_login: store.new_key_at_login,
-        shapes: shapes.collect(),
-        has_more_shapes: surveyed.has_more_shapes,
+        shapes: key_groups.collect(),
+        has_more_shapes: survey.has_more_key_patterns,
         proposed_plain: PlainKeysShape {
-            patterns: surveyed.plain_patterns,
-            exceptions: surveyed.plain_exceptions,
+            patterns: survey.plain_patterns,
+            exceptions: survey.plain_exceptions,
         },
         proposes_new_key_at_login: evidence.suggests_new_key_at_login(),
         quarantine_ms: store.quarantine_ms,
@@ -420,7 +432,7 @@ async fn shape(call: &Call, application: &str) -> Result<FieldsShape, Problem> {
             .then_some(SUGGESTED_QUARANTINE_MS),
         moves: None,
     };
-    let names = surveyed.fields.into_iter().map(|field| FieldName {
+    let names = survey.fields.into_iter().map(|field| FieldName {
         path: field.path,
         sessions: field.sessions,
     });
@@ -430,16 +442,16 @@ async fn shape(call: &Call, application: &str) -> Result<FieldsShape, Problem> {
         address: fields.address,
         default_user: call.shared.user_fields.to_vec(),
         stored: StoreReport::new(&state, application),
-        sampled: surveyed.sessions,
+        sampled: survey.sessions,
         names: names.collect(),
         unmatched,
         unlinked_id_tokens: tokens.collect(),
         keys,
-        has_more_names: surveyed.has_more_fields,
+        has_more_names: survey.has_more_fields,
         proposed: ProposedFields {
-            user: surveyed.user_fields,
-            browser: surveyed.browser_field,
-            address: surveyed.address_field,
+            user: survey.user_fields,
+            browser: survey.browser_field,
+            address: survey.address_field,
         },
     })
 }

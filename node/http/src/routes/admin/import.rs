@@ -2,14 +2,14 @@
 //! `curfew import` reads from Redis.
 
 use crate::request::call::{Call, HandlerResult};
-use crate::request::handler::{Unwritten, WriteRequest};
+use crate::request::handler::{EarlyReturn, WriteRequest};
 use crate::request::position;
 use actix_web::HttpResponse;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use curfew_model::domain::{LogIndex, Position, TokenHash};
 use curfew_service::error::{Kind, Problem};
-use curfew_service::stored::{ImportRun, Imported, ImportedValue};
+use curfew_service::stored::{ImportOutcome, ImportRun, ImportedValue};
 use curfew_service::write::AppliedWrite;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -19,7 +19,7 @@ use std::collections::BTreeSet;
 const SESSIONS_MAX: usize = 1_000;
 
 /// Maximum number of applications listed in an error message.
-const SHOWN_MAX: usize = 10;
+const LISTED_APPLICATIONS_MAX: usize = 10;
 
 /// Sessions to import from another store.
 #[derive(Default, Serialize, Deserialize, JsonSchema)]
@@ -110,73 +110,73 @@ pub(crate) struct ImportSessions {
     sessions: Vec<ImportedValue>,
     removed: Vec<TokenHash>,
     results: Vec<ImportResult>,
-    ended: u64,
+    revoked_count: u64,
     error: Option<Problem>,
 }
 
 impl WriteRequest for ImportSessions {
-    async fn read(call: &mut Call) -> Result<Self, Problem> {
-        let request: ImportRequest = call.request().await?;
+    async fn parse(call: &mut Call) -> Result<Self, Problem> {
+        let request: ImportRequest = call.json().await?;
         if request.sessions.len().max(request.removed.len()) > SESSIONS_MAX {
-            return Err(Problem::field(format!(
+            return Err(Problem::invalid_field(format!(
                 "sessions and removed can each have at most {SESSIONS_MAX} items"
             )));
         }
-        let sessions = request.sessions.into_iter().map(|one| {
+        let sessions = request.sessions.into_iter().map(|session| {
             Ok::<_, Problem>(ImportedValue {
-                key: decode_member("key", &one.key)?,
-                value: decode_member("value", &one.value)?,
-                ttl_ms: one.ttl_ms,
+                key: decode_base64_field("key", &session.key)?,
+                value: decode_base64_field("value", &session.value)?,
+                ttl_ms: session.ttl_ms,
             })
         });
         let removed = request.removed.iter().map(|hash| {
-            let hash = decode_member("removed", hash)?.try_into();
+            let hash = decode_base64_field("removed", hash)?.try_into();
             hash.map(TokenHash).map_err(|_| {
-                Problem::field("removed must contain Base64-encoded SHA-256 hashes of keys")
+                Problem::invalid_field("removed must contain Base64-encoded SHA-256 hashes of keys")
             })
         });
         Ok(Self {
             run: ImportRun {
-                application: application(call, request.application)?,
-                read_after: read_after(call, request.read_after.as_deref())?,
+                application: resolve_application(call, request.application)?,
+                read_after: parse_read_after(call, request.read_after.as_deref())?,
                 source: request.source,
                 database: request.database.unwrap_or(0),
-                anew: request.anew.unwrap_or(false),
+                start_over: request.anew.unwrap_or(false),
             },
             sessions: sessions.collect::<Result<_, _>>()?,
             removed: removed.collect::<Result<_, _>>()?,
             results: Vec::new(),
-            ended: 0,
+            revoked_count: 0,
             error: None,
         })
     }
 
-    async fn act(&mut self, call: &Call) -> Result<AppliedWrite, Unwritten> {
+    async fn execute(&mut self, call: &Call) -> Result<AppliedWrite, EarlyReturn> {
         let import = call
             .service()
             .import(&self.run, &self.sessions, &self.removed);
-        let (imported, ended) = import.await.map_err(|problem| match problem.kind() {
+        let (results, revoked_count) = import.await.map_err(|problem| match problem.kind() {
             // The API key has the right scope, but the request refers to another application's
             // session.
-            Kind::InsufficientScope => Problem::field(problem.detail()),
+            Kind::InsufficientScope => Problem::invalid_field(problem.detail()),
             _ => problem,
         })?;
-        self.ended = ended;
-        self.error = imported.iter().find_map(|result| result.clone().err());
-        self.results = imported.into_iter().map(ImportResult::from).collect();
-        Ok(AppliedWrite::at(call.shared.cluster.applied()))
+        self.revoked_count = revoked_count;
+        self.error = results.iter().find_map(|result| result.clone().err());
+        self.results = results.into_iter().map(ImportResult::from).collect();
+        Ok(AppliedWrite::at_index(call.shared.cluster.last_applied()))
     }
 
-    async fn answer(&self, call: &Call, written: AppliedWrite) -> HandlerResult {
+    async fn respond(&self, call: &Call, write: AppliedWrite) -> HandlerResult {
         let application = &self.run.application;
-        let remembers =
+        let is_tracking_logouts =
             self.run.source.is_some() && call.service().state().has_open_import(application);
         Ok(HttpResponse::Ok().json(ImportAnswer {
-            remembered_for: remembers.then(|| application.clone()),
+            remembered_for: is_tracking_logouts.then(|| application.clone()),
             sessions: self.results.clone(),
-            removed: self.ended,
+            removed: self.revoked_count,
             error: self.error.as_ref().map(|error| error.detail().to_owned()),
-            position: position::at(&call.shared, written.index)?.to_string(),
+            position: position::from_index(&call.shared, write.index)?.to_string(),
         }))
     }
 }
@@ -193,40 +193,40 @@ pub struct ImportedPage {
 }
 
 /// `GET /admin/v1/applications/{application}/imported`
-pub(crate) async fn imported(call: Call) -> HandlerResult {
-    let application = call.part("application")?;
+pub(crate) async fn list_imported(call: Call) -> HandlerResult {
+    let application = call.path_param("application")?;
     let source = call.query.get("source");
     let source = source.ok_or_else(|| {
-        Problem::field("source must be the name of the old store, as given in the import")
+        Problem::invalid_field("source must be the name of the old store, as given in the import")
     })?;
     let cursor = call.query.get("cursor").map_or(Ok(0), str::parse);
     let cursor = cursor.map_err(|_| {
-        Problem::field("cursor must be the next_cursor value from the previous page")
+        Problem::invalid_field("cursor must be the next_cursor value from the previous page")
     })?;
-    let found = call
+    let page = call
         .service()
         .imported_keys(&application, source, cursor)
         .await?;
     Ok(HttpResponse::Ok().json(ImportedPage {
-        keys: found
+        keys: page
             .tokens
             .iter()
-            .map(|it| STANDARD.encode(it.0))
+            .map(|hash| STANDARD.encode(hash.0))
             .collect(),
-        of_other_sources: found.of_other_sources,
-        next_cursor: found.next.map(|next| next.to_string()),
+        of_other_sources: page.other_source_count,
+        next_cursor: page.next.map(|next| next.to_string()),
     }))
 }
 
-impl From<Result<Imported, Problem>> for ImportResult {
-    fn from(result: Result<Imported, Problem>) -> Self {
+impl From<Result<ImportOutcome, Problem>> for ImportResult {
+    fn from(result: Result<ImportOutcome, Problem>) -> Self {
         match result {
-            Ok(Imported::Stored) => Self::Stored,
-            Ok(Imported::Unchanged) => Self::Unchanged,
-            Ok(Imported::Ended) => Self::EndedHere,
-            Ok(Imported::Changed) => Self::ChangedHere,
-            Ok(Imported::Revoked) => Self::Revoked,
-            Err(error) if error.kind().status() >= 503 && !error.is_full() => Self::Retry,
+            Ok(ImportOutcome::Stored) => Self::Stored,
+            Ok(ImportOutcome::Unchanged) => Self::Unchanged,
+            Ok(ImportOutcome::Ended) => Self::EndedHere,
+            Ok(ImportOutcome::Changed) => Self::ChangedHere,
+            Ok(ImportOutcome::Revoked) => Self::Revoked,
+            Err(error) if error.kind().status() >= 503 && !error.is_storage_full() => Self::Retry,
             Err(_) => Self::Refused,
         }
     }
@@ -234,49 +234,53 @@ impl From<Result<Imported, Problem>> for ImportResult {
 
 /// Returns the application that will own the sessions. It must have an API key, so that a typo
 /// can't leave the imported sessions inaccessible.
-fn application(call: &Call, named: Option<String>) -> Result<String, Problem> {
+fn resolve_application(call: &Call, requested: Option<String>) -> Result<String, Problem> {
     let state = call.shared.cluster.view().read();
     let keys = state.api_keys_after(None, usize::MAX);
-    let known: BTreeSet<&str> = keys.iter().map(|key| key.application.as_str()).collect();
-    let name = named.or_else(|| {
-        let own = !call.caller.is_root();
-        own.then(|| call.caller.application().to_owned())
+    let applications: BTreeSet<&str> = keys.iter().map(|key| key.application.as_str()).collect();
+    let name = requested.or_else(|| {
+        let has_application = !call.caller.is_root();
+        has_application.then(|| call.caller.application().to_owned())
     });
-    let advice = if known.is_empty() {
+    let hint = if applications.is_empty() {
         "create an API key for it first".to_owned()
     } else {
-        let known: Vec<_> = known.iter().take(SHOWN_MAX).copied().collect();
-        format!("applications with an API key: {}", known.join(", "))
+        let applications: Vec<_> = applications
+            .iter()
+            .take(LISTED_APPLICATIONS_MAX)
+            .copied()
+            .collect();
+        format!("applications with an API key: {}", applications.join(", "))
     };
     match name {
-        Some(name) if known.contains(name.as_str()) => Ok(name),
-        Some(name) => Err(Problem::field(format!(
-            "application {name:?} has no API key; {advice}"
+        Some(name) if applications.contains(name.as_str()) => Ok(name),
+        Some(name) => Err(Problem::invalid_field(format!(
+            "application {name:?} has no API key; {hint}"
         ))),
-        None => Err(Problem::field(format!(
-            "application is required and specifies which application the sessions belong to; {advice}"
+        None => Err(Problem::invalid_field(format!(
+            "application is required and specifies which application the sessions belong to; {hint}"
         ))),
     }
 }
 
-fn read_after(call: &Call, position: Option<&str>) -> Result<Option<LogIndex>, Problem> {
+fn parse_read_after(call: &Call, position: Option<&str>) -> Result<Option<LogIndex>, Problem> {
     let Some(text) = position else {
         return Ok(None);
     };
     let position: Position = text
         .parse()
-        .map_err(|error| Problem::field(format!("read_after: {error}")))?;
+        .map_err(|error| Problem::invalid_field(format!("read_after: {error}")))?;
     if Some(position.cluster) == call.shared.cluster.cluster_id() {
         Ok(Some(position.index))
     } else {
-        Err(Problem::field(
+        Err(Problem::invalid_field(
             "read_after is a position from another cluster",
         ))
     }
 }
 
-fn decode_member(member: &str, text: &str) -> Result<Vec<u8>, Problem> {
+fn decode_base64_field(field: &str, text: &str) -> Result<Vec<u8>, Problem> {
     STANDARD
         .decode(text)
-        .map_err(|_| Problem::field(format!("{member} must be Base64 with padding")))
+        .map_err(|_| Problem::invalid_field(format!("{field} must be Base64 with padding")))
 }

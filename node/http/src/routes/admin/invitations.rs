@@ -3,27 +3,27 @@
 //!
 //! A member has full access to the cluster, so creating an invitation requires every scope.
 
-use crate::request::call::{Call, HandlerResult, about};
-use crate::request::handler::{ReadRequest, Unwritten, WriteRequest};
+use crate::request::call::{Call, HandlerResult, set_log_subject};
+use crate::request::handler::{EarlyReturn, ReadRequest, WriteRequest};
 use crate::request::position::WritePosition;
 use actix_web::HttpResponse;
 use actix_web::http::header::{CACHE_CONTROL, LOCATION};
 use curfew_consensus::raft::InvitationCode;
-use curfew_model::as_text::AsText;
 use curfew_model::command::{self, Command};
 use curfew_model::domain::{
-    Invitation, InvitationId, InvitationRefusal, LogIndex, StoreUuid, Timestamp,
+    Invitation, InvitationId, InvitationRejection, LogIndex, StoreUuid, Timestamp,
 };
+use curfew_model::serde_string::AsText;
 use curfew_platform::random;
 use curfew_service::error::{Kind, Problem, problems};
 use curfew_service::scope::{ApiScope, ApiScopes};
-use curfew_service::write::{AppliedWrite, still_there};
-use curfew_state::{INVITATION_LIFE_MAX_MS, INVITATION_USES_MAX, State};
+use curfew_service::write::{AppliedWrite, require_for_replay};
+use curfew_state::{INVITATION_TTL_MAX_MS, INVITATION_USES_MAX, State};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 
-const EXPIRES_IN_SECONDS: u64 = 1_800;
+const TTL_DEFAULT_SECONDS: u64 = 1_800;
 
 /// How many nodes the invitation is for, and how long it is valid.
 #[derive(Serialize, Deserialize, JsonSchema)]
@@ -36,96 +36,99 @@ pub struct InviteRequest {
 }
 
 /// `POST /admin/v1/cluster/invitations`
-pub(crate) struct NewInvitation {
+pub(crate) struct CreateInvitation {
     uses: u64,
-    life_ms: u64,
-    made: Option<Invitation>,
+    ttl_ms: u64,
+    proposed_invitation: Option<Invitation>,
 }
 
-impl WriteRequest for NewInvitation {
-    async fn read(call: &mut Call) -> Result<Self, Problem> {
+impl WriteRequest for CreateInvitation {
+    async fn parse(call: &mut Call) -> Result<Self, Problem> {
         let InviteRequest {
             uses,
             expires_in_seconds,
-        } = call.optional_body().await?.read()?;
-        let (uses, seconds) = (
+        } = call.optional_body().await?.deserialize()?;
+        let (uses, ttl_seconds) = (
             uses.unwrap_or(1),
-            expires_in_seconds.unwrap_or(EXPIRES_IN_SECONDS),
+            expires_in_seconds.unwrap_or(TTL_DEFAULT_SECONDS),
         );
         check_range("uses", uses, INVITATION_USES_MAX)?;
         check_range(
             "expires_in_seconds",
-            seconds,
-            INVITATION_LIFE_MAX_MS / 1_000,
+            ttl_seconds,
+            INVITATION_TTL_MAX_MS / 1_000,
         )?;
-        let every = ApiScope::ALL
+        let all_scopes = ApiScope::ALL
             .into_iter()
             .fold(ApiScopes::NONE, ApiScopes::with);
         call.caller
             .scopes
-            .first_lacking(every)
-            .map_or(Ok(()), |lacking| Err(Problem::scope(lacking)))?;
+            .first_missing(all_scopes)
+            .map_or(Ok(()), |scope| Err(Problem::insufficient_scope(scope)))?;
         Ok(Self {
             uses,
-            life_ms: seconds * 1_000,
-            made: None,
+            ttl_ms: ttl_seconds * 1_000,
+            proposed_invitation: None,
         })
     }
 
-    async fn act(&mut self, call: &Call) -> Result<AppliedWrite, Unwritten> {
+    async fn execute(&mut self, call: &Call) -> Result<AppliedWrite, EarlyReturn> {
         let (id, secret) = (random::invitation_id(), random::token_bytes());
-        let (hash, by) = (
-            code(call, id, secret)?.hash(),
+        let (hash, created_by) = (
+            build_code(call, id, secret)?.hash(),
             call.caller.name().to_owned(),
         );
         let command = command::CreateInvitation {
             id,
             hash,
             uses: self.uses,
-            life_ms: self.life_ms,
-            by,
+            ttl_ms: self.ttl_ms,
+            created_by,
         };
-        let written = AppliedWrite::from_done(
+        let written = AppliedWrite::from_applied(
             call.service()
                 .propose(Command::CreateInvitation(command.clone()), Some(&secret))
                 .await?,
         )?;
-        self.made = Some(invitation_from(
+        self.proposed_invitation = Some(build_invitation(
             command,
             written.index,
             call.shared.cluster.now(),
         ));
-        Ok(written.showing(Some(secret)))
+        Ok(written.with_secret(Some(secret)))
     }
 
-    async fn answer(&self, call: &Call, written: AppliedWrite) -> HandlerResult {
-        let secret = written.must_have_shown()?;
-        let row = call
+    async fn respond(&self, call: &Call, written: AppliedWrite) -> HandlerResult {
+        let secret = written.issued_secret()?;
+        let record = call
             .shared
             .cluster
             .view()
             .read()
             .invitations()
-            .find(|row| row.index == written.index)
-            .map(|row| Invitation::clone(row));
+            .find(|invitation| invitation.index == written.index)
+            .map(|invitation| Invitation::clone(invitation));
         // If this node has not applied the entry yet, fall back to the proposed invitation.
-        let row = still_there("the invitation", row.or_else(|| self.made.clone()))?;
-        call.selects(Some(format!("invitation_id {}", row.id)), None);
-        let code = code(call, row.id, secret)?;
-        let invitation = InvitationShape::new(&row, call.shared.cluster.now());
-        let mut answer = HttpResponse::Created();
-        answer
+        let record = require_for_replay(
+            "the invitation",
+            record.or_else(|| self.proposed_invitation.clone()),
+        )?;
+        call.set_audit_target(Some(format!("invitation_id {}", record.id)), None);
+        let code = build_code(call, record.id, secret)?;
+        let invitation = InvitationShape::new(&record, call.shared.cluster.now());
+        let mut builder = HttpResponse::Created();
+        builder
             .insert_header((
                 LOCATION,
-                format!("/admin/v1/cluster/invitations/{}", row.id),
+                format!("/admin/v1/cluster/invitations/{}", record.id),
             ))
             .insert_header((CACHE_CONTROL, "no-store"));
-        let mut response = answer.json(InvitationCreated {
+        let mut response = builder.json(InvitationCreated {
             invitation,
             code: code.to_string(),
             addresses: code.addresses.clone(),
         });
-        about(&mut response, &row.id.0);
+        set_log_subject(&mut response, &record.id.0);
         Ok(response)
     }
 }
@@ -139,20 +142,20 @@ pub struct InvitationList {
 pub(crate) struct ListInvitations;
 
 impl ReadRequest for ListInvitations {
-    type Found = (Vec<Arc<Invitation>>, Timestamp);
+    type Output = (Vec<Arc<Invitation>>, Timestamp);
 
-    async fn read(_: &mut Call) -> Result<Self, Problem> {
+    async fn parse(_: &mut Call) -> Result<Self, Problem> {
         Ok(Self)
     }
 
-    fn decide(&self, _: &Call, state: &State, now: Timestamp) -> Result<Self::Found, Problem> {
+    fn evaluate(&self, _: &Call, state: &State, now: Timestamp) -> Result<Self::Output, Problem> {
         Ok((state.invitations().cloned().collect(), now))
     }
 
-    fn answer(&self, _: &Call, (rows, now): Self::Found) -> HandlerResult {
-        let invitations = rows
+    fn respond(&self, _: &Call, (records, now): Self::Output) -> HandlerResult {
+        let invitations = records
             .iter()
-            .map(|row| InvitationShape::new(row, now))
+            .map(|invitation| InvitationShape::new(invitation, now))
             .collect();
         Ok(HttpResponse::Ok().json(InvitationList { invitations }))
     }
@@ -162,49 +165,51 @@ impl ReadRequest for ListInvitations {
 pub(crate) struct RevokeInvitation(InvitationId);
 
 impl WriteRequest for RevokeInvitation {
-    async fn read(call: &mut Call) -> Result<Self, Problem> {
-        let unknown = |error| {
+    async fn parse(call: &mut Call) -> Result<Self, Problem> {
+        let not_found = |error| {
             Problem::new(
                 Kind::UnknownInvitation,
                 format!("there is no such invitation: {error}"),
             )
         };
-        call.part("invitation_id")?
+        call.path_param("invitation_id")?
             .parse()
             .map(Self)
-            .map_err(unknown)
+            .map_err(not_found)
     }
 
-    async fn act(&mut self, call: &Call) -> Result<AppliedWrite, Unwritten> {
+    async fn execute(&mut self, call: &Call) -> Result<AppliedWrite, EarlyReturn> {
         Ok(call
             .service()
             .write(Command::RevokeInvitation(self.0), None)
             .await?)
     }
 
-    async fn answer(&self, call: &Call, written: AppliedWrite) -> HandlerResult {
-        let mut response = WritePosition::at(call, written.index)?;
-        about(&mut response, &self.0.0);
+    async fn respond(&self, call: &Call, written: AppliedWrite) -> HandlerResult {
+        let mut response = WritePosition::response(call, written.index)?;
+        set_log_subject(&mut response, &self.0.0);
         Ok(response)
     }
 }
 
-fn check_range(member: &str, value: u64, max: u64) -> Result<(), Problem> {
+fn check_range(field: &str, value: u64, max: u64) -> Result<(), Problem> {
     if (1..=max).contains(&value) {
         Ok(())
     } else {
-        Err(Problem::field(format!("{member} must be 1 to {max}")))
+        Err(Problem::invalid_field(format!(
+            "{field} must be 1 to {max}"
+        )))
     }
 }
 
-fn code(call: &Call, id: InvitationId, secret: [u8; 32]) -> Result<InvitationCode, Problem> {
+fn build_code(call: &Call, id: InvitationId, secret: [u8; 32]) -> Result<InvitationCode, Problem> {
     call.shared
         .cluster
         .invitation_code(id, secret)
         .ok_or_else(problems::not_formed)
 }
 
-fn invitation_from(
+fn build_invitation(
     command: command::CreateInvitation,
     index: LogIndex,
     now: Timestamp,
@@ -213,8 +218,8 @@ fn invitation_from(
         id,
         hash,
         uses,
-        life_ms,
-        by,
+        ttl_ms,
+        created_by,
     } = command;
     Invitation {
         index,
@@ -223,8 +228,8 @@ fn invitation_from(
         uses,
         used_by: Vec::new(),
         created_at: now,
-        expires_at: now.plus_ms(life_ms),
-        created_by: by,
+        expires_at: now.plus_ms(ttl_ms),
+        created_by: created_by,
     }
 }
 
@@ -250,22 +255,22 @@ pub struct InvitationShape {
 }
 
 impl InvitationShape {
-    fn new(row: &Invitation, now: Timestamp) -> Self {
+    fn new(invitation: &Invitation, now: Timestamp) -> Self {
         // No node has the zero store UUID, so it stands in for a node that has not joined yet.
-        let status = match row.refusal(StoreUuid::default(), now) {
+        let status = match invitation.rejection_reason(StoreUuid::default(), now) {
             None => "open",
-            Some(InvitationRefusal::Expired) => "expired",
-            Some(InvitationRefusal::Used) => "used",
+            Some(InvitationRejection::Expired) => "expired",
+            Some(InvitationRejection::Used) => "used",
         };
-        let (id, uses, used) = (row.id, row.uses, row.used_by.len());
+        let (id, uses, used) = (invitation.id, invitation.uses, invitation.used_by.len());
         Self {
             id: AsText(id),
             status: status.to_owned(),
             uses,
             used,
-            created_at: AsText(row.created_at),
-            created_by: row.created_by.clone(),
-            expires_at: AsText(row.expires_at),
+            created_at: AsText(invitation.created_at),
+            created_by: invitation.created_by.clone(),
+            expires_at: AsText(invitation.expires_at),
         }
     }
 }

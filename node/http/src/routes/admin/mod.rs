@@ -7,11 +7,11 @@
 pub(crate) mod activity;
 pub(crate) mod api_keys;
 pub(crate) mod applications;
-pub(crate) mod attempts;
 pub(crate) mod audit;
 pub(crate) mod backup;
 pub(crate) mod cluster;
 pub(crate) mod connection;
+pub(crate) mod delivery_status;
 pub(crate) mod export;
 pub(crate) mod fields;
 pub(crate) mod import;

@@ -1,23 +1,23 @@
 //! Routes to add, list, and remove identity providers.
 
-use super::attempts::{AttemptsShape, check_name};
-use super::connection::ClusterAccess;
-use super::fields::{check_paths, must_know_application};
+use super::connection::ClusterEndpoints;
+use super::delivery_status::{DeliveryStatus, check_name};
+use super::fields::{check_paths, require_application};
 use crate::request::call::{Call, HandlerResult};
-use crate::request::handler::{Unwritten, WriteRequest};
+use crate::request::handler::{EarlyReturn, WriteRequest};
 use crate::request::position::WritePosition;
-use crate::routes::sessions::input::lifetime;
+use crate::routes::sessions::validation::validate_lifetime;
 use actix_web::HttpResponse;
 use actix_web::http::header::LOCATION;
-use curfew_model::codec::{QUARANTINE_LEVEL, WATCHED_LOGOUTS_LEVEL};
-use curfew_model::command::{Command, Refusal};
+use curfew_model::codec::{LOGOUT_MONITORING_LEVEL, QUARANTINE_LEVEL};
+use curfew_model::command::{Command, Rejection};
 use curfew_model::domain::{Provider, ProviderUrls, ROOT_KEY_NAME, SignalStream, check_issuer};
 use curfew_service::consistency::ReadConsistency;
 use curfew_service::error::{Problem, problems};
-use curfew_service::provider_keys::{KeySource, Published, TokenKind};
+use curfew_service::provider_keys::{IssuerMetadata, KeySource, TokenKind};
 use curfew_service::scope::ApiScope;
-use curfew_service::write::{AppliedWrite, still_there};
-use curfew_state::{AddedProvider, State};
+use curfew_service::write::{AppliedWrite, require_for_replay};
+use curfew_state::{ProviderRecord, State};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -53,18 +53,20 @@ pub struct ProviderShape {
     /// Errors are recorded for tokens signed by the provider, for failures to fetch its keys, and
     /// for the very first token.
     #[serde(flatten)]
-    pub attempts: AttemptsShape,
+    pub attempts: DeliveryStatus,
     pub created_at: String,
     pub created_by: String,
 }
 
 impl ProviderShape {
-    fn new(state: &State, added: &AddedProvider, base_url: &str) -> Self {
-        let provider = Provider::clone(&added.provider);
+    fn new(state: &State, record: &ProviderRecord, base_url: &str) -> Self {
+        let provider = Provider::clone(&record.provider);
         let base_url = provider.urls.cluster.as_deref().unwrap_or(base_url);
-        let url = |end| format!("{base_url}/v1/providers/{}/{end}", provider.name);
-        let (signals_issuer, signals_audience) =
-            provider.signals.map(|it| (it.issuer, it.audience)).unzip();
+        let url = |endpoint| format!("{base_url}/v1/providers/{}/{endpoint}", provider.name);
+        let (signals_issuer, signals_audience) = provider
+            .signals
+            .map(|stream| (stream.issuer, stream.audience))
+            .unzip();
         Self {
             logout_url: url("logout"),
             events_url: signals_issuer.as_ref().map(|_| url("events")),
@@ -79,9 +81,9 @@ impl ProviderShape {
             metadata_url: provider.urls.metadata,
             keys_url: provider.urls.keys,
             max_session_lifetime_seconds: provider.max_session_lifetime_ms.map(|ms| ms / 1_000),
-            linked_sessions: state.linked_sessions(&added.provider),
-            attempts: (&added.attempts).into(),
-            created_at: added.created_at.to_string(),
+            linked_sessions: state.linked_session_count(&record.provider),
+            attempts: (&record.attempts).into(),
+            created_at: record.created_at.to_string(),
             created_by: provider.created_by,
         }
     }
@@ -103,15 +105,15 @@ pub struct ProviderAdded {
 
 /// `GET /admin/v1/providers`
 pub(crate) async fn list(call: Call) -> HandlerResult {
-    let level =
+    let consistency =
         ReadConsistency::parse(call.query.get("consistency"), ReadConsistency::PreferStrict)?;
-    level.ready(call.service()).await?;
-    let base_url = ClusterAccess::public_url(&call.shared).await;
+    consistency.ensure_readable(call.service()).await?;
+    let base_url = ClusterEndpoints::public_url(&call.shared).await;
     let state = call.service().state();
-    let shapes = state
+    let providers = state
         .providers()
-        .map(|it| ProviderShape::new(&state, it, &base_url));
-    let providers = shapes.collect();
+        .map(|record| ProviderShape::new(&state, record, &base_url));
+    let providers = providers.collect();
     Ok(HttpResponse::Ok().json(ProviderList { providers }))
 }
 
@@ -158,17 +160,17 @@ pub struct ProviderRequest {
 }
 
 /// `POST /admin/v1/providers`
-pub(crate) struct ProviderCreation {
+pub(crate) struct AddProvider {
     request: ProviderRequest,
     warnings: Vec<String>,
 }
 
-impl WriteRequest for ProviderCreation {
-    async fn read(call: &mut Call) -> Result<Self, Problem> {
-        let request: ProviderRequest = call.body().await?.read()?;
+impl WriteRequest for AddProvider {
+    async fn parse(call: &mut Call) -> Result<Self, Problem> {
+        let request: ProviderRequest = call.body().await?.deserialize()?;
         check_name(&request.name)?;
-        call.selects(Some(format!("provider {}", request.name)), None);
-        call.caller.need(ApiScope::SessionsRevoke)?;
+        call.set_audit_target(Some(format!("provider {}", request.name)), None);
+        call.caller.require_scope(ApiScope::SessionsRevoke)?;
         check_audience("client_id", Some(&request.client_id))?;
         check_audience("signals_audience", request.signals_audience.as_ref())?;
         check_paths(
@@ -176,49 +178,57 @@ impl WriteRequest for ProviderCreation {
             request.id_token_fields.as_deref().unwrap_or_default(),
         )?;
         if request.signals_issuer.is_some() && request.signals_audience.is_none() {
-            return Err(Problem::field("signals_issuer requires signals_audience"));
+            return Err(Problem::invalid_field(
+                "signals_issuer requires signals_audience",
+            ));
         }
         let warnings = Vec::new();
         Ok(Self { request, warnings })
     }
 
-    async fn act(&mut self, call: &Call) -> Result<AppliedWrite, Unwritten> {
+    async fn execute(&mut self, call: &Call) -> Result<AppliedWrite, EarlyReturn> {
         let request = &self.request;
         let application = request.application.as_ref().unwrap_or(&request.client_id);
         if application != ROOT_KEY_NAME {
-            must_know_application(call, application).map_err(|it| {
+            require_application(call, application).map_err(|problem| {
                 Problem::new(
-                    it.kind(),
-                    format!("application (defaults to the client ID): {}", it.detail()),
+                    problem.kind(),
+                    format!(
+                        "application (defaults to the client ID): {}",
+                        problem.detail()
+                    ),
                 )
             })?;
         }
         let field = "max_session_lifetime_seconds";
-        let max_session_lifetime_ms = lifetime(field, request.max_session_lifetime_seconds, None)?;
+        let max_session_lifetime_ms =
+            validate_lifetime(field, request.max_session_lifetime_seconds, None)?;
         if max_session_lifetime_ms.is_some() {
-            call.service().need_level(QUARANTINE_LEVEL, field).await?;
+            call.service()
+                .require_format_level(QUARANTINE_LEVEL, field)
+                .await?;
         }
-        let urls = urls(call, request).await?;
+        let urls = validate_urls(call, request).await?;
         let source = KeySource {
             metadata_url: urls.metadata.clone(),
             keys_url: urls.keys.clone(),
-            ..KeySource::usual(TokenKind::Logout, request.issuer.clone())
+            ..KeySource::well_known(TokenKind::Logout, request.issuer.clone())
         };
-        let published = fetch(call, source).await?;
+        let metadata = fetch_metadata(call, source).await?;
         let mut signals = None;
         if let Some(audience) = request.signals_audience.clone() {
-            let issuer = request.signals_issuer.as_ref().unwrap_or(&published.issuer);
-            let source = KeySource::of_signals(issuer, &published.issuer, &urls);
-            let issuer = fetch(call, source).await?.issuer;
+            let issuer = request.signals_issuer.as_ref().unwrap_or(&metadata.issuer);
+            let source = KeySource::for_signals(issuer, &metadata.issuer, &urls);
+            let issuer = fetch_metadata(call, source).await?.issuer;
             signals = Some(SignalStream {
                 issuer,
                 audience,
-                has_back_channel: published.announces_logout != Some(false)
-                    && call.service().state().has_level(WATCHED_LOGOUTS_LEVEL),
+                has_back_channel: metadata.supports_backchannel_logout != Some(false)
+                    && call.service().state().has_level(LOGOUT_MONITORING_LEVEL),
             });
         }
         self.warnings.clear();
-        if published.announces_logout == Some(false) {
+        if metadata.supports_backchannel_logout == Some(false) {
             self.warnings.push(
                 "the provider does not advertise back-channel logout. Glewlwyd supports it anyway, but Entra, Google, and Okta do not. Test a logout".to_owned(),
             );
@@ -231,7 +241,7 @@ impl WriteRequest for ProviderCreation {
         }
         let provider = Provider {
             name: request.name.clone(),
-            issuer: published.issuer,
+            issuer: metadata.issuer,
             client_id: request.client_id.clone(),
             application: application.clone(),
             sub_is_user: request.sub_is_user.unwrap_or(false),
@@ -241,115 +251,119 @@ impl WriteRequest for ProviderCreation {
             urls,
             max_session_lifetime_ms,
         };
-        call.service().check_caller()?;
+        call.service().revalidate_caller()?;
         Ok(call
             .service()
             .write(Command::AddProvider(Box::new(provider)), None)
             .await?)
     }
 
-    async fn answer(&self, call: &Call, _: AppliedWrite) -> HandlerResult {
-        let base_url = ClusterAccess::public_url(&call.shared).await;
-        let access = ClusterAccess::gather(&call.shared).await;
+    async fn respond(&self, call: &Call, _: AppliedWrite) -> HandlerResult {
+        let base_url = ClusterEndpoints::public_url(&call.shared).await;
+        let access = ClusterEndpoints::fetch(&call.shared).await;
         let state = call.service().state();
-        let added = still_there("the provider", state.provider(&self.request.name))?;
+        let record = require_for_replay("the provider", state.provider(&self.request.name))?;
         let mut response = HttpResponse::Created();
         response.insert_header((
             LOCATION,
             format!("/admin/v1/providers/{}", self.request.name),
         ));
-        let provider = ProviderShape::new(&state, added, &base_url);
+        let provider = ProviderShape::new(&state, record, &base_url);
         let mut warnings = self.warnings.clone();
         warnings.extend(access.provider_warnings(&provider.logout_url));
         Ok(response.json(ProviderAdded { provider, warnings }))
     }
 }
 
-fn check_audience(member: &str, text: Option<&String>) -> Result<(), Problem> {
-    let is_good = |it: &String| {
-        (1..=AUDIENCE_MAX_BYTES).contains(&it.len())
-            && it.trim() == it
-            && !it.contains(char::is_control)
+fn check_audience(field: &str, audience: Option<&String>) -> Result<(), Problem> {
+    let is_valid = |value: &String| {
+        (1..=AUDIENCE_MAX_BYTES).contains(&value.len())
+            && value.trim() == value
+            && !value.contains(char::is_control)
     };
-    match text.is_none_or(is_good) {
+    match audience.is_none_or(is_valid) {
         true => Ok(()),
-        false => Err(Problem::field(format!(
-            "{member} must be 1 to {AUDIENCE_MAX_BYTES} bytes, without control characters or leading or trailing whitespace"
+        false => Err(Problem::invalid_field(format!(
+            "{field} must be 1 to {AUDIENCE_MAX_BYTES} bytes, without control characters or leading or trailing whitespace"
         ))),
     }
 }
 
 /// Validates the URLs in the request. `cluster_url` is exempt from the outbound network check
 /// because nodes never connect to it.
-async fn urls(call: &Call, request: &ProviderRequest) -> Result<ProviderUrls, Problem> {
-    let called = async |member: &str, url: &Option<String>| {
+async fn validate_urls(call: &Call, request: &ProviderRequest) -> Result<ProviderUrls, Problem> {
+    let check_outbound_url = async |field: &str, url: &Option<String>| {
         let Some(url) = url else { return Ok(None) };
-        let checked = call.shared.outbound.check(url.trim()).await;
-        let checked = checked.map_err(|it| Problem::field(format!("{member}: {it}")))?;
-        Ok::<_, Problem>(Some(String::from(checked)))
+        let result = call.shared.outbound.check_url(url.trim()).await;
+        let url = result.map_err(|error| Problem::invalid_field(format!("{field}: {error}")))?;
+        Ok::<_, Problem>(Some(String::from(url)))
     };
-    let own_end = format!("/v1/providers/{}/logout", request.name);
-    let cluster = (request.cluster_url.as_deref())
-        .map(|it| it.trim().trim_end_matches('/').trim_end_matches(&own_end));
+    let logout_path = format!("/v1/providers/{}/logout", request.name);
+    let cluster = (request.cluster_url.as_deref()).map(|url| {
+        url.trim()
+            .trim_end_matches('/')
+            .trim_end_matches(&logout_path)
+    });
     if let Some(url) = cluster {
-        check_issuer(url).map_err(|it| Problem::field(format!("cluster_url: {it}")))?;
+        check_issuer(url)
+            .map_err(|error| Problem::invalid_field(format!("cluster_url: {error}")))?;
     }
     Ok(ProviderUrls {
-        metadata: called("metadata_url", &request.metadata_url).await?,
-        keys: called("keys_url", &request.keys_url).await?,
+        metadata: check_outbound_url("metadata_url", &request.metadata_url).await?,
+        keys: check_outbound_url("keys_url", &request.keys_url).await?,
         cluster: cluster.map(str::to_owned),
     })
 }
 
 /// Fetches the issuer's metadata. The discovery URL is also accepted as the issuer, because
 /// provider dashboards often display that URL.
-async fn fetch(call: &Call, mut source: KeySource) -> Result<Published, Problem> {
-    let member = match source.kind {
+async fn fetch_metadata(call: &Call, mut source: KeySource) -> Result<IssuerMetadata, Problem> {
+    let field = match source.kind {
         TokenKind::Logout => "issuer",
         TokenKind::Signal => "signals_issuer",
     };
-    let is_usual = source.metadata_url.is_none() && source.keys_url.is_none();
+    let uses_discovery = source.metadata_url.is_none() && source.keys_url.is_none();
     let hint = match (source.kind, &source.keys_url) {
         (_, Some(_)) => "",
-        (TokenKind::Logout, None) if is_usual => {
+        (TokenKind::Logout, None) if uses_discovery => {
             ". If the nodes reach the provider at a different address, specify it with --metadata-url or --keys-url"
         }
         (_, None) => {
             ". If the nodes reach the provider's keys at a different address, specify it with --keys-url"
         }
     };
-    let refuse = |why: String| Problem::field(format!("{member}: {why}{hint}"));
+    let invalid = |reason: String| Problem::invalid_field(format!("{field}: {reason}{hint}"));
     let issuer = source.issuer.trim();
     source.issuer = (issuer.trim_end_matches("/.well-known/openid-configuration")).to_owned();
     let outbound = &call.shared.outbound;
-    if is_usual {
-        let checked = outbound.check(&source.issuer).await;
-        checked.map_err(|it| refuse(it.to_string()))?;
+    if uses_discovery {
+        let result = outbound.check_url(&source.issuer).await;
+        result.map_err(|error| invalid(error.to_string()))?;
     }
-    check_issuer(&source.issuer).map_err(|it| refuse(it.to_string()))?;
-    source.fetch(outbound).await.map_err(refuse)
+    check_issuer(&source.issuer).map_err(|error| invalid(error.to_string()))?;
+    source.fetch(outbound).await.map_err(invalid)
 }
 
 /// `DELETE /admin/v1/providers/{provider}`
-pub(crate) struct ProviderRemoval(String);
+pub(crate) struct RemoveProvider(String);
 
-impl WriteRequest for ProviderRemoval {
-    async fn read(call: &mut Call) -> Result<Self, Problem> {
-        call.part("provider").map(Self)
+impl WriteRequest for RemoveProvider {
+    async fn parse(call: &mut Call) -> Result<Self, Problem> {
+        call.path_param("provider").map(Self)
     }
 
-    async fn act(&mut self, call: &Call) -> Result<AppliedWrite, Unwritten> {
+    async fn execute(&mut self, call: &Call) -> Result<AppliedWrite, EarlyReturn> {
         if call.service().state().provider(&self.0).is_none() {
-            return Err(problems::refused(Refusal::UnknownProvider(())).into());
+            return Err(problems::from_rejection(Rejection::UnknownProvider(())).into());
         }
-        call.selects(Some(format!("provider {}", self.0)), None);
+        call.set_audit_target(Some(format!("provider {}", self.0)), None);
         Ok(call
             .service()
             .write(Command::RemoveProvider(self.0.clone()), None)
             .await?)
     }
 
-    async fn answer(&self, call: &Call, written: AppliedWrite) -> HandlerResult {
-        WritePosition::at(call, written.index)
+    async fn respond(&self, call: &Call, written: AppliedWrite) -> HandlerResult {
+        WritePosition::response(call, written.index)
     }
 }

@@ -18,26 +18,27 @@ use std::time::Duration;
 
 /// How long to wait for the receipt of a recent revocation. Receipts are stored after the
 /// revocation's response is sent, so a client can request one before it exists.
-const WAIT_MAX: Duration = Duration::from_secs(2);
-const LOOK_EVERY: Duration = Duration::from_millis(10);
+const RECEIPT_TIMEOUT: Duration = Duration::from_secs(2);
+const POLL_INTERVAL: Duration = Duration::from_millis(10);
 /// A revocation is considered recent for `max_staleness` plus this many milliseconds.
-const RECENT_MS: u64 = 10_000;
+const RECENT_MARGIN_MS: u64 = 10_000;
 
 /// `GET /admin/v1/receipts/{position}`
 pub(crate) async fn show(call: Call) -> HandlerResult {
-    let position: Position = call.part("position")?.parse().map_err(|error| {
+    let position: Position = call.path_param("position")?.parse().map_err(|error| {
         Problem::new(
             Kind::UnknownReceipt,
             format!("there is no such receipt: {error}"),
         )
     })?;
-    let level = ReadConsistency::parse(call.query.get("consistency"), ReadConsistency::Local)?;
+    let consistency =
+        ReadConsistency::parse(call.query.get("consistency"), ReadConsistency::Local)?;
     let find = || {
-        level.decide(call.service(), |state, _| {
+        consistency.run_query(call.service(), |state, _| {
             state
                 .receipt(position)
                 .cloned()
-                .ok_or_else(|| unknown(position))
+                .ok_or_else(|| receipt_not_found(position))
         })
     };
     let receipt = match find().await {
@@ -47,26 +48,31 @@ pub(crate) async fn show(call: Call) -> HandlerResult {
         {
             find().await?
         }
-        found => found?,
+        result => result?,
     };
     if receipt.user_id.is_some() || receipt.device.is_some() {
-        call.caller.need(ApiScope::SessionsRead)?;
+        call.caller.require_scope(ApiScope::SessionsRead)?;
     }
-    Ok(HttpResponse::Ok().json(ReceiptShape::from_receipt(&receipt)?))
+    Ok(HttpResponse::Ok().json(ReceiptView::from_receipt(&receipt)?))
 }
 
 /// Waits for the receipt of a recent revocation. Returns whether it has arrived.
 async fn wait_for_receipt(call: &Call, position: Position) -> bool {
     let cluster = &call.shared.cluster;
-    let (now, deadline) = (cluster.now(), Deadline::after(WAIT_MAX));
+    let (now, deadline) = (cluster.now(), Deadline::after(RECEIPT_TIMEOUT));
     let is_recent = cluster.cluster_id() == Some(position.cluster) && {
         let state = cluster.view().read();
-        let recent_ms = state.policy().max_staleness_ms.saturating_add(RECENT_MS);
-        let entry = state.last_revocation_upto(position.index);
-        entry.is_some_and(|it| it.index == position.index && now.ms_since(it.at) < recent_ms)
+        let recent_ms = state
+            .policy()
+            .max_staleness_ms
+            .saturating_add(RECENT_MARGIN_MS);
+        let entry = state.last_revocation_up_to(position.index);
+        entry.is_some_and(|entry| {
+            entry.index == position.index && now.ms_since(entry.at) < recent_ms
+        })
     };
     while is_recent && !deadline.has_passed() {
-        wait::sleep(LOOK_EVERY).await;
+        wait::sleep(POLL_INTERVAL).await;
         if cluster.view().read().receipt(position).is_some() {
             return true;
         }
@@ -74,7 +80,7 @@ async fn wait_for_receipt(call: &Call, position: Position) -> bool {
     false
 }
 
-fn unknown(position: Position) -> Problem {
+fn receipt_not_found(position: Position) -> Problem {
     Problem::new(
         Kind::UnknownReceipt,
         format!(
@@ -88,7 +94,7 @@ fn unknown(position: Position) -> Problem {
 /// response. Their lists are truncated if the receipt would exceed 16 KiB.
 #[derive(Serialize, JsonSchema)]
 #[schemars(rename = "Receipt")]
-pub(crate) struct ReceiptShape<'a> {
+pub(crate) struct ReceiptView<'a> {
     position: String,
     index: LogIndex,
     #[serde(serialize_with = "display")]
@@ -125,9 +131,9 @@ struct EndedDevice<'a> {
     place: Option<&'a str>,
 }
 
-impl<'a> ReceiptShape<'a> {
+impl<'a> ReceiptView<'a> {
     fn from_receipt(receipt: &'a Receipt) -> Result<Self, Problem> {
-        let raw = |json: &'a str| {
+        let parse_raw = |json: &'a str| {
             serde_json::from_str(json)
                 .map_err(|_| Problem::new(Kind::Internal, "the stored receipt cannot be read"))
         };
@@ -136,8 +142,8 @@ impl<'a> ReceiptShape<'a> {
             index: receipt.index,
             at: receipt.at,
             node_id: receipt.node_id,
-            by: &receipt.revoked.by,
-            reason: receipt.revoked.reason.as_deref(),
+            by: &receipt.details.by,
+            reason: receipt.details.reason.as_deref(),
             revoked: receipt.sessions,
             scope: match receipt.scope {
                 ReceiptScope::Session(()) => "session",
@@ -149,8 +155,8 @@ impl<'a> ReceiptShape<'a> {
             application: receipt.application.as_deref(),
             device: receipt.device.as_ref().map(EndedDevice::from_receipt),
             elapsed_ms: receipt.elapsed_ms,
-            confirmed: raw(&receipt.confirmed)?,
-            nodes: raw(&receipt.nodes)?,
+            confirmed: parse_raw(&receipt.confirmed)?,
+            nodes: parse_raw(&receipt.nodes)?,
         })
     }
 }
@@ -163,7 +169,7 @@ impl<'a> EndedDevice<'a> {
             browser: device.browser.as_deref(),
             system: device.system.as_deref(),
             ip_address: device.ip_address.as_deref(),
-            place: device.place.as_deref(),
+            place: device.location.as_deref(),
         }
     }
 }

@@ -5,11 +5,11 @@
 //! its request is dropped.
 
 use crate::request::call::Call;
-use crate::routes::sessions::device::Attributes;
+use crate::routes::sessions::device_info::Attributes;
 use curfew_model::domain::{CONSOLE_CLIENT_ID, LogIndex, Session};
 use curfew_platform::clock::wait;
 use curfew_service::error::{Kind, Problem};
-use curfew_state::{State, StoredSession, View};
+use curfew_state::{EncodedSession, State, View};
 use std::net::{IpAddr, SocketAddr};
 use std::ops::ControlFlow;
 use std::sync::Arc;
@@ -17,12 +17,12 @@ use std::time::Duration;
 use tokio::sync::oneshot;
 
 /// Number of sessions to visit before releasing the state lock.
-const SLICE: usize = 512;
-const WAIT_MAX: Duration = Duration::from_secs(5);
+const BATCH_SIZE: usize = 512;
+const PERMIT_TIMEOUT: Duration = Duration::from_secs(5);
 
 pub(super) struct SessionScan<'a> {
     pub(super) view: &'a View,
-    is_abandoned: &'a dyn Fn() -> bool,
+    is_canceled: &'a dyn Fn() -> bool,
 }
 
 /// Runs `work` on a blocking thread.
@@ -33,58 +33,65 @@ pub(super) async fn run<T: Send + 'static>(
     call: &Call,
     work: impl FnOnce(&SessionScan) -> T + Send + 'static,
 ) -> Result<T, Problem> {
-    let place = wait::timeout(WAIT_MAX, call.shared.scans.clone().acquire_owned()).await;
-    let Ok(Ok(place)) = place else {
+    let permit = wait::timeout(
+        PERMIT_TIMEOUT,
+        call.shared.scan_permits.clone().acquire_owned(),
+    )
+    .await;
+    let Ok(Ok(permit)) = permit else {
         return Err(Problem::new(
             Kind::Overloaded,
             "this node is running too many searches; retry later",
         ));
     };
     let view = call.shared.cluster.view().clone();
-    let (sender, result) = oneshot::channel();
+    let (sender, receiver) = oneshot::channel();
     tokio::task::spawn_blocking(move || {
-        let _place = place;
-        let found = work(&SessionScan {
+        let _permit = permit;
+        let output = work(&SessionScan {
             view: &view,
-            is_abandoned: &|| sender.is_closed(),
+            is_canceled: &|| sender.is_closed(),
         });
-        let _ = sender.send(found);
+        let _ = sender.send(output);
     });
-    result
+    receiver
         .await
         .map_err(|_| Problem::new(Kind::Internal, "the search failed"))
 }
 
 impl SessionScan<'_> {
     /// Visits every session, newest first, until `visit` breaks.
-    pub(super) fn all(&self, mut visit: impl FnMut(&State, StoredSession) -> ControlFlow<()>) {
-        let mut below = LogIndex::MAX;
-        while !(self.is_abandoned)() {
+    pub(super) fn for_each(
+        &self,
+        mut visit: impl FnMut(&State, EncodedSession) -> ControlFlow<()>,
+    ) {
+        let mut cursor = LogIndex::MAX;
+        while !(self.is_canceled)() {
             let state = self.view.read();
-            let before = below;
-            for stored in state.stored_sessions(below).take(SLICE) {
-                below = stored.rev;
-                if visit(&state, stored).is_break() {
+            let batch_start = cursor;
+            for encoded in state.encoded_sessions(cursor).take(BATCH_SIZE) {
+                cursor = encoded.rev;
+                if visit(&state, encoded).is_break() {
                     return;
                 }
             }
-            if below == before {
+            if cursor == batch_start {
                 return;
             }
         }
     }
 
     /// Visits the sessions from an IP address, newest first, skipping console sessions.
-    pub(super) fn at_address(
+    pub(super) fn for_each_with_address(
         &self,
-        wanted: IpAddr,
+        target: IpAddr,
         mut visit: impl FnMut(&State, Arc<Session>) -> ControlFlow<()>,
     ) {
-        self.all(|state, stored| {
-            let is_wanted =
-                has_address(stored.attributes(), wanted) && stored.client_id() != CONSOLE_CLIENT_ID;
-            let session = is_wanted
-                .then(|| state.session_by_rev(stored.rev))
+        self.for_each(|state, encoded| {
+            let is_match = has_address(encoded.attributes(), target)
+                && encoded.client_id() != CONSOLE_CLIENT_ID;
+            let session = is_match
+                .then(|| state.session_by_rev(encoded.rev))
                 .flatten();
             session.map_or(ControlFlow::Continue(()), |session| visit(state, session))
         });
@@ -92,19 +99,23 @@ impl SessionScan<'_> {
 }
 
 /// Parses an IP address, which may be bracketed, include a port, or be IPv4-mapped.
-pub(super) fn address(text: &str) -> Option<IpAddr> {
-    let bare = text
+pub(super) fn parse_ip(text: &str) -> Option<IpAddr> {
+    let unbracketed = text
         .strip_prefix('[')
         .and_then(|text| text.strip_suffix(']'));
-    let with_port = || text.parse().ok().map(|socket: SocketAddr| socket.ip());
-    let address = bare.unwrap_or(text).parse().ok().or_else(with_port);
+    let parse_with_port = || text.parse().ok().map(|socket: SocketAddr| socket.ip());
+    let address = unbracketed
+        .unwrap_or(text)
+        .parse()
+        .ok()
+        .or_else(parse_with_port);
     address.map(|address| address.to_canonical())
 }
 
 /// Returns whether a session's attributes (canonical JSON) contain the IP address. The JSON is
 /// parsed only if a quick string search finds a match.
-fn has_address(attributes: &str, wanted: IpAddr) -> bool {
-    let is_wanted = |text: &str| address(text) == Some(wanted);
+fn has_address(attributes: &str, target: IpAddr) -> bool {
+    let is_match = |text: &str| parse_ip(text) == Some(target);
     let mut values = attributes.split("\"ip").skip(1).filter_map(|rest| {
         let value = rest
             .strip_prefix("_address")
@@ -112,10 +123,10 @@ fn has_address(attributes: &str, wanted: IpAddr) -> bool {
             .strip_prefix("\":\"")?;
         value.split('"').next()
     });
-    values.any(is_wanted)
+    values.any(is_match)
         && Attributes::parse(attributes)
             .ip_address()
-            .is_some_and(is_wanted)
+            .is_some_and(is_match)
 }
 
 #[cfg(test)]
@@ -123,8 +134,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn address_is_found_in_any_spelling() {
-        for (attributes, text, wanted) in [
+    fn address_matches_in_any_notation() {
+        for (attributes, text, expected) in [
             (
                 r#"{"ip_address":"2001:db8::1"}"#,
                 "2001:DB8:0:0::0001",
@@ -141,8 +152,8 @@ mod tests {
             (r#"{"proxy":{"ip":"192.0.2.7"}}"#, "192.0.2.7", false),
             (r#"{"ip":7}"#, "192.0.2.7", false),
         ] {
-            let address = address(text).expect("an address");
-            assert_eq!(has_address(attributes, address), wanted, "{attributes}");
+            let address = parse_ip(text).expect("valid address");
+            assert_eq!(has_address(attributes, address), expected, "{attributes}");
         }
     }
 }

@@ -1,9 +1,9 @@
 //! Routes for troubleshooting a receiver that rejects messages: set custom headers, inspect the
 //! next message, and skip it.
 
-use super::webhooks::{change, find};
+use super::webhooks::{find_webhook, propose_change};
 use crate::request::call::{Call, HandlerResult};
-use crate::request::handler::{Unwritten, WriteRequest};
+use crate::request::handler::{EarlyReturn, WriteRequest};
 use crate::request::position::WritePosition;
 use actix_web::HttpResponse;
 use actix_web::http::header::HeaderName;
@@ -12,7 +12,7 @@ use curfew_model::domain::{Owner, WebhookHeaders};
 use curfew_platform::random;
 use curfew_service::error::{Kind, Problem};
 use curfew_service::scope::ApiScope;
-use curfew_service::webhooks::message::{NextStep, OutgoingMessage};
+use curfew_service::webhooks::message::{NextDelivery, OutgoingMessage};
 use curfew_service::write::AppliedWrite;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -22,7 +22,7 @@ const HEADERS_MAX: usize = 16;
 /// Most HTTP servers reject requests with larger headers.
 const HEADERS_MAX_BYTES: usize = 8 * 1024;
 /// Headers that users cannot override. `webhook-*` and `content-*` are also reserved.
-const OWN_HEADERS: [&str; 5] = [
+const RESERVED_HEADERS: [&str; 5] = [
     "host",
     "connection",
     "transfer-encoding",
@@ -40,17 +40,20 @@ pub struct WebhookHeadersRequest {
 }
 
 /// `POST /admin/v1/webhooks/{webhook}/headers`
-pub(crate) struct HeadersChange(String, BTreeMap<String, String>);
+pub(crate) struct SetWebhookHeaders(String, BTreeMap<String, String>);
 
-impl WriteRequest for HeadersChange {
-    async fn read(call: &mut Call) -> Result<Self, Problem> {
-        let WebhookHeadersRequest { headers } = call.body().await?.read()?;
-        Ok(Self(call.part("webhook")?, checked(headers)?))
+impl WriteRequest for SetWebhookHeaders {
+    async fn parse(call: &mut Call) -> Result<Self, Problem> {
+        let WebhookHeadersRequest { headers } = call.body().await?.deserialize()?;
+        Ok(Self(
+            call.path_param("webhook")?,
+            validate_headers(headers)?,
+        ))
     }
 
-    async fn act(&mut self, call: &Call) -> Result<AppliedWrite, Unwritten> {
+    async fn execute(&mut self, call: &Call) -> Result<AppliedWrite, EarlyReturn> {
         let Self(name, headers) = self;
-        find(call, name)?;
+        find_webhook(call, name)?;
         let values: Vec<_> = headers.values().map(String::as_str).collect();
         let (owner, values) = (Owner::WebhookSecret(name.clone()), values.join("\n"));
         let encrypt = || (call.shared.secrets).encrypt(&owner, values.as_bytes(), random::bytes());
@@ -58,45 +61,57 @@ impl WriteRequest for HeadersChange {
             names: headers.keys().cloned().collect(),
             values: (!headers.is_empty()).then(encrypt),
         };
-        Ok(change(call, name, WebhookChange::SetHeaders(headers), None).await?)
+        Ok(propose_change(call, name, WebhookChange::SetHeaders(headers), None).await?)
     }
 
-    async fn answer(&self, call: &Call, written: AppliedWrite) -> HandlerResult {
-        WritePosition::at(call, written.index)
+    async fn respond(&self, call: &Call, written: AppliedWrite) -> HandlerResult {
+        WritePosition::response(call, written.index)
     }
 }
 
 /// Validates the headers and lowercases their names. Errors don't echo the input, because it may
 /// contain a secret.
-fn checked(headers: BTreeMap<String, String>) -> Result<BTreeMap<String, String>, Problem> {
-    let refuse = |why: &str| Problem::field(format!("headers: {why}"));
-    let bytes: usize = headers.iter().map(|(name, it)| name.len() + it.len()).sum();
-    if headers.len() > HEADERS_MAX || bytes > HEADERS_MAX_BYTES {
-        return Err(refuse(
+fn validate_headers(
+    headers: BTreeMap<String, String>,
+) -> Result<BTreeMap<String, String>, Problem> {
+    let invalid = |reason: &str| Problem::invalid_field(format!("headers: {reason}"));
+    let total_bytes: usize = headers
+        .iter()
+        .map(|(name, value)| name.len() + value.len())
+        .sum();
+    if headers.len() > HEADERS_MAX || total_bytes > HEADERS_MAX_BYTES {
+        return Err(invalid(
             "a webhook can have at most 16 headers, totaling 8 KiB",
         ));
     }
-    let mut checked = BTreeMap::new();
+    let mut normalized = BTreeMap::new();
     for (name, value) in headers {
         let name = HeaderName::try_from(name);
         let name =
-            name.map_err(|_| refuse("a name contains a character that HTTP does not allow"))?;
+            name.map_err(|_| invalid("a name contains a character that HTTP does not allow"))?;
         let (name, value) = (name.as_str(), value.trim());
-        if OWN_HEADERS.contains(&name)
+        if RESERVED_HEADERS.contains(&name)
             || ["webhook-", "content-"]
                 .iter()
-                .any(|it| name.starts_with(it))
+                .any(|prefix| name.starts_with(prefix))
         {
-            return Err(refuse(&format!("Curfew sets {name} itself")));
+            return Err(invalid(&format!("Curfew sets {name} itself")));
         }
-        if value.is_empty() || !value.bytes().all(|it| it == b' ' || it.is_ascii_graphic()) {
-            return Err(refuse("a value must be one line of visible ASCII"));
+        if value.is_empty()
+            || !value
+                .bytes()
+                .all(|byte| byte == b' ' || byte.is_ascii_graphic())
+        {
+            return Err(invalid("a value must be one line of visible ASCII"));
         }
-        if checked.insert(name.to_owned(), value.to_owned()).is_some() {
-            return Err(refuse("two names differ only in case"));
+        if normalized
+            .insert(name.to_owned(), value.to_owned())
+            .is_some()
+        {
+            return Err(invalid("two names differ only in case"));
         }
     }
-    Ok(checked)
+    Ok(normalized)
 }
 
 /// The next delivery to the receiver: either the messages for one log entry or a message that
@@ -118,9 +133,9 @@ pub struct MessageShape {
 
 /// `GET /admin/v1/webhooks/{webhook}/next`
 pub(crate) async fn next(call: Call) -> HandlerResult {
-    call.caller.need(ApiScope::RevocationsRead)?;
+    call.caller.require_scope(ApiScope::RevocationsRead)?;
     call.service().catch_up().await?;
-    let next = next_of(&call, &call.part("webhook")?)?;
+    let next = next_delivery(&call, &call.path_param("webhook")?)?;
     let messages = next.into_iter().flat_map(|(_, messages)| messages);
     let messages = messages.map(|OutgoingMessage { id, body }| MessageShape { id, body });
     Ok(HttpResponse::Ok().json(NextMessages {
@@ -128,14 +143,19 @@ pub(crate) async fn next(call: Call) -> HandlerResult {
     }))
 }
 
-fn next_of(call: &Call, name: &str) -> Result<Option<(NextStep, Vec<OutgoingMessage>)>, Problem> {
-    let (webhook, cluster) = (find(call, name)?, &call.shared.cluster);
-    let sent = NoteDelivery {
+fn next_delivery(
+    call: &Call,
+    name: &str,
+) -> Result<Option<(NextDelivery, Vec<OutgoingMessage>)>, Problem> {
+    let (webhook, cluster) = (find_webhook(call, name)?, &call.shared.cluster);
+    let progress = NoteDelivery {
         cursor: webhook.cursor,
         ..NoteDelivery::default()
     };
-    let stamp = cluster.cluster_id().map(|id| (id, cluster.now()));
-    Ok(stamp.and_then(|it| OutgoingMessage::next(it, &call.service().state(), &webhook, &sent)))
+    let origin = cluster.cluster_id().map(|id| (id, cluster.now()));
+    Ok(origin.and_then(|origin| {
+        OutgoingMessage::next(origin, &call.service().state(), &webhook, &progress)
+    }))
 }
 
 /// The message to skip.
@@ -147,33 +167,35 @@ pub struct SkipRequest {
 }
 
 /// `POST /admin/v1/webhooks/{webhook}/skip`
-pub(crate) struct MessageSkip(String, SkipRequest);
+pub(crate) struct SkipMessage(String, SkipRequest);
 
-impl WriteRequest for MessageSkip {
-    async fn read(call: &mut Call) -> Result<Self, Problem> {
-        let request = call.body().await?.read()?;
-        Ok(Self(call.part("webhook")?, request))
+impl WriteRequest for SkipMessage {
+    async fn parse(call: &mut Call) -> Result<Self, Problem> {
+        let request = call.body().await?.deserialize()?;
+        Ok(Self(call.path_param("webhook")?, request))
     }
 
-    async fn act(&mut self, call: &Call) -> Result<AppliedWrite, Unwritten> {
+    async fn execute(&mut self, call: &Call) -> Result<AppliedWrite, EarlyReturn> {
         let Self(name, SkipRequest { id }) = self;
         call.service().catch_up().await?;
-        let next = next_of(call, name)?;
-        let wanted = match next.filter(|(_, all)| all.iter().any(|it| it.id == *id)) {
-            Some((NextStep::Entry(index), _)) => WebhookChange::Skip(index),
-            Some((NextStep::Gap(through), _)) => WebhookChange::SkipGap(through),
+        let next = next_delivery(call, name)?;
+        let skip = match next
+            .filter(|(_, messages)| messages.iter().any(|message| message.id == *id))
+        {
+            Some((NextDelivery::Entry(index), _)) => WebhookChange::Skip(index),
+            Some((NextDelivery::Gap(through), _)) => WebhookChange::SkipGap(through),
             None => {
                 let detail =
                     "that is not the next message; run `curfew webhooks next` to see which one is";
                 return Err(Problem::new(Kind::Conflict, detail).into());
             }
         };
-        call.selects(Some(format!("webhook {name}, message {id}")), None);
-        Ok(change(call, name, wanted, None).await?)
+        call.set_audit_target(Some(format!("webhook {name}, message {id}")), None);
+        Ok(propose_change(call, name, skip, None).await?)
     }
 
-    async fn answer(&self, call: &Call, written: AppliedWrite) -> HandlerResult {
-        WritePosition::at(call, written.index)
+    async fn respond(&self, call: &Call, written: AppliedWrite) -> HandlerResult {
+        WritePosition::response(call, written.index)
     }
 }
 
@@ -182,17 +204,17 @@ mod tests {
     use super::*;
 
     #[test]
-    fn wrong_headers_are_refused_without_their_text() {
+    fn invalid_headers_are_rejected_without_leaking_secrets() {
         let check = |name: &str, value: &str| {
             let headers = [("X-Team", "7"), (name, value)];
-            checked(
+            validate_headers(
                 headers
-                    .map(|(name, it)| (name.to_owned(), it.to_owned()))
+                    .map(|(name, value)| (name.to_owned(), value.to_owned()))
                     .into(),
             )
         };
-        let accepted = check("Authorization", " Bearer s3cret ").unwrap();
-        assert_eq!(accepted["authorization"], "Bearer s3cret");
+        let headers = check("Authorization", " Bearer s3cret ").unwrap();
+        assert_eq!(headers["authorization"], "Bearer s3cret");
         for (name, value) in [
             ("Bearer s3cret", "x"),
             ("Webhook-Id", "s3cret"),

@@ -1,18 +1,18 @@
 //! Routes to add, list, test, rotate, resume, and remove webhooks.
 
-use super::attempts::{AttemptsShape, check_name};
+use super::delivery_status::{DeliveryStatus, check_name};
 use crate::request::call::{Call, HandlerResult};
-use crate::request::handler::{ReadRequest, Unwritten, WriteRequest};
+use crate::request::handler::{EarlyReturn, ReadRequest, WriteRequest};
 use crate::request::position::WritePosition;
 use actix_web::http::header::LOCATION;
 use actix_web::{HttpResponse, HttpResponseBuilder};
-use curfew_model::command::{ChangeWebhook, Command, NewWebhook, Refusal, WebhookChange};
+use curfew_model::command::{ChangeWebhook, Command, NewWebhook, Rejection, WebhookChange};
 use curfew_model::domain::{NodeId, Owner, SealedSecret, Timestamp, Webhook, WebhookPause};
 use curfew_platform::random;
 use curfew_service::error::{Problem, problems};
 use curfew_service::scope::ApiScope;
-use curfew_service::webhooks::message::{OutgoingMessage, secret_text};
-use curfew_service::write::{AppliedWrite, still_there};
+use curfew_service::webhooks::message::{OutgoingMessage, encode_secret};
+use curfew_service::write::{AppliedWrite, require_for_replay};
 use curfew_state::State;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -40,7 +40,7 @@ pub struct WebhookShape {
     #[schemars(!default)]
     pub headers: Vec<String>,
     #[serde(flatten)]
-    pub attempts: AttemptsShape,
+    pub attempts: DeliveryStatus,
     pub created_at: String,
     pub created_by: String,
 }
@@ -51,18 +51,18 @@ impl WebhookShape {
         let paused = webhook.pause.map(|pause| match pause {
             WebhookPause::Gone(()) => "gone",
             WebhookPause::Restored(()) => "restored",
-            WebhookPause::Stolen(()) => "stolen",
+            WebhookPause::Compromised(()) => "stolen",
         });
         Self {
             name: webhook.name.clone(),
             url: match webhook.url.split_once('?') {
-                Some((before, _)) => format!("{before}?..."),
+                Some((base, _)) => format!("{base}?..."),
                 None => webhook.url.clone(),
             },
             application: webhook.application.as_ref().map(|(name, _)| name.clone()),
             paused: paused.map(str::to_owned),
             backlog: backlog.messages,
-            backlog_since: backlog.since.map(|it| it.to_string()),
+            backlog_since: backlog.since.map(|since| since.to_string()),
             has_dropped: webhook.dropped_through.is_some(),
             headers: webhook.headers.names.clone(),
             attempts: (&webhook.attempts).into(),
@@ -102,20 +102,20 @@ pub struct WebhookTested {
 pub(crate) struct ListWebhooks;
 
 impl ReadRequest for ListWebhooks {
-    type Found = Vec<WebhookShape>;
+    type Output = Vec<WebhookShape>;
 
-    async fn read(_: &mut Call) -> Result<Self, Problem> {
+    async fn parse(_: &mut Call) -> Result<Self, Problem> {
         Ok(Self)
     }
 
-    fn decide(&self, _: &Call, state: &State, _: Timestamp) -> Result<Self::Found, Problem> {
+    fn evaluate(&self, _: &Call, state: &State, _: Timestamp) -> Result<Self::Output, Problem> {
         Ok(state
             .webhooks()
-            .map(|it| WebhookShape::new(state, it))
+            .map(|webhook| WebhookShape::new(state, webhook))
             .collect())
     }
 
-    fn answer(&self, _: &Call, webhooks: Self::Found) -> HandlerResult {
+    fn respond(&self, _: &Call, webhooks: Self::Output) -> HandlerResult {
         Ok(HttpResponse::Ok().json(WebhookList { webhooks }))
     }
 }
@@ -135,129 +135,143 @@ pub struct WebhookRequest {
 }
 
 /// `POST /admin/v1/webhooks`
-pub(crate) struct WebhookCreation(WebhookRequest);
+pub(crate) struct AddWebhook(WebhookRequest);
 
-impl WriteRequest for WebhookCreation {
-    async fn read(call: &mut Call) -> Result<Self, Problem> {
-        let request: WebhookRequest = call.body().await?.read()?;
+impl WriteRequest for AddWebhook {
+    async fn parse(call: &mut Call) -> Result<Self, Problem> {
+        let request: WebhookRequest = call.body().await?.deserialize()?;
         check_name(&request.name)?;
-        call.selects(Some(format!("webhook {}", request.name)), None);
-        call.caller.need(ApiScope::RevocationsRead)?;
+        call.set_audit_target(Some(format!("webhook {}", request.name)), None);
+        call.caller.require_scope(ApiScope::RevocationsRead)?;
         Ok(Self(request))
     }
 
-    async fn act(&mut self, call: &Call) -> Result<AppliedWrite, Unwritten> {
-        let url = call.shared.outbound.check(&self.0.url).await;
+    async fn execute(&mut self, call: &Call) -> Result<AppliedWrite, EarlyReturn> {
+        let url = call.shared.outbound.check_url(&self.0.url).await;
         let hint = match self.0.url.contains('@') {
             true => "; set the username and password with `curfew webhooks headers`",
             false => "",
         };
-        let url = url.map_err(|error| Problem::field(format!("url: {error}{hint}")))?;
-        let (drawn, secret) = new_secret(call, &self.0.name);
-        let new = NewWebhook {
+        let url = url.map_err(|error| Problem::invalid_field(format!("url: {error}{hint}")))?;
+        let (plaintext, secret) = generate_secret(call, &self.0.name);
+        let webhook = NewWebhook {
             url: url.into(),
             application: self.0.application.clone(),
             secret,
-            by: call.caller.name().to_owned(),
+            created_by: call.caller.name().to_owned(),
         };
-        Ok(change(call, &self.0.name, WebhookChange::Add(new), Some(drawn)).await?)
+        Ok(propose_change(
+            call,
+            &self.0.name,
+            WebhookChange::Add(webhook),
+            Some(plaintext),
+        )
+        .await?)
     }
 
-    async fn answer(&self, call: &Call, written: AppliedWrite) -> HandlerResult {
+    async fn respond(&self, call: &Call, written: AppliedWrite) -> HandlerResult {
         let mut response = HttpResponse::Created();
         response.insert_header((LOCATION, format!("/admin/v1/webhooks/{}", self.0.name)));
-        with_secret(call, response, &self.0.name, &written)
+        respond_with_secret(call, response, &self.0.name, &written)
     }
 }
 
 /// `POST /admin/v1/webhooks/{webhook}/rotate`
-pub(crate) struct WebhookRotation(String);
+pub(crate) struct RotateWebhookSecret(String);
 
-impl WriteRequest for WebhookRotation {
-    async fn read(call: &mut Call) -> Result<Self, Problem> {
-        call.no_members().await?;
-        call.caller.need(ApiScope::RevocationsRead)?;
-        call.part("webhook").map(Self)
+impl WriteRequest for RotateWebhookSecret {
+    async fn parse(call: &mut Call) -> Result<Self, Problem> {
+        call.require_empty_body().await?;
+        call.caller.require_scope(ApiScope::RevocationsRead)?;
+        call.path_param("webhook").map(Self)
     }
 
-    async fn act(&mut self, call: &Call) -> Result<AppliedWrite, Unwritten> {
-        find(call, &self.0)?;
-        let (drawn, secret) = new_secret(call, &self.0);
-        Ok(change(call, &self.0, WebhookChange::Rotate(secret), Some(drawn)).await?)
+    async fn execute(&mut self, call: &Call) -> Result<AppliedWrite, EarlyReturn> {
+        find_webhook(call, &self.0)?;
+        let (plaintext, secret) = generate_secret(call, &self.0);
+        Ok(propose_change(
+            call,
+            &self.0,
+            WebhookChange::Rotate(secret),
+            Some(plaintext),
+        )
+        .await?)
     }
 
-    async fn answer(&self, call: &Call, written: AppliedWrite) -> HandlerResult {
-        with_secret(call, HttpResponse::Ok(), &self.0, &written)
+    async fn respond(&self, call: &Call, written: AppliedWrite) -> HandlerResult {
+        respond_with_secret(call, HttpResponse::Ok(), &self.0, &written)
     }
 }
 
 /// `POST /admin/v1/webhooks/{webhook}/resume` or `DELETE /admin/v1/webhooks/{webhook}`
-pub(crate) struct WebhookSwitch<const RESUMES: bool>(String);
+pub(crate) struct ResumeOrRemoveWebhook<const RESUMES: bool>(String);
 
-pub(crate) type WebhookRemoval = WebhookSwitch<false>;
-pub(crate) type WebhookResumption = WebhookSwitch<true>;
+pub(crate) type RemoveWebhook = ResumeOrRemoveWebhook<false>;
+pub(crate) type ResumeWebhook = ResumeOrRemoveWebhook<true>;
 
-impl<const RESUMES: bool> WriteRequest for WebhookSwitch<RESUMES> {
-    async fn read(call: &mut Call) -> Result<Self, Problem> {
-        call.no_members().await?;
-        call.part("webhook").map(Self)
+impl<const RESUMES: bool> WriteRequest for ResumeOrRemoveWebhook<RESUMES> {
+    async fn parse(call: &mut Call) -> Result<Self, Problem> {
+        call.require_empty_body().await?;
+        call.path_param("webhook").map(Self)
     }
 
-    async fn act(&mut self, call: &Call) -> Result<AppliedWrite, Unwritten> {
-        find(call, &self.0)?;
-        let wanted = match RESUMES {
+    async fn execute(&mut self, call: &Call) -> Result<AppliedWrite, EarlyReturn> {
+        find_webhook(call, &self.0)?;
+        let change = match RESUMES {
             true => WebhookChange::Resume(()),
             false => WebhookChange::Remove(()),
         };
-        Ok(change(call, &self.0, wanted, None).await?)
+        Ok(propose_change(call, &self.0, change, None).await?)
     }
 
-    async fn answer(&self, call: &Call, written: AppliedWrite) -> HandlerResult {
-        WritePosition::at(call, written.index)
+    async fn respond(&self, call: &Call, written: AppliedWrite) -> HandlerResult {
+        WritePosition::response(call, written.index)
     }
 }
 
 /// `POST /admin/v1/webhooks/{webhook}/test`
 pub(crate) async fn test(mut call: Call) -> HandlerResult {
-    call.no_members().await?;
+    call.require_empty_body().await?;
     call.service().catch_up().await?;
-    let webhook = find(&call, &call.part("webhook")?)?;
+    let webhook = find_webhook(&call, &call.path_param("webhook")?)?;
     let message = OutgoingMessage::test(&webhook, call.service().now());
-    let sent = message.send(&call.shared, &webhook).await;
+    let result = message.send(&call.shared, &webhook).await;
     Ok(HttpResponse::Ok().json(WebhookTested {
         node_id: call.shared.cluster.node_id(),
-        delivered: sent.is_ok(),
-        error: sent.err().map(|error| error.to_string()),
+        delivered: result.is_ok(),
+        error: result.err().map(|error| error.to_string()),
     }))
 }
 
-pub(super) fn find(call: &Call, name: &str) -> Result<Arc<Webhook>, Problem> {
-    let found = call.service().state().webhook(name).cloned();
-    let found = found.ok_or_else(|| problems::refused(Refusal::UnknownWebhook(())))?;
-    call.selects(Some(format!("webhook {name}")), None);
-    Ok(found)
+pub(super) fn find_webhook(call: &Call, name: &str) -> Result<Arc<Webhook>, Problem> {
+    let webhook = call.service().state().webhook(name).cloned();
+    let webhook = webhook.ok_or_else(|| problems::from_rejection(Rejection::UnknownWebhook(())))?;
+    call.set_audit_target(Some(format!("webhook {name}")), None);
+    Ok(webhook)
 }
 
-fn new_secret(call: &Call, name: &str) -> ([u8; 32], SealedSecret) {
-    let (drawn, owner) = (random::token_bytes(), Owner::WebhookSecret(name.to_owned()));
+fn generate_secret(call: &Call, name: &str) -> ([u8; 32], SealedSecret) {
+    let (plaintext, owner) = (random::token_bytes(), Owner::WebhookSecret(name.to_owned()));
     (
-        drawn,
-        call.shared.secrets.encrypt(&owner, &drawn, random::bytes()),
+        plaintext,
+        call.shared
+            .secrets
+            .encrypt(&owner, &plaintext, random::bytes()),
     )
 }
 
-pub(super) async fn change(
+pub(super) async fn propose_change(
     call: &Call,
     name: &str,
     change: WebhookChange,
-    shown: Option<[u8; 32]>,
+    issued_secret: Option<[u8; 32]>,
 ) -> Result<AppliedWrite, Problem> {
     let name = name.to_owned();
     let command = Command::ChangeWebhook(ChangeWebhook { name, change });
-    call.service().write(command, shown).await
+    call.service().write(command, issued_secret).await
 }
 
-fn with_secret(
+fn respond_with_secret(
     call: &Call,
     mut response: HttpResponseBuilder,
     name: &str,
@@ -265,7 +279,10 @@ fn with_secret(
 ) -> HandlerResult {
     let state = call.service().state();
     Ok(response.json(WebhookShown {
-        webhook: WebhookShape::new(&state, still_there("the webhook", state.webhook(name))?),
-        secret: secret_text(&written.must_have_shown()?),
+        webhook: WebhookShape::new(
+            &state,
+            require_for_replay("the webhook", state.webhook(name))?,
+        ),
+        secret: encode_secret(&written.issued_secret()?),
     }))
 }

@@ -1,4 +1,4 @@
 //! The operator web console: its static files and sign-in routes.
 
-pub(crate) mod page;
+pub(crate) mod assets;
 pub(crate) mod sign_in;

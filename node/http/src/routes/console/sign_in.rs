@@ -4,10 +4,10 @@
 //! and represents the API key in each of the page's requests. The page therefore has the key's
 //! current scopes and uses the same routes as any other client.
 
-use crate::format::display::display_if_there;
+use crate::format::display::display_option;
 use crate::request::call::{Call, HandlerResult};
 use crate::request::console_cookie;
-use crate::request::handler::{Unwritten, WriteRequest};
+use crate::request::handler::{EarlyReturn, WriteRequest};
 use actix_web::HttpResponse;
 use actix_web::http::header::SET_COOKIE;
 use curfew_crypto::tokens::SessionToken;
@@ -22,7 +22,7 @@ use serde::Serialize;
 pub(crate) struct SignedIn<'a> {
     key_name: &'a str,
     /// `null` for the root key.
-    #[serde(serialize_with = "display_if_there")]
+    #[serde(serialize_with = "display_option")]
     #[schemars(with = "Option<String>")]
     key_id: Option<ApiKeyId>,
     scopes: Vec<&'static str>,
@@ -40,7 +40,7 @@ impl<'a> SignedIn<'a> {
 }
 
 /// `GET /console/session`
-pub(crate) async fn signed_in(call: Call) -> HandlerResult {
+pub(crate) async fn current_session(call: Call) -> HandlerResult {
     Ok(HttpResponse::Ok().json(SignedIn::from_call(&call)))
 }
 
@@ -48,24 +48,24 @@ pub(crate) async fn signed_in(call: Call) -> HandlerResult {
 pub(crate) struct SignIn;
 
 impl WriteRequest for SignIn {
-    async fn read(call: &mut Call) -> Result<Self, Problem> {
-        console_cookie::must_be_from_console(call.headers(), call.shared.settings.admin_has_tls)?;
+    async fn parse(call: &mut Call) -> Result<Self, Problem> {
+        console_cookie::require_same_origin(call.headers(), call.shared.settings.admin_has_tls)?;
         // Require the API key itself. Otherwise, a console session could renew itself forever.
-        if call.console().is_some() {
+        if call.console_token().is_some() {
             return Err(Problem::new(
                 Kind::ApiKeyMissing,
                 "send an API key as Authorization: Bearer <key>",
             ));
         }
-        call.no_members().await.map(|()| Self)
+        call.require_empty_body().await.map(|()| Self)
     }
 
-    async fn act(&mut self, call: &Call) -> Result<AppliedWrite, Unwritten> {
-        Ok(call.service().open_console().await?)
+    async fn execute(&mut self, call: &Call) -> Result<AppliedWrite, EarlyReturn> {
+        Ok(call.service().start_console_session().await?)
     }
 
-    async fn answer(&self, call: &Call, written: AppliedWrite) -> HandlerResult {
-        let token = SessionToken::from_bytes(written.must_have_shown()?);
+    async fn respond(&self, call: &Call, written: AppliedWrite) -> HandlerResult {
+        let token = SessionToken::from_bytes(written.issued_secret()?);
         Ok(HttpResponse::Created()
             .insert_header((SET_COOKIE, console_cookie::set(&token)))
             .json(SignedIn::from_call(call)))
@@ -76,15 +76,15 @@ impl WriteRequest for SignIn {
 pub(crate) struct SignOut;
 
 impl WriteRequest for SignOut {
-    async fn read(_: &mut Call) -> Result<Self, Problem> {
+    async fn parse(_: &mut Call) -> Result<Self, Problem> {
         Ok(Self)
     }
 
-    async fn act(&mut self, call: &Call) -> Result<AppliedWrite, Unwritten> {
-        Ok(call.service().close_console().await?)
+    async fn execute(&mut self, call: &Call) -> Result<AppliedWrite, EarlyReturn> {
+        Ok(call.service().revoke_console_session().await?)
     }
 
-    async fn answer(&self, call: &Call, _: AppliedWrite) -> HandlerResult {
+    async fn respond(&self, call: &Call, _: AppliedWrite) -> HandlerResult {
         Ok(HttpResponse::Ok()
             .insert_header((SET_COOKIE, console_cookie::unset()))
             .json(SignedIn::from_call(call)))

@@ -4,16 +4,16 @@
 //! A client can access sessions that its application created and sessions whose audience includes
 //! its application. These routes never issue a token or extend its lifetime.
 
-use crate::request::call::{Call, HandlerResult, about};
+use crate::request::call::{Call, HandlerResult, set_log_subject};
 use crate::request::context::ApiContext;
-use crate::request::handler::{Unwritten, WriteRequest};
+use crate::request::handler::{EarlyReturn, WriteRequest};
 use actix_web::HttpResponse;
 use actix_web::http::header::CACHE_CONTROL;
-use curfew_crypto::tokens::{Mint, said_of};
+use curfew_crypto::tokens::{MintParams, introspection_claims};
 use curfew_model::domain::Alg;
 use curfew_service::caller::Access;
 use curfew_service::consistency::ReadConsistency;
-use curfew_service::credential::{AcceptedSession, VerifiedCredential};
+use curfew_service::credential::{ValidatedSession, VerifiedCredential};
 use curfew_service::error::{Kind, Problem, problems};
 use curfew_service::write::AppliedWrite;
 use schemars::JsonSchema;
@@ -50,13 +50,13 @@ pub(crate) async fn metadata(call: Call) -> HandlerResult {
             state.policy().jwt_alg,
         )
     };
-    let at = |path: &str| format!("{}{path}", issuer.trim_end_matches('/'));
+    let url = |path: &str| format!("{}{path}", issuer.trim_end_matches('/'));
     let metadata = Metadata {
         issuer: &issuer,
-        jwks_uri: at("/.well-known/jwks.json"),
-        introspection_endpoint: at("/oauth2/introspect"),
+        jwks_uri: url("/.well-known/jwks.json"),
+        introspection_endpoint: url("/oauth2/introspect"),
         introspection_endpoint_auth_methods_supported: AUTH_METHODS,
-        revocation_endpoint: at("/oauth2/revoke"),
+        revocation_endpoint: url("/oauth2/revoke"),
         revocation_endpoint_auth_methods_supported: AUTH_METHODS,
         response_types_supported: [],
         grant_types_supported: [],
@@ -71,21 +71,22 @@ pub(crate) async fn metadata(call: Call) -> HandlerResult {
 
 /// `POST /oauth2/introspect`
 pub(crate) async fn introspect(mut call: Call) -> HandlerResult {
-    let level = ReadConsistency::parse(call.query.get("consistency"), ReadConsistency::Local)?;
-    let token = token(&mut call).await?;
-    super::direct_use::record(&call);
-    let (accepted, presented) = match call
+    let consistency =
+        ReadConsistency::parse(call.query.get("consistency"), ReadConsistency::Local)?;
+    let token = read_token_field(&mut call).await?;
+    super::direct_clients::record(&call);
+    let (validated, credential) = match call
         .service()
-        .check_login(Access::OAuth, level, &token)
+        .check_login(Access::OAuth, consistency, &token)
         .await
     {
-        Ok(found) => found,
-        Err(problem) if problem.kind().status() == 401 => return Ok(inactive()),
+        Ok(login) => login,
+        Err(problem) if problem.kind().status() == 401 => return Ok(inactive_response()),
         Err(problem) => return Err(problem),
     };
     let mut response =
-        HttpResponse::Ok().json(introspect_session(&call.shared, &accepted, &presented)?);
-    about(&mut response, &accepted.session.id.0);
+        HttpResponse::Ok().json(introspect_session(&call.shared, &validated, &credential)?);
+    set_log_subject(&mut response, &validated.session.id.0);
     Ok(response)
 }
 
@@ -97,17 +98,17 @@ pub(crate) struct Introspected {
     token_type: Option<&'static str>,
     /// The claims of a JWT of the session.
     #[serde(flatten)]
-    said: Map<String, Value>,
+    claims: Map<String, Value>,
 }
 
 /// Builds the response from the session's JWT claims, dropping custom claims that collide with a
 /// response field.
 fn introspect_session(
     shared: &ApiContext,
-    accepted: &AcceptedSession,
-    presented: &VerifiedCredential,
+    validated: &ValidatedSession,
+    credential: &VerifiedCredential,
 ) -> Result<Introspected, Problem> {
-    let mut said: Map<String, Value> = match presented {
+    let mut claims: Map<String, Value> = match credential {
         VerifiedCredential::Jwt(verified) => verified
             .all
             .iter()
@@ -116,22 +117,22 @@ fn introspect_session(
         VerifiedCredential::Token(_) => {
             let state = shared.cluster.view().read();
             let issuer = state.issuer().ok_or_else(problems::not_formed)?;
-            let mint = Mint {
+            let params = MintParams {
                 issuer,
-                session: &accepted.session,
+                session: &validated.session,
                 policy: state.policy(),
-                now: accepted.at,
+                now: validated.validated_at,
                 jti: [0; 16],
             };
-            said_of(&mint).map_err(problems::not_minted)?
+            introspection_claims(&params).map_err(problems::mint_failed)?
         }
     };
-    said.remove("active");
-    said.remove("token_type");
+    claims.remove("active");
+    claims.remove("token_type");
     Ok(Introspected {
         active: true,
         token_type: Some("Bearer"),
-        said,
+        claims,
     })
 }
 
@@ -140,25 +141,25 @@ fn introspect_session(
 pub(crate) struct RevokeToken(String);
 
 impl WriteRequest for RevokeToken {
-    async fn read(call: &mut Call) -> Result<Self, Problem> {
-        token(call).await.map(Self)
+    async fn parse(call: &mut Call) -> Result<Self, Problem> {
+        read_token_field(call).await.map(Self)
     }
 
-    async fn act(&mut self, call: &Call) -> Result<AppliedWrite, Unwritten> {
-        let written = call.service().end_credential(&self.0).await?;
-        written.ok_or_else(|| inactive().into())
+    async fn execute(&mut self, call: &Call) -> Result<AppliedWrite, EarlyReturn> {
+        let written = call.service().revoke_credential(&self.0).await?;
+        written.ok_or_else(|| inactive_response().into())
     }
 
-    async fn answer(&self, _: &Call, written: AppliedWrite) -> HandlerResult {
-        let mut response = inactive();
+    async fn respond(&self, _: &Call, written: AppliedWrite) -> HandlerResult {
+        let mut response = inactive_response();
         if let Ok(found) = written.session() {
-            about(&mut response, &found.session.id.0);
+            set_log_subject(&mut response, &found.session.id.0);
         }
         Ok(response)
     }
 }
 
-async fn token(call: &mut Call) -> Result<String, Problem> {
+async fn read_token_field(call: &mut Call) -> Result<String, Problem> {
     let form = call.form().await?;
     form.get("token").map(str::to_owned).ok_or_else(|| {
         Problem::new(
@@ -168,10 +169,10 @@ async fn token(call: &mut Call) -> Result<String, Problem> {
     })
 }
 
-fn inactive() -> HttpResponse {
+fn inactive_response() -> HttpResponse {
     HttpResponse::Ok().json(Introspected {
         active: false,
         token_type: None,
-        said: Map::new(),
+        claims: Map::new(),
     })
 }

@@ -17,7 +17,7 @@ use curfew_service::jwt;
 /// Upper bound on `max-age` for public keys. `max-age` is also capped at half the key lead time, so
 /// that clients fetch the next key before it starts signing. A stale node disables caching, because
 /// it may have missed a withdrawal.
-const CACHED_MAX_SECONDS: u64 = 300;
+const CACHE_TTL_MAX_SECONDS: u64 = 300;
 
 /// The content type that every client accepts for a JWK Set.
 const JSON: &str = "application/json";
@@ -30,13 +30,13 @@ const PEM: &str = "application/x-pem-file";
 pub(crate) async fn jwks(call: Call) -> HandlerResult {
     // Check freshness first. A later check could be true of a newer state than the keys came from.
     let fresh = call.shared.cluster.freshness().fresh;
-    let keys = jwt::keys(&call.shared)?;
-    let document = document(&keys, call.query.get("alg"))?;
+    let keys = jwt::signing_keys(&call.shared)?;
+    let document = select_jwks(&keys, call.query.get("alg"))?;
     // Curfew's own verifiers request all algorithms, and fail over between nodes.
     if call.query.get("alg") != Some("all") {
-        super::direct_use::record(&call);
+        super::direct_clients::record(&call);
     }
-    let media_type = if asks_for(call.headers(), JWK_SET) {
+    let media_type = if accepts_media_type(call.headers(), JWK_SET) {
         JWK_SET
     } else {
         JSON
@@ -44,15 +44,17 @@ pub(crate) async fn jwks(call: Call) -> HandlerResult {
     Ok(cacheable_response(&call, fresh, document, media_type))
 }
 
-fn document<'a>(keys: &'a SigningKeys, alg: Option<&str>) -> Result<&'a str, Problem> {
+fn select_jwks<'a>(keys: &'a SigningKeys, alg: Option<&str>) -> Result<&'a str, Problem> {
     match alg {
         None => Ok(keys.jwks()),
-        Some("all") => Ok(keys.jwks_of_all()),
+        Some("all") => Ok(keys.combined_jwks()),
         Some(name) => {
-            let known = || Alg::ALL.map(Alg::name).join(", ");
-            Alg::named(name)
-                .map(|alg| keys.jwks_of(alg))
-                .ok_or_else(|| Problem::field(format!("alg must be {} or all", known())))
+            let supported_algs = || Alg::ALL.map(Alg::name).join(", ");
+            Alg::from_name(name)
+                .map(|alg| keys.jwks_for_alg(alg))
+                .ok_or_else(|| {
+                    Problem::invalid_field(format!("alg must be {} or all", supported_algs()))
+                })
         }
     }
 }
@@ -60,14 +62,14 @@ fn document<'a>(keys: &'a SigningKeys, alg: Option<&str>) -> Result<&'a str, Pro
 /// `GET /keys/{kid}.pem`
 pub(crate) async fn pem(call: Call) -> HandlerResult {
     let fresh = call.shared.cluster.freshness().fresh;
-    let keys = jwt::keys(&call.shared)?;
-    let unknown = || {
+    let keys = jwt::signing_keys(&call.shared)?;
+    let not_found = || {
         Problem::new(
             Kind::UnknownSigningKey,
             "no published signing key has this kid",
         )
     };
-    let pem = keys.pem(&call.part("kid")?).ok_or_else(unknown)?;
+    let pem = keys.pem(&call.path_param("kid")?).ok_or_else(not_found)?;
     Ok(cacheable_response(&call, fresh, pem, PEM))
 }
 
@@ -77,14 +79,14 @@ fn cacheable_response(call: &Call, fresh: bool, body: &str, media_type: &str) ->
         "\"{}\"",
         URL_SAFE_NO_PAD.encode(digest(&SHA256, body.as_bytes()))
     );
-    let known = etag::is_known(call.headers(), &etag);
+    let not_modified = etag::is_not_modified(call.headers(), &etag);
     let lead_seconds = call.shared.cluster.view().read().policy().key_lead_ms / 1_000;
     let max_age = if fresh {
-        CACHED_MAX_SECONDS.min(lead_seconds / 2)
+        CACHE_TTL_MAX_SECONDS.min(lead_seconds / 2)
     } else {
         0
     };
-    let mut response = if known {
+    let mut response = if not_modified {
         HttpResponse::NotModified()
     } else {
         HttpResponse::Ok()
@@ -97,7 +99,7 @@ fn cacheable_response(call: &Call, fresh: bool, body: &str, media_type: &str) ->
         response.insert_header(("Curfew-Stale", "true"));
     }
     response.insert_header((ETAG, etag));
-    if known {
+    if not_modified {
         response.finish()
     } else {
         response.content_type(media_type).body(body.to_owned())
@@ -105,16 +107,16 @@ fn cacheable_response(call: &Call, fresh: bool, body: &str, media_type: &str) ->
 }
 
 /// Returns whether `Accept` explicitly lists `media_type`. Quality values are ignored.
-fn asks_for(headers: &HeaderMap, media_type: &str) -> bool {
-    let essence = |part: &str| {
+fn accepts_media_type(headers: &HeaderMap, media_type: &str) -> bool {
+    let is_match = |part: &str| {
         part.split(';')
             .next()
-            .is_some_and(|named| named.trim().eq_ignore_ascii_case(media_type))
+            .is_some_and(|essence| essence.trim().eq_ignore_ascii_case(media_type))
     };
     headers.get_all(ACCEPT).any(|value| {
         value
             .to_str()
-            .is_ok_and(|value| value.split(',').any(essence))
+            .is_ok_and(|value| value.split(',').any(is_match))
     })
 }
 
@@ -124,16 +126,20 @@ mod tests {
     use actix_web::http::header::HeaderValue;
 
     #[test]
-    fn jwk_set_type_is_sent_on_request() {
-        let sent = |value: &'static str| {
+    fn jwk_set_media_type_requires_explicit_accept() {
+        let accepts = |value: &'static str| {
             let mut headers = HeaderMap::new();
             headers.insert(ACCEPT, HeaderValue::from_static(value));
-            asks_for(&headers, JWK_SET)
+            accepts_media_type(&headers, JWK_SET)
         };
         assert!(
-            sent("application/jwk-set+json")
-                && sent("application/json;q=0.5, Application/JWK-Set+json; q=1")
+            accepts("application/jwk-set+json")
+                && accepts("application/json;q=0.5, Application/JWK-Set+json; q=1")
         );
-        assert!(!sent("*/*") && !sent("application/json") && !asks_for(&HeaderMap::new(), JWK_SET));
+        assert!(
+            !accepts("*/*")
+                && !accepts("application/json")
+                && !accepts_media_type(&HeaderMap::new(), JWK_SET)
+        );
     }
 }

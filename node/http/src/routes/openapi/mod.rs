@@ -8,13 +8,13 @@ mod tests;
 
 use super::sessions::RevocationProgress;
 use crate::error_response::{OAuthError, ProviderError};
-use crate::request::route::{ListenerName, Route, RouteAccess, SchemaOf};
+use crate::request::route::{ListenerName, Route, RouteAccess, SchemaFn};
 use actix_web::HttpResponse;
 use actix_web::http::header::CACHE_CONTROL;
 use curfew_service::error::document::ProblemDocument;
 use curfew_service::scope::ApiScope;
 use parameters::parameters;
-use responses::DATA;
+use responses::SESSION_DATA_ROUTE;
 use schemars::generate::SchemaSettings;
 use schemars::transform::{RecursiveTransform, ReplaceBoolSchemas};
 use schemars::{Schema, SchemaGenerator};
@@ -25,8 +25,8 @@ use std::sync::OnceLock;
 static DOCUMENT: OnceLock<String> = OnceLock::new();
 
 /// Serves the OpenAPI document, generating it on first use.
-pub(crate) fn show(routes: &[Route], groups: &[(&str, &str)]) -> HttpResponse {
-    let document = DOCUMENT.get_or_init(|| document(routes, groups).to_string());
+pub(crate) fn serve(routes: &[Route], groups: &[(&str, &str)]) -> HttpResponse {
+    let document = DOCUMENT.get_or_init(|| build_document(routes, groups).to_string());
     HttpResponse::Ok()
         .insert_header((CACHE_CONTROL, "public, max-age=300"))
         .content_type("application/json")
@@ -35,8 +35,8 @@ pub(crate) fn show(routes: &[Route], groups: &[(&str, &str)]) -> HttpResponse {
 
 /// Separate generators for requests and responses, because a type's schema can differ between them.
 struct Schemas {
-    asked: SchemaGenerator,
-    reported: SchemaGenerator,
+    requests: SchemaGenerator,
+    responses: SchemaGenerator,
 }
 
 impl Schemas {
@@ -46,7 +46,7 @@ impl Schemas {
         any_value.skip_additional_properties = true;
         let join_lines = RecursiveTransform(|schema: &mut Schema| {
             if let Some(Value::String(text)) = schema.get_mut("description") {
-                *text = paragraphs(text);
+                *text = unwrap_paragraphs(text);
             }
         });
         let settings = SchemaSettings::draft2020_12()
@@ -54,24 +54,24 @@ impl Schemas {
             .with_transform(join_lines)
             .with(|settings| settings.definitions_path = "/components/schemas".into());
         Self {
-            asked: settings.clone().for_deserialize().into_generator(),
-            reported: settings.for_serialize().into_generator(),
+            requests: settings.clone().for_deserialize().into_generator(),
+            responses: settings.for_serialize().into_generator(),
         }
     }
 
-    fn all(mut self) -> Map<String, Value> {
-        let mut all = self.asked.take_definitions(true);
-        all.extend(self.reported.take_definitions(true));
-        all
+    fn into_definitions(mut self) -> Map<String, Value> {
+        let mut definitions = self.requests.take_definitions(true);
+        definitions.extend(self.responses.take_definitions(true));
+        definitions
     }
 }
 
-fn document(routes: &[Route], groups: &[(&str, &str)]) -> Value {
-    let examples = examples();
+fn build_document(routes: &[Route], groups: &[(&str, &str)]) -> Value {
+    let examples = load_examples();
     let mut schemas = Schemas::new();
     let mut paths: BTreeMap<&str, Map<String, Value>> = BTreeMap::new();
     for route in routes {
-        let mut operation = operation(route, &mut schemas);
+        let mut operation = build_operation(route, &mut schemas);
         if let Some(example) = examples.get(format!("{} {}", route.method, route.pattern)) {
             add_example(&mut operation, route.status, example);
         }
@@ -81,7 +81,7 @@ fn document(routes: &[Route], groups: &[(&str, &str)]) -> Value {
     }
     let tags: Vec<Value> = groups
         .iter()
-        .map(|(name, about)| json!({"name": name, "description": paragraphs(about)}))
+        .map(|(name, description)| json!({"name": name, "description": unwrap_paragraphs(description)}))
         .collect();
     json!({
         "openapi": "3.1.0",
@@ -95,7 +95,7 @@ fn document(routes: &[Route], groups: &[(&str, &str)]) -> Value {
         "tags": tags,
         "paths": paths,
         "components": {
-            "schemas": schemas.all(),
+            "schemas": schemas.into_definitions(),
             "securitySchemes": {
                 "ApiKey": {"type": "http", "scheme": "bearer", "description": "An API key."},
                 "SessionToken": {"type": "http", "scheme": "bearer", "description": "The user's session token."},
@@ -114,12 +114,12 @@ fn server(route: &Route) -> Value {
     }
 }
 
-fn operation(route: &Route, schemas: &mut Schemas) -> Value {
-    let about = paragraphs(route.about);
-    let (summary, details) = about.split_once("\n\n").unwrap_or((&about, ""));
+fn build_operation(route: &Route, schemas: &mut Schemas) -> Value {
+    let description = unwrap_paragraphs(route.description);
+    let (summary, details) = description.split_once("\n\n").unwrap_or((&description, ""));
     // Keep `admin` in this operation ID, because the same path also exists without `/admin`.
     let keeps_admin = route.pattern == "/admin/v1/sessions/{session_id}";
-    let is_telling = |word: &&str| match *word {
+    let is_significant = |word: &&str| match *word {
         "" | "v1" | "well" | "known" => false,
         "admin" => keeps_admin,
         _ => true,
@@ -127,7 +127,7 @@ fn operation(route: &Route, schemas: &mut Schemas) -> Value {
     let words = route
         .pattern
         .split(['/', '{', '}', '.', '-'])
-        .filter(is_telling)
+        .filter(is_significant)
         .map(str::to_owned);
     let id: Vec<String> = std::iter::once(route.method.as_str().to_lowercase())
         .chain(words)
@@ -135,20 +135,20 @@ fn operation(route: &Route, schemas: &mut Schemas) -> Value {
     let mut operation = json!({
         "operationId": id.join("_"),
         "summary": summary.trim_end_matches('.'),
-        "description": format!("{}\n\n{details}", access(route)).trim_end(),
+        "description": format!("{}\n\n{details}", describe_access(route)).trim_end(),
         "tags": [route.group],
         "security": security(route),
         "parameters": parameters(route),
         "responses": responses(route, schemas),
     });
-    if let Some(body) = body(route, schemas) {
+    if let Some(body) = request_body(route, schemas) {
         operation["requestBody"] = body;
     }
     operation
 }
 
 /// Describes a route's credentials and listeners in prose, because many tools don't show scopes.
-fn access(route: &Route) -> String {
+fn describe_access(route: &Route) -> String {
     let credential = match route.access {
         RouteAccess::Open => "Does not require an API key".to_owned(),
         RouteAccess::Provider => {
@@ -161,7 +161,11 @@ fn access(route: &Route) -> String {
             format!("Requires the `{}` scope", scope.name())
         }
     };
-    let listeners: Vec<_> = route.listeners.iter().map(|it| it.name()).collect();
+    let listeners: Vec<_> = route
+        .listeners
+        .iter()
+        .map(|listener| listener.name())
+        .collect();
     format!("{credential}. Served on `{}`.", listeners.join("` and `"))
 }
 
@@ -179,43 +183,43 @@ fn security(route: &Route) -> Value {
     }
 }
 
-fn body(route: &Route, schemas: &mut Schemas) -> Option<Value> {
+fn request_body(route: &Route, schemas: &mut Schemas) -> Option<Value> {
     if let RouteAccess::Client(_) = route.access {
-        let text = json!({"type": "string"});
-        let members = json!({"token": {"type": "string", "minLength": 1}, "token_type_hint": text, "client_id": text, "client_secret": text});
-        let schema = json!({"type": "object", "properties": members, "required": ["token"]});
+        let string_schema = json!({"type": "string"});
+        let properties = json!({"token": {"type": "string", "minLength": 1}, "token_type_hint": string_schema, "client_id": string_schema, "client_secret": string_schema});
+        let schema = json!({"type": "object", "properties": properties, "required": ["token"]});
         return Some(
             json!({"required": true, "content": {"application/x-www-form-urlencoded": {"schema": schema}}}),
         );
     }
     if route.access == RouteAccess::Provider {
-        let text = json!({"type": "string"});
-        let form = json!({"type": "object", "properties": {"logout_token": text}, "required": ["logout_token"]});
+        let string_schema = json!({"type": "string"});
+        let form = json!({"type": "object", "properties": {"logout_token": string_schema}, "required": ["logout_token"]});
         let content = match route.pattern.ends_with("/logout") {
             true => json!({"application/x-www-form-urlencoded": {"schema": form}}),
-            false => json!({"application/secevent+jwt": {"schema": text}}),
+            false => json!({"application/secevent+jwt": {"schema": string_schema}}),
         };
         return Some(json!({"required": true, "content": content}));
     }
-    if route.pattern == DATA && route.effect.changes() {
+    if route.pattern == SESSION_DATA_ROUTE && route.effect.is_write() {
         return Some(
-            json!({"required": true, "content": {"application/octet-stream": {"schema": binary()}}}),
+            json!({"required": true, "content": {"application/octet-stream": {"schema": binary_schema()}}}),
         );
     }
-    let schema = route.takes?(&mut schemas.asked);
+    let schema = route.request_schema?(&mut schemas.requests);
     Some(
-        json!({"required": !route.may_lack_body, "content": {"application/json": {"schema": schema}}}),
+        json!({"required": !route.is_body_optional, "content": {"application/json": {"schema": schema}}}),
     )
 }
 
 fn responses(route: &Route, schemas: &mut Schemas) -> Map<String, Value> {
     let mut responses = Map::new();
-    let content = content(route, schemas);
+    let content = success_content(route, schemas);
     responses.insert(
         route.status.to_string(),
         json!({"description": "The request succeeded.", "headers": headers(route, route.status), "content": content}),
     );
-    let (media_type, schema): (_, SchemaOf) = if let RouteAccess::Client(_) = route.access {
+    let (media_type, schema): (_, SchemaFn) = if let RouteAccess::Client(_) = route.access {
         ("application/json", |schemas| {
             schemas.subschema_for::<OAuthError<'static>>()
         })
@@ -228,8 +232,8 @@ fn responses(route: &Route, schemas: &mut Schemas) -> Map<String, Value> {
             schemas.subschema_for::<ProblemDocument>()
         })
     };
-    let problem = json!({media_type: {"schema": schema(&mut schemas.reported)}});
-    for (status, kinds) in route.refusals() {
+    let problem = json!({media_type: {"schema": schema(&mut schemas.responses)}});
+    for (status, kinds) in route.errors_by_status() {
         let codes: Vec<String> = kinds
             .iter()
             .map(|kind| format!("`{}`: {}.", kind.code(), kind.title()))
@@ -242,7 +246,7 @@ fn responses(route: &Route, schemas: &mut Schemas) -> Map<String, Value> {
         };
         responses.insert(status.to_string(), json!({"description": codes.join(" "), "headers": headers(route, status), "content": content}));
     }
-    if route.is_cached() {
+    if route.is_cacheable() {
         responses.insert(
             "304".to_owned(),
             json!({"description": "The client already has the latest version.", "headers": headers(route, 304)}),
@@ -251,28 +255,32 @@ fn responses(route: &Route, schemas: &mut Schemas) -> Map<String, Value> {
     responses
 }
 
-fn content(route: &Route, schemas: &mut Schemas) -> Value {
-    let text = json!({"type": "string"});
-    match (route.gives, route.pattern) {
+fn success_content(route: &Route, schemas: &mut Schemas) -> Value {
+    let string_schema = json!({"type": "string"});
+    match (route.response_schema, route.pattern) {
         (Some(schema), _) if route.access == RouteAccess::Scope(ApiScope::SessionsRevoke) => {
-            let progress = schemas.reported.subschema_for::<RevocationProgress>();
-            json!({"application/json": {"schema": schema(&mut schemas.reported)}, "text/event-stream": {"schema": progress}})
+            let progress = schemas.responses.subschema_for::<RevocationProgress>();
+            json!({"application/json": {"schema": schema(&mut schemas.responses)}, "text/event-stream": {"schema": progress}})
         }
-        (Some(schema), _) => json!({"application/json": {"schema": schema(&mut schemas.reported)}}),
-        (None, "/metrics") => json!({"text/plain": {"schema": text}}),
-        (None, "/v1/revocations/stream") => json!({"text/event-stream": {"schema": text}}),
-        (None, "/admin/v1/backup") => json!({"application/octet-stream": {"schema": binary()}}),
-        (None, DATA) if !route.effect.changes() => {
-            json!({"application/octet-stream": {"schema": binary()}})
+        (Some(schema), _) => {
+            json!({"application/json": {"schema": schema(&mut schemas.responses)}})
+        }
+        (None, "/metrics") => json!({"text/plain": {"schema": string_schema}}),
+        (None, "/v1/revocations/stream") => json!({"text/event-stream": {"schema": string_schema}}),
+        (None, "/admin/v1/backup") => {
+            json!({"application/octet-stream": {"schema": binary_schema()}})
+        }
+        (None, SESSION_DATA_ROUTE) if !route.effect.is_write() => {
+            json!({"application/octet-stream": {"schema": binary_schema()}})
         }
         (None, "/keys/{kid}.pem" | "/ca.pem") => {
-            json!({"application/x-pem-file": {"schema": text}})
+            json!({"application/x-pem-file": {"schema": string_schema}})
         }
         (None, _) => json!({}),
     }
 }
 
-fn binary() -> Value {
+fn binary_schema() -> Value {
     json!({"type": "string", "format": "binary"})
 }
 
@@ -287,15 +295,15 @@ fn headers(route: &Route, status: u16) -> Map<String, Value> {
 }
 
 /// Joins the lines of each paragraph, so that line breaks don't defeat text search.
-fn paragraphs(comment: &str) -> String {
+fn unwrap_paragraphs(comment: &str) -> String {
     let join = |paragraph: &str| paragraph.split_whitespace().collect::<Vec<_>>().join(" ");
     let joined: Vec<String> = comment.split("\n\n").map(join).collect();
     joined.join("\n\n")
 }
 
 /// Loads the example requests and responses. An integration test runs these requests.
-fn examples() -> Value {
-    serde_json::from_str(include_str!("examples.json")).expect("the examples are JSON")
+fn load_examples() -> Value {
+    serde_json::from_str(include_str!("examples.json")).expect("examples.json is valid JSON")
 }
 
 fn add_example(operation: &mut Value, status: u16, example: &Value) {

@@ -1,23 +1,24 @@
 //! A route's path, query, and header parameters.
 
-use super::responses::DATA;
+use super::responses::SESSION_DATA_ROUTE;
 use crate::request::call::Effect;
 use crate::request::route::{Route, RouteAccess};
 use curfew_service::error::Kind;
 use serde_json::{Value, json};
 
-const POSITION: &str = "^[0-9a-f]{8}\\.[0-9]{1,18}$";
+const POSITION_PATTERN: &str = "^[0-9a-f]{8}\\.[0-9]{1,18}$";
 
 pub(super) fn parameters(route: &Route) -> Vec<Value> {
-    let text = json!({"type": "string"});
-    let names = route.pattern.split('/').filter_map(|part| {
-        part.strip_prefix('{')?
+    let string_schema = json!({"type": "string"});
+    let names = route.pattern.split('/').filter_map(|segment| {
+        segment
+            .strip_prefix('{')?
             .split_once('}')
             .map(|(name, _)| name)
     });
-    let in_path = names.map(|name| json!({"name": name, "in": "path", "required": true, "schema": text, "description": name.replace('_', " ")}));
-    let in_query = route.parameters.iter().map(|name| {
-        let (schema, description) = in_query(route, name);
+    let path_params = names.map(|name| json!({"name": name, "in": "path", "required": true, "schema": string_schema, "description": name.replace('_', " ")}));
+    let query_params = route.parameters.iter().map(|name| {
+        let (schema, description) = describe_query_param(route, name);
         let mut parameter =
             json!({"name": name, "in": "query", "schema": schema, "description": description});
         if *name == "source" || (route.pattern, *name) == ("/v1/users/sessions", "user_id") {
@@ -26,7 +27,7 @@ pub(super) fn parameters(route: &Route) -> Vec<Value> {
         parameter
     });
     let header = |name: &str, pattern: &str, description: &str| json!({"name": name, "in": "header", "schema": {"type": "string", "pattern": pattern}, "description": description});
-    let key = route.may_write().then(|| {
+    let idempotency_key = route.may_write().then(|| {
         header(
             "Idempotency-Key",
             "^([!#-~]{1,255}|\"[ !#-~]{1,255}\")$",
@@ -37,11 +38,11 @@ pub(super) fn parameters(route: &Route) -> Vec<Value> {
     let position = (route.effect == Effect::Read).then(|| {
         header(
             "Curfew-Position",
-            POSITION,
+            POSITION_PATTERN,
             "The position of an earlier write that the response must reflect.",
         )
     });
-    let of_proxy: &[(&str, &str, &str)] = match route.access {
+    let route_headers: &[(&str, &str, &str)] = match route.access {
         RouteAccess::Proxy(_) => &[
             (
                 "Curfew-Cookie",
@@ -67,7 +68,7 @@ pub(super) fn parameters(route: &Route) -> Vec<Value> {
                 "If `503`, the node returns 503 instead of 403. nginx does not support this.",
             ),
         ],
-        _ if route.pattern == DATA && route.effect.changes() => &[(
+        _ if route.pattern == SESSION_DATA_ROUTE && route.effect.is_write() => &[(
             "If-None-Match",
             "^\\*$",
             "If `*`, the data is stored only if the session has no data yet.",
@@ -79,28 +80,28 @@ pub(super) fn parameters(route: &Route) -> Vec<Value> {
         )],
         _ => &[],
     };
-    let has_versions = route.refuses.contains(&Kind::VersionMismatch);
-    let if_match = has_versions.then(|| {
-        let tags = "^(\\*|(W/)?\"[!#-~]*\"(, *(W/)?\"[!#-~]*\")*)$";
+    let is_versioned = route.errors.contains(&Kind::VersionMismatch);
+    let if_match = is_versioned.then(|| {
+        let etag_pattern = "^(\\*|(W/)?\"[!#-~]*\"(, *(W/)?\"[!#-~]*\")*)$";
         header(
             "If-Match",
-            tags,
+            etag_pattern,
             "The `ETag` from an earlier response. If the current version differs, the node returns 412.",
         )
     });
-    let of_proxy = of_proxy
+    let route_headers = route_headers
         .iter()
         .map(|(name, pattern, description)| header(name, pattern, description));
-    in_path
-        .chain(in_query)
-        .chain(key)
+    path_params
+        .chain(query_params)
+        .chain(idempotency_key)
         .chain(position)
         .chain(if_match)
-        .chain(of_proxy)
+        .chain(route_headers)
         .collect()
 }
 
-fn in_query(route: &Route, name: &str) -> (Value, &'static str) {
+fn describe_query_param(route: &Route, name: &str) -> (Value, &'static str) {
     let one_of = |values: &[&str]| json!({"type": "string", "enum": values});
     match name {
         "limit" => (
@@ -162,7 +163,7 @@ fn in_query(route: &Route, name: &str) -> (Value, &'static str) {
             "Return only calls made with the API key that has this name.",
         ),
         "after" => (
-            json!({"type": "string", "pattern": POSITION}),
+            json!({"type": "string", "pattern": POSITION_PATTERN}),
             "Return only revocations after this position.",
         ),
         "nonce" => (

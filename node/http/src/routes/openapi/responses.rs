@@ -7,32 +7,32 @@ use curfew_service::error::Kind;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Routes that return 304 if `If-None-Match` contains the current `ETag`.
-const CACHED: [&str; 4] = [
+const CACHEABLE_ROUTES: [&str; 4] = [
     "/.well-known/jwks.json",
     "/keys/{kid}.pem",
     "/console",
     "/console/{file}",
 ];
 /// Non-cacheable routes that return an `ETag`, except for `DELETE`.
-const VERSIONED: [&str; 4] = [
+const VERSIONED_ROUTES: [&str; 4] = [
     "/v1/sessions",
     "/v1/sessions/{session_id}",
-    DATA,
+    SESSION_DATA_ROUTE,
     "/admin/v1/policy",
 ];
 
 /// The session data route, whose body is not JSON.
-pub(super) const DATA: &str = "/v1/sessions/{session_id}/data";
+pub(super) const SESSION_DATA_ROUTE: &str = "/v1/sessions/{session_id}/data";
 
 impl Route {
-    pub(super) fn is_cached(&self) -> bool {
-        CACHED.contains(&self.pattern)
+    pub(super) fn is_cacheable(&self) -> bool {
+        CACHEABLE_ROUTES.contains(&self.pattern)
     }
 
     /// Returns whether the route can write. This includes `authenticate`, which can extend a
     /// session.
     pub(super) fn may_write(&self) -> bool {
-        self.effect.changes() || self.refuses.contains(&Kind::IdempotencyKeyReused)
+        self.effect.is_write() || self.errors.contains(&Kind::IdempotencyKeyReused)
     }
 
     /// Returns the name and description of each response header for `status`.
@@ -52,14 +52,14 @@ impl Route {
                 "`true` if the write was made by an earlier request with the same `Idempotency-Key`.",
             ));
         }
-        let is_good = status == self.status || status == 304;
-        if is_good
-            && (self.is_cached()
-                || VERSIONED.contains(&self.pattern) && self.method != Method::DELETE)
+        let is_success = status == self.status || status == 304;
+        if is_success
+            && (self.is_cacheable()
+                || VERSIONED_ROUTES.contains(&self.pattern) && self.method != Method::DELETE)
         {
             headers.push(("ETag", "The version of the returned resource."));
         }
-        if is_good && self.is_cached() && !self.pattern.starts_with("/console") {
+        if is_success && self.is_cacheable() && !self.pattern.starts_with("/console") {
             headers.push((
                 "Access-Control-Allow-Origin",
                 "Always `*`, so that any web page can read the public keys.",
@@ -96,9 +96,9 @@ impl Route {
         headers
     }
 
-    pub(super) fn refusals(&self) -> BTreeMap<u16, Vec<Kind>> {
+    pub(super) fn errors_by_status(&self) -> BTreeMap<u16, Vec<Kind>> {
         if let RouteAccess::Proxy(_) = self.access {
-            let of_user = vec![
+            let user_errors = vec![
                 Kind::InvalidRequest,
                 Kind::TokenMissing,
                 Kind::TokenInvalid,
@@ -107,14 +107,18 @@ impl Route {
                 Kind::SessionRevoked,
                 Kind::SessionExpired,
             ];
-            let of_node = vec![
+            let node_errors = vec![
                 Kind::InvalidField,
                 Kind::ApiKeyMissing,
                 Kind::ApiKeyInvalid,
                 Kind::InsufficientScope,
                 Kind::NodeStale,
             ];
-            return BTreeMap::from([(401, of_user), (403, of_node.clone()), (503, of_node)]);
+            return BTreeMap::from([
+                (401, user_errors),
+                (403, node_errors.clone()),
+                (503, node_errors),
+            ]);
         }
         let mut kinds = vec![
             Kind::InvalidRequest,
@@ -158,7 +162,7 @@ impl Route {
         if self.effect == Effect::Read {
             kinds.push(Kind::PositionAhead);
         }
-        if self.takes.is_some() || matches!(self.access, RouteAccess::Client(_)) {
+        if self.request_schema.is_some() || matches!(self.access, RouteAccess::Client(_)) {
             kinds.extend([
                 Kind::InvalidJson,
                 Kind::BodyTimeout,
@@ -166,14 +170,14 @@ impl Route {
                 Kind::UnsupportedMediaType,
             ]);
         }
-        if self.effect.changes() {
+        if self.effect.is_write() {
             kinds.extend([
                 Kind::NoLeader,
                 Kind::DiskFull,
                 Kind::Draining,
                 Kind::OutcomeUnknown,
                 Kind::Conflict,
-                Kind::FirstAnswerGone,
+                Kind::FirstResponseGone,
             ]);
             // The `Idempotency-Key` is bound to the body, so the body is read even if the route
             // takes none.
@@ -184,12 +188,12 @@ impl Route {
                 Kind::BodyTooLarge,
             ]);
         }
-        kinds.extend(self.refuses);
+        kinds.extend(self.errors);
         let mut by_status: BTreeMap<u16, Vec<Kind>> = BTreeMap::new();
         for kind in kinds {
-            let known = by_status.entry(kind.status()).or_default();
-            if !known.contains(&kind) {
-                known.push(kind);
+            let group = by_status.entry(kind.status()).or_default();
+            if !group.contains(&kind) {
+                group.push(kind);
             }
         }
         by_status
@@ -198,8 +202,8 @@ impl Route {
     /// Returns the route's documented status codes.
     #[must_use]
     pub fn statuses(&self) -> BTreeSet<u16> {
-        let not_modified = self.is_cached().then_some(304);
-        self.refusals()
+        let not_modified = self.is_cacheable().then_some(304);
+        self.errors_by_status()
             .into_keys()
             .chain([self.status])
             .chain(not_modified)

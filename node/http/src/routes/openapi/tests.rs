@@ -2,25 +2,25 @@ use super::*;
 use crate::routes::table::{GROUPS, ROUTES};
 use std::collections::BTreeSet;
 
-fn references(value: &Value, found: &mut BTreeSet<String>) {
+fn collect_refs(value: &Value, refs: &mut BTreeSet<String>) {
     match value {
-        Value::Object(members) => {
-            found.extend(
-                members
+        Value::Object(fields) => {
+            refs.extend(
+                fields
                     .get("$ref")
                     .and_then(Value::as_str)
                     .map(str::to_owned),
             );
-            members.values().for_each(|value| references(value, found));
+            fields.values().for_each(|value| collect_refs(value, refs));
         }
-        Value::Array(items) => items.iter().for_each(|value| references(value, found)),
+        Value::Array(items) => items.iter().for_each(|value| collect_refs(value, refs)),
         _ => {}
     }
 }
 
 #[test]
-fn every_route_and_reference_is_in_the_document() {
-    let document = document(ROUTES, GROUPS);
+fn document_has_all_routes_and_no_dangling_refs() {
+    let document = build_document(ROUTES, GROUPS);
     for route in ROUTES {
         let operation = &document["paths"][route.pattern][route.method.as_str().to_lowercase()];
         assert!(
@@ -37,21 +37,21 @@ fn every_route_and_reference_is_in_the_document() {
                 .is_some_and(|responses| responses.len() > 1)
         );
     }
-    let mut found = BTreeSet::new();
-    references(&document, &mut found);
+    let mut refs = BTreeSet::new();
+    collect_refs(&document, &mut refs);
     let schemas = document["components"]["schemas"]
         .as_object()
         .expect("schemas");
-    for reference in &found {
+    for reference in &refs {
         let name = reference
             .strip_prefix("#/components/schemas/")
-            .expect("a schema");
+            .expect("schema reference");
         assert!(schemas.contains_key(name), "{name} is missing");
     }
     assert!(
-        found.len() > 40 && schemas.len() >= found.len(),
+        refs.len() > 40 && schemas.len() >= refs.len(),
         "{} of {}",
-        found.len(),
+        refs.len(),
         schemas.len()
     );
 }
@@ -59,35 +59,37 @@ fn every_route_and_reference_is_in_the_document() {
 /// Client generators fail on boolean schemas and on arrays without an item schema.
 #[test]
 fn client_generators_can_read_every_schema() {
-    fn look(place: &str, schema: &Value) {
-        assert!(schema.is_object(), "{place}: {schema}");
+    fn check_schema(path: &str, schema: &Value) {
+        assert!(schema.is_object(), "{path}: {schema}");
         assert!(
             schema["type"] != "array"
                 || schema["items"].is_object()
                 || schema["prefixItems"].is_array(),
-            "{place}: {schema}"
+            "{path}: {schema}"
         );
         for (name, inner) in schema["properties"].as_object().into_iter().flatten() {
-            look(&format!("{place}.{name}"), inner);
+            check_schema(&format!("{path}.{name}"), inner);
         }
         if let Some(items) = schema.get("items") {
-            look(&format!("{place}[]"), items);
+            check_schema(&format!("{path}[]"), items);
         }
     }
-    let document = document(ROUTES, GROUPS);
+    let document = build_document(ROUTES, GROUPS);
     let schemas = document["components"]["schemas"]
         .as_object()
         .expect("schemas");
-    schemas.iter().for_each(|(name, schema)| look(name, schema));
+    schemas
+        .iter()
+        .for_each(|(name, schema)| check_schema(name, schema));
 }
 
 #[test]
-fn every_default_fits_its_schema() {
-    fn look(place: &str, value: &Value, found: &mut usize) {
-        let is_schema = !place.ends_with("/properties");
+fn default_values_satisfy_their_schemas() {
+    fn check_defaults(path: &str, value: &Value, count: &mut usize) {
+        let is_schema = !path.ends_with("/properties");
         if let Some(default) = value.get("default").filter(|_| is_schema) {
-            *found += 1;
-            let name = match default {
+            *count += 1;
+            let type_name = match default {
                 Value::Bool(_) => "boolean",
                 Value::Number(_) => "integer",
                 Value::String(_) => "string",
@@ -95,29 +97,29 @@ fn every_default_fits_its_schema() {
                 Value::Array(_) => "array",
                 Value::Object(_) => "object",
             };
-            let is_named = value["type"] == name
+            let type_matches = value["type"] == type_name
                 || value["type"]
                     .as_array()
-                    .is_some_and(|names| names.contains(&name.into()));
-            let is_within = value["minimum"].as_u64() <= default.as_u64()
+                    .is_some_and(|names| names.contains(&type_name.into()));
+            let in_range = value["minimum"].as_u64() <= default.as_u64()
                 && default.as_u64() <= value["maximum"].as_u64().or(Some(u64::MAX));
-            assert!(is_named && is_within, "{place}: {value}");
+            assert!(type_matches && in_range, "{path}: {value}");
         }
         for (name, inner) in value.as_object().into_iter().flatten() {
-            look(&format!("{place}/{name}"), inner, found);
+            check_defaults(&format!("{path}/{name}"), inner, count);
         }
         for inner in value.as_array().into_iter().flatten() {
-            look(place, inner, found);
+            check_defaults(path, inner, count);
         }
     }
-    let mut found = 0;
-    look("", &document(ROUTES, GROUPS), &mut found);
-    assert!(found > 0);
+    let mut count = 0;
+    check_defaults("", &build_document(ROUTES, GROUPS), &mut count);
+    assert!(count > 0);
 }
 
 #[test]
-fn operations_have_names_of_their_own() {
-    let document = document(ROUTES, GROUPS);
+fn operation_ids_are_unique() {
+    let document = build_document(ROUTES, GROUPS);
     let paths = document["paths"].as_object().expect("paths").values();
     let operations = paths.flat_map(|path| path.as_object().expect("operations").values());
     let ids: BTreeSet<&str> = operations
@@ -128,8 +130,8 @@ fn operations_have_names_of_their_own() {
 
 #[test]
 fn every_example_belongs_to_a_route() {
-    for name in examples().as_object().expect("an object").keys() {
+    for name in load_examples().as_object().expect("an object").keys() {
         let has_name = |route: &Route| format!("{} {}", route.method, route.pattern) == *name;
-        assert!(ROUTES.iter().any(has_name), "{name} is no route");
+        assert!(ROUTES.iter().any(has_name), "{name} is not a route");
     }
 }

@@ -18,15 +18,15 @@ use std::task::Waker;
 use std::time::Duration;
 
 /// Minimum number of streams woken together for a heartbeat. Groups grow to keep the round short.
-const GROUP_MIN: usize = 16;
-const PAUSE_MS: u64 = 4;
+const GROUP_SIZE_MIN: usize = 16;
+const GROUP_PAUSE_MS: u64 = 4;
 /// A round's pauses total at most the heartbeat interval divided by this value, because the delay
 /// eats into the last verifier's lease.
-const ROUND_PART: u64 = 5;
+const ROUND_DIVISOR: u64 = 5;
 
 thread_local! {
     /// One queue per thread is enough, because each worker serves a single hub.
-    static OF_WORKER: RefCell<Option<Rc<WaitingStreams>>> = const { RefCell::new(None) };
+    static WORKER_STREAMS: RefCell<Option<Rc<WaitingStreams>>> = const { RefCell::new(None) };
 }
 
 /// A stream's handle to its worker's wait queue.
@@ -46,8 +46,11 @@ struct WaitingStreams(RefCell<VecDeque<Slot>>);
 impl StreamWaker {
     /// Creates a handle, spawning the worker's fan-out task on first use.
     pub(crate) fn new(hub: &Hub) -> Self {
-        let streams =
-            OF_WORKER.with_borrow_mut(|own| own.get_or_insert_with(|| start(hub)).clone());
+        let streams = WORKER_STREAMS.with_borrow_mut(|streams| {
+            streams
+                .get_or_insert_with(|| spawn_fan_out_task(hub))
+                .clone()
+        });
         Self {
             streams,
             slot: Slot::default(),
@@ -56,26 +59,26 @@ impl StreamWaker {
 
     /// Registers `waker` for the hub's next signal. Call this in the same poll that found nothing
     /// to send, so that the fan-out task cannot run in between and no signal is missed.
-    pub(crate) fn register(&self, task: &Waker) {
-        if self.slot.replace(Some(task.clone())).is_none() {
+    pub(crate) fn register(&self, waker: &Waker) {
+        if self.slot.replace(Some(waker.clone())).is_none() {
             self.streams.0.borrow_mut().push_back(self.slot.clone());
         }
     }
 }
 
-fn start(hub: &Hub) -> Rc<WaitingStreams> {
+fn spawn_fan_out_task(hub: &Hub) -> Rc<WaitingStreams> {
     let streams = Rc::new(WaitingStreams::default());
     let (waiting, mut signals, heartbeat_ms) = (streams.clone(), hub.signals(), hub.heartbeat_ms());
     actix_web::rt::spawn(async move {
-        let mut round = Round::default();
+        let mut round = WakeRound::default();
         loop {
-            let signal = if round.left == 0 {
+            let signal = if round.remaining == 0 {
                 Ok(signals.next().await)
             } else {
-                wait::timeout(Duration::from_millis(PAUSE_MS), signals.next()).await
+                wait::timeout(Duration::from_millis(GROUP_PAUSE_MS), signals.next()).await
             };
             match signal {
-                Ok(Some(urgency)) => round = Round::new(urgency, waiting.len(), heartbeat_ms),
+                Ok(Some(urgency)) => round = WakeRound::new(urgency, waiting.len(), heartbeat_ms),
                 Ok(None) => return,
                 Err(wait::TimedOut) => {}
             }
@@ -100,27 +103,28 @@ impl WaitingStreams {
 
 /// Tracks progress through the streams to wake for one signal.
 #[derive(Default)]
-struct Round {
-    left: usize,
-    group: usize,
+struct WakeRound {
+    remaining: usize,
+    group_size: usize,
 }
 
-impl Round {
+impl WakeRound {
     fn new(urgency: Urgency, streams: usize, heartbeat_ms: u64) -> Self {
-        let pauses_max = usize::try_from(heartbeat_ms / ROUND_PART / PAUSE_MS).unwrap_or(0);
-        let group = match urgency {
-            Urgency::AtOnce => streams,
-            Urgency::Heartbeat => streams.div_ceil(pauses_max + 1).max(GROUP_MIN),
+        let pauses_max =
+            usize::try_from(heartbeat_ms / ROUND_DIVISOR / GROUP_PAUSE_MS).unwrap_or(0);
+        let group_size = match urgency {
+            Urgency::Immediate => streams,
+            Urgency::Heartbeat => streams.div_ceil(pauses_max + 1).max(GROUP_SIZE_MIN),
         };
         Self {
-            left: streams,
-            group,
+            remaining: streams,
+            group_size,
         }
     }
 
     fn next_group(&mut self) -> usize {
-        let count = self.group.min(self.left);
-        self.left -= count;
+        let count = self.group_size.min(self.remaining);
+        self.remaining -= count;
         count
     }
 }
@@ -132,32 +136,32 @@ mod tests {
     use std::sync::atomic::{AtomicUsize, Ordering};
     use std::task::Wake;
 
-    fn groups(urgency: Urgency, streams: usize, heartbeat_ms: u64) -> Vec<usize> {
-        let mut round = Round::new(urgency, streams, heartbeat_ms);
+    fn group_sizes(urgency: Urgency, streams: usize, heartbeat_ms: u64) -> Vec<usize> {
+        let mut round = WakeRound::new(urgency, streams, heartbeat_ms);
         std::iter::from_fn(|| Some(round.next_group()).filter(|count| *count > 0)).collect()
     }
 
     #[test]
     fn revocation_wakes_all_streams_together() {
-        assert_eq!(groups(Urgency::AtOnce, 5_000, 250), [5_000]);
+        assert_eq!(group_sizes(Urgency::Immediate, 5_000, 250), [5_000]);
     }
 
     #[test]
     fn heartbeat_reaches_all_streams_in_bounded_time() {
-        assert_eq!(groups(Urgency::Heartbeat, 10, 250), [10]);
-        assert_eq!(groups(Urgency::Heartbeat, 40, 250), [16, 16, 8]);
+        assert_eq!(group_sizes(Urgency::Heartbeat, 10, 250), [10]);
+        assert_eq!(group_sizes(Urgency::Heartbeat, 40, 250), [16, 16, 8]);
         for (streams, heartbeat_ms) in [(170, 250), (5_000, 250), (5_000, 50), (99_999, 10_000)] {
-            let groups = groups(Urgency::Heartbeat, streams, heartbeat_ms);
+            let groups = group_sizes(Urgency::Heartbeat, streams, heartbeat_ms);
             assert_eq!(groups.iter().sum::<usize>(), streams);
             let pauses = groups.len() as u64 - 1;
-            assert!((1..=heartbeat_ms / ROUND_PART).contains(&(pauses * PAUSE_MS)));
+            assert!((1..=heartbeat_ms / ROUND_DIVISOR).contains(&(pauses * GROUP_PAUSE_MS)));
         }
     }
 
     #[derive(Default)]
-    struct Wakes(AtomicUsize);
+    struct WakeCounter(AtomicUsize);
 
-    impl Wake for Wakes {
+    impl Wake for WakeCounter {
         fn wake(self: Arc<Self>) {
             self.0.fetch_add(1, Ordering::Relaxed);
         }
@@ -168,16 +172,23 @@ mod tests {
         let streams = Rc::new(WaitingStreams::default());
         let tasks = [(); 2].map(|()| {
             let (streams, slot) = (streams.clone(), Slot::default());
-            (StreamWaker { streams, slot }, Arc::new(Wakes::default()))
+            (
+                StreamWaker { streams, slot },
+                Arc::new(WakeCounter::default()),
+            )
         });
-        let register = |nth: usize| tasks[nth].0.register(&tasks[nth].1.clone().into());
-        let wakes = || tasks.each_ref().map(|it| it.1.0.load(Ordering::Relaxed));
+        let register = |index: usize| tasks[index].0.register(&tasks[index].1.clone().into());
+        let wake_counts = || {
+            tasks
+                .each_ref()
+                .map(|task| task.1.0.load(Ordering::Relaxed))
+        };
         [0, 1, 0].into_iter().for_each(register);
         assert_eq!(streams.len(), 2);
         streams.wake(1);
-        assert_eq!(wakes(), [1, 0]);
+        assert_eq!(wake_counts(), [1, 0]);
         register(0);
         streams.wake(1);
-        assert_eq!((wakes(), streams.len()), ([1, 1], 1));
+        assert_eq!((wake_counts(), streams.len()), ([1, 1], 1));
     }
 }

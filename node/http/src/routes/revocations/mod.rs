@@ -5,22 +5,22 @@
 
 mod fan_out;
 
-use crate::format::cursor::{self, List};
-use crate::format::header::one_header;
-use crate::format::page::page;
+use crate::format::cursor::{self, CursorKind};
+use crate::format::header::single_header;
+use crate::format::pagination::parse_page_params;
 use crate::format::query::Query;
 use crate::request::call::{Call, HandlerResult};
-use crate::request::freshness::strict_if_asked;
+use crate::request::consistency::catch_up_if_strict;
 use actix_web::HttpResponse;
 use actix_web::http::header::{CACHE_CONTROL, HeaderMap, HeaderName};
 use bytes::Bytes;
 use curfew_consensus::feed::{FreshnessFields, ListedRevocation, StaleMode, Stream, Subscription};
 use curfew_consensus::raft::{CatchUpError, Cluster};
 use curfew_model::domain::{LogIndex, Position};
+use curfew_service::confirmation::{check_stale_acceptance_capacity, record_stale_acceptance};
 use curfew_service::error::{Kind, Problem, problems};
 use curfew_service::json::JsonObject;
-use curfew_service::notes::{note_accepting, room_for_accepting};
-use curfew_state::ACCEPT_SECONDS_MAX;
+use curfew_state::STALE_ACCEPTANCE_MAX_SECONDS;
 use fan_out::StreamWaker;
 use futures::future::LocalBoxFuture;
 use futures::{FutureExt as _, StreamExt as _, stream};
@@ -35,11 +35,11 @@ static LAST_EVENT_ID: HeaderName = HeaderName::from_static("last-event-id");
 /// The header in which a verifier lists the revocation scopes that it supports. A verifier that
 /// omits the header does not support the `change` scope.
 static SCOPES: HeaderName = HeaderName::from_static("curfew-scopes");
-const NONCE_MAX: usize = 128;
+const NONCE_MAX_BYTES: usize = 128;
 /// How long to spend checking whether the cluster's log has reached a client's position. If the
 /// check is inconclusive and the client remains ahead, the stream sends `resync` anyway.
-const INVENTED_WAIT_MAX: Duration = Duration::from_secs(5);
-const SUBSCRIBER_MAX: usize = 128;
+const POSITION_CHECK_TIMEOUT: Duration = Duration::from_secs(5);
+const SUBSCRIBER_MAX_BYTES: usize = 128;
 
 #[derive(Serialize, Deserialize, JsonSchema)]
 #[schemars(rename = "Listed")]
@@ -55,13 +55,13 @@ pub struct RevocationList<Revocation = ListedRevocation> {
 
 /// `GET /v1/revocations`. A stale node also responds, and reports that it is stale.
 pub(crate) async fn list(call: Call) -> HandlerResult {
-    let (limit, cursor) = page(&call.query, List::Revocations)?;
-    let after = position(call.query.get("after"), "after")?;
-    let nonce = nonce(call.query.get("nonce"))?;
-    strict_if_asked(&call).await?;
-    let own = call.shared.cluster.cluster_id();
+    let (limit, cursor) = parse_page_params(&call.query, CursorKind::Revocations)?;
+    let after = parse_position(call.query.get("after"), "after")?;
+    let nonce = parse_nonce(call.query.get("nonce"))?;
+    catch_up_if_strict(&call).await?;
+    let cluster_id = call.shared.cluster.cluster_id();
     let after = cursor.or(after
-        .filter(|after| Some(after.cluster) == own)
+        .filter(|after| Some(after.cluster) == cluster_id)
         .map(|after| after.index));
     let page = call
         .shared
@@ -69,8 +69,8 @@ pub(crate) async fn list(call: Call) -> HandlerResult {
         .list(
             after,
             limit,
-            knows_changes(call.headers())?,
-            call.service().known_users()?,
+            supports_changes(call.headers())?,
+            call.service().visible_user_group()?,
         )
         .ok_or_else(problems::not_formed)?;
     Ok(HttpResponse::Ok()
@@ -82,51 +82,51 @@ pub(crate) async fn list(call: Call) -> HandlerResult {
             freshness_fields: page.freshness_fields,
             next_cursor: page
                 .next_after
-                .map(|after| cursor::write(List::Revocations, after)),
+                .map(|after| cursor::encode(CursorKind::Revocations, after)),
         }))
 }
 
 /// `GET /v1/revocations/stream`. Streams Server-Sent Events, even if the cluster has no leader.
 pub(crate) async fn stream(call: Call) -> HandlerResult {
-    let resumed = call.header(&LAST_EVENT_ID)?;
-    let (after, name) = if resumed.is_some() {
-        (resumed, "Last-Event-ID")
+    let last_event_id = call.header(&LAST_EVENT_ID)?;
+    let (after, name) = if last_event_id.is_some() {
+        (last_event_id, "Last-Event-ID")
     } else {
         (call.query.get("after"), "after")
     };
     let subscription = Subscription {
-        after: position(after, name)?,
+        after: parse_position(after, name)?,
         key_name: call.caller.name().to_owned(),
         key: call
             .caller
-            .presented
+            .api_key_hash
             .ok_or_else(|| Problem::new(Kind::ApiKeyMissing, "send an API key to open a stream"))?,
-        verifier: verifier(&call.query)?,
-        knows_changes: knows_changes(call.headers())?,
-        users: call.service().known_users()?,
-        nonce: nonce(call.query.get("nonce"))?,
+        verifier: parse_stale_mode(&call.query)?,
+        supports_changes: supports_changes(call.headers())?,
+        users: call.service().visible_user_group()?,
+        nonce: parse_nonce(call.query.get("nonce"))?,
     };
-    let mut head = HttpResponse::Ok();
-    head.content_type("text/event-stream")
+    let mut builder = HttpResponse::Ok();
+    builder
+        .content_type("text/event-stream")
         .insert_header((CACHE_CONTROL, "no-store"))
         .insert_header(("X-Accel-Buffering", "no"));
     if call.is_head() {
         // Send the same headers as for `GET`, without a content length.
-        let mut response = head.streaming(stream::empty::<Result<Bytes, Infallible>>());
-        call.end_by_closing(&mut response);
+        let mut response = builder.streaming(stream::empty::<Result<Bytes, Infallible>>());
+        call.adapt_stream_for_http10(&mut response);
         return Ok(response);
     }
     if let Some(StaleMode::Accept { .. }) = subscription.verifier {
-        room_for_accepting(&call.shared.cluster, call.caller.name())?;
+        check_stale_acceptance_capacity(&call.shared.cluster, call.caller.name())?;
     }
-    let ahead = subscription.after.filter(|after| {
+    let future_position = subscription.after.filter(|after| {
         Some(after.cluster) == call.shared.cluster.cluster_id()
-            && after.index > call.shared.hub.reported()
+            && after.index > call.shared.hub.last_published()
     });
-    let invented = ahead.map(|after| {
-        wait_until_index_is_disproved(call.shared.cluster.clone(), after.index).boxed_local()
-    });
-    let noted = note_accepting(
+    let position_check = future_position
+        .map(|after| detect_invalid_index(call.shared.cluster.clone(), after.index).boxed_local());
+    let stale_acceptance = record_stale_acceptance(
         call.shared.cluster.clone(),
         subscription.key_name.clone(),
         subscription.verifier,
@@ -139,18 +139,23 @@ pub(crate) async fn stream(call: Call) -> HandlerResult {
     let mut body = StreamBody {
         events,
         waker: StreamWaker::new(&call.shared.hub),
-        invented,
+        position_check,
     };
-    let body = stream::poll_fn(move |task| body.poll_next(task));
-    let mut response = head.streaming(body.map(Ok::<_, Infallible>).take_until(noted));
-    call.end_by_closing(&mut response);
+    let body = stream::poll_fn(move |cx| body.poll_next(cx));
+    let mut response =
+        builder.streaming(body.map(Ok::<_, Infallible>).take_until(stale_acceptance));
+    call.adapt_stream_for_http10(&mut response);
     Ok(response)
 }
 
 /// Completes if `index` turns out to be beyond the end of the cluster's log, and otherwise stays
 /// pending. Such an index is either bogus or from before the nodes were restored from a copy.
-async fn wait_until_index_is_disproved(cluster: Cluster, index: LogIndex) {
-    if cluster.caught_up(index, INVENTED_WAIT_MAX).await != Err(CatchUpError::Ahead) {
+async fn detect_invalid_index(cluster: Cluster, index: LogIndex) {
+    if cluster
+        .wait_for_applied(index, POSITION_CHECK_TIMEOUT)
+        .await
+        != Err(CatchUpError::Ahead)
+    {
         std::future::pending().await
     }
 }
@@ -159,20 +164,20 @@ async fn wait_until_index_is_disproved(cluster: Cluster, index: LogIndex) {
 struct StreamBody {
     events: Stream,
     waker: StreamWaker,
-    invented: Option<LocalBoxFuture<'static, ()>>,
+    position_check: Option<LocalBoxFuture<'static, ()>>,
 }
 
 impl StreamBody {
     /// Polls for the next chunk. The body ends when the hub closes the stream, and dropping the
     /// body unsubscribes from the hub.
-    fn poll_next(&mut self, task: &mut Context<'_>) -> Poll<Option<Bytes>> {
-        let is_over = |check: &mut LocalBoxFuture<'_, ()>| check.poll_unpin(task).is_ready();
-        if self.invented.take_if(is_over).is_some() {
-            self.events.lead_back();
+    fn poll_next(&mut self, cx: &mut Context<'_>) -> Poll<Option<Bytes>> {
+        let is_finished = |check: &mut LocalBoxFuture<'_, ()>| check.poll_unpin(cx).is_ready();
+        if self.position_check.take_if(is_finished).is_some() {
+            self.events.force_resync();
         }
         let next = self.events.try_next();
         if next.is_pending() {
-            self.waker.register(task.waker());
+            self.waker.register(cx.waker());
         }
         next
     }
@@ -190,8 +195,8 @@ pub(crate) struct AckResponse {
 /// `POST /v1/revocations/ack`. A verifier reports how far it has applied the feed, and the response
 /// can renew its lease.
 pub(crate) async fn ack(mut call: Call) -> HandlerResult {
-    let ack = AckRequest::read(call.body().await?)?;
-    let acked = call
+    let ack = AckRequest::parse(call.body().await?)?;
+    let result = call
         .shared
         .cluster
         .ack(
@@ -202,7 +207,7 @@ pub(crate) async fn ack(mut call: Call) -> HandlerResult {
         )
         .await;
     Ok(HttpResponse::Ok().json(AckResponse {
-        freshness_fields: acked.map_err(Problem::from)?,
+        freshness_fields: result.map_err(Problem::from)?,
         nonce: ack.nonce,
     }))
 }
@@ -212,82 +217,88 @@ pub(crate) async fn ack(mut call: Call) -> HandlerResult {
 #[serde(deny_unknown_fields)]
 pub(crate) struct AckRequest {
     /// The subscriber ID from the stream's `hello` event.
-    #[schemars(length(min = 1, max = SUBSCRIBER_MAX))]
+    #[schemars(length(min = 1, max = SUBSCRIBER_MAX_BYTES))]
     subscriber: String,
     /// The verifier has applied all revocations up to this index.
     index: LogIndex,
     /// A value that the response echoes.
-    #[schemars(length(min = 1, max = NONCE_MAX))]
+    #[schemars(length(min = 1, max = NONCE_MAX_BYTES))]
     nonce: Option<String>,
     /// The time since the verifier reached this index, in milliseconds.
     held_ms: Option<u64>,
 }
 
 impl AckRequest {
-    fn read(body: JsonObject) -> Result<Self, Problem> {
-        let ack: Self = body.read()?;
-        if ack.subscriber.len() > SUBSCRIBER_MAX {
-            return Err(Problem::field(format!(
-                "subscriber must be at most {SUBSCRIBER_MAX} bytes"
+    fn parse(body: JsonObject) -> Result<Self, Problem> {
+        let ack: Self = body.deserialize()?;
+        if ack.subscriber.len() > SUBSCRIBER_MAX_BYTES {
+            return Err(Problem::invalid_field(format!(
+                "subscriber must be at most {SUBSCRIBER_MAX_BYTES} bytes"
             )));
         }
-        nonce(ack.nonce.as_deref())?;
+        parse_nonce(ack.nonce.as_deref())?;
         Ok(ack)
     }
 }
 
 /// Returns whether the caller supports `change` revocations, which invalidate only a session's
 /// older JWTs.
-fn knows_changes(headers: &HeaderMap) -> Result<bool, Problem> {
-    let scopes = one_header(headers, &SCOPES)?.unwrap_or_default();
+fn supports_changes(headers: &HeaderMap) -> Result<bool, Problem> {
+    let scopes = single_header(headers, &SCOPES)?.unwrap_or_default();
     Ok(scopes.split(',').any(|scope| scope.trim() == "change"))
 }
 
-pub(crate) fn position(text: Option<&str>, name: &str) -> Result<Option<Position>, Problem> {
+pub(crate) fn parse_position(text: Option<&str>, name: &str) -> Result<Option<Position>, Problem> {
     text.map(str::parse)
         .transpose()
-        .map_err(|error| Problem::field(format!("{name}: {error}")))
+        .map_err(|error| Problem::invalid_field(format!("{name}: {error}")))
 }
 
-fn nonce(text: Option<&str>) -> Result<Option<String>, Problem> {
+fn parse_nonce(text: Option<&str>) -> Result<Option<String>, Problem> {
     let Some(text) = text else { return Ok(None) };
     let well_formed =
-        (1..=NONCE_MAX).contains(&text.len()) && text.bytes().all(|b| b.is_ascii_graphic());
+        (1..=NONCE_MAX_BYTES).contains(&text.len()) && text.bytes().all(|b| b.is_ascii_graphic());
     if well_formed {
         Ok(Some(text.to_owned()))
     } else {
-        Err(Problem::field(format!(
-            "nonce must be 1 to {NONCE_MAX} visible ASCII characters"
+        Err(Problem::invalid_field(format!(
+            "nonce must be 1 to {NONCE_MAX_BYTES} visible ASCII characters"
         )))
     }
 }
 
 /// Parses how the verifier behaves while it is stale. Returns `None` for a subscriber that does not
 /// send acknowledgments.
-fn verifier(query: &Query) -> Result<Option<StaleMode>, Problem> {
-    let accept_seconds = query.number("accept_seconds", 1..=ACCEPT_SECONDS_MAX)?;
+fn parse_stale_mode(query: &Query) -> Result<Option<StaleMode>, Problem> {
+    let accept_seconds = query.number("accept_seconds", 1..=STALE_ACCEPTANCE_MAX_SECONDS)?;
     let mode = match (query.get("stale"), accept_seconds) {
         (Some("accept"), Some(seconds)) => Some(StaleMode::Accept { seconds }),
         (Some("accept"), None) => {
-            return Err(Problem::field(
+            return Err(Problem::invalid_field(
                 "stale=accept requires accept_seconds, which is how long the verifier accepts JWTs while it is stale",
             ));
         }
         (_, Some(_)) => {
-            return Err(Problem::field(
+            return Err(Problem::invalid_field(
                 "accept_seconds is allowed only with stale=accept",
             ));
         }
         (Some("fail_closed"), None) => Some(StaleMode::FailClosed),
         (Some("ask"), None) => Some(StaleMode::Ask),
-        (Some(_), None) => return Err(Problem::field("stale must be fail_closed, ask or accept")),
+        (Some(_), None) => {
+            return Err(Problem::invalid_field(
+                "stale must be fail_closed, ask or accept",
+            ));
+        }
         (None, None) => None,
     };
     match (query.get("ack"), mode) {
         (Some("1"), mode) => Ok(Some(mode.unwrap_or(StaleMode::FailClosed))),
         (None | Some("0"), None) => Ok(None),
-        (None | Some("0"), Some(_)) => Err(Problem::field("stale is allowed only with ack=1")),
-        (Some(_), _) => Err(Problem::field("ack must be 0 or 1")),
+        (None | Some("0"), Some(_)) => {
+            Err(Problem::invalid_field("stale is allowed only with ack=1"))
+        }
+        (Some(_), _) => Err(Problem::invalid_field("ack must be 0 or 1")),
     }
 }
 
@@ -296,12 +307,12 @@ mod tests {
     use super::*;
     use curfew_service::json;
 
-    fn declared(text: &str) -> Result<Option<StaleMode>, Problem> {
-        verifier(&Query::parse(text, &["ack", "stale", "accept_seconds"])?)
+    fn parse_query(text: &str) -> Result<Option<StaleMode>, Problem> {
+        parse_stale_mode(&Query::parse(text, &["ack", "stale", "accept_seconds"])?)
     }
 
     #[test]
-    fn a_verifier_declares_what_it_does_when_stale() {
+    fn parses_stale_mode_from_query() {
         for (text, mode) in [
             ("", None),
             ("ack=0", None),
@@ -313,13 +324,13 @@ mod tests {
                 Some(StaleMode::Accept { seconds: 30 }),
             ),
         ] {
-            assert_eq!(declared(text).expect("a declaration"), mode, "{text}");
+            assert_eq!(parse_query(text).expect("valid query"), mode, "{text}");
         }
     }
 
     #[test]
-    fn contradictory_parameters_are_refused_by_name() {
-        for (text, names) in [
+    fn invalid_query_error_mentions_parameter() {
+        for (text, expected_detail) in [
             ("ack=2", "ack"),
             ("stale=ask", "stale"),
             ("ack=0&stale=ask", "stale"),
@@ -331,38 +342,47 @@ mod tests {
             ("ack=1&accept_seconds=30", "accept_seconds"),
         ] {
             assert!(
-                declared(text).expect_err(text).detail().contains(names),
+                parse_query(text)
+                    .expect_err(text)
+                    .detail()
+                    .contains(expected_detail),
                 "{text}"
             );
         }
     }
 
     #[test]
-    fn positions_and_nonces_are_read_strictly() {
-        assert_eq!(position(None, "after").expect("none"), None);
+    fn malformed_positions_and_nonces_are_rejected() {
+        assert_eq!(
+            parse_position(None, "after").expect("position is optional"),
+            None
+        );
         assert!(
-            position(Some("7f3ac210.4711"), "after")
-                .expect("a position")
+            parse_position(Some("7f3ac210.4711"), "after")
+                .expect("valid position")
                 .is_some()
         );
         assert!(
-            position(Some("4711"), "Last-Event-ID")
-                .expect_err("no position")
+            parse_position(Some("4711"), "Last-Event-ID")
+                .expect_err("malformed position")
                 .detail()
                 .starts_with("Last-Event-ID")
         );
-        assert_eq!(nonce(Some("abc")).expect("a nonce").as_deref(), Some("abc"));
-        for wrong in ["", "a b", "a\nb", "é", &"x".repeat(NONCE_MAX + 1)] {
-            assert!(nonce(Some(wrong)).is_err(), "{wrong:?}");
+        assert_eq!(
+            parse_nonce(Some("abc")).expect("valid nonce").as_deref(),
+            Some("abc")
+        );
+        for invalid in ["", "a b", "a\nb", "é", &"x".repeat(NONCE_MAX_BYTES + 1)] {
+            assert!(parse_nonce(Some(invalid)).is_err(), "{invalid:?}");
         }
     }
 
     #[test]
-    fn acknowledgement_needs_subscriber_and_index() {
-        let read =
-            |body: &str| AckRequest::read(json::parse_object(body.as_bytes()).expect("an object"));
-        let ack =
-            read(r#"{"subscriber":"s","index":4711,"nonce":"n","held_ms":12}"#).expect("all of it");
+    fn ack_requires_subscriber_and_index() {
+        let parse =
+            |body: &str| AckRequest::parse(json::parse_object(body.as_bytes()).expect("an object"));
+        let ack = parse(r#"{"subscriber":"s","index":4711,"nonce":"n","held_ms":12}"#)
+            .expect("valid request");
         assert_eq!(
             (
                 ack.subscriber.as_str(),
@@ -373,21 +393,21 @@ mod tests {
             ("s", 4711, Some("n"), Some(12))
         );
         assert_eq!(
-            read(r#"{"subscriber":"s","index":1}"#)
-                .expect("without")
+            parse(r#"{"subscriber":"s","index":1}"#)
+                .expect("minimal request")
                 .held_ms,
             None
         );
-        for (body, names) in [
+        for (body, expected_detail) in [
             (r#"{"index":1}"#, "subscriber"),
             (r#"{"subscriber":"s"}"#, "index"),
             (r#"{"subscriber":"s","index":1,"x":1}"#, "x"),
             (r#"{"subscriber":"s","index":1,"held_ms":-1}"#, "held_ms"),
         ] {
             assert!(
-                read(body)
+                parse(body)
                     .err()
-                    .is_some_and(|problem| problem.detail().contains(names)),
+                    .is_some_and(|problem| problem.detail().contains(expected_detail)),
                 "{body}"
             );
         }

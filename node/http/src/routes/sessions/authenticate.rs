@@ -4,11 +4,11 @@
 //! Simple requests are served from a response cache when possible. All others are passed to the
 //! session service.
 
-use super::input::{self, AcrName};
-use super::shape::{SessionAnswer, authenticated};
-use crate::request::call::{Call, HandlerResult, read_about};
-use crate::request::freshness::Consistency;
-use crate::request::kept_responses::{NewResponse, ResponseTerms};
+use super::response::{SessionAnswer, serialize_auth_response};
+use super::validation::{self, AcrName};
+use crate::request::call::{Call, HandlerResult, set_debug_log_subject};
+use crate::request::consistency::Consistency;
+use crate::request::response_cache::{CacheCandidate, ResponseDependencies};
 use crate::request::{idempotency, position};
 use actix_web::HttpResponse;
 use actix_web::http::header::ContentType;
@@ -16,52 +16,58 @@ use bytes::Bytes;
 use curfew_model::domain::{Acr, SESSION_TOKEN_PREFIX, SessionStatus};
 use curfew_service::caller::Access;
 use curfew_service::consistency::ReadConsistency;
-use curfew_service::credential::{SessionCredential, StepUp, TOKEN_AS_JWT};
+use curfew_service::credential::{SessionCredential, StepUp, TOKEN_IN_JWT_FIELD};
 use curfew_service::error::{Kind, Problem};
 use curfew_service::scope::ApiScope;
-use curfew_service::sessions::authenticate::{Authenticated, CheckedAuthenticate};
+use curfew_service::sessions::authenticate::{AuthenticateParams, Authentication};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 /// `POST /v1/sessions/authenticate`
 pub(crate) async fn authenticate(mut call: Call) -> HandlerResult {
-    let request = check_request(call.request().await?)?;
+    let request = validate_request(call.json().await?)?;
     if request.extend_ms.is_some() {
-        call.caller.need(ApiScope::SessionsWrite)?;
-        call.take_key().await?;
+        call.caller.require_scope(ApiScope::SessionsWrite)?;
+        call.read_idempotency_key().await?;
     }
-    let name = is_plain(&request).then(|| request.credential.name());
-    if let Some(response) = name.as_ref().and_then(|name| kept_response(&call, name)) {
+    let cache_key = is_cacheable(&request).then(|| request.credential.cache_key());
+    if let Some(response) = cache_key
+        .as_ref()
+        .and_then(|cache_key| cached_response(&call, cache_key))
+    {
         return Ok(response);
     }
-    let terms = ResponseTerms::current(&call.shared.cluster.view().read());
-    let Authenticated {
+    let terms = ResponseDependencies::capture(&call.shared.cluster.view().read());
+    let Authentication {
         session,
-        minted,
+        jwt,
         data,
-        until,
-        extended,
+        valid_until,
+        extension,
     } = call.service().authenticate(&request).await?;
-    let body = authenticated(&session, minted.as_ref(), data.as_ref())?;
-    if let Some(name) = &name {
-        let response = NewResponse {
-            credential: name,
-            until,
+    let body = serialize_auth_response(&session, jwt.as_ref(), data.as_ref())?;
+    if let Some(cache_key) = &cache_key {
+        let entry = CacheCandidate {
+            credential: cache_key,
+            valid_until,
             session: &session,
-            minted: minted.as_ref(),
+            jwt: jwt.as_ref(),
             body: &body,
         };
         let state = call.shared.cluster.view().read();
-        call.shared.kept_responses.keep(&state, terms, &response);
+        call.shared.response_cache.insert(&state, terms, &entry);
     }
-    let mut response = ok(body);
-    if let Some(extended) = extended {
-        position::put(&mut response, position::at(&call.shared, extended.index)?);
-        if extended.is_repeated {
-            idempotency::mark(&mut response);
+    let mut response = json_response(body);
+    if let Some(extended) = extension {
+        position::set_header(
+            &mut response,
+            position::from_index(&call.shared, extended.index)?,
+        );
+        if extended.is_replay {
+            idempotency::mark_replayed(&mut response);
         }
     }
-    read_about(&mut response, &session.id.0);
+    set_debug_log_subject(&mut response, &session.id.0);
     Ok(response)
 }
 
@@ -75,36 +81,36 @@ pub(crate) struct RefreshRequest {
 
 /// `POST /v1/sessions/refresh`
 pub(crate) async fn refresh(mut call: Call) -> HandlerResult {
-    let RefreshRequest { refresh_token } = call.request().await?;
+    let RefreshRequest { refresh_token } = call.json().await?;
     let refreshed = call.service().refresh(&refresh_token).await?;
-    let answer = SessionAnswer {
+    let body = SessionAnswer {
         refresh_token: refreshed.successor.map(|token| token.reveal()),
         ..SessionAnswer::new(&refreshed.session, &SessionStatus::Active)?
     };
-    let mut response = ok(answer.with_jwt(&refreshed.minted).body()?.into());
-    read_about(&mut response, &refreshed.session.id.0);
+    let mut response = json_response(body.with_jwt(&refreshed.jwt).into_json()?.into());
+    set_debug_log_subject(&mut response, &refreshed.session.id.0);
     Ok(response)
 }
 
 /// Returns the cached response for a credential if it is still valid, this node is fresh, and the
 /// caller can access the session.
-fn kept_response(call: &Call, name: &str) -> Option<HttpResponse> {
-    call.shared.must_be_fresh().ok()?;
+fn cached_response(call: &Call, cache_key: &str) -> Option<HttpResponse> {
+    call.shared.ensure_fresh().ok()?;
     let now = call.shared.cluster.now();
-    let sent = call
-        .shared
-        .kept_responses
-        .find(&call.shared.cluster.view().read(), name, now)?;
+    let entry =
+        call.shared
+            .response_cache
+            .get(&call.shared.cluster.view().read(), cache_key, now)?;
     call.caller
-        .reaches(Access::Sessions, &sent.client_id, &[])
+        .can_access(Access::Sessions, &entry.client_id, &[])
         .then(|| {
-            let mut response = ok(sent.body.clone());
-            read_about(&mut response, &sent.session_id.0);
+            let mut response = json_response(entry.body.clone());
+            set_debug_log_subject(&mut response, &entry.session_id.0);
             response
         })
 }
 
-fn ok(body: Bytes) -> HttpResponse {
+fn json_response(body: Bytes) -> HttpResponse {
     HttpResponse::Ok()
         .content_type(ContentType::json())
         .body(body)
@@ -137,15 +143,15 @@ pub struct AuthenticateRequest {
 }
 
 /// Only local validity checks with no other options use the response cache.
-fn is_plain(request: &CheckedAuthenticate) -> bool {
+fn is_cacheable(request: &AuthenticateParams) -> bool {
     request.level == ReadConsistency::Local
         && request.extend_ms.is_none()
         && request.step_up == StepUp::default()
         && !request.with_data
 }
 
-fn check_request(body: AuthenticateRequest) -> Result<CheckedAuthenticate, Problem> {
-    let extend_ms = input::lifetime("extend_seconds", body.extend_seconds, None)?;
+fn validate_request(body: AuthenticateRequest) -> Result<AuthenticateParams, Problem> {
+    let extend_ms = validation::validate_lifetime("extend_seconds", body.extend_seconds, None)?;
     let step_up = StepUp {
         max_factor_age_seconds: body.max_factor_age_seconds,
         required_acr: body.required_acr.map(Acr::from),
@@ -159,18 +165,18 @@ fn check_request(body: AuthenticateRequest) -> Result<CheckedAuthenticate, Probl
     };
     let level = body.consistency.map_or(default, ReadConsistency::from);
     let credential = match (body.session_token, body.session_jwt) {
-        (Some(token), None) => SessionCredential::token(&token)?,
+        (Some(token), None) => SessionCredential::parse_token(&token)?,
         (None, Some(jwt)) if jwt.starts_with(SESSION_TOKEN_PREFIX) => {
-            return Err(Problem::new(Kind::TokenInvalid, TOKEN_AS_JWT));
+            return Err(Problem::new(Kind::TokenInvalid, TOKEN_IN_JWT_FIELD));
         }
         (None, Some(jwt)) => SessionCredential::Jwt(jwt),
         _ => {
-            return Err(Problem::field(
+            return Err(Problem::invalid_field(
                 "send exactly one of session_token and session_jwt",
             ));
         }
     };
-    Ok(CheckedAuthenticate {
+    Ok(AuthenticateParams {
         credential,
         level,
         extend_ms,
@@ -186,22 +192,22 @@ mod tests {
     use curfew_service::json;
     use serde_json::{Value, json};
 
-    fn read(body: &Value) -> Result<CheckedAuthenticate, Problem> {
-        check_request(json::read(body.to_string().as_bytes())?)
+    fn parse(body: &Value) -> Result<AuthenticateParams, Problem> {
+        validate_request(json::parse_request(body.to_string().as_bytes())?)
     }
 
     #[test]
     fn only_a_credential_is_required() {
         let token = SessionToken::from_bytes([7; 32]).reveal();
-        let request = read(&json!({"session_token": token})).expect("enough");
+        let request = parse(&json!({"session_token": token})).expect("minimal request");
         assert_eq!(
             (request.level, request.extend_ms, request.step_up),
             (ReadConsistency::Local, None, StepUp::default())
         );
-        let request = read(
+        let request = parse(
             &json!({"session_jwt": "x", "consistency": "strict", "extend_seconds": 60, "max_factor_age_seconds": 0, "required_acr": "aal2"}),
         );
-        let request = request.expect("all of it");
+        let request = request.expect("valid request");
         assert_eq!(
             (request.level, request.extend_ms),
             (ReadConsistency::Strict, Some(60_000))
@@ -216,9 +222,9 @@ mod tests {
     }
 
     #[test]
-    fn malformed_requests_say_what_is_wrong() {
+    fn malformed_requests_return_descriptive_errors() {
         let token = SessionToken::from_bytes([7; 32]).reveal();
-        for (body, kind, says) in [
+        for (body, kind, expected_detail) in [
             (json!({}), Kind::InvalidField, "exactly one"),
             (
                 json!({"session_token": token, "session_jwt": "x"}),
@@ -261,16 +267,16 @@ mod tests {
                 "confirm",
             ),
         ] {
-            let problem = read(&body)
+            let problem = parse(&body)
                 .err()
                 .unwrap_or_else(|| panic!("{body} was accepted"));
             assert!(
-                problem.kind() == kind && problem.detail().contains(says),
+                problem.kind() == kind && problem.detail().contains(expected_detail),
                 "{body}: {problem:?}"
             );
             assert!(
                 !problem.detail().contains(&token),
-                "a credential was repeated"
+                "the error leaked a credential"
             );
         }
     }

@@ -1,16 +1,16 @@
 //! Session data: opaque bytes that an application stores with a session.
 
 use crate::format::etag;
-use crate::request::body::must_be_plain;
-use crate::request::call::{Call, HandlerResult, about, read_about};
-use crate::request::handler::{ReadRequest, Unwritten, WriteRequest};
+use crate::request::body::require_uncompressed;
+use crate::request::call::{Call, HandlerResult, set_debug_log_subject, set_log_subject};
+use crate::request::handler::{EarlyReturn, ReadRequest, WriteRequest};
 use actix_web::HttpResponse;
 use actix_web::http::header::{ContentType, ETAG};
 use bytes::Bytes;
 use curfew_model::domain::{SessionId, Timestamp};
 use curfew_service::error::Problem;
-use curfew_service::find;
-use curfew_service::sessions::versions::Expected;
+use curfew_service::lookup;
+use curfew_service::sessions::versions::ExpectedVersions;
 use curfew_service::write::AppliedWrite;
 use curfew_state::{SessionData, State};
 
@@ -18,22 +18,22 @@ use curfew_state::{SessionData, State};
 pub(crate) struct ShowData(SessionId);
 
 impl ReadRequest for ShowData {
-    type Found = SessionData;
+    type Output = SessionData;
 
-    async fn read(call: &mut Call) -> Result<Self, Problem> {
-        find::id_of(&call.part("session_id")?).map(Self)
+    async fn parse(call: &mut Call) -> Result<Self, Problem> {
+        lookup::parse_session_id(&call.path_param("session_id")?).map(Self)
     }
 
-    fn decide(&self, call: &Call, state: &State, now: Timestamp) -> Result<SessionData, Problem> {
+    fn evaluate(&self, call: &Call, state: &State, now: Timestamp) -> Result<SessionData, Problem> {
         call.service().data(state, self.0, now)
     }
 
-    fn answer(&self, _: &Call, found: SessionData) -> HandlerResult {
+    fn respond(&self, _: &Call, record: SessionData) -> HandlerResult {
         let mut response = HttpResponse::Ok()
             .content_type(ContentType::octet_stream())
-            .insert_header((ETAG, etag::of_version(found.version)))
-            .body(found.data.0.into_vec());
-        read_about(&mut response, &self.0.0);
+            .insert_header((ETAG, etag::from_version(record.version)))
+            .body(record.data.0.into_vec());
+        set_debug_log_subject(&mut response, &self.0.0);
         Ok(response)
     }
 }
@@ -41,34 +41,34 @@ impl ReadRequest for ShowData {
 /// `PUT /v1/sessions/{session_id}/data`
 pub(crate) struct StoreData {
     id: SessionId,
-    expected: Expected,
+    expected: ExpectedVersions,
     bytes: Bytes,
 }
 
 impl WriteRequest for StoreData {
-    async fn read(call: &mut Call) -> Result<Self, Problem> {
-        let id = find::id_of(&call.part("session_id")?)?;
-        must_be_plain(call.headers())?;
+    async fn parse(call: &mut Call) -> Result<Self, Problem> {
+        let id = lookup::parse_session_id(&call.path_param("session_id")?)?;
+        require_uncompressed(call.headers())?;
         Ok(Self {
             id,
-            expected: etag::if_match_or_new(call.headers())?,
+            expected: etag::parse_preconditions(call.headers())?,
             bytes: call.bytes().await?,
         })
     }
 
-    async fn act(&mut self, call: &Call) -> Result<AppliedWrite, Unwritten> {
+    async fn execute(&mut self, call: &Call) -> Result<AppliedWrite, EarlyReturn> {
         Ok(call
             .service()
             .store_data(self.id, &self.expected, &self.bytes)
             .await?)
     }
 
-    async fn answer(&self, _: &Call, written: AppliedWrite) -> HandlerResult {
+    async fn respond(&self, _: &Call, written: AppliedWrite) -> HandlerResult {
         let version = written.count.unwrap_or_default();
         let mut response = HttpResponse::NoContent()
-            .insert_header((ETAG, etag::of_version(version)))
+            .insert_header((ETAG, etag::from_version(version)))
             .finish();
-        about(&mut response, &self.id.0);
+        set_log_subject(&mut response, &self.id.0);
         Ok(response)
     }
 }

@@ -4,31 +4,31 @@
 //! A session can see only sessions created by its own application, so these routes do not let an
 //! API key with `own_sessions` access any additional sessions.
 
-use super::device::{Attributes, DeviceActor};
-use super::device_name::device_name;
-use super::end::target_tag;
-use super::ended::{EndedSessions, ended, session_id_warning};
-use crate::format::cursor::List;
+use super::device_info::{Attributes, DeviceActor};
+use super::revoke::log_subject;
+use super::revoke_response::{RevocationSummary, confirm_and_respond, session_id_warning};
+use super::user_agent::device_name;
+use crate::format::cursor::CursorKind;
 use crate::format::display::display;
-use crate::format::page::page;
-use crate::request::call::{Call, HandlerResult, about};
+use crate::format::pagination::parse_page_params;
+use crate::request::call::{Call, HandlerResult, set_log_subject};
 use crate::request::confirm::ConfirmLevel;
-use crate::request::handler::{ReadRequest, Unwritten, WriteRequest};
+use crate::request::handler::{EarlyReturn, ReadRequest, WriteRequest};
 use actix_web::HttpResponse;
 use curfew_model::command::UserSelector;
 use curfew_model::domain::{Session, SessionId, Timestamp};
-use curfew_service::audit::open;
+use curfew_service::audit::redact_credential;
 use curfew_service::error::Problem;
-use curfew_service::find;
-use curfew_service::sessions::end::RevokeTarget;
-use curfew_service::sessions::search::UserFilter;
+use curfew_service::lookup;
+use curfew_service::sessions::bulk_revoke::UserFilter;
+use curfew_service::sessions::revoke::RevokeTarget;
 use curfew_service::write::AppliedWrite;
 use curfew_state::State;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 
-const REASON: &str = "ended by the user";
+const REVOCATION_REASON: &str = "ended by the user";
 
 /// `GET /v1/devices`
 pub(crate) struct ListDevices {
@@ -76,9 +76,9 @@ impl DeviceShape {
         Self {
             session_id: session.id,
             current,
-            device: attributes.text("user_agent").and_then(device_name),
-            place: attributes.text("place").map(str::to_owned),
-            ip_address: attributes.text("ip_address").map(str::to_owned),
+            device: attributes.get_str("user_agent").and_then(device_name),
+            place: attributes.get_str("place").map(str::to_owned),
+            ip_address: attributes.get_str("ip_address").map(str::to_owned),
             started_at: session.started_at,
             last_seen_at: session.last_seen_at,
             actor: DeviceActor::from_session(session),
@@ -87,35 +87,40 @@ impl DeviceShape {
 }
 
 impl ReadRequest for ListDevices {
-    type Found = Vec<Arc<Session>>;
+    type Output = Vec<Arc<Session>>;
 
-    async fn read(call: &mut Call) -> Result<Self, Problem> {
-        let (limit, _) = page(&call.query, List::Sessions)?;
+    async fn parse(call: &mut Call) -> Result<Self, Problem> {
+        let (limit, _) = parse_page_params(&call.query, CursorKind::Sessions)?;
         Ok(Self { limit })
     }
 
-    fn decide(&self, call: &Call, state: &State, now: Timestamp) -> Result<Self::Found, Problem> {
-        let mut found = call.service().devices(state, now)?;
-        found.truncate(self.limit);
-        Ok(found)
+    fn evaluate(
+        &self,
+        call: &Call,
+        state: &State,
+        now: Timestamp,
+    ) -> Result<Self::Output, Problem> {
+        let mut sessions = call.service().devices(state, now)?;
+        sessions.truncate(self.limit);
+        Ok(sessions)
     }
 
-    fn answer(&self, _: &Call, found: Self::Found) -> HandlerResult {
-        let devices = found
+    fn respond(&self, _: &Call, sessions: Self::Output) -> HandlerResult {
+        let devices = sessions
             .iter()
             .enumerate()
-            .map(|(at, session)| DeviceShape::new(session, at == 0))
+            .map(|(i, session)| DeviceShape::new(session, i == 0))
             .collect();
         let mut response = HttpResponse::Ok().json(DeviceList { devices });
-        if let Some(own) = found.first() {
-            about(&mut response, own.user().as_bytes());
+        if let Some(current) = sessions.first() {
+            set_log_subject(&mut response, current.user().as_bytes());
         }
         Ok(response)
     }
 }
 
 /// `POST /v1/devices/end`
-pub(crate) struct EndDevices {
+pub(crate) struct RevokeDevices {
     target: RevokeTarget,
     warning: Option<&'static str>,
 }
@@ -128,54 +133,60 @@ pub(crate) struct EndDevicesRequest {
     others: Option<bool>,
 }
 
-impl WriteRequest for EndDevices {
-    async fn read(call: &mut Call) -> Result<Self, Problem> {
-        let EndDevicesRequest { session_id, others } = call.body().await?.read()?;
+impl WriteRequest for RevokeDevices {
+    async fn parse(call: &mut Call) -> Result<Self, Problem> {
+        let EndDevicesRequest { session_id, others } = call.body().await?.deserialize()?;
         let warning = session_id.as_deref().and_then(session_id_warning);
-        let (target, shown) = match (session_id, others) {
+        let (target, audit_target) = match (session_id, others) {
             (Some(id), None | Some(false)) if !id.is_empty() => {
-                let id = find::id_or_nobodys(&id);
+                let id = lookup::parse_id_or_placeholder(&id);
                 (RevokeTarget::Id(id), format!("session_id {id}"))
             }
             (None, Some(true)) => {
                 let (service, now) = (call.service(), call.shared.cluster.now());
-                let own = service.calling_session(&service.state(), now)?;
-                let others = UserSelector {
-                    user_id: own.user().to_owned(),
-                    except_session_id: Some(own.id),
+                let current = service.calling_session(&service.state(), now)?;
+                let selector = UserSelector {
+                    user_id: current.user().to_owned(),
+                    except_session_id: Some(current.id),
                 };
-                let shown = format!("the other sessions of user_id {}", open(own.user()));
-                (RevokeTarget::User(others, UserFilter::default()), shown)
+                let audit_target = format!(
+                    "the other sessions of user_id {}",
+                    redact_credential(current.user())
+                );
+                (
+                    RevokeTarget::User(selector, UserFilter::default()),
+                    audit_target,
+                )
             }
             _ => {
-                return Err(Problem::field(
+                return Err(Problem::invalid_field(
                     "send either session_id, or others set to true",
                 ));
             }
         };
-        call.selects(Some(shown), None);
+        call.set_audit_target(Some(audit_target), None);
         Ok(Self { target, warning })
     }
 
-    async fn act(&mut self, call: &Call) -> Result<AppliedWrite, Unwritten> {
+    async fn execute(&mut self, call: &Call) -> Result<AppliedWrite, EarlyReturn> {
         Ok(call
             .service()
-            .end(&self.target, Some(REASON), false)
+            .revoke_sessions(&self.target, Some(REVOCATION_REASON), false)
             .await?)
     }
 
-    async fn answer(&self, call: &Call, written: AppliedWrite) -> HandlerResult {
-        let counted = EndedSessions {
+    async fn respond(&self, call: &Call, written: AppliedWrite) -> HandlerResult {
+        let summary = RevocationSummary {
             revoked: written.count.unwrap_or(0),
             warning: self.warning,
-            ..EndedSessions::default()
+            ..RevocationSummary::default()
         };
-        ended(
+        confirm_and_respond(
             call,
             written,
-            counted,
+            summary,
             ConfirmLevel::Quorum,
-            &target_tag(&self.target),
+            &log_subject(&self.target),
             None,
         )
         .await

@@ -4,24 +4,26 @@
 //! This module makes no decisions itself. It only describes the session's status in the state and
 //! the result of verifying a JWT.
 
-use super::shape::{RevokedShape, revoked, status_name};
-use crate::request::call::{Call, HandlerResult, about};
+use super::response::{RevokedShape, revocation_from_status, status_name};
+use crate::request::call::{Call, HandlerResult, set_log_subject};
 use crate::request::context::ApiContext;
 use crate::request::handler::ReadRequest;
 use actix_web::HttpResponse;
-use curfew_crypto::tokens::{JwtError, RefreshToken, VerifiedJwt, VerifyError, claimed_session};
-use curfew_model::as_text::AsText;
+use curfew_crypto::tokens::{
+    JwtError, RefreshToken, VerifiedJwt, VerifyError, unverified_session_id,
+};
 use curfew_model::domain::{
-    Cause, Policy, SESSION_TOKEN_PREFIX, Session, SessionDeadline, SessionId, SessionStatus,
+    EndCause, Policy, SESSION_TOKEN_PREFIX, Session, SessionDeadline, SessionId, SessionStatus,
     Timestamp, TokenHash,
 };
+use curfew_model::serde_string::AsText;
 use curfew_service::credential::{
-    JWT_AS_TOKEN, MALFORMED_TOKEN, SessionCredential, TOKEN_AS_JWT, must_be_exchangeable,
+    JWT_IN_TOKEN_FIELD, MALFORMED_TOKEN, SessionCredential, TOKEN_IN_JWT_FIELD, ensure_exchangeable,
 };
 use curfew_service::error::Problem;
-use curfew_service::find::FoundSession;
 use curfew_service::json::{JsonObject, is_jwt};
-use curfew_service::{find, jwt};
+use curfew_service::lookup::SessionWithStatus;
+use curfew_service::{jwt, lookup};
 use curfew_state::State;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -29,28 +31,35 @@ use std::borrow::Cow;
 use std::sync::Arc;
 
 /// `GET /v1/sessions/{session_id}/explain` and `POST /v1/sessions/explain`
-pub(crate) struct Explain {
-    presented: ExplainSubject,
+pub(crate) struct ExplainSession {
+    subject: ExplainSubject,
     /// The audience that a JWT must have.
     audience: Option<String>,
 }
 
-impl ReadRequest for Explain {
-    type Found = (FoundSession, Arc<Policy>, Timestamp);
+impl ReadRequest for ExplainSession {
+    type Output = (SessionWithStatus, Arc<Policy>, Timestamp);
 
-    async fn read(call: &mut Call) -> Result<Self, Problem> {
-        if call.has_part("session_id") {
+    async fn parse(call: &mut Call) -> Result<Self, Problem> {
+        if call.has_path_param("session_id") {
             return Ok(Self {
-                presented: ExplainSubject::Id(find::id_of(&call.part("session_id")?)?),
+                subject: ExplainSubject::Id(lookup::parse_session_id(
+                    &call.path_param("session_id")?,
+                )?),
                 audience: None,
             });
         }
         Self::from_body(call.body().await?)
     }
 
-    fn decide(&self, call: &Call, state: &State, now: Timestamp) -> Result<Self::Found, Problem> {
-        let found = match &self.presented {
-            ExplainSubject::Token(token) => call.service().session_of_token(state, token, now)?,
+    fn evaluate(
+        &self,
+        call: &Call,
+        state: &State,
+        now: Timestamp,
+    ) -> Result<Self::Output, Problem> {
+        let found = match &self.subject {
+            ExplainSubject::Token(token) => call.service().session_by_token(state, token, now)?,
             ExplainSubject::Id(id) | ExplainSubject::Jwt(_, id) => {
                 call.service().session(state, *id, now)?
             }
@@ -58,21 +67,24 @@ impl ReadRequest for Explain {
         Ok((found, state.policy().clone(), now))
     }
 
-    fn answer(&self, call: &Call, (found, policy, now): Self::Found) -> HandlerResult {
+    fn respond(&self, call: &Call, (found, policy, now): Self::Output) -> HandlerResult {
         // Verify the JWT here rather than earlier, now that this node has caught up on the keys,
         // policy, and cluster time.
-        let verdict = match &self.presented {
-            ExplainSubject::Jwt(jwt, _) => {
-                Some(jwt::examine(&call.shared, jwt, self.audience.as_deref())?)
-            }
+        let verification = match &self.subject {
+            ExplainSubject::Jwt(jwt, _) => Some(jwt::verify_detailed(
+                &call.shared,
+                jwt,
+                self.audience.as_deref(),
+            )?),
             ExplainSubject::Id(_) | ExplainSubject::Token(_) => None,
         };
-        let of_session = Rule::from_status(&found.session, &found.status);
-        let refused = verdict.and_then(|verdict| Rule::against(&verdict, &found, &policy, now));
-        let rule = refused.unwrap_or(of_session);
+        let session_rule = DecidingRule::from_status(&found.session, &found.status);
+        let jwt_rule = verification
+            .and_then(|verification| DecidingRule::from_jwt(&verification, &found, &policy, now));
+        let rule = jwt_rule.unwrap_or(session_rule);
         let mut response =
             HttpResponse::Ok().json(Explained::new(&call.shared, &found, &rule, now));
-        about(&mut response, &found.session.id.0);
+        set_log_subject(&mut response, &found.session.id.0);
         Ok(response)
     }
 }
@@ -97,78 +109,80 @@ pub struct ExplainRequest {
     pub audience: Option<String>,
 }
 
-impl Explain {
+impl ExplainSession {
     fn from_body(body: JsonObject) -> Result<Self, Problem> {
         let ExplainRequest {
             session_id: id,
             session_token: token,
             session_jwt: jwt,
             audience,
-        } = body.read()?;
+        } = body.deserialize()?;
         if audience.is_some() && jwt.is_none() {
-            return Err(Problem::field("audience is allowed only with session_jwt"));
+            return Err(Problem::invalid_field(
+                "audience is allowed only with session_jwt",
+            ));
         }
-        let presented = match (id, token, jwt) {
-            (Some(id), None, None) => ExplainSubject::Id(find::id_of(&id)?),
+        let subject = match (id, token, jwt) {
+            (Some(id), None, None) => ExplainSubject::Id(lookup::parse_session_id(&id)?),
             (None, Some(token), None) if is_jwt(&token) => {
-                return Err(Problem::field(JWT_AS_TOKEN));
+                return Err(Problem::invalid_field(JWT_IN_TOKEN_FIELD));
             }
             (None, None, Some(jwt)) if jwt.starts_with(SESSION_TOKEN_PREFIX) => {
-                return Err(Problem::field(TOKEN_AS_JWT));
+                return Err(Problem::invalid_field(TOKEN_IN_JWT_FIELD));
             }
-            (None, Some(token), None) => match SessionCredential::token(&token) {
+            (None, Some(token), None) => match SessionCredential::parse_token(&token) {
                 Ok(SessionCredential::Token(token)) => ExplainSubject::Token(token),
                 _ => RefreshToken::session_hash(&token)
                     .map(ExplainSubject::Token)
-                    .ok_or_else(|| Problem::field(MALFORMED_TOKEN))?,
+                    .ok_or_else(|| Problem::invalid_field(MALFORMED_TOKEN))?,
             },
             (None, None, Some(jwt)) => {
-                let id = claimed_session(&jwt)
-                    .ok_or_else(|| Problem::field("session_jwt is not a JWT of a session"))?;
+                let id = unverified_session_id(&jwt).ok_or_else(|| {
+                    Problem::invalid_field("session_jwt is not a JWT of a session")
+                })?;
                 ExplainSubject::Jwt(jwt, id)
             }
             _ => {
-                return Err(Problem::field(
+                return Err(Problem::invalid_field(
                     "send exactly one of session_id, session_token and session_jwt",
                 ));
             }
         };
-        Ok(Self {
-            presented,
-            audience,
-        })
+        Ok(Self { subject, audience })
     }
 }
 
 #[derive(PartialEq, Eq, Debug)]
-struct Rule {
+struct DecidingRule {
     name: &'static str,
     /// When the rule ended the session or the JWT, or when it will.
     at: Option<Timestamp>,
     detail: String,
 }
 
-impl Rule {
+impl DecidingRule {
     /// Returns the rule that ended the session, or that will end it if it is not used again.
     fn from_status(session: &Session, status: &SessionStatus) -> Self {
         match status {
-            SessionStatus::Active => Self::by_time(
+            SessionStatus::Active => Self::from_deadline(
                 session.deadline(),
                 "will end the session, unless something changes, at",
             ),
-            SessionStatus::Expired(deadline) => Self::by_time(*deadline, "ended the session at"),
-            SessionStatus::Ended(ending) => {
-                let at = Some(ending.at);
-                match &ending.cause {
-                    Cause::Expired(cause) => Self::by_time(
+            SessionStatus::Expired(deadline) => {
+                Self::from_deadline(*deadline, "ended the session at")
+            }
+            SessionStatus::Ended(end) => {
+                let at = Some(end.at);
+                match &end.cause {
+                    EndCause::Expired(cause) => Self::from_deadline(
                         SessionDeadline {
-                            at: ending.at,
+                            at: end.at,
                             idle: cause.idle,
                         },
                         "ended the session at",
                     ),
-                    Cause::Revoked(by) => {
-                        let reason = by
+                    EndCause::Revoked(revocation) => {
+                        let reason = revocation
                             .reason
                             .as_ref()
                             .map(|reason| format!(", reason: {reason}"))
@@ -178,14 +192,14 @@ impl Rule {
                             at,
                             detail: format!(
                                 "the session was revoked by {} at {}, log entry {}{reason}",
-                                by.by, ending.at, ending.index
+                                revocation.by, end.at, end.index
                             ),
                         }
                     }
-                    Cause::Evicted(by) => {
+                    EndCause::Evicted(eviction) => {
                         let detail = format!(
                             "the session was evicted to make room for session {} at {}: the policy limits the number of active sessions per user",
-                            by.by, ending.at
+                            eviction.replaced_by, end.at
                         );
                         Self {
                             name: "limit_eviction",
@@ -198,7 +212,7 @@ impl Rule {
         }
     }
 
-    fn by_time(deadline: SessionDeadline, what: &str) -> Self {
+    fn from_deadline(deadline: SessionDeadline, phrase: &str) -> Self {
         let (name, rule) = if deadline.idle {
             ("idle", "the idle timeout")
         } else {
@@ -207,39 +221,39 @@ impl Rule {
         Self {
             name,
             at: Some(deadline.at),
-            detail: format!("{rule} {what} {}", deadline.at),
+            detail: format!("{rule} {phrase} {}", deadline.at),
         }
     }
 
     /// Returns the rule that rejects the JWT itself, if any.
-    fn against(
-        verdict: &Result<VerifiedJwt, VerifyError>,
-        found: &FoundSession,
+    fn from_jwt(
+        verification: &Result<VerifiedJwt, VerifyError>,
+        found: &SessionWithStatus,
         policy: &Policy,
         now: Timestamp,
     ) -> Option<Self> {
-        let refused = |name, detail: String| {
+        let reject = |name, detail: String| {
             Some(Self {
                 name,
                 at: None,
                 detail,
             })
         };
-        match verdict {
-            Err(error) => refused(name_of(error), format!("the JWT is rejected: {error}. Its session may still be active")),
+        match verification {
+            Err(error) => reject(rule_name(error), format!("the JWT is rejected: {error}. Its session may still be active")),
             // If the session has ended, that is the reason to report, whatever else is wrong with
             // the JWT.
             Ok(_) if found.status != SessionStatus::Active => None,
-            Ok(jwt) if jwt.rev != found.session.rev || jwt.user_id != found.session.user() => refused(
+            Ok(jwt) if jwt.rev != found.session.rev || jwt.user_id != found.session.user() => reject(
                 "jwt_invalid",
                 "the JWT belongs to a different session with the same ID, possibly from before the cluster was restored from a copy".to_owned(),
             ),
             Ok(jwt) if jwt.expired => {
-                let too_old = must_be_exchangeable(jwt.expires_at, &found.session, policy, now).err()?;
+                let problem = ensure_exchangeable(jwt.expires_at, &found.session, policy, now).err()?;
                 Some(Self {
                     name: "jwt_expired",
                     at: Some(Timestamp(0).plus_ms(jwt.expires_at.saturating_mul(1000))),
-                    detail: too_old.detail().to_owned(),
+                    detail: problem.detail().to_owned(),
                 })
             }
             Ok(_) => None,
@@ -247,7 +261,7 @@ impl Rule {
     }
 }
 
-fn name_of(error: &VerifyError) -> &'static str {
+fn rule_name(error: &VerifyError) -> &'static str {
     match error {
         VerifyError::WithdrawnKey => "key_withdrawn",
         VerifyError::RetiredKey => "key_retired",
@@ -299,40 +313,47 @@ pub struct ClockShape {
 }
 
 impl<'a> Explained<'a> {
-    fn new(shared: &ApiContext, found: &'a FoundSession, rule: &'a Rule, now: Timestamp) -> Self {
+    fn new(
+        shared: &ApiContext,
+        found: &'a SessionWithStatus,
+        rule: &'a DecidingRule,
+        now: Timestamp,
+    ) -> Self {
         let clock = ClockShape {
             now: AsText(now),
             wall_offset_ms: shared.cluster.clock_offset_ms(),
-            stepped: shared.cluster.clock_disbelief().is_some(),
+            stepped: shared.cluster.clock_rejection().is_some(),
         };
         // A save that is dropped while the key has a newer session is recorded in an older tombstone.
         let Session {
-            own_key,
+            stored_key,
             token,
             client_id,
             ..
         } = &*found.session;
-        let key = own_key.and_then(|key| match key.notes.dropped_writes {
-            0 if found.status == SessionStatus::Active => {
-                shared.cluster.view().read().last_drop(token, client_id)
-            }
+        let key = stored_key.and_then(|key| match key.metadata.dropped_writes {
+            0 if found.status == SessionStatus::Active => shared
+                .cluster
+                .view()
+                .read()
+                .last_dropped_save(token, client_id),
             count => (count > 0).then_some(key),
         });
         Self {
-            dropped_writes: key.map(|key| key.notes.dropped_writes),
+            dropped_writes: key.map(|key| key.metadata.dropped_writes),
             returned: found
                 .session
-                .own_key
-                .and_then(|key| key.notes.has_returned.then_some(true)),
-            last_dropped_at: key.and_then(|key| key.refused_at).map(AsText),
-            last_dropped_reason: key.and_then(|key| Some(key.notes.drop_reason?.name().into())),
+                .stored_key
+                .and_then(|key| key.metadata.reuses_revoked_key.then_some(true)),
+            last_dropped_at: key.and_then(|key| key.rejected_at).map(AsText),
+            last_dropped_reason: key.and_then(|key| Some(key.metadata.drop_reason?.name().into())),
             session_id: AsText(found.session.id),
             user_id: found.session.user_id.as_deref().map(Cow::from),
             status: status_name(&found.status).into(),
             rule: rule.name.into(),
             at: rule.at.map(AsText),
             detail: Cow::Borrowed(&rule.detail),
-            revoked: revoked(&found.status),
+            revoked: revocation_from_status(&found.status),
             clock,
         }
     }
@@ -342,40 +363,40 @@ impl<'a> Explained<'a> {
 mod tests {
     use super::*;
     use crate::sample::session;
-    use curfew_model::domain::{Ending, Evicted, Expired, Revoked};
+    use curfew_model::domain::{EvictionDetails, ExpiryDetails, RevocationDetails, SessionEnd};
     use curfew_service::error::Kind;
     use curfew_service::json;
     use curfew_verifier::jwt::{AllClaims, Claims};
     use serde_json::json;
 
-    fn named(status: &SessionStatus) -> (&'static str, String) {
-        let rule = Rule::from_status(&session(), status);
+    fn explain(status: &SessionStatus) -> (&'static str, String) {
+        let rule = DecidingRule::from_status(&session(), status);
         (rule.name, rule.detail)
     }
 
     #[test]
-    fn every_ending_is_explained_by_its_rule() {
+    fn each_end_cause_maps_to_a_rule() {
         let ended = |cause| {
-            SessionStatus::Ended(Ending {
+            SessionStatus::Ended(SessionEnd {
                 at: Timestamp(9_000),
                 index: 42,
                 cause,
             })
         };
         assert_eq!(
-            named(&SessionStatus::Active).0,
+            explain(&SessionStatus::Active).0,
             "idle",
-            "ten minutes of idling come before the hour"
+            "the idle timeout expires before the absolute lifetime"
         );
-        let hour = Session {
+        let without_idle_timeout = Session {
             idle_timeout_ms: None,
             ..session()
         };
         assert_eq!(
-            Rule::from_status(&hour, &SessionStatus::Active).name,
+            DecidingRule::from_status(&without_idle_timeout, &SessionStatus::Active).name,
             "absolute"
         );
-        let (rule, detail) = named(&ended(Cause::Revoked(Revoked {
+        let (rule, detail) = explain(&ended(EndCause::Revoked(RevocationDetails {
             by: "shop".to_owned(),
             reason: Some("logout".to_owned()),
         })));
@@ -387,18 +408,18 @@ mod tests {
             "{detail}"
         );
         assert_eq!(
-            named(&ended(Cause::Evicted(Evicted {
-                by: SessionId([3; 16])
+            explain(&ended(EndCause::Evicted(EvictionDetails {
+                replaced_by: SessionId([3; 16])
             })))
             .0,
             "limit_eviction"
         );
         assert_eq!(
-            named(&ended(Cause::Expired(Expired { idle: false }))).0,
+            explain(&ended(EndCause::Expired(ExpiryDetails { idle: false }))).0,
             "absolute"
         );
         assert_eq!(
-            named(&SessionStatus::Expired(SessionDeadline {
+            explain(&SessionStatus::Expired(SessionDeadline {
                 at: Timestamp(9_000),
                 idle: true
             }))
@@ -408,14 +429,19 @@ mod tests {
     }
 
     #[test]
-    fn jwt_can_be_refused_while_session_is_active() {
-        let found = |status| FoundSession {
+    fn jwt_can_be_rejected_while_session_is_active() {
+        let with_status = |status| SessionWithStatus {
             session: Arc::new(session()),
             status,
         };
-        let against = |verdict: Result<VerifiedJwt, VerifyError>, status, now| {
-            Rule::against(&verdict, &found(status), &Policy::default(), Timestamp(now))
-                .map(|rule| rule.name)
+        let jwt_rule = |verification: Result<VerifiedJwt, VerifyError>, status, now| {
+            DecidingRule::from_jwt(
+                &verification,
+                &with_status(status),
+                &Policy::default(),
+                Timestamp(now),
+            )
+            .map(|rule| rule.name)
         };
         for (error, name) in [
             (VerifyError::WithdrawnKey, "key_withdrawn"),
@@ -423,7 +449,7 @@ mod tests {
             (JwtError::IssuedInFuture.into(), "clock"),
             (JwtError::Typ.into(), "jwt_invalid"),
         ] {
-            assert_eq!(against(Err(error), SessionStatus::Active, 0), Some(name));
+            assert_eq!(jwt_rule(Err(error), SessionStatus::Active, 0), Some(name));
         }
         let claims = |rev| Claims {
             session_id: curfew_verifier::SessionId(session().id.0),
@@ -438,27 +464,27 @@ mod tests {
             all: AllClaims::default(),
         };
         let jwt = |expired| VerifiedJwt::new(claims(7), expired);
-        assert_eq!(against(Ok(jwt(false)), SessionStatus::Active, 0), None);
+        assert_eq!(jwt_rule(Ok(jwt(false)), SessionStatus::Active, 0), None);
         assert_eq!(
-            against(Ok(jwt(true)), SessionStatus::Active, 302_000 + 599_999),
+            jwt_rule(Ok(jwt(true)), SessionStatus::Active, 302_000 + 599_999),
             None,
             "it can still be exchanged"
         );
         assert_eq!(
-            against(Ok(jwt(true)), SessionStatus::Active, 302_000 + 600_000),
+            jwt_rule(Ok(jwt(true)), SessionStatus::Active, 302_000 + 600_000),
             Some("jwt_expired")
         );
         assert_eq!(
-            against(
+            jwt_rule(
                 Ok(jwt(true)),
                 SessionStatus::Expired(session().deadline()),
                 u64::MAX
             ),
             None,
-            "the session's own end is the rule"
+            "session expiry takes precedence"
         );
         assert_eq!(
-            against(
+            jwt_rule(
                 Ok(VerifiedJwt::new(claims(8), false)),
                 SessionStatus::Active,
                 0
@@ -468,26 +494,28 @@ mod tests {
     }
 
     #[test]
-    fn one_thing_is_explained_at_a_time() {
-        let read = |body: serde_json::Value| {
-            Explain::from_body(json::parse_object(body.to_string().as_bytes()).expect("an object"))
+    fn request_requires_exactly_one_session_selector() {
+        let parse = |body: serde_json::Value| {
+            ExplainSession::from_body(
+                json::parse_object(body.to_string().as_bytes()).expect("an object"),
+            )
         };
         let id = SessionId([1; 16]).to_string();
         assert!(
-            read(json!({"session_id": id})).is_ok()
-                && read(json!({"session_jwt": "x", "audience": "billing"}))
+            parse(json!({"session_id": id})).is_ok()
+                && parse(json!({"session_jwt": "x", "audience": "billing"}))
                     .is_err_and(|problem| problem.detail().contains("not a JWT"))
         );
-        for wrong in [
+        for body in [
             json!({}),
             json!({"session_id": id, "session_jwt": "x"}),
             json!({"session_id": id, "audience": "a"}),
             json!({"session_token": "cft_x"}),
         ] {
             assert_eq!(
-                read(wrong.clone()).err().map(|problem| problem.kind()),
+                parse(body.clone()).err().map(|problem| problem.kind()),
                 Some(Kind::InvalidField),
-                "{wrong}"
+                "{body}"
             );
         }
     }

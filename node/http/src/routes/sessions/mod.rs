@@ -2,33 +2,33 @@
 //!
 //! These modules parse requests, call the [`service`](curfew_service), and build responses.
 
-mod actor;
 pub(crate) mod authenticate;
-pub(crate) mod change;
+mod change_receipt;
+mod create;
 mod data;
-mod data_text;
-pub(crate) mod device;
-mod device_name;
+mod data_encoding;
+pub(crate) mod device_info;
 mod devices;
-pub(crate) mod end;
-pub(crate) mod ended;
 pub(crate) mod explain;
-pub(crate) mod input;
-mod keep_receipt;
-pub(crate) mod read;
-mod receipt;
-pub(crate) mod shape;
-mod start;
+mod impersonation;
+pub(crate) mod lookup;
+pub(crate) mod response;
+mod revocation_receipt;
+pub(crate) mod revoke;
+pub(crate) mod revoke_response;
 pub(crate) mod store_report;
+pub(crate) mod update;
+mod user_agent;
+pub(crate) mod validation;
 
 pub(crate) use authenticate::{AuthenticateRequest, RefreshRequest, authenticate, refresh};
-pub(crate) use change::{ChangeRequest, ChangeSession};
+pub(crate) use create::CreateSession;
 pub(crate) use data::{ShowData, StoreData};
-pub(crate) use devices::{DeviceList, EndDevices, EndDevicesRequest, ListDevices};
-pub(crate) use end::{EndRequest, EndSession, RevokeRequest, RevokeSessions};
-pub(crate) use ended::{RevocationProgress, SessionsEnded};
-pub(crate) use explain::{Explain, ExplainRequest, Explained};
-pub(crate) use input::StartRequest;
-pub(crate) use read::{ListSessions, SessionPage, ShowSession};
-pub(crate) use shape::SessionAnswer;
-pub(crate) use start::StartSession;
+pub(crate) use devices::{DeviceList, EndDevicesRequest, ListDevices, RevokeDevices};
+pub(crate) use explain::{ExplainRequest, ExplainSession, Explained};
+pub(crate) use lookup::{ListSessions, SessionPage, ShowSession};
+pub(crate) use response::SessionAnswer;
+pub(crate) use revoke::{DeleteSession, EndRequest, RevokeRequest, RevokeSessions};
+pub(crate) use revoke_response::{RevocationProgress, SessionsEnded};
+pub(crate) use update::{ChangeRequest, UpdateSession};
+pub(crate) use validation::StartRequest;

@@ -2,7 +2,7 @@
 
 use curfew_findings::application::{LogoutEvidence, fields_command};
 use curfew_findings::check::{Check, Finding};
-use curfew_findings::words::shell_word;
+use curfew_findings::formatting::shell_quote;
 use curfew_model::domain::StoredLifetime;
 use curfew_state::{State, StoredCounts};
 use schemars::JsonSchema;
@@ -52,48 +52,50 @@ pub struct StoreReport {
 impl StoreReport {
     /// Returns a report for each application that stores data, sorted by name.
     pub(crate) fn all(state: &State) -> impl Iterator<Item = Self> {
-        let names = (state.stored_counts().keys()).chain(state.plain_counts().keys());
+        let names = (state.stored_counts().keys()).chain(state.all_non_session_counts().keys());
         let names: BTreeSet<_> = names.collect();
         names.into_iter().map(|name| Self::new(state, name))
     }
 
     pub(crate) fn new(state: &State, application: &str) -> Self {
         let databases = state.stored_counts().get(application).into_iter().flatten();
-        let counts = state.stored_in(application);
-        let plain_values = state.plain_in(application).values;
-        let plain = match plain_values {
+        let counts = state.application_stored_counts(application);
+        let plain_values = state.non_session_counts(application).values;
+        let non_session_suffix = match plain_values {
             0 => String::new(),
             1 => "; 1 non-session key".to_owned(),
-            _ => format!("; {} non-session keys", with_commas(plain_values)),
+            _ => format!("; {} non-session keys", format_with_commas(plain_values)),
         };
         let mut report = Self {
             application: application.to_owned(),
             sessions: counts.sessions,
             with_user: counts.with_user,
             unreadable: counts.unreadable,
-            cut: counts.cut_logins + counts.cut_visitors,
+            cut: counts.capped_logins + counts.capped_anonymous,
             without_lifetime: counts.without_lifetime,
-            returned: counts.returned,
+            returned: counts.with_revoked_key,
             plain_values,
             databases: databases
                 .map(|(number, _)| *number)
                 .take(DATABASES_MAX)
                 .collect(),
             reading_again: state.reindex().is_some()
-                || state.store_of(application).is_some_and(|it| it.is_moving()),
+                || state
+                    .application_store(application)
+                    .is_some_and(|store| store.is_migrating()),
             summary: format!(
-                "{application}: {}, {} with a user{plain}",
-                sessions(counts.sessions),
-                with_commas(counts.with_user)
+                "{application}: {}, {} with a user{non_session_suffix}",
+                format_session_count(counts.sessions),
+                format_with_commas(counts.with_user)
             ),
             warnings: Vec::new(),
             has_visible_users: state.has_visible_users(application),
         };
         report.warnings = report.warnings(counts);
-        let returned = LogoutEvidence::new(state, application).fix_for_returned().map(|fix| {
-format!("{} started under the key of a revoked login of the same user, or from a remember-me cookie. {fix}", sessions(counts.returned))
+        let reuse_warning = LogoutEvidence::new(state, application).fix_for_reappeared_logins().map(|fix| {
+format!("{} started under the key of a revoked login of the same user, or from a remember-me cookie. {fix}", format_session_count(counts.with_revoked_key))
 });
-        report.warnings.extend(returned);
+        report.warnings.extend(reuse_warning);
         report.warnings.extend(report.lifetime_warning());
         report
     }
@@ -106,12 +108,12 @@ format!("{} started under the key of a revoked login of the same user, or from a
         unmatched: &[String],
         suggested: &[String],
     ) -> Vec<Finding> {
-        let (name, ending) = (&self.application, self.lifetime_warning());
+        let (name, ttl_warning) = (&self.application, self.lifetime_warning());
         let mut steps = self.warnings(counts);
-        let is_blind = !self.reading_again && !self.has_visible_users;
-        let (check, effect) = if is_blind {
+        let no_users_identified = !self.reading_again && !self.has_visible_users;
+        let (check, effect) = if no_users_identified {
             steps = [
-                vec![self.fix_for_users(suggested)],
+                vec![self.user_detection_advice(suggested)],
                 self.setting_warnings(counts),
             ]
             .concat();
@@ -131,50 +133,50 @@ format!("{} started under the key of a revoked login of the same user, or from a
             )
         };
         let steps = steps.iter().map(|step| format!("{step}."));
-        let first = steps.fold(check.found(&self.summary, effect), Finding::step);
-        let ending = ending.map(|remedy| {
+        let primary = steps.fold(check.finding(&self.summary, effect), Finding::step);
+        let ttl_finding = ttl_warning.map(|remedy| {
             let title = format!("{name}: values without a TTL will expire");
             let effect = "`TTL` returns -1, but Curfew treats these values as sessions. The policy will expire them, and values without a user can be evicted.";
-            Check::ValuesWillEnd.found(title, effect).step(format!("{remedy}."))
+            Check::ValuesWillEnd.finding(title, effect).step(format!("{remedy}."))
         });
         let unmatched = (!unmatched.is_empty()).then(|| {
             let title = format!(
                 "{name}: no sampled session contains `{}`",
                 unmatched.join("`, `")
             );
-if is_blind {
+if no_users_identified {
 // Both findings describe one problem, so they share a fix, which is printed once.
-let finding = Check::FieldUnmatched.found(title, effect);
-return first.remedy.iter().fold(finding, Finding::step);
+let finding = Check::FieldUnmatched.finding(title, effect);
+return primary.remedy.iter().fold(finding, Finding::step);
 }
             let effect =
                 "If the path is wrong, revocations will miss the logins that it was meant to identify.";
-            Check::FieldUnmatched.found(title, effect).step(format!(
+            Check::FieldUnmatched.finding(title, effect).step(format!(
                 "Compare the path with the output of `curfew applications fields {name}`."
             ))
         });
-        [Some(first), unmatched, ending]
+        [Some(primary), unmatched, ttl_finding]
             .into_iter()
             .flatten()
             .collect()
     }
 
     /// Returns a finding if any sampled non-session keys contain logins.
-    pub(crate) fn plain_logins(&self, found: u64) -> Option<Finding> {
+    pub(crate) fn misclassified_logins_finding(&self, count: u64) -> Option<Finding> {
         let name = &self.application;
-        (found > 0).then(|| {
-            let title = format!("{name}: {found} of the sampled non-session keys contain logins");
-            Check::LoginsArePlain.found(title, "These logins cannot be revoked.").step(format!(
+        (count > 0).then(|| {
+            let title = format!("{name}: {count} of the sampled non-session keys contain logins");
+            Check::LoginsArePlain.finding(title, "These logins cannot be revoked.").step(format!(
                 "Narrow the patterns shown by `curfew applications fields {name}`, or exclude the session keys with `--except`."
             ))
         })
     }
 
-    fn fix_for_users(&self, suggested: &[String]) -> String {
+    fn user_detection_advice(&self, suggested: &[String]) -> String {
         let name = &self.application;
         let flags: Vec<_> = suggested
             .iter()
-            .map(|path| format!("--user {}", shell_word(path)))
+            .map(|path| format!("--user {}", shell_quote(path)))
             .collect();
         if !flags.is_empty() {
             let command = fields_command(name, &flags.join(" "));
@@ -193,17 +195,17 @@ return first.remedy.iter().fold(finding, Finding::step);
     fn lifetime_warning(&self) -> Option<String> {
         (self.without_lifetime > 0).then(|| format!(
             "the policy will expire {} for which the application has not set a TTL. If some of them are not sessions, declare them as non-session keys: `curfew applications fields {}` shows how",
-            sessions(self.without_lifetime),
+            format_session_count(self.without_lifetime),
             self.application
         ))
     }
 
     /// Returns whether some sessions could belong to users that Curfew has not identified.
-    pub(super) fn may_hide_a_login(&self) -> bool {
+    pub(super) fn may_have_unidentified_logins(&self) -> bool {
         self.reading_again || self.unreadable > 0 || self.with_user < self.sessions
     }
 
-    fn sees_no_user(&self) -> bool {
+    fn has_only_unidentified_sessions(&self) -> bool {
         !self.reading_again && !self.has_visible_users && self.sessions > 0
     }
 
@@ -211,7 +213,7 @@ return first.remedy.iter().fold(finding, Finding::step);
         let mut warnings = Vec::new();
         if self.reading_again {
             warnings.push("Curfew is reindexing the sessions. A revocation also applies to sessions whose user is identified later".to_owned());
-        } else if self.sees_no_user() {
+        } else if self.has_only_unidentified_sessions() {
             warnings.push(format!(
                 "Curfew cannot identify any users. If users are logged in, revocations will miss their sessions: run `curfew applications fields {}`",
                 self.application
@@ -220,7 +222,7 @@ return first.remedy.iter().fold(finding, Finding::step);
         if counts.unreadable > 0 {
             warnings.push(format!(
                 "Curfew cannot read the value or the user of {}: run `curfew applications fields {}`. If it shows no fields, the values are encrypted, in an unknown format, or cache entries",
-                sessions(counts.unreadable),
+                format_session_count(counts.unreadable),
                 self.application
             ));
         }
@@ -236,12 +238,15 @@ return first.remedy.iter().fold(finding, Finding::step);
                 self.databases
             ));
         }
-        for (cut, has_user) in [(counts.cut_logins, true), (counts.cut_visitors, false)] {
-            if cut > 0 {
+        for (capped, has_user) in [
+            (counts.capped_logins, true),
+            (counts.capped_anonymous, false),
+        ] {
+            if capped > 0 {
                 let setting = StoredLifetime::limit_setting(has_user);
                 warnings.push(format!(
                     "the policy has capped the TTL of {}: raise {setting} with `curfew policy set`",
-                    sessions(cut)
+                    format_session_count(capped)
                 ));
             }
         }
@@ -249,17 +254,17 @@ return first.remedy.iter().fold(finding, Finding::step);
     }
 }
 
-fn sessions(count: u64) -> String {
+fn format_session_count(count: u64) -> String {
     match count {
         1 => "1 session".to_owned(),
-        _ => format!("{} sessions", with_commas(count)),
+        _ => format!("{} sessions", format_with_commas(count)),
     }
 }
 
-fn with_commas(number: u64) -> String {
+fn format_with_commas(number: u64) -> String {
     match number {
         ..1000 => number.to_string(),
-        _ => format!("{},{:03}", with_commas(number / 1000), number % 1000),
+        _ => format!("{},{:03}", format_with_commas(number / 1000), number % 1000),
     }
 }
 
@@ -270,14 +275,14 @@ mod tests {
     #[test]
     fn thousands_are_grouped() {
         assert_eq!(
-            [0, 999, 4_100, 1_000_020].map(with_commas),
+            [0, 999, 4_100, 1_000_020].map(format_with_commas),
             ["0", "999", "4,100", "1,000,020"]
         );
     }
 
     #[test]
-    fn stored_sessions_get_their_warnings_as_remedy() {
-        let found = |sessions, with_user, cut_logins, suggested: &[String]| {
+    fn findings_include_warnings_as_remedy_steps() {
+        let render_finding = |sessions, with_user, capped_logins, suggested: &[String]| {
             let report = StoreReport {
                 sessions,
                 with_user,
@@ -285,7 +290,7 @@ mod tests {
                 ..StoreReport::new(&State::default(), "shop")
             };
             let counts = StoredCounts {
-                cut_logins,
+                capped_logins,
                 ..StoredCounts::default()
             };
             let [finding] = &report.findings(counts, &[], suggested)[..] else {
@@ -293,10 +298,13 @@ mod tests {
             };
             format!("{} {}", finding.name, finding.remedy.concat())
         };
-        assert!(found(0, 0, 0, &[]).starts_with("users_not_seen Run this command again"));
-        assert_eq!(found(2, 1, 0, &[]), "users_seen ");
-        let suggestion = found(2, 0, 0, &["name if ok".to_owned()]);
+        assert!(render_finding(0, 0, 0, &[]).starts_with("users_not_seen Run this command again"));
+        assert_eq!(render_finding(2, 1, 0, &[]), "users_seen ");
+        let suggestion = render_finding(2, 0, 0, &["name if ok".to_owned()]);
         assert!(suggestion.ends_with("`curfew applications fields shop --user 'name if ok'`."));
-        assert!(found(2, 1, 1, &[]).starts_with("stored_sessions_doubtful the policy has capped"));
+        assert!(
+            render_finding(2, 1, 1, &[])
+                .starts_with("stored_sessions_doubtful the policy has capped")
+        );
     }
 }

@@ -44,9 +44,9 @@ impl<'de> Deserialize<'de> for Blob {
 
 /// A serde adapter that encodes a `Vec<u8>` in one copy instead of byte by byte. The output is the
 /// same.
-pub(crate) struct InOnePiece;
+pub(crate) struct ByteVec;
 
-impl InOnePiece {
+impl ByteVec {
     pub(crate) fn serialize<S: Serializer>(bytes: &[u8], serializer: S) -> Result<S::Ok, S::Error> {
         serializer.serialize_bytes(bytes)
     }

@@ -21,7 +21,7 @@ pub struct InvalidId(pub &'static str);
 /// Implements `Display`, `Debug`, and `FromStr` for an ID that is formatted as a prefix followed by
 /// base64url.
 macro_rules! public_id {
-    ($id:ident, $prefix:expr, $wrong:literal) => {
+    ($id:ident, $prefix:expr, $error:literal) => {
         impl std::fmt::Display for $id {
             fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
                 f.write_str($prefix)?;
@@ -42,7 +42,7 @@ macro_rules! public_id {
                 let bytes = text
                     .strip_prefix($prefix)
                     .and_then($crate::domain::basic::ids::decode_exact);
-                bytes.map(Self).ok_or($crate::domain::InvalidId($wrong))
+                bytes.map(Self).ok_or($crate::domain::InvalidId($error))
             }
         }
     };
@@ -97,8 +97,8 @@ pub struct StoreUuid(pub [u8; 16]);
 
 impl fmt::Display for StoreUuid {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        for (at, byte) in self.0.iter().enumerate() {
-            if matches!(at, 4 | 6 | 8 | 10) {
+        for (index, byte) in self.0.iter().enumerate() {
+            if matches!(index, 4 | 6 | 8 | 10) {
                 f.write_str("-")?;
             }
             write!(f, "{byte:02x}")?;
@@ -117,21 +117,21 @@ impl FromStr for StoreUuid {
     type Err = InvalidId;
 
     fn from_str(text: &str) -> Result<Self, InvalidId> {
-        let wrong = InvalidId("a store UUID must be 32 hexadecimal digits in groups of 8-4-4-4-12");
+        let error = InvalidId("a store UUID must be 32 hexadecimal digits in groups of 8-4-4-4-12");
         let digits: Vec<u8> = text.bytes().filter(|byte| *byte != b'-').collect();
         if digits.len() != 32 || !digits.iter().all(u8::is_ascii_hexdigit) {
-            return Err(wrong);
+            return Err(error);
         }
         let mut bytes = [0; 16];
         for (byte, pair) in bytes.iter_mut().zip(digits.chunks_exact(2)) {
-            let pair = std::str::from_utf8(pair).map_err(|_| wrong.clone())?;
-            *byte = u8::from_str_radix(pair, 16).map_err(|_| wrong.clone())?;
+            let pair = std::str::from_utf8(pair).map_err(|_| error.clone())?;
+            *byte = u8::from_str_radix(pair, 16).map_err(|_| error.clone())?;
         }
         let uuid = Self(bytes);
         if uuid.to_string() == text.to_ascii_lowercase() {
             Ok(uuid)
         } else {
-            Err(wrong)
+            Err(error)
         }
     }
 }
@@ -168,12 +168,12 @@ impl FromStr for ClusterId {
     type Err = InvalidId;
 
     fn from_str(text: &str) -> Result<Self, InvalidId> {
-        let wrong =
+        let error =
             InvalidId("a cluster ID must be eight lowercase hexadecimal digits, not all zero");
-        cluster_digits(text)
+        parse_hex_u32(text)
             .filter(|id| *id != 0)
             .map(Self)
-            .ok_or(wrong)
+            .ok_or(error)
     }
 }
 
@@ -195,29 +195,29 @@ impl FromStr for Position {
     type Err = InvalidId;
 
     fn from_str(text: &str) -> Result<Self, InvalidId> {
-        let wrong = InvalidId(
+        let error = InvalidId(
             "a position must be a cluster ID, a dot, and a decimal log index, as in 7f3ac210.4711",
         );
-        let (cluster, index) = text.split_once('.').ok_or_else(|| wrong.clone())?;
-        let canonical =
+        let (cluster, index) = text.split_once('.').ok_or_else(|| error.clone())?;
+        let is_canonical =
             index == "0" || (!index.starts_with('0') && index.bytes().all(|b| b.is_ascii_digit()));
-        if !canonical {
-            return Err(wrong);
+        if !is_canonical {
+            return Err(error);
         }
         // No cluster has the ID zero, but treat such a position as belonging to another cluster
         // rather than as malformed.
-        let cluster = cluster_digits(cluster)
+        let cluster = parse_hex_u32(cluster)
             .map(ClusterId)
-            .ok_or_else(|| wrong.clone())?;
+            .ok_or_else(|| error.clone())?;
         Ok(Self {
             cluster,
-            index: index.parse().map_err(|_| wrong)?,
+            index: index.parse().map_err(|_| error)?,
         })
     }
 }
 
 /// Parses exactly eight lowercase hexadecimal digits.
-fn cluster_digits(text: &str) -> Option<u32> {
+fn parse_hex_u32(text: &str) -> Option<u32> {
     let well_formed = text.len() == 8
         && text
             .bytes()
@@ -243,7 +243,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn ids_survive_the_trip_through_text(session: [u8; 16], store: [u8; 16], cluster in 1u32.., index: u64) {
+        fn ids_round_trip_through_strings(session: [u8; 16], store: [u8; 16], cluster in 1u32.., index: u64) {
             prop_assert_eq!(SessionId(session).to_string().parse(), Ok(SessionId(session)));
             prop_assert_eq!(StoreUuid(store).to_string().parse(), Ok(StoreUuid(store)));
             let position = Position { cluster: ClusterId(cluster), index };
@@ -251,7 +251,7 @@ mod tests {
         }
 
         #[test]
-        fn no_text_makes_parsing_panic(text in ".*") {
+        fn parsing_never_panics(text in ".*") {
             let _ = text.parse::<SessionId>();
             let _ = text.parse::<StoreUuid>();
             let _ = text.parse::<Position>();
@@ -259,8 +259,8 @@ mod tests {
     }
 
     #[test]
-    fn one_id_has_one_spelling() {
-        for wrong in [
+    fn rejects_non_canonical_ids() {
+        for invalid in [
             "",
             "7f3ac210",
             "7f3ac210.",
@@ -270,13 +270,13 @@ mod tests {
             "7f3ac210.1 ",
         ] {
             assert!(
-                wrong.parse::<Position>().is_err(),
-                "{wrong:?} was taken for a position"
+                invalid.parse::<Position>().is_err(),
+                "{invalid:?} was accepted as a position"
             );
         }
         assert!(
             "00000000".parse::<ClusterId>().is_err(),
-            "no cluster is called zero"
+            "zero is not a valid cluster ID"
         );
         assert_eq!(
             "00000000.1".parse(),

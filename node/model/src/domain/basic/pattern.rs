@@ -3,27 +3,27 @@
 /// Returns whether `key` matches `pattern`. Runs in O(pattern length * key length) time.
 #[must_use]
 pub fn matches_pattern(pattern: &[u8], key: &[u8]) -> bool {
-    let (mut rest, mut at) = (pattern, 0);
+    let (mut rest, mut pos) = (pattern, 0);
     // On a mismatch, backtrack by letting the last `*` consume one more byte. Earlier stars never
     // need to be revisited.
     let mut last_star = None;
     loop {
-        if let [b'*', after @ ..] = rest {
-            last_star = Some((after, at));
-            rest = after;
+        if let [b'*', tail @ ..] = rest {
+            last_star = Some((tail, pos));
+            rest = tail;
             continue;
         }
-        if at == key.len() && rest.is_empty() {
+        if pos == key.len() && rest.is_empty() {
             return true;
         }
-        if let Some(after) = key.get(at).and_then(|byte| match_one(rest, *byte)) {
-            (rest, at) = (after, at + 1);
+        if let Some(tail) = key.get(pos).and_then(|byte| match_byte(rest, *byte)) {
+            (rest, pos) = (tail, pos + 1);
             continue;
         }
         match &mut last_star {
-            Some((after, taken)) if *taken < key.len() => {
-                *taken += 1;
-                (rest, at) = (*after, *taken);
+            Some((tail, consumed)) if *consumed < key.len() => {
+                *consumed += 1;
+                (rest, pos) = (*tail, *consumed);
             }
             _ => return false,
         }
@@ -31,7 +31,7 @@ pub fn matches_pattern(pattern: &[u8], key: &[u8]) -> bool {
 }
 
 /// Matches one byte against the start of the pattern. Returns the rest of the pattern on success.
-fn match_one(pattern: &[u8], byte: u8) -> Option<&[u8]> {
+fn match_byte(pattern: &[u8], byte: u8) -> Option<&[u8]> {
     match pattern {
         [b'?', rest @ ..] => Some(rest),
         [b'[', set @ ..] => match_set(set, byte),
@@ -45,22 +45,22 @@ fn match_set(set: &[u8], byte: u8) -> Option<&[u8]> {
         [b'^', set @ ..] => (true, set),
         set => (false, set),
     };
-    let mut is_in = false;
+    let mut is_match = false;
     loop {
         set = match set {
-            [b']', rest @ ..] => return (is_in != is_negated).then_some(rest),
+            [b']', rest @ ..] => return (is_match != is_negated).then_some(rest),
             // The set has no closing bracket.
-            [] => return (is_in != is_negated).then_some(set),
+            [] => return (is_match != is_negated).then_some(set),
             [b'\\', literal, rest @ ..] => {
-                is_in |= *literal == byte;
+                is_match |= *literal == byte;
                 rest
             }
             [from, b'-', to, rest @ ..] if *to != b']' => {
-                is_in |= (*from.min(to)..=*from.max(to)).contains(&byte);
+                is_match |= (*from.min(to)..=*from.max(to)).contains(&byte);
                 rest
             }
             [literal, rest @ ..] => {
-                is_in |= *literal == byte;
+                is_match |= *literal == byte;
                 rest
             }
         }
@@ -72,7 +72,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn patterns_match_like_those_of_redis() {
+    fn matching_follows_redis_semantics() {
         for (pattern, key, expected) in [
             ("*", "", true),
             ("sess:*", "sess:abc", true),
@@ -100,7 +100,7 @@ mod tests {
     }
 
     #[test]
-    fn hostile_pattern_is_fast() {
+    fn many_wildcards_do_not_cause_exponential_backtracking() {
         let (pattern, key) = ("*a".repeat(500), "a".repeat(400) + "b");
         assert!(!matches_pattern(pattern.as_bytes(), key.as_bytes()));
     }

@@ -1,14 +1,14 @@
 //! A strict parser for RFC 3339 timestamps. General-purpose libraries also accept other ISO 8601
 //! forms, such as `2026-01-01T10Z`.
 
-const DAY_S: i64 = 86_400;
+const SECONDS_PER_DAY: i64 = 86_400;
 const DAYS_IN_MONTH: [i64; 12] = [31, 28, 31, 30, 31, 30, 31, 31, 30, 31, 30, 31];
 
 /// Parses a timestamp into milliseconds since the Unix epoch. Returns `None` if it is malformed.
 ///
 /// As section 5.6 allows, `T` and `Z` may be lowercase, and a space may replace the `T`. A leap
 /// second (`:60`) is accepted at the end of a UTC day and maps to the first second of the next day.
-pub(crate) fn unix_ms(text: &[u8]) -> Option<i64> {
+pub(crate) fn parse_unix_ms(text: &[u8]) -> Option<i64> {
     let [
         y1,
         y2,
@@ -35,28 +35,29 @@ pub(crate) fn unix_ms(text: &[u8]) -> Option<i64> {
         return None;
     };
     let (year, month, day) = (
-        number(&[*y1, *y2, *y3, *y4])?,
-        number(&[*mo1, *mo2])?,
-        number(&[*d1, *d2])?,
+        parse_digits(&[*y1, *y2, *y3, *y4])?,
+        parse_digits(&[*mo1, *mo2])?,
+        parse_digits(&[*d1, *d2])?,
     );
     let (hour, minute, second) = (
-        number(&[*h1, *h2])?,
-        number(&[*mi1, *mi2])?,
-        number(&[*s1, *s2])?,
+        parse_digits(&[*h1, *h2])?,
+        parse_digits(&[*mi1, *mi2])?,
+        parse_digits(&[*s1, *s2])?,
     );
-    let (ms, offset) = fraction(rest)?;
+    let (ms, offset) = parse_fraction(rest)?;
     let days = days_since_epoch(year, month, day)?;
     if hour > 23 || minute > 59 || second > 60 {
         return None;
     }
-    let seconds = days * DAY_S + hour * 3_600 + minute * 60 + second - offset_s(offset)?;
-    if second == 60 && seconds % DAY_S != 0 {
+    let seconds = days * SECONDS_PER_DAY + hour * 3_600 + minute * 60 + second
+        - parse_offset_seconds(offset)?;
+    if second == 60 && seconds % SECONDS_PER_DAY != 0 {
         return None;
     }
     Some(seconds * 1_000 + ms)
 }
 
-fn number(digits: &[u8]) -> Option<i64> {
+fn parse_digits(digits: &[u8]) -> Option<i64> {
     digits.iter().try_fold(0, |number, digit| {
         digit
             .is_ascii_digit()
@@ -66,21 +67,21 @@ fn number(digits: &[u8]) -> Option<i64> {
 
 /// Parses optional fractional seconds. Returns the milliseconds, rounded down, and the remaining
 /// input.
-fn fraction(text: &[u8]) -> Option<(i64, &[u8])> {
+fn parse_fraction(text: &[u8]) -> Option<(i64, &[u8])> {
     let Some(text) = text.strip_prefix(b".") else {
         return Some((0, text));
     };
     let (digits, rest) = text.split_at(text.iter().position(|byte| !byte.is_ascii_digit())?);
-    let first = |at: usize| digits.get(at).map_or(0, |digit| i64::from(digit - b'0'));
-    (!digits.is_empty()).then(|| (first(0) * 100 + first(1) * 10 + first(2), rest))
+    let digit_at = |index: usize| digits.get(index).map_or(0, |digit| i64::from(digit - b'0'));
+    (!digits.is_empty()).then(|| (digit_at(0) * 100 + digit_at(1) * 10 + digit_at(2), rest))
 }
 
 /// Parses `Z` or an offset such as `+02:00`.
-fn offset_s(text: &[u8]) -> Option<i64> {
+fn parse_offset_seconds(text: &[u8]) -> Option<i64> {
     match text {
         b"Z" | b"z" => Some(0),
         [sign @ (b'+' | b'-'), h1, h2, b':', m1, m2] => {
-            let (hours, minutes) = (number(&[*h1, *h2])?, number(&[*m1, *m2])?);
+            let (hours, minutes) = (parse_digits(&[*h1, *h2])?, parse_digits(&[*m1, *m2])?);
             let offset = hours * 3_600 + minutes * 60;
             (hours <= 23 && minutes <= 59).then_some(if *sign == b'-' { -offset } else { offset })
         }
@@ -109,33 +110,33 @@ mod tests {
     use super::*;
     use proptest::prelude::*;
 
-    fn ms(text: &str) -> Option<i64> {
-        unix_ms(text.as_bytes())
+    fn parse(text: &str) -> Option<i64> {
+        parse_unix_ms(text.as_bytes())
     }
 
-    const TEN: i64 = 1_767_261_600_000;
+    const BASE_MS: i64 = 1_767_261_600_000;
 
     #[test]
-    fn forms_of_the_rfc_are_read() {
+    fn parses_valid_timestamps() {
         for (text, expected) in [
-            ("2026-01-01T10:00:00Z", TEN),
-            ("2026-01-01t10:00:00z", TEN),
-            ("2026-01-01 10:00:00Z", TEN),
-            ("2026-01-01T10:00:00-00:00", TEN),
-            ("2026-01-01T12:30:00+02:30", TEN),
-            ("2025-12-31T22:00:00.5-12:00", TEN + 500),
-            ("2026-01-01T10:00:00.0789999999999999999999Z", TEN + 78),
+            ("2026-01-01T10:00:00Z", BASE_MS),
+            ("2026-01-01t10:00:00z", BASE_MS),
+            ("2026-01-01 10:00:00Z", BASE_MS),
+            ("2026-01-01T10:00:00-00:00", BASE_MS),
+            ("2026-01-01T12:30:00+02:30", BASE_MS),
+            ("2025-12-31T22:00:00.5-12:00", BASE_MS + 500),
+            ("2026-01-01T10:00:00.0789999999999999999999Z", BASE_MS + 78),
             ("2016-12-31T23:59:60Z", 1_483_228_800_000),
             ("2017-01-01T00:59:60.25+01:00", 1_483_228_800_250),
             ("0000-02-29T00:00:00Z", -62_162_121_600_000),
         ] {
-            assert_eq!(ms(text), Some(expected), "{text}");
+            assert_eq!(parse(text), Some(expected), "{text}");
         }
     }
 
     #[test]
-    fn other_forms_are_refused() {
-        for wrong in [
+    fn rejects_invalid_timestamps() {
+        for invalid in [
             "",
             "2026-01-01",
             "2026-01-01T10Z",
@@ -169,31 +170,31 @@ mod tests {
             "2026-01-00T10:00:00Z",
             "\u{ff12}026-01-01T10:00:00Z",
         ] {
-            assert_eq!(ms(wrong), None, "{wrong:?}");
+            assert_eq!(parse(invalid), None, "{invalid:?}");
         }
     }
 
     proptest! {
         #[test]
-        fn every_moment_reads_back(expected in -62_135_596_800_000_i64..253_402_207_200_000, offset in -1_439_i64..1_440) {
+        fn timestamps_round_trip(expected in -62_135_596_800_000_i64..253_402_207_200_000, offset in -1_439_i64..1_440) {
             let local = jiff::Timestamp::from_millisecond(expected + offset * 60_000).unwrap_or_default();
             prop_assume!(local.as_millisecond() == expected + offset * 60_000);
             let (sign, minutes) = (if offset < 0 { '-' } else { '+' }, offset.abs());
             let text = format!("{}{sign}{:02}:{:02}", format!("{local:.3}").trim_end_matches('Z'), minutes / 60, minutes % 60);
-            prop_assert_eq!(ms(&text), Some(expected), "{}", text);
+            prop_assert_eq!(parse(&text), Some(expected), "{}", text);
         }
 
         #[test]
-        fn accepted_text_means_the_same_to_others(text in "(19|20)[0-9]{2}-[01][0-9]-[0-3][0-9][Tt ][0-2][0-9]:[0-6][0-9]:[0-5][0-9](\\.[0-9]{1,9})?([Zz]|[+-][0-2][0-9]:[0-6][0-9])") {
-            let theirs = text.parse::<jiff::Timestamp>().ok().map(|stamp| stamp.as_nanosecond().div_euclid(1_000_000));
-            if let Some(ours) = ms(&text) {
-                prop_assert_eq!(Some(i128::from(ours)), theirs, "{}", text);
+        fn parsed_timestamps_match_jiff(text in "(19|20)[0-9]{2}-[01][0-9]-[0-3][0-9][Tt ][0-2][0-9]:[0-6][0-9]:[0-5][0-9](\\.[0-9]{1,9})?([Zz]|[+-][0-2][0-9]:[0-6][0-9])") {
+            let expected = text.parse::<jiff::Timestamp>().ok().map(|stamp| stamp.as_nanosecond().div_euclid(1_000_000));
+            if let Some(actual) = parse(&text) {
+                prop_assert_eq!(Some(i128::from(actual)), expected, "{}", text);
             }
         }
 
         #[test]
-        fn no_text_makes_reading_panic(bytes: Vec<u8>, text in "[0-9TZtz:.+ -]{0,40}") {
-            let _ = (unix_ms(&bytes), ms(&text));
+        fn parsing_never_panics(bytes: Vec<u8>, text in "[0-9TZtz:.+ -]{0,40}") {
+            let _ = (parse_unix_ms(&bytes), parse(&text));
         }
     }
 }

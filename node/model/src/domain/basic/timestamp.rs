@@ -12,13 +12,13 @@ pub struct Timestamp(pub u64);
 
 /// The latest representable timestamp, 9999-12-30T22:00:00.000Z. `jiff` reserves the rest of that
 /// year for time zone offsets. Later timestamps are clamped to this value.
-const LAST_MS: u64 = 253_402_207_200_000;
+const TIMESTAMP_MAX_MS: u64 = 253_402_207_200_000;
 
 impl Timestamp {
     /// Adds `ms` milliseconds, saturating at the latest representable timestamp.
     #[must_use]
     pub fn plus_ms(self, ms: u64) -> Self {
-        Self(self.0.saturating_add(ms).min(LAST_MS))
+        Self(self.0.saturating_add(ms).min(TIMESTAMP_MAX_MS))
     }
 
     /// Returns the milliseconds elapsed since `earlier`, saturating at 0.
@@ -37,15 +37,15 @@ impl Timestamp {
     /// Out-of-range times are clamped, which is safe because nothing in the state predates 1970.
     #[must_use]
     pub fn from_rfc3339(text: &str) -> Option<Self> {
-        let ms = rfc3339::unix_ms(text.as_bytes())?;
+        let ms = rfc3339::parse_unix_ms(text.as_bytes())?;
         Some(Self(u64::try_from(ms).unwrap_or(0)).plus_ms(0))
     }
 }
 
 impl fmt::Display for Timestamp {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let ms = i64::try_from(self.0.min(LAST_MS)).expect("bounded by the last timestamp");
-        let stamp = jiff::Timestamp::from_millisecond(ms).expect("bounded by the last timestamp");
+        let ms = i64::try_from(self.0.min(TIMESTAMP_MAX_MS)).expect("clamped to the valid range");
+        let stamp = jiff::Timestamp::from_millisecond(ms).expect("clamped to the valid range");
         write!(f, "{stamp:.3}")
     }
 }
@@ -107,16 +107,16 @@ mod tests {
     use super::*;
 
     #[test]
-    fn moment_is_written_as_rfc3339_with_milliseconds() {
-        let moment = Timestamp(1_767_261_600_000);
-        assert_eq!(moment.to_string(), "2026-01-01T10:00:00.000Z");
+    fn formats_and_parses_rfc3339() {
+        let timestamp = Timestamp(1_767_261_600_000);
+        assert_eq!(timestamp.to_string(), "2026-01-01T10:00:00.000Z");
         assert_eq!(
             Timestamp::from_rfc3339("2026-01-01T12:00:00.000+02:00"),
-            Some(moment)
+            Some(timestamp)
         );
         assert_eq!(
             Timestamp::from_rfc3339(&Timestamp(u64::MAX).to_string()),
-            Some(Timestamp(LAST_MS))
+            Some(Timestamp(TIMESTAMP_MAX_MS))
         );
         assert_eq!(
             Timestamp::from_rfc3339("1969-07-20T00:00:00Z"),
@@ -124,19 +124,19 @@ mod tests {
         );
         assert_eq!(
             Timestamp::from_rfc3339("9999-12-31T23:59:59Z"),
-            Some(Timestamp(LAST_MS))
+            Some(Timestamp(TIMESTAMP_MAX_MS))
         );
         assert_eq!(Timestamp::from_rfc3339("yesterday"), None);
     }
 
     #[test]
-    fn stamp_survives_the_trip_through_one_number() {
-        let last = Timestamp(u64::MAX).plus_ms(0);
+    fn stamp_round_trips_through_bits() {
+        let max = Timestamp(u64::MAX).plus_ms(0);
         for stamp in [
             Stamp::default(),
             Stamp {
                 recoveries: u16::MAX,
-                at: last,
+                at: max,
             },
             Stamp {
                 recoveries: 1,
@@ -163,7 +163,7 @@ mod tests {
             ),
             Stamp {
                 recoveries: 3,
-                at: last
+                at: max
             }
         );
     }

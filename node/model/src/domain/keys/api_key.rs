@@ -51,7 +51,7 @@ pub const NEW_KEY_AT_LOGIN: u32 = 1 << 29;
 
 /// The bit in [`ApiKey::scopes`] that marks a key created for a registered application. It implies
 /// [`OWN_SESSIONS`].
-pub const OF_APPLICATION: u32 = 1 << 28;
+pub const APPLICATION_SCOPED: u32 = 1 << 28;
 
 /// The name of the root key in audit records. No API key may have this name.
 pub const ROOT_KEY_NAME: &str = "root";
@@ -59,7 +59,7 @@ pub const ROOT_KEY_NAME: &str = "root";
 /// The result of validating an API key's secret.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum ApiKeyStatus {
-    Good,
+    Valid,
     /// The key expired at this time.
     Expired(Timestamp),
     /// The secret was rotated and stopped being valid at this time.
@@ -68,21 +68,21 @@ pub enum ApiKeyStatus {
 
 impl ApiKey {
     #[must_use]
-    pub fn has_own_sessions_only(&self) -> bool {
+    pub fn is_limited_to_own_sessions(&self) -> bool {
         self.scopes & OWN_SESSIONS != 0
     }
 
     /// Returns whether the key was created for a registered application. Keys that predate the
     /// application keep their permissions.
     #[must_use]
-    pub fn is_of_application(&self) -> bool {
-        self.scopes & OF_APPLICATION != 0
+    pub fn is_application_scoped(&self) -> bool {
+        self.scopes & APPLICATION_SCOPED != 0
     }
 
     /// Returns whether the application uses a new session key for every login, so that keys are
     /// never reused.
     #[must_use]
-    pub fn gets_new_key_at_login(&self) -> bool {
+    pub fn uses_new_key_at_login(&self) -> bool {
         self.scopes & NEW_KEY_AT_LOGIN != 0
     }
 
@@ -94,8 +94,8 @@ impl ApiKey {
             return ApiKeyStatus::Expired(at);
         }
         match &self.previous {
-            _ if *hash == self.hash => ApiKeyStatus::Good,
-            Some(previous) if *hash == previous.hash && now < previous.until => ApiKeyStatus::Good,
+            _ if *hash == self.hash => ApiKeyStatus::Valid,
+            Some(previous) if *hash == previous.hash && now < previous.until => ApiKeyStatus::Valid,
             Some(previous) => ApiKeyStatus::Replaced(previous.until),
             None => ApiKeyStatus::Replaced(self.rotated_at.unwrap_or(self.created_at)),
         }
@@ -103,7 +103,7 @@ impl ApiKey {
 
     /// Returns when the previous secret expires, if it is still valid at `now`.
     #[must_use]
-    pub fn overlap_until(&self, now: Timestamp) -> Option<Timestamp> {
+    pub fn previous_secret_expiry(&self, now: Timestamp) -> Option<Timestamp> {
         self.previous
             .as_ref()
             .map(|previous| previous.until)

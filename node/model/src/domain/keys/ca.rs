@@ -42,12 +42,12 @@ pub struct CaRing {
     /// The CA that issues node certificates.
     pub signing: Ca,
     /// Present only during a rotation.
-    pub other: Option<OtherCa>,
+    pub secondary: Option<SecondaryCa>,
 }
 
 /// The incoming or outgoing CA during a rotation.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub struct OtherCa {
+pub struct SecondaryCa {
     pub ca: Ca,
     /// `true` for the incoming CA, and `false` for the outgoing one.
     pub is_next: bool,
@@ -65,7 +65,7 @@ tagged! {
         /// Creates the first CA.
         1 => Create(Ca),
         /// Adds the next CA.
-        2 => Add((CaFingerprint, OtherCa)),
+        2 => Add((CaFingerprint, SecondaryCa)),
         /// Makes the next CA the signing CA.
         3 => Activate(CaFingerprint),
         /// Deletes the previous CA.
@@ -80,39 +80,42 @@ impl CaRing {
     pub fn new(signing: Ca) -> Self {
         Self {
             signing,
-            other: None,
+            secondary: None,
         }
     }
 
     /// Returns all CAs, starting with the signing CA.
     pub fn all(&self) -> impl Iterator<Item = &Ca> {
-        std::iter::once(&self.signing).chain(self.other.iter().map(|other| &other.ca))
+        std::iter::once(&self.signing).chain(self.secondary.iter().map(|secondary| &secondary.ca))
     }
 
     /// Returns the newest CA, which is the only one that clients need to trust at any step of a
     /// rotation. This keeps retired CAs out of their trust stores.
     #[must_use]
     pub fn trusted(&self) -> &Ca {
-        let next = self.other.as_ref().filter(|other| other.is_next);
+        let next = self
+            .secondary
+            .as_ref()
+            .filter(|secondary| secondary.is_next);
         next.map_or(&self.signing, |next| &next.ca)
     }
 
     /// Adds the next CA. Returns `None` if a rotation is already in progress.
     #[must_use]
-    pub fn with_next(self, next: OtherCa) -> Option<Self> {
-        (self.other.is_none() && next.is_next).then_some(Self {
+    pub fn with_next(self, next: SecondaryCa) -> Option<Self> {
+        (self.secondary.is_none() && next.is_next).then_some(Self {
             signing: self.signing,
-            other: Some(next),
+            secondary: Some(next),
         })
     }
 
     /// Makes the next CA the signing CA. Returns `None` if there is no next CA.
     #[must_use]
-    pub fn activated(self) -> Option<Self> {
-        let next = self.other.filter(|other| other.is_next)?;
+    pub fn activate_next(self) -> Option<Self> {
+        let next = self.secondary.filter(|secondary| secondary.is_next)?;
         Some(Self {
             signing: next.ca,
-            other: Some(OtherCa {
+            secondary: Some(SecondaryCa {
                 ca: self.signing,
                 is_next: false,
                 issued_pem: next.received_pem,
@@ -123,15 +126,15 @@ impl CaRing {
 
     /// Removes the previous CA. Returns `None` if there isn't one.
     #[must_use]
-    pub fn retired(self) -> Option<Self> {
-        let has_previous = self.other.is_some_and(|other| !other.is_next);
+    pub fn retire_previous(self) -> Option<Self> {
+        let has_previous = self.secondary.is_some_and(|secondary| !secondary.is_next);
         has_previous.then(|| Self::new(self.signing))
     }
 
     /// Returns the CAs that survive a compromise, which are those whose key has only ever been
     /// encrypted with the new cluster secret.
     #[must_use]
-    pub fn after_theft(&self, new_secret_id: [u8; 8]) -> Option<Self> {
+    pub fn without_compromised(&self, new_secret_id: [u8; 8]) -> Option<Self> {
         let is_safe =
             |ca: &&Ca| ca.first_secret_id == new_secret_id && ca.key.secret_id == new_secret_id;
         if self.all().all(|ca| is_safe(&ca)) {

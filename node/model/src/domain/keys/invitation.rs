@@ -39,13 +39,17 @@ pub struct Invitation {
 impl Invitation {
     /// Returns the reason that the node with this data directory cannot join at `now`, if any.
     #[must_use]
-    pub fn refusal(&self, store_uuid: StoreUuid, now: Timestamp) -> Option<InvitationRefusal> {
+    pub fn rejection_reason(
+        &self,
+        store_uuid: StoreUuid,
+        now: Timestamp,
+    ) -> Option<InvitationRejection> {
         if self.used_by.contains(&store_uuid) {
             None
         } else if now >= self.expires_at {
-            Some(InvitationRefusal::Expired)
+            Some(InvitationRejection::Expired)
         } else if self.used_by.len() as u64 >= self.uses {
-            Some(InvitationRefusal::Used)
+            Some(InvitationRejection::Used)
         } else {
             None
         }
@@ -54,7 +58,7 @@ impl Invitation {
 
 /// The reason that an invitation cannot be used.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
-pub enum InvitationRefusal {
+pub enum InvitationRejection {
     #[error("the invitation has expired: create a new one with `curfew cluster invite`")]
     Expired,
     #[error("the invitation has been used: create a new one with `curfew cluster invite`")]
@@ -66,17 +70,17 @@ mod tests {
     use super::*;
 
     #[test]
-    fn invitation_id_has_one_spelling() {
+    fn parses_only_well_formed_invitation_ids() {
         let id = InvitationId([7; 12]);
         assert_eq!(id.to_string().parse(), Ok(id));
-        for wrong in [
+        for invalid in [
             "",
             "inv_",
             "key_BwcHBwcHBwcHBwcH",
             "inv_BwcHBwcHBwcHBwc",
             "inv_BwcHBwcHBwcHBwcHA",
         ] {
-            assert!(wrong.parse::<InvitationId>().is_err(), "{wrong:?}");
+            assert!(invalid.parse::<InvitationId>().is_err(), "{invalid:?}");
         }
     }
 }

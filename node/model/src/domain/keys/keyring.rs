@@ -54,7 +54,7 @@ impl Alg {
     }
 
     #[must_use]
-    pub fn named(name: &str) -> Option<Self> {
+    pub fn from_name(name: &str) -> Option<Self> {
         Self::ALL.into_iter().find(|alg| alg.name() == name)
     }
 }
@@ -108,7 +108,7 @@ pub struct WrappedSigningKey {
 impl WrappedSigningKey {
     /// Returns the placeholder that replaces a deleted private key.
     #[must_use]
-    pub fn deleted(&self) -> Self {
+    pub fn to_tombstone(&self) -> Self {
         Self {
             secret_id: self.secret_id,
             nonce: [0; 12],
@@ -149,7 +149,7 @@ pub struct SigningKeyRecord {
 impl SigningKeyRecord {
     /// Returns whether this is the current or next signing key. Only those two need a private key.
     #[must_use]
-    pub fn signs_or_will(&self) -> bool {
+    pub fn is_signing_or_next(&self) -> bool {
         matches!(
             self.state,
             SigningKeyState::Signing(()) | SigningKeyState::Next(())
@@ -190,7 +190,7 @@ impl Keyring {
     /// Returns whether the key with this ID can still verify JWTs, including expired JWTs that may
     /// be exchanged.
     #[must_use]
-    pub fn verifies(&self, kid: &str) -> bool {
+    pub fn can_verify(&self, kid: &str) -> bool {
         self.get(kid).is_some_and(|key| {
             !matches!(
                 key.state,
@@ -201,7 +201,7 @@ impl Keyring {
 
     /// Returns the longest lifetime of any JWT that may still be unexpired.
     #[must_use]
-    pub fn longest_life_seconds(&self) -> u64 {
+    pub fn longest_jwt_ttl_seconds(&self) -> u64 {
         self.published()
             .map(|key| key.max_jwt_ttl_seconds)
             .max()
@@ -211,13 +211,13 @@ impl Keyring {
     /// Returns the longest lifetime of any JWT that can still be verified, including expired JWTs
     /// that may be exchanged.
     #[must_use]
-    pub fn longest_verified_life_seconds(&self) -> u64 {
-        let exchanged = self
+    pub fn longest_verifiable_jwt_ttl_seconds(&self) -> u64 {
+        let unpublished = self
             .keys
             .iter()
             .filter(|key| matches!(key.state, SigningKeyState::Unpublished(())));
         self.published()
-            .chain(exchanged)
+            .chain(unpublished)
             .map(|key| key.max_jwt_ttl_seconds)
             .max()
             .unwrap_or(0)

@@ -2,6 +2,6 @@
 
 pub(crate) mod api_key;
 pub(crate) mod ca;
-pub(crate) mod encrypted;
 pub(crate) mod invitation;
 pub(crate) mod keyring;
+pub(crate) mod sealed_secret;

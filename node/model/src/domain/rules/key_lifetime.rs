@@ -3,9 +3,9 @@
 use crate::domain::{Policy, Timestamp};
 
 /// Lifetimes below this threshold get no margin.
-const EXACT_BELOW_MS: u64 = 60_000;
+const MARGIN_THRESHOLD_MS: u64 = 60_000;
 /// Long lifetimes are extended by a margin of one tenth, so that most renewals need no log entry.
-const MARGIN_PART: u64 = 10;
+const MARGIN_DIVISOR: u64 = 10;
 /// The clock skew between nodes to tolerate when comparing expiry times.
 const CLOCK_TOLERANCE_MS: u64 = 1_000;
 
@@ -13,39 +13,41 @@ const CLOCK_TOLERANCE_MS: u64 = 1_000;
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct StoredLifetime {
     /// The lifetime that the application requested, capped by the policy.
-    pub asked_ms: u64,
+    pub requested_ms: u64,
     /// The actual lifetime, including the margin.
     pub stored_ms: u64,
     /// Whether the application requested more than the policy allows.
-    pub is_cut: bool,
+    pub is_capped: bool,
 }
 
 impl StoredLifetime {
     /// Computes a session's lifetime, using the policy's default if `requested_ms` is `None`. The
     /// margin shrinks as needed to stay within the policy's limit.
     #[must_use]
-    pub fn new(policy: &Policy, asked_ms: Option<u64>, has_user: bool) -> Self {
+    pub fn new(policy: &Policy, requested_ms: Option<u64>, has_user: bool) -> Self {
         let (_, max_ms) = limits(policy, has_user);
-        match asked_ms {
-            Some(asked_ms) => Self {
-                is_cut: asked_ms > max_ms,
-                ..Self::with_margin(asked_ms.min(max_ms), max_ms)
+        match requested_ms {
+            Some(requested_ms) => Self {
+                is_capped: requested_ms > max_ms,
+                ..Self::with_margin(requested_ms.min(max_ms), max_ms)
             },
-            None => Self::with_whole_margin(policy, None, has_user),
+            None => Self::with_full_margin(policy, None, has_user),
         }
     }
 
     /// Shortens the lifetime so that the full margin fits within the policy's limit. Below level
     /// 21, all lifetimes are computed this way (G9).
-    pub fn with_whole_margin(policy: &Policy, asked_ms: Option<u64>, has_user: bool) -> Self {
+    pub fn with_full_margin(policy: &Policy, requested_ms: Option<u64>, has_user: bool) -> Self {
         let (default_ms, max_ms) = limits(policy, has_user);
-        match asked_ms.unwrap_or(default_ms) {
-            asked_ms @ ..EXACT_BELOW_MS => Self::exact(asked_ms.min(max_ms)),
-            asked_ms => {
-                let asked_ms = asked_ms.min(max_ms - max_ms / (MARGIN_PART + 1));
+        match requested_ms.unwrap_or(default_ms) {
+            requested_ms @ ..MARGIN_THRESHOLD_MS => Self::exact(requested_ms.min(max_ms)),
+            requested_ms => {
+                let requested_ms = requested_ms.min(max_ms - max_ms / (MARGIN_DIVISOR + 1));
                 Self {
-                    stored_ms: asked_ms.saturating_add(asked_ms / MARGIN_PART).min(max_ms),
-                    ..Self::exact(asked_ms)
+                    stored_ms: requested_ms
+                        .saturating_add(requested_ms / MARGIN_DIVISOR)
+                        .min(max_ms),
+                    ..Self::exact(requested_ms)
                 }
             }
         }
@@ -61,40 +63,40 @@ impl StoredLifetime {
         }
     }
 
-    fn with_margin(asked_ms: u64, max_ms: u64) -> Self {
-        let margin_ms = match asked_ms {
-            ..EXACT_BELOW_MS => 0,
-            _ => (asked_ms / MARGIN_PART).min(max_ms - asked_ms),
+    fn with_margin(requested_ms: u64, max_ms: u64) -> Self {
+        let margin_ms = match requested_ms {
+            ..MARGIN_THRESHOLD_MS => 0,
+            _ => (requested_ms / MARGIN_DIVISOR).min(max_ms - requested_ms),
         };
         Self {
-            stored_ms: asked_ms + margin_ms,
-            ..Self::exact(asked_ms)
+            stored_ms: requested_ms + margin_ms,
+            ..Self::exact(requested_ms)
         }
     }
 
     fn exact(ms: u64) -> Self {
         Self {
-            asked_ms: ms,
+            requested_ms: ms,
             stored_ms: ms,
-            is_cut: false,
+            is_capped: false,
         }
     }
 
     /// Returns whether `expires_at` already provides this lifetime, so that the renewal can be
     /// skipped.
     #[must_use]
-    pub fn is_kept_by(self, expires_at: Timestamp, now: Timestamp) -> bool {
-        self.stored_ms > self.asked_ms
-            && now.plus_ms(self.asked_ms) <= expires_at
+    pub fn can_skip_renewal(self, expires_at: Timestamp, now: Timestamp) -> bool {
+        self.stored_ms > self.requested_ms
+            && now.plus_ms(self.requested_ms) <= expires_at
             && expires_at <= now.plus_ms(self.stored_ms.saturating_add(CLOCK_TOLERANCE_MS))
     }
 
     /// Returns the remaining lifetime as the application sees it, excluding the margin.
     #[must_use]
-    pub fn left_ms(self, expires_at: Timestamp, now: Timestamp) -> u64 {
+    pub fn remaining_ms(self, expires_at: Timestamp, now: Timestamp) -> u64 {
         expires_at
             .ms_since(now)
-            .saturating_sub(self.stored_ms - self.asked_ms)
+            .saturating_sub(self.stored_ms - self.requested_ms)
     }
 }
 
@@ -115,34 +117,34 @@ mod tests {
     proptest! {
         /// A session never expires earlier than requested, and most renewals need no log entry.
         #[test]
-        fn session_lives_as_long_as_asked(asked_ms in 1u64..40 * 86_400_000, has_user: bool, later_ms: u64) {
+        fn session_lasts_for_requested_lifetime(requested_ms in 1u64..40 * 86_400_000, has_user: bool, elapsed_ms: u64) {
             let policy = Policy::default();
-            let lifetime = StoredLifetime::new(&policy, Some(asked_ms), has_user);
-            prop_assert!(lifetime.stored_ms >= lifetime.asked_ms);
-            let most = if has_user { policy.session_ttl_max_ms } else { policy.visitor_ttl_ms };
-            prop_assert!(lifetime.stored_ms <= most);
-            prop_assert_eq!((lifetime.asked_ms, lifetime.is_cut), (asked_ms.min(most), asked_ms > most));
-            let (start, now) = (Timestamp(1_000), Timestamp(1_000 + later_ms % asked_ms));
+            let lifetime = StoredLifetime::new(&policy, Some(requested_ms), has_user);
+            prop_assert!(lifetime.stored_ms >= lifetime.requested_ms);
+            let max_ms = if has_user { policy.session_ttl_max_ms } else { policy.visitor_ttl_ms };
+            prop_assert!(lifetime.stored_ms <= max_ms);
+            prop_assert_eq!((lifetime.requested_ms, lifetime.is_capped), (requested_ms.min(max_ms), requested_ms > max_ms));
+            let (start, now) = (Timestamp(1_000), Timestamp(1_000 + elapsed_ms % requested_ms));
             let expires_at = start.plus_ms(lifetime.stored_ms);
-            if lifetime.is_kept_by(expires_at, now) {
-                prop_assert!(expires_at >= now.plus_ms(lifetime.asked_ms));
-            } else if asked_ms + asked_ms / MARGIN_PART <= most {
-                prop_assert!(asked_ms < EXACT_BELOW_MS || now.ms_since(start) > lifetime.asked_ms / MARGIN_PART - 1);
+            if lifetime.can_skip_renewal(expires_at, now) {
+                prop_assert!(expires_at >= now.plus_ms(lifetime.requested_ms));
+            } else if requested_ms + requested_ms / MARGIN_DIVISOR <= max_ms {
+                prop_assert!(requested_ms < MARGIN_THRESHOLD_MS || now.ms_since(start) > lifetime.requested_ms / MARGIN_DIVISOR - 1);
             }
         }
     }
 
     #[test]
-    fn policy_limits_every_lifetime() {
+    fn lifetime_never_exceeds_policy_maximum() {
         let policy = Policy::default();
         for has_user in [true, false] {
-            for asked in [None, Some(u64::MAX), Some(0)] {
-                let lifetime = StoredLifetime::new(&policy, asked, has_user);
+            for requested_ms in [None, Some(u64::MAX), Some(0)] {
+                let lifetime = StoredLifetime::new(&policy, requested_ms, has_user);
                 assert!(lifetime.stored_ms <= policy.session_ttl_max_ms);
             }
         }
         let lifetime = StoredLifetime::new(&policy, Some(86_400_000), true);
         let expires_at = Timestamp(0).plus_ms(lifetime.stored_ms);
-        assert_eq!(lifetime.left_ms(expires_at, Timestamp(0)), 86_400_000);
+        assert_eq!(lifetime.remaining_ms(expires_at, Timestamp(0)), 86_400_000);
     }
 }

@@ -41,7 +41,7 @@ tagged! {
     #[derive(Clone, Copy, PartialEq, Eq, Debug)]
     pub enum LimitMode {
         1 => EvictOldest(()),
-        2 => Refuse(()),
+        2 => Reject(()),
     }
 }
 
@@ -111,7 +111,7 @@ const DATA_TOTAL_MAX_BYTES: u64 = 1 << 30;
 
 impl Policy {
     #[must_use]
-    pub fn preset(preset: Preset) -> Self {
+    pub fn from_preset(preset: Preset) -> Self {
         let (session_ttl_ms, idle_timeout_ms) = match preset {
             Preset::Aal1 => (30 * DAY_MS, None),
             Preset::Aal2 => (DAY_MS, Some(HOUR_MS)),
@@ -172,7 +172,7 @@ impl Policy {
 
 impl Default for Policy {
     fn default() -> Self {
-        Self::preset(Preset::default())
+        Self::from_preset(Preset::default())
     }
 }
 
@@ -211,15 +211,15 @@ impl AcrTable {
     /// Returns the highest level that the factors satisfy.
     #[must_use]
     pub fn level(&self, factors: &[Factor]) -> Acr {
-        let has = |set: &Vec<String>| {
+        let is_satisfied = |set: &Vec<String>| {
             !set.is_empty()
                 && set
                     .iter()
                     .all(|method| factors.iter().any(|factor| factor.method == *method))
         };
-        if self.aal3.iter().any(has) {
+        if self.aal3.iter().any(is_satisfied) {
             Acr::Aal3
-        } else if self.aal2.iter().any(has) {
+        } else if self.aal2.iter().any(is_satisfied) {
             Acr::Aal2
         } else {
             Acr::Aal1
@@ -255,13 +255,13 @@ mod tests {
     use crate::domain::Timestamp;
 
     #[test]
-    fn level_needs_every_method_of_a_set() {
+    fn acr_level_requires_all_methods_in_a_set() {
         let table = AcrTable::default();
         let factors = |methods: &[&str]| {
             methods
                 .iter()
-                .map(|m| Factor {
-                    method: (*m).to_owned(),
+                .map(|method| Factor {
+                    method: (*method).to_owned(),
                     at: Timestamp(0),
                 })
                 .collect::<Vec<_>>()

@@ -9,7 +9,7 @@
 //! 1. Add the field to `Policy` (`model/src/domain/rules/policy.rs`) with a format level, as for a
 //!    session field (`model/src/codec/level.rs`). `SinceOr` supplies a number's value in old
 //!    records.
-//! 2. Add a line to [`SETTINGS`]. If the setting is not a number, also extend `NamedSettings` in
+//! 2. Add a line to [`SETTINGS`]. If the setting is not a number, also extend `PolicyOverrides` in
 //!    `http/src/routes/admin/policy/settings.rs`. Rules that compare settings are in
 //!    `model/src/domain/rules/validation.rs`.
 //! 3. Describe it in `configs/reference.toml`.
@@ -38,10 +38,10 @@ pub struct NumberSetting {
     /// The allowed values. Some rules also compare settings with each other.
     pub range: RangeInclusive<u64>,
     /// Whether the setting can be `null`.
-    pub can_be_absent: bool,
+    pub is_nullable: bool,
     /// Reads the value from a policy, converted to `unit`.
-    pub of: fn(&Policy) -> Option<u64>,
-    pub put: fn(&mut Policy, Option<u64>),
+    pub get: fn(&Policy) -> Option<u64>,
+    pub set: fn(&mut Policy, Option<u64>),
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -67,22 +67,22 @@ impl SettingUnit {
 }
 
 /// The range for settings that are limited only by other validation rules.
-const ANY: RangeInclusive<u64> = 0..=u64::MAX;
+const UNBOUNDED: RangeInclusive<u64> = 0..=u64::MAX;
 
 /// Defines a numeric setting. The optional factor converts it to the unit of the policy field.
 macro_rules! number {
-    ($name:literal, $member:ident $(* $factor:literal)?, $unit:ident, $range:expr, $help:literal) => {
+    ($name:literal, $field:ident $(* $factor:literal)?, $unit:ident, $range:expr, $help:literal) => {
         Setting {
             name: $name,
             help: $help,
             number: Some(NumberSetting {
                 unit: SettingUnit::$unit,
                 range: $range,
-                can_be_absent: false,
-                of: |policy| Some(policy.$member $(/ $factor)?),
-                put: |policy, value| {
+                is_nullable: false,
+                get: |policy| Some(policy.$field $(/ $factor)?),
+                set: |policy, value| {
                     if let Some(value) = value {
-                        policy.$member = value$(.saturating_mul($factor))?;
+                        policy.$field = value$(.saturating_mul($factor))?;
                     }
                 },
             }),
@@ -92,24 +92,24 @@ macro_rules! number {
 
 /// Defines an optional duration in seconds, which the policy stores in milliseconds.
 macro_rules! seconds_or_none {
-    ($name:literal, $member:ident, $help:literal) => {
+    ($name:literal, $field:ident, $help:literal) => {
         Setting {
             name: $name,
             help: $help,
             number: Some(NumberSetting {
                 unit: SettingUnit::Seconds,
-                range: ANY,
-                can_be_absent: true,
-                of: |policy| policy.$member.map(|ms| ms / 1000),
-                put: |policy, value| {
-                    policy.$member = value.map(|seconds| seconds.saturating_mul(1000));
+                range: UNBOUNDED,
+                is_nullable: true,
+                get: |policy| policy.$field.map(|ms| ms / 1000),
+                set: |policy, value| {
+                    policy.$field = value.map(|seconds| seconds.saturating_mul(1000));
                 },
             }),
         }
     };
 }
 
-const fn other(name: &'static str, help: &'static str) -> Setting {
+const fn non_numeric(name: &'static str, help: &'static str) -> Setting {
     Setting {
         name,
         help,
@@ -127,8 +127,8 @@ pub static SETTINGS: &[Setting] = &[
     number!("jwt_ttl_seconds", jwt_ttl_seconds, Seconds, 10..=JWT_TTL_MAX_SECONDS, "Lifetime of a JWT"),
     number!("leeway_seconds", leeway_seconds, Seconds, 0..=30, "Maximum allowed clock skew between nodes and verifiers"),
     number!("max_staleness_ms", max_staleness_ms, Milliseconds, 500..=60_000, "Maximum time that a revoked session may still be accepted during a failure"),
-    other("refresh_by_expired_jwt", "How long an expired JWT can be exchanged for a new one: off, within, {\"within_seconds\":N} or on"),
-    other("rotate_on_reauthentication", "Whether a session gets a new token when a factor is added"),
+    non_numeric("refresh_by_expired_jwt", "How long an expired JWT can be exchanged for a new one: off, within, {\"within_seconds\":N} or on"),
+    non_numeric("rotate_on_reauthentication", "Whether a session gets a new token when a factor is added"),
     number!("tombstone_retention_seconds", tombstone_retention_ms * 1000, Seconds, 60..=30 * DAY_SECONDS, "How long the record of an ended session is retained"),
     number!("sessions_max", sessions_max, Sessions, 1..=50_000_000, "Maximum number of sessions in the cluster, including ended sessions that are still retained"),
     Setting {
@@ -137,33 +137,33 @@ pub static SETTINGS: &[Setting] = &[
         number: Some(NumberSetting {
             unit: SettingUnit::Sessions,
             range: 1..=10_000,
-            can_be_absent: true,
-            of: |policy| policy.sessions_per_user.map(|limit| limit.max),
-            put: |policy, max| {
+            is_nullable: true,
+            get: |policy| policy.sessions_per_user.map(|limit| limit.max),
+            set: |policy, max| {
                 let mode = policy.sessions_per_user.map_or(LimitMode::EvictOldest(()), |limit| limit.mode);
                 policy.sessions_per_user = max.map(|max| SessionLimit { max, mode });
             },
         }),
     },
-    other("sessions_per_user_mode", "What happens at that limit: evict_oldest or refuse"),
+    non_numeric("sessions_per_user_mode", "What happens at that limit: evict_oldest or refuse"),
     number!("key_lead_seconds", key_lead_ms * 1000, Seconds, 60..=30 * DAY_SECONDS, "How long the next signing key is published before it signs"),
     number!("key_rotation_seconds", key_rotation_ms * 1000, Seconds, 60..=366 * DAY_SECONDS, "How long a signing key is used before it is rotated"),
-    other("jwt_alg", "Algorithm of new signing keys: ES256, RS256 or EdDSA"),
+    non_numeric("jwt_alg", "Algorithm of new signing keys: ES256, RS256 or EdDSA"),
     number!("idempotency_retention_seconds", idempotency_retention_ms * 1000, Seconds, 600..=DAY_SECONDS, "How long the cluster remembers a write with an Idempotency-Key"),
     number!("session_data_max_bytes", session_data_max_bytes, Bytes, 0..=1_048_576, "Maximum size of a session's data, and of its attributes and claims combined"),
     number!("visitor_ttl_seconds", visitor_ttl_ms * 1000, Seconds, 60..=TEN_YEARS_SECONDS, "Maximum lifetime of an anonymous session"),
     number!("visitors_max", visitors_max, Sessions, 0..=50_000_000, "Maximum number of anonymous sessions; at the limit, a new one evicts the oldest that was never modified"),
     number!("data_total_max_bytes", data_total_max_bytes, Bytes, 1_048_576..=1_099_511_627_776, "Maximum total size of the data attached to all sessions"),
-    other("acr", "The combinations of factors that satisfy each assurance level"),
+    non_numeric("acr", "The combinations of factors that satisfy each assurance level"),
 ];
 
 pub const AUDIT_RETENTION_SECONDS: RangeInclusive<u64> = 1..=TEN_YEARS_SECONDS;
 
 /// The settings that the cluster stores alongside the policy. They are changed in the same way.
-pub static SETTINGS_BESIDE: &[Setting] = &[
-    other("issuer", "Issuer of the JWTs"),
-    other("jwt_typ", "Value of the JWT typ header: at+jwt or JWT"),
-    other(
+pub static EXTRA_SETTINGS: &[Setting] = &[
+    non_numeric("issuer", "Issuer of the JWTs"),
+    non_numeric("jwt_typ", "Value of the JWT typ header: at+jwt or JWT"),
+    non_numeric(
         "audit_entries_max",
         "Number of audit log entries to retain, at most 1000000",
     ),
@@ -173,15 +173,15 @@ pub static SETTINGS_BESIDE: &[Setting] = &[
         number: Some(NumberSetting {
             unit: SettingUnit::Seconds,
             range: AUDIT_RETENTION_SECONDS,
-            can_be_absent: true,
+            is_nullable: true,
             // This value is not stored in `Policy`.
-            of: |_| None,
-            put: |_, _| {},
+            get: |_| None,
+            set: |_, _| {},
         }),
     },
 ];
 
 #[must_use]
-pub fn setting(name: &str) -> Option<&'static Setting> {
+pub fn find_setting(name: &str) -> Option<&'static Setting> {
     SETTINGS.iter().find(|setting| setting.name == name)
 }

@@ -1,7 +1,7 @@
 //! Naming and retention of scheduled backups in a directory or bucket.
 
-use super::files::{BackupFiles, NewBackup};
-use super::parts;
+use super::files::{BackupFiles, PendingBackup};
+use super::revocation_log;
 use crate::bucket::is_s3;
 use crate::config::BackupSettings;
 use curfew_backup::{BackupError, BackupHeader};
@@ -13,10 +13,10 @@ use std::path::{Path, PathBuf};
 
 /// How far in the future a file's timestamp may be before it is considered wrong. A storage
 /// provider's clock can be off by minutes.
-const FUTURE_SECONDS: u64 = 3_600;
-const NAMES_TRIED_MAX: usize = 60;
-const ENDING: &str = ".backup";
-const UNFINISHED_ENDING: &str = ".backup.part";
+const CLOCK_SKEW_MAX_SECONDS: u64 = 3_600;
+const NAME_ATTEMPTS_MAX: usize = 60;
+const SUFFIX: &str = ".backup";
+const UNFINISHED_SUFFIX: &str = ".backup.part";
 
 /// Checks that the backup directory is writable, without modifying it. S3 destinations are not
 /// checked.
@@ -38,8 +38,8 @@ fn check_directory(directory: &Path) -> Result<(), String> {
     })
 }
 
-pub(super) fn is_due(newest: Option<u64>, now_seconds: u64, every: u64) -> bool {
-    newest.is_none_or(|written| now_seconds.saturating_sub(written) >= every)
+pub(super) fn is_due(newest: Option<u64>, now_seconds: u64, interval_seconds: u64) -> bool {
+    newest.is_none_or(|modified_at| now_seconds.saturating_sub(modified_at) >= interval_seconds)
 }
 
 /// The scheduled backups of a node.
@@ -50,49 +50,49 @@ pub(super) struct BackupDirectory {
     pub(super) node: NodeId,
     /// The path and local Unix time, in seconds, of this node's last backup. Used to correct for
     /// the storage's clock skew.
-    pub(super) last_made: Option<(PathBuf, u64)>,
+    pub(super) last_backup: Option<(PathBuf, u64)>,
 }
 
 /// Identifies former members, whose old backups the remaining nodes delete.
-pub(super) struct Former<'a> {
+pub(super) struct Membership<'a> {
     pub(super) cluster: ClusterId,
     pub(super) has_left: &'a dyn Fn(NodeId) -> bool,
 }
 
-struct Scheduled {
+struct ScheduledBackup {
     node: NodeId,
     path: PathBuf,
     /// Unix time in seconds.
-    written: u64,
+    modified_at: u64,
 }
 
 /// A file that may belong to this cluster, with the result of reading its header.
-type Candidate = (Scheduled, Result<BackupHeader, BackupError>);
+type Candidate = (ScheduledBackup, Result<BackupHeader, BackupError>);
 
-fn name(node: NodeId, at: Timestamp) -> String {
+fn file_name(node: NodeId, at: Timestamp) -> String {
     let time: String = at
         .to_string()
         .chars()
         .take_while(|c| *c != '.')
         .filter(|c| !matches!(c, '-' | ':'))
         .collect();
-    format!("curfew-{node}-{time}Z{ENDING}")
+    format!("curfew-{node}-{time}Z{SUFFIX}")
 }
 
 /// Returns the node that wrote the file with this name, or `None` if it is not a scheduled backup.
-fn node_of(name: &str, ending: &str) -> Option<NodeId> {
+fn parse_node_id(name: &str, suffix: &str) -> Option<NodeId> {
     let (node, time) = name
         .strip_prefix("curfew-")?
-        .strip_suffix(ending)?
+        .strip_suffix(suffix)?
         .split_once('-')?;
     let id: NodeId = node.parse().ok()?;
-    (is_time(time) && id.to_string() == node).then_some(id)
+    (is_timestamp(time) && id.to_string() == node).then_some(id)
 }
 
 /// Whether `text` looks like `20260101T100000Z`. This excludes copies that an operator has renamed.
-fn is_time(text: &str) -> bool {
+fn is_timestamp(text: &str) -> bool {
     text.len() == 16
-        && text.bytes().enumerate().all(|(at, byte)| match at {
+        && text.bytes().enumerate().all(|(index, byte)| match index {
             8 => byte == b'T',
             15 => byte == b'Z',
             _ => byte.is_ascii_digit(),
@@ -100,32 +100,32 @@ fn is_time(text: &str) -> bool {
 }
 
 impl BackupDirectory {
-    fn scheduled(&self, ending: &str) -> io::Result<Vec<Scheduled>> {
-        let found = self.files.list(&self.path)?;
-        let behind = self.last_made.as_ref().and_then(|(path, at)| {
-            let (_, written) = found.iter().find(|it| path.ends_with(&it.0))?;
-            at.checked_signed_diff(*written)
+    fn list_backups(&self, suffix: &str) -> io::Result<Vec<ScheduledBackup>> {
+        let entries = self.files.list(&self.path)?;
+        let skew_seconds = self.last_backup.as_ref().and_then(|(path, local_time)| {
+            let (_, modified_at) = entries.iter().find(|entry| path.ends_with(&entry.0))?;
+            local_time.checked_signed_diff(*modified_at)
         });
-        let scheduled = |(name, written): (String, u64)| {
-            Some(Scheduled {
-                node: node_of(&name, ending)?,
+        let parse_entry = |(name, modified_at): (String, u64)| {
+            Some(ScheduledBackup {
+                node: parse_node_id(&name, suffix)?,
                 path: self.path.join(name),
-                written: written.saturating_add_signed(behind.unwrap_or(0)),
+                modified_at: modified_at.saturating_add_signed(skew_seconds.unwrap_or(0)),
             })
         };
-        Ok(found.into_iter().filter_map(scheduled).collect())
+        Ok(entries.into_iter().filter_map(parse_entry).collect())
     }
 
     /// Starts a backup. If the name is taken, such as by another cluster's node with the same ID,
     /// its timestamp is advanced by a second.
-    pub(super) fn create(&self, mut at: Timestamp) -> io::Result<(PathBuf, NewBackup)> {
-        let taken = self.scheduled(ENDING)?;
-        for _ in 0..NAMES_TRIED_MAX {
-            let path = self.path.join(name(self.node, at));
-            if taken.iter().all(|it| it.path != path) {
+    pub(super) fn create(&self, mut at: Timestamp) -> io::Result<(PathBuf, PendingBackup)> {
+        let existing = self.list_backups(SUFFIX)?;
+        for _ in 0..NAME_ATTEMPTS_MAX {
+            let path = self.path.join(file_name(self.node, at));
+            if existing.iter().all(|backup| backup.path != path) {
                 match self.files.create(&path) {
                     Err(error) if error.kind() == io::ErrorKind::WouldBlock => {}
-                    new => return Ok((path, new?)),
+                    result => return Ok((path, result?)),
                 }
             }
             at = at.plus_ms(1_000);
@@ -143,45 +143,49 @@ impl BackupDirectory {
         cluster: ClusterId,
         now_seconds: u64,
     ) -> io::Result<Option<(u64, BackupHeader)>> {
-        let mut own = self.scheduled(ENDING)?;
-        own.retain(|it| it.node == self.node && age_key(it.written, now_seconds) > 0);
-        own.sort_by_cached_key(|it| (it.written, it.path.clone()));
-        Ok(own.iter().rev().find_map(|backup| {
+        let mut backups = self.list_backups(SUFFIX)?;
+        backups.retain(|backup| {
+            backup.node == self.node && age_key(backup.modified_at, now_seconds) > 0
+        });
+        backups.sort_by_cached_key(|backup| (backup.modified_at, backup.path.clone()));
+        Ok(backups.iter().rev().find_map(|backup| {
             let header = self.files.header(&backup.path).ok()?;
-            (header.cluster == cluster).then_some((backup.written, header))
+            (header.cluster == cluster).then_some((backup.modified_at, header))
         }))
     }
 
     /// Initializes `last_backup` after a restart if the newest file's modification time is in the
     /// future or precedes the time in its header. The header's time is used instead, unless it is
     /// also in the future.
-    pub(super) fn find_last_made(&mut self, now_seconds: u64) -> io::Result<()> {
-        let mut own = self.scheduled(ENDING)?;
-        own.retain(|it| it.node == self.node);
-        if let Some(last) = own.iter().max_by_key(|it| (it.written, &it.path))
+    pub(super) fn init_last_backup(&mut self, now_seconds: u64) -> io::Result<()> {
+        let mut backups = self.list_backups(SUFFIX)?;
+        backups.retain(|backup| backup.node == self.node);
+        if let Some(last) = backups
+            .iter()
+            .max_by_key(|backup| (backup.modified_at, &backup.path))
             && let Ok(header) = self.files.header(&last.path)
-            && age_key(last.written, now_seconds) < age_key(header.at.0 / 1_000, now_seconds)
+            && age_key(last.modified_at, now_seconds) < age_key(header.at.0 / 1_000, now_seconds)
         {
-            self.last_made = Some((last.path.clone(), header.at.0 / 1_000));
+            self.last_backup = Some((last.path.clone(), header.at.0 / 1_000));
         }
         Ok(())
     }
 
     /// Deletes the incomplete files that nodes left behind when they were killed during a backup.
-    pub(super) fn remove_unfinished(&self, former: &Former<'_>) -> io::Result<()> {
-        let mut candidates = self.candidates(UNFINISHED_ENDING, former)?;
+    pub(super) fn remove_unfinished(&self, membership: &Membership<'_>) -> io::Result<()> {
+        let mut candidates = self.candidates(UNFINISHED_SUFFIX, membership)?;
         // A power failure can leave an empty file, which has neither an owner nor any data to lose.
         let is_empty = |path: &Path| {
-            let read = self
+            let result = self
                 .files
                 .reader(path)
                 .and_then(|mut file| file.read(&mut [0]));
-            matches!(read, Ok(0))
+            matches!(result, Ok(0))
         };
         let empty = candidates.extract_if(.., |(file, _)| is_empty(&file.path));
-        let removed = empty.map(|(file, _)| self.files.remove(&file.path));
-        let removed = removed.fold(Ok(()), io::Result::and);
-        self.remove_all_but(0, &candidates).and(removed)
+        let results = empty.map(|(file, _)| self.files.remove(&file.path));
+        let result = results.fold(Ok(()), io::Result::and);
+        self.remove_all_but(0, &candidates).and(result)
     }
 
     /// Deletes all but the newest `keep` backups. Backups of former members count as the oldest.
@@ -189,19 +193,19 @@ impl BackupDirectory {
         &self,
         now_seconds: u64,
         keep: usize,
-        former: &Former<'_>,
+        membership: &Membership<'_>,
     ) -> io::Result<()> {
-        self.remove_all_but(keep, &self.oldest_first(now_seconds, former)?)
+        self.remove_all_but(keep, &self.list_oldest_first(now_seconds, membership)?)
     }
 
     /// Deletes the revocation log files that none of the retained backups needs.
-    pub(super) fn remove_old_parts(
+    pub(super) fn prune_revocation_log(
         &self,
         now_seconds: u64,
         keep: usize,
-        former: &Former<'_>,
+        membership: &Membership<'_>,
     ) -> io::Result<()> {
-        let backups = self.oldest_first(now_seconds, former)?;
+        let backups = self.list_oldest_first(now_seconds, membership)?;
         // An unreadable backup may belong to this cluster and need any of the files. It stops
         // mattering once it is old enough that it would have been deleted.
         let mut retained = backups.iter().rev().take(keep);
@@ -214,40 +218,44 @@ impl BackupDirectory {
         let Some(oldest) = headers.map(|header| header.index).min() else {
             return Ok(());
         };
-        let mut old = parts::list(&self.files, &self.path)?;
-        old.retain(|part| {
-            let is_old = || match part.next_after {
+        let mut log_files = revocation_log::list(&self.files, &self.path)?;
+        log_files.retain(|file| {
+            let is_old = || match file.next_after {
                 Some(next) => next <= oldest,
                 None => self
                     .files
-                    .header(&part.path)
-                    .is_ok_and(|it| it.index < oldest),
+                    .header(&file.path)
+                    .is_ok_and(|header| header.index < oldest),
             };
-            part.cluster == former.cluster
-                && (part.node == self.node || (former.has_left)(part.node))
+            file.cluster == membership.cluster
+                && (file.node == self.node || (membership.has_left)(file.node))
                 && is_old()
         });
-        let removed = old.iter().map(|part| part.remove(&self.files));
-        removed.fold(Ok(()), io::Result::and)
+        let results = log_files.iter().map(|file| file.remove(&self.files));
+        results.fold(Ok(()), io::Result::and)
     }
 
     /// Lists the files of this node and former members, excluding other clusters' files. Clusters
     /// can share a directory and node IDs, so only the header identifies the owner.
-    fn candidates(&self, ending: &str, former: &Former<'_>) -> io::Result<Vec<Candidate>> {
-        let mut files = self.scheduled(ending)?;
-        files.retain(|file| file.node == self.node || (former.has_left)(file.node));
+    fn candidates(&self, suffix: &str, membership: &Membership<'_>) -> io::Result<Vec<Candidate>> {
+        let mut files = self.list_backups(suffix)?;
+        files.retain(|file| file.node == self.node || (membership.has_left)(file.node));
         let with_header = files.into_iter().filter_map(|file| {
             let header = self.files.header(&file.path);
-            let is_foreign = matches!(&header, Ok(header) if header.cluster != former.cluster);
+            let is_foreign = matches!(&header, Ok(header) if header.cluster != membership.cluster);
             (!is_foreign).then_some((file, header))
         });
         Ok(with_header.collect())
     }
 
-    fn oldest_first(&self, now_seconds: u64, former: &Former<'_>) -> io::Result<Vec<Candidate>> {
-        let mut backups = self.candidates(ENDING, former)?;
+    fn list_oldest_first(
+        &self,
+        now_seconds: u64,
+        membership: &Membership<'_>,
+    ) -> io::Result<Vec<Candidate>> {
+        let mut backups = self.candidates(SUFFIX, membership)?;
         backups.sort_by_cached_key(|(file, _)| {
-            let age = age_key(file.written, now_seconds);
+            let age = age_key(file.modified_at, now_seconds);
             (file.node == self.node, age, file.path.clone())
         });
         Ok(backups)
@@ -282,18 +290,18 @@ impl BackupDirectory {
 
 /// Returns a key for sorting files by age. A file dated in the future sorts as the oldest, because
 /// its timestamp is wrong.
-fn age_key(written: u64, now_seconds: u64) -> u64 {
-    if written > now_seconds.saturating_add(FUTURE_SECONDS) {
+fn age_key(modified_at: u64, now_seconds: u64) -> u64 {
+    if modified_at > now_seconds.saturating_add(CLOCK_SKEW_MAX_SECONDS) {
         0
     } else {
-        written
+        modified_at
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use curfew_backup::Protection;
+    use curfew_backup::BackupKeySource;
     use curfew_model::domain::{LogIndex, Position};
     use std::time::Duration;
 
@@ -301,7 +309,7 @@ mod tests {
     const NOW: u64 = 1_800_000_000;
     const CLUSTER: ClusterId = ClusterId(0x7f3a_c210);
     /// Node 2 has left the cluster.
-    const FORMER: Former<'static> = Former {
+    const MEMBERSHIP: Membership<'static> = Membership {
         cluster: CLUSTER,
         has_left: &|node| node == 2,
     };
@@ -311,29 +319,29 @@ mod tests {
             files: BackupFiles::default(),
             path: path.to_owned(),
             node: 1,
-            last_made: None,
+            last_backup: None,
         }
     }
 
     /// Writes a backup with the given modification time.
-    fn written(path: &Path, seconds: u64) {
-        written_by(CLUSTER, path, seconds);
+    fn write_backup(path: &Path, seconds: u64) {
+        write_cluster_backup(CLUSTER, path, seconds);
     }
 
-    fn written_by(cluster: ClusterId, path: &Path, seconds: u64) {
-        written_at_index(cluster, 1, path, seconds);
+    fn write_cluster_backup(cluster: ClusterId, path: &Path, seconds: u64) {
+        write_backup_at_index(cluster, 1, path, seconds);
     }
 
-    fn written_at_index(cluster: ClusterId, index: LogIndex, path: &Path, seconds: u64) {
+    fn write_backup_at_index(cluster: ClusterId, index: LogIndex, path: &Path, seconds: u64) {
         let header = BackupHeader {
             after: None,
-            made_with: None,
+            config_fingerprint: None,
             cluster,
             index,
             at: AT,
             release: String::new(),
             content_bytes: 0,
-            protection: Protection::Passphrase { rounds: 1 },
+            key_source: BackupKeySource::Passphrase { rounds: 1 },
             salt: [0; 32],
         };
         fs::write(path, header.encode()).unwrap();
@@ -343,10 +351,10 @@ mod tests {
     }
 
     #[test]
-    fn only_own_old_backups_are_removed() {
+    fn cleanup_removes_only_this_nodes_old_backups() {
         let dir = tempfile::tempdir().unwrap();
         let names: Vec<String> = (0..4)
-            .map(|hour| name(1, AT.plus_ms(hour * 3_600_000)))
+            .map(|hour| file_name(1, AT.plus_ms(hour * 3_600_000)))
             .collect();
         assert_eq!(names[0], "curfew-1-20260101T100000Z.backup");
         // Cluster time was set back before the last backup, so its file is the oldest. The clock
@@ -355,7 +363,7 @@ mod tests {
             .iter()
             .zip([NOW - 100, NOW - 50, NOW + 31_536_000, NOW - 200])
         {
-            written(&dir.path().join(name), seconds);
+            write_backup(&dir.path().join(name), seconds);
         }
         let others = [
             "curfew-11-20260101T100000Z.backup",
@@ -364,50 +372,67 @@ mod tests {
         ];
         others
             .iter()
-            .for_each(|name| written(&dir.path().join(name), 1));
-        directory(dir.path()).remove_old(NOW, 2, &FORMER).unwrap();
-        let left = |name: &str| dir.path().join(name).exists();
+            .for_each(|name| write_backup(&dir.path().join(name), 1));
+        directory(dir.path())
+            .remove_old(NOW, 2, &MEMBERSHIP)
+            .unwrap();
+        let exists = |name: &str| dir.path().join(name).exists();
         assert_eq!(
-            names.iter().map(|name| left(name)).collect::<Vec<_>>(),
+            names.iter().map(|name| exists(name)).collect::<Vec<_>>(),
             [true, true, false, false]
         );
-        assert!(others.into_iter().all(left));
+        assert!(others.into_iter().all(exists));
     }
 
     #[test]
-    fn backups_of_a_former_member_count_as_the_oldest() {
+    fn former_member_backups_are_removed_first() {
         let dir = tempfile::tempdir().unwrap();
-        let made = |node, hour: u64, cluster| {
-            let path = dir.path().join(name(node, AT.plus_ms(hour * 3_600_000)));
-            written_by(cluster, &path, NOW - 90 + hour);
+        let create_backup = |node, hour: u64, cluster| {
+            let path = dir
+                .path()
+                .join(file_name(node, AT.plus_ms(hour * 3_600_000)));
+            write_cluster_backup(cluster, &path, NOW - 90 + hour);
             path
         };
-        let other = ClusterId(1);
-        let own = [made(1, 0, CLUSTER), made(1, 1, CLUSTER)];
-        let former = [made(2, 2, CLUSTER), made(2, 3, CLUSTER)];
-        let foreign = [made(2, 4, other), made(3, 5, CLUSTER), made(1, 6, other)];
-        let left = |paths: &[PathBuf]| paths.iter().filter(|path| path.exists()).count();
-        directory(dir.path()).remove_old(NOW, 3, &FORMER).unwrap();
-        assert!(left(&own) == 2 && !former[0].exists() && former[1].exists());
-        directory(dir.path()).remove_old(NOW, 1, &FORMER).unwrap();
-        assert!(own[1].exists() && left(&own) == 1 && left(&former) == 0 && left(&foreign) == 3);
+        let other_cluster = ClusterId(1);
+        let local = [create_backup(1, 0, CLUSTER), create_backup(1, 1, CLUSTER)];
+        let former = [create_backup(2, 2, CLUSTER), create_backup(2, 3, CLUSTER)];
+        let foreign = [
+            create_backup(2, 4, other_cluster),
+            create_backup(3, 5, CLUSTER),
+            create_backup(1, 6, other_cluster),
+        ];
+        let count_remaining = |paths: &[PathBuf]| paths.iter().filter(|path| path.exists()).count();
+        directory(dir.path())
+            .remove_old(NOW, 3, &MEMBERSHIP)
+            .unwrap();
+        assert!(count_remaining(&local) == 2 && !former[0].exists() && former[1].exists());
+        directory(dir.path())
+            .remove_old(NOW, 1, &MEMBERSHIP)
+            .unwrap();
+        assert!(
+            local[1].exists()
+                && count_remaining(&local) == 1
+                && count_remaining(&former) == 0
+                && count_remaining(&foreign) == 3
+        );
     }
 
     #[test]
     fn revocation_log_is_deleted_up_to_the_oldest_backup() {
         let dir = tempfile::tempdir().unwrap();
-        written_at_index(CLUSTER, 9, &dir.path().join(name(1, AT)), NOW);
+        write_backup_at_index(CLUSTER, 9, &dir.path().join(file_name(1, AT)), NOW);
         fs::create_dir(dir.path().join("revocations")).unwrap();
-        let parts = [(1, 2), (1, 8), (2, 4)].map(|(node, index)| {
+        let log_files = [(1, 2), (1, 8), (2, 4)].map(|(node, index)| {
             let cluster = CLUSTER;
-            let path = parts::path(dir.path(), node, Position { cluster, index });
-            written_at_index(cluster, index + 2, &path, NOW);
+            let path = revocation_log::path(dir.path(), node, Position { cluster, index });
+            write_backup_at_index(cluster, index + 2, &path, NOW);
             path
         });
         directory(dir.path())
-            .remove_old_parts(NOW, 1, &FORMER)
+            .prune_revocation_log(NOW, 1, &MEMBERSHIP)
             .unwrap();
-        assert_eq!(parts.map(|path| path.exists()), [false, true, false]);
+        assert_eq!(log_files.map(|path| path.exists()), [false, true, false]);
     }
 
     #[test]
@@ -422,7 +447,7 @@ mod tests {
             (empty, truncated),
         ] {
             let dir = tempfile::tempdir().unwrap();
-            let path = |hour: u64| dir.path().join(name(1, AT.plus_ms(hour * 3_600_000)));
+            let path = |hour: u64| dir.path().join(file_name(1, AT.plus_ms(hour * 3_600_000)));
             let (unreadable, unfinished) = (path(0), path(0).with_added_extension("part"));
             damage(&unreadable)
                 .and(damage_unfinished(&unfinished))
@@ -430,17 +455,17 @@ mod tests {
             let mut directory = directory(dir.path());
 
             // An unreadable file does not prevent the first backup.
-            directory.find_last_made(NOW).unwrap();
+            directory.init_last_backup(NOW).unwrap();
             assert!(directory.newest(CLUSTER, NOW).unwrap().is_none());
 
-            (1..=3).for_each(|hour| written(&path(hour), NOW + hour));
-            for (result, kept) in [
-                (directory.remove_old(NOW, 2, &FORMER), &unreadable),
-                (directory.remove_unfinished(&FORMER), &unfinished),
+            (1..=3).for_each(|hour| write_backup(&path(hour), NOW + hour));
+            for (result, retained_path) in [
+                (directory.remove_old(NOW, 2, &MEMBERSHIP), &unreadable),
+                (directory.remove_unfinished(&MEMBERSHIP), &unfinished),
             ] {
                 let message = result.unwrap_err().to_string();
-                assert!(message.starts_with(&format!("{} was kept", kept.display())));
-                assert!(kept.exists());
+                assert!(message.starts_with(&format!("{} was kept", retained_path.display())));
+                assert!(retained_path.exists());
             }
             assert_eq!(
                 [1, 2, 3].map(|hour| path(hour).exists()),
@@ -452,49 +477,51 @@ mod tests {
     #[test]
     fn revocation_log_is_kept_while_a_retained_backup_is_unreadable() {
         let dir = tempfile::tempdir().unwrap();
-        fs::write(dir.path().join(name(1, AT)), "").unwrap();
-        let newest = dir.path().join(name(1, AT.plus_ms(1_000)));
-        written_at_index(CLUSTER, 9, &newest, NOW);
+        fs::write(dir.path().join(file_name(1, AT)), "").unwrap();
+        let newest = dir.path().join(file_name(1, AT.plus_ms(1_000)));
+        write_backup_at_index(CLUSTER, 9, &newest, NOW);
         fs::create_dir(dir.path().join("revocations")).unwrap();
         let [old_log, _current_log] = [2, 4].map(|index| {
             let cluster = CLUSTER;
-            let path = parts::path(dir.path(), 1, Position { cluster, index });
-            written_at_index(cluster, index + 2, &path, NOW);
+            let path = revocation_log::path(dir.path(), 1, Position { cluster, index });
+            write_backup_at_index(cluster, index + 2, &path, NOW);
             path
         });
         for (keep, is_kept) in [(2, true), (1, false)] {
             let directory = directory(dir.path());
-            directory.remove_old_parts(NOW, keep, &FORMER).unwrap();
+            directory
+                .prune_revocation_log(NOW, keep, &MEMBERSHIP)
+                .unwrap();
             assert_eq!(old_log.exists(), is_kept, "keep = {keep}");
         }
     }
 
     #[test]
-    fn backup_of_the_same_second_is_not_replaced() {
+    fn backups_in_same_second_get_unique_names() {
         let dir = tempfile::tempdir().unwrap();
-        let paths = [0, 1_000, 2_000].map(|ms| dir.path().join(name(1, AT.plus_ms(ms))));
-        written_by(ClusterId(1), &paths[0], NOW);
+        let paths = [0, 1_000, 2_000].map(|ms| dir.path().join(file_name(1, AT.plus_ms(ms))));
+        write_cluster_backup(ClusterId(1), &paths[0], NOW);
         let unfinished = [(); 2].map(|()| directory(dir.path()).create(AT).unwrap());
-        assert_eq!(unfinished.map(|it| it.0), paths[1..]);
+        assert_eq!(unfinished.map(|backup| backup.0), paths[1..]);
     }
 
     #[test]
-    fn undeletable_backup_stops_no_other_deletion() {
+    fn cleanup_continues_after_undeletable_backup() {
         let dir = tempfile::tempdir().unwrap();
         let paths =
-            [0, 1, 2].map(|hour: u64| dir.path().join(name(1, AT.plus_ms(hour * 3_600_000))));
+            [0, 1, 2].map(|hour: u64| dir.path().join(file_name(1, AT.plus_ms(hour * 3_600_000))));
         fs::create_dir(&paths[0]).unwrap();
-        (1..3).for_each(|at| written(&paths[at], 1));
-        let why = directory(dir.path())
-            .remove_old(NOW, 0, &FORMER)
+        (1..3).for_each(|index| write_backup(&paths[index], 1));
+        let message = directory(dir.path())
+            .remove_old(NOW, 0, &MEMBERSHIP)
             .unwrap_err()
             .to_string();
-        assert!(why.contains(paths[0].to_str().unwrap()), "{why}");
+        assert!(message.contains(paths[0].to_str().unwrap()), "{message}");
         assert_eq!(paths.map(|path| path.exists()), [true, false, false]);
     }
 
     #[test]
-    fn missing_directory_is_named_before_the_first_backup() {
+    fn check_reports_missing_directory() {
         let dir = tempfile::tempdir().unwrap();
         let settings = |directory: &Path| BackupSettings {
             directory: Some(directory.to_owned()),
@@ -507,44 +534,51 @@ mod tests {
             ),
             (Ok(()), Ok(()))
         );
-        let why = check_backup_directory(&settings(&dir.path().join("missing"))).unwrap_err();
+        let message = check_backup_directory(&settings(&dir.path().join("missing"))).unwrap_err();
         assert!(
-            why.contains("backup.directory, ")
-                && why.contains("missing, cannot be used: No such file"),
-            "{why}"
+            message.contains("backup.directory, ")
+                && message.contains("missing, cannot be used: No such file"),
+            "{message}"
         );
     }
 
     #[test]
     fn unfinished_backups_of_this_node_are_removed() {
         let dir = tempfile::tempdir().unwrap();
-        let part = |node| format!("{}.part", name(node, AT));
+        let unfinished_name = |node| format!("{}.part", file_name(node, AT));
         let others = [
-            part(11),
-            name(1, AT),
+            unfinished_name(11),
+            file_name(1, AT),
             "curfew-1-before-upgrade.backup.part".to_owned(),
         ];
         others
             .iter()
-            .chain([&part(1)])
-            .for_each(|name| written(&dir.path().join(name), NOW));
-        let empty = dir.path().join(name(1, AT.plus_ms(1_000)) + ".part");
+            .chain([&unfinished_name(1)])
+            .for_each(|name| write_backup(&dir.path().join(name), NOW));
+        let empty = dir.path().join(file_name(1, AT.plus_ms(1_000)) + ".part");
         fs::write(&empty, "").unwrap();
-        directory(dir.path()).remove_unfinished(&FORMER).unwrap();
+        directory(dir.path())
+            .remove_unfinished(&MEMBERSHIP)
+            .unwrap();
         assert!(!empty.exists());
-        assert!(!dir.path().join(part(1)).exists());
+        assert!(!dir.path().join(unfinished_name(1)).exists());
         assert!(others.iter().all(|name| dir.path().join(name).exists()));
     }
 
     #[test]
-    fn clock_of_the_storage_does_not_make_a_backup_due() {
+    fn storage_clock_skew_does_not_trigger_backup() {
         let dir = tempfile::tempdir().unwrap();
-        let path = dir.path().join(name(1, AT));
+        let path = dir.path().join(file_name(1, AT));
         let mut directory = directory(dir.path());
-        directory.last_made = Some((path.clone(), NOW));
-        let newest = || directory.newest(CLUSTER, NOW).unwrap().map(|it| it.0);
+        directory.last_backup = Some((path.clone(), NOW));
+        let newest = || {
+            directory
+                .newest(CLUSTER, NOW)
+                .unwrap()
+                .map(|backup| backup.0)
+        };
         for seconds in [NOW - 172_800, NOW + 172_800] {
-            written(&path, seconds);
+            write_backup(&path, seconds);
             assert_eq!(newest(), Some(NOW));
         }
         fs::remove_file(&path).unwrap();
@@ -552,43 +586,47 @@ mod tests {
     }
 
     #[test]
-    fn time_in_the_last_backup_counts_after_a_start() {
+    fn header_time_overrides_implausible_mtime_after_restart() {
         let dir = tempfile::tempdir().unwrap();
-        let made = AT.0 / 1_000;
-        for (file, now, newest) in [
-            (made - 172_800, made + 9, Some(made)),
-            (made + 172_800, made + 9, Some(made)),
-            (made, made - 172_800, None),
+        let header_time = AT.0 / 1_000;
+        for (modified_at, now, expected) in [
+            (header_time - 172_800, header_time + 9, Some(header_time)),
+            (header_time + 172_800, header_time + 9, Some(header_time)),
+            (header_time, header_time - 172_800, None),
             // A node without a quorum backed up stale state.
-            (made + 172_800, made + 172_809, Some(made + 172_800)),
+            (
+                header_time + 172_800,
+                header_time + 172_809,
+                Some(header_time + 172_800),
+            ),
         ] {
-            written(&dir.path().join(name(1, AT)), file);
+            write_backup(&dir.path().join(file_name(1, AT)), modified_at);
             let mut directory = directory(dir.path());
-            directory.find_last_made(now).unwrap();
-            let found = directory.newest(CLUSTER, now).unwrap();
-            assert_eq!(found.map(|it| it.0), newest, "{file}");
+            directory.init_last_backup(now).unwrap();
+            let actual = directory.newest(CLUSTER, now).unwrap();
+            assert_eq!(actual.map(|backup| backup.0), expected, "{modified_at}");
         }
     }
 
     #[test]
-    fn backup_is_due_when_the_newest_is_old() {
+    fn backup_is_due_after_interval() {
         let dir = tempfile::tempdir().unwrap();
         let newest = || directory(dir.path()).newest(CLUSTER, NOW).unwrap();
-        let is_due = || is_due(newest().map(|it| it.0), NOW, 60);
-        written_by(
+        let is_due = || is_due(newest().map(|backup| backup.0), NOW, 60);
+        write_cluster_backup(
             ClusterId(1),
-            &dir.path().join(name(1, AT.plus_ms(5_000))),
+            &dir.path().join(file_name(1, AT.plus_ms(5_000))),
             NOW,
         );
         assert!(is_due());
-        let path = dir.path().join(name(1, AT));
+        let path = dir.path().join(file_name(1, AT));
         for (seconds, due) in [
             (NOW - 60, true),
             (NOW - 59, false),
-            (NOW + FUTURE_SECONDS, false),
-            (NOW + FUTURE_SECONDS + 1, true),
+            (NOW + CLOCK_SKEW_MAX_SECONDS, false),
+            (NOW + CLOCK_SKEW_MAX_SECONDS + 1, true),
         ] {
-            written(&path, seconds);
+            write_backup(&path, seconds);
             assert_eq!(is_due(), due, "{seconds}");
         }
         assert!(

@@ -2,7 +2,7 @@
 //! `s3://`.
 
 use crate::bucket::{Bucket, BucketObject, S3Address, S3Settings, Upload, is_s3};
-use curfew_backup::{Backup, BackupError, BackupHeader, NewBackupFile};
+use curfew_backup::{Backup, BackupError, BackupHeader, PendingBackupFile};
 use std::collections::BTreeMap;
 use std::fs;
 use std::io::{self, BufReader, Read, Write};
@@ -18,8 +18,8 @@ pub struct BackupFiles {
 }
 
 /// A backup that is being written. It becomes visible only when it is complete.
-pub enum NewBackup {
-    File(NewBackupFile),
+pub enum PendingBackup {
+    File(PendingBackupFile),
     Object(Box<Upload>),
 }
 
@@ -43,7 +43,7 @@ impl BackupFiles {
 
     /// Creates or replaces an object with a single request.
     pub(crate) fn put_object(&self, path: &Path, bytes: Vec<u8>) -> io::Result<()> {
-        let (bucket, address) = self.object(path)?;
+        let (bucket, address) = self.resolve_object(path)?;
         Ok(bucket.put(&address, bytes)?)
     }
 
@@ -52,7 +52,7 @@ impl BackupFiles {
         if !is_s3(path) {
             return Ok(Box::new(BufReader::new(fs::File::open(path)?)));
         }
-        let (bucket, address) = self.object(path)?;
+        let (bucket, address) = self.resolve_object(path)?;
         Ok(Box::new(BufReader::new(bucket.read(&address)?)))
     }
 
@@ -77,7 +77,7 @@ impl BackupFiles {
         }
         let names = match self.list(directory) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Vec::new()),
-            listed => listed?.into_iter().map(|(name, _)| name),
+            result => result?.into_iter().map(|(name, _)| name),
         };
         Ok(names.filter(|name| directory.join(name).is_dir()).collect())
     }
@@ -86,26 +86,30 @@ impl BackupFiles {
     ///
     /// # Errors
     /// Fails if the file or upload cannot be created.
-    pub fn create(&self, path: &Path) -> io::Result<NewBackup> {
+    pub fn create(&self, path: &Path) -> io::Result<PendingBackup> {
         if !is_s3(path) {
-            return NewBackupFile::create(path).map(NewBackup::File);
+            return PendingBackupFile::create(path).map(PendingBackup::File);
         }
-        let (bucket, address) = self.object(path)?;
-        Ok(NewBackup::Object(Box::new(bucket.write(&address)?)))
+        let (bucket, address) = self.resolve_object(path)?;
+        Ok(PendingBackup::Object(Box::new(bucket.write(&address)?)))
     }
 
     /// Reads an entire backup to check that it is complete.
     ///
     /// # Errors
     /// See [`Backup::open`].
-    pub fn open(&self, path: &Path, each: impl FnMut(u64, u64)) -> Result<Backup, BackupError> {
+    pub fn open(
+        &self,
+        path: &Path,
+        on_progress: impl FnMut(u64, u64),
+    ) -> Result<Backup, BackupError> {
         if !is_s3(path) {
-            return Backup::open(path, each);
+            return Backup::open(path, on_progress);
         }
-        let (bucket, address) = self.object(path).map_err(BackupError::Io)?;
-        let begin =
+        let (bucket, address) = self.resolve_object(path).map_err(BackupError::Io)?;
+        let open_reader =
             move || Ok(Box::new(BufReader::new(bucket.read(&address)?)) as Box<dyn Read + Send>);
-        Backup::from_source(begin, each)
+        Backup::from_source(open_reader, on_progress)
     }
 
     /// Reads only a backup's header.
@@ -122,11 +126,11 @@ impl BackupFiles {
     /// Returns any file system or S3 error.
     pub fn size(&self, path: &Path) -> io::Result<Option<u64>> {
         if is_s3(path) {
-            let (bucket, address) = self.object(path)?;
+            let (bucket, address) = self.resolve_object(path)?;
             return Ok(bucket.size(&address)?);
         }
         match fs::metadata(path) {
-            Ok(found) => Ok(Some(found.len())),
+            Ok(metadata) => Ok(Some(metadata.len())),
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
             Err(error) => Err(error),
         }
@@ -137,8 +141,8 @@ impl BackupFiles {
     /// # Errors
     /// Returns any file system or S3 error.
     pub fn list(&self, directory: &Path) -> io::Result<Vec<(String, u64)>> {
-        let listed = self.list_with_sizes(directory)?.into_iter();
-        Ok(listed.map(|file| (file.name, file.written)).collect())
+        let files = self.list_with_sizes(directory)?.into_iter();
+        Ok(files.map(|file| (file.name, file.modified_at)).collect())
     }
 
     pub(crate) fn list_with_sizes(&self, directory: &Path) -> io::Result<Vec<BucketObject>> {
@@ -146,21 +150,21 @@ impl BackupFiles {
             let address = directory.to_str().unwrap_or_default().parse()?;
             return Ok(self.bucket(&address)?.list(&address)?);
         }
-        let mut found = Vec::new();
+        let mut files = Vec::new();
         for entry in fs::read_dir(directory)? {
             let entry = entry?;
             let metadata = match entry.metadata() {
                 // Another node has just renamed or deleted it.
                 Err(error) if error.kind() == io::ErrorKind::NotFound => continue,
-                found => found?,
+                result => result?,
             };
-            found.extend(entry.file_name().into_string().map(|name| BucketObject {
+            files.extend(entry.file_name().into_string().map(|name| BucketObject {
                 name,
-                written: u64::try_from(metadata.mtime()).unwrap_or(0),
-                bytes: metadata.len(),
+                modified_at: u64::try_from(metadata.mtime()).unwrap_or(0),
+                size_bytes: metadata.len(),
             }));
         }
-        Ok(found)
+        Ok(files)
     }
 
     /// Deletes a backup if it exists.
@@ -177,12 +181,12 @@ impl BackupFiles {
                 _ => Ok(()),
             };
         }
-        let (bucket, address) = self.object(path)?;
+        let (bucket, address) = self.resolve_object(path)?;
         Ok(bucket.delete(&address)?)
     }
 
-    fn object(&self, path: &Path) -> io::Result<(Bucket, S3Address)> {
-        let address = S3Address::of_object(path)?;
+    fn resolve_object(&self, path: &Path) -> io::Result<(Bucket, S3Address)> {
+        let address = S3Address::parse_object(path)?;
         Ok((self.bucket(&address)?, address))
     }
 
@@ -197,7 +201,7 @@ impl BackupFiles {
     }
 }
 
-impl NewBackup {
+impl PendingBackup {
     /// Makes the backup durable under its final name, replacing any existing file.
     ///
     /// # Errors
@@ -210,7 +214,7 @@ impl NewBackup {
     }
 }
 
-impl Write for NewBackup {
+impl Write for PendingBackup {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         match self {
             Self::File(file) => file.file().write(bytes),

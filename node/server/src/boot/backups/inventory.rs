@@ -1,7 +1,7 @@
 //! Lists the clusters in a backup destination and selects the one to restore.
 
 use super::files::BackupFiles;
-use super::parts::{self, RevocationLogFile};
+use super::revocation_log::{self, RevocationLogFile};
 use super::storage::open_archive;
 use crate::boot::{BootError, secrets};
 use crate::config::NodeSecrets;
@@ -72,7 +72,7 @@ impl StoredCluster {
     #[must_use]
     pub fn is_related_to(&self, other: &Self) -> bool {
         let lineage = self.lineage();
-        lineage.fork_with(&other.lineage()).is_some()
+        lineage.fork_point(&other.lineage()).is_some()
             || lineage.may_descend_from(other.id, other.index)
     }
 
@@ -110,8 +110,12 @@ impl Destination {
     ///
     /// # Errors
     /// The cluster secrets are invalid.
-    pub fn new(files: &BackupFiles, path: &Path, found: &NodeSecrets) -> Result<Self, BootError> {
-        let secrets = secrets::given(found)?.map(Arc::new);
+    pub fn new(
+        files: &BackupFiles,
+        path: &Path,
+        node_secrets: &NodeSecrets,
+    ) -> Result<Self, BootError> {
+        let secrets = secrets::configured_ring(node_secrets)?.map(Arc::new);
         Ok(Self {
             files: files.clone(),
             path: path.to_owned(),
@@ -130,7 +134,7 @@ impl Destination {
     /// # Errors
     /// The destination or one of its archives cannot be read.
     pub fn inventory(&self) -> Result<Inventory, BootError> {
-        let unreadable = |error: io::Error| {
+        let read_error = |error: io::Error| {
             let is_denied = error.kind() == io::ErrorKind::PermissionDenied;
             let advice = if is_denied {
                 "; run the command with sudo"
@@ -143,13 +147,15 @@ impl Destination {
             ))
         };
         let (mut clusters, mut warnings) = (BTreeMap::new(), Vec::new());
-        for (header, path) in self.backups(&mut warnings).map_err(unreadable)? {
-            add(&mut clusters, &header).backups.push((header, path));
+        for (header, path) in self.backups(&mut warnings).map_err(read_error)? {
+            record_header(&mut clusters, &header)
+                .backups
+                .push((header, path));
         }
-        for id in self.archived_clusters().map_err(unreadable)? {
+        for id in self.archived_clusters().map_err(read_error)? {
             let archive = self.archive(id);
             if let Some(header) = archive.latest_header()? {
-                let cluster = add(
+                let cluster = record_header(
                     &mut clusters,
                     &BackupHeader {
                         cluster: id,
@@ -160,11 +166,11 @@ impl Destination {
                 cluster.head = archive.head().ok().flatten().map(|(_, head)| head);
             }
         }
-        let log_files = parts::list(&self.files, &self.path).map_err(unreadable)?;
+        let log_files = revocation_log::list(&self.files, &self.path).map_err(read_error)?;
         for file in log_files.iter().filter(|file| file.next_after.is_none()) {
             match self.files.header(&file.path) {
                 Ok(header) => {
-                    let cluster = add(&mut clusters, &header);
+                    let cluster = record_header(&mut clusters, &header);
                     cluster.log_index = cluster.log_index.max(header.index);
                 }
                 Err(error) => warnings.push(format!("{} {error}", file.path.display())),
@@ -189,15 +195,15 @@ impl Destination {
     /// # Errors
     /// Same as [`Self::inventory`].
     pub fn is_running(&self, inventory: &Inventory, cluster: ClusterId) -> Result<bool, BootError> {
-        let latest = |inventory: &Inventory| {
+        let last_write = |inventory: &Inventory| {
             inventory
                 .cluster(cluster)
-                .map(|found| (found.archived_at, found.latest.at))
+                .map(|stored_cluster| (stored_cluster.archived_at, stored_cluster.latest.at))
         };
         loop {
-            let is_last = inventory.quiet_until.has_passed();
-            let has_written = latest(&self.inventory()?) != latest(inventory);
-            if has_written || is_last {
+            let is_last_check = inventory.quiet_until.has_passed();
+            let has_written = last_write(&self.inventory()?) != last_write(inventory);
+            if has_written || is_last_check {
                 return Ok(has_written);
             }
             wait::sleep_thread(QUIET_CHECK_INTERVAL);
@@ -218,8 +224,8 @@ impl Destination {
             .log_files
             .iter()
             .map(|file| file.remove(&self.files));
-        let removed: io::Result<()> = backups.chain(log_files).collect();
-        removed.map_err(|error| BootError::Restore(error.to_string()))?;
+        let result: io::Result<()> = backups.chain(log_files).collect();
+        result.map_err(|error| BootError::Restore(error.to_string()))?;
         Ok(self.archive(cluster.id).delete()?)
     }
 
@@ -232,7 +238,7 @@ impl Destination {
 
     /// Lists all full backups regardless of name, newest first.
     fn backups(&self, warnings: &mut Vec<String>) -> io::Result<Vec<(BackupHeader, PathBuf)>> {
-        let mut found = Vec::new();
+        let mut backups = Vec::new();
         for (name, _) in self.files.list(&self.path)? {
             let path = self.path.join(&name);
             if name.ends_with(".part") || path.exists() && !path.is_file() {
@@ -240,17 +246,18 @@ impl Destination {
             }
             match self.files.header(&path) {
                 Ok(header) if header.after.is_some() => {}
-                Ok(header) => found.push((header, path)),
-                Err(BackupError::Foreign | BackupError::Io(_)) if !name.ends_with(".backup") => {}
+                Ok(header) => backups.push((header, path)),
+                Err(BackupError::NotABackup | BackupError::Io(_)) if !name.ends_with(".backup") => {
+                }
                 Err(error) => warnings.push(format!("{} {error}", path.display())),
             }
         }
-        found.sort_by_key(|(header, _)| Reverse((header.index, header.at)));
-        Ok(found)
+        backups.sort_by_key(|(header, _)| Reverse((header.index, header.at)));
+        Ok(backups)
     }
 }
 
-fn add<'a>(
+fn record_header<'a>(
     clusters: &'a mut BTreeMap<ClusterId, StoredCluster>,
     header: &BackupHeader,
 ) -> &'a mut StoredCluster {

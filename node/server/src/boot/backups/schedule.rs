@@ -1,14 +1,14 @@
 //! Creates a full backup whenever the newest one is too old or outdated.
 
-use super::blocking::{run_blocking, shorten};
-use super::directory::{BackupDirectory, Former, check_backup_directory, is_due};
+use super::blocking::{run_blocking, truncate_middle};
+use super::directory::{BackupDirectory, Membership, check_backup_directory, is_due};
 use super::files::BackupFiles;
 use crate::bucket::is_s3;
 use crate::config::{BackupSettings, Config};
-use curfew_backup::{self as backup, BackupHeader, BackupKey, Content, Protection};
+use curfew_backup::{self as backup, BackupHeader, BackupKey, BackupKeySource, BackupReader};
 use curfew_consensus::raft::Cluster;
 use curfew_crypto::secret::{SecretRing, hex};
-use curfew_http::{begin_backup, note_backup};
+use curfew_http::{begin_backup, record_backup};
 use curfew_model::domain::Timestamp;
 use curfew_platform::clock::wait;
 use curfew_store::read_snapshot;
@@ -27,27 +27,27 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(30);
 const BUCKET_CHECK_INTERVAL: Duration = Duration::from_secs(600);
 /// Caps the exponential backoff after failed or unscheduled backups. Each backup snapshots the
 /// whole state and displaces an older backup.
-const PAUSE_MAX: Duration = Duration::from_secs(1_800);
+const BACKOFF_MAX: Duration = Duration::from_secs(1_800);
 /// How often to check whether the newest backup has become outdated.
 const OUTDATED_CHECK_INTERVAL: Duration = Duration::from_secs(2);
 
-pub(super) struct Schedule {
+pub(super) struct BackupScheduler {
     cluster: Cluster,
     ring: Arc<SecretRing>,
     settings: BackupSettings,
     destination: PathBuf,
     data_dir: PathBuf,
-    last_made: Mutex<Option<(PathBuf, u64)>>,
+    last_backup: Mutex<Option<(PathBuf, u64)>>,
 }
 
 /// The result of checking the destination.
 struct DestinationStatus {
     /// The time of this node's newest backup in Unix seconds, and its header.
     newest: Option<(u64, BackupHeader)>,
-    is_on_own_disk: bool,
+    is_on_data_disk: bool,
 }
 
-impl Schedule {
+impl BackupScheduler {
     pub(super) fn new(
         cluster: Cluster,
         ring: Arc<SecretRing>,
@@ -61,60 +61,65 @@ impl Schedule {
             settings,
             destination,
             data_dir,
-            last_made: Mutex::default(),
+            last_backup: Mutex::default(),
         }
     }
 
     /// Runs until the node stops serving. `retry` signals that the destination works again.
     pub(super) async fn run(&self, retry: &Notify) {
-        let every = self.settings.every.seconds();
-        let usual = match is_s3(&self.destination) {
-            true => BUCKET_CHECK_INTERVAL.min(Duration::from_secs(every)),
+        let interval_seconds = self.settings.every.seconds();
+        let check_interval = match is_s3(&self.destination) {
+            true => BUCKET_CHECK_INTERVAL.min(Duration::from_secs(interval_seconds)),
             false => CHECK_INTERVAL,
         };
-        let (mut logged, mut pause) = (None, Duration::ZERO);
+        let (mut last_failure, mut backoff) = (None, Duration::ZERO);
         while self.cluster.contradiction().is_none() {
-            let checked = (self.made_with(), self.cluster.freshness().fresh);
-            let made = self.make_if_needed().await;
-            let failure = made.as_ref().err().map(|why| shorten(why));
+            let last_state = (self.config_fingerprint(), self.cluster.freshness().fresh);
+            let result = self.back_up_if_needed().await;
+            let failure = result.as_ref().err().map(|reason| truncate_middle(reason));
             let now = Timestamp(self.cluster.clock().wall_ms());
-            self.cluster.note_backups(|backups| {
+            self.cluster.update_backup_status(|backups| {
                 (backups.failed_at, backups.failure) =
                     (failure.as_ref().map(|_| now), failure.clone());
             });
-            if let Some(reason) = failure.as_ref().filter(|_| failure != logged) {
+            if let Some(reason) = failure.as_ref().filter(|_| failure != last_failure) {
                 tracing::error!(target: LOG_TARGET, %reason, "a scheduled backup was not made; the node tries again");
             }
-            logged = failure;
-            if made == Ok(false) {
-                pause = Duration::ZERO;
+            last_failure = failure;
+            if result == Ok(false) {
+                backoff = Duration::ZERO;
                 let changed = async {
-                    while checked == (self.made_with(), self.cluster.freshness().fresh) {
+                    while last_state == (self.config_fingerprint(), self.cluster.freshness().fresh)
+                    {
                         wait::sleep(OUTDATED_CHECK_INTERVAL).await;
                     }
                 };
-                let _ = wait::timeout(usual, changed).await;
-            } else if made.is_ok() {
-                pause =
-                    (pause * 2).clamp(CHECK_INTERVAL, PAUSE_MAX.min(Duration::from_secs(every)));
-                wait::sleep(pause).await;
+                let _ = wait::timeout(check_interval, changed).await;
+            } else if result.is_ok() {
+                backoff = (backoff * 2).clamp(
+                    CHECK_INTERVAL,
+                    BACKOFF_MAX.min(Duration::from_secs(interval_seconds)),
+                );
+                wait::sleep(backoff).await;
             } else {
-                pause = (pause * 2).clamp(CHECK_INTERVAL, PAUSE_MAX);
-                let _ = wait::timeout(pause, retry.notified()).await;
+                backoff = (backoff * 2).clamp(CHECK_INTERVAL, BACKOFF_MAX);
+                let _ = wait::timeout(backoff, retry.notified()).await;
             }
         }
     }
 
-    fn last_made(&self) -> MutexGuard<'_, Option<(PathBuf, u64)>> {
-        (self.last_made.lock()).unwrap_or_else(PoisonError::into_inner)
+    fn last_backup(&self) -> MutexGuard<'_, Option<(PathBuf, u64)>> {
+        (self.last_backup.lock()).unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Returns a value that changes when earlier backups become outdated: after the CA or secret is
     /// replaced, or an upgrade finishes. A single remaining secret means that a rewrap is complete.
-    fn made_with(&self) -> String {
+    fn config_fingerprint(&self) -> String {
         let state = self.cluster.view().read();
-        let ca = state.cas().map_or("no CA", |cas| &cas.signing.name);
-        let level = state.cluster().map_or(0, |facts| facts.format_level);
+        let ca = state
+            .ca_ring()
+            .map_or("no CA", |ca_ring| &ca_ring.signing.name);
+        let level = state.cluster().map_or(0, |info| info.format_level);
         let secret = match &self.ring.ids()[..] {
             [id] => hex(id),
             _ => "several secrets".to_owned(),
@@ -123,34 +128,34 @@ impl Schedule {
     }
 
     /// Returns whether it created a backup ahead of schedule.
-    async fn make_if_needed(&self) -> Result<bool, String> {
+    async fn back_up_if_needed(&self) -> Result<bool, String> {
         let directory = BackupDirectory {
             files: BackupFiles::new(self.settings.s3()),
             path: self.destination.clone(),
             node: self.cluster.node_id(),
-            last_made: self.last_made().clone(),
+            last_backup: self.last_backup().clone(),
         };
         let now = self.cluster.clock().wall_ms() / 1_000;
         let status = self.check_destination(directory.clone(), now).await?;
-        let written = status.newest.as_ref().map(|(seconds, _)| *seconds);
-        self.cluster.note_backups(|backups| {
+        let modified_at = status.newest.as_ref().map(|(seconds, _)| *seconds);
+        self.cluster.update_backup_status(|backups| {
             backups.last_at = backups
                 .last_at
-                .max(written.map(|seconds| Timestamp(seconds * 1_000)));
+                .max(modified_at.map(|seconds| Timestamp(seconds * 1_000)));
         });
         self.cluster
-            .with_readiness(|readiness| readiness.backs_up_to_own_disk = status.is_on_own_disk);
+            .with_readiness(|readiness| readiness.backs_up_to_own_disk = status.is_on_data_disk);
 
-        let is_due = is_due(written, now, self.settings.every.seconds());
-        let made_with = Some(self.made_with());
+        let is_due = is_due(modified_at, now, self.settings.every.seconds());
+        let config_fingerprint = Some(self.config_fingerprint());
         let is_outdated = status
             .newest
-            .is_some_and(|(_, header)| header.made_with != made_with);
+            .is_some_and(|(_, header)| header.config_fingerprint != config_fingerprint);
         // An extra backup of a partitioned node would only displace a better one.
         if !(is_due || is_outdated && self.cluster.freshness().fresh) {
             return Ok(false);
         }
-        self.make(directory).await?;
+        self.create_backup(directory).await?;
         Ok(!is_due)
     }
 
@@ -166,45 +171,45 @@ impl Schedule {
             .ok_or("this node has not joined a cluster yet")?;
         run_blocking(move || {
             check_backup_directory(&settings).map_err(io::Error::other)?;
-            if directory.last_made.is_none() {
-                directory.find_last_made(now)?;
+            if directory.last_backup.is_none() {
+                directory.init_last_backup(now)?;
             }
             let device = |path: &Path| fs::metadata(path).map(|metadata| metadata.dev()).ok();
             Ok(DestinationStatus {
                 newest: directory.newest(cluster, now)?,
-                is_on_own_disk: device(&directory.path) == device(&data_dir),
+                is_on_data_disk: device(&directory.path) == device(&data_dir),
             })
         })
         .await
     }
 
-    async fn make(&self, mut directory: BackupDirectory) -> Result<(), String> {
+    async fn create_backup(&self, mut directory: BackupDirectory) -> Result<(), String> {
         let (cluster, ring) = (self.cluster.clone(), self.ring.clone());
         // Read this before the snapshot, so that a concurrent change triggers another backup.
-        let made_with = Some(self.made_with());
+        let config_fingerprint = Some(self.config_fingerprint());
         let (snapshot, header, is_current) =
-            begin_backup(&cluster, Protection::by_secret(&ring)).await?;
+            begin_backup(&cluster, BackupKeySource::first_secret(&ring)).await?;
         let header = BackupHeader {
-            made_with,
+            config_fingerprint,
             ..header
         };
         let (position, keep) = (
             header.position(),
             usize::try_from(self.settings.keep).unwrap_or(usize::MAX),
         );
-        let (cleaned, made) = run_blocking(move || {
+        let (cleanup_result, last_backup) = run_blocking(move || {
             let key = BackupKey::derive(&header, Some(&ring), None).map_err(io::Error::other)?;
-            let has_left = |node| cluster.view().read().retired(node).is_some();
-            let former = Former {
+            let has_left = |node| cluster.view().read().retired_store_uuid(node).is_some();
+            let membership = Membership {
                 cluster: header.cluster,
                 has_left: &has_left,
             };
             // Delete unfinished backups first to free disk space.
-            let unfinished_removed = directory.remove_unfinished(&former);
-            let (path, mut new) = directory.create(header.at)?;
-            backup::write(snapshot, &header, &key, &mut new)?;
-            new.finish()?;
-            if let Err(error) = read_back(&directory.files, &path, &ring) {
+            let unfinished_removed = directory.remove_unfinished(&membership);
+            let (path, mut pending) = directory.create(header.at)?;
+            backup::write(snapshot, &header, &key, &mut pending)?;
+            pending.finish()?;
+            if let Err(error) = verify_backup(&directory.files, &path, &ring) {
                 // Otherwise, the unreadable file would be treated as the newest backup.
                 directory.files.remove(&path)?;
                 return Err(io::Error::other(format!(
@@ -212,16 +217,16 @@ impl Schedule {
                 )));
             }
             let now = cluster.clock().wall_ms() / 1_000;
-            directory.last_made = Some((path, now));
-            let cleaned = unfinished_removed
-                .and(directory.remove_old(now, keep, &former))
-                .and(directory.remove_old_parts(now, keep, &former));
-            Ok((cleaned, directory.last_made))
+            directory.last_backup = Some((path, now));
+            let cleanup_result = unfinished_removed
+                .and(directory.remove_old(now, keep, &membership))
+                .and(directory.prune_revocation_log(now, keep, &membership));
+            Ok((cleanup_result, directory.last_backup))
         })
         .await?;
-        *self.last_made() = made;
-        note_backup(&self.cluster, "schedule", position, is_current);
-        if let Err(error) = cleaned {
+        *self.last_backup() = last_backup;
+        record_backup(&self.cluster, "schedule", position, is_current);
+        if let Err(error) = cleanup_result {
             tracing::warn!(
                 target: LOG_TARGET,
                 reason = %error,
@@ -233,12 +238,12 @@ impl Schedule {
 }
 
 /// Decrypts a stored backup, and checks each of its rows.
-fn read_back(
+fn verify_backup(
     files: &BackupFiles,
     path: &Path,
     ring: &SecretRing,
 ) -> Result<(), Box<dyn std::error::Error>> {
-    let content = Content::decrypt(files.reader(path)?, Some(ring))?;
+    let content = BackupReader::decrypt(files.reader(path)?, Some(ring))?;
     let (_, mut rows) = read_snapshot(content, path)?;
     Ok(rows.try_for_each(|row| row.map(drop))?)
 }

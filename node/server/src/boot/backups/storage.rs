@@ -1,9 +1,9 @@
 //! Stores the archive in a directory or a bucket.
 
-use super::files::{BackupFiles, NewBackup};
+use super::files::{BackupFiles, PendingBackup};
 use crate::bucket::is_s3;
 use curfew_archive::{Archive, Storage, WriteContent};
-use curfew_backup::NewBackupFile;
+use curfew_backup::PendingBackupFile;
 use curfew_crypto::secret::SecretRing;
 use curfew_model::domain::{ClusterId, NodeId};
 use std::fs;
@@ -41,9 +41,9 @@ impl Storage for ArchiveStorage {
     fn list(&self, directory: &Path) -> io::Result<Vec<(String, u64)>> {
         match self.files.list_with_sizes(directory) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(Vec::new()),
-            listed => Ok(listed?
+            result => Ok(result?
                 .into_iter()
-                .map(|file| (file.name, file.bytes))
+                .map(|file| (file.name, file.size_bytes))
                 .collect()),
         }
     }
@@ -52,7 +52,7 @@ impl Storage for ArchiveStorage {
         self.files.reader(path)
     }
 
-    fn write(&self, path: &Path, content: &mut WriteContent<'_>) -> io::Result<()> {
+    fn write(&self, path: &Path, write_content: &mut WriteContent<'_>) -> io::Result<()> {
         if is_s3(path) {
             let mut object = ObjectWriter {
                 files: &self.files,
@@ -60,21 +60,24 @@ impl Storage for ArchiveStorage {
                 buffer: Vec::new(),
                 multipart: None,
             };
-            content(&mut object)?;
+            write_content(&mut object)?;
             return match object.multipart {
                 Some(upload) => upload.finish(),
                 None => self.files.put_object(path, object.buffer),
             };
         }
         // Never create the destination itself, because it may be a missing mount.
-        for directory in [2, 1].into_iter().filter_map(|up| path.ancestors().nth(up)) {
+        for directory in [2, 1]
+            .into_iter()
+            .filter_map(|depth| path.ancestors().nth(depth))
+        {
             create_directory(directory)?;
         }
-        let part = path.with_added_extension(format!("{}.part", self.node));
-        let new = NewBackupFile::create_as(path, part)?;
-        inherit_owner(new.file(), path)?;
-        content(&mut new.file())?;
-        new.finish()
+        let temp_path = path.with_added_extension(format!("{}.part", self.node));
+        let pending = PendingBackupFile::create_with_temp_path(path, temp_path)?;
+        inherit_owner(pending.file(), path)?;
+        write_content(&mut pending.file())?;
+        pending.finish()
     }
 
     fn remove(&self, path: &Path) -> io::Result<()> {
@@ -85,7 +88,7 @@ impl Storage for ArchiveStorage {
 fn create_directory(path: &Path) -> io::Result<()> {
     match fs::create_dir(path) {
         Err(error) if error.kind() == io::ErrorKind::AlreadyExists => return Ok(()),
-        created => created?,
+        result => result?,
     }
     inherit_owner(&fs::File::open(path)?, path)?;
     fs::File::open(path.with_file_name("."))?.sync_all()
@@ -106,7 +109,7 @@ struct ObjectWriter<'a> {
     files: &'a BackupFiles,
     path: &'a Path,
     buffer: Vec<u8>,
-    multipart: Option<NewBackup>,
+    multipart: Option<PendingBackup>,
 }
 
 impl Write for ObjectWriter<'_> {

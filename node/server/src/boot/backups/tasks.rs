@@ -1,12 +1,12 @@
 //! Starts and stops the tasks that use the backup destination.
 
-use super::archiving::Archiving;
+use super::archive_task::ArchiveTask;
 use super::files::BackupFiles;
 use super::inventory::Destination;
-use super::schedule::Schedule;
+use super::schedule::BackupScheduler;
 use super::storage::open_archive;
-use super::watch::Watcher;
-use crate::boot::runtimes::OwnRuntime;
+use super::watcher::Watcher;
+use crate::boot::runtimes::DedicatedRuntime;
 use crate::bucket::is_s3;
 use crate::config::Config;
 use curfew_archive::{Archiver, ArchiverSettings};
@@ -30,7 +30,9 @@ const DIRECTORY_CHECK_MS: u64 = 10_000;
 const BUCKET_CHECK_MS: u64 = 60_000;
 
 /// Returns a function that starts tracking changes if this node is configured to archive them.
-pub(in crate::boot) fn change_tracking(config: &Config) -> fn(&State) -> Option<ChangeTracker> {
+pub(in crate::boot) fn change_tracker_factory(
+    config: &Config,
+) -> fn(&State) -> Option<ChangeTracker> {
     if config.backup.directory.is_some() && config.backup.revocations {
         |state| (!state.is_drill()).then(|| ChangeTracker::new(state, PENDING_ROWS_MAX))
     } else {
@@ -40,12 +42,12 @@ pub(in crate::boot) fn change_tracking(config: &Config) -> fn(&State) -> Option<
 
 /// A handle to the running tasks.
 #[derive(Clone, Default)]
-pub(in crate::boot) struct BackupTasks(Arc<OnceLock<Archiving>>);
+pub(in crate::boot) struct BackupTasks(Arc<OnceLock<ArchiveTask>>);
 
 impl BackupTasks {
     /// Looks for a fence marker before it returns, so call it before the node serves requests.
     pub(in crate::boot) async fn start(
-        runtime: &OwnRuntime,
+        runtime: &DedicatedRuntime,
         cluster: &Cluster,
         config: &Config,
         ring: &Arc<SecretRing>,
@@ -53,7 +55,8 @@ impl BackupTasks {
     ) -> Self {
         let tasks = Self::default();
         if let Some(path) = config.backup.directory.clone() {
-            let schedule = Schedule::new(cluster.clone(), ring.clone(), config, path.clone());
+            let scheduler =
+                BackupScheduler::new(cluster.clone(), ring.clone(), config, path.clone());
             let files = BackupFiles::new(config.backup.s3());
             let destination = Destination {
                 files,
@@ -63,25 +66,29 @@ impl BackupTasks {
             let watcher = Watcher::new(cluster.clone(), destination);
             let _ =
                 wait::timeout(STARTUP_WAIT, runtime.spawn(watcher.clone().check_marker())).await;
-            let every_seconds = config.backup.every.seconds();
-            runtime.spawn(tasks.clone().run(watcher, schedule, changes, every_seconds));
+            let interval_seconds = config.backup.every.seconds();
+            runtime.spawn(
+                tasks
+                    .clone()
+                    .run(watcher, scheduler, changes, interval_seconds),
+            );
         }
         tasks
     }
 
     /// Archives the last changes before the process exits.
     pub(in crate::boot) async fn flush(self) {
-        if let Some(archiving) = self.0.get() {
-            archiving.flush().await;
+        if let Some(archive_task) = self.0.get() {
+            archive_task.flush().await;
         }
     }
 
     async fn run(
         self,
         watcher: Watcher,
-        schedule: Schedule,
+        scheduler: BackupScheduler,
         changes: Option<ChangeTracker>,
-        every_seconds: u64,
+        interval_seconds: u64,
     ) {
         let (
             cluster,
@@ -96,10 +103,10 @@ impl BackupTasks {
             tracing::warn!(target: LOG_TARGET, "this cluster is a restore drill, so it ignores backup.directory");
             return;
         }
-        cluster.note_backups(|backups| backups.every_seconds = Some(every_seconds));
+        cluster.update_backup_status(|backups| backups.every_seconds = Some(interval_seconds));
         let Some(changes) = changes else {
             let never = Notify::new();
-            tokio::join!(watcher.run(id), schedule.run(&never));
+            tokio::join!(watcher.run(id), scheduler.run(&never));
             return;
         };
         let node = cluster.node_id();
@@ -110,28 +117,28 @@ impl BackupTasks {
         };
         let settings = ArchiverSettings {
             node,
-            base_interval_ms: every_seconds * 1_000,
+            base_interval_ms: interval_seconds * 1_000,
             check_interval_ms,
         };
         let archive = open_archive(files, path, (id, node), secrets.clone());
         let archiver = Archiver::new(archive, settings, cluster.view().clone(), changes);
-        let archiving = self
+        let archive_task = self
             .0
-            .get_or_init(|| Archiving::new(cluster.clone(), archiver, files.clone()));
+            .get_or_init(|| ArchiveTask::new(cluster.clone(), archiver, files.clone()));
         let backups = async {
             // Wait for the archive, so that the first reported backup can be restored with its
             // sessions.
-            let _ = wait::timeout(STARTUP_WAIT, archiving.became_available.notified()).await;
-            schedule.run(&archiving.became_available).await;
+            let _ = wait::timeout(STARTUP_WAIT, archive_task.became_available.notified()).await;
+            scheduler.run(&archive_task.became_available).await;
         };
-        tokio::join!(watcher.run(id), archiving.run(), backups);
+        tokio::join!(watcher.run(id), archive_task.run(), backups);
     }
 }
 
 async fn wait_until_formed(cluster: &Cluster) -> ClusterId {
     loop {
-        if let Some(facts) = cluster.view().read().cluster() {
-            return facts.cluster_id;
+        if let Some(info) = cluster.view().read().cluster() {
+            return info.cluster_id;
         }
         wait::sleep(Duration::from_millis(100)).await;
     }

@@ -1,11 +1,11 @@
 //! Recovery operations that an operator runs on the data directory when the cluster cannot recover
 //! automatically.
 
-pub(crate) mod ended;
+mod log_file;
 mod other_clusters;
-mod part;
 pub(crate) mod recover_clock;
 pub(crate) mod recover_quorum;
 pub(crate) mod reset_root;
 pub(crate) mod restore;
 pub(crate) mod restore_point;
+pub(crate) mod revocation_replay;

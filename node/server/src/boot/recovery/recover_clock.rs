@@ -5,12 +5,12 @@
 //! do this. The files contain no secrets but have the same permissions as secret files, and a file
 //! that other users could have written is rejected.
 
-use crate::boot::runtimes::OwnRuntime;
-use crate::config::{Secret, keep_secret_again, read_request};
-use curfew_consensus::raft::{Cluster, RecoveryBlocked};
+use crate::boot::runtimes::DedicatedRuntime;
+use crate::config::{Secret, read_request, replace_secret_file};
+use curfew_consensus::raft::{ClockRecoveryError, Cluster};
 use curfew_crypto::secret::SecretRing;
 use curfew_crypto::tokens;
-use curfew_model::command::{Command, Outcome, RecoverClock, Refusal};
+use curfew_model::command::{Command, Outcome, RecoverClock, Rejection};
 use curfew_model::domain::{CommandId, Timestamp};
 use curfew_platform::clock::wait::{self, Deadline};
 use curfew_platform::clock::{STEP_MS, WALL_FLOOR_MS};
@@ -24,19 +24,19 @@ const LOG_TARGET: &str = "curfew_node::boot::recover_clock";
 
 /// The name of the request file in the data directory.
 pub const RECOVER_CLOCK_FILE: &str = "recover-clock";
-const ANSWER_FILE: &str = "recover-clock.answer";
-const CHECK_INTERVAL_MS: u64 = 250;
+const RESPONSE_FILE: &str = "recover-clock.answer";
+const POLL_INTERVAL_MS: u64 = 250;
 /// How long a pending request can delay startup.
-const PUT_OFF_MS: u64 = 3_000;
-const PUT_OFF_CHECK_INTERVAL_MS: u64 = 20;
+const STARTUP_DELAY_MAX_MS: u64 = 3_000;
+const STARTUP_POLL_INTERVAL_MS: u64 = 20;
 /// Requests expire so that a later restart doesn't execute a forgotten one.
-const REQUEST_LIFE_MS: u64 = 3_600_000;
+const REQUEST_TTL_MS: u64 = 3_600_000;
 /// How long a running node retries a new request. An operator who interrupted the command wouldn't
 /// expect all sessions to be revoked later.
-const TRY_MAX: Duration = Duration::from_secs(10);
+const RETRY_TIMEOUT: Duration = Duration::from_secs(10);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum ClockRequest {
+pub enum ClockAction {
     /// Accept this machine's wall clock as correct.
     Accept,
     /// Set cluster time back to this machine's wall clock.
@@ -48,7 +48,7 @@ pub enum ClockRequest {
 pub struct RecoverClockRequest {
     data_dir: PathBuf,
     id: String,
-    pub wanted: ClockRequest,
+    pub action: ClockAction,
     /// The wall clock time when the request was written, in Unix milliseconds.
     pub wall_ms: u64,
 }
@@ -58,19 +58,19 @@ impl RecoverClockRequest {
     ///
     /// # Errors
     /// The data directory cannot be written.
-    pub fn leave(data_dir: &Path, wanted: ClockRequest, wall_ms: u64) -> io::Result<Self> {
+    pub fn submit(data_dir: &Path, action: ClockAction, wall_ms: u64) -> io::Result<Self> {
         let request = Self {
             data_dir: data_dir.to_owned(),
             id: random::nonce(),
-            wanted,
+            action,
             wall_ms,
         };
-        let word = match wanted {
-            ClockRequest::Accept => "accept",
-            ClockRequest::SetBack => "set-back",
+        let action_name = match action {
+            ClockAction::Accept => "accept",
+            ClockAction::SetBack => "set-back",
         };
-        let text = Secret::new(format!("{} {word} {wall_ms}", request.id));
-        keep_secret_again(&data_dir.join(RECOVER_CLOCK_FILE), &text)?;
+        let text = Secret::new(format!("{} {action_name} {wall_ms}", request.id));
+        replace_secret_file(&data_dir.join(RECOVER_CLOCK_FILE), &text)?;
         Ok(request)
     }
 
@@ -91,23 +91,23 @@ impl RecoverClockRequest {
     ///
     /// # Errors
     /// The files cannot be written or removed. It is not an error if the request is already gone.
-    pub fn answer(self, answer: &Result<String, String>) -> io::Result<()> {
-        let (word, sentence) = match answer {
-            Ok(done) => ("done", done),
-            Err(why) => ("refused", why),
+    pub fn respond(self, response: &Result<String, String>) -> io::Result<()> {
+        let (status, message) = match response {
+            Ok(message) => ("done", message),
+            Err(reason) => ("refused", reason),
         };
-        keep_secret_again(
-            &self.data_dir.join(ANSWER_FILE),
-            &Secret::new(format!("{} {word} {sentence}", self.id)),
+        replace_secret_file(
+            &self.data_dir.join(RESPONSE_FILE),
+            &Secret::new(format!("{} {status} {message}", self.id)),
         )?;
-        self.withdraw()
+        self.cancel()
     }
 
     /// Removes the request, so that the node does not try it again.
     ///
     /// # Errors
     /// The file cannot be removed. It is not an error if it is already gone.
-    pub fn withdraw(&self) -> io::Result<()> {
+    pub fn cancel(&self) -> io::Result<()> {
         remove(&self.data_dir.join(RECOVER_CLOCK_FILE))
     }
 
@@ -115,14 +115,14 @@ impl RecoverClockRequest {
     ///
     /// # Errors
     /// The file cannot be read or removed.
-    pub fn take_answer(&self) -> io::Result<Option<Result<String, String>>> {
-        let path = self.data_dir.join(ANSWER_FILE);
+    pub fn take_response(&self) -> io::Result<Option<Result<String, String>>> {
+        let path = self.data_dir.join(RESPONSE_FILE);
         let Some(text) = read_request(&path)? else {
             return Ok(None);
         };
         let mut words = text.splitn(3, ' ');
         // The file may still contain the response to an earlier request.
-        let (Some(id), Some(word), Some(sentence)) = (words.next(), words.next(), words.next())
+        let (Some(id), Some(status), Some(message)) = (words.next(), words.next(), words.next())
         else {
             return Ok(None);
         };
@@ -130,27 +130,27 @@ impl RecoverClockRequest {
             return Ok(None);
         }
         remove(&path)?;
-        Ok(Some(if word == "done" {
-            Ok(sentence.to_owned())
+        Ok(Some(if status == "done" {
+            Ok(message.to_owned())
         } else {
-            Err(sentence.to_owned())
+            Err(message.to_owned())
         }))
     }
 }
 
 fn parse(data_dir: &Path, text: &str) -> Option<RecoverClockRequest> {
     let mut words = text.split(' ');
-    let (id, word, wall_ms) = (words.next()?, words.next()?, words.next()?.parse().ok()?);
-    let wanted = match word {
-        "accept" => ClockRequest::Accept,
-        "set-back" => ClockRequest::SetBack,
+    let (id, action_name, wall_ms) = (words.next()?, words.next()?, words.next()?.parse().ok()?);
+    let action = match action_name {
+        "accept" => ClockAction::Accept,
+        "set-back" => ClockAction::SetBack,
         _ => return None,
     };
     let well_formed = !id.is_empty() && words.next().is_none();
     well_formed.then(|| RecoverClockRequest {
         data_dir: data_dir.to_owned(),
         id: id.to_owned(),
-        wanted,
+        action,
         wall_ms,
     })
 }
@@ -167,115 +167,120 @@ fn remove(path: &Path) -> io::Result<()> {
 ///
 /// Call this before serving clients, or the pending request would also revoke their new sessions.
 pub(crate) async fn start(
-    runtime: &OwnRuntime,
+    runtime: &DedicatedRuntime,
     cluster: Cluster,
     ring: Arc<SecretRing>,
     data_dir: PathBuf,
 ) {
-    let mut requests = ClockRequests {
-        at_start: RecoverClockRequest::find(&data_dir).ok().flatten(),
+    let mut handler = ClockRequestHandler {
+        startup_request: RecoverClockRequest::find(&data_dir).ok().flatten(),
         cluster,
         ring,
         data_dir,
-        tried: None,
-        blocked: None,
+        last_attempt: None,
+        blocked_request: None,
     };
-    requests.handle_earlier().await;
-    runtime.spawn(requests.watch());
+    handler.handle_startup_request().await;
+    runtime.spawn(handler.watch());
 }
 
-struct ClockRequests {
+struct ClockRequestHandler {
     cluster: Cluster,
     ring: Arc<SecretRing>,
     data_dir: PathBuf,
     /// The last request that may already have taken effect, and its command ID.
-    tried: Option<(RecoverClockRequest, CommandId)>,
+    last_attempt: Option<(RecoverClockRequest, CommandId)>,
     /// The request that was made while the node was stopped.
-    at_start: Option<RecoverClockRequest>,
+    startup_request: Option<RecoverClockRequest>,
     /// The request being retried, and its deadline.
-    blocked: Option<(RecoverClockRequest, Deadline)>,
+    blocked_request: Option<(RecoverClockRequest, Deadline)>,
 }
 
-impl ClockRequests {
-    async fn handle_earlier(&mut self) {
-        let deadline = Deadline::after(Duration::from_millis(PUT_OFF_MS));
+impl ClockRequestHandler {
+    async fn handle_startup_request(&mut self) {
+        let deadline = Deadline::after(Duration::from_millis(STARTUP_DELAY_MAX_MS));
         while matches!(RecoverClockRequest::find(&self.data_dir), Ok(Some(_)))
             && !deadline.has_passed()
         {
-            wait::sleep(Duration::from_millis(PUT_OFF_CHECK_INTERVAL_MS)).await;
+            wait::sleep(Duration::from_millis(STARTUP_POLL_INTERVAL_MS)).await;
             // If the error persists, `watch` logs it.
-            let _ = self.take_up().await;
+            let _ = self.process_request().await;
         }
     }
 
     async fn watch(mut self) {
-        let mut said = String::new();
+        let mut last_logged = String::new();
         loop {
-            wait::sleep(Duration::from_millis(CHECK_INTERVAL_MS)).await;
-            if let Err(why) = self.take_up().await
-                && why != said
+            wait::sleep(Duration::from_millis(POLL_INTERVAL_MS)).await;
+            if let Err(reason) = self.process_request().await
+                && reason != last_logged
             {
                 tracing::warn!(
                     target: LOG_TARGET,
-                    reason = %why,
+                    reason = %reason,
                     "the `curfew recover clock` request has not completed yet; the node will retry"
                 );
-                said = why;
+                last_logged = reason;
             }
         }
     }
 
-    async fn take_up(&mut self) -> Result<(), String> {
-        let found = RecoverClockRequest::find(&self.data_dir)
+    async fn process_request(&mut self) -> Result<(), String> {
+        let pending = RecoverClockRequest::find(&self.data_dir)
             .map_err(|error| format!("the request cannot be read: {error}"))?;
-        let Some(request) = found else { return Ok(()) };
+        let Some(request) = pending else {
+            return Ok(());
+        };
         let has_state = self.cluster.view().read().cluster().is_some();
-        let ended = match self.check(&request) {
-            _ if !has_state => Err(RecoveryBlocked::Passing(
+        let result = match self.check(&request) {
+            _ if !has_state => Err(ClockRecoveryError::Transient(
                 "this node does not have the state of its cluster yet".to_owned(),
             )),
-            Err(why) => Err(RecoveryBlocked::Lasting(why)),
-            Ok(()) => match request.wanted {
-                ClockRequest::Accept => self.accept(&request).await,
-                ClockRequest::SetBack => self.set_back(&request).await,
+            Err(reason) => Err(ClockRecoveryError::Permanent(reason)),
+            Ok(()) => match request.action {
+                ClockAction::Accept => self.accept(&request).await,
+                ClockAction::SetBack => self.set_back(&request).await,
             },
         };
-        let answer = match ended {
-            Ok(done) => Ok(done),
-            Err(RecoveryBlocked::Lasting(why)) => Err(why),
-            Err(RecoveryBlocked::Passing(why)) if self.may_try_again(&request) => return Err(why),
-            Err(RecoveryBlocked::Passing(why)) => Err(format!(
-                "{why}. The node will not retry, but a change that it has already proposed can still take effect. Check that a majority of the members are running and have the correct time, then repeat the command"
+        let response = match result {
+            Ok(message) => Ok(message),
+            Err(ClockRecoveryError::Permanent(reason)) => Err(reason),
+            Err(ClockRecoveryError::Transient(reason)) if self.can_retry(&request) => {
+                return Err(reason);
+            }
+            Err(ClockRecoveryError::Transient(reason)) => Err(format!(
+                "{reason}. The node will not retry, but a change that it has already proposed can still take effect. Check that a majority of the members are running and have the correct time, then repeat the command"
             )),
         };
-        if let Err(why) = &answer {
+        if let Err(reason) = &response {
             tracing::warn!(
                 target: LOG_TARGET,
-                reason = %why,
+                reason = %reason,
                 "the node rejected the `curfew recover clock` request"
             );
         }
         request
-            .answer(&answer)
+            .respond(&response)
             .map_err(|error| format!("the response cannot be written: {error}"))
     }
 
-    fn may_try_again(&mut self, request: &RecoverClockRequest) -> bool {
-        self.blocked.take_if(|(earlier, _)| earlier != request);
-        let first_time = || (request.clone(), Deadline::after(TRY_MAX));
-        let (_, deadline) = self.blocked.get_or_insert_with(first_time);
-        !deadline.has_passed() || self.at_start.as_ref() == Some(request)
+    fn can_retry(&mut self, request: &RecoverClockRequest) -> bool {
+        self.blocked_request
+            .take_if(|(previous, _)| previous != request);
+        let new_entry = || (request.clone(), Deadline::after(RETRY_TIMEOUT));
+        let (_, deadline) = self.blocked_request.get_or_insert_with(new_entry);
+        !deadline.has_passed() || self.startup_request.as_ref() == Some(request)
     }
 
     /// Checks that the request is recent and that the local wall clock is plausible.
     fn check(&self, request: &RecoverClockRequest) -> Result<(), String> {
         let wall_ms = self.cluster.clock().wall_ms();
-        let (left, wall) = (Timestamp(request.wall_ms), Timestamp(wall_ms));
+        let (requested_at, wall) = (Timestamp(request.wall_ms), Timestamp(wall_ms));
         if wall_ms.saturating_add(STEP_MS) < request.wall_ms
-            || wall_ms.saturating_sub(request.wall_ms) > REQUEST_LIFE_MS
+            || wall_ms.saturating_sub(request.wall_ms) > REQUEST_TTL_MS
         {
             return Err(format!(
-                "the request was made when the clock showed {left}, but now it shows {wall}: run the command again"
+                "the request was made when the clock showed {requested_at}, but now it shows {wall}: run the command again"
             ));
         }
         if wall_ms < WALL_FLOOR_MS {
@@ -286,29 +291,32 @@ impl ClockRequests {
         Ok(())
     }
 
-    async fn accept(&mut self, request: &RecoverClockRequest) -> Result<String, RecoveryBlocked> {
-        let again = self
-            .tried
+    async fn accept(
+        &mut self,
+        request: &RecoverClockRequest,
+    ) -> Result<String, ClockRecoveryError> {
+        let is_retry = self
+            .last_attempt
             .as_ref()
-            .is_some_and(|(wanted, _)| wanted == request);
-        let away_ms = match self.cluster.accept_clock().await {
-            Ok(None) if !again => {
-                return Err(RecoveryBlocked::Lasting(
+            .is_some_and(|(previous, _)| previous == request);
+        let offset_ms = match self.cluster.accept_clock().await {
+            Ok(None) if !is_retry => {
+                return Err(ClockRecoveryError::Permanent(
                     "there is nothing to accept: this node already follows its wall clock"
                         .to_owned(),
                 ));
             }
-            Ok(away_ms) => away_ms,
-            Err(hindrance) => {
-                self.tried = Some((request.clone(), random::command_id()));
-                return Err(hindrance);
+            Ok(offset_ms) => offset_ms,
+            Err(error) => {
+                self.last_attempt = Some((request.clone(), random::command_id()));
+                return Err(error);
             }
         };
         let wall = Timestamp(self.cluster.clock().wall_ms());
         tracing::warn!(
             target: LOG_TARGET,
             by = "operator",
-            away_ms,
+            away_ms = offset_ms,
             %wall,
             "audit: the wall clock of this node was accepted"
         );
@@ -317,37 +325,40 @@ impl ClockRequests {
         ))
     }
 
-    async fn set_back(&mut self, request: &RecoverClockRequest) -> Result<String, RecoveryBlocked> {
+    async fn set_back(
+        &mut self,
+        request: &RecoverClockRequest,
+    ) -> Result<String, ClockRecoveryError> {
         let id = self
-            .tried
+            .last_attempt
             .as_ref()
-            .filter(|(wanted, _)| wanted == request)
+            .filter(|(previous, _)| previous == request)
             .map(|(_, id)| *id);
         let to = Timestamp(self.cluster.clock().wall_ms());
         let (last_at, policy) = {
             let state = self.cluster.view().read();
-            (state.last_at(), state.policy().clone())
+            (state.last_applied_at(), state.policy().clone())
         };
         if last_at.ms_since(to) <= STEP_MS {
             return match id {
-                Some(_) => Ok(done_at(to)),
+                Some(_) => Ok(success_message(to)),
                 None => Err(nothing_to_repair(last_at, to)),
             };
         }
-        self.cluster.members_agree_with_this_wall()?;
+        self.cluster.check_clock_agreement()?;
         let id = id.unwrap_or_else(random::command_id);
-        self.tried = Some((request.clone(), id));
+        self.last_attempt = Some((request.clone(), id));
         let keyring = {
             let ring = self.ring.clone();
             let nonces = [random::bytes(), random::bytes()];
             match tokio::task::spawn_blocking(move || {
-                tokens::first_keyring(&ring, to, &policy, nonces)
+                tokens::initial_keyring(&ring, to, &policy, nonces)
             })
             .await
             {
                 Ok(keyring) => keyring,
                 Err(error) => {
-                    return Err(RecoveryBlocked::Passing(format!(
+                    return Err(ClockRecoveryError::Transient(format!(
                         "new signing keys could not be generated: {error}"
                     )));
                 }
@@ -360,10 +371,10 @@ impl ClockRequests {
             .propose(id, Command::RecoverClock(RecoverClock { to, keyring }))
             .await
         {
-            Ok(done) => match done.outcome {
-                Outcome::Refused(Refusal::ClockIsSound(at)) => Err(nothing_to_repair(at, to)),
-                Outcome::Refused(refusal) => Err(RecoveryBlocked::Lasting(format!(
-                    "the cluster rejected the command: {refusal:?}"
+            Ok(response) => match response.outcome {
+                Outcome::Rejected(Rejection::ClockNotAhead(at)) => Err(nothing_to_repair(at, to)),
+                Outcome::Rejected(rejection) => Err(ClockRecoveryError::Permanent(format!(
+                    "the cluster rejected the command: {rejection:?}"
                 ))),
                 _ => {
                     tracing::warn!(
@@ -371,28 +382,28 @@ impl ClockRequests {
                         by = "operator",
                         from = %last_at,
                         %to,
-                        index = done.index,
+                        index = response.index,
                         "audit: cluster time was set back"
                     );
-                    Ok(done_at(to))
+                    Ok(success_message(to))
                 }
             },
-            Err(error) => Err(RecoveryBlocked::Passing(error.to_string())),
+            Err(error) => Err(ClockRecoveryError::Transient(error.to_string())),
         }
     }
 }
 
-fn nothing_to_repair(last_at: Timestamp, wall: Timestamp) -> RecoveryBlocked {
+fn nothing_to_repair(last_at: Timestamp, wall: Timestamp) -> ClockRecoveryError {
     let ahead = format!(
         "the cluster's last log entry ({last_at}) is not more than {} s ahead of this clock ({wall})",
         STEP_MS / 1000
     );
-    RecoveryBlocked::Lasting(format!(
+    ClockRecoveryError::Permanent(format!(
         "there is nothing to repair: {ahead}. To move cluster time forward to this clock, add --accept"
     ))
 }
 
-fn done_at(to: Timestamp) -> String {
+fn success_message(to: Timestamp) -> String {
     format!(
         "cluster time was set back to {to}; every session has ended, and every earlier signing key is withdrawn"
     )
@@ -403,42 +414,43 @@ mod tests {
     use super::*;
 
     #[test]
-    fn answer_reaches_the_request_that_it_belongs_to() {
+    fn response_is_matched_to_its_request() {
         let dir = tempfile::tempdir().unwrap();
         assert_eq!(RecoverClockRequest::find(dir.path()).unwrap(), None);
-        let earlier = RecoverClockRequest::leave(dir.path(), ClockRequest::SetBack, 7).unwrap();
-        let left = RecoverClockRequest::leave(dir.path(), ClockRequest::Accept, 1_767_261_600_000)
-            .unwrap();
+        let earlier = RecoverClockRequest::submit(dir.path(), ClockAction::SetBack, 7).unwrap();
+        let request =
+            RecoverClockRequest::submit(dir.path(), ClockAction::Accept, 1_767_261_600_000)
+                .unwrap();
         let found = RecoverClockRequest::find(dir.path()).unwrap().unwrap();
-        assert_eq!(found, left);
-        assert_eq!(left.take_answer().unwrap(), None);
-        found.answer(&Ok("it is followed".to_owned())).unwrap();
+        assert_eq!(found, request);
+        assert_eq!(request.take_response().unwrap(), None);
+        found.respond(&Ok("it is followed".to_owned())).unwrap();
         assert_eq!(RecoverClockRequest::find(dir.path()).unwrap(), None);
         assert_eq!(
-            earlier.take_answer().unwrap(),
+            earlier.take_response().unwrap(),
             None,
-            "the answer is to another request"
+            "the response belongs to another request"
         );
         assert_eq!(
-            left.take_answer().unwrap(),
+            request.take_response().unwrap(),
             Some(Ok("it is followed".to_owned()))
         );
-        assert_eq!(left.take_answer().unwrap(), None);
+        assert_eq!(request.take_response().unwrap(), None);
         earlier
             .clone()
-            .answer(&Err("it is right".to_owned()))
+            .respond(&Err("it is right".to_owned()))
             .unwrap();
         assert_eq!(
-            earlier.take_answer().unwrap(),
+            earlier.take_response().unwrap(),
             Some(Err("it is right".to_owned()))
         );
     }
 
     #[test]
-    fn malformed_or_writable_request_is_refused() {
+    fn malformed_or_world_writable_request_is_rejected() {
         let dir = tempfile::tempdir().unwrap();
         let file = dir.path().join(RECOVER_CLOCK_FILE);
-        for wrong in [
+        for malformed in [
             "",
             "accept",
             "x accept",
@@ -447,11 +459,11 @@ mod tests {
             "x accept 7 8",
             " accept 7",
         ] {
-            keep_secret_again(&file, &Secret::new(wrong.to_owned())).unwrap();
+            replace_secret_file(&file, &Secret::new(malformed.to_owned())).unwrap();
             assert_eq!(
                 RecoverClockRequest::find(dir.path()).unwrap_err().kind(),
                 io::ErrorKind::InvalidData,
-                "{wrong:?}"
+                "{malformed:?}"
             );
         }
         std::fs::remove_file(&file).unwrap();

@@ -8,18 +8,18 @@
 //! is acknowledged only after it is applied, so the state contains every acknowledged write and the
 //! sessions are kept (G5).
 
-use super::restore::{KeptState, Origin, Restored, begin_cluster};
+use super::restore::{Origin, RestoreSummary, RetainedState, create_cluster_from_state};
 use crate::boot::BootError;
 use crate::boot::settings::store_settings;
 use crate::config::Config;
-use curfew_consensus::raft::{self, RecoveryRefusal, Survivor};
+use curfew_consensus::raft::{self, RecoveryError, SalvagedState};
 use curfew_model::command::PeriodicTask;
 use curfew_model::domain::{ClusterId, LogIndex, NodeId, Timestamp};
 use curfew_platform::random;
-use curfew_state::Census;
+use curfew_state::SessionTotals;
 use curfew_store::{
-    LogPos, OpenError, SetAside, Store, belongs_to_cluster, check_owner, is_in_use,
-    undo_interrupted,
+    ArchivedStore, LogPos, OpenError, Store, belongs_to_cluster, check_owner, is_in_use,
+    undo_interrupted_recovery,
 };
 use std::path::PathBuf;
 
@@ -43,17 +43,17 @@ pub struct DroppedEntries {
 }
 
 /// The data and membership found on a surviving node's disk.
-pub struct Remains {
+pub struct SurvivorReport {
     plan: RecoveryPlan,
-    survivor: Survivor,
+    survivor: SalvagedState,
     /// See [`Origin::replaces`].
     replaces: Vec<ClusterId>,
     pub node_id: NodeId,
-    pub last: LogPos,
+    pub last_entry: LogPos,
     /// Active session counts.
-    pub sessions: Census,
+    pub sessions: SessionTotals,
     /// The other members and their peer addresses.
-    pub others: Vec<(NodeId, String)>,
+    pub other_members: Vec<(NodeId, String)>,
     /// The entries that `--before` discards.
     pub dropped: Option<DroppedEntries>,
 }
@@ -63,86 +63,87 @@ pub struct Remains {
 ///
 /// # Errors
 /// Fails if the store is missing, in use, or corrupt, or if `--before` is rejected.
-pub fn examine(config: &Config, plan: RecoveryPlan) -> Result<Remains, BootError> {
-    let mut remains = read_remains(config, plan)?;
-    SetAside::check_place(&config.node.data_dir)?;
-    let Survivor { state, dropped, .. } = &remains.survivor;
+pub fn inspect_survivor(config: &Config, plan: RecoveryPlan) -> Result<SurvivorReport, BootError> {
+    let mut report = read_survivor(config, plan)?;
+    ArchivedStore::check_destination(&config.node.data_dir)?;
+    let SalvagedState { state, dropped, .. } = &report.survivor;
     if let Some(first) = dropped.first() {
-        let failed = first.must_fail(state).map_err(refused)?;
+        let failed_entry = first.reproduce_failure(state).map_err(to_boot_error)?;
         let revocations = dropped.iter().flat_map(|entry| {
-            let texts = entry.describe_revocations(state).into_iter();
-            texts.map(|text| (entry.index(), text))
+            let descriptions = entry.describe_revocations(state).into_iter();
+            descriptions.map(|text| (entry.index(), text))
         });
-        remains.dropped = Some(DroppedEntries {
-            first: failed.index,
-            tasks: failed.tasks(),
+        report.dropped = Some(DroppedEntries {
+            first: failed_entry.index,
+            tasks: failed_entry.tasks(),
             revocations: revocations.collect(),
         });
     }
-    Ok(remains)
+    Ok(report)
 }
 
-fn refused(refusal: RecoveryRefusal) -> BootError {
-    BootError::Store(refusal.to_string())
+fn to_boot_error(rejection: RecoveryError) -> BootError {
+    BootError::Store(rejection.to_string())
 }
 
-fn read_remains(config: &Config, plan: RecoveryPlan) -> Result<Remains, BootError> {
+fn read_survivor(config: &Config, plan: RecoveryPlan) -> Result<SurvivorReport, BootError> {
     let data_dir = &config.node.data_dir;
-    let refuse = |why: &str| BootError::Restore(format!("{} {why}", data_dir.display()));
+    let restore_error =
+        |reason: &str| BootError::Restore(format!("{} {reason}", data_dir.display()));
     check_owner(data_dir)?;
     if is_in_use(data_dir) {
         return Err(OpenError::Locked(data_dir.clone()).into());
     }
-    undo_interrupted(data_dir)?;
+    undo_interrupted_recovery(data_dir)?;
     if !belongs_to_cluster(data_dir) {
-        return Err(refuse(
+        return Err(restore_error(
             "contains no cluster data; use --data-dir or --config to specify the data directory of the surviving node",
         ));
     }
-    let opened = Store::open(&store_settings(config), random::store_uuid())?;
+    let store = Store::open(&store_settings(config), random::store_uuid())?;
     let survivor = match plan.before {
         Some(index) => {
-            raft::recover_before(&opened, index, plan.accepts_resurrection).map_err(refused)?
+            raft::recover_before(&store, index, plan.accepts_resurrection).map_err(to_boot_error)?
         }
-        None => raft::recover_with_log(&opened).map_err(BootError::Store)?,
+        None => raft::recover_entire_log(&store).map_err(BootError::Store)?,
     };
-    let own = opened.identity.store_uuid();
+    let store_uuid = store.identity.store_uuid();
     let Some((node_id, _)) = survivor
         .members
         .iter()
-        .find(|(_, member)| member.store_uuid == own)
+        .find(|(_, member)| member.store_uuid == store_uuid)
     else {
-        return Err(refuse(
+        return Err(restore_error(
             "does not belong to a current member: the node was removed or had not finished joining",
         ));
     };
-    let (node_id, last) = (*node_id, survivor.last);
+    let (node_id, last_entry) = (*node_id, survivor.last);
     if node_id != config.node.id {
-        return Err(refuse(&format!(
+        return Err(restore_error(&format!(
             "contains the data of node {node_id}, but node.id is {}: use the settings of that node",
             config.node.id
         )));
     }
-    let others: Vec<_> = survivor
+    let other_members: Vec<_> = survivor
         .members
         .iter()
         .filter(|(id, _)| *id != node_id)
         .map(|(id, member)| (*id, member.peer.clone()))
         .collect();
-    let history = opened.history.read();
-    if others.is_empty() && plan.before.is_none() && history.contradiction.is_none() {
-        return Err(refuse(
+    let history = store.history.read();
+    if other_members.is_empty() && plan.before.is_none() && history.contradiction.is_none() {
+        return Err(restore_error(
             "belongs to a cluster with a single node, which does not need quorum recovery: start the node",
         ));
     }
-    Ok(Remains {
+    Ok(SurvivorReport {
         plan,
         replaces: history.replaces,
         dropped: None,
         node_id,
-        last,
-        sessions: survivor.state.active_census(),
-        others,
+        last_entry,
+        sessions: survivor.state.active_session_totals(),
+        other_members,
         survivor,
     })
 }
@@ -153,12 +154,12 @@ fn read_remains(config: &Config, plan: RecoveryPlan) -> Result<Remains, BootErro
 /// Fails if the new store cannot be written, leaving the old one unchanged.
 pub fn recover_quorum(
     config: &Config,
-    remains: &Remains,
-) -> Result<(Restored, PathBuf), BootError> {
+    report: &SurvivorReport,
+) -> Result<(RestoreSummary, PathBuf), BootError> {
     let data_dir = &config.node.data_dir;
     // Read the store again in case the node ran while the operator was confirming.
-    let remains = match read_remains(config, remains.plan)? {
-        now if now.last == remains.last => now,
+    let report = match read_survivor(config, report.plan)? {
+        current if current.last_entry == report.last_entry => current,
         _ => {
             return Err(BootError::Restore(format!(
                 "the node in {} has run since the confirmation prompt was shown; run this command again",
@@ -166,34 +167,38 @@ pub fn recover_quorum(
             )));
         }
     };
-    let Survivor { state, dropped, .. } = remains.survivor;
-    let (node, last) = (remains.node_id, remains.last);
-    let kept = match remains.plan {
+    let SalvagedState { state, dropped, .. } = report.survivor;
+    let (node, last_entry) = (report.node_id, report.last_entry);
+    let retained = match report.plan {
         RecoveryPlan {
             accepts_resurrection: true,
             ..
-        } => KeptState::Everything,
-        RecoveryPlan { before: None, .. } => KeptState::Nothing,
+        } => RetainedState::Everything,
+        RecoveryPlan { before: None, .. } => RetainedState::Nothing,
         // If this clock is slow, sessions that have expired must not become active again.
         RecoveryPlan {
             before: Some(_), ..
         } => {
-            let stamps = dropped.iter().filter_map(|entry| entry.time(&state));
-            KeptState::Applied(stamps.fold(state.last_at(), Timestamp::max))
+            let timestamps = dropped.iter().filter_map(|entry| entry.time(&state));
+            RetainedState::Applied(timestamps.fold(state.last_applied_at(), Timestamp::max))
         }
     };
     let origin = Origin {
         command: "curfew recover quorum",
-        from: match remains.plan.before {
+        from: match report.plan.before {
             Some(index) => format!("node {node}, before entry {index}"),
-            None => format!("node {node}, entry {} of term {}", last.index, last.term),
+            None => format!(
+                "node {node}, entry {} of term {}",
+                last_entry.index, last_entry.term
+            ),
         },
-        made_at: state.last_at().to_string(),
+        made_at: state.last_applied_at().to_string(),
         is_drill: state.is_drill(),
-        replaces: remains.replaces,
+        replaces: report.replaces,
     };
-    let found = config.secrets()?;
-    let old = SetAside::begin(data_dir)?;
-    let restored = begin_cluster(config, found, state, origin, kept, &|_| Ok(()))?;
-    Ok((restored, old.keep()))
+    let node_secrets = config.secrets()?;
+    let old_store = ArchivedStore::create(data_dir)?;
+    let summary =
+        create_cluster_from_state(config, node_secrets, state, origin, retained, &|_| Ok(()))?;
+    Ok((summary, old_store.commit()))
 }

@@ -3,7 +3,7 @@
 //! `curfew api-keys reset-root` writes a request file, which the node processes. The file contains
 //! only the key's hash, but has the same permissions as a secret file.
 
-use crate::config::{Secret, keep_secret_again, read_request};
+use crate::config::{Secret, read_request, replace_secret_file};
 use curfew_consensus::raft::Cluster;
 use curfew_model::command::{Command, ResetRoot};
 use curfew_model::domain::SecretHash;
@@ -18,7 +18,7 @@ const LOG_TARGET: &str = "curfew_node::boot::reset_root";
 
 /// The name of the request file in the data directory.
 const RESET_ROOT_FILE: &str = "reset-root";
-const CHECK_INTERVAL_MS: u64 = 500;
+const POLL_INTERVAL_MS: u64 = 500;
 
 /// A root API key reset request stored in the data directory.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -33,7 +33,7 @@ impl ResetRootRequest {
     ///
     /// # Errors
     /// The data directory cannot be written.
-    pub fn leave(data_dir: &Path, key: SecretHash) -> io::Result<Self> {
+    pub fn submit(data_dir: &Path, key: SecretHash) -> io::Result<Self> {
         let path = data_dir.join(RESET_ROOT_FILE);
         let hex = key
             .0
@@ -42,7 +42,7 @@ impl ResetRootRequest {
                 let _ = write!(hex, "{byte:02x}");
                 hex
             });
-        keep_secret_again(&path, &Secret::new(hex))?;
+        replace_secret_file(&path, &Secret::new(hex))?;
         Ok(Self { path, key })
     }
 
@@ -70,7 +70,7 @@ impl ResetRootRequest {
     ///
     /// # Errors
     /// The file cannot be removed. It is not an error if it is already gone.
-    pub fn fulfilled(self) -> io::Result<()> {
+    pub fn complete(self) -> io::Result<()> {
         match std::fs::remove_file(&self.path) {
             Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),
             _ => Ok(()),
@@ -91,23 +91,23 @@ fn parse(hex: &str) -> Option<SecretHash> {
 
 /// Polls for requests until the node stops.
 pub(crate) async fn watch(cluster: Cluster, data_dir: PathBuf) {
-    let mut said = String::new();
+    let mut last_logged = String::new();
     loop {
-        wait::sleep(Duration::from_millis(CHECK_INTERVAL_MS)).await;
-        if let Err(why) = take_up(&cluster, &data_dir).await
-            && why != said
+        wait::sleep(Duration::from_millis(POLL_INTERVAL_MS)).await;
+        if let Err(reason) = process_request(&cluster, &data_dir).await
+            && reason != last_logged
         {
             tracing::warn!(
                 target: LOG_TARGET,
-                reason = %why,
+                reason = %reason,
                 "the `curfew api-keys reset-root` request has not completed yet; the node will retry"
             );
-            said = why;
+            last_logged = reason;
         }
     }
 }
 
-async fn take_up(cluster: &Cluster, data_dir: &Path) -> Result<(), String> {
+async fn process_request(cluster: &Cluster, data_dir: &Path) -> Result<(), String> {
     let Some(request) = ResetRootRequest::find(data_dir)
         .map_err(|error| format!("the request cannot be read: {error}"))?
     else {
@@ -123,7 +123,7 @@ async fn take_up(cluster: &Cluster, data_dir: &Path) -> Result<(), String> {
         .propose(random::command_id(), reset)
         .await
         .map_err(|error| error.to_string())?;
-    request.fulfilled().map_err(|error| {
+    request.complete().map_err(|error| {
         format!("the root API key was reset, but the request cannot be removed: {error}")
     })?;
     tracing::info!(target: LOG_TARGET, "the root API key was reset");
@@ -135,34 +135,34 @@ mod tests {
     use super::*;
 
     #[test]
-    fn request_is_found_until_it_is_fulfilled() {
+    fn request_is_pending_until_completed() {
         let dir = tempfile::tempdir().unwrap();
         assert_eq!(ResetRootRequest::find(dir.path()).unwrap(), None);
-        ResetRootRequest::leave(dir.path(), SecretHash([1; 32])).unwrap();
-        let left =
-            ResetRootRequest::leave(dir.path(), SecretHash(std::array::from_fn(|n| n as u8 * 8)))
+        ResetRootRequest::submit(dir.path(), SecretHash([1; 32])).unwrap();
+        let request =
+            ResetRootRequest::submit(dir.path(), SecretHash(std::array::from_fn(|n| n as u8 * 8)))
                 .unwrap();
         let found = ResetRootRequest::find(dir.path()).unwrap().unwrap();
-        assert_eq!(found, left);
-        assert!(left.is_pending());
-        found.fulfilled().unwrap();
-        assert!(!left.is_pending());
-        left.fulfilled().unwrap();
+        assert_eq!(found, request);
+        assert!(request.is_pending());
+        found.complete().unwrap();
+        assert!(!request.is_pending());
+        request.complete().unwrap();
     }
 
     #[test]
-    fn malformed_hash_is_refused() {
+    fn malformed_hash_is_rejected() {
         let dir = tempfile::tempdir().unwrap();
-        for wrong in ["", "00", &"g".repeat(64), &"+1".repeat(32)] {
-            keep_secret_again(
+        for malformed in ["", "00", &"g".repeat(64), &"+1".repeat(32)] {
+            replace_secret_file(
                 &dir.path().join(RESET_ROOT_FILE),
-                &Secret::new(wrong.to_owned()),
+                &Secret::new(malformed.to_owned()),
             )
             .unwrap();
             assert_eq!(
                 ResetRootRequest::find(dir.path()).unwrap_err().kind(),
                 io::ErrorKind::InvalidData,
-                "{wrong:?}"
+                "{malformed:?}"
             );
         }
     }

@@ -4,18 +4,18 @@
 use super::restore_point::RestorePoint;
 use crate::boot::settings::{check_cluster_settings, store_settings};
 use crate::boot::{BootError, secrets};
-use crate::config::{Config, NodeSecrets, Secret, keep_secret_again};
+use crate::config::{Config, NodeSecrets, Secret, replace_secret_file};
 use curfew_backup::{Backup, BackupKey};
-use curfew_consensus::raft::{self, Advertised};
+use curfew_consensus::raft::{self, AdvertisedAddresses};
 use curfew_crypto::secret::SecretRing;
-use curfew_crypto::tokens::{SigningKeys, first_keyring};
+use curfew_crypto::tokens::{SigningKeys, initial_keyring};
 use curfew_model::domain::{AuditRecord, Ca, ClusterId, Owner, Timestamp};
 use curfew_platform::clock::{Clock, WALL_FLOOR_MS};
 use curfew_platform::random;
 use curfew_service::rewrap::{self, EncryptedCount};
-use curfew_state::{Census, LoadError, Loader, NewCluster, OldSessions, State};
+use curfew_state::{LoadError, Loader, NewCluster, SessionRestoreMode, SessionTotals, State};
 use curfew_store::{
-    LogPos, NewStore, SnapshotMeta, StoreError, check_owner, check_vacant, read_snapshot,
+    LogPos, SnapshotMeta, StoreBuilder, StoreError, check_owner, check_vacant, read_snapshot,
 };
 use serde::{Deserialize, Serialize};
 use std::io;
@@ -28,11 +28,11 @@ const RESTORED_FILE: &str = "restored.json";
 
 /// The outcome of `curfew restore`.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Restored {
+pub struct RestoreSummary {
     /// The new cluster's ID.
     pub cluster: ClusterId,
     /// The backup's active sessions, whether or not the restore retained them.
-    pub sessions: Census,
+    pub sessions: SessionTotals,
     /// The location of the root API key, if this node has the correct one.
     pub root_key: Option<String>,
     /// Counts of encrypted values. Those that could be decrypted are rewrapped with the first
@@ -42,7 +42,7 @@ pub struct Restored {
     /// The names of the restored webhooks, which start out paused.
     pub webhooks: Vec<String>,
     /// The number of non-session values retained, or `None` if the backup had none.
-    pub plain_values: Option<u64>,
+    pub non_session_values: Option<u64>,
 }
 
 /// What happened to the old cluster's CA. It is retained if possible, because clients trust it.
@@ -51,14 +51,14 @@ pub enum RestoredCa {
     /// The old cluster had no CA.
     Absent,
     /// The named CA was retained.
-    Kept(String),
+    Retained(String),
     /// The CA was deleted because its key cannot be decrypted.
     Lost,
 }
 
 /// The state that a restore retains in addition to the policy and API keys.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum KeptState {
+pub enum RetainedState {
     /// Every session is revoked.
     Nothing,
     /// The sessions that had not ended by this time.
@@ -74,7 +74,7 @@ pub enum KeptState {
 ///
 /// # Errors
 /// Fails if the directory already contains a store or other files.
-pub fn can_restore(config: &Config) -> Result<(), BootError> {
+pub fn check_restore_target(config: &Config) -> Result<(), BootError> {
     check_owner(&config.node.data_dir)?;
     Ok(check_vacant(&config.node.data_dir)?)
 }
@@ -88,12 +88,12 @@ pub fn can_restore(config: &Config) -> Result<(), BootError> {
 /// Fails if the data directory cannot be written, in which case no store is created.
 pub fn restore(
     config: &Config,
-    found: NodeSecrets,
+    node_secrets: NodeSecrets,
     point: RestorePoint,
-    kept: KeptState,
+    retained: RetainedState,
     is_drill: bool,
     prepare: &dyn Fn(&Path) -> io::Result<()>,
-) -> Result<Restored, BootError> {
+) -> Result<RestoreSummary, BootError> {
     let origin = Origin {
         replaces: Vec::new(),
         is_drill,
@@ -101,140 +101,151 @@ pub fn restore(
         from: format!("the backup {}", point.position),
         made_at: point.at.to_string(),
     };
-    begin_cluster(config, found, point.state, origin, kept, prepare)
+    create_cluster_from_state(config, node_secrets, point.state, origin, retained, prepare)
 }
 
 /// Creates the data directory of a new single-node cluster from an existing state.
-pub(crate) fn begin_cluster(
+pub(crate) fn create_cluster_from_state(
     config: &Config,
-    found: NodeSecrets,
+    node_secrets: NodeSecrets,
     mut state: State,
     origin: Origin,
-    kept: KeptState,
+    retained: RetainedState,
     prepare: &dyn Fn(&Path) -> io::Result<()>,
-) -> Result<Restored, BootError> {
+) -> Result<RestoreSummary, BootError> {
     let now = Timestamp(Clock::system().wall_ms());
     if now < Timestamp(WALL_FLOOR_MS) {
         return Err(BootError::Restore(format!(
             "the clock of this machine shows {now}, before this release was built: set it right first"
         )));
     }
-    let (sessions, plain_values) = (state.active_census(), state.permanent_plain_values());
+    let (sessions, non_session_values) = (
+        state.active_session_totals(),
+        state.count_permanent_values(),
+    );
     check_cluster_settings(config, &state)?;
-    can_sign(&found, &state, kept)?;
+    check_signing_keys(&node_secrets, &state, retained)?;
 
     let (cluster, store_uuid) = (random::cluster_id(), random::store_uuid());
-    let new = NewStore::begin(&store_settings(config), store_uuid)?;
-    let unwritable = |error| {
+    let builder = StoreBuilder::new(&store_settings(config), store_uuid)?;
+    let write_error = |error| {
         BootError::Restore(format!(
             "{} cannot be written: {error}",
-            new.path().display()
+            builder.path().display()
         ))
     };
-    prepare(new.path()).map_err(unwritable)?;
-    new.replace(&origin.replaces)?;
-    let (ring, root_key) = secrets::open(config, found, new.path(), false)?;
+    prepare(builder.path()).map_err(write_error)?;
+    builder.set_replaced_clusters(&origin.replaces)?;
+    let (ring, root_key) = secrets::load_or_generate(config, node_secrets, builder.path(), false)?;
     let keyring = || {
-        first_keyring(
+        initial_keyring(
             &ring,
             now,
             state.policy(),
             [random::bytes(), random::bytes()],
         )
     };
-    let (now, old_sessions) = match kept {
-        KeptState::Nothing => (now, OldSessions::End(keyring())),
+    let (now, restore_mode) = match retained {
+        RetainedState::Nothing => (now, SessionRestoreMode::RevokeAll(keyring())),
         // If this clock is slow, sessions that have expired must not become active again.
-        KeptState::Sessions(until) => (
+        RetainedState::Sessions(until) => (
             now.max(until),
-            OldSessions::Keep(keyring(), root_key.for_init().map_err(BootError::Secret)?),
+            SessionRestoreMode::Keep(
+                keyring(),
+                root_key.hash_or_generate().map_err(BootError::Secret)?,
+            ),
         ),
-        KeptState::Everything => (now, OldSessions::Resurrect),
-        KeptState::Applied(reached) => (now.max(reached), OldSessions::Resurrect),
+        RetainedState::Everything => (now, SessionRestoreMode::Resurrect),
+        RetainedState::Applied(latest_time) => {
+            (now.max(latest_time), SessionRestoreMode::Resurrect)
+        }
     };
-    let unusable =
+    let load_error =
         |error: LoadError| BootError::Restore(format!("{} cannot be used: {error}", origin.from));
-    let record = record(&origin, kept, now);
+    let record = build_audit_record(&origin, retained, now);
     let index = state
         .restore(NewCluster {
             id: cluster,
             now,
-            sessions: old_sessions,
+            sessions: restore_mode,
             record,
             is_drill: origin.is_drill,
         })
-        .map_err(unusable)?;
-    let ca = keep_ca(&ring, &mut state);
-    let encrypted = rewrap::rewrap_restored(&ring, &mut state);
-    let exported_until = if let KeptState::Sessions(until) = kept {
+        .map_err(load_error)?;
+    let ca = restore_ca(&ring, &mut state);
+    let encrypted = rewrap::rewrap_restored_state(&ring, &mut state);
+    let exported_until = if let RetainedState::Sessions(until) = retained {
         Some(until.to_string())
     } else {
         None
     };
-    let note = RestoreNote {
+    let marker = RestoreMarker {
         cluster: cluster.to_string(),
         origin,
-        keeps_sessions: kept == KeptState::Everything,
+        keeps_sessions: retained == RetainedState::Everything,
         exported_until,
-        drops_entries: matches!(kept, KeptState::Applied(_)),
+        drops_entries: matches!(retained, RetainedState::Applied(_)),
     };
-    note.keep(new.path()).map_err(unwritable)?;
+    marker.save(builder.path()).map_err(write_error)?;
 
-    let advertised = Advertised {
+    let advertised = AdvertisedAddresses {
         peer: config.peer_address().to_string(),
         api: config.api_address().to_string(),
     };
     // The log of every cluster begins in term 0. The node then elects itself in term 1.
     let last = Some(LogPos { term: 0, index });
-    let membership = raft::only_member(config.node.id, advertised, store_uuid);
-    new.finish(
+    let membership = raft::single_node_membership(config.node.id, advertised, store_uuid);
+    builder.finish(
         cluster,
         SnapshotMeta {
             last,
             membership,
-            membership_at: last,
-            rows: 0,
+            membership_pos: last,
+            row_count: 0,
         },
         state.rows(),
     )?;
     let has_root_key = state.root_key().copied() == root_key.hash_if_known();
-    Ok(Restored {
-        plain_values,
+    Ok(RestoreSummary {
+        non_session_values,
         cluster,
         sessions,
-        root_key: has_root_key.then(|| root_key.place()),
+        root_key: has_root_key.then(|| root_key.location()),
         encrypted,
         ca,
-        webhooks: state.webhooks().map(|it| it.name.clone()).collect(),
+        webhooks: state
+            .webhooks()
+            .map(|webhook| webhook.name.clone())
+            .collect(),
     })
 }
 
-fn keep_ca(secrets: &SecretRing, state: &mut State) -> RestoredCa {
-    let Some(cas) = state.cas() else {
+fn restore_ca(secrets: &SecretRing, state: &mut State) -> RestoredCa {
+    let Some(ca_ring) = state.ca_ring() else {
         return RestoredCa::Absent;
     };
-    let opens = |ca: &Ca| {
+    let can_decrypt = |ca: &Ca| {
         secrets
             .decrypt(&Owner::CaKey(ca.fingerprint), &ca.key)
             .is_ok()
     };
-    if cas.all().all(opens) {
-        return RestoredCa::Kept(cas.trusted().name.clone());
+    if ca_ring.all().all(can_decrypt) {
+        return RestoredCa::Retained(ca_ring.trusted().name.clone());
     }
     state.drop_restored_cas();
     RestoredCa::Lost
 }
 
-fn record(origin: &Origin, kept: KeptState, now: Timestamp) -> AuditRecord {
-    let sessions = match kept {
-        KeptState::Nothing => "every session has ended".to_owned(),
-        KeptState::Sessions(until) => {
+fn build_audit_record(origin: &Origin, retained: RetainedState, now: Timestamp) -> AuditRecord {
+    let sessions = match retained {
+        RetainedState::Nothing => "every session has ended".to_owned(),
+        RetainedState::Sessions(until) => {
             format!("sessions stay, except those that ended until {until}")
         }
-        KeptState::Everything => {
+        RetainedState::Everything => {
             "every session stays, also those that were revoked since".to_owned()
         }
-        KeptState::Applied(_) => {
+        RetainedState::Applied(_) => {
             "every session stays; the operator has confirmed that no member applied that entry"
                 .to_owned()
         }
@@ -256,23 +267,27 @@ fn record(origin: &Origin, kept: KeptState, now: Timestamp) -> AuditRecord {
 }
 
 /// Checks that the cluster secrets can decrypt the signing keys, if those are retained.
-fn can_sign(found: &NodeSecrets, state: &State, kept: KeptState) -> Result<(), BootError> {
-    let (flag, otherwise) = match kept {
-        KeptState::Nothing | KeptState::Sessions(_) => return Ok(()),
-        KeptState::Everything => (
+fn check_signing_keys(
+    node_secrets: &NodeSecrets,
+    state: &State,
+    retained: RetainedState,
+) -> Result<(), BootError> {
+    let (flag, alternative) = match retained {
+        RetainedState::Nothing | RetainedState::Sessions(_) => return Ok(()),
+        RetainedState::Everything => (
             "--accept-resurrection",
             ", or leave out --accept-resurrection",
         ),
-        KeptState::Applied(_) => ("--before", ""),
+        RetainedState::Applied(_) => ("--before", ""),
     };
-    if secrets::given(found)?
-        .is_some_and(|ring| SigningKeys::open_for(state.keyring(), &ring, state.jwt_typ()).is_ok())
-    {
+    if secrets::configured_ring(node_secrets)?.is_some_and(|ring| {
+        SigningKeys::load_with_typ(state.keyring(), &ring, state.jwt_typ()).is_ok()
+    }) {
         return Ok(());
     }
     Err(BootError::Restore(format!(
         "{flag} keeps the signing keys, but the settings do not have the cluster secret that opens them: set \
-         CURFEW_CLUSTER_SECRET or cluster.secret_file to the secret of the old cluster{otherwise}"
+         CURFEW_CLUSTER_SECRET or cluster.secret_file to the secret of the old cluster{alternative}"
     )))
 }
 
@@ -281,33 +296,39 @@ fn can_sign(found: &NodeSecrets, state: &State, kept: KeptState) -> Result<(), B
 /// # Errors
 /// The backup cannot be decrypted, or this release cannot read its rows.
 pub fn read_backup(
-    found: &NodeSecrets,
+    node_secrets: &NodeSecrets,
     path: &Path,
     backup: Backup,
     passphrase: Option<&str>,
 ) -> Result<State, BootError> {
-    let refuse =
+    let restore_error =
         |error: &dyn std::fmt::Display| BootError::Restore(format!("{} {error}", path.display()));
     if backup.header().after.is_some() {
-        return Err(refuse(
+        return Err(restore_error(
             &"is not a full backup: specify the directory or bucket that contains the backups",
         ));
     }
-    let key = BackupKey::derive(backup.header(), secrets::given(found)?.as_ref(), passphrase)
-        .map_err(|error| refuse(&error))?;
-    let content = backup.content(key).map_err(|error| refuse(&error))?;
+    let key = BackupKey::derive(
+        backup.header(),
+        secrets::configured_ring(node_secrets)?.as_ref(),
+        passphrase,
+    )
+    .map_err(|error| restore_error(&error))?;
+    let content = backup
+        .into_reader(key)
+        .map_err(|error| restore_error(&error))?;
     // Snapshot errors already include the path.
-    let damaged = |error: StoreError| BootError::Restore(error.to_string());
-    let unusable = |error: LoadError| refuse(&format!("cannot be used: {error}"));
-    let (meta, rows) = read_snapshot(content, path).map_err(damaged)?;
+    let snapshot_error = |error: StoreError| BootError::Restore(error.to_string());
+    let load_error = |error: LoadError| restore_error(&format!("cannot be used: {error}"));
+    let (meta, rows) = read_snapshot(content, path).map_err(snapshot_error)?;
     let mut loader = Loader::parallel(curfew_platform::threads::join);
     for row in rows {
-        let (key, value) = row.map_err(damaged)?;
-        loader.row(&key, &value).map_err(unusable)?;
+        let (key, value) = row.map_err(snapshot_error)?;
+        loader.add_row(&key, &value).map_err(load_error)?;
     }
     loader
         .finish(meta.last.map_or(0, |last| last.index))
-        .map_err(unusable)
+        .map_err(load_error)
 }
 
 /// Counts a backup's encrypted values, and how many of them the secrets cannot decrypt.
@@ -315,11 +336,14 @@ pub fn read_backup(
 /// # Errors
 /// Fails if the secrets are invalid.
 pub fn count_encrypted(
-    found: &NodeSecrets,
+    node_secrets: &NodeSecrets,
     state: &State,
 ) -> Result<Vec<EncryptedCount>, BootError> {
-    let read = |kind, from| state.encrypted(kind, from, state.last_at());
-    Ok(rewrap::count(secrets::given(found)?.as_ref(), read))
+    let read = |kind, from| state.encrypted_values(kind, from, state.last_applied_at());
+    Ok(rewrap::count(
+        secrets::configured_ring(node_secrets)?.as_ref(),
+        read,
+    ))
 }
 
 /// The source of a new cluster's initial state.
@@ -342,7 +366,7 @@ pub(crate) struct Origin {
 
 /// The details that a restored node logs on its first start.
 #[derive(Serialize, Deserialize)]
-struct RestoreNote {
+struct RestoreMarker {
     /// The new cluster's ID. A failed restore may leave a marker for a cluster that doesn't exist.
     cluster: String,
     origin: Origin,
@@ -354,9 +378,9 @@ struct RestoreNote {
     drops_entries: bool,
 }
 
-impl RestoreNote {
-    fn keep(&self, data_dir: &Path) -> io::Result<()> {
-        keep_secret_again(
+impl RestoreMarker {
+    fn save(&self, data_dir: &Path) -> io::Result<()> {
+        replace_secret_file(
             &data_dir.join(RESTORED_FILE),
             &Secret::new(serde_json::to_string(self)?),
         )
@@ -364,23 +388,25 @@ impl RestoreNote {
 }
 
 /// Logs the audit message for a restore, once. `cluster` is the store's cluster ID.
-pub(crate) fn audit(data_dir: &Path, cluster: Option<ClusterId>) {
+pub(crate) fn log_audit_message(data_dir: &Path, cluster: Option<ClusterId>) {
     let path: PathBuf = data_dir.join(RESTORED_FILE);
     let Ok(text) = std::fs::read(&path) else {
         return;
     };
-    let note = serde_json::from_slice(&text)
+    let marker = serde_json::from_slice(&text)
         .ok()
-        .filter(|note: &RestoreNote| cluster.is_some_and(|id| id.to_string() == note.cluster));
-    if let Some(RestoreNote {
+        .filter(|marker: &RestoreMarker| {
+            cluster.is_some_and(|id| id.to_string() == marker.cluster)
+        });
+    if let Some(RestoreMarker {
         origin: Origin { from, made_at, .. },
         keeps_sessions,
         exported_until,
         drops_entries,
         ..
-    }) = note
+    }) = marker
     {
-        let what = if keeps_sessions {
+        let message = if keeps_sessions {
             "audit: the cluster was restored with its sessions; those that were revoked since that state are active again"
         } else if drops_entries {
             "audit: the cluster was restored with its sessions, without an entry that could not be applied and all later ones"
@@ -389,7 +415,7 @@ pub(crate) fn audit(data_dir: &Path, cluster: Option<ClusterId>) {
         } else {
             "audit: the cluster was restored; every session from before has ended"
         };
-        tracing::warn!(target: LOG_TARGET, by = "operator", from, made_at, exported_until, "{what}");
+        tracing::warn!(target: LOG_TARGET, by = "operator", from, made_at, exported_until, "{message}");
     }
     if let Err(error) = std::fs::remove_file(&path) {
         tracing::warn!(target: LOG_TARGET, %error, path = %path.display(), "cannot remove the note of the restore");

@@ -1,11 +1,11 @@
 //! Combines the files in a backup destination into the state that a restore starts from.
 
-use super::ended::{Exported, end_by_parts, end_exported};
-use super::other_clusters::end_by_other_cluster;
+use super::other_clusters::replay_other_cluster_log;
+use super::revocation_replay::{ReplaySummary, replay_export, replay_revocation_log};
 use crate::boot::BootError;
 use crate::boot::backups::inventory::{Destination, Inventory, StoredCluster};
-use curfew_archive::{ArchivedState, Gaps};
-use curfew_backup::{BackupHeader, Protection};
+use curfew_archive::{ArchivedState, GapPolicy};
+use curfew_backup::{BackupHeader, BackupKeySource};
 use curfew_model::domain::{ApiKey, Position, Timestamp};
 use curfew_platform::clock::Clock;
 use curfew_state::State;
@@ -24,7 +24,7 @@ pub struct RestorePoint {
     /// The time up to which revocations are known. If `None`, sessions cannot be kept safely.
     pub revocations_until: Option<Timestamp>,
     /// The result of applying later revocations to an older state.
-    pub later: Option<Exported>,
+    pub replay_summary: Option<ReplaySummary>,
     /// Warnings to show before the operator confirms.
     pub warnings: Vec<String>,
 }
@@ -37,7 +37,7 @@ impl RestorePoint {
             position: header.position(),
             at: header.at,
             revocations_until: None,
-            later: None,
+            replay_summary: None,
             warnings: Vec::new(),
         }
     }
@@ -49,21 +49,21 @@ impl RestorePoint {
     pub fn from_archive(
         destination: &Destination,
         cluster: &StoredCluster,
-        gaps: Gaps,
+        gaps: GapPolicy,
     ) -> Result<Self, BootError> {
         let backups = cluster
             .backups
             .iter()
-            .filter(|(header, _)| matches!(header.protection, Protection::ClusterSecret(_)));
+            .filter(|(header, _)| matches!(header.key_source, BackupKeySource::ClusterSecret(_)));
         let backups: Vec<_> = backups
             .map(|(header, path)| (header.index, path.clone()))
             .collect();
-        let loaded = destination.archive(cluster.id).load(&backups, gaps);
+        let result = destination.archive(cluster.id).load(&backups, gaps);
         let ArchivedState {
             state,
             until,
             mut warnings,
-        } = loaded.map_err(|error| {
+        } = result.map_err(|error| {
             BootError::Restore(format!(
                 "{error}\nSee \"If the restore fails\" in docs/run/disaster-recovery.md"
             ))
@@ -85,7 +85,7 @@ impl RestorePoint {
             position,
             at: until,
             revocations_until: Some(until),
-            later: None,
+            replay_summary: None,
             warnings,
         })
     }
@@ -102,8 +102,8 @@ impl RestorePoint {
     /// Fails if the export is corrupt or doesn't cover this state's position.
     pub fn apply_export(&mut self, export: &Path) -> Result<(), BootError> {
         let now = self.now();
-        let later = end_exported(&mut self.state, self.position, export, now)?;
-        self.note_later(later);
+        let summary = replay_export(&mut self.state, self.position, export, now)?;
+        self.record_replay(summary);
         Ok(())
     }
 
@@ -117,15 +117,19 @@ impl RestorePoint {
         destination: &Destination,
         inventory: &Inventory,
     ) -> Result<(), BootError> {
-        if let Some(own) = inventory.cluster(self.position.cluster) {
-            self.apply_own(destination, own)?;
+        if let Some(source) = inventory.cluster(self.position.cluster) {
+            self.apply_source_cluster(destination, source)?;
         }
-        let (own, lineage) = (self.position.cluster, self.state.lineage());
-        for other in inventory.clusters.iter().filter(|other| other.id != own) {
-            let fork = lineage.fork_with(&other.lineage());
+        let (source_id, lineage) = (self.position.cluster, self.state.lineage());
+        for other in inventory
+            .clusters
+            .iter()
+            .filter(|other| other.id != source_id)
+        {
+            let fork = lineage.fork_point(&other.lineage());
             if fork < Some(other.log_index) {
                 let (log, now) = ((&destination.files, &other.log_files[..]), self.now());
-                self.warnings.extend(end_by_other_cluster(
+                self.warnings.extend(replay_other_cluster_log(
                     &mut self.state,
                     log,
                     destination.secrets.as_deref(),
@@ -135,7 +139,7 @@ impl RestorePoint {
             // Without its head, the other cluster's lineage is unknown until its state is loaded.
             if other.archived_at.is_some()
                 && (fork.is_some() || other.head.is_none())
-                && let Err(error) = self.apply_relative(destination, other)
+                && let Err(error) = self.apply_related_cluster(destination, other)
             {
                 self.warnings.push(format!(
                     "any revocations in cluster {} are not applied: {error}",
@@ -146,48 +150,52 @@ impl RestorePoint {
         Ok(())
     }
 
-    fn apply_own(
+    fn apply_source_cluster(
         &mut self,
         destination: &Destination,
-        own: &StoredCluster,
+        source: &StoredCluster,
     ) -> Result<(), BootError> {
-        let mut known = (self.position, self.at);
-        if self.revocations_until.is_none() && own.archived_at.is_some() {
-            let latest = Self::from_archive(destination, own, Gaps::Refuse)?;
+        let mut replay_start = (self.position, self.at);
+        if self.revocations_until.is_none() && source.archived_at.is_some() {
+            let latest = Self::from_archive(destination, source, GapPolicy::Reject)?;
             if latest.position.index < self.position.index {
                 return Err(BootError::Restore(format!(
                     "the archive ends at {}, before the backup was made at {}. To restore without the sessions, omit --revocations",
                     latest.position, self.position
                 )));
             }
-            known = (latest.position, latest.at);
-            self.retain_valid_in(latest);
+            replay_start = (latest.position, latest.at);
+            self.retain_still_valid(latest);
         }
         // During a rolling upgrade, the revocation log of an older node may reach further.
-        if own.archived_at.is_none() || own.log_index > known.0.index {
+        if source.archived_at.is_none() || source.log_index > replay_start.0.index {
             let now = self.now();
-            if let Some(later) =
-                end_by_parts(&mut self.state, known, destination, &own.log_files, now)?
-            {
-                self.note_later(later);
+            if let Some(summary) = replay_revocation_log(
+                &mut self.state,
+                replay_start,
+                destination,
+                &source.log_files,
+                now,
+            )? {
+                self.record_replay(summary);
             }
         }
         Ok(())
     }
 
-    fn retain_valid_in(&mut self, mut latest: Self) {
+    fn retain_still_valid(&mut self, mut latest: Self) {
         let count_keys = |state: &State| state.api_keys_after(None, usize::MAX).len() as u64;
         let (sessions, keys) = (self.active_sessions(), count_keys(&self.state));
-        self.state.retain_valid_in(&latest.state);
+        self.state.retain_still_valid(&latest.state);
         latest.warnings.push(
             "stored values are those of the backup, including non-session values that were deleted since. \
              To restore the latest values, specify the destination instead of a file".to_owned(),
         );
-        self.note_later(Exported {
+        self.record_replay(ReplaySummary {
             has_all_policies: true,
             until: latest.at,
-            kept_visitors: self.state.count_visitors_at(latest.now()),
-            ended: sessions.saturating_sub(self.active_sessions()),
+            retained_anonymous_sessions: self.state.count_anonymous_at(latest.now()),
+            ended_sessions: sessions.saturating_sub(self.active_sessions()),
             api_keys_revoked: keys - count_keys(&self.state),
             warnings: latest.warnings,
         });
@@ -195,7 +203,7 @@ impl RestorePoint {
 
     /// Related clusters both accept the sessions and API keys from before their fork, so
     /// revocations from either must be honored.
-    fn apply_relative(
+    fn apply_related_cluster(
         &mut self,
         destination: &Destination,
         other: &StoredCluster,
@@ -210,17 +218,17 @@ impl RestorePoint {
         {
             return Ok(());
         }
-        let relative = Self::from_archive(destination, other, Gaps::Accept)?;
-        let Some(fork) = lineage.fork_with(&relative.state.lineage()) else {
+        let related = Self::from_archive(destination, other, GapPolicy::Accept)?;
+        let Some(fork) = lineage.fork_point(&related.state.lineage()) else {
             return Ok(());
         };
-        let before = self.active_sessions();
-        self.state.end_revoked_in(&relative.state, fork);
+        let active_before = self.active_sessions();
+        self.state.merge_revocations(&related.state, fork);
         self.warnings.push(format!(
             "the related cluster {id} ran separately until {}, and its revocations also apply. \
              Sessions that are revoked only for that reason: {}.",
-            relative.at,
-            before.saturating_sub(self.active_sessions())
+            related.at,
+            active_before.saturating_sub(self.active_sessions())
         ));
         let is_shared = |key: &ApiKey| key.index <= fork;
         for key in self
@@ -229,9 +237,9 @@ impl RestorePoint {
             .iter()
             .filter(|key| is_shared(key))
         {
-            let consequence = match relative.state.api_key(key.id) {
+            let consequence = match related.state.api_key(key.id) {
                 None => "so the restore revokes it",
-                Some(theirs) if theirs.hash != key.hash => {
+                Some(related_key) if related_key.hash != key.hash => {
                     "so rotate it again if you rotated it there"
                 }
                 Some(_) => continue,
@@ -242,15 +250,15 @@ impl RestorePoint {
             ));
         }
         self.state
-            .retain_api_keys(|key| !is_shared(key) || relative.state.api_key(key.id).is_some());
-        self.warnings.extend(relative.warnings);
+            .retain_api_keys(|key| !is_shared(key) || related.state.api_key(key.id).is_some());
+        self.warnings.extend(related.warnings);
         Ok(())
     }
 
-    fn note_later(&mut self, mut later: Exported) {
-        self.revocations_until = self.revocations_until.max(Some(later.until));
-        self.warnings.append(&mut later.warnings);
-        self.later = Some(later);
+    fn record_replay(&mut self, mut summary: ReplaySummary) {
+        self.revocations_until = self.revocations_until.max(Some(summary.until));
+        self.warnings.append(&mut summary.warnings);
+        self.replay_summary = Some(summary);
     }
 
     /// A slow clock on this machine must not make expired sessions active again.

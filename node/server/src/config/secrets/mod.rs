@@ -7,7 +7,7 @@ pub(crate) mod secret_writer;
 
 use super::error::{ConfigError, SettingProblem};
 use super::limits::ROOT_KEY_MAX_CHARS;
-use super::text_file::{bare, decode};
+use super::text_file::{clean_value, decode};
 use super::{Config, ROOT_KEY_MIN_CHARS};
 use cluster_secret::ClusterSecrets;
 use curfew_crypto::tokens::API_KEY_PREFIX;
@@ -38,7 +38,7 @@ pub struct NodeSecrets {
     pub warnings: Vec<SettingProblem>,
     /// Set if the root API key includes quotes or a `NAME=` prefix. Such a key is ambiguous and
     /// must not be used for a new cluster.
-    pub root_key_doubt: Option<SettingProblem>,
+    pub root_key_problem: Option<SettingProblem>,
 }
 
 impl Config {
@@ -59,11 +59,11 @@ impl Config {
         let cluster = self.cluster_secrets(environment);
         let root_key = self.root_key(environment);
         match (cluster, root_key) {
-            (Ok((cluster, warning)), Ok((root_key, root_key_doubt))) => Ok(NodeSecrets {
+            (Ok((cluster, warning)), Ok((root_key, root_key_problem))) => Ok(NodeSecrets {
                 cluster,
                 root_key,
                 warnings: warning.into_iter().collect(),
-                root_key_doubt,
+                root_key_problem,
             }),
             (Err(first), Err(second)) => Err(ConfigError {
                 problems: vec![first, second],
@@ -79,7 +79,7 @@ impl Config {
         environment: &dyn Fn(&str) -> Option<OsString>,
     ) -> Result<(Vec<Secret>, Option<SettingProblem>), SettingProblem> {
         let key = "cluster.secret_file";
-        let Some(found) = self.find(
+        let Some(raw) = self.find_secret(
             key,
             environment,
             CLUSTER_SECRET_VARIABLE,
@@ -87,7 +87,7 @@ impl Config {
             CLUSTER_SECRET_FILE,
         )?
         else {
-            if self.cluster.alone() {
+            if self.cluster.is_standalone() {
                 return Ok((Vec::new(), None));
             }
             let message = format!(
@@ -102,11 +102,11 @@ impl Config {
                 message,
             });
         };
-        match cluster_secret::read(&found.bytes) {
+        match cluster_secret::parse(&raw.bytes) {
             Ok(ClusterSecrets { secrets, warning }) => {
-                Ok((secrets, warning.map(|message| found.problem(key, message))))
+                Ok((secrets, warning.map(|message| raw.problem(key, message))))
             }
-            Err(message) => Err(found.problem(key, message)),
+            Err(message) => Err(raw.problem(key, message)),
         }
     }
 
@@ -115,7 +115,7 @@ impl Config {
         environment: &dyn Fn(&str) -> Option<OsString>,
     ) -> Result<(Option<Secret>, Option<SettingProblem>), SettingProblem> {
         let key = "cluster.root_key_file";
-        let Some(found) = self.find(
+        let Some(raw) = self.find_secret(
             key,
             environment,
             ROOT_KEY_VARIABLE,
@@ -125,57 +125,58 @@ impl Config {
         else {
             return Ok((None, None));
         };
-        let text = decode(&found.bytes).map_err(|why| found.problem(key, why.to_string()))?;
-        let read = api_key_in(&text);
-        if !(ROOT_KEY_MIN_CHARS..=ROOT_KEY_MAX_CHARS).contains(&read.key.len())
-            || !is_visible(&read.key)
+        let text = decode(&raw.bytes).map_err(|error| raw.problem(key, error.to_string()))?;
+        let parsed = parse_api_key(&text);
+        if !(ROOT_KEY_MIN_CHARS..=ROOT_KEY_MAX_CHARS).contains(&parsed.key.len())
+            || !is_visible_ascii(&parsed.key)
         {
-            return Err(found.problem(key, format!("must contain one API key of {ROOT_KEY_MIN_CHARS} to {ROOT_KEY_MAX_CHARS} visible ASCII characters")));
+            return Err(raw.problem(key, format!("must contain one API key of {ROOT_KEY_MIN_CHARS} to {ROOT_KEY_MAX_CHARS} visible ASCII characters")));
         }
-        let doubt = read.surrounded_by.map(|what| {
-            found.problem(
+        let problem = parsed.extra_text.map(|extra_text| {
+            raw.problem(
                 key,
                 format!(
-                    "has {what} around the root API key. The node treats that as part of the key and will not form a new cluster with it: save only the key"
+                    "has {extra_text} around the root API key. The node treats that as part of the key and will not form a new cluster with it: save only the key"
                 ),
             )
         });
-        Ok((Some(Secret::new(read.key)), doubt))
+        Ok((Some(Secret::new(parsed.key)), problem))
     }
 
-    fn find(
+    fn find_secret(
         &self,
         key: &str,
         environment: &dyn Fn(&str) -> Option<OsString>,
         variable: &str,
         file: Option<&Path>,
-        in_data_dir: &str,
-    ) -> Result<Option<SecretText>, SettingProblem> {
+        default_file_name: &str,
+    ) -> Result<Option<RawSecret>, SettingProblem> {
         if let Some(value) = environment(variable) {
-            return Ok(Some(SecretText {
+            return Ok(Some(RawSecret {
                 bytes: value.into_vec(),
                 source: format!("environment variable {variable}"),
-                in_environment: true,
+                from_environment: true,
             }));
         }
-        let (path, place) = file.map_or_else(
+        let (path, location) = file.map_or_else(
             || {
                 (
-                    self.node.data_dir.join(in_data_dir),
+                    self.node.data_dir.join(default_file_name),
                     SecretLocation::DataDir,
                 )
             },
-            |file| (file.to_owned(), SecretLocation::Named),
+            |file| (file.to_owned(), SecretLocation::Configured),
         );
         let source = format!("file {}", path.display());
-        match read_secret_file(&path, place) {
-            Ok(bytes) => Ok(Some(SecretText {
+        match read_secret_file(&path, location) {
+            Ok(bytes) => Ok(Some(RawSecret {
                 bytes,
                 source,
-                in_environment: false,
+                from_environment: false,
             })),
             Err(SecretFileError::Io(error))
-                if place == SecretLocation::DataDir && error.kind() == io::ErrorKind::NotFound =>
+                if location == SecretLocation::DataDir
+                    && error.kind() == io::ErrorKind::NotFound =>
             {
                 Ok(None)
             }
@@ -189,44 +190,47 @@ impl Config {
 }
 
 #[derive(Debug, PartialEq, Eq)]
-pub struct ApiKeyText {
+pub struct ParsedApiKey {
     pub key: String,
     /// Describes any surrounding text that was treated as part of the key.
-    pub(crate) surrounded_by: Option<String>,
+    pub(crate) extra_text: Option<String>,
 }
 
 /// Extracts the API key from a string. Quotes and `NAME=` are stripped from a key that Curfew
 /// generated, which is recognized by its prefix. They are kept for a key that the operator chose,
 /// because earlier releases read them as part of the key and a cluster may know the key in that
 /// form.
-pub fn api_key_in(text: &str) -> ApiKeyText {
-    let (whole, bare) = (text.trim(), bare(text));
-    if bare.removed.is_empty() || bare.value.starts_with(API_KEY_PREFIX) || !is_visible(whole) {
-        return ApiKeyText {
-            key: bare.value,
-            surrounded_by: None,
+pub fn parse_api_key(text: &str) -> ParsedApiKey {
+    let (trimmed, cleaned) = (text.trim(), clean_value(text));
+    if cleaned.removed.is_empty()
+        || cleaned.value.starts_with(API_KEY_PREFIX)
+        || !is_visible_ascii(trimmed)
+    {
+        return ParsedApiKey {
+            key: cleaned.value,
+            extra_text: None,
         };
     }
-    ApiKeyText {
-        key: whole.to_owned(),
-        surrounded_by: Some(bare.removed.join(" and ")),
+    ParsedApiKey {
+        key: trimmed.to_owned(),
+        extra_text: Some(cleaned.removed.join(" and ")),
     }
 }
 
-fn is_visible(text: &str) -> bool {
+fn is_visible_ascii(text: &str) -> bool {
     text.bytes().all(|b| b.is_ascii_graphic())
 }
 
-struct SecretText {
+struct RawSecret {
     bytes: Vec<u8>,
     source: String,
-    in_environment: bool,
+    from_environment: bool,
 }
 
-impl SecretText {
+impl RawSecret {
     fn problem(&self, key: &str, message: String) -> SettingProblem {
         SettingProblem {
-            key: if self.in_environment {
+            key: if self.from_environment {
                 String::new()
             } else {
                 key.to_owned()
@@ -243,8 +247,8 @@ mod tests {
     use std::os::unix::fs::PermissionsExt as _;
     use std::path::PathBuf;
 
-    const ONE: &str = "0123456789abcdef0123456789abcdef";
-    const TWO: &str = "fedcba9876543210fedcba9876543210";
+    const SECRET_A: &str = "0123456789abcdef0123456789abcdef";
+    const SECRET_B: &str = "fedcba9876543210fedcba9876543210";
 
     struct TestConfig {
         dir: tempfile::TempDir,
@@ -259,7 +263,7 @@ mod tests {
             Self { dir, config }
         }
 
-        fn file(&self, name: &str, text: &str, mode: u32) -> PathBuf {
+        fn write_file(&self, name: &str, text: &str, mode: u32) -> PathBuf {
             let path = self.dir.path().join(name);
             std::fs::write(&path, text).unwrap();
             std::fs::set_permissions(&path, std::fs::Permissions::from_mode(mode)).unwrap();
@@ -267,14 +271,14 @@ mod tests {
         }
 
         fn secrets(&self, environment: &[(&str, &str)]) -> Result<NodeSecrets, String> {
-            let look = |name: &str| {
+            let lookup = |name: &str| {
                 environment
                     .iter()
                     .find(|(key, _)| *key == name)
                     .map(|(_, value)| OsString::from(value))
             };
             self.config
-                .secrets_with(&look)
+                .secrets_with(&lookup)
                 .map_err(|error| error.to_string())
         }
     }
@@ -286,148 +290,168 @@ mod tests {
             .collect()
     }
 
-    fn found(cluster: &[&str], root_key: Option<&str>) -> NodeSecrets {
+    fn node_secrets(cluster: &[&str], root_key: Option<&str>) -> NodeSecrets {
         NodeSecrets {
             cluster: as_secrets(cluster),
             root_key: root_key.map(|key| as_secrets(&[key])[0].clone()),
             warnings: vec![],
-            root_key_doubt: None,
+            root_key_problem: None,
         }
     }
 
     #[test]
     fn new_node_has_no_secrets_yet() {
-        assert_eq!(TestConfig::new().secrets(&[]), Ok(found(&[], None)));
+        assert_eq!(TestConfig::new().secrets(&[]), Ok(node_secrets(&[], None)));
     }
 
     #[test]
-    fn environment_overrides_named_file_and_data_directory() {
-        let mut bench = TestConfig::new();
-        bench.file(CLUSTER_SECRET_FILE, ONE, 0o600);
-        bench.file(ROOT_KEY_FILE, &format!("{ONE}\n"), 0o600);
-        assert_eq!(bench.secrets(&[]), Ok(found(&[ONE], Some(ONE))));
-        bench.config.cluster.secret_file =
-            Some(bench.file("named", &format!("{TWO}\n{ONE}\n"), 0o400));
+    fn environment_overrides_secret_files() {
+        let mut fixture = TestConfig::new();
+        fixture.write_file(CLUSTER_SECRET_FILE, SECRET_A, 0o600);
+        fixture.write_file(ROOT_KEY_FILE, &format!("{SECRET_A}\n"), 0o600);
         assert_eq!(
-            bench.secrets(&[]).unwrap().cluster,
-            as_secrets(&[TWO, ONE]),
-            "the first wraps"
+            fixture.secrets(&[]),
+            Ok(node_secrets(&[SECRET_A], Some(SECRET_A)))
         );
-        let given = bench.secrets(&[
-            (CLUSTER_SECRET_VARIABLE, &format!("{ONE},{TWO}")),
-            (ROOT_KEY_VARIABLE, TWO),
+        fixture.config.cluster.secret_file =
+            Some(fixture.write_file("named", &format!("{SECRET_B}\n{SECRET_A}\n"), 0o400));
+        assert_eq!(
+            fixture.secrets(&[]).unwrap().cluster,
+            as_secrets(&[SECRET_B, SECRET_A]),
+            "order matters because the first secret encrypts"
+        );
+        let from_env = fixture.secrets(&[
+            (CLUSTER_SECRET_VARIABLE, &format!("{SECRET_A},{SECRET_B}")),
+            (ROOT_KEY_VARIABLE, SECRET_B),
         ]);
-        assert_eq!(given, Ok(found(&[ONE, TWO], Some(TWO))));
-    }
-
-    #[test]
-    fn a_cluster_of_several_needs_a_secret() {
-        let mut bench = TestConfig::new();
-        bench.config.cluster.join = vec!["127.0.0.1:7412".parse().unwrap()];
-        let refusal = bench.secrets(&[]).unwrap_err();
-        assert!(
-            refusal.contains("cluster.secret_file") && refusal.contains("CURFEW_CLUSTER_SECRET"),
-            "{refusal}"
-        );
-        bench.file(CLUSTER_SECRET_FILE, ONE, 0o600);
         assert_eq!(
-            bench.secrets(&[]).unwrap().cluster,
-            as_secrets(&[ONE]),
-            "a single node that grows keeps its own"
+            from_env,
+            Ok(node_secrets(&[SECRET_A, SECRET_B], Some(SECRET_B)))
         );
     }
 
     #[test]
-    fn bad_secret_is_refused_and_not_shown() {
-        let mut bench = TestConfig::new();
+    fn multi_node_cluster_requires_secret() {
+        let mut fixture = TestConfig::new();
+        fixture.config.cluster.join = vec!["127.0.0.1:7412".parse().unwrap()];
+        let message = fixture.secrets(&[]).unwrap_err();
+        assert!(
+            message.contains("cluster.secret_file") && message.contains("CURFEW_CLUSTER_SECRET"),
+            "{message}"
+        );
+        fixture.write_file(CLUSTER_SECRET_FILE, SECRET_A, 0o600);
+        assert_eq!(
+            fixture.secrets(&[]).unwrap().cluster,
+            as_secrets(&[SECRET_A]),
+            "a formerly standalone node keeps its generated secret"
+        );
+    }
+
+    #[test]
+    fn invalid_secret_is_rejected_without_leaking_it() {
+        let mut fixture = TestConfig::new();
         for (text, mode, needle) in [
-            (ONE, 0o644, "mode 0644"),
+            (SECRET_A, 0o644, "mode 0644"),
             ("short", 0o600, "at least 32"),
             ("", 0o600, "contains no secret"),
         ] {
-            bench.config.cluster.secret_file = Some(bench.file("named", text, mode));
-            let refusal = bench.secrets(&[]).unwrap_err();
+            fixture.config.cluster.secret_file = Some(fixture.write_file("named", text, mode));
+            let message = fixture.secrets(&[]).unwrap_err();
             assert!(
-                refusal.contains(needle) && refusal.contains("named"),
-                "{refusal}"
+                message.contains(needle) && message.contains("named"),
+                "{message}"
             );
-            assert!(text.is_empty() || !refusal.contains(text), "{refusal}");
+            assert!(text.is_empty() || !message.contains(text), "{message}");
         }
-        bench.config.cluster.secret_file = Some(PathBuf::from("/nowhere/secret"));
-        assert!(bench.secrets(&[]).unwrap_err().contains("/nowhere/secret"));
-        let refusal = bench
+        fixture.config.cluster.secret_file = Some(PathBuf::from("/nowhere/secret"));
+        assert!(
+            fixture
+                .secrets(&[])
+                .unwrap_err()
+                .contains("/nowhere/secret")
+        );
+        let message = fixture
             .secrets(&[
-                (CLUSTER_SECRET_VARIABLE, ONE),
+                (CLUSTER_SECRET_VARIABLE, SECRET_A),
                 (ROOT_KEY_VARIABLE, "tiny-but-secret"),
             ])
             .unwrap_err();
         assert!(
-            refusal.contains("CURFEW_ROOT_KEY") && !refusal.contains("tiny"),
-            "{refusal}"
+            message.contains("CURFEW_ROOT_KEY") && !message.contains("tiny"),
+            "{message}"
         );
-        let refusal = bench
-            .secrets(&[("CURFEW_CLUSTER_SECRET", &format!("{ONE} {TWO} {ONE}"))])
+        let message = fixture
+            .secrets(&[(
+                "CURFEW_CLUSTER_SECRET",
+                &format!("{SECRET_A} {SECRET_B} {SECRET_A}"),
+            )])
             .unwrap_err();
         assert!(
-            refusal.contains("twice") && !refusal.contains(ONE),
-            "{refusal}"
+            message.contains("twice") && !message.contains(SECRET_A),
+            "{message}"
         );
-        assert_eq!(format!("{:?}", as_secrets(&[ONE])), "[Secret(..)]");
+        assert_eq!(format!("{:?}", as_secrets(&[SECRET_A])), "[Secret(..)]");
     }
     #[test]
-    fn surrounded_secrets_cause_warnings_with_their_source() {
-        let mut bench = TestConfig::new();
-        bench.config.cluster.secret_file = Some(bench.file("named", &format!("\"{ONE}\""), 0o600));
-        let secrets = bench
-            .secrets(&[(ROOT_KEY_VARIABLE, &format!("'{TWO}'"))])
+    fn quoted_secret_warning_includes_source() {
+        let mut fixture = TestConfig::new();
+        fixture.config.cluster.secret_file =
+            Some(fixture.write_file("named", &format!("\"{SECRET_A}\""), 0o600));
+        let secrets = fixture
+            .secrets(&[(ROOT_KEY_VARIABLE, &format!("'{SECRET_B}'"))])
             .unwrap();
-        assert_eq!(secrets.cluster, as_secrets(&[ONE, &format!("\"{ONE}\"")]));
+        assert_eq!(
+            secrets.cluster,
+            as_secrets(&[SECRET_A, &format!("\"{SECRET_A}\"")])
+        );
         let warning = secrets.warnings[0].to_string();
         assert!(
             warning.contains("cluster.secret_file (file ") && warning.contains("quotes"),
             "{warning}"
         );
-        let doubt = secrets.root_key_doubt.unwrap().to_string();
+        let problem = secrets.root_key_problem.unwrap().to_string();
         assert!(
-            doubt.contains("CURFEW_ROOT_KEY") && doubt.contains("quotes") && !doubt.contains(TWO),
-            "{doubt}"
+            problem.contains("CURFEW_ROOT_KEY")
+                && problem.contains("quotes")
+                && !problem.contains(SECRET_B),
+            "{problem}"
         );
         assert_eq!(
             secrets.root_key,
-            Some(as_secrets(&[&format!("'{TWO}'")])[0].clone()),
-            "a cluster may know it so"
+            Some(as_secrets(&[&format!("'{SECRET_B}'")])[0].clone()),
+            "an existing cluster may use the quoted key"
         );
     }
 
     #[test]
     fn quotes_are_removed_from_generated_keys() {
-        let own = format!("{API_KEY_PREFIX}{ONE}");
+        let generated_key = format!("{API_KEY_PREFIX}{SECRET_A}");
         for text in [
-            own.clone(),
-            format!("\"{own}\"\n"),
-            format!("CURFEW_API_KEY={own}"),
-            format!("export CURFEW_ROOT_KEY='{own}'"),
-            format!("\u{feff}{own}"),
+            generated_key.clone(),
+            format!("\"{generated_key}\"\n"),
+            format!("CURFEW_API_KEY={generated_key}"),
+            format!("export CURFEW_ROOT_KEY='{generated_key}'"),
+            format!("\u{feff}{generated_key}"),
         ] {
             assert_eq!(
-                api_key_in(&text),
-                ApiKeyText {
-                    key: own.clone(),
-                    surrounded_by: None
+                parse_api_key(&text),
+                ParsedApiKey {
+                    key: generated_key.clone(),
+                    extra_text: None
                 },
                 "{text:?}"
             );
         }
         assert_eq!(
-            api_key_in(&format!("\u{feff}{ONE}\r\n")).key,
-            ONE,
+            parse_api_key(&format!("\u{feff}{SECRET_A}\r\n")).key,
+            SECRET_A,
             "no earlier release could read this"
         );
         assert_eq!(
-            api_key_in(&format!("'{ONE}'")),
-            ApiKeyText {
-                key: format!("'{ONE}'"),
-                surrounded_by: Some("quotes".to_owned())
+            parse_api_key(&format!("'{SECRET_A}'")),
+            ParsedApiKey {
+                key: format!("'{SECRET_A}'"),
+                extra_text: Some("quotes".to_owned())
             }
         );
     }

@@ -17,7 +17,7 @@ pub(crate) enum SecretFileError {
          Kubernetes needs defaultMode: 0400 on its volume and fsGroup in the pod's \
          securityContext; a secret mounted by Docker needs uid and mode: 0400"
     )]
-    Open(u32),
+    InsecurePermissions(u32),
     #[error("is not a file")]
     NotAFile,
     #[error("is larger than {SECRET_FILE_MAX_BYTES} bytes")]
@@ -27,27 +27,27 @@ pub(crate) enum SecretFileError {
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum SecretLocation {
     /// A path from the settings.
-    Named,
+    Configured,
     /// A file in the data directory, whose permissions the node restricts at startup.
     DataDir,
 }
 
 pub(crate) fn read_secret_file(
     path: &Path,
-    place: SecretLocation,
+    location: SecretLocation,
 ) -> Result<Vec<u8>, SecretFileError> {
     let file = File::open(path)?;
-    let found = file.metadata()?;
-    if !found.is_file() {
+    let metadata = file.metadata()?;
+    if !metadata.is_file() {
         return Err(SecretFileError::NotAFile);
     }
     let access = FileAccess {
-        mode: found.mode() & 0o7777,
-        user: found.uid(),
-        group: found.gid(),
+        mode: metadata.mode() & 0o7777,
+        user: metadata.uid(),
+        group: metadata.gid(),
     };
-    if !access.is_private(place, &ProcessIdentity::this()?) {
-        return Err(SecretFileError::Open(access.mode));
+    if !access.is_private(location, &ProcessIdentity::current()?) {
+        return Err(SecretFileError::InsecurePermissions(access.mode));
     }
     let mut bytes = Vec::new();
     file.take(SECRET_FILE_MAX_BYTES + 1)
@@ -61,19 +61,19 @@ pub(crate) fn read_secret_file(
 
 /// Reads an operator's request file, if it exists.
 pub(crate) fn read_request(path: &Path) -> io::Result<Option<String>> {
-    read_if_there(path, SecretLocation::Named)
+    read_if_exists(path, SecretLocation::Configured)
 }
 
 /// Reads a secret file in the data directory, if it exists.
 ///
 /// # Errors
 /// The file cannot be read, or other users can read it.
-pub fn read_kept_secret(path: &Path) -> io::Result<Option<Secret>> {
-    Ok(read_if_there(path, SecretLocation::DataDir)?.map(Secret::new))
+pub fn read_saved_secret(path: &Path) -> io::Result<Option<Secret>> {
+    Ok(read_if_exists(path, SecretLocation::DataDir)?.map(Secret::new))
 }
 
-fn read_if_there(path: &Path, place: SecretLocation) -> io::Result<Option<String>> {
-    match read_secret_file(path, place) {
+fn read_if_exists(path: &Path, location: SecretLocation) -> io::Result<Option<String>> {
+    match read_secret_file(path, location) {
         Ok(bytes) => Ok(Some(String::from_utf8_lossy(&bytes).trim_end().to_owned())),
         Err(SecretFileError::Io(error)) if error.kind() == io::ErrorKind::NotFound => Ok(None),
         Err(SecretFileError::Io(error)) => Err(error),
@@ -97,7 +97,7 @@ struct ProcessIdentity {
 }
 
 impl ProcessIdentity {
-    fn this() -> io::Result<Self> {
+    fn current() -> io::Result<Self> {
         let groups = getgroups()?
             .into_iter()
             .chain([getegid()])
@@ -113,14 +113,15 @@ impl ProcessIdentity {
 impl FileAccess {
     /// Whether access is limited to the owner, or was deliberately granted to one of this process's
     /// groups.
-    fn is_private(&self, place: SecretLocation, process: &ProcessIdentity) -> bool {
-        let is_for_our_group = self.mode & 0o007 == 0 && process.groups.contains(&self.group);
+    fn is_private(&self, location: SecretLocation, process: &ProcessIdentity) -> bool {
+        let is_group_only = self.mode & 0o007 == 0 && process.groups.contains(&self.group);
         // An administrator or Kubernetes (fsGroup) may grant group read access to a root-owned
         // file.
-        let from_root = is_for_our_group && self.user == 0 && self.mode & 0o020 == 0;
+        let is_shared_by_root = is_group_only && self.user == 0 && self.mode & 0o020 == 0;
         // Kubernetes grants fsGroup access to every file in a volume whenever the pod starts.
-        let own = is_for_our_group && self.user == process.user && place == SecretLocation::DataDir;
-        self.mode & 0o077 == 0 || from_root || own
+        let is_node_data_file =
+            is_group_only && self.user == process.user && location == SecretLocation::DataDir;
+        self.mode & 0o077 == 0 || is_shared_by_root || is_node_data_file
     }
 }
 
@@ -129,14 +130,15 @@ impl FileAccess {
 ///
 /// # Errors
 /// The permissions cannot be changed.
-pub fn close_to_others(path: &Path) -> io::Result<()> {
-    let found = match std::fs::symlink_metadata(path) {
+pub fn restrict_permissions(path: &Path) -> io::Result<()> {
+    let metadata = match std::fs::symlink_metadata(path) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
-        found => found?,
+        result => result?,
     };
-    let is_open = found.is_file() && found.uid() == geteuid().as_raw() && found.mode() & 0o077 != 0;
-    if is_open {
-        std::fs::set_permissions(path, Permissions::from_mode(found.mode() & 0o700))
+    let is_exposed =
+        metadata.is_file() && metadata.uid() == geteuid().as_raw() && metadata.mode() & 0o077 != 0;
+    if is_exposed {
+        std::fs::set_permissions(path, Permissions::from_mode(metadata.mode() & 0o700))
     } else {
         Ok(())
     }
@@ -146,58 +148,58 @@ pub fn close_to_others(path: &Path) -> io::Result<()> {
 mod tests {
     use super::*;
 
-    const OURS: u32 = 1000;
-    const OUR_GROUP: u32 = 2000;
+    const PROCESS_USER: u32 = 1000;
+    const PROCESS_GROUP: u32 = 2000;
     const ROOT: u32 = 0;
 
-    fn is_private(mode: u32, user: u32, group: u32, place: SecretLocation) -> bool {
+    fn is_private(mode: u32, user: u32, group: u32, location: SecretLocation) -> bool {
         FileAccess { mode, user, group }.is_private(
-            place,
+            location,
             &ProcessIdentity {
-                user: OURS,
-                groups: vec![OURS, OUR_GROUP],
+                user: PROCESS_USER,
+                groups: vec![PROCESS_USER, PROCESS_GROUP],
             },
         )
     }
 
     #[test]
-    fn group_access_must_come_from_root() {
+    fn group_readable_file_must_be_owned_by_root() {
         for (mode, user, group, expected) in [
-            (0o600, OURS, 9, true),
+            (0o600, PROCESS_USER, 9, true),
             (0o400, ROOT, 9, true),
-            (0o440, ROOT, OUR_GROUP, true),
-            (0o640, ROOT, OUR_GROUP, true),
+            (0o440, ROOT, PROCESS_GROUP, true),
+            (0o640, ROOT, PROCESS_GROUP, true),
             (0o440, ROOT, 9, false),
-            (0o660, ROOT, OUR_GROUP, false),
-            (0o444, ROOT, OUR_GROUP, false),
-            (0o644, ROOT, OUR_GROUP, false),
-            (0o440, OURS, OUR_GROUP, false),
-            (0o604, OURS, OUR_GROUP, false),
+            (0o660, ROOT, PROCESS_GROUP, false),
+            (0o444, ROOT, PROCESS_GROUP, false),
+            (0o644, ROOT, PROCESS_GROUP, false),
+            (0o440, PROCESS_USER, PROCESS_GROUP, false),
+            (0o604, PROCESS_USER, PROCESS_GROUP, false),
         ] {
             assert_eq!(
-                is_private(mode, user, group, SecretLocation::Named),
+                is_private(mode, user, group, SecretLocation::Configured),
                 expected,
                 "{mode:o} {user} {group}"
             );
         }
         assert!(
-            is_private(0o660, OURS, OUR_GROUP, SecretLocation::DataDir),
+            is_private(0o660, PROCESS_USER, PROCESS_GROUP, SecretLocation::DataDir),
             "after a restart of a pod with fsGroup"
         );
         assert!(
-            !is_private(0o660, OURS, 9, SecretLocation::DataDir)
-                && !is_private(0o664, OURS, OUR_GROUP, SecretLocation::DataDir)
+            !is_private(0o660, PROCESS_USER, 9, SecretLocation::DataDir)
+                && !is_private(0o664, PROCESS_USER, PROCESS_GROUP, SecretLocation::DataDir)
         );
     }
 
     #[test]
-    fn own_file_is_closed_to_others() {
+    fn restrict_permissions_removes_group_access() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("secret");
-        close_to_others(&path).unwrap();
+        restrict_permissions(&path).unwrap();
         std::fs::write(&path, "secret").unwrap();
         std::fs::set_permissions(&path, Permissions::from_mode(0o660)).unwrap();
-        close_to_others(&path).unwrap();
+        restrict_permissions(&path).unwrap();
         assert_eq!(std::fs::metadata(&path).unwrap().mode() & 0o777, 0o600);
     }
 }

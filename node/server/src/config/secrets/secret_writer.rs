@@ -9,7 +9,7 @@ use std::os::unix::fs::{FileExt as _, MetadataExt as _, OpenOptionsExt as _, Per
 use std::path::{Path, PathBuf};
 
 /// Space reserved in a new file, enough for any generated API key or cluster secret.
-const ROOM_BYTES: usize = 256;
+const RESERVED_BYTES: usize = 256;
 
 /// An open file waiting to receive a secret. Open it before activating the secret, so that a bad
 /// path, missing permissions, or a full disk cannot lose the secret.
@@ -20,8 +20,8 @@ const ROOM_BYTES: usize = 256;
 pub struct SecretWriter {
     file: File,
     path: PathBuf,
-    present_bytes: usize,
-    is_unused: bool,
+    current_len: usize,
+    remove_on_drop: bool,
 }
 
 impl SecretWriter {
@@ -30,11 +30,11 @@ impl SecretWriter {
     /// # Errors
     /// The file exists or cannot be written.
     pub fn create(path: &Path) -> io::Result<Self> {
-        let mut new = Self::new_file(path)?;
-        new.file.write_all_at(&[b'\n'; ROOM_BYTES], 0)?;
-        new.file.sync_all()?;
-        new.present_bytes = ROOM_BYTES;
-        Ok(new)
+        let mut writer = Self::new_file(path)?;
+        writer.file.write_all_at(&[b'\n'; RESERVED_BYTES], 0)?;
+        writer.file.sync_all()?;
+        writer.current_len = RESERVED_BYTES;
+        Ok(writer)
     }
 
     /// Opens a file to replace its content, or creates it.
@@ -42,38 +42,39 @@ impl SecretWriter {
     /// # Errors
     /// The file cannot be written, or it is not suitable for a secret.
     pub fn create_or_open(path: &Path) -> io::Result<Self> {
-        let found = match std::fs::metadata(path) {
+        let metadata = match std::fs::metadata(path) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Self::create(path),
-            found => found?,
+            result => result?,
         };
-        if !found.is_file() {
+        if !metadata.is_file() {
             return Err(io::Error::other("this is not a regular file"));
         }
-        let present_bytes =
-            usize::try_from(found.len().min(SECRET_FILE_MAX_BYTES + 1)).unwrap_or(usize::MAX);
-        if present_bytes as u64 > SECRET_FILE_MAX_BYTES {
+        let current_len =
+            usize::try_from(metadata.len().min(SECRET_FILE_MAX_BYTES + 1)).unwrap_or(usize::MAX);
+        if current_len as u64 > SECRET_FILE_MAX_BYTES {
             return Err(io::Error::other(format!(
                 "the file is larger than {SECRET_FILE_MAX_BYTES} bytes, so it contains more than a secret"
             )));
         }
         let open = || OpenOptions::new().write(true).open(path);
-        let is_own_and_read_only = found.uid() == geteuid().as_raw() && found.mode() & 0o200 == 0;
+        let is_owned_and_read_only =
+            metadata.uid() == geteuid().as_raw() && metadata.mode() & 0o200 == 0;
         let file = match open() {
             Err(error)
-                if error.kind() == io::ErrorKind::PermissionDenied && is_own_and_read_only =>
+                if error.kind() == io::ErrorKind::PermissionDenied && is_owned_and_read_only =>
             {
-                std::fs::set_permissions(path, Permissions::from_mode(found.mode() | 0o200))?;
-                let opened = open();
-                std::fs::set_permissions(path, found.permissions())?;
-                opened?
+                std::fs::set_permissions(path, Permissions::from_mode(metadata.mode() | 0o200))?;
+                let result = open();
+                std::fs::set_permissions(path, metadata.permissions())?;
+                result?
             }
-            opened => opened?,
+            result => result?,
         };
         Ok(Self {
             file,
             path: path.to_owned(),
-            present_bytes,
-            is_unused: false,
+            current_len,
+            remove_on_drop: false,
         })
     }
 
@@ -86,14 +87,14 @@ impl SecretWriter {
         Ok(Self {
             file,
             path: path.to_owned(),
-            present_bytes: 0,
-            is_unused: true,
+            current_len: 0,
+            remove_on_drop: true,
         })
     }
 
     /// Returns the file's mode if it is world-readable.
     #[must_use]
-    pub fn mode_for_everybody(&self) -> Option<u32> {
+    pub fn world_readable_mode(&self) -> Option<u32> {
         let mode = self.file.metadata().ok()?.mode() & 0o777;
         (mode & 0o004 != 0).then_some(mode)
     }
@@ -104,13 +105,13 @@ impl SecretWriter {
     /// The file cannot be written.
     pub fn write(mut self, secret: &Secret) -> io::Result<()> {
         let mut bytes = [secret.reveal().as_bytes(), b"\n"].concat();
-        let secret_bytes = bytes.len();
+        let secret_len = bytes.len();
         // Overwrite all of the existing content in one write, so that no reader sees leftover bytes
         // after the new secret.
-        bytes.resize(secret_bytes.max(self.present_bytes), b'\n');
+        bytes.resize(secret_len.max(self.current_len), b'\n');
         self.file.write_all_at(&bytes, 0)?;
-        let is_new = std::mem::take(&mut self.is_unused);
-        self.file.set_len(secret_bytes as u64)?;
+        let is_new = std::mem::take(&mut self.remove_on_drop);
+        self.file.set_len(secret_len as u64)?;
         self.file.sync_all()?;
         if is_new {
             sync_parent(&self.path)
@@ -122,7 +123,7 @@ impl SecretWriter {
 
 impl Drop for SecretWriter {
     fn drop(&mut self) {
-        if self.is_unused {
+        if self.remove_on_drop {
             // If the removal fails, an empty file is left.
             let _ = std::fs::remove_file(&self.path);
         }
@@ -133,7 +134,7 @@ impl Drop for SecretWriter {
 ///
 /// # Errors
 /// The file already exists or cannot be written.
-pub fn keep_secret(path: &Path, secret: &Secret) -> io::Result<()> {
+pub fn create_secret_file(path: &Path, secret: &Secret) -> io::Result<()> {
     SecretWriter::new_file(path)?.write(secret)
 }
 
@@ -142,16 +143,16 @@ pub fn keep_secret(path: &Path, secret: &Secret) -> io::Result<()> {
 ///
 /// # Errors
 /// Fails if the file cannot be written, leaving any existing file unchanged.
-pub fn keep_secret_again(path: &Path, secret: &Secret) -> io::Result<()> {
-    let mut part = path.as_os_str().to_owned();
-    part.push(".part");
-    let part = PathBuf::from(part);
-    match std::fs::remove_file(&part) {
+pub fn replace_secret_file(path: &Path, secret: &Secret) -> io::Result<()> {
+    let mut temp_path = path.as_os_str().to_owned();
+    temp_path.push(".part");
+    let temp_path = PathBuf::from(temp_path);
+    match std::fs::remove_file(&temp_path) {
         Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
         _ => {}
     }
-    keep_secret(&part, secret)?;
-    std::fs::rename(&part, path)?;
+    create_secret_file(&temp_path, secret)?;
+    std::fs::rename(&temp_path, path)?;
     sync_parent(path)
 }
 
@@ -176,18 +177,18 @@ mod tests {
     }
 
     #[test]
-    fn kept_secret_is_private_and_not_overwritten() {
+    fn new_secret_file_is_private_and_not_overwritten() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("secret");
-        keep_secret(&path, &secret("one")).unwrap();
+        create_secret_file(&path, &secret("one")).unwrap();
         assert_eq!(mode(&path), 0o600);
-        for refused in [
-            keep_secret(&path, &secret("two")),
+        for result in [
+            create_secret_file(&path, &secret("two")),
             SecretWriter::create(&path).map(drop),
         ] {
-            assert_eq!(refused.unwrap_err().kind(), io::ErrorKind::AlreadyExists);
+            assert_eq!(result.unwrap_err().kind(), io::ErrorKind::AlreadyExists);
         }
-        keep_secret_again(&path, &secret("two")).unwrap();
+        replace_secret_file(&path, &secret("two")).unwrap();
         assert_eq!(std::fs::read_to_string(&path).unwrap(), "two\n");
         assert_eq!(mode(&path), 0o600);
     }
@@ -237,7 +238,7 @@ mod tests {
     }
 
     #[test]
-    fn only_a_small_regular_file_takes_a_secret() {
+    fn rejects_large_or_non_regular_files() {
         let dir = tempfile::tempdir().unwrap();
         let large = dir.path().join("large");
         std::fs::write(
@@ -245,13 +246,13 @@ mod tests {
             vec![b'x'; usize::try_from(SECRET_FILE_MAX_BYTES).unwrap() + 1],
         )
         .unwrap();
-        for (path, why) in [
+        for (path, expected) in [
             (dir.path(), "not a regular file"),
             (Path::new("/dev/null"), "not a regular file"),
             (&large, "larger than"),
         ] {
-            let refusal = SecretWriter::create_or_open(path).unwrap_err().to_string();
-            assert!(refusal.contains(why), "{}: {refusal}", path.display());
+            let message = SecretWriter::create_or_open(path).unwrap_err().to_string();
+            assert!(message.contains(expected), "{}: {message}", path.display());
         }
     }
 }

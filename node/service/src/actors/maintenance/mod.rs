@@ -1,40 +1,40 @@
 //! The maintenance actor. Once per second, it reports which sessions and API keys were used on this
 //! node and flushes the audit queue. On the leader, it also runs the [`leader_tasks`].
 
-pub(crate) mod duties;
+pub(crate) mod leader_tasks;
 mod touches;
 
-use super::rounds::every;
-use super::seen::{Posted, count};
-use super::shared::ActorContext;
+use super::context::ActorContext;
+use super::stats::{MailboxDepthGuard, increment};
+use super::timer::run_periodically;
 use actix::{Actor, ActorFutureExt, AsyncContext, Context, Handler, Message, WrapFuture};
-use curfew_consensus::propose::{Done, NotDone, ProposeError};
+use curfew_consensus::propose::{CommittedWrite, NotApplied, ProposeError};
 use curfew_model::command::Command;
 use curfew_model::domain::{LogIndex, Timestamp};
 use curfew_platform::random;
-use duties::{DutyBacklog, DutyError};
+use leader_tasks::{Backlog, LeaderTaskError};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
-use touches::{TouchBatch, TouchReply, Touches, TouchesFull};
+use touches::{TouchBatch, TouchQueue, TouchQueueFull, TouchReply};
 
 const LOG_TARGET: &str = "curfew_api::actors::keeper";
 
-const ROUND: Duration = Duration::from_secs(1);
+const ROUND_INTERVAL: Duration = Duration::from_secs(1);
 /// The maximum number of rounds to skip after a failure. The backoff starts at one round and
 /// doubles with each failure.
-const PAUSE_ROUNDS_MAX: u32 = 16;
+const BACKOFF_ROUNDS_MAX: u32 = 16;
 
 /// Queues a session's last-seen time.
-pub(super) struct NoteSeen {
+pub(super) struct TouchSession {
     pub(super) rev: LogIndex,
     pub(super) at: Timestamp,
     /// Receives the result of the commit.
     pub(super) reply: Option<TouchReply>,
-    pub(super) posted: Posted,
+    pub(super) depth_guard: MailboxDepthGuard,
 }
 
-impl Message for NoteSeen {
+impl Message for TouchSession {
     type Result = ();
 }
 
@@ -45,42 +45,42 @@ impl Message for MaintenanceRound {
     type Result = ();
 }
 
-pub(super) struct WriteAudit;
+pub(super) struct FlushAudit;
 
-impl Message for WriteAudit {
+impl Message for FlushAudit {
     type Result = ();
 }
 
 pub(super) struct Maintenance {
     shared: Arc<ActorContext>,
-    touches: Touches,
-    touching: bool,
+    touches: TouchQueue,
+    touches_in_flight: bool,
     /// Whether a full disk has been logged since last-seen times were last written.
     has_logged_full_disk: bool,
-    noting: bool,
-    auditing: bool,
-    on_duty: bool,
-    pause: Pause,
+    key_usage_in_flight: bool,
+    audit_in_flight: bool,
+    leader_tasks_in_flight: bool,
+    backoff: Backoff,
 }
 
 /// Exponential backoff for the leader tasks, measured in rounds.
 #[derive(Default)]
-struct Pause {
-    left: u32,
-    next: u32,
+struct Backoff {
+    remaining: u32,
+    delay: u32,
 }
 
-impl Pause {
+impl Backoff {
     /// Counts down one round and returns whether to skip it.
-    fn holds(&mut self) -> bool {
-        let holds = self.left > 0;
-        self.left = self.left.saturating_sub(1);
-        holds
+    fn skip_round(&mut self) -> bool {
+        let should_skip = self.remaining > 0;
+        self.remaining = self.remaining.saturating_sub(1);
+        should_skip
     }
 
-    fn failed(&mut self) {
-        self.next = (self.next * 2).clamp(1, PAUSE_ROUNDS_MAX);
-        self.left = self.next;
+    fn record_failure(&mut self) {
+        self.delay = (self.delay * 2).clamp(1, BACKOFF_ROUNDS_MAX);
+        self.remaining = self.delay;
     }
 }
 
@@ -88,53 +88,56 @@ impl Maintenance {
     pub(super) fn new(shared: Arc<ActorContext>) -> Self {
         Self {
             shared,
-            touches: Touches::default(),
-            touching: false,
+            touches: TouchQueue::default(),
+            touches_in_flight: false,
             has_logged_full_disk: false,
-            noting: false,
-            auditing: false,
-            on_duty: false,
-            pause: Pause::default(),
+            key_usage_in_flight: false,
+            audit_in_flight: false,
+            leader_tasks_in_flight: false,
+            backoff: Backoff::default(),
         }
     }
 
-    fn round(&mut self, ctx: &mut Context<Self>) {
-        self.touch(ctx);
-        self.note_keys(ctx);
-        self.write_audit(ctx);
-        if self.shared.proposer.is_leader() && !self.on_duty && !self.pause.holds() {
-            self.go_on_duty(DutyBacklog::CanWait, ctx);
+    fn run_round(&mut self, ctx: &mut Context<Self>) {
+        self.flush_touches(ctx);
+        self.flush_api_key_usage(ctx);
+        self.flush_audit(ctx);
+        if self.shared.proposer.is_leader()
+            && !self.leader_tasks_in_flight
+            && !self.backoff.skip_round()
+        {
+            self.run_leader_tasks(Backlog::CanWait, ctx);
         }
     }
 
     /// Proposes the next batch of last-seen times, unless a proposal is in progress.
-    fn touch(&mut self, ctx: &mut Context<Self>) {
-        if self.touching {
+    fn flush_touches(&mut self, ctx: &mut Context<Self>) {
+        if self.touches_in_flight {
             return;
         }
-        let Some(batch) = self.touches.batch() else {
+        let Some(batch) = self.touches.take_batch() else {
             return;
         };
-        self.touching = true;
-        let sent = self
+        self.touches_in_flight = true;
+        let proposal = self
             .shared
             .proposer
-            .propose(random::command_id(), Command::Touch(batch.command()));
-        let then = |ending, maintenance: &mut Self, ctx: &mut Context<Self>| {
-            maintenance.touched(batch, ending, ctx)
+            .propose(random::command_id(), Command::Touch(batch.to_command()));
+        let on_complete = |result, maintenance: &mut Self, ctx: &mut Context<Self>| {
+            maintenance.on_touches_flushed(batch, result, ctx)
         };
-        ctx.spawn(sent.into_actor(self).map(then));
+        ctx.spawn(proposal.into_actor(self).map(on_complete));
     }
 
-    fn touched(
+    fn on_touches_flushed(
         &mut self,
         batch: TouchBatch,
-        ending: Result<Done, ProposeError>,
+        result: Result<CommittedWrite, ProposeError>,
         ctx: &mut Context<Self>,
     ) {
-        self.touching = false;
-        match &ending {
-            Err(ProposeError::NotDone(NotDone::DiskFull)) if !self.has_logged_full_disk => {
+        self.touches_in_flight = false;
+        match &result {
+            Err(ProposeError::NotApplied(NotApplied::DiskFull)) if !self.has_logged_full_disk => {
                 self.has_logged_full_disk = true;
                 tracing::warn!(
                     target: LOG_TARGET,
@@ -157,89 +160,96 @@ impl Maintenance {
                 )
             }
         }
-        batch.ended(ending.map(|_| ()), &mut self.touches);
-        self.tell_pending();
-        if self.touches.urgent() {
-            self.touch(ctx);
+        batch.complete(result.map(|_| ()), &mut self.touches);
+        self.update_pending_gauge();
+        if self.touches.has_waiters() {
+            self.flush_touches(ctx);
         }
     }
 
     /// Proposes the last-used times of API keys, unless a proposal is in progress.
-    fn note_keys(&mut self, ctx: &mut Context<Self>) {
-        if self.noting {
+    fn flush_api_key_usage(&mut self, ctx: &mut Context<Self>) {
+        if self.key_usage_in_flight {
             return;
         }
-        let Some(batch) = self.shared.uses.batch(&self.shared.proposer.view().read()) else {
+        let Some(batch) = self
+            .shared
+            .api_key_usage
+            .take_batch(&self.shared.proposer.view().read())
+        else {
             return;
         };
-        self.noting = true;
-        let sent = self
+        self.key_usage_in_flight = true;
+        let proposal = self
             .shared
             .proposer
             .propose(random::command_id(), Command::NoteApiKeys(batch.clone()));
-        let then =
-            |ending: Result<Done, ProposeError>, maintenance: &mut Self, _: &mut Context<Self>| {
-                maintenance.noting = false;
-                if let Err(error) = ending {
-                    tracing::debug!(
-                        target: LOG_TARGET,
-                        %error,
-                        api_keys = batch.used.len(),
-                        "last-used times of API keys were not written; the node will try again"
-                    );
-                    maintenance.shared.uses.put_back(batch);
-                }
-            };
-        ctx.spawn(sent.into_actor(self).map(then));
+        let on_complete = |result: Result<CommittedWrite, ProposeError>,
+                           maintenance: &mut Self,
+                           _: &mut Context<Self>| {
+            maintenance.key_usage_in_flight = false;
+            if let Err(error) = result {
+                tracing::debug!(
+                    target: LOG_TARGET,
+                    %error,
+                    api_keys = batch.last_used.len(),
+                    "last-used times of API keys were not written; the node will try again"
+                );
+                maintenance.shared.api_key_usage.requeue(batch);
+            }
+        };
+        ctx.spawn(proposal.into_actor(self).map(on_complete));
     }
 
     /// Flushes the audit queue, unless a flush is in progress.
-    fn write_audit(&mut self, ctx: &mut Context<Self>) {
-        if self.auditing {
+    fn flush_audit(&mut self, ctx: &mut Context<Self>) {
+        if self.audit_in_flight {
             return;
         }
-        self.auditing = true;
+        self.audit_in_flight = true;
         let shared = self.shared.clone();
-        let written = async move { shared.audit.write(&*shared.proposer).await };
+        let flush = async move { shared.audit.flush(&*shared.proposer).await };
         ctx.spawn(
-            written
+            flush
                 .into_actor(self)
-                .map(|_, maintenance, _| maintenance.auditing = false),
+                .map(|_, maintenance, _| maintenance.audit_in_flight = false),
         );
     }
 
-    fn go_on_duty(&mut self, before: DutyBacklog, ctx: &mut Context<Self>) {
-        self.on_duty = true;
+    fn run_leader_tasks(&mut self, previous_backlog: Backlog, ctx: &mut Context<Self>) {
+        self.leader_tasks_in_flight = true;
         let shared = self.shared.clone();
         let disabled = shared.settings.disabled_tasks;
-        let duty =
-            async move { duties::round(&*shared.proposer, &shared.ring, before, disabled).await };
-        let then = |ending: Result<DutyBacklog, DutyError>,
-                    maintenance: &mut Self,
-                    ctx: &mut Context<Self>| {
-            maintenance.on_duty = false;
-            match ending {
+        let round = async move {
+            leader_tasks::run_round(&*shared.proposer, &shared.ring, previous_backlog, disabled)
+                .await
+        };
+        let on_complete = |result: Result<Backlog, LeaderTaskError>,
+                           maintenance: &mut Self,
+                           ctx: &mut Context<Self>| {
+            maintenance.leader_tasks_in_flight = false;
+            match result {
                 Ok(backlog) => {
-                    maintenance.pause = Pause::default();
-                    if backlog == DutyBacklog::Grows {
-                        maintenance.go_on_duty(backlog, ctx);
+                    maintenance.backoff = Backoff::default();
+                    if backlog == Backlog::Urgent {
+                        maintenance.run_leader_tasks(backlog, ctx);
                     }
                 }
                 Err(error) => {
-                    maintenance.pause.failed();
+                    maintenance.backoff.record_failure();
                     tracing::debug!(
                         target: LOG_TARGET,
                         %error,
-                        rounds = maintenance.pause.left,
+                        rounds = maintenance.backoff.remaining,
                         "the leader's periodic maintenance failed and will be retried after a pause"
                     );
                 }
             }
         };
-        ctx.spawn(duty.into_actor(self).map(then));
+        ctx.spawn(round.into_actor(self).map(on_complete));
     }
 
-    fn tell_pending(&self) {
+    fn update_pending_gauge(&self) {
         self.shared
             .counters
             .touches_pending
@@ -251,35 +261,35 @@ impl Actor for Maintenance {
     type Context = Context<Self>;
 
     fn started(&mut self, ctx: &mut Self::Context) {
-        if self.shared.rounds {
-            every(ctx, ROUND, Self::round);
+        if self.shared.timers_enabled {
+            run_periodically(ctx, ROUND_INTERVAL, Self::run_round);
         }
     }
 }
 
-impl Handler<NoteSeen> for Maintenance {
+impl Handler<TouchSession> for Maintenance {
     type Result = ();
 
     fn handle(
         &mut self,
-        NoteSeen {
+        TouchSession {
             rev,
             at,
             reply,
-            posted,
-        }: NoteSeen,
+            depth_guard,
+        }: TouchSession,
         ctx: &mut Self::Context,
     ) {
-        drop(posted);
-        if let Err(TouchesFull(reply)) = self.touches.note(rev, at, reply) {
-            count(&self.shared.counters.touches_dropped);
+        drop(depth_guard);
+        if let Err(TouchQueueFull(reply)) = self.touches.record(rev, at, reply) {
+            increment(&self.shared.counters.touches_dropped);
             if let Some(reply) = reply {
-                let _ = reply.send(Err(NotDone::Overloaded("touches_pending_max").into()));
+                let _ = reply.send(Err(NotApplied::Overloaded("touches_pending_max").into()));
             }
         }
-        self.tell_pending();
-        if self.touches.urgent() {
-            self.touch(ctx);
+        self.update_pending_gauge();
+        if self.touches.has_waiters() {
+            self.flush_touches(ctx);
         }
     }
 }
@@ -288,14 +298,14 @@ impl Handler<MaintenanceRound> for Maintenance {
     type Result = ();
 
     fn handle(&mut self, MaintenanceRound: MaintenanceRound, ctx: &mut Self::Context) {
-        self.round(ctx);
+        self.run_round(ctx);
     }
 }
 
-impl Handler<WriteAudit> for Maintenance {
+impl Handler<FlushAudit> for Maintenance {
     type Result = ();
 
-    fn handle(&mut self, WriteAudit: WriteAudit, ctx: &mut Self::Context) {
-        self.write_audit(ctx);
+    fn handle(&mut self, FlushAudit: FlushAudit, ctx: &mut Self::Context) {
+        self.flush_audit(ctx);
     }
 }

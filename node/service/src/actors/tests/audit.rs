@@ -5,7 +5,7 @@ use curfew_model::domain::AuditRecord;
 
 fn record(path: &str) -> AuditRecord {
     AuditRecord {
-        at: BEGINNING,
+        at: START_TIME,
         key_name: "root".into(),
         key_id: None,
         client: "127.0.0.1".into(),
@@ -20,63 +20,71 @@ fn record(path: &str) -> AuditRecord {
     }
 }
 
-fn written(house: &House) -> Vec<String> {
-    house
-        .proposer
+fn audited_paths(fixture: &Fixture) -> Vec<String> {
+    fixture
+        .cluster
         .state
         .view()
         .read()
-        .audit_after(0)
+        .audit_entries_after(0)
         .map(|entry| entry.record.path.clone())
         .collect()
 }
 
 #[actix_rt::test]
-async fn change_by_an_admin_is_written_at_once() {
-    let house = House::new();
-    house
+async fn admin_change_is_written_immediately() {
+    let fixture = Fixture::new();
+    fixture
         .actors
-        .audit(Audited::Revocation, record("/v1/sessions/revoke"));
-    house
+        .audit(AuditKind::Revocation, record("/v1/sessions/revoke"));
+    fixture
         .actors
-        .audit(Audited::Change, record("/admin/v1/policy"));
-    let commands = house.commands(|commands| !commands.is_empty()).await;
+        .audit(AuditKind::Change, record("/admin/v1/policy"));
+    let commands = fixture
+        .wait_for_commands(|commands| !commands.is_empty())
+        .await;
     assert!(
         matches!(&commands[..], [Command::Audit(records)] if records.len() == 2),
         "{commands:?}"
     );
-    assert_eq!(written(&house), ["/v1/sessions/revoke", "/admin/v1/policy"]);
+    assert_eq!(
+        audited_paths(&fixture),
+        ["/v1/sessions/revoke", "/admin/v1/policy"]
+    );
 }
 
 #[actix_rt::test]
-async fn calls_wait_while_there_is_no_leader() {
-    let house = House::new();
-    *house.proposer.fails.lock().unwrap() = Some(NotDone::NoLeader.into());
-    house
+async fn records_stay_queued_while_there_is_no_leader() {
+    let fixture = Fixture::new();
+    *fixture.cluster.injected_error.lock().unwrap() = Some(NotApplied::NoLeader.into());
+    fixture
         .actors
-        .audit(Audited::Change, record("/admin/v1/policy"));
-    assert!(!house.actors.finish_audit().await);
-    house
+        .audit(AuditKind::Change, record("/admin/v1/policy"));
+    assert!(!fixture.actors.flush_audit().await);
+    fixture
         .actors
-        .audit(Audited::Revocation, record("/v1/sessions/revoke"));
-    assert!(written(&house).is_empty());
-    *house.proposer.fails.lock().unwrap() = None;
-    assert!(house.actors.finish_audit().await);
-    assert_eq!(written(&house), ["/admin/v1/policy", "/v1/sessions/revoke"]);
+        .audit(AuditKind::Revocation, record("/v1/sessions/revoke"));
+    assert!(audited_paths(&fixture).is_empty());
+    *fixture.cluster.injected_error.lock().unwrap() = None;
+    assert!(fixture.actors.flush_audit().await);
+    assert_eq!(
+        audited_paths(&fixture),
+        ["/admin/v1/policy", "/v1/sessions/revoke"]
+    );
 }
 
 #[actix_rt::test]
 async fn batch_rejected_by_a_full_disk_does_not_block_later_records() {
-    let house = House::new();
-    *house.proposer.fails.lock().unwrap() = Some(NotDone::DiskFull.into());
-    house
+    let fixture = Fixture::new();
+    *fixture.cluster.injected_error.lock().unwrap() = Some(NotApplied::DiskFull.into());
+    fixture
         .actors
-        .audit(Audited::Read, record("/admin/v1/policy"));
-    assert!(house.actors.finish_audit().await);
-    *house.proposer.fails.lock().unwrap() = None;
-    house
+        .audit(AuditKind::Read, record("/admin/v1/policy"));
+    assert!(fixture.actors.flush_audit().await);
+    *fixture.cluster.injected_error.lock().unwrap() = None;
+    fixture
         .actors
-        .audit(Audited::Revocation, record("/v1/sessions/revoke"));
-    assert!(house.actors.finish_audit().await);
-    assert_eq!(written(&house), ["/v1/sessions/revoke"]);
+        .audit(AuditKind::Revocation, record("/v1/sessions/revoke"));
+    assert!(fixture.actors.flush_audit().await);
+    assert_eq!(audited_paths(&fixture), ["/v1/sessions/revoke"]);
 }

@@ -1,25 +1,25 @@
 //! Tests for automatic signing key rotation.
 
 use super::*;
-use crate::actors::keys::successor;
-use crate::actors::maintenance::duties;
+use crate::actors::keys::generate_next_key;
+use crate::actors::maintenance::leader_tasks;
 use curfew_model::command::{RotateSigningKey, WithdrawSigningKey};
 use curfew_model::domain::{Keyring, SigningKeyState};
 
-impl House {
+impl Fixture {
     fn keyring(&self) -> Arc<Keyring> {
-        self.proposer.state.view().read().keyring().clone()
+        self.cluster.state.view().read().keyring().clone()
     }
 
-    fn lead(&self) {
-        *self.proposer.leads.lock().unwrap() = true;
+    fn become_leader(&self) {
+        *self.cluster.is_leader.lock().unwrap() = true;
     }
 
-    async fn maintenance_duties(&self) {
-        duties::round(
-            &Shortcut(self.proposer.clone()),
+    async fn run_leader_tasks(&self) {
+        leader_tasks::run_round(
+            &FakeProposer(self.cluster.clone()),
             &self.ring,
-            duties::DutyBacklog::CanWait,
+            leader_tasks::Backlog::CanWait,
             SETTINGS.disabled_tasks,
         )
         .await
@@ -30,24 +30,24 @@ impl House {
 const DAY_MS: u64 = 86_400_000;
 
 #[actix_rt::test]
-async fn only_the_leader_rotates_when_due() {
-    let house = House::new();
-    let first = house.keyring();
-    house.pass(30 * DAY_MS - 1);
-    house.lead();
-    house.maintenance_duties().await;
-    assert_eq!(house.keyring().generation, 1);
-    house.pass(1);
-    *house.proposer.leads.lock().unwrap() = false;
-    house.maintenance_duties().await;
+async fn key_is_rotated_only_by_leader_and_only_when_due() {
+    let fixture = Fixture::new();
+    let first = fixture.keyring();
+    fixture.advance_clock(30 * DAY_MS - 1);
+    fixture.become_leader();
+    fixture.run_leader_tasks().await;
+    assert_eq!(fixture.keyring().generation, 1);
+    fixture.advance_clock(1);
+    *fixture.cluster.is_leader.lock().unwrap() = false;
+    fixture.run_leader_tasks().await;
     assert_eq!(
-        house.keyring().generation,
+        fixture.keyring().generation,
         1,
-        "a follower leaves it to the leader"
+        "a follower must not rotate the key"
     );
-    house.lead();
-    house.maintenance_duties().await;
-    let second = house.keyring();
+    fixture.become_leader();
+    fixture.run_leader_tasks().await;
+    let second = fixture.keyring();
     assert_eq!((second.generation, second.keys.len()), (2, 3));
     assert_eq!(
         second.signing().map(|key| &key.kid),
@@ -55,164 +55,167 @@ async fn only_the_leader_rotates_when_due() {
     );
     // The key that the maintenance actor generated can be decrypted, and will sign after the next
     // rotation.
-    let opened = SigningKeys::open(&second, &house.ring).unwrap();
-    assert_eq!(opened.signing_kid(), second.signing().map(|key| &*key.kid));
+    let keys = SigningKeys::load(&second, &fixture.ring).unwrap();
+    assert_eq!(keys.signing_kid(), second.signing().map(|key| &*key.kid));
 }
 
 #[actix_rt::test]
-async fn leader_unpublishes_a_key_without_valid_jwts() {
-    let house = House::new();
-    let rotate = successor(&Shortcut(house.proposer.clone()), house.ring.clone())
+async fn leader_unpublishes_key_after_its_jwts_expire() {
+    let fixture = Fixture::new();
+    let generated = generate_next_key(&FakeProposer(fixture.cluster.clone()), fixture.ring.clone())
         .await
         .unwrap();
-    house
-        .proposer
+    fixture
+        .cluster
         .apply(Command::RotateSigningKey(RotateSigningKey {
             generation: 1,
             force: true,
-            next: rotate.next,
+            next: generated.key,
         }));
-    let old = house.keyring().keys[0].clone();
-    house.lead();
-    let unpublished = old.unpublished_at.expect("it has ceased to sign");
-    house.pass(unpublished.ms_since(house.now()));
-    house.maintenance_duties().await;
+    let old_key = fixture.keyring().keys[0].clone();
+    fixture.become_leader();
+    let unpublished_at = old_key.unpublished_at.expect("the key no longer signs");
+    fixture.advance_clock(unpublished_at.ms_since(fixture.now()));
+    fixture.run_leader_tasks().await;
     assert_eq!(
-        house.keyring().get(&old.kid).map(|key| key.state),
+        fixture.keyring().get(&old_key.kid).map(|key| key.state),
         Some(SigningKeyState::Unpublished(()))
     );
 }
 
 #[actix_rt::test]
 async fn private_key_is_deleted_after_its_last_use() {
-    const KEPT_MS: u64 = 600_000;
-    let house = House::new();
-    let made = successor(&Shortcut(house.proposer.clone()), house.ring.clone())
+    const RETENTION_MS: u64 = 600_000;
+    let fixture = Fixture::new();
+    let generated = generate_next_key(&FakeProposer(fixture.cluster.clone()), fixture.ring.clone())
         .await
         .unwrap();
-    let (old, next) = (house.keyring().keys[0].kid.clone(), made.next.kid.clone());
-    house
-        .proposer
+    let (old_kid, next_kid) = (
+        fixture.keyring().keys[0].kid.clone(),
+        generated.key.kid.clone(),
+    );
+    fixture
+        .cluster
         .apply(Command::RotateSigningKey(RotateSigningKey {
             generation: 1,
             force: true,
-            next: made.next,
+            next: generated.key,
         }));
-    house.lead();
-    let has_private = |kid: &str| {
-        !house
+    fixture.become_leader();
+    let has_private_key = |kid: &str| {
+        !fixture
             .keyring()
             .get(kid)
-            .expect("a key")
+            .expect("the key exists")
             .wrapped
             .ciphertext
             .is_empty()
     };
-    house.pass(KEPT_MS - 1);
-    house.maintenance_duties().await;
-    assert!(has_private(&old), "a node that is behind may still sign");
-    house.pass(1);
-    house.maintenance_duties().await;
-    assert!(!has_private(&old) && has_private(&next));
-    let generation = house.keyring().generation;
-    house.maintenance_duties().await;
+    fixture.advance_clock(RETENTION_MS - 1);
+    fixture.run_leader_tasks().await;
+    assert!(has_private_key(&old_kid), "a lagging node may still sign");
+    fixture.advance_clock(1);
+    fixture.run_leader_tasks().await;
+    assert!(!has_private_key(&old_kid) && has_private_key(&next_kid));
+    let generation = fixture.keyring().generation;
+    fixture.run_leader_tasks().await;
     assert_eq!(
-        house.keyring().generation,
+        fixture.keyring().generation,
         generation,
         "there is nothing more to delete"
     );
-    let opened =
-        SigningKeys::open(&house.keyring(), &house.ring).expect("the keyring opens without it");
+    let keys = SigningKeys::load(&fixture.keyring(), &fixture.ring)
+        .expect("loads without the deleted key");
     assert_eq!(
-        opened.signing_kid(),
-        house.keyring().signing().map(|key| &*key.kid)
+        keys.signing_kid(),
+        fixture.keyring().signing().map(|key| &*key.kid)
     );
 }
 
 #[actix_rt::test]
-async fn overtaken_leader_does_not_rotate_again() {
-    let house = House::new();
-    house.pass(30 * DAY_MS);
-    let others = successor(&Shortcut(house.proposer.clone()), house.ring.clone())
+async fn concurrent_rotations_apply_only_once() {
+    let fixture = Fixture::new();
+    fixture.advance_clock(30 * DAY_MS);
+    let competing = generate_next_key(&FakeProposer(fixture.cluster.clone()), fixture.ring.clone())
         .await
         .unwrap();
-    house
-        .proposer
-        .first
+    fixture
+        .cluster
+        .competing_commands
         .lock()
         .unwrap()
         .push(Command::RotateSigningKey(RotateSigningKey {
             generation: 1,
             force: false,
-            next: others.next,
+            next: competing.key,
         }));
-    house.lead();
-    house.maintenance_duties().await;
+    fixture.become_leader();
+    fixture.run_leader_tasks().await;
     assert!(
-        house
-            .proposer
+        fixture
+            .cluster
             .commands
             .borrow()
             .iter()
             .any(|command| matches!(command, Command::RotateSigningKey(_))),
-        "it has tried"
+        "the leader attempted a rotation"
     );
     assert_eq!(
-        (house.keyring().generation, house.keyring().keys.len()),
+        (fixture.keyring().generation, fixture.keyring().keys.len()),
         (2, 3),
-        "one rotation, and not two"
+        "only one rotation was applied"
     );
 }
 
 #[actix_rt::test]
-async fn new_jwt_uses_the_successor_of_withdrawn_key() {
-    let house = House::new();
-    let session = house.started();
-    let before = house.jwt(&session).await.unwrap();
-    let made = successor(&Shortcut(house.proposer.clone()), house.ring.clone())
+async fn jwt_is_signed_with_next_key_after_withdrawal() {
+    let fixture = Fixture::new();
+    let session = fixture.start_session();
+    let before = fixture.jwt(&session).await.unwrap();
+    let generated = generate_next_key(&FakeProposer(fixture.cluster.clone()), fixture.ring.clone())
         .await
         .unwrap();
     let withdraw = WithdrawSigningKey {
-        generation: made.keyring.generation,
+        generation: generated.keyring.generation,
         kid: before.kid.to_string(),
-        next: made.next,
+        next: generated.key,
         reason: None,
     };
-    house.proposer.apply(Command::WithdrawSigningKey(withdraw));
-    house.keys.store(Some(Arc::new(
-        SigningKeys::open(&house.keyring(), &house.ring).unwrap(),
+    fixture.cluster.apply(Command::WithdrawSigningKey(withdraw));
+    fixture.keys.store(Some(Arc::new(
+        SigningKeys::load(&fixture.keyring(), &fixture.ring).unwrap(),
     )));
-    let after = house.jwt(&session).await.unwrap();
+    let after = fixture.jwt(&session).await.unwrap();
     assert_eq!(
         Some(&*after.kid),
-        house.keyring().signing().map(|key| &*key.kid)
+        fixture.keyring().signing().map(|key| &*key.kid)
     );
     assert_ne!(after.kid, before.kid);
 }
 
 /// A JWT that was being signed during a key change can be stored after the slot is cleared.
 #[actix_rt::test]
-async fn jwt_left_by_old_key_is_not_reused() {
-    let house = House::new();
-    let session = house.started();
-    let old = house.jwt(&session).await.unwrap();
-    let other = first_keyring(
-        &house.ring,
-        BEGINNING,
+async fn cached_jwt_signed_with_old_key_is_not_reused() {
+    let fixture = Fixture::new();
+    let session = fixture.start_session();
+    let old_jwt = fixture.jwt(&session).await.unwrap();
+    let new_keyring = initial_keyring(
+        &fixture.ring,
+        START_TIME,
         &Policy::default(),
         [[3; 12], [4; 12]],
     );
-    house.keys.store(Some(Arc::new(
-        SigningKeys::open(&other, &house.ring).unwrap(),
+    fixture.keys.store(Some(Arc::new(
+        SigningKeys::load(&new_keyring, &fixture.ring).unwrap(),
     )));
-    house.actors.reported(&[Event::SigningKeys]);
-    house
+    fixture.actors.on_events(&[Event::SigningKeys]);
+    fixture
         .actors
         .shared
         .slots
         .get(session.rev)
         .unwrap()
         .slot
-        .fill(old.clone());
-    assert_ne!(house.jwt(&session).await.unwrap().kid, old.kid);
+        .store(old_jwt.clone());
+    assert_ne!(fixture.jwt(&session).await.unwrap().kid, old_jwt.kid);
 }

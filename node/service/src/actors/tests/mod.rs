@@ -6,10 +6,10 @@ mod keys;
 use super::proposer::Proposer;
 use super::*;
 use arc_swap::ArcSwapOption;
-use curfew_consensus::propose::{Done, NotDone, ProposeError};
+use curfew_consensus::propose::{CommittedWrite, NotApplied, ProposeError};
 use curfew_crypto::secret::{ClusterSecret, SecretRing};
 use curfew_crypto::tokens;
-use curfew_crypto::tokens::{Expect, Minted, SigningKeys, first_keyring};
+use curfew_crypto::tokens::{Expect, MintedJwt, SigningKeys, initial_keyring};
 use curfew_model::command::{
     Command, Event, Extend, Init, Outcome, Patch, Request, Revoke, Selector, Start, UserSelector,
 };
@@ -25,7 +25,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use tokio::sync::{Semaphore, watch};
 
-const BEGINNING: Timestamp = Timestamp(1_767_261_600_000);
+const START_TIME: Timestamp = Timestamp(1_767_261_600_000);
 const SETTINGS: ActorSettings = ActorSettings {
     workers: 3,
     live_max: 1_000,
@@ -40,20 +40,20 @@ const ONE_THREAD: ActorSettings = ActorSettings {
 };
 
 /// An in-memory, single-node cluster. Each proposal waits for a permit from `gate`.
-struct InMemory {
+struct FakeCluster {
     state: StateWriter,
     now: Mutex<Timestamp>,
-    leads: Mutex<bool>,
-    fails: Mutex<Option<ProposeError>>,
+    is_leader: Mutex<bool>,
+    injected_error: Mutex<Option<ProposeError>>,
     /// Commands to apply before the next patch or rotation, as if another node had sent them.
-    first: Mutex<Vec<Command>>,
+    competing_commands: Mutex<Vec<Command>>,
     gate: Arc<Semaphore>,
     commands: watch::Sender<Vec<Command>>,
     actors: Mutex<Option<Actors>>,
 }
 
-impl InMemory {
-    fn apply(&self, command: Command) -> Done {
+impl FakeCluster {
+    fn apply(&self, command: Command) -> CommittedWrite {
         let mut state = self.state.write();
         let index = state.last_applied() + 1;
         let at = *self.now.lock().unwrap();
@@ -62,59 +62,61 @@ impl InMemory {
             at,
             Request {
                 id: CommandId(u128::from(index).to_be_bytes()),
-                drawn_at: at,
+                created_at: at,
                 command,
                 idempotency: None,
                 sequence_id: None,
             },
         );
         drop(state);
-        self.tell(&applied.events);
-        Done {
+        self.notify_actors(&applied.events);
+        CommittedWrite {
             index,
             outcome: applied.outcome,
-            known: BootTime(0),
+            observed_at: BootTime(0),
             lease_bound_ms: 0,
         }
     }
 
-    fn apply_after_others(&self, command: Command) -> Done {
+    fn apply_after_competing_commands(&self, command: Command) -> CommittedWrite {
         if matches!(command, Command::Patch(_) | Command::RotateSigningKey(_)) {
-            let first = std::mem::take(&mut *self.first.lock().unwrap());
-            first
+            let competing = std::mem::take(&mut *self.competing_commands.lock().unwrap());
+            competing
                 .into_iter()
                 .for_each(|command| drop(self.apply(command)));
         }
         self.apply(command)
     }
 
-    fn tell(&self, events: &[Event]) {
+    fn notify_actors(&self, events: &[Event]) {
         if let Some(actors) = &*self.actors.lock().unwrap() {
-            actors.reported(events);
+            actors.on_events(events);
         }
     }
 }
 
-struct Shortcut(Arc<InMemory>);
+struct FakeProposer(Arc<FakeCluster>);
 
-impl Proposer for Shortcut {
-    fn propose_keyed(
+impl Proposer for FakeProposer {
+    fn propose_idempotent(
         &self,
         _: CommandId,
         command: Command,
         _: Option<Idempotency>,
-    ) -> BoxFuture<'static, Result<Done, ProposeError>> {
-        let proposer = self.0.clone();
+    ) -> BoxFuture<'static, Result<CommittedWrite, ProposeError>> {
+        let cluster = self.0.clone();
         async move {
-            proposer.gate.acquire().await.unwrap().forget();
+            cluster.gate.acquire().await.unwrap().forget();
             // Publish the command only after its effects are visible.
-            let fails = *proposer.fails.lock().unwrap();
-            let ending =
-                fails.map_or_else(|| Ok(proposer.apply_after_others(command.clone())), Err);
-            proposer
+            let error = *cluster.injected_error.lock().unwrap();
+            let result = error.map_or_else(
+                || Ok(cluster.apply_after_competing_commands(command.clone())),
+                Err,
+            );
+            cluster
                 .commands
                 .send_modify(|commands| commands.push(command));
-            ending
+            result
         }
         .boxed()
     }
@@ -128,44 +130,44 @@ impl Proposer for Shortcut {
     }
 
     fn is_leader(&self) -> bool {
-        *self.0.leads.lock().unwrap()
+        *self.0.is_leader.lock().unwrap()
     }
 }
 
-struct House {
-    proposer: Arc<InMemory>,
+struct Fixture {
+    cluster: Arc<FakeCluster>,
     keys: Arc<ArcSwapOption<SigningKeys>>,
     ring: Arc<SecretRing>,
     actors: Actors,
 }
 
-impl House {
+impl Fixture {
     fn new() -> Self {
-        Self::with(SETTINGS)
+        Self::with_settings(SETTINGS)
     }
 
-    fn with(settings: ActorSettings) -> Self {
+    fn with_settings(settings: ActorSettings) -> Self {
         let ring =
             Arc::new(SecretRing::new(vec![ClusterSecret::from_bytes(&[7; 32]).unwrap()]).unwrap());
         let policy = Policy {
             idle_timeout_max_ms: None,
             ..Policy::default()
         };
-        let keyring = first_keyring(&ring, BEGINNING, &policy, [[1; 12], [2; 12]]);
+        let keyring = initial_keyring(&ring, START_TIME, &policy, [[1; 12], [2; 12]]);
         let keys = Arc::new(ArcSwapOption::from_pointee(
-            SigningKeys::open(&keyring, &ring).unwrap(),
+            SigningKeys::load(&keyring, &ring).unwrap(),
         ));
-        let proposer = Arc::new(InMemory {
+        let cluster = Arc::new(FakeCluster {
             state: StateWriter::new(State::default()),
-            now: Mutex::new(BEGINNING),
-            leads: Mutex::new(false),
-            fails: Mutex::new(None),
-            first: Mutex::default(),
+            now: Mutex::new(START_TIME),
+            is_leader: Mutex::new(false),
+            injected_error: Mutex::new(None),
+            competing_commands: Mutex::default(),
             gate: Arc::new(Semaphore::new(100_000)),
             commands: watch::Sender::new(Vec::new()),
             actors: Mutex::new(None),
         });
-        proposer.apply(Command::Init(Init {
+        cluster.apply(Command::Init(Init {
             cluster_id: ClusterId(9),
             issuer: "http://127.0.0.1:7400".into(),
             default_audience: "curfew".into(),
@@ -174,16 +176,16 @@ impl House {
             keyring,
             root_key: SecretHash([0; 32]),
         }));
-        let actors = Actors::with_rounds(
-            Arc::new(Shortcut(proposer.clone())),
+        let actors = Actors::start_inner(
+            Arc::new(FakeProposer(cluster.clone())),
             keys.clone(),
             ring.clone(),
             settings,
             false,
         );
-        *proposer.actors.lock().unwrap() = Some(actors.clone());
+        *cluster.actors.lock().unwrap() = Some(actors.clone());
         Self {
-            proposer,
+            cluster,
             keys,
             ring,
             actors,
@@ -191,38 +193,38 @@ impl House {
     }
 
     /// Requests a JWT for a session that is active at the current time.
-    async fn jwt(&self, session: &Arc<Session>) -> Result<Minted, ActError> {
-        let now = *self.proposer.now.lock().unwrap();
-        self.actors.jwt(session, None, now).await
+    async fn jwt(&self, session: &Arc<Session>) -> Result<MintedJwt, ActorError> {
+        let now = *self.cluster.now.lock().unwrap();
+        self.actors.get_or_mint_jwt(session, None, now).await
     }
 
-    fn started(&self) -> Arc<Session> {
-        self.started_with(None)
+    fn start_session(&self) -> Arc<Session> {
+        self.start_session_with_idle_timeout(None)
     }
 
-    fn started_with(&self, idle_timeout_ms: Option<u64>) -> Arc<Session> {
-        let number = self.proposer.state.view().read().last_applied() + 1;
-        let done = self
-            .proposer
-            .apply(Command::Start(start(number, idle_timeout_ms)));
-        let Outcome::Session(session) = done.outcome else {
-            panic!("not started: {:?}", done.outcome)
+    fn start_session_with_idle_timeout(&self, idle_timeout_ms: Option<u64>) -> Arc<Session> {
+        let number = self.cluster.state.view().read().last_applied() + 1;
+        let applied = self
+            .cluster
+            .apply(Command::Start(start_command(number, idle_timeout_ms)));
+        let Outcome::Session(session) = applied.outcome else {
+            panic!("not started: {:?}", applied.outcome)
         };
         session
     }
 
-    fn pass(&self, ms: u64) -> Timestamp {
-        let mut now = self.proposer.now.lock().unwrap();
+    fn advance_clock(&self, ms: u64) -> Timestamp {
+        let mut now = self.cluster.now.lock().unwrap();
         *now = now.plus_ms(ms);
         *now
     }
 
     fn now(&self) -> Timestamp {
-        self.pass(0)
+        self.advance_clock(0)
     }
 
     fn current_session(&self, rev: LogIndex) -> Arc<Session> {
-        self.proposer
+        self.cluster
             .state
             .view()
             .read()
@@ -231,31 +233,31 @@ impl House {
     }
 
     /// Waits until the commands proposed so far satisfy `predicate`.
-    async fn commands(&self, enough: impl Fn(&[Command]) -> bool) -> Vec<Command> {
-        self.proposer
+    async fn wait_for_commands(&self, predicate: impl Fn(&[Command]) -> bool) -> Vec<Command> {
+        self.cluster
             .commands
             .subscribe()
-            .wait_for(|commands| enough(commands))
+            .wait_for(|commands| predicate(commands))
             .await
             .unwrap()
             .clone()
     }
 
-    fn touches(&self) -> Vec<Vec<LogIndex>> {
-        let of = |command: &Command| match command {
+    fn touch_batches(&self) -> Vec<Vec<LogIndex>> {
+        let touched_revs = |command: &Command| match command {
             Command::Touch(touch) => Some(touch.seen.iter().map(|(rev, _)| *rev).collect()),
             _ => None,
         };
-        self.proposer
+        self.cluster
             .commands
             .borrow()
             .iter()
-            .filter_map(of)
+            .filter_map(touched_revs)
             .collect()
     }
 }
 
-fn start(number: u64, idle_timeout_ms: Option<u64>) -> Start {
+fn start_command(number: u64, idle_timeout_ms: Option<u64>) -> Start {
     let mut token = [0; 32];
     token[..8].copy_from_slice(&number.to_be_bytes());
     Start {
@@ -269,9 +271,9 @@ fn start(number: u64, idle_timeout_ms: Option<u64>) -> Start {
         claims: "{}".into(),
         factors: vec![],
         audience: vec!["curfew".into()],
-        own_token: false,
-        visitor: None,
-        earlier: None,
+        has_custom_token: false,
+        anonymous_token: None,
+        previous_login: None,
         link: None,
         data: None,
         actor: None,
@@ -280,53 +282,57 @@ fn start(number: u64, idle_timeout_ms: Option<u64>) -> Start {
 }
 
 /// Builds a patch that appends one character to the session's only claim.
-fn longer(present: &Session) -> Result<Patch, String> {
-    let claims: serde_json::Value = serde_json::from_str(&present.claims).unwrap();
+fn append_to_claim(current: &Session) -> Result<Patch, String> {
+    let claims: serde_json::Value = serde_json::from_str(&current.claims).unwrap();
     let text = format!("{}x", claims["a"].as_str().unwrap_or_default());
     Ok(Patch {
-        session_id: present.id,
-        expected_version: present.version,
+        session_id: current.id,
+        expected_version: current.version,
         attributes: None,
         claims: Some(serde_json::json!({ "a": text }).to_string()),
         add_factor: None,
         token: None,
-        at_once: false,
+        revoke_old_jwts: false,
     })
 }
 
-type HeldChange<'a> = futures::future::LocalBoxFuture<'a, Result<Done, PatchError<()>>>;
+type BlockedUpdate<'a> =
+    futures::future::LocalBoxFuture<'a, Result<CommittedWrite, PatchError<()>>>;
 
 /// Starts an update that blocks its actor's thread until the test releases it.
-fn hold<'a>(
-    house: &'a House,
+fn block_actor_thread<'a>(
+    fixture: &'a Fixture,
     session: &'a Arc<Session>,
-) -> (HeldChange<'a>, std::sync::mpsc::Sender<()>) {
-    let (holds, is_held) = std::sync::mpsc::channel();
-    let (release, released) = std::sync::mpsc::channel::<()>();
-    let wish = move |_: &Session| {
-        holds.send(()).unwrap();
-        released.recv().unwrap();
+) -> (BlockedUpdate<'a>, std::sync::mpsc::Sender<()>) {
+    let (blocked_tx, blocked_rx) = std::sync::mpsc::channel();
+    let (release_tx, release_rx) = std::sync::mpsc::channel::<()>();
+    let build_patch = move |_: &Session| {
+        blocked_tx.send(()).unwrap();
+        release_rx.recv().unwrap();
         Err(())
     };
-    let mut held = house.actors.patch(session, None, wish).boxed_local();
-    assert!(held.as_mut().now_or_never().is_none());
-    is_held.recv().unwrap();
-    (held, release)
+    let mut blocked = fixture
+        .actors
+        .patch(session, None, build_patch)
+        .boxed_local();
+    assert!(blocked.as_mut().now_or_never().is_none());
+    blocked_rx.recv().unwrap();
+    (blocked, release_tx)
 }
 
 #[actix_rt::test]
 async fn waiting_callers_share_one_new_jwt() {
-    let house = House::with(ONE_THREAD);
-    let (session, other) = (house.started(), house.started());
+    let fixture = Fixture::with_settings(ONE_THREAD);
+    let (session, other_session) = (fixture.start_session(), fixture.start_session());
     // Block the actor thread so that all callers queue up.
-    let (held, release) = hold(&house, &other);
-    let mut waiting: Vec<_> = (0..100).map(|_| Box::pin(house.jwt(&session))).collect();
+    let (blocked, release) = block_actor_thread(&fixture, &other_session);
+    let mut waiting: Vec<_> = (0..100).map(|_| Box::pin(fixture.jwt(&session))).collect();
     assert!(
         waiting
             .iter_mut()
             .all(|jwt| jwt.as_mut().now_or_never().is_none())
     );
-    assert_eq!(house.actors.observe().mailbox_depth, 100);
+    assert_eq!(fixture.actors.stats().mailbox_depth, 100);
     release.send(()).unwrap();
     let minted = join_all(waiting).await;
     let first = minted[0].as_ref().unwrap().jwt.clone();
@@ -335,92 +341,92 @@ async fn waiting_callers_share_one_new_jwt() {
             .iter()
             .all(|minted| minted.as_ref().unwrap().jwt == first)
     );
-    let seen = house.actors.observe();
+    let stats = fixture.actors.stats();
     assert_eq!(
-        (seen.minted, seen.shared, seen.woken, seen.live),
+        (stats.minted, stats.shared, stats.woken, stats.live),
         (1, 99, 2, 2)
     );
-    assert_eq!((seen.mailbox_depth, seen.mailbox_depth_max), (0, 100));
-    assert_eq!(held.await, Err(PatchError::Unwanted(())));
+    assert_eq!((stats.mailbox_depth, stats.mailbox_depth_max), (0, 100));
+    assert_eq!(blocked.await, Err(PatchError::Aborted(())));
 }
 
 #[actix_rt::test]
 async fn blocked_thread_delays_only_its_own_sessions() {
-    let house = House::new();
+    let fixture = Fixture::new();
     // Session IDs are sequential, so the first and fourth sessions share a thread.
-    let [one, two, three, four] = [(); 4].map(|()| house.started());
-    let (held, release) = hold(&house, &one);
-    let mut waiting = Box::pin(house.jwt(&four));
+    let [first, second, third, fourth] = [(); 4].map(|()| fixture.start_session());
+    let (blocked, release) = block_actor_thread(&fixture, &first);
+    let mut waiting = Box::pin(fixture.jwt(&fourth));
     assert!(waiting.as_mut().now_or_never().is_none());
-    let (also_held, also_release) = hold(&house, &two);
-    house.jwt(&three).await.unwrap();
-    also_release.send(()).unwrap();
-    assert_eq!(also_held.await, Err(PatchError::Unwanted(())));
+    let (second_blocked, release_second) = block_actor_thread(&fixture, &second);
+    fixture.jwt(&third).await.unwrap();
+    release_second.send(()).unwrap();
+    assert_eq!(second_blocked.await, Err(PatchError::Aborted(())));
     assert!(waiting.as_mut().now_or_never().is_none());
     release.send(()).unwrap();
     waiting.await.unwrap();
-    assert_eq!(held.await, Err(PatchError::Unwanted(())));
+    assert_eq!(blocked.await, Err(PatchError::Aborted(())));
 }
 
 #[actix_rt::test]
-async fn live_max_holds_for_all_threads_together() {
-    let house = House::with(ActorSettings {
+async fn actor_limit_is_shared_across_threads() {
+    let fixture = Fixture::with_settings(ActorSettings {
         live_max: 10,
         ..SETTINGS
     });
-    let sessions: Vec<_> = (0..90).map(|_| house.started()).collect();
-    let minted = join_all(sessions.iter().map(|session| house.jwt(session))).await;
+    let sessions: Vec<_> = (0..90).map(|_| fixture.start_session()).collect();
+    let minted = join_all(sessions.iter().map(|session| fixture.jwt(session))).await;
     assert!(minted.iter().all(Result::is_ok));
-    let seen = house.actors.observe();
-    assert_eq!((seen.live, seen.woken, seen.alone), (10, 10, 80));
+    let stats = fixture.actors.stats();
+    assert_eq!((stats.live, stats.woken, stats.alone), (10, 10, 80));
 }
 
 #[actix_rt::test]
-async fn wide_revocation_ends_actors_on_every_thread() {
-    let house = House::new();
-    for session in [(); 6].map(|()| house.started()) {
-        house.jwt(&session).await.unwrap();
+async fn bulk_revocation_stops_actors_on_every_thread() {
+    let fixture = Fixture::new();
+    for session in [(); 6].map(|()| fixture.start_session()) {
+        fixture.jwt(&session).await.unwrap();
     }
-    house.proposer.apply(Command::Revoke(Revoke {
+    fixture.cluster.apply(Command::Revoke(Revoke {
         selector: Selector::User(UserSelector {
             user_id: "user".into(),
             except_session_id: None,
         }),
         reason: None,
-        by: "app".into(),
+        revoked_by: "app".into(),
     }));
-    house.actors.registry_round(house.now()).await;
-    let seen = house.actors.observe();
-    assert_eq!((seen.live, seen.ended), (0, 6));
+    fixture.actors.run_registry_round(fixture.now()).await;
+    let stats = fixture.actors.stats();
+    assert_eq!((stats.live, stats.ended), (0, 6));
 }
 
 #[actix_rt::test]
 async fn jwt_is_reused_for_half_its_lifetime() {
-    let house = House::new();
-    let session = house.started();
-    let first = house.jwt(&session).await.unwrap();
+    let fixture = Fixture::new();
+    let session = fixture.start_session();
+    let first = fixture.jwt(&session).await.unwrap();
     // The policy's leeway backdates `iat`, so the lifetime began five seconds ago.
-    house.pass(144_000);
-    let again = house
+    fixture.advance_clock(144_000);
+    let second = fixture
         .jwt(&session)
         .now_or_never()
-        .expect("a reader does not hop")
+        .expect("a cached JWT is returned without waiting")
         .unwrap();
-    assert_eq!(first.jwt, again.jwt);
-    house.pass(1_000);
-    assert_ne!(house.jwt(&session).await.unwrap().jwt, first.jwt);
+    assert_eq!(first.jwt, second.jwt);
+    fixture.advance_clock(1_000);
+    assert_ne!(fixture.jwt(&session).await.unwrap().jwt, first.jwt);
 }
 
 #[actix_rt::test]
-async fn jwt_of_another_node_is_kept_and_remembered() {
-    let (house, here) = (House::new(), House::new());
-    let session = house.started();
-    let theirs = house.jwt(&session).await.unwrap();
+async fn jwt_from_another_node_is_reused_and_cached() {
+    let (remote, local) = (Fixture::new(), Fixture::new());
+    let session = remote.start_session();
+    let remote_jwt = remote.jwt(&session).await.unwrap();
     // `local` shares the signing keys but has not issued a JWT for this session.
-    here.keys.store(house.keys.load_full());
-    let session = here.started();
-    let now = here.pass(1_000);
-    let expect = Expect {
+    local.keys.store(remote.keys.load_full());
+    let session = local.start_session();
+    let now = local.advance_clock(1_000);
+    let expected = Expect {
         issuer: "http://127.0.0.1:7400",
         audience: None,
         leeway_seconds: 5,
@@ -428,66 +434,84 @@ async fn jwt_of_another_node_is_kept_and_remembered() {
         max_ttl_seconds: 300,
         allow_expired: true,
     };
-    let says = here
+    let claims = local
         .keys
         .load_full()
         .unwrap()
-        .verify(&theirs.jwt, expect)
+        .verify(&remote_jwt.jwt, expected)
         .unwrap();
-    let held = Some(tokens::HeldJwt {
-        jwt: &theirs.jwt,
-        says: &says,
+    let presented = Some(tokens::PresentedJwt {
+        jwt: &remote_jwt.jwt,
+        claims: &claims,
     });
     assert_eq!(
-        here.actors.jwt(&session, held, now).await.unwrap().jwt,
-        theirs.jwt
+        local
+            .actors
+            .get_or_mint_jwt(&session, presented, now)
+            .await
+            .unwrap()
+            .jwt,
+        remote_jwt.jwt
     );
     assert_eq!(
-        here.jwt(&session).await.unwrap().jwt,
-        theirs.jwt,
-        "its actor has it now"
+        local.jwt(&session).await.unwrap().jwt,
+        remote_jwt.jwt,
+        "the actor cached the JWT"
     );
     assert_eq!(
-        here.actors.minted(session.rev).unwrap().jwt,
-        theirs.jwt,
-        "and it is recognised by its bytes"
+        local.actors.cached_jwt(session.rev).unwrap().jwt,
+        remote_jwt.jwt,
+        "the JWT is available for byte comparison"
     );
-    assert_eq!(here.actors.observe().minted, 0);
-    let late = here.pass(200_000);
+    assert_eq!(local.actors.stats().minted, 0);
+    let later = local.advance_clock(200_000);
     assert_ne!(
-        here.actors.jwt(&session, held, late).await.unwrap().jwt,
-        theirs.jwt,
-        "until half of its life is over"
+        local
+            .actors
+            .get_or_mint_jwt(&session, presented, later)
+            .await
+            .unwrap()
+            .jwt,
+        remote_jwt.jwt,
+        "the JWT is replaced after half its lifetime"
     );
 }
 
 /// A node that is paused after checking a session may miss its revocation. The JWT must still
 /// expire before the cluster deletes the revocation record.
 #[actix_rt::test]
-async fn g5_jwt_lifetime_counts_from_the_session_check() {
-    let house = House::new();
-    let session = house.started();
-    let looked = *house.proposer.now.lock().unwrap();
-    house.pass(200_000);
-    let minted = house.actors.jwt(&session, None, looked).await.unwrap();
+async fn jwt_lifetime_starts_at_session_check() {
+    let fixture = Fixture::new();
+    let session = fixture.start_session();
+    let checked_at = *fixture.cluster.now.lock().unwrap();
+    fixture.advance_clock(200_000);
+    let minted = fixture
+        .actors
+        .get_or_mint_jwt(&session, None, checked_at)
+        .await
+        .unwrap();
     // The policy's leeway backdates `iat` by five seconds.
     assert_eq!(
         (minted.issued_at.plus_ms(5_000), minted.expires_at),
-        (looked, looked.plus_ms(295_000))
+        (checked_at, checked_at.plus_ms(295_000))
     );
 }
 
 #[actix_rt::test]
-async fn a_changed_record_gets_another_jwt() {
-    let house = House::new();
-    let session = house.started();
-    let first = house.jwt(&session).await.unwrap();
-    house.actors.patch(&session, None, longer).await.unwrap();
-    let changed = house.current_session(session.rev);
-    let second = house.jwt(&changed).await.unwrap();
+async fn session_update_invalidates_cached_jwt() {
+    let fixture = Fixture::new();
+    let session = fixture.start_session();
+    let first = fixture.jwt(&session).await.unwrap();
+    fixture
+        .actors
+        .patch(&session, None, append_to_claim)
+        .await
+        .unwrap();
+    let updated = fixture.current_session(session.rev);
+    let second = fixture.jwt(&updated).await.unwrap();
     assert_eq!((first.version, second.version), (1, 2));
-    house.pass(1_000);
-    house
+    fixture.advance_clock(1_000);
+    fixture
         .actors
         .shared
         .proposer
@@ -500,81 +524,83 @@ async fn a_changed_record_gets_another_jwt() {
         )
         .await
         .unwrap();
-    let extended = house.current_session(session.rev);
+    let extended = fixture.current_session(session.rev);
     assert_ne!(
-        house.jwt(&extended).await.unwrap().jwt,
+        fixture.jwt(&extended).await.unwrap().jwt,
         second.jwt,
-        "the slot was emptied"
+        "the slot was cleared"
     );
 }
 
 #[actix_rt::test]
-async fn another_signer_gets_another_jwt() {
-    let house = House::new();
-    let session = house.started();
-    let first = house.jwt(&session).await.unwrap();
-    let other = first_keyring(
-        &house.ring,
-        BEGINNING,
+async fn signing_key_change_invalidates_cached_jwt() {
+    let fixture = Fixture::new();
+    let session = fixture.start_session();
+    let first = fixture.jwt(&session).await.unwrap();
+    let new_keyring = initial_keyring(
+        &fixture.ring,
+        START_TIME,
         &Policy::default(),
         [[3; 12], [4; 12]],
     );
-    house.keys.store(Some(Arc::new(
-        SigningKeys::open(&other, &house.ring).unwrap(),
+    fixture.keys.store(Some(Arc::new(
+        SigningKeys::load(&new_keyring, &fixture.ring).unwrap(),
     )));
-    let second = house.jwt(&session).await.unwrap();
+    let second = fixture.jwt(&session).await.unwrap();
     assert_ne!(first.kid, second.kid);
-    house.actors.reported(&[Event::SigningKeys]);
+    fixture.actors.on_events(&[Event::SigningKeys]);
     assert_ne!(
-        house.jwt(&session).await.unwrap().jwt,
+        fixture.jwt(&session).await.unwrap().jwt,
         second.jwt,
-        "the slot was emptied"
+        "the slot was cleared"
     );
-    house.keys.store(None);
+    fixture.keys.store(None);
     assert_eq!(
-        house.jwt(&session).await.err(),
-        Some(ActError::NoSigningKeys)
+        fixture.jwt(&session).await.err(),
+        Some(ActorError::NoSigningKeys)
     );
 }
 
 #[actix_rt::test]
-async fn setting_time_back_ends_all_actors() {
-    let house = House::new();
-    let session = house.started();
-    house.jwt(&session).await.unwrap();
-    assert_eq!(house.actors.observe().live, 1);
-    let right = Timestamp(house.now().0 - 86_400_000);
-    house.actors.reported(&[Event::ClockRecovered(right)]);
-    assert_eq!(house.actors.observe().live, 0);
+async fn clock_recovery_stops_all_actors() {
+    let fixture = Fixture::new();
+    let session = fixture.start_session();
+    fixture.jwt(&session).await.unwrap();
+    assert_eq!(fixture.actors.stats().live, 1);
+    let corrected_time = Timestamp(fixture.now().0 - 86_400_000);
+    fixture
+        .actors
+        .on_events(&[Event::ClockRecovered(corrected_time)]);
+    assert_eq!(fixture.actors.stats().live, 0);
 }
 
 #[actix_rt::test]
-async fn an_actor_ends_with_its_session() {
-    let house = House::new();
-    let (one, two) = (house.started(), house.started());
-    house.jwt(&one).await.unwrap();
-    house.jwt(&two).await.unwrap();
+async fn actor_stops_when_its_session_is_revoked() {
+    let fixture = Fixture::new();
+    let (first, second) = (fixture.start_session(), fixture.start_session());
+    fixture.jwt(&first).await.unwrap();
+    fixture.jwt(&second).await.unwrap();
     let revoke = |selector| Revoke {
         selector,
         reason: None,
-        by: "app".into(),
+        revoked_by: "app".into(),
     };
-    house
+    fixture
         .actors
         .shared
         .proposer
         .propose(
             curfew_platform::random::command_id(),
-            Command::Revoke(revoke(Selector::SessionId(one.id))),
+            Command::Revoke(revoke(Selector::SessionId(first.id))),
         )
         .await
         .unwrap();
-    assert_eq!(house.actors.observe().live, 1);
+    assert_eq!(fixture.actors.stats().live, 1);
     let user = UserSelector {
         user_id: "user".into(),
         except_session_id: None,
     };
-    house
+    fixture
         .actors
         .shared
         .proposer
@@ -584,340 +610,376 @@ async fn an_actor_ends_with_its_session() {
         )
         .await
         .unwrap();
-    house.actors.registry_round(house.now()).await;
-    let seen = house.actors.observe();
-    assert_eq!((seen.live, seen.ended, seen.slept), (0, 2, 0));
+    fixture.actors.run_registry_round(fixture.now()).await;
+    let stats = fixture.actors.stats();
+    assert_eq!((stats.live, stats.ended, stats.slept), (0, 2, 0));
 }
 
 #[actix_rt::test]
-async fn actor_of_an_unused_session_sleeps() {
-    let house = House::new();
-    let (used, unused) = (house.started(), house.started());
-    house.jwt(&used).await.unwrap();
-    house.jwt(&unused).await.unwrap();
-    house.pass(59_999);
-    house.jwt(&used).await.unwrap();
-    house.actors.registry_round(house.now()).await;
-    assert_eq!(house.actors.observe().slept, 0);
-    house.actors.registry_round(house.pass(1)).await;
-    let seen = house.actors.observe();
-    assert_eq!((seen.live, seen.slept), (1, 1));
-    house.jwt(&unused).await.unwrap();
-    assert_eq!(house.actors.observe().woken, 3);
+async fn idle_actor_is_stopped() {
+    let fixture = Fixture::new();
+    let (used, unused) = (fixture.start_session(), fixture.start_session());
+    fixture.jwt(&used).await.unwrap();
+    fixture.jwt(&unused).await.unwrap();
+    fixture.advance_clock(59_999);
+    fixture.jwt(&used).await.unwrap();
+    fixture.actors.run_registry_round(fixture.now()).await;
+    assert_eq!(fixture.actors.stats().slept, 0);
+    fixture
+        .actors
+        .run_registry_round(fixture.advance_clock(1))
+        .await;
+    let stats = fixture.actors.stats();
+    assert_eq!((stats.live, stats.slept), (1, 1));
+    fixture.jwt(&unused).await.unwrap();
+    assert_eq!(fixture.actors.stats().woken, 3);
 }
 
 #[actix_rt::test]
-async fn snapshot_ends_all_actors_and_they_restart() {
-    let house = House::new();
-    let session = house.started();
-    house.jwt(&session).await.unwrap();
-    house.actors.installed();
-    assert_eq!(house.actors.observe().live, 0);
-    house.jwt(&session).await.unwrap();
-    assert_eq!(house.actors.observe().woken, 2);
+async fn actors_restart_after_snapshot_install() {
+    let fixture = Fixture::new();
+    let session = fixture.start_session();
+    fixture.jwt(&session).await.unwrap();
+    fixture.actors.on_snapshot_installed();
+    assert_eq!(fixture.actors.stats().live, 0);
+    fixture.jwt(&session).await.unwrap();
+    assert_eq!(fixture.actors.stats().woken, 2);
 }
 
 #[actix_rt::test]
-async fn at_live_max_idle_actors_make_room() {
-    let house = House::with(ActorSettings {
+async fn idle_actors_are_evicted_at_the_limit() {
+    let fixture = Fixture::with_settings(ActorSettings {
         live_max: 2,
         ..ONE_THREAD
     });
-    let [one, two, three, four] = [(); 4].map(|()| house.started());
-    house.jwt(&one).await.unwrap();
-    house.pass(10);
-    house.jwt(&two).await.unwrap();
-    house.jwt(&three).await.unwrap();
-    house.actors.patch(&three, None, longer).await.unwrap();
-    let seen = house.actors.observe();
-    assert_eq!((seen.live, seen.alone, seen.minted), (2, 2, 3));
-    house.actors.registry_round(house.pass(5_000)).await;
-    house.jwt(&one).await.unwrap();
-    house.jwt(&four).await.unwrap();
-    let seen = house.actors.observe();
-    assert_eq!((seen.live, seen.slept, seen.alone), (2, 1, 2));
-    house
-        .jwt(&one)
+    let [first, second, third, fourth] = [(); 4].map(|()| fixture.start_session());
+    fixture.jwt(&first).await.unwrap();
+    fixture.advance_clock(10);
+    fixture.jwt(&second).await.unwrap();
+    fixture.jwt(&third).await.unwrap();
+    fixture
+        .actors
+        .patch(&third, None, append_to_claim)
+        .await
+        .unwrap();
+    let stats = fixture.actors.stats();
+    assert_eq!((stats.live, stats.alone, stats.minted), (2, 2, 3));
+    fixture
+        .actors
+        .run_registry_round(fixture.advance_clock(5_000))
+        .await;
+    fixture.jwt(&first).await.unwrap();
+    fixture.jwt(&fourth).await.unwrap();
+    let stats = fixture.actors.stats();
+    assert_eq!((stats.live, stats.slept, stats.alone), (2, 1, 2));
+    fixture
+        .jwt(&first)
         .now_or_never()
-        .expect("it was used, so it was not put to sleep")
+        .expect("a recently used actor is not evicted")
         .unwrap();
 }
 
 #[actix_rt::test]
-async fn changes_of_one_session_take_turns() {
-    let house = House::new();
-    let session = house.started();
-    let done = join_all((0..50).map(|_| house.actors.patch(&session, None, longer))).await;
+async fn updates_to_one_session_are_serialized() {
+    let fixture = Fixture::new();
+    let session = fixture.start_session();
+    let results =
+        join_all((0..50).map(|_| fixture.actors.patch(&session, None, append_to_claim))).await;
     assert!(
-        done.iter()
-            .all(|done| matches!(done.as_ref().unwrap().outcome, Outcome::Session(_)))
+        results
+            .iter()
+            .all(|result| matches!(result.as_ref().unwrap().outcome, Outcome::Session(_)))
     );
     assert_eq!(
-        house.proposer.commands.borrow().len(),
+        fixture.cluster.commands.borrow().len(),
         50,
-        "none was computed in vain"
+        "no update was retried"
     );
-    let present = house.current_session(session.rev);
+    let current = fixture.current_session(session.rev);
     assert_eq!(
-        (present.version, present.claims.clone()),
+        (current.version, current.claims.clone()),
         (51, format!("{{\"a\":\"{}\"}}", "x".repeat(50)))
     );
 }
 
 #[actix_rt::test]
-async fn overtaken_change_is_computed_again() {
-    let house = House::new();
-    let session = house.started();
-    house
-        .proposer
-        .first
+async fn conflicting_update_is_recomputed() {
+    let fixture = Fixture::new();
+    let session = fixture.start_session();
+    fixture
+        .cluster
+        .competing_commands
         .lock()
         .unwrap()
-        .push(Command::Patch(longer(&session).unwrap()));
-    let done = house.actors.patch(&session, None, longer).await.unwrap();
-    assert!(matches!(done.outcome, Outcome::Session(_)));
+        .push(Command::Patch(append_to_claim(&session).unwrap()));
+    let applied = fixture
+        .actors
+        .patch(&session, None, append_to_claim)
+        .await
+        .unwrap();
+    assert!(matches!(applied.outcome, Outcome::Session(_)));
     assert_eq!(
         (
-            house.proposer.commands.borrow().len(),
-            house.current_session(session.rev).version
+            fixture.cluster.commands.borrow().len(),
+            fixture.current_session(session.rev).version
         ),
         (2, 3)
     );
-    let only_first = |present: &Session| {
-        if present.version == 1 {
-            longer(present)
+    let patch_if_unchanged = |current: &Session| {
+        if current.version == 1 {
+            append_to_claim(current)
         } else {
             Err("another version".to_owned())
         }
     };
-    let refused = house.actors.patch(&session, None, only_first).await;
+    let result = fixture
+        .actors
+        .patch(&session, None, patch_if_unchanged)
+        .await;
     assert_eq!(
-        refused,
-        Err(PatchError::Unwanted("another version".to_owned()))
+        result,
+        Err(PatchError::Aborted("another version".to_owned()))
     );
 }
 
 #[actix_rt::test]
-async fn changes_beyond_turns_max_are_refused() {
-    let house = House::new();
-    house.proposer.gate.forget_permits(usize::MAX);
-    let session = house.started();
+async fn updates_beyond_queue_limit_are_rejected() {
+    let fixture = Fixture::new();
+    fixture.cluster.gate.forget_permits(usize::MAX);
+    let session = fixture.start_session();
     // Start the actor first, because an update that has to start it may arrive out of order.
-    house.jwt(&session).await.unwrap();
-    let mut all: Vec<_> = (0..66)
-        .map(|_| Box::pin(house.actors.patch(&session, None, longer)))
+    fixture.jwt(&session).await.unwrap();
+    let mut updates: Vec<_> = (0..66)
+        .map(|_| Box::pin(fixture.actors.patch(&session, None, append_to_claim)))
         .collect();
-    let last = join_all(all.drain(65..)).boxed_local();
-    let others = join_all(all).boxed_local();
-    let (refused, others) = match futures::future::select(others, last).await {
-        futures::future::Either::Right((refused, others)) => (refused, others),
+    let last = join_all(updates.drain(65..)).boxed_local();
+    let queued = join_all(updates).boxed_local();
+    let (rejected, queued) = match futures::future::select(queued, last).await {
+        futures::future::Either::Right((rejected, queued)) => (rejected, queued),
         futures::future::Either::Left(_) => panic!("the gate is closed"),
     };
     assert_eq!(
-        refused,
+        rejected,
         [Err(PatchError::Propose(
-            NotDone::Overloaded("turns_max").into()
+            NotApplied::Overloaded("turns_max").into()
         ))]
     );
-    house.proposer.gate.add_permits(100);
-    assert!(others.await.iter().all(Result::is_ok));
-    assert_eq!(house.current_session(session.rev).version, 66);
+    fixture.cluster.gate.add_permits(100);
+    assert!(queued.await.iter().all(Result::is_ok));
+    assert_eq!(fixture.current_session(session.rev).version, 66);
 }
 
 #[actix_rt::test]
 async fn full_mailbox_is_reported_as_overload() {
-    let house = House::with(ActorSettings {
+    let fixture = Fixture::with_settings(ActorSettings {
         mailbox_max: 4,
         ..ONE_THREAD
     });
-    let (session, other) = (house.started(), house.started());
-    let (held, release) = hold(&house, &session);
-    let mut asked: Vec<_> = (0..10).map(|_| Box::pin(house.jwt(&other))).collect();
-    let full: Vec<_> = asked
+    let (session, other_session) = (fixture.start_session(), fixture.start_session());
+    let (blocked, release) = block_actor_thread(&fixture, &session);
+    let mut requests: Vec<_> = (0..10)
+        .map(|_| Box::pin(fixture.jwt(&other_session)))
+        .collect();
+    let rejected: Vec<_> = requests
         .iter_mut()
         .filter_map(|jwt| jwt.as_mut().now_or_never())
         .collect();
     assert!(
-        !full.is_empty() && full.len() < 10,
-        "{} of 10 were refused",
-        full.len()
+        !rejected.is_empty() && rejected.len() < 10,
+        "{} of 10 were rejected",
+        rejected.len()
     );
-    assert!(full.iter().all(|refused| matches!(
-        refused,
-        Err(ActError::Propose(ProposeError::NotDone(
-            NotDone::Overloaded("mailbox")
+    assert!(rejected.iter().all(|result| matches!(
+        result,
+        Err(ActorError::Propose(ProposeError::NotApplied(
+            NotApplied::Overloaded("mailbox")
         )))
     )));
     release.send(()).unwrap();
-    assert_eq!(held.await, Err(PatchError::Unwanted(())));
+    assert_eq!(blocked.await, Err(PatchError::Aborted(())));
 }
 
 #[actix_rt::test]
-async fn seen_sessions_are_reported_in_one_entry() {
-    let house = House::new();
-    let sessions: Vec<_> = (0..5).map(|_| house.started()).collect();
-    let fresh = house.pass(599_999);
+async fn touches_are_batched_into_one_log_entry() {
+    let fixture = Fixture::new();
+    let sessions: Vec<_> = (0..5).map(|_| fixture.start_session()).collect();
+    let before_due = fixture.advance_clock(599_999);
     for session in &sessions {
-        house.actors.seen(session, fresh).await.unwrap();
+        fixture.actors.touch(session, before_due).await.unwrap();
     }
-    house.actors.maintenance_round().await;
-    assert_eq!(house.actors.observe().touches_pending, 0, "nothing was due");
-    let due = house.pass(1);
+    fixture.actors.run_maintenance_round().await;
+    assert_eq!(fixture.actors.stats().touches_pending, 0, "nothing was due");
+    let due_at = fixture.advance_clock(1);
     for session in sessions.iter().chain(&sessions) {
-        house.jwt(session).await.unwrap();
-        house.actors.seen(session, due).await.unwrap();
-        house.actors.seen(session, due.plus_ms(5)).await.unwrap();
+        fixture.jwt(session).await.unwrap();
+        fixture.actors.touch(session, due_at).await.unwrap();
+        fixture
+            .actors
+            .touch(session, due_at.plus_ms(5))
+            .await
+            .unwrap();
     }
-    house.actors.maintenance_round().await;
-    house.commands(|commands| !commands.is_empty()).await;
+    fixture.actors.run_maintenance_round().await;
+    fixture
+        .wait_for_commands(|commands| !commands.is_empty())
+        .await;
     assert_eq!(
-        house.touches(),
+        fixture.touch_batches(),
         [sessions
             .iter()
             .map(|session| session.rev)
             .collect::<Vec<_>>()]
     );
-    let present = house.current_session(sessions[0].rev);
-    assert_eq!(present.last_seen_at, due);
+    let current = fixture.current_session(sessions[0].rev);
+    assert_eq!(current.last_seen_at, due_at);
 }
 
 #[actix_rt::test]
-async fn near_idle_expiry_a_touch_is_committed_first() {
-    let house = House::new();
-    let session = house.started_with(Some(600_000));
-    let near = house.pass(480_000);
-    house.proposer.gate.forget_permits(usize::MAX);
+async fn touch_near_idle_expiry_waits_for_commit() {
+    let fixture = Fixture::new();
+    let session = fixture.start_session_with_idle_timeout(Some(600_000));
+    let near_expiry = fixture.advance_clock(480_000);
+    fixture.cluster.gate.forget_permits(usize::MAX);
     let mut waiting: Vec<_> = (0..20)
-        .map(|_| Box::pin(house.actors.seen(&session, near)))
+        .map(|_| Box::pin(fixture.actors.touch(&session, near_expiry)))
         .collect();
     assert!(
         waiting
             .iter_mut()
-            .all(|seen| seen.as_mut().now_or_never().is_none())
+            .all(|touch| touch.as_mut().now_or_never().is_none())
     );
     // The first entry stays in progress until the maintenance actor has received every request.
-    while house.actors.observe().mailbox_depth > 0 {
+    while fixture.actors.stats().mailbox_depth > 0 {
         tokio::task::yield_now().await;
     }
-    house.proposer.gate.add_permits(100);
-    let seen = join_all(waiting).await;
+    fixture.cluster.gate.add_permits(100);
+    let results = join_all(waiting).await;
     assert!(
-        seen.iter()
-            .all(|seen| seen.as_ref().unwrap().last_seen_at == near)
+        results
+            .iter()
+            .all(|result| result.as_ref().unwrap().last_seen_at == near_expiry)
     );
     assert!(
-        house.touches().len() <= 2,
-        "those who wait share an entry: {:?}",
-        house.touches()
+        fixture.touch_batches().len() <= 2,
+        "waiting requests share an entry: {:?}",
+        fixture.touch_batches()
     );
 
-    *house.proposer.fails.lock().unwrap() = Some(NotDone::NoLeader.into());
-    let session = house.current_session(session.rev);
-    let near = house.pass(500_000);
+    *fixture.cluster.injected_error.lock().unwrap() = Some(NotApplied::NoLeader.into());
+    let session = fixture.current_session(session.rev);
+    let near_expiry = fixture.advance_clock(500_000);
     assert_eq!(
-        house.actors.seen(&session, near).await,
-        Err(NotDone::NoLeader.into())
+        fixture.actors.touch(&session, near_expiry).await,
+        Err(NotApplied::NoLeader.into())
     );
-    *house.proposer.fails.lock().unwrap() = Some(NotDone::DiskFull.into());
+    *fixture.cluster.injected_error.lock().unwrap() = Some(NotApplied::DiskFull.into());
     assert_eq!(
-        house.actors.seen(&session, near).await,
+        fixture.actors.touch(&session, near_expiry).await,
         Ok(session.clone()),
         "a full disk leaves the session readable and unchanged"
     );
-    *house.proposer.fails.lock().unwrap() = None;
+    *fixture.cluster.injected_error.lock().unwrap() = None;
 
-    house.proposer.apply(Command::Revoke(Revoke {
+    fixture.cluster.apply(Command::Revoke(Revoke {
         selector: Selector::SessionId(session.id),
         reason: None,
-        by: "app".into(),
+        revoked_by: "app".into(),
     }));
     assert_eq!(
-        house.actors.seen(&session, near).await,
-        Err(ActError::Ended)
+        fixture.actors.touch(&session, near_expiry).await,
+        Err(ActorError::SessionEnded)
     );
 }
 
 #[actix_rt::test]
-async fn failed_touch_is_reported_later() {
-    let house = House::new();
-    let session = house.started();
-    let due = house.pass(600_000);
-    house.actors.seen(&session, due).await.unwrap();
-    *house.proposer.fails.lock().unwrap() = Some(ProposeError::Unknown);
-    house.actors.maintenance_round().await;
-    house.commands(|commands| commands.len() == 1).await;
-    *house.proposer.fails.lock().unwrap() = None;
+async fn failed_touch_is_retried() {
+    let fixture = Fixture::new();
+    let session = fixture.start_session();
+    let due_at = fixture.advance_clock(600_000);
+    fixture.actors.touch(&session, due_at).await.unwrap();
+    *fixture.cluster.injected_error.lock().unwrap() = Some(ProposeError::Unknown);
+    fixture.actors.run_maintenance_round().await;
+    fixture
+        .wait_for_commands(|commands| commands.len() == 1)
+        .await;
+    *fixture.cluster.injected_error.lock().unwrap() = None;
     // The maintenance actor may not have received the first result yet. Until it does, a round
     // sends nothing.
-    while house.touches().len() < 2 {
-        house.actors.maintenance_round().await;
+    while fixture.touch_batches().len() < 2 {
+        fixture.actors.run_maintenance_round().await;
     }
-    house.commands(|commands| commands.len() == 2).await;
-    assert_eq!(house.current_session(session.rev).last_seen_at, due);
+    fixture
+        .wait_for_commands(|commands| commands.len() == 2)
+        .await;
+    assert_eq!(fixture.current_session(session.rev).last_seen_at, due_at);
 }
 
 #[actix_rt::test]
 async fn only_the_leader_expires_sessions_and_deletes_records() {
-    let house = House::new();
-    let session = house.started();
-    house.proposer.apply(Command::Revoke(Revoke {
-        selector: Selector::SessionId(house.started().id),
+    let fixture = Fixture::new();
+    let session = fixture.start_session();
+    fixture.cluster.apply(Command::Revoke(Revoke {
+        selector: Selector::SessionId(fixture.start_session().id),
         reason: None,
-        by: "app".into(),
+        revoked_by: "app".into(),
     }));
-    house.pass(86_400_000 * 3);
-    house.actors.maintenance_round().await;
-    assert!(house.proposer.commands.borrow().is_empty());
-    *house.proposer.leads.lock().unwrap() = true;
-    house.actors.maintenance_round().await;
-    let is_trim = |command: &Command| matches!(command, Command::DeleteExpired(_));
-    let commands = house
-        .commands(|commands| commands.iter().any(is_trim))
+    fixture.advance_clock(86_400_000 * 3);
+    fixture.actors.run_maintenance_round().await;
+    assert!(fixture.cluster.commands.borrow().is_empty());
+    *fixture.cluster.is_leader.lock().unwrap() = true;
+    fixture.actors.run_maintenance_round().await;
+    let is_delete = |command: &Command| matches!(command, Command::DeleteExpired(_));
+    let commands = fixture
+        .wait_for_commands(|commands| commands.iter().any(is_delete))
         .await;
     assert!(
         matches!(&commands[0], Command::Expire(expire) if expire.due == [(session.rev, session.expires_at)]),
         "{:?}",
         commands[0]
     );
-    assert!(house.proposer.state.view().read().revocations_floor() > 0);
+    assert!(fixture.cluster.state.view().read().revocations_floor() > 0);
 }
 
 #[actix_rt::test]
-async fn backlog_of_expired_sessions_needs_no_further_round() {
-    let house = House::new();
+async fn expiry_backlog_is_cleared_without_waiting_for_timer() {
+    let fixture = Fixture::new();
     // One round expires at most 18,750 sessions.
     for number in 1..=19_000 {
         // The session ID index expects the leading bytes to differ.
         let session_id = SessionId(u128::from(number).to_le_bytes());
-        house.proposer.apply(Command::Start(Start {
+        fixture.cluster.apply(Command::Start(Start {
             session_id,
-            ..start(number, None)
+            ..start_command(number, None)
         }));
     }
-    house.pass(86_400_000 * 3);
-    *house.proposer.leads.lock().unwrap() = true;
-    house.actors.maintenance_round().await;
-    let expired = |command: &Command| match command {
+    fixture.advance_clock(86_400_000 * 3);
+    *fixture.cluster.is_leader.lock().unwrap() = true;
+    fixture.actors.run_maintenance_round().await;
+    let expired_count = |command: &Command| match command {
         Command::Expire(expire) => expire.due.len(),
         _ => 0,
     };
-    let all = |commands: &[Command]| commands.iter().map(expired).sum::<usize>() == 19_000;
-    assert!(all(&house.commands(all).await));
+    let all_expired =
+        |commands: &[Command]| commands.iter().map(expired_count).sum::<usize>() == 19_000;
+    assert!(all_expired(&fixture.wait_for_commands(all_expired).await));
 }
 
 #[actix_rt::test]
-async fn maintenance_pauses_after_failures() {
-    let house = House::new();
-    house.started();
-    house.pass(86_400_000 * 3);
-    *house.proposer.leads.lock().unwrap() = true;
-    *house.proposer.fails.lock().unwrap() = Some(NotDone::NoLeader.into());
+async fn maintenance_backs_off_after_failures() {
+    let fixture = Fixture::new();
+    fixture.start_session();
+    fixture.advance_clock(86_400_000 * 3);
+    *fixture.cluster.is_leader.lock().unwrap() = true;
+    *fixture.cluster.injected_error.lock().unwrap() = Some(NotApplied::NoLeader.into());
     for _ in 0..40 {
-        house.actors.maintenance_round().await;
+        fixture.actors.run_maintenance_round().await;
         // The fake cluster responds immediately, so the round finishes before the next message is
         // handled.
-        house.actors.registry_round(house.now()).await;
+        fixture.actors.run_registry_round(fixture.now()).await;
     }
-    let tried = house.proposer.commands.borrow().len();
-    assert!((2..=10).contains(&tried), "{tried} tries in 40 rounds");
+    let attempts = fixture.cluster.commands.borrow().len();
+    assert!(
+        (2..=10).contains(&attempts),
+        "{attempts} attempts in 40 rounds"
+    );
 }

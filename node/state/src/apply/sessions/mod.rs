@@ -1,9 +1,9 @@
 //! Commands that create, update, and end sessions.
 
-pub(crate) mod acting;
-pub(crate) mod ending;
+pub(crate) mod eviction;
+pub(crate) mod impersonation;
 mod refresh;
 mod revoke;
-pub(crate) mod room;
 pub(crate) mod session;
 mod sweep;
+pub(crate) mod termination;

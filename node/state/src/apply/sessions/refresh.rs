@@ -2,13 +2,15 @@
 
 use crate::State;
 use crate::apply::Entry;
-use crate::apply::remember::CommandResult;
+use crate::apply::deduplication::CommandResult;
 use crate::rows::StoredOutcome;
-use curfew_model::command::{Refresh, Refusal};
-use curfew_model::domain::{AuditRecord, RefreshAction, Revoked, Rotation, Session, TokenHash};
+use curfew_model::command::{Refresh, Rejection};
+use curfew_model::domain::{
+    AuditRecord, RefreshAction, RevocationDetails, Rotation, Session, TokenHash,
+};
 use std::sync::Arc;
 
-const REUSED: &str = "refresh token reused";
+const REASON_TOKEN_REUSED: &str = "refresh token reused";
 
 impl State {
     /// Repeats the proposing node's lookup and decision, because that node may have been behind. The
@@ -17,24 +19,24 @@ impl State {
         &mut self,
         entry: Entry,
         refresh: Refresh,
-    ) -> Result<CommandResult, Refusal> {
-        let Refresh { token, by } = refresh;
+    ) -> Result<CommandResult, Rejection> {
+        let Refresh { token, caller } = refresh;
         let found = self
             .session_by_token(&token.secret)
             .and_then(|session| Some((session.id, session.rotation?)));
-        let (id, rotation) = found.ok_or(Refusal::SessionNotFound(()))?;
-        let session = self.active(entry, &id)?;
+        let (id, rotation) = found.ok_or(Rejection::SessionNotFound(()))?;
+        let session = self.require_active_session(entry, &id)?;
         match rotation.action(&token, entry.at) {
             RefreshAction::IssueSuccessor | RefreshAction::KeepToken => {}
             RefreshAction::Rotate => self.set_anchor(&session, Some(token.nonce)),
-            RefreshAction::Revoke => return self.revoke_reused(entry, session, by),
+            RefreshAction::Revoke => return self.revoke_for_token_reuse(entry, session, caller),
         }
-        Ok(CommandResult::once(StoredOutcome::Session(session.rev)))
+        Ok(CommandResult::applied(StoredOutcome::Session(session.rev)))
     }
 
     /// Clears every refresh token anchor. A restored state lacks the latest rotations, so its
     /// anchors would make current tokens look reused.
-    pub(crate) fn clear_anchors(&mut self) {
+    pub(crate) fn clear_refresh_anchors(&mut self) {
         let sessions = self.tables.sessions.range(..);
         let anchored: Vec<_> = sessions
             .filter(|session| {
@@ -51,7 +53,7 @@ impl State {
 
     fn set_anchor(&mut self, session: &Session, anchor: Option<TokenHash>) {
         let rotation = Some(Rotation { anchor });
-        self.put_session(
+        self.update_session(
             session,
             Session {
                 rotation,
@@ -61,13 +63,13 @@ impl State {
     }
 
     /// The audit record is part of the same entry, so it exists even if the proposing node crashes.
-    fn revoke_reused(
+    fn revoke_for_token_reuse(
         &mut self,
         entry: Entry,
         session: Arc<Session>,
         by: String,
-    ) -> Result<CommandResult, Refusal> {
-        let reason = Some(REUSED.to_owned());
+    ) -> Result<CommandResult, Rejection> {
+        let reason = Some(REASON_TOKEN_REUSED.to_owned());
         let record = AuditRecord {
             at: entry.at,
             key_name: by.clone(),
@@ -82,7 +84,7 @@ impl State {
             code: Some("refresh_token_reused".to_owned()),
             count: 1,
         };
-        let result = self.revoke_one(entry, Some(session), Revoked { by, reason })?;
+        let result = self.revoke_one(entry, Some(session), RevocationDetails { by, reason })?;
         self.append_audit(vec![record]);
         Ok(result)
     }

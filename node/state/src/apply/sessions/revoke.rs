@@ -1,17 +1,17 @@
 //! Applies the `Revoke` command. Sessions selected individually or by list are marked as ended
 //! immediately. Other bulk revocations store a cutoff that covers all matches.
 
-use super::session::of_session;
+use super::session::session_revocation;
 use crate::State;
 use crate::apply::Entry;
-use crate::apply::remember::CommandResult;
-use crate::rows::{Cutoff, Reach, StoredOutcome, UserReach};
+use crate::apply::deduplication::CommandResult;
+use crate::rows::{Cutoff, CutoffScope, StoredOutcome, UserCutoff};
 use curfew_model::command::{
-    Excluded, LISTED_MAX, Refusal, Revoke, Selector, SessionVersion, UserSelector,
+    ExclusionTarget, LISTED_SESSIONS_MAX, Rejection, Revoke, Selector, SessionVersion, UserSelector,
 };
 use curfew_model::domain::{
-    AllScope, Cause, Ending, LogIndex, Revocation, RevocationScope, Revoked, Session, SessionId,
-    SessionStatus, Timestamp, UserScope,
+    AllScope, EndCause, LogIndex, Revocation, RevocationDetails, RevocationScope, Session,
+    SessionEnd, SessionId, SessionStatus, Timestamp, UserScope,
 };
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -21,13 +21,16 @@ impl State {
         &mut self,
         entry: Entry,
         revoke: Revoke,
-    ) -> Result<CommandResult, Refusal> {
+    ) -> Result<CommandResult, Rejection> {
         let Revoke {
             selector,
             reason,
-            by,
+            revoked_by,
         } = revoke;
-        let revoked = Revoked { by, reason };
+        let revoked = RevocationDetails {
+            by: revoked_by,
+            reason,
+        };
         match selector {
             Selector::SessionId(id) => self.revoke_one(entry, self.session(&id), revoked),
             Selector::Version(SessionVersion {
@@ -37,7 +40,7 @@ impl State {
                 let session = self.session(&session_id);
                 match session {
                     Some(session) if session.version != version => {
-                        Err(Refusal::VersionConflict(session.version))
+                        Err(Rejection::VersionConflict(session.version))
                     }
                     session => self.revoke_one(entry, session, revoked),
                 }
@@ -46,7 +49,9 @@ impl State {
                 self.revoke_one(entry, self.session_by_token(&token), revoked)
             }
             Selector::User(user) => self.revoke_user(entry, user, revoked),
-            Selector::IssuedBefore(moment) => self.revoke_issued_before(entry, moment, revoked),
+            Selector::IssuedBefore(issued_before) => {
+                self.revoke_issued_before(entry, issued_before, revoked)
+            }
             Selector::Listed(revs) => self.revoke_listed(entry, &revs, revoked),
         }
     }
@@ -55,67 +60,67 @@ impl State {
         &mut self,
         entry: Entry,
         session: Option<Arc<Session>>,
-        revoked: Revoked,
-    ) -> Result<CommandResult, Refusal> {
-        let Some(session) =
-            session.filter(|it| self.session_status(it, entry.at) == SessionStatus::Active)
+        revoked: RevocationDetails,
+    ) -> Result<CommandResult, Rejection> {
+        let Some(session) = session
+            .filter(|session| self.session_status(session, entry.at) == SessionStatus::Active)
         else {
             // The session is unknown or has already ended, so there is no outcome to store.
-            return Ok(CommandResult::nothing());
+            return Ok(CommandResult::no_op());
         };
-        self.has_room_for_a_revocation()?;
-        self.tell_revoked(
+        self.check_revocation_capacity()?;
+        self.publish_revocations(
             entry,
-            of_session(&session, revoked.reason.clone())
+            session_revocation(&session, revoked.reason.clone())
                 .into_iter()
                 .collect(),
         );
-        self.end(
+        self.mark_ended(
             &session,
-            Ending {
+            SessionEnd {
                 at: entry.at,
                 index: entry.index,
-                cause: Cause::Revoked(revoked),
+                cause: EndCause::Revoked(revoked),
             },
         );
-        Ok(CommandResult::once(StoredOutcome::Count(1)))
+        Ok(CommandResult::applied(StoredOutcome::Count(1)))
     }
 
     fn revoke_listed(
         &mut self,
         entry: Entry,
         revs: &[LogIndex],
-        revoked: Revoked,
-    ) -> Result<CommandResult, Refusal> {
-        let listed: BTreeSet<LogIndex> = revs.iter().take(LISTED_MAX).copied().collect();
+        revoked: RevocationDetails,
+    ) -> Result<CommandResult, Rejection> {
+        let listed: BTreeSet<LogIndex> = revs.iter().take(LISTED_SESSIONS_MAX).copied().collect();
         let sessions = listed
             .into_iter()
             .filter_map(|rev| self.session_by_rev(rev));
         let active: Vec<Arc<Session>> = sessions
-            .filter(|it| self.session_status(it, entry.at) == SessionStatus::Active)
+            .filter(|session| self.session_status(session, entry.at) == SessionStatus::Active)
             .collect();
         if active.is_empty() {
-            return Ok(CommandResult::nothing());
+            return Ok(CommandResult::no_op());
         }
-        self.has_room_for_a_revocation()?;
-        self.tell_revoked(
+        self.check_revocation_capacity()?;
+        self.publish_revocations(
             entry,
             active
                 .iter()
-                .filter_map(|session| of_session(session, revoked.reason.clone()))
+                .filter_map(|session| session_revocation(session, revoked.reason.clone()))
                 .collect(),
         );
         for session in &active {
-            self.end(
+            self.mark_ended(
                 session,
-                Ending {
+                SessionEnd {
                     at: entry.at,
                     index: entry.index,
-                    cause: Cause::Revoked(revoked.clone()),
+                    cause: EndCause::Revoked(revoked.clone()),
                 },
             );
         }
-        Ok(CommandResult::once(StoredOutcome::Count(
+        Ok(CommandResult::applied(StoredOutcome::Count(
             active.len() as u64
         )))
     }
@@ -126,45 +131,52 @@ impl State {
         &mut self,
         entry: Entry,
         user: UserSelector,
-        revoked: Revoked,
-    ) -> Result<CommandResult, Refusal> {
-        let excepted = user
+        revoked: RevocationDetails,
+    ) -> Result<CommandResult, Rejection> {
+        let exempt = user
             .except_session_id
-            .and_then(|id| self.excepted(entry, &user.user_id, &id));
+            .and_then(|id| self.resolve_exempt_session(entry, &user.user_id, &id));
         let count = self.count_revocable(&Selector::User(user.clone()), entry.at);
         if count > 0 {
-            self.has_room_for_a_revocation()?;
+            self.check_revocation_capacity()?;
         }
-        self.exclude(None, &Excluded::User(user.user_id.clone()), entry.index);
+        self.add_exclusion(
+            None,
+            &ExclusionTarget::User(user.user_id.clone()),
+            entry.index,
+        );
         if count == 0 {
             // Store this outcome too, because a retry must not revoke sessions created in the
             // meantime.
-            return Ok(CommandResult::once(StoredOutcome::Count(0)));
+            return Ok(CommandResult::applied(StoredOutcome::Count(0)));
         }
-        let (except, except_session_id) = excepted.unzip();
+        let (except, except_session_id) = exempt.unzip();
         let scope = RevocationScope::User(UserScope {
             user_id: user.user_id.clone(),
             rev_below: entry.index,
             except_session_id,
         });
-        self.tell_revoked(entry, vec![Revocation::new(scope, revoked.reason.clone())]);
-        let Revoked { by, reason } = revoked;
-        let reach = Reach::User(UserReach {
+        self.publish_revocations(entry, vec![Revocation::new(scope, revoked.reason.clone())]);
+        let RevocationDetails {
+            by: revoked_by,
+            reason,
+        } = revoked;
+        let scope = CutoffScope::User(UserCutoff {
             user_id: user.user_id,
             except,
         });
         let cutoff = Arc::new(Cutoff {
             index: entry.index,
             at: entry.at,
-            reach,
-            by,
+            scope,
+            revoked_by,
             reason,
         });
-        self.count_cutoff(&cutoff, count);
-        self.indexes.users.cut_off(cutoff.clone());
+        self.record_bulk_logout(&cutoff, count);
+        self.indexes.users.add_cutoff(cutoff.clone());
         self.tables.cutoffs.put(cutoff, &mut self.ledger);
-        self.end_acting_of_covered(entry);
-        Ok(CommandResult::once(StoredOutcome::Count(count)))
+        self.revoke_orphaned_impersonations(entry);
+        Ok(CommandResult::applied(StoredOutcome::Count(count)))
     }
 
     /// Revokes all sessions created before a timestamp with a single cutoff. Start indexes increase
@@ -172,43 +184,48 @@ impl State {
     fn revoke_issued_before(
         &mut self,
         entry: Entry,
-        moment: Timestamp,
-        revoked: Revoked,
-    ) -> Result<CommandResult, Refusal> {
-        if moment > entry.at {
-            return Err(Refusal::InFuture(entry.at));
+        issued_before: Timestamp,
+        revoked: RevocationDetails,
+    ) -> Result<CommandResult, Rejection> {
+        if issued_before > entry.at {
+            return Err(Rejection::InFuture(entry.at));
         }
-        let rev_below = self.first_rev_from(moment);
+        let rev_below = self.first_rev_since(issued_before);
         let count = self.count_active_below(rev_below, entry.at);
         if count > 0 {
-            self.has_room_for_a_revocation()?;
-            self.tell_revoked(
+            self.check_revocation_capacity()?;
+            self.publish_revocations(
                 entry,
                 vec![Revocation::new(
                     RevocationScope::All(AllScope { rev_below }),
                     revoked.reason.clone(),
                 )],
             );
-            let Revoked { by, reason } = revoked;
+            let RevocationDetails {
+                by: revoked_by,
+                reason,
+            } = revoked;
             let cutoff = Arc::new(Cutoff {
                 index: entry.index,
                 at: entry.at,
-                reach: Reach::All(rev_below),
-                by,
+                scope: CutoffScope::All(rev_below),
+                revoked_by,
                 reason,
             });
-            self.count_cutoff(&cutoff, count);
-            self.indexes.wide.insert(rev_below, cutoff.clone());
+            self.record_bulk_logout(&cutoff, count);
+            self.indexes
+                .global_cutoffs
+                .insert(rev_below, cutoff.clone());
             self.tables.cutoffs.put(cutoff, &mut self.ledger);
-            self.end_acting_of_covered(entry);
+            self.revoke_orphaned_impersonations(entry);
         }
-        self.exclude(None, &Excluded::All(()), rev_below);
-        Ok(CommandResult::once(StoredOutcome::Count(count)))
+        self.add_exclusion(None, &ExclusionTarget::All(()), rev_below);
+        Ok(CommandResult::applied(StoredOutcome::Count(count)))
     }
 
     /// Resolves the session to exempt from a user's revocation. Only an active session of that user
     /// can be exempted; any other ID is ignored.
-    fn excepted(
+    fn resolve_exempt_session(
         &self,
         entry: Entry,
         user_id: &str,
@@ -216,7 +233,7 @@ impl State {
     ) -> Option<(LogIndex, SessionId)> {
         let session = self
             .session(id)
-            .filter(|it| it.user_id.as_deref() == Some(user_id))?;
+            .filter(|session| session.user_id.as_deref() == Some(user_id))?;
         (self.session_status(&session, entry.at) == SessionStatus::Active)
             .then_some((session.rev, session.id))
     }

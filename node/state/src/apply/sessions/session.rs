@@ -1,54 +1,61 @@
 //! Creates sessions, and updates the attributes, claims, factors, expiration time, and last-seen
 //! time of active sessions.
 
-use super::room::{AddedData, ROOM_PLAN_LEVEL};
+use super::eviction::{AddedData, EVICTION_PLAN_LEVEL};
 use crate::apply::Entry;
-use crate::apply::remember::CommandResult;
-use crate::bounds::TOMBSTONES_DROPPED_PER_START;
-use crate::index::live::UserHash;
-use crate::queries::late_saves::REPLACED;
+use crate::apply::deduplication::CommandResult;
+use crate::index::live_sessions::UserHash;
+use crate::limits::TOMBSTONE_EVICTIONS_PER_START;
+use crate::queries::late_saves::REASON_REPLACED;
 use crate::rows::StoredOutcome;
-use crate::{EVICTIONS_MAX, FACTORS_MAX, State, TOMBSTONE_LIFE_MIN_MS, TOUCHES_MAX};
+use crate::{EVICTIONS_MAX, FACTORS_MAX, State, TOMBSTONE_RETENTION_MIN_MS, TOUCHES_MAX};
 use curfew_model::codec::APPLICATIONS_LEVEL;
-use curfew_model::command::{Event, Extend, Outcome, Patch, Refusal, Start, Touch};
+use curfew_model::command::{Event, Extend, Outcome, Patch, Rejection, Start, Touch};
 use curfew_model::domain::{
-    CONSOLE_CLIENT_ID, Cause, ChangeScope, Ending, Evicted, LimitMode, LogIndex, Revocation,
-    RevocationScope, Revoked, Rotation, Session, SessionScope, StateLimit, StoredSessionKey,
-    Timestamp,
+    CONSOLE_CLIENT_ID, ChangeScope, EndCause, EvictionDetails, LimitMode, LogIndex, Revocation,
+    RevocationDetails, RevocationScope, Rotation, Session, SessionEnd, SessionScope, StateLimit,
+    StoredSessionKey, Timestamp,
 };
 use std::sync::Arc;
 
 impl State {
-    pub(crate) fn start(&mut self, entry: Entry, start: Start) -> Result<Arc<Session>, Refusal> {
-        if let Some(known) = self.session(&start.session_id) {
-            return session_of_repeated_start(known, &start);
+    pub(crate) fn start_session(
+        &mut self,
+        entry: Entry,
+        start: Start,
+    ) -> Result<Arc<Session>, Rejection> {
+        if let Some(existing) = self.session(&start.session_id) {
+            return resolve_duplicate_start(existing, &start);
         }
         let link = start.link;
-        if link.is_some_and(|link| self.logout_of(&link).is_some()) {
-            return Err(Refusal::LoggedOut(()));
+        if link.is_some_and(|link| self.find_logout(&link).is_some()) {
+            return Err(Rejection::LoggedOut(()));
         }
-        let visitor = self.visitor_who_logs_in(entry, &start)?;
+        let anonymous = self.find_replaced_anonymous_session(entry, &start)?;
         self.check_lifetimes(&start)?;
         let data = start.data.clone().or_else(|| {
-            let carried = self.data(visitor.as_ref()?.rev)?;
-            Some(carried.data)
+            let inherited = self.session_data(anonymous.as_ref()?.rev)?;
+            Some(inherited.data)
         });
         let added = AddedData {
             bytes: data.as_ref().map_or(0, |data| data.0.len()),
-            kept: visitor.as_ref().map(|visitor| visitor.rev),
+            owner: anonymous.as_ref().map(|anonymous| anonymous.rev),
         };
-        if !self.has_level(ROOM_PLAN_LEVEL) {
-            self.drop_visitors_for_data(entry, added)?;
+        if !self.has_level(EVICTION_PLAN_LEVEL) {
+            self.ensure_data_capacity_legacy(entry, added)?;
         }
         // The log contains the encrypted key of a stored anonymous session. If the login keeps that
         // key, a compromise recovery must revoke the login too.
-        let own_key = visitor
+        let stored_key = anonymous
             .as_ref()
-            .filter(|visitor| visitor.token == start.token && self.has_level(APPLICATIONS_LEVEL))
-            .and_then(|visitor| visitor.own_key);
-        let replaced = visitor.or_else(|| self.earlier_login(entry, &start));
-        let session = self.begin(entry, start, replaced.as_ref(), own_key, added, true)?;
-        self.activity.started(&session);
+            .filter(|anonymous| {
+                anonymous.token == start.token && self.has_level(APPLICATIONS_LEVEL)
+            })
+            .and_then(|anonymous| anonymous.stored_key);
+        let replaced = anonymous.or_else(|| self.find_previous_login(entry, &start));
+        let session =
+            self.create_session(entry, start, replaced.as_ref(), stored_key, added, true)?;
+        self.activity.record_start(&session);
         if let Some(data) = data {
             self.add_data(session.rev, data);
         }
@@ -62,96 +69,104 @@ impl State {
 
     /// Creates a session and ends the one that it replaces. The per-user limit applies only if
     /// `is_new_login` is set.
-    pub(crate) fn begin(
+    pub(crate) fn create_session(
         &mut self,
         entry: Entry,
         start: Start,
         replaced: Option<&Arc<Session>>,
-        own_key: Option<StoredSessionKey>,
+        stored_key: Option<StoredSessionKey>,
         data: AddedData,
         is_new_login: bool,
-    ) -> Result<Arc<Session>, Refusal> {
-        let actor = self.actor(entry, &start)?;
+    ) -> Result<Arc<Session>, Rejection> {
+        let actor = self.resolve_actor(entry, &start)?;
         let evicted = match is_new_login {
             true => {
-                let earlier = replaced.filter(|it| is_earlier_login(it, &start));
-                self.over_the_limit(entry, &start, earlier.map(|it| it.rev))?
+                let previous = replaced.filter(|session| is_previous_login(session, &start));
+                self.check_user_session_limit(entry, &start, previous.map(|session| session.rev))?
             }
             false => Vec::new(),
         };
         if replaced.is_some_and(|replaced| replaced.user_id.is_some()) {
-            self.has_room_for_a_revocation()?;
+            self.check_revocation_capacity()?;
         }
-        match self.has_level(ROOM_PLAN_LEVEL) {
-            true => self.make_room_for_start(entry, &start, data)?,
-            false => self.make_room(entry, &start)?,
+        match self.has_level(EVICTION_PLAN_LEVEL) {
+            true => self.ensure_session_capacity(entry, &start, data)?,
+            false => self.ensure_session_capacity_legacy(entry, &start)?,
         }
-        self.make_way(entry, &evicted, replaced, &start);
-        let session = Arc::new(self.with_actor(self.record(entry, start, own_key), actor));
-        self.indexes.started(&session);
-        self.store_session(&session);
+        self.end_displaced_sessions(entry, &evicted, replaced, &start);
+        let session =
+            Arc::new(self.with_actor(self.build_session(entry, start, stored_key), actor));
+        self.indexes.insert_session(&session);
+        self.write_session_row(&session);
         Ok(session)
     }
 
     /// The anonymous session that a login replaces: either the one that the request specifies or
     /// the one that currently has the supplied token. Rejects a token that belongs to another
     /// active session.
-    fn visitor_who_logs_in(
+    fn find_replaced_anonymous_session(
         &mut self,
         entry: Entry,
         start: &Start,
-    ) -> Result<Option<Arc<Session>>, Refusal> {
-        let has_logged_in = start.user_id.is_some();
-        let is_theirs = |session: &Arc<Session>| {
-            has_logged_in && session.user_id.is_none() && session.client_id == start.client_id
+    ) -> Result<Option<Arc<Session>>, Rejection> {
+        let is_login = start.user_id.is_some();
+        let is_replaceable = |session: &Arc<Session>| {
+            is_login && session.user_id.is_none() && session.client_id == start.client_id
         };
-        if !start.own_token {
+        if !start.has_custom_token {
             if self.session_by_token(&start.token).is_some() {
-                return Err(Refusal::Taken(()));
+                return Err(Rejection::AlreadyInUse(()));
             }
-        } else if let Some(present) = self.active_under(entry, &start.token) {
-            return if is_theirs(&present) {
-                Ok(Some(present))
+        } else if let Some(existing) = self.find_active_or_finalize(entry, &start.token) {
+            return if is_replaceable(&existing) {
+                Ok(Some(existing))
             } else {
-                Err(Refusal::Taken(()))
+                Err(Rejection::AlreadyInUse(()))
             };
         }
-        let named = start.visitor.as_ref();
-        Ok(named
-            .and_then(|token| self.active_under(entry, token))
-            .filter(is_theirs))
+        let anonymous_token = start.anonymous_token.as_ref();
+        Ok(anonymous_token
+            .and_then(|token| self.find_active_or_finalize(entry, token))
+            .filter(is_replaceable))
     }
 
     /// Finds the login that this one replaces, if the caller is allowed to revoke it.
-    fn earlier_login(&mut self, entry: Entry, start: &Start) -> Option<Arc<Session>> {
-        let earlier = start.earlier.as_ref()?;
-        self.active_under(entry, &earlier.token).filter(|it| {
-            let may_end = earlier.is_of_any_application || it.client_id == start.client_id;
-            may_end && it.user_id.is_some() && !it.is_of_console()
-        })
+    fn find_previous_login(&mut self, entry: Entry, start: &Start) -> Option<Arc<Session>> {
+        let previous = start.previous_login.as_ref()?;
+        self.find_active_or_finalize(entry, &previous.token)
+            .filter(|session| {
+                let may_revoke =
+                    previous.allow_any_application || session.client_id == start.client_id;
+                may_revoke && session.user_id.is_some() && !session.is_console()
+            })
     }
 
-    fn check_lifetimes(&self, start: &Start) -> Result<(), Refusal> {
+    fn check_lifetimes(&self, start: &Start) -> Result<(), Rejection> {
         let policy = self.policy();
         if start
             .ttl_ms
-            .is_some_and(|asked| asked > policy.session_ttl_max_ms)
+            .is_some_and(|requested| requested > policy.session_ttl_max_ms)
         {
-            return Err(Refusal::AboveCap(policy.session_ttl_max_ms));
+            return Err(Rejection::AboveCap(policy.session_ttl_max_ms));
         }
         match (policy.idle_timeout_max_ms, start.idle_timeout_ms) {
-            (Some(cap), Some(asked)) if asked > cap => Err(Refusal::AboveCap(cap)),
+            (Some(cap), Some(requested)) if requested > cap => Err(Rejection::AboveCap(cap)),
             _ => Ok(()),
         }
     }
 
-    fn record(&self, entry: Entry, start: Start, own_key: Option<StoredSessionKey>) -> Session {
+    fn build_session(
+        &self,
+        entry: Entry,
+        start: Start,
+        stored_key: Option<StoredSessionKey>,
+    ) -> Session {
         let policy = self.policy();
         let ttl_ms = if start.user_id.is_some() {
             start.ttl_ms.unwrap_or(policy.session_ttl_ms)
         } else {
-            let own = start.ttl_ms.unwrap_or(policy.visitor_ttl_ms);
-            own.min(policy.visitor_ttl_ms)
+            let requested = start.ttl_ms.unwrap_or(policy.visitor_ttl_ms);
+            requested.min(policy.visitor_ttl_ms)
         };
         Session {
             id: start.session_id,
@@ -162,7 +177,7 @@ impl State {
             started_at: entry.at,
             last_seen_at: entry.at,
             expires_at: entry.at.plus_ms(ttl_ms),
-            idle_timeout_ms: capped(
+            idle_timeout_ms: cap_idle_timeout(
                 start.idle_timeout_ms.or(policy.idle_timeout_ms),
                 policy.idle_timeout_max_ms,
             ),
@@ -172,7 +187,7 @@ impl State {
             audience: start.audience,
             version: 1,
             ended: None,
-            own_key,
+            stored_key,
             changed_at: 0,
             actor: None,
             rotation: start.rotation.then(Rotation::default),
@@ -182,12 +197,12 @@ impl State {
     /// Returns the oldest sessions to evict under the per-user limit, or rejects the login. The
     /// limit ignores console, anonymous, and impersonation sessions, other user groups, and
     /// `previous_login`.
-    fn over_the_limit(
+    fn check_user_session_limit(
         &self,
         entry: Entry,
         start: &Start,
-        earlier: Option<LogIndex>,
-    ) -> Result<Vec<Arc<Session>>, Refusal> {
+        previous_login: Option<LogIndex>,
+    ) -> Result<Vec<Arc<Session>>, Rejection> {
         let Some(limit) = self
             .policy()
             .sessions_per_user
@@ -201,32 +216,37 @@ impl State {
             limit.max.max(1),
         );
         // Fast path: this count is an upper bound.
-        if self.indexes.users.uncovered_of(user) < max {
+        if self.indexes.users.count_uncovered(user) < max {
             return Ok(Vec::new());
         }
-        let is_limited = |it: &Session| is_limited(it) && Some(it.rev) != earlier;
-        let counted = || {
-            self.active_sessions_of(user, 0, entry.at)
-                .filter(|it| is_limited(it) && self.share_users(&it.client_id, &start.client_id))
+        let is_limited = |session: &Session| {
+            counts_toward_user_limit(session) && Some(session.rev) != previous_login
+        };
+        let limited_sessions = || {
+            self.active_user_sessions(user, 0, entry.at)
+                .filter(|session| {
+                    is_limited(session)
+                        && self.in_same_user_group(&session.client_id, &start.client_id)
+                })
         };
         let active = if self.has_applications() {
             // The approximate count for large numbers would include other applications' sessions.
-            let enough =
-                usize::try_from(max).map_or(usize::MAX, |it| it.saturating_add(EVICTIONS_MAX));
-            counted().take(enough).count() as u64
+            let scan_limit =
+                usize::try_from(max).map_or(usize::MAX, |max| max.saturating_add(EVICTIONS_MAX));
+            limited_sessions().take(scan_limit).count() as u64
         } else {
-            self.count_active_of(user, entry.at, is_limited)
+            self.count_active_for_user(user, entry.at, is_limited)
         };
         let excess = (active + 1).saturating_sub(max);
         match limit.mode {
             _ if excess == 0 => Ok(Vec::new()),
-            LimitMode::Refuse(()) => Err(Refusal::SessionLimit(max)),
+            LimitMode::Reject(()) => Err(Rejection::SessionLimit(max)),
             LimitMode::EvictOldest(()) => {
-                self.has_room_for_a_revocation()?;
+                self.check_revocation_capacity()?;
                 let excess = usize::try_from(excess)
                     .unwrap_or(EVICTIONS_MAX)
                     .min(EVICTIONS_MAX);
-                Ok(counted().take(excess).collect())
+                Ok(limited_sessions().take(excess).collect())
             }
         }
     }
@@ -234,62 +254,75 @@ impl State {
     /// If the state is full, evicts the oldest tombstones, falling back to anonymous sessions.
     /// Fails if it is still full or the application exceeds its share. Used only below
     /// [`EVICTION_PLAN_LEVEL`].
-    fn make_room(&mut self, entry: Entry, start: &Start) -> Result<(), Refusal> {
+    fn ensure_session_capacity_legacy(
+        &mut self,
+        entry: Entry,
+        start: &Start,
+    ) -> Result<(), Rejection> {
         if start.user_id.is_none() {
-            self.make_room_for_a_visitor(entry)?;
+            self.ensure_anonymous_capacity(entry)?;
         }
-        let has_too_many =
+        let at_count_limit =
             |state: &Self| state.tables.sessions.len() as u64 >= state.policy().sessions_max;
-        let is_full = |state: &Self| has_too_many(state) || state.sessions_fill_their_room(0);
-        for _ in 0..TOMBSTONES_DROPPED_PER_START {
+        let is_full = |state: &Self| at_count_limit(state) || state.is_at_session_byte_limit(0);
+        for _ in 0..TOMBSTONE_EVICTIONS_PER_START {
             if is_full(self) {
-                match self.tombstone_older_than(TOMBSTONE_LIFE_MIN_MS, entry.at) {
-                    Some(rev) => self.forget_session(rev),
-                    None => drop(self.drop_oldest_visitor(entry)),
+                match self.tombstone_older_than(TOMBSTONE_RETENTION_MIN_MS, entry.at) {
+                    Some(rev) => self.remove_tombstone(rev),
+                    None => drop(self.evict_oldest_anonymous_session(entry)),
                 }
             }
         }
-        if has_too_many(self) {
-            Err(Refusal::Overloaded(StateLimit::Sessions))
+        if at_count_limit(self) {
+            Err(Rejection::Overloaded(StateLimit::Sessions))
         } else {
-            self.has_bytes_left(&start.client_id)
+            self.check_session_byte_limits(&start.client_id)
         }
     }
 
     /// Fails if sessions have reached the total or per-application size limit.
-    pub(crate) fn has_bytes_left(&self, application: &str) -> Result<(), Refusal> {
-        let bound = match () {
-            () if self.sessions_fill_their_room(0) => StateLimit::SessionBytes,
-            () if self.application_fills_its_room(application, 0) => StateLimit::ApplicationBytes,
+    pub(crate) fn check_session_byte_limits(&self, application: &str) -> Result<(), Rejection> {
+        let limit = match () {
+            () if self.is_at_session_byte_limit(0) => StateLimit::SessionBytes,
+            () if self.is_at_application_byte_limit(application, 0) => StateLimit::ApplicationBytes,
             () => return Ok(()),
         };
-        Err(Refusal::Overloaded(bound))
+        Err(Rejection::Overloaded(limit))
     }
 
     /// Ends the evicted and replaced sessions and publishes their revocations.
-    fn make_way(
+    fn end_displaced_sessions(
         &mut self,
         entry: Entry,
         evicted: &[Arc<Session>],
         replaced: Option<&Arc<Session>>,
         start: &Start,
     ) {
-        let reported = evicted
+        let revocations = evicted
             .iter()
-            .filter_map(|session| of_session(session, None));
-        let is_earlier = replaced.is_some_and(|it| is_earlier_login(it, start));
-        let replaced_reason = || Some(if is_earlier { NEW_LOGIN } else { REPLACED }.to_owned());
-        let reported = reported
-            .chain(replaced.and_then(|session| of_session(session, replaced_reason())))
+            .filter_map(|session| session_revocation(session, None));
+        let is_relogin = replaced.is_some_and(|session| is_previous_login(session, start));
+        let replaced_reason = || {
+            Some(
+                if is_relogin {
+                    REASON_NEW_LOGIN
+                } else {
+                    REASON_REPLACED
+                }
+                .to_owned(),
+            )
+        };
+        let revocations = revocations
+            .chain(replaced.and_then(|session| session_revocation(session, replaced_reason())))
             .collect();
-        self.tell_revoked(entry, reported);
+        self.publish_revocations(entry, revocations);
         for session in evicted {
-            let cause = Cause::Evicted(Evicted {
-                by: start.session_id,
+            let cause = EndCause::Evicted(EvictionDetails {
+                replaced_by: start.session_id,
             });
-            self.end(
+            self.mark_ended(
                 session,
-                Ending {
+                SessionEnd {
                     at: entry.at,
                     index: entry.index,
                     cause,
@@ -297,13 +330,15 @@ impl State {
             );
         }
         match replaced {
-            Some(session) if session.user_id.is_none() => self.remove_visitor(entry, session),
-            Some(session) => self.end(
+            Some(session) if session.user_id.is_none() => {
+                self.remove_anonymous_session(entry, session)
+            }
+            Some(session) => self.mark_ended(
                 session,
-                Ending {
+                SessionEnd {
                     at: entry.at,
                     index: entry.index,
-                    cause: Cause::Revoked(Revoked {
+                    cause: EndCause::Revoked(RevocationDetails {
                         by: start.client_id.clone(),
                         reason: replaced_reason(),
                     }),
@@ -316,23 +351,23 @@ impl State {
 
 /// The revocation reason for a replaced login. Client packages recognize it and don't clear the
 /// cookie, because the browser may already have the new one.
-const NEW_LOGIN: &str = "new login in the same browser";
+const REASON_NEW_LOGIN: &str = "new login in the same browser";
 
-fn is_earlier_login(session: &Session, start: &Start) -> bool {
+fn is_previous_login(session: &Session, start: &Start) -> bool {
     start
-        .earlier
+        .previous_login
         .as_ref()
-        .is_some_and(|earlier| earlier.token == session.token)
+        .is_some_and(|previous| previous.token == session.token)
 }
 
 /// Whether `sessions_per_user_max` applies to a session.
-fn is_limited(session: &Session) -> bool {
-    !session.is_of_console() && session.actor.is_none()
+fn counts_toward_user_limit(session: &Session) -> bool {
+    !session.is_console() && session.actor.is_none()
 }
 
 /// Builds the feed revocation for a session. Returns `None` for anonymous sessions, which have no
 /// JWTs.
-pub(crate) fn of_session(session: &Session, reason: Option<String>) -> Option<Revocation> {
+pub(crate) fn session_revocation(session: &Session, reason: Option<String>) -> Option<Revocation> {
     let scope = RevocationScope::Session(SessionScope {
         session_id: session.id,
         user_id: session.user_id.clone()?,
@@ -341,7 +376,7 @@ pub(crate) fn of_session(session: &Session, reason: Option<String>) -> Option<Re
 }
 
 /// Builds the feed revocation for JWTs issued before a session changed.
-pub(crate) fn of_change(session: &Session) -> Revocation {
+pub(crate) fn change_revocation(session: &Session) -> Revocation {
     let scope = RevocationScope::Change(ChangeScope {
         session_id: session.id,
         user_id: session.user().to_owned(),
@@ -351,25 +386,28 @@ pub(crate) fn of_change(session: &Session) -> Revocation {
 
 /// Returns the existing session if `start` is a retry. The token may differ if the session has
 /// since been modified.
-fn session_of_repeated_start(known: Arc<Session>, start: &Start) -> Result<Arc<Session>, Refusal> {
-    let same_token = known.token == start.token || known.version > 1;
-    if same_token && known.user_id == start.user_id && known.client_id == start.client_id {
-        Ok(known)
+fn resolve_duplicate_start(
+    existing: Arc<Session>,
+    start: &Start,
+) -> Result<Arc<Session>, Rejection> {
+    let same_token = existing.token == start.token || existing.version > 1;
+    if same_token && existing.user_id == start.user_id && existing.client_id == start.client_id {
+        Ok(existing)
     } else {
-        Err(Refusal::Taken(()))
+        Err(Rejection::AlreadyInUse(()))
     }
 }
 
 impl State {
-    pub(crate) fn patch(&mut self, entry: Entry, patch: Patch) -> Result<CommandResult, Refusal> {
-        let old = self.active(entry, &patch.session_id)?;
+    pub(crate) fn patch(&mut self, entry: Entry, patch: Patch) -> Result<CommandResult, Rejection> {
+        let old = self.require_active_session(entry, &patch.session_id)?;
         if old.version != patch.expected_version {
-            return Err(Refusal::VersionConflict(old.version));
+            return Err(Rejection::VersionConflict(old.version));
         }
         let factors = match &patch.add_factor {
             Some(factor) => old
-                .factors_with(factor.clone(), FACTORS_MAX)
-                .ok_or(Refusal::AboveCap(FACTORS_MAX as u64))?,
+                .factors_after_adding(factor.clone(), FACTORS_MAX)
+                .ok_or(Rejection::AboveCap(FACTORS_MAX as u64))?,
             None => old.factors.clone(),
         };
         if patch
@@ -377,12 +415,12 @@ impl State {
             .and_then(|token| self.session_by_token(&token))
             .is_some_and(|other| other.rev != old.rev)
         {
-            return Err(Refusal::Taken(()));
+            return Err(Rejection::AlreadyInUse(()));
         }
         // Anonymous sessions have no JWTs.
-        let at_once = patch.at_once && old.user_id.is_some();
-        if at_once {
-            self.has_room_for_a_revocation()?;
+        let revokes_jwts = patch.revoke_old_jwts && old.user_id.is_some();
+        if revokes_jwts {
+            self.check_revocation_capacity()?;
         }
         // Adding a factor counts as activity.
         let last_seen_at = if patch.add_factor.is_some() {
@@ -390,69 +428,74 @@ impl State {
         } else {
             old.last_seen_at
         };
-        let changed_at = if at_once { entry.index } else { old.changed_at };
+        let changed_at = if revokes_jwts {
+            entry.index
+        } else {
+            old.changed_at
+        };
         let new = Session {
             last_seen_at,
             factors,
             changed_at,
-            ..patched(&old, patch)
+            ..apply_patch(&old, patch)
         };
-        if text_bytes(&new) > text_bytes(&old) {
-            self.has_bytes_left(&old.client_id)?;
+        if patchable_bytes(&new) > patchable_bytes(&old) {
+            self.check_session_byte_limits(&old.client_id)?;
         }
-        if at_once {
-            self.tell_revoked(entry, vec![of_change(&new)]);
+        if revokes_jwts {
+            self.publish_revocations(entry, vec![change_revocation(&new)]);
         }
-        self.put_changed(&old, new);
-        Ok(CommandResult::once(StoredOutcome::Session(old.rev)))
+        self.update_and_notify(&old, new);
+        Ok(CommandResult::applied(StoredOutcome::Session(old.rev)))
     }
 
     pub(crate) fn extend(
         &mut self,
         entry: Entry,
         extend: &Extend,
-    ) -> Result<CommandResult, Refusal> {
-        let old = self.active(entry, &extend.session_id)?;
+    ) -> Result<CommandResult, Rejection> {
+        let old = self.require_active_session(entry, &extend.session_id)?;
         let cap = self.policy().session_ttl_max_ms;
         if extend.ttl_ms > cap {
-            return Err(Refusal::AboveCap(cap));
+            return Err(Rejection::AboveCap(cap));
         }
-        let idle_timeout_ms = capped(old.idle_timeout_ms, self.policy().idle_timeout_max_ms);
+        let idle_timeout_ms =
+            cap_idle_timeout(old.idle_timeout_ms, self.policy().idle_timeout_max_ms);
         // Extending a session counts as activity.
-        self.put_changed(
+        self.update_and_notify(
             &old,
             Session {
-                expires_at: self.extended(entry, &old, extend),
+                expires_at: self.extended_expiry(entry, &old, extend),
                 idle_timeout_ms,
                 last_seen_at: entry.at,
                 ..Session::clone(&old)
             },
         );
-        Ok(CommandResult::once(StoredOutcome::Session(old.rev)))
+        Ok(CommandResult::applied(StoredOutcome::Session(old.rev)))
     }
 
     /// Computes the new expiry under the current policy and provider limits. These may shorten the
     /// session, but it never expires before its JWTs.
-    fn extended(&self, entry: Entry, old: &Session, extend: &Extend) -> Timestamp {
-        let longest_ms = self.longest_jwt_ttl_seconds().saturating_mul(1000);
-        let last = entry.at.plus_ms(if old.user_id.is_some() {
-            self.policy().session_ttl_max_ms.max(longest_ms)
+    fn extended_expiry(&self, entry: Entry, old: &Session, extend: &Extend) -> Timestamp {
+        let jwt_ttl_ms = self.longest_jwt_ttl_seconds().saturating_mul(1000);
+        let policy_limit = entry.at.plus_ms(if old.user_id.is_some() {
+            self.policy().session_ttl_max_ms.max(jwt_ttl_ms)
         } else {
             self.policy().visitor_ttl_ms
         });
         let mut limit = self.latest_expiry(old);
         if old.actor.is_none() {
-            limit = limit.max(old.expires_at.min(entry.at.plus_ms(longest_ms)));
+            limit = limit.max(old.expires_at.min(entry.at.plus_ms(jwt_ttl_ms)));
         }
         old.expires_at
             .max(entry.at.plus_ms(extend.ttl_ms))
-            .min(last)
+            .min(policy_limit)
             .min(limit)
     }
 
-    fn put_changed(&mut self, old: &Session, new: Session) {
-        self.put_session(old, new);
-        self.ledger.tell(Event::Changed(old.rev));
+    fn update_and_notify(&mut self, old: &Session, new: Session) {
+        self.update_session(old, new);
+        self.ledger.emit(Event::Changed(old.rev));
     }
 
     pub(crate) fn touch(&mut self, entry: Entry, touch: &Touch) -> Outcome {
@@ -469,15 +512,15 @@ impl State {
     ///
     /// An ended session stays ended, even if it has merely passed its deadline, because other nodes
     /// may already have reported it as expired.
-    fn touch_one(&mut self, entry: Entry, rev: LogIndex, seen: Timestamp) -> bool {
+    fn touch_one(&mut self, entry: Entry, rev: LogIndex, seen_at: Timestamp) -> bool {
         let Some(old) = self.session_by_rev(rev) else {
             return false;
         };
-        let last_seen_at = seen.min(entry.at);
-        if last_seen_at <= old.last_seen_at || self.ending_of(entry, &old).is_some() {
+        let last_seen_at = seen_at.min(entry.at);
+        if last_seen_at <= old.last_seen_at || self.resolve_session_end(entry, &old).is_some() {
             return false;
         }
-        self.put_session(
+        self.update_session(
             &old,
             Session {
                 last_seen_at,
@@ -489,15 +532,15 @@ impl State {
 }
 
 /// If the policy caps the idle timeout, a session without an idle timeout gets the cap.
-pub(crate) fn capped(idle_timeout_ms: Option<u64>, cap_ms: Option<u64>) -> Option<u64> {
+pub(crate) fn cap_idle_timeout(idle_timeout_ms: Option<u64>, cap_ms: Option<u64>) -> Option<u64> {
     match (idle_timeout_ms, cap_ms) {
-        (Some(own), Some(cap)) => Some(own.min(cap)),
-        (own, cap) => own.or(cap),
+        (Some(timeout), Some(cap)) => Some(timeout.min(cap)),
+        (timeout, cap) => timeout.or(cap),
     }
 }
 
 /// Returns the total length of the strings that a patch can grow.
-fn text_bytes(session: &Session) -> usize {
+fn patchable_bytes(session: &Session) -> usize {
     session.attributes.len()
         + session.claims.len()
         + session
@@ -507,7 +550,7 @@ fn text_bytes(session: &Session) -> usize {
             .sum::<usize>()
 }
 
-fn patched(old: &Session, patch: Patch) -> Session {
+fn apply_patch(old: &Session, patch: Patch) -> Session {
     let mut new = old.clone();
     new.version = old.version.saturating_add(1);
     new.attributes = patch.attributes.unwrap_or(new.attributes);

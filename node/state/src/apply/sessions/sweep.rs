@@ -3,7 +3,7 @@
 
 use crate::State;
 use crate::apply::Entry;
-use crate::rows::Floor;
+use crate::rows::Watermarks;
 use curfew_model::command::{DeleteExpired, Expire, FinalizeEndings, Outcome, SWEEP_ENTRY_MAX};
 use curfew_model::domain::{LogIndex, Timestamp};
 
@@ -20,116 +20,120 @@ impl State {
 
     /// Skips the session if its deadline has changed since the proposer read it.
     fn expire_one(&mut self, entry: Entry, rev: LogIndex, deadline: Timestamp) -> bool {
-        let unended = self
+        let live = self
             .session_by_rev(rev)
-            .filter(|it| it.ended.is_none() && it.deadline().at == deadline);
-        let Some(session) = unended else { return false };
-        let Some(ending) = self.ending_of(entry, &session) else {
+            .filter(|session| session.ended.is_none() && session.deadline().at == deadline);
+        let Some(session) = live else { return false };
+        let Some(end) = self.resolve_session_end(entry, &session) else {
             return false;
         };
-        self.end(&session, ending);
+        self.mark_ended(&session, end);
         true
     }
 
     /// Marks sessions covered by cutoffs as ended, starting with the oldest cutoff and session.
-    pub(crate) fn finalize_endings(&mut self, entry: Entry, reap: &FinalizeEndings) -> Outcome {
-        let mut left = bounded(reap.max);
-        let mut reaped = 0;
-        while left > 0
+    pub(crate) fn finalize_revocations(
+        &mut self,
+        entry: Entry,
+        command: &FinalizeEndings,
+    ) -> Outcome {
+        let mut remaining = clamp_batch_size(command.max);
+        let mut finalized = 0;
+        while remaining > 0
             && let Some(cutoff) = self.tables.cutoffs.first().cloned()
         {
-            let revs = self.indexes.waiting_under(&cutoff, left);
+            let revs = self.indexes.covered_revs(&cutoff, remaining);
             assert!(
                 !revs.is_empty(),
                 "cutoff {} covers no session",
                 cutoff.index
             );
             for rev in &revs {
-                reaped += u64::from(self.finalize_one(entry, *rev));
+                finalized += u64::from(self.finalize_session(entry, *rev));
             }
-            left -= revs.len();
+            remaining -= revs.len();
         }
-        Outcome::Count(reaped)
+        Outcome::Count(finalized)
     }
 
-    pub(crate) fn finalize_one(&mut self, entry: Entry, rev: LogIndex) -> bool {
+    pub(crate) fn finalize_session(&mut self, entry: Entry, rev: LogIndex) -> bool {
         let Some(session) = self.session_by_rev(rev) else {
             return false;
         };
-        let Some(ending) = self.ending_of(entry, &session) else {
+        let Some(end) = self.resolve_session_end(entry, &session) else {
             return false;
         };
-        self.end(&session, ending);
+        self.mark_ended(&session, end);
         true
     }
 
-    pub(crate) fn delete_expired(&mut self, entry: Entry, trim: &DeleteExpired) -> Outcome {
-        let max = bounded(trim.max);
-        let outcomes = self.forget_outcomes(entry.at, max);
-        let keyed = self.forget_keyed(entry.at, max);
+    pub(crate) fn delete_expired(&mut self, entry: Entry, command: &DeleteExpired) -> Outcome {
+        let max = clamp_batch_size(command.max);
+        let outcomes = self.prune_outcomes(entry.at, max);
+        let idempotent_writes = self.prune_idempotent_writes(entry.at, max);
         let keys_and_invitations =
-            self.forget_api_keys(entry.at, max) + self.forget_invitations(entry.at, max);
-        let audit = self.forget_audit(entry.at, max) + self.forget_stolen(entry, max);
+            self.prune_api_keys(entry.at, max) + self.prune_invitations(entry.at, max);
+        let audit = self.prune_audit_log(entry.at, max) + self.purge_compromised_data(entry, max);
         Outcome::Count(
             audit
                 + outcomes
-                + keyed
+                + idempotent_writes
                 + keys_and_invitations
-                + self.forget_tombstones(entry.at, max)
-                + self.forget_exclusions(entry.at, max)
-                + self.forget_plain(entry.at, max)
-                + self.forget_logouts(entry.at, max)
-                + self.forget_outbox(entry.at, max)
-                + self.forget_revocations(entry.at, max),
+                + self.prune_tombstones(entry.at, max)
+                + self.prune_exclusions(entry.at, max)
+                + self.prune_non_session_values(entry.at, max)
+                + self.prune_logouts(entry.at, max)
+                + self.prune_outbox(entry.at, max)
+                + self.prune_revocations(entry.at, max),
         )
     }
 
-    fn forget_tombstones(&mut self, now: Timestamp, max: usize) -> u64 {
-        let mut forgotten = 0;
-        while forgotten < max as u64
-            && let Some(rev) = self.old_tombstone(now)
+    fn prune_tombstones(&mut self, now: Timestamp, max: usize) -> u64 {
+        let mut pruned = 0;
+        while pruned < max as u64
+            && let Some(rev) = self.prunable_tombstone(now)
         {
-            self.forget_session(rev);
-            forgotten += 1;
+            self.remove_tombstone(rev);
+            pruned += 1;
         }
-        forgotten
+        pruned
     }
 
-    pub(crate) fn forget_session(&mut self, rev: LogIndex) {
-        let bytes = self.tables.sessions.bytes_of(rev);
+    pub(crate) fn remove_tombstone(&mut self, rev: LogIndex) {
+        let bytes = self.tables.sessions.row_size(rev);
         if let Some(session) = self.tables.sessions.remove(rev, &mut self.ledger) {
-            self.indexes.forgotten(&session);
+            self.indexes.remove_tombstone(&session);
             self.indexes.bytes.remove(&session, bytes);
         }
     }
 
     /// Deletes expired revocations strictly in order, so that a single floor index identifies all
     /// deleted ones.
-    fn forget_revocations(&mut self, now: Timestamp, max: usize) -> u64 {
-        let mut forgotten = 0;
+    fn prune_revocations(&mut self, now: Timestamp, max: usize) -> u64 {
+        let mut pruned = 0;
         let mut floor = self.revocations_floor();
-        while forgotten < max as u64
-            && let Some(index) = self.old_revocation(now)
+        while pruned < max as u64
+            && let Some(index) = self.prunable_revocation(now)
         {
             self.tables.revocations.remove(index, &mut self.ledger);
             floor = floor.max(index);
-            forgotten += 1;
+            pruned += 1;
         }
-        if forgotten > 0 {
+        if pruned > 0 {
             self.put_revocations_floor(floor);
         }
-        forgotten
+        pruned
     }
 
     pub(crate) fn put_revocations_floor(&mut self, revocations: LogIndex) {
-        let floor = Floor {
+        let floor = Watermarks {
             revocations,
-            ..self.floor()
+            ..self.watermarks()
         };
-        self.tables.floor.put(floor, &mut self.ledger);
+        self.tables.watermarks.put(floor, &mut self.ledger);
     }
 }
 
-fn bounded(max: u64) -> usize {
+fn clamp_batch_size(max: u64) -> usize {
     usize::try_from(max).unwrap_or(SWEEP_MAX).min(SWEEP_MAX)
 }

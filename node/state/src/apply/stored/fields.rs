@@ -3,34 +3,39 @@
 
 use crate::State;
 use crate::apply::Entry;
-use crate::apply::remember::CommandResult;
-use crate::apply::sessions::ending::OPERATOR;
-use crate::apply::sessions::session::{of_change, of_session};
-use crate::bounds::APPLICATIONS_MAX;
-use crate::queries::late_saves::own_key;
-use crate::rows::{ApplicationStore, Behavior, Floor, KeyMove, Reindex, StoredOutcome};
-use curfew_model::command::{
-    Event, LISTED_MAX, Outcome, Refusal, Reread, RereadSession, SetFields,
+use crate::apply::deduplication::CommandResult;
+use crate::apply::sessions::session::{change_revocation, session_revocation};
+use crate::apply::sessions::termination::OPERATOR;
+use crate::limits::APPLICATIONS_MAX;
+use crate::queries::late_saves::key_record;
+use crate::rows::{
+    ApplicationStore, KeyMigration, ObservedBehavior, Reindex, StoredOutcome, Watermarks,
 };
-use curfew_model::domain::{Cause, Ending, LogIndex, Revoked, Session, SessionFields, StateLimit};
+use curfew_model::command::{
+    Event, LISTED_SESSIONS_MAX, Outcome, ReindexedSession, Rejection, Reread, SetFields,
+};
+use curfew_model::domain::{
+    EndCause, LogIndex, RevocationDetails, Session, SessionEnd, SessionFields, StateLimit,
+};
 
-const FOUND_LATER: &str = "the user was revoked before Curfew found the user in this session";
+const REASON_USER_ALREADY_REVOKED: &str =
+    "the user was revoked before Curfew found the user in this session";
 
 impl State {
     pub(crate) fn set_fields(
         &mut self,
         entry: Entry,
         set: SetFields,
-    ) -> Result<CommandResult, Refusal> {
-        self.change_store(entry, &set.application, |store| {
+    ) -> Result<CommandResult, Rejection> {
+        self.update_store(entry, &set.application, |store| {
             if set
                 .user
                 .as_ref()
                 .is_some_and(|user| *user != store.fields.user)
             {
-                store.behavior = Behavior {
-                    has_stored: store.behavior.has_stored,
-                    ..Behavior::default()
+                store.behavior = ObservedBehavior {
+                    has_stored_session: store.behavior.has_stored_session,
+                    ..ObservedBehavior::default()
                 };
             }
             let old = std::mem::take(&mut store.fields);
@@ -41,32 +46,37 @@ impl State {
             };
             store.fields_version = entry.index;
             let keys = set.keys;
-            store.plain_quota_bytes = keys.plain_quota_bytes.or(store.plain_quota_bytes);
-            let protection = (store.new_key_at_login, store.quarantine_ms);
+            store.non_session_quota_bytes =
+                keys.plain_quota_bytes.or(store.non_session_quota_bytes);
+            let old_protection = (store.new_key_at_login, store.quarantine_ms);
             store.new_key_at_login = keys.new_key_at_login.or(store.new_key_at_login);
             store.quarantine_ms = keys.quarantine_ms.unwrap_or(store.quarantine_ms);
-            if protection != (store.new_key_at_login, store.quarantine_ms) {
-                (store.behavior.dropped, store.behavior.returned_after_ms) = (None, None);
+            if old_protection != (store.new_key_at_login, store.quarantine_ms) {
+                (store.behavior.dropped, store.behavior.relogin_delay_ms) = (None, None);
             }
-            if let Some(plain) = keys.plain.filter(|it| *it != store.plain) {
-                let ends_logins = keys.ends_logins;
-                (store.plain, store.moving) = (plain, Some(KeyMove { ends_logins }));
+            if let Some(patterns) = keys
+                .non_session
+                .filter(|patterns| *patterns != store.non_session_patterns)
+            {
+                let revokes_logins = keys.revoke_logins;
+                (store.non_session_patterns, store.migration) =
+                    (patterns, Some(KeyMigration { revokes_logins }));
             }
         })?;
         self.begin_reindex();
-        Ok(CommandResult::once(StoredOutcome::Done(())))
+        Ok(CommandResult::applied(StoredOutcome::Done(())))
     }
 
-    pub(crate) fn change_store(
+    pub(crate) fn update_store(
         &mut self,
         entry: Entry,
         application: &str,
-        change: impl FnOnce(&mut ApplicationStore),
-    ) -> Result<(), Refusal> {
-        let mut store = match self.store_of(application) {
+        update: impl FnOnce(&mut ApplicationStore),
+    ) -> Result<(), Rejection> {
+        let mut store = match self.application_store(application) {
             Some(store) => ApplicationStore::clone(store),
             None if self.tables.stores.len() >= APPLICATIONS_MAX => {
-                return Err(Refusal::Overloaded(StateLimit::Applications));
+                return Err(Rejection::Overloaded(StateLimit::Applications));
             }
             None => ApplicationStore {
                 index: entry.index,
@@ -74,7 +84,7 @@ impl State {
                 ..ApplicationStore::default()
             },
         };
-        change(&mut store);
+        update(&mut store);
         self.indexes
             .stores
             .insert(application.to_owned(), store.index);
@@ -94,18 +104,18 @@ impl State {
 
     /// Returns the number of updated sessions. The reindex does not advance past a session that has
     /// changed since it was read.
-    pub(crate) fn reread(&mut self, entry: Entry, reread: Reread) -> Outcome {
+    pub(crate) fn apply_reindex_batch(&mut self, entry: Entry, batch: Reread) -> Outcome {
         let Some(reindex) = self
             .reindex()
-            .filter(|reindex| reindex.index == reread.reindex)
+            .filter(|reindex| reindex.index == batch.reindex)
         else {
             return Outcome::Count(0);
         };
-        let (mut next, mut corrected) = (reread.next.unwrap_or(0), 0);
-        for (at, found) in reread.sessions.into_iter().enumerate() {
-            let rev = found.rev;
-            if at < LISTED_MAX && self.correct(entry, found) {
-                corrected += 1;
+        let (mut next, mut updated) = (batch.next.unwrap_or(0), 0);
+        for (position, parsed) in batch.sessions.into_iter().enumerate() {
+            let rev = parsed.rev;
+            if position < LISTED_SESSIONS_MAX && self.reindex_session(entry, parsed) {
+                updated += 1;
             } else {
                 next = next.min(rev);
             }
@@ -117,38 +127,40 @@ impl State {
                 .reindex
                 .put(Reindex { next, ..reindex }, &mut self.ledger);
         }
-        Outcome::Count(corrected)
+        Outcome::Count(updated)
     }
 
     /// Returns `false` if the session could not be updated, for example because it changed after it
     /// was read.
-    fn correct(&mut self, entry: Entry, found: RereadSession) -> bool {
-        let session = self.session_by_rev(found.rev);
-        let Some(old) = session.filter(|it| self.ending_of(entry, it).is_none()) else {
+    fn reindex_session(&mut self, entry: Entry, parsed: ReindexedSession) -> bool {
+        let session = self.session_by_rev(parsed.rev);
+        let Some(old) =
+            session.filter(|session| self.resolve_session_end(entry, session).is_none())
+        else {
             return false;
         };
-        let data_version = self.data(old.rev).map_or(0, |data| data.version);
-        if (old.version, data_version) != found.versions
-            || self.has_room_for_a_revocation().is_err()
+        let data_version = self.session_data(old.rev).map_or(0, |data| data.version);
+        if (old.version, data_version) != parsed.versions
+            || self.check_revocation_capacity().is_err()
         {
             return false;
         }
-        let mut key = own_key(&old);
-        key.notes.is_unreadable = found.is_unreadable;
+        let mut key = key_record(&old);
+        key.metadata.is_unreadable = parsed.is_unreadable;
         let new = Session {
-            own_key: Some(key),
-            attributes: found.attributes,
+            stored_key: Some(key),
+            attributes: parsed.attributes,
             version: old.version.saturating_add(1),
             ..Session::clone(&old)
         };
-        self.put_session(&old, new.clone());
-        if found.user_id != new.user_id {
-            self.assign_user(entry, &new, found.user_id);
+        self.update_session(&old, new.clone());
+        if parsed.user_id != new.user_id {
+            self.assign_user(entry, &new, parsed.user_id);
         }
-        if let Some(link) = found.link {
+        if let Some(link) = parsed.link {
             self.link_session(entry, old.rev, link);
         }
-        self.ledger.tell(Event::Changed(old.rev));
+        self.ledger.emit(Event::Changed(old.rev));
         true
     }
 
@@ -160,36 +172,38 @@ impl State {
             ..old.clone()
         };
         if self.was_user_revoked(&new) {
-            return self.end_as_user(entry, old, new.user_id);
+            return self.revoke_and_assign_user(entry, old, new.user_id);
         }
-        let changed_at = self.end_older_jwts(entry, old);
-        self.put_with_other_user(old, &Session { changed_at, ..new });
+        let changed_at = self.revoke_existing_jwts(entry, old);
+        self.update_session_user(old, &Session { changed_at, ..new });
     }
 
     /// Returns the new [`Session::changed_at`].
-    fn end_older_jwts(&mut self, entry: Entry, session: &Session) -> LogIndex {
+    fn revoke_existing_jwts(&mut self, entry: Entry, session: &Session) -> LogIndex {
         if session.user_id.is_none() {
             return session.changed_at;
         }
-        self.tell_revoked(entry, vec![of_change(session)]);
+        self.publish_revocations(entry, vec![change_revocation(session)]);
         entry.index
     }
 
     /// Revokes the session and records the user in its tombstone, so that late saves for that user
     /// are dropped.
-    fn end_as_user(&mut self, entry: Entry, session: &Session, user_id: Option<String>) {
-        let reason = Some(FOUND_LATER.to_owned());
-        self.tell_revoked(
+    fn revoke_and_assign_user(&mut self, entry: Entry, session: &Session, user_id: Option<String>) {
+        let reason = Some(REASON_USER_ALREADY_REVOKED.to_owned());
+        self.publish_revocations(
             entry,
-            of_session(session, reason.clone()).into_iter().collect(),
+            session_revocation(session, reason.clone())
+                .into_iter()
+                .collect(),
         );
         let by = OPERATOR.to_owned();
-        let ending = Ending {
+        let end = SessionEnd {
             at: entry.at,
             index: entry.index,
-            cause: Cause::Revoked(Revoked { by, reason }),
+            cause: EndCause::Revoked(RevocationDetails { by, reason }),
         };
-        self.end(session, ending);
+        self.mark_ended(session, end);
         let ended = self
             .session_by_rev(session.rev)
             .expect("a revoked session keeps its record");
@@ -198,21 +212,25 @@ impl State {
             ..Session::clone(&ended)
         };
         if session.user_id.is_none() {
-            self.post_ended(entry, std::slice::from_ref(&new), FOUND_LATER);
+            self.enqueue_ended_sessions(
+                entry,
+                std::slice::from_ref(&new),
+                REASON_USER_ALREADY_REVOKED,
+            );
         }
-        self.put_with_other_user(&ended, &new);
+        self.update_session_user(&ended, &new);
     }
 
-    fn put_with_other_user(&mut self, old: &Session, new: &Session) {
-        self.indexes.changed(old, new);
-        self.indexes.users.moved(old, new);
-        let bytes = self.tables.sessions.bytes_of(old.rev);
+    fn update_session_user(&mut self, old: &Session, new: &Session) {
+        self.indexes.update_session(old, new);
+        self.indexes.users.reassign_session(old, new);
+        let bytes = self.tables.sessions.row_size(old.rev);
         self.indexes.bytes.remove(old, bytes);
-        self.store_session(new);
-        let floor = Floor {
-            other_user_at: self.last_applied,
-            ..self.floor()
+        self.write_session_row(new);
+        let floor = Watermarks {
+            last_user_change: self.last_applied,
+            ..self.watermarks()
         };
-        self.tables.floor.put(floor, &mut self.ledger);
+        self.tables.watermarks.put(floor, &mut self.ledger);
     }
 }

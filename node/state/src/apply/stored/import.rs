@@ -2,11 +2,11 @@
 
 use crate::State;
 use crate::apply::Entry;
-use crate::apply::remember::CommandResult;
-use crate::bounds::EXCLUSIONS_MAX;
+use crate::apply::deduplication::CommandResult;
+use crate::limits::EXCLUSIONS_MAX;
 use crate::queries::exclusions::exclusion_hash;
 use crate::rows::{ApplicationStore, Exclusion, Import, StoredOutcome};
-use curfew_model::command::{Exclude, Excluded, OpenImport, Outcome, Refusal};
+use curfew_model::command::{Exclude, ExclusionTarget, OpenImport, Outcome, Rejection};
 use curfew_model::domain::{LogIndex, Session, Timestamp};
 
 impl State {
@@ -14,29 +14,32 @@ impl State {
         &mut self,
         entry: Entry,
         open: &OpenImport,
-    ) -> Result<CommandResult, Refusal> {
-        let opened = match self.import_of(&open.application).filter(|_| !open.anew) {
-            Some(import) if import.is_open => import.opened,
-            Some(import) => return Err(Refusal::ImportForgotten(import.ran_at)),
+    ) -> Result<CommandResult, Rejection> {
+        let opened_index = match self
+            .find_import(&open.application)
+            .filter(|_| !open.restart)
+        {
+            Some(import) if import.is_open => import.opened_index,
+            Some(import) => return Err(Rejection::ImportExpired(import.last_run_at)),
             None => entry.index,
         };
-        self.change_store(entry, &open.application, |store| {
+        self.update_store(entry, &open.application, |store| {
             store.import = Some(Import {
-                opened,
-                ran_at: entry.at,
+                opened_index,
+                last_run_at: entry.at,
                 is_open: true,
             });
         })?;
-        Ok(CommandResult::once(StoredOutcome::Done(())))
+        Ok(CommandResult::applied(StoredOutcome::Done(())))
     }
 
-    pub(crate) fn exclude_listed(&mut self, entry: Entry, exclude: &Exclude) -> Outcome {
+    pub(crate) fn apply_exclusions(&mut self, entry: Entry, exclude: &Exclude) -> Outcome {
         let rev_below = exclude
             .before
-            .map_or(entry.index, |it| self.first_rev_from(it));
+            .map_or(entry.index, |time| self.first_rev_since(time));
         for application in &exclude.applications {
             for subject in &exclude.subjects {
-                self.exclude(Some(application), subject, rev_below);
+                self.add_exclusion(Some(application), subject, rev_below);
             }
         }
         Outcome::Done(())
@@ -44,17 +47,17 @@ impl State {
 
     /// Prevents an import from restoring this session.
     pub(crate) fn exclude_key(&mut self, session: &Session) {
-        if session.own_key.is_some() && self.has_open_import(&session.client_id) {
-            let key = Excluded::Key(session.token);
-            self.exclude(Some(&session.client_id), &key, self.last_applied);
+        if session.stored_key.is_some() && self.has_open_import(&session.client_id) {
+            let key = ExclusionTarget::Key(session.token);
+            self.add_exclusion(Some(&session.client_id), &key, self.last_applied);
         }
     }
 
     /// Records a logout if an import or reindex may still discover sessions that it covers.
-    pub(crate) fn exclude(
+    pub(crate) fn add_exclusion(
         &mut self,
         application: Option<&str>,
-        subject: &Excluded,
+        subject: &ExclusionTarget,
         rev_below: LogIndex,
     ) {
         if self.tables.exclusions.len() >= EXCLUSIONS_MAX {
@@ -62,30 +65,32 @@ impl State {
         }
         if self.needs_exclusions() {
             let hash = exclusion_hash(application, subject);
-            let earlier = self
+            let previous = self
                 .tables
                 .exclusions
                 .get(hash)
-                .map_or(0, |it| it.rev_below);
+                .map_or(0, |exclusion| exclusion.rev_below);
             let exclusion = Exclusion {
                 hash,
                 index: self.last_applied,
-                rev_below: rev_below.max(earlier),
+                rev_below: rev_below.max(previous),
             };
             self.tables.exclusions.put(exclusion, &mut self.ledger);
         }
     }
 
     /// Closes one idle import and deletes exclusions that are no longer needed.
-    pub(crate) fn forget_exclusions(&mut self, now: Timestamp, max: usize) -> u64 {
-        let closed = self.idle_import(now).map(|store| self.close_import(&store));
-        let useless = if self.needs_exclusions() { 0 } else { max };
+    pub(crate) fn prune_exclusions(&mut self, now: Timestamp, max: usize) -> u64 {
+        let closed = self
+            .find_idle_import(now)
+            .map(|store| self.close_import(&store));
+        let limit = if self.needs_exclusions() { 0 } else { max };
         let hashes: Vec<u64> = self
             .tables
             .exclusions
             .values()
-            .take(useless)
-            .map(|it| it.hash)
+            .take(limit)
+            .map(|exclusion| exclusion.hash)
             .collect();
         for hash in &hashes {
             self.tables.exclusions.remove(*hash, &mut self.ledger);
@@ -95,7 +100,10 @@ impl State {
 
     /// Closes all imports. Called when the record of logouts since they were opened is incomplete.
     pub(crate) fn close_imports(&mut self) {
-        let open: Vec<_> = self.open_imports().map(|(it, _)| it.clone()).collect();
+        let open: Vec<_> = self
+            .open_imports()
+            .map(|(store, _)| store.clone())
+            .collect();
         open.iter().for_each(|store| self.close_import(store));
     }
 

@@ -1,11 +1,11 @@
 //! The commands for sessions that an application stores under its own keys.
 
+mod behavior;
+mod capacity;
 mod fields;
 mod import;
-mod move_keys;
-mod observe;
-mod own_key;
-mod own_key_room;
-mod plain;
-mod returned;
+mod key_migration;
+mod non_session;
+mod relogin;
+mod session;
 mod transaction;

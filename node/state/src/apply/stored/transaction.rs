@@ -2,60 +2,64 @@
 
 use crate::State;
 use crate::apply::Entry;
-use crate::apply::remember::{CommandResult, Drawn};
+use crate::apply::deduplication::{CommandMeta, CommandResult};
 use crate::rows::StoredOutcome;
-use curfew_model::command::{Refusal, StoredWrite, Transaction};
+use curfew_model::command::{Rejection, StoredWrite, Transaction};
 
 impl State {
     /// Returns the number of writes applied. As in Redis, a failed write does not roll back earlier
     /// ones.
-    pub(crate) fn transact(
+    pub(crate) fn apply_transaction(
         &mut self,
         entry: Entry,
-        drawn: Drawn,
+        meta: CommandMeta,
         transaction: Transaction,
-    ) -> Result<CommandResult, Refusal> {
-        self.must_be_recent(entry, drawn)?;
-        if !self.has_versions(&transaction.read, entry.at) {
-            return Err(Refusal::VersionConflict(0));
+    ) -> Result<CommandResult, Rejection> {
+        self.check_write_age(entry, meta)?;
+        if !self.versions_match(&transaction.read_set, entry.at) {
+            return Err(Rejection::VersionConflict(0));
         }
         for write in &transaction.writes {
             match write {
-                StoredWrite::Store(it) => {
-                    self.must_have_fields(&it.client_id, it.facts.fields_version)?
+                StoredWrite::Store(put) => {
+                    self.check_fields_version(&put.client_id, put.metadata.fields_version)?
                 }
-                StoredWrite::Plain(it) => {
-                    self.must_have_fields(&it.application, it.fields_version)?
+                StoredWrite::NonSession(write) => {
+                    self.check_fields_version(&write.application, write.fields_version)?
                 }
                 StoredWrite::End(_) | StoredWrite::Renew(_) => {}
             }
         }
-        self.gather_revocations(entry, |state| state.write_all(entry, transaction.writes))
+        self.batch_revocations(entry, |state| state.apply_writes(entry, transaction.writes))
     }
 
-    fn write_all(
+    fn apply_writes(
         &mut self,
         entry: Entry,
         writes: Vec<StoredWrite>,
-    ) -> Result<CommandResult, Refusal> {
-        let (all, mut done) = (writes.len(), 0);
+    ) -> Result<CommandResult, Rejection> {
+        let (total, mut applied) = (writes.len(), 0);
         for write in writes {
             let result = match write {
                 // Sessions are keyed by the entry's index, so only the last write may create one.
-                StoredWrite::Store(put) => self.store(entry, put, done + 1 == all).map(drop),
-                StoredWrite::End(end) => self.remove_key(entry, end).map(drop),
-                StoredWrite::Plain(write) => self.write_plain(entry, write).map(drop),
+                StoredWrite::Store(put) => self
+                    .save_session(entry, put, applied + 1 == total)
+                    .map(drop),
+                StoredWrite::End(end) => self.delete_stored_session(entry, end).map(drop),
+                StoredWrite::NonSession(write) => {
+                    self.apply_non_session_write(entry, write).map(drop)
+                }
                 StoredWrite::Renew(renew) => {
-                    self.renew_key(entry, renew);
+                    self.renew_stored_session(entry, renew);
                     Ok(())
                 }
             };
             match result {
-                Ok(()) => done += 1,
-                Err(refusal) if done == 0 => return Err(refusal),
+                Ok(()) => applied += 1,
+                Err(rejection) if applied == 0 => return Err(rejection),
                 Err(_) => break,
             }
         }
-        Ok(CommandResult::once(StoredOutcome::Count(done as u64)))
+        Ok(CommandResult::applied(StoredOutcome::Count(applied as u64)))
     }
 }

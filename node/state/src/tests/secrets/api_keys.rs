@@ -2,361 +2,371 @@
 
 use crate::tests::*;
 use crate::{
-    API_KEY_NOTE_INTERVAL_MS, API_KEY_OVERLAP_MAX_MS, API_KEYS_MAX, EXPIRED_API_KEY_LIFE_MS,
+    API_KEY_OVERLAP_MAX_MS, API_KEY_USAGE_INTERVAL_MS, API_KEYS_MAX, EXPIRED_API_KEY_RETENTION_MS,
     LoadError, Loader,
 };
 use curfew_model::command::{CreateApiKey, NoteApiKeys, RevokeApiKey, RotateApiKey};
 use curfew_model::domain::{ApiKey, ApiKeyId, ApiKeyStatus, ROOT_KEY_NAME};
 
-fn key(n: u8) -> SecretHash {
+fn secret_hash(n: u8) -> SecretHash {
     SecretHash([100 + n; 32])
 }
 
-fn create(n: u8) -> CreateApiKey {
+fn new_key(n: u8) -> CreateApiKey {
     CreateApiKey {
         id: ApiKeyId([n; 12]),
         name: format!("key-{n}"),
         application: "shop".to_owned(),
         scopes: 3,
-        hash: key(n),
+        hash: secret_hash(n),
         expires_at: None,
-        by: "root".to_owned(),
+        created_by: "root".to_owned(),
     }
 }
 
-fn create_n(n: u8) -> Command {
-    Command::CreateApiKey(create(n))
+fn create_key(n: u8) -> Command {
+    Command::CreateApiKey(new_key(n))
 }
 
-fn rotate(n: u8, to: u8, overlap_ms: u64) -> Command {
+fn rotate_key(n: u8, new_secret: u8, overlap_ms: u64) -> Command {
     Command::RotateApiKey(RotateApiKey {
         id: ApiKeyId([n; 12]),
-        hash: key(to),
+        hash: secret_hash(new_secret),
         overlap_ms,
     })
 }
 
-fn revoke_n(n: u8) -> Command {
+fn revoke_key(n: u8) -> Command {
     Command::RevokeApiKey(RevokeApiKey {
         id: ApiKeyId([n; 12]),
     })
 }
 
-impl World {
+impl TestEnv {
     fn api_key(&self, n: u8) -> &ApiKey {
         self.state
             .api_key(ApiKeyId([n; 12]))
-            .expect("the API key is there")
+            .expect("API key should exist")
     }
 
-    fn opens(&self, n: u8) -> bool {
-        self.state.still_opens(&key(n), self.now)
+    fn is_secret_valid(&self, n: u8) -> bool {
+        self.state.is_api_key_valid(&secret_hash(n), self.now)
     }
 
-    fn used(&mut self, n: u8, at: Timestamp) -> Outcome {
+    fn record_use(&mut self, n: u8, at: Timestamp) -> Outcome {
         self.run(Command::NoteApiKeys(NoteApiKeys {
-            used: vec![(ApiKeyId([n; 12]), at)],
+            last_used: vec![(ApiKeyId([n; 12]), at)],
         }))
     }
 }
 
-fn tells_of(applied: &Applied, n: u8) -> bool {
-    applied
+fn has_revoked_event(result: &ApplyResult, n: u8) -> bool {
+    result
         .events
         .contains(&Event::ApiKeyRevoked(ApiKeyId([n; 12])))
 }
 
 #[test]
 fn api_key_is_valid_until_it_is_revoked() {
-    let mut world = World::new();
-    assert!(!world.opens(1));
-    assert_eq!(world.run(create_n(1)), Outcome::Done(()));
-    let created = world.api_key(1);
+    let mut env = TestEnv::new();
+    assert!(!env.is_secret_valid(1));
+    assert_eq!(env.run(create_key(1)), Outcome::Done(()));
+    let api_key = env.api_key(1);
     assert_eq!(
         (
-            created.index,
-            created.created_at,
-            created.scopes,
-            created.created_by.as_str()
+            api_key.index,
+            api_key.created_at,
+            api_key.scopes,
+            api_key.created_by.as_str()
         ),
-        (world.index, world.now, 3, "root")
+        (env.index, env.now, 3, "root")
     );
     assert!(
-        world.opens(1) && world.state.still_opens(&SecretHash([7; 32]), world.now),
-        "the root key opens beside it"
+        env.is_secret_valid(1) && env.state.is_api_key_valid(&SecretHash([7; 32]), env.now),
+        "the root key also remains valid"
     );
-    let revoked = world.apply(revoke_n(1));
-    assert!(revoked.outcome == Outcome::Done(()) && tells_of(&revoked, 1));
-    assert!(!world.opens(1) && world.state.api_key_by_hash(&key(1)).is_none());
-    assert_eq!(refused(world.run(revoke_n(1))), Refusal::UnknownApiKey(()));
+    let result = env.apply(revoke_key(1));
+    assert!(result.outcome == Outcome::Done(()) && has_revoked_event(&result, 1));
+    assert!(!env.is_secret_valid(1) && env.state.api_key_by_hash(&secret_hash(1)).is_none());
+    assert_eq!(
+        expect_rejection(env.run(revoke_key(1))),
+        Rejection::UnknownApiKey(())
+    );
 }
 
 #[test]
 fn ids_hashes_and_names_are_unique() {
-    let mut world = World::new();
-    world.run(create_n(1));
-    let refuse = |world: &mut World, change: fn(&mut CreateApiKey)| {
-        let mut command = create(2);
+    let mut env = TestEnv::new();
+    env.run(create_key(1));
+    let create_invalid = |env: &mut TestEnv, change: fn(&mut CreateApiKey)| {
+        let mut command = new_key(2);
         change(&mut command);
-        refused(world.run(Command::CreateApiKey(command)))
+        expect_rejection(env.run(Command::CreateApiKey(command)))
     };
     assert_eq!(
-        refuse(&mut world, |it| it.id = ApiKeyId([1; 12])),
-        Refusal::Taken(())
+        create_invalid(&mut env, |key| key.id = ApiKeyId([1; 12])),
+        Rejection::AlreadyInUse(())
     );
     assert_eq!(
-        refuse(&mut world, |it| it.hash = key(1)),
-        Refusal::Taken(())
+        create_invalid(&mut env, |key| key.hash = secret_hash(1)),
+        Rejection::AlreadyInUse(())
     );
     assert_eq!(
-        refuse(&mut world, |it| it.hash = SecretHash([7; 32])),
-        Refusal::Taken(()),
-        "the root key's"
+        create_invalid(&mut env, |key| key.hash = SecretHash([7; 32])),
+        Rejection::AlreadyInUse(()),
+        "the hash belongs to the root key"
     );
     assert_eq!(
-        refuse(&mut world, |it| it.name = "key-1".to_owned()),
-        Refusal::NameTaken(())
+        create_invalid(&mut env, |key| key.name = "key-1".to_owned()),
+        Rejection::NameTaken(())
     );
     assert_eq!(
-        refuse(&mut world, |it| it.name = ROOT_KEY_NAME.to_owned()),
-        Refusal::NameTaken(())
+        create_invalid(&mut env, |key| key.name = ROOT_KEY_NAME.to_owned()),
+        Rejection::NameTaken(())
     );
-    world.run(revoke_n(1));
+    env.run(revoke_key(1));
     assert_eq!(
-        world.run(Command::CreateApiKey(CreateApiKey {
+        env.run(Command::CreateApiKey(CreateApiKey {
             name: "key-1".to_owned(),
-            ..create(2)
+            ..new_key(2)
         })),
         Outcome::Done(()),
-        "a name is free again"
+        "a revoked key's name can be reused"
     );
 }
 
 #[test]
 fn old_secret_is_valid_until_the_overlap_ends() {
-    let mut world = World::new();
-    world.run(create_n(1));
-    world.wait(MINUTE);
-    let rotated = world.apply(rotate(1, 2, HOUR));
+    let mut env = TestEnv::new();
+    env.run(create_key(1));
+    env.advance(MINUTE);
+    let result = env.apply(rotate_key(1, 2, HOUR));
     assert!(
-        rotated.outcome == Outcome::Done(()) && !tells_of(&rotated, 1),
-        "nothing has ended yet"
+        result.outcome == Outcome::Done(()) && !has_revoked_event(&result, 1),
+        "the old secret is not revoked yet"
     );
-    let (until, row) = (world.now.plus_ms(HOUR), world.api_key(1).clone());
+    let (until, row) = (env.now.plus_ms(HOUR), env.api_key(1).clone());
     assert_eq!(
-        (row.rotated_at, row.overlap_until(world.now)),
-        (Some(world.now), Some(until))
+        (row.rotated_at, row.previous_secret_expiry(env.now)),
+        (Some(env.now), Some(until))
     );
-    world.wait(HOUR - 1);
+    env.advance(HOUR - 1);
     assert!(
-        world.opens(1) && world.opens(2),
-        "both until the last moment"
+        env.is_secret_valid(1) && env.is_secret_valid(2),
+        "both secrets are valid until the overlap ends"
     );
-    world.wait(1);
-    assert!(!world.opens(1) && world.opens(2));
+    env.advance(1);
+    assert!(!env.is_secret_valid(1) && env.is_secret_valid(2));
     assert_eq!(
-        world.api_key(1).status(&key(1), world.now),
+        env.api_key(1).status(&secret_hash(1), env.now),
         ApiKeyStatus::Replaced(until)
     );
-    assert_eq!(world.api_key(1).overlap_until(world.now), None);
+    assert_eq!(env.api_key(1).previous_secret_expiry(env.now), None);
     assert_eq!(
-        refused(world.run(rotate(1, 1, 0))),
-        Refusal::Taken(()),
-        "the previous key does not come back"
+        expect_rejection(env.run(rotate_key(1, 1, 0))),
+        Rejection::AlreadyInUse(()),
+        "the previous secret cannot be reused"
     );
 }
 
 #[test]
-fn rotation_without_overlap_ends_the_old_secret() {
-    let mut world = World::new();
-    world.run(create_n(1));
-    let rotated = world.apply(rotate(1, 2, 0));
-    assert!(tells_of(&rotated, 1));
-    assert!(!world.opens(1) && world.opens(2));
-    assert_eq!(world.state.api_key_by_hash(&key(1)), None);
+fn rotation_without_overlap_revokes_old_secret() {
+    let mut env = TestEnv::new();
+    env.run(create_key(1));
+    let result = env.apply(rotate_key(1, 2, 0));
+    assert!(has_revoked_event(&result, 1));
+    assert!(!env.is_secret_valid(1) && env.is_secret_valid(2));
+    assert_eq!(env.state.api_key_by_hash(&secret_hash(1)), None);
 }
 
 #[test]
-fn a_second_rotation_ends_the_first_overlap() {
-    let mut world = World::new();
-    world.run(create_n(1));
-    world.run(rotate(1, 2, DAY));
-    let rotated = world.apply(rotate(1, 3, HOUR));
-    assert!(tells_of(&rotated, 1), "the first key has ended");
-    assert!(!world.opens(1) && world.opens(2) && world.opens(3));
+fn second_rotation_revokes_original_secret() {
+    let mut env = TestEnv::new();
+    env.run(create_key(1));
+    env.run(rotate_key(1, 2, DAY));
+    let result = env.apply(rotate_key(1, 3, HOUR));
+    assert!(
+        has_revoked_event(&result, 1),
+        "the original secret is revoked"
+    );
+    assert!(!env.is_secret_valid(1) && env.is_secret_valid(2) && env.is_secret_valid(3));
 }
 
 #[test]
-fn invalid_rotation_is_refused() {
-    let mut world = World::new();
-    world.run(create_n(1));
-    world.run(create_n(2));
+fn invalid_rotation_is_rejected() {
+    let mut env = TestEnv::new();
+    env.run(create_key(1));
+    env.run(create_key(2));
     assert_eq!(
-        refused(world.run(rotate(9, 3, 0))),
-        Refusal::UnknownApiKey(())
-    );
-    assert_eq!(refused(world.run(rotate(1, 2, 0))), Refusal::Taken(()));
-    assert_eq!(
-        refused(world.run(rotate(1, 1, 0))),
-        Refusal::Taken(()),
-        "a rotation to the same key is none"
+        expect_rejection(env.run(rotate_key(9, 3, 0))),
+        Rejection::UnknownApiKey(())
     );
     assert_eq!(
-        refused(world.run(rotate(1, 3, API_KEY_OVERLAP_MAX_MS + 1))),
-        Refusal::AboveCap(API_KEY_OVERLAP_MAX_MS)
+        expect_rejection(env.run(rotate_key(1, 2, 0))),
+        Rejection::AlreadyInUse(())
     );
     assert_eq!(
-        world.run(rotate(1, 3, API_KEY_OVERLAP_MAX_MS)),
+        expect_rejection(env.run(rotate_key(1, 1, 0))),
+        Rejection::AlreadyInUse(()),
+        "the new secret must be different"
+    );
+    assert_eq!(
+        expect_rejection(env.run(rotate_key(1, 3, API_KEY_OVERLAP_MAX_MS + 1))),
+        Rejection::AboveCap(API_KEY_OVERLAP_MAX_MS)
+    );
+    assert_eq!(
+        env.run(rotate_key(1, 3, API_KEY_OVERLAP_MAX_MS)),
         Outcome::Done(())
     );
 }
 
 #[test]
 fn expired_key_is_listed_for_a_month() {
-    let mut world = World::new();
-    let expires_at = Some(world.now.plus_ms(HOUR));
-    world.run(Command::CreateApiKey(CreateApiKey {
+    let mut env = TestEnv::new();
+    let expires_at = Some(env.now.plus_ms(HOUR));
+    env.run(Command::CreateApiKey(CreateApiKey {
         expires_at,
-        ..create(1)
+        ..new_key(1)
     }));
-    world.run(create_n(2));
-    world.run(rotate(1, 3, DAY));
-    world.wait(HOUR - 1);
-    assert!(world.opens(1) && world.opens(3));
-    world.wait(1);
+    env.run(create_key(2));
+    env.run(rotate_key(1, 3, DAY));
+    env.advance(HOUR - 1);
+    assert!(env.is_secret_valid(1) && env.is_secret_valid(3));
+    env.advance(1);
     assert!(
-        !world.opens(1) && !world.opens(3),
+        !env.is_secret_valid(1) && !env.is_secret_valid(3),
         "an overlap does not outlive the key"
     );
-    world.wait(EXPIRED_API_KEY_LIFE_MS);
-    world.trim();
+    env.advance(EXPIRED_API_KEY_RETENTION_MS);
+    env.delete_expired();
     assert!(
-        !world.state.has_expired_records(world.now)
-            && world.state.api_key(ApiKeyId([1; 12])).is_some()
+        !env.state.has_expired_records(env.now) && env.state.api_key(ApiKeyId([1; 12])).is_some()
     );
-    world.wait(1);
-    assert!(world.state.has_expired_records(world.now));
-    world.trim();
-    assert_eq!(world.state.api_key(ApiKeyId([1; 12])), None);
-    assert!(world.opens(2) && !world.state.has_expired_records(world.now));
+    env.advance(1);
+    assert!(env.state.has_expired_records(env.now));
+    env.delete_expired();
+    assert_eq!(env.state.api_key(ApiKeyId([1; 12])), None);
+    assert!(env.is_secret_valid(2) && !env.state.has_expired_records(env.now));
 }
 
 #[test]
-fn time_of_last_use_never_goes_back() {
-    let mut world = World::new();
-    world.run(create_n(1));
-    let first = world.now;
-    assert_eq!(world.used(1, first.plus_ms(DAY)), Outcome::Count(1));
+fn last_used_time_never_decreases() {
+    let mut env = TestEnv::new();
+    env.run(create_key(1));
+    let created_at = env.now;
     assert_eq!(
-        world.api_key(1).last_used_at,
-        Some(first),
-        "nothing is used in the future"
+        env.record_use(1, created_at.plus_ms(DAY)),
+        Outcome::Count(1)
     );
-    world.wait(DAY);
-    for (used, count) in [
-        (first, 0),
-        (first.plus_ms(API_KEY_NOTE_INTERVAL_MS - 1), 0),
-        (first.plus_ms(API_KEY_NOTE_INTERVAL_MS), 1),
-        (first, 0),
+    assert_eq!(
+        env.api_key(1).last_used_at,
+        Some(created_at),
+        "a future timestamp is clamped to now"
+    );
+    env.advance(DAY);
+    for (used_at, count) in [
+        (created_at, 0),
+        (created_at.plus_ms(API_KEY_USAGE_INTERVAL_MS - 1), 0),
+        (created_at.plus_ms(API_KEY_USAGE_INTERVAL_MS), 1),
+        (created_at, 0),
     ] {
-        assert_eq!(world.used(1, used), Outcome::Count(count));
+        assert_eq!(env.record_use(1, used_at), Outcome::Count(count));
     }
     assert_eq!(
-        world.api_key(1).last_used_at,
-        Some(first.plus_ms(API_KEY_NOTE_INTERVAL_MS))
+        env.api_key(1).last_used_at,
+        Some(created_at.plus_ms(API_KEY_USAGE_INTERVAL_MS))
     );
     assert_eq!(
-        world.used(9, first),
+        env.record_use(9, created_at),
         Outcome::Count(0),
-        "a key that was revoked meanwhile"
+        "an unknown key is ignored"
     );
 }
 
 #[test]
-fn keys_are_bounded_and_listed_in_order() {
-    let mut world = World::new();
+fn key_count_is_limited_and_listing_is_ordered() {
+    let mut env = TestEnv::new();
     for n in 0..API_KEYS_MAX as u64 {
-        let mut command = create(1);
+        let mut command = new_key(1);
         command.id.0[..8].copy_from_slice(&n.to_be_bytes());
         command.hash.0[..8].copy_from_slice(&n.to_be_bytes());
         command.name = format!("key {n}");
-        assert_eq!(world.run(Command::CreateApiKey(command)), Outcome::Done(()));
-        world.wait(SECOND);
+        assert_eq!(env.run(Command::CreateApiKey(command)), Outcome::Done(()));
+        env.advance(SECOND);
     }
-    let before = world.state.digest();
+    let before = env.state.digest();
     assert_eq!(
-        refused(world.run(create_n(99))),
-        Refusal::Overloaded(StateLimit::ApiKeys)
+        expect_rejection(env.run(create_key(99))),
+        Rejection::Overloaded(StateLimit::ApiKeys)
     );
-    assert_ne!(world.state.digest(), before, "time passes all the same");
-    let first = world.state.api_keys_after(None, 2);
-    let second = world.state.api_keys_after(Some(first[1].index), 2);
-    let names: Vec<_> = first
+    assert_ne!(env.state.digest(), before, "cluster time still advances");
+    let first_page = env.state.api_keys_after(None, 2);
+    let second_page = env.state.api_keys_after(Some(first_page[1].index), 2);
+    let names: Vec<_> = first_page
         .iter()
-        .chain(&second)
-        .map(|it| it.name.as_str())
+        .chain(&second_page)
+        .map(|key| key.name.as_str())
         .collect();
     assert_eq!(names, ["key 0", "key 1", "key 2", "key 3"]);
+    assert!(env.state.api_keys_after(Some(LogIndex::MAX), 2).is_empty());
+}
+
+#[test]
+fn retried_command_is_applied_once() {
+    let mut env = TestEnv::new();
+    let request = env.request(create_key(1));
+    let first = env.apply_request(request.clone());
+    let retry = env.apply_request(request);
+    assert_eq!((first.index, first.outcome), (retry.index, retry.outcome));
+    let request = env.request(rotate_key(1, 2, HOUR));
+    env.apply_request(request.clone());
+    assert_eq!(env.apply_request(request).outcome, Outcome::Done(()));
     assert!(
-        world
-            .state
-            .api_keys_after(Some(LogIndex::MAX), 2)
-            .is_empty()
+        env.is_secret_valid(1) && env.is_secret_valid(2),
+        "a retry does not end the overlap"
     );
 }
 
 #[test]
-fn repeated_command_is_done_once() {
-    let mut world = World::new();
-    let request = world.request(create_n(1));
-    let first = world.apply_request(request.clone());
-    let again = world.apply_request(request);
-    assert_eq!((first.index, first.outcome), (again.index, again.outcome));
-    let request = world.request(rotate(1, 2, HOUR));
-    world.apply_request(request.clone());
-    assert_eq!(world.apply_request(request).outcome, Outcome::Done(()));
-    assert!(
-        world.opens(1) && world.opens(2),
-        "a repetition does not end the overlap"
-    );
-}
-
-#[test]
-fn keys_are_reloaded_and_duplicates_refused() {
-    let mut world = World::new();
-    let expires_at = Some(world.now.plus_ms(HOUR));
-    world.run(create_n(1));
-    world.run(Command::CreateApiKey(CreateApiKey {
+fn load_restores_keys_and_rejects_duplicates() {
+    let mut env = TestEnv::new();
+    let expires_at = Some(env.now.plus_ms(HOUR));
+    env.run(create_key(1));
+    env.run(Command::CreateApiKey(CreateApiKey {
         expires_at,
-        ..create(2)
+        ..new_key(2)
     }));
-    world.run(rotate(1, 3, HOUR));
-    let rows: Vec<_> = world.state.rows().collect();
+    env.run(rotate_key(1, 3, HOUR));
+    let rows: Vec<_> = env.state.rows().collect();
     let load = |rows: &[(Vec<u8>, Vec<u8>)]| {
         let mut loader = Loader::new();
         for (key, value) in rows {
-            loader.row(key, value).expect("a row");
+            loader.add_row(key, value).expect("a row");
         }
-        loader.finish(world.index)
+        loader.finish(env.index)
     };
-    let back = load(&rows).expect("a state");
-    assert_eq!(back.digest(), world.state.digest());
-    for (n, opens) in [(1, true), (2, true), (3, true), (4, false)] {
-        assert_eq!(back.still_opens(&key(n), world.now), opens, "{n}");
+    let loaded = load(&rows).expect("a state");
+    assert_eq!(loaded.digest(), env.state.digest());
+    for (n, is_valid) in [(1, true), (2, true), (3, true), (4, false)] {
+        assert_eq!(
+            loaded.is_api_key_valid(&secret_hash(n), env.now),
+            is_valid,
+            "{n}"
+        );
     }
-    assert!(back.has_expired_records(world.now.plus_ms(HOUR + EXPIRED_API_KEY_LIFE_MS + 1)));
-    let twin = ApiKey {
+    assert!(loaded.has_expired_records(env.now.plus_ms(HOUR + EXPIRED_API_KEY_RETENTION_MS + 1)));
+    let duplicate = ApiKey {
         index: 1,
         id: ApiKeyId([9; 12]),
         name: "twin".to_owned(),
-        ..world.api_key(1).clone()
+        ..env.api_key(1).clone()
     };
-    let mut with_twin = rows;
+    let mut with_duplicate = rows;
     let mut row_key = vec![12];
     row_key.extend_from_slice(&1_u64.to_be_bytes());
-    with_twin.push((row_key, curfew_model::codec::encode(&twin)));
+    with_duplicate.push((row_key, curfew_model::codec::encode(&duplicate)));
     assert!(matches!(
-        load(&with_twin).map(|_| ()),
-        Err(LoadError::Contradiction(_))
+        load(&with_duplicate).map(|_| ()),
+        Err(LoadError::Inconsistent(_))
     ));
 }

@@ -1,7 +1,7 @@
 //! Invitation use limits, expiry, and revocation.
 
-use crate::tests::{Command, DAY, MINUTE, Outcome, Refusal, World};
-use crate::{INVITATION_LIFE_MAX_MS, INVITATIONS_MAX};
+use crate::tests::{Command, DAY, MINUTE, Outcome, Rejection, TestEnv};
+use crate::{INVITATION_TTL_MAX_MS, INVITATIONS_MAX};
 use curfew_model::command::{CreateInvitation, UseInvitation};
 use curfew_model::domain::{InvitationId, SecretHash, StateLimit, StoreUuid};
 
@@ -16,91 +16,88 @@ fn create(n: u16, uses: u64) -> CreateInvitation {
         id: id(n),
         hash: SecretHash([7; 32]),
         uses,
-        life_ms: 30 * MINUTE,
-        by: "root".to_owned(),
+        ttl_ms: 30 * MINUTE,
+        created_by: "root".to_owned(),
     }
 }
 
-impl World {
+impl TestEnv {
     fn invite(&mut self, n: u16, uses: u64) -> Outcome {
         self.run(Command::CreateInvitation(create(n, uses)))
     }
 
-    fn join(&mut self, n: u16, disk: u8) -> Outcome {
+    fn join(&mut self, n: u16, store_id: u8) -> Outcome {
         self.run(Command::UseInvitation(UseInvitation {
             id: id(n),
-            store_uuid: StoreUuid([disk; 16]),
+            store_uuid: StoreUuid([store_id; 16]),
         }))
     }
 }
 
-const CLOSED: Outcome = Outcome::Refused(Refusal::InvitationClosed(()));
-const UNKNOWN: Outcome = Outcome::Refused(Refusal::UnknownInvitation(()));
+const CLOSED: Outcome = Outcome::Rejected(Rejection::InvitationClosed(()));
+const UNKNOWN: Outcome = Outcome::Rejected(Rejection::UnknownInvitation(()));
 
 #[test]
-fn invitation_admits_its_number_of_nodes() {
-    let mut world = World::new();
-    assert_eq!(world.invite(1, 2), Outcome::Done(()));
-    for disk in [1, 2, 1] {
+fn invitation_enforces_use_limit() {
+    let mut env = TestEnv::new();
+    assert_eq!(env.invite(1, 2), Outcome::Done(()));
+    for store_id in [1, 2, 1] {
         assert_eq!(
-            world.join(1, disk),
+            env.join(1, store_id),
             Outcome::Done(()),
-            "a node that crashed asks again"
+            "a node may retry after a crash"
         );
     }
-    assert_eq!((world.join(1, 3), world.join(2, 1)), (CLOSED, UNKNOWN));
+    assert_eq!((env.join(1, 3), env.join(2, 1)), (CLOSED, UNKNOWN));
 }
 
 #[test]
-fn invitation_ends_with_its_time() {
-    let mut world = World::new();
-    world.invite(1, 2);
-    world.wait(30 * MINUTE - 1);
-    assert_eq!(world.join(1, 1), Outcome::Done(()));
-    world.wait(1);
+fn invitation_expires_after_ttl() {
+    let mut env = TestEnv::new();
+    env.invite(1, 2);
+    env.advance(30 * MINUTE - 1);
+    assert_eq!(env.join(1, 1), Outcome::Done(()));
+    env.advance(1);
     assert_eq!(
-        (world.join(1, 2), world.join(1, 1)),
+        (env.join(1, 2), env.join(1, 1)),
         (CLOSED, Outcome::Done(()))
     );
-    world.trim();
+    env.delete_expired();
     assert_eq!(
-        world.state.invitations().count(),
+        env.state.invitations().count(),
         1,
-        "a new node can still be told that it has expired"
+        "the invitation is retained so that its expiry can be reported"
     );
-    world.wait(DAY);
-    assert!(world.state.has_expired_records(world.now));
-    world.trim();
-    assert_eq!(world.state.invitations().count(), 0);
+    env.advance(DAY);
+    assert!(env.state.has_expired_records(env.now));
+    env.delete_expired();
+    assert_eq!(env.state.invitations().count(), 0);
 }
 
 #[test]
-fn revoked_invitation_is_refused() {
-    let mut world = World::new();
-    world.invite(1, 1);
-    assert_eq!(
-        world.run(Command::RevokeInvitation(id(1))),
-        Outcome::Done(())
-    );
-    assert_eq!(world.join(1, 1), UNKNOWN);
+fn revoked_invitation_is_rejected() {
+    let mut env = TestEnv::new();
+    env.invite(1, 1);
+    assert_eq!(env.run(Command::RevokeInvitation(id(1))), Outcome::Done(()));
+    assert_eq!(env.join(1, 1), UNKNOWN);
 }
 
 #[test]
-fn invitations_have_bounds() {
-    let mut world = World::new();
-    let long = CreateInvitation {
-        life_ms: INVITATION_LIFE_MAX_MS + 1,
+fn invitation_ttl_and_count_are_limited() {
+    let mut env = TestEnv::new();
+    let too_long = CreateInvitation {
+        ttl_ms: INVITATION_TTL_MAX_MS + 1,
         ..create(1, 1)
     };
     assert_eq!(
-        world.run(Command::CreateInvitation(long)),
-        Outcome::Refused(Refusal::AboveCap(INVITATION_LIFE_MAX_MS))
+        env.run(Command::CreateInvitation(too_long)),
+        Outcome::Rejected(Rejection::AboveCap(INVITATION_TTL_MAX_MS))
     );
-    for n in 0..u16::try_from(INVITATIONS_MAX).expect("few") {
-        assert_eq!(world.invite(n, 1), Outcome::Done(()));
+    for n in 0..u16::try_from(INVITATIONS_MAX).expect("limit fits in u16") {
+        assert_eq!(env.invite(n, 1), Outcome::Done(()));
     }
     assert_eq!(
-        world.invite(9_999, 1),
-        Outcome::Refused(Refusal::Overloaded(StateLimit::Invitations))
+        env.invite(9_999, 1),
+        Outcome::Rejected(Rejection::Overloaded(StateLimit::Invitations))
     );
 }

@@ -1,8 +1,8 @@
 //! Keys, credentials, and values encrypted with the cluster secret.
 
 mod api_keys;
-mod encrypted;
+pub(crate) mod compromise;
+mod encrypted_values;
 mod invitations;
-mod keys;
 mod rewrap;
-pub(crate) mod stolen;
+mod signing_keys;

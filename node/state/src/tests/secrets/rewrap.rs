@@ -4,7 +4,7 @@ use crate::tests::*;
 use curfew_model::command::RewrapSigningKeys;
 use curfew_model::domain::{Alg, SigningKeyRecord, SigningKeyState, WrappedSigningKey};
 
-fn under(secret: u8) -> WrappedSigningKey {
+fn wrapped_key(secret: u8) -> WrappedSigningKey {
     WrappedSigningKey {
         secret_id: [secret; 8],
         nonce: [secret; 12],
@@ -24,14 +24,14 @@ fn key(kid: &str, state: SigningKeyState) -> SigningKeyRecord {
         retires_at: None,
         max_jwt_ttl_seconds: 300,
         public: vec![4],
-        wrapped: under(1),
+        wrapped: wrapped_key(1),
     }
 }
 
-fn world() -> World {
-    let mut world = World::unformed();
+fn setup() -> TestEnv {
+    let mut env = TestEnv::uninitialized();
     let Command::Init(init) = init(Policy::default()) else {
-        panic!("the first command")
+        panic!("expected an Init command")
     };
     let keys = vec![
         key("old", SigningKeyState::Verifying(())),
@@ -39,7 +39,7 @@ fn world() -> World {
         key("next", SigningKeyState::Next(())),
     ];
     assert_eq!(
-        world.run(Command::Init(Init {
+        env.run(Command::Init(Init {
             keyring: Keyring {
                 generation: 7,
                 keys
@@ -48,7 +48,7 @@ fn world() -> World {
         })),
         Outcome::Done(())
     );
-    world
+    env
 }
 
 fn rewrap(generation: u64, kids: &[&str]) -> Command {
@@ -56,25 +56,25 @@ fn rewrap(generation: u64, kids: &[&str]) -> Command {
         generation,
         wrapped: kids
             .iter()
-            .map(|kid| ((*kid).to_owned(), under(2)))
+            .map(|kid| ((*kid).to_owned(), wrapped_key(2)))
             .collect(),
     })
 }
 
 #[test]
 fn rewrap_changes_only_the_encryption() {
-    let mut world = world();
-    let before = world.state.keyring().clone();
-    let applied = world.apply(rewrap(7, &["now", "next"]));
+    let mut env = setup();
+    let before = env.state.keyring().clone();
+    let result = env.apply(rewrap(7, &["now", "next"]));
     assert_eq!(
-        (applied.outcome, applied.events),
+        (result.outcome, result.events),
         (Outcome::Done(()), vec![Event::SigningKeysRewrapped])
     );
-    let after = world.state.keyring().clone();
+    let after = env.state.keyring().clone();
     let expected = before.keys.iter().map(|key| {
-        let moved = !matches!(key.state, SigningKeyState::Verifying(()));
+        let is_rewrapped = !matches!(key.state, SigningKeyState::Verifying(()));
         SigningKeyRecord {
-            wrapped: under(if moved { 2 } else { 1 }),
+            wrapped: wrapped_key(if is_rewrapped { 2 } else { 1 }),
             ..key.clone()
         }
     });
@@ -83,25 +83,28 @@ fn rewrap_changes_only_the_encryption() {
 
 /// Rewrapping a stale keyring could restore a key that has since been removed.
 #[test]
-fn rewrap_of_another_keyring_is_refused() {
-    let mut world = world();
-    let before = world.state.keyring().clone();
-    for (command, refusal) in [
-        (rewrap(6, &["now"]), Refusal::KeyringChanged(7)),
-        (rewrap(8, &["now"]), Refusal::KeyringChanged(7)),
-        (rewrap(7, &["now", "gone"]), Refusal::UnknownSigningKey(())),
+fn rewrap_of_mismatched_keyring_is_rejected() {
+    let mut env = setup();
+    let before = env.state.keyring().clone();
+    for (command, rejection) in [
+        (rewrap(6, &["now"]), Rejection::KeyringChanged(7)),
+        (rewrap(8, &["now"]), Rejection::KeyringChanged(7)),
+        (
+            rewrap(7, &["now", "gone"]),
+            Rejection::UnknownSigningKey(()),
+        ),
     ] {
-        let applied = world.apply(command);
+        let result = env.apply(command);
         assert_eq!(
-            (applied.outcome, applied.events),
-            (Outcome::Refused(refusal), vec![])
+            (result.outcome, result.events),
+            (Outcome::Rejected(rejection), vec![])
         );
-        assert_eq!(*world.state.keyring(), before);
+        assert_eq!(*env.state.keyring(), before);
     }
-    assert_eq!(world.run(rewrap(7, &["now"])), Outcome::Done(()));
+    assert_eq!(env.run(rewrap(7, &["now"])), Outcome::Done(()));
     assert_eq!(
-        world.run(rewrap(7, &["now"])),
-        Outcome::Refused(Refusal::KeyringChanged(8)),
-        "two at once do it once"
+        env.run(rewrap(7, &["now"])),
+        Outcome::Rejected(Rejection::KeyringChanged(8)),
+        "only one concurrent rewrap succeeds"
     );
 }

@@ -1,13 +1,13 @@
 //! Creating, updating, and ending sessions.
 
-pub(crate) mod acting;
 mod activity;
-pub(crate) mod change;
-mod dropped;
+mod byte_limit;
+mod dropped_commands;
+mod global_revocation;
+pub(crate) mod impersonation;
 mod refresh;
 mod revoke;
 pub(crate) mod search;
-mod session_bytes;
 pub(crate) mod start;
 mod sweep;
-mod wide;
+pub(crate) mod update;

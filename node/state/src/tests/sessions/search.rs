@@ -1,13 +1,13 @@
 //! Session search queries.
 
 use crate::tests::*;
-use curfew_model::command::StartActor;
+use curfew_model::command::ImpersonationRequest;
 
 #[test]
-fn stored_members_are_those_of_the_record() {
-    let mut world = World::new();
+fn encoded_fields_match_decoded_session() {
+    let mut env = TestEnv::new();
     let attributes = format!(r#"{{"place":"{}"}}"#, "ü".repeat(300));
-    let actor = StartActor {
+    let actor = ImpersonationRequest {
         session_id: id(1),
         reason: "ticket".to_owned(),
     };
@@ -27,18 +27,13 @@ fn stored_members_are_those_of_the_record() {
             ..start(&"b".repeat(255), 3)
         },
     ] {
-        world.run(Command::Start(start));
+        env.run(Command::Start(start));
     }
-    let stored: Vec<_> = world.state.stored_sessions(LogIndex::MAX).collect();
-    assert_eq!(stored.len(), 3);
-    for (stored, session) in stored.into_iter().zip([3, 2, 1].map(|n| world.session(n))) {
+    let rows: Vec<_> = env.state.encoded_sessions(LogIndex::MAX).collect();
+    assert_eq!(rows.len(), 3);
+    for (row, session) in rows.into_iter().zip([3, 2, 1].map(|n| env.session(n))) {
         assert_eq!(
-            (
-                stored.rev,
-                stored.user(),
-                stored.client_id(),
-                stored.attributes()
-            ),
+            (row.rev, row.user(), row.client_id(), row.attributes()),
             (
                 session.rev,
                 session.user(),
@@ -50,20 +45,20 @@ fn stored_members_are_those_of_the_record() {
 }
 
 #[test]
-fn sessions_of_a_user_are_counted() {
-    let mut world = World::new();
-    let counts = |world: &World| {
-        let counts = world.state.count_sessions_of_user("ann", world.now);
+fn counts_active_and_ended_sessions_per_user() {
+    let mut env = TestEnv::new();
+    let counts = |env: &TestEnv| {
+        let counts = env.state.count_user_sessions("ann", env.now);
         (counts.active, counts.ended)
     };
-    world.start("ann", 1);
-    world.start("ann", 2);
-    world.revoke_user("ann", Some(1));
-    world.start("ann", 3);
-    assert_eq!(counts(&world), (2, 1));
+    env.start("ann", 1);
+    env.start("ann", 2);
+    env.revoke_user("ann", Some(1));
+    env.start("ann", 3);
+    assert_eq!(counts(&env), (2, 1));
 
     // Exceed `DECODE_MAX`, so that the counts come from the indexes.
-    (4..=20).for_each(|n| drop(world.start("ann", n)));
-    (4..=10).for_each(|n| drop(world.run(revoke(Selector::SessionId(id(n))))));
-    assert_eq!(counts(&world), (12, 8));
+    (4..=20).for_each(|n| drop(env.start("ann", n)));
+    (4..=10).for_each(|n| drop(env.run(revoke(Selector::SessionId(id(n))))));
+    assert_eq!(counts(&env), (12, 8));
 }

@@ -1,11 +1,11 @@
 //! Stored sessions.
 
-mod early_ends;
-pub(crate) mod found_later;
-mod growth;
-mod late_writes;
-pub(crate) mod own_keys;
-mod plain;
+mod disk_use;
+mod early_expiry;
+mod eviction;
+pub(crate) mod exclusions;
+mod late_saves;
+mod non_session;
 mod quarantine;
-mod room;
+pub(crate) mod sessions;
 pub(crate) mod transactions;

@@ -1,21 +1,21 @@
 //! Key quarantine after a session ends, and the tracking of application behavior.
 
-use super::own_keys::{EXPRESS, GORILLA, PHP, Read};
-use crate::Behavior;
+use super::sessions::{EXPRESS, GORILLA, LastRead, PHP};
+use crate::ObservedBehavior;
 use crate::tests::*;
-use curfew_model::command::{SetFields, SetKeyRules, WriteFacts};
+use curfew_model::command::{SetFields, SetKeyRules, WriteMetadata};
 use curfew_model::domain::SessionWriter;
 
-const QUARANTINE: u64 = 2 * SECOND;
+const QUARANTINE_MS: u64 = 2 * SECOND;
 
-impl World {
+impl TestEnv {
     fn with_quarantine() -> Self {
-        let mut world = Self::newest();
-        world.protect(Some(QUARANTINE), None);
-        world
+        let mut env = Self::at_newest_level();
+        env.set_key_rules(Some(QUARANTINE_MS), None);
+        env
     }
 
-    fn protect(&mut self, quarantine_ms: Option<u64>, new_key_at_login: Option<bool>) {
+    fn set_key_rules(&mut self, quarantine_ms: Option<u64>, new_key_at_login: Option<bool>) {
         self.run(Command::SetFields(SetFields {
             application: "shop".to_owned(),
             user: None,
@@ -30,19 +30,19 @@ impl World {
     }
 
     /// Saves under key 1, and returns `stored` or the reason why the save was dropped.
-    fn save_with(
+    fn save_with_metadata(
         &mut self,
         writer: SessionWriter,
-        read: Read,
+        read: LastRead,
         user: &str,
-        facts: WriteFacts,
+        metadata: WriteMetadata,
     ) -> &'static str {
-        let mut put = self.put_of(writer, read, 1, user, "value");
-        put.facts = WriteFacts {
+        let mut put = self.build_put(writer, read, 1, user, "value");
+        put.metadata = WriteMetadata {
             fields_version: self.state.fields_version("shop"),
-            ..facts
+            ..metadata
         };
-        let version = self.stored(put);
+        let version = self.apply_put(put);
         self.state.assert_consistent();
         match version {
             0 => self.behavior().dropped.unwrap().reason.name(),
@@ -50,8 +50,8 @@ impl World {
         }
     }
 
-    fn save_as(&mut self, writer: SessionWriter, read: Read, user: &str) -> &'static str {
-        self.save_with(writer, read, user, WriteFacts::default())
+    fn save_as(&mut self, writer: SessionWriter, read: LastRead, user: &str) -> &'static str {
+        self.save_with_metadata(writer, read, user, WriteMetadata::default())
     }
 
     fn read_and_save(&mut self, writer: SessionWriter, user: &str) -> &'static str {
@@ -59,208 +59,214 @@ impl World {
         self.save_as(writer, read, user)
     }
 
-    fn behavior(&self) -> Behavior {
-        self.state.store_of("shop").unwrap().behavior
+    fn behavior(&self) -> ObservedBehavior {
+        self.state.application_store("shop").unwrap().behavior
     }
 }
 
 #[test]
 fn only_a_read_after_the_quarantine_reopens_a_key() {
     for writer in [PHP, GORILLA] {
-        let mut world = World::with_quarantine();
-        world.read_and_save(writer, "ann");
-        world.revoke_user("ann", None);
-        world.wait(QUARANTINE - 1);
-        let early = world.read_key(1);
-        assert_eq!(world.save_as(writer, early, "ann"), "quarantine");
-        world.reload();
-        world.wait(MINUTE);
-        assert_eq!(world.save_as(writer, early, "ann"), "quarantine");
-        assert_eq!(world.read_and_save(writer, "ann"), "stored");
+        let mut env = TestEnv::with_quarantine();
+        env.read_and_save(writer, "ann");
+        env.revoke_user("ann", None);
+        env.advance(QUARANTINE_MS - 1);
+        let early_read = env.read_key(1);
+        assert_eq!(env.save_as(writer, early_read, "ann"), "quarantine");
+        env.reload();
+        env.advance(MINUTE);
+        assert_eq!(env.save_as(writer, early_read, "ann"), "quarantine");
+        assert_eq!(env.read_and_save(writer, "ann"), "stored");
         assert_eq!(
-            world.behavior().returned_after_ms,
-            Some(MINUTE + QUARANTINE - 1)
+            env.behavior().relogin_delay_ms,
+            Some(MINUTE + QUARANTINE_MS - 1)
         );
-        assert_eq!(world.behavior().dropped.unwrap().count, 2);
+        assert_eq!(env.behavior().dropped.unwrap().count, 2);
     }
 }
 
 #[test]
-fn tombstone_costs_at_most_two_read_entries() {
-    let mut world = World::with_quarantine();
-    world.read_and_save(PHP, "ann");
-    world.revoke_key(1);
-    let before = world.index;
+fn reads_of_revoked_key_append_at_most_two_log_entries() {
+    let mut env = TestEnv::with_quarantine();
+    env.read_and_save(PHP, "ann");
+    env.revoke_key(1);
+    let before = env.index;
     for _ in 0..50 {
-        world.read_key(1);
-        world.wait(100);
+        env.read_key(1);
+        env.advance(100);
     }
-    assert_eq!(world.index, before + 2);
+    assert_eq!(env.index, before + 2);
 }
 
 #[test]
-fn logout_that_keeps_its_key_needs_the_quarantine() {
-    for (mut world, expected) in [
-        (World::newest(), "stored"),
-        (World::with_quarantine(), "quarantine"),
+fn quarantine_blocks_late_save_after_logout_that_keeps_key() {
+    for (mut env, expected) in [
+        (TestEnv::at_newest_level(), "stored"),
+        (TestEnv::with_quarantine(), "quarantine"),
     ] {
-        world.read_and_save(EXPRESS, "ann");
-        world.read_and_save(EXPRESS, "");
-        assert_eq!(world.behavior().logout_keeps_key, Some(true));
-        assert_eq!(world.read_and_save(EXPRESS, "ann"), expected);
-        world.wait(QUARANTINE);
-        assert_eq!(world.read_and_save(EXPRESS, "ann"), "stored");
+        env.read_and_save(EXPRESS, "ann");
+        env.read_and_save(EXPRESS, "");
+        assert_eq!(env.behavior().logout_keeps_key, Some(true));
+        assert_eq!(env.read_and_save(EXPRESS, "ann"), expected);
+        env.advance(QUARANTINE_MS);
+        assert_eq!(env.read_and_save(EXPRESS, "ann"), "stored");
     }
 }
 
 #[test]
 fn logout_that_saves_and_then_deletes_does_not_keep_its_key() {
-    let mut world = World::newest();
-    world.read_and_save(EXPRESS, "ann");
-    world.read_and_save(EXPRESS, "");
-    world.delete_key(1);
-    assert_eq!(world.behavior().logout_keeps_key, Some(false));
+    let mut env = TestEnv::at_newest_level();
+    env.read_and_save(EXPRESS, "ann");
+    env.read_and_save(EXPRESS, "");
+    env.delete_key(1);
+    assert_eq!(env.behavior().logout_keeps_key, Some(false));
 }
 
 #[test]
-fn php_login_on_a_new_connection_needs_the_quarantine() {
-    for (mut world, expected) in [
-        (World::newest(), "not_read"),
-        (World::with_quarantine(), "stored"),
+fn php_relogin_on_new_connection_succeeds_only_with_quarantine() {
+    for (mut env, expected) in [
+        (TestEnv::at_newest_level(), "not_read"),
+        (TestEnv::with_quarantine(), "stored"),
     ] {
-        world.read_and_save(PHP, "ann");
-        world.read_and_save(PHP, "");
-        world.wait(QUARANTINE);
-        world.read_key(1);
-        assert_eq!(world.save_as(PHP, Read::default(), "ann"), expected);
+        env.read_and_save(PHP, "ann");
+        env.read_and_save(PHP, "");
+        env.advance(QUARANTINE_MS);
+        env.read_key(1);
+        assert_eq!(env.save_as(PHP, LastRead::default(), "ann"), expected);
     }
 }
 
 #[test]
 fn provably_late_saves_stay_blocked_after_the_quarantine() {
     for (writer, reason) in [(PHP, "stale_read"), (EXPRESS, "old_key")] {
-        let mut world = World::with_quarantine();
-        world.read_and_save(writer, "ann");
-        let slow = world.read_key(1);
-        world.revoke_key(1);
-        world.wait(MINUTE);
-        world.read_key(1);
-        assert_eq!(world.save_as(writer, slow, "ann"), reason);
+        let mut env = TestEnv::with_quarantine();
+        env.read_and_save(writer, "ann");
+        let stale_read = env.read_key(1);
+        env.revoke_key(1);
+        env.advance(MINUTE);
+        env.read_key(1);
+        assert_eq!(env.save_as(writer, stale_read, "ann"), reason);
     }
 }
 
 #[test]
-fn expiry_and_a_restored_php_user_have_no_quarantine() {
-    let mut world = World::with_quarantine();
-    world.read_and_save(GORILLA, "ann");
-    world.now = world.state.session_by_token(&token(1)).unwrap().expires_at;
-    assert_eq!(world.read_and_save(GORILLA, "ann"), "stored");
+fn expired_sessions_and_restored_php_users_skip_quarantine() {
+    let mut env = TestEnv::with_quarantine();
+    env.read_and_save(GORILLA, "ann");
+    env.now = env.state.session_by_token(&token(1)).unwrap().expires_at;
+    assert_eq!(env.read_and_save(GORILLA, "ann"), "stored");
 
-    let mut world = World::with_quarantine();
+    let mut env = TestEnv::with_quarantine();
     for user in ["ann", "", "ann"] {
-        assert_eq!(world.read_and_save(PHP, user), "stored");
+        assert_eq!(env.read_and_save(PHP, user), "stored");
     }
 }
 
 #[test]
-fn anonymous_key_is_quarantined_only_against_its_old_value() {
-    let digest = |value_digest| WriteFacts {
+fn quarantine_blocks_anonymous_save_only_if_value_is_unchanged() {
+    let digest = |value_digest| WriteMetadata {
         value_digest,
-        ..WriteFacts::default()
+        ..WriteMetadata::default()
     };
     for (old, new, expected) in [
         (Some(1), Some(1), "quarantine"),
         (Some(1), Some(2), "stored"),
         (None, None, "stored"),
     ] {
-        let mut world = World::with_quarantine();
-        world.save_with(GORILLA, Read::default(), "", digest(old));
-        world.revoke_key(1);
-        let read = world.read_key(1);
-        assert_eq!(world.save_with(GORILLA, read, "", digest(new)), expected);
+        let mut env = TestEnv::with_quarantine();
+        env.save_with_metadata(GORILLA, LastRead::default(), "", digest(old));
+        env.revoke_key(1);
+        let read = env.read_key(1);
+        assert_eq!(
+            env.save_with_metadata(GORILLA, read, "", digest(new)),
+            expected
+        );
     }
 }
 
 #[test]
 fn turning_new_key_at_login_off_ends_a_lockout() {
-    let (mut world, promised) = (World::newest(), SessionWriter::NewKeyAtLogin(()));
-    world.read_and_save(promised, "ann");
-    world.revoke_key(1);
-    assert_eq!(world.read_and_save(promised, "ann"), "old_key");
-    world.protect(None, Some(false));
-    assert_eq!(world.behavior().dropped, None);
-    assert_eq!(world.read_and_save(GORILLA, "ann"), "stored");
+    let (mut env, writer) = (TestEnv::at_newest_level(), SessionWriter::NewKeyAtLogin(()));
+    env.read_and_save(writer, "ann");
+    env.revoke_key(1);
+    assert_eq!(env.read_and_save(writer, "ann"), "old_key");
+    env.set_key_rules(None, Some(false));
+    assert_eq!(env.behavior().dropped, None);
+    assert_eq!(env.read_and_save(GORILLA, "ann"), "stored");
 }
 
 #[test]
-fn remembered_login_returns_only_after_a_revocation() {
+fn remember_me_login_is_flagged_only_after_revocation() {
     for is_revoked in [false, true] {
-        let mut world = World::newest();
-        world.put(EXPRESS, Read::default(), 2, "ann", "login");
+        let mut env = TestEnv::at_newest_level();
+        env.put(EXPRESS, LastRead::default(), 2, "ann", "login");
         if is_revoked {
             let selector = Selector::Token(token(2));
-            world.run(Command::Revoke(Revoke {
+            env.run(Command::Revoke(Revoke {
                 selector,
                 reason: None,
-                by: "root".to_owned(),
+                revoked_by: "root".to_owned(),
             }));
         } else {
-            world.delete_key(2);
+            env.delete_key(2);
         }
-        let remembered = WriteFacts {
+        let metadata = WriteMetadata {
             is_remembered: true,
-            ..WriteFacts::default()
+            ..WriteMetadata::default()
         };
-        world.save_with(EXPRESS, Read::default(), "ann", remembered);
-        let counts = world.state.stored_in("shop");
-        assert_eq!((counts.remembered, counts.returned), (1, is_revoked.into()));
+        env.save_with_metadata(EXPRESS, LastRead::default(), "ann", metadata);
+        let counts = env.state.application_stored_counts("shop");
+        assert_eq!(
+            (counts.remembered, counts.with_revoked_key),
+            (1, is_revoked.into())
+        );
     }
 }
 
 #[test]
 fn users_stay_visible_for_a_week_after_the_last_logout() {
-    let mut world = World::newest();
-    world.read_and_save(PHP, "ann");
-    world.delete_key(1);
+    let mut env = TestEnv::at_newest_level();
+    env.read_and_save(PHP, "ann");
+    env.delete_key(1);
     for (days, is_visible) in [(6, true), (2, false)] {
-        world.wait(days * DAY);
-        world.trim();
-        assert_eq!(world.state.has_visible_users("shop"), is_visible);
+        env.advance(days * DAY);
+        env.delete_expired();
+        assert_eq!(env.state.has_visible_users("shop"), is_visible);
     }
 }
 
 #[test]
 fn nothing_is_recorded_while_a_member_runs_an_earlier_release() {
-    let mut world = World::new();
-    world.run(Command::RaiseLevel(22));
-    world.put(PHP, Read::default(), 1, "ann", "login");
-    assert_eq!(world.state.stored_in("shop").with_new_key, 0);
-    world.delete_key(1);
-    assert_eq!(world.put(PHP, Read::default(), 1, "ann", "late"), 0);
-    assert_eq!(world.state.store_of("shop"), None);
-    assert!(world.state.rows().all(|(_, value)| value[0] <= 22));
+    let mut env = TestEnv::new();
+    env.run(Command::RaiseLevel(22));
+    env.put(PHP, LastRead::default(), 1, "ann", "login");
+    assert_eq!(env.state.application_stored_counts("shop").with_new_key, 0);
+    env.delete_key(1);
+    assert_eq!(env.put(PHP, LastRead::default(), 1, "ann", "late"), 0);
+    assert_eq!(env.state.application_store("shop"), None);
+    assert!(env.state.rows().all(|(_, value)| value[0] <= 22));
 }
 
 #[test]
-fn deleted_login_does_not_hide_a_logout_that_kept_its_key() {
-    let mut world = World::newest();
+fn deleting_login_does_not_reset_logout_keeps_key() {
+    let mut env = TestEnv::at_newest_level();
     for user in ["ann", "", "bob"] {
-        world.read_and_save(EXPRESS, user);
+        env.read_and_save(EXPRESS, user);
     }
-    world.delete_key(1);
-    assert_eq!(world.behavior().logout_keeps_key, Some(true));
+    env.delete_key(1);
+    assert_eq!(env.behavior().logout_keeps_key, Some(true));
 }
 
 #[test]
-fn php_user_with_a_condition_cannot_be_restored_during_the_quarantine() {
-    let mut world = World::with_quarantine();
-    world.run(Command::SetFields(SetFields {
+fn quarantine_blocks_php_relogin_if_user_path_has_condition() {
+    let mut env = TestEnv::with_quarantine();
+    env.run(Command::SetFields(SetFields {
         application: "shop".to_owned(),
         user: Some(vec!["currentUser if loginOk".to_owned()]),
         browser: None,
         address: None,
         keys: SetKeyRules::default(),
     }));
-    let results = ["ann", "", "ann"].map(|user| world.read_and_save(PHP, user));
+    let results = ["ann", "", "ann"].map(|user| env.read_and_save(PHP, user));
     assert_eq!(results, ["stored", "stored", "quarantine"]);
 }

@@ -1,6 +1,6 @@
 //! Optimistic transactions on stored sessions, and delayed or retried writes.
 
-use super::own_keys::Read;
+use super::sessions::LastRead;
 use crate::PUT_AGE_MAX_MS;
 use crate::tests::*;
 use curfew_model::codec::APPLICATIONS_LEVEL;
@@ -10,161 +10,167 @@ use curfew_model::command::{
 };
 use curfew_model::domain::{Blob, LimitMode, SessionLimit, SessionWriter};
 
-impl World {
-    pub(crate) fn write_of(&self, key: u8, user: &str) -> StoredWrite {
+impl TestEnv {
+    pub(crate) fn build_write(&self, key: u8, user: &str) -> StoredWrite {
         let writer = SessionWriter::Unknown(());
-        StoredWrite::Store(self.put_of(writer, Read::default(), key, user, "value"))
+        StoredWrite::Store(self.build_put(writer, LastRead::default(), key, user, "value"))
     }
 
-    fn version_of(&self, key: u8) -> (TokenHash, Option<StoredVersion>) {
-        let session = self.state.active_by_token(&token(key), self.now);
-        let data = |session: &Session| self.state.data(session.rev).expect("data").version;
+    fn key_version(&self, key: u8) -> (TokenHash, Option<StoredVersion>) {
+        let session = self.state.active_session_by_token(&token(key), self.now);
+        let data_version =
+            |session: &Session| self.state.session_data(session.rev).expect("data").version;
         (
             token(key),
-            session.map(|it| StoredVersion::new(&it, data(&it))),
+            session.map(|session| StoredVersion::new(&session, data_version(&session))),
         )
     }
 
     fn transact(
         &mut self,
-        read: &[(TokenHash, Option<StoredVersion>)],
+        read_set: &[(TokenHash, Option<StoredVersion>)],
         writes: Vec<StoredWrite>,
     ) -> Outcome {
-        let read = read.to_vec();
-        self.run(Command::Transaction(Transaction { read, writes }))
+        let read_set = read_set.to_vec();
+        self.run(Command::Transaction(Transaction { read_set, writes }))
     }
 }
 
-pub(crate) fn end(key: u8) -> StoredWrite {
+pub(crate) fn end_session(key: u8) -> StoredWrite {
     StoredWrite::End(EndStoredSession {
         token: token(key),
         condition: RemoveCondition::Always(()),
         client_id: "shop".to_owned(),
-        by: "shop".to_owned(),
+        revoked_by: "shop".to_owned(),
     })
 }
 
-const CHANGED: Outcome = Outcome::Refused(Refusal::VersionConflict(0));
+const CONFLICT: Outcome = Outcome::Rejected(Rejection::VersionConflict(0));
 
 #[test]
-fn new_session_under_the_key_is_a_change() {
-    let mut world = World::new();
-    let empty = world.version_of(1);
+fn creating_or_replacing_session_causes_version_conflict() {
+    let mut env = TestEnv::new();
+    let empty = env.key_version(1);
     assert_eq!(
-        world.transact(&[empty], vec![world.write_of(1, "")]),
+        env.transact(&[empty], vec![env.build_write(1, "")]),
         Outcome::Count(1)
     );
     assert_eq!(
-        world.transact(&[empty], vec![world.write_of(1, "")]),
-        CHANGED
+        env.transact(&[empty], vec![env.build_write(1, "")]),
+        CONFLICT
     );
-    let first = world.version_of(1);
-    let again = vec![end(1), world.write_of(1, "")];
-    assert_eq!(world.transact(&[first], again), Outcome::Count(2));
-    assert_eq!(world.transact(&[first], vec![end(1)]), CHANGED);
+    let first = env.key_version(1);
+    let writes = vec![end_session(1), env.build_write(1, "")];
+    assert_eq!(env.transact(&[first], writes), Outcome::Count(2));
+    assert_eq!(env.transact(&[first], vec![end_session(1)]), CONFLICT);
 }
 
 #[test]
-fn one_entry_starts_one_session_at_most() {
-    let mut world = World::new();
-    world.transact(
+fn transaction_starts_at_most_one_session() {
+    let mut env = TestEnv::new();
+    env.transact(
         &[],
-        vec![world.write_of(1, "ada"), world.write_of(2, "bob")],
+        vec![env.build_write(1, "ada"), env.build_write(2, "bob")],
     );
-    assert!(world.version_of(1).1.is_none() && world.version_of(2).1.is_some());
-    world.reload();
+    assert!(env.key_version(1).1.is_none() && env.key_version(2).1.is_some());
+    env.reload();
 }
 
 #[test]
-fn limit_tells_how_many_writes_were_done() {
-    let mode = LimitMode::Refuse(());
-    let mut world =
-        World::with(|policy| policy.sessions_per_user = Some(SessionLimit { max: 1, mode }));
-    world.run(world.write_of(1, "ada").into());
-    world.run(world.write_of(2, "").into());
-    let refused = world.transact(&[], vec![world.write_of(3, "ada")]);
-    assert_eq!(refused, Outcome::Refused(Refusal::SessionLimit(1)));
+fn transaction_that_hits_limit_returns_applied_write_count() {
+    let mode = LimitMode::Reject(());
+    let mut env = TestEnv::with_policy(|policy| {
+        policy.sessions_per_user = Some(SessionLimit { max: 1, mode })
+    });
+    env.run(env.build_write(1, "ada").into());
+    env.run(env.build_write(2, "").into());
+    let outcome = env.transact(&[], vec![env.build_write(3, "ada")]);
+    assert_eq!(outcome, Outcome::Rejected(Rejection::SessionLimit(1)));
     assert_eq!(
-        world.transact(&[], vec![end(2), world.write_of(3, "ada")]),
+        env.transact(&[], vec![end_session(2), env.build_write(3, "ada")]),
         Outcome::Count(1)
     );
 }
 
 #[test]
-fn g9_old_writes_are_refused_from_level_21() {
+fn delayed_writes_are_rejected_from_format_level_21() {
     for level in [APPLICATIONS_LEVEL - 1, APPLICATIONS_LEVEL] {
-        let mut world = World::new();
-        world.run(Command::RaiseLevel(level));
-        world.run(world.write_of(1, "ada").into());
+        let mut env = TestEnv::new();
+        env.run(Command::RaiseLevel(level));
+        env.run(env.build_write(1, "ada").into());
         let renew = RenewStoredSession {
-            rev: world.index,
+            rev: env.index,
             ttl_ms: Some(HOUR),
         };
         let put = Command::PutData(PutData {
-            session_id: world.start("bob", 2).id,
+            session_id: env.start("bob", 2).id,
             expected_version: None,
             data: Blob([1].into()),
         });
-        for command in [Command::RenewStoredSession(renew), put, end(1).into()] {
-            let request = world.request(command);
-            world.wait(PUT_AGE_MAX_MS + 1);
+        for command in [
+            Command::RenewStoredSession(renew),
+            put,
+            end_session(1).into(),
+        ] {
+            let request = env.request(command);
+            env.advance(PUT_AGE_MAX_MS + 1);
             let expected = match level {
-                APPLICATIONS_LEVEL => Outcome::Refused(Refusal::CommandTooOld(())),
+                APPLICATIONS_LEVEL => Outcome::Rejected(Rejection::CommandTooOld(())),
                 _ => Outcome::Count(1),
             };
-            assert_eq!(world.apply_request(request).outcome, expected);
+            assert_eq!(env.apply_request(request).outcome, expected);
         }
     }
 }
 
 #[test]
-fn g7_late_repetition_gets_the_first_outcome() {
-    let mut world = World::new();
-    world.run(Command::RaiseLevel(APPLICATIONS_LEVEL));
-    for write in [world.write_of(1, "ada"), end(1)] {
-        let request = world.request(write.into());
+fn late_retry_returns_original_outcome() {
+    let mut env = TestEnv::new();
+    env.run(Command::RaiseLevel(APPLICATIONS_LEVEL));
+    for write in [env.build_write(1, "ada"), end_session(1)] {
+        let request = env.request(write.into());
         assert_eq!(
-            world.apply_request(request.clone()).outcome,
+            env.apply_request(request.clone()).outcome,
             Outcome::Count(1)
         );
-        world.wait(PUT_AGE_MAX_MS + 1);
-        assert_eq!(world.apply_request(request).outcome, Outcome::Count(1));
+        env.advance(PUT_AGE_MAX_MS + 1);
+        assert_eq!(env.apply_request(request).outcome, Outcome::Count(1));
     }
 }
 
 #[test]
-fn g7_repetition_revives_no_deleted_visitor() {
-    let mut world = World::new();
-    world.run(Command::RaiseLevel(APPLICATIONS_LEVEL));
-    let request = world.request(world.write_of(1, "").into());
-    world.apply_request(request.clone());
-    assert_eq!(world.run(end(1).into()), Outcome::Count(1));
-    world.reload();
-    assert_eq!(world.apply_request(request).outcome, Outcome::Count(1));
-    assert_eq!(world.version_of(1).1, None);
+fn retry_does_not_restore_deleted_anonymous_session() {
+    let mut env = TestEnv::new();
+    env.run(Command::RaiseLevel(APPLICATIONS_LEVEL));
+    let request = env.request(env.build_write(1, "").into());
+    env.apply_request(request.clone());
+    assert_eq!(env.run(end_session(1).into()), Outcome::Count(1));
+    env.reload();
+    assert_eq!(env.apply_request(request).outcome, Outcome::Count(1));
+    assert_eq!(env.key_version(1).1, None);
 }
 
 #[test]
-fn g8_deleted_logins_are_not_written_again_and_again() {
+fn deleting_many_logins_avoids_write_amplification() {
     const LOGINS: u8 = 250;
-    let mut world = World::newest();
-    world.run(crate::tests::webhooks::add("crm", None));
+    let mut env = TestEnv::at_newest_level();
+    env.run(crate::tests::webhooks::add_webhook("crm", None));
     for key in 0..LOGINS {
-        world.run(world.write_of(key, &format!("user-{key}")).into());
+        env.run(env.build_write(key, &format!("user-{key}")).into());
     }
-    let (read, writes) = (Vec::new(), (0..LOGINS).map(end).collect());
-    let applied = world.apply(Command::Transaction(Transaction { read, writes }));
+    let (read_set, writes) = (Vec::new(), (0..LOGINS).map(end_session).collect());
+    let result = env.apply(Command::Transaction(Transaction { read_set, writes }));
 
-    let revocations = reported(&applied);
-    let webhook = world.state.webhook("crm").expect("it was added");
-    let message = world.state.next_message(webhook, 0).expect("a message");
-    let retained = world.state.last_revocation_upto(world.index);
+    let revocations = published_revocations(&result);
+    let webhook = env.state.webhook("crm").expect("webhook should exist");
+    let message = env.state.next_message(webhook, 0).expect("a message");
+    let retained = env.state.last_revocation_up_to(env.index);
     assert_eq!(revocations.len(), usize::from(LOGINS));
     assert_eq!(message.revocations, revocations);
     assert_eq!(retained.expect("a row").revocations, revocations);
-    world.state.assert_consistent();
+    env.state.assert_consistent();
 
-    let values = applied.rows.iter().filter_map(|row| row.value.as_ref());
+    let values = result.rows.iter().filter_map(|row| row.value.as_ref());
     let bytes: usize = values.map(|value| value.len()).sum();
     assert!(bytes < 1_000 * usize::from(LOGINS), "{bytes} bytes");
 }

@@ -4,7 +4,7 @@ use std::collections::VecDeque;
 use std::ops::Range;
 
 /// Adjacent frames are read together until they reach this size.
-const READ_BYTES: u64 = 256 * 1024;
+const READ_BATCH_BYTES: u64 = 256 * 1024;
 
 /// The location of a frame's entries, excluding any that a later frame replaced.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -41,38 +41,38 @@ impl RunIndex {
     }
 
     /// Returns the first index covered by the segments, or `None` if they have no frames.
-    pub(super) fn begin(&self) -> Option<u64> {
+    pub(super) fn first_index(&self) -> Option<u64> {
         let first = self.runs.front().map(|run| run.entries.start);
         first.or(self.end.map(|(_, end)| end))
     }
 
     /// Returns the first runs that overlap `range` and can be fetched with a single read.
-    pub(super) fn next_read(&self, wanted: &Range<u64>) -> Vec<StoredRun> {
-        let at = self
+    pub(super) fn next_read_batch(&self, range: &Range<u64>) -> Vec<StoredRun> {
+        let start = self
             .runs
-            .partition_point(|run| run.entries.end <= wanted.start);
-        let Some(first) = self.runs.get(at) else {
+            .partition_point(|run| run.entries.end <= range.start);
+        let Some(first) = self.runs.get(start) else {
             return Vec::new();
         };
-        let is_near = |run: &StoredRun| {
-            run.segment == first.segment && run.bytes.start - first.bytes.start < READ_BYTES
+        let fits_in_batch = |run: &StoredRun| {
+            run.segment == first.segment && run.bytes.start - first.bytes.start < READ_BATCH_BYTES
         };
         self.runs
-            .range(at..)
-            .take_while(|run| run.entries.start < wanted.end && is_near(run))
+            .range(start..)
+            .take_while(|run| run.entries.start < range.end && fits_in_batch(run))
             .cloned()
             .collect()
     }
 
     /// Removes the oldest segment if it has no entries after `upto`, and returns its entry count.
     /// The newest frame's segment is never removed, because it records where the log ends.
-    pub(super) fn forget(&mut self, segment: u64, upto: u64) -> Option<u64> {
-        let own = self.runs.partition_point(|run| run.segment <= segment);
-        let last = own.checked_sub(1).map(|last| &self.runs[last]);
+    pub(super) fn remove_segment(&mut self, segment: u64, upto: u64) -> Option<u64> {
+        let run_count = self.runs.partition_point(|run| run.segment <= segment);
+        let last = run_count.checked_sub(1).map(|last| &self.runs[last]);
         let is_needed = last.is_some_and(|run| run.entries.end - 1 > upto)
             || self.end.is_none_or(|(newest, _)| newest <= segment);
         (!is_needed).then(|| {
-            let runs = self.runs.drain(..own);
+            let runs = self.runs.drain(..run_count);
             runs.map(|run| run.entries.end - run.entries.start).sum()
         })
     }

@@ -13,5 +13,5 @@ mod scan;
 mod writer;
 
 pub(super) use reader::Segments;
-pub(super) use scan::FoundSegments;
+pub(super) use scan::SegmentScan;
 pub(super) use writer::SegmentWriter;

@@ -28,41 +28,47 @@ impl Segments {
     }
 
     /// Returns the first index covered by the segments, or `None` if they have no frames.
-    pub(in crate::log) fn begin(&self) -> Option<u64> {
-        self.index().begin()
+    pub(in crate::log) fn first_index(&self) -> Option<u64> {
+        self.index().first_index()
     }
 
     /// Reads and verifies the stored entries in `range`.
     pub(in crate::log) fn entries(
         &self,
-        mut wanted: Range<u64>,
+        mut range: Range<u64>,
     ) -> impl Iterator<Item = Result<LogEntry, StoreError>> + '_ {
         let reads = std::iter::from_fn(move || {
-            let runs = self.index().next_read(&wanted);
+            let runs = self.index().next_read_batch(&range);
             let end = runs.last()?.entries.end;
-            let read = self.read(&runs, &wanted);
-            wanted.start = end;
-            Some(read)
+            let result = self.read(&runs, &range);
+            range.start = end;
+            Some(result)
         });
-        reads.flat_map(layout::one_by_one)
+        reads.flat_map(layout::transpose_entries)
     }
 
     /// Reads `runs`, which must all be in the same segment.
-    fn read(&self, runs: &[StoredRun], wanted: &Range<u64>) -> Result<Vec<LogEntry>, StoreError> {
+    fn read(&self, runs: &[StoredRun], range: &Range<u64>) -> Result<Vec<LogEntry>, StoreError> {
         let (Some(first), Some(last)) = (runs.first(), runs.last()) else {
             return Ok(Vec::new());
         };
-        let path = path_of(&self.dir, first.segment);
-        let within = |offset: u64| usize::try_from(offset - first.bytes.start).unwrap_or_default();
-        let mut bytes = vec![0; within(last.bytes.end)];
+        let path = segment_path(&self.dir, first.segment);
+        let buffer_offset =
+            |offset: u64| usize::try_from(offset - first.bytes.start).unwrap_or_default();
+        let mut bytes = vec![0; buffer_offset(last.bytes.end)];
         File::open(&path)
             .and_then(|file| file.read_exact_at(&mut bytes, first.bytes.start))
-            .map_err(|error| StoreError::failed("read", &path, error))?;
+            .map_err(|error| StoreError::io("read", &path, error))?;
         let mut entries = Vec::new();
         for run in runs {
-            let stored = &bytes[within(run.bytes.start)..within(run.bytes.end)];
-            let own = wanted.start..wanted.end.min(run.entries.end);
-            entries.extend(layout::entries_of(&path, run.entries.start, stored, &own)?);
+            let run_bytes = &bytes[buffer_offset(run.bytes.start)..buffer_offset(run.bytes.end)];
+            let run_range = range.start..range.end.min(run.entries.end);
+            entries.extend(layout::decode_run(
+                &path,
+                run.entries.start,
+                run_bytes,
+                &run_range,
+            )?);
         }
         Ok(entries)
     }
@@ -72,6 +78,6 @@ impl Segments {
     }
 }
 
-pub(super) fn path_of(dir: &Path, segment: u64) -> PathBuf {
+pub(super) fn segment_path(dir: &Path, segment: u64) -> PathBuf {
     dir.join(format!("{segment:020}.{EXTENSION}"))
 }

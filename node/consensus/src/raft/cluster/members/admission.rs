@@ -5,16 +5,16 @@
 //! node. The second node therefore waits for a third, and both are promoted in one membership
 //! change.
 
-use super::former_self::ArrivingNode;
-use super::membership::{MEMBERS_MAX, Membership, check_addresses};
-use crate::raft::cluster::membership_error::{Changed, MembershipError};
+use super::membership::{MEMBERS_MAX, MembershipManager, check_addresses};
+use super::replaced_members::JoiningNode;
+use crate::raft::cluster::membership_error::{MembershipError, MembershipResult};
 use crate::raft::cluster::monitor::{MemberMonitor, PROMOTE_LAG_MAX};
 use crate::raft::cluster::reads::Reads;
 use crate::raft::cluster::writes::Writes;
 use crate::raft::engine::types::{Member, Promotion};
 use crate::raft::peers::join::check_address;
-use crate::raft::peers::local::Local;
-use crate::raft::peers::wire::Newcomer;
+use crate::raft::peers::local_node::LocalNode;
+use crate::raft::peers::wire::InvitedNode;
 use curfew_model::command::{Command, Outcome, UseInvitation};
 use curfew_model::domain::{Invitation, LogIndex, NodeId};
 use curfew_platform::clock::BootTime;
@@ -29,141 +29,145 @@ const LOG_TARGET: &str = "curfew_consensus::raft::cluster::admission";
 
 /// Admits new nodes. Used only on the leader.
 pub(crate) struct Admission {
-    local: Arc<Local>,
+    local: Arc<LocalNode>,
     reads: Arc<Reads>,
     writes: Arc<Writes>,
-    membership: Arc<Membership>,
+    membership: Arc<MembershipManager>,
     /// Serializes admissions so that two nodes cannot get the same ID.
-    turn: AsyncMutex<()>,
+    admit_lock: AsyncMutex<()>,
 }
 
 impl Admission {
     pub(crate) fn new(
-        local: Arc<Local>,
+        local: Arc<LocalNode>,
         reads: Arc<Reads>,
         writes: Arc<Writes>,
-        membership: Arc<Membership>,
+        membership: Arc<MembershipManager>,
     ) -> Self {
         Self {
             local,
             reads,
             writes,
             membership,
-            turn: AsyncMutex::default(),
+            admit_lock: AsyncMutex::default(),
         }
     }
 
     /// Adds an invited node as a learner. A node that retries, for example after a crash, keeps its
     /// ID.
-    pub(crate) async fn admit(&self, new: Newcomer) -> Changed {
-        check_addresses(&new.peer, &new.api)?;
-        let _turn = self.turn.lock().await;
+    pub(crate) async fn admit(&self, newcomer: InvitedNode) -> MembershipResult {
+        check_addresses(&newcomer.peer, &newcomer.api)?;
+        let _guard = self.admit_lock.lock().await;
         if !self.local.is_leader() || self.reads.barrier().await.is_err() {
             return Err(MembershipError::NoLeader);
         }
-        let refused = |why: String| Err(MembershipError::Refused(why));
-        let (invitation, removed_as) = {
+        let reject = |reason: String| Err(MembershipError::Rejected(reason));
+        let (invitation, retired_id) = {
             let state = self.local.view.read();
             (
                 state
-                    .invitation(new.invitation)
-                    .map(|it| Invitation::clone(it)),
-                state.retired_store(new.store_uuid),
+                    .invitation(newcomer.invitation)
+                    .map(|invitation| Invitation::clone(invitation)),
+                state.retired_node_id(newcomer.store_uuid),
             )
         };
         let Some(invitation) = invitation else {
-            return refused("the invitation was revoked: make another one".to_owned());
+            return reject("the invitation was revoked: make another one".to_owned());
         };
-        if let Some(why) = invitation.refusal(new.store_uuid, self.local.time.now()) {
-            return refused(why.to_string());
+        if let Some(reason) =
+            invitation.rejection_reason(newcomer.store_uuid, self.local.time.now())
+        {
+            return reject(reason.to_string());
         }
-        if let Some(id) = removed_as {
-            return refused(format!(
+        if let Some(id) = retired_id {
+            return reject(format!(
                 "this data directory belonged to node {id}, which was removed from the cluster: join with an empty one"
             ));
         }
         let members = self.local.members();
-        let known = members
+        let existing = members
             .iter()
-            .find(|(_, store)| *store == new.store_uuid)
+            .find(|(_, store)| *store == newcomer.store_uuid)
             .and_then(|(id, _)| Some((*id, self.local.member(*id)?)));
-        if let Some((id, member)) = known {
+        if let Some((id, member)) = existing {
             return match member.key {
-                Some(key) if key != new.key => refused(format!(
+                Some(key) if key != newcomer.key => reject(format!(
                     "this data directory belongs to node {id}, but its file node.key was replaced: restore the file"
                 )),
-                _ => self.note_use(&new, id).await,
+                _ => self.consume_invitation(&newcomer, id).await,
             };
         }
         if members.len() >= MEMBERS_MAX {
-            return refused(format!(
+            return reject(format!(
                 "the cluster has {MEMBERS_MAX} members, which is the maximum: remove one first"
             ));
         }
-        if let Err(why) = check_address(&self.local.tls, &new.peer, new.key).await {
-            let port = new.peer.rsplit_once(':').map_or("", |(_, port)| port);
-            return refused(format!(
-                "node {} cannot reach the new node at {} ({why}): open port {port} between the machines, or name another address with --advertise",
+        if let Err(error) = check_address(&self.local.tls, &newcomer.peer, newcomer.key).await {
+            let port = newcomer.peer.rsplit_once(':').map_or("", |(_, port)| port);
+            return reject(format!(
+                "node {} cannot reach the new node at {} ({error}): open port {port} between the machines, or name another address with --advertise",
                 self.local.node_id(),
-                new.peer
+                newcomer.peer
             ));
         }
         self.membership
-            .remove_former_self(&ArrivingNode {
-                peer: &new.peer,
-                key: new.key,
-                store_uuid: new.store_uuid,
+            .remove_replaced_members(&JoiningNode {
+                peer: &newcomer.peer,
+                key: newcomer.key,
+                store_uuid: newcomer.store_uuid,
             })
             .await?;
-        let id = self.unused_id(&new.peer);
+        let id = self.choose_node_id(&newcomer.peer);
         let (peer, api, promotion) = (
-            new.peer.clone(),
-            new.api.clone(),
-            Promotion::OnceCaughtUp(()),
+            newcomer.peer.clone(),
+            newcomer.api.clone(),
+            Promotion::WhenCaughtUp(()),
         );
         let member = Member {
             peer,
             api,
-            store_uuid: new.store_uuid,
-            key: Some(new.key),
+            store_uuid: newcomer.store_uuid,
+            key: Some(newcomer.key),
             promotion,
         };
         self.membership
-            .write(ChangeMembers::AddNodes([(id, member)].into()), true)
+            .propose_change(ChangeMembers::AddNodes([(id, member)].into()), true)
             .await?;
-        self.note_use(&new, id).await
+        self.consume_invitation(&newcomer, id).await
     }
 
     /// Records the use of the invitation. If it has since expired or been revoked, removes the new
     /// member.
-    async fn note_use(&self, new: &Newcomer, id: NodeId) -> Changed {
-        let used = UseInvitation {
-            id: new.invitation,
-            store_uuid: new.store_uuid,
+    async fn consume_invitation(&self, newcomer: &InvitedNode, id: NodeId) -> MembershipResult {
+        let command = UseInvitation {
+            id: newcomer.invitation,
+            store_uuid: newcomer.store_uuid,
         };
-        let done = self
+        let write = self
             .writes
-            .propose(random::command_id(), Command::UseInvitation(used))
+            .propose(random::command_id(), Command::UseInvitation(command))
             .await?;
-        if let Outcome::Refused(_) = done.outcome {
+        if let Outcome::Rejected(_) = write.outcome {
             self.membership.remove(id).await?;
-            return Err(MembershipError::Refused(
+            return Err(MembershipError::Rejected(
                 "the invitation was revoked or has expired in the meantime: make another one"
                     .to_owned(),
             ));
         }
-        Ok(done.index)
+        Ok(write.index)
     }
 
     /// Returns the ID configured for this address in `cluster.peers` if it is free, as it is after
     /// a recovery. Otherwise, returns the lowest unused ID.
-    fn unused_id(&self, address: &str) -> NodeId {
+    fn choose_node_id(&self, address: &str) -> NodeId {
         let state = self.local.view.read();
-        let listed = self.local.settings.peers.iter();
-        (listed.filter(|it| it.peer == address).map(|it| it.node_id))
-            .chain(1..)
-            .find(|id| self.local.member(*id).is_none() && state.retired(*id).is_none())
-            .expect("there are more ids than nodes")
+        let configured_peers = self.local.settings.peers.iter();
+        (configured_peers
+            .filter(|peer| peer.peer == address)
+            .map(|peer| peer.node_id))
+        .chain(1..)
+        .find(|id| self.local.member(*id).is_none() && state.retired_store_uuid(*id).is_none())
+        .expect("there are more ids than nodes")
     }
 }
 
@@ -181,12 +185,12 @@ impl LearnerProgress {
         &mut self,
         id: NodeId,
         matched: Option<LogIndex>,
-        receives_snapshot: bool,
+        is_receiving_snapshot: bool,
         now: BootTime,
     ) -> bool {
-        let (seen, since) = self.0.entry(id).or_insert((matched, now));
-        if *seen != matched || receives_snapshot {
-            (*seen, *since) = (matched, now);
+        let (last_matched, since) = self.0.entry(id).or_insert((matched, now));
+        if *last_matched != matched || is_receiving_snapshot {
+            (*last_matched, *since) = (matched, now);
         }
         now.ms_since(*since) >= NO_PROGRESS_MAX_MS
     }
@@ -215,8 +219,8 @@ fn next_step(voters: usize, learners: &[Learner]) -> AdmissionStep {
         .collect();
     match ready.as_slice() {
         [] => AdmissionStep::None,
-        [one] if voters == 1 && one.promotion == Promotion::OnceCaughtUp(()) => {
-            AdmissionStep::Wait(one.id)
+        [learner] if voters == 1 && learner.promotion == Promotion::WhenCaughtUp(()) => {
+            AdmissionStep::Wait(learner.id)
         }
         [_] if voters == 1 => AdmissionStep::None,
         ready => AdmissionStep::Promote(ready.iter().map(|learner| learner.id).collect()),
@@ -224,18 +228,18 @@ fn next_step(voters: usize, learners: &[Learner]) -> AdmissionStep {
 }
 
 /// Manages the learners that joined by invitation.
-pub(crate) struct InvitedLearners {
-    local: Arc<Local>,
+pub(crate) struct LearnerPromoter {
+    local: Arc<LocalNode>,
     monitor: Arc<MemberMonitor>,
-    membership: Arc<Membership>,
+    membership: Arc<MembershipManager>,
     progress: LearnerProgress,
 }
 
-impl InvitedLearners {
+impl LearnerPromoter {
     pub(crate) fn new(
-        local: Arc<Local>,
+        local: Arc<LocalNode>,
         monitor: Arc<MemberMonitor>,
-        membership: Arc<Membership>,
+        membership: Arc<MembershipManager>,
     ) -> Self {
         Self {
             local,
@@ -246,7 +250,7 @@ impl InvitedLearners {
     }
 
     /// Promotes the invited learners that have caught up, and removes any that are stuck.
-    pub(crate) async fn look_after(&mut self) {
+    pub(crate) async fn check_learners(&mut self) {
         let Some(membership) = self
             .local
             .effective_membership()
@@ -257,35 +261,37 @@ impl InvitedLearners {
         let voters: BTreeSet<NodeId> = membership.voter_ids().collect();
         let invited: Vec<(NodeId, Member)> = (membership.nodes())
             .filter(|(id, member)| {
-                !voters.contains(id) && member.promotion != Promotion::ByOperator(())
+                !voters.contains(id) && member.promotion != Promotion::Manual(())
             })
             .map(|(id, member)| (*id, member.clone()))
             .collect();
         self.progress
             .0
-            .retain(|id, _| invited.iter().any(|(invited, _)| invited == id));
+            .retain(|id, _| invited.iter().any(|(invited_id, _)| invited_id == id));
         if invited.is_empty() {
             return;
         }
-        let last = self.local.raft().map_or(0, |raft| {
+        let last_index = self.local.raft().map_or(0, |raft| {
             raft.metrics().borrow_watched().last_log_index.unwrap_or(0)
         });
-        let (facts, now) = (self.monitor.member_facts(), self.local.clock.boot());
+        let (states, now) = (self.monitor.member_states(), self.local.clock.boot());
         let mut learners = Vec::new();
         for (id, member) in &invited {
-            let facts = facts.iter().find(|facts| facts.node_id == *id);
-            let matched = facts.and_then(|facts| facts.matched);
-            let has_caught_up = facts.is_some_and(|facts| facts.reachable)
-                && matched.is_some_and(|matched| matched + PROMOTE_LAG_MAX >= last);
+            let state = states.iter().find(|state| state.node_id == *id);
+            let matched = state.and_then(|state| state.matched);
+            let has_caught_up = state.is_some_and(|state| state.reachable)
+                && matched.is_some_and(|matched| matched + PROMOTE_LAG_MAX >= last_index);
             learners.push(Learner {
                 id: *id,
                 promotion: member.promotion,
                 has_caught_up,
             });
-            let receives_snapshot = self.local.snapshot_receivers.contains(*id, now);
+            let is_receiving_snapshot = self.local.snapshot_receivers.contains(*id, now);
             if !has_caught_up
-                && member.promotion == Promotion::OnceCaughtUp(())
-                && self.progress.is_stuck(*id, matched, receives_snapshot, now)
+                && member.promotion == Promotion::WhenCaughtUp(())
+                && self
+                    .progress
+                    .is_stuck(*id, matched, is_receiving_snapshot, now)
             {
                 tracing::warn!(
                     target: LOG_TARGET,
@@ -293,16 +299,16 @@ impl InvitedLearners {
                     "removing a node that joined by invitation because it has not replicated anything for 5 minutes; join it to the cluster again"
                 );
                 self.progress.0.remove(id);
-                return report(self.membership.remove(*id).await);
+                return log_if_failed(self.membership.remove(*id).await);
             }
         }
         match next_step(voters.len(), &learners) {
             AdmissionStep::None => {}
             AdmissionStep::Promote(ready) => {
                 tracing::info!(target: LOG_TARGET, nodes = ?ready, "new nodes have caught up and are being promoted to voters");
-                report(
+                log_if_failed(
                     self.membership
-                        .write(ChangeMembers::AddVoterIds(ready), true)
+                        .propose_change(ChangeMembers::AddVoterIds(ready), true)
                         .await,
                 );
             }
@@ -312,17 +318,19 @@ impl InvitedLearners {
                     node = id,
                     "a new node has caught up; it will be promoted to voter together with a third node"
                 );
-                let Some((_, member)) = invited.into_iter().find(|(invited, _)| *invited == id)
+                let Some((_, member)) = invited
+                    .into_iter()
+                    .find(|(invited_id, _)| *invited_id == id)
                 else {
                     return;
                 };
                 let waiting = Member {
-                    promotion: Promotion::WithAnother(()),
+                    promotion: Promotion::WithNextLearner(()),
                     ..member
                 };
-                report(
+                log_if_failed(
                     self.membership
-                        .write(ChangeMembers::SetNodes([(id, waiting)].into()), true)
+                        .propose_change(ChangeMembers::SetNodes([(id, waiting)].into()), true)
                         .await,
                 );
             }
@@ -331,8 +339,8 @@ impl InvitedLearners {
 }
 
 /// Logs a failed change. The next check retries it.
-fn report(changed: Result<LogIndex, MembershipError>) {
-    if let Err(error) = changed {
+fn log_if_failed(result: Result<LogIndex, MembershipError>) {
+    if let Err(error) = result {
         tracing::debug!(target: LOG_TARGET, %error, "the membership was not changed");
     }
 }
@@ -350,10 +358,10 @@ mod tests {
     }
 
     #[test]
-    fn receiving_a_snapshot_is_progress() {
+    fn learner_receiving_snapshot_is_not_stuck() {
         let mut progress = LearnerProgress::default();
-        let mut stuck_at = |ms, matched, receives_snapshot| {
-            progress.is_stuck(2, matched, receives_snapshot, BootTime(0).plus_ms(ms))
+        let mut stuck_at = |ms, matched, is_receiving_snapshot| {
+            progress.is_stuck(2, matched, is_receiving_snapshot, BootTime(0).plus_ms(ms))
         };
         assert!(!stuck_at(0, None, false));
         assert!(!stuck_at(NO_PROGRESS_MAX_MS, None, true));
@@ -364,8 +372,8 @@ mod tests {
     }
 
     #[test]
-    fn second_node_waits_for_a_third() {
-        let (new, waiting) = (Promotion::OnceCaughtUp(()), Promotion::WithAnother(()));
+    fn second_node_is_promoted_only_together_with_third() {
+        let (new, waiting) = (Promotion::WhenCaughtUp(()), Promotion::WithNextLearner(()));
         assert_eq!(next_step(1, &[learner(2, new, false)]), AdmissionStep::None);
         assert_eq!(
             next_step(1, &[learner(2, new, true)]),
@@ -382,7 +390,7 @@ mod tests {
         assert_eq!(
             next_step(1, &[learner(2, waiting, false), learner(3, new, true)]),
             AdmissionStep::Wait(3),
-            "a node that is away helps nobody"
+            "a lagging learner does not count as the third node"
         );
         assert_eq!(
             next_step(3, &[learner(4, new, true)]),

@@ -5,18 +5,18 @@
 //! misconfigured address never replaces a working one. A node that has lost contact with the leader
 //! also searches for members that have moved.
 
-use super::membership::{Membership, check_addresses};
+use super::membership::{MembershipManager, check_addresses};
 use crate::machine;
-use crate::raft::cluster::leadership::leading;
-use crate::raft::cluster::membership_error::{Changed, MembershipError};
+use crate::raft::cluster::leadership::require_leader;
+use crate::raft::cluster::membership_error::{MembershipError, MembershipResult};
 use crate::raft::cluster::reads::Reads;
-use crate::raft::peers::addresses::{advice, is_loopback};
-use crate::raft::peers::calls::Calls;
+use crate::raft::peers::addresses::{is_loopback, suggest_address_fix};
 use crate::raft::peers::handshake::dial;
 use crate::raft::peers::join::check_address;
-use crate::raft::peers::local::{Advertised, Local};
+use crate::raft::peers::local_node::{AdvertisedAddresses, LocalNode};
+use crate::raft::peers::rpc::PeerCalls;
 use crate::raft::peers::wire::{
-    ANNOUNCE_SINCE, Addresses, Answered, ConnectionKind, Hello, PeerRequest, Reached,
+    ANNOUNCE_SINCE, Addresses, AnnounceResponse, ConnectionKind, Hello, PeerRequest, PeerResponse,
 };
 use curfew_model::domain::{NodeId, NodeKeyHash};
 use curfew_platform::clock::wait;
@@ -26,26 +26,26 @@ use std::time::Duration;
 
 const LOG_TARGET: &str = "curfew_consensus::raft::cluster::announce";
 
-const FIRST_PAUSE: Duration = Duration::from_millis(200);
-const PAUSE: Duration = Duration::from_secs(1);
+const INITIAL_DELAY: Duration = Duration::from_millis(200);
+const ROUND_INTERVAL: Duration = Duration::from_secs(1);
 /// The interval between rounds once the address has been rejected repeatedly.
-const REFUSED_PAUSE: Duration = Duration::from_secs(5);
+const REJECTION_BACKOFF: Duration = Duration::from_secs(5);
 /// The number of rejections before the node reports the problem. This gives a new DNS record time
 /// to propagate.
-const REFUSALS: u32 = 2;
+const REJECTION_THRESHOLD: u32 = 2;
 /// The number of rounds without a leader before the node searches for members that have moved.
 const LEADERLESS_ROUNDS: u32 = 2;
 /// The number of rounds without any response before the node reports the problem. This allows for
 /// machines that start at different times.
-const SILENT_ROUNDS: u32 = 5;
+const ISOLATED_ROUNDS: u32 = 5;
 /// How long a member may take to check and record the addresses.
 const ANNOUNCE_TIMEOUT_MS: u64 = 3_000;
 
 /// Announces this node's addresses and verifies those announced by other members.
 pub(crate) struct Announcer {
-    local: Arc<Local>,
-    calls: Arc<Calls>,
-    membership: Arc<Membership>,
+    local: Arc<LocalNode>,
+    calls: Arc<PeerCalls>,
+    membership: Arc<MembershipManager>,
     reads: Arc<Reads>,
     progress: Mutex<AnnounceProgress>,
 }
@@ -55,30 +55,35 @@ struct AnnounceProgress {
     /// Whether the leader has recorded the addresses since this node started.
     recorded: bool,
     /// Consecutive rounds in which the addresses were rejected.
-    refusals: u32,
+    rejections: u32,
     /// Explains why other members cannot reach this node, and how to fix it.
     problem: Option<String>,
     /// Consecutive rounds without contact with a leader.
-    leaderless: u32,
+    leaderless_rounds: u32,
     /// Consecutive rounds without contact with any member.
-    silent: u32,
+    isolated_rounds: u32,
 }
 
 /// Runs announcement rounds until shutdown.
 pub(crate) async fn run(announcer: Arc<Announcer>) {
-    wait::sleep(FIRST_PAUSE).await;
+    wait::sleep(INITIAL_DELAY).await;
     while !announcer.local.is_draining() {
         announcer.announce_if_due().await;
-        let is_refused = announcer.progress().problem.is_some();
-        wait::sleep(if is_refused { REFUSED_PAUSE } else { PAUSE }).await;
+        let is_rejected = announcer.progress().problem.is_some();
+        wait::sleep(if is_rejected {
+            REJECTION_BACKOFF
+        } else {
+            ROUND_INTERVAL
+        })
+        .await;
     }
 }
 
 impl Announcer {
     pub(crate) fn new(
-        local: Arc<Local>,
-        calls: Arc<Calls>,
-        membership: Arc<Membership>,
+        local: Arc<LocalNode>,
+        calls: Arc<PeerCalls>,
+        membership: Arc<MembershipManager>,
         reads: Arc<Reads>,
     ) -> Self {
         Self {
@@ -95,17 +100,17 @@ impl Announcer {
     }
 
     /// Describes why other members cannot reach this node, if they can't.
-    pub(crate) fn problem(&self) -> Option<String> {
+    pub(crate) fn address_problem(&self) -> Option<String> {
         self.progress().problem.clone()
     }
 
     /// Returns a message listing the other members if none of them has responded for several
     /// rounds.
-    pub(crate) fn silence(&self) -> Option<String> {
-        if self.progress().silent < SILENT_ROUNDS {
+    pub(crate) fn isolation_problem(&self) -> Option<String> {
+        if self.progress().isolated_rounds < ISOLATED_ROUNDS {
             return None;
         }
-        let others: Vec<_> = self
+        let peers: Vec<_> = self
             .local
             .newest_addresses()
             .into_iter()
@@ -113,42 +118,47 @@ impl Announcer {
             .collect();
         Some(format!(
             "no other member responds ({}): start them. If their addresses have changed, start this node with --members and the new address of any member",
-            others.join(", ")
+            peers.join(", ")
         ))
     }
 
-    fn own_addresses(&self) -> Addresses {
-        let Advertised { peer, api } = self.local.settings.advertised.clone();
+    fn advertised_addresses(&self) -> Addresses {
+        let AdvertisedAddresses { peer, api } = self.local.settings.advertised.clone();
         Addresses { peer, api }
     }
 
     async fn announce_if_due(&self) {
-        let Some(known) = self.local.member(self.local.node_id()) else {
+        let Some(member) = self.local.member(self.local.node_id()) else {
             return;
         };
-        let own = self.own_addresses();
-        let is_known = known.peer == own.peer && known.api == own.api && known.key.is_some();
-        let is_lost = self.note_leader(self.reads.leader_heard().is_some());
-        if is_lost {
+        let advertised = self.advertised_addresses();
+        let is_up_to_date =
+            member.peer == advertised.peer && member.api == advertised.api && member.key.is_some();
+        let lost_leader = self.record_leader_contact(self.reads.live_leader().is_some());
+        if lost_leader {
             self.find_members().await;
         }
         // If the node has lost its leader, the other members may have restarted and need to learn
         // the address again. A reported problem is cleared only by another round.
-        if self.progress().recorded && is_known && !is_lost && self.problem().is_none() {
+        if self.progress().recorded
+            && is_up_to_date
+            && !lost_leader
+            && self.address_problem().is_none()
+        {
             return;
         }
         if self.local.members().len() == 1 {
             // There is no other member that could check the address.
-            let recorded = is_known || self.record_own(own).await;
+            let recorded = is_up_to_date || self.commit_local_addresses(advertised).await;
             let mut progress = self.progress();
-            (progress.recorded, progress.refusals, progress.problem) = (recorded, 0, None);
+            (progress.recorded, progress.rejections, progress.problem) = (recorded, 0, None);
             return;
         }
-        let announced = match loopback_refusal(&self.local, self.local.node_id(), &own.peer) {
-            Some(why) => Err(why),
-            None => self.announce(&own).await,
+        let result = match loopback_error(&self.local, self.local.node_id(), &advertised.peer) {
+            Some(reason) => Err(reason),
+            None => self.announce(&advertised).await,
         };
-        self.note(announced, &own.peer, &known.peer);
+        self.record_result(result, &advertised.peer, &member.peer);
     }
 
     /// Asks every member to check that it can reach this node. Returns whether the leader recorded
@@ -156,34 +166,43 @@ impl Announcer {
     ///
     /// # Errors
     /// Fails with an explanation if a member cannot reach this node.
-    async fn announce(&self, own: &Addresses) -> Result<bool, String> {
-        let others = self.local.newest_addresses();
-        let is_older = |id| self.local.known_peers.speaks_less_than(id, ANNOUNCE_SINCE);
-        let asked = others.iter().map(|(id, address)| async move {
-            let call = if is_older(*id) {
-                PeerRequest::SetAddresses(own.clone())
+    async fn announce(&self, advertised: &Addresses) -> Result<bool, String> {
+        let peers = self.local.newest_addresses();
+        let is_legacy = |id| {
+            self.local
+                .known_peers
+                .has_protocol_below(id, ANNOUNCE_SINCE)
+        };
+        let requests = peers.iter().map(|(id, address)| async move {
+            let request = if is_legacy(*id) {
+                PeerRequest::SetAddresses(advertised.clone())
             } else {
-                PeerRequest::Announce(own.clone())
+                PeerRequest::Announce(advertised.clone())
             };
             (
                 address,
-                self.calls.ask(*id, call, ANNOUNCE_TIMEOUT_MS).await,
+                self.calls.request(*id, request, ANNOUNCE_TIMEOUT_MS).await,
             )
         });
-        let (mut is_reached, mut is_recorded, mut refusal) = (false, false, None);
-        let answers = join_all(asked).await;
-        self.note_silence(answers.iter().all(|(_, answered)| answered.is_err()));
-        for (address, answered) in answers {
-            match answered {
-                Ok(Answered::Reached(Reached { recorded, members })) => {
-                    is_reached = true;
+        let (mut is_reachable, mut is_recorded, mut last_rejection) = (false, false, None);
+        let responses = join_all(requests).await;
+        self.record_isolation(responses.iter().all(|(_, response)| response.is_err()));
+        for (address, response) in responses {
+            match response {
+                Ok(PeerResponse::Announce(AnnounceResponse {
+                    is_recorded: recorded,
+                    members,
+                })) => {
+                    is_reachable = true;
                     is_recorded |= recorded;
-                    self.note_moved(members);
+                    self.record_moved_members(members);
                 }
-                Ok(Answered::Changed(_)) => is_recorded = true,
-                Ok(Answered::Refused(refused)) => {
-                    if let MembershipError::Refused(why) = MembershipError::from_refusal(refused) {
-                        refusal = Some((why, address.clone()));
+                Ok(PeerResponse::MembershipChanged(_)) => is_recorded = true,
+                Ok(PeerResponse::Rejected(rejection)) => {
+                    if let MembershipError::Rejected(reason) =
+                        MembershipError::from_rejection(rejection)
+                    {
+                        last_rejection = Some((reason, address.clone()));
                     }
                 }
                 _ => {}
@@ -191,12 +210,15 @@ impl Announcer {
         }
         // Members running an older release cannot check the address.
         let may_record =
-            is_reached || refusal.is_none() && others.iter().any(|(id, _)| is_older(*id));
-        if is_recorded || self.local.is_leader() && may_record && self.record_own(own.clone()).await
+            is_reachable || last_rejection.is_none() && peers.iter().any(|(id, _)| is_legacy(*id));
+        if is_recorded
+            || self.local.is_leader()
+                && may_record
+                && self.commit_local_addresses(advertised.clone()).await
         {
             return Ok(true);
         }
-        let Some((why, member)) = refusal else {
+        let Some((reason, member)) = last_rejection else {
             return Ok(false);
         };
         let is_listed = self
@@ -206,7 +228,7 @@ impl Announcer {
             .iter()
             .any(|peer| peer.node_id == self.local.node_id());
         let (peer, setting) = (
-            own.peer.clone(),
+            advertised.peer.clone(),
             if is_listed {
                 "cluster.peers"
             } else {
@@ -214,78 +236,83 @@ impl Announcer {
             },
         );
         // Building the advice may require a blocking DNS lookup.
-        let advice = machine::spawn_blocking(move || advice(&peer, &member, setting))
+        let advice = machine::spawn_blocking(move || suggest_address_fix(&peer, &member, setting))
             .await
             .unwrap_or_default();
-        Err(format!("{why}; {advice}"))
+        Err(format!("{reason}; {advice}"))
     }
 
     /// Counts rounds without a leader, and returns whether they have lasted longer than an
     /// election.
-    fn note_leader(&self, is_heard: bool) -> bool {
+    fn record_leader_contact(&self, has_leader: bool) -> bool {
         let mut progress = self.progress();
-        if is_heard {
-            (progress.leaderless, progress.silent) = (0, 0);
+        if has_leader {
+            (progress.leaderless_rounds, progress.isolated_rounds) = (0, 0);
         } else {
-            progress.leaderless += 1;
+            progress.leaderless_rounds += 1;
         }
-        progress.leaderless >= LEADERLESS_ROUNDS
+        progress.leaderless_rounds >= LEADERLESS_ROUNDS
     }
 
-    fn note_silence(&self, is_silent: bool) {
-        let silent = if is_silent {
-            self.progress().silent + 1
+    fn record_isolation(&self, is_isolated: bool) {
+        let rounds = if is_isolated {
+            self.progress().isolated_rounds + 1
         } else {
             0
         };
-        self.progress().silent = silent;
-        if silent == SILENT_ROUNDS
-            && let Some(reason) = self.silence()
+        self.progress().isolated_rounds = rounds;
+        if rounds == ISOLATED_ROUNDS
+            && let Some(reason) = self.isolation_problem()
         {
             self.local
-                .warn_of_peer("", &reason, "this node cannot find its cluster");
+                .warn_throttled("", &reason, "this node cannot find its cluster");
         }
     }
 
     /// Writes this node's addresses to the membership. Succeeds only on the leader.
-    async fn record_own(&self, own: Addresses) -> bool {
+    async fn commit_local_addresses(&self, advertised: Addresses) -> bool {
         self.membership
-            .set_addresses(self.local.node_id(), self.local.tls.key(), own)
+            .set_addresses(self.local.node_id(), self.local.tls.key_hash(), advertised)
             .await
             .is_ok()
     }
 
     /// Records the result of an announcement, logging only when the status changes.
-    fn note(&self, announced: Result<bool, String>, own: &str, known: &str) {
+    fn record_result(
+        &self,
+        result: Result<bool, String>,
+        advertised: &str,
+        recorded_address: &str,
+    ) {
         let mut progress = self.progress();
-        match announced {
+        match result {
             Ok(true) => {
                 if !progress.recorded || progress.problem.is_some() {
                     tracing::info!(
                         target: LOG_TARGET,
-                        address = own,
+                        address = advertised,
                         "the cluster can reach this node at its address"
                     );
                 }
                 *progress = AnnounceProgress {
                     recorded: true,
-                    refusals: 0,
+                    rejections: 0,
                     problem: None,
                     ..*progress
                 };
             }
             Ok(false) => {}
-            Err(why) => {
-                progress.refusals += 1;
-                if progress.refusals < REFUSALS {
+            Err(reason) => {
+                progress.rejections += 1;
+                if progress.rejections < REJECTION_THRESHOLD {
                     return;
                 }
-                let kept = if own == known {
+                let suffix = if advertised == recorded_address {
                     String::new()
                 } else {
-                    format!("; until then, the cluster keeps {known}")
+                    format!("; until then, the cluster keeps {recorded_address}")
                 };
-                let problem = format!("{why}{kept}");
+                let problem = format!("{reason}{suffix}");
                 if progress.problem.is_none() {
                     tracing::warn!(
                         target: LOG_TARGET,
@@ -300,7 +327,7 @@ impl Announcer {
 
     /// Records the member addresses reported by a peer, if they differ from those in the
     /// membership.
-    fn note_moved(&self, members: Vec<(NodeId, String)>) {
+    fn record_moved_members(&self, members: Vec<(NodeId, String)>) {
         for (id, address) in members {
             if id != self.local.node_id()
                 && self
@@ -308,7 +335,7 @@ impl Announcer {
                     .member(id)
                     .is_some_and(|member| member.peer != address)
             {
-                self.local.note_address(id, &address);
+                self.local.record_address(id, &address);
             }
         }
     }
@@ -321,23 +348,27 @@ impl Announcer {
             .join
             .iter()
             .chain(settings.peers.iter().map(|peer| &peer.peer));
-        let looks = addresses
+        let probes = addresses
             .filter(|address| **address != settings.advertised.peer)
             .map(|address| async move {
-                if let Ok(found) = dial(&self.local, None, address, ConnectionKind::Calls(())).await
+                if let Ok(connection) =
+                    dial(&self.local, None, address, ConnectionKind::Calls(())).await
                 {
-                    self.local.note_address(found.hello.node_id, address);
+                    self.local.record_address(connection.hello.node_id, address);
                 }
             });
-        join_all(looks).await;
+        join_all(probes).await;
     }
 
-    pub(crate) async fn respond(&self, from: &Hello, addresses: Addresses) -> Answered {
-        if let Err(error) = self.check(from.node_id, from.key, &addresses).await {
-            return error.into_answer();
+    pub(crate) async fn handle_announce(&self, from: &Hello, addresses: Addresses) -> PeerResponse {
+        if let Err(error) = self
+            .verify_addresses(from.node_id, from.key, &addresses)
+            .await
+        {
+            return error.into_response();
         }
-        self.local.note_address(from.node_id, &addresses.peer);
-        let recorded = self.local.is_leader()
+        self.local.record_address(from.node_id, &addresses.peer);
+        let is_recorded = self.local.is_leader()
             && self
                 .membership
                 .set_addresses(from.node_id, from.key, addresses)
@@ -349,38 +380,41 @@ impl Announcer {
             .into_iter()
             .filter(|(id, _)| *id != from.node_id)
             .collect();
-        Answered::Reached(Reached { recorded, members })
+        PeerResponse::Announce(AnnounceResponse {
+            is_recorded,
+            members,
+        })
     }
 
     /// Checks and records the addresses of a member running an older release. Succeeds only on the
     /// leader.
-    pub(crate) async fn record(
+    pub(crate) async fn handle_set_addresses(
         &self,
         id: NodeId,
         key: NodeKeyHash,
         addresses: Addresses,
-    ) -> Changed {
-        leading(&self.local)?;
-        self.check(id, key, &addresses).await?;
+    ) -> MembershipResult {
+        require_leader(&self.local)?;
+        self.verify_addresses(id, key, &addresses).await?;
         self.membership.set_addresses(id, key, addresses).await
     }
 
     /// Checks that a member's addresses are valid and that this node can reach it.
-    async fn check(
+    async fn verify_addresses(
         &self,
         id: NodeId,
         key: NodeKeyHash,
         addresses: &Addresses,
     ) -> Result<(), MembershipError> {
         check_addresses(&addresses.peer, &addresses.api)?;
-        if let Some(why) = loopback_refusal(&self.local, id, &addresses.peer) {
-            return Err(MembershipError::Refused(why));
+        if let Some(reason) = loopback_error(&self.local, id, &addresses.peer) {
+            return Err(MembershipError::Rejected(reason));
         }
-        let reached = check_address(&self.local.tls, &addresses.peer, key).await;
-        let me = self.local.node_id();
-        reached.map_err(|why| {
-            MembershipError::Refused(format!(
-                "node {me} cannot reach node {id} at {}: {why}",
+        let result = check_address(&self.local.tls, &addresses.peer, key).await;
+        let local_id = self.local.node_id();
+        result.map_err(|error| {
+            MembershipError::Rejected(format!(
+                "node {local_id} cannot reach node {id} at {}: {error}",
                 addresses.peer
             ))
         })
@@ -389,15 +423,15 @@ impl Announcer {
 
 /// Returns an error message if `address` is a loopback address but another member is on a different
 /// machine.
-fn loopback_refusal(local: &Local, id: NodeId, address: &str) -> Option<String> {
-    let stored = local
+fn loopback_error(local: &LocalNode, id: NodeId, address: &str) -> Option<String> {
+    let membership = local
         .effective_membership()
         .filter(|_| is_loopback(address))?;
-    let (other, member) = stored
+    let (other_id, member) = membership
         .nodes()
-        .find(|(other, member)| **other != id && !is_loopback(&member.peer))?;
+        .find(|(other_id, member)| **other_id != id && !is_loopback(&member.peer))?;
     Some(format!(
-        "{address} is loopback, so other machines cannot reach node {id} there, and node {other} is at {}: start node {id} with --advertise \
+        "{address} is loopback, so other machines cannot reach node {id} there, and node {other_id} is at {}: start node {id} with --advertise \
          ADDRESS, or set node.advertise",
         member.peer
     ))
@@ -406,19 +440,19 @@ fn loopback_refusal(local: &Local, id: NodeId, address: &str) -> Option<String> 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::raft::testing::{Plan, TestNode, wait_for};
+    use crate::raft::testing::{NodeOptions, TestNode, wait_for};
 
     /// Starts three nodes, of which node 3 advertises `address`.
-    async fn cluster_with(address: &str) -> Vec<TestNode> {
-        TestNode::together(vec![
-            Plan::new(1),
-            Plan::new(2),
-            Plan::new(3).advertised(address),
+    async fn start_cluster_advertising(address: &str) -> Vec<TestNode> {
+        TestNode::start_cluster(vec![
+            NodeOptions::new(1),
+            NodeOptions::new(2),
+            NodeOptions::new(3).advertised(address),
         ])
         .await
     }
 
-    fn recorded(nodes: &[TestNode]) -> String {
+    fn recorded_address(nodes: &[TestNode]) -> String {
         nodes[0]
             .cluster
             .member_addresses()
@@ -427,51 +461,54 @@ mod tests {
     }
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-    async fn wrong_address_leaves_the_old_one() {
-        let nodes = cluster_with("127.0.0.1:1").await;
-        let before = recorded(&nodes);
-        wait_for("node 3 names the problem", || {
+    async fn unreachable_address_does_not_replace_old_address() {
+        let nodes = start_cluster_advertising("127.0.0.1:1").await;
+        let before = recorded_address(&nodes);
+        wait_for("node 3 reports the problem", || {
             nodes[2].cluster.address_problem().is_some()
         })
         .await;
-        let problem = nodes[2].cluster.address_problem().expect("named");
+        let problem = nodes[2]
+            .cluster
+            .address_problem()
+            .expect("no problem was reported");
         assert!(
             problem.contains("cannot reach node 3 at 127.0.0.1:1: ")
                 && problem.contains(&format!("the cluster keeps {before}")),
             "{problem}"
         );
-        assert_eq!(recorded(&nodes), before);
+        assert_eq!(recorded_address(&nodes), before);
         nodes[2]
             .start_session()
             .await
-            .expect("the node still serves");
+            .expect("the node should still accept writes");
     }
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
     async fn reachable_new_address_is_recorded() {
-        let nodes = cluster_with("localhost:PORT").await;
+        let nodes = start_cluster_advertising("localhost:PORT").await;
         wait_for("the membership has the new address", || {
-            recorded(&nodes).starts_with("localhost:")
+            recorded_address(&nodes).starts_with("localhost:")
         })
         .await;
         assert_eq!(nodes[2].cluster.address_problem(), None);
     }
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-    async fn address_of_another_member_is_refused() {
-        let nodes = cluster_with("127.0.0.1:1").await;
-        let (leader, from) = (&nodes[0].cluster.0, nodes[2].cluster.0.local.tls.key());
-        let foreign = Addresses {
-            peer: nodes[1].new_member().peer,
+    async fn address_of_another_member_is_rejected() {
+        let nodes = start_cluster_advertising("127.0.0.1:1").await;
+        let (leader, key) = (&nodes[0].cluster.0, nodes[2].cluster.0.local.tls.key_hash());
+        let addresses = Addresses {
+            peer: nodes[1].to_new_member().peer,
             api: String::new(),
         };
-        let refused = leader
+        let error = leader
             .changes
             .announcer
-            .check(3, from, &foreign)
+            .verify_addresses(3, key, &addresses)
             .await
-            .expect_err("node 2 responds there")
+            .expect_err("the address belongs to node 2")
             .to_string();
-        assert!(refused.contains("another node answers there"), "{refused}");
+        assert!(error.contains("another node answers there"), "{error}");
     }
 }

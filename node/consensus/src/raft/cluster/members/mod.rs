@@ -2,8 +2,8 @@
 
 pub(crate) mod admission;
 pub(crate) mod announce;
+pub(crate) mod bootstrap;
 pub(crate) mod changes;
-mod former_self;
-pub(crate) mod forming;
 pub(crate) mod membership;
 pub(crate) mod rejoin;
+mod replaced_members;

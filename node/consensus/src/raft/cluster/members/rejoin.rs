@@ -6,11 +6,11 @@
 //! `node.id`. The empty node knows both, and keeps requesting admission with that invitation until
 //! it exists.
 
-use crate::raft::cluster::membership_error::{Changed, MembershipError};
+use crate::raft::cluster::membership_error::{MembershipError, MembershipResult};
 use crate::raft::cluster::writes::Writes;
 use crate::raft::peers::join::invitation_code::InvitationCode;
-use crate::raft::peers::join::{Admitted, Applicant, JoinError, ask_once};
-use crate::raft::peers::local::Local;
+use crate::raft::peers::join::{JoinCandidate, JoinError, JoinGrant, try_join_once};
+use crate::raft::peers::local_node::LocalNode;
 use curfew_crypto::secret::AdmissionSecret;
 use curfew_model::command::{Command, CreateInvitation, Outcome};
 use curfew_model::domain::{ClusterId, InvitationId, LogIndex, NodeId};
@@ -19,12 +19,12 @@ use curfew_platform::random;
 use std::time::Duration;
 
 /// How long to wait for the empty node to join.
-const ARRIVAL_MAX_MS: u64 = 10_000;
+const JOIN_TIMEOUT_MS: u64 = 10_000;
 /// The invitation is normally revoked before this TTL expires.
-const INVITATION_LIFE_MS: u64 = 60_000;
-const LOOK_INTERVAL_MS: u64 = 50;
+const INVITATION_TTL_MS: u64 = 60_000;
+const POLL_INTERVAL_MS: u64 = 50;
 
-fn code(
+fn invitation_code(
     AdmissionSecret { id, secret }: AdmissionSecret,
     cluster: ClusterId,
     addresses: Vec<String>,
@@ -39,10 +39,10 @@ fn code(
 
 /// Admits the empty node that is configured with `id`. Returns the log index and the node's new ID.
 pub(crate) async fn admit(
-    local: &Local,
+    local: &LocalNode,
     writes: &Writes,
     id: NodeId,
-    by: String,
+    created_by: String,
 ) -> Result<(LogIndex, NodeId), MembershipError> {
     let cluster = local.cluster_id().ok_or(MembershipError::NoLeader)?;
     let secret = local
@@ -51,29 +51,29 @@ pub(crate) async fn admit(
         .into_iter()
         .next()
         .ok_or(MembershipError::NoLeader)?;
-    let invitation = code(secret, cluster, Vec::new());
+    let invitation = invitation_code(secret, cluster, Vec::new());
     // An interrupted attempt may have left the invitation behind.
-    close(writes, invitation.id).await?;
+    revoke_invitation(writes, invitation.id).await?;
     let create = CreateInvitation {
         id: invitation.id,
         hash: invitation.hash(),
         uses: 1,
-        life_ms: INVITATION_LIFE_MS,
-        by,
+        ttl_ms: INVITATION_TTL_MS,
+        created_by,
     };
-    if let Outcome::Refused(_) = writes
+    if let Outcome::Rejected(_) = writes
         .propose(random::command_id(), Command::CreateInvitation(create))
         .await?
         .outcome
     {
-        return Err(MembershipError::Refused(
+        return Err(MembershipError::Rejected(
             "the cluster has too many invitations: revoke one, then run this again".to_owned(),
         ));
     }
-    let arrived = arrival(local, invitation.id).await;
-    let index = close(writes, invitation.id).await?;
-    arrived.map(|new| (index, new)).ok_or_else(|| {
-        MembershipError::Refused(format!(
+    let new_id = wait_for_join(local, invitation.id).await;
+    let index = revoke_invitation(writes, invitation.id).await?;
+    new_id.map(|new_id| (index, new_id)).ok_or_else(|| {
+        MembershipError::Rejected(format!(
             "no empty node with node.id = {id} was admitted: move its data directory aside, start it with its settings, then run this again. If it \
              runs, its log says why"
         ))
@@ -81,8 +81,8 @@ pub(crate) async fn admit(
 }
 
 /// Waits until a node has used the invitation, and returns that node's ID.
-async fn arrival(local: &Local, id: InvitationId) -> Option<NodeId> {
-    let deadline = Deadline::after(Duration::from_millis(ARRIVAL_MAX_MS));
+async fn wait_for_join(local: &LocalNode, id: InvitationId) -> Option<NodeId> {
+    let deadline = Deadline::after(Duration::from_millis(JOIN_TIMEOUT_MS));
     while !deadline.has_passed() {
         let store = local
             .view
@@ -93,17 +93,17 @@ async fn arrival(local: &Local, id: InvitationId) -> Option<NodeId> {
             local
                 .members()
                 .into_iter()
-                .find(|(_, known)| *known == store)
+                .find(|(_, member_store)| *member_store == store)
         });
         if let Some((id, _)) = member {
             return Some(id);
         }
-        sleep(Duration::from_millis(LOOK_INTERVAL_MS)).await;
+        sleep(Duration::from_millis(POLL_INTERVAL_MS)).await;
     }
     None
 }
 
-async fn close(writes: &Writes, id: InvitationId) -> Changed {
+async fn revoke_invitation(writes: &Writes, id: InvitationId) -> MembershipResult {
     Ok(writes
         .propose(random::command_id(), Command::RevokeInvitation(id))
         .await?
@@ -112,8 +112,8 @@ async fn close(writes: &Writes, id: InvitationId) -> Changed {
 
 /// Makes one attempt to get this empty node admitted. Returns `None` if no operator has admitted it
 /// yet.
-pub(crate) async fn ask_to_join(local: &Local) -> Result<Option<Admitted>, JoinError> {
-    let Some(cluster) = local.former_cluster.answered() else {
+pub(crate) async fn request_admission(local: &LocalNode) -> Result<Option<JoinGrant>, JoinError> {
+    let Some(cluster) = local.former_cluster.dialed_cluster() else {
         return Ok(None);
     };
     let settings = &local.settings;
@@ -123,27 +123,27 @@ pub(crate) async fn ask_to_join(local: &Local) -> Result<Option<Admitted>, JoinE
         .filter(|peer| peer.node_id != settings.node_id)
         .map(|peer| peer.peer.clone());
     let addresses: Vec<_> = others.chain(settings.join.iter().cloned()).collect();
-    let applicant = Applicant {
+    let applicant = JoinCandidate {
         store_uuid: local.store_uuid(),
         peer: settings.advertised.peer.clone(),
         api: settings.advertised.api.clone(),
     };
     for secret in local.secret.admission_secrets(settings.node_id) {
-        if let Some(admitted) = ask_once(
-            &code(secret, cluster, addresses.clone()),
+        if let Some(admission) = try_join_once(
+            &invitation_code(secret, cluster, addresses.clone()),
             &applicant,
             &local.tls,
         )
         .await?
         {
-            let members = admitted
+            let members = admission
                 .members
                 .into_iter()
                 .filter(|member| *member != settings.advertised.peer)
                 .collect();
-            return Ok(Some(Admitted {
+            return Ok(Some(JoinGrant {
                 members,
-                ..admitted
+                ..admission
             }));
         }
     }
@@ -151,7 +151,7 @@ pub(crate) async fn ask_to_join(local: &Local) -> Result<Option<Admitted>, JoinE
 }
 
 /// Returns instructions for an operator to admit this empty node.
-pub(crate) fn advice(local: &Local) -> String {
+pub(crate) fn admission_hint(local: &LocalNode) -> String {
     format!(
         "to let this empty node join, run `curfew cluster admit {}` on a member",
         local.node_id()

@@ -1,7 +1,7 @@
 //! Tracks the reads that are waiting for a read-index round. Rounds overlap, so a read does not
 //! have to wait for an earlier round to finish. Performs no I/O.
 
-use crate::raft::cluster::gather::{Pickup, Pickups};
+use crate::raft::cluster::batching::{DeliveryGuard, DeliveryTracker};
 use curfew_model::domain::LogIndex;
 use std::collections::VecDeque;
 use tokio::sync::oneshot;
@@ -10,7 +10,7 @@ use tokio::sync::oneshot;
 pub(crate) const WAITERS_MAX: usize = 16_384;
 
 /// Delivers the read index once this node has applied it.
-pub(crate) type Waiter = oneshot::Sender<(LogIndex, Pickup)>;
+pub(crate) type Waiter = oneshot::Sender<(LogIndex, DeliveryGuard)>;
 
 /// The waiting reads, oldest first.
 #[derive(Default)]
@@ -23,7 +23,7 @@ pub(crate) struct Barriers {
 }
 
 impl Barriers {
-    pub(crate) fn has_room(&self) -> bool {
+    pub(crate) fn has_capacity(&self) -> bool {
         self.waiting.len() < WAITERS_MAX
     }
 
@@ -44,18 +44,21 @@ impl Barriers {
     }
 
     /// Releases only the reads that arrived before the round started (G2).
-    pub(crate) fn round_succeeded(&mut self, round: u64, index: LogIndex) -> Pickups {
+    pub(crate) fn complete_round(&mut self, round: u64, index: LogIndex) -> DeliveryTracker {
         assert!(round < self.next_round, "a round ends before it begins");
-        let (pickups, pickup) = Pickups::new();
-        while let Some((_, waiter)) = self.waiting.pop_front_if(|(first, _)| *first <= round) {
-            let _ = waiter.send((index, pickup.clone()));
+        let (deliveries, delivery_guard) = DeliveryTracker::new();
+        while let Some((_, waiter)) = self
+            .waiting
+            .pop_front_if(|(first_round, _)| *first_round <= round)
+        {
+            let _ = waiter.send((index, delivery_guard.clone()));
         }
         self.needs_round &= !self.waiting.is_empty();
-        pickups
+        deliveries
     }
 
     /// Removes canceled reads and requests another round for the rest.
-    pub(crate) fn round_failed(&mut self) {
+    pub(crate) fn fail_round(&mut self) {
         self.waiting.retain(|(_, waiter)| !waiter.is_closed());
         self.needs_round = !self.waiting.is_empty();
     }
@@ -65,49 +68,49 @@ impl Barriers {
 mod tests {
     use super::*;
 
-    fn read(barriers: &mut Barriers) -> impl FnMut() -> Option<LogIndex> + use<> {
-        let (waiter, mut answer) = oneshot::channel();
+    fn add_read(barriers: &mut Barriers) -> impl FnMut() -> Option<LogIndex> + use<> {
+        let (waiter, mut receiver) = oneshot::channel();
         barriers.add(waiter);
-        move || answer.try_recv().ok().map(|(index, _)| index)
+        move || receiver.try_recv().ok().map(|(index, _)| index)
     }
 
     #[test]
-    fn g2_earlier_round_releases_no_later_read() {
+    fn round_does_not_release_reads_that_arrived_after_it_started() {
         let mut barriers = Barriers::default();
-        let mut early = read(&mut barriers);
+        let mut early = add_read(&mut barriers);
         let first = barriers.begin_round();
-        let mut late = read(&mut barriers);
-        let pickups = barriers.round_succeeded(first, 7);
-        assert!(!pickups.are_done());
+        let mut late = add_read(&mut barriers);
+        let deliveries = barriers.complete_round(first, 7);
+        assert!(!deliveries.is_complete());
         assert_eq!((early(), late()), (Some(7), None));
-        assert!(barriers.needs_round() && pickups.are_done());
+        assert!(barriers.needs_round() && deliveries.is_complete());
     }
 
     #[test]
-    fn later_round_overtakes_a_stuck_one() {
+    fn stuck_round_does_not_block_reads() {
         let mut barriers = Barriers::default();
-        let mut answer = read(&mut barriers);
+        let mut poll_read = add_read(&mut barriers);
         let (_stuck, later) = (barriers.begin_round(), barriers.begin_round());
-        barriers.round_succeeded(later, 9);
-        assert_eq!(answer(), Some(9));
-        barriers.round_failed();
+        barriers.complete_round(later, 9);
+        assert_eq!(poll_read(), Some(9));
+        barriers.fail_round();
         assert!(!barriers.needs_round());
     }
 
     #[test]
     fn waiting_reads_are_bounded_while_rounds_fail() {
-        let (mut barriers, mut kept) = (Barriers::default(), Vec::new());
+        let (mut barriers, mut reads) = (Barriers::default(), Vec::new());
         for _ in 0..3 {
-            while barriers.has_room() {
-                kept.push(read(&mut barriers));
+            while barriers.has_capacity() {
+                reads.push(add_read(&mut barriers));
             }
             barriers.begin_round();
-            barriers.round_failed();
+            barriers.fail_round();
             assert!(barriers.needs_round());
         }
-        assert_eq!(kept.len(), WAITERS_MAX);
-        drop(kept);
-        barriers.round_failed();
-        assert!(barriers.has_room() && !barriers.needs_round());
+        assert_eq!(reads.len(), WAITERS_MAX);
+        drop(reads);
+        barriers.fail_round();
+        assert!(barriers.has_capacity() && !barriers.needs_round());
     }
 }

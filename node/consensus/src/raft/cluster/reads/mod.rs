@@ -9,13 +9,13 @@ mod barriers;
 pub(crate) mod pair_read;
 pub(crate) mod read_index;
 
-use super::gather::Pickups;
+use super::batching::DeliveryTracker;
 use crate::raft::engine::state_machine::AppliedIndex;
-use crate::raft::peers::local::Local;
+use crate::raft::peers::local_node::LocalNode;
 use arc_swap::ArcSwapOption;
 use barriers::{Barriers, WAITERS_MAX, Waiter};
 use curfew_model::domain::{LogIndex, NodeId};
-use curfew_platform::clock::wait::{Deadline, ticks, timeout, timeout_at};
+use curfew_platform::clock::wait::{Deadline, ticker, timeout, timeout_at};
 use curfew_platform::clock::{BootTime, ClockReading, DRIFT_PPM};
 use futures::StreamExt as _;
 use futures::future::OptionFuture;
@@ -25,15 +25,15 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{mpsc, oneshot};
 
-const BARRIER_WAIT_MS: u64 = 2_000;
+const BARRIER_TIMEOUT_MS: u64 = 2_000;
 /// The maximum number of concurrent rounds.
 const ROUNDS_MAX: usize = 64;
 /// Reads start at most this many rounds per RTT, so a read waits up to that fraction of an RTT for
 /// its round to start.
-const ROUNDS_PER_TRIP: u64 = 16;
+const ROUNDS_PER_RTT: u64 = 16;
 /// The minimum interval between overlapping rounds. On a LAN, a round finishes sooner than this,
 /// and the reads that arrived during it share the next round.
-const OVERLAP_MIN_MS: u64 = 2;
+const ROUND_INTERVAL_MIN_MS: u64 = 2;
 /// The delay before retrying a failed round while reads are waiting.
 const ROUND_RETRY_MS: u64 = 20;
 
@@ -64,7 +64,7 @@ pub enum CatchUpError {
 
 /// Coordinates reads of the replicated state.
 pub(crate) struct Reads {
-    local: Arc<Local>,
+    local: Arc<LocalNode>,
     applied: AppliedIndex,
     pub(crate) rounds: ReadIndexRounds,
     lease: ArcSwapOption<Lease>,
@@ -74,7 +74,7 @@ pub(crate) struct Reads {
 impl Reads {
     /// Creates the read path and spawns the task that runs the rounds.
     pub(crate) fn start(rounds: ReadIndexRounds) -> Arc<Self> {
-        let (waiters, waiting) = mpsc::channel(WAITERS_MAX);
+        let (waiters, waiters_rx) = mpsc::channel(WAITERS_MAX);
         let (local, applied) = (rounds.local.clone(), rounds.applied.clone());
         let reads = Arc::new(Self {
             local,
@@ -83,11 +83,11 @@ impl Reads {
             lease: ArcSwapOption::empty(),
             waiters,
         });
-        tokio::spawn(refresh(reads.clone(), waiting));
+        tokio::spawn(run_rounds(reads.clone(), waiters_rx));
         // Failed rounds are retried sooner while a read is waiting, so this barrier lets the node
         // become ready as soon as there is a leader.
-        let starting = reads.clone();
-        tokio::spawn(async move { starting.barrier().await });
+        let startup_reads = reads.clone();
+        tokio::spawn(async move { startup_reads.barrier().await });
         reads
     }
 
@@ -105,8 +105,8 @@ impl Reads {
 
     /// Returns the leader if this node is fresh. With pre-vote, openraft keeps reporting a dead
     /// leader until a new one is elected, so only freshness proves that the leader is alive.
-    pub(crate) fn leader_heard(&self) -> Option<NodeId> {
-        let fresh = self.freshness_at(self.local.clock.reading()).fresh;
+    pub(crate) fn live_leader(&self) -> Option<NodeId> {
+        let fresh = self.freshness_at(self.local.clock.read()).fresh;
         self.local.leader().filter(|_| fresh)
     }
 
@@ -116,115 +116,116 @@ impl Reads {
 
     /// Waits until this node has applied every write that was acknowledged before the call.
     pub(crate) async fn barrier(&self) -> Result<LogIndex, BarrierError> {
-        if self.local.contradiction.why().is_some() {
+        if self.local.consistency.stop_reason().is_some() {
             return Err(BarrierError::Stopped);
         }
         if self.local.time.outage().is_some() {
             return Err(BarrierError::ClockUnconfirmed);
         }
-        if self.is_alone() && self.freshness_at(self.local.clock.reading()).fresh {
+        if self.is_single_node_leader() && self.freshness_at(self.local.clock.read()).fresh {
             return Ok(self.applied.get());
         }
-        let (reply, answer) = oneshot::channel();
+        let (sender, receiver) = oneshot::channel();
         self.waiters
-            .try_send(reply)
+            .try_send(sender)
             .map_err(|_| BarrierError::Overloaded)?;
-        match timeout(Duration::from_millis(BARRIER_WAIT_MS), answer).await {
-            Ok(Ok((index, _pickup))) => Ok(index),
+        match timeout(Duration::from_millis(BARRIER_TIMEOUT_MS), receiver).await {
+            Ok(Ok((index, _delivery_guard))) => Ok(index),
             Ok(Err(_)) | Err(_) => Err(BarrierError::Stale),
         }
     }
 
     /// Whether this node leads a single-node cluster, in which every write is applied locally
     /// before it is acknowledged.
-    fn is_alone(&self) -> bool {
+    fn is_single_node_leader(&self) -> bool {
         let membership = self.local.effective_membership();
-        membership.is_some_and(|stored| stored.nodes().take(2).count() == 1)
+        membership.is_some_and(|membership| membership.nodes().take(2).count() == 1)
             && self.local.is_leader()
     }
 
     /// Waits until this node has applied `index`. Fails early if the leader has not committed it.
-    pub(crate) async fn caught_up(
+    pub(crate) async fn wait_for_applied(
         &self,
         index: LogIndex,
-        within: Duration,
+        time_limit: Duration,
     ) -> Result<(), CatchUpError> {
         if self.applied.get() >= index {
             return Ok(());
         }
-        let reach = async {
+        let wait_for_index = async {
             // If the barrier completes below the index, the index was not committed when this call
             // began.
             match self.barrier().await {
                 Ok(_) if self.applied.get() >= index => Ok(()),
                 Ok(_) => Err(CatchUpError::Ahead),
                 Err(_) => {
-                    self.applied.at_least(index).await;
+                    self.applied.wait_for(index).await;
                     Ok(())
                 }
             }
         };
-        timeout(within, reach)
+        timeout(time_limit, wait_for_index)
             .await
             .unwrap_or(Err(CatchUpError::TimedOut))
     }
 }
 
 /// Runs one round per refresh interval, and additional rounds while reads are waiting.
-async fn refresh(reads: Arc<Reads>, mut waiters: mpsc::Receiver<Waiter>) {
+async fn run_rounds(reads: Arc<Reads>, mut waiters: mpsc::Receiver<Waiter>) {
     let after_ms = |ms| Deadline::after(Duration::from_millis(ms));
-    let mut tick = ticks(Duration::from_millis(
+    let mut tick = ticker(Duration::from_millis(
         reads.local.settings.refresh_interval_ms,
     ));
     let (mut barriers, mut rounds) = (Barriers::default(), FuturesUnordered::new());
     // The earliest start of the next round, and the round that granted the current lease.
-    let (mut next_due, mut leased) = (after_ms(0), None);
+    let (mut next_due, mut lease_round) = (after_ms(0), None);
     // The readers of the last round, if no other round is running. The next round can begin as soon
     // as they have all resumed.
-    let mut readers: Option<Pickups> = None;
-    let run = async |round: u64| {
-        let question = Question::new(reads.local.clock.reading(), reads.max_staleness_ms());
-        (round, question, reads.rounds.run().await)
+    let mut readers: Option<DeliveryTracker> = None;
+    let run_round = async |round: u64| {
+        let request = LeaseRequest::new(reads.local.clock.read(), reads.max_staleness_ms());
+        (round, request, reads.rounds.run().await)
     };
     loop {
-        let has_room = rounds.len() < ROUNDS_MAX;
+        let has_capacity = rounds.len() < ROUNDS_MAX;
         let mut is_due = false;
         tokio::select! {
-            Some((round, question, index)) = rounds.next() => {
+            Some((round, request, index)) = rounds.next() => {
                 if let Some(index) = index {
                     assert!(reads.applied.get() >= index, "a round ends before its index is applied (G2)");
-                    if leased < Some(round) {
-                        let lease = Question::answered(question, index, reads.applied.get());
+                    if lease_round < Some(round) {
+                        let lease = LeaseRequest::into_lease(request, index, reads.applied.get());
                         reads.lease.store(lease.map(Arc::new));
-                        leased = Some(round);
+                        lease_round = Some(round);
                     }
-                    readers = Some(barriers.round_succeeded(round, index)).filter(|_| rounds.is_empty());
-                } else if leased < Some(round) {
+                    readers = Some(barriers.complete_round(round, index)).filter(|_| rounds.is_empty());
+                } else if lease_round < Some(round) {
                     // No later round has succeeded, so this round's reads are still waiting.
-                    barriers.round_failed();
+                    barriers.fail_round();
                     next_due = after_ms(ROUND_RETRY_MS);
                 }
             }
             // If a round is already needed, additional reads don't have to wake this task.
-            waiter = waiters.recv(), if !barriers.needs_round() && barriers.has_room() => match waiter {
+            waiter = waiters.recv(), if !barriers.needs_round() && barriers.has_capacity() => match waiter {
                 Some(waiter) => barriers.add(waiter),
                 None => return,
             },
-            Some(()) = OptionFuture::from(readers.as_mut().map(Pickups::done)), if barriers.needs_round() => {}
-            () = tick.next(), if has_room => is_due = true,
-            _ = timeout_at(next_due, std::future::pending::<()>()), if has_room && barriers.needs_round() => {}
+            Some(()) = OptionFuture::from(readers.as_mut().map(DeliveryTracker::wait)), if barriers.needs_round() => {}
+            () = tick.next(), if has_capacity => is_due = true,
+            _ = timeout_at(next_due, std::future::pending::<()>()), if has_capacity && barriers.needs_round() => {}
         }
-        while barriers.has_room()
+        while barriers.has_capacity()
             && let Ok(waiter) = waiters.try_recv()
         {
             barriers.add(waiter);
         }
-        let may_begin = readers.as_ref().is_some_and(Pickups::are_done) || next_due.has_passed();
-        if is_due || barriers.needs_round() && may_begin && rounds.len() < ROUNDS_MAX {
+        let can_start =
+            readers.as_ref().is_some_and(DeliveryTracker::is_complete) || next_due.has_passed();
+        if is_due || barriers.needs_round() && can_start && rounds.len() < ROUNDS_MAX {
             readers = None;
-            rounds.push(run(barriers.begin_round()));
-            let share_ms = reads.local.farthest_voter_ms() / ROUNDS_PER_TRIP;
-            next_due = after_ms(share_ms.max(OVERLAP_MIN_MS));
+            rounds.push(run_round(barriers.begin_round()));
+            let interval_ms = reads.local.max_voter_rtt_ms() / ROUNDS_PER_RTT;
+            next_due = after_ms(interval_ms.max(ROUND_INTERVAL_MIN_MS));
         }
     }
 }
@@ -251,18 +252,18 @@ pub struct Freshness {
 
 /// A read-index request that is about to be sent.
 #[derive(Clone, Copy, Debug)]
-pub struct Question {
-    asked: ClockReading,
+pub struct LeaseRequest {
+    sent_at: ClockReading,
     max_staleness_ms: u64,
 }
 
-impl Question {
+impl LeaseRequest {
     /// Both arguments must be read before the request is sent, so that the lease never relies on a
     /// later time or staleness bound.
     #[must_use]
-    pub fn new(asked: ClockReading, max_staleness_ms: u64) -> Self {
+    pub fn new(sent_at: ClockReading, max_staleness_ms: u64) -> Self {
         Self {
-            asked,
+            sent_at,
             max_staleness_ms,
         }
     }
@@ -270,14 +271,14 @@ impl Question {
     /// Returns the lease granted by a response, or `None` if `applied` is still below `read_index`.
     /// `applied` is the last index that is visible locally and published to the feed.
     #[must_use]
-    pub fn answered(self, read_index: LogIndex, applied: LogIndex) -> Option<Lease> {
+    pub fn into_lease(self, read_index: LogIndex, applied: LogIndex) -> Option<Lease> {
         let Self {
-            asked,
+            sent_at,
             max_staleness_ms,
         } = self;
         (applied >= read_index).then_some(Lease {
-            as_of: asked.boot,
-            jumps: asked.jumps,
+            as_of: sent_at.boot,
+            jumps: sent_at.jumps,
             max_staleness_ms,
         })
     }
@@ -320,7 +321,7 @@ impl Lease {
 mod tests {
     use super::*;
 
-    fn at(boot_ms: u64, jumps: u64) -> ClockReading {
+    fn reading(boot_ms: u64, jumps: u64) -> ClockReading {
         ClockReading {
             boot: BootTime(boot_ms * 1000),
             wall_ms: 0,
@@ -329,33 +330,33 @@ mod tests {
     }
 
     #[test]
-    fn g3_freshness_ends_before_its_bound() {
-        let question = Question::new(at(10_000, 0), 2_000);
+    fn lease_expires_within_max_staleness() {
+        let request = LeaseRequest::new(reading(10_000, 0), 2_000);
         assert!(
-            question.answered(7, 6).is_none(),
-            "what was not applied proves nothing"
+            request.into_lease(7, 6).is_none(),
+            "no lease until the read index is applied"
         );
-        let lease = question.answered(7, 7).expect("a lease");
-        assert!(Lease::evaluate(Some(&lease), at(11_990, 0), 2_000).fresh);
+        let lease = request.into_lease(7, 7).expect("a lease");
+        assert!(Lease::evaluate(Some(&lease), reading(11_990, 0), 2_000).fresh);
         assert!(
-            !Lease::evaluate(Some(&lease), at(11_999, 0), 2_000).fresh,
-            "the drift of the clocks is counted against us"
-        );
-        assert!(
-            !Lease::evaluate(Some(&lease), at(12_000, 0), 10_000).fresh,
-            "a lease keeps the bound it was gained under"
+            !Lease::evaluate(Some(&lease), reading(11_999, 0), 2_000).fresh,
+            "clock drift shortens the lease"
         );
         assert!(
-            !Lease::evaluate(Some(&lease), at(11_600, 0), 1_500).fresh,
-            "a lower bound binds at once"
+            !Lease::evaluate(Some(&lease), reading(12_000, 0), 10_000).fresh,
+            "raising the bound does not extend the lease"
         );
         assert!(
-            !Lease::evaluate(Some(&lease), at(10_001, 1), 2_000).fresh,
-            "after a jump of the wall nothing is known"
+            !Lease::evaluate(Some(&lease), reading(11_600, 0), 1_500).fresh,
+            "lowering the bound takes effect immediately"
         );
         assert!(
-            !Lease::evaluate(None, at(10_001, 0), 2_000).fresh,
-            "a restarted node has proven nothing"
+            !Lease::evaluate(Some(&lease), reading(10_001, 1), 2_000).fresh,
+            "a wall clock jump invalidates the lease"
+        );
+        assert!(
+            !Lease::evaluate(None, reading(10_001, 0), 2_000).fresh,
+            "a node without a lease is stale"
         );
     }
 }

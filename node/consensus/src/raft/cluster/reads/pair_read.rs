@@ -21,9 +21,9 @@ pub struct PairVote {
 
 /// The state of the presumed leader. All fields must be read atomically.
 #[derive(Clone, Copy, Debug)]
-pub struct PairLeader<'a> {
+pub struct PairLeaderState<'a> {
     /// The vote that elected this node, or `None` if it is not the leader.
-    pub leads_under: Option<PairVote>,
+    pub leader_vote: Option<PairVote>,
     pub committed_term: u64,
     pub committed_index: LogIndex,
     /// Whether the latest membership in the log is committed.
@@ -32,7 +32,7 @@ pub struct PairLeader<'a> {
     pub voters: &'a [BTreeSet<NodeId>],
 }
 
-impl PairLeader<'_> {
+impl PairLeaderState<'_> {
     /// Returns the read index for a follower that held `vote` after its read began, or `None` if
     /// the leader must fall back to a round of heartbeats.
     #[must_use]
@@ -43,7 +43,7 @@ impl PairLeader<'_> {
         let pair = voters
             .iter()
             .filter(|id| [follower, vote.node].contains(id));
-        let is_proven = self.leads_under == Some(vote)
+        let is_proven = self.leader_vote == Some(vote)
             && self.committed_term == vote.term
             && self.is_membership_committed
             && pair.count() * 2 > voters.len();

@@ -1,30 +1,30 @@
 //! Node and cluster status reporting.
 
-pub(crate) mod tolerance;
+pub(crate) mod failure_tolerance;
 
-use super::followers::FollowerCounts;
-use super::leadership::{LeaderSeen, Leadership};
+use super::leadership::{Leadership, ObservedLeader};
 use super::members::announce::Announcer;
-use super::members::forming::Forming;
+use super::members::bootstrap::Bootstrap;
 use super::monitor::{MEMBERS_TIMEOUT_MS, MemberMonitor, is_reachable};
 use super::reads::{Freshness, Reads};
-use crate::raft::engine::types::Engine;
-use crate::raft::peers::calls::Calls;
-use crate::raft::peers::local::{Local, RELEASE};
+use super::verifiers::VerifierTracker;
+use crate::raft::engine::types::TypeConfig;
+use crate::raft::peers::local_node::{LocalNode, RELEASE};
+use crate::raft::peers::rpc::PeerCalls;
 use crate::raft::peers::wire::{
-    Answered, BackupStatus, MemberFacts, MemberHealth, NodeFacts, PROTOCOL, PeerRequest,
+    BackupStatus, MemberHealth, MemberInfo, NodeInfo, PROTOCOL, PeerRequest, PeerResponse,
     ProductionReadiness,
 };
 use curfew_model::codec::{DIRECT_USE_LEVEL, LINEAGE_LEVEL, SEQUENCE_IDS_LEVEL};
 use curfew_model::digest::DigestAlgorithm;
 use curfew_model::domain::{ClusterId, LogIndex, NodeId, StoreUuid, Timestamp};
 use curfew_store::Stats;
+use failure_tolerance::failure_tolerance;
 use futures::future::{join, join_all};
 use openraft::ServerState;
 use openraft::async_runtime::WatchReceiver;
 use openraft::type_config::alias::LogIdOf;
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
-use tolerance::failure_tolerance;
 
 /// A node's Raft role.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -104,14 +104,14 @@ pub struct ClusterStatus {
     pub leader: Option<NodeId>,
     pub term: u64,
     /// The leaders that this node has seen since it started, newest first.
-    pub recent_leaders: Vec<LeaderSeen>,
+    pub recent_leaders: Vec<ObservedLeader>,
     /// How many more voters can fail without losing quorum, or `None` if the leader is unavailable.
     pub failure_tolerance: Option<usize>,
     /// The members that run an older or unknown release. Until they are upgraded, the cluster
     /// writes only formats that they can read.
-    pub earlier_releases: Vec<NodeId>,
+    pub outdated_members: Vec<NodeId>,
     /// How much longer a failover may take than it would on a LAN.
-    pub leader_change_added_ms: u64,
+    pub extra_failover_ms: u64,
     pub members: Vec<MemberStatus>,
     pub node: NodeStatus,
     /// Why the cluster has not formed yet, or why this node cannot participate in it.
@@ -122,73 +122,78 @@ type HealthSource = Box<dyn Fn() -> Option<MemberHealth> + Send + Sync>;
 
 /// Reports the status of this node and of the cluster.
 pub(crate) struct StatusReporter {
-    pub(crate) local: Arc<Local>,
-    pub(crate) calls: Arc<Calls>,
+    pub(crate) local: Arc<LocalNode>,
+    pub(crate) calls: Arc<PeerCalls>,
     pub(crate) reads: Arc<Reads>,
     pub(crate) monitor: Arc<MemberMonitor>,
-    pub(crate) forming: Arc<Forming>,
+    pub(crate) forming: Arc<Bootstrap>,
     pub(crate) leadership: Arc<Leadership>,
     pub(crate) announcer: Arc<Announcer>,
-    pub(crate) followers: Arc<FollowerCounts>,
+    pub(crate) verifier_tracker: Arc<VerifierTracker>,
     pub(crate) backups: Mutex<BackupStatus>,
-    pub(crate) provision: Mutex<ProductionReadiness>,
+    pub(crate) production_readiness: Mutex<ProductionReadiness>,
     pub(crate) health: OnceLock<HealthSource>,
 }
 
 impl StatusReporter {
     pub(crate) async fn cluster(&self) -> ClusterStatus {
-        let leader = self.reads.leader_heard();
-        let facts = self.monitor.facts_of(leader).await;
-        let tolerance = |facts: &Vec<MemberFacts>| {
+        let leader = self.reads.live_leader();
+        let infos = self.monitor.fetch_member_states(leader).await;
+        let tolerance = |infos: &Vec<MemberInfo>| {
             let membership = self.local.effective_membership()?;
             Some(failure_tolerance(
                 membership.membership().get_joint_config(),
-                |id| is_reachable(facts, id),
+                |id| is_reachable(infos, id),
             ))
         };
-        let members = self.member_statuses(leader, facts.as_deref());
+        let members = self.member_statuses(leader, infos.as_deref());
         ClusterStatus {
             cluster_id: self.local.cluster_id(),
             node_id: self.local.node_id(),
             leader,
             term: self.term(),
             recent_leaders: self.leadership.recent_leaders(),
-            failure_tolerance: facts.as_ref().and_then(tolerance),
-            earlier_releases: self.local.earlier_releases(),
-            leader_change_added_ms: super::timers::leader_change_added_ms(&self.local),
+            failure_tolerance: infos.as_ref().and_then(tolerance),
+            outdated_members: self.local.outdated_members(),
+            extra_failover_ms: super::election_timer::extra_failover_ms(&self.local),
             members: join_all(
                 members
                     .into_iter()
-                    .map(|member| self.with_its_facts(member)),
+                    .map(|member| self.add_self_reported_status(member)),
             )
             .await,
             node: self.node(),
-            waiting_for: self.why_apart(),
+            waiting_for: self.waiting_reason(),
         }
     }
 
     /// Adds the status that the member reports about itself. Skips members that the leader can't
     /// reach.
-    async fn with_its_facts(&self, member: MemberStatus) -> MemberStatus {
-        let (facts, health) = if member.node_id == self.local.node_id() {
-            (Some(self.node_facts()), self.health(PROTOCOL))
+    async fn add_self_reported_status(&self, member: MemberStatus) -> MemberStatus {
+        let (info, health) = if member.node_id == self.local.node_id() {
+            (Some(self.node_info()), self.health(PROTOCOL))
         } else if member.reachable == Some(false) {
             (None, None)
         } else {
-            let ask = |request| self.calls.ask(member.node_id, request, MEMBERS_TIMEOUT_MS);
-            match join(ask(PeerRequest::Facts(())), ask(PeerRequest::Health(()))).await {
-                (Ok(Answered::Facts(facts)), Ok(Answered::Health(health))) => (Some(facts), health),
-                (Ok(Answered::Facts(facts)), _) => (Some(facts), None),
+            let send = |request| {
+                self.calls
+                    .request(member.node_id, request, MEMBERS_TIMEOUT_MS)
+            };
+            match join(send(PeerRequest::Info(())), send(PeerRequest::Health(()))).await {
+                (Ok(PeerResponse::Info(info)), Ok(PeerResponse::Health(health))) => {
+                    (Some(info), health)
+                }
+                (Ok(PeerResponse::Info(info)), _) => (Some(info), None),
                 _ => (None, None),
             }
         };
         // If the leader is unavailable, this response determines reachability.
-        let reachable = member.reachable.or(Some(facts.is_some()));
-        let Some(NodeFacts {
+        let reachable = member.reachable.or(Some(info.is_some()));
+        let Some(NodeInfo {
             fresh,
             staleness_ms,
             backups,
-        }) = facts
+        }) = info
         else {
             return MemberStatus {
                 reachable,
@@ -211,31 +216,31 @@ impl StatusReporter {
     /// Returns the time of the last contact with a member, preferably from the leader's `info`. A
     /// new leader has had no contact with a member that failed before the election, so this falls
     /// back to this node's last contact, and then to the election time.
-    fn last_heard(&self, id: NodeId, known: Option<&MemberFacts>) -> Option<Timestamp> {
-        let here = || {
-            let heard_at = self.followers.last_counts().heard_at(id)?;
-            Some(self.local.clock.boot().ms_since(heard_at))
+    fn last_contact(&self, id: NodeId, info: Option<&MemberInfo>) -> Option<Timestamp> {
+        let local_lag_ms = || {
+            let last_seen = self.verifier_tracker.peer_counts().last_received_at(id)?;
+            Some(self.local.clock.boot().ms_since(last_seen))
         };
-        match known.and_then(|known| known.lag_ms).or_else(here) {
+        match info.and_then(|info| info.lag_ms).or_else(local_lag_ms) {
             Some(ms_ago) => Some(Timestamp(self.local.time.now().0.saturating_sub(ms_ago))),
-            None => known.and(
+            None => info.and(
                 self.leadership
                     .recent_leaders()
                     .first()
-                    .map(|leader| leader.at),
+                    .map(|leader| leader.observed_at),
             ),
         }
     }
 
     /// Returns the number of voters and, on the leader, how many more of them can fail.
-    pub(crate) fn voters(&self) -> (usize, Option<usize>) {
+    pub(crate) fn voter_count_and_tolerance(&self) -> (usize, Option<usize>) {
         let Some(membership) = self.local.effective_membership() else {
             return (0, None);
         };
-        let facts = self.local.is_leader().then(|| self.monitor.member_facts());
-        let tolerance = facts.map(|facts| {
+        let infos = self.local.is_leader().then(|| self.monitor.member_states());
+        let tolerance = infos.map(|infos| {
             failure_tolerance(membership.membership().get_joint_config(), |id| {
-                is_reachable(&facts, id)
+                is_reachable(&infos, id)
             })
         });
         (membership.voter_ids().count(), tolerance)
@@ -243,39 +248,43 @@ impl StatusReporter {
 
     /// Returns this node's health, omitting the fields that `protocol` does not support.
     pub(crate) fn health(&self, protocol: u32) -> Option<MemberHealth> {
-        let seconds = Stats::get(&self.local.store.health.stats().full_in_seconds);
+        let seconds = Stats::get(&self.local.store.health.stats().seconds_until_full);
         let mut health = self.health.get()?()?;
         health.disk_full_in_seconds =
             (seconds > 0 && protocol >= SEQUENCE_IDS_LEVEL).then_some(seconds);
-        health.refused.retain(|_| protocol >= SEQUENCE_IDS_LEVEL);
-        health.handshakes.take_if(|_| protocol < SEQUENCE_IDS_LEVEL);
+        health
+            .rejected_commands
+            .retain(|_| protocol >= SEQUENCE_IDS_LEVEL);
+        health
+            .failed_handshakes
+            .take_if(|_| protocol < SEQUENCE_IDS_LEVEL);
         health
             .used_directly_at
             .take_if(|_| protocol < DIRECT_USE_LEVEL);
-        let mut provision = self
-            .provision
+        let mut readiness = self
+            .production_readiness
             .lock()
             .unwrap_or_else(PoisonError::into_inner)
             .clone();
-        provision
+        readiness
             .foreign_backups
             .retain(|_| protocol >= LINEAGE_LEVEL);
-        health.provision = (protocol >= SEQUENCE_IDS_LEVEL).then_some(provision);
+        health.production_readiness = (protocol >= SEQUENCE_IDS_LEVEL).then_some(readiness);
         Some(health)
     }
 
-    pub(crate) fn node_facts(&self) -> NodeFacts {
+    pub(crate) fn node_info(&self) -> NodeInfo {
         let Freshness {
             fresh,
             staleness_ms,
             ..
-        } = self.reads.freshness_at(self.local.clock.reading());
+        } = self.reads.freshness_at(self.local.clock.read());
         let backups = self
             .backups
             .lock()
             .unwrap_or_else(PoisonError::into_inner)
             .clone();
-        NodeFacts {
+        NodeInfo {
             fresh,
             staleness_ms: Some(staleness_ms).filter(|ms| *ms != u64::MAX),
             backups,
@@ -284,18 +293,18 @@ impl StatusReporter {
 
     /// Explains why the cluster has not formed or why this node is stale: a wrong address, rejected
     /// handshakes, or unreachable members.
-    fn why_apart(&self) -> Option<String> {
+    fn waiting_reason(&self) -> Option<String> {
         if self.local.cluster_id().is_none() {
-            return self.forming.waiting_for();
+            return self.forming.blocker();
         }
-        let fresh = self.reads.freshness_at(self.local.clock.reading()).fresh;
+        let fresh = self.reads.freshness_at(self.local.clock.read()).fresh;
         if fresh {
             None
         } else {
             self.announcer
-                .problem()
-                .or_else(|| self.local.refusals())
-                .or_else(|| self.announcer.silence())
+                .address_problem()
+                .or_else(|| self.local.describe_rejections())
+                .or_else(|| self.announcer.isolation_problem())
         }
     }
 
@@ -308,22 +317,22 @@ impl StatusReporter {
     fn member_statuses(
         &self,
         leader: Option<NodeId>,
-        facts: Option<&[MemberFacts]>,
+        infos: Option<&[MemberInfo]>,
     ) -> Vec<MemberStatus> {
         let Some(membership) = self.local.effective_membership() else {
             return Vec::new();
         };
         let voters: Vec<_> = membership.voter_ids().collect();
-        let status = membership.nodes().map(|(id, member)| {
-            let known = facts.and_then(|facts| facts.iter().find(|one| one.node_id == *id));
-            let announced = self.local.announced(*id);
+        let statuses = membership.nodes().map(|(id, member)| {
+            let info = infos.and_then(|infos| infos.iter().find(|info| info.node_id == *id));
+            let peer_info = self.local.peer_info(*id);
             let voter = voters.contains(id);
             let role = match (leader == Some(*id), voter) {
                 (true, _) => Role::Leader,
                 (false, true) => Role::Follower,
                 (false, false) => Role::Learner,
             };
-            let answers = known.map_or(*id == self.local.node_id(), |one| one.reachable);
+            let is_reachable = info.map_or(*id == self.local.node_id(), |info| info.reachable);
             MemberStatus {
                 node_id: *id,
                 role,
@@ -331,29 +340,29 @@ impl StatusReporter {
                 peer: member.peer.clone(),
                 api: member.api.clone(),
                 store_uuid: member.store_uuid,
-                reachable: known.map(|one| one.reachable),
-                unreachable_since: self.last_heard(*id, known).filter(|_| !answers),
-                matched_index: known.and_then(|one| one.matched),
-                lag_ms: known.and_then(|one| one.lag_ms),
-                round_trip_us: self.local.round_trips.us_to(*id),
-                clock_offset_ms: known.and_then(|one| one.clock_offset_ms),
-                version: known
-                    .and_then(|one| one.release.clone())
-                    .or_else(|| announced.as_ref().map(|one| one.release.clone())),
-                secret_ids: known
-                    .and_then(|one| one.secret_ids.clone())
-                    .or_else(|| announced.map(|one| one.secret_ids)),
+                reachable: info.map(|info| info.reachable),
+                unreachable_since: self.last_contact(*id, info).filter(|_| !is_reachable),
+                matched_index: info.and_then(|info| info.matched),
+                lag_ms: info.and_then(|info| info.lag_ms),
+                round_trip_us: self.local.round_trips.rtt_us(*id),
+                clock_offset_ms: info.and_then(|info| info.clock_offset_ms),
+                version: info
+                    .and_then(|info| info.release.clone())
+                    .or_else(|| peer_info.as_ref().map(|peer| peer.release.clone())),
+                secret_ids: info
+                    .and_then(|info| info.secret_ids.clone())
+                    .or_else(|| peer_info.map(|peer| peer.secret_ids)),
                 fresh: None,
                 staleness_ms: None,
                 backups: None,
                 health: None,
             }
         });
-        status.collect()
+        statuses.collect()
     }
 
     pub(crate) fn node(&self) -> NodeStatus {
-        let freshness = self.reads.freshness_at(self.local.clock.reading());
+        let freshness = self.reads.freshness_at(self.local.clock.read());
         let (digest_index, digest, digest_algorithm) = {
             let state = self.local.view.read();
             (
@@ -362,12 +371,12 @@ impl StatusReporter {
                 state.digest_algorithm(),
             )
         };
-        let uptime_seconds = self.local.clock.boot().ms_since(self.local.started) / 1000;
+        let uptime_seconds = self.local.clock.boot().ms_since(self.local.started_at) / 1000;
         let metrics = self
             .local
             .raft()
             .map(|raft| raft.metrics().borrow_watched().clone());
-        let index = |id: Option<LogIdOf<Engine>>| id.map(|id| id.index());
+        let index = |id: Option<LogIdOf<TypeConfig>>| id.map(|id| id.index());
         NodeStatus {
             role: metrics
                 .as_ref()

@@ -1,3 +1,3 @@
 //! Multi-node tests.
 
-mod dial;
+mod connections;

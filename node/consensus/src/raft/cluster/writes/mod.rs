@@ -7,26 +7,27 @@ mod write_lease;
 pub(crate) mod write_queues;
 
 use crate::feed::Hub;
-use crate::propose::{Done, NotDone, ProposeError, WriteDeadline};
-use crate::raft::engine::open_writes::{OpenWrite, SeenOutcome};
+use crate::propose::{CommittedWrite, NotApplied, ProposeError, WriteDeadline};
+use crate::raft::engine::pending_writes::{PendingWrite, WriteStatus};
 use crate::raft::engine::state_machine::AppliedIndex;
-use crate::raft::peers::calls::Calls;
-use crate::raft::peers::local::Local;
+use crate::raft::peers::local_node::LocalNode;
+use crate::raft::peers::rpc::PeerCalls;
 use crate::raft::peers::wire::{
-    Answered, NOT_DONE_DISK_FULL, NOT_DONE_NO_LEADER, NOT_DONE_OVERLOADED, NOT_DONE_REMOVED,
-    NOT_DONE_UNHEARD, NOT_DONE_UNREADABLE, OLDEST_PROTOCOL, PROTOCOL, ProposalResult, Proposed,
+    NOT_APPLIED_DISK_FULL, NOT_APPLIED_NO_LEADER, NOT_APPLIED_OVERLOADED, NOT_APPLIED_REMOVED,
+    NOT_APPLIED_UNKNOWN_PROTOCOL, NOT_APPLIED_UNREADABLE, OLDEST_PROTOCOL, PROTOCOL, PeerResponse,
+    ProposalResult, ProposeResponse,
 };
 use crate::spans;
 use bytes::Bytes;
 use curfew_model::codec;
-use curfew_model::command::{Command, DeleteExpired, Outcome, Refusal, Request};
+use curfew_model::command::{Command, DeleteExpired, Outcome, Rejection, Request};
 use curfew_model::domain::{CommandId, Idempotency, LogIndex, Timestamp};
 use curfew_platform::clock::wait::{Deadline, sleep, timeout, timeout_at};
 use curfew_platform::random;
 use openraft::async_runtime::WatchReceiver;
 use std::sync::Arc;
 use std::time::Duration;
-use write_queues::{EndedWrite, FORWARD_TIMEOUT_MS, WriteQueues};
+use write_queues::{AttemptResult, FORWARD_TIMEOUT_MS, WriteQueues};
 
 /// The maximum size of an encoded request, in bytes. It must fit in a peer message.
 const WRITE_BYTES_MAX: usize = 8 << 20;
@@ -35,11 +36,11 @@ const LEADER_TIMEOUT_MS: u64 = 3_000;
 /// The delay before a retry. A leader change triggers the retry earlier.
 const RETRY_MS: u64 = 20;
 /// How long a committed write waits for this node to apply it.
-const VISIBLE_WAIT_MS: u64 = 2_000;
+const APPLY_TIMEOUT_MS: u64 = 2_000;
 
 /// Proposes writes to the replicated state.
 pub(crate) struct Writes {
-    local: Arc<Local>,
+    local: Arc<LocalNode>,
     hub: Hub,
     applied: AppliedIndex,
     queues: WriteQueues,
@@ -48,8 +49,8 @@ pub(crate) struct Writes {
 impl Writes {
     /// Creates the write path and starts the tasks that drain its queues.
     pub(crate) fn start(
-        local: Arc<Local>,
-        calls: Arc<Calls>,
+        local: Arc<LocalNode>,
+        calls: Arc<PeerCalls>,
         hub: Hub,
         applied: AppliedIndex,
     ) -> Self {
@@ -67,208 +68,222 @@ impl Writes {
         &self,
         id: CommandId,
         command: Command,
-    ) -> Result<Done, ProposeError> {
-        let deadline = WriteDeadline::usual(self.local.clock.boot());
-        self.propose_until(deadline, id, command, None).await
+    ) -> Result<CommittedWrite, ProposeError> {
+        let deadline = WriteDeadline::starting_at(self.local.clock.boot());
+        self.propose_with_deadline(deadline, id, command, None)
+            .await
     }
 
     /// Like [`Self::propose`], with a deadline and an optional idempotency key.
-    pub(crate) async fn propose_until(
+    pub(crate) async fn propose_with_deadline(
         &self,
         limits: WriteDeadline,
         id: CommandId,
         command: Command,
         idempotency: Option<Idempotency>,
-    ) -> Result<Done, ProposeError> {
-        let age_ms = || self.local.clock.boot().ms_since(limits.since);
+    ) -> Result<CommittedWrite, ProposeError> {
+        let age_ms = || self.local.clock.boot().ms_since(limits.started_at);
         // Read cluster time before the age, so that a stall between the two readings makes the
         // write look older, not newer.
-        let drawn_at = || Timestamp(self.local.time.now().0.saturating_sub(age_ms()));
-        let Some(begin_ms) = limits.begin_ms.checked_sub(age_ms()) else {
-            return Err(NotDone::TooOld.into());
+        let creation_time = || Timestamp(self.local.time.now().0.saturating_sub(age_ms()));
+        let Some(submit_timeout_ms) = limits.submit_timeout_ms.checked_sub(age_ms()) else {
+            return Err(NotApplied::TooOld.into());
         };
-        let mut open = self.open_write();
+        let mut pending = self.register_write();
         let mut request = Request {
             id,
-            drawn_at: drawn_at(),
+            created_at: creation_time(),
             command,
             idempotency,
-            sequence_id: open.as_ref().map(|open| open.sequence_id),
+            sequence_id: pending.as_ref().map(|pending| pending.sequence_id),
         };
         let likely_level = request.sequence_id.map(|_| codec::SEQUENCE_IDS_LEVEL);
-        let (mut body, needed_protocol) =
+        let (mut body, required_protocol) =
             codec::with_encoded(&request, likely_level, |bytes, level| {
                 (Bytes::copy_from_slice(bytes), level)
             });
         if body.len() > WRITE_BYTES_MAX {
-            return Err(NotDone::Overloaded("write_bytes_max").into());
+            return Err(NotApplied::Overloaded("write_bytes_max").into());
         }
         let span = spans::write(&request);
-        let mut redrawn = false;
+        let mut is_restamped = false;
         let deadline = Deadline::after(Duration::from_millis(
-            limits.end_ms.saturating_sub(age_ms()),
+            limits.total_timeout_ms.saturating_sub(age_ms()),
         ));
-        let time_limit = Deadline::after(Duration::from_millis(LEADER_TIMEOUT_MS.min(begin_ms)));
-        let mut perhaps_done = false;
+        let leader_deadline = Deadline::after(Duration::from_millis(
+            LEADER_TIMEOUT_MS.min(submit_timeout_ms),
+        ));
+        let mut maybe_applied = false;
         loop {
-            let attempt = self.attempt(body.clone(), needed_protocol, revokes(&request.command));
-            let Ok(mut ended) = timeout_at(deadline, attempt).await else {
+            let attempt = self.attempt(
+                body.clone(),
+                required_protocol,
+                is_revocation(&request.command),
+            );
+            let Ok(mut attempt) = timeout_at(deadline, attempt).await else {
                 return Err(ProposeError::Unknown);
             };
-            if let Some(open) = &mut open
-                && let ProposalResult::Done((
+            if let Some(pending) = &mut pending
+                && let ProposalResult::Applied((
                     index,
-                    Outcome::Refused(Refusal::SequenceIdClosed(())),
-                )) = ended.ending
+                    Outcome::Rejected(Rejection::SequenceIdClosed(())),
+                )) = attempt.result
             {
-                let Some(first) = self.first_outcome(open, index, deadline).await? else {
+                let Some(original) = self.original_outcome(pending, index, deadline).await? else {
                     // No attempt took effect, and none can anymore, so restart the write under a
                     // new sequence ID.
-                    (body, perhaps_done) =
-                        (self.with_new_sequence_id(&mut request, Some(open)), false);
+                    (body, maybe_applied) = (
+                        self.encode_with_new_sequence_id(&mut request, Some(pending)),
+                        false,
+                    );
                     continue;
                 };
-                ended.ending = ProposalResult::Done(first);
+                attempt.result = ProposalResult::Applied(original);
             }
-            let (result, index) = match &ended.ending {
-                ProposalResult::Done((index, Outcome::Refused(_))) => ("refused", Some(*index)),
-                ProposalResult::Done((index, _)) => ("done", Some(*index)),
-                ProposalResult::NotDone(_) => ("not done", None),
+            let (result, index) = match &attempt.result {
+                ProposalResult::Applied((index, Outcome::Rejected(_))) => ("refused", Some(*index)),
+                ProposalResult::Applied((index, _)) => ("done", Some(*index)),
+                ProposalResult::NotApplied(_) => ("not done", None),
                 ProposalResult::Unknown(()) => ("unknown", None),
             };
-            spans::attempt_ended(span.as_ref(), result, index);
-            match ended.ending {
+            spans::record_attempt(span.as_ref(), result, index);
+            match attempt.result {
                 // The command was rejected as too old because this node's cluster time lagged
                 // behind the leader's. The rejection is itself a log entry, and applying it
                 // corrects the time. The write keeps its original age, because a newer write may
                 // have overtaken it.
-                ProposalResult::Done((index, Outcome::Refused(Refusal::CommandTooOld(()))))
-                    if !redrawn && !perhaps_done && !time_limit.has_passed() =>
-                {
-                    redrawn = true;
-                    if timeout_at(time_limit, self.applied.at_least(index))
+                ProposalResult::Applied((
+                    index,
+                    Outcome::Rejected(Rejection::CommandTooOld(())),
+                )) if !is_restamped && !maybe_applied && !leader_deadline.has_passed() => {
+                    is_restamped = true;
+                    if timeout_at(leader_deadline, self.applied.wait_for(index))
                         .await
                         .is_err()
                     {
-                        return Err(NotDone::TooOld.into());
+                        return Err(NotApplied::TooOld.into());
                     }
-                    request.drawn_at = drawn_at();
-                    body = self.with_new_sequence_id(&mut request, open.as_mut());
+                    request.created_at = creation_time();
+                    body = self.encode_with_new_sequence_id(&mut request, pending.as_mut());
                     continue;
                 }
                 // Without a write sequence ID, an earlier attempt may have taken effect or may
                 // still do so.
-                ProposalResult::Done((_, Outcome::Refused(_) | Outcome::Count(0)))
-                    if perhaps_done && open.is_none() =>
+                ProposalResult::Applied((_, Outcome::Rejected(_) | Outcome::Count(0)))
+                    if maybe_applied && pending.is_none() =>
                 {
                     return Err(ProposeError::Unknown);
                 }
-                ProposalResult::Done((index, outcome)) => {
-                    let known = self.local.clock.boot();
-                    let lease_bound_ms = self.hub.lease_bound_ms(known).max(ended.lease_bound_ms);
+                ProposalResult::Applied((index, outcome)) => {
+                    let observed_at = self.local.clock.boot();
+                    let lease_bound_ms = self
+                        .hub
+                        .lease_bound_ms(observed_at)
+                        .max(attempt.lease_bound_ms);
                     // Wait for this node to apply the entry. For a revocation, wait only a fraction
                     // of the lease, because the caller may still need time to collect the other
                     // nodes' acknowledgments before the last lease expires.
-                    let at_most = if revokes(&request.command) {
+                    let wait_ms = if is_revocation(&request.command) {
                         lease_bound_ms / 4
                     } else {
-                        VISIBLE_WAIT_MS
+                        APPLY_TIMEOUT_MS
                     };
                     if self.applied.get() < index {
-                        let at_most = Duration::from_millis(at_most.min(VISIBLE_WAIT_MS));
-                        let _ = timeout(at_most, self.applied.at_least(index)).await;
+                        let max_wait = Duration::from_millis(wait_ms.min(APPLY_TIMEOUT_MS));
+                        let _ = timeout(max_wait, self.applied.wait_for(index)).await;
                     }
-                    return Ok(Done {
+                    return Ok(CommittedWrite {
                         index,
                         outcome,
-                        known,
+                        observed_at,
                         lease_bound_ms,
                     });
                 }
-                ProposalResult::NotDone(NOT_DONE_OVERLOADED) if !perhaps_done => {
-                    return Err(NotDone::Overloaded("writes_waiting_max").into());
+                ProposalResult::NotApplied(NOT_APPLIED_OVERLOADED) if !maybe_applied => {
+                    return Err(NotApplied::Overloaded("writes_waiting_max").into());
                 }
-                ProposalResult::NotDone(NOT_DONE_DISK_FULL) if !perhaps_done => {
-                    return Err(NotDone::DiskFull.into());
+                ProposalResult::NotApplied(NOT_APPLIED_DISK_FULL) if !maybe_applied => {
+                    return Err(NotApplied::DiskFull.into());
                 }
-                ProposalResult::NotDone(NOT_DONE_REMOVED) if !perhaps_done => {
-                    return Err(NotDone::Removed.into());
+                ProposalResult::NotApplied(NOT_APPLIED_REMOVED) if !maybe_applied => {
+                    return Err(NotApplied::Removed.into());
                 }
-                ProposalResult::NotDone(NOT_DONE_UNREADABLE) if !perhaps_done => {
-                    return Err(NotDone::MixedReleases.into());
+                ProposalResult::NotApplied(NOT_APPLIED_UNREADABLE) if !maybe_applied => {
+                    return Err(NotApplied::MixedReleases.into());
                 }
                 // A new leader hears from the other members almost immediately unless they are
                 // down.
-                ProposalResult::NotDone(NOT_DONE_UNHEARD)
-                    if !perhaps_done && time_limit.has_passed() =>
+                ProposalResult::NotApplied(NOT_APPLIED_UNKNOWN_PROTOCOL)
+                    if !maybe_applied && leader_deadline.has_passed() =>
                 {
-                    return Err(NotDone::MixedReleases.into());
+                    return Err(NotApplied::MixedReleases.into());
                 }
-                ProposalResult::NotDone(_) if !perhaps_done && time_limit.has_passed() => {
-                    return Err(self.why_no_leader().into());
+                ProposalResult::NotApplied(_) if !maybe_applied && leader_deadline.has_passed() => {
+                    return Err(self.no_leader_error().into());
                 }
-                ProposalResult::NotDone(_) => {}
-                ProposalResult::Unknown(()) => perhaps_done = true,
+                ProposalResult::NotApplied(_) => {}
+                ProposalResult::Unknown(()) => maybe_applied = true,
             }
             if deadline.has_passed() {
-                return Err(if perhaps_done {
+                return Err(if maybe_applied {
                     ProposeError::Unknown
                 } else {
-                    self.why_no_leader().into()
+                    self.no_leader_error().into()
                 });
             }
-            self.leader_change(Duration::from_millis(RETRY_MS)).await;
+            self.wait_for_leader_change(Duration::from_millis(RETRY_MS))
+                .await;
         }
     }
 
     /// Allocates a write sequence ID. Returns `None` until every member supports them.
-    fn open_write(&self) -> Option<OpenWrite<'_>> {
+    fn register_write(&self) -> Option<PendingWrite<'_>> {
         let has_sequence_ids = self.local.view.read().has_level(codec::SEQUENCE_IDS_LEVEL);
-        has_sequence_ids.then(|| self.local.open_writes.open())
+        has_sequence_ids.then(|| self.local.pending_writes.register())
     }
 
     /// Encodes the request as a new write, with a new sequence ID if they are in use.
-    fn with_new_sequence_id<'a>(
+    fn encode_with_new_sequence_id<'a>(
         &'a self,
         request: &mut Request,
-        open: Option<&mut OpenWrite<'a>>,
+        pending: Option<&mut PendingWrite<'a>>,
     ) -> Bytes {
-        if let Some(open) = open {
-            *open = self.local.open_writes.open();
-            request.sequence_id = Some(open.sequence_id);
+        if let Some(pending) = pending {
+            *pending = self.local.pending_writes.register();
+            request.sequence_id = Some(pending.sequence_id);
         }
         codec::encode(request).into()
     }
 
     /// Returns the original outcome of a write after the entry at `closed_at` found its sequence ID
     /// already closed, or `None` if no entry decided the write.
-    async fn first_outcome(
+    async fn original_outcome(
         &self,
-        write: &OpenWrite<'_>,
+        write: &PendingWrite<'_>,
         closed_at: LogIndex,
         deadline: Deadline,
     ) -> Result<Option<(LogIndex, Outcome)>, ProposeError> {
-        let is_complete = write.seen() != SeenOutcome::Undecided
-            || timeout_at(deadline, self.applied.at_least(closed_at))
+        let is_complete = write.status() != WriteStatus::Undecided
+            || timeout_at(deadline, self.applied.wait_for(closed_at))
                 .await
                 .is_ok();
-        match write.seen() {
-            SeenOutcome::Decided(index, outcome) => Ok(Some((index, outcome))),
-            SeenOutcome::Undecided if is_complete => Ok(None),
-            SeenOutcome::Undecided | SeenOutcome::Skipped => Err(ProposeError::Unknown),
+        match write.status() {
+            WriteStatus::Decided(index, outcome) => Ok(Some((index, outcome))),
+            WriteStatus::Undecided if is_complete => Ok(None),
+            WriteStatus::Undecided | WriteStatus::Unknown => Err(ProposeError::Unknown),
         }
     }
 
-    fn why_no_leader(&self) -> NotDone {
+    fn no_leader_error(&self) -> NotApplied {
         if self.local.members().is_empty() {
-            NotDone::NotFormed
+            NotApplied::NotFormed
         } else {
-            NotDone::NoLeader
+            NotApplied::NoLeader
         }
     }
 
     /// Commits a no-op entry to propagate the leader's time to all nodes.
-    pub(crate) async fn carry_time(&self) -> Result<(), ProposeError> {
+    pub(crate) async fn propagate_time(&self) -> Result<(), ProposeError> {
         self.propose(
             random::command_id(),
             Command::DeleteExpired(DeleteExpired { max: 0 }),
@@ -277,52 +292,56 @@ impl Writes {
         .map(|_| ())
     }
 
-    async fn attempt(&self, body: Bytes, needed_protocol: u32, is_urgent: bool) -> EndedWrite {
+    async fn attempt(&self, body: Bytes, required_protocol: u32, is_urgent: bool) -> AttemptResult {
         let queue = match self.local.leader() {
-            None => return ProposalResult::NotDone(NOT_DONE_NO_LEADER).into(),
-            Some(leader) if leader == self.local.node_id() => &self.queues.here,
+            None => return ProposalResult::NotApplied(NOT_APPLIED_NO_LEADER).into(),
+            Some(leader) if leader == self.local.node_id() => &self.queues.propose,
             // A leader running an earlier release rejects the whole batch if it cannot decode one
             // of the commands.
             Some(leader)
-                if needed_protocol > OLDEST_PROTOCOL
+                if required_protocol > OLDEST_PROTOCOL
                     && self
                         .local
                         .known_peers
-                        .speaks_less_than(leader, needed_protocol) =>
+                        .has_protocol_below(leader, required_protocol) =>
             {
-                return ProposalResult::NotDone(NOT_DONE_UNREADABLE).into();
+                return ProposalResult::NotApplied(NOT_APPLIED_UNREADABLE).into();
             }
             Some(_) => &self.queues.forward,
         };
-        let Some(ending) = queue.push(body) else {
-            return ProposalResult::NotDone(NOT_DONE_OVERLOADED).into();
+        let Some(result) = queue.push(body) else {
+            return ProposalResult::NotApplied(NOT_APPLIED_OVERLOADED).into();
         };
         if is_urgent {
-            queue.hurry();
+            queue.flush();
         }
-        ending.await
+        result.await
     }
 
     /// Waits for a leader change, or until `max_wait` has elapsed.
-    async fn leader_change(&self, at_most: Duration) {
+    async fn wait_for_leader_change(&self, max_wait: Duration) {
         let Some(raft) = self.local.raft() else {
-            return sleep(at_most).await;
+            return sleep(max_wait).await;
         };
         let mut metrics = raft.server_metrics();
-        let before = metrics.borrow_watched().current_leader;
+        let previous = metrics.borrow_watched().current_leader;
         let changed = async {
-            while metrics.borrow_watched().current_leader == before {
+            while metrics.borrow_watched().current_leader == previous {
                 if metrics.changed().await.is_err() {
                     std::future::pending::<()>().await;
                 }
             }
         };
-        let _ = timeout(at_most, changed).await;
+        let _ = timeout(max_wait, changed).await;
     }
 
     /// Proposes requests forwarded by another node. `protocol` is the newest peer protocol version
     /// that the sender supports.
-    pub(crate) async fn propose_forwarded(&self, requests: Vec<Bytes>, protocol: u32) -> Answered {
+    pub(crate) async fn propose_forwarded(
+        &self,
+        requests: Vec<Bytes>,
+        protocol: u32,
+    ) -> PeerResponse {
         // A request that this release cannot decode could never be applied, even after a restart,
         // so it must not enter the log.
         if protocol > PROTOCOL
@@ -330,42 +349,42 @@ impl Writes {
                 .iter()
                 .any(|request| codec::decode::<Request>(request).is_err())
         {
-            return Answered::Propose(Proposed {
-                endings: vec![ProposalResult::NotDone(NOT_DONE_UNREADABLE); requests.len()],
+            return PeerResponse::Propose(ProposeResponse {
+                results: vec![ProposalResult::NotApplied(NOT_APPLIED_UNREADABLE); requests.len()],
                 lease_bound_ms: 0,
             });
         }
-        let endings = self.propose_here(requests).await;
+        let results = self.propose_locally(requests).await;
         let lease_bound_ms = self.hub.lease_bound_ms(self.local.clock.boot());
-        Answered::Propose(Proposed {
-            endings,
+        PeerResponse::Propose(ProposeResponse {
+            results,
             lease_bound_ms,
         })
     }
 
     /// Proposes the requests locally and returns their results in the same order. A result is
     /// reported as unknown if it takes longer than the forwarding node waits.
-    async fn propose_here(&self, requests: Vec<Bytes>) -> Vec<ProposalResult> {
-        let waiting: Vec<_> = requests
+    async fn propose_locally(&self, requests: Vec<Bytes>) -> Vec<ProposalResult> {
+        let queued: Vec<_> = requests
             .into_iter()
-            .map(|body| self.queues.here.push(body))
+            .map(|body| self.queues.propose.push(body))
             .collect();
         // The sender has already batched these writes, and they may include revocations.
-        self.queues.here.hurry();
+        self.queues.propose.flush();
         let deadline = Deadline::after(Duration::from_millis(FORWARD_TIMEOUT_MS));
-        let mut endings = Vec::with_capacity(waiting.len());
-        for one in waiting {
-            endings.push(match one {
-                Some(ending) => timeout_at(deadline, ending)
+        let mut results = Vec::with_capacity(queued.len());
+        for write in queued {
+            results.push(match write {
+                Some(result) => timeout_at(deadline, result)
                     .await
-                    .map_or(ProposalResult::Unknown(()), |ended| ended.ending),
-                None => ProposalResult::NotDone(NOT_DONE_OVERLOADED),
+                    .map_or(ProposalResult::Unknown(()), |attempt| attempt.result),
+                None => ProposalResult::NotApplied(NOT_APPLIED_OVERLOADED),
             });
         }
-        endings
+        results
     }
 }
 
-fn revokes(command: &Command) -> bool {
+fn is_revocation(command: &Command) -> bool {
     matches!(command, Command::Revoke(_) | Command::WithdrawSigningKey(_))
 }

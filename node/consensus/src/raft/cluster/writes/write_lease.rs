@@ -5,7 +5,7 @@
 //! 200 ms, the lease expires between responses.
 
 use crate::raft::engine::Raft;
-use crate::raft::peers::local::Local;
+use crate::raft::peers::local_node::LocalNode;
 use curfew_platform::clock::wait::timeout;
 use openraft::Instant as _;
 use openraft::async_runtime::WatchReceiver as _;
@@ -23,17 +23,17 @@ pub(super) fn lease_ms(raft: &Raft) -> u64 {
 ///
 /// If a forwarded write were rejected instead, its retry would arrive one round trip later, just in
 /// time for the next gap.
-pub(super) async fn wait_for_write_lease(local: &Local, raft: &Raft) {
+pub(super) async fn wait_for_write_lease(local: &LocalNode, raft: &Raft) {
     let (lease, metrics) = (Duration::from_millis(lease_ms(raft)), raft.metrics());
-    let has_ended = || {
+    let is_expired = || {
         let acked = metrics.borrow_watched().last_quorum_acked;
         acked.is_some_and(|at| at.elapsed() >= lease)
     };
-    if !has_ended() {
+    if !is_expired() {
         return;
     }
-    let time_limit = Duration::from_millis(2 * local.farthest_voter_ms());
+    let time_limit = Duration::from_millis(2 * local.max_voter_rtt_ms());
     let mut changes = raft.metrics();
-    let renewed = async { while has_ended() && changes.changed().await.is_ok() {} };
+    let renewed = async { while is_expired() && changes.changed().await.is_ok() {} };
     let _ = timeout(time_limit, renewed).await;
 }

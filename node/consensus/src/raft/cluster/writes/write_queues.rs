@@ -3,14 +3,14 @@
 
 use super::write_lease::wait_for_write_lease;
 use crate::machine::page_size;
-use crate::raft::cluster::gather::{BatchUnderWay, Pickup, ResultsPending};
-use crate::raft::engine::types::{BATCH_BYTES_MAX, Engine, Proposal};
-use crate::raft::peers::calls::{Calls, PeerCallError};
-use crate::raft::peers::local::Local;
+use crate::raft::cluster::batching::{BatchGuard, DeliveryGuard, InFlightBatch};
+use crate::raft::engine::types::{BATCH_BYTES_MAX, Proposal, TypeConfig};
+use crate::raft::peers::local_node::LocalNode;
+use crate::raft::peers::rpc::{PeerCallError, PeerCalls};
 use crate::raft::peers::wire::{
-    Answered, NOT_DONE_DISK_FULL, NOT_DONE_NO_LEADER, NOT_DONE_OVERLOADED, NOT_DONE_REMOVED,
-    NOT_DONE_UNHEARD, NOT_DONE_UNREADABLE, PROTOCOL, PeerRequest, ProposalResult, Proposed,
-    REFUSED_NOT_MEMBER, WireError,
+    NOT_APPLIED_DISK_FULL, NOT_APPLIED_NO_LEADER, NOT_APPLIED_OVERLOADED, NOT_APPLIED_REMOVED,
+    NOT_APPLIED_UNKNOWN_PROTOCOL, NOT_APPLIED_UNREADABLE, PROTOCOL, PeerRequest, PeerResponse,
+    ProposalResult, ProposeResponse, REJECTED_NOT_MEMBER, WireError,
 };
 use bytes::Bytes;
 use curfew_model::codec;
@@ -26,155 +26,156 @@ use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
 
 const LOG_TARGET: &str = "curfew_consensus::raft::cluster::write_queues";
 
-/// How long the leader may take for a batch of forwarded writes, milliseconds.
+/// How long the leader may take to respond to a batch of forwarded writes.
 pub(crate) const FORWARD_TIMEOUT_MS: u64 = 5_000;
 /// The maximum number of writes waiting to be proposed or forwarded. Additional writes are
 /// rejected.
 const WRITES_WAITING_MAX: usize = 8_192;
-/// How much the writes of a queue may have together until they have their results, in KiB. Further
-/// ones are refused.
+/// The maximum total size of a queue's unfinished writes. Additional writes are rejected.
 const WRITES_WAITING_KIB_MAX: usize = 64 << 10;
-/// How many writes are sent in one batch, unless they have more than [`BATCH_BYTES_MAX`].
+/// The maximum number of writes per batch. [`BATCH_BYTES_MAX`] also applies.
 const BATCH_MAX: usize = 512;
 /// The leader proposes a batch as soon as this many writes are waiting. With larger batches, all
 /// callers would wait for Raft at the same time, leaving the threads that serve them idle.
-const PROPOSE_AT: usize = 96;
-/// The same threshold for forwarding. It is lower because a forwarded batch passes through more
-/// stages, which overlap only if several batches are in flight.
-const FORWARD_AT: usize = 32;
+const PROPOSE_THRESHOLD: usize = 96;
+/// Lower than [`PROPOSE_THRESHOLD`] because a forwarded batch passes through more stages, which
+/// overlap only if several batches are in flight.
+const FORWARD_THRESHOLD: usize = 32;
 
-/// An encoded request.
-pub(crate) struct Submission {
+/// An encoded request and its reply channel.
+pub(crate) struct QueuedWrite {
     body: Bytes,
     reply: WriteReply,
 }
 
-/// The channel for the result of a write, and the room that the write has until then.
+/// Delivers a write's result, and holds the write's queue capacity until then.
 struct WriteReply {
-    ended: oneshot::Sender<(EndedWrite, Option<Pickup>)>,
-    /// Set when the write goes into a batch.
-    pickup: Option<Pickup>,
-    _room: OwnedSemaphorePermit,
+    sender: oneshot::Sender<(AttemptResult, Option<DeliveryGuard>)>,
+    /// Set when the write is added to a batch.
+    delivery_guard: Option<DeliveryGuard>,
+    _permit: OwnedSemaphorePermit,
 }
 
 impl WriteReply {
     /// Sends the result. Does nothing if the caller has stopped waiting.
-    fn send(self, ended: impl Into<EndedWrite>) {
-        let _ = self.ended.send((ended.into(), self.pickup));
+    fn send(self, attempt: impl Into<AttemptResult>) {
+        let _ = self.sender.send((attempt.into(), self.delivery_guard));
     }
 }
 
-/// The result of a write. `lease_bound_ms` is the largest `max_staleness` that the leader knew,
-/// milliseconds; 0 if this node leads.
-pub(crate) struct EndedWrite {
-    pub(crate) ending: ProposalResult,
+/// The result of one write attempt. `lease_bound_ms` is the largest `max_staleness` known to the
+/// leader, or 0 if this node is the leader.
+pub(crate) struct AttemptResult {
+    pub(crate) result: ProposalResult,
     pub(crate) lease_bound_ms: u64,
 }
 
-impl From<ProposalResult> for EndedWrite {
-    fn from(ending: ProposalResult) -> Self {
+impl From<ProposalResult> for AttemptResult {
+    fn from(result: ProposalResult) -> Self {
         Self {
-            ending,
+            result,
             lease_bound_ms: 0,
         }
     }
 }
 
-/// Writes that wait for the same task.
+/// A bounded queue of writes, drained by a single task.
 pub(crate) struct WriteQueue {
-    waiting: mpsc::Sender<Submission>,
-    room: Arc<Semaphore>,
-    send_at: usize,
-    hurry: Arc<Notify>,
+    sender: mpsc::Sender<QueuedWrite>,
+    capacity_kib: Arc<Semaphore>,
+    flush_threshold: usize,
+    flush: Arc<Notify>,
 }
 
-/// The end of a [`WriteQueue`] from which its task takes the writes.
-pub(crate) struct WaitingWrites {
-    pub(crate) waiting: mpsc::Receiver<Submission>,
-    hurry: Arc<Notify>,
-    send_at: usize,
-    /// The last batch that the task has sent.
-    under_way: Option<BatchUnderWay>,
+/// The receiving end of a [`WriteQueue`].
+pub(crate) struct WriteReceiver {
+    pub(crate) channel: mpsc::Receiver<QueuedWrite>,
+    flush: Arc<Notify>,
+    flush_threshold: usize,
+    /// The most recently sent batch.
+    in_flight: Option<InFlightBatch>,
 }
 
 impl WriteQueue {
-    /// Creates a queue that stops waiting for a larger batch once it has `send_at` writes.
-    pub(crate) fn new(send_at: usize) -> (Self, WaitingWrites) {
-        let (waiting, queue) = mpsc::channel(WRITES_WAITING_MAX);
-        let room = Arc::new(Semaphore::new(WRITES_WAITING_KIB_MAX));
-        let hurry = Arc::new(Notify::new());
-        let queue = WaitingWrites {
-            waiting: queue,
-            hurry: hurry.clone(),
-            send_at,
-            under_way: None,
+    /// Creates a queue that flushes as soon as it holds `flush_threshold` writes.
+    pub(crate) fn new(flush_threshold: usize) -> (Self, WriteReceiver) {
+        let (sender, channel) = mpsc::channel(WRITES_WAITING_MAX);
+        let capacity_kib = Arc::new(Semaphore::new(WRITES_WAITING_KIB_MAX));
+        let flush = Arc::new(Notify::new());
+        let receiver = WriteReceiver {
+            channel: channel,
+            flush: flush.clone(),
+            flush_threshold,
+            in_flight: None,
         };
         (
             Self {
-                waiting,
-                room,
-                send_at,
-                hurry,
+                sender,
+                capacity_kib,
+                flush_threshold,
+                flush,
             },
-            queue,
+            receiver,
         )
     }
 
-    /// Queues an encoded request, and returns the wait for its result. Returns `None` if too much
-    /// waits already.
-    pub(crate) fn push(&self, body: Bytes) -> Option<impl Future<Output = EndedWrite> + use<>> {
+    /// Queues an encoded request. Returns a future for its result, or `None` if the queue is full.
+    pub(crate) fn push(&self, body: Bytes) -> Option<impl Future<Output = AttemptResult> + use<>> {
         let kib = u32::try_from(body.len() / 1024 + 1).ok()?;
-        let room = self.room.clone().try_acquire_many_owned(kib).ok()?;
-        let (ended, ending) = oneshot::channel();
+        let permit = self.capacity_kib.clone().try_acquire_many_owned(kib).ok()?;
+        let (sender, receiver) = oneshot::channel();
         let reply = WriteReply {
-            ended,
-            pickup: None,
-            _room: room,
+            sender,
+            delivery_guard: None,
+            _permit: permit,
         };
-        self.waiting.try_send(Submission { body, reply }).ok()?;
-        if self.waiting.max_capacity() - self.waiting.capacity() == self.send_at {
-            self.hurry();
+        self.sender.try_send(QueuedWrite { body, reply }).ok()?;
+        if self.sender.max_capacity() - self.sender.capacity() == self.flush_threshold {
+            self.flush();
         }
-        Some(ending.map(|ending| {
-            ending.map_or(ProposalResult::Unknown(()).into(), |(ended, _pickup)| ended)
+        Some(receiver.map(|result| {
+            result.map_or(
+                ProposalResult::Unknown(()).into(),
+                |(attempt, _delivery_guard)| attempt,
+            )
         }))
     }
 
     /// Sends the queued writes immediately instead of waiting for a larger batch.
-    pub(crate) fn hurry(&self) {
-        self.hurry.notify_one();
+    pub(crate) fn flush(&self) {
+        self.flush.notify_one();
     }
 }
 
-impl WaitingWrites {
+impl WriteReceiver {
     /// Moves the next writes into `writes`. Returns false when the queue is closed.
-    async fn take(&mut self, writes: &mut Vec<Submission>) -> bool {
-        if let Some(under_way) = self.under_way.take()
-            && self.waiting.len() < self.send_at
+    async fn receive(&mut self, writes: &mut Vec<QueuedWrite>) -> bool {
+        if let Some(in_flight) = self.in_flight.take()
+            && self.channel.len() < self.flush_threshold
         {
             tokio::select! {
-                () = under_way.gather() => {}
-                () = self.hurry.notified() => {}
+                () = in_flight.wait_for_delivery() => {}
+                () = self.flush.notified() => {}
             }
         }
-        // A call to hurry was meant for the writes that are taken now.
-        let _ = self.hurry.notified().now_or_never();
-        self.waiting.recv_many(writes, page_size(BATCH_MAX)).await > 0
+        // Discard any pending flush signal, because it refers to the writes being received now.
+        let _ = self.flush.notified().now_or_never();
+        self.channel.recv_many(writes, page_size(BATCH_MAX)).await > 0
     }
 
-    /// Takes one batch from the beginning of `writes`.
-    fn batch(&mut self, writes: &mut Vec<Submission>) -> (Vec<Bytes>, BatchReplies) {
-        let (under_way, pickup, results) = BatchUnderWay::new();
-        self.under_way = Some(under_way);
+    /// Removes one batch from the front of `writes`.
+    fn take_batch(&mut self, writes: &mut Vec<QueuedWrite>) -> (Vec<Bytes>, BatchReplies) {
+        let (in_flight, delivery_guard, batch_guard) = InFlightBatch::new();
+        self.in_flight = Some(in_flight);
         let (bodies, replies) = writes
             .drain(..batch_length(writes))
-            .map(|one| {
-                let pickup = Some(pickup.clone());
+            .map(|write| {
+                let delivery_guard = Some(delivery_guard.clone());
                 (
-                    one.body,
+                    write.body,
                     WriteReply {
-                        pickup,
-                        ..one.reply
+                        delivery_guard,
+                        ..write.reply
                     },
                 )
             })
@@ -183,71 +184,71 @@ impl WaitingWrites {
             bodies,
             BatchReplies {
                 replies,
-                _results: results,
+                _guard: batch_guard,
             },
         )
     }
 }
 
-/// The replies to the writes of a batch, in their order.
+/// The reply channels of a batch, in write order.
 struct BatchReplies {
     replies: Vec<WriteReply>,
-    _results: ResultsPending,
+    _guard: BatchGuard,
 }
 
-/// The queues of local and of forwarded writes.
 pub(crate) struct WriteQueues {
-    pub(crate) here: WriteQueue,
+    pub(crate) propose: WriteQueue,
     pub(crate) forward: WriteQueue,
 }
 
 impl WriteQueues {
-    /// Also starts the tasks that empty the queues.
-    pub(crate) fn start(local: &Arc<Local>, calls: Arc<Calls>) -> Self {
-        let (here, to_propose) = WriteQueue::new(PROPOSE_AT);
-        let (forward, to_forward) = WriteQueue::new(FORWARD_AT);
-        tokio::spawn(propose_waiting(local.clone(), to_propose));
-        tokio::spawn(forward_waiting(local.clone(), calls, to_forward));
-        Self { here, forward }
+    /// Creates the queues and spawns the tasks that drain them.
+    pub(crate) fn start(local: &Arc<LocalNode>, calls: Arc<PeerCalls>) -> Self {
+        let (propose, propose_rx) = WriteQueue::new(PROPOSE_THRESHOLD);
+        let (forward, forward_rx) = WriteQueue::new(FORWARD_THRESHOLD);
+        tokio::spawn(run_propose_loop(local.clone(), propose_rx));
+        tokio::spawn(run_forward_loop(local.clone(), calls, forward_rx));
+        Self { propose, forward }
     }
 }
 
-/// Stamps waiting writes with cluster time, and gives them to openraft in batches.
-async fn propose_waiting(local: Arc<Local>, mut queue: WaitingWrites) {
+/// Stamps queued writes with cluster time and submits them to openraft in batches.
+async fn run_propose_loop(local: Arc<LocalNode>, mut queue: WriteReceiver) {
     let mut batch = Vec::with_capacity(BATCH_MAX);
-    while queue.take(&mut batch).await {
+    while queue.receive(&mut batch).await {
         let Some(raft) = local.raft() else { continue };
         wait_for_write_lease(&local, raft).await;
         if !local.time.can_stamp() || !local.disks.has_served() {
-            // The leader must know the time, and must have recorded that it was up to date. Until then,
-            // the proposer tries again.
-            refuse(batch.drain(..), NOT_DONE_NO_LEADER);
+            // The proposer retries until the leader knows the cluster time and has recorded on disk
+            // that it is up to date.
+            reject_all(batch.drain(..), NOT_APPLIED_NO_LEADER);
             continue;
         }
-        // A disputed leader could report wrong outcomes, so it accepts only repairs too.
+        // A leader with an unconfirmed clock or a disputed state could report wrong outcomes, so it
+        // accepts only repair commands.
         if !local.time.is_settled() || local.dispute.is_open() {
-            let dated = batch.extract_if(.., |one| needs_time(&one.body));
-            refuse(dated, NOT_DONE_NO_LEADER);
+            let rejected = batch.extract_if(.., |write| needs_cluster_time(&write.body));
+            reject_all(rejected, NOT_APPLIED_NO_LEADER);
         }
-        if !local.store.health.writable() {
+        if !local.store.health.is_writable() {
             let now = local.time.now();
-            let growing = batch.extract_if(.., |one| needs_disk_space(&local, &one.body, now));
-            refuse(growing, NOT_DONE_DISK_FULL);
+            let rejected = batch.extract_if(.., |write| needs_disk_space(&local, &write.body, now));
+            reject_all(rejected, NOT_APPLIED_DISK_FULL);
         }
         let level = local.writable_level();
         if level < PROTOCOL {
-            // If no member is known to run an earlier release, the level rises within moments.
-            let code = if local.heard_protocol() < PROTOCOL {
-                NOT_DONE_UNREADABLE
+            // Unless a member is known to run an older release, the format level will rise shortly.
+            let code = if local.min_known_protocol() < PROTOCOL {
+                NOT_APPLIED_UNREADABLE
             } else {
-                NOT_DONE_UNHEARD
+                NOT_APPLIED_UNKNOWN_PROTOCOL
             };
-            let unreadable = batch.extract_if(.., |one| !is_readable(&one.body, level));
-            refuse(unreadable, code);
+            let unreadable = batch.extract_if(.., |write| !is_readable(&write.body, level));
+            reject_all(unreadable, code);
         }
-        let stamp = local.time.stamp();
+        let stamp = local.time.entry_stamp();
         while !batch.is_empty() {
-            let (bodies, replies) = queue.batch(&mut batch);
+            let (bodies, replies) = queue.take_batch(&mut batch);
             let proposals: Vec<_> = bodies
                 .iter()
                 .map(|body| Proposal::new(stamp, body))
@@ -257,7 +258,7 @@ async fn propose_waiting(local: Arc<Local>, mut queue: WaitingWrites) {
                 .await
             {
                 Ok(results) => {
-                    tokio::spawn(send_endings(results, replies));
+                    tokio::spawn(send_results(results, replies));
                 }
                 Err(_) if local.is_draining() => {}
                 Err(error) => {
@@ -268,98 +269,107 @@ async fn propose_waiting(local: Arc<Local>, mut queue: WaitingWrites) {
     }
 }
 
-fn refuse(writes: impl Iterator<Item = Submission>, code: u8) {
-    writes.for_each(|one| one.reply.send(ProposalResult::NotDone(code)));
+fn reject_all(writes: impl Iterator<Item = QueuedWrite>, code: u8) {
+    writes.for_each(|write| write.reply.send(ProposalResult::NotApplied(code)));
 }
 
-/// How many of the first writes go into one batch: until they have [`BATCH_BYTES_MAX`].
-fn batch_length(writes: &[Submission]) -> usize {
+/// Returns the length of the next batch, which ends once it reaches [`BATCH_BYTES_MAX`].
+fn batch_length(writes: &[QueuedWrite]) -> usize {
     let mut bytes = 0;
-    let last = writes.iter().position(|one| {
-        bytes += one.body.len();
+    let last = writes.iter().position(|write| {
+        bytes += write.body.len();
         bytes >= BATCH_BYTES_MAX
     });
     last.map_or(writes.len(), |last| last + 1)
 }
 
-async fn send_endings(
+async fn send_results(
     results: futures::stream::BoxStream<
         'static,
-        Result<WriteResult<Engine>, openraft::error::Fatal<Engine>>,
+        Result<WriteResult<TypeConfig>, openraft::error::Fatal<TypeConfig>>,
     >,
     batch: BatchReplies,
 ) {
     // If Raft stops, the stream ends early, and would panic if it were polled again.
     let mut results = results.fuse();
     for reply in batch.replies {
-        let ending = match results.next().await {
-            Some(Ok(Ok(written))) => ProposalResult::Done((written.response.0, written.response.1)),
-            Some(Ok(Err(error))) => result_of_error(&error),
+        let result = match results.next().await {
+            Some(Ok(Ok(response))) => {
+                ProposalResult::Applied((response.response.0, response.response.1))
+            }
+            Some(Ok(Err(error))) => classify_write_error(&error),
             Some(Err(_)) | None => ProposalResult::Unknown(()),
         };
-        reply.send(ending);
+        reply.send(result);
     }
 }
 
-/// A discarded entry is not the same as `ForwardToLeader`: the entry may have been committed.
-fn result_of_error(error: &ClientWriteError<Engine>) -> ProposalResult {
+/// A discarded entry may still have been committed, so its result is unknown.
+fn classify_write_error(error: &ClientWriteError<TypeConfig>) -> ProposalResult {
     match error {
         ClientWriteError::LogEntryDiscarded(_) => ProposalResult::Unknown(()),
-        ClientWriteError::ForwardToLeader(_) => ProposalResult::NotDone(NOT_DONE_NO_LEADER),
+        ClientWriteError::ForwardToLeader(_) => ProposalResult::NotApplied(NOT_APPLIED_NO_LEADER),
         ClientWriteError::ChangeMembershipError(_) | ClientWriteError::PreconditionFailed(_) => {
-            ProposalResult::NotDone(NOT_DONE_OVERLOADED)
+            ProposalResult::NotApplied(NOT_APPLIED_OVERLOADED)
         }
     }
 }
 
-/// Sends waiting writes to the leader in batches. Several batches may be in flight.
-async fn forward_waiting(local: Arc<Local>, calls: Arc<Calls>, mut queue: WaitingWrites) {
+/// Forwards queued writes to the leader in batches. Several batches may be in flight.
+async fn run_forward_loop(local: Arc<LocalNode>, calls: Arc<PeerCalls>, mut queue: WriteReceiver) {
     let mut batch = Vec::with_capacity(BATCH_MAX);
-    while queue.take(&mut batch).await {
+    while queue.receive(&mut batch).await {
         while !batch.is_empty() {
-            let (bodies, replies) = queue.batch(&mut batch);
+            let (bodies, replies) = queue.take_batch(&mut batch);
             tokio::spawn(forward(local.clone(), calls.clone(), bodies, replies));
         }
     }
 }
 
-async fn forward(local: Arc<Local>, calls: Arc<Calls>, bodies: Vec<Bytes>, batch: BatchReplies) {
+async fn forward(
+    local: Arc<LocalNode>,
+    calls: Arc<PeerCalls>,
+    bodies: Vec<Bytes>,
+    batch: BatchReplies,
+) {
     let replies = batch.replies;
-    let all = |ending| Proposed {
-        endings: vec![ending; replies.len()],
+    let repeat_result = |result| ProposeResponse {
+        results: vec![result; replies.len()],
         lease_bound_ms: 0,
     };
-    let not_done = |code| all(ProposalResult::NotDone(code));
-    let Proposed {
-        endings,
+    let not_applied = |code| repeat_result(ProposalResult::NotApplied(code));
+    let ProposeResponse {
+        results,
         lease_bound_ms,
     } = match local.leader() {
         Some(leader) if leader != local.node_id() => match calls
-            .ask(leader, PeerRequest::Propose(bodies), FORWARD_TIMEOUT_MS)
+            .request(leader, PeerRequest::Propose(bodies), FORWARD_TIMEOUT_MS)
             .await
         {
-            Ok(Answered::Propose(proposed)) => proposed,
-            Ok(Answered::Refused(refusal)) if refusal.code == REFUSED_NOT_MEMBER => {
-                not_done(NOT_DONE_REMOVED)
+            Ok(PeerResponse::Propose(response)) => response,
+            Ok(PeerResponse::Rejected(rejection)) if rejection.code == REJECTED_NOT_MEMBER => {
+                not_applied(NOT_APPLIED_REMOVED)
             }
-            Err(PeerCallError::NotSent(_, WireError::Removed(_))) => not_done(NOT_DONE_REMOVED),
-            Ok(_) | Err(PeerCallError::NotSent(..)) => not_done(NOT_DONE_NO_LEADER),
-            Err(PeerCallError::NoAnswer(_)) => all(ProposalResult::Unknown(())),
+            Err(PeerCallError::NotSent(_, WireError::Removed(_))) => {
+                not_applied(NOT_APPLIED_REMOVED)
+            }
+            Ok(_) | Err(PeerCallError::NotSent(..)) => not_applied(NOT_APPLIED_NO_LEADER),
+            Err(PeerCallError::NoResponse(_)) => repeat_result(ProposalResult::Unknown(())),
         },
-        _ => not_done(NOT_DONE_NO_LEADER),
+        _ => not_applied(NOT_APPLIED_NO_LEADER),
     };
-    let mut endings = endings.into_iter();
+    let mut results = results.into_iter();
     for reply in replies {
-        let ending = endings.next().unwrap_or(ProposalResult::Unknown(()));
-        reply.send(EndedWrite {
-            ending,
+        let result = results.next().unwrap_or(ProposalResult::Unknown(()));
+        reply.send(AttemptResult {
+            result,
             lease_bound_ms,
         });
     }
 }
 
 /// Whether the leader must reject the request while its disk is full.
-fn needs_disk_space(local: &Local, body: &[u8], now: Timestamp) -> bool {
+fn needs_disk_space(local: &LocalNode, body: &[u8], now: Timestamp) -> bool {
     /// An estimate of the space that a changed row takes in the next checkpoint.
     const ROW_BYTES: usize = 512;
     /// Not even a revocation may use this space, because a failed write would crash the node.
@@ -379,12 +389,12 @@ fn needs_disk_space(local: &Local, body: &[u8], now: Timestamp) -> bool {
         _ => 1,
     };
     let bytes = body.len() + rows * ROW_BYTES;
-    !local.store.health.try_claim(bytes as u64, keep_free)
+    !local.store.health.try_reserve(bytes as u64, keep_free)
 }
 
-/// Whether the request must wait until the leader knows the time. With the time from before an outage, a
-/// session would expire too early, and a revocation would be deleted too early. Repairs cannot wait.
-fn needs_time(body: &[u8]) -> bool {
+/// Whether the request must wait until cluster time is confirmed. A timestamp from before an outage
+/// would make sessions and revocations expire too early. Repair commands are exempt.
+fn needs_cluster_time(body: &[u8]) -> bool {
     codec::decode::<Request>(body).map_or(true, |Request { command, .. }| {
         !matches!(
             command,
@@ -396,15 +406,14 @@ fn needs_time(body: &[u8]) -> bool {
     })
 }
 
-/// Whether members that know this format level can read a request. Decodes it only for members that
-/// are older than named levels.
+/// Whether members at the given format level can decode the request. The full request is decoded
+/// only for levels that predate the level header.
 fn is_readable(body: &[u8], level: u32) -> bool {
-    match codec::named_level(body) {
-        Some(named) => named <= level,
+    match codec::header_level(body) {
+        Some(required) => required <= level,
         None if level >= codec::LAST_UNRECORDED_LEVEL => true,
-        None => {
-            codec::decode::<Request>(body).is_ok_and(|request| codec::level_of(&request) <= level)
-        }
+        None => codec::decode::<Request>(body)
+            .is_ok_and(|request| codec::required_level(&request) <= level),
     }
 }
 
@@ -415,10 +424,10 @@ mod tests {
 
     #[tokio::test]
     async fn full_batch_does_not_wait_for_the_previous_one() {
-        let (queue, mut waiting) = WriteQueue::new(2);
+        let (queue, mut receiver) = WriteQueue::new(2);
         let mut writes = Vec::new();
-        let _in_flight = waiting.batch(&mut writes);
-        let mut next = std::pin::pin!(waiting.take(&mut writes));
+        let _in_flight = receiver.take_batch(&mut writes);
+        let mut next = std::pin::pin!(receiver.receive(&mut writes));
         for expected in [None, Some(true)] {
             assert!(queue.push(Bytes::new()).is_some());
             assert_eq!(next.as_mut().now_or_never(), expected);
@@ -426,23 +435,23 @@ mod tests {
     }
 
     #[test]
-    fn batch_ends_at_a_megabyte() {
-        let (queue, mut waiting) = WriteQueue::new(PROPOSE_AT);
+    fn batch_size_is_limited_in_bytes() {
+        let (queue, mut receiver) = WriteQueue::new(PROPOSE_THRESHOLD);
         for bytes in [10, BATCH_BYTES_MAX / 2, BATCH_BYTES_MAX, 10, 10] {
             assert!(queue.push(Bytes::from(vec![0; bytes])).is_some());
         }
-        let mut writes: Vec<_> = std::iter::from_fn(|| waiting.waiting.try_recv().ok()).collect();
+        let mut writes: Vec<_> = std::iter::from_fn(|| receiver.channel.try_recv().ok()).collect();
         assert_eq!(batch_length(&writes), 3);
         writes.drain(..3);
         assert_eq!(batch_length(&writes), 2);
     }
 
     #[test]
-    fn command_waits_until_every_member_can_read_it() {
+    fn newer_command_is_unreadable_at_older_format_level() {
         let request = |command| {
             codec::encode(&Request {
                 id: CommandId([1; 16]),
-                drawn_at: Timestamp(1),
+                created_at: Timestamp(1),
                 command,
                 idempotency: None,
                 sequence_id: None,
@@ -456,28 +465,28 @@ mod tests {
     }
 
     #[test]
-    fn queue_of_writes_is_bounded_in_bytes() {
-        let (queue, mut waiting) = WriteQueue::new(PROPOSE_AT);
+    fn queue_size_is_limited_in_bytes() {
+        let (queue, mut receiver) = WriteQueue::new(PROPOSE_THRESHOLD);
         let megabyte = Bytes::from(vec![0; (1 << 20) - 1]);
-        let endings: Vec<_> = (0..65).map(|_| queue.push(megabyte.clone())).collect();
-        assert_eq!(endings.iter().flatten().count(), 64);
+        let results: Vec<_> = (0..65).map(|_| queue.push(megabyte.clone())).collect();
+        assert_eq!(results.iter().flatten().count(), 64);
         assert!(queue.push(Bytes::from_static(b"small")).is_none());
-        // A write gives its room back when it has its result.
-        drop(waiting.waiting.try_recv().expect("the first write"));
+        // Completing a write releases its capacity.
+        drop(receiver.channel.try_recv().expect("the first write"));
         assert!(queue.push(megabyte).is_some());
     }
 
     #[tokio::test]
     async fn writes_have_unknown_outcomes_if_raft_stops_during_their_batch() {
-        let (queue, mut waiting) = WriteQueue::new(PROPOSE_AT);
+        let (queue, mut waiting) = WriteQueue::new(PROPOSE_THRESHOLD);
         let outcomes = [(); 2].map(|()| queue.push(Bytes::new()).unwrap());
         let mut writes = Vec::new();
-        waiting.take(&mut writes).await;
+        waiting.receive(&mut writes).await;
         // Like openraft's stream, this one panics if it is polled after its end.
         let results = futures::stream::unfold((), |()| async { None });
-        send_endings(results.boxed(), waiting.batch(&mut writes).1).await;
+        send_results(results.boxed(), waiting.take_batch(&mut writes).1).await;
         for outcome in outcomes {
-            assert!(matches!(outcome.await.ending, ProposalResult::Unknown(())));
+            assert!(matches!(outcome.await.result, ProposalResult::Unknown(())));
         }
     }
 }

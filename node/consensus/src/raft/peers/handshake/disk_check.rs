@@ -1,88 +1,95 @@
 //! The handshake step in which two nodes check whether either disk was rolled back (G1).
 
-use crate::raft::peers::local::Local;
-use crate::raft::peers::wire::{DISKS_SINCE, DiskReport, Frames, Hello, WireError, receive, send};
-use curfew_model::domain::{DiskFacts, KnownDisk, LogIndex, NodeId};
+use crate::raft::peers::local_node::LocalNode;
+use crate::raft::peers::wire::{
+    DISK_REPORTS_SINCE, DiskReport, FramedStream, Hello, WireError, receive, send,
+};
+use curfew_model::domain::{DiskState, KnownDisk, LogIndex, NodeId};
 
 pub(super) struct DiskCheck<'a> {
-    local: &'a Local,
+    local: &'a LocalNode,
     peer: NodeId,
     /// The last known state of the peer's disk, captured before the peer builds its report.
-    remembered: Option<KnownDisk>,
+    last_known: Option<KnownDisk>,
 }
 
 impl<'a> DiskCheck<'a> {
     /// Must be called before this node sends its proof, which prompts the peer to report.
-    pub(super) fn begin(local: &'a Local, peer: NodeId) -> Self {
+    pub(super) fn begin(local: &'a LocalNode, peer: NodeId) -> Self {
         Self {
             local,
             peer,
-            remembered: local.disks.known(peer),
+            last_known: local.disks.last_known(peer),
         }
     }
 
     /// Exchanges and evaluates the reports. Both nodes must already be authenticated.
     pub(super) async fn exchange(
         self,
-        frames: &mut Frames,
-        mine: &Hello,
-        theirs: &Hello,
+        frames: &mut FramedStream,
+        local_hello: &Hello,
+        peer_hello: &Hello,
     ) -> Result<(), WireError> {
-        if mine.protocol.min(theirs.protocol) < DISKS_SINCE {
+        if local_hello.protocol.min(peer_hello.protocol) < DISK_REPORTS_SINCE {
             return Ok(());
         }
         let sent = DiskReport {
-            own: self.local.disk_facts(),
-            yours: self.remembered.clone(),
+            sender_disk: self.local.disk_state(),
+            receiver_disk: self.last_known.clone(),
         };
         send(frames, &sent).await?;
         let received = receive(frames).await?;
-        if mine.cluster.is_some() && mine.cluster == theirs.cluster {
-            self.evaluate(&sent.own, received);
+        if local_hello.cluster.is_some() && local_hello.cluster == peer_hello.cluster {
+            self.evaluate(&sent.sender_disk, received);
         }
         Ok(())
     }
 
-    fn evaluate(&self, own: &DiskFacts, mut report: DiskReport) {
+    fn evaluate(&self, local_disk: &DiskState, mut report: DiskReport) {
         if report
-            .yours
+            .receiver_disk
             .as_ref()
-            .is_some_and(|it| self.shows_split_brain(it))
+            .is_some_and(|disk| self.is_split_brain(disk))
         {
-            let (me, peer) = (self.local.node_id(), self.peer);
-            self.local.contradiction.found(&format!(
-                "node {me} has an older disk than node {peer} remembers"
+            let (local_id, peer) = (self.local.node_id(), self.peer);
+            self.local.consistency.report_rollback(&format!(
+                "node {local_id} has an older disk than node {peer} remembers"
             ));
         }
         // Replication continues on other connections, so the peer may have acknowledged more entries
         // since it wrote its report. That must not count as a rollback.
-        if report.own.last >= self.remembered.as_ref().map_or(0, |it| it.acknowledged) {
-            report.own.last = LogIndex::MAX;
+        if report.sender_disk.last_index
+            >= self.last_known.as_ref().map_or(0, |disk| disk.acknowledged)
+        {
+            report.sender_disk.last_index = LogIndex::MAX;
         }
-        self.local
-            .disks
-            .hear(self.peer, &report.own, report.yours, own);
+        self.local.disks.record_report(
+            self.peer,
+            &report.sender_disk,
+            report.receiver_disk,
+            local_disk,
+        );
     }
 
     /// Whether this node is the sole voter because its disk predates the peer's joining. Such a
     /// node needs no votes, so being rejected by the other members doesn't stop it.
-    fn shows_split_brain(&self, peers_memory: &KnownDisk) -> bool {
+    fn is_split_brain(&self, expected_disk: &KnownDisk) -> bool {
         let local = self.local;
         local.is_leader()
             && local.other_voters().is_empty()
             && local.member(self.peer).is_none()
-            && local.view.read().retired(self.peer).is_none()
-            && peers_memory.is_ahead_of(&local.disk_facts())
+            && local.view.read().retired_store_uuid(self.peer).is_none()
+            && expected_disk.is_ahead_of(&local.disk_state())
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::raft::testing::{Plan, TestNode};
+    use crate::raft::testing::{NodeOptions, TestNode};
     use std::collections::BTreeSet;
 
-    fn known(acknowledged: LogIndex) -> KnownDisk {
+    fn known_disk(acknowledged: LogIndex) -> KnownDisk {
         KnownDisk {
             acknowledged,
             ..KnownDisk::default()
@@ -91,40 +98,52 @@ mod tests {
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
     async fn replication_during_a_handshake_is_not_a_rollback() {
-        let node = TestNode::alone(Plan::new(1)).await;
+        let node = TestNode::start_single(NodeOptions::new(1)).await;
         let local = node.cluster.local();
-        for (last, is_admitted) in [(100, true), (99, false)] {
-            local.disks.learn([(2, known(100))].into());
+        for (last_index, is_accepted) in [(100, true), (99, false)] {
+            local
+                .disks
+                .apply_leader_report([(2, known_disk(100))].into());
             let check = DiskCheck::begin(local, 2);
-            let own = DiskFacts {
-                last,
-                ..DiskFacts::default()
+            let sender_disk = DiskState {
+                last_index,
+                ..DiskState::default()
             };
-            local.disks.tell(1, &[(2, 150)].into());
-            check.evaluate(&local.disk_facts(), DiskReport { own, yours: None });
-            let admitted = local.disks.admit(2, 1, &[1], &BTreeSet::new());
-            assert_eq!(admitted.is_ok(), is_admitted, "{admitted:?}");
+            local.disks.build_leader_report(1, &[(2, 150)].into());
+            check.evaluate(
+                &local.disk_state(),
+                DiskReport {
+                    sender_disk,
+                    receiver_disk: None,
+                },
+            );
+            let result = local.disks.check_peer(2, 1, &[1], &BTreeSet::new());
+            assert_eq!(result.is_ok(), is_accepted, "{result:?}");
         }
     }
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-    async fn only_an_unknown_member_with_a_newer_memory_stops_a_sole_voter() {
-        let node = TestNode::alone(Plan::new(1)).await;
-        let learner = TestNode::joining(Plan::new(2), &node).await;
+    async fn sole_voter_stops_only_if_unknown_peer_reports_a_rollback() {
+        let node = TestNode::start_single(NodeOptions::new(1)).await;
+        let learner = TestNode::start_joining(NodeOptions::new(2), &node).await;
         node.add_learner(&learner).await;
         let local = node.cluster.local();
-        let last = local.disk_facts().last;
-        for (peer, acknowledged, stops) in [
+        let last = local.disk_state().last_index;
+        for (peer, acknowledged, should_stop) in [
             (3, last, false),
             (2, last + 1_000, false),
             (3, last + 1_000, true),
         ] {
             let report = DiskReport {
-                own: DiskFacts::default(),
-                yours: Some(known(acknowledged)),
+                sender_disk: DiskState::default(),
+                receiver_disk: Some(known_disk(acknowledged)),
             };
-            DiskCheck::begin(local, peer).evaluate(&local.disk_facts(), report);
-            assert_eq!(node.cluster.contradiction().is_some(), stops, "node {peer}");
+            DiskCheck::begin(local, peer).evaluate(&local.disk_state(), report);
+            assert_eq!(
+                node.cluster.contradiction().is_some(),
+                should_stop,
+                "node {peer}"
+            );
         }
     }
 }

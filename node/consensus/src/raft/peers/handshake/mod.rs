@@ -7,13 +7,13 @@
 
 mod disk_check;
 
-use super::distance::{EARTH_MS, slack_ms};
-use super::known_peers::Announced;
-use super::local::Local;
-use super::tls::Secured;
+use super::known_peers::PeerInfo;
+use super::latency::{WORST_CASE_RTT_MS, extra_timeout_ms};
+use super::local_node::LocalNode;
+use super::tls::TlsConnection;
 use super::wire::{
-    ConnectionKind, FRAME_MAX_BYTES, Frames, Hello, Needs, PeerVerdict, Proof, WireError, frames,
-    receive, send, within,
+    ConnectionKind, FRAME_MAX_BYTES, FramedStream, HandshakeResult, Hello, Proof, RequiredSecrets,
+    WireError, into_framed, receive, send, with_timeout,
 };
 use crate::machine::{self, TcpStream, lookup_host, prepare};
 use curfew_crypto::secret::{PeerKey, SECRETS_MAX, SecretRing, hex};
@@ -24,23 +24,25 @@ use disk_check::DiskCheck;
 use futures::FutureExt as _;
 use futures::future::select_ok;
 
-const LAN_CONNECT_MS: u64 = 500;
-const LAN_HANDSHAKE_MS: u64 = 1_000;
+const LAN_CONNECT_TIMEOUT_MS: u64 = 500;
+const LAN_HANDSHAKE_TIMEOUT_MS: u64 = 1_000;
 /// The connect timeout when the round-trip time is unknown.
-pub(crate) const CONNECT_TIMEOUT_MS: u64 = LAN_CONNECT_MS + slack_ms(EARTH_MS);
+pub(crate) const CONNECT_TIMEOUT_MS: u64 =
+    LAN_CONNECT_TIMEOUT_MS + extra_timeout_ms(WORST_CASE_RTT_MS);
 /// The handshake timeout when the round-trip time is unknown.
-pub(crate) const HANDSHAKE_TIMEOUT_MS: u64 = LAN_HANDSHAKE_MS + slack_ms(EARTH_MS);
+pub(crate) const HANDSHAKE_TIMEOUT_MS: u64 =
+    LAN_HANDSHAKE_TIMEOUT_MS + extra_timeout_ms(WORST_CASE_RTT_MS);
 /// Handshake rejections have no error code, so [`parse_rejection`] detects a removal by this text.
 /// It is part of the protocol and must not change.
-const WAS_REMOVED: &str = "was removed from the cluster";
+const REMOVED_MARKER: &str = "was removed from the cluster";
 /// A node stops serving if a rejection from a member's address contains this text. Released
 /// versions match on it, so it must not change.
-const WAS_REPLACED: &str = "was replaced after an entry that no member could apply";
+const REPLACED_MARKER: &str = "was replaced after an entry that no member could apply";
 /// The maximum number of IP addresses to try per host name.
 const ADDRESSES_MAX: usize = 8;
 
-pub(crate) struct ProvenPeer {
-    pub(crate) frames: Frames,
+pub(crate) struct AuthenticatedPeer {
+    pub(crate) frames: FramedStream,
     pub(crate) hello: Hello,
 }
 
@@ -49,30 +51,30 @@ pub(crate) struct ProvenPeer {
 /// # Errors
 /// Fails if the node is unreachable, authentication fails, or either side rejects the other.
 pub(crate) async fn dial(
-    local: &Local,
-    expected: Option<NodeId>,
+    local: &LocalNode,
+    expected_id: Option<NodeId>,
     address: &str,
     connection_kind: ConnectionKind,
-) -> Result<ProvenPeer, WireError> {
-    if let Some(why) = local.contradiction.why() {
-        return Err(WireError::Refused(why.to_owned()));
+) -> Result<AuthenticatedPeer, WireError> {
+    if let Some(reason) = local.consistency.stop_reason() {
+        return Err(WireError::Rejected(reason.to_owned()));
     }
-    let addresses = expected.map_or_else(
+    let addresses = expected_id.map_or_else(
         || vec![address.to_owned()],
-        |id| local.addresses_of(id, address),
+        |id| local.candidate_addresses(id, address),
     );
     let attempts = addresses
         .iter()
-        .map(|address| dial_at(local, expected, address, connection_kind).boxed());
-    let dialled = select_ok(attempts).await.map(|(proven, _)| proven);
-    let error = dialled.as_ref().err();
-    if let Some(id) = expected {
-        local.known_peers.note_dialled(id, error);
+        .map(|address| dial_address(local, expected_id, address, connection_kind).boxed());
+    let result = select_ok(attempts).await.map(|(peer, _)| peer);
+    let error = result.as_ref().err();
+    if let Some(id) = expected_id {
+        local.known_peers.record_dial_result(id, error);
     }
-    if let Some(why) = error.and_then(WireError::refusal) {
-        local.warn_of_peer(address, why, "this node cannot connect to a peer");
+    if let Some(reason) = error.and_then(WireError::rejection_reason) {
+        local.warn_throttled(address, reason, "this node cannot connect to a peer");
     }
-    dialled
+    result
 }
 
 /// Like [`dial`], but backs off after a failed attempt.
@@ -80,39 +82,39 @@ pub(crate) async fn dial(
 /// # Errors
 /// Same as [`dial`].
 pub(crate) async fn dial_member(
-    local: &Local,
+    local: &LocalNode,
     id: NodeId,
     address: &str,
     connection_kind: ConnectionKind,
-) -> Result<Frames, WireError> {
-    if let Err(why) = local.backoff.attempt(id) {
-        return Err(match local.known_peers.says_removed(id) {
-            true => WireError::Removed(why),
-            false => WireError::BackingOff(why),
+) -> Result<FramedStream, WireError> {
+    if let Err(reason) = local.backoff.begin_attempt(id) {
+        return Err(match local.known_peers.has_reported_removal(id) {
+            true => WireError::Removed(reason),
+            false => WireError::BackingOff(reason),
         });
     }
-    let dialled = dial(local, Some(id), address, connection_kind).await;
-    dialled
-        .map(|proven| proven.frames)
-        .inspect_err(|error| local.backoff.note_failure(id, error.to_string()))
+    let result = dial(local, Some(id), address, connection_kind).await;
+    result
+        .map(|peer| peer.frames)
+        .inspect_err(|error| local.backoff.record_failure(id, error.to_string()))
 }
 
-async fn dial_at(
-    local: &Local,
-    expected: Option<NodeId>,
+async fn dial_address(
+    local: &LocalNode,
+    expected_id: Option<NodeId>,
     address: &str,
     connection_kind: ConnectionKind,
-) -> Result<ProvenPeer, WireError> {
-    let round_trip_ms = expected.and_then(|id| local.round_trips.ms_to(id));
-    let slack_ms = slack_ms(round_trip_ms.unwrap_or(EARTH_MS));
-    let stream = within(LAN_CONNECT_MS + slack_ms, connect(address)).await?;
-    let encrypting = local.tls.connect(prepare(stream));
-    let stream = within(LAN_HANDSHAKE_MS + slack_ms, encrypting).await?;
+) -> Result<AuthenticatedPeer, WireError> {
+    let round_trip_ms = expected_id.and_then(|id| local.round_trips.rtt_ms(id));
+    let extra_ms = extra_timeout_ms(round_trip_ms.unwrap_or(WORST_CASE_RTT_MS));
+    let stream = with_timeout(LAN_CONNECT_TIMEOUT_MS + extra_ms, connect(address)).await?;
+    let tls_handshake = local.tls.connect(prepare(stream));
+    let stream = with_timeout(LAN_HANDSHAKE_TIMEOUT_MS + extra_ms, tls_handshake).await?;
     // The node is responding, so use the longer timeout. Its latency may have increased, and pings
     // can't measure that until the handshake completes.
-    within(
+    with_timeout(
         HANDSHAKE_TIMEOUT_MS,
-        initiate(local, expected, stream, connection_kind),
+        initiate(local, expected_id, stream, connection_kind),
     )
     .await
 }
@@ -120,235 +122,272 @@ async fn dial_at(
 /// Resolves the name each time, because a node may have moved. Uses the first address that accepts
 /// the connection, because others may be unreachable.
 pub(crate) async fn connect(address: &str) -> Result<TcpStream, WireError> {
-    let found: Vec<_> = lookup_host(address).await?.take(ADDRESSES_MAX).collect();
-    if found.is_empty() {
-        return Err(WireError::Refused(format!("{address} has no IP address")));
+    let resolved: Vec<_> = lookup_host(address).await?.take(ADDRESSES_MAX).collect();
+    if resolved.is_empty() {
+        return Err(WireError::Rejected(format!("{address} has no IP address")));
     }
-    Ok(
-        select_ok(found.into_iter().map(|at| TcpStream::connect(at).boxed()))
-            .await?
-            .0,
+    Ok(select_ok(
+        resolved
+            .into_iter()
+            .map(|addr| TcpStream::connect(addr).boxed()),
     )
+    .await?
+    .0)
 }
 
-pub(crate) enum Dialler {
+pub(crate) enum InboundConnection {
     /// A current or prospective member.
-    Peer(Box<ProvenPeer>),
+    Peer(Box<AuthenticatedPeer>),
     /// A new node with an invitation.
-    New(Box<Secured>),
+    Join(Box<TlsConnection>),
 }
 
 /// Performs the handshake on an inbound connection.
 ///
 /// # Errors
 /// Fails if authentication fails or either side rejects the other.
-pub(crate) async fn answer(local: &Local, stream: TcpStream) -> Result<Dialler, WireError> {
-    let answered = async {
-        let secured = local.tls.accept(prepare(stream)).await?;
-        if secured.is_join {
-            Ok(Dialler::New(Box::new(secured)))
+pub(crate) async fn accept(
+    local: &LocalNode,
+    stream: TcpStream,
+) -> Result<InboundConnection, WireError> {
+    let handshake = async {
+        let connection = local.tls.accept(prepare(stream)).await?;
+        if connection.is_join {
+            Ok(InboundConnection::Join(Box::new(connection)))
         } else {
-            respond(local, secured)
+            respond(local, connection)
                 .await
-                .map(|proven| Dialler::Peer(Box::new(proven)))
+                .map(|peer| InboundConnection::Peer(Box::new(peer)))
         }
     };
-    within(HANDSHAKE_TIMEOUT_MS, answered).await
+    with_timeout(HANDSHAKE_TIMEOUT_MS, handshake).await
 }
 
 async fn initiate(
-    local: &Local,
-    expected: Option<NodeId>,
-    secured: Secured,
+    local: &LocalNode,
+    expected_id: Option<NodeId>,
+    connection: TlsConnection,
     connection_kind: ConnectionKind,
-) -> Result<ProvenPeer, WireError> {
-    let Secured {
+) -> Result<AuthenticatedPeer, WireError> {
+    let TlsConnection {
         stream,
-        key: shown,
+        peer_key_hash: tls_key_hash,
         binding,
         ..
-    } = secured;
-    let mut frames = frames(stream);
-    let mine = introduce(local, connection_kind);
-    let sent = local.clock.boot();
-    send(&mut frames, &mine).await?;
-    let theirs: Hello = receive(&mut frames).await?;
-    let round_trip_us = local.clock.boot().us_since(sent);
-    let key = common_key(&local.secret, &mine, &theirs)?;
-    check_key(&theirs, shown)?;
-    let disks = DiskCheck::begin(local, theirs.node_id);
-    let mut transcript = Transcript::new(&binding, &mine, &theirs);
+    } = connection;
+    let mut frames = into_framed(stream);
+    let local_hello = build_hello(local, connection_kind);
+    let sent_at = local.clock.boot();
+    send(&mut frames, &local_hello).await?;
+    let peer_hello: Hello = receive(&mut frames).await?;
+    let round_trip_us = local.clock.boot().us_since(sent_at);
+    let key = derive_shared_key(&local.secret, &local_hello, &peer_hello)?;
+    check_key(&peer_hello, tls_key_hash)?;
+    let disk_check = DiskCheck::begin(local, peer_hello.node_id);
+    let mut transcript = Transcript::new(&binding, &local_hello, &peer_hello);
     let proof: Proof = receive(&mut frames).await?;
-    if !key.verify(&transcript.and(ANSWERS, &proof.needs), &proof.tag) {
-        return Err(unproven(&theirs));
+    if !key.verify(
+        &transcript.append_proof_input(RESPONDER_LABEL, &proof.required_secrets),
+        &proof.tag,
+    ) {
+        return Err(authentication_error(&peer_hello));
     }
-    local.round_trips.note_first(theirs.node_id, round_trip_us);
-    local.former_cluster.note_answer(&theirs);
-    local.note_cluster(theirs.cluster, false);
-    let needs = needed_secrets(local);
-    let tag = key.prove(&transcript.and(DIALS, &needs));
+    local
+        .round_trips
+        .record_initial(peer_hello.node_id, round_trip_us);
+    local.former_cluster.record_outbound(&peer_hello);
+    local.record_peer_cluster(peer_hello.cluster, false);
+    let required_secrets = local_required_secrets(local);
+    let tag = key.prove(&transcript.append_proof_input(INITIATOR_LABEL, &required_secrets));
     send(
         &mut frames,
         &Proof {
-            needs: needs.clone(),
+            required_secrets: required_secrets.clone(),
             tag,
         },
     )
     .await?;
-    disks.exchange(&mut frames, &mine, &theirs).await?;
-    if let PeerVerdict::Refused(why) = receive(&mut frames).await? {
+    disk_check
+        .exchange(&mut frames, &local_hello, &peer_hello)
+        .await?;
+    if let HandshakeResult::Rejected(reason) = receive(&mut frames).await? {
         // The restored node at a member's address may have any node ID.
-        if why.contains(WAS_REPLACED)
-            && expected.is_some_and(|id| local.member(id).is_some())
-            && let Some(successor) = theirs.cluster
+        if reason.contains(REPLACED_MARKER)
+            && expected_id.is_some_and(|id| local.member(id).is_some())
+            && let Some(successor) = peer_hello.cluster
         {
-            local
-                .contradiction
-                .replaced_by(successor, "stop the new cluster");
+            local.consistency.fence(successor, "stop the new cluster");
         }
-        return Err(refused_by_peer(&why));
+        return Err(parse_rejection(&reason));
     }
-    if expected.is_some_and(|id| id != theirs.node_id) {
-        return Err(WireError::Refused(format!(
+    if expected_id.is_some_and(|id| id != peer_hello.node_id) {
+        return Err(WireError::Rejected(format!(
             "another node, node {}, responds at this address",
-            theirs.node_id
+            peer_hello.node_id
         )));
     }
-    let facts = own_facts(local, needs);
-    conclude(local, &facts, frames, theirs, &proof.needs).await
+    let identity = local_identity(local, required_secrets);
+    finish_handshake(
+        local,
+        &identity,
+        frames,
+        peer_hello,
+        &proof.required_secrets,
+    )
+    .await
 }
 
-fn refused_by_peer(verdict: &str) -> WireError {
-    let why = format!("the peer refused this node: {verdict}");
-    if verdict.contains(WAS_REMOVED) {
-        WireError::Removed(why)
+fn parse_rejection(message: &str) -> WireError {
+    let reason = format!("the peer refused this node: {message}");
+    if message.contains(REMOVED_MARKER) {
+        WireError::Removed(reason)
     } else {
-        WireError::Refused(why)
+        WireError::Rejected(reason)
     }
 }
 
-async fn respond(local: &Local, secured: Secured) -> Result<ProvenPeer, WireError> {
-    let Secured {
+async fn respond(
+    local: &LocalNode,
+    connection: TlsConnection,
+) -> Result<AuthenticatedPeer, WireError> {
+    let TlsConnection {
         stream,
-        key: shown,
+        peer_key_hash: tls_key_hash,
         binding,
         ..
-    } = secured;
-    let mut frames = frames(stream);
-    let theirs: Hello = receive(&mut frames).await?;
-    local.former_cluster.note_caller(&theirs);
-    let mine = introduce(local, theirs.connection_kind);
+    } = connection;
+    let mut frames = into_framed(stream);
+    let peer_hello: Hello = receive(&mut frames).await?;
+    local.former_cluster.record_inbound(&peer_hello);
+    let local_hello = build_hello(local, peer_hello.connection_kind);
     // Send the hello before any checks, so that the peer can determine why it is being rejected.
-    send(&mut frames, &mine).await?;
-    let key = common_key(&local.secret, &mine, &theirs)?;
-    check_key(&theirs, shown)?;
-    let disks = DiskCheck::begin(local, theirs.node_id);
-    let mut transcript = Transcript::new(&binding, &theirs, &mine);
-    let needs = needed_secrets(local);
-    let tag = key.prove(&transcript.and(ANSWERS, &needs));
+    send(&mut frames, &local_hello).await?;
+    let key = derive_shared_key(&local.secret, &local_hello, &peer_hello)?;
+    check_key(&peer_hello, tls_key_hash)?;
+    let disk_check = DiskCheck::begin(local, peer_hello.node_id);
+    let mut transcript = Transcript::new(&binding, &peer_hello, &local_hello);
+    let required_secrets = local_required_secrets(local);
+    let tag = key.prove(&transcript.append_proof_input(RESPONDER_LABEL, &required_secrets));
     send(
         &mut frames,
         &Proof {
-            needs: needs.clone(),
+            required_secrets: required_secrets.clone(),
             tag,
         },
     )
     .await?;
     let proof: Proof = receive(&mut frames).await?;
-    if !key.verify(&transcript.and(DIALS, &proof.needs), &proof.tag) {
-        return Err(unproven(&theirs));
+    if !key.verify(
+        &transcript.append_proof_input(INITIATOR_LABEL, &proof.required_secrets),
+        &proof.tag,
+    ) {
+        return Err(authentication_error(&peer_hello));
     }
-    local.note_cluster(theirs.cluster, false);
-    disks.exchange(&mut frames, &mine, &theirs).await?;
-    let facts = own_facts(local, needs);
-    match check_peer(local, &facts, &theirs, &proof.needs).await {
-        Ok(()) => send(&mut frames, &PeerVerdict::Welcome(())).await?,
-        Err(why) => {
-            send(&mut frames, &PeerVerdict::Refused(why.clone())).await?;
-            return Err(WireError::Refused(why));
+    local.record_peer_cluster(peer_hello.cluster, false);
+    disk_check
+        .exchange(&mut frames, &local_hello, &peer_hello)
+        .await?;
+    let identity = local_identity(local, required_secrets);
+    match check_peer(local, &identity, &peer_hello, &proof.required_secrets).await {
+        Ok(()) => send(&mut frames, &HandshakeResult::Accepted(())).await?,
+        Err(reason) => {
+            send(&mut frames, &HandshakeResult::Rejected(reason.clone())).await?;
+            return Err(WireError::Rejected(reason));
         }
     }
-    conclude(local, &facts, frames, theirs, &proof.needs).await
+    finish_handshake(
+        local,
+        &identity,
+        frames,
+        peer_hello,
+        &proof.required_secrets,
+    )
+    .await
 }
 
 /// Checks whether this node should accept the peer.
 async fn check_peer(
-    local: &Local,
-    me: &Facts,
-    theirs: &Hello,
-    needs: &Needs,
+    local: &LocalNode,
+    identity: &LocalIdentity,
+    peer_hello: &Hello,
+    required_secrets: &RequiredSecrets,
 ) -> Result<(), String> {
-    if let Some(why) = local.contradiction.why() {
+    if let Some(reason) = local.consistency.stop_reason() {
         // The peer logs this message, so make clear which node "this node" refers to.
         return Err(format!(
-            "node {} reports about itself: \"{why}\"",
+            "node {} reports about itself: \"{reason}\"",
             local.node_id()
         ));
     }
-    if let Some(old) = theirs.cluster.filter(|id| local.replaces(*id)) {
+    if let Some(old) = peer_hello.cluster.filter(|id| local.replaces(*id)) {
         return Err(format!(
-            "the cluster {old} was replaced by a restore or a recovery, or {WAS_REPLACED}"
+            "the cluster {old} was replaced by a restore or a recovery, or {REPLACED_MARKER}"
         ));
     }
-    evaluate(me, theirs, needs, known(local, theirs.node_id))?;
-    local.admit_disk(theirs.node_id).await
+    check_identity(
+        identity,
+        peer_hello,
+        required_secrets,
+        lookup_member(local, peer_hello.node_id),
+    )?;
+    local.check_peer_disk(peer_hello.node_id).await
 }
 
 /// Checks that the key in the hello matches the peer's TLS key.
-fn check_key(peer: &Hello, shown: NodeKeyHash) -> Result<(), WireError> {
-    if peer.key == shown {
+fn check_key(peer: &Hello, tls_key_hash: NodeKeyHash) -> Result<(), WireError> {
+    if peer.key == tls_key_hash {
         Ok(())
     } else {
-        Err(WireError::Refused(format!(
+        Err(WireError::Rejected(format!(
             "node {} uses another TLS key than it says",
             peer.node_id
         )))
     }
 }
 
-fn unproven(peer: &Hello) -> WireError {
-    WireError::Refused(format!(
+fn authentication_error(peer: &Hello) -> WireError {
+    WireError::Rejected(format!(
         "node {} cannot prove that it has the cluster secrets",
         peer.node_id
     ))
 }
 
 /// Checks the peer, adopts its cluster if this node has none yet, and allows larger frames.
-async fn conclude(
-    local: &Local,
-    me: &Facts,
-    mut frames: Frames,
-    theirs: Hello,
-    needs: &Needs,
-) -> Result<ProvenPeer, WireError> {
-    check_peer(local, me, &theirs, needs)
+async fn finish_handshake(
+    local: &LocalNode,
+    identity: &LocalIdentity,
+    mut frames: FramedStream,
+    peer_hello: Hello,
+    required_secrets: &RequiredSecrets,
+) -> Result<AuthenticatedPeer, WireError> {
+    check_peer(local, identity, &peer_hello, required_secrets)
         .await
-        .map_err(WireError::Refused)?;
-    adopt(local, &theirs).await?;
-    local.backoff.note_reached(theirs.node_id);
-    local.known_peers.note_announced(
-        theirs.node_id,
-        Announced {
-            protocol: theirs.protocol,
-            release: theirs.release.clone(),
-            secret_ids: theirs.secret_ids.clone(),
+        .map_err(WireError::Rejected)?;
+    adopt_cluster(local, &peer_hello).await?;
+    local.backoff.reset(peer_hello.node_id);
+    local.known_peers.record_info(
+        peer_hello.node_id,
+        PeerInfo {
+            protocol: peer_hello.protocol,
+            release: peer_hello.release.clone(),
+            secret_ids: peer_hello.secret_ids.clone(),
         },
     );
     frames.codec_mut().set_max_frame_length(FRAME_MAX_BYTES);
-    Ok(ProvenPeer {
+    Ok(AuthenticatedPeer {
         frames,
-        hello: theirs,
+        hello: peer_hello,
     })
 }
 
-fn introduce(local: &Local, connection_kind: ConnectionKind) -> Hello {
-    let mut configured: Vec<_> = local
+fn build_hello(local: &LocalNode, connection_kind: ConnectionKind) -> Hello {
+    let mut configured_peers: Vec<_> = local
         .settings
         .peers
         .iter()
         .map(|peer| (peer.node_id, peer.peer.clone()))
         .collect();
-    configured.sort();
+    configured_peers.sort();
     Hello {
         protocol: local.protocol(),
         oldest_protocol: local.oldest_protocol(),
@@ -357,36 +396,36 @@ fn introduce(local: &Local, connection_kind: ConnectionKind) -> Hello {
         cluster: local.cluster_id(),
         node_id: local.node_id(),
         store_uuid: local.store_uuid(),
-        key: local.tls.key(),
+        key: local.tls.key_hash(),
         nonce: random::bytes(),
         secret_ids: local.secret.ids(),
-        empty: local.is_empty(),
-        configured,
+        is_empty: local.is_empty(),
+        configured_peers,
         members: local.members(),
     }
 }
 
 /// Returns the cluster secrets required by this node's copy of the keyring.
-fn needed_secrets(local: &Local) -> Needs {
+fn local_required_secrets(local: &LocalNode) -> RequiredSecrets {
     let state = local.view.read();
     let mut secret_ids: Vec<_> = state
         .keyring()
         .keys
         .iter()
-        .filter(|key| key.signs_or_will())
+        .filter(|key| key.is_signing_or_next())
         .map(|key| key.wrapped.secret_id)
         .collect();
     secret_ids.sort_unstable();
     secret_ids.dedup();
-    Needs {
+    RequiredSecrets {
         applied: state.last_applied(),
         secret_ids,
     }
 }
 
 /// Each side's proof has its own label, so that it can't be reflected back to the sender.
-const ANSWERS: &[u8] = b"answers";
-const DIALS: &[u8] = b"dials";
+const RESPONDER_LABEL: &[u8] = b"answers";
+const INITIATOR_LABEL: &[u8] = b"dials";
 
 /// The handshake messages so far, in order. Tampering invalidates the proofs, so an attacker cannot
 /// force a weaker secret by removing an ID from a hello.
@@ -394,18 +433,18 @@ struct Transcript(Vec<u8>);
 
 impl Transcript {
     /// Starts with the TLS channel binding, so that a proof cannot be reused on another connection.
-    fn new(binding: &[u8; 32], dialler: &Hello, answerer: &Hello) -> Self {
+    fn new(binding: &[u8; 32], initiator: &Hello, responder: &Hello) -> Self {
         let mut transcript = Self(Vec::new());
         transcript.add(binding);
-        transcript.add(&codec::encode(dialler));
-        transcript.add(&codec::encode(answerer));
+        transcript.add(&codec::encode(initiator));
+        transcript.add(&codec::encode(responder));
         transcript
     }
 
     /// Appends one side's label and required secrets, and returns the bytes to authenticate.
-    fn and(&mut self, side: &[u8], needs: &Needs) -> Vec<u8> {
-        self.add(side);
-        self.add(&codec::encode(needs));
+    fn append_proof_input(&mut self, label: &[u8], required_secrets: &RequiredSecrets) -> Vec<u8> {
+        self.add(label);
+        self.add(&codec::encode(required_secrets));
         self.0.clone()
     }
 
@@ -417,160 +456,181 @@ impl Transcript {
 
 /// Derives the key that authenticates both sides. Fails if they have no protocol version or secret
 /// in common.
-fn common_key(ring: &SecretRing, mine: &Hello, theirs: &Hello) -> Result<PeerKey, WireError> {
-    if theirs.protocol < mine.oldest_protocol || mine.protocol < theirs.oldest_protocol {
-        let spoken = |hello: &Hello| format!("{} to {}", hello.oldest_protocol, hello.protocol);
-        return Err(WireError::Refused(format!(
+fn derive_shared_key(
+    ring: &SecretRing,
+    local_hello: &Hello,
+    peer_hello: &Hello,
+) -> Result<PeerKey, WireError> {
+    if peer_hello.protocol < local_hello.oldest_protocol
+        || local_hello.protocol < peer_hello.oldest_protocol
+    {
+        let version_range =
+            |hello: &Hello| format!("{} to {}", hello.oldest_protocol, hello.protocol);
+        return Err(WireError::Rejected(format!(
             "node {} speaks peer protocols {}, this node {}",
-            theirs.node_id,
-            spoken(theirs),
-            spoken(mine)
+            peer_hello.node_id,
+            version_range(peer_hello),
+            version_range(local_hello)
         )));
     }
-    if theirs.secret_ids.len() > SECRETS_MAX {
-        return Err(WireError::Refused(format!(
+    if peer_hello.secret_ids.len() > SECRETS_MAX {
+        return Err(WireError::Rejected(format!(
             "node {} has more than {SECRETS_MAX} cluster secrets: remove the old ones",
-            theirs.node_id
+            peer_hello.node_id
         )));
     }
-    let none = || {
-        WireError::Refused(format!(
+    let no_common_secret = || {
+        WireError::Rejected(format!(
             "node {} and this node have no cluster secret in common",
-            theirs.node_id
+            peer_hello.node_id
         ))
     };
-    ring.peer_key(&theirs.secret_ids).ok_or_else(none)
+    ring.peer_key(&peer_hello.secret_ids)
+        .ok_or_else(no_common_secret)
 }
 
 /// The local information that a peer's hello is checked against.
-struct Facts {
+struct LocalIdentity {
     node_id: NodeId,
     store_uuid: StoreUuid,
     cluster: Option<ClusterId>,
     members: Vec<(NodeId, StoreUuid)>,
     secret_ids: Vec<[u8; 8]>,
-    needs: Needs,
+    required_secrets: RequiredSecrets,
 }
 
-fn own_facts(local: &Local, needs: Needs) -> Facts {
-    Facts {
+fn local_identity(local: &LocalNode, required_secrets: RequiredSecrets) -> LocalIdentity {
+    LocalIdentity {
         node_id: local.node_id(),
         store_uuid: local.store_uuid(),
         cluster: local.cluster_id(),
         members: local.members(),
         secret_ids: local.secret.ids(),
-        needs,
+        required_secrets,
     }
 }
 
 /// The membership's record of the node ID that a peer claims.
 #[derive(Clone, Copy, Default)]
 pub(crate) struct KnownMember {
-    pub(crate) retired: bool,
+    pub(crate) is_retired: bool,
     /// `None` if the member has only run releases that predate node keys.
     key: Option<NodeKeyHash>,
 }
 
-pub(crate) fn known(local: &Local, id: NodeId) -> KnownMember {
+pub(crate) fn lookup_member(local: &LocalNode, id: NodeId) -> KnownMember {
     // An uncommitted removal can still be overwritten, and the node can then become the leader.
     let committed_member = || local.committed_membership()?.get_node(&id).cloned();
     let member = local.member(id).or_else(committed_member);
     // A node ID is retired shortly before it is removed from the membership.
-    let retired = member.is_none() && local.view.read().retired(id).is_some();
+    let is_retired = member.is_none() && local.view.read().retired_store_uuid(id).is_some();
     KnownMember {
-        retired,
+        is_retired,
         key: member.and_then(|member| member.key),
     }
 }
 
 /// Checks the peer's cluster, node ID, store, key, and secrets.
-fn evaluate(me: &Facts, other: &Hello, needs: &Needs, known: KnownMember) -> Result<(), String> {
-    if let (Some(mine), Some(theirs)) = (me.cluster, other.cluster)
-        && mine != theirs
+fn check_identity(
+    identity: &LocalIdentity,
+    peer: &Hello,
+    required_secrets: &RequiredSecrets,
+    member: KnownMember,
+) -> Result<(), String> {
+    if let (Some(local_cluster), Some(peer_cluster)) = (identity.cluster, peer.cluster)
+        && local_cluster != peer_cluster
     {
         return Err(format!(
-            "node {} belongs to cluster {theirs}, node {} to cluster {mine}: if one was restored, move the other's data directory aside \
+            "node {} belongs to cluster {peer_cluster}, node {} to cluster {local_cluster}: if one was restored, move the other's data directory aside \
              and run `curfew join`",
-            other.node_id, me.node_id
+            peer.node_id, identity.node_id
         ));
     }
-    if other.node_id == me.node_id && other.store_uuid == me.store_uuid {
+    if peer.node_id == identity.node_id && peer.store_uuid == identity.store_uuid {
         return Err(format!(
             "node {} has reached itself at the address of another node. If that node has moved, start it with its new address. If two machines \
              have copies of one data directory, stop one of them",
-            me.node_id
+            identity.node_id
         ));
     }
-    if other.node_id == me.node_id {
+    if peer.node_id == identity.node_id {
         return Err(format!(
             "both nodes have the id {}: set another node.id on one of them",
-            me.node_id
+            identity.node_id
         ));
     }
-    if known.retired {
+    if member.is_retired {
         return Err(format!(
-            "node {} {WAS_REMOVED}; an id is never used again, add the node under a new one",
-            other.node_id
+            "node {} {REMOVED_MARKER}; an id is never used again, add the node under a new one",
+            peer.node_id
         ));
     }
-    same_disk(&me.members, other.node_id, other.store_uuid)?;
-    if known.key.is_some_and(|key| key != other.key) {
+    check_store_uuid(&identity.members, peer.node_id, peer.store_uuid)?;
+    if member.key.is_some_and(|key| key != peer.key) {
         return Err(format!(
             "node {0} has another key than the cluster knows: restore the file node.key of its data directory, or remove node {0} and add \
              this one under a new id",
-            other.node_id
+            peer.node_id
         ));
     }
-    same_disk(&other.members, me.node_id, me.store_uuid)?;
-    can_sign(me, other, needs)
+    check_store_uuid(&peer.members, identity.node_id, identity.store_uuid)?;
+    check_required_secrets(identity, peer, required_secrets)
 }
 
 /// Checks that both sides hold the secrets that wrap the signing keys. Only the newer keyring
 /// counts, because a node that missed a rewrap must be able to connect and catch up.
-fn can_sign(me: &Facts, other: &Hello, needs: &Needs) -> Result<(), String> {
-    let present = if me.needs.applied >= needs.applied {
-        &me.needs
+fn check_required_secrets(
+    identity: &LocalIdentity,
+    peer: &Hello,
+    required_secrets: &RequiredSecrets,
+) -> Result<(), String> {
+    let newest = if identity.required_secrets.applied >= required_secrets.applied {
+        &identity.required_secrets
     } else {
-        needs
+        required_secrets
     };
-    for (node, held) in [
-        (other.node_id, &other.secret_ids),
-        (me.node_id, &me.secret_ids),
+    for (node, secret_ids) in [
+        (peer.node_id, &peer.secret_ids),
+        (identity.node_id, &identity.secret_ids),
     ] {
-        if let Some(lacking) = present.secret_ids.iter().find(|id| !held.contains(id)) {
+        if let Some(missing) = newest.secret_ids.iter().find(|id| !secret_ids.contains(id)) {
             return Err(format!(
                 "node {node} lacks cluster secret {}, which wraps the signing keys",
-                hex(lacking)
+                hex(missing)
             ));
         }
     }
     Ok(())
 }
 
-fn same_disk(members: &[(NodeId, StoreUuid)], id: NodeId, disk: StoreUuid) -> Result<(), String> {
+fn check_store_uuid(
+    members: &[(NodeId, StoreUuid)],
+    id: NodeId,
+    actual: StoreUuid,
+) -> Result<(), String> {
     match members.iter().find(|(member, _)| *member == id) {
-        Some((_, known)) if *known != disk => Err(format!(
-            "the cluster knows node {id} with store {known}, but its data directory now holds store {disk}: remove node {id}, and add this one under a new id"
+        Some((_, expected)) if *expected != actual => Err(format!(
+            "the cluster knows node {id} with store {expected}, but its data directory now holds store {actual}: remove node {id}, and add this one under a new id"
         )),
         _ => Ok(()),
     }
 }
 
 /// Adopts an authenticated peer's cluster ID if its membership includes this node and store.
-async fn adopt(local: &Local, other: &Hello) -> Result<(), WireError> {
-    let (None, Some(cluster)) = (local.cluster_id(), other.cluster) else {
+async fn adopt_cluster(local: &LocalNode, peer: &Hello) -> Result<(), WireError> {
+    let (None, Some(cluster)) = (local.cluster_id(), peer.cluster) else {
         return Ok(());
     };
-    if !other
+    if !peer
         .members
         .contains(&(local.node_id(), local.store_uuid()))
     {
         return Ok(());
     }
     let identity = local.store.identity.clone();
-    let written = machine::spawn_blocking(move || identity.set_cluster_id(cluster)).await;
-    written.map_err(|error| WireError::Refused(error.to_string()))??;
-    tracing::info!(%cluster, from = other.node_id, "adopted the cluster");
+    let result = machine::spawn_blocking(move || identity.set_cluster_id(cluster)).await;
+    result.map_err(|error| WireError::Rejected(error.to_string()))??;
+    tracing::info!(%cluster, from = peer.node_id, "adopted the cluster");
     Ok(())
 }
 
@@ -589,30 +649,34 @@ mod tests {
     const OLD: [u8; 8] = [1; 8];
     const NEW: [u8; 8] = [2; 8];
 
-    fn needing(applied: LogIndex, secret_ids: &[[u8; 8]]) -> Needs {
-        Needs {
+    fn requires(applied: LogIndex, secret_ids: &[[u8; 8]]) -> RequiredSecrets {
+        RequiredSecrets {
             applied,
             secret_ids: secret_ids.to_vec(),
         }
     }
 
-    fn me() -> Facts {
+    fn node_1() -> LocalIdentity {
         let members = vec![(1, DISK_1), (2, DISK_2)];
-        Facts {
+        LocalIdentity {
             node_id: 1,
             store_uuid: DISK_1,
             cluster: Some(CLUSTER),
             members,
             secret_ids: vec![OLD],
-            needs: needing(7, &[OLD]),
+            required_secrets: requires(7, &[OLD]),
         }
     }
 
     const BINDING: [u8; 32] = [7; 32];
     const KEY_2: NodeKeyHash = NodeKeyHash([2; 32]);
 
-    fn evaluate(me: &Facts, other: &Hello, known: KnownMember) -> Result<(), String> {
-        super::evaluate(me, other, &needing(7, &[OLD]), known)
+    fn check_hello(
+        identity: &LocalIdentity,
+        peer: &Hello,
+        member: KnownMember,
+    ) -> Result<(), String> {
+        super::check_identity(identity, peer, &requires(7, &[OLD]), member)
     }
 
     fn node_2() -> Hello {
@@ -627,43 +691,46 @@ mod tests {
             key: KEY_2,
             nonce: [0; 32],
             secret_ids: vec![OLD],
-            empty: false,
-            configured: vec![],
+            is_empty: false,
+            configured_peers: vec![],
             members: vec![(1, DISK_1), (2, DISK_2)],
         }
     }
 
     #[test]
-    fn g1_known_id_on_another_disk_is_refused() {
-        assert_eq!(evaluate(&me(), &node_2(), KnownMember::default()), Ok(()));
-        let wiped = Hello {
+    fn known_node_id_with_different_store_is_rejected() {
+        assert_eq!(
+            check_hello(&node_1(), &node_2(), KnownMember::default()),
+            Ok(())
+        );
+        let wiped_peer = Hello {
             store_uuid: OTHER_DISK,
             cluster: None,
             members: vec![],
-            empty: true,
+            is_empty: true,
             ..node_2()
         };
         assert!(
-            evaluate(&me(), &wiped, KnownMember::default())
-                .is_err_and(|why| why.contains("under a new id"))
+            check_hello(&node_1(), &wiped_peer, KnownMember::default())
+                .is_err_and(|reason| reason.contains("under a new id"))
         );
-        let wiped_me = Facts {
+        let wiped_local = LocalIdentity {
             store_uuid: OTHER_DISK,
             cluster: None,
             members: vec![],
-            ..me()
+            ..node_1()
         };
         assert!(
-            evaluate(&wiped_me, &node_2(), KnownMember::default())
-                .is_err_and(|why| why.contains("under a new id"))
+            check_hello(&wiped_local, &node_2(), KnownMember::default())
+                .is_err_and(|reason| reason.contains("under a new id"))
         );
     }
 
     #[test]
-    fn foreign_duplicate_and_removed_nodes_are_refused() {
+    fn foreign_duplicate_and_removed_nodes_are_rejected() {
         assert!(
-            evaluate(
-                &me(),
+            check_hello(
+                &node_1(),
                 &Hello {
                     cluster: Some(ClusterId(8)),
                     ..node_2()
@@ -672,17 +739,17 @@ mod tests {
             )
             .is_err()
         );
-        let refused =
-            |other: Hello| evaluate(&me(), &other, KnownMember::default()).expect_err("refused");
+        let rejection =
+            |peer: Hello| check_hello(&node_1(), &peer, KnownMember::default()).unwrap_err();
         assert!(
-            refused(Hello {
+            rejection(Hello {
                 node_id: 1,
                 ..node_2()
             })
             .contains("set another node.id")
         );
         assert!(
-            refused(Hello {
+            rejection(Hello {
                 node_id: 1,
                 store_uuid: DISK_1,
                 ..node_2()
@@ -690,7 +757,7 @@ mod tests {
             .contains("has reached itself")
         );
         assert!(
-            refused(Hello {
+            rejection(Hello {
                 node_id: 1,
                 cluster: Some(ClusterId(8)),
                 ..node_2()
@@ -698,11 +765,11 @@ mod tests {
             .contains("belongs to cluster")
         );
         assert!(
-            evaluate(
-                &me(),
+            check_hello(
+                &node_1(),
                 &node_2(),
                 KnownMember {
-                    retired: true,
+                    is_retired: true,
                     key: None
                 }
             )
@@ -711,15 +778,18 @@ mod tests {
     }
 
     #[test]
-    fn g1_member_is_known_by_its_key() {
-        let known = |key| KnownMember {
-            retired: false,
+    fn member_with_different_key_is_rejected() {
+        let member_with_key = |key| KnownMember {
+            is_retired: false,
             key: Some(key),
         };
-        assert_eq!(evaluate(&me(), &node_2(), known(KEY_2)), Ok(()));
-        let refused =
-            evaluate(&me(), &node_2(), known(NodeKeyHash([9; 32]))).expect_err("another key");
-        assert!(refused.contains("node.key"), "{refused}");
+        assert_eq!(
+            check_hello(&node_1(), &node_2(), member_with_key(KEY_2)),
+            Ok(())
+        );
+        let error = check_hello(&node_1(), &node_2(), member_with_key(NodeKeyHash([9; 32])))
+            .expect_err("another key");
+        assert!(error.contains("node.key"), "{error}");
         // The key in the hello must match the peer's TLS key.
         assert!(
             check_key(&node_2(), KEY_2).is_ok()
@@ -738,7 +808,7 @@ mod tests {
         .expect("a ring")
     }
 
-    fn hello_of(ring: &SecretRing, node_id: NodeId) -> Hello {
+    fn hello_with_secrets(ring: &SecretRing, node_id: NodeId) -> Hello {
         Hello {
             secret_ids: ring.ids(),
             node_id,
@@ -748,16 +818,19 @@ mod tests {
     }
 
     #[test]
-    fn refusal_names_missing_secret_or_protocol() {
-        let (one, other) = (ring(&[1]), ring(&[2, 3]));
-        let (mine, theirs) = (hello_of(&one, 1), hello_of(&other, 2));
-        let refused = |theirs: &Hello| {
-            common_key(&one, &mine, theirs)
-                .expect_err("refused")
+    fn peer_without_common_secret_or_protocol_is_rejected() {
+        let (local_ring, peer_ring) = (ring(&[1]), ring(&[2, 3]));
+        let (local_hello, peer_hello) = (
+            hello_with_secrets(&local_ring, 1),
+            hello_with_secrets(&peer_ring, 2),
+        );
+        let rejection = |peer_hello: &Hello| {
+            derive_shared_key(&local_ring, &local_hello, peer_hello)
+                .unwrap_err()
                 .to_string()
         };
         assert_eq!(
-            refused(&theirs),
+            rejection(&peer_hello),
             "node 2 and this node have no cluster secret in common"
         );
         let (older, newer) = (
@@ -773,11 +846,11 @@ mod tests {
             },
         );
         assert_eq!(
-            refused(&older),
+            rejection(&older),
             format!("node 2 speaks peer protocols 1 to 5, this node 13 to {PROTOCOL}")
         );
         assert_eq!(
-            refused(&newer),
+            rejection(&newer),
             format!(
                 "node 2 speaks peer protocols {} to {}, this node 13 to {PROTOCOL}",
                 PROTOCOL + 1,
@@ -787,45 +860,47 @@ mod tests {
         let next = Hello {
             protocol: PROTOCOL + 1,
             oldest_protocol: PROTOCOL,
-            ..hello_of(&one, 2)
+            ..hello_with_secrets(&local_ring, 2)
         };
         assert!(
-            common_key(&one, &mine, &next).is_ok(),
-            "the next release speaks this one's protocol too"
+            derive_shared_key(&local_ring, &local_hello, &next).is_ok(),
+            "the next release is compatible"
         );
         assert!(
-            refused(&Hello {
+            rejection(&Hello {
                 secret_ids: vec![[9; 8]; 9],
                 ..node_2()
             })
             .contains("more than 8")
         );
         assert!(
-            common_key(&ring(&[1, 2]), &mine, &theirs).is_ok(),
-            "one in common is enough"
+            derive_shared_key(&ring(&[1, 2]), &local_hello, &peer_hello).is_ok(),
+            "one shared secret is enough"
         );
     }
 
     #[test]
-    fn refusal_names_node_without_the_wrapping_secret() {
-        let evaluated =
-            |mine: &[[u8; 8]], my_needs: Needs, theirs: &[[u8; 8]], their_needs: Needs| {
-                let me = Facts {
-                    secret_ids: mine.to_vec(),
-                    needs: my_needs,
-                    ..me()
-                };
-                super::evaluate(
-                    &me,
-                    &Hello {
-                        secret_ids: theirs.to_vec(),
-                        ..node_2()
-                    },
-                    &their_needs,
-                    KnownMember::default(),
-                )
+    fn rejection_identifies_node_missing_the_wrapping_secret() {
+        let check = |local_ids: &[[u8; 8]],
+                     local_required: RequiredSecrets,
+                     peer_ids: &[[u8; 8]],
+                     peer_required: RequiredSecrets| {
+            let identity = LocalIdentity {
+                secret_ids: local_ids.to_vec(),
+                required_secrets: local_required,
+                ..node_1()
             };
-        let lacks = |node: u64, id: &[u8; 8]| {
+            super::check_identity(
+                &identity,
+                &Hello {
+                    secret_ids: peer_ids.to_vec(),
+                    ..node_2()
+                },
+                &peer_required,
+                KnownMember::default(),
+            )
+        };
+        let missing_secret = |node: u64, id: &[u8; 8]| {
             Err(format!(
                 "node {node} lacks cluster secret {}, which wraps the signing keys",
                 hex(id)
@@ -833,103 +908,157 @@ mod tests {
         };
         // A new secret is being rolled out.
         assert_eq!(
-            evaluated(&[OLD], needing(7, &[OLD]), &[OLD, NEW], needing(7, &[OLD])),
+            check(
+                &[OLD],
+                requires(7, &[OLD]),
+                &[OLD, NEW],
+                requires(7, &[OLD])
+            ),
             Ok(())
         );
         // The old secret was removed too early on one of the nodes.
         assert_eq!(
-            evaluated(&[OLD, NEW], needing(7, &[OLD]), &[NEW], needing(7, &[OLD])),
-            lacks(2, &OLD)
+            check(
+                &[OLD, NEW],
+                requires(7, &[OLD]),
+                &[NEW],
+                requires(7, &[OLD])
+            ),
+            missing_secret(2, &OLD)
         );
         assert_eq!(
-            evaluated(&[NEW], needing(7, &[OLD]), &[OLD, NEW], needing(7, &[OLD])),
-            lacks(1, &OLD)
+            check(
+                &[NEW],
+                requires(7, &[OLD]),
+                &[OLD, NEW],
+                requires(7, &[OLD])
+            ),
+            missing_secret(1, &OLD)
         );
         // A node that missed a rewrap can connect to nodes that no longer have the old secret.
         assert_eq!(
-            evaluated(&[NEW], needing(9, &[NEW]), &[NEW, OLD], needing(7, &[OLD])),
+            check(
+                &[NEW],
+                requires(9, &[NEW]),
+                &[NEW, OLD],
+                requires(7, &[OLD])
+            ),
             Ok(())
         );
         assert_eq!(
-            evaluated(&[NEW, OLD], needing(7, &[OLD]), &[NEW], needing(9, &[NEW])),
+            check(
+                &[NEW, OLD],
+                requires(7, &[OLD]),
+                &[NEW],
+                requires(9, &[NEW])
+            ),
             Ok(())
         );
         assert_eq!(
-            evaluated(&[NEW], needing(9, &[NEW]), &[OLD, NEW], needing(0, &[])),
+            check(&[NEW], requires(9, &[NEW]), &[OLD, NEW], requires(0, &[])),
             Ok(()),
             "a new node"
         );
         assert_eq!(
-            evaluated(&[OLD], needing(0, &[]), &[NEW, OLD], needing(9, &[NEW])),
-            lacks(1, &NEW)
+            check(&[OLD], requires(0, &[]), &[NEW, OLD], requires(9, &[NEW])),
+            missing_secret(1, &NEW)
         );
     }
 
     #[test]
     fn proof_is_bound_to_transcript_and_side() {
-        let (strong, both) = (ring(&[1]), ring(&[1, 2]));
-        let (dialler, answerer) = (hello_of(&both, 1), hello_of(&both, 2));
-        let key = common_key(&both, &dialler, &answerer).expect("the same ring");
-        let needs = needing(7, &strong.ids());
-        let answered =
-            key.prove(&Transcript::new(&BINDING, &dialler, &answerer).and(ANSWERS, &needs));
-        assert!(key.verify(
-            &Transcript::new(&BINDING, &dialler, &answerer).and(ANSWERS, &needs),
-            &answered
-        ));
+        let (first_only, both) = (ring(&[1]), ring(&[1, 2]));
+        let (initiator, responder) = (hello_with_secrets(&both, 1), hello_with_secrets(&both, 2));
+        let key = derive_shared_key(&both, &initiator, &responder).expect("the same ring");
+        let required = requires(7, &first_only.ids());
+        let responder_proof = key.prove(
+            &Transcript::new(&BINDING, &initiator, &responder)
+                .append_proof_input(RESPONDER_LABEL, &required),
+        );
+        assert!(
+            key.verify(
+                &Transcript::new(&BINDING, &initiator, &responder)
+                    .append_proof_input(RESPONDER_LABEL, &required),
+                &responder_proof
+            )
+        );
         // Reflected: a relay returns a proof to its sender, as the other side's proof.
-        assert!(!key.verify(
-            &Transcript::new(&BINDING, &dialler, &answerer).and(DIALS, &needs),
-            &answered
-        ));
-        assert!(!key.verify(
-            &Transcript::new(&BINDING, &answerer, &dialler).and(ANSWERS, &needs),
-            &answered
-        ));
+        assert!(
+            !key.verify(
+                &Transcript::new(&BINDING, &initiator, &responder)
+                    .append_proof_input(INITIATOR_LABEL, &required),
+                &responder_proof
+            )
+        );
+        assert!(
+            !key.verify(
+                &Transcript::new(&BINDING, &responder, &initiator)
+                    .append_proof_input(RESPONDER_LABEL, &required),
+                &responder_proof
+            )
+        );
         // Downgraded: a relay removes an ID from a hello, leaving only a leaked secret.
-        let weaker = Hello {
-            secret_ids: strong.ids(),
-            ..dialler.clone()
+        let downgraded = Hello {
+            secret_ids: first_only.ids(),
+            ..initiator.clone()
         };
-        let leaked = common_key(&strong, &answerer, &weaker).expect("one in common");
-        let forged =
-            leaked.prove(&Transcript::new(&BINDING, &weaker, &answerer).and(ANSWERS, &needs));
-        assert!(!key.verify(
-            &Transcript::new(&BINDING, &dialler, &answerer).and(ANSWERS, &needs),
-            &forged
-        ));
+        let leaked_key =
+            derive_shared_key(&first_only, &responder, &downgraded).expect("a shared secret");
+        let forged = leaked_key.prove(
+            &Transcript::new(&BINDING, &downgraded, &responder)
+                .append_proof_input(RESPONDER_LABEL, &required),
+        );
+        assert!(
+            !key.verify(
+                &Transcript::new(&BINDING, &initiator, &responder)
+                    .append_proof_input(RESPONDER_LABEL, &required),
+                &forged
+            )
+        );
         // Relayed: the same messages on another TLS connection.
-        assert!(!key.verify(
-            &Transcript::new(&[8; 32], &dialler, &answerer).and(ANSWERS, &needs),
-            &answered
-        ));
+        assert!(
+            !key.verify(
+                &Transcript::new(&[8; 32], &initiator, &responder)
+                    .append_proof_input(RESPONDER_LABEL, &required),
+                &responder_proof
+            )
+        );
         // Replayed: the proof is reused with a different nonce or different required secrets.
-        let again = Hello {
+        let new_hello = Hello {
             nonce: [9; 32],
-            ..dialler.clone()
+            ..initiator.clone()
         };
-        assert!(!key.verify(
-            &Transcript::new(&BINDING, &again, &answerer).and(ANSWERS, &needs),
-            &answered
-        ));
-        assert!(!key.verify(
-            &Transcript::new(&BINDING, &dialler, &answerer).and(ANSWERS, &needing(7, &[])),
-            &answered
-        ));
+        assert!(
+            !key.verify(
+                &Transcript::new(&BINDING, &new_hello, &responder)
+                    .append_proof_input(RESPONDER_LABEL, &required),
+                &responder_proof
+            )
+        );
+        assert!(
+            !key.verify(
+                &Transcript::new(&BINDING, &initiator, &responder)
+                    .append_proof_input(RESPONDER_LABEL, &requires(7, &[])),
+                &responder_proof
+            )
+        );
         // The initiator's proof also covers the responder's required secrets.
-        let mut transcript = Transcript::new(&BINDING, &dialler, &answerer);
-        let _ = transcript.and(ANSWERS, &needs);
-        let dialled = key.prove(&transcript.and(DIALS, &needs));
-        let mut other = Transcript::new(&BINDING, &dialler, &answerer);
-        let _ = other.and(ANSWERS, &needing(8, &[]));
-        assert!(!key.verify(&other.and(DIALS, &needs), &dialled));
+        let mut transcript = Transcript::new(&BINDING, &initiator, &responder);
+        let _ = transcript.append_proof_input(RESPONDER_LABEL, &required);
+        let initiator_proof = key.prove(&transcript.append_proof_input(INITIATOR_LABEL, &required));
+        let mut tampered = Transcript::new(&BINDING, &initiator, &responder);
+        let _ = tampered.append_proof_input(RESPONDER_LABEL, &requires(8, &[]));
+        assert!(!key.verify(
+            &tampered.append_proof_input(INITIATOR_LABEL, &required),
+            &initiator_proof
+        ));
     }
 
     #[test]
-    fn verdict_of_released_peers_names_a_removal() {
+    fn removal_message_from_older_releases_is_recognized() {
         let removed = "node 3 was removed from the cluster; an id is never used again, add the node under a new one";
-        assert!(matches!(refused_by_peer(removed), WireError::Removed(_)));
-        let other = refused_by_peer("both nodes have the id 3");
-        assert!(matches!(other, WireError::Refused(_)));
+        assert!(matches!(parse_rejection(removed), WireError::Removed(_)));
+        let other = parse_rejection("both nodes have the id 3");
+        assert!(matches!(other, WireError::Rejected(_)));
     }
 }

@@ -14,7 +14,7 @@ pub const PREFIX: &str = "cfi_";
 /// The length of the trailing checksum, which distinguishes a corrupt invitation from an unknown
 /// one.
 const CHECKSUM_BYTES: usize = 4;
-const TEXT_MAX_BYTES: usize = 16 * 1024;
+const CODE_MAX_BYTES: usize = 16 * 1024;
 
 /// Everything that a new node needs to find the cluster and to prove that it is invited.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -31,11 +31,11 @@ impl InvitationCode {
     /// Returns the hash of the secret.
     #[must_use]
     pub fn hash(&self) -> SecretHash {
-        hash_of(&self.secret)
+        hash_secret(&self.secret)
     }
 }
 
-pub(crate) fn hash_of(secret: &[u8; 32]) -> SecretHash {
+pub(crate) fn hash_secret(secret: &[u8; 32]) -> SecretHash {
     SecretHash(
         digest(&SHA256, secret)
             .as_ref()
@@ -73,7 +73,7 @@ pub enum InvalidInvitation {
     #[error(
         "this is not an invitation: copy the text that `curfew cluster invite` prints; it begins with {PREFIX}"
     )]
-    Other,
+    NotAnInvitation,
     #[error("the invitation is damaged or incomplete: copy it again, from {PREFIX} to the end")]
     Damaged,
 }
@@ -83,18 +83,20 @@ impl FromStr for InvitationCode {
 
     /// Ignores whitespace, because terminals and email clients wrap long lines.
     fn from_str(text: &str) -> Result<Self, InvalidInvitation> {
-        if text.len() > TEXT_MAX_BYTES {
-            return Err(InvalidInvitation::Other);
+        if text.len() > CODE_MAX_BYTES {
+            return Err(InvalidInvitation::NotAnInvitation);
         }
         let text: String = text.split_whitespace().collect();
-        let body = text.strip_prefix(PREFIX).ok_or(InvalidInvitation::Other)?;
+        let body = text
+            .strip_prefix(PREFIX)
+            .ok_or(InvalidInvitation::NotAnInvitation)?;
         let bytes = URL_SAFE_NO_PAD
             .decode(body)
             .map_err(|_| InvalidInvitation::Damaged)?;
-        let (body, sum) = bytes
+        let (body, expected_checksum) = bytes
             .split_at_checked(bytes.len().saturating_sub(CHECKSUM_BYTES))
             .ok_or(InvalidInvitation::Damaged)?;
-        if checksum(body) != sum {
+        if checksum(body) != expected_checksum {
             return Err(InvalidInvitation::Damaged);
         }
         codec::decode(body).map_err(|_| InvalidInvitation::Damaged)
@@ -117,36 +119,36 @@ mod tests {
     }
 
     #[test]
-    fn invitation_survives_how_people_copy_it() {
+    fn parsing_ignores_whitespace_and_detects_truncation() {
         let text = code().to_string();
-        let broken = format!("  {}\r\n{}\n", &text[..60], &text[60..]);
-        assert_eq!((text.parse(), broken.parse()), (Ok(code()), Ok(code())));
+        let wrapped = format!("  {}\r\n{}\n", &text[..60], &text[60..]);
+        assert_eq!((text.parse(), wrapped.parse()), (Ok(code()), Ok(code())));
         assert_eq!(
             text[..text.len() - 1].parse::<InvitationCode>(),
             Err(InvalidInvitation::Damaged)
         );
         assert_eq!(
             "a-cluster-secret".parse::<InvitationCode>(),
-            Err(InvalidInvitation::Other)
+            Err(InvalidInvitation::NotAnInvitation)
         );
         assert!(
             !format!("{:?}", code()).contains("cfi_"),
-            "a debug text holds no secret"
+            "Debug output must not contain the secret"
         );
     }
 
     proptest! {
         #[test]
-        fn no_text_makes_reading_panic(text in "(cfi_)?[A-Za-z0-9_-]{0,80}") {
+        fn parsing_arbitrary_input_does_not_panic(text in "(cfi_)?[A-Za-z0-9_-]{0,80}") {
             prop_assert!(text.parse::<InvitationCode>().is_err());
         }
 
         #[test]
-        fn one_wrong_character_is_found(at in 4usize..100, to in "[A-Za-z0-9_-]") {
+        fn checksum_detects_a_changed_character(position in 4usize..100, replacement in "[A-Za-z0-9_-]") {
             let mut text = code().to_string();
-            let at = at.min(text.len() - 1);
-            prop_assume!(text[at..=at] != to);
-            text.replace_range(at..=at, &to);
+            let position = position.min(text.len() - 1);
+            prop_assume!(text[position..=position] != replacement);
+            text.replace_range(position..=position, &replacement);
             prop_assert!(text.parse::<InvitationCode>().is_err());
         }
     }

@@ -7,10 +7,11 @@
 pub(crate) mod invitation_code;
 
 use super::handshake::{CONNECT_TIMEOUT_MS, HANDSHAKE_TIMEOUT_MS, connect};
-use super::local::{Local, RELEASE};
-use super::tls::{NodeKey, Secured, Tls};
+use super::local_node::{LocalNode, RELEASE};
+use super::tls::{NodeKey, Tls, TlsConnection};
 use super::wire::{
-    FRAME_MAX_BYTES, Frames, Inherited, Newcomer, WireError, frames, receive, send, within,
+    FRAME_MAX_BYTES, FramedStream, InheritedSettings, InvitedNode, WireError, into_framed, receive,
+    send, with_timeout,
 };
 use crate::machine::{BoundListener, TcpListener, TcpStream, prepare};
 use aws_lc_rs::hmac;
@@ -20,7 +21,7 @@ use curfew_model::domain::{ClusterId, InvitationId, NodeId, NodeKeyHash, SecretH
 use curfew_model::tagged;
 use curfew_platform::clock::wait::{Deadline, sleep};
 use futures::SinkExt as _;
-use invitation_code::{InvitationCode, hash_of};
+use invitation_code::{InvitationCode, hash_secret};
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 use std::time::Duration;
@@ -29,19 +30,19 @@ use std::time::Duration;
 /// membership change.
 const ADMISSION_TIMEOUT_MS: u64 = 20_000;
 /// How long a new node retries while no member is reachable.
-const UNREACHABLE_MAX: Duration = Duration::from_secs(10);
+const UNREACHABLE_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long a new node retries while members respond but cannot admit it, such as during an
 /// election.
-const NOT_NOW_MAX: Duration = Duration::from_secs(60);
-const PAUSE_MS: u64 = 500;
+const JOIN_TIMEOUT: Duration = Duration::from_secs(60);
+const RETRY_DELAY_MS: u64 = 500;
 /// The domain separation label for the member's proof.
-const LABEL: &[u8] = b"curfew join v1";
+const PROOF_LABEL: &[u8] = b"curfew join v1";
 /// Identifies a rejection from a node that has no cluster.
 const NO_CLUSTER: &str = "no cluster yet";
 
 /// The new node's first message.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-struct Knock {
+struct JoinRequest {
     cluster: ClusterId,
     invitation: InvitationId,
     release: String,
@@ -49,10 +50,10 @@ struct Knock {
 
 tagged! {
     #[derive(Clone, PartialEq, Eq, Debug)]
-    enum Greeting {
+    enum JoinResponse {
         /// The proof that the member knows the invitation.
         1 => Proof([u8; 32]),
-        2 => Refused(String),
+        2 => Rejected(String),
         /// The member does not know the invitation; another member may.
         3 => Unknown(()),
     }
@@ -60,7 +61,7 @@ tagged! {
 
 /// Sent by the new node after it has verified the member's proof.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
-struct JoinApplication {
+struct AdmissionRequest {
     secret: [u8; 32],
     store_uuid: StoreUuid,
     peer: String,
@@ -71,16 +72,16 @@ tagged! {
     /// The response to an [`AdmissionRequest`]. On success, [`InheritedSettings`] follows in a
     /// separate message, which older releases neither send nor read.
     #[derive(Clone, PartialEq, Eq)]
-    pub(crate) enum Decision {
-        1 => Admitted(Admitted),
-        2 => Refused(String),
-        3 => NotNow(String),
+    pub(crate) enum AdmissionResponse {
+        1 => Admitted(JoinGrant),
+        2 => Rejected(String),
+        3 => RetryLater(String),
     }
 }
 
 /// The identity and configuration that a new node receives.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Admitted {
+pub struct JoinGrant {
     pub node_id: NodeId,
     /// The cluster secrets. The first secret wraps keys.
     pub secrets: Vec<Vec<u8>>,
@@ -88,42 +89,48 @@ pub struct Admitted {
     pub members: Vec<String>,
     /// The settings inherited from the admitting member. They are sent in a separate message.
     #[serde(skip)]
-    pub inherited: Inherited,
+    pub inherited: InheritedSettings,
 }
 
-fn prove(hash: &SecretHash, binding: &[u8; 32]) -> hmac::Tag {
+fn compute_proof(hash: &SecretHash, binding: &[u8; 32]) -> hmac::Tag {
     let key = hmac::Key::new(hmac::HMAC_SHA256, &hash.0);
-    hmac::sign(&key, &[LABEL, binding].concat())
+    hmac::sign(&key, &[PROOF_LABEL, binding].concat())
 }
 
 /// A connection from an invited node that is waiting for the admission decision.
-pub(crate) struct Guest {
-    frames: Frames,
-    pub(crate) newcomer: Newcomer,
+pub(crate) struct PendingJoin {
+    frames: FramedStream,
+    pub(crate) node: InvitedNode,
 }
 
 /// Runs the member's side of the mutual authentication. Returns `None` after sending a rejection.
-pub(crate) async fn greet(local: &Local, secured: Secured) -> Result<Option<Guest>, WireError> {
-    let Secured {
+pub(crate) async fn authenticate(
+    local: &LocalNode,
+    connection: TlsConnection,
+) -> Result<Option<PendingJoin>, WireError> {
+    let TlsConnection {
         stream,
-        key,
+        peer_key_hash,
         binding,
         ..
-    } = secured;
-    let mut frames = frames(stream);
-    let Knock {
+    } = connection;
+    let mut frames = into_framed(stream);
+    let JoinRequest {
         cluster,
         invitation,
         ..
     } = receive(&mut frames).await?;
-    let own = local.cluster_id();
-    if own != Some(cluster) {
-        let belongs = own.map_or_else(|| NO_CLUSTER.to_owned(), |own| format!("cluster {own}"));
-        let why = format!(
-            "node {} belongs to {belongs}, and the invitation is from cluster {cluster}",
+    let local_cluster = local.cluster_id();
+    if local_cluster != Some(cluster) {
+        let description = local_cluster.map_or_else(
+            || NO_CLUSTER.to_owned(),
+            |local_cluster| format!("cluster {local_cluster}"),
+        );
+        let reason = format!(
+            "node {} belongs to {description}, and the invitation is from cluster {cluster}",
             local.node_id()
         );
-        return send(&mut frames, &Greeting::Refused(why))
+        return send(&mut frames, &JoinResponse::Rejected(reason))
             .await
             .map(|()| None);
     }
@@ -131,59 +138,59 @@ pub(crate) async fn greet(local: &Local, secured: Secured) -> Result<Option<Gues
         .view
         .read()
         .invitation(invitation)
-        .map(|known| known.hash)
+        .map(|invitation| invitation.hash)
     else {
-        return send(&mut frames, &Greeting::Unknown(()))
+        return send(&mut frames, &JoinResponse::Unknown(()))
             .await
             .map(|()| None);
     };
-    let proof = prove(&hash, &binding)
+    let proof = compute_proof(&hash, &binding)
         .as_ref()
         .try_into()
         .expect("HMAC-SHA256 has 32 bytes");
-    send(&mut frames, &Greeting::Proof(proof)).await?;
-    let JoinApplication {
+    send(&mut frames, &JoinResponse::Proof(proof)).await?;
+    let AdmissionRequest {
         secret,
         store_uuid,
         peer,
         api,
     } = receive(&mut frames).await?;
-    if hash_of(&secret) != hash {
+    if hash_secret(&secret) != hash {
         return send(
             &mut frames,
-            &Decision::Refused("the secret of the invitation is wrong".to_owned()),
+            &AdmissionResponse::Rejected("the secret of the invitation is wrong".to_owned()),
         )
         .await
         .map(|()| None);
     }
     frames.codec_mut().set_max_frame_length(FRAME_MAX_BYTES);
-    Ok(Some(Guest {
+    Ok(Some(PendingJoin {
         frames,
-        newcomer: Newcomer {
+        node: InvitedNode {
             invitation,
             store_uuid,
-            key,
+            key: peer_key_hash,
             peer,
             api,
         },
     }))
 }
 
-impl Guest {
-    pub(crate) async fn tell(mut self, local: &Local, decision: &Decision) {
-        let peer = &self.newcomer.peer;
-        match decision {
-            Decision::Admitted(admitted) => tracing::info!(
-                node = admitted.node_id,
+impl PendingJoin {
+    pub(crate) async fn respond(mut self, local: &LocalNode, response: &AdmissionResponse) {
+        let peer = &self.node.peer;
+        match response {
+            AdmissionResponse::Admitted(grant) => tracing::info!(
+                node = grant.node_id,
                 peer,
                 "a new node has joined by invitation"
             ),
-            Decision::Refused(reason) | Decision::NotNow(reason) => {
-                local.warn_of_peer(peer, reason, "a new node was not admitted")
+            AdmissionResponse::Rejected(reason) | AdmissionResponse::RetryLater(reason) => {
+                local.warn_throttled(peer, reason, "a new node was not admitted")
             }
         }
-        if let Err(error) = decision.send(&mut self.frames).await {
-            local.warn_of_peer(
+        if let Err(error) = response.send(&mut self.frames).await {
+            local.warn_throttled(
                 peer,
                 &error.to_string(),
                 "the decision did not reach the new node, which will ask again",
@@ -192,35 +199,35 @@ impl Guest {
     }
 }
 
-impl Decision {
+impl AdmissionResponse {
     /// Sends the response and the inherited settings in a single write, so the new node gets both
     /// or neither.
-    async fn send(&self, frames: &mut Frames) -> Result<(), WireError> {
-        let Self::Admitted(admitted) = self else {
+    async fn send(&self, frames: &mut FramedStream) -> Result<(), WireError> {
+        let Self::Admitted(grant) = self else {
             return send(frames, self).await;
         };
         frames.feed(Bytes::from(codec::encode(self))).await?;
-        send(frames, &admitted.inherited).await
+        send(frames, &grant.inherited).await
     }
 
     /// Admits the node if the membership contains its store ID.
-    pub(crate) fn by_membership(local: &Local, store_uuid: StoreUuid) -> Self {
+    pub(crate) fn from_membership(local: &LocalNode, store_uuid: StoreUuid) -> Self {
         let Some(membership) = local.effective_membership() else {
-            return Self::NotNow("the node is starting".to_owned());
+            return Self::RetryLater("the node is starting".to_owned());
         };
         let Some(node_id) = membership
             .nodes()
             .find(|(_, member)| member.store_uuid == store_uuid)
             .map(|(id, _)| *id)
         else {
-            return Self::Refused("the cluster has removed the new node again".to_owned());
+            return Self::Rejected("the cluster has removed the new node again".to_owned());
         };
         let members = membership
             .nodes()
             .filter(|(id, _)| **id != node_id)
             .map(|(_, member)| member.peer.clone())
             .collect();
-        Self::Admitted(Admitted {
+        Self::Admitted(JoinGrant {
             node_id,
             secrets: local.secret.reveal(),
             members,
@@ -230,7 +237,7 @@ impl Decision {
 }
 
 /// The details that a node sends when it requests admission.
-pub(crate) struct Applicant {
+pub(crate) struct JoinCandidate {
     pub(crate) store_uuid: StoreUuid,
     /// The advertised peer address.
     pub(crate) peer: String,
@@ -264,45 +271,45 @@ pub async fn join(
     code: &InvitationCode,
     node: &NewNode,
     peer_listener: BoundListener,
-) -> Result<Admitted, JoinError> {
+) -> Result<JoinGrant, JoinError> {
     let tls = Arc::new(Tls::new(&node.key).map_err(JoinError)?);
     peer_listener
         .set_nonblocking(true)
         .map_err(|error| JoinError(error.to_string()))?;
     let listener =
         TcpListener::from_std(peer_listener).map_err(|error| JoinError(error.to_string()))?;
-    let applicant = Applicant {
+    let candidate = JoinCandidate {
         store_uuid: node.store_uuid,
         peer: node.peer.clone(),
         api: node.api.clone(),
     };
     tokio::select! {
-        admitted = ask_all(code, &applicant, &tls) => admitted,
-        () = accept_checks(&tls, &listener) => Err(JoinError("the peer listener stopped".to_owned())),
+        result = join_with_retry(code, &candidate, &tls) => result,
+        () = accept_probes(&tls, &listener) => Err(JoinError("the peer listener stopped".to_owned())),
     }
 }
 
 /// Accepts the leader's reachability probes. The TLS handshake proves this node's identity.
-async fn accept_checks(tls: &Arc<Tls>, listener: &TcpListener) {
+async fn accept_probes(tls: &Arc<Tls>, listener: &TcpListener) {
     loop {
         match listener.accept().await {
             Ok((stream, _)) => {
                 let tls = tls.clone();
                 tokio::spawn(async move {
-                    let _ = within(HANDSHAKE_TIMEOUT_MS, tls.accept(prepare(stream))).await;
+                    let _ = with_timeout(HANDSHAKE_TIMEOUT_MS, tls.accept(prepare(stream))).await;
                 });
             }
-            Err(_) => sleep(Duration::from_millis(PAUSE_MS)).await,
+            Err(_) => sleep(Duration::from_millis(RETRY_DELAY_MS)).await,
         }
     }
 }
 
 /// The outcome of a join attempt with one member.
-enum InvitationReply {
-    Admitted(Admitted),
-    Refused(String),
-    NotNow(String),
-    Unknown,
+enum JoinOutcome {
+    Admitted(JoinGrant),
+    Rejected(String),
+    RetryLater(String),
+    UnknownInvitation,
 }
 
 /// Tries each member once. Returns `None` if the invitation does not exist yet or no member is
@@ -310,143 +317,150 @@ enum InvitationReply {
 ///
 /// # Errors
 /// Fails if a member recognizes the invitation but does not admit this node.
-pub(crate) async fn ask_once(
+pub(crate) async fn try_join_once(
     code: &InvitationCode,
-    node: &Applicant,
+    node: &JoinCandidate,
     tls: &Tls,
-) -> Result<Option<Admitted>, JoinError> {
+) -> Result<Option<JoinGrant>, JoinError> {
     for address in &code.addresses {
-        match ask(code, node, tls, address).await {
-            Ok(InvitationReply::Admitted(admitted)) => return Ok(Some(admitted)),
+        match request_admission(code, node, tls, address).await {
+            Ok(JoinOutcome::Admitted(grant)) => return Ok(Some(grant)),
             // After a recovery, other nodes may be empty too, so try the next address.
-            Ok(InvitationReply::Refused(reason)) if reason.contains(NO_CLUSTER) => {}
-            Ok(InvitationReply::Refused(reason) | InvitationReply::NotNow(reason)) => {
+            Ok(JoinOutcome::Rejected(reason)) if reason.contains(NO_CLUSTER) => {}
+            Ok(JoinOutcome::Rejected(reason) | JoinOutcome::RetryLater(reason)) => {
                 return Err(JoinError(reason));
             }
-            Ok(InvitationReply::Unknown) | Err(_) => {}
+            Ok(JoinOutcome::UnknownInvitation) | Err(_) => {}
         }
     }
     Ok(None)
 }
 
-async fn ask_all(
+async fn join_with_retry(
     code: &InvitationCode,
-    node: &Applicant,
+    node: &JoinCandidate,
     tls: &Tls,
-) -> Result<Admitted, JoinError> {
-    let (silent, patient) = (
-        Deadline::after(UNREACHABLE_MAX),
-        Deadline::after(NOT_NOW_MAX),
+) -> Result<JoinGrant, JoinError> {
+    let (unreachable_deadline, join_deadline) = (
+        Deadline::after(UNREACHABLE_TIMEOUT),
+        Deadline::after(JOIN_TIMEOUT),
     );
     let mut last_reason = String::new();
     loop {
-        let (mut why, mut has_answered, mut is_unknown) = (Vec::new(), false, false);
+        let (mut errors, mut has_responded, mut is_unknown) = (Vec::new(), false, false);
         for address in &code.addresses {
-            match ask(code, node, tls, address).await {
-                Ok(InvitationReply::Admitted(admitted)) => return Ok(admitted),
-                Ok(InvitationReply::Refused(reason)) => return Err(JoinError(reason)),
-                Ok(InvitationReply::NotNow(reason)) => {
-                    has_answered = true;
-                    why.push(format!("{address}: {reason}"));
+            match request_admission(code, node, tls, address).await {
+                Ok(JoinOutcome::Admitted(grant)) => return Ok(grant),
+                Ok(JoinOutcome::Rejected(reason)) => return Err(JoinError(reason)),
+                Ok(JoinOutcome::RetryLater(reason)) => {
+                    has_responded = true;
+                    errors.push(format!("{address}: {reason}"));
                 }
-                Ok(InvitationReply::Unknown) => is_unknown = true,
-                Err(error) => why.push(format!("{address}: {error}")),
+                Ok(JoinOutcome::UnknownInvitation) => is_unknown = true,
+                Err(error) => errors.push(format!("{address}: {error}")),
             }
         }
-        if is_unknown && !has_answered && silent.has_passed() {
+        if is_unknown && !has_responded && unreachable_deadline.has_passed() {
             return Err(JoinError(
                 "the cluster does not recognize this invitation: it was revoked, or it expired more than a day ago. Create a new one".to_owned(),
             ));
         }
-        let why = why.join("; ");
-        if !is_unknown && !has_answered && silent.has_passed() {
+        let reason = errors.join("; ");
+        if !is_unknown && !has_responded && unreachable_deadline.has_passed() {
             let remedy = "open that port between the machines, or create a new invitation if the cluster has moved";
             return Err(JoinError(format!(
-                "no member of the cluster can be reached ({why}): {remedy}"
+                "no member of the cluster can be reached ({reason}): {remedy}"
             )));
         }
-        if patient.has_passed() {
+        if join_deadline.has_passed() {
             return Err(JoinError(format!(
-                "the cluster cannot admit a node right now ({why}): check that it has a leader, then run this command again"
+                "the cluster cannot admit a node right now ({reason}): check that it has a leader, then run this command again"
             )));
         }
-        if !why.is_empty() && why != last_reason {
-            tracing::info!(reason = %why, "the cluster has not responded yet; retrying");
-            last_reason = why;
+        if !reason.is_empty() && reason != last_reason {
+            tracing::info!(reason = %reason, "the cluster has not responded yet; retrying");
+            last_reason = reason;
         }
-        sleep(Duration::from_millis(PAUSE_MS)).await;
+        sleep(Duration::from_millis(RETRY_DELAY_MS)).await;
     }
 }
 
-async fn ask(
+async fn request_admission(
     code: &InvitationCode,
-    node: &Applicant,
+    node: &JoinCandidate,
     tls: &Tls,
     address: &str,
-) -> Result<InvitationReply, WireError> {
-    let stream = within(CONNECT_TIMEOUT_MS, connect(address)).await?;
-    let Secured {
+) -> Result<JoinOutcome, WireError> {
+    let stream = with_timeout(CONNECT_TIMEOUT_MS, connect(address)).await?;
+    let TlsConnection {
         stream,
         binding,
         is_join,
         ..
-    } = within(HANDSHAKE_TIMEOUT_MS, tls.connect_to_join(prepare(stream))).await?;
+    } = with_timeout(HANDSHAKE_TIMEOUT_MS, tls.connect_to_join(prepare(stream))).await?;
     if !is_join {
-        return Ok(InvitationReply::Refused(format!(
+        return Ok(JoinOutcome::Rejected(format!(
             "{address} runs an earlier release, which does not support invitations: upgrade the cluster first"
         )));
     }
-    let mut frames = frames(stream);
-    let greeting = async {
+    let mut frames = into_framed(stream);
+    let exchange = async {
         send(
             &mut frames,
-            &Knock {
+            &JoinRequest {
                 cluster: code.cluster,
                 invitation: code.id,
                 release: RELEASE.to_owned(),
             },
         )
         .await?;
-        receive::<Greeting>(&mut frames).await
+        receive::<JoinResponse>(&mut frames).await
     };
-    match within(HANDSHAKE_TIMEOUT_MS, greeting).await? {
-        Greeting::Refused(why) => return Ok(InvitationReply::Refused(why)),
-        Greeting::Unknown(()) => return Ok(InvitationReply::Unknown),
-        Greeting::Proof(proof) => {
+    match with_timeout(HANDSHAKE_TIMEOUT_MS, exchange).await? {
+        JoinResponse::Rejected(reason) => return Ok(JoinOutcome::Rejected(reason)),
+        JoinResponse::Unknown(()) => return Ok(JoinOutcome::UnknownInvitation),
+        JoinResponse::Proof(proof) => {
             let key = hmac::Key::new(hmac::HMAC_SHA256, &code.hash().0);
-            if hmac::verify(&key, &[LABEL, &binding].concat(), &proof).is_err() {
-                return Ok(InvitationReply::Refused(format!(
+            if hmac::verify(&key, &[PROOF_LABEL, &binding].concat(), &proof).is_err() {
+                return Ok(JoinOutcome::Rejected(format!(
                     "{address} does not know the invitation: another program or another cluster uses this address"
                 )));
             }
         }
     }
     frames.codec_mut().set_max_frame_length(FRAME_MAX_BYTES);
-    let application = JoinApplication {
+    let request = AdmissionRequest {
         secret: code.secret,
         store_uuid: node.store_uuid,
         peer: node.peer.clone(),
         api: node.api.clone(),
     };
-    send(&mut frames, &application).await?;
+    send(&mut frames, &request).await?;
     Ok(
-        match within(ADMISSION_TIMEOUT_MS, receive::<Decision>(&mut frames)).await? {
-            Decision::Admitted(admitted) => InvitationReply::Admitted(Admitted {
-                inherited: receive_inherited(&mut frames).await?,
-                ..admitted
+        match with_timeout(
+            ADMISSION_TIMEOUT_MS,
+            receive::<AdmissionResponse>(&mut frames),
+        )
+        .await?
+        {
+            AdmissionResponse::Admitted(grant) => JoinOutcome::Admitted(JoinGrant {
+                inherited: receive_inherited_settings(&mut frames).await?,
+                ..grant
             }),
-            Decision::Refused(why) => InvitationReply::Refused(why),
-            Decision::NotNow(why) => InvitationReply::NotNow(why),
+            AdmissionResponse::Rejected(reason) => JoinOutcome::Rejected(reason),
+            AdmissionResponse::RetryLater(reason) => JoinOutcome::RetryLater(reason),
         },
     )
 }
 
 /// Falls back to the defaults if the member runs an older release, which just closes the
 /// connection.
-async fn receive_inherited(frames: &mut Frames) -> Result<Inherited, WireError> {
-    match within(HANDSHAKE_TIMEOUT_MS, receive(frames)).await {
-        Err(WireError::Closed | WireError::Io(_)) => Ok(Inherited::default()),
-        received => received,
+async fn receive_inherited_settings(
+    frames: &mut FramedStream,
+) -> Result<InheritedSettings, WireError> {
+    match with_timeout(HANDSHAKE_TIMEOUT_MS, receive(frames)).await {
+        Err(WireError::Closed | WireError::Io(_)) => Ok(InheritedSettings::default()),
+        result => result,
     }
 }
 
@@ -456,12 +470,13 @@ pub(crate) async fn check_address(
     address: &str,
     key: NodeKeyHash,
 ) -> Result<(), String> {
-    let stream: Result<TcpStream, WireError> = within(CONNECT_TIMEOUT_MS, connect(address)).await;
+    let stream: Result<TcpStream, WireError> =
+        with_timeout(CONNECT_TIMEOUT_MS, connect(address)).await;
     let stream = stream.map_err(|error| error.to_string())?;
-    let secured = within(HANDSHAKE_TIMEOUT_MS, tls.connect(prepare(stream)))
+    let connection = with_timeout(HANDSHAKE_TIMEOUT_MS, tls.connect(prepare(stream)))
         .await
         .map_err(|error| error.to_string())?;
-    if secured.key == key {
+    if connection.peer_key_hash == key {
         Ok(())
     } else {
         Err("another node answers there".to_owned())
@@ -471,68 +486,68 @@ pub(crate) async fn check_address(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::raft::testing::{Plan, TestNode, invitation, new_node};
+    use crate::raft::testing::{NodeOptions, TestNode, create_invitation, new_node};
     use curfew_platform::random;
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
     async fn single_use_invitation_admits_only_one_node() {
-        let member = TestNode::alone(Plan::new(1)).await;
-        let code = invitation(&member, 1).await;
+        let member = TestNode::start_single(NodeOptions::new(1)).await;
+        let code = create_invitation(&member, 1).await;
         let (node, listener) = new_node();
         for _ in 0..2 {
-            let admitted = join(&code, &node, listener.try_clone().expect("a descriptor"))
+            let grant = join(&code, &node, listener.try_clone().expect("a descriptor"))
                 .await
                 .expect("admitted");
-            assert_eq!((admitted.node_id, admitted.members.len()), (2, 1));
-            assert_eq!(admitted.secrets, [b"a-cluster-secret-for-nodes-in-tests"]);
+            assert_eq!((grant.node_id, grant.members.len()), (2, 1));
+            assert_eq!(grant.secrets, [b"a-cluster-secret-for-nodes-in-tests"]);
         }
-        let (other, listener) = new_node();
-        let refused = join(&code, &other, listener)
+        let (second_node, listener) = new_node();
+        let error = join(&code, &second_node, listener)
             .await
             .err()
-            .expect("it is used")
+            .expect("the invitation is already used")
             .to_string();
-        assert!(refused.contains("has been used"), "{refused}");
+        assert!(error.contains("has been used"), "{error}");
         assert_eq!(
             member.cluster.status().await.members.len(),
             2,
-            "a refused node leaves no member behind"
+            "a rejected node is not added"
         );
     }
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-    async fn empty_node_does_not_hide_the_member_behind_it() {
-        let member = TestNode::alone(Plan::new(1)).await;
-        let empty = TestNode::forming_with(Plan::new(2), &member).await;
-        let mut code = invitation(&member, 1).await;
+    async fn join_skips_nodes_without_a_cluster() {
+        let member = TestNode::start_single(NodeOptions::new(1)).await;
+        let empty = TestNode::start_with_peer(NodeOptions::new(2), &member).await;
+        let mut code = create_invitation(&member, 1).await;
         code.addresses.insert(0, empty.peer.clone());
-        let nowhere = Applicant {
+        let unreachable = JoinCandidate {
             store_uuid: random::store_uuid(),
             peer: "127.0.0.1:1".to_owned(),
             api: "127.0.0.1:7400".to_owned(),
         };
         let tls = Tls::new(&NodeKey::generate()).expect("a new key");
-        let refusal = ask_once(&code, &nowhere, &tls).await.err();
-        let refusal = refusal.expect("the member has answered").to_string();
-        assert!(refusal.contains("cannot reach the new node"), "{refusal}");
+        let error = try_join_once(&code, &unreachable, &tls).await.err();
+        let error = error.expect("the member responded").to_string();
+        assert!(error.contains("cannot reach the new node"), "{error}");
     }
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
     async fn reinstalled_machine_replaces_its_former_node() {
-        let member = TestNode::alone(Plan::new(1)).await;
-        let code = invitation(&member, 2).await;
+        let member = TestNode::start_single(NodeOptions::new(1)).await;
+        let code = create_invitation(&member, 2).await;
         let (first, listener) = new_node();
         join(&code, &first, listener.try_clone().expect("a descriptor"))
             .await
             .expect("admitted");
-        let again = NewNode {
+        let reinstalled = NewNode {
             key: NodeKey::generate(),
             store_uuid: random::store_uuid(),
             peer: first.peer,
             api: first.api,
         };
         assert_eq!(
-            join(&code, &again, listener)
+            join(&code, &reinstalled, listener)
                 .await
                 .expect("admitted")
                 .node_id,
@@ -546,6 +561,6 @@ mod tests {
             .iter()
             .map(|member| member.node_id)
             .collect();
-        assert_eq!(members, [1, 3], "node 2 would never answer again");
+        assert_eq!(members, [1, 3], "node 3 replaces node 2");
     }
 }

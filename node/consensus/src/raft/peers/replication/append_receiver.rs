@@ -1,9 +1,11 @@
 //! Passes the leader's appends to openraft, and sends the responses in the same order.
 
 use super::link::Link;
-use crate::raft::engine::types::{Engine, from_entry, from_vote, log_id, pos, to_vote};
-use crate::raft::peers::local::Local;
-use crate::raft::peers::wire::{Append, Appended, Frames, WireError};
+use crate::raft::engine::types::{
+    TypeConfig, to_log_id, to_log_pos, to_raft_entry, to_raft_vote, to_store_vote,
+};
+use crate::raft::peers::local_node::LocalNode;
+use crate::raft::peers::wire::{AppendRequest, AppendResponse, FramedStream, WireError};
 use curfew_model::codec::PROGRESS_LEVEL;
 use futures::{StreamExt as _, stream};
 use openraft::raft::{AppendEntriesRequest, AppendError, AppendResult};
@@ -16,16 +18,22 @@ const FREE_BYTES_MIN: u64 = 4 << 20;
 const QUEUED_MAX: usize = 8;
 
 /// Serves one connection until it closes. `protocol` is the newest one that both sides support.
-pub(crate) async fn serve(local: &Local, frames: Frames, protocol: u32) -> Result<(), WireError> {
+pub(crate) async fn serve(
+    local: &LocalNode,
+    frames: FramedStream,
+    protocol: u32,
+) -> Result<(), WireError> {
     let raft = local.raft().ok_or(WireError::Closed)?;
     let mut link = Link::new(frames, protocol);
-    let (requests, mut queued) = mpsc::channel(QUEUED_MAX);
-    let results = raft.stream_append(stream::poll_fn(move |context| queued.poll_recv(context)));
+    let (requests, mut requests_rx) = mpsc::channel(QUEUED_MAX);
+    let results = raft.stream_append(stream::poll_fn(move |context| {
+        requests_rx.poll_recv(context)
+    }));
     let mut results = std::pin::pin!(results);
     loop {
         let forward_request = async {
             let slot = requests.reserve().await.map_err(|_| WireError::Closed)?;
-            slot.send(accept(local, link.receive(None).await?)?);
+            slot.send(validate_append(local, link.receive(None).await?)?);
             Ok::<_, WireError>(())
         };
         tokio::select! {
@@ -34,16 +42,19 @@ pub(crate) async fn serve(local: &Local, frames: Frames, protocol: u32) -> Resul
                 Some(Ok(result)) => link.send(&to_response(result, protocol)).await?,
                 _ => return Ok(()),
             },
-            forwarded = forward_request => forwarded?,
+            result = forward_request => result?,
         }
     }
 }
 
-fn accept(local: &Local, append: Append) -> Result<AppendEntriesRequest<Engine>, WireError> {
+fn validate_append(
+    local: &LocalNode,
+    append: AppendRequest,
+) -> Result<AppendEntriesRequest<TypeConfig>, WireError> {
     let id = local.node_id();
     let reject = |reason: String| {
         local.report_stall(id, reason.clone());
-        WireError::Refused(reason)
+        WireError::Rejected(reason)
     };
     if !append.entries.is_empty() {
         if local.store.health.free_space() < FREE_BYTES_MIN {
@@ -53,25 +64,26 @@ fn accept(local: &Local, append: Append) -> Result<AppendEntriesRequest<Engine>,
         }
         local.stalls.clear(id);
     }
-    let entries: Result<_, _> = append.entries.into_iter().map(from_entry).collect();
+    let entries: Result<_, _> = append.entries.into_iter().map(to_raft_entry).collect();
     Ok(AppendEntriesRequest {
-        vote: from_vote(append.vote),
-        prev_log_id: append.prev.map(log_id),
+        vote: to_raft_vote(append.vote),
+        prev_log_id: append.prev.map(to_log_id),
         entries: entries
             .map_err(|error| reject(format!("node {id} cannot decode a log entry: {error}")))?,
-        leader_commit: append.committed.map(log_id),
+        leader_commit: append.committed.map(to_log_id),
     })
 }
 
-fn to_response(result: AppendResult<Engine>, protocol: u32) -> Appended {
+fn to_response(result: AppendResult<TypeConfig>, protocol: u32) -> AppendResponse {
     match result {
-        Ok(last) => Appended::Upto(last.as_ref().map(pos)),
-        Err(AppendError::HigherVote(vote)) => Appended::HigherVote(to_vote(&vote)),
+        Ok(last) => AppendResponse::Success(last.as_ref().map(to_log_pos)),
+        Err(AppendError::HigherVote(vote)) => AppendResponse::HigherVote(to_store_vote(&vote)),
         Err(AppendError::Conflict { log_id, hint }) => match hint {
-            Some(hint) if protocol >= PROGRESS_LEVEL => {
-                Appended::ConflictWithHint((pos(&log_id), hint.log_ids.iter().map(pos).collect()))
-            }
-            _ => Appended::Conflict(pos(&log_id)),
+            Some(hint) if protocol >= PROGRESS_LEVEL => AppendResponse::ConflictWithHint((
+                to_log_pos(&log_id),
+                hint.log_ids.iter().map(to_log_pos).collect(),
+            )),
+            _ => AppendResponse::Conflict(to_log_pos(&log_id)),
         },
     }
 }

@@ -3,13 +3,15 @@
 //! openraft treats every response as proof that the member still follows this leader. Each response
 //! must therefore come from the member, and belong to a request of the same stream (G2, G3).
 
-use super::link::{Link, extended_ms};
+use super::link::{Link, backoff_ms};
 use crate::raft::engine::types::{
-    BATCH_BYTES_MAX, Engine, from_vote, log_id, pos, to_entry, to_vote,
+    BATCH_BYTES_MAX, TypeConfig, to_log_id, to_log_pos, to_raft_vote, to_store_entry, to_store_vote,
 };
 use crate::raft::peers::handshake::dial_member;
-use crate::raft::peers::local::Local;
-use crate::raft::peers::wire::{Append, Appended, ConnectionKind, OLDEST_PROTOCOL, WireError};
+use crate::raft::peers::local_node::LocalNode;
+use crate::raft::peers::wire::{
+    AppendRequest, AppendResponse, ConnectionKind, OLDEST_PROTOCOL, WireError,
+};
 use curfew_model::domain::NodeId;
 use curfew_store::LogPos;
 use futures::{Stream, StreamExt as _, stream};
@@ -27,9 +29,10 @@ const ENTRIES_STALL_MS: u64 = 2_000;
 /// openraft sends one heartbeat at a time, so a dead heartbeat connection must be replaced quickly.
 const HEARTBEAT_STALL_MS: u64 = 450;
 
-/// The state that outlives a stream. openraft uses separate senders for entries and heartbeats.
+/// Holds the connection across append streams. openraft uses separate senders for entries and
+/// heartbeats.
 pub(crate) struct AppendSender {
-    local: Arc<Local>,
+    local: Arc<LocalNode>,
     target: NodeId,
     link: Option<Link>,
     carries_entries: bool,
@@ -38,7 +41,7 @@ pub(crate) struct AppendSender {
 }
 
 impl AppendSender {
-    pub(crate) fn new(local: Arc<Local>, target: NodeId) -> Self {
+    pub(crate) fn new(local: Arc<LocalNode>, target: NodeId) -> Self {
         Self {
             local,
             target,
@@ -52,8 +55,8 @@ impl AppendSender {
     pub(crate) fn stream(
         &mut self,
         address: String,
-        requests: impl Stream<Item = AppendEntriesRequest<Engine>> + Unpin,
-    ) -> impl Stream<Item = Result<AppendResult<Engine>, WireError>> {
+        requests: impl Stream<Item = AppendEntriesRequest<TypeConfig>> + Unpin,
+    ) -> impl Stream<Item = Result<AppendResult<TypeConfig>, WireError>> {
         let pipeline = Pipeline {
             sender: self,
             address,
@@ -74,7 +77,7 @@ impl AppendSender {
     async fn connect(&mut self, address: &str) -> Result<&mut Link, WireError> {
         if self.link.is_none() {
             let kind = ConnectionKind::Appends(());
-            let frames = match self.local.spares.take(self.target) {
+            let frames = match self.local.spare_connections.take(self.target) {
                 Some(spare) => spare,
                 None => dial_member(&self.local, self.target, address, kind).await?,
             };
@@ -98,17 +101,17 @@ impl AppendSender {
         }
     }
 
-    fn stall_ms(&self) -> u64 {
+    fn stall_timeout_ms(&self) -> u64 {
         let base_ms = match self.carries_entries {
             true => ENTRIES_STALL_MS,
             false => HEARTBEAT_STALL_MS,
         };
-        extended_ms(base_ms, self.timeouts) + self.local.round_trips.slack_ms_to(self.target)
+        backoff_ms(base_ms, self.timeouts) + self.local.round_trips.extra_timeout_ms(self.target)
     }
 }
 
 struct SentAppend {
-    /// Its last entry, or the preceding entry if it has none.
+    /// The append's last entry, or the preceding entry for a heartbeat.
     last: Option<LogPos>,
     bytes: usize,
 }
@@ -120,9 +123,9 @@ struct Pipeline<'a, S> {
     in_flight: VecDeque<SentAppend>,
 }
 
-impl<S: Stream<Item = AppendEntriesRequest<Engine>> + Unpin> Pipeline<'_, S> {
+impl<S: Stream<Item = AppendEntriesRequest<TypeConfig>> + Unpin> Pipeline<'_, S> {
     /// Returns `None` once every request has its response.
-    async fn next_response(&mut self) -> Result<Option<AppendResult<Engine>>, WireError> {
+    async fn next_response(&mut self) -> Result<Option<AppendResult<TypeConfig>>, WireError> {
         if self.in_flight.is_empty() {
             let Some(request) = self.requests.next().await else {
                 return Ok(None);
@@ -130,29 +133,29 @@ impl<S: Stream<Item = AppendEntriesRequest<Engine>> + Unpin> Pipeline<'_, S> {
             self.queue(request).await?;
         }
         loop {
-            let has_room = self.in_flight.len() < PIPELINE_MAX
+            let has_capacity = self.in_flight.len() < PIPELINE_MAX
                 && self.in_flight.iter().map(|sent| sent.bytes).sum::<usize>() < PIPELINE_BYTES_MAX;
-            let stall_ms = self.sender.stall_ms();
+            let stall_ms = self.sender.stall_timeout_ms();
             let link = self.sender.link.as_mut().ok_or(WireError::Closed)?;
             tokio::select! {
                 biased;
-                response = link.receive(Some(stall_ms)) => return self.complete(response?).map(Some),
-                Some(request) = self.requests.next(), if has_room => self.queue(request).await?,
+                response = link.receive(Some(stall_ms)) => return self.handle_response(response?).map(Some),
+                Some(request) = self.requests.next(), if has_capacity => self.queue(request).await?,
             }
         }
     }
 
-    async fn queue(&mut self, request: AppendEntriesRequest<Engine>) -> Result<(), WireError> {
-        let append = Append {
-            vote: to_vote(&request.vote),
-            prev: request.prev_log_id.as_ref().map(pos),
-            entries: request.entries.into_iter().map(to_entry).collect(),
-            committed: request.leader_commit.as_ref().map(pos),
+    async fn queue(&mut self, request: AppendEntriesRequest<TypeConfig>) -> Result<(), WireError> {
+        let append = AppendRequest {
+            vote: to_store_vote(&request.vote),
+            prev: request.prev_log_id.as_ref().map(to_log_pos),
+            entries: request.entries.into_iter().map(to_store_entry).collect(),
+            committed: request.leader_commit.as_ref().map(to_log_pos),
         };
         if let Some(first) = append.entries.first() {
             // openraft purges nothing that an open stream needs, so a member that keeps falling
             // behind would fill the leader's disk. Ending the stream switches it to a snapshot.
-            if first.at.index < self.sender.local.retention_floor.load(Ordering::Relaxed) {
+            if first.pos.index < self.sender.local.retention_floor.load(Ordering::Relaxed) {
                 return Err(WireError::Closed);
             }
             self.sender.carries_entries = true;
@@ -164,14 +167,17 @@ impl<S: Stream<Item = AppendEntriesRequest<Engine>> + Unpin> Pipeline<'_, S> {
         self.sender.connect(&self.address).await?.queue(&append)
     }
 
-    fn complete(&mut self, response: Appended) -> Result<AppendResult<Engine>, WireError> {
+    fn handle_response(
+        &mut self,
+        response: AppendResponse,
+    ) -> Result<AppendResult<TypeConfig>, WireError> {
         let sent = self.in_flight.pop_front().ok_or(WireError::Closed)?;
-        let conflict = |at, hint| AppendError::Conflict {
-            log_id: log_id(at),
+        let conflict = |pos, hint| AppendError::Conflict {
+            log_id: to_log_id(pos),
             hint,
         };
         Ok(match response {
-            Appended::Upto(last) => {
+            AppendResponse::Success(last) => {
                 debug_assert_eq!(last, sent.last, "a response belongs to another append (G2)");
                 if self.in_flight.is_empty() {
                     self.sender.timeouts = 0;
@@ -179,14 +185,14 @@ impl<S: Stream<Item = AppendEntriesRequest<Engine>> + Unpin> Pipeline<'_, S> {
                 if sent.bytes > 0 {
                     self.sender.local.stalls.clear(self.sender.target);
                 }
-                Ok(last.map(log_id))
+                Ok(last.map(to_log_id))
             }
-            Appended::Conflict(at) => Err(conflict(at, None)),
-            Appended::ConflictWithHint((at, positions)) => {
-                let hint = ConflictHint::new(positions.into_iter().map(log_id).collect());
-                Err(conflict(at, Some(hint)))
+            AppendResponse::Conflict(pos) => Err(conflict(pos, None)),
+            AppendResponse::ConflictWithHint((pos, positions)) => {
+                let hint = ConflictHint::new(positions.into_iter().map(to_log_id).collect());
+                Err(conflict(pos, Some(hint)))
             }
-            Appended::HigherVote(vote) => Err(AppendError::HigherVote(from_vote(vote))),
+            AppendResponse::HigherVote(vote) => Err(AppendError::HigherVote(to_raft_vote(vote))),
         })
     }
 }
@@ -203,26 +209,26 @@ impl<S> Drop for Pipeline<'_, S> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::raft::engine::types::from_entry;
-    use crate::raft::testing::{Plan, TestNode};
+    use crate::raft::engine::types::to_raft_entry;
+    use crate::raft::testing::{NodeOptions, TestNode};
     use curfew_store::{LogEntry, Payload};
     use openraft::async_runtime::WatchReceiver as _;
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
     async fn stream_ends_below_the_retention_floor() {
-        let leader = TestNode::alone(Plan::new(1)).await;
+        let leader = TestNode::start_single(NodeOptions::new(1)).await;
         let local = leader.cluster.local();
         let vote = local.raft().unwrap().metrics().borrow_watched().vote;
         local.retention_floor.store(10, Ordering::Relaxed);
         for (index, is_sent) in [(9, false), (10, true)] {
             let entry = LogEntry {
-                at: LogPos { term: 1, index },
+                pos: LogPos { term: 1, index },
                 payload: Payload::Blank,
             };
             let request = AppendEntriesRequest {
                 vote,
                 prev_log_id: None,
-                entries: vec![from_entry(entry).unwrap()],
+                entries: vec![to_raft_entry(entry).unwrap()],
                 leader_commit: None,
             };
             let mut sender = AppendSender::new(local.clone(), 2);

@@ -3,10 +3,10 @@
 //! A sender can't see whether a large message is moving, because socket buffers and proxies absorb
 //! megabytes. The receiver therefore sends *progress reports*, which are empty frames.
 
-use crate::raft::peers::wire::{Frames, WireError};
+use crate::raft::peers::wire::{FramedStream, WireError};
 use bytes::Bytes;
 use curfew_model::codec::{self, PROGRESS_LEVEL};
-use curfew_platform::clock::wait::{Deadline, Ticks, ticks};
+use curfew_platform::clock::wait::{Deadline, Ticker, ticker};
 use futures::{FutureExt as _, SinkExt, StreamExt as _};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -20,15 +20,15 @@ const CHECK_INTERVAL: Duration = Duration::from_millis(100);
 const DOUBLINGS_MAX: u32 = 4;
 
 /// Extends a timeout after failures, so that a link or disk with long stalls eventually succeeds.
-pub(super) fn extended_ms(base_ms: u64, failures: u32) -> u64 {
+pub(super) fn backoff_ms(base_ms: u64, failures: u32) -> u64 {
     base_ms << failures.min(DOUBLINGS_MAX)
 }
 
 pub(super) struct Link {
-    frames: Frames,
+    frames: FramedStream,
     /// The newest peer protocol that both sides support.
     pub(super) protocol: u32,
-    checks: Ticks,
+    ticker: Ticker,
     /// How much of an incomplete message had arrived at the last check.
     partial_bytes: usize,
     /// `None` if there has been progress since the last wait began.
@@ -36,11 +36,11 @@ pub(super) struct Link {
 }
 
 impl Link {
-    pub(super) fn new(frames: Frames, protocol: u32) -> Self {
+    pub(super) fn new(frames: FramedStream, protocol: u32) -> Self {
         Self {
             frames,
             protocol,
-            checks: ticks(CHECK_INTERVAL),
+            ticker: ticker(CHECK_INTERVAL),
             partial_bytes: 0,
             deadline: None,
         }
@@ -84,7 +84,7 @@ impl Link {
                         return Ok(codec::decode(&frame)?);
                     }
                 }
-                () = self.checks.next() => {
+                () = self.ticker.next() => {
                     if self.frames.read_buffer().len() > self.partial_bytes {
                         self.partial_bytes = self.frames.read_buffer().len();
                         self.deadline = None;
@@ -104,7 +104,7 @@ impl Link {
             tokio::select! {
                 biased;
                 result = &mut work => return result,
-                () = self.checks.next() => self.report_progress(),
+                () = self.ticker.next() => self.report_progress(),
             }
         }
     }

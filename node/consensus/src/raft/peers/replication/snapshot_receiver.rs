@@ -1,33 +1,39 @@
-//! Receives a snapshot and installs it, if the disk has room for it.
+//! Receives a snapshot and installs it if there is enough disk space.
 
-use super::link::{Link, extended_ms};
-use super::snapshot_sender::STALL_MS;
+use super::link::{Link, backoff_ms};
+use super::snapshot_sender::STALL_TIMEOUT_MS;
 use crate::machine;
-use crate::raft::engine::types::{from_vote, snapshot_meta, to_vote};
-use crate::raft::peers::local::Local;
-use crate::raft::peers::wire::{Frames, SnapshotAnswer, SnapshotChunk, SnapshotOffer, WireError};
+use crate::raft::engine::types::{snapshot_meta, to_raft_vote, to_store_vote};
+use crate::raft::peers::local_node::LocalNode;
+use crate::raft::peers::wire::{
+    FramedStream, SnapshotChunk, SnapshotOffer, SnapshotResponse, WireError,
+};
 use curfew_store::{SnapshotFile, StoreError, Vote};
 use openraft::Snapshot;
 use std::fmt::Display;
 
 /// Serves one transfer. `protocol` is the newest one that both sides support.
-pub(crate) async fn serve(local: &Local, frames: Frames, protocol: u32) -> Result<(), WireError> {
+pub(crate) async fn serve(
+    local: &LocalNode,
+    frames: FramedStream,
+    protocol: u32,
+) -> Result<(), WireError> {
     let id = local.node_id();
     let mut link = Link::new(frames, protocol);
-    let offer: SnapshotOffer = link.receive(Some(STALL_MS)).await?;
-    let installed = async {
+    let offer: SnapshotOffer = link.receive(Some(STALL_TIMEOUT_MS)).await?;
+    let transfer = async {
         let file = download(local, &mut link, &offer).await?;
         link.keep_alive(install(local, offer.vote, file)).await
     };
-    let response = match installed.await {
+    let response = match transfer.await {
         Ok(vote) => {
             local.stalls.clear(id);
-            SnapshotAnswer::Installed(vote)
+            SnapshotResponse::Installed(vote)
         }
-        Err(WireError::Refused(cause)) => {
+        Err(WireError::Rejected(cause)) => {
             let reason = format!("node {id} cannot store the leader's snapshot: {cause}");
             local.report_stall(id, reason.clone());
-            SnapshotAnswer::Failed(reason)
+            SnapshotResponse::Failed(reason)
         }
         // The leader reports failed connections, because it knows whether it caused them.
         Err(error) => return Err(error),
@@ -36,7 +42,7 @@ pub(crate) async fn serve(local: &Local, frames: Frames, protocol: u32) -> Resul
 }
 
 async fn download(
-    local: &Local,
+    local: &LocalNode,
     link: &mut Link,
     offer: &SnapshotOffer,
 ) -> Result<SnapshotFile, WireError> {
@@ -44,7 +50,7 @@ async fn download(
     // The leader repeats its offer if it missed the result, and a second copy may not fit.
     if let Some(installed) = local.store.snapshots.newest()
         && installed.meta().last == offer.meta.last
-        && local.contradiction.applied() >= index
+        && local.consistency.last_applied() >= index
     {
         return Ok(installed);
     }
@@ -52,38 +58,44 @@ async fn download(
     let draft = local.store.snapshots.receive(&index.to_string());
     let mut draft = draft.map_err(rejection)?;
     // The sender decides when to retry. This timeout only removes the draft if the sender vanishes.
-    let stall_ms = extended_ms(STALL_MS, u32::MAX);
+    let stall_ms = backoff_ms(STALL_TIMEOUT_MS, u32::MAX);
     loop {
-        link.queue(&SnapshotAnswer::More(()))?;
+        link.queue(&SnapshotResponse::Continue(()))?;
         let SnapshotChunk {
             offset,
             bytes,
-            last,
+            is_last,
         } = link.receive(Some(stall_ms)).await?;
         // Other files may have grown since the last check.
         check_space(local, offer, offset)?;
         local.stalls.clear(local.node_id());
         draft = run_blocking(link, move || draft.write_at(offset, &bytes).map(|()| draft)).await?;
-        if last {
+        if is_last {
             return run_blocking(link, move || draft.finish()).await;
         }
     }
 }
 
-async fn install(local: &Local, vote: Vote, file: SnapshotFile) -> Result<Vote, WireError> {
+async fn install(local: &LocalNode, vote: Vote, file: SnapshotFile) -> Result<Vote, WireError> {
     let raft = local.raft().ok_or(WireError::Closed)?;
     let snapshot = Snapshot {
         meta: snapshot_meta(file.meta()).map_err(rejection)?,
         snapshot: file,
     };
-    let response = raft.install_full_snapshot(from_vote(vote), snapshot).await;
-    Ok(to_vote(&response.map_err(rejection)?.vote))
+    let response = raft
+        .install_full_snapshot(to_raft_vote(vote), snapshot)
+        .await;
+    Ok(to_store_vote(&response.map_err(rejection)?.vote))
 }
 
 /// An installation can't be undone, so running out of space during it would crash the node.
-fn check_space(local: &Local, offer: &SnapshotOffer, received_bytes: u64) -> Result<(), WireError> {
+fn check_space(
+    local: &LocalNode,
+    offer: &SnapshotOffer,
+    received_bytes: u64,
+) -> Result<(), WireError> {
     let snapshots = &local.store.snapshots;
-    match snapshots.missing_space(offer.bytes, received_bytes) {
+    match snapshots.space_shortfall(offer.bytes, received_bytes) {
         0 => Ok(()),
         missing => Err(rejection(format_args!(
             "it needs {} MiB more disk space, and will continue automatically once you free that much",
@@ -101,7 +113,7 @@ async fn run_blocking<T: Send + 'static>(
 }
 
 fn rejection(cause: impl Display) -> WireError {
-    WireError::Refused(cause.to_string())
+    WireError::Rejected(cause.to_string())
 }
 
 #[cfg(test)]
@@ -109,24 +121,24 @@ mod tests {
     use super::*;
     use crate::raft::peers::handshake::dial_member;
     use crate::raft::peers::wire::{ConnectionKind, PROTOCOL};
-    use crate::raft::testing::{Plan, TestNode, wait_for};
+    use crate::raft::testing::{NodeOptions, TestNode, wait_for};
     use openraft::async_runtime::WatchReceiver as _;
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
     async fn repeated_offer_needs_no_disk_space() {
-        let leader = TestNode::alone(Plan::new(1)).await;
-        let member = TestNode::joining(Plan::new(2), &leader).await;
+        let leader = TestNode::start_single(NodeOptions::new(1)).await;
+        let member = TestNode::start_joining(NodeOptions::new(2), &leader).await;
         leader.add_learner(&member).await;
-        let index = leader.cluster.applied();
+        let index = leader.cluster.last_applied();
         wait_for("the member catches up", || {
-            member.cluster.applied() >= index
+            member.cluster.last_applied() >= index
         })
         .await;
         member.cluster.snapshot().await.unwrap();
         let installed = member.cluster.local().store.snapshots.newest().unwrap();
 
         let local = leader.cluster.local();
-        let vote = to_vote(&local.raft().unwrap().metrics().borrow_watched().vote);
+        let vote = to_store_vote(&local.raft().unwrap().metrics().borrow_watched().vote);
         let address = local.member(2).unwrap().peer;
         for is_repeated in [true, false] {
             let mut meta = installed.meta().clone();
@@ -141,7 +153,7 @@ mod tests {
             .unwrap();
             let response = link.receive(None).await.unwrap();
             assert_eq!(
-                matches!(response, SnapshotAnswer::Installed(_)),
+                matches!(response, SnapshotResponse::Installed(_)),
                 is_repeated
             );
         }

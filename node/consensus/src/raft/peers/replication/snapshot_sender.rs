@@ -1,13 +1,13 @@
 //! Sends a snapshot to a member, after checking that both the file and this node's state are sound.
 
-use super::link::{Link, extended_ms};
+use super::link::{Link, backoff_ms};
 use crate::machine;
-use crate::raft::peers::calls::Calls;
-use crate::raft::peers::comparison;
 use crate::raft::peers::handshake::dial;
-use crate::raft::peers::local::Local;
+use crate::raft::peers::local_node::LocalNode;
+use crate::raft::peers::rpc::PeerCalls;
+use crate::raft::peers::state_comparison;
 use crate::raft::peers::wire::{
-    ConnectionKind, SnapshotAnswer, SnapshotChunk, SnapshotOffer, WireError,
+    ConnectionKind, SnapshotChunk, SnapshotOffer, SnapshotResponse, WireError,
 };
 use curfew_model::codec::PROGRESS_LEVEL;
 use curfew_model::domain::NodeId;
@@ -19,7 +19,7 @@ use std::time::Duration;
 const LOG_TARGET: &str = "curfew_consensus::raft::peers::network";
 
 /// How long a transfer may make no progress. This is generous because a retry starts over.
-pub(super) const STALL_MS: u64 = 10_000;
+pub(super) const STALL_TIMEOUT_MS: u64 = 10_000;
 const CHUNK_BYTES: usize = 256 * 1024;
 /// The initial delay before retrying a failed transfer.
 const RETRY_MS: u64 = 250;
@@ -27,15 +27,15 @@ const RETRY_MS: u64 = 250;
 const INSTALL_BYTES_PER_MS: u64 = 1_000;
 
 pub(crate) struct SnapshotSender {
-    local: Arc<Local>,
-    calls: Arc<Calls>,
+    local: Arc<LocalNode>,
+    calls: Arc<PeerCalls>,
     target: NodeId,
     failures: u32,
     timeouts: u32,
 }
 
 impl SnapshotSender {
-    pub(crate) fn new(local: Arc<Local>, calls: Arc<Calls>, target: NodeId) -> Self {
+    pub(crate) fn new(local: Arc<LocalNode>, calls: Arc<PeerCalls>, target: NodeId) -> Self {
         Self {
             local,
             calls,
@@ -63,7 +63,7 @@ impl SnapshotSender {
             Err(error) => {
                 let reason = format!("node {target} is waiting for a snapshot: {error}");
                 self.local.report_stall(target, reason);
-                sleep(Duration::from_millis(extended_ms(RETRY_MS, self.failures))).await;
+                sleep(Duration::from_millis(backoff_ms(RETRY_MS, self.failures))).await;
                 self.failures += 1;
                 self.timeouts += u32::from(matches!(error, WireError::Stalled(_)));
             }
@@ -79,9 +79,9 @@ impl SnapshotSender {
     ) -> Result<Vote, WireError> {
         let local = &self.local;
         // Register only after connecting, so that no log is retained for a member that is down.
-        let _retains_log = local.snapshot_receivers.enter(&local.clock, self.target);
+        let _retention_guard = local.snapshot_receivers.register(&local.clock, self.target);
         let bytes = file.len();
-        let mut stall_ms = extended_ms(STALL_MS, self.timeouts);
+        let mut stall_ms = backoff_ms(STALL_TIMEOUT_MS, self.timeouts);
         if link.protocol < PROGRESS_LEVEL {
             stall_ms += bytes / INSTALL_BYTES_PER_MS;
         }
@@ -91,22 +91,22 @@ impl SnapshotSender {
         let mut offset = 0;
         loop {
             match link.receive(Some(stall_ms)).await? {
-                SnapshotAnswer::Installed(vote) => return Ok(vote),
-                SnapshotAnswer::Failed(reason) => return Err(WireError::Refused(reason)),
-                SnapshotAnswer::More(()) => {}
+                SnapshotResponse::Installed(vote) => return Ok(vote),
+                SnapshotResponse::Failed(reason) => return Err(WireError::Rejected(reason)),
+                SnapshotResponse::Continue(()) => {}
             }
             if offset == 0 {
                 link.keep_alive(self.verify(file)).await?;
                 tracing::info!(target: LOG_TARGET, to = self.target, bytes, "sending a snapshot");
             }
-            let reading = self.read(file, move |file| file.read_chunk(offset, CHUNK_BYTES));
-            let chunk = link.keep_alive(reading).await?;
+            let read_chunk = self.read(file, move |file| file.read_chunk(offset, CHUNK_BYTES));
+            let chunk = link.keep_alive(read_chunk).await?;
             self.check_undisputed()?;
             let end = offset + chunk.len() as u64;
             link.queue(&SnapshotChunk {
                 offset,
                 bytes: chunk.into(),
-                last: end >= bytes,
+                is_last: end >= bytes,
             })?;
             offset = end;
         }
@@ -114,14 +114,14 @@ impl SnapshotSender {
 
     async fn verify(&self, file: &SnapshotFile) -> Result<(), WireError> {
         self.read(file, |file| file.verify_checksum()).await?;
-        comparison::compare_before_copying(&self.local, &self.calls).await;
+        state_comparison::compare_before_copying(&self.local, &self.calls).await;
         self.check_undisputed()
     }
 
     /// A disputed state must not be copied, because the copy would count as a second vote for it.
     fn check_undisputed(&self) -> Result<(), WireError> {
         match self.local.is_data_suspect() {
-            true => Err(WireError::Refused(format!(
+            true => Err(WireError::Rejected(format!(
                 "the state of the leader, node {}, is disputed",
                 self.local.node_id()
             ))),
@@ -142,9 +142,9 @@ impl SnapshotSender {
             Err(error) => error,
         };
         let raft = self.local.running_raft().ok_or(WireError::Closed)?;
-        let requested = raft.trigger().snapshot().await;
-        requested.map_err(|_| WireError::Closed)?;
-        Err(WireError::Refused(format!(
+        let result = raft.trigger().snapshot().await;
+        result.map_err(|_| WireError::Closed)?;
+        Err(WireError::Rejected(format!(
             "the snapshot on the leader, node {}, is damaged and is being rebuilt; check the health \
              and free space of the leader's disk ({error})",
             self.local.node_id()

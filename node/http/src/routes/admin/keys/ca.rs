@@ -1,14 +1,14 @@
 //! Routes to show and rotate the cluster's CA.
 
 use crate::request::call::{Call, HandlerResult};
-use crate::request::handler::{ReadRequest, Unwritten, WriteRequest};
-use crate::routes::ca::no_ca;
+use crate::request::handler::{EarlyReturn, ReadRequest, WriteRequest};
+use crate::routes::ca::no_ca_error;
 use actix_web::HttpResponse;
 use curfew_crypto::ca;
 use curfew_crypto::secret::hex;
-use curfew_model::as_text::AsText;
 use curfew_model::command::Command;
-use curfew_model::domain::{Ca, CaChange, CaRing, OtherCa, Timestamp};
+use curfew_model::domain::{Ca, CaChange, CaRing, SecondaryCa, Timestamp};
+use curfew_model::serde_string::AsText;
 use curfew_service::error::{Kind, Problem};
 use curfew_service::write::AppliedWrite;
 use curfew_state::State;
@@ -19,7 +19,7 @@ use std::time::Duration;
 const LOG_TARGET: &str = "curfew_api::admin::ca";
 
 /// How long to wait for a write to be applied locally before responding.
-const SHOWN_WAIT_MAX: Duration = Duration::from_secs(2);
+const APPLY_TIMEOUT: Duration = Duration::from_secs(2);
 
 #[derive(Serialize, Deserialize, JsonSchema)]
 pub struct CaList {
@@ -43,10 +43,10 @@ pub struct CaShape {
 
 impl CaList {
     fn from_state(state: &State) -> Self {
-        let shapes = state.cas().into_iter().flat_map(|ring| {
+        let cas = state.ca_ring().into_iter().flat_map(|ring| {
             ring.all().map(move |ca| CaShape {
                 name: ca.name.clone(),
-                state: state_of(ring, ca).to_owned(),
+                state: ca_state(ring, ca).to_owned(),
                 fingerprint: hex(&ca.fingerprint),
                 created_at: AsText(ca.created_at),
                 expires_at: AsText(ca.expires_at),
@@ -54,13 +54,11 @@ impl CaList {
                 pem: ca.pem.clone(),
             })
         });
-        Self {
-            cas: shapes.collect(),
-        }
+        Self { cas: cas.collect() }
     }
 }
 
-fn state_of(ring: &CaRing, ca: &Ca) -> &'static str {
+fn ca_state(ring: &CaRing, ca: &Ca) -> &'static str {
     if *ca == ring.signing {
         "signing"
     } else if ca == ring.trusted() {
@@ -74,17 +72,17 @@ fn state_of(ring: &CaRing, ca: &Ca) -> &'static str {
 pub(crate) struct ShowCa;
 
 impl ReadRequest for ShowCa {
-    type Found = CaList;
+    type Output = CaList;
 
-    async fn read(_: &mut Call) -> Result<Self, Problem> {
+    async fn parse(_: &mut Call) -> Result<Self, Problem> {
         Ok(Self)
     }
 
-    fn decide(&self, _: &Call, state: &State, _: Timestamp) -> Result<CaList, Problem> {
+    fn evaluate(&self, _: &Call, state: &State, _: Timestamp) -> Result<CaList, Problem> {
         Ok(CaList::from_state(state))
     }
 
-    fn answer(&self, _: &Call, list: CaList) -> HandlerResult {
+    fn respond(&self, _: &Call, list: CaList) -> HandlerResult {
         Ok(HttpResponse::Ok().json(list))
     }
 }
@@ -92,7 +90,7 @@ impl ReadRequest for ShowCa {
 /// One step of a CA rotation. Each step has a dedicated route.
 pub(crate) trait CaStep: Default {
     /// Returns the change to propose and the name of the affected CA.
-    async fn change(call: &Call, ring: &CaRing) -> Result<(CaChange, String), Problem>;
+    async fn prepare_change(call: &Call, ring: &CaRing) -> Result<(CaChange, String), Problem>;
 }
 
 /// `POST /admin/v1/ca/add`
@@ -100,16 +98,20 @@ pub(crate) trait CaStep: Default {
 pub(crate) struct AddCa;
 
 impl CaStep for AddCa {
-    async fn change(call: &Call, ring: &CaRing) -> Result<(CaChange, String), Problem> {
-        if ring.other.is_some() {
-            return Err(out_of_order(ring));
+    async fn prepare_change(call: &Call, ring: &CaRing) -> Result<(CaChange, String), Problem> {
+        if ring.secondary.is_some() {
+            return Err(out_of_order_error(ring));
         }
         let (cluster, secrets) = (&call.shared.cluster, &call.shared.secrets);
         // Prefer the active secret. A CA that was never encrypted with an older secret can be kept
         // if that older secret turns out to be compromised.
-        let secret_id = match cluster.holders_that_encrypt().await {
+        let secret_id = match cluster.check_active_secret().await {
             Ok(_) => secrets.first_id(),
-            Err(_) => cluster.view().read().common_secret_id().ok_or_else(no_ca)?,
+            Err(_) => cluster
+                .view()
+                .read()
+                .common_secret_id()
+                .ok_or_else(no_ca_error)?,
         };
         let next = ca::create(secrets, secret_id, cluster.now())
             .and_then(|next| ca::cross_sign(secrets, &ring.signing, next))
@@ -126,8 +128,8 @@ impl CaStep for AddCa {
 pub(crate) struct ActivateCa;
 
 impl CaStep for ActivateCa {
-    async fn change(_: &Call, ring: &CaRing) -> Result<(CaChange, String), Problem> {
-        let next = name_of_other_ca(ring, |other| other.is_next)?;
+    async fn prepare_change(_: &Call, ring: &CaRing) -> Result<(CaChange, String), Problem> {
+        let next = secondary_ca_name(ring, |secondary| secondary.is_next)?;
         Ok((CaChange::Activate(ring.signing.fingerprint), next))
     }
 }
@@ -137,8 +139,8 @@ impl CaStep for ActivateCa {
 pub(crate) struct RetireCa;
 
 impl CaStep for RetireCa {
-    async fn change(_: &Call, ring: &CaRing) -> Result<(CaChange, String), Problem> {
-        let previous = name_of_other_ca(ring, |other| !other.is_next)?;
+    async fn prepare_change(_: &Call, ring: &CaRing) -> Result<(CaChange, String), Problem> {
+        let previous = secondary_ca_name(ring, |secondary| !secondary.is_next)?;
         Ok((CaChange::Retire(ring.signing.fingerprint), previous))
     }
 }
@@ -148,7 +150,7 @@ impl CaStep for RetireCa {
 pub(crate) struct ResetCa;
 
 impl CaStep for ResetCa {
-    async fn change(_: &Call, ring: &CaRing) -> Result<(CaChange, String), Problem> {
+    async fn prepare_change(_: &Call, ring: &CaRing) -> Result<(CaChange, String), Problem> {
         let Ca {
             fingerprint, name, ..
         } = &ring.signing;
@@ -157,17 +159,17 @@ impl CaStep for ResetCa {
 }
 
 impl<Step: CaStep> WriteRequest for Step {
-    async fn read(call: &mut Call) -> Result<Self, Problem> {
-        call.no_members().await.map(|()| Self::default())
+    async fn parse(call: &mut Call) -> Result<Self, Problem> {
+        call.require_empty_body().await.map(|()| Self::default())
     }
 
-    async fn act(&mut self, call: &Call) -> Result<AppliedWrite, Unwritten> {
-        let ring = call.shared.cluster.view().read().cas().cloned();
-        let (change, name) = Step::change(call, &ring.ok_or_else(no_ca)?).await?;
-        call.selects(Some(name.clone()), None);
+    async fn execute(&mut self, call: &Call) -> Result<AppliedWrite, EarlyReturn> {
+        let ring = call.shared.cluster.view().read().ca_ring().cloned();
+        let (change, name) = Step::prepare_change(call, &ring.ok_or_else(no_ca_error)?).await?;
+        call.set_audit_target(Some(name.clone()), None);
         let step = change.variant();
-        let done = call.service().propose(Command::ChangeCa(change), None);
-        let written = AppliedWrite::from_done(done.await?)?;
+        let proposal = call.service().propose(Command::ChangeCa(change), None);
+        let written = AppliedWrite::from_applied(proposal.await?)?;
         tracing::info!(
             target: LOG_TARGET,
             step,
@@ -179,26 +181,34 @@ impl<Step: CaStep> WriteRequest for Step {
         Ok(written)
     }
 
-    async fn answer(&self, call: &Call, written: AppliedWrite) -> HandlerResult {
+    async fn respond(&self, call: &Call, written: AppliedWrite) -> HandlerResult {
         let cluster = &call.shared.cluster;
         // The write is committed. If this node does not apply it in time, the response shows the old CAs.
-        let _ = cluster.caught_up(written.index, SHOWN_WAIT_MAX).await;
+        let _ = cluster.wait_for_applied(written.index, APPLY_TIMEOUT).await;
         Ok(HttpResponse::Ok().json(CaList::from_state(&cluster.view().read())))
     }
 }
 
 /// Returns the secondary CA's name, or an error if there is none or it fails `predicate`.
-fn name_of_other_ca(ring: &CaRing, fits: impl Fn(&OtherCa) -> bool) -> Result<String, Problem> {
-    let other = ring.other.as_ref().filter(|other| fits(other));
-    other
-        .map(|other| other.ca.name.clone())
-        .ok_or_else(|| out_of_order(ring))
+fn secondary_ca_name(
+    ring: &CaRing,
+    predicate: impl Fn(&SecondaryCa) -> bool,
+) -> Result<String, Problem> {
+    let secondary = ring
+        .secondary
+        .as_ref()
+        .filter(|secondary| predicate(secondary));
+    secondary
+        .map(|secondary| secondary.ca.name.clone())
+        .ok_or_else(|| out_of_order_error(ring))
 }
 
-fn out_of_order(ring: &CaRing) -> Problem {
-    let (state, step) = match &ring.other {
+fn out_of_order_error(ring: &CaRing) -> Problem {
+    let (state, step) = match &ring.secondary {
         None => ("the cluster has only one CA", "add"),
-        Some(other) if other.is_next => ("the next CA has not been activated yet", "activate"),
+        Some(secondary) if secondary.is_next => {
+            ("the next CA has not been activated yet", "activate")
+        }
         Some(_) => (
             "the new CA is active, but the previous one has not been retired",
             "retire",

@@ -2,15 +2,15 @@
 
 use crate::request::call::{Call, HandlerResult};
 use crate::request::confirm::{self, ConfirmLevel};
-use crate::request::handler::{ReadRequest, Unwritten, WriteRequest};
+use crate::request::handler::{EarlyReturn, ReadRequest, WriteRequest};
 use crate::request::position;
 use actix_web::HttpResponse;
-use curfew_model::as_text::AsText;
-use curfew_model::command::{Command, Outcome, Refusal, RotateSigningKey, WithdrawSigningKey};
+use curfew_model::command::{Command, Outcome, Rejection, RotateSigningKey, WithdrawSigningKey};
 use curfew_model::domain::{
     Keyring, LogIndex, SigningKeyRecord, SigningKeyState, Timestamp, check_reason,
 };
-use curfew_service::actors::Successor;
+use curfew_model::serde_string::AsText;
+use curfew_service::actors::NextSigningKey;
 use curfew_service::error::{Problem, problems};
 use curfew_service::write::AppliedWrite;
 use curfew_state::State;
@@ -23,9 +23,9 @@ const LOG_TARGET: &str = "curfew_api::admin::keyring";
 
 const KID_MAX_BYTES: usize = 64;
 /// Maximum attempts at an update that conflicts with concurrent keyring updates.
-const TRIES_MAX: usize = 16;
+const ATTEMPTS_MAX: usize = 16;
 /// How long to wait for a write to be applied locally before responding.
-const SHOWN_WAIT_MAX: Duration = Duration::from_secs(2);
+const APPLY_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Options for replacing the signing key.
 #[derive(Serialize, Deserialize, JsonSchema)]
@@ -48,52 +48,52 @@ pub struct WithdrawRequest {
 pub(crate) struct ListSigningKeys;
 
 impl ReadRequest for ListSigningKeys {
-    type Found = KeyringShape;
+    type Output = KeyringShape;
 
-    async fn read(_: &mut Call) -> Result<Self, Problem> {
+    async fn parse(_: &mut Call) -> Result<Self, Problem> {
         Ok(Self)
     }
 
-    fn decide(&self, _: &Call, state: &State, _: Timestamp) -> Result<KeyringShape, Problem> {
+    fn evaluate(&self, _: &Call, state: &State, _: Timestamp) -> Result<KeyringShape, Problem> {
         Ok(KeyringShape::from_state(state))
     }
 
-    fn answer(&self, _: &Call, keyring: KeyringShape) -> HandlerResult {
+    fn respond(&self, _: &Call, keyring: KeyringShape) -> HandlerResult {
         Ok(HttpResponse::Ok().json(keyring))
     }
 }
 
 /// `POST /admin/v1/keys/rotate`: replaces the signing key with the next key. Two simultaneous
 /// requests rotate only once.
-pub(crate) struct SigningKeyRotation {
+pub(crate) struct RotateKey {
     force: bool,
     /// The ID of the signing key when the request arrived. If it has changed since, a concurrent
     /// request has already rotated the key.
-    signer: Option<String>,
+    expected_kid: Option<String>,
 }
 
-impl WriteRequest for SigningKeyRotation {
-    async fn read(call: &mut Call) -> Result<Self, Problem> {
-        let signer = signer_of(call.shared.cluster.view().read().keyring());
-        let RotateRequest { force } = call.optional_body().await?.read()?;
+impl WriteRequest for RotateKey {
+    async fn parse(call: &mut Call) -> Result<Self, Problem> {
+        let expected_kid = signing_kid(call.shared.cluster.view().read().keyring());
+        let RotateRequest { force } = call.optional_body().await?.deserialize()?;
         Ok(Self {
             force: force.unwrap_or(false),
-            signer,
+            expected_kid,
         })
     }
 
-    async fn act(&mut self, call: &Call) -> Result<AppliedWrite, Unwritten> {
-        let written = change(call, |made| {
-            let overtaken = signer_of(&made.keyring) != self.signer;
-            if overtaken {
-                Err(problems::refused(Refusal::KeyringChanged(
-                    made.keyring.generation,
+    async fn execute(&mut self, call: &Call) -> Result<AppliedWrite, EarlyReturn> {
+        let update = update_keyring(call, |next_key| {
+            let already_rotated = signing_kid(&next_key.keyring) != self.expected_kid;
+            if already_rotated {
+                Err(problems::from_rejection(Rejection::KeyringChanged(
+                    next_key.keyring.generation,
                 )))
             } else {
-                Ok(rotation(made, self.force))
+                Ok(rotate_command(next_key, self.force))
             }
         });
-        let written = written.await?;
+        let written = update.await?;
         metrics::counter!(names::KEYS_ROTATED_TOTAL).increment(1);
         tracing::info!(
             target: LOG_TARGET,
@@ -104,27 +104,27 @@ impl WriteRequest for SigningKeyRotation {
         Ok(written)
     }
 
-    async fn answer(&self, call: &Call, written: AppliedWrite) -> HandlerResult {
+    async fn respond(&self, call: &Call, written: AppliedWrite) -> HandlerResult {
         respond_with_keyring(call, written.index, None)
     }
 }
 
 /// `POST /admin/v1/keys/{kid}/withdraw`: invalidates a key and all JWTs signed with it.
-pub(crate) struct SigningKeyWithdrawal {
+pub(crate) struct WithdrawKey {
     kid: String,
     reason: Option<String>,
     confirm: ConfirmLevel,
 }
 
-impl WriteRequest for SigningKeyWithdrawal {
-    async fn read(call: &mut Call) -> Result<Self, Problem> {
-        let kid = kid_of(call)?;
-        let WithdrawRequest { reason, confirm } = call.optional_body().await?.read()?;
+impl WriteRequest for WithdrawKey {
+    async fn parse(call: &mut Call) -> Result<Self, Problem> {
+        let kid = parse_kid(call)?;
+        let WithdrawRequest { reason, confirm } = call.optional_body().await?.deserialize()?;
         reason
             .as_deref()
             .map_or(Ok(()), check_reason)
-            .map_err(|error| Problem::field(error.to_string()))?;
-        call.selects(None, reason.as_ref());
+            .map_err(|error| Problem::invalid_field(error.to_string()))?;
+        call.set_audit_target(None, reason.as_ref());
         Ok(Self {
             kid,
             reason,
@@ -132,19 +132,19 @@ impl WriteRequest for SigningKeyWithdrawal {
         })
     }
 
-    async fn act(&mut self, call: &Call) -> Result<AppliedWrite, Unwritten> {
-        let place = call
+    async fn execute(&mut self, call: &Call) -> Result<AppliedWrite, EarlyReturn> {
+        let permit = call
             .service()
-            .confirm_place(self.confirm.confirms())
+            .acquire_confirm_permit(self.confirm.is_everywhere())
             .await?;
-        let mut was_good = false;
+        let mut was_valid = false;
         // Withdrawal is idempotent, so it is safe to retry after a concurrent keyring update.
-        let written = change(call, |made| {
-            was_good = made.keyring.verifies(&self.kid);
-            Ok(withdrawal(made, &self.kid, self.reason.as_ref()))
+        let update = update_keyring(call, |next_key| {
+            was_valid = next_key.keyring.can_verify(&self.kid);
+            Ok(withdraw_command(next_key, &self.kid, self.reason.as_ref()))
         });
-        let written = written.await?;
-        if was_good {
+        let written = update.await?;
+        if was_valid {
             metrics::counter!(names::KEYS_WITHDRAWN_TOTAL).increment(1);
             tracing::warn!(
                 target: LOG_TARGET,
@@ -154,10 +154,10 @@ impl WriteRequest for SigningKeyWithdrawal {
                 "a signing key was withdrawn"
             );
         }
-        Ok(written.confirmed_in(place))
+        Ok(written.with_confirm_permit(permit))
     }
 
-    async fn answer(&self, call: &Call, mut written: AppliedWrite) -> HandlerResult {
+    async fn respond(&self, call: &Call, mut written: AppliedWrite) -> HandlerResult {
         let confirmed = self.confirm.wait(call, &mut written).await?;
         if confirmed.is_none() {
             // The withdrawal is committed. If this node does not apply it in time, the response
@@ -165,7 +165,7 @@ impl WriteRequest for SigningKeyWithdrawal {
             let _ = call
                 .shared
                 .cluster
-                .caught_up(written.index, SHOWN_WAIT_MAX)
+                .wait_for_applied(written.index, APPLY_TIMEOUT)
                 .await;
         }
         respond_with_keyring(call, written.index, confirmed)
@@ -173,53 +173,59 @@ impl WriteRequest for SigningKeyWithdrawal {
 }
 
 /// Generates a next key and proposes a keyring update with it, retrying on conflict.
-async fn change(
+async fn update_keyring(
     call: &Call,
-    mut command: impl FnMut(Successor) -> Result<Command, Problem>,
-) -> Result<AppliedWrite, Unwritten> {
-    let mut tries = 1;
+    mut build_command: impl FnMut(NextSigningKey) -> Result<Command, Problem>,
+) -> Result<AppliedWrite, EarlyReturn> {
+    let mut attempts = 1;
     loop {
-        let made = call
+        let next_key = call
             .shared
             .actors
-            .successor()
+            .generate_next_key()
             .await
             .map_err(Problem::from)?;
-        let done = call.service().propose(command(made)?, None).await?;
-        if tries == TRIES_MAX
-            || !matches!(done.outcome, Outcome::Refused(Refusal::KeyringChanged(_)))
+        let applied = call
+            .service()
+            .propose(build_command(next_key)?, None)
+            .await?;
+        if attempts == ATTEMPTS_MAX
+            || !matches!(
+                applied.outcome,
+                Outcome::Rejected(Rejection::KeyringChanged(_))
+            )
         {
-            return Ok(AppliedWrite::from_done(done)?);
+            return Ok(AppliedWrite::from_applied(applied)?);
         }
-        tries += 1;
+        attempts += 1;
         call.service().catch_up().await?;
     }
 }
 
-fn signer_of(keyring: &Keyring) -> Option<String> {
+fn signing_kid(keyring: &Keyring) -> Option<String> {
     keyring.signing().map(|signer| signer.kid.clone())
 }
 
-fn rotation(made: Successor, force: bool) -> Command {
+fn rotate_command(next_key: NextSigningKey, force: bool) -> Command {
     Command::RotateSigningKey(RotateSigningKey {
-        generation: made.keyring.generation,
+        generation: next_key.keyring.generation,
         force,
-        next: made.next,
+        next: next_key.key,
     })
 }
 
-fn withdrawal(made: Successor, kid: &str, reason: Option<&String>) -> Command {
+fn withdraw_command(next_key: NextSigningKey, kid: &str, reason: Option<&String>) -> Command {
     Command::WithdrawSigningKey(WithdrawSigningKey {
-        generation: made.keyring.generation,
+        generation: next_key.keyring.generation,
         kid: kid.to_owned(),
-        next: made.next,
+        next: next_key.key,
         reason: reason.cloned(),
     })
 }
 
 /// Parses the key ID in the path without checking that the key exists.
-fn kid_of(call: &Call) -> Result<String, Problem> {
-    let kid = call.part("kid")?;
+fn parse_kid(call: &Call) -> Result<String, Problem> {
+    let kid = call.path_param("kid")?;
     let well_formed = (1..=KID_MAX_BYTES).contains(&kid.len())
         && kid
             .bytes()
@@ -227,7 +233,7 @@ fn kid_of(call: &Call) -> Result<String, Problem> {
     if well_formed {
         Ok(kid)
     } else {
-        Err(Problem::field(
+        Err(Problem::invalid_field(
             "kid must be the ID of a signing key, as shown by GET /admin/v1/keys",
         ))
     }
@@ -238,17 +244,17 @@ fn respond_with_keyring(
     index: LogIndex,
     confirmed: Option<confirm::Confirmation>,
 ) -> HandlerResult {
-    let at = position::at(&call.shared, index)?;
+    let position = position::from_index(&call.shared, index)?;
     let keyring = KeyringShape::from_state(&call.shared.cluster.view().read());
     let elapsed_ms = call.shared.clock.boot().ms_since(call.started);
     let mut response = HttpResponse::Ok().json(KeyringChanged {
         keyring,
         index,
-        position: at.to_string(),
+        position: position.to_string(),
         confirmed,
         elapsed_ms,
     });
-    position::put(&mut response, at);
+    position::set_header(&mut response, position);
     Ok(response)
 }
 
@@ -292,7 +298,7 @@ impl KeyringShape {
         let keys = keyring
             .keys
             .iter()
-            .map(|key| SigningKey::from_record(key, state.next_key_signs_from()))
+            .map(|key| SigningKey::from_record(key, state.next_key_ready_at()))
             .collect();
         Self {
             generation: keyring.generation,

@@ -1,59 +1,62 @@
 //! Routes that show and change the policy.
 
-mod change;
+mod enums;
+mod request;
+mod response;
 mod settings;
-mod shape;
-mod values;
 
 use crate::format::etag;
 use crate::request::call::{Call, HandlerResult};
 use crate::request::context::ApiContext;
-use crate::request::handler::{ReadRequest, Unwritten, WriteRequest};
+use crate::request::handler::{EarlyReturn, ReadRequest, WriteRequest};
 use crate::request::position;
-use crate::routes::sessions::change::PATCH_TYPES;
+use crate::routes::sessions::update::PATCH_CONTENT_TYPES;
 use actix_web::HttpResponse;
 use actix_web::http::header::ETAG;
-pub(crate) use change::PolicyRequest;
 use curfew_model::command::{
-    Command, Outcome, Refusal, SetAuditEntriesMax, SetIssuer, SetJwtTyp, SetPolicy, SetSettings,
+    Command, Outcome, Rejection, SetAuditEntriesMax, SetIssuer, SetJwtTyp, SetPolicy, SetSettings,
 };
-use curfew_model::domain::{JwtTyp, LogIndex, Policy, PolicyInForce, SigningKeyRecord, Timestamp};
+use curfew_model::domain::{ActivePolicy, JwtTyp, LogIndex, Policy, SigningKeyRecord, Timestamp};
 use curfew_service::error::{Kind, Problem, problems};
-use curfew_service::sessions::versions::Expected;
+use curfew_service::sessions::versions::ExpectedVersions;
 use curfew_service::write::AppliedWrite;
 use curfew_state::State;
-pub use settings::NamedSettings;
+pub use enums::{AlgName, Exchange, LimitName};
+pub(crate) use request::PolicyRequest;
+pub use response::PolicyAnswer;
+pub(crate) use response::PolicyView;
+pub use settings::PolicyOverrides;
 pub use settings::{SettingList, SettingShape};
-pub use shape::PolicyAnswer;
-pub(crate) use shape::PolicyShape;
-pub use values::{AlgName, Exchange, LimitName};
 
-use change::PolicyChange;
-use shape::{AuditLimits, SettingChanged, changed};
+use request::PolicyChange;
+use response::{AuditLimits, SettingChanged, diff_policies};
 use std::sync::Arc;
 
 const LOG_TARGET: &str = "curfew_api::admin::policy";
 
 /// Maximum attempts at a conflicting update. Up to this many concurrent updates all succeed.
-const TRIES_MAX: usize = 64;
+const ATTEMPTS_MAX: usize = 64;
 
 /// `GET /admin/v1/policy`
 pub(crate) struct ShowPolicy;
 
 impl ReadRequest for ShowPolicy {
-    type Found = CurrentPolicy;
+    type Output = PolicySnapshot;
 
-    async fn read(_: &mut Call) -> Result<Self, Problem> {
+    async fn parse(_: &mut Call) -> Result<Self, Problem> {
         Ok(Self)
     }
 
-    fn decide(&self, _: &Call, state: &State, _: Timestamp) -> Result<CurrentPolicy, Problem> {
-        CurrentPolicy::from_state(state)
+    fn evaluate(&self, _: &Call, state: &State, _: Timestamp) -> Result<PolicySnapshot, Problem> {
+        PolicySnapshot::from_state(state)
     }
 
-    fn answer(&self, call: &Call, seen: CurrentPolicy) -> HandlerResult {
-        let position = position::at(&call.shared, seen.applied)?.to_string();
-        Ok(answer(&seen.answer(position), seen.in_force.version))
+    fn respond(&self, call: &Call, current: PolicySnapshot) -> HandlerResult {
+        let position = position::from_index(&call.shared, current.last_applied)?.to_string();
+        Ok(respond_with_etag(
+            &current.to_response(position),
+            current.active.version,
+        ))
     }
 }
 
@@ -65,40 +68,40 @@ pub(crate) async fn settings(_: Call) -> HandlerResult {
 /// `PATCH /admin/v1/policy` (or `PUT`). Omitted settings are left unchanged.
 pub(crate) struct ChangePolicy {
     change: PolicyChange,
-    expected: Expected,
+    expected: ExpectedVersions,
     /// The settings that this request changed. `None` for a replayed response.
-    changed: Option<Vec<SettingChanged>>,
+    changes: Option<Vec<SettingChanged>>,
 }
 
 impl WriteRequest for ChangePolicy {
-    async fn read(call: &mut Call) -> Result<Self, Problem> {
-        let in_header = etag::if_match(call.headers())?;
-        let change = PolicyChange::read(call.body_of_type(PATCH_TYPES).await?)?;
+    async fn parse(call: &mut Call) -> Result<Self, Problem> {
+        let if_match = etag::if_match(call.headers())?;
+        let change = PolicyChange::parse(call.body_with_content_type(PATCH_CONTENT_TYPES).await?)?;
         if change.dry_run {
-            call.only_reads();
+            call.mark_read_only();
         }
         let expected = match change.version {
-            Some(version) if !in_header.allows(version) => {
-                return Err(Problem::field(
+            Some(version) if !if_match.allows(version) => {
+                return Err(Problem::invalid_field(
                     "If-Match and the version field differ; send only one of them",
                 ));
             }
-            Some(version) => Expected::only(version),
-            None => in_header,
+            Some(version) => ExpectedVersions::only(version),
+            None => if_match,
         };
         Ok(Self {
             change,
             expected,
-            changed: None,
+            changes: None,
         })
     }
 
-    async fn act(&mut self, call: &Call) -> Result<AppliedWrite, Unwritten> {
-        for _ in 0..TRIES_MAX {
-            let seen = CurrentPolicy::now(&call.shared)?;
-            let wanted = seen.wanted(&call.shared, &self.change, &self.expected)?;
-            let changed = seen.changes(&wanted);
-            let names = changed
+    async fn execute(&mut self, call: &Call) -> Result<AppliedWrite, EarlyReturn> {
+        for _ in 0..ATTEMPTS_MAX {
+            let current = PolicySnapshot::load(&call.shared)?;
+            let updated = current.with_change(&call.shared, &self.change, &self.expected)?;
+            let changes = current.diff(&updated);
+            let names = changes
                 .iter()
                 .map(|change| change.name.as_str())
                 .collect::<Vec<_>>()
@@ -111,24 +114,29 @@ impl WriteRequest for ChangePolicy {
                     ""
                 }
             );
-            call.selects((!target.is_empty()).then_some(target), None);
+            call.set_audit_target((!target.is_empty()).then_some(target), None);
             if self.change.dry_run {
-                return Err(wanted.rehearsed(call, changed)?.into());
+                return Err(updated.dry_run_response(call, changes)?.into());
             }
-            let next =
-                next_key(&call.shared, &seen.in_force.policy, &wanted.in_force.policy).await?;
-            let done = call
+            let next = generate_key_if_alg_changed(
+                &call.shared,
+                &current.active.policy,
+                &updated.active.policy,
+            )
+            .await?;
+            let applied = call
                 .service()
-                .propose(seen.command(&wanted, next), None)
+                .propose(current.build_command(&updated, next), None)
                 .await?;
-            match &done.outcome {
+            match &applied.outcome {
                 // The keyring changed after the next key was generated. Retry with a new key.
-                Outcome::Refused(Refusal::KeyringChanged(_)) => {}
+                Outcome::Rejected(Rejection::KeyringChanged(_)) => {}
                 // A concurrent update was applied first. The caller didn't require a version, so
                 // retry.
-                Outcome::Refused(Refusal::PolicyChanged(_)) if !self.expected.is_given() => {}
+                Outcome::Rejected(Rejection::PolicyChanged(_)) if !self.expected.is_specified() => {
+                }
                 _ => {
-                    let written = AppliedWrite::from_done(done)?;
+                    let written = AppliedWrite::from_applied(applied)?;
                     tracing::info!(
                         target: LOG_TARGET,
                         by = call.caller.name(),
@@ -136,7 +144,7 @@ impl WriteRequest for ChangePolicy {
                         changed = names,
                         "the policy was changed"
                     );
-                    self.changed = Some(changed);
+                    self.changes = Some(changes);
                     return Ok(written);
                 }
             }
@@ -145,25 +153,26 @@ impl WriteRequest for ChangePolicy {
         Err(Problem::new(Kind::Overloaded, detail).mark_final().into())
     }
 
-    async fn answer(&self, call: &Call, written: AppliedWrite) -> HandlerResult {
-        let seen = CurrentPolicy::now(&call.shared)?;
-        let shown = seen.answer(position::at(&call.shared, written.index)?.to_string());
-        let shown = shown.with_changes(self.changed.clone(), false);
-        Ok(answer(&shown, seen.in_force.version))
+    async fn respond(&self, call: &Call, written: AppliedWrite) -> HandlerResult {
+        let current = PolicySnapshot::load(&call.shared)?;
+        let body =
+            current.to_response(position::from_index(&call.shared, written.index)?.to_string());
+        let body = body.with_changes(self.changes.clone(), false);
+        Ok(respond_with_etag(&body, current.active.version))
     }
 }
 
 /// The policy record together with the settings that are stored separately.
-pub(crate) struct CurrentPolicy {
-    in_force: Arc<PolicyInForce>,
+pub(crate) struct PolicySnapshot {
+    active: Arc<ActivePolicy>,
     issuer: String,
     jwt_typ: JwtTyp,
     audit: AuditLimits,
-    applied: LogIndex,
+    last_applied: LogIndex,
 }
 
-impl CurrentPolicy {
-    fn now(shared: &ApiContext) -> Result<Self, Problem> {
+impl PolicySnapshot {
+    fn load(shared: &ApiContext) -> Result<Self, Problem> {
         Self::from_state(&shared.cluster.view().read())
     }
 
@@ -177,14 +186,14 @@ impl CurrentPolicy {
                 entries_max: chain.entries_max,
                 retention_seconds: chain.retention_seconds,
             },
-            in_force: state.policy_in_force().clone(),
-            applied: state.last_applied(),
+            active: state.active_policy().clone(),
+            last_applied: state.last_applied(),
         })
     }
 
-    fn answer(&self, position: String) -> PolicyAnswer<PolicyShape<'_>> {
+    fn to_response(&self, position: String) -> PolicyAnswer<PolicyView<'_>> {
         PolicyAnswer::new(
-            &self.in_force,
+            &self.active,
             &self.issuer,
             self.jwt_typ,
             self.audit,
@@ -193,23 +202,23 @@ impl CurrentPolicy {
     }
 
     /// Checks the expected version and returns a validated copy with `change` applied.
-    fn wanted(
+    fn with_change(
         &self,
         shared: &ApiContext,
         change: &PolicyChange,
-        expected: &Expected,
+        expected: &ExpectedVersions,
     ) -> Result<Self, Problem> {
-        let PolicyInForce {
+        let ActivePolicy {
             version, policy, ..
-        } = &*self.in_force;
+        } = &*self.active;
         if !expected.allows(*version) {
-            return Err(problems::refused(Refusal::PolicyChanged(*version)));
+            return Err(problems::from_rejection(Rejection::PolicyChanged(*version)));
         }
-        let policy = Arc::new(change.applied_to(policy, &shared.settings.timing)?);
+        let policy = Arc::new(change.apply_to(policy, &shared.settings.timing)?);
         Ok(Self {
-            in_force: Arc::new(PolicyInForce {
+            active: Arc::new(ActivePolicy {
                 policy,
-                ..PolicyInForce::clone(&self.in_force)
+                ..ActivePolicy::clone(&self.active)
             }),
             issuer: change.issuer.clone().unwrap_or_else(|| self.issuer.clone()),
             jwt_typ: change.jwt_typ.unwrap_or(self.jwt_typ),
@@ -219,34 +228,37 @@ impl CurrentPolicy {
                     .or(self.audit.retention_seconds)
                     .filter(|seconds| *seconds > 0),
             },
-            applied: self.applied,
+            last_applied: self.last_applied,
         })
     }
 
-    fn changes(&self, wanted: &Self) -> Vec<SettingChanged> {
-        let mut changes = changed(&self.in_force.policy, &wanted.in_force.policy);
-        if self.issuer != wanted.issuer {
+    fn diff(&self, updated: &Self) -> Vec<SettingChanged> {
+        let mut changes = diff_policies(&self.active.policy, &updated.active.policy);
+        if self.issuer != updated.issuer {
             changes.push(SettingChanged::new(
                 "issuer",
                 &*self.issuer,
-                &*wanted.issuer,
+                &*updated.issuer,
             ));
         }
-        if self.jwt_typ != wanted.jwt_typ {
+        if self.jwt_typ != updated.jwt_typ {
             changes.push(SettingChanged::new(
                 "jwt_typ",
                 self.jwt_typ.name(),
-                wanted.jwt_typ.name(),
+                updated.jwt_typ.name(),
             ));
         }
-        if self.audit.entries_max != wanted.audit.entries_max {
+        if self.audit.entries_max != updated.audit.entries_max {
             changes.push(SettingChanged::new(
                 "audit_entries_max",
                 self.audit.entries_max,
-                wanted.audit.entries_max,
+                updated.audit.entries_max,
             ));
         }
-        let (from, to) = (self.audit.retention_seconds, wanted.audit.retention_seconds);
+        let (from, to) = (
+            self.audit.retention_seconds,
+            updated.audit.retention_seconds,
+        );
         if from != to {
             changes.push(SettingChanged::new("audit_retention_seconds", from, to));
         }
@@ -255,21 +267,21 @@ impl CurrentPolicy {
 
     /// Builds the command for an update. A change to a single record uses a dedicated command,
     /// because older releases cannot read `SetSettings`.
-    fn command(&self, wanted: &Self, next: Option<SigningKeyRecord>) -> Command {
-        let expected_version = self.in_force.version;
+    fn build_command(&self, updated: &Self, next: Option<SigningKeyRecord>) -> Command {
+        let expected_version = self.active.version;
         let policy = SetPolicy {
             expected_version,
-            policy: Policy::clone(&wanted.in_force.policy),
+            policy: Policy::clone(&updated.active.policy),
             next,
         };
-        let issuer = (self.issuer != wanted.issuer).then(|| wanted.issuer.clone());
-        let jwt_typ = (self.jwt_typ != wanted.jwt_typ).then_some(wanted.jwt_typ);
-        let audit_entries_max = (self.audit.entries_max != wanted.audit.entries_max)
-            .then_some(wanted.audit.entries_max);
-        let retention = wanted.audit.retention_seconds;
+        let issuer = (self.issuer != updated.issuer).then(|| updated.issuer.clone());
+        let jwt_typ = (self.jwt_typ != updated.jwt_typ).then_some(updated.jwt_typ);
+        let audit_entries_max = (self.audit.entries_max != updated.audit.entries_max)
+            .then_some(updated.audit.entries_max);
+        let retention = updated.audit.retention_seconds;
         let audit_retention_seconds =
             (self.audit.retention_seconds != retention).then(|| retention.unwrap_or(0));
-        let is_same_policy = self.in_force.policy == wanted.in_force.policy;
+        let is_same_policy = self.active.policy == updated.active.policy;
         match (issuer, jwt_typ, audit_entries_max, audit_retention_seconds) {
             (None, None, None, None) => Command::SetPolicy(policy),
             (Some(issuer), None, None, None) if is_same_policy => Command::SetIssuer(SetIssuer {
@@ -296,33 +308,33 @@ impl CurrentPolicy {
         }
     }
 
-    fn rehearsed(&self, call: &Call, changes: Vec<SettingChanged>) -> HandlerResult {
-        let position = position::at(&call.shared, self.applied)?.to_string();
-        Ok(answer(
-            &self.answer(position).with_changes(Some(changes), true),
-            self.in_force.version,
+    fn dry_run_response(&self, call: &Call, changes: Vec<SettingChanged>) -> HandlerResult {
+        let position = position::from_index(&call.shared, self.last_applied)?.to_string();
+        Ok(respond_with_etag(
+            &self.to_response(position).with_changes(Some(changes), true),
+            self.active.version,
         ))
     }
 }
 
-async fn next_key(
+async fn generate_key_if_alg_changed(
     shared: &ApiContext,
-    present: &Policy,
-    wanted: &Policy,
+    current: &Policy,
+    updated: &Policy,
 ) -> Result<Option<SigningKeyRecord>, Problem> {
-    if present.jwt_alg == wanted.jwt_alg {
+    if current.jwt_alg == updated.jwt_alg {
         return Ok(None);
     }
-    let made = shared
+    let next_key = shared
         .actors
-        .successor_for(wanted.jwt_alg)
+        .generate_next_key_with_alg(updated.jwt_alg)
         .await
         .map_err(Problem::from)?;
-    Ok(Some(made.next))
+    Ok(Some(next_key.key))
 }
 
-fn answer(shown: &PolicyAnswer<PolicyShape<'_>>, version: u64) -> HttpResponse {
+fn respond_with_etag(body: &PolicyAnswer<PolicyView<'_>>, version: u64) -> HttpResponse {
     HttpResponse::Ok()
         .insert_header((ETAG, format!("\"{version}\"")))
-        .json(shown)
+        .json(body)
 }

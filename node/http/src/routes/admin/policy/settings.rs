@@ -1,8 +1,8 @@
 //! Policy settings, as specified in a configuration file or request and as returned by the API.
 
-use super::values::{AlgName, Exchange, LimitName};
+use super::enums::{AlgName, Exchange, LimitName};
 use curfew_model::domain::{
-    AcrTable, NumberSetting, Policy, Preset, SETTINGS, SETTINGS_BESIDE, SessionLimit, setting,
+    AcrTable, EXTRA_SETTINGS, NumberSetting, Policy, Preset, SETTINGS, SessionLimit, find_setting,
 };
 use schemars::{JsonSchema, SchemaGenerator};
 use serde::de::{Error, MapAccess};
@@ -22,7 +22,7 @@ static NAMES: LazyLock<Vec<&'static str>> = LazyLock::new(|| {
 
 /// The policy settings that a request or configuration file explicitly specifies.
 #[derive(Clone, Debug, Default, PartialEq)]
-pub struct NamedSettings {
+pub struct PolicyOverrides {
     /// A predefined set of session lifetimes.
     pub preset: Option<Preset>,
     /// Numeric settings, each in its own unit. `None` clears a setting.
@@ -39,32 +39,32 @@ pub struct NamedSettings {
     pub acr: Option<AcrTable>,
 }
 
-impl NamedSettings {
+impl PolicyOverrides {
     /// Deserializes the next value in `map` as the setting `name`.
     ///
     /// # Errors
     /// Fails if the setting is unknown or its value has the wrong type.
-    pub fn read<'de, A: MapAccess<'de>>(
+    pub fn deserialize_setting<'de, A: MapAccess<'de>>(
         &mut self,
         name: &str,
-        members: &mut A,
+        map: &mut A,
     ) -> Result<(), A::Error> {
         match name {
-            "preset" => self.preset = Some(members.next_value()?),
-            "refresh_by_expired_jwt" => self.refresh_by_expired_jwt = Some(members.next_value()?),
+            "preset" => self.preset = Some(map.next_value()?),
+            "refresh_by_expired_jwt" => self.refresh_by_expired_jwt = Some(map.next_value()?),
             "rotate_on_reauthentication" => {
-                self.rotate_on_reauthentication = Some(members.next_value()?);
+                self.rotate_on_reauthentication = Some(map.next_value()?);
             }
-            "sessions_per_user_mode" => self.sessions_per_user_mode = Some(members.next_value()?),
-            "jwt_alg" => self.jwt_alg = Some(members.next_value()?),
-            "acr" => self.acr = Some(members.next_value()?),
+            "sessions_per_user_mode" => self.sessions_per_user_mode = Some(map.next_value()?),
+            "jwt_alg" => self.jwt_alg = Some(map.next_value()?),
+            "acr" => self.acr = Some(map.next_value()?),
             _ => {
-                let (name, number) =
-                    number(name).ok_or_else(|| A::Error::unknown_field(name, &NAMES))?;
-                let value = if number.can_be_absent {
-                    members.next_value()?
+                let (name, number) = find_number_setting(name)
+                    .ok_or_else(|| A::Error::unknown_field(name, &NAMES))?;
+                let value = if number.is_nullable {
+                    map.next_value()?
                 } else {
-                    Some(members.next_value()?)
+                    Some(map.next_value()?)
                 };
                 self.numbers.insert(name, value);
             }
@@ -80,21 +80,21 @@ impl NamedSettings {
 
     /// Sets a numeric setting. Unknown names are ignored.
     pub fn set_number(&mut self, name: &str, value: Option<u64>) {
-        if let Some((name, _)) = number(name) {
+        if let Some((name, _)) = find_number_setting(name) {
             self.numbers.insert(name, value);
         }
     }
 
     /// Returns a copy of `current` with the preset and then the individual overrides applied.
     #[must_use]
-    pub fn applied_to(&self, present: &Policy) -> Policy {
+    pub fn apply_to(&self, current: &Policy) -> Policy {
         let mut policy = self.preset.map_or_else(
-            || present.clone(),
-            |preset| self.with_lifetimes_of(preset, present),
+            || current.clone(),
+            |preset| self.apply_preset(preset, current),
         );
         for (name, value) in &self.numbers {
-            if let Some((_, number)) = number(name) {
-                (number.put)(&mut policy, *value);
+            if let Some((_, number)) = find_number_setting(name) {
+                (number.set)(&mut policy, *value);
             }
         }
         if let (Some(limit), Some(mode)) =
@@ -116,66 +116,68 @@ impl NamedSettings {
     }
 
     /// Applies the preset's lifetimes, raising its maximums to fit any explicit lifetimes.
-    fn with_lifetimes_of(&self, preset: Preset, present: &Policy) -> Policy {
-        let ms = |name| {
+    fn apply_preset(&self, preset: Preset, current: &Policy) -> Policy {
+        let override_ms = |name| {
             self.number(name)
                 .flatten()
                 .map_or(0, |seconds| seconds.saturating_mul(1000))
         };
-        let preset = Policy::preset(preset);
+        let preset = Policy::from_preset(preset);
         Policy {
             session_ttl_ms: preset.session_ttl_ms,
-            session_ttl_max_ms: preset.session_ttl_max_ms.max(ms("session_ttl_seconds")),
+            session_ttl_max_ms: preset
+                .session_ttl_max_ms
+                .max(override_ms("session_ttl_seconds")),
             idle_timeout_ms: preset.idle_timeout_ms,
             idle_timeout_max_ms: preset
                 .idle_timeout_max_ms
-                .map(|max| max.max(ms("idle_timeout_seconds"))),
-            ..present.clone()
+                .map(|max| max.max(override_ms("idle_timeout_seconds"))),
+            ..current.clone()
         }
     }
 }
 
-fn number(name: &str) -> Option<(&'static str, &'static NumberSetting)> {
-    let setting = setting(name)?;
+fn find_number_setting(name: &str) -> Option<(&'static str, &'static NumberSetting)> {
+    let setting = find_setting(name)?;
     Some((setting.name, setting.number.as_ref()?))
 }
 
 /// Serializes a policy as a map of its settings.
-pub(super) struct ShownSettings<'a>(pub(super) &'a Policy);
+pub(super) struct SettingsView<'a>(pub(super) &'a Policy);
 
-impl ShownSettings<'_> {
+impl SettingsView<'_> {
     /// Writes the settings to `map` in the order of [`SETTINGS`].
-    pub(super) fn write_to<M: SerializeMap>(&self, members: &mut M) -> Result<(), M::Error> {
+    pub(super) fn write_to<M: SerializeMap>(&self, map: &mut M) -> Result<(), M::Error> {
         let policy = self.0;
         let limit_mode = |limit: SessionLimit| LimitName::from(limit.mode);
         for setting in SETTINGS {
             let name = setting.name;
             match (&setting.number, name) {
-                (Some(number), _) => members.serialize_entry(name, &(number.of)(policy)),
+                (Some(number), _) => map.serialize_entry(name, &(number.get)(policy)),
                 (None, "refresh_by_expired_jwt") => {
-                    members.serialize_entry(name, &Exchange::from(policy.refresh_by_expired_jwt))
+                    map.serialize_entry(name, &Exchange::from(policy.refresh_by_expired_jwt))
                 }
                 (None, "rotate_on_reauthentication") => {
-                    members.serialize_entry(name, &policy.rotate_on_reauthentication)
+                    map.serialize_entry(name, &policy.rotate_on_reauthentication)
                 }
                 (None, "sessions_per_user_mode") => {
                     let mode = policy.sessions_per_user.map(limit_mode);
-                    members.serialize_entry(name, &mode.unwrap_or(LimitName::EvictOldest))
+                    map.serialize_entry(name, &mode.unwrap_or(LimitName::EvictOldest))
                 }
-                (None, "jwt_alg") => members.serialize_entry(name, &AlgName::from(policy.jwt_alg)),
-                (None, "acr") => members.serialize_entry(name, &policy.acr),
-                (None, other) => unreachable!("{other} has no type here"),
+                (None, "jwt_alg") => map.serialize_entry(name, &AlgName::from(policy.jwt_alg)),
+                (None, "acr") => map.serialize_entry(name, &policy.acr),
+                (None, other) => unreachable!("unhandled setting {other}"),
             }?;
         }
         Ok(())
     }
 }
 
-impl Serialize for ShownSettings<'_> {
+impl Serialize for SettingsView<'_> {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        let mut members = serializer.serialize_map(None)?;
-        self.write_to(&mut members)?;
-        members.end()
+        let mut map = serializer.serialize_map(None)?;
+        self.write_to(&mut map)?;
+        map.end()
     }
 }
 
@@ -204,7 +206,7 @@ pub struct SettingShape {
 impl SettingList {
     /// Returns all settings in display order.
     pub(super) fn all() -> Self {
-        let shape = |setting: &'static curfew_model::domain::Setting| {
+        let describe = |setting: &'static curfew_model::domain::Setting| {
             let number = setting.number.as_ref();
             let bounds = number
                 .map(|number| &number.range)
@@ -215,11 +217,15 @@ impl SettingList {
                 unit: number.map(|number| number.unit.name()).map(str::to_owned),
                 minimum: bounds.map(|range| *range.start()),
                 maximum: bounds.map(|range| *range.end()),
-                nullable: number.is_some_and(|number| number.can_be_absent),
+                nullable: number.is_some_and(|number| number.is_nullable),
             }
         };
         Self {
-            settings: SETTINGS.iter().chain(SETTINGS_BESIDE).map(shape).collect(),
+            settings: SETTINGS
+                .iter()
+                .chain(EXTRA_SETTINGS)
+                .map(describe)
+                .collect(),
         }
     }
 }
@@ -233,10 +239,10 @@ struct AcrRequest {
 }
 
 /// Returns the schema of each setting, keyed by name.
-pub(super) fn schemas(generator: &mut SchemaGenerator) -> Map<String, Value> {
+pub(super) fn setting_schemas(generator: &mut SchemaGenerator) -> Map<String, Value> {
     let schema = |setting: &curfew_model::domain::Setting| {
         let mut schema = match (&setting.number, setting.name) {
-            (Some(number), _) => of_number(number),
+            (Some(number), _) => number_schema(number),
             (None, "refresh_by_expired_jwt") => generator.subschema_for::<Exchange>().to_value(),
             (None, "sessions_per_user_mode") => generator.subschema_for::<LimitName>().to_value(),
             (None, "jwt_alg") => generator.subschema_for::<AlgName>().to_value(),
@@ -249,13 +255,13 @@ pub(super) fn schemas(generator: &mut SchemaGenerator) -> Map<String, Value> {
     SETTINGS.iter().map(schema).collect()
 }
 
-fn of_number(number: &NumberSetting) -> Value {
-    let (least, most) = (*number.range.start(), *number.range.end());
-    let mut schema = json!({"type": "integer", "format": "uint64", "minimum": least});
-    if most < u64::MAX {
-        schema["maximum"] = json!(most);
+fn number_schema(number: &NumberSetting) -> Value {
+    let (min, max) = (*number.range.start(), *number.range.end());
+    let mut schema = json!({"type": "integer", "format": "uint64", "minimum": min});
+    if max < u64::MAX {
+        schema["maximum"] = json!(max);
     }
-    if number.can_be_absent {
+    if number.is_nullable {
         schema["type"] = json!(["integer", "null"]);
     }
     schema

@@ -3,28 +3,28 @@
 pub(crate) mod search;
 
 use super::scan::{self, SessionScan};
-use crate::format::cursor::List;
-use crate::format::page::{cut, page};
+use crate::format::cursor::CursorKind;
+use crate::format::pagination::{parse_page_params, truncate_to_page};
 use crate::request::call::{Call, HandlerResult};
 use crate::request::handler::ReadRequest;
-use crate::routes::sessions::device::{FoundDevice, SessionDevice};
-use crate::routes::sessions::input;
+use crate::routes::sessions::device_info::{DeviceRecord, SessionDevice};
+use crate::routes::sessions::validation;
 use actix_web::HttpResponse;
 use curfew_model::domain::{LogIndex, Session, SessionId, SessionStatus, Timestamp};
 use curfew_service::consistency::ReadConsistency;
 use curfew_service::error::Problem;
-use curfew_service::find;
+use curfew_service::lookup;
 use curfew_service::scope::ApiScope;
 use curfew_state::{SessionCounts, State};
 use schemars::JsonSchema;
-use search::ADDRESS_COUNTED_MAX;
+use search::ADDRESS_SESSIONS_MAX;
 use serde::Serialize;
 use std::net::IpAddr;
 use std::ops::ControlFlow;
 use std::sync::Arc;
 
 /// Number of sessions to read before releasing the state lock.
-const SLICE: usize = 256;
+const BATCH_SIZE: usize = 256;
 
 /// `GET /admin/v1/sessions/{session_id}`
 pub(crate) struct ShowDevice(SessionId);
@@ -36,20 +36,25 @@ pub(crate) struct DeviceAnswer<'a> {
 }
 
 impl ReadRequest for ShowDevice {
-    type Found = FoundDevice;
+    type Output = DeviceRecord;
 
-    async fn read(call: &mut Call) -> Result<Self, Problem> {
-        call.caller.need(ApiScope::SessionsRead)?;
-        find::id_of(&call.part("session_id")?).map(Self)
+    async fn parse(call: &mut Call) -> Result<Self, Problem> {
+        call.caller.require_scope(ApiScope::SessionsRead)?;
+        lookup::parse_session_id(&call.path_param("session_id")?).map(Self)
     }
 
-    fn decide(&self, call: &Call, state: &State, now: Timestamp) -> Result<FoundDevice, Problem> {
+    fn evaluate(
+        &self,
+        call: &Call,
+        state: &State,
+        now: Timestamp,
+    ) -> Result<DeviceRecord, Problem> {
         let found = call.service().session(state, self.0, now)?;
-        Ok(FoundDevice::new(state, found.session, now))
+        Ok(DeviceRecord::new(state, found.session, now))
     }
 
-    fn answer(&self, _: &Call, found: FoundDevice) -> HandlerResult {
-        let session = SessionDevice::new(&found);
+    fn respond(&self, _: &Call, device: DeviceRecord) -> HandlerResult {
+        let session = SessionDevice::new(&device);
         Ok(HttpResponse::Ok().json(DeviceAnswer { session }))
     }
 }
@@ -66,101 +71,112 @@ pub(crate) struct DevicePage<'a> {
     ended_sessions: u64,
 }
 
-enum SessionsOwner {
+enum SessionFilter {
     User(String),
     Address(IpAddr),
 }
 
 /// Collects a page of sessions, plus one extra to detect whether another page follows.
-struct Listing {
-    wants_active: bool,
+struct PageCollector {
+    select_active: bool,
     limit: usize,
-    below: LogIndex,
+    cursor: LogIndex,
     now: Timestamp,
-    found: Vec<FoundDevice>,
+    devices: Vec<DeviceRecord>,
     counts: SessionCounts,
 }
 
 /// `GET /admin/v1/sessions`
 pub(crate) async fn list(call: Call) -> HandlerResult {
-    call.caller.need(ApiScope::SessionsRead)?;
-    let owner = owner(&call)?;
-    let wants_active = match call.query.get("status") {
+    call.caller.require_scope(ApiScope::SessionsRead)?;
+    let filter = parse_filter(&call)?;
+    let select_active = match call.query.get("status") {
         None | Some("active") => true,
         Some("ended") => false,
-        Some(_) => return Err(Problem::field("status must be active or ended")),
+        Some(_) => return Err(Problem::invalid_field("status must be active or ended")),
     };
-    let (limit, cursor) = page(&call.query, List::NewestSessions)?;
-    let level =
+    let (limit, cursor) = parse_page_params(&call.query, CursorKind::NewestSessions)?;
+    let consistency =
         ReadConsistency::parse(call.query.get("consistency"), ReadConsistency::PreferStrict)?;
-    let listing = Listing {
-        wants_active,
+    let collector = PageCollector {
+        select_active,
         limit,
-        below: cursor.unwrap_or(LogIndex::MAX),
-        now: level.ready(call.service()).await?,
-        found: Vec::new(),
+        cursor: cursor.unwrap_or(LogIndex::MAX),
+        now: consistency.ensure_readable(call.service()).await?,
+        devices: Vec::new(),
         counts: SessionCounts::default(),
     };
-    let Listing {
-        mut found, counts, ..
-    } = match owner {
-        SessionsOwner::User(user) => listing.of_user(&call, &user).await,
-        SessionsOwner::Address(address) => {
-            scan::run(&call, move |scan| listing.of_address(scan, address)).await?
+    let PageCollector {
+        mut devices,
+        counts,
+        ..
+    } = match filter {
+        SessionFilter::User(user) => collector.collect_by_user(&call, &user).await,
+        SessionFilter::Address(address) => {
+            scan::run(&call, move |scan| {
+                collector.collect_by_address(scan, address)
+            })
+            .await?
         }
     };
-    let next_cursor = cut(&mut found, limit, List::NewestSessions, |it| it.session.rev);
+    let next_cursor = truncate_to_page(&mut devices, limit, CursorKind::NewestSessions, |device| {
+        device.session.rev
+    });
     Ok(HttpResponse::Ok().json(DevicePage {
-        sessions: found.iter().map(SessionDevice::new).collect(),
+        sessions: devices.iter().map(SessionDevice::new).collect(),
         next_cursor,
         active_sessions: counts.active,
         ended_sessions: counts.ended,
     }))
 }
 
-fn owner(call: &Call) -> Result<SessionsOwner, Problem> {
+fn parse_filter(call: &Call) -> Result<SessionFilter, Problem> {
     match (call.query.get("user_id"), call.query.get("ip_address")) {
-        (Some(user), None) => input::user_id(user.to_owned()).map(SessionsOwner::User),
-        (None, Some(text)) => scan::address(text)
-            .map(SessionsOwner::Address)
-            .ok_or_else(|| Problem::field("ip_address must be an IPv4 or IPv6 address")),
-        _ => Err(Problem::field("send exactly one of user_id and ip_address")),
+        (Some(user), None) => {
+            validation::validate_user_id(user.to_owned()).map(SessionFilter::User)
+        }
+        (None, Some(text)) => scan::parse_ip(text)
+            .map(SessionFilter::Address)
+            .ok_or_else(|| Problem::invalid_field("ip_address must be an IPv4 or IPv6 address")),
+        _ => Err(Problem::invalid_field(
+            "send exactly one of user_id and ip_address",
+        )),
     }
 }
 
-impl Listing {
-    async fn of_user(mut self, call: &Call, user: &str) -> Self {
+impl PageCollector {
+    async fn collect_by_user(mut self, call: &Call, user: &str) -> Self {
         let view = call.shared.cluster.view();
-        self.counts = view.read().count_sessions_of_user(user, self.now);
-        while self.add_slice(&view.read(), user) {
+        self.counts = view.read().count_user_sessions(user, self.now);
+        while self.add_batch(&view.read(), user) {
             tokio::task::yield_now().await;
         }
         self
     }
 
     /// Processes the user's next batch of sessions. Returns whether to continue.
-    fn add_slice(&mut self, state: &State, user: &str) -> bool {
-        let revs = state.newest_revs_of_user(user, !self.wants_active, self.below, SLICE);
+    fn add_batch(&mut self, state: &State, user: &str) -> bool {
+        let revs = state.newest_user_revs(user, !self.select_active, self.cursor, BATCH_SIZE);
         for session in revs.iter().filter_map(|rev| state.session_by_rev(*rev)) {
             if self.is_full() {
                 return false;
             }
             let rev = session.rev;
-            self.offer(state, session);
-            self.below = rev;
+            self.push_if_matching(state, session);
+            self.cursor = rev;
         }
-        revs.len() == SLICE
+        revs.len() == BATCH_SIZE
     }
 
-    fn of_address(mut self, scan: &SessionScan, address: IpAddr) -> Self {
-        scan.at_address(address, |state, session| {
-            let counts_on = self.counts.active + self.counts.ended < ADDRESS_COUNTED_MAX;
-            if counts_on {
+    fn collect_by_address(mut self, scan: &SessionScan, address: IpAddr) -> Self {
+        scan.for_each_with_address(address, |state, session| {
+            let is_counting = self.counts.active + self.counts.ended < ADDRESS_SESSIONS_MAX;
+            if is_counting {
                 self.counts
                     .add(&session, &state.session_status(&session, self.now));
             }
-            self.offer(state, session);
-            if counts_on || !self.is_full() {
+            self.push_if_matching(state, session);
+            if is_counting || !self.is_full() {
                 ControlFlow::Continue(())
             } else {
                 ControlFlow::Break(())
@@ -170,13 +186,14 @@ impl Listing {
     }
 
     fn is_full(&self) -> bool {
-        self.found.len() > self.limit
+        self.devices.len() > self.limit
     }
 
-    fn offer(&mut self, state: &State, session: Arc<Session>) {
+    fn push_if_matching(&mut self, state: &State, session: Arc<Session>) {
         let is_active = || state.session_status(&session, self.now) == SessionStatus::Active;
-        if !self.is_full() && session.rev < self.below && is_active() == self.wants_active {
-            self.found.push(FoundDevice::new(state, session, self.now));
+        if !self.is_full() && session.rev < self.cursor && is_active() == self.select_active {
+            self.devices
+                .push(DeviceRecord::new(state, session, self.now));
         }
     }
 }

@@ -19,7 +19,7 @@ use std::ops::ControlFlow;
 const LIMIT_DEFAULT: usize = 10;
 const LIMIT_MAX: usize = 100;
 /// Maximum number of sessions to count for one IP address.
-pub(crate) const ADDRESS_COUNTED_MAX: u64 = 100_000;
+pub(crate) const ADDRESS_SESSIONS_MAX: u64 = 100_000;
 
 /// What to search for.
 #[derive(Deserialize, JsonSchema)]
@@ -68,26 +68,27 @@ struct AddressMatch {
 
 /// `POST /admin/v1/search`
 pub(crate) async fn search(mut call: Call) -> HandlerResult {
-    call.caller.need(ApiScope::SessionsRead)?;
-    let SearchRequest { text, limit } = call.body().await?.read()?;
+    call.caller.require_scope(ApiScope::SessionsRead)?;
+    let SearchRequest { text, limit } = call.body().await?.deserialize()?;
     let limit = limit.unwrap_or(LIMIT_DEFAULT);
     if !(1..=LIMIT_MAX).contains(&limit) {
-        return Err(Problem::field(format!(
+        return Err(Problem::invalid_field(format!(
             "limit must be a whole number from 1 to {LIMIT_MAX}"
         )));
     }
-    let level =
+    let consistency =
         ReadConsistency::parse(call.query.get("consistency"), ReadConsistency::PreferStrict)?;
-    let now = level.ready(call.service()).await?;
+    let now = consistency.ensure_readable(call.service()).await?;
     let result = scan::run(&call, move |scan| {
-        let ids = first_user_ids(scan, &text, limit + 1);
-        let address = scan::address(&text).and_then(|address| count_address(scan, address, now));
+        let ids = search_user_ids(scan, &text, limit + 1);
+        let address =
+            scan::parse_ip(&text).and_then(|address| count_address_sessions(scan, address, now));
         SearchResult {
             more_users: ids.len() > limit,
             users: ids
                 .into_iter()
                 .take(limit)
-                .filter_map(|id| count_user(scan, id, now))
+                .filter_map(|id| count_user_sessions(scan, id, now))
                 .collect(),
             addresses: address.into_iter().collect(),
         }
@@ -97,74 +98,75 @@ pub(crate) async fn search(mut call: Call) -> HandlerResult {
 
 /// Where the search text occurs in a user ID, ordered from best to worst match.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-enum SearchPlace {
-    Beginning,
-    BeginningOfWord,
-    Inside,
+enum MatchRank {
+    Prefix,
+    WordPrefix,
+    Substring,
 }
 
-fn place_in(id: &str, wanted: &str) -> Option<SearchPlace> {
-    if id.starts_with(wanted) {
-        return Some(SearchPlace::Beginning);
+fn rank_match(id: &str, needle: &str) -> Option<MatchRank> {
+    if id.starts_with(needle) {
+        return Some(MatchRank::Prefix);
     }
     // Most IDs don't match, and `contains` rules them out faster than `match_indices`.
-    if !id.contains(wanted) {
+    if !id.contains(needle) {
         return None;
     }
-    let begins_word = |(at, _): (usize, &str)| !id[..at].ends_with(char::is_alphanumeric);
-    Some(if id.match_indices(wanted).any(begins_word) {
-        SearchPlace::BeginningOfWord
+    let is_word_start = |(offset, _): (usize, &str)| !id[..offset].ends_with(char::is_alphanumeric);
+    Some(if id.match_indices(needle).any(is_word_start) {
+        MatchRank::WordPrefix
     } else {
-        SearchPlace::Inside
+        MatchRank::Substring
     })
 }
 
 /// Returns up to `limit` user IDs that contain `text`, ignoring case. An exact match comes first.
 /// The rest are ordered by [`MatchRank`] and then alphabetically.
-fn first_user_ids(scan: &SessionScan, text: &str, most: usize) -> Vec<String> {
-    let (mut wanted, mut lower) = (String::new(), String::new());
-    write_lower_case(text, &mut wanted);
-    let with_consoles = wanted.starts_with("console");
+fn search_user_ids(scan: &SessionScan, text: &str, limit: usize) -> Vec<String> {
+    let (mut needle, mut lowercase) = (String::new(), String::new());
+    write_lowercase(text, &mut needle);
+    let include_console = needle.starts_with("console");
     // Sorted by (rank, lowercase ID, is inexact, ID).
-    let mut first = BTreeSet::<(SearchPlace, String, bool, String)>::new();
-    let mut last: Option<(SearchPlace, String)> = None;
-    scan.all(|_, stored| {
-        let id = stored.user();
-        write_lower_case(id, &mut lower);
-        if let Some(place) = place_in(&lower, &wanted).filter(|_| !id.is_empty())
-            && (last.as_ref()).is_none_or(|last| (place, &lower) <= (last.0, &last.1))
+    let mut best_matches = BTreeSet::<(MatchRank, String, bool, String)>::new();
+    let mut worst_match: Option<(MatchRank, String)> = None;
+    scan.for_each(|_, encoded| {
+        let id = encoded.user();
+        write_lowercase(id, &mut lowercase);
+        if let Some(rank) = rank_match(&lowercase, &needle).filter(|_| !id.is_empty())
+            && (worst_match.as_ref())
+                .is_none_or(|worst_match| (rank, &lowercase) <= (worst_match.0, &worst_match.1))
         {
-            if with_consoles || stored.client_id() != CONSOLE_CLIENT_ID {
-                first.insert((place, lower.clone(), id != text, id.to_owned()));
+            if include_console || encoded.client_id() != CONSOLE_CLIENT_ID {
+                best_matches.insert((rank, lowercase.clone(), id != text, id.to_owned()));
             }
-            if first.len() > most {
-                first.pop_last();
-                last = first
+            if best_matches.len() > limit {
+                best_matches.pop_last();
+                worst_match = best_matches
                     .last()
-                    .map(|(place, lower, ..)| (*place, lower.clone()));
+                    .map(|(rank, lowercase, ..)| (*rank, lowercase.clone()));
             }
         }
         ControlFlow::Continue(())
     });
-    first.into_iter().map(|(.., id)| id).collect()
+    best_matches.into_iter().map(|(.., id)| id).collect()
 }
 
 /// Overwrites `lowercase` with the lowercase form of `text`. The Greek final sigma becomes a
 /// regular sigma, because the search text may end mid-word.
-fn write_lower_case(text: &str, lower: &mut String) {
-    lower.clear();
+fn write_lowercase(text: &str, lowercase: &mut String) {
+    lowercase.clear();
     if text.is_ascii() {
-        lower.push_str(text);
-        lower.make_ascii_lowercase();
+        lowercase.push_str(text);
+        lowercase.make_ascii_lowercase();
     } else {
-        let letters = text.chars().flat_map(char::to_lowercase);
-        lower.extend(letters.map(|letter| if letter == 'ς' { 'σ' } else { letter }));
+        let chars = text.chars().flat_map(char::to_lowercase);
+        lowercase.extend(chars.map(|c| if c == 'ς' { 'σ' } else { c }));
     }
 }
 
 /// Returns `None` if the user's last session was deleted during the scan.
-fn count_user(scan: &SessionScan, user_id: String, now: Timestamp) -> Option<UserMatch> {
-    let counts = scan.view.read().count_sessions_of_user(&user_id, now);
+fn count_user_sessions(scan: &SessionScan, user_id: String, now: Timestamp) -> Option<UserMatch> {
+    let counts = scan.view.read().count_user_sessions(&user_id, now);
     (counts.active + counts.ended > 0).then_some(UserMatch {
         user_id,
         active_sessions: counts.active,
@@ -174,11 +176,15 @@ fn count_user(scan: &SessionScan, user_id: String, now: Timestamp) -> Option<Use
 }
 
 /// Returns `None` if there are no sessions from the address.
-fn count_address(scan: &SessionScan, address: IpAddr, now: Timestamp) -> Option<AddressMatch> {
+fn count_address_sessions(
+    scan: &SessionScan,
+    address: IpAddr,
+    now: Timestamp,
+) -> Option<AddressMatch> {
     let mut counts = SessionCounts::default();
-    scan.at_address(address, |state, session| {
+    scan.for_each_with_address(address, |state, session| {
         counts.add(&session, &state.session_status(&session, now));
-        if counts.active + counts.ended < ADDRESS_COUNTED_MAX {
+        if counts.active + counts.ended < ADDRESS_SESSIONS_MAX {
             ControlFlow::Continue(())
         } else {
             ControlFlow::Break(())

@@ -1,0 +1,78 @@
+//! Measures the memory usage and restart time of one node with many sessions.
+
+use crate::BenchError;
+use crate::cluster::BenchCluster;
+use crate::populated_node::{PopulatedNode, idle_memory_bytes};
+use crate::progress::format_thousands;
+use crate::report_line::{ReportLine, Unit};
+use crate::requests::NodeApi;
+use crate::rounds::{Bench, ms_since};
+use crate::session_store::{DATA_BYTES, SessionStore};
+use cluster_tests::clock::now_us;
+use cluster_tests::conditions::wait_for;
+
+/// The default `visitors_max`, which applies because the stored sessions are anonymous.
+const ANONYMOUS_SESSIONS_MAX: u64 = 1_000_000;
+
+pub(super) fn measure_restart(
+    bench: &Bench<'_>,
+    node: &PopulatedNode,
+) -> Result<Vec<ReportLine>, BenchError> {
+    let rounds = 0..bench.options.rounds();
+    let times_ms = rounds.map(|_| restart_ms(&node.nodes)).collect();
+    let api = NodeApi {
+        address: node.nodes.leader_api(),
+        key: node.nodes.root_key(),
+    };
+    // Verify that the sessions survived the restarts.
+    api.fetch_jwts(&node.sample)?;
+    let sessions = format_thousands(bench.options.sessions());
+    let label = format!("Restart of a node with {sessions} sessions, until it is ready");
+    Ok(vec![ReportLine::new(label, Unit::Milliseconds, times_ms)])
+}
+
+pub(super) fn measure_memory(
+    bench: &Bench<'_>,
+    node: &PopulatedNode,
+) -> Result<Vec<ReportLine>, BenchError> {
+    let sessions = bench.options.sessions();
+    let with_data = sessions.min(ANONYMOUS_SESSIONS_MAX);
+    Ok(vec![
+        ReportLine::new(
+            format!("Memory of one of {} sessions", format_thousands(sessions)),
+            Unit::Bytes,
+            vec![node.bytes_per_session],
+        ),
+        ReportLine::new(
+            format!(
+                "Memory of one of {} sessions with {DATA_BYTES} bytes of data",
+                format_thousands(with_data)
+            ),
+            Unit::Bytes,
+            vec![bytes_per_session_with_data(bench, with_data)?],
+        ),
+    ])
+}
+
+fn restart_ms(nodes: &BenchCluster) -> f64 {
+    nodes.terminate(1);
+    let start_us = now_us();
+    nodes.start(1);
+    wait_for("a ready node", || {
+        nodes.readyz(1).filter(|response| response.status == 200)
+    });
+    ms_since(start_us)
+}
+
+fn bytes_per_session_with_data(bench: &Bench<'_>, sessions: u64) -> Result<f64, BenchError> {
+    let nodes = BenchCluster::launch_with_redis(bench.options, 1);
+    let empty_bytes = idle_memory_bytes(&nodes)?;
+    let store = SessionStore {
+        address: nodes.redis(1),
+        password: nodes.root_key(),
+        sessions,
+        data_bytes: DATA_BYTES,
+    };
+    store.fill()?;
+    Ok((idle_memory_bytes(&nodes)? - empty_bytes) / sessions as f64)
+}

@@ -1,0 +1,122 @@
+//! One line of the table: Curfew's result and, optionally, a peer's.
+
+use super::progress::format_thousands;
+use super::stats::Summary;
+use serde::Serialize;
+
+#[derive(Debug, Clone, Copy, Serialize)]
+#[serde(rename_all = "snake_case")]
+pub(crate) enum Unit {
+    PerSecond,
+    Milliseconds,
+    Microseconds,
+    Bytes,
+    Megabytes,
+    Count,
+}
+
+#[derive(Debug, Serialize)]
+pub(crate) struct ReportLine {
+    what: String,
+    unit: Unit,
+    curfew: Summary,
+    peer: Option<PeerResult>,
+}
+
+#[derive(Debug, Serialize)]
+struct PeerResult {
+    name: &'static str,
+    figure: Summary,
+    /// Curfew's result divided by the peer's. Computed per round, so that changes in machine speed
+    /// cancel out.
+    ratio: Summary,
+}
+
+impl ReportLine {
+    pub(crate) fn new(label: impl Into<String>, unit: Unit, rounds: Vec<f64>) -> Self {
+        Self {
+            what: label.into(),
+            unit,
+            curfew: summarize(rounds),
+            peer: None,
+        }
+    }
+
+    /// Adds the peer's results for the same rounds.
+    pub(crate) fn with_peer(mut self, name: &'static str, rounds: Vec<f64>) -> Self {
+        let pairs = self.curfew.rounds.iter().zip(&rounds);
+        let ratio = summarize(pairs.map(|(curfew, peer)| curfew / peer).collect());
+        self.peer = Some(PeerResult {
+            name,
+            figure: summarize(rounds),
+            ratio,
+        });
+        self
+    }
+
+    pub(crate) fn to_markdown(&self) -> String {
+        let (label, unit) = (&self.what, self.unit);
+        let curfew = unit.format(self.curfew.median);
+        match &self.peer {
+            Some(peer) => {
+                let Summary {
+                    median, min, max, ..
+                } = peer.ratio;
+                let (name, value) = (peer.name, unit.format(peer.figure.median));
+                format!(
+                    "| {label} | {curfew} | {name}: {value} | {median:.2} ({min:.2} to {max:.2}) |"
+                )
+            }
+            None if self.curfew.rounds.len() == 1 => format!("| {label} | {curfew} | | |"),
+            None => {
+                let (min, max) = (unit.format(self.curfew.min), unit.format(self.curfew.max));
+                format!("| {label} | {curfew} ({min} to {max}) | | |")
+            }
+        }
+    }
+}
+
+impl Unit {
+    fn format(self, value: f64) -> String {
+        let rounded = format_thousands(value.round() as u64);
+        match self {
+            Self::PerSecond => format!("{rounded}/s"),
+            Self::Milliseconds if value < 1.0 => format!("{value:.3} ms"),
+            Self::Milliseconds if value < 10.0 => format!("{value:.1} ms"),
+            Self::Milliseconds => format!("{rounded} ms"),
+            Self::Microseconds => format!("{rounded} µs"),
+            Self::Bytes => format!("{rounded} bytes"),
+            Self::Megabytes => format!("{rounded} MB"),
+            Self::Count => rounded,
+        }
+    }
+}
+
+fn summarize(rounds: Vec<f64>) -> Summary {
+    Summary::from_values(rounds).expect("a run has at least one round")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn ratio_is_computed_per_round() {
+        let line = ReportLine::new("Logins", Unit::PerSecond, vec![1_000.0, 4_000.0, 9_000.0])
+            .with_peer("etcd", vec![1_000.0, 500.0, 3_000.0]);
+        assert_eq!(
+            line.to_markdown(),
+            "| Logins | 4,000/s | etcd: 1,000/s | 3.00 (1.00 to 8.00) |"
+        );
+    }
+
+    #[test]
+    fn line_without_peer_shows_min_and_max() {
+        let markdown = |rounds| ReportLine::new("Time", Unit::Milliseconds, rounds).to_markdown();
+        assert_eq!(
+            markdown(vec![0.031, 2.54, 4_100.4]),
+            "| Time | 2.5 ms (0.031 ms to 4,100 ms) | | |"
+        );
+        assert_eq!(markdown(vec![12.0]), "| Time | 12 ms | | |");
+    }
+}

@@ -1,0 +1,153 @@
+//! Stops a node whose data is inconsistent with the cluster, either because a majority has a
+//! different state or because disks were restored from copies (G5). Also stores recent state
+//! digests.
+
+use crate::machine;
+use curfew_model::domain::{ClusterId, LogIndex};
+use curfew_store::HistoryFile;
+use std::collections::VecDeque;
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use tokio::sync::Notify;
+
+const LOG_TARGET: &str = "curfew_consensus::raft::engine::contradiction";
+
+/// The retained digests must cover one round trip at the highest write rate.
+const DIGESTS_MAX: usize = 16_384;
+const REMEDY: &str = "This node has stopped serving permanently: remove it from the cluster, move its data directory aside, and add it under a new ID";
+
+/// Tracks whether this node must stop serving. Clones share the same state.
+#[derive(Clone)]
+pub(crate) struct ConsistencyGuard(Arc<Inner>);
+
+struct Inner {
+    file: HistoryFile,
+    stop_reason: OnceLock<String>,
+    successor: OnceLock<ClusterId>,
+    stopped: Notify,
+    digests: Mutex<VecDeque<(LogIndex, [u8; 32])>>,
+}
+
+impl ConsistencyGuard {
+    /// Loads any inconsistency recorded before a restart.
+    pub(crate) fn new(file: HistoryFile) -> Self {
+        let stop_reason = file
+            .read()
+            .contradiction
+            .map_or_else(OnceLock::new, OnceLock::from);
+        Self(Arc::new(Inner {
+            file,
+            stop_reason,
+            successor: OnceLock::new(),
+            stopped: Notify::new(),
+            digests: Mutex::default(),
+        }))
+    }
+
+    /// Returns the reason and the remedy if this node has stopped serving.
+    pub(crate) fn stop_reason(&self) -> Option<&str> {
+        self.0.stop_reason.get().map(String::as_str)
+    }
+
+    /// Disables this node because of evidence that a disk was rolled back.
+    pub(crate) fn report_rollback(&self, evidence: &str) {
+        self.disable(&format!(
+            "{evidence}. Its disk or those of other members were restored from a copy"
+        ));
+    }
+
+    /// Disables this node because a majority of the voters share a different digest at `index`.
+    pub(crate) fn report_divergence(&self, index: LogIndex, majority: &str) {
+        self.disable(&format!(
+            "its state after log entry {index} differs from that of a majority of the voters \
+             ({majority}). Check this machine's memory and disk"
+        ));
+    }
+
+    /// Stops this node and persists the reason, so that it stays stopped after a restart.
+    fn disable(&self, cause: &str) {
+        let reason = format!("the data of this node contradicts the cluster: {cause}. {REMEDY}");
+        if !self.stop(&reason) {
+            return;
+        }
+        let file = self.0.file.clone();
+        machine::spawn_blocking(move || {
+            if let Err(error) = file.update(|history| history.contradiction = Some(reason)) {
+                tracing::error!(target: LOG_TARGET, %error, "the node could not record that its data contradicts the cluster; do not start it again with this data");
+            }
+        });
+    }
+
+    /// Fences this node because a restore or a recovery has replaced its cluster. The operator may
+    /// have made a mistake, so this lasts only until the process exits. `undo` lists the steps to
+    /// take before restarting the node in that case.
+    pub(crate) fn fence(&self, successor: ClusterId, undo: &str) {
+        let _ = self.0.successor.set(successor);
+        self.stop(&format!(
+            "cluster {successor} has replaced this cluster through a restore or a recovery, so this \
+             node no longer serves requests. Stop it, move its data directory aside, and join it to \
+             the new cluster. If the replacement was a mistake, {undo}, and then restart this node"
+        ));
+    }
+
+    /// Returns the cluster that fenced this node, if any.
+    pub(crate) fn successor(&self) -> Option<ClusterId> {
+        self.0.successor.get().copied()
+    }
+
+    /// Stops serving. Returns `false` if the node was already stopped.
+    fn stop(&self, reason: &str) -> bool {
+        let is_first = self.0.stop_reason.set(reason.to_owned()).is_ok();
+        if is_first {
+            tracing::error!(target: LOG_TARGET, reason = reason, "this node has stopped serving");
+            self.0.stopped.notify_waiters();
+        }
+        is_first
+    }
+
+    pub(crate) async fn wait_until_stopped(&self) {
+        let stopped = self.0.stopped.notified();
+        if self.stop_reason().is_none() {
+            stopped.await;
+        }
+    }
+
+    /// Records the state digest after applying the entry at `index`.
+    pub(crate) fn record_digest(&self, index: LogIndex, digest: [u8; 32]) {
+        let mut digests = self.digests();
+        if digests.len() >= DIGESTS_MAX {
+            digests.pop_front();
+        }
+        digests.push_back((index, digest));
+    }
+
+    pub(crate) fn last_applied(&self) -> LogIndex {
+        self.digests().back().map_or(0, |(index, _)| *index)
+    }
+
+    /// Returns the last applied index and the state digest at that index.
+    pub(crate) fn latest_digest(&self) -> Option<(LogIndex, [u8; 32])> {
+        self.digests().back().copied()
+    }
+
+    /// Returns the state digest at `index`, if that entry was applied recently.
+    pub(crate) fn digest_at(&self, index: LogIndex) -> Option<[u8; 32]> {
+        let digests = self.digests();
+        let position = digests
+            .binary_search_by_key(&index, |(index, _)| *index)
+            .ok()?;
+        digests.get(position).map(|(_, digest)| *digest)
+    }
+
+    /// Replaces the digest history after a snapshot is installed.
+    pub(crate) fn reset_digests(&self, index: LogIndex, digest: [u8; 32]) {
+        self.digests().clear();
+        self.record_digest(index, digest);
+    }
+
+    fn digests(&self) -> MutexGuard<'_, VecDeque<(LogIndex, [u8; 32])>> {
+        self.0
+            .digests
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+    }
+}

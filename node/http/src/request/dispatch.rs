@@ -1,0 +1,420 @@
+//! The entry point for every request. Extracts the request's IDs, admits it, calls the route's
+//! handler, and records the log line and metrics.
+
+use super::audit_guard::AuditGuard;
+use super::call::{Call, LogSubject};
+use super::client_address::client_address;
+use super::context::ApiContext;
+use super::idempotency::IDEMPOTENCY_KEY;
+use super::route::{ListenerName, PathRoutes, RouteAccess};
+use crate::error_response::{ErrorRecipient, build_error_response};
+use actix_web::body::{BodySize, MessageBody as _};
+use actix_web::dev::Payload;
+use actix_web::http::header::{
+    CACHE_CONTROL, CONTENT_TYPE, HeaderMap, HeaderName, HeaderValue, X_CONTENT_TYPE_OPTIONS,
+};
+use actix_web::http::{ConnectionType, Method};
+use actix_web::{HttpMessage as _, HttpRequest, HttpResponse};
+use curfew_model::domain::AuditRecord;
+use curfew_platform::clock::BootTime;
+use curfew_platform::random;
+use curfew_service::audit::redact_credential;
+use curfew_service::error::Problem;
+use curfew_telemetry::names;
+use metrics::{Counter, Histogram};
+use std::cell::RefCell;
+use std::net::IpAddr;
+use std::sync::Arc;
+use std::time::Duration;
+use tracing::field::display;
+use tracing::{Instrument as _, Span};
+
+const LOG_TARGET: &str = "curfew_api::request::enter";
+
+/// The request ID header, used in both requests and responses.
+pub(crate) const REQUEST_ID: &str = "x-request-id";
+/// [`REQUEST_ID`] as a `HeaderName`, to avoid parsing it on every lookup.
+pub(crate) static REQUEST_ID_NAME: HeaderName = HeaderName::from_static(REQUEST_ID);
+static TRACEPARENT: HeaderName = HeaderName::from_static("traceparent");
+
+/// The maximum length of a client-supplied request ID, in characters.
+const REQUEST_ID_MAX: usize = 128;
+
+pub(crate) async fn handle_request(
+    shared: Arc<ApiContext>,
+    path: &PathRoutes,
+    request: HttpRequest,
+    payload: Payload,
+) -> HttpResponse {
+    let info = RequestInfo::new(&shared, path, &request);
+    let mut audit_guard = info.audit_guard(&shared, &request);
+    let is_idempotent = info.is_write && request.headers().contains_key(&IDEMPOTENCY_KEY);
+    let is_upgrade = is_upgrade_request(&request);
+    let recipient = path.error_recipient(&info.method, request.headers());
+    if recipient == ErrorRecipient::Provider {
+        request.extensions_mut().insert(info.audit_record(&request));
+    }
+    let work = async {
+        let admission = Call::admit(
+            shared.clone(),
+            path,
+            request,
+            payload,
+            info.started,
+            audit_guard.context.clone(),
+        )
+        .await;
+        let result = match admission {
+            Ok(call) => call.handle().await,
+            Err(problem) => Err(problem),
+        };
+        let mut response = result.unwrap_or_else(|problem| {
+            let problem = if is_idempotent {
+                problem.with_earlier_attempt_warning()
+            } else {
+                problem
+            };
+            info.log_failure(&problem);
+            build_error_response(
+                audit_guard.problem.insert(problem),
+                recipient,
+                &info.ids.request_id,
+            )
+        });
+        add_common_headers(&mut response, &info.ids.request_id);
+        // Close the connection while draining, so that the client reconnects to another node.
+        if shared.is_draining() || is_upgrade {
+            response
+                .head_mut()
+                .set_connection_type(ConnectionType::Close);
+        }
+        info.record_response(&shared, &response);
+        audit_guard.status = response.status().as_u16();
+        drop(audit_guard);
+        response
+    };
+    work.instrument(info.span()).await
+}
+
+/// Returns whether the client requests a protocol upgrade, as Java's HTTP client does on its first
+/// request. The server closes these connections, so it must send `Connection: close` or the
+/// client's next request would fail.
+pub fn is_upgrade_request(request: &HttpRequest) -> bool {
+    request.head().upgrade()
+        || request
+            .headers()
+            .contains_key(actix_web::http::header::UPGRADE)
+}
+
+pub fn add_common_headers(response: &mut HttpResponse, request_id: &str) {
+    let headers = response.headers_mut();
+    if let Ok(value) = HeaderValue::from_str(request_id) {
+        headers.insert(REQUEST_ID_NAME.clone(), value);
+    }
+    headers.insert(X_CONTENT_TYPE_OPTIONS, HeaderValue::from_static("nosniff"));
+    if !headers.contains_key(CACHE_CONTROL) {
+        headers.insert(CACHE_CONTROL, HeaderValue::from_static("no-store"));
+    }
+    let has_body = !matches!(response.body().size(), BodySize::None | BodySize::Sized(0));
+    debug_assert!(!has_body || response.headers().contains_key(CONTENT_TYPE));
+}
+
+/// Request metadata that is available before admission.
+struct RequestInfo<'a> {
+    started: BootTime,
+    path: &'a PathRoutes,
+    method: Method,
+    ids: RequestIds,
+    /// The client's address, resolved through trusted proxies.
+    client: Option<IpAddr>,
+    is_write: bool,
+}
+
+impl<'a> RequestInfo<'a> {
+    fn new(shared: &ApiContext, path: &'a PathRoutes, request: &HttpRequest) -> Self {
+        let route = path.route(request.method());
+        // On forward-auth routes, forwarding headers describe the user's request, not the calling
+        // proxy.
+        let is_proxy_route =
+            route.is_some_and(|route| matches!(route.access, RouteAccess::Proxy(_)));
+        let trusted = match path.listener {
+            _ if is_proxy_route => &[][..],
+            ListenerName::Api => &shared.settings.api_trusted_proxies,
+            ListenerName::Admin => &shared.settings.admin_trusted_proxies,
+        };
+        Self {
+            started: shared.clock.boot(),
+            path,
+            method: request.method().clone(),
+            ids: RequestIds::from_headers(request.headers()),
+            client: request
+                .peer_addr()
+                .map(|peer| client_address(peer, request.headers(), trusted)),
+            is_write: route.is_some_and(|route| route.effect.is_write()),
+        }
+    }
+
+    fn audit_guard<'b>(&'b self, shared: &'b ApiContext, request: &HttpRequest) -> AuditGuard<'b> {
+        let route = self.path.route(&self.method);
+        AuditGuard::new(shared, route, request, &self.ids.request_id, self.client)
+    }
+
+    /// Builds the audit record for work that may outlive the request.
+    fn audit_record(&self, request: &HttpRequest) -> AuditRecord {
+        AuditRecord {
+            client: self
+                .client
+                .map_or("-".to_owned(), |address| address.to_string()),
+            method: self.method.to_string(),
+            path: request.path().to_owned(),
+            request_id: redact_credential(&self.ids.request_id),
+            count: 1,
+            ..AuditRecord::default()
+        }
+    }
+
+    /// Returns the request's span. Reads get none at the default log level, because they aren't
+    /// logged and a span costs as much as the session lookup.
+    fn span(&self) -> Span {
+        if self.is_write || tracing::enabled!(target: LOG_TARGET, tracing::Level::DEBUG) {
+            self.ids.span()
+        } else {
+            Span::none()
+        }
+    }
+
+    /// Logs why the request failed. Only internal errors (500) are logged above `debug`.
+    fn log_failure(&self, problem: &Problem) {
+        let (code, detail) = (problem.kind().code(), problem.detail());
+        match problem.kind().status() {
+            500 => {
+                self.in_span(|| tracing::error!(target: LOG_TARGET, code, detail, "request failed"))
+            }
+            501.. => {
+                tracing::debug!(target: LOG_TARGET, code, detail, "request could not be served")
+            }
+            _ => tracing::debug!(target: LOG_TARGET, code, detail, "request rejected"),
+        }
+    }
+
+    /// Records the access log line and metrics. Writes, internal errors (500), and unknown outcomes
+    /// (504) are logged at `info`. Reads and probes are frequent, so they are logged at `debug`.
+    fn record_response(&self, shared: &ApiContext, response: &HttpResponse) {
+        let (status, method) = (response.status().as_u16(), &self.method);
+        let elapsed_us = shared.clock.boot().us_since(self.started);
+        let (listener, route) = (self.path.listener.name(), self.path.pattern);
+        let client = self.client.map(display);
+        let subject = || {
+            let extensions = response.extensions();
+            let subject = extensions.get::<LogSubject>();
+            subject.map(|LogSubject(id)| shared.log_key.tag(id))
+        };
+        if self.is_write || matches!(status, 500 | 504) {
+            self.in_span(
+                || tracing::info!(target: LOG_TARGET, listener, %method, route, status, elapsed_us, client, about = subject(), "request"),
+            );
+        } else {
+            tracing::debug!(
+                target: LOG_TARGET,
+                listener,
+                %method,
+                route,
+                status,
+                elapsed_us,
+                client,
+                about = subject(),
+                "request"
+            );
+        }
+        record_metrics(self.path, method, status, elapsed_us);
+    }
+
+    /// Runs `log` in the request's span, creating the span if needed.
+    fn in_span(&self, log: impl FnOnce()) {
+        if Span::current().is_none() {
+            self.ids.span().in_scope(log)
+        } else {
+            log()
+        }
+    }
+}
+
+/// The IDs that identify a request in logs.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct RequestIds {
+    /// The client's ID if it is 1 to 128 visible ASCII characters, and a random ID otherwise.
+    pub request_id: String,
+    /// The trace ID from a well-formed `traceparent` header (W3C Trace Context).
+    pub(crate) trace_id: Option<String>,
+}
+
+impl RequestIds {
+    pub(crate) fn span(&self) -> Span {
+        tracing::info_span!(target: LOG_TARGET, "request", request_id = %self.request_id, trace_id = self.trace_id)
+    }
+
+    pub fn from_headers(headers: &HeaderMap) -> Self {
+        let header = |name: &HeaderName| headers.get(name).and_then(|value| value.to_str().ok());
+        let request_id = header(&REQUEST_ID_NAME)
+            .filter(|id| is_valid_request_id(id))
+            .map_or_else(random::request_id, ToOwned::to_owned);
+        Self {
+            request_id,
+            trace_id: header(&TRACEPARENT)
+                .and_then(parse_trace_id)
+                .map(ToOwned::to_owned),
+        }
+    }
+}
+
+fn is_valid_request_id(text: &str) -> bool {
+    (1..=REQUEST_ID_MAX).contains(&text.len()) && text.bytes().all(|b| b.is_ascii_graphic())
+}
+
+/// Extracts the trace ID from `traceparent`. Future versions may add fields, and version `ff` is
+/// invalid.
+fn parse_trace_id(text: &str) -> Option<&str> {
+    let mut parts = text.split('-');
+    let (version, trace, parent, flags) =
+        (parts.next()?, parts.next()?, parts.next()?, parts.next()?);
+    let lower_hex = |part: &str, len: usize| {
+        part.len() == len
+            && part
+                .bytes()
+                .all(|b| b.is_ascii_digit() || (b'a'..=b'f').contains(&b))
+    };
+    let well_formed = lower_hex(version, 2)
+        && version != "ff"
+        && lower_hex(trace, 32)
+        && lower_hex(parent, 16)
+        && lower_hex(flags, 2);
+    let nonzero = |part: &str| part.bytes().any(|b| b != b'0');
+    (well_formed
+        && nonzero(trace)
+        && nonzero(parent)
+        && (version != "00" || parts.next().is_none()))
+    .then_some(trace)
+}
+
+/// The listener, route, method, and status labels, all of which have low cardinality.
+type RequestLabels = (&'static str, &'static str, &'static str, u16);
+
+struct RequestMetrics {
+    requests: Counter,
+    duration: Histogram,
+}
+
+impl RequestMetrics {
+    fn new((listener, route, method, status): RequestLabels) -> Self {
+        let status = status.to_string();
+        Self {
+            requests: metrics::counter!(names::HTTP_REQUESTS_TOTAL, "listener" => listener, "route" => route, "method" => method, "status" => status),
+            duration: metrics::histogram!(names::HTTP_REQUEST_DURATION_SECONDS, "listener" => listener, "route" => route, "method" => method),
+        }
+    }
+}
+
+thread_local! {
+    /// There are few label combinations, so a linear search is faster than hashing.
+    static METRICS: RefCell<Vec<(RequestLabels, RequestMetrics)>> = RefCell::default();
+}
+
+pub(crate) fn record_metrics(path: &PathRoutes, method: &Method, status: u16, elapsed_us: u64) {
+    let key = (
+        path.listener.name(),
+        path.pattern,
+        method_label(method),
+        status,
+    );
+    METRICS.with_borrow_mut(|cache| {
+        let index = cache
+            .iter()
+            .position(|(labels, _)| *labels == key)
+            .unwrap_or_else(|| {
+                cache.push((key, RequestMetrics::new(key)));
+                cache.len() - 1
+            });
+        let (_, metrics) = &cache[index];
+        metrics.requests.increment(1);
+        metrics
+            .duration
+            .record(Duration::from_micros(elapsed_us).as_secs_f64());
+    });
+}
+
+/// Returns a method's metric label. Unknown methods share one, so that clients can't create new
+/// series.
+fn method_label(method: &Method) -> &'static str {
+    match *method {
+        Method::GET => "GET",
+        Method::HEAD => "HEAD",
+        Method::POST => "POST",
+        Method::PUT => "PUT",
+        Method::PATCH => "PATCH",
+        Method::DELETE => "DELETE",
+        _ => "other",
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use actix_web::http::header::{HeaderName, HeaderValue};
+
+    fn ids_from_header(name: &'static str, value: &[u8]) -> RequestIds {
+        let mut headers = HeaderMap::new();
+        headers.insert(
+            HeaderName::from_static(name),
+            HeaderValue::from_bytes(value).expect("a header value"),
+        );
+        RequestIds::from_headers(&headers)
+    }
+
+    #[test]
+    fn unprintable_or_long_request_id_is_replaced() {
+        assert_eq!(ids_from_header(REQUEST_ID, b"req-42").request_id, "req-42");
+        assert_eq!(
+            ids_from_header(REQUEST_ID, "x".repeat(128).as_bytes())
+                .request_id
+                .len(),
+            128
+        );
+        for invalid in [
+            &b""[..],
+            b"two words",
+            b"tab\there",
+            b"\xc3\xa9",
+            "x".repeat(129).as_bytes(),
+        ] {
+            let generated_id = ids_from_header(REQUEST_ID, invalid).request_id;
+            assert!(is_valid_request_id(&generated_id) && generated_id.as_bytes() != invalid);
+        }
+    }
+
+    #[test]
+    fn malformed_traceparent_is_ignored() {
+        let id = "4bf92f3577b34da6a3ce929d0e0e4736";
+        let valid = format!("00-{id}-00f067aa0ba902b7-01");
+        assert_eq!(
+            ids_from_header("traceparent", valid.as_bytes())
+                .trace_id
+                .as_deref(),
+            Some(id)
+        );
+        let zero = "0".repeat(32);
+        for invalid in [
+            format!("{valid}-x"),
+            valid.to_uppercase(),
+            valid.replacen("00", "ff", 1),
+            valid.replace(id, &zero),
+            "00".to_owned(),
+            String::new(),
+        ] {
+            assert_eq!(
+                ids_from_header("traceparent", invalid.as_bytes()).trace_id,
+                None,
+                "{invalid}"
+            );
+        }
+    }
+}

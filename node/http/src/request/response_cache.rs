@@ -1,0 +1,184 @@
+//! A cache of `authenticate` responses. Most credentials are presented many times before their
+//! session changes, and for those requests the node only has to check that nothing has changed.
+
+use bytes::Bytes;
+use curfew_crypto::tokens::MintedJwt;
+use curfew_model::domain::{ActivePolicy, Keyring, Session, SessionId, Timestamp};
+use curfew_state::{SessionRow, State};
+use curfew_verifier::seen::{Kept, Seen};
+use std::sync::Arc;
+
+/// Cache capacity for credentials that have been used. This is about 90 MB with typical sessions.
+const USED_ENTRIES_MAX: usize = 65_536;
+/// Cache capacity for newly issued session tokens, most of which go unused for minutes.
+const NEW_ENTRIES_MAX: usize = 8_192;
+/// Maximum combined size of a cached response and its credential, which bounds the cache at 200 MB.
+const ENTRY_MAX_BYTES: usize = 2_560;
+/// The number of shards in a full sweep. One is swept per second.
+const SWEEP_SHARDS: usize = 32;
+
+pub(crate) struct ResponseCache {
+    used: Seen<CachedResponse>,
+    new: Seen<CachedResponse>,
+}
+
+/// A response and the data needed to check that it is still valid.
+pub(crate) struct CachedResponse {
+    /// A JWT, or the hash of a session token.
+    credential: Box<str>,
+    pub(crate) session_id: SessionId,
+    /// The application that created the session.
+    pub(crate) client_id: Box<str>,
+    pub(crate) body: Bytes,
+    row: SessionRow,
+    dependencies: ResponseDependencies,
+    valid_until: Timestamp,
+}
+
+/// The inputs to a response other than its session and the time. Every change replaces the `Arc`,
+/// so they can be compared by pointer.
+pub(crate) struct ResponseDependencies {
+    policy: Arc<ActivePolicy>,
+    keyring: Arc<Keyring>,
+}
+
+/// A successful response to insert into the cache.
+pub(crate) struct CacheCandidate<'a> {
+    pub(crate) credential: &'a str,
+    /// When the credential expires, assuming that its session stays active.
+    pub(crate) valid_until: Timestamp,
+    pub(crate) session: &'a Session,
+    /// `None` for an anonymous session.
+    pub(crate) jwt: Option<&'a MintedJwt>,
+    pub(crate) body: &'a Bytes,
+}
+
+impl ResponseDependencies {
+    /// Captures the policy and keyring. Call this before validating the credential, so that a
+    /// concurrent change invalidates the entry.
+    pub(crate) fn capture(state: &State) -> Self {
+        Self {
+            policy: state.active_policy().clone(),
+            keyring: state.keyring().clone(),
+        }
+    }
+
+    fn are_current(&self, state: &State) -> bool {
+        Arc::ptr_eq(&self.policy, state.active_policy())
+            && Arc::ptr_eq(&self.keyring, state.keyring())
+    }
+}
+
+impl Default for ResponseCache {
+    fn default() -> Self {
+        Self {
+            used: Seen::new(USED_ENTRIES_MAX),
+            new: Seen::new(NEW_ENTRIES_MAX),
+        }
+    }
+}
+
+impl ResponseCache {
+    /// Returns the cached response for `credential` if it is still valid.
+    pub(crate) fn get(
+        &self,
+        state: &State,
+        credential: &str,
+        now: Timestamp,
+    ) -> Option<Arc<CachedResponse>> {
+        let lookup = |cache: &Seen<CachedResponse>| {
+            cache
+                .find(credential)?
+                .as_ref()
+                .filter(|response| response.is_valid(state, now))
+                .cloned()
+        };
+        lookup(&self.used).or_else(|| lookup(&self.new))
+    }
+
+    /// Evicts expired responses from one shard. Otherwise, memory use would grow for hours until
+    /// every slot is full.
+    pub(crate) fn sweep(&self, shard: usize, now: Timestamp) {
+        for cache in [&self.used, &self.new] {
+            cache.sweep_part(shard, SWEEP_SHARDS, now.unix_seconds());
+        }
+    }
+
+    pub(crate) fn insert(
+        &self,
+        state: &State,
+        dependencies: ResponseDependencies,
+        response: &CacheCandidate<'_>,
+    ) {
+        insert_if_cacheable(&self.used, state, dependencies, response);
+    }
+
+    /// Caches the response for a newly issued session token.
+    pub(crate) fn insert_for_new_token(
+        &self,
+        state: &State,
+        dependencies: ResponseDependencies,
+        response: &CacheCandidate<'_>,
+    ) {
+        insert_if_cacheable(&self.new, state, dependencies, response);
+    }
+}
+
+fn insert_if_cacheable(
+    cache: &Seen<CachedResponse>,
+    state: &State,
+    dependencies: ResponseDependencies,
+    response: &CacheCandidate<'_>,
+) {
+    let CacheCandidate {
+        credential,
+        session,
+        jwt,
+        body,
+        ..
+    } = *response;
+    // The response changes when the session expires, is due for a touch, or needs a new JWT.
+    let next_touch_at = session.last_seen_at.plus_ms(session.touch_interval_ms());
+    let valid_until = response
+        .valid_until
+        .min(session.deadline().at)
+        .min(next_touch_at)
+        .min(jwt.map_or(Timestamp(u64::MAX), MintedJwt::reusable_until));
+    if body.len() + credential.len() > ENTRY_MAX_BYTES {
+        return;
+    }
+    // If no row matches, the response contains data that isn't stored yet, such as a newer
+    // last-seen time.
+    let Some(row) = state.session_row(session) else {
+        return;
+    };
+    let (session_id, client_id) = (session.id, session.client_id.as_str().into());
+    cache.put(Arc::new(CachedResponse {
+        credential: credential.into(),
+        session_id,
+        client_id,
+        body: body.clone(),
+        row,
+        dependencies,
+        valid_until,
+    }));
+}
+
+impl CachedResponse {
+    fn is_valid(&self, state: &State, now: Timestamp) -> bool {
+        now < self.valid_until
+            && self.dependencies.are_current(state)
+            && state.is_unchanged(&self.row)
+    }
+}
+
+impl Kept for CachedResponse {
+    fn jwt(&self) -> &str {
+        &self.credential
+    }
+
+    /// A full cache evicts the response that expires first.
+    fn priority(&self) -> u64 {
+        self.valid_until.unix_seconds()
+    }
+}

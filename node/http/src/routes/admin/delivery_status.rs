@@ -1,0 +1,41 @@
+//! Name validation and delivery status, which providers and webhooks share.
+
+use curfew_model::domain::AttemptHistory;
+use curfew_service::error::Problem;
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+/// The most recent success and error across all nodes.
+#[derive(Serialize, Deserialize, JsonSchema)]
+pub struct DeliveryStatus {
+    pub last_success_at: Option<String>,
+    pub last_error_at: Option<String>,
+    pub last_error: Option<String>,
+    /// Whether the most recent error has not been followed by a success.
+    pub is_failing: bool,
+}
+
+impl From<&AttemptHistory> for DeliveryStatus {
+    fn from(attempts: &AttemptHistory) -> Self {
+        let (failed_at, error) = attempts.last_failure.clone().unzip();
+        Self {
+            last_success_at: attempts.succeeded_at.map(|time| time.to_string()),
+            last_error_at: failed_at.map(|time| time.to_string()),
+            last_error: error,
+            is_failing: attempts.is_failing,
+        }
+    }
+}
+
+/// Checks that `name` is safe to use in a URL path and as a metric label.
+pub(super) fn check_name(name: &str) -> Result<(), Problem> {
+    let has_valid_chars = name
+        .bytes()
+        .all(|byte| byte.is_ascii_alphanumeric() || b"._-".contains(&byte));
+    if has_valid_chars && name.len() <= 64 && name.starts_with(char::is_alphanumeric) {
+        return Ok(());
+    }
+    Err(Problem::invalid_field(
+        "name must be 1 to 64 letters, digits, dots, hyphens, or underscores, and must begin with a letter or digit",
+    ))
+}

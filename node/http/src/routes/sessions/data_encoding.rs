@@ -1,0 +1,36 @@
+//! Encodes session data as a Base64 string for use in JSON.
+
+use base64::Engine as _;
+use base64::alphabet::STANDARD;
+use base64::engine::{DecodePaddingMode, GeneralPurpose, GeneralPurposeConfig};
+use curfew_model::domain::{Blob, Policy};
+use curfew_service::error::Problem;
+
+/// Standard Base64, with optional padding because some clients omit it.
+const BASE64: GeneralPurpose = GeneralPurpose::new(
+    &STANDARD,
+    GeneralPurposeConfig::new().with_decode_padding_mode(DecodePaddingMode::Indifferent),
+);
+
+pub(super) fn encode(data: &Blob) -> String {
+    BASE64.encode(&data.0)
+}
+
+/// Decodes the data from a JSON field.
+///
+/// # Errors
+/// Fails if the text is not valid Base64 or the data exceeds the policy's size limit.
+pub(super) fn decode(field: &str, text: &str, policy: &Policy) -> Result<Blob, Problem> {
+    let bytes = BASE64.decode(text).map_err(|_| {
+        Problem::invalid_field(format!(
+            "{field} must be valid Base64 (RFC 4648, section 4)"
+        ))
+    })?;
+    let (length, max) = (bytes.len() as u64, policy.session_data_max_bytes);
+    if length > max {
+        return Err(Problem::invalid_field(format!(
+            "{field} is {length} bytes, but session_data_max_bytes allows only {max}"
+        )));
+    }
+    Ok(Blob(bytes.into()))
+}

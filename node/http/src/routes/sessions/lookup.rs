@@ -1,0 +1,127 @@
+//! Routes to get a session or list a user's sessions.
+
+use super::response::{SessionAnswer, SessionShape};
+use super::store_report::StoreReport;
+use super::validation;
+use crate::format::cursor::{self, CursorKind};
+use crate::format::etag;
+use crate::format::pagination::parse_page_params;
+use crate::request::call::{Call, HandlerResult, set_log_subject};
+use crate::request::handler::ReadRequest;
+use actix_web::HttpResponse;
+use actix_web::http::header::ETAG;
+use curfew_model::domain::{LogIndex, SessionId, Timestamp};
+use curfew_service::error::Problem;
+use curfew_service::lookup::{self, SessionWithStatus, UserSessionPage};
+use curfew_state::State;
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+/// `GET /v1/sessions/{session_id}`
+pub(crate) struct ShowSession(SessionId);
+
+impl ReadRequest for ShowSession {
+    type Output = SessionWithStatus;
+
+    async fn parse(call: &mut Call) -> Result<Self, Problem> {
+        lookup::parse_session_id(&call.path_param("session_id")?).map(Self)
+    }
+
+    fn evaluate(
+        &self,
+        call: &Call,
+        state: &State,
+        now: Timestamp,
+    ) -> Result<SessionWithStatus, Problem> {
+        call.service().session(state, self.0, now)
+    }
+
+    fn respond(&self, _: &Call, found: SessionWithStatus) -> HandlerResult {
+        let body = SessionAnswer::new(&found.session, &found.status)?;
+        let mut response = body.respond(
+            HttpResponse::Ok().insert_header((ETAG, etag::from_version(found.session.version))),
+        )?;
+        set_log_subject(&mut response, &self.0.0);
+        Ok(response)
+    }
+}
+
+/// `GET /v1/users/{user_id}/sessions`, and `GET /v1/users/sessions?user_id=`
+pub(crate) struct ListSessions {
+    user_id: String,
+    active_only: bool,
+    limit: usize,
+    after: Option<LogIndex>,
+}
+
+#[derive(Serialize, Deserialize, JsonSchema)]
+pub struct SessionPage<'a> {
+    pub sessions: Vec<SessionShape<'a>>,
+    pub next_cursor: Option<String>,
+    /// If the list is empty, the applications whose stored sessions may include logins by this user
+    /// that Curfew cannot identify.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub stored_sessions: Vec<StoreReport>,
+}
+
+impl ReadRequest for ListSessions {
+    type Output = UserSessionPage;
+
+    async fn parse(call: &mut Call) -> Result<Self, Problem> {
+        let user_id = validation::validate_user_id(match call.query.get("user_id") {
+            Some(user_id) => user_id.to_owned(),
+            None if call.has_path_param("user_id") => call.path_param("user_id")?,
+            None => return Err(Problem::invalid_field("the parameter user_id is missing")),
+        })?;
+        let active_only = match call.query.get("status") {
+            None | Some("active") => true,
+            Some("all") => false,
+            Some(_) => return Err(Problem::invalid_field("status must be active or all")),
+        };
+        let (limit, after) = parse_page_params(&call.query, CursorKind::Sessions)?;
+        Ok(Self {
+            user_id,
+            active_only,
+            limit,
+            after,
+        })
+    }
+
+    fn evaluate(
+        &self,
+        call: &Call,
+        state: &State,
+        now: Timestamp,
+    ) -> Result<UserSessionPage, Problem> {
+        let (filter, page) = ((&*self.user_id, self.active_only), (self.limit, self.after));
+        call.service().list_user_sessions(state, filter, page, now)
+    }
+
+    fn respond(&self, call: &Call, page: UserSessionPage) -> HandlerResult {
+        let mut stored_sessions = Vec::new();
+        if page.sessions.is_empty() && self.after.or(page.next_after).is_none() {
+            let state = call.service().state();
+            let applications = (state.stored_counts().keys()).filter(|application| {
+                call.caller
+                    .can_revoke_application_users(&state, application)
+            });
+            let reports = applications.map(|application| StoreReport::new(&state, application));
+            stored_sessions.extend(reports.filter(StoreReport::may_have_unidentified_logins));
+        }
+        let next_cursor = page
+            .next_after
+            .map(|after| cursor::encode(CursorKind::Sessions, after));
+        let sessions = page
+            .sessions
+            .iter()
+            .map(|entry| SessionShape::new(&entry.session, &entry.status))
+            .collect::<Result<_, _>>()?;
+        let mut response = HttpResponse::Ok().json(SessionPage {
+            sessions,
+            next_cursor,
+            stored_sessions,
+        });
+        set_log_subject(&mut response, self.user_id.as_bytes());
+        Ok(response)
+    }
+}

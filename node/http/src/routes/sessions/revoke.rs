@@ -1,0 +1,519 @@
+//! Revokes sessions, selected by ID, credential, user, application, or creation time.
+
+use super::revocation_receipt::{ReceiptSubject, ReceiptTarget};
+use super::revoke_response::{
+    RevocationSummary, confirm_and_respond, respond_without_confirmation, session_id_warning,
+};
+use super::store_report::StoreReport;
+use super::validation;
+use crate::format::etag;
+use crate::request::call::{Call, HandlerResult};
+use crate::request::confirm::ConfirmLevel;
+use crate::request::handler::{EarlyReturn, WriteRequest};
+use curfew_crypto::tokens::{RefreshToken, hash_presented_token, unverified_session_id};
+use curfew_model::command::UserSelector;
+use curfew_model::domain::{SESSION_TOKEN_PREFIX, check_reason};
+use curfew_service::consistency::ReadConsistency;
+use curfew_service::credential::{JWT_IN_TOKEN_FIELD, TOKEN_IN_JWT_FIELD};
+use curfew_service::error::Problem;
+use curfew_service::json::{DateTime, JsonObject, is_jwt};
+use curfew_service::lookup;
+use curfew_service::sessions::bulk_revoke::UserFilter;
+use curfew_service::sessions::revoke::RevokeTarget;
+use curfew_service::write::AppliedWrite;
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+/// `POST /v1/sessions/revoke`
+pub(crate) struct RevokeSessions(RevokeParams);
+
+impl WriteRequest for RevokeSessions {
+    async fn parse(call: &mut Call) -> Result<Self, Problem> {
+        let request = RevokeParams::parse(call.body().await?)?;
+        let target = request.target.describe(&call.service().state());
+        let suffix = if request.dry_run { " (dry run)" } else { "" };
+        call.set_audit_target(Some(target + suffix), request.reason.as_ref());
+        if request.dry_run {
+            call.mark_read_only();
+        }
+        call.service().authorize_revocation(&request.target)?;
+        if !request.dry_run && call.query.get("consistency").is_some() {
+            return Err(Problem::invalid_field(
+                "consistency is allowed only with dry_run; a revocation is always strict",
+            ));
+        }
+        Ok(Self(request))
+    }
+
+    async fn execute(&mut self, call: &Call) -> Result<AppliedWrite, EarlyReturn> {
+        self.0.execute(call).await
+    }
+
+    async fn respond(&self, call: &Call, written: AppliedWrite) -> HandlerResult {
+        self.0.respond(call, written).await
+    }
+}
+
+/// `DELETE /v1/sessions/{session_id}`
+pub(crate) struct DeleteSession(RevokeParams);
+
+impl WriteRequest for DeleteSession {
+    async fn parse(call: &mut Call) -> Result<Self, Problem> {
+        let id = call.path_param("session_id")?;
+        let warning = session_id_warning(&id);
+        let id = lookup::parse_id_or_placeholder(&id);
+        let target = match etag::if_match(call.headers())? {
+            expected if expected.is_specified() => RevokeTarget::Version(id, expected),
+            _ => RevokeTarget::Id(id),
+        };
+        let EndRequest {
+            reason,
+            confirm: body_confirm,
+        } = call.optional_body().await?.deserialize()?;
+        let query_confirm = call
+            .query
+            .get("confirm")
+            .map(|text| ConfirmLevel::parse(Some(text)))
+            .transpose()?;
+        if body_confirm
+            .zip(query_confirm)
+            .is_some_and(|(body_confirm, query_confirm)| body_confirm != query_confirm)
+        {
+            return Err(Problem::invalid_field(
+                "confirm has different values in the body and the query string; send only one of them",
+            ));
+        }
+        let reason = validate_reason(reason)?;
+        call.set_audit_target(None, reason.as_ref());
+        Ok(Self(RevokeParams {
+            target,
+            reason,
+            confirm: body_confirm.or(query_confirm).unwrap_or_default(),
+            dry_run: false,
+            warning,
+        }))
+    }
+
+    async fn execute(&mut self, call: &Call) -> Result<AppliedWrite, EarlyReturn> {
+        self.0.execute(call).await
+    }
+
+    async fn respond(&self, call: &Call, written: AppliedWrite) -> HandlerResult {
+        self.0.respond(call, written).await
+    }
+}
+
+impl RevokeParams {
+    async fn execute(&self, call: &Call) -> Result<AppliedWrite, EarlyReturn> {
+        let (service, reason) = (call.service(), self.reason.as_deref());
+        if !self.dry_run {
+            return Ok(service
+                .revoke_sessions(&self.target, reason, self.confirm.is_everywhere())
+                .await?);
+        }
+        call.wait_for_position().await?;
+        let consistency =
+            ReadConsistency::parse(call.query.get("consistency"), ReadConsistency::Strict)?;
+        let (revoked, index) = service.count_revocable(&self.target, consistency).await?;
+        Err(respond_without_confirmation(
+            call,
+            self.summarize(call, revoked, None).await,
+            index,
+            true,
+        )?
+        .into())
+    }
+
+    async fn respond(&self, call: &Call, written: AppliedWrite) -> HandlerResult {
+        let subject = receipt_target(&self.target).map(|target| ReceiptSubject {
+            target,
+            reason: self.reason.clone(),
+        });
+        let summary = self
+            .summarize(call, written.count.unwrap_or(0), Some(&written))
+            .await;
+        confirm_and_respond(
+            call,
+            written,
+            summary,
+            self.confirm,
+            &log_subject(&self.target),
+            subject,
+        )
+        .await
+    }
+
+    async fn summarize(
+        &self,
+        call: &Call,
+        revoked: u64,
+        written: Option<&AppliedWrite>,
+    ) -> RevocationSummary {
+        let RevokeTarget::User(user, filter) = &self.target else {
+            return RevocationSummary {
+                revoked,
+                warning: self.warning,
+                ..RevocationSummary::default()
+            };
+        };
+        let service = call.service();
+        let applications = service
+            .count_by_application((user, filter), revoked, written)
+            .await;
+        let state = service.state();
+        let affected_apps = (state.stored_counts().keys()).filter(|application| {
+            filter.allows_application(&state, application)
+                && call
+                    .caller
+                    .can_revoke_application_users(&state, application)
+        });
+        let may_have_missed_sessions = |report: &StoreReport| {
+            let no_users_identified =
+                report.with_user == 0 && !applications.contains_key(&report.application);
+            no_users_identified
+                || report.reading_again
+                || report.unreadable > 0
+                || revoked == 0 && report.may_have_unidentified_logins()
+        };
+        let reports = affected_apps.map(|application| StoreReport::new(&state, application));
+        RevocationSummary {
+            revoked,
+            stored_sessions: reports.filter(may_have_missed_sessions).collect(),
+            applications: Some(applications),
+            warning: None,
+        }
+    }
+}
+
+/// Returns the bytes that identify the target in the request log, which records only their keyed
+/// hash.
+pub(super) fn log_subject(target: &RevokeTarget) -> Vec<u8> {
+    match target {
+        RevokeTarget::Id(id) | RevokeTarget::Version(id, _) => id.0.to_vec(),
+        RevokeTarget::Token(hash) => hash.0.to_vec(),
+        RevokeTarget::Jwt(jwt) => unverified_session_id(jwt)
+            .map(|id| id.0.to_vec())
+            .unwrap_or_default(),
+        RevokeTarget::User(user, _) => user.user_id.as_bytes().to_vec(),
+        RevokeTarget::IssuedBefore(timestamp) => timestamp.0.to_be_bytes().to_vec(),
+        RevokeTarget::Application(application) => application.as_bytes().to_vec(),
+    }
+}
+
+fn receipt_target(target: &RevokeTarget) -> Option<ReceiptTarget> {
+    Some(match target {
+        RevokeTarget::Id(id) | RevokeTarget::Version(id, _) => ReceiptTarget::Id(*id),
+        RevokeTarget::Token(hash) => ReceiptTarget::Token(*hash),
+        RevokeTarget::Jwt(jwt) => ReceiptTarget::Id(unverified_session_id(jwt)?),
+        RevokeTarget::User(user, _) => ReceiptTarget::User(user.user_id.clone()),
+        RevokeTarget::IssuedBefore(_) => ReceiptTarget::All,
+        RevokeTarget::Application(application) => ReceiptTarget::Application(application.clone()),
+    })
+}
+
+/// Options for revoking a session.
+#[derive(Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct EndRequest {
+    /// The reason for the revocation, which verifiers receive in the revocation feed.
+    reason: Option<String>,
+    confirm: Option<ConfirmLevel>,
+}
+
+/// The sessions to revoke, and options.
+#[derive(Default, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct RevokeRequest {
+    /// Revokes one session. Send exactly one of `session_id`, `session_token`, `session_jwt`,
+    /// `user_id`, `application`, and `issued_before`. As an exception, `user_id` can be combined
+    /// with the last two.
+    pub session_id: Option<String>,
+    /// Revokes the session that this token belongs to.
+    pub session_token: Option<String>,
+    /// Revokes the session that this JWT belongs to.
+    pub session_jwt: Option<String>,
+    /// Revokes all of this user's sessions.
+    pub user_id: Option<String>,
+    /// With `user_id`, a session to keep active.
+    pub except_session_id: Option<String>,
+    /// Revokes all sessions created by this application's API keys. Use it after a key has leaked,
+    /// and revoke the key first. To revoke the sessions of a different application, the API key
+    /// also needs `admin:write`.
+    ///
+    /// When combined with `user_id`, this must be a registered application. The user's sessions are
+    /// then revoked in that application and in the applications that share its users.
+    pub application: Option<String>,
+    /// Revokes all sessions created before this time, which also requires `admin:write`. When
+    /// combined with `user_id`, it revokes only that user's sessions and does not require
+    /// `admin:write`.
+    pub issued_before: Option<DateTime>,
+    /// The reason for the revocation, which verifiers receive in the revocation feed.
+    pub reason: Option<String>,
+    /// How far the revocation must propagate before the node responds. The default is `quorum`.
+    pub confirm: Option<ConfirmLevel>,
+    /// If `true`, only counts the sessions. With the `consistency=local` parameter, the node counts
+    /// them from its local state.
+    pub dry_run: Option<bool>,
+}
+
+/// A validated [`RevokeRequest`].
+#[derive(Debug)]
+pub(crate) struct RevokeParams {
+    target: RevokeTarget,
+    reason: Option<String>,
+    confirm: ConfirmLevel,
+    dry_run: bool,
+    warning: Option<&'static str>,
+}
+
+impl RevokeParams {
+    fn parse(body: JsonObject) -> Result<Self, Problem> {
+        let mut body: RevokeRequest = body.deserialize()?;
+        let (reason, confirm, dry_run) = (
+            validate_reason(body.reason.take())?,
+            body.confirm.unwrap_or_default(),
+            body.dry_run.unwrap_or(false),
+        );
+        if dry_run && confirm == ConfirmLevel::Everywhere {
+            return Err(Problem::invalid_field(
+                "confirm=everywhere is not allowed with dry_run, because a dry run revokes nothing",
+            ));
+        }
+        Ok(Self {
+            warning: body.session_id.as_deref().and_then(session_id_warning),
+            target: parse_target(body)?,
+            reason,
+            confirm,
+            dry_run,
+        })
+    }
+}
+
+fn validate_reason(reason: Option<String>) -> Result<Option<String>, Problem> {
+    // An empty form field is sent as an empty string.
+    let reason = reason.filter(|reason| !reason.is_empty());
+    reason
+        .as_deref()
+        .map_or(Ok(()), check_reason)
+        .map_err(|error| Problem::invalid_field(error.to_string()))?;
+    Ok(reason)
+}
+
+fn parse_target(body: RevokeRequest) -> Result<RevokeTarget, Problem> {
+    let RevokeRequest {
+        session_id,
+        session_token,
+        session_jwt,
+        user_id,
+        except_session_id,
+        application,
+        issued_before,
+        ..
+    } = body;
+    if except_session_id.is_some() && user_id.is_none() {
+        return Err(Problem::invalid_field(
+            "except_session_id is allowed only with user_id",
+        ));
+    }
+    match (
+        session_id,
+        session_token,
+        session_jwt,
+        user_id,
+        application,
+        issued_before,
+    ) {
+        (Some(id), None, None, None, None, None) => require_non_empty("session_id", id)
+            .map(|id| RevokeTarget::Id(lookup::parse_id_or_placeholder(&id))),
+        (None, Some(token), None, None, None, None) if is_jwt(&token) => {
+            Err(Problem::invalid_field(JWT_IN_TOKEN_FIELD))
+        }
+        (None, None, Some(jwt), None, None, None) if jwt.starts_with(SESSION_TOKEN_PREFIX) => {
+            Err(Problem::invalid_field(TOKEN_IN_JWT_FIELD))
+        }
+        (None, Some(token), None, None, None, None) => require_non_empty("session_token", token)
+            .map(|token| {
+                RevokeTarget::Token(
+                    RefreshToken::session_hash(&token)
+                        .unwrap_or_else(|| hash_presented_token(&token)),
+                )
+            }),
+        (None, None, Some(jwt), None, None, None) => Ok(RevokeTarget::Jwt(jwt)),
+        (None, None, None, Some(user_id), application, before) => {
+            let user = user_selector(user_id, except_session_id.as_deref())?;
+            let application = application.map(|name| require_non_empty("application", name));
+            let filter = UserFilter {
+                before: before.map(|DateTime(timestamp)| timestamp),
+                application: application.transpose()?,
+            };
+            Ok(RevokeTarget::User(user, filter))
+        }
+        (None, None, None, None, Some(application), None) => {
+            require_non_empty("application", application).map(RevokeTarget::Application)
+        }
+        (None, None, None, None, None, Some(DateTime(timestamp))) => {
+            Ok(RevokeTarget::IssuedBefore(timestamp))
+        }
+        _ => {
+            let detail = "send exactly one of session_id, session_token, session_jwt, user_id, \
+                          application and issued_before; user_id can also be combined with \
+                          application and issued_before";
+            Err(Problem::invalid_field(detail))
+        }
+    }
+}
+
+/// Rejects an empty selector, which indicates a bug in the caller. An unknown selector is not an
+/// error, because there is simply nothing to revoke.
+fn require_non_empty(field: &str, text: String) -> Result<String, Problem> {
+    if text.is_empty() {
+        Err(Problem::invalid_field(format!("{field} must not be empty")))
+    } else {
+        Ok(text)
+    }
+}
+
+fn user_selector(user_id: String, except: Option<&str>) -> Result<UserSelector, Problem> {
+    let except_session_id = except
+        .map(str::parse)
+        .transpose()
+        .map_err(|error| Problem::invalid_field(format!("except_session_id: {error}")))?;
+    Ok(UserSelector {
+        user_id: validation::validate_user_id(user_id)?,
+        except_session_id,
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use curfew_crypto::tokens::SessionToken;
+    use curfew_model::domain::SessionId;
+    use curfew_service::error::Kind;
+    use curfew_service::json;
+    use serde_json::{Value, json};
+
+    fn parse(body: &Value) -> Result<RevokeParams, Problem> {
+        RevokeParams::parse(json::parse_object(body.to_string().as_bytes())?)
+    }
+
+    fn parse_err(body: &Value) -> (Kind, String) {
+        let problem = parse(body).expect_err(&format!("{body} was accepted"));
+        (problem.kind(), problem.detail().to_owned())
+    }
+
+    const TIMESTAMP: &str = "2026-01-01T00:00:00.000Z";
+
+    #[test]
+    fn exactly_one_selector_is_required() {
+        let (id, token) = (
+            SessionId([1; 16]).to_string(),
+            SessionToken::from_bytes([2; 32]).reveal(),
+        );
+        for body in [
+            json!({"session_id": id}),
+            json!({"session_token": token}),
+            json!({"session_jwt": "x"}),
+            json!({"user_id": "u"}),
+            json!({"issued_before": TIMESTAMP}),
+            json!({"user_id": "u", "issued_before": TIMESTAMP}),
+        ] {
+            assert!(parse(&body).is_ok(), "{body}");
+        }
+        for body in [
+            json!({}),
+            json!({"session_id": id, "user_id": "u"}),
+            json!({"session_id": id, "session_token": token}),
+            json!({"session_jwt": "x", "user_id": "u"}),
+            json!({"application": "a", "issued_before": TIMESTAMP}),
+        ] {
+            assert!(parse_err(&body).1.contains("exactly one"), "{body}");
+        }
+    }
+
+    #[test]
+    fn malformed_session_id_is_treated_as_unknown() {
+        let inputs = [
+            "ses_x",
+            "ses_AAAAAAAAAAAAAAAAAAAAAB",
+            "9b0f3c5e-7b1b-4d38-9b3e-0c8f1c0f8a11",
+            "unknown",
+        ];
+        let ids: Vec<_> = inputs
+            .iter()
+            .map(|input| {
+                match parse(&json!({"session_id": input}))
+                    .expect("valid request")
+                    .target
+                {
+                    RevokeTarget::Id(id) => id,
+                    other => panic!("{other:?}"),
+                }
+            })
+            .collect();
+        assert!(
+            ids.iter().enumerate().all(|(i, id)| !ids[..i].contains(id)),
+            "{ids:?}"
+        );
+        assert!(matches!(
+            parse(&json!({"session_token": "cft_x"}))
+                .expect("valid request")
+                .target,
+            RevokeTarget::Token(_)
+        ));
+    }
+
+    #[test]
+    fn except_session_id_requires_user_id() {
+        let id = SessionId([1; 16]).to_string();
+        let request =
+            parse(&json!({"user_id": "u", "except_session_id": id, "reason": "logout", "confirm": "quorum", "dry_run": true})).expect("valid request");
+        assert!(request.dry_run && request.reason.as_deref() == Some("logout"));
+        assert!(
+            matches!(request.target, RevokeTarget::User(user, _) if user.except_session_id == Some(SessionId([1; 16])))
+        );
+        assert!(
+            parse_err(&json!({"session_id": id, "except_session_id": id}))
+                .1
+                .contains("user_id")
+        );
+    }
+
+    #[test]
+    fn conflicting_options_are_rejected() {
+        assert_eq!(
+            parse_err(&json!({"user_id": "u", "confirm": "everywhere", "dry_run": true})).0,
+            Kind::InvalidField
+        );
+        assert_eq!(
+            parse_err(&json!({"user_id": "u", "started_before": TIMESTAMP})).0,
+            Kind::UnknownField
+        );
+        assert_eq!(parse_err(&json!({"issued_before": TIMESTAMP, "except_session_id": SessionId([1; 16]).to_string()})).0, Kind::InvalidField);
+    }
+
+    #[test]
+    fn error_mentions_invalid_field() {
+        let id = SessionId([1; 16]).to_string();
+        for (body, field) in [
+            (json!({"session_id": ""}), "session_id"),
+            (json!({"session_id": 7}), "session_id"),
+            (json!({"session_token": ""}), "session_token"),
+            (json!({"user_id": ""}), "user_id"),
+            (
+                json!({"user_id": "u", "except_session_id": "x"}),
+                "except_session_id",
+            ),
+            (json!({"issued_before": "yesterday"}), "issued_before"),
+            (json!({"session_id": id, "reason": "a\nb"}), "reason"),
+            (
+                json!({"session_id": id, "reason": "r".repeat(256)}),
+                "reason",
+            ),
+            (json!({"session_id": id, "confirm": "all"}), "confirm"),
+            (json!({"session_id": id, "dry_run": "yes"}), "dry_run"),
+        ] {
+            assert!(parse_err(&body).1.contains(field), "{body}");
+        }
+    }
+}

@@ -1,0 +1,261 @@
+//! The commands for stored sessions.
+
+use super::lifetime::RequestedLifetime;
+use super::non_session::NonSessionWrite;
+use crate::codec::Since;
+use crate::domain::{
+    Blob, ImportOrigin, LogIndex, NonSessionPatterns, ProviderLink, SealedSecret, Session,
+    SessionId, SessionWriter, Timestamp, TokenHash,
+};
+use crate::tagged;
+use serde::{Deserialize, Serialize};
+
+/// Writes a stored session's data, starting a session if the key has none. If the data belongs to a
+/// different user, the existing session ends and a new one starts.
+///
+/// The outcome is the new data version, or 0 if nothing was stored.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct StoreSession {
+    /// The ID to use if this write starts a session. It also identifies the write.
+    pub session_id: SessionId,
+    /// The hash of the key.
+    pub token: TokenHash,
+    /// The user ID extracted from the data.
+    pub user_id: Option<String>,
+    /// The application that the caller's API key belongs to.
+    pub client_id: String,
+    pub lifetime: RequestedLifetime,
+    pub data: Blob,
+    /// May be omitted if the key's existing session already has it.
+    pub encrypted_key: Option<SealedSecret>,
+    pub condition: PutCondition,
+    pub writer: SessionWriter,
+    /// The result of the connection's last read of this key: the session's start index, or the next
+    /// log index if the key was empty. 0 if the connection has not read the key.
+    pub last_read: LogIndex,
+    #[serde(with = "Since::<21>")]
+    pub metadata: WriteMetadata,
+}
+
+/// Additional information that the proposer gathered about a write.
+#[derive(Clone, PartialEq, Eq, Default, Debug, Serialize, Deserialize)]
+pub struct WriteMetadata {
+    pub database: u16,
+    /// Whether the user could not be determined from the value. If so, the value is attributed to
+    /// the key's last user.
+    pub is_unreadable: bool,
+    /// The version of the application's field settings that was used to parse the value. `apply`
+    /// returns `VersionConflict` if it is outdated.
+    pub fields_version: LogIndex,
+    /// During a reindex, the start index of the key's current session, if the node has reindexed
+    /// it.
+    pub reindexed_rev: LogIndex,
+    /// Whether the application uses a new key for every login. This overrides
+    /// [`StoreSession::writer`].
+    pub has_new_key_at_login: bool,
+    /// The browser and IP address extracted from the value. They become the session's attributes if
+    /// it has none.
+    pub device: Option<String>,
+    pub origin: Option<ImportOrigin>,
+    /// For an import, revocations up to this index are ignored.
+    pub read_after: LogIndex,
+    /// The identity provider login, if the value contains an ID token.
+    pub link: Option<Box<ProviderLink>>,
+    /// A keyed digest of the value, if it has no user and the application has a quarantine.
+    #[serde(with = "Since::<23>")]
+    pub value_digest: Option<u64>,
+    /// Whether the application restored the login from a remember-me cookie.
+    #[serde(with = "Since::<23>")]
+    pub is_remembered: bool,
+}
+
+tagged! {
+    /// The precondition for writing a stored session.
+    #[derive(Clone, Copy, PartialEq, Eq, Debug)]
+    pub enum PutCondition {
+        /// Always, unless the write is a late save.
+        1 => Always(()),
+        /// Only if the key has no session.
+        2 => IfAbsent(()),
+        /// Only if the key has a session.
+        3 => IfPresent(()),
+        /// For imported data: only if the key has no ended session and no application has written
+        /// to it.
+        4 => Import(()),
+        /// Always. The session was moved from another key, so the write cannot be a late save.
+        5 => Moved(()) since 21,
+    }
+}
+
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct EndStoredSession {
+    /// The hash of the key.
+    pub token: TokenHash,
+    pub condition: RemoveCondition,
+    /// The application that the caller's API key belongs to.
+    pub client_id: String,
+    /// The name of the caller's API key.
+    pub revoked_by: String,
+}
+
+tagged! {
+    /// The precondition for ending a stored session.
+    #[derive(Clone, Copy, PartialEq, Eq, Debug)]
+    pub enum RemoveCondition {
+        1 => Always(()),
+        /// Only if the data has this version.
+        2 => Version(u64),
+        /// Only if the data was imported and has not been modified since.
+        3 => Imported(()),
+    }
+}
+
+/// Resets a stored session's TTL, measured from the entry's timestamp.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct RenewStoredSession {
+    /// The start index of the session.
+    pub rev: LogIndex,
+    /// `None` selects the policy's default lifetime.
+    pub ttl_ms: Option<u64>,
+}
+
+/// Records that an application read a key.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct ApplicationRead {
+    /// The hash of the key.
+    pub token: TokenHash,
+    /// The application that the caller's API key belongs to.
+    pub client_id: String,
+}
+
+/// An optimistic transaction. If any key in the read set has changed, `apply` rejects all of the
+/// writes with `VersionConflict`.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct Transaction {
+    /// The hash and version of each key that was read. The version is `None` if the key was empty.
+    pub read_set: Vec<(TokenHash, Option<StoredVersion>)>,
+    /// The writes, in order. Only the last one can start a session.
+    pub writes: Vec<StoredWrite>,
+}
+
+/// The version of a stored session, which changes on every write to its key.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct StoredVersion {
+    /// The start index of the session.
+    pub rev: LogIndex,
+    /// 0 if the session has no data.
+    pub data_version: u64,
+    pub expires_at: Timestamp,
+}
+
+impl StoredVersion {
+    #[must_use]
+    pub fn new(session: &Session, data_version: u64) -> Self {
+        Self {
+            rev: session.rev,
+            data_version,
+            expires_at: session.expires_at,
+        }
+    }
+}
+
+tagged! {
+    #[derive(Clone, PartialEq, Eq, Debug)]
+    pub enum StoredWrite {
+        1 => Store(StoreSession),
+        2 => End(EndStoredSession),
+        3 => Renew(RenewStoredSession),
+        4 => NonSession(NonSessionWrite) since 22,
+    }
+}
+
+/// Updates the paths used to extract fields from an application's session data. `None` leaves a
+/// list unchanged. The leader then reindexes the stored sessions.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct SetFields {
+    pub application: String,
+    /// The paths to the user ID.
+    pub user: Option<Vec<String>>,
+    /// The paths to the `User-Agent`.
+    pub browser: Option<Vec<String>>,
+    /// The paths to the IP address.
+    pub address: Option<Vec<String>>,
+    #[serde(with = "Since::<22>")]
+    pub keys: SetKeyRules,
+}
+
+/// Updates an application's key settings. `None` leaves a setting unchanged.
+#[derive(Clone, PartialEq, Eq, Default, Debug, Serialize, Deserialize)]
+pub struct SetKeyRules {
+    /// The non-session key patterns. When they change, the leader converts the existing keys.
+    pub non_session: Option<NonSessionPatterns>,
+    /// Whether to revoke authenticated sessions that match the new patterns instead of converting
+    /// them.
+    pub revoke_logins: bool,
+    /// The maximum total size of the application's non-session values.
+    pub plain_quota_bytes: Option<u64>,
+    pub new_key_at_login: Option<bool>,
+    /// How long the key of an ended session is quarantined. 0 turns the quarantine off.
+    #[serde(with = "Since::<23>")]
+    pub quarantine_ms: Option<u64>,
+}
+
+/// A batch of reindex results.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct Reread {
+    /// The index of the entry that started the reindex. `apply` ignores results from an earlier
+    /// reindex.
+    pub reindex: LogIndex,
+    /// The sessions whose records no longer match their data, oldest first.
+    pub sessions: Vec<ReindexedSession>,
+    /// The start index that the reindex has reached, if this batch advances it.
+    pub next: Option<LogIndex>,
+}
+
+/// The reindex result for one session. `apply` skips it if the session has changed since it was
+/// read.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct ReindexedSession {
+    /// The session's start index.
+    pub rev: LogIndex,
+    /// The record version and the data version.
+    pub versions: (u64, u64),
+    pub user_id: Option<String>,
+    /// Whether the user could not be determined from the data.
+    pub is_unreadable: bool,
+    /// The attributes, as canonical JSON.
+    pub attributes: String,
+    /// The identity provider login, if the session is not linked to it yet.
+    pub link: Option<ProviderLink>,
+}
+
+/// Starts recording an application's logouts, so that an import cannot restore a revoked session.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct OpenImport {
+    pub application: String,
+    /// Whether to ignore the logouts recorded for an earlier import.
+    pub restart: bool,
+}
+
+/// Records logouts so that they also apply to an ongoing import, and to sessions whose user is not
+/// known yet.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct Exclude {
+    /// The applications that the logouts apply to.
+    pub applications: Vec<String>,
+    pub subjects: Vec<ExclusionTarget>,
+    /// Limits the logouts to sessions that started before this time. Imported sessions always match
+    /// because their start time is unknown.
+    pub before: Option<Timestamp>,
+}
+
+tagged! {
+    /// The sessions that a logout covers.
+    #[derive(Clone, PartialEq, Eq, Debug)]
+    pub enum ExclusionTarget {
+        1 => User(String),
+        /// The stored session whose key has this hash.
+        2 => Key(TokenHash),
+        3 => All(()),
+    }
+}

@@ -1,0 +1,141 @@
+//! Stored sessions, which an application keeps under its own keys as web frameworks do in Redis.
+//! These types determine who may write to a key after its session has ended.
+
+use super::Timestamp;
+use crate::codec::Since;
+use crate::tagged;
+use serde::{Deserialize, Serialize};
+
+pub const SESSION_KEY_MAX_BYTES: usize = 1_024;
+/// The recommended quarantine period. It is longer than a typical request, but shorter than the
+/// time that a person needs to log in again.
+pub const SUGGESTED_QUARANTINE_MS: u64 = 2_000;
+
+/// The state used to detect late saves. A save is late if its request read the session before the
+/// session ended.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct StoredSessionKey {
+    pub writer: SessionWriter,
+    /// Whether a request has read the key since the session ended.
+    pub was_read: bool,
+    /// When a late save was last rejected, accurate to ten minutes.
+    pub rejected_at: Option<Timestamp>,
+    #[serde(with = "Since::<21>")]
+    pub metadata: KeyMetadata,
+}
+
+/// Information about a stored session, gathered from the writes to its key.
+#[derive(Clone, Copy, PartialEq, Eq, Default, Debug, Serialize, Deserialize)]
+pub struct KeyMetadata {
+    /// The Redis database of the last write, which is only informational.
+    pub database: u16,
+    /// Whether the user could not be determined from the value.
+    pub is_unreadable: bool,
+    /// Whether the application requested a longer lifetime than the policy allows.
+    pub is_capped: bool,
+    pub was_imported: bool,
+    /// Whether the application deleted the session while it was anonymous.
+    pub was_deleted: bool,
+    /// The number of late saves dropped since the session ended.
+    pub dropped_writes: u32,
+    /// Whether the application specified no lifetime, so that the policy's default applies.
+    #[serde(with = "Since::<22>")]
+    pub has_no_lifetime: bool,
+    /// Whether the session reuses the key of a revoked session of the same user.
+    #[serde(with = "Since::<22>")]
+    pub reuses_revoked_key: bool,
+    /// Whether Curfew observed the login, and the login used a different key from the browser's
+    /// previous one.
+    #[serde(with = "Since::<22>")]
+    pub has_new_key: bool,
+    /// Whether a renewal moved the expiry earlier, and the change has not yet been recorded for
+    /// backup restores.
+    #[serde(with = "Since::<22>")]
+    pub is_shortened: bool,
+    /// Whether the key has been read since this ended session's quarantine passed.
+    #[serde(with = "Since::<23>")]
+    pub was_reopened: bool,
+    /// Why the most recent late save was dropped.
+    #[serde(with = "Since::<23>")]
+    pub drop_reason: Option<DropReason>,
+    /// A keyed digest of the last value, if the session is anonymous and has a quarantine.
+    #[serde(with = "Since::<23>")]
+    pub value_digest: Option<u64>,
+    /// Whether the application restored this login from a remember-me cookie.
+    #[serde(with = "Since::<23>")]
+    pub is_remembered: bool,
+}
+
+/// The paths to the user and device fields in an application's session data. In each list, the
+/// first path that has a value is used.
+#[derive(Clone, PartialEq, Eq, Default, Debug, Serialize, Deserialize)]
+pub struct SessionFields {
+    /// The user ID. If the list is empty, the node's setting applies.
+    pub user: Vec<String>,
+    /// The `User-Agent` of the browser.
+    pub browser: Vec<String>,
+    pub address: Vec<String>,
+}
+
+/// Returns whether any of the paths has a condition, as in `currentUser if loginOk`.
+#[must_use]
+pub fn has_condition(paths: &[String]) -> bool {
+    paths.iter().any(|path| path.contains(" if "))
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct ImportOrigin {
+    /// A hash of the source store's name.
+    pub source: u64,
+    /// When the value expires in the source store, if ever.
+    pub expires_at: Option<Timestamp>,
+}
+
+tagged! {
+    /// Describes how an application's framework uses session keys.
+    #[derive(Clone, Copy, PartialEq, Eq, Debug)]
+    pub enum SessionWriter {
+        /// A connection serves one request at a time, and reads the key before it writes.
+        1 => ReadsBeforeWrite(()),
+        /// If the key has no session, a login gets a new key.
+        2 => NewKeyIfEmpty(()),
+        3 => Unknown(()),
+        4 => NewKeyAtLogin(()),
+    }
+}
+
+impl SessionWriter {
+    /// Returns whether the framework may save a new login to the key of an ended session.
+    #[must_use]
+    pub fn may_reuse_keys(self) -> bool {
+        matches!(self, Self::ReadsBeforeWrite(()) | Self::Unknown(()))
+    }
+}
+
+tagged! {
+    /// Why a save was classified as late.
+    #[derive(Clone, Copy, PartialEq, Eq, Debug)]
+    pub enum DropReason {
+        /// The connection last read the session before it ended.
+        1 => StaleRead(()),
+        /// A real login would have used a new key.
+        2 => OldKey(()),
+        /// The writer was not seen to read the key after the session ended.
+        3 => NotRead(()),
+        /// The key has not been read since its quarantine passed.
+        4 => Quarantine(()),
+    }
+}
+
+impl DropReason {
+    /// Returns the reason's name in the API.
+    #[must_use]
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::StaleRead(()) => "stale_read",
+            Self::OldKey(()) => "old_key",
+            Self::NotRead(()) => "not_read",
+            Self::Quarantine(()) => "quarantine",
+        }
+    }
+}

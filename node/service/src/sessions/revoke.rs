@@ -1,0 +1,295 @@
+//! Revokes sessions, selected by ID, credential, user, application, or start time.
+
+use super::bulk_revoke::{SessionSearch, UserFilter};
+use super::versions::ExpectedVersions;
+use crate::actors::AuditKind;
+use crate::audit::redact_credential;
+use crate::call::ServiceCall;
+use crate::caller::{Access, Principal};
+use crate::consistency::ReadConsistency;
+use crate::credential::{SessionCredential, VerifiedCredential, ensure_jwt_matches_session};
+use crate::error::{Kind, Problem, problems};
+use crate::jwt;
+use crate::lookup::{self, SessionWithStatus};
+use crate::scope::ApiScope;
+use crate::write::AppliedWrite;
+use curfew_crypto::tokens::{RefreshToken, unverified_session_id};
+use curfew_model::command::{
+    LISTED_SESSIONS_MAX, Rejection, Selector, SessionVersion, UserSelector,
+};
+use curfew_model::domain::{LogIndex, Session, SessionId, SessionStatus, Timestamp, TokenHash};
+use curfew_state::State;
+use std::sync::Arc;
+
+/// The sessions to revoke.
+#[derive(Debug)]
+pub enum RevokeTarget {
+    Id(SessionId),
+    /// The session with this ID, but only if it is at one of the expected versions.
+    Version(SessionId, ExpectedVersions),
+    Token(TokenHash),
+    Jwt(String),
+    User(UserSelector, UserFilter),
+    IssuedBefore(Timestamp),
+    Application(String),
+}
+
+/// How a revocation is written to the log: as a single entry, or as a search that lists the
+/// matching sessions in several entries.
+enum RevokePlan<'a> {
+    Entry(Selector),
+    Search(SessionSearch<'a>),
+}
+
+impl ServiceCall<'_> {
+    /// Checks that the caller has the scopes that a revocation requires. Users need no scope to
+    /// revoke their own sessions.
+    ///
+    /// # Errors
+    /// [`Kind::InsufficientScope`].
+    pub fn authorize_revocation(self, target: &RevokeTarget) -> Result<(), Problem> {
+        match (target, &self.caller.principal) {
+            (RevokeTarget::Id(_) | RevokeTarget::User(..), Principal::User(..)) => return Ok(()),
+            _ => self.caller.require_scope(ApiScope::SessionsRevoke)?,
+        }
+        match target {
+            RevokeTarget::Application(name) if name == self.caller.application() => Ok(()),
+            // These targets can revoke the sessions of other applications' users.
+            RevokeTarget::Application(_) | RevokeTarget::IssuedBefore(_) => {
+                self.caller.require_scope(ApiScope::AdminWrite)
+            }
+            _ => Ok(()),
+        }
+    }
+
+    /// Revokes sessions. If `confirm` is set, the result holds a confirmation permit, even if no
+    /// session matched, because the session may have just been revoked.
+    ///
+    /// # Errors
+    /// If nothing was revoked, or the outcome is unknown.
+    pub async fn revoke_sessions(
+        self,
+        target: &RevokeTarget,
+        reason: Option<&str>,
+        confirm: bool,
+    ) -> Result<AppliedWrite, Problem> {
+        if !self.audit.is_audited() {
+            self.audit.begin(AuditKind::Revocation, self.caller);
+            self.audit
+                .set_target(Some(target.describe(&self.state())), reason);
+        }
+        self.authorize_revocation(target)?;
+        self.ensure_within_deadline()?;
+        let permit = self.acquire_confirm_permit(confirm).await?;
+        let applied = match self.plan_revocation(target).await? {
+            RevokePlan::Entry(selector) => self.revoke(selector, reason).await?,
+            RevokePlan::Search(search) => search.revoke(self, reason).await?,
+        };
+        Ok(applied.with_confirm_permit(permit))
+    }
+
+    /// Counts the sessions that [`Self::revoke_sessions`] would revoke.
+    ///
+    /// # Errors
+    /// Same as [`Self::revoke_sessions`].
+    pub async fn count_revocable(
+        self,
+        target: &RevokeTarget,
+        level: ReadConsistency,
+    ) -> Result<(u64, LogIndex), Problem> {
+        self.authorize_revocation(target)?;
+        let selector = match self.plan_revocation(target).await? {
+            RevokePlan::Entry(selector) => selector,
+            RevokePlan::Search(search) => return search.count(self).await,
+        };
+        let query = level.run_query(self, |state, now| match selector {
+            Selector::IssuedBefore(cutoff) if cutoff > now => {
+                Err(problems::from_rejection(Rejection::InFuture(now)))
+            }
+            _ => Ok((state.count_revocable(&selector, now), state.last_applied())),
+        });
+        query.await
+    }
+
+    /// Revokes the session of a credential on behalf of an OAuth client. Returns `None` if the
+    /// credential is unknown or no longer valid.
+    ///
+    /// # Errors
+    /// [`Kind::ForeignToken`], or the same as [`Self::revoke_sessions`].
+    pub async fn revoke_credential(self, text: &str) -> Result<Option<AppliedWrite>, Problem> {
+        self.caller.require_scope(ApiScope::SessionsRevoke)?;
+        let Some(found) = self.find_session_by_credential(text).await? else {
+            return Ok(None);
+        };
+        self.audit.begin(AuditKind::Revocation, self.caller);
+        self.audit
+            .set_target(Some(format!("session_id {}", found.session.id)), None);
+        if !self
+            .caller
+            .can_access_session(Access::OAuth, &found.session)
+        {
+            let detail =
+                "the session belongs to another application; use an API key of that application";
+            return Err(Problem::new(Kind::ForeignToken, detail));
+        }
+        if found.status != SessionStatus::Active {
+            return Ok(None);
+        }
+        let applied = self
+            .revoke(Selector::SessionId(found.session.id), None)
+            .await?;
+        Ok(Some(applied.with_session(found, Timestamp::default())))
+    }
+
+    /// Finds a credential's session, whether active or ended. This is a strict read, so it reflects
+    /// every previously acknowledged write.
+    async fn find_session_by_credential(
+        self,
+        text: &str,
+    ) -> Result<Option<SessionWithStatus>, Problem> {
+        let credential = async {
+            match RefreshToken::session_hash(text) {
+                Some(hash) => Ok(VerifiedCredential::Token(hash)),
+                None => SessionCredential::parse(text)?.verify(self.service).await,
+            }
+        };
+        let credential = match credential.await {
+            Err(problem) if problem.kind() == Kind::TokenInvalid => return Ok(None),
+            credential => credential?,
+        };
+        let find = |state: &State, now| {
+            let session = match &credential {
+                VerifiedCredential::Token(token) => state.session_by_token(token),
+                VerifiedCredential::Jwt(verified) => state
+                    .session(&verified.sid())
+                    .filter(|session| ensure_jwt_matches_session(verified, session).is_ok()),
+            };
+            Ok(session.map(|session| SessionWithStatus::new(state, session, now)))
+        };
+        ReadConsistency::Strict.run_query(self, find).await
+    }
+
+    async fn plan_revocation(self, target: &RevokeTarget) -> Result<RevokePlan<'_>, Problem> {
+        let selector = match target {
+            RevokeTarget::Application(name) => {
+                return Ok(RevokePlan::Search(SessionSearch::Application(name)));
+            }
+            RevokeTarget::User(user, filter)
+                if *filter != UserFilter::default() || self.needs_session_list(user) =>
+            {
+                return Ok(RevokePlan::Search(SessionSearch::User(user, filter)));
+            }
+            RevokeTarget::User(user, _) => Selector::User(user.clone()),
+            RevokeTarget::IssuedBefore(cutoff) => Selector::IssuedBefore(*cutoff),
+            RevokeTarget::Version(id, expected) => self.select_by_version(*id, expected).await?,
+            RevokeTarget::Id(id) => self.select_by_id(*id).await?,
+            RevokeTarget::Jwt(jwt) => {
+                let verified = jwt::verify(self.service, jwt).await;
+                self.select_by_id(verified.map_err(|problem| to_field_error(&problem))?.sid())
+                    .await?
+            }
+            RevokeTarget::Token(token) if self.caller.application_restriction().is_some() => {
+                // Another node may have just created a new session with this token.
+                self.catch_up().await?;
+                self.select_if_accessible(self.state().session_by_token(token))
+            }
+            RevokeTarget::Token(token) => Selector::Token(*token),
+        };
+        Ok(RevokePlan::Entry(selector))
+    }
+
+    /// Whether a user's sessions must be listed individually instead of covered by a cutoff. A user
+    /// cutoff applies to JWTs in every application, and above [`LISTED_SESSIONS_MAX`] sessions, the
+    /// feed cannot hide the user from other applications.
+    fn needs_session_list(self, user: &UserSelector) -> bool {
+        let (now, state) = (self.now(), self.state());
+        self.caller.application_restriction().is_some()
+            || state.has_applications()
+                && state.count_revocable(&Selector::User(user.clone()), now)
+                    > LISTED_SESSIONS_MAX as u64
+    }
+
+    async fn select_by_id(self, id: SessionId) -> Result<Selector, Problem> {
+        if self.caller.application_restriction().is_none() {
+            return Ok(Selector::SessionId(id));
+        }
+        if self.state().session(&id).is_none() {
+            // Another node may have just created the session.
+            self.catch_up().await?;
+        }
+        Ok(self.select_if_accessible(self.state().session(&id)))
+    }
+
+    /// Selects the session if the caller may act on it. Any other session is treated as unknown.
+    fn select_if_accessible(self, session: Option<Arc<Session>>) -> Selector {
+        match session.filter(|session| self.caller.can_access_session(Access::Sessions, session)) {
+            Some(session) => Selector::SessionId(session.id),
+            None => Selector::Listed(Vec::new()),
+        }
+    }
+
+    /// Selects a session at its current version in the cluster, if the caller expects that version.
+    async fn select_by_version(
+        self,
+        id: SessionId,
+        expected: &ExpectedVersions,
+    ) -> Result<Selector, Problem> {
+        self.catch_up().await?;
+        let found = self.find_accessible_session(&self.state(), id, self.now());
+        let not_found = |_| {
+            Problem::new(
+                Kind::VersionMismatch,
+                lookup::session_not_found(id).detail(),
+            )
+            .mark_final()
+        };
+        let version = found.map_err(not_found)?.session.version;
+        if !expected.allows(version) {
+            return Err(expected.mismatch_error("session", version).mark_final());
+        }
+        Ok(Selector::Version(SessionVersion {
+            session_id: id,
+            version,
+        }))
+    }
+}
+
+/// Here a JWT only selects a session, so an invalid JWT is reported as an invalid field rather than
+/// as an authentication failure.
+fn to_field_error(problem: &Problem) -> Problem {
+    match problem.kind() {
+        Kind::TokenInvalid => Problem::invalid_field(format!("session_jwt: {}", problem.detail())),
+        kind => Problem::new(kind, problem.detail()),
+    }
+}
+
+impl RevokeTarget {
+    /// Describes the target for the audit log. A credential is replaced with its session's ID.
+    pub fn describe(&self, state: &State) -> String {
+        let id = match self {
+            Self::Id(id) | Self::Version(id, _) => Some(*id),
+            Self::Token(hash) => state.session_by_token(hash).map(|session| session.id),
+            Self::Jwt(jwt) => unverified_session_id(jwt),
+            Self::User(user, filter) => {
+                let application = filter.application.as_deref().map(redact_credential);
+                let parts = [
+                    user.except_session_id.map(|id| format!(" except {id}")),
+                    filter
+                        .before
+                        .map(|cutoff| format!(" issued_before {cutoff}")),
+                    application.map(|name| format!(" application {name}")),
+                ];
+                let parts: String = parts.into_iter().flatten().collect();
+                return format!("user_id {}{parts}", redact_credential(&user.user_id));
+            }
+            Self::IssuedBefore(cutoff) => return format!("issued_before {cutoff}"),
+            Self::Application(application) => {
+                return format!("application {}", redact_credential(application));
+            }
+        };
+        id.map_or_else(
+            || "unknown credential".to_owned(),
+            |id| format!("session_id {id}"),
+        )
+    }
+}

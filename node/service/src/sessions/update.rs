@@ -1,0 +1,197 @@
+//! Updates a session by applying merge patches (RFC 7396) to its attributes and claims, or by
+//! adding a factor. An update that applies immediately also invalidates the session's earlier JWTs.
+
+use super::fields;
+use super::start::{REV_MAX, StartContext, check_data_size, check_jwt_size};
+use super::versions::ExpectedVersions;
+use crate::actors::PatchError;
+use crate::call::ServiceCall;
+use crate::error::{Kind, Problem, problems};
+use crate::scope::ApiScope;
+use crate::write::AppliedWrite;
+use curfew_crypto::tokens::hash_session_secret;
+use curfew_model::command::{Outcome, Patch, Rejection};
+use curfew_model::domain::{Factor, Policy, Session, SessionId, SessionStatus, TokenHash};
+use curfew_platform::random;
+use curfew_state::FACTORS_MAX;
+use serde_json::{Map, Value};
+
+#[derive(Debug)]
+pub struct SessionUpdate {
+    pub expected: ExpectedVersions,
+    pub attributes: ObjectUpdate,
+    pub claims: ObjectUpdate,
+    pub add_factor: Option<Factor>,
+    /// Whether verifiers must reject JWTs issued before the update.
+    pub revoke_old_jwts: bool,
+}
+
+impl ServiceCall<'_> {
+    /// Queues an update, which is applied to the session's latest record. The result includes the
+    /// new token, if one is issued.
+    ///
+    /// # Errors
+    /// If the update is not allowed, the write was not applied, or its outcome is unknown.
+    pub async fn update_session(
+        self,
+        id: SessionId,
+        update: SessionUpdate,
+        confirm: bool,
+    ) -> Result<AppliedWrite, Problem> {
+        self.caller.require_scope(ApiScope::SessionsWrite)?;
+        self.ensure_within_deadline()?;
+        let permit = self.acquire_confirm_permit(confirm).await?;
+        let rules = StartContext::current(self.service)?;
+        let current = self.find_accessible_session(&self.state(), id, rules.now)?;
+        ensure_updatable(&current.status, id)?;
+        let secret = update
+            .rotates_token(&rules.policy, &current.session)
+            .then(random::token_bytes);
+        let token =
+            secret.map(|secret| hash_session_secret(&secret, current.session.rotation.is_some()));
+        let (is_conditional, service) = (update.expected.is_specified(), self.service.clone());
+        let build_patch = move |current: &Session| -> Result<Patch, Problem> {
+            let patch = update.to_patch(current, token)?;
+            let draft = update.preview(current, &patch);
+            // If the limit has been lowered, reject only updates that grow the data.
+            if draft.data_bytes() > current.data_bytes() {
+                check_data_size(&draft, &rules.policy)?;
+            }
+            check_jwt_size(&service, &draft, &rules)?;
+            Ok(patch)
+        };
+        let idempotency = self.idempotency_with_secret(secret.as_ref());
+        let applied = self
+            .service
+            .actors
+            .patch(&current.session, idempotency, build_patch)
+            .await;
+        let applied = applied.map_err(|error| match error {
+            PatchError::Aborted(problem) => problem,
+            PatchError::Propose(error) => error.into(),
+        })?;
+        if !is_conditional
+            && matches!(
+                applied.outcome,
+                Outcome::Rejected(Rejection::VersionConflict(_))
+            )
+        {
+            let detail =
+                "other requests changed the session at the same time; no changes were made. Retry";
+            return Err(Problem::new(Kind::Overloaded, detail));
+        }
+        Ok(AppliedWrite::from_applied(applied)?
+            .with_secret(secret)
+            .with_confirm_permit(permit))
+    }
+}
+
+/// An update to a session's attributes or claims.
+#[derive(Clone, Debug, PartialEq, Default)]
+pub enum ObjectUpdate {
+    #[default]
+    Keep,
+    Clear,
+    /// A JSON merge patch.
+    Patch(Map<String, Value>),
+}
+
+impl ObjectUpdate {
+    /// Returns the updated object, or `None` if it is unchanged.
+    fn apply_to(&self, current: &str) -> Option<Map<String, Value>> {
+        match self {
+            Self::Keep => None,
+            Self::Clear => Some(Map::new()),
+            Self::Patch(patch) => {
+                let mut object = serde_json::from_str(current).unwrap_or_default();
+                fields::merge(&mut object, patch.clone());
+                Some(object)
+            }
+        }
+    }
+}
+
+impl SessionUpdate {
+    /// Whether the update issues a new token. Adding a factor is a reauthentication, which must not
+    /// benefit holders of the old token. Stored sessions are exempt, because the web framework
+    /// would lose the session if its key changed.
+    pub fn rotates_token(&self, policy: &Policy, current: &Session) -> bool {
+        self.add_factor.is_some()
+            && policy.rotate_on_reauthentication
+            && current.stored_key.is_none()
+    }
+
+    pub fn to_patch(&self, current: &Session, token: Option<TokenHash>) -> Result<Patch, Problem> {
+        if !self.expected.allows(current.version) {
+            let mismatch = self.expected.mismatch_error("session", current.version);
+            return Err(if self.expected.is_ahead_of(current.version) {
+                mismatch
+            } else {
+                mismatch.mark_final()
+            });
+        }
+        if self.add_factor.is_some() && current.user_id.is_none() {
+            return Err(Problem::invalid_field(
+                "add_factor: the session has no user yet; start one with user_id and visitor_token",
+            ));
+        }
+        if self.add_factor.is_some() && current.actor.is_some() {
+            return Err(Problem::invalid_field(
+                "add_factor: this is an impersonation session, and a staff member cannot prove the user's factors",
+            ));
+        }
+        if self
+            .add_factor
+            .clone()
+            .is_some_and(|factor| current.factors_after_adding(factor, FACTORS_MAX).is_none())
+        {
+            let detail = format!(
+                "add_factor: the session has {FACTORS_MAX} factors, the maximum; send a method that it already has"
+            );
+            return Err(Problem::invalid_field(detail));
+        }
+        Ok(Patch {
+            session_id: current.id,
+            expected_version: current.version,
+            attributes: self
+                .attributes
+                .apply_to(&current.attributes)
+                .map(|object| fields::validate_attributes(&object))
+                .transpose()?,
+            claims: self
+                .claims
+                .apply_to(&current.claims)
+                .map(|object| fields::validate_claims(&object))
+                .transpose()?,
+            add_factor: self.add_factor.clone(),
+            token,
+            revoke_old_jwts: self.revoke_old_jwts,
+        })
+    }
+
+    /// Returns the session as it would be after the update, for size checks.
+    fn preview(&self, current: &Session, patch: &Patch) -> Session {
+        let mut draft = current.clone();
+        if let Some(factors) = self
+            .add_factor
+            .clone()
+            .and_then(|factor| current.factors_after_adding(factor, FACTORS_MAX))
+        {
+            draft.factors = factors;
+        }
+        draft.attributes = patch.attributes.clone().unwrap_or(draft.attributes);
+        draft.claims = patch.claims.clone().unwrap_or(draft.claims);
+        if patch.revoke_old_jwts {
+            draft.changed_at = REV_MAX;
+        }
+        draft
+    }
+}
+
+pub(crate) fn ensure_updatable(status: &SessionStatus, id: SessionId) -> Result<(), Problem> {
+    match status {
+        SessionStatus::Active => Ok(()),
+        SessionStatus::Expired(_) => Err(problems::session_ended(id)),
+        SessionStatus::Ended(_) => Err(problems::session_ended(id).mark_final()),
+    }
+}

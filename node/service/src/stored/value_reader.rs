@@ -1,0 +1,239 @@
+//! Extracts the user and the device from a stored session's value.
+
+use crate::error::Problem;
+use crate::provider::link::login_from_stored_value;
+use crate::service::Service;
+use curfew_consensus::propose::NotApplied;
+use curfew_model::command::ReindexedSession;
+use curfew_model::domain::{
+    LogIndex, Provider, ProviderLink, Session, SessionFields, Timestamp, check_user_id,
+};
+use curfew_state::{ApplicationStore, SessionData, State};
+use curfew_values::{Inspection, ParseStatus, extract_text, inspect, inspect_quickly};
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use tokio::sync::Semaphore;
+
+const DEVICE_ATTRIBUTES: [&str; 2] = ["user_agent", "ip_address"];
+
+/// Bounds memory use by parsing only one large value at a time.
+static LARGE_VALUE_PERMITS: Semaphore = Semaphore::const_new(1);
+
+/// A snapshot of an application's field settings, so that values can be parsed without holding the
+/// state lock.
+#[derive(Clone)]
+pub(super) struct ValueReader {
+    store: Option<Arc<ApplicationStore>>,
+    default_user_paths: Arc<[String]>,
+    /// The application's identity providers, if any, and the current time.
+    providers: Option<(Arc<[Arc<Provider>]>, Timestamp)>,
+}
+
+pub(super) struct ParsedValue {
+    pub(super) inspection: Inspection,
+    /// The user agent and IP address, as JSON attributes.
+    pub(super) device: Option<String>,
+    pub(super) link: Option<ProviderLink>,
+}
+
+impl Service {
+    pub(super) fn value_reader(&self, state: &State, application: &str) -> ValueReader {
+        ValueReader {
+            store: state.application_store(application).cloned(),
+            default_user_paths: self.user_fields.clone(),
+            providers: state
+                .application_providers(application)
+                .map(|providers| (providers.clone(), self.cluster.now())),
+        }
+    }
+
+    /// Whether `value` identifies a different user from the session's.
+    pub(crate) fn has_other_user(&self, session: &Session, value: &[u8]) -> Result<bool, Problem> {
+        let state = self.cluster.view().read();
+        let (reader, data) = (
+            self.value_reader(&state, &session.client_id),
+            state.session_data(session.rev),
+        );
+        drop(state);
+        let key = data
+            .and_then(|data| self.decrypt_session_key(session, &data))
+            .unwrap_or_default();
+        Ok(reader
+            .inspect(&key, value)?
+            .user
+            .is_some_and(|user| user != session.user()))
+    }
+}
+
+impl ValueReader {
+    pub(super) fn version(&self) -> LogIndex {
+        self.store.as_ref().map_or(0, |store| store.fields_version)
+    }
+
+    pub(super) fn is_non_session_key(&self, key: &[u8]) -> bool {
+        (self.store.as_ref()).is_some_and(|store| store.non_session_patterns.contains(key))
+    }
+
+    pub(super) fn new_key_at_login(&self) -> Option<bool> {
+        self.store.as_ref()?.new_key_at_login
+    }
+
+    pub(super) fn has_quarantine(&self) -> bool {
+        self.store
+            .as_ref()
+            .is_some_and(|store| store.quarantine_ms > 0)
+    }
+
+    fn fields(&self) -> Option<&SessionFields> {
+        self.store.as_ref().map(|store| &store.fields)
+    }
+
+    fn configured_user_paths(&self) -> Option<&[String]> {
+        self.fields()
+            .map(|fields| &*fields.user)
+            .filter(|paths| !paths.is_empty())
+    }
+
+    fn user_paths(&self) -> &[String] {
+        self.configured_user_paths()
+            .unwrap_or(&self.default_user_paths)
+    }
+
+    /// Identifies the user and the framework. Fails if the value is too large to parse.
+    pub(super) fn inspect(&self, key: &[u8], value: &[u8]) -> Result<Inspection, Problem> {
+        let inspection = inspect(key, value, self.user_paths());
+        Ok(self.finish_parsing(key, value, inspection)?.inspection)
+    }
+
+    /// Like [`Self::inspect`], but also extracts the device and provider link. Large values are
+    /// parsed on a blocking thread to avoid stalling other clients.
+    pub(super) async fn read(&self, key: &[u8], value: &[u8]) -> Result<ParsedValue, Problem> {
+        if let Some(inspection) = inspect_quickly(key, value, self.user_paths()) {
+            return self.finish_parsing(key, value, inspection);
+        }
+        let permit = LARGE_VALUE_PERMITS.acquire().await;
+        let (reader, key, value) = (self.clone(), key.to_vec(), value.to_vec());
+        let task = tokio::task::spawn_blocking(move || {
+            let _permit = permit;
+            reader.finish_parsing(&key, &value, inspect(&key, &value, reader.user_paths()))
+        });
+        task.await.map_err(|_| NotApplied::Draining)?
+    }
+
+    fn finish_parsing(
+        &self,
+        key: &[u8],
+        value: &[u8],
+        inspection: Inspection,
+    ) -> Result<ParsedValue, Problem> {
+        let mut inspection = validate_inspection(inspection)?;
+        let providers = self.providers.as_ref();
+        let login = providers
+            .and_then(|(providers, now)| login_from_stored_value(providers, (key, value), *now));
+        let (link, sub) = login.map(|login| (login.link, login.user_id)).unzip();
+        if inspection.status == ParseStatus::Parsed {
+            inspection.user = inspection.user.or(sub.flatten());
+        }
+        let may_have_user =
+            inspection.user.is_some() || inspection.status == ParseStatus::Unreadable;
+        let device = may_have_user
+            .then(|| self.extract_device(key, value))
+            .flatten();
+        Ok(ParsedValue {
+            inspection,
+            device,
+            link,
+        })
+    }
+
+    /// Returns the user agent and IP address as canonical JSON, or `None` if the value has neither.
+    fn extract_device(&self, key: &[u8], value: &[u8]) -> Option<String> {
+        let fields = self.fields()?;
+        let attribute_paths = DEVICE_ATTRIBUTES
+            .into_iter()
+            .zip([&fields.browser, &fields.address]);
+        let attributes: BTreeMap<_, _> = attribute_paths
+            .filter(|(_, paths)| !paths.is_empty())
+            .filter_map(|(name, paths)| Some((name, extract_text(key, value, paths)?)))
+            .collect();
+        serde_json::to_string(&attributes)
+            .ok()
+            .filter(|_| !attributes.is_empty())
+    }
+
+    /// Recomputes a session's record from its value, or returns `None` if it is up to date. If
+    /// `key` is `None`, paths scoped to a key prefix never match.
+    pub(super) fn reindex(
+        &self,
+        key: Option<&[u8]>,
+        session: &Session,
+        data: &SessionData,
+        is_linked: bool,
+    ) -> Option<ReindexedSession> {
+        let (has_key, key) = (key.is_some(), key.unwrap_or_default());
+        let inspection = inspect(key, &data.data.0, self.user_paths());
+        let parsed = self.finish_parsing(key, &data.data.0, inspection).ok();
+        let (inspection, link) = parsed
+            .map(|parsed| (parsed.inspection, parsed.link))
+            .unzip();
+        let link = link.flatten().filter(|_| !is_linked);
+        let inspection = inspection.filter(|inspection| inspection.status == ParseStatus::Parsed);
+        let was_unreadable = session
+            .stored_key
+            .filter(|_| session.actor.is_none())?
+            .metadata
+            .is_unreadable;
+        let is_unreadable = inspection.is_none();
+        let current_user = || session.user_id.clone();
+        let user_id = match inspection.map(|inspection| inspection.user) {
+            None => current_user(),
+            Some(parsed_user) if has_key && self.configured_user_paths().is_some() => parsed_user,
+            // Default paths can differ between nodes, so they never clear a user. They replace a
+            // user only after an operator has removed the application's configured fields.
+            Some(parsed_user) if has_key && self.version() > 0 => parsed_user.or_else(current_user),
+            Some(parsed_user) => current_user().or(parsed_user),
+        };
+        let has_device = user_id.is_some() && has_only_device_attributes(&session.attributes);
+        let device = has_device
+            .then(|| self.extract_device(key, &data.data.0))
+            .flatten();
+        let attributes = device.unwrap_or_else(|| session.attributes.clone());
+        let is_same = (&user_id, is_unreadable, &attributes)
+            == (&session.user_id, was_unreadable, &session.attributes);
+        (!is_same || link.is_some()).then_some(ReindexedSession {
+            link,
+            rev: session.rev,
+            versions: (session.version, data.version),
+            user_id,
+            is_unreadable,
+            attributes,
+        })
+    }
+}
+
+/// Rejects an oversized value, and marks a value with an invalid user ID as unreadable.
+fn validate_inspection(mut inspection: Inspection) -> Result<Inspection, Problem> {
+    if inspection.status == ParseStatus::TooLarge {
+        return Err(Problem::value_too_large(
+            "the decompressed value has more than 16 MiB or two million elements, so Curfew cannot find its user; store less in the session",
+        ));
+    }
+    if inspection
+        .user
+        .take_if(|user| check_user_id(user).is_err())
+        .is_some()
+    {
+        inspection.status = ParseStatus::Unreadable;
+    }
+    Ok(inspection)
+}
+
+/// Whether the attributes can be replaced without losing application data.
+fn has_only_device_attributes(attributes: &str) -> bool {
+    let fields = serde_json::from_str::<BTreeMap<String, String>>(attributes);
+    fields.is_ok_and(|fields| {
+        fields
+            .keys()
+            .all(|name| DEVICE_ATTRIBUTES.contains(&name.as_str()))
+    })
+}

@@ -1,0 +1,281 @@
+//! `curfew applications fields`, and the summary of what Curfew detects in stored sessions.
+
+use super::api_keys::admin_client;
+use crate::cli::Console;
+use crate::cli::args::{FieldsArgs, KeyRuleArgs, TargetArgs};
+use crate::cli::error::CliError;
+use crate::cli::terminal::prompt;
+use crate::cli::terminal::render::{self, clean, format_value};
+use curfew_http::types::{
+    FieldsRequest, FieldsShape, KeysShape, MovesShape, PlainKeysShape, StoreReport, shell_quote,
+};
+
+pub(crate) fn run(
+    console: &mut Console<'_>,
+    target: &TargetArgs,
+    application_path: &str,
+    args: &FieldsArgs,
+) -> Result<(), CliError> {
+    let if_specified =
+        |paths: &Vec<String>| (args.clear || !paths.is_empty()).then(|| paths.clone());
+    let keys = &args.keys;
+    let mut request = FieldsRequest {
+        user: if_specified(&args.user),
+        browser: if_specified(&args.browser),
+        address: if_specified(&args.address),
+        plain: (keys.clear_plain || !keys.plain.is_empty()).then(|| PlainKeysShape {
+            patterns: keys.plain.clone(),
+            exceptions: keys.except.clone(),
+        }),
+        end_logins: keys.end_logins.then_some(true),
+        plain_quota_bytes: keys.quota_mib.map(|mib| u64::from(mib) << 20),
+        new_key_at_login: keys.new_key_at_login,
+        quarantine_ms: keys.quarantine,
+        dry_run: None,
+    };
+    let has_changes = [&request.user, &request.browser, &request.address]
+        .iter()
+        .any(|field| field.is_some())
+        || request.plain.is_some()
+        || request.plain_quota_bytes.is_some()
+        || request.quarantine_ms.is_some()
+        || request.new_key_at_login.is_some();
+    let (client, path) = (admin_client(target)?, format!("{application_path}/fields"));
+    if request.plain.is_some() {
+        request.dry_run = Some(true);
+        let preview: FieldsShape = client.post(&path, &request)?.parse()?;
+        preview.keys.moves.map_or(Ok(()), |moves| {
+            confirm_reclassification(console, keys, &moves)
+        })?;
+        request.dry_run = None;
+    }
+    let response = if has_changes {
+        client.post(&path, &request)?
+    } else {
+        client.get(&path)?
+    };
+    if target.json {
+        return console.print(&response.text);
+    }
+    let view: FieldsShape = response.parse()?;
+    console.print(&report_lines(&view.stored).join("\n"))?;
+    console.print(&format_settings(&view))?;
+    if !has_changes {
+        console.print(&format_field_names(&view))?;
+        console.print(&format_key_patterns(&view.keys))?;
+    }
+    if !has_changes
+        && !view.names.is_empty()
+        && view.stored.with_user == 0
+        && !view.stored.has_visible_users
+        && view.proposed.user.is_empty()
+    {
+        console.print(&format!(
+            "\nNo field name looks like a user ID. If one of these fields identifies the user, run:\n  curfew applications fields {} --user FIELD",
+            quote(&args.name)
+        ))?;
+    }
+    suggest_command(&args.name, &view).map_or(Ok(()), |command| console.print(&command))?;
+    let command = format!("curfew applications fields {}", quote(&args.name));
+    if let Some(quarantine) = view.keys.proposed_quarantine_ms.map(format_duration) {
+        console.print(&format!("\nA request in flight may undo a logout in this application. To prevent that, run:\n  {command} --quarantine {quarantine}"))?;
+    }
+    if view.keys.proposes_new_key_at_login {
+        console.print(&format!("\nYou can also block late saves however slow they are, but this locks out any browser that keeps its session ID. Check that each login gets a new session ID, even after a revocation, then run:\n  {command} --new-key-at-login"))?;
+    }
+    let may_have_non_session_keys = view.stored.without_lifetime + view.stored.unreadable > 0;
+    if !has_changes && may_have_non_session_keys && view.keys.proposed_plain.patterns.is_empty() {
+        let name = quote(&args.name);
+        console.print(&format!(
+            "\nIf some of these keys are not sessions, declare them with a pattern that does not match any session:\n  curfew applications fields {name} --plain 'PREFIX*'\nIf a value consists of only the user ID, run:\n  curfew applications fields {name} --user 'PREFIX*=$'"
+        ))?;
+    }
+    for token in &view.unlinked_id_tokens {
+        console.print(&format!(
+            "\nSome logins contain an ID token that is not linked to an identity provider. Check that only a login sets it, then run:\n  {}",
+            clean(&token.command)
+        ))?;
+    }
+    Ok(())
+}
+
+/// Shows how the new patterns reclassify stored keys, and asks for confirmation if that affects
+/// which keys a logout revokes.
+fn confirm_reclassification(
+    console: &mut Console<'_>,
+    args: &KeyRuleArgs,
+    moves: &MovesShape,
+) -> Result<(), CliError> {
+    let logins = match (moves.logins_to_plain, args.end_logins) {
+        (0, _) => String::new(),
+        (count, true) => format!(
+            "\nOf these, {count} have a user. They will be revoked, and their values discarded."
+        ),
+        (count, false) => format!(
+            "\nOf these, {count} have a user. Revocations will no longer affect them. If they are logins, narrow the patterns or add --end-logins."
+        ),
+    };
+    let text = format!(
+        "Sessions that become non-session keys: {}{logins}\nNon-session keys that become sessions and expire under the policy: {}",
+        moves.to_plain, moves.to_sessions
+    );
+    if !args.yes && moves.logins_to_plain + moves.to_sessions > 0 {
+        return prompt::confirm(console, &text);
+    }
+    console.eprint(&text);
+    Ok(())
+}
+
+/// Returns the report's summary line, followed by its warnings.
+pub(crate) fn report_lines(report: &StoreReport) -> Vec<String> {
+    let warnings = report
+        .warnings
+        .iter()
+        .map(|warning| format!("  {}", clean(warning)));
+    std::iter::once(clean(&report.summary))
+        .chain(warnings)
+        .collect()
+}
+
+fn format_settings(view: &FieldsShape) -> String {
+    let user = match (&*view.user, &*view.default_user) {
+        ([], []) => "the framework's login".to_owned(),
+        ([], default) => format!("{} (redis.user_fields)", format_value(&default)),
+        (configured, _) => format_value(&configured),
+    };
+    let keys = &view.keys;
+    let has_non_session_patterns = !keys.plain.patterns.is_empty();
+    let quota = format!(
+        "{} of {} MiB used",
+        keys.plain_bytes.div_ceil(1 << 20),
+        keys.plain_quota_bytes >> 20
+    );
+    let format_non_empty = |items: &Vec<String>| (!items.is_empty()).then(|| format_value(items));
+    render::optional_fields([
+        ("user", Some(user)),
+        ("browser", Some(format_value(&view.browser))),
+        ("address", Some(format_value(&view.address))),
+        ("in no session", format_non_empty(&view.unmatched)),
+        ("plain keys", format_non_empty(&keys.plain.patterns)),
+        ("except", format_non_empty(&keys.plain.exceptions)),
+        ("quota", has_non_session_patterns.then_some(quota)),
+        (
+            "quarantine",
+            (keys.quarantine_ms > 0).then(|| format_duration(keys.quarantine_ms)),
+        ),
+        (
+            "new key at login",
+            keys.new_key_at_login.map(|enabled| format_value(&enabled)),
+        ),
+    ])
+}
+
+fn format_key_patterns(keys: &KeysShape) -> String {
+    let table = render::list(
+        &keys.shapes,
+        &[
+            ("keys", |row| format_value(&row.pattern)),
+            ("sessions", |row| format_value(&row.keys)),
+            ("known logins", |row| format_value(&row.with_user)),
+            ("without a lifetime", |row| {
+                format_value(&row.without_lifetime)
+            }),
+        ],
+    );
+    let heading = if keys.has_more_shapes {
+        "most common key patterns"
+    } else {
+        "key patterns"
+    };
+    format!("\nThe {heading}:\n{table}")
+}
+
+fn format_field_names(view: &FieldsShape) -> String {
+    let table = render::list(
+        &view.names,
+        &[
+            ("field", |field| format_value(&field.path)),
+            ("sessions", |field| format_value(&field.sessions)),
+        ],
+    );
+    let heading = if view.has_more_names {
+        "The most common fields"
+    } else {
+        "The fields"
+    };
+    format!("\n{heading} in {} of the sessions:\n{table}", view.sampled)
+}
+
+/// Suggests a command that applies the proposed settings, if any are missing.
+fn suggest_command(application: &str, view: &FieldsShape) -> Option<String> {
+    let proposed = &view.proposed;
+    let proposed = [
+        ("user", &view.user, proposed.user.as_slice()),
+        ("browser", &view.browser, proposed.browser.as_slice()),
+        ("address", &view.address, proposed.address.as_slice()),
+    ];
+    let missing = proposed.into_iter().filter(|(flag, configured, paths)| {
+        let matches_no_users =
+            *flag == "user" && view.stored.with_user == 0 && !view.stored.has_visible_users;
+        configured.is_empty()
+            || matches_no_users && paths.iter().any(|path| !configured.contains(path))
+    });
+    let flags = missing.flat_map(|(flag, _, paths)| {
+        (paths.iter()).map(move |path| format!(" --{flag} {}", quote(path)))
+    });
+    let (fields, plain): (String, _) = (flags.collect(), pattern_flags(&view.keys));
+    let flags = format!("{fields}{plain}");
+    (!flags.is_empty()).then(|| {
+        let checks = [
+            (
+                fields.starts_with(" --user"),
+                "only a login sets the user field",
+            ),
+            (!plain.is_empty(), "no session matches the --plain patterns"),
+        ];
+        let checks: Vec<_> = checks
+            .iter()
+            .filter_map(|(applies, check)| applies.then_some(*check))
+            .collect();
+        let check = match checks.is_empty() {
+            true => "To identify devices, run".to_owned(),
+            false => format!("Check that {}, then run", checks.join(", and that ")),
+        };
+        format!(
+            "\nThis suggestion is based on the names. {check}:\n  curfew applications fields {}{flags}",
+            quote(application)
+        )
+    })
+}
+
+/// The flags replace all existing patterns, so the suggestion includes the current ones.
+fn pattern_flags(
+    KeysShape {
+        plain,
+        proposed_plain: new,
+        ..
+    }: &KeysShape,
+) -> String {
+    let lists = [
+        ("plain", &plain.patterns, &new.patterns),
+        ("except", &plain.exceptions, &new.exceptions),
+    ];
+    let flags = lists.into_iter().flat_map(|(flag, old, new)| {
+        let patterns = old
+            .iter()
+            .chain(new.iter().filter(|pattern| !old.contains(pattern)));
+        patterns.map(move |pattern| format!(" --{flag} {}", quote(pattern)))
+    });
+    flags.filter(|_| !new.patterns.is_empty()).collect()
+}
+
+fn format_duration(ms: u64) -> String {
+    match ms % 1_000 {
+        0 => format!("{}s", ms / 1_000),
+        _ => format!("{ms}ms"),
+    }
+}
+
+fn quote(text: &str) -> String {
+    shell_quote(&clean(text))
+}

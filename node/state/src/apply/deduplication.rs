@@ -1,0 +1,379 @@
+//! Stores the results of commands that must not be applied twice (G7), both by command ID and by
+//! `Idempotency-Key`.
+
+use super::Entry;
+use crate::State;
+use crate::limits::{
+    IDEMPOTENCY_RETENTION_MIN_MS, IDEMPOTENT_WRITES_MAX, PROPOSER_CLOCK_SKEW_MAX_MS,
+};
+use crate::rows::{IdempotentWrite, OutcomeRecord, StoredOutcome};
+use curfew_model::command::{
+    CACHED_OUTCOMES_MAX, COMMAND_ID_TTL_MS, Command, Outcome, Rejection, ReplayedWrite, Request,
+};
+use curfew_model::domain::{CommandId, Idempotency, LogIndex, StateLimit, Timestamp};
+use std::sync::Arc;
+
+/// A command's ID and its creation time on the proposer's clock.
+#[derive(Clone, Copy)]
+pub(crate) struct CommandMeta {
+    pub(super) id: CommandId,
+    pub(super) created_at: Timestamp,
+    /// Whether to store the outcome under `id`.
+    pub(super) should_store_outcome: bool,
+}
+
+/// Requests with a sequence ID need no stored outcome, with two exceptions: audit batches are
+/// retried as new writes, and exports use stored outcomes to find modified sessions.
+pub(super) fn needs_stored_outcome(request: &Request) -> bool {
+    request.sequence_id.is_none()
+        || matches!(
+            request.command,
+            Command::Audit(_) | Command::Patch(_) | Command::Extend(_)
+        )
+}
+
+pub(crate) struct CommandResult {
+    outcome: StoredOutcome,
+    /// Whether the command changed the state. If not, its outcome is not stored.
+    has_changed: bool,
+}
+
+impl CommandResult {
+    /// The command was applied and must not be applied again.
+    pub(super) fn applied(outcome: StoredOutcome) -> Self {
+        Self {
+            outcome,
+            has_changed: true,
+        }
+    }
+
+    pub(super) fn no_op() -> Self {
+        Self {
+            outcome: StoredOutcome::Count(0),
+            has_changed: false,
+        }
+    }
+}
+
+impl State {
+    /// Applies a command at most once. A retry returns the original outcome and log index.
+    ///
+    /// Rejections are not stored, so a rejected write may succeed on retry unless it has a sequence
+    /// ID.
+    pub(super) fn apply_once(
+        &mut self,
+        entry: Entry,
+        meta: CommandMeta,
+        command: impl FnOnce(&mut Self) -> Result<CommandResult, Rejection>,
+    ) -> (LogIndex, Outcome) {
+        if let Some(original) = self.find_outcome(meta) {
+            return original;
+        }
+        let outcome =
+            if meta.should_store_outcome && self.tables.outcomes.len() >= CACHED_OUTCOMES_MAX {
+                Outcome::Rejected(Rejection::Overloaded(StateLimit::RememberedOutcomes))
+            } else {
+                command(self).map_or_else(Outcome::Rejected, |result| {
+                    if result.has_changed && meta.should_store_outcome {
+                        self.store_outcome(entry, meta, result.outcome);
+                    }
+                    self.resolve_outcome(result.outcome)
+                })
+            };
+        (entry.index, outcome)
+    }
+
+    /// Returns a command's stored outcome and log index.
+    pub(super) fn find_outcome(&self, meta: CommandMeta) -> Option<(LogIndex, Outcome)> {
+        let index = *self.indexes.by_command.get(&meta.id)?;
+        let original = self.tables.outcomes.get(index);
+        let original = original.expect("every indexed command has an outcome");
+        Some((index, self.resolve_outcome(original.outcome)))
+    }
+
+    pub(super) fn store_outcome(
+        &mut self,
+        entry: Entry,
+        meta: CommandMeta,
+        outcome: StoredOutcome,
+    ) {
+        // If the proposer's clock is ahead of the leader's, its command IDs stay valid longer. Cap
+        // the extra retention.
+        let created_at = meta
+            .created_at
+            .min(entry.at.plus_ms(PROPOSER_CLOCK_SKEW_MAX_MS));
+        let until = entry.at.max(created_at).plus_ms(COMMAND_ID_TTL_MS);
+        let previous = self.indexes.by_command.insert(meta.id, entry.index);
+        assert_eq!(previous, None, "command applied twice");
+        self.tables.outcomes.put(
+            OutcomeRecord {
+                index: entry.index,
+                id: meta.id,
+                until,
+                outcome,
+            },
+            &mut self.ledger,
+        );
+    }
+
+    pub(super) fn resolve_outcome(&self, outcome: StoredOutcome) -> Outcome {
+        match outcome {
+            StoredOutcome::Done(()) => Outcome::Done(()),
+            StoredOutcome::Count(count) => Outcome::Count(count),
+            StoredOutcome::Session(rev) => match self.session_by_rev(rev) {
+                Some(session) => Outcome::Session(session),
+                None => Outcome::Rejected(Rejection::SessionNotFound(())),
+            },
+        }
+    }
+
+    /// Deletes up to `max` expired outcomes in log order. Returns the number deleted.
+    pub(super) fn prune_outcomes(&mut self, now: Timestamp, max: usize) -> u64 {
+        let mut pruned = 0;
+        for _ in 0..max {
+            let Some(index) = self.prunable_outcome(now) else {
+                break;
+            };
+            if let Some(outcome) = self.tables.outcomes.remove(index, &mut self.ledger) {
+                let indexed = self.indexes.by_command.remove(&outcome.id);
+                assert_eq!(indexed, Some(index), "outcome missing from the index");
+                pruned += 1;
+            }
+        }
+        pruned
+    }
+}
+
+/// How many old rows one idempotent write may evict.
+const EVICTIONS_PER_WRITE: usize = 2;
+
+/// A write with an `Idempotency-Key` is applied once, and retries on any node return the original
+/// result. Only successes are stored, so a rejected write may succeed on retry.
+impl State {
+    /// Applies a command unless a write with the same scope was already applied.
+    pub(super) fn apply_idempotent(
+        &mut self,
+        entry: Entry,
+        meta: CommandMeta,
+        idempotency: Idempotency,
+        command: Command,
+    ) -> (LogIndex, Outcome) {
+        if let Some(original) = self
+            .find_idempotent_write(&idempotency.scope, entry.at)
+            .cloned()
+        {
+            if original.command_id == meta.id {
+                // This retry came from the proposing node rather than the client, so don't mark it
+                // as a replay.
+                return (original.index, self.resolve_outcome(original.outcome));
+            }
+            return self.replay_write(entry, &original, &idempotency);
+        }
+        if let Err(rejection) = self.ensure_idempotency_capacity(entry, &idempotency) {
+            return (entry.index, Outcome::Rejected(rejection));
+        }
+        let (index, outcome) = self.dispatch(entry, meta, command);
+        // If an earlier entry applied the command, it also stored the result.
+        if index == entry.index
+            && let Some(stored_outcome) = to_stored_outcome(&outcome)
+        {
+            self.store_idempotent_write(entry, meta, idempotency, stored_outcome);
+        }
+        (index, outcome)
+    }
+
+    fn replay_write(
+        &self,
+        entry: Entry,
+        original: &IdempotentWrite,
+        idempotency: &Idempotency,
+    ) -> (LogIndex, Outcome) {
+        match self.match_idempotent_write(original, idempotency) {
+            IdempotencyMatch::Replay(replayed) => (original.index, Outcome::Replayed(replayed)),
+            IdempotencyMatch::BodyMismatch => {
+                (entry.index, Outcome::Rejected(Rejection::BodyMismatch(())))
+            }
+        }
+    }
+
+    fn store_idempotent_write(
+        &mut self,
+        entry: Entry,
+        meta: CommandMeta,
+        idempotency: Idempotency,
+        outcome: StoredOutcome,
+    ) {
+        let Idempotency {
+            scope,
+            body: body_hash,
+            sealed,
+        } = idempotency;
+        let previous = self.indexes.by_scope.insert(scope, entry.index);
+        assert_eq!(previous, None, "an idempotent write is recorded twice (G7)");
+        let row = IdempotentWrite {
+            index: entry.index,
+            applied_at: entry.at,
+            command_id: meta.id,
+            scope,
+            body_hash,
+            outcome,
+            sealed,
+        };
+        self.tables.idempotent_writes.put(row, &mut self.ledger);
+    }
+
+    /// Deletes any expired write with the same scope, then evicts the oldest eligible rows if the
+    /// table is still full.
+    fn ensure_idempotency_capacity(
+        &mut self,
+        entry: Entry,
+        idempotency: &Idempotency,
+    ) -> Result<(), Rejection> {
+        if let Some(index) = self.indexes.by_scope.get(&idempotency.scope).copied() {
+            self.remove_idempotent_write(index);
+        }
+        for _ in 0..EVICTIONS_PER_WRITE {
+            if self.tables.idempotent_writes.len() < IDEMPOTENT_WRITES_MAX {
+                break;
+            }
+            let oldest = self
+                .tables
+                .idempotent_writes
+                .first()
+                .filter(|row| row.is_older_than(IDEMPOTENCY_RETENTION_MIN_MS, entry.at))
+                .map(|row| row.index);
+            if let Some(index) = oldest {
+                self.remove_idempotent_write(index);
+            }
+        }
+        if self.tables.idempotent_writes.len() < IDEMPOTENT_WRITES_MAX {
+            Ok(())
+        } else {
+            Err(Rejection::TooManyIdempotentWrites(()))
+        }
+    }
+
+    /// Deletes at most `max` idempotent writes whose retention period has passed, in log order.
+    /// Returns the number deleted.
+    pub(super) fn prune_idempotent_writes(&mut self, now: Timestamp, max: usize) -> u64 {
+        let mut pruned = 0;
+        for _ in 0..max {
+            let Some(index) = self.prunable_idempotent_write(now) else {
+                break;
+            };
+            self.remove_idempotent_write(index);
+            pruned += 1;
+        }
+        pruned
+    }
+
+    fn remove_idempotent_write(&mut self, index: LogIndex) {
+        if let Some(row) = self
+            .tables
+            .idempotent_writes
+            .remove(index, &mut self.ledger)
+        {
+            let indexed = self.indexes.by_scope.remove(&row.scope);
+            assert_eq!(
+                indexed,
+                Some(row.index),
+                "idempotent write missing from the index"
+            );
+            if let (Some(_), StoredOutcome::Session(rev)) = (&row.sealed, row.outcome) {
+                self.record_pruned_token(rev);
+            }
+        }
+    }
+}
+
+/// Returns `None` for rejections and replays, which are not stored.
+fn to_stored_outcome(outcome: &Outcome) -> Option<StoredOutcome> {
+    match outcome {
+        Outcome::Done(()) => Some(StoredOutcome::Done(())),
+        Outcome::Session(session) => Some(StoredOutcome::Session(session.rev)),
+        Outcome::Count(count) => Some(StoredOutcome::Count(*count)),
+        Outcome::Rejected(_) | Outcome::Replayed(_) => None,
+    }
+}
+
+/// The result of an earlier write with the same scope.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub enum IdempotencyMatch {
+    /// The earlier write had the same request body.
+    Replay(ReplayedWrite),
+    /// The earlier write had a different request body.
+    BodyMismatch,
+}
+
+impl State {
+    /// Returns the result of an earlier write with the same scope, if it is still retained.
+    #[must_use]
+    pub fn check_idempotency(
+        &self,
+        idempotency: &Idempotency,
+        now: Timestamp,
+    ) -> Option<IdempotencyMatch> {
+        self.find_idempotent_write(&idempotency.scope, now)
+            .map(|row| self.match_idempotent_write(row, idempotency))
+    }
+
+    #[must_use]
+    pub fn idempotent_write_count(&self) -> u64 {
+        self.tables.idempotent_writes.len() as u64
+    }
+
+    pub(super) fn find_idempotent_write(
+        &self,
+        scope: &[u8; 32],
+        now: Timestamp,
+    ) -> Option<&Arc<IdempotentWrite>> {
+        let row = self
+            .tables
+            .idempotent_writes
+            .get(*self.indexes.by_scope.get(scope)?)?;
+        (!row.is_older_than(self.idempotency_retention_ms(), now)).then_some(row)
+    }
+
+    pub(super) fn match_idempotent_write(
+        &self,
+        row: &IdempotentWrite,
+        idempotency: &Idempotency,
+    ) -> IdempotencyMatch {
+        if row.body_hash != idempotency.body {
+            return IdempotencyMatch::BodyMismatch;
+        }
+        let (session, count) = match row.outcome {
+            StoredOutcome::Done(()) => (None, None),
+            StoredOutcome::Session(rev) => (self.session_by_rev(rev), None),
+            StoredOutcome::Count(count) => (None, Some(count)),
+        };
+        // Withhold secrets that predate a compromise recovery but have not been deleted yet.
+        let is_compromised = self
+            .last_compromise_recovery()
+            .is_some_and(|recovery| row.index < recovery.index);
+        let sealed = row.sealed.clone().filter(|_| !is_compromised);
+        IdempotencyMatch::Replay(ReplayedWrite {
+            index: row.index,
+            session,
+            count,
+            sealed,
+        })
+    }
+
+    /// Returns the oldest idempotent write if it has expired, or if a clock recovery left its
+    /// timestamp in the future.
+    pub(crate) fn prunable_idempotent_write(&self, now: Timestamp) -> Option<LogIndex> {
+        let retention_ms = self.idempotency_retention_ms();
+        self.tables
+            .idempotent_writes
+            .first()
+            .filter(|row| row.is_older_than(retention_ms, now) || row.applied_at > now)
+            .map(|row| row.index)
+    }
+
+    fn idempotency_retention_ms(&self) -> u64 {
+        self.policy()
+            .idempotency_retention_ms
+            .max(IDEMPOTENCY_RETENTION_MIN_MS)
+    }
+}

@@ -1,0 +1,186 @@
+//! Selects anonymous sessions to evict. Eviction happens only if the write passes every limit
+//! check.
+//!
+//! Below [`EVICTION_PLAN_LEVEL`], sessions are evicted one at a time, even for a write that is then
+//! rejected. Old logs and members on older releases depend on that behavior (G9).
+
+use crate::State;
+use crate::apply::Entry;
+use crate::index::anonymous::EvictionRank;
+use crate::limits::{
+    ANONYMOUS_EVICTIONS_MAX, ANONYMOUS_EVICTIONS_PER_ENTRY, ANONYMOUS_EVICTIONS_PER_START,
+    TOMBSTONE_EVICTIONS_PER_START, TOMBSTONE_RETENTION_MIN_MS,
+};
+use curfew_model::codec::SEQUENCE_IDS_LEVEL;
+use curfew_model::command::{Rejection, Start};
+use curfew_model::domain::{LogIndex, Session, StateLimit};
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+/// Starting at this format level, rejected writes never evict sessions.
+pub(crate) const EVICTION_PLAN_LEVEL: u32 = SEQUENCE_IDS_LEVEL;
+
+/// The data that a write adds.
+#[derive(Clone, Copy)]
+pub(crate) struct AddedData {
+    pub(crate) bytes: usize,
+    /// The session that currently holds the data. Neither it nor its actor's session is evicted.
+    pub(crate) owner: Option<LogIndex>,
+}
+
+/// The anonymous sessions to evict, and the capacity that this frees.
+#[derive(Default)]
+struct EvictionPlan {
+    sessions: Vec<Arc<Session>>,
+    revs: BTreeSet<LogIndex>,
+    /// All sessions below this rank are already in the plan.
+    resume_at: EvictionRank,
+    session_bytes: u64,
+    data_bytes: u64,
+}
+
+impl EvictionPlan {
+    fn count(&self) -> u64 {
+        self.sessions.len() as u64
+    }
+
+    /// A write with a full plan is accepted even if too little space is freed. Otherwise, many
+    /// small sessions at the front of the eviction order could block all writes until they expire.
+    fn is_full(&self) -> bool {
+        self.sessions.len() >= ANONYMOUS_EVICTIONS_MAX
+    }
+
+    fn add(&mut self, state: &State, rev: LogIndex) {
+        let session = state.session_by_rev(rev);
+        self.sessions
+            .push(session.expect("every indexed session has a row"));
+        self.revs.insert(rev);
+        self.session_bytes += state.tables.sessions.row_size(rev) as u64;
+        self.data_bytes += state.tables.data.row_size(rev) as u64;
+    }
+
+    /// Adds the next session in eviction order. Returns false if there is none.
+    fn add_oldest(&mut self, state: &State) -> bool {
+        let mut candidates = state.indexes.anonymous.iter_from(self.resume_at);
+        let Some(rank) = candidates.find(|rank| !self.revs.contains(&rank.rev)) else {
+            return false;
+        };
+        self.resume_at = rank;
+        self.add(state, rank.rev);
+        true
+    }
+}
+
+impl State {
+    /// Frees capacity for a new session and its data, or rejects it without evicting any active
+    /// session.
+    pub(crate) fn ensure_session_capacity(
+        &mut self,
+        entry: Entry,
+        start: &Start,
+        data: AddedData,
+    ) -> Result<(), Rejection> {
+        let mut plan = self.plan_for_data_limit(data)?;
+        if start.user_id.is_none() {
+            self.plan_for_anonymous_limit(&mut plan)?;
+        }
+        self.plan_for_session_limit(entry, &mut plan)?;
+        let same_application =
+            (plan.sessions.iter()).filter(|session| session.client_id == start.client_id);
+        let freed =
+            same_application.map(|session| self.tables.sessions.row_size(session.rev) as u64);
+        if self.is_at_application_byte_limit(&start.client_id, freed.sum()) {
+            return Err(Rejection::Overloaded(StateLimit::ApplicationBytes));
+        }
+        self.execute_eviction_plan(entry, &plan);
+        Ok(())
+    }
+
+    /// Frees capacity for more session data, or rejects the write without evicting anything.
+    pub(crate) fn ensure_data_capacity(
+        &mut self,
+        entry: Entry,
+        data: AddedData,
+    ) -> Result<(), Rejection> {
+        if !self.has_level(EVICTION_PLAN_LEVEL) {
+            return self.ensure_data_capacity_legacy(entry, data);
+        }
+        let plan = self.plan_for_data_limit(data)?;
+        self.execute_eviction_plan(entry, &plan);
+        Ok(())
+    }
+
+    /// If the limit was lowered below current usage, a write only needs to free as much as it adds.
+    /// Otherwise, all writes would be rejected until enough sessions expired.
+    fn plan_for_data_limit(&self, data: AddedData) -> Result<EvictionPlan, Rejection> {
+        let (mut plan, added) = (EvictionPlan::default(), data.bytes as u64);
+        let max = self.policy().data_total_max_bytes;
+        let excess = self.data_bytes().saturating_add(added).saturating_sub(max);
+        if added == 0 || excess == 0 {
+            return Ok(plan);
+        }
+        let is_enough = |plan: &EvictionPlan| plan.data_bytes >= excess.min(added);
+        for rev in self.eviction_candidates(data).take(ANONYMOUS_EVICTIONS_MAX) {
+            let at_soft_limit = plan.sessions.len() >= ANONYMOUS_EVICTIONS_PER_ENTRY;
+            if plan.data_bytes >= excess || at_soft_limit && is_enough(&plan) {
+                break;
+            }
+            plan.add(self, rev);
+        }
+        match is_enough(&plan) || plan.is_full() {
+            true => Ok(plan),
+            false => Err(Rejection::Overloaded(StateLimit::DataBytes)),
+        }
+    }
+
+    fn plan_for_anonymous_limit(&self, plan: &mut EvictionPlan) -> Result<(), Rejection> {
+        let max = self.policy().visitors_max;
+        if max == 0 {
+            return Err(Rejection::Overloaded(StateLimit::AnonymousSessions));
+        }
+        for _ in 0..ANONYMOUS_EVICTIONS_PER_START {
+            if self.anonymous_session_count() - plan.count() >= max {
+                plan.add_oldest(self);
+            }
+        }
+        Ok(())
+    }
+
+    /// Old tombstones are deleted immediately, because that affects no active session. If the limit
+    /// was lowered below current usage, a new session may still replace an anonymous one.
+    fn plan_for_session_limit(
+        &mut self,
+        entry: Entry,
+        plan: &mut EvictionPlan,
+    ) -> Result<(), Rejection> {
+        let at_count_limit = |state: &Self, plan: &EvictionPlan| {
+            state.tables.sessions.len() as u64 - plan.count() >= state.policy().sessions_max
+        };
+        let old_tombstone =
+            |state: &Self| state.tombstone_older_than(TOMBSTONE_RETENTION_MIN_MS, entry.at);
+        for _ in 0..TOMBSTONE_EVICTIONS_PER_START {
+            if at_count_limit(self, plan) || self.is_at_session_byte_limit(plan.session_bytes) {
+                match old_tombstone(self) {
+                    Some(rev) => self.remove_tombstone(rev),
+                    None => drop(plan.add_oldest(self)),
+                }
+            }
+        }
+        if at_count_limit(self, plan) && plan.sessions.is_empty() {
+            return Err(Rejection::Overloaded(StateLimit::Sessions));
+        }
+        // It can take many evictions to offset one large session.
+        while self.is_at_session_byte_limit(plan.session_bytes) && !plan.is_full() {
+            if old_tombstone(self).is_some() || !plan.add_oldest(self) {
+                return Err(Rejection::Overloaded(StateLimit::SessionBytes));
+            }
+        }
+        Ok(())
+    }
+
+    fn execute_eviction_plan(&mut self, entry: Entry, plan: &EvictionPlan) {
+        for session in &plan.sessions {
+            self.evict_anonymous_session(entry, session);
+        }
+    }
+}

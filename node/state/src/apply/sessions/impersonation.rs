@@ -1,0 +1,135 @@
+//! Impersonation sessions. Each one ends with the actor's own session, and the same entry publishes
+//! that to the feed. There are few of them, so a bulk revocation can check them all.
+
+use super::session::{cap_idle_timeout, session_revocation};
+use crate::State;
+use crate::apply::Entry;
+use crate::limits::IMPERSONATION_SESSIONS_MAX;
+use curfew_model::command::{Rejection, Start};
+use curfew_model::domain::{
+    Actor, EndCause, IMPERSONATION_TTL_MAX_MS, LogIndex, RevocationDetails, Session, SessionEnd,
+    SessionStatus, StateLimit, Timestamp,
+};
+use std::sync::Arc;
+
+const REVOCATION_REASON: &str = "the session of the actor has ended";
+
+impl State {
+    /// Resolves the actor of a new impersonation session. Fails if the actor's session has ended or
+    /// may not impersonate.
+    pub(crate) fn resolve_actor(
+        &self,
+        entry: Entry,
+        start: &Start,
+    ) -> Result<Option<Actor>, Rejection> {
+        let Some(requested) = &start.actor else {
+            return Ok(None);
+        };
+        let actor_session = self.require_active_session(entry, &requested.session_id)?;
+        let user_id = actor_session
+            .user_id
+            .clone()
+            .filter(|_| actor_session.actor.is_none() && start.user_id.is_some())
+            .ok_or(Rejection::SessionNotFound(()))?;
+        if self.indexes.impersonations.len() >= IMPERSONATION_SESSIONS_MAX {
+            return Err(Rejection::Overloaded(StateLimit::ImpersonationSessions));
+        }
+        Ok(Some(Actor {
+            rev: actor_session.rev,
+            session_id: actor_session.id,
+            user_id,
+            reason: requested.reason.clone(),
+        }))
+    }
+
+    /// Adds the actor to a new session and caps its lifetime. The idle timeout is also capped at
+    /// that of the actor's own session, because it limits the lifetime of the JWTs.
+    pub(crate) fn with_actor(&self, session: Session, actor: Option<Actor>) -> Session {
+        let actor_session = actor
+            .as_ref()
+            .and_then(|actor| self.session_by_rev(actor.rev));
+        let session = Session {
+            idle_timeout_ms: cap_idle_timeout(
+                session.idle_timeout_ms,
+                actor_session.and_then(|actor_session| actor_session.idle_timeout_ms),
+            ),
+            actor,
+            ..session
+        };
+        Session {
+            expires_at: session.expires_at.min(self.latest_expiry(&session)),
+            ..session
+        }
+    }
+
+    /// Returns the latest expiry allowed by the session's identity provider and by the
+    /// impersonation limits.
+    #[must_use]
+    pub fn latest_expiry(&self, session: &Session) -> Timestamp {
+        let limit = self
+            .provider_deadline(session)
+            .unwrap_or(Timestamp(u64::MAX));
+        let Some(actor) = &session.actor else {
+            return limit;
+        };
+        let actor_session = self.session_by_rev(actor.rev);
+        let actor_expiry =
+            actor_session.map_or(session.started_at, |actor_session| actor_session.expires_at);
+        actor_expiry
+            .min(session.started_at.plus_ms(IMPERSONATION_TTL_MAX_MS))
+            .min(limit)
+    }
+
+    /// Revokes the impersonation sessions started from the session at `actor_rev`.
+    pub(crate) fn revoke_impersonations_by_actor(&mut self, entry: Entry, actor_rev: LogIndex) {
+        let impersonations = self
+            .indexes
+            .impersonations
+            .range((actor_rev, 0)..=(actor_rev, u64::MAX));
+        let revs = impersonations.map(|(_, rev)| *rev).collect();
+        self.revoke_impersonations(entry, revs);
+    }
+
+    /// Revokes the impersonation sessions whose actors are covered by a cutoff. Bulk revocations
+    /// need this because they don't process sessions individually.
+    pub(crate) fn revoke_orphaned_impersonations(&mut self, entry: Entry) {
+        let is_covered = |actor: LogIndex| {
+            self.session_by_rev(actor)
+                .is_some_and(|actor_session| self.pending_revocation(&actor_session).is_some())
+        };
+        let impersonations = self.indexes.impersonations.iter();
+        let revs = impersonations
+            .filter(|(actor, _)| is_covered(*actor))
+            .map(|(_, rev)| *rev)
+            .collect();
+        self.revoke_impersonations(entry, revs);
+    }
+
+    fn revoke_impersonations(&mut self, entry: Entry, revs: Vec<LogIndex>) {
+        let active: Vec<Arc<Session>> = revs
+            .into_iter()
+            .filter_map(|rev| self.session_by_rev(rev))
+            .filter(|session| self.session_status(session, entry.at) == SessionStatus::Active)
+            .collect();
+        let reason = || Some(REVOCATION_REASON.to_owned());
+        let revocations = active
+            .iter()
+            .filter_map(|session| session_revocation(session, reason()));
+        self.publish_revocations(entry, revocations.collect());
+        for session in &active {
+            let by = session.actor.as_ref().map(|actor| actor.session_id);
+            let revoked = RevocationDetails {
+                by: by.map(|id| id.to_string()).unwrap_or_default(),
+                reason: reason(),
+            };
+            self.mark_ended(
+                session,
+                SessionEnd {
+                    at: entry.at,
+                    index: entry.index,
+                    cause: EndCause::Revoked(revoked),
+                },
+            );
+        }
+    }
+}

@@ -1,0 +1,342 @@
+//! Marks sessions as ended and publishes revocations to the feed. Also revokes all existing
+//! sessions and JWTs after a clock recovery, restore, or compromise.
+
+use crate::apply::Entry;
+use crate::apply::signing_keys::{as_withdrawn, init_keyring};
+use crate::index::live_sessions::UserHash;
+use crate::rows::{Cutoff, CutoffScope};
+use crate::{REVOCATIONS_MAX, State};
+use curfew_model::command::{Event, LISTED_SESSIONS_MAX, Rejection};
+use curfew_model::domain::{
+    AllScope, EndCause, ExpiryDetails, Keyring, LogIndex, Revocation, RevocationEntry,
+    RevocationScope, RevokedSession, Session, SessionDeadline, SessionEnd, SessionId,
+    SessionStatus, SigningKeyRecord, SigningKeyScope, StateLimit, Timestamp,
+};
+use std::sync::Arc;
+
+/// Revocations buffered while the current entry is applied.
+#[derive(Clone, Default)]
+pub(crate) struct RevocationBatch {
+    feed: Vec<Revocation>,
+    pub(crate) outbox: Vec<Revocation>,
+}
+
+impl State {
+    /// Returns the session, or a rejection if it is not active at the entry's time.
+    pub(crate) fn require_active_session(
+        &self,
+        entry: Entry,
+        id: &SessionId,
+    ) -> Result<Arc<Session>, Rejection> {
+        let session = self.session(id).ok_or(Rejection::SessionNotFound(()))?;
+        match self.resolve_session_end(entry, &session) {
+            None => Ok(session),
+            Some(end) => Err(Rejection::SessionEnded(Arc::new(Session {
+                ended: Some(end),
+                ..Session::clone(&session)
+            }))),
+        }
+    }
+
+    /// Returns how the session ended, even if that is not recorded yet, or `None` if it is active
+    /// at the entry's time.
+    pub(crate) fn resolve_session_end(
+        &self,
+        entry: Entry,
+        session: &Session,
+    ) -> Option<SessionEnd> {
+        match self.session_status(session, entry.at) {
+            SessionStatus::Active => None,
+            SessionStatus::Ended(end) => Some(end),
+            SessionStatus::Expired(deadline) => Some(expiry_record(entry, deadline)),
+        }
+    }
+
+    /// Replaces a session's record and updates the indexes.
+    pub(crate) fn update_session(&mut self, old: &Session, new: Session) {
+        let rev = old.rev;
+        // This check re-encodes the record, which is too slow for release builds.
+        debug_assert!(
+            self.tables.sessions.has_record(old),
+            "session {rev} changed after it was read"
+        );
+        assert!(
+            (new.rev, new.id, &new.user_id) == (rev, old.id, &old.user_id),
+            "session {rev} changed its identity"
+        );
+        assert!(
+            old.ended.is_none() || new.ended == old.ended,
+            "ended session {rev} loses its ending (G5)"
+        );
+        assert!(
+            new.version >= old.version && new.changed_at >= old.changed_at,
+            "session {rev} reverted to an earlier version"
+        );
+        let obsolete_cutoffs = self.indexes.update_session(old, &new);
+        self.indexes
+            .bytes
+            .remove(old, self.tables.sessions.row_size(old.rev));
+        self.write_session_row(&new);
+        if new.ended.is_some() {
+            self.remove_data(new.rev);
+            self.remove_link(new.rev);
+        }
+        for cutoff in obsolete_cutoffs {
+            let removed = self.tables.cutoffs.remove(cutoff, &mut self.ledger);
+            assert!(removed.is_some(), "cutoff {cutoff} has no row");
+        }
+    }
+
+    /// Writes a session's row and accounts for its size. The caller updates the other indexes.
+    pub(crate) fn write_session_row(&mut self, session: &Session) {
+        assert!(
+            session.rev <= self.last_applied,
+            "session {} is newer than the log",
+            session.rev
+        );
+        let bytes = self.tables.sessions.put(session, &mut self.ledger);
+        self.indexes.bytes.add(session, bytes);
+    }
+
+    /// Marks a session as ended, along with any impersonation sessions started from it. Expired
+    /// anonymous sessions need no tombstone and are deleted instead.
+    pub(crate) fn mark_ended(&mut self, session: &Session, end: SessionEnd) {
+        if !self.indexes.live.contains(session.rev) {
+            // This entry already evicted the session or ended it along with its actor's session.
+            return;
+        }
+        assert!(
+            (session.rev..=self.last_applied).contains(&end.index),
+            "entry {} cannot have ended session {}",
+            end.index,
+            session.rev
+        );
+        let entry = Entry {
+            index: end.index,
+            at: end.at,
+        };
+        // Sessions revoked by an earlier cutoff were already counted.
+        if end.index == self.last_applied {
+            self.activity.record_end(session, &end);
+        }
+        self.track_session_end(session, &end);
+        self.observe_end(session);
+        let has_expired = matches!(end.cause, EndCause::Expired(_));
+        if !has_expired {
+            self.exclude_key(session);
+        }
+        let should_delete = session.user_id.is_none() && has_expired;
+        self.update_session(
+            session,
+            Session {
+                ended: Some(end),
+                ..session.clone()
+            },
+        );
+        self.ledger.emit(Event::Ended(session.rev));
+        self.revoke_impersonations_by_actor(entry, session.rev);
+        if should_delete {
+            self.remove_tombstone(session.rev);
+        }
+    }
+
+    pub(crate) fn check_revocation_capacity(&self) -> Result<(), Rejection> {
+        if self.tables.revocations.len() < REVOCATIONS_MAX {
+            Ok(())
+        } else {
+            Err(Rejection::Overloaded(StateLimit::Revocations))
+        }
+    }
+
+    /// Stores revocations and publishes them to the feed. May be called more than once per entry.
+    pub(crate) fn publish_revocations(&mut self, entry: Entry, mut revocations: Vec<Revocation>) {
+        if revocations.is_empty() {
+            return;
+        }
+        assert_eq!(
+            entry.index, self.last_applied,
+            "the feed has passed this entry (G8)"
+        );
+        if self.has_applications() {
+            for revocation in &mut revocations {
+                revocation.sessions = self.affected_sessions(entry, &revocation.scope);
+            }
+        }
+        self.enqueue_for_webhooks(entry, &revocations);
+        let has_row = self.tables.revocations.get(entry.index).is_some();
+        match &mut self.revocation_batch {
+            Some(batch) if has_row => batch.feed.extend(revocations),
+            _ => self.append_to_feed(entry, revocations),
+        }
+    }
+
+    /// Runs `operation` with revocations buffered. An entry's revocations share one row, so
+    /// rewriting it for each would take quadratic time. The first is still written immediately
+    /// because the row counts toward limits, so batching never changes the resulting state (G9).
+    pub(crate) fn batch_revocations<T>(
+        &mut self,
+        entry: Entry,
+        operation: impl FnOnce(&mut Self) -> T,
+    ) -> T {
+        let outer = self.revocation_batch.replace(RevocationBatch::default());
+        assert!(outer.is_none(), "revocation batches cannot be nested");
+        let result = operation(self);
+        let batch = self
+            .revocation_batch
+            .take()
+            .expect("the batch was set above");
+        if !batch.outbox.is_empty() {
+            self.append_to_outbox(entry, batch.outbox);
+        }
+        if !batch.feed.is_empty() {
+            self.append_to_feed(entry, batch.feed);
+        }
+        result
+    }
+
+    fn append_to_feed(&mut self, entry: Entry, revocations: Vec<Revocation>) {
+        let until = entry.at.plus_ms(self.revocation_retention_ms(entry.at));
+        let existing = self.tables.revocations.get(entry.index);
+        let until = existing.map_or(until, |row| row.until.max(until));
+        let existing = existing.map_or_else(Vec::new, |row| row.revocations.clone());
+        let row = Arc::new(RevocationEntry {
+            index: entry.index,
+            at: entry.at,
+            until,
+            revocations: [existing, revocations].concat(),
+        });
+        self.tables.revocations.put(row.clone(), &mut self.ledger);
+        self.ledger.emit_revocations(row);
+    }
+
+    /// Lists the sessions that a revocation will affect. Returns an empty list if there are too
+    /// many.
+    fn affected_sessions(&self, entry: Entry, scope: &RevocationScope) -> Vec<RevokedSession> {
+        let sessions: Vec<Arc<Session>> = match scope {
+            RevocationScope::Session(scope) => {
+                self.session(&scope.session_id).into_iter().collect()
+            }
+            RevocationScope::Change(scope) => self.session(&scope.session_id).into_iter().collect(),
+            RevocationScope::User(scope) => self
+                .active_user_sessions(UserHash::for_user(Some(&scope.user_id)), 0, entry.at)
+                .filter(|session| Some(session.id) != scope.except_session_id)
+                .take(LISTED_SESSIONS_MAX + 1)
+                .collect(),
+            RevocationScope::All(_) | RevocationScope::Key(_) => Vec::new(),
+        };
+        if sessions.len() > LISTED_SESSIONS_MAX {
+            return Vec::new();
+        }
+        let revoked = sessions.iter().map(|session| RevokedSession {
+            session_id: session.id,
+            users: self.user_group(&session.client_id),
+        });
+        revoked.collect()
+    }
+}
+
+/// Builds the end record for an expired session. It uses the entry's time instead of the deadline,
+/// so the tombstone gets its full retention period even after cluster downtime.
+fn expiry_record(entry: Entry, deadline: SessionDeadline) -> SessionEnd {
+    SessionEnd {
+        at: entry.at,
+        index: entry.index,
+        cause: EndCause::Expired(ExpiryDetails {
+            idle: deadline.idle,
+        }),
+    }
+}
+
+/// The revoker name recorded for operator actions.
+pub(crate) const OPERATOR: &str = "operator";
+
+impl State {
+    /// Calls [`Self::revoke_sessions_below`] for all existing sessions.
+    pub(crate) fn revoke_all_sessions(&mut self, entry: Entry, reason: &str, until: Timestamp) {
+        self.revoke_sessions_below(entry, entry.index, reason, until);
+    }
+
+    /// Revokes all JWTs and every session that started before `rev_below`. Must be called before
+    /// the signing keys are replaced. The revocation is retained until `until`, and is written even
+    /// if the table is full.
+    pub(crate) fn revoke_sessions_below(
+        &mut self,
+        entry: Entry,
+        rev_below: LogIndex,
+        reason: &str,
+        until: Timestamp,
+    ) {
+        self.revoke_all_jwts(
+            entry,
+            reason,
+            until,
+            Some(RevocationScope::All(AllScope { rev_below })),
+        );
+        let count = self.indexes.count_active_below(rev_below);
+        if count > 0 {
+            let (revoked_by, reason) = (OPERATOR.to_owned(), Some(reason.to_owned()));
+            let cutoff = Arc::new(Cutoff {
+                index: entry.index,
+                at: entry.at,
+                scope: CutoffScope::All(rev_below),
+                revoked_by,
+                reason,
+            });
+            self.record_bulk_logout(&cutoff, count);
+            self.indexes
+                .global_cutoffs
+                .insert(rev_below, cutoff.clone());
+            self.tables.cutoffs.put(cutoff, &mut self.ledger);
+        }
+    }
+
+    /// Revokes all JWTs signed by the published keys, plus `extra_scope`. Must be called before the
+    /// keys are replaced.
+    pub(crate) fn revoke_all_jwts(
+        &mut self,
+        entry: Entry,
+        reason: &str,
+        until: Timestamp,
+        extra_scope: Option<RevocationScope>,
+    ) {
+        let keys = self.keyring().published().map(|key| {
+            RevocationScope::Key(SigningKeyScope {
+                kid: key.kid.clone(),
+            })
+        });
+        let revocations: Vec<_> = extra_scope
+            .into_iter()
+            .chain(keys)
+            .map(|scope| Revocation::new(scope, Some(reason.to_owned())))
+            .collect();
+        self.enqueue_for_webhooks(entry, &revocations);
+        let row = Arc::new(RevocationEntry {
+            index: entry.index,
+            at: entry.at,
+            until,
+            revocations,
+        });
+        self.tables.revocations.put(row.clone(), &mut self.ledger);
+        self.ledger.emit(Event::Revoked(row));
+    }
+
+    /// Withdraws every signing key and installs those in `keyring`. `adjust` is applied to each old
+    /// key.
+    pub(crate) fn replace_signing_keys(
+        &mut self,
+        entry: Entry,
+        keyring: Keyring,
+        adjust: impl Fn(SigningKeyRecord) -> SigningKeyRecord,
+    ) {
+        let old = self.keyring();
+        let old_keys = old.keys.iter().map(|key| adjust(as_withdrawn(entry, key)));
+        let keys = old_keys
+            .chain(init_keyring(entry, self.policy(), keyring).keys)
+            .collect();
+        let keyring = Keyring {
+            generation: old.generation,
+            keys,
+        };
+        self.put_keyring(keyring);
+    }
+}

@@ -1,0 +1,120 @@
+//! Records how an application treats its stored sessions, so that `curfew doctor` can still
+//! diagnose it after those sessions have ended.
+
+use super::relogin::SAME_REQUEST_MAX_MS;
+use crate::State;
+use crate::apply::Entry;
+use crate::limits::APPLICATIONS_MAX;
+use crate::queries::late_saves::key_record;
+use crate::rows::{DroppedSaves, ObservedBehavior};
+use curfew_model::codec::QUARANTINE_LEVEL;
+use curfew_model::domain::{DropReason, Session, SessionWriter, Timestamp};
+
+/// The granularity of [`ObservedBehavior::login_ended_at`], which limits how often its row is
+/// rewritten.
+const GRANULARITY_MS: u64 = 3_600_000;
+
+impl State {
+    /// `replaced` is the session that had the key, and `revoked` is the login that `new` restores.
+    pub(super) fn observe_start(
+        &mut self,
+        new: &Session,
+        replaced: Option<&Session>,
+        revoked: Option<&Session>,
+    ) {
+        self.update_behavior(&new.client_id, |behavior| {
+            behavior.has_stored_session = true;
+            match (replaced, revoked) {
+                (_, Some(revoked)) => {
+                    behavior.relogin_delay_ms = Some(ms_since_end(revoked, new.started_at))
+                }
+                _ if key_record(new).metadata.has_new_key => {
+                    behavior.login_keeps_key.get_or_insert(false);
+                }
+                (Some(_), None) if new.user_id.is_some() => behavior.login_keeps_key = Some(true),
+                (Some(old), None) => {
+                    let is_reusable = key_record(old).writer != SessionWriter::NewKeyAtLogin(());
+                    behavior.logout_keeps_key = Some(is_reusable);
+                }
+                (None, None) => {}
+            }
+        });
+    }
+
+    /// Passport logs a user out in two steps: it saves the session without the user, and then
+    /// deletes it.
+    pub(super) fn observe_deletion(&mut self, entry: Entry, session: &Session) {
+        let login = self.last_login(&session.token, &session.client_id);
+        if login.is_some_and(|login| ms_since_end(&login, entry.at) <= SAME_REQUEST_MAX_MS) {
+            self.update_behavior(&session.client_id, |behavior| {
+                // Deleting one login doesn't disprove an earlier logout that kept its key.
+                if session.user_id.is_none() || behavior.logout_keeps_key.is_none() {
+                    behavior.logout_keeps_key = Some(false);
+                }
+            });
+        }
+    }
+
+    pub(crate) fn observe_end(&mut self, session: &Session) {
+        let Some(key) = session.stored_key.filter(|_| session.user_id.is_some()) else {
+            return;
+        };
+        // A record that becomes a non-session key was never a login.
+        if self
+            .application_store(&session.client_id)
+            .is_some_and(|store| store.is_migrating())
+        {
+            return;
+        }
+        let now = self.last_applied_at().0;
+        self.update_behavior(&session.client_id, |behavior| {
+            behavior.has_stored_session = true;
+            behavior.login_ended_at = Some(Timestamp(now - now % GRANULARITY_MS));
+            behavior.may_reuse_keys |= key.writer.may_reuse_keys();
+        });
+    }
+
+    pub(super) fn observe_dropped_save(
+        &mut self,
+        entry: Entry,
+        tombstone: &Session,
+        reason: DropReason,
+    ) {
+        self.update_behavior(&tombstone.client_id, |behavior| {
+            behavior.dropped = Some(DroppedSaves {
+                count: behavior.dropped.map_or(0, |dropped| dropped.count) + 1,
+                last_at: entry.at,
+                delay_ms: ms_since_end(tombstone, entry.at),
+                reason,
+            });
+        });
+    }
+
+    /// Writes the application's row only if `update` modifies it.
+    fn update_behavior(&mut self, application: &str, update: impl FnOnce(&mut ObservedBehavior)) {
+        let old = self
+            .application_store(application)
+            .map(|store| store.behavior);
+        let mut new = old.unwrap_or_default();
+        update(&mut new);
+        if Some(new) == old || !self.has_level(QUARANTINE_LEVEL) {
+            return;
+        }
+        let entry = Entry {
+            index: self.last_applied,
+            at: self.last_applied_at(),
+        };
+        // An entry can create only one row, and half of the table is reserved for settings. An
+        // application without a row is diagnosed from its active sessions alone.
+        let stores = &self.tables.stores;
+        if old.is_some() || stores.len() < APPLICATIONS_MAX / 2 && stores.get(entry.index).is_none()
+        {
+            self.update_store(entry, application, |store| store.behavior = new)
+                .expect("the table has space for the row");
+        }
+    }
+}
+
+fn ms_since_end(session: &Session, now: Timestamp) -> u64 {
+    session.ended.as_ref().map_or(0, |end| now.ms_since(end.at))
+}

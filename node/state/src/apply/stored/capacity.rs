@@ -1,0 +1,142 @@
+//! Frees capacity for anonymous sessions and session data. Anonymous sessions are evicted first,
+//! because they are numerous and a crawler can create a million of them.
+
+use super::session::eviction_record;
+use crate::State;
+use crate::apply::Entry;
+use crate::apply::sessions::eviction::AddedData;
+use crate::limits::{
+    ANONYMOUS_EVICTIONS_PER_ENTRY, ANONYMOUS_EVICTIONS_PER_START, TOMBSTONES_PER_KEY_MAX,
+};
+use crate::rows::SessionData;
+use curfew_model::command::{Outcome, Rejection, SWEEP_ENTRY_MAX};
+use curfew_model::domain::{Blob, LogIndex, Session, StateLimit};
+use std::sync::Arc;
+
+impl State {
+    /// Ends an anonymous session and deletes its record. The feed does not report this, because the
+    /// session had no JWT.
+    pub(crate) fn evict_anonymous_session(&mut self, entry: Entry, session: &Session) {
+        assert!(session.user_id.is_none(), "the session must be anonymous");
+        self.mark_ended(session, eviction_record(entry));
+    }
+
+    /// Deletes the oldest anonymous session that was never modified, or the oldest overall if all
+    /// were.
+    pub(crate) fn evict_oldest_anonymous_session(&mut self, entry: Entry) -> bool {
+        let oldest = self.indexes.anonymous.revs().next();
+        let Some(session) = oldest.and_then(|rev| self.session_by_rev(rev)) else {
+            return false;
+        };
+        self.evict_anonymous_session(entry, &session);
+        true
+    }
+
+    pub(crate) fn remove_anonymous_sessions(&mut self, entry: Entry, revs: &[LogIndex]) -> Outcome {
+        let is_live_anonymous =
+            |session: &Arc<Session>| session.user_id.is_none() && session.ended.is_none();
+        let mut removed = 0;
+        for rev in revs.iter().take(SWEEP_ENTRY_MAX as usize) {
+            if let Some(session) = self.session_by_rev(*rev).filter(is_live_anonymous) {
+                self.remove_anonymous_session(entry, &session);
+                removed += 1;
+            }
+        }
+        Outcome::Count(removed)
+    }
+
+    pub(crate) fn ensure_anonymous_capacity(&mut self, entry: Entry) -> Result<(), Rejection> {
+        let max = self.policy().visitors_max;
+        if max == 0 {
+            return Err(Rejection::Overloaded(StateLimit::AnonymousSessions));
+        }
+        for _ in 0..ANONYMOUS_EVICTIONS_PER_START {
+            if self.anonymous_session_count() >= max {
+                self.evict_oldest_anonymous_session(entry);
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns the anonymous sessions that may be evicted for `data`, in eviction order. Excludes
+    /// the data's owner, and also its actor's session, because the two end together. An actor's
+    /// session can become anonymous when the application's fields change.
+    pub(crate) fn eviction_candidates(&self, data: AddedData) -> impl Iterator<Item = LogIndex> {
+        let owner = data.owner;
+        let actor = owner.and_then(|rev| Some(self.session_by_rev(rev)?.actor.as_ref()?.rev));
+        let revs = self.indexes.anonymous.revs();
+        revs.filter(move |rev| ![owner, actor].contains(&Some(*rev)))
+    }
+
+    /// Evicts anonymous sessions until the data fits. Used only below `EVICTION_PLAN_LEVEL`.
+    pub(crate) fn ensure_data_capacity_legacy(
+        &mut self,
+        entry: Entry,
+        data: AddedData,
+    ) -> Result<(), Rejection> {
+        let (added, max) = (data.bytes, self.policy().data_total_max_bytes);
+        let fits = |state: &Self| state.data_bytes().saturating_add(added as u64) <= max;
+        if added == 0 || fits(self) {
+            return Ok(());
+        }
+        for _ in 0..ANONYMOUS_EVICTIONS_PER_ENTRY {
+            if fits(self) {
+                return Ok(());
+            }
+            let next = self.eviction_candidates(data).next();
+            let Some(session) = next.and_then(|rev| self.session_by_rev(rev)) else {
+                break;
+            };
+            self.evict_anonymous_session(entry, &session);
+        }
+        if fits(self) {
+            Ok(())
+        } else {
+            Err(Rejection::Overloaded(StateLimit::DataBytes))
+        }
+    }
+
+    /// Writes a session's initial data.
+    pub(crate) fn add_data(&mut self, rev: LogIndex, data: Blob) {
+        self.write_data(SessionData {
+            rev,
+            version: 1,
+            ttl_ms: None,
+            name: None,
+            is_imported: false,
+            recent_write_ids: Vec::new(),
+            data,
+            origin: None,
+        });
+    }
+
+    pub(crate) fn write_data(&mut self, data: SessionData) {
+        assert!(
+            self.indexes.live.contains(data.rev),
+            "cannot write data for ended session {}",
+            data.rev
+        );
+        let old = self.tables.data.row_size(data.rev) as u64;
+        let new = self.tables.data.put(&data, &mut self.ledger) as u64;
+        self.indexes.data_bytes = self.indexes.data_bytes.strict_sub(old) + new;
+    }
+
+    pub(crate) fn remove_data(&mut self, rev: LogIndex) {
+        let old = self.tables.data.row_size(rev) as u64;
+        if old > 0 {
+            self.tables.data.remove(rev, &mut self.ledger);
+            self.indexes.data_bytes = self.indexes.data_bytes.strict_sub(old);
+        }
+    }
+
+    /// Deletes all but the newest tombstones for a session key.
+    pub(crate) fn prune_key_tombstones(&mut self, newest: &Session) {
+        let old: Vec<LogIndex> = self
+            .sessions_for_key(&newest.token, &newest.client_id)
+            .filter(|session| session.ended.is_some())
+            .skip(TOMBSTONES_PER_KEY_MAX)
+            .map(|session| session.rev)
+            .collect();
+        old.into_iter().for_each(|rev| self.remove_tombstone(rev));
+    }
+}

@@ -1,0 +1,139 @@
+//! Writes non-session keys and deletes expired ones.
+
+use crate::State;
+use crate::apply::Entry;
+use crate::non_session::NonSessionValue;
+use crate::rows::Watermarks;
+use curfew_model::command::{
+    ExclusionTarget, NonSessionChange, NonSessionWrite, Rejection, ValueError,
+};
+use curfew_model::domain::{StateLimit, Timestamp, non_session_slot};
+
+/// How many expired values each write deletes. A write adds fewer, so they cannot accumulate.
+const PRUNED_PER_WRITE: usize = 4;
+/// How many expired values to delete when a write would exceed the quota.
+const PRUNED_WHEN_OVER_QUOTA: usize = 1_000;
+
+impl State {
+    pub(crate) fn apply_non_session_write(
+        &mut self,
+        entry: Entry,
+        write: NonSessionWrite,
+    ) -> Result<i64, Rejection> {
+        let (application, token) = (&write.application, write.token);
+        self.check_fields_version(application, write.fields_version)?;
+        if matches!(write.change, NonSessionChange::Import(_))
+            && self.is_key_excluded(application, token)
+        {
+            return Ok(0);
+        }
+        self.prune_non_session_values(entry.at, PRUNED_PER_WRITE);
+        let slot = non_session_slot(application, &token);
+        let old = self.non_session_value(&slot, entry.at).cloned();
+        let changed = (write.change).apply_to(old.as_ref().map(|old| &old.content), entry.at);
+        let (content, result) = changed.map_err(Rejection::BadValue)?;
+        // An import must not restore a single-use token that was already consumed.
+        if write.change == NonSessionChange::Delete(()) && self.has_open_import(application) {
+            self.add_exclusion(Some(application), &ExclusionTarget::Key(token), entry.index);
+        }
+        if content.as_ref() == old.as_ref().map(|old| &old.content) {
+            return Ok(result);
+        }
+        let name = old
+            .as_ref()
+            .map(|old| old.name.clone())
+            .or(write.encrypted_key);
+        let Some((content, name)) = content.zip(name) else {
+            old.inspect(|old| self.remove_non_session_value(old.id));
+            return Ok(result);
+        };
+        let old_bytes = old.as_ref().map_or(0, |old| old.bytes());
+        let added = NonSessionValue::cost(&name, &content.value.0).saturating_sub(old_bytes);
+        // The proposer checks the size of other writes, but cannot predict the result of a hash
+        // update.
+        let (bytes, max) = (
+            content.value.0.len() as u64,
+            self.policy().session_data_max_bytes,
+        );
+        if matches!(write.change, NonSessionChange::UpdateHash(_)) && added > 0 && bytes > max {
+            return Err(Rejection::BadValue(ValueError::TooLarge((bytes, max))));
+        }
+        self.ensure_within_quota(entry, application, added)?;
+        self.put_non_session_value(NonSessionValue {
+            id: old.map_or(0, |old| old.id),
+            version: entry.index,
+            era: self.watermarks().non_session_era,
+            application: write.application,
+            token,
+            name,
+            database: write.database,
+            content,
+        });
+        Ok(result)
+    }
+
+    fn ensure_within_quota(
+        &mut self,
+        entry: Entry,
+        application: &str,
+        added: u64,
+    ) -> Result<(), Rejection> {
+        let quota = self.non_session_quota(application);
+        let fits = |state: &Self| {
+            added == 0 || state.non_session_counts(application).bytes + added <= quota
+        };
+        if !fits(self) {
+            self.prune_non_session_values(entry.at, PRUNED_WHEN_OVER_QUOTA);
+        }
+        let rejection = Rejection::Overloaded(StateLimit::NonSessionBytes);
+        fits(self).then_some(()).ok_or(rejection)
+    }
+
+    /// Inserts or replaces a value, assigning a new ID if `value.id` is 0.
+    pub(crate) fn put_non_session_value(&mut self, mut value: NonSessionValue) {
+        let slot = non_session_slot(&value.application, &value.token);
+        match self.non_session_row(&slot).cloned() {
+            Some(old) if old.id == value.id => self.indexes.non_session.remove(&old),
+            Some(old) => self.remove_non_session_value(old.id),
+            None => {}
+        }
+        if value.id == 0 {
+            let mut floor = self.watermarks();
+            floor.last_non_session_id += 1;
+            value.id = floor.last_non_session_id;
+            self.tables.watermarks.put(floor, &mut self.ledger);
+        }
+        self.indexes.non_session.add(&value);
+        self.tables.non_session.put(value, &mut self.ledger);
+    }
+
+    pub(super) fn remove_non_session_value(&mut self, id: u64) {
+        if let Some(old) = self.tables.non_session.remove(id, &mut self.ledger) {
+            self.indexes.non_session.remove(&old);
+        }
+    }
+
+    pub(crate) fn prune_non_session_values(&mut self, now: Timestamp, max: usize) -> u64 {
+        let expired: Vec<u64> = self
+            .expired_non_session_values(now)
+            .take(max)
+            .map(|value| value.id)
+            .collect();
+        expired
+            .iter()
+            .for_each(|id| self.remove_non_session_value(*id));
+        expired.len() as u64
+    }
+
+    /// Expires every non-session value that has a TTL, because it may be a single-use token. Later
+    /// entries delete the rows.
+    pub(crate) fn expire_values_with_ttl(&mut self) {
+        if self.tables.non_session.len() > 0 {
+            let floor = Watermarks {
+                non_session_era: self.watermarks().non_session_era + 1,
+                ..self.watermarks()
+            };
+            self.tables.watermarks.put(floor, &mut self.ledger);
+        }
+    }
+}

@@ -1,0 +1,690 @@
+//! Saves, renews, and revokes stored sessions.
+//!
+//! A request may save a value that it read before its session was revoked. Such a late save must
+//! not restore the login, but the same browser must still be able to log in again with the same
+//! key.
+
+use crate::apply::Entry;
+use crate::apply::deduplication::{CommandMeta, CommandResult};
+use crate::apply::sessions::eviction::{AddedData, EVICTION_PLAN_LEVEL};
+use crate::limits::RECENT_WRITE_IDS_MAX;
+use crate::queries::late_saves::key_record;
+use crate::rows::{SessionData, StoredOutcome};
+use crate::{PUT_AGE_MAX_MS, State};
+use curfew_model::codec::{APPLICATIONS_LEVEL, NON_SESSION_KEYS_LEVEL, QUARANTINE_LEVEL};
+use curfew_model::command::{
+    CACHED_OUTCOMES_MAX, EndStoredSession, Outcome, PutCondition, PutData, Rejection,
+    RemoveCondition, RenewStoredSession, RequestedLifetime, Start, StoreSession,
+};
+use curfew_model::domain::{
+    EndCause, ExpiryDetails, KeyMetadata, LogIndex, ProviderLink, RevocationDetails, Session,
+    SessionEnd, SessionId, SessionWriter, StateLimit, StoredSessionKey, TokenHash,
+};
+use std::sync::Arc;
+
+/// The minimum interval between extensions of a tombstone's retention.
+const TOMBSTONE_REFRESH_INTERVAL_MS: u64 = 600_000;
+/// The revocation reason for a session that its application deleted.
+pub(super) const REASON_LOGOUT: &str = "logout";
+
+impl State {
+    /// Saves a session. The outcome is the new data version, or 0 if nothing was stored.
+    ///
+    /// Without a sequence ID, retries are detected from the session's recent write IDs. Those are
+    /// lost if the session is deleted, so the outcome is also stored, provided that half of the
+    /// outcome table stays free for revocations.
+    pub(crate) fn save_session_once(
+        &mut self,
+        entry: Entry,
+        meta: CommandMeta,
+        put: StoreSession,
+    ) -> (LogIndex, Outcome) {
+        if !meta.should_store_outcome {
+            let result = self
+                .check_write_age(entry, meta)
+                .and_then(|()| self.save_session(entry, put, true));
+            return (
+                entry.index,
+                result.map_or_else(Outcome::Rejected, Outcome::Count),
+            );
+        }
+        let stores_outcomes = self.has_level(APPLICATIONS_LEVEL);
+        if let Some(original) = self.find_outcome(meta).filter(|_| stores_outcomes) {
+            return original;
+        }
+        let is_too_old = entry.at.ms_since(meta.created_at) > PUT_AGE_MAX_MS;
+        let result = match self.find_applied_version(&put) {
+            Some(version) if !is_too_old || stores_outcomes => Ok(version),
+            _ if is_too_old => Err(Rejection::CommandTooOld(())),
+            _ => self.save_session(entry, put, true),
+        };
+        if let Ok(version @ 1..) = result
+            && stores_outcomes
+            && self.tables.outcomes.len() < CACHED_OUTCOMES_MAX / 2
+        {
+            self.store_outcome(entry, meta, StoredOutcome::Count(version));
+        }
+        (
+            entry.index,
+            result.map_or_else(Outcome::Rejected, Outcome::Count),
+        )
+    }
+
+    /// Rejects a write whose client may have timed out. Below [`APPLICATIONS_LEVEL`], only saves
+    /// have an age limit (G9).
+    pub(crate) fn check_write_age(&self, entry: Entry, meta: CommandMeta) -> Result<(), Rejection> {
+        if entry.at.ms_since(meta.created_at) > PUT_AGE_MAX_MS && self.has_level(APPLICATIONS_LEVEL)
+        {
+            return Err(Rejection::CommandTooOld(()));
+        }
+        Ok(())
+    }
+
+    /// Returns the new data version, or 0 if nothing was stored.
+    pub(crate) fn save_session(
+        &mut self,
+        entry: Entry,
+        mut put: StoreSession,
+        may_create: bool,
+    ) -> Result<u64, Rejection> {
+        self.check_fields_version(&put.client_id, put.metadata.fields_version)?;
+        let existing = self.find_active_or_finalize(entry, &put.token);
+        if existing
+            .as_ref()
+            .is_some_and(|existing| existing.client_id != put.client_id)
+        {
+            return Err(Rejection::AlreadyInUse(()));
+        }
+        if !self.is_condition_met(existing.as_deref(), &put) {
+            return Ok(0);
+        }
+        self.inherit_user_if_unreadable(&mut put);
+        if let Some(existing) = &existing
+            && self.reveals_revoked_user(existing, &put)
+        {
+            self.check_revocation_capacity()?;
+            self.assign_user(entry, existing, put.user_id);
+            return Ok(0);
+        }
+        if self.drop_if_late_save(entry, existing.as_deref(), &put)? {
+            return Ok(0);
+        }
+        let old_link = existing
+            .as_ref()
+            .and_then(|session| self.inherited_link(session, &put));
+        let link = ProviderLink::merge_optional(old_link, put.metadata.link.as_deref().copied());
+        // If the provider has already logged this login out, create and revoke it in the same
+        // entry. That leaves a tombstone with the reason, and stops `SET NX` clients from retrying
+        // with new keys.
+        let is_logged_out = link.is_some_and(|link| self.find_logout(&link).is_some());
+        if is_logged_out {
+            let is_different_login = |session: &Session| {
+                session.user_id != put.user_id || self.link(session.rev).is_some()
+            };
+            if existing.as_deref().is_some_and(is_different_login) {
+                return Ok(0);
+            }
+            self.check_revocation_capacity()?;
+        }
+        let is_new_login = put.condition != PutCondition::Moved(()) && !is_logged_out;
+        let (rev, version) = match existing {
+            Some(existing) if existing.user_id == put.user_id => (
+                existing.rev,
+                self.update_stored_session(entry, &existing, put)?,
+            ),
+            _ if !may_create => return Ok(0),
+            existing => (
+                entry.index,
+                self.create_stored_session(entry, existing.as_ref(), put, is_new_login)?,
+            ),
+        };
+        if let Some(link) = link {
+            self.link_session(entry, rev, link);
+        }
+        Ok(version)
+    }
+
+    /// Returns the provider link that survives this write. The link is kept if the user is
+    /// unchanged or set for the first time. If the user is the ID token's `sub`, a value without a
+    /// user may have merely lost that token, but a different user never inherits the link.
+    fn inherited_link(&self, existing: &Session, put: &StoreSession) -> Option<ProviderLink> {
+        let link = self.link(existing.rev)?;
+        let providers = self.application_providers(&put.client_id);
+        let sub_provider = providers.and_then(|providers| {
+            let mut providers = providers.iter();
+            providers
+                .find(|provider| provider.sub_is_user && provider.client_subject() == link.client)
+        });
+        let is_sub = |user| {
+            sub_provider.map(|provider| provider.link(user, None, link.issued_at).user == link.user)
+        };
+        let keeps_link = match (existing.user_id.as_deref(), put.user_id.as_deref()) {
+            (None, Some(new)) => is_sub(new) != Some(false),
+            (Some(old), None) => is_sub(old) == Some(true),
+            (old, new) => old == new,
+        };
+        keeps_link.then_some(link)
+    }
+
+    /// Rejects values parsed with outdated field settings, which could store a login that the
+    /// reindex would miss.
+    pub(crate) fn check_fields_version(
+        &self,
+        application: &str,
+        version: LogIndex,
+    ) -> Result<(), Rejection> {
+        match self.fields_version(application) {
+            current if current == version => Ok(()),
+            current => Err(Rejection::VersionConflict(current)),
+        }
+    }
+
+    /// Attributes an unreadable value to the key's last user, so that a login cannot pass as
+    /// anonymous.
+    fn inherit_user_if_unreadable(&self, put: &mut StoreSession) {
+        if put.metadata.is_unreadable
+            && put.condition != PutCondition::Moved(())
+            && let Some(login) = self.last_login(&put.token, &put.client_id)
+        {
+            put.user_id.clone_from(&login.user_id);
+            if put.writer == SessionWriter::Unknown(()) {
+                put.writer = key_record(&login).writer;
+            }
+        }
+    }
+
+    /// Whether the write reveals that a session awaiting reindexing belongs to a revoked user.
+    fn reveals_revoked_user(&self, existing: &Session, put: &StoreSession) -> bool {
+        let with_new_user = || Session {
+            user_id: put.user_id.clone(),
+            ..existing.clone()
+        };
+        self.pending_reindex(existing.rev).is_some()
+            && put.metadata.reindexed_rev != existing.rev
+            && existing.user_id != put.user_id
+            && self.was_user_revoked(&with_new_user())
+    }
+
+    /// Returns the data version if an earlier entry already applied this write.
+    fn find_applied_version(&self, put: &StoreSession) -> Option<u64> {
+        if let Some(session) = self.session(&put.session_id) {
+            return Some(
+                self.session_data(session.rev)
+                    .map_or(1, |data| data.version),
+            );
+        }
+        let data = self.session_data(self.session_by_token(&put.token)?.rev)?;
+        data.recent_write_ids
+            .contains(&write_id(put.session_id))
+            .then_some(data.version)
+    }
+
+    fn is_condition_met(&self, existing: Option<&Session>, put: &StoreSession) -> bool {
+        match put.condition {
+            PutCondition::Always(()) | PutCondition::Moved(()) => true,
+            PutCondition::IfAbsent(()) => existing.is_none(),
+            PutCondition::IfPresent(()) => existing.is_some(),
+            PutCondition::Import(()) => existing.is_none_or(|existing| self.is_imported(existing)),
+        }
+    }
+
+    fn is_imported(&self, session: &Session) -> bool {
+        self.session_data(session.rev)
+            .is_some_and(|data| data.is_imported)
+    }
+
+    /// Returns `true` if the write would restore an ended session, and records the attempt in its
+    /// tombstone.
+    fn drop_if_late_save(
+        &mut self,
+        entry: Entry,
+        existing: Option<&Session>,
+        put: &StoreSession,
+    ) -> Result<bool, Rejection> {
+        if put.condition == PutCondition::Import(()) {
+            // Callers that specify no origin are responsible for tracking logouts themselves.
+            let closed = self
+                .find_import(&put.client_id)
+                .filter(|import| !import.is_open);
+            if let Some(closed) = closed.filter(|_| put.metadata.origin.is_some()) {
+                return Err(Rejection::ImportExpired(closed.last_run_at));
+            }
+            // Never re-import a session that ended in this cluster, regardless of its user.
+            let has_ended =
+                existing.is_none() && self.tombstone_blocks_import(&put.token, &put.client_id);
+            if has_ended {
+                self.refresh_newest_tombstone(entry, put);
+            }
+            let creates_session = existing.is_none_or(|existing| existing.user_id != put.user_id);
+            return Ok(has_ended || creates_session && self.is_import_excluded(put));
+        }
+        let Some((tombstone, reason)) = self.blocking_tombstone(existing, put) else {
+            return Ok(false);
+        };
+        if self.has_level(APPLICATIONS_LEVEL) {
+            let mut key = key_record(&tombstone);
+            key.rejected_at = Some(entry.at);
+            key.metadata.dropped_writes = key.metadata.dropped_writes.saturating_add(1);
+            key.metadata.drop_reason = self.has_level(QUARANTINE_LEVEL).then_some(reason);
+            self.update_stored_key(&tombstone, key);
+            self.observe_dropped_save(entry, &tombstone, reason);
+        } else {
+            self.refresh_newest_tombstone(entry, put);
+        }
+        Ok(true)
+    }
+
+    /// Extends the retention of the key's newest tombstone, because late saves are still arriving.
+    fn refresh_newest_tombstone(&mut self, entry: Entry, put: &StoreSession) {
+        let newest = self
+            .sessions_for_key(&put.token, &put.client_id)
+            .find(|session| session.ended.is_some());
+        let Some(session) = newest else { return };
+        let mut key = key_record(&session);
+        let refreshed_at = key.rejected_at.or(session.ended.as_ref().map(|end| end.at));
+        if refreshed_at.is_none_or(|refreshed_at| {
+            entry.at.ms_since(refreshed_at) >= TOMBSTONE_REFRESH_INTERVAL_MS
+        }) {
+            key.rejected_at = Some(entry.at);
+            self.update_stored_key(&session, key);
+        }
+    }
+
+    fn update_stored_key(&mut self, session: &Session, key: StoredSessionKey) {
+        self.update_session(
+            session,
+            Session {
+                stored_key: Some(key),
+                ..session.clone()
+            },
+        );
+    }
+
+    fn create_stored_session(
+        &mut self,
+        entry: Entry,
+        replaced: Option<&Arc<Session>>,
+        put: StoreSession,
+        is_new_login: bool,
+    ) -> Result<u64, Rejection> {
+        let requested_ms = put.lifetime.ms();
+        let lifetime = self.stored_lifetime(requested_ms, put.user_id.is_some());
+        let added = AddedData {
+            bytes: put.data.0.len(),
+            owner: replaced.map(|session| session.rev),
+        };
+        if !self.has_level(EVICTION_PLAN_LEVEL) {
+            self.ensure_data_capacity_legacy(entry, added)?;
+        }
+        let revoked = self.find_revoked_login(entry, &put);
+        let has_new_key = self.is_login_with_new_key(entry, &put);
+        let old_data = replaced.and_then(|session| self.session_data(session.rev));
+        let audience = match self.application(&put.client_id) {
+            Some(application) => Some(application.audience.clone()),
+            None => self
+                .cluster()
+                .map(|cluster| cluster.default_audience.clone()),
+        };
+        let start = Start {
+            session_id: put.session_id,
+            token: put.token,
+            user_id: put.user_id,
+            client_id: put.client_id,
+            ttl_ms: Some(lifetime.stored_ms),
+            idle_timeout_ms: None,
+            attributes: put.metadata.device.unwrap_or_else(|| "{}".to_owned()),
+            claims: "{}".to_owned(),
+            factors: Vec::new(),
+            audience: audience.into_iter().collect(),
+            has_custom_token: true,
+            anonymous_token: None,
+            previous_login: None,
+            link: None,
+            data: None,
+            actor: None,
+            rotation: false,
+        };
+        let key = StoredSessionKey {
+            writer: put.writer,
+            was_read: false,
+            rejected_at: None,
+            metadata: KeyMetadata {
+                database: put.metadata.database,
+                is_unreadable: put.metadata.is_unreadable,
+                is_capped: lifetime.is_capped,
+                was_imported: put.metadata.origin.is_some(),
+                has_no_lifetime: self.is_missing_ttl(requested_ms),
+                reuses_revoked_key: revoked.is_some(),
+                has_new_key,
+                value_digest: put.metadata.value_digest,
+                is_remembered: put.metadata.is_remembered,
+                ..KeyMetadata::default()
+            },
+        };
+        let session =
+            self.create_session(entry, start, replaced, Some(key), added, is_new_login)?;
+        if !matches!(put.condition, PutCondition::Import(())) {
+            self.activity.record_start(&session);
+        }
+        self.write_data(SessionData {
+            rev: session.rev,
+            version: 1,
+            ttl_ms: requested_ms.map(|_| lifetime.requested_ms),
+            name: put
+                .encrypted_key
+                .or_else(|| old_data.and_then(|data| data.name)),
+            is_imported: matches!(put.condition, PutCondition::Import(())),
+            recent_write_ids: Vec::new(),
+            data: put.data,
+            origin: put.metadata.origin,
+        });
+        if is_new_login {
+            self.observe_start(
+                &session,
+                replaced.map(|session| &**session),
+                revoked.as_deref(),
+            );
+        }
+        if let Some(revoked) = revoked {
+            self.audit_relogin(entry, &revoked, &session);
+        }
+        self.prune_key_tombstones(&session);
+        Ok(1)
+    }
+
+    fn is_missing_ttl(&self, requested_ms: Option<u64>) -> bool {
+        requested_ms.is_none() && self.has_level(NON_SESSION_KEYS_LEVEL)
+    }
+
+    fn update_stored_session(
+        &mut self,
+        entry: Entry,
+        existing: &Session,
+        put: StoreSession,
+    ) -> Result<u64, Rejection> {
+        // The session would become a stored session, so the pending compromise recovery would treat
+        // it as revoked.
+        if self.pending_recovery_for_session(existing.rev).is_some() {
+            return Err(Rejection::Overloaded(StateLimit::PendingCompromise));
+        }
+        let old = self.session_data(existing.rev);
+        let old_bytes = old.as_ref().map_or(0, |old| old.data.0.len());
+        let added = AddedData {
+            bytes: put.data.0.len().saturating_sub(old_bytes),
+            owner: Some(existing.rev),
+        };
+        self.ensure_data_capacity(entry, added)?;
+        // Keep the origin, so that a logout in the source store still applies after this update.
+        let origin = put
+            .metadata
+            .origin
+            .or(old.as_ref().and_then(|old| old.origin));
+        let (version, mut recent_write_ids, name, old_ttl_ms) = old
+            .map_or((0, Vec::new(), None, None), |old| {
+                (old.version, old.recent_write_ids, old.name, old.ttl_ms)
+            });
+        recent_write_ids.push(write_id(put.session_id));
+        let excess = recent_write_ids.len().saturating_sub(RECENT_WRITE_IDS_MAX);
+        recent_write_ids.drain(..excess);
+        let (mut new, ttl_ms) = match put.lifetime {
+            RequestedLifetime::Keep(()) => (existing.clone(), old_ttl_ms),
+            requested => self.with_renewed_ttl(entry, existing, requested.ms()),
+        };
+        self.track_renewal(entry, (existing, old_ttl_ms), (&mut new, ttl_ms));
+        if put.metadata.is_unreadable {
+            self.track_unreadable_value(entry, existing);
+        }
+        let mut key = key_record(&new);
+        key.writer = put.writer;
+        key.metadata.database = put.metadata.database;
+        key.metadata.is_unreadable = put.metadata.is_unreadable;
+        key.metadata.value_digest = put.metadata.value_digest;
+        (new.stored_key, new.version) = (Some(key), version_after_data_write(existing));
+        if let Some(device) = put.metadata.device.filter(|_| existing.attributes == "{}") {
+            (new.attributes, new.version) = (device, new.version.saturating_add(1));
+        }
+        if new != *existing {
+            self.update_session(existing, new);
+        }
+        self.write_data(SessionData {
+            rev: existing.rev,
+            version: version.saturating_add(1),
+            ttl_ms,
+            name: name.or(put.encrypted_key),
+            is_imported: matches!(put.condition, PutCondition::Import(())),
+            recent_write_ids,
+            data: put.data,
+            origin,
+        });
+        Ok(version.saturating_add(1))
+    }
+
+    /// Returns the renewed session and the TTL that the application requested.
+    fn with_renewed_ttl(
+        &self,
+        entry: Entry,
+        session: &Session,
+        requested_ms: Option<u64>,
+    ) -> (Session, Option<u64>) {
+        let lifetime = self.stored_lifetime(requested_ms, session.user_id.is_some());
+        let mut new = session.clone();
+        if self.has_level(APPLICATIONS_LEVEL)
+            || !lifetime.can_skip_renewal(new.expires_at, entry.at)
+        {
+            new.expires_at = entry.at.plus_ms(lifetime.stored_ms);
+        }
+        new.expires_at = new.expires_at.min(self.latest_expiry(session));
+        if let Some(key) = &mut new.stored_key {
+            key.metadata.is_capped = lifetime.is_capped;
+            key.metadata.has_no_lifetime = self.is_missing_ttl(requested_ms);
+        }
+        (new, requested_ms.map(|_| lifetime.requested_ms))
+    }
+
+    pub(crate) fn renew_stored_session(
+        &mut self,
+        entry: Entry,
+        renew: RenewStoredSession,
+    ) -> Outcome {
+        let Some(session) = self
+            .session_by_rev(renew.rev)
+            .filter(|session| self.resolve_session_end(entry, session).is_none())
+        else {
+            return Outcome::Count(0);
+        };
+        let (mut new, ttl_ms) = self.with_renewed_ttl(entry, &session, renew.ttl_ms);
+        let data = self.session_data(session.rev);
+        let old_ttl_ms = data.as_ref().and_then(|data| data.ttl_ms);
+        self.track_renewal(entry, (&session, old_ttl_ms), (&mut new, ttl_ms));
+        if new != *session {
+            self.update_session(&session, new);
+        }
+        if let Some(data) = data.filter(|data| data.ttl_ms != ttl_ms) {
+            self.write_data(SessionData { ttl_ms, ..data });
+        }
+        Outcome::Count(1)
+    }
+
+    /// Records in a key's tombstones that the key has been read. `reader` is the reading
+    /// application; `None` matches any.
+    pub(crate) fn record_key_read(
+        &mut self,
+        entry: Entry,
+        token: &TokenHash,
+        reader: Option<&str>,
+    ) -> Outcome {
+        let is_empty = self.find_active_or_finalize(entry, token).is_none();
+        let tombstones: Vec<_> = self
+            .sessions_by_token(token)
+            .filter(|session| session.ended.is_some())
+            .filter(|session| {
+                reader.is_none_or(|name| self.in_same_user_group(name, &session.client_id))
+            })
+            .filter_map(|session| {
+                Some((self.key_after_read(&session, is_empty, entry.at)?, session))
+            })
+            .collect();
+        for (key, session) in &tombstones {
+            self.update_stored_key(session, *key);
+        }
+        Outcome::Count(tombstones.len() as u64)
+    }
+
+    pub(crate) fn delete_stored_session(
+        &mut self,
+        entry: Entry,
+        command: EndStoredSession,
+    ) -> Result<CommandResult, Rejection> {
+        let version = |session: &Session| {
+            self.session_data(session.rev)
+                .map_or(0, |data| data.version)
+        };
+        let meets_condition = |session: &Arc<Session>| match command.condition {
+            RemoveCondition::Always(()) => true,
+            RemoveCondition::Version(expected) => version(session) == expected,
+            RemoveCondition::Imported(()) => (self.session_data(session.rev))
+                .is_some_and(|data| data.is_imported || data.origin.is_some()),
+        };
+        let session = self
+            .active_session_by_token(&command.token, entry.at)
+            .filter(|session| session.client_id == command.client_id)
+            .filter(meets_condition);
+        let Some(session) = session else {
+            return Ok(CommandResult::no_op());
+        };
+        let revoked = RevocationDetails {
+            by: command.revoked_by,
+            reason: Some(REASON_LOGOUT.to_owned()),
+        };
+        self.observe_deletion(entry, &session);
+        if session.user_id.is_some() {
+            return self.revoke_one(entry, Some(session), revoked);
+        }
+        match command.condition {
+            RemoveCondition::Imported(()) => self.remove_anonymous_session(entry, &session),
+            _ => self.delete_anonymous_stored_session(entry, &session, revoked),
+        }
+        Ok(CommandResult::applied(StoredOutcome::Count(1)))
+    }
+
+    /// Deletes an anonymous session. It may be a login whose user Curfew cannot identify, so leave
+    /// a tombstone if that can detect the framework's late saves.
+    fn delete_anonymous_stored_session(
+        &mut self,
+        entry: Entry,
+        session: &Session,
+        revoked: RevocationDetails,
+    ) {
+        let mut key = key_record(session);
+        let is_known_writer = matches!(
+            key.writer,
+            SessionWriter::ReadsBeforeWrite(()) | SessionWriter::NewKeyIfEmpty(())
+        );
+        let ttl_ms = || self.session_data(session.rev)?.ttl_ms;
+        let needs_tombstone = is_known_writer
+            || key.metadata.is_unreadable
+                && self.may_be_encrypted_login(&session.client_id, ttl_ms());
+        if !needs_tombstone || !self.has_level(APPLICATIONS_LEVEL) {
+            self.exclude_key(session);
+            return self.remove_anonymous_session(entry, session);
+        }
+        key.metadata.was_deleted = true;
+        self.update_stored_key(session, key);
+        let deleted = Session {
+            stored_key: Some(key),
+            ..session.clone()
+        };
+        let end = SessionEnd {
+            cause: EndCause::Revoked(revoked),
+            ..eviction_record(entry)
+        };
+        self.mark_ended(&deleted, end);
+    }
+
+    /// Returns the active session for `token`. If the newest session has ended but is not yet
+    /// marked as such, finalizes it so that the token can be reused.
+    pub(crate) fn find_active_or_finalize(
+        &mut self,
+        entry: Entry,
+        token: &TokenHash,
+    ) -> Option<Arc<Session>> {
+        let newest = self
+            .session_by_token(token)
+            .filter(|session| session.ended.is_none())?;
+        match self.resolve_session_end(entry, &newest) {
+            None => Some(newest),
+            Some(end) => {
+                self.mark_ended(&newest, end);
+                None
+            }
+        }
+    }
+
+    /// Replaces the data attached to an active session.
+    pub(crate) fn put_data(
+        &mut self,
+        entry: Entry,
+        put: PutData,
+    ) -> Result<CommandResult, Rejection> {
+        let session = self.require_active_session(entry, &put.session_id)?;
+        let old = self.session_data(session.rev);
+        let version = old.as_ref().map_or(0, |old| old.version);
+        if put
+            .expected_version
+            .is_some_and(|expected| expected != version)
+        {
+            return Err(Rejection::VersionConflict(version));
+        }
+        let old_bytes = old.as_ref().map_or(0, |old| old.data.0.len());
+        let added = AddedData {
+            bytes: put.data.0.len().saturating_sub(old_bytes),
+            owner: Some(session.rev),
+        };
+        self.ensure_data_capacity(entry, added)?;
+        if version_after_data_write(&session) != session.version {
+            self.update_session(
+                &session,
+                Session {
+                    version: version_after_data_write(&session),
+                    ..Session::clone(&session)
+                },
+            );
+        }
+        match old {
+            Some(old) => self.write_data(SessionData {
+                version: version.saturating_add(1),
+                is_imported: false,
+                data: put.data,
+                ..old
+            }),
+            None => self.add_data(session.rev, put.data),
+        }
+        Ok(CommandResult::applied(StoredOutcome::Count(
+            version.saturating_add(1),
+        )))
+    }
+}
+
+/// Returns the session's version after a data write. The first write marks an anonymous session as
+/// modified, so that one with a shopping cart, for example, is evicted after unused ones.
+fn version_after_data_write(session: &Session) -> u64 {
+    if session.user_id.is_none() {
+        session.version.max(2)
+    } else {
+        session.version
+    }
+}
+
+/// Derives a short ID for detecting retries of recent writes.
+fn write_id(id: SessionId) -> u64 {
+    u64::from_be_bytes(*id.0.first_chunk().expect("an id has 16 bytes"))
+}
+
+/// Builds the end record for an evicted anonymous session.
+pub(crate) fn eviction_record(entry: Entry) -> SessionEnd {
+    SessionEnd {
+        at: entry.at,
+        index: entry.index,
+        cause: EndCause::Expired(ExpiryDetails { idle: false }),
+    }
+}

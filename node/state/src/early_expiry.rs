@@ -1,0 +1,147 @@
+//! Tracks the most recent stored sessions that ended early without a revocation. This happens when
+//! the application shortens a lifetime, deletes an anonymous session, or overwrites a login with a
+//! value that Curfew cannot read. A restore must not give these sessions the lifetime recorded in
+//! the backup.
+//!
+//! Some clients shorten the lifetime on every save. Writing a row each time would flood the
+//! revocation log files, so such a session gets a single row when it expires.
+
+use super::State;
+use super::table::Record;
+use crate::apply::Entry;
+use curfew_model::codec::SEQUENCE_IDS_LEVEL;
+use curfew_model::domain::{EndCause, LogIndex, Session, SessionEnd, SessionId, Timestamp};
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+
+/// The maximum number of retained early expiries. At the limit, a new one replaces the oldest.
+pub(crate) const EARLY_EXPIRIES_MAX: usize = if cfg!(test) { 8 } else { 100_000 };
+/// Clients round TTLs to seconds, so a fixed expiry can appear to move by up to this much.
+const ROUNDING_TOLERANCE_MS: u64 = 2_000;
+/// Some clients save a value without a TTL and set one in a follow-up command within this time.
+const FOLLOW_UP_WINDOW_MS: u64 = 1_000;
+/// A follow-up command that sets a TTL below this is treated as a logout.
+const FOLLOW_UP_TTL_MIN_MS: u64 = 60_000;
+
+// Key space 37: early expiries, numbered from 0.
+
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+pub(crate) struct EarlyExpiry {
+    number: u64,
+    /// The entry that shortened the session's lifetime.
+    index: LogIndex,
+    session_id: SessionId,
+    expires_at: Timestamp,
+}
+
+impl Record for EarlyExpiry {
+    const TAG: u8 = 37;
+    type Key = u64;
+
+    fn key(&self) -> u64 {
+        self.number
+    }
+}
+
+impl State {
+    /// Returns the earliest expiry of each session that was cut short after index `after`, or
+    /// `None` if some records may have been evicted.
+    #[must_use]
+    pub fn early_expiries_after(&self, after: LogIndex) -> Option<BTreeMap<SessionId, Timestamp>> {
+        let table = &self.tables.early_expiries;
+        if (table.first()).is_some_and(|oldest| oldest.number > 0 && oldest.index > after) {
+            return None;
+        }
+        let mut expiries = BTreeMap::new();
+        for expiry in table
+            .values()
+            .rev()
+            .take_while(|expiry| expiry.index > after)
+        {
+            let earliest = expiries
+                .entry(expiry.session_id)
+                .or_insert(expiry.expires_at);
+            *earliest = expiry.expires_at.min(*earliest);
+        }
+        Some(expiries)
+    }
+
+    /// Drops an anonymous session that was deleted or replaced. It may actually be a login whose
+    /// user Curfew cannot identify.
+    pub(crate) fn remove_anonymous_session(&mut self, entry: Entry, session: &Session) {
+        if session.stored_key.is_some() {
+            self.record_early_expiry(session.id, entry.at);
+        }
+        self.evict_anonymous_session(entry, session);
+    }
+
+    /// Must be called when a session is marked as ended.
+    pub(crate) fn track_session_end(&mut self, session: &Session, end: &SessionEnd) {
+        let is_early = session.stored_key.is_some_and(|key| match end.cause {
+            EndCause::Expired(_) => key.metadata.is_shortened,
+            // If an earlier entry ended the session, a global revocation already covers it.
+            _ => session.user_id.is_none() && end.index == self.last_applied,
+        });
+        if is_early {
+            self.record_early_expiry(session.id, end.at);
+        }
+    }
+
+    /// Must be called when a stored session's TTL is set. `old` and `new` are each paired with the
+    /// TTL that the application requested.
+    pub(crate) fn track_renewal(
+        &mut self,
+        entry: Entry,
+        (old, old_ttl_ms): (&Session, Option<u64>),
+        (new, new_ttl_ms): (&mut Session, Option<u64>),
+    ) {
+        if new.expires_at >= old.expires_at || !self.has_level(SEQUENCE_IDS_LEVEL) {
+            return;
+        }
+        let lifetime = |ttl_ms| self.stored_lifetime(ttl_ms, old.user_id.is_some());
+        let (old_lifetime, requested_ms) =
+            (lifetime(old_ttl_ms), lifetime(new_ttl_ms).requested_ms);
+        let remaining_ms = old_lifetime.remaining_ms(old.expires_at, entry.at);
+        let is_follow_up = old_ttl_ms.is_none()
+            && remaining_ms + FOLLOW_UP_WINDOW_MS > old_lifetime.requested_ms
+            && requested_ms >= FOLLOW_UP_TTL_MIN_MS;
+        if requested_ms + ROUNDING_TOLERANCE_MS < remaining_ms && !is_follow_up {
+            self.record_early_expiry(new.id, new.expires_at);
+        } else if let Some(key) = &mut new.stored_key {
+            key.metadata.is_shortened = true;
+        }
+    }
+
+    /// Must be called before saving a value that Curfew cannot parse. The session keeps its user,
+    /// but the value may represent a logout.
+    pub(crate) fn track_unreadable_value(&mut self, entry: Entry, session: &Session) {
+        if session.user_id.is_some()
+            && session
+                .stored_key
+                .is_some_and(|key| !key.metadata.is_unreadable)
+        {
+            self.record_early_expiry(session.id, entry.at);
+        }
+    }
+
+    fn record_early_expiry(&mut self, session_id: SessionId, expires_at: Timestamp) {
+        if !self.has_level(SEQUENCE_IDS_LEVEL) {
+            return;
+        }
+        let table = &mut self.tables.early_expiries;
+        let number = table
+            .values()
+            .next_back()
+            .map_or(0, |expiry| expiry.number + 1);
+        let expiry = EarlyExpiry {
+            number,
+            index: self.last_applied,
+            session_id,
+            expires_at,
+        };
+        table.put(expiry, &mut self.ledger);
+        if let Some(oldest) = number.checked_sub(EARLY_EXPIRIES_MAX as u64) {
+            table.remove(oldest, &mut self.ledger);
+        }
+    }
+}

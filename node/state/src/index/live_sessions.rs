@@ -1,0 +1,493 @@
+//! Indexes live sessions (those not yet marked as ended), both globally and per user.
+//!
+//! A bulk revocation must not iterate over the sessions that it revokes, so these indexes keep
+//! counts of both the active sessions and the live sessions that each cutoff covers.
+
+use crate::rows::{Cutoff, UserCutoff};
+use aws_lc_rs::digest::{SHA256, digest};
+use curfew_model::domain::{LogIndex, Session};
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+/// Start indexes that differ only in this many low bits share one leaf.
+const LEAF_BITS: u32 = 8;
+/// Start indexes that differ only in this many low bits share one count.
+const COUNT_BITS: u32 = 16;
+
+/// A sparse bitmap of start indexes that can efficiently count the elements below a given index.
+#[derive(Clone, Default, PartialEq)]
+pub(crate) struct SessionBitmap {
+    counts: BTreeMap<u64, u64>,
+    /// One bit per start index. Empty leaves are removed.
+    leaves: BTreeMap<u64, [u64; 4]>,
+    len: u64,
+}
+
+impl SessionBitmap {
+    /// Adds an index, which must not be in the set.
+    pub(crate) fn insert(&mut self, rev: LogIndex) {
+        let (word, bit) = bit_position(rev);
+        let leaf = self.leaves.entry(rev >> LEAF_BITS).or_default();
+        assert!(leaf[word] & bit == 0, "session {rev} is already in the set");
+        leaf[word] |= bit;
+        self.len += 1;
+        *self.counts.entry(rev >> COUNT_BITS).or_insert(0) += 1;
+    }
+
+    /// Removes an index, which must be in the set.
+    pub(crate) fn remove(&mut self, rev: LogIndex) {
+        let (word, bit) = bit_position(rev);
+        let leaf = self
+            .leaves
+            .get_mut(&(rev >> LEAF_BITS))
+            .expect("a live session is in the set");
+        assert!(leaf[word] & bit != 0, "session {rev} is not in the set");
+        leaf[word] &= !bit;
+        self.len -= 1;
+        if *leaf == [0; 4] {
+            self.leaves.remove(&(rev >> LEAF_BITS));
+        }
+        let count = self
+            .counts
+            .get_mut(&(rev >> COUNT_BITS))
+            .expect("a live session is counted");
+        *count -= 1;
+        if *count == 0 {
+            self.counts.remove(&(rev >> COUNT_BITS));
+        }
+    }
+
+    pub(crate) fn contains(&self, rev: LogIndex) -> bool {
+        let (word, bit) = bit_position(rev);
+        let leaf = self.leaves.get(&(rev >> LEAF_BITS));
+        leaf.is_some_and(|leaf| leaf[word] & bit != 0)
+    }
+
+    /// Counts the elements below `rev`. Reads one count per 65,536 start indexes, and at most 256
+    /// leaves.
+    pub(crate) fn count_below(&self, rev: LogIndex) -> u64 {
+        let (leaf, block) = (rev >> LEAF_BITS, rev >> COUNT_BITS);
+        let in_earlier_blocks: u64 = self.counts.range(..block).map(|(_, count)| count).sum();
+        let first_leaf = block << (COUNT_BITS - LEAF_BITS);
+        let in_earlier_leaves: u64 = self
+            .leaves
+            .range(first_leaf..leaf)
+            .map(|(_, bits)| count_ones(bits))
+            .sum();
+        in_earlier_blocks
+            + in_earlier_leaves
+            + self
+                .leaves
+                .get(&leaf)
+                .map_or(0, |bits| count_ones(&bits_below(bits, rev)))
+    }
+
+    pub(crate) fn len(&self) -> u64 {
+        self.len
+    }
+
+    pub(crate) fn newest_first(&self) -> impl Iterator<Item = LogIndex> {
+        self.leaves.iter().rev().flat_map(|(leaf, bits)| {
+            let first = leaf << LEAF_BITS;
+            (first..first + (1 << LEAF_BITS)).rev().filter(|rev| {
+                let (word, bit) = bit_position(*rev);
+                bits[word] & bit != 0
+            })
+        })
+    }
+
+    /// Returns the elements in `from..to`, in order.
+    pub(crate) fn range(&self, from: LogIndex, to: LogIndex) -> impl Iterator<Item = LogIndex> {
+        let leaves = self.leaves.range(from >> LEAF_BITS..);
+        let revs = leaves.flat_map(|(leaf, bits)| {
+            let first = leaf << LEAF_BITS;
+            (0..1u64 << LEAF_BITS)
+                .map(move |offset| first + offset)
+                .filter(|rev| {
+                    let (word, bit) = bit_position(*rev);
+                    bits[word] & bit != 0
+                })
+        });
+        revs.skip_while(move |rev| *rev < from)
+            .take_while(move |rev| *rev < to)
+    }
+
+    pub(crate) fn first(&self) -> Option<LogIndex> {
+        self.range(0, LogIndex::MAX).next()
+    }
+}
+
+/// Returns the word index and bit mask of `rev` within its leaf.
+fn bit_position(rev: LogIndex) -> (usize, u64) {
+    let offset = rev & ((1 << LEAF_BITS) - 1);
+    (
+        usize::try_from(offset >> 6).expect("a leaf has four words"),
+        1 << (offset & 63),
+    )
+}
+
+/// Masks the leaf containing `rev` to the bits below `rev`.
+fn bits_below(bits: &[u64; 4], rev: LogIndex) -> [u64; 4] {
+    let (last, bit) = bit_position(rev);
+    std::array::from_fn(|word| match word.cmp(&last) {
+        std::cmp::Ordering::Less => bits[word],
+        std::cmp::Ordering::Equal => bits[word] & (bit - 1),
+        std::cmp::Ordering::Greater => 0,
+    })
+}
+
+fn count_ones(bits: &[u64; 4]) -> u64 {
+    bits.iter().map(|word| u64::from(word.count_ones())).sum()
+}
+
+/// A user ID's SHA-256 hash, truncated to 192 bits, which is still collision resistant.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
+pub(crate) struct UserHash([u64; 3]);
+
+impl UserHash {
+    /// All anonymous sessions share one hash.
+    pub(crate) fn for_user(user_id: Option<&str>) -> Self {
+        let hash = digest(&SHA256, user_id.unwrap_or_default().as_bytes());
+        let mut words = hash
+            .as_ref()
+            .chunks_exact(8)
+            .map(|word| u64::from_be_bytes(word.try_into().expect("a word has 8 bytes")));
+        Self(std::array::from_fn(|_| {
+            words.next().expect("a hash has four words")
+        }))
+    }
+}
+
+/// A cutoff and the number of live sessions that it covers. It is removed when the count reaches
+/// zero.
+#[derive(Clone, PartialEq)]
+struct PendingCutoff {
+    cutoff: Arc<Cutoff>,
+    sessions: u64,
+}
+
+/// Indexes sessions and cutoffs by user.
+#[derive(Clone, Default, PartialEq)]
+pub(crate) struct UserIndex {
+    live: BTreeSet<(UserHash, LogIndex)>,
+    ended: BTreeSet<(UserHash, LogIndex)>,
+    /// The number of live sessions per user that no cutoff covers. Only counts above one are
+    /// stored.
+    uncovered_counts: BTreeMap<UserHash, u64>,
+    cutoffs: BTreeMap<(UserHash, LogIndex), PendingCutoff>,
+}
+
+impl UserIndex {
+    pub(crate) fn tombstone_count(&self) -> u64 {
+        self.ended.len() as u64
+    }
+
+    /// Counts the user's live sessions that no per-user cutoff covers.
+    pub(crate) fn count_uncovered(&self, user: UserHash) -> u64 {
+        let zero_or_one = || self.uncovered_revs(user, 0).take(1).count() as u64;
+        self.uncovered_counts
+            .get(&user)
+            .copied()
+            .unwrap_or_else(zero_or_one)
+    }
+
+    /// Returns the user's live sessions that no per-user cutoff covers, oldest first, starting at
+    /// `from`.
+    pub(crate) fn uncovered_revs(
+        &self,
+        user: UserHash,
+        from: LogIndex,
+    ) -> impl DoubleEndedIterator<Item = LogIndex> {
+        let newest = self.newest_cutoff(user);
+        // The newest cutoff covers every older session except the one that it exempts.
+        let exempt = newest
+            .and_then(|cutoff| cutoff.user()?.except)
+            .filter(|rev| *rev >= from && self.live.contains(&(user, *rev)));
+        let floor = newest.map_or(0, |cutoff| cutoff.index);
+        exempt
+            .into_iter()
+            .chain(self.live_revs(user, from.max(floor)))
+    }
+
+    /// Returns the user's live sessions, oldest first, starting at `from`.
+    pub(crate) fn live_revs(
+        &self,
+        user: UserHash,
+        from: LogIndex,
+    ) -> impl DoubleEndedIterator<Item = LogIndex> {
+        self.live
+            .range((user, from)..=(user, LogIndex::MAX))
+            .map(|(_, rev)| *rev)
+    }
+
+    /// Returns the user's tombstones, oldest first, starting at `from`.
+    pub(crate) fn ended_revs(
+        &self,
+        user: UserHash,
+        from: LogIndex,
+    ) -> impl Iterator<Item = LogIndex> {
+        self.ended
+            .range((user, from)..=(user, LogIndex::MAX))
+            .map(|(_, rev)| *rev)
+    }
+
+    /// Returns the user's `[live, ended]` sessions that started before `below`, newest first.
+    pub(crate) fn newest_revs(
+        &self,
+        user: UserHash,
+        below: LogIndex,
+    ) -> [impl Iterator<Item = LogIndex>; 2] {
+        [&self.live, &self.ended].map(|revs| {
+            revs.range((user, 0)..(user, below))
+                .rev()
+                .map(|(_, rev)| *rev)
+        })
+    }
+
+    /// Returns the earliest per-user cutoff that covers a session, even if it has already ended.
+    pub(crate) fn earliest_cutoff(&self, session: &Session) -> Option<&Arc<Cutoff>> {
+        // Avoid hashing the user ID in the common case of no cutoffs.
+        if self.cutoffs.is_empty() {
+            return None;
+        }
+        self.find_cutoff_key(UserHash::for_user(session.user_id.as_deref()), session.rev)
+            .map(|key| &self.cutoffs[&key].cutoff)
+    }
+
+    pub(crate) fn find_cutoff_key(
+        &self,
+        user: UserHash,
+        rev: LogIndex,
+    ) -> Option<(UserHash, LogIndex)> {
+        // Only active sessions can be exempted, so if the newest cutoff doesn't cover a session,
+        // none does.
+        self.newest_cutoff(user)
+            .filter(|newest| newest.covers_rev(rev))?;
+        let later = self.cutoffs.range((user, rev)..=(user, LogIndex::MAX));
+        later
+            .filter(|(_, pending)| pending.cutoff.covers_rev(rev))
+            .map(|(key, _)| *key)
+            .next()
+    }
+
+    fn newest_cutoff(&self, user: UserHash) -> Option<&Arc<Cutoff>> {
+        self.cutoffs
+            .range((user, 0)..=(user, LogIndex::MAX))
+            .next_back()
+            .map(|(_, pending)| &pending.cutoff)
+    }
+
+    pub(crate) fn insert_session(&mut self, session: &Session) {
+        let user = UserHash::for_user(session.user_id.as_deref());
+        let before = self.count_uncovered(user);
+        if before > 0 {
+            self.uncovered_counts.insert(user, before + 1);
+        }
+        self.live.insert((user, session.rev));
+    }
+
+    /// Marks a session as ended. If it was a cutoff's last live session, returns the index of that
+    /// now obsolete cutoff.
+    pub(crate) fn mark_ended(&mut self, session: &Session) -> Option<LogIndex> {
+        let user = UserHash::for_user(session.user_id.as_deref());
+        let was_live = self.live.remove(&(user, session.rev));
+        assert!(was_live, "session {} was not live", session.rev);
+        self.ended.insert((user, session.rev));
+        match self.find_cutoff_key(user, session.rev) {
+            Some(key) => self.decrement_pending(key),
+            None => {
+                self.decrement_uncovered(user);
+                None
+            }
+        }
+    }
+
+    fn decrement_pending(&mut self, key: (UserHash, LogIndex)) -> Option<LogIndex> {
+        let pending = self
+            .cutoffs
+            .get_mut(&key)
+            .expect("the cutoff was found under this key");
+        pending.sessions = pending.sessions.strict_sub(1);
+        if pending.sessions > 0 {
+            return None;
+        }
+        self.cutoffs.remove(&key);
+        Some(key.1)
+    }
+
+    fn decrement_uncovered(&mut self, user: UserHash) {
+        let Some(count) = self.uncovered_counts.get_mut(&user) else {
+            return;
+        };
+        *count -= 1;
+        if *count == 1 {
+            self.uncovered_counts.remove(&user);
+        }
+    }
+
+    /// Moves a session to a different user. A live session must not be covered by a cutoff for
+    /// either user.
+    pub(crate) fn reassign_session(&mut self, old: &Session, new: &Session) {
+        if old.ended.is_some() {
+            let user = UserHash::for_user(new.user_id.as_deref());
+            self.ended.insert((user, new.rev));
+        } else {
+            let is_covered = self
+                .earliest_cutoff(old)
+                .or(self.earliest_cutoff(new))
+                .is_some();
+            assert!(!is_covered, "cannot reassign revoked session {}", old.rev);
+            self.mark_ended(old);
+            self.insert_session(new);
+        }
+        self.remove_tombstone(old);
+    }
+
+    pub(crate) fn remove_tombstone(&mut self, session: &Session) {
+        let user = UserHash::for_user(session.user_id.as_deref());
+        let had_ended = self.ended.remove(&(user, session.rev));
+        assert!(
+            had_ended,
+            "session {} was deleted before it ended",
+            session.rev
+        );
+    }
+
+    /// Adds a cutoff that revokes a user's active sessions. The exempt session, if any, must be
+    /// active.
+    pub(crate) fn add_cutoff(&mut self, cutoff: Arc<Cutoff>) {
+        let Some(scope) = cutoff.user() else { return };
+        let user = UserHash::for_user(Some(&scope.user_id));
+        let exempt = u64::from(scope.except.is_some());
+        let sessions = self.count_uncovered(user).strict_sub(exempt);
+        assert!(sessions > 0, "cutoff {} covers no session", cutoff.index);
+        self.uncovered_counts.remove(&user);
+        self.cutoffs
+            .insert((user, cutoff.index), PendingCutoff { cutoff, sessions });
+    }
+
+    /// Counts the live sessions in `from..to` that a per-user cutoff covers.
+    pub(crate) fn count_covered(&self, from: LogIndex, to: LogIndex) -> u64 {
+        let count_in_range = |((user, index), pending): (&(UserHash, LogIndex), &PendingCutoff)| {
+            if from == 0 && *index <= to {
+                return pending.sessions;
+            }
+            if from >= to.min(*index) {
+                return 0;
+            }
+            let user_revs = self
+                .live
+                .range((*user, from)..(*user, to.min(*index)))
+                .map(|(_, rev)| *rev);
+            // Count each session only for the earliest cutoff that covers it.
+            let earlier = self
+                .cutoffs
+                .range((*user, 0)..(*user, *index))
+                .next_back()
+                .map(|(_, earlier)| &earlier.cutoff);
+            let is_already_counted =
+                |rev: &LogIndex| earlier.is_some_and(|earlier| earlier.covers_rev(*rev));
+            user_revs
+                .filter(|rev| pending.cutoff.covers_rev(*rev) && !is_already_counted(rev))
+                .count() as u64
+        };
+        self.cutoffs.iter().map(count_in_range).sum()
+    }
+
+    /// Returns up to `max` live sessions covered by the cutoff at `index`, oldest first.
+    pub(crate) fn covered_revs(
+        &self,
+        index: LogIndex,
+        scope: &UserCutoff,
+        max: usize,
+    ) -> Vec<LogIndex> {
+        let user = UserHash::for_user(Some(&scope.user_id));
+        let revs = self
+            .live
+            .range((user, 0)..(user, index))
+            .map(|(_, rev)| *rev);
+        revs.filter(|rev| scope.except != Some(*rev))
+            .take(max)
+            .collect()
+    }
+
+    /// Adds a cutoff during loading. [`UserIndex::load_sessions`] fills in its count.
+    pub(crate) fn load_cutoff(&mut self, cutoff: Arc<Cutoff>) {
+        let Some(user) = cutoff
+            .user()
+            .map(|scope| UserHash::for_user(Some(&scope.user_id)))
+        else {
+            return;
+        };
+        self.cutoffs.insert(
+            (user, cutoff.index),
+            PendingCutoff {
+                cutoff,
+                sessions: 0,
+            },
+        );
+    }
+
+    /// Bulk-loads all sessions. The cutoffs must be loaded first.
+    pub(crate) fn load_sessions(
+        &mut self,
+        live: Vec<(UserHash, LogIndex)>,
+        ended: Vec<(UserHash, LogIndex)>,
+    ) {
+        [self.live, self.ended] = [live, ended].map(|mut entries| {
+            // Comparing one word is much faster, and leaves little for the full sort to do.
+            entries.sort_unstable_by_key(|(user, _)| user.0[0]);
+            let groups = entries.chunk_by_mut(|(a, _), (b, _)| a.0[0] == b.0[0]);
+            groups.for_each(<[_]>::sort_unstable);
+            entries.into_iter().collect()
+        });
+        let (mut cutoff_keys, mut uncovered) = (Vec::new(), Vec::<(UserHash, u64)>::new());
+        for (user, rev) in &self.live {
+            match (self.find_cutoff_key(*user, *rev), uncovered.last_mut()) {
+                (Some(key), _) => cutoff_keys.push(key),
+                (None, Some((last, sessions))) if last == user => *sessions += 1,
+                (None, Some(single @ (_, 1))) => *single = (*user, 1),
+                (None, _) => uncovered.push((*user, 1)),
+            }
+        }
+        for key in cutoff_keys {
+            self.cutoffs
+                .get_mut(&key)
+                .expect("the cutoff was found under this key")
+                .sessions += 1;
+        }
+        self.uncovered_counts = uncovered
+            .into_iter()
+            .filter(|(_, sessions)| *sessions > 1)
+            .collect();
+    }
+
+    /// Whether every cutoff covers at least one live session.
+    pub(crate) fn is_consistent(&self) -> bool {
+        self.cutoffs.values().all(|pending| pending.sessions > 0)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use proptest::prelude::*;
+
+    proptest! {
+        #[test]
+        fn bitmap_behaves_like_btree_set(steps in prop::collection::vec((0u64..400_000, any::<bool>()), 1..300), probes in prop::collection::vec(0u64..400_001, 1..20)) {
+            let (mut bitmap, mut expected) = (SessionBitmap::default(), BTreeSet::new());
+            for (rev, sparse) in steps {
+                // Cluster half of the indexes so that leaves fill up and empty out.
+                let rev = if sparse { rev } else { rev % 600 };
+                if expected.insert(rev) { bitmap.insert(rev) } else { expected.remove(&rev); bitmap.remove(rev) }
+            }
+            prop_assert_eq!((bitmap.len(), bitmap.first()), (expected.len() as u64, expected.first().copied()));
+            for probe in probes {
+                prop_assert_eq!(bitmap.count_below(probe), expected.range(..probe).count() as u64);
+                let (from, to) = (probe / 2, probe);
+                prop_assert_eq!(bitmap.range(from, to).collect::<Vec<_>>(), expected.range(from..to).copied().collect::<Vec<_>>());
+            }
+        }
+    }
+}

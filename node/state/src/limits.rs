@@ -1,0 +1,240 @@
+//! Limits on the state and on individual log entries, and size accounting for sessions. Unless
+//! noted otherwise, a command that would exceed a limit is rejected.
+
+use super::State;
+use curfew_model::command::COMMAND_ID_TTL_MS;
+use curfew_model::domain::{ID_TOKEN_AGE_MAX_MS, PROVIDER_LEEWAY_MS, Session};
+use std::collections::BTreeMap;
+
+/// The maximum number of factors per session. At the limit, a new factor replaces the oldest one
+/// with the same method, or is rejected if there is none.
+pub const FACTORS_MAX: usize = 16;
+/// The maximum number of last-seen times per entry. Any more are ignored, but nodes never send
+/// more.
+pub(crate) const TOUCHES_MAX: usize = 10_000;
+/// The maximum number of sessions that one login may evict. Later logins evict the rest.
+pub const EVICTIONS_MAX: usize = 100;
+/// Active sessions are counted exactly up to this number. Larger counts include expired sessions
+/// that are not yet marked as ended.
+pub(crate) const EXACT_COUNT_MAX: u64 = 1_000;
+/// A user's active sessions are counted exactly up to this number. The policy's per-user limit
+/// cannot be higher, so it is always enforced exactly.
+pub(crate) const USER_EXACT_COUNT_MAX: u64 = 10_000;
+/// The maximum number of retained revocations. New ones are rejected at the limit, because deleting
+/// a revocation early would be unsafe.
+pub(crate) const REVOCATIONS_MAX: usize = 2_000_000;
+pub(crate) const RETIRED_NODES_MAX: usize = 10_000;
+/// The maximum number of stored idempotent writes. At the limit, a new one evicts the oldest, even
+/// within its retention period. If the oldest is newer than [`IDEMPOTENCY_RETENTION_MIN_MS`], the
+/// new write is rejected instead.
+pub(crate) const IDEMPOTENT_WRITES_MAX: usize = if cfg!(test) { 20 } else { 2_000_000 };
+/// Idempotent writes are retained for at least this long, regardless of policy and load.
+pub const IDEMPOTENCY_RETENTION_MIN_MS: u64 = 600_000;
+/// The assumed maximum delay between timestamping an entry and committing it.
+pub const STAMP_AGE_MAX_MS: u64 = 15_000;
+/// Tombstones are retained for at least this long, even if the state is full.
+pub const TOMBSTONE_RETENTION_MIN_MS: u64 = 60_000;
+/// The minimum retention for a stored session's tombstone. It blocks late saves, so it must outlast
+/// slow requests that could restore the login.
+pub(crate) const STORED_TOMBSTONE_RETENTION_MIN_MS: u64 = 3_600_000;
+pub(crate) const APPLICATIONS_MAX: usize = 1_000;
+pub(crate) const PROVIDERS_MAX: usize = 1_000;
+/// How long a provider logout is retained to block logins that arrive out of order.
+pub(crate) const PROVIDER_LOGOUT_RETENTION_MS: u64 = ID_TOKEN_AGE_MAX_MS + 2 * PROVIDER_LEEWAY_MS;
+/// The maximum number of retained provider logouts. At the limit, a new one replaces the oldest.
+pub(crate) const PROVIDER_LOGOUTS_MAX: usize = if cfg!(test) { 20 } else { 1_000_000 };
+pub(crate) const WEBHOOKS_MAX: usize = 16;
+/// How long a webhook's previous secret remains in use after a rotation.
+pub(crate) const WEBHOOK_OVERLAP_MS: u64 = 24 * 3_600_000;
+/// How long an undelivered message is retained: a long weekend, plus a day to fix the receiver.
+pub(crate) const OUTBOX_RETENTION_MS: u64 = 4 * 24 * 3_600_000;
+/// The maximum number of revoked sessions and users in the outbox. At the limit, new ones replace
+/// the oldest, so that an unresponsive receiver never blocks a revocation.
+pub(crate) const OUTBOX_SIZE_MAX: usize = if cfg!(test) { 20 } else { 1_000_000 };
+/// How long an import stays open after its last run.
+pub const IMPORT_IDLE_TIMEOUT_MS: u64 = 7 * 24 * 3_600_000;
+/// Reaching this many exclusions closes all imports, which must then be restarted explicitly.
+pub(crate) const EXCLUSIONS_MAX: usize = if cfg!(test) { 20 } else { 1_000_000 };
+/// The maximum number of tombstones retained per session key.
+pub(crate) const TOMBSTONES_PER_KEY_MAX: usize = 8;
+/// Writes to a key are rejected after this long. The client times out after two seconds, and a
+/// delayed write must not overwrite its next one.
+pub const PUT_AGE_MAX_MS: u64 = 1_500;
+/// The number of write IDs stored with a session's data to detect retries.
+pub(crate) const RECENT_WRITE_IDS_MAX: usize = 4;
+/// How many anonymous sessions one write may evict to stay within the data limit.
+pub(crate) const ANONYMOUS_EVICTIONS_PER_ENTRY: usize = 64;
+/// The hard limit on evictions for one write. A write that reaches it is accepted even if too
+/// little space was freed.
+pub(crate) const ANONYMOUS_EVICTIONS_MAX: usize = 1_000;
+/// How many anonymous sessions a new one may evict. This is more than one so that the total
+/// converges on a lowered limit.
+pub(crate) const ANONYMOUS_EVICTIONS_PER_START: usize = 2;
+/// The maximum number of signing keys that are neither retired nor withdrawn. This can block a
+/// rotation, but never a withdrawal.
+pub(crate) const KEYS_IN_USE_MAX: usize = 64;
+/// The number of retired or withdrawn keys to retain, so that their JWTs are rejected with the
+/// correct reason.
+pub const INACTIVE_KEYS_MAX: usize = 32;
+pub(crate) const API_KEYS_MAX: usize = 10_000;
+/// The maximum time that an API key's previous secret stays valid after a rotation.
+pub const API_KEY_OVERLAP_MAX_MS: u64 = 30 * 24 * 3_600_000;
+/// The minimum interval between updates to an API key's last-used time.
+pub const API_KEY_USAGE_INTERVAL_MS: u64 = 60_000;
+/// The maximum number of API key uses per entry. Any more are ignored.
+pub const API_KEY_USAGE_BATCH_MAX: usize = API_KEYS_MAX;
+pub const EXPIRED_API_KEY_RETENTION_MS: u64 = 30 * 24 * 3_600_000;
+
+/// The number of previous issuers whose JWTs are still accepted.
+pub(crate) const PREVIOUS_ISSUERS_MAX: usize = 8;
+/// The maximum number of active impersonation sessions. A bulk revocation must check them all.
+pub(crate) const IMPERSONATION_SESSIONS_MAX: usize = if cfg!(test) { 8 } else { 1_000 };
+/// The maximum number of invitations, open or closed.
+pub(crate) const INVITATIONS_MAX: usize = 256;
+pub const INVITATION_TTL_MAX_MS: u64 = 7 * 24 * 3_600_000;
+/// The maximum number of nodes that may use one invitation.
+pub const INVITATION_USES_MAX: u64 = 32;
+pub const EXPIRED_INVITATION_RETENTION_MS: u64 = 24 * 3_600_000;
+
+/// The maximum number of API keys whose verifiers may accept JWTs while stale.
+pub const STALE_ACCEPTANCE_KEYS_MAX: usize = 4_096;
+/// The maximum time that a stale verifier may keep accepting JWTs.
+pub const STALE_ACCEPTANCE_MAX_SECONDS: u64 = 86_400;
+
+/// The largest audit log size that a policy may configure.
+pub const AUDIT_ENTRIES_MAX: u64 = 1_000_000;
+/// The default audit log size. The oldest entries are deleted first.
+pub(crate) const AUDIT_ENTRIES_DEFAULT: u64 = 100_000;
+/// The maximum number of audit records per command. Any more are ignored, but nodes never send
+/// more.
+pub const AUDIT_BATCH_MAX: usize = 500;
+
+/// The maximum number of receipts per listener. At the limit, a new one replaces the oldest.
+pub(crate) const RECEIPTS_PER_LISTENER_MAX: usize = if cfg!(test) { 4 } else { 1_000 };
+/// The maximum encoded size of a receipt. A typical one is under 1,000 bytes.
+pub const RECEIPT_MAX_BYTES: usize = 16 * 1024;
+
+/// The minimum byte budget per session; a typical session uses 150 to 400 bytes. Total session size
+/// is limited to the budget times the policy's `sessions_max`.
+pub(crate) const SESSION_BUDGET_MIN_BYTES: u64 = 1_024;
+/// The limit on total session size is never lower than this, even if `sessions_max` is small.
+pub(crate) const SESSION_CAPACITY_MIN_BYTES: u64 = if cfg!(test) { 40_000 } else { 1 << 30 };
+/// The share of the total session size limit that one application's live sessions may use.
+pub(crate) const APPLICATION_SHARE_PERCENT: u64 = 75;
+
+/// How many expired outcomes each entry deletes. An entry adds fewer, so they cannot accumulate.
+pub(crate) const OUTCOMES_PRUNED_PER_ENTRY: usize = 4;
+/// How many expired idempotent writes each entry deletes. An entry adds fewer than this.
+pub(crate) const IDEMPOTENT_WRITES_PRUNED_PER_ENTRY: usize = 4;
+/// How many tombstones may be evicted to free capacity for a new session.
+pub(crate) const TOMBSTONE_EVICTIONS_PER_START: usize = 2;
+/// Limits how much a proposer's fast clock can extend the retention of a command's outcome.
+pub(crate) const PROPOSER_CLOCK_SKEW_MAX_MS: u64 = 60_000;
+/// The maximum retention of an outcome. An outcome with more time remaining must predate a clock
+/// recovery.
+pub(crate) const OUTCOME_RETENTION_MAX_MS: u64 = PROPOSER_CLOCK_SKEW_MAX_MS + COMMAND_ID_TTL_MS;
+
+/// The size of the session records. It is derived from the rows, so all nodes agree on it.
+#[derive(Clone, Default, PartialEq)]
+pub(crate) struct SessionBytes {
+    total: u64,
+    /// The size of the sessions not yet marked as ended, by application.
+    live: BTreeMap<String, u64>,
+}
+
+impl SessionBytes {
+    pub(crate) fn add(&mut self, session: &Session, bytes: usize) {
+        self.total += bytes as u64;
+        if session.ended.is_some() {
+            return;
+        }
+        match self.live.get_mut(&session.client_id) {
+            Some(live) => *live += bytes as u64,
+            None => drop(self.live.insert(session.client_id.clone(), bytes as u64)),
+        }
+    }
+
+    pub(crate) fn remove(&mut self, session: &Session, bytes: usize) {
+        self.total = self.total.strict_sub(bytes as u64);
+        if session.ended.is_some() {
+            return;
+        }
+        let live = self
+            .live
+            .get_mut(&session.client_id)
+            .expect("a live session is counted");
+        *live = live.strict_sub(bytes as u64);
+        if *live == 0 {
+            self.live.remove(&session.client_id);
+        }
+    }
+}
+
+impl State {
+    /// Returns the total size of all session records, including tombstones.
+    #[must_use]
+    pub(crate) fn session_bytes(&self) -> u64 {
+        self.indexes.bytes.total
+    }
+
+    /// Whether the sessions have grown large enough to start enforcing a size limit.
+    #[must_use]
+    pub fn should_limit_session_bytes(&self) -> bool {
+        self.tables.session_byte_limit.singleton().is_none()
+            && self.session_bytes() > self.session_bytes_max(SESSION_BUDGET_MIN_BYTES) / 2
+    }
+
+    /// Returns the per-session budget for a new size limit, chosen so that existing sessions use at
+    /// most half of the limit.
+    #[must_use]
+    pub fn initial_session_byte_budget(&self) -> u64 {
+        let budget = self.session_bytes().saturating_mul(2) / self.policy().sessions_max.max(1);
+        budget.max(SESSION_BUDGET_MIN_BYTES)
+    }
+
+    /// Whether the sessions would still be at their size limit after freeing `freed` bytes.
+    pub(crate) fn is_at_session_byte_limit(&self, freed: u64) -> bool {
+        self.session_byte_limit()
+            .is_some_and(|max| self.session_bytes().strict_sub(freed) >= max)
+    }
+
+    /// Whether an application's live sessions would still be at their size limit after freeing
+    /// `freed` bytes.
+    pub(crate) fn is_at_application_byte_limit(&self, application: &str, freed: u64) -> bool {
+        let live = self
+            .indexes
+            .bytes
+            .live
+            .get(application)
+            .copied()
+            .unwrap_or(0);
+        self.session_byte_limit()
+            .is_some_and(|max| live.strict_sub(freed) >= max / 100 * APPLICATION_SHARE_PERCENT)
+    }
+
+    /// Estimates the total size of `sessions_max` sessions from the current average, assuming at
+    /// least 1 KiB each.
+    #[must_use]
+    pub fn projected_session_bytes(&self, sessions_max: u64) -> u64 {
+        let average = self.session_bytes() / (self.tables.sessions.len() as u64).max(1);
+        let limit = self.tables.session_byte_limit.singleton();
+        let budget = limit.map_or(SESSION_BUDGET_MIN_BYTES, |limit| limit.average);
+        let total = |per_session: u64| sessions_max.saturating_mul(per_session);
+        total(average.max(SESSION_BUDGET_MIN_BYTES))
+            .min(total(budget).max(SESSION_CAPACITY_MIN_BYTES))
+    }
+
+    fn session_byte_limit(&self) -> Option<u64> {
+        self.tables
+            .session_byte_limit
+            .singleton()
+            .map(|limit| self.session_bytes_max(limit.average))
+    }
+
+    fn session_bytes_max(&self, average: u64) -> u64 {
+        self.policy()
+            .sessions_max
+            .saturating_mul(average)
+            .max(SESSION_CAPACITY_MIN_BYTES)
+    }
+}

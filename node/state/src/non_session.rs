@@ -1,0 +1,222 @@
+//! Rows, indexes, and queries for non-session keys.
+
+use crate::State;
+use crate::rows::StateTables;
+use crate::table::Record;
+use curfew_model::command::StoredVersion;
+use curfew_model::domain::{
+    NonSessionContent, SealedSecret, Timestamp, TokenHash, non_session_slot,
+};
+use serde::{Deserialize, Serialize};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::sync::Arc;
+
+/// The approximate memory overhead of a value, in addition to its key and content. It counts toward
+/// the quota, so it must not change (G9).
+const OVERHEAD_BYTES: u64 = 400;
+/// The maximum number of values that one query scans, because it blocks writers.
+const SCAN_MAX: usize = 2_000;
+
+// Key space 36: non-session values, keyed by an ID that is never reused.
+
+/// The value of a non-session key.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct NonSessionValue {
+    pub(crate) id: u64,
+    /// The index of the entry that last wrote this value.
+    pub(crate) version: u64,
+    /// The era at the time of the write. Starting a new era expires all values that have a TTL.
+    pub(crate) era: u64,
+    pub application: String,
+    /// The hash of the key.
+    pub token: TokenHash,
+    /// The encrypted key.
+    pub name: SealedSecret,
+    /// The Redis database selected by the last write.
+    pub database: u16,
+    /// The value and its expiry.
+    pub content: NonSessionContent,
+}
+
+impl Record for NonSessionValue {
+    const TAG: u8 = 36;
+    type Key = u64;
+
+    fn key(&self) -> u64 {
+        self.id
+    }
+}
+
+impl NonSessionValue {
+    /// Returns the bytes charged against the quota for this encrypted key and value.
+    #[must_use]
+    pub fn cost(name: &SealedSecret, value: &[u8]) -> u64 {
+        OVERHEAD_BYTES + (name.ciphertext.len() + value.len()) as u64
+    }
+
+    /// Returns the bytes charged against the quota.
+    #[must_use]
+    pub fn bytes(&self) -> u64 {
+        Self::cost(&self.name, &self.content.value.0)
+    }
+
+    /// Returns a version that changes with every write to the key.
+    #[must_use]
+    pub fn version(&self) -> StoredVersion {
+        StoredVersion {
+            rev: self.id,
+            data_version: self.version,
+            expires_at: self.content.expires_at.unwrap_or(Timestamp(0)),
+        }
+    }
+
+    fn expiry_key(&self) -> Option<(u64, Timestamp, u64)> {
+        Some((self.era, self.content.expires_at?, self.id))
+    }
+}
+
+/// Totals for an application's non-session values. Expired values are included until they are
+/// deleted.
+#[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
+pub struct NonSessionCounts {
+    pub values: u64,
+    /// The number of values without a TTL.
+    pub permanent: u64,
+    /// The bytes charged against the quota.
+    pub bytes: u64,
+}
+
+#[derive(Clone, Default, PartialEq)]
+pub(crate) struct NonSessionIndex {
+    by_slot: HashMap<TokenHash, u64>,
+    /// Values from earlier eras sort first, because they have all expired.
+    by_expiry: BTreeSet<(u64, Timestamp, u64)>,
+    counts: BTreeMap<String, NonSessionCounts>,
+}
+
+impl NonSessionIndex {
+    pub(crate) fn build(tables: &StateTables) -> Self {
+        let mut index = Self::default();
+        tables
+            .non_session
+            .values()
+            .for_each(|value| index.add(value));
+        index
+    }
+
+    pub(crate) fn len(&self) -> usize {
+        self.by_slot.len()
+    }
+
+    pub(crate) fn add(&mut self, value: &NonSessionValue) {
+        let slot = non_session_slot(&value.application, &value.token);
+        self.by_slot.insert(slot, value.id);
+        self.by_expiry.extend(value.expiry_key());
+        self.update_counts(value, u64::strict_add);
+    }
+
+    pub(crate) fn remove(&mut self, value: &NonSessionValue) {
+        let slot = non_session_slot(&value.application, &value.token);
+        self.by_slot.remove(&slot);
+        if let Some(key) = value.expiry_key() {
+            self.by_expiry.remove(&key);
+        }
+        self.update_counts(value, u64::strict_sub);
+    }
+
+    fn update_counts(&mut self, value: &NonSessionValue, combine: fn(u64, u64) -> u64) {
+        let counts = self.counts.entry(value.application.clone()).or_default();
+        counts.values = combine(counts.values, 1);
+        counts.permanent = combine(counts.permanent, value.content.expires_at.is_none().into());
+        counts.bytes = combine(counts.bytes, value.bytes());
+        if counts.values == 0 {
+            self.counts.remove(&value.application);
+        }
+    }
+}
+
+impl State {
+    /// Returns the value in `slot`, unless it has expired by `now`.
+    #[must_use]
+    pub fn non_session_value(
+        &self,
+        slot: &TokenHash,
+        now: Timestamp,
+    ) -> Option<&Arc<NonSessionValue>> {
+        self.non_session_row(slot)
+            .filter(|value| self.is_unexpired(value, now))
+    }
+
+    pub(crate) fn non_session_row(&self, slot: &TokenHash) -> Option<&Arc<NonSessionValue>> {
+        self.tables
+            .non_session
+            .get(*self.indexes.non_session.by_slot.get(slot)?)
+    }
+
+    pub(crate) fn is_unexpired(&self, value: &NonSessionValue, now: Timestamp) -> bool {
+        let expires_at = value.content.expires_at;
+        expires_at.is_none_or(|at| now < at && value.era == self.watermarks().non_session_era)
+    }
+
+    /// Returns the values that have expired by `now`, earliest first.
+    pub(crate) fn expired_non_session_values(
+        &self,
+        now: Timestamp,
+    ) -> impl Iterator<Item = &Arc<NonSessionValue>> {
+        let keys = self.indexes.non_session.by_expiry.iter();
+        let values = keys.filter_map(|(_, _, id)| self.tables.non_session.get(*id));
+        values.take_while(move |value| !self.is_unexpired(value, now))
+    }
+
+    #[must_use]
+    pub fn all_non_session_counts(&self) -> &BTreeMap<String, NonSessionCounts> {
+        &self.indexes.non_session.counts
+    }
+
+    /// Counts the non-session values without a TTL. Returns `None` if the table is empty.
+    #[must_use]
+    pub fn count_permanent_values(&self) -> Option<u64> {
+        let counts = self
+            .all_non_session_counts()
+            .values()
+            .map(|counts| counts.permanent);
+        counts.reduce(u64::saturating_add)
+    }
+
+    #[must_use]
+    pub fn non_session_counts(&self, application: &str) -> NonSessionCounts {
+        let counts = self.all_non_session_counts().get(application);
+        counts.copied().unwrap_or_default()
+    }
+
+    /// Counts an application's unexpired non-session values. May briefly overcount if thousands
+    /// expire at once.
+    #[must_use]
+    pub fn count_non_session_values(&self, application: &str, now: Timestamp) -> u64 {
+        let expired = self.expired_non_session_values(now).take(SCAN_MAX);
+        let expired = expired.filter(|value| value.application == application);
+        self.non_session_counts(application).values - expired.count() as u64
+    }
+
+    /// Returns up to `limit` of an application's non-session values, and the cursor for the next
+    /// page. A page may be empty even if more follow.
+    #[must_use]
+    pub fn scan_non_session_values(
+        &self,
+        application: &str,
+        now: Timestamp,
+        cursor: u64,
+        limit: usize,
+    ) -> (Vec<Arc<NonSessionValue>>, Option<u64>) {
+        let mut page = Vec::new();
+        for (scanned, value) in self.tables.non_session.range(cursor..).enumerate() {
+            if page.len() == limit || scanned == SCAN_MAX {
+                return (page, Some(value.id));
+            }
+            if value.application == application && self.is_unexpired(value, now) {
+                page.push(value.clone());
+            }
+        }
+        (page, None)
+    }
+}

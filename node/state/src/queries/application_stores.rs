@@ -1,0 +1,204 @@
+//! Queries about each application's stored sessions: their configured fields and their counts.
+
+use crate::State;
+use crate::rows::{ApplicationStore, Reindex};
+use curfew_model::domain::{
+    LogIndex, NON_SESSION_QUOTA_DEFAULT_BYTES, Session, SessionStatus, SessionWriter, Timestamp,
+};
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+/// Maximum unfinalized sessions to scan for each cause (expiry, cutoff, or compromise).
+const PENDING_SCAN_MAX: usize = 1_000;
+/// How long an ended login remains evidence that the user fields are correct.
+const LOGIN_EVIDENCE_MS: u64 = 7 * 86_400_000;
+
+/// Counts of the stored sessions that are not marked as ended.
+#[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
+pub struct StoredCounts {
+    pub sessions: u64,
+    pub with_user: u64,
+    /// Sessions whose value could not be parsed.
+    pub unreadable: u64,
+    /// Logins whose lifetime was capped by the policy.
+    pub capped_logins: u64,
+    /// Anonymous sessions whose lifetime was capped by the policy.
+    pub capped_anonymous: u64,
+    /// Sessions without a TTL, excluding logins from known frameworks. These may be permanent data.
+    pub without_lifetime: u64,
+    /// Logins that reuse the key of the same user's revoked login.
+    pub with_revoked_key: u64,
+    /// The subset of `with_reusable_key` that was observed to get a new key at login.
+    pub with_new_key: u64,
+    /// Logins from frameworks that may reuse the key of an ended session.
+    pub with_reusable_key: u64,
+    /// Logins restored from a remember-me cookie.
+    pub remembered: u64,
+}
+
+impl StoredCounts {
+    fn combine(self, other: Self, op: fn(u64, u64) -> u64) -> Self {
+        Self {
+            sessions: op(self.sessions, other.sessions),
+            with_user: op(self.with_user, other.with_user),
+            unreadable: op(self.unreadable, other.unreadable),
+            capped_logins: op(self.capped_logins, other.capped_logins),
+            capped_anonymous: op(self.capped_anonymous, other.capped_anonymous),
+            without_lifetime: op(self.without_lifetime, other.without_lifetime),
+            with_revoked_key: op(self.with_revoked_key, other.with_revoked_key),
+            with_new_key: op(self.with_new_key, other.with_new_key),
+            with_reusable_key: op(self.with_reusable_key, other.with_reusable_key),
+            remembered: op(self.remembered, other.remembered),
+        }
+    }
+}
+
+/// The counts by application and database.
+#[derive(Clone, Default, PartialEq)]
+pub(crate) struct StoredIndex(BTreeMap<String, BTreeMap<u16, StoredCounts>>);
+
+impl StoredIndex {
+    pub(crate) fn add(&mut self, session: &Session) {
+        self.update(session, u64::strict_add);
+    }
+
+    pub(crate) fn remove(&mut self, session: &Session) {
+        self.update(session, u64::strict_sub);
+    }
+
+    fn update(&mut self, session: &Session, op: fn(u64, u64) -> u64) {
+        let Some(key) = session.stored_key.filter(|_| session.ended.is_none()) else {
+            return;
+        };
+        let (metadata, has_user) = (key.metadata, session.user_id.is_some());
+        let is_unknown = key.writer == SessionWriter::Unknown(());
+        let is_reusable = has_user && key.writer.may_reuse_keys();
+        let delta = StoredCounts {
+            sessions: 1,
+            with_user: has_user.into(),
+            unreadable: metadata.is_unreadable.into(),
+            capped_logins: (metadata.is_capped && has_user).into(),
+            capped_anonymous: (metadata.is_capped && !has_user).into(),
+            without_lifetime: (metadata.has_no_lifetime && (is_unknown || !has_user)).into(),
+            with_revoked_key: metadata.reuses_revoked_key.into(),
+            with_new_key: (metadata.has_new_key && is_reusable).into(),
+            with_reusable_key: is_reusable.into(),
+            remembered: metadata.is_remembered.into(),
+        };
+        let databases = match self.0.get_mut(&session.client_id) {
+            Some(databases) => databases,
+            None => self.0.entry(session.client_id.clone()).or_default(),
+        };
+        let counts = databases.entry(metadata.database).or_default();
+        *counts = counts.combine(delta, op);
+        if counts.sessions == 0 {
+            databases.remove(&metadata.database);
+        }
+        if databases.is_empty() {
+            self.0.remove(&session.client_id);
+        }
+    }
+}
+
+impl State {
+    /// Returns the application's stored-session settings and import state, if any.
+    #[must_use]
+    pub fn application_store(&self, application: &str) -> Option<&Arc<ApplicationStore>> {
+        let index = self.indexes.stores.get(application)?;
+        self.tables.stores.get(*index)
+    }
+
+    /// Returns the version of the application's field configuration, or 0 if it has none.
+    #[must_use]
+    pub fn fields_version(&self, application: &str) -> LogIndex {
+        self.application_store(application)
+            .map_or(0, |store| store.fields_version)
+    }
+
+    /// How long the keys of an application's ended sessions are quarantined.
+    #[must_use]
+    pub fn quarantine_ms(&self, application: &str) -> u64 {
+        self.application_store(application)
+            .map_or(0, |store| store.quarantine_ms)
+    }
+
+    /// Whether Curfew has recently identified a user in the application's stored sessions, even if
+    /// nobody is logged in now.
+    #[must_use]
+    pub fn has_visible_users(&self, application: &str) -> bool {
+        let ended_at = self
+            .application_store(application)
+            .and_then(|store| store.behavior.login_ended_at);
+        ended_at.is_some_and(|at| self.last_applied_at().ms_since(at) < LOGIN_EVIDENCE_MS)
+            || self.application_stored_counts(application).with_user > 0
+    }
+
+    /// Returns the application's quota for non-session values, in bytes.
+    #[must_use]
+    pub fn non_session_quota(&self, application: &str) -> u64 {
+        let configured = self
+            .application_store(application)
+            .and_then(|store| store.non_session_quota_bytes);
+        configured.unwrap_or(NON_SESSION_QUOTA_DEFAULT_BYTES)
+    }
+
+    /// Returns the applications whose keys are being migrated after a pattern change.
+    pub fn migrating_stores(&self) -> impl Iterator<Item = &Arc<ApplicationStore>> {
+        self.tables
+            .stores
+            .values()
+            .filter(|store| store.is_migrating())
+    }
+
+    /// The reindex that the leader is running, if any.
+    #[must_use]
+    pub fn reindex(&self) -> Option<Reindex> {
+        self.tables.reindex.singleton().map(|reindex| **reindex)
+    }
+
+    /// Returns the running reindex if it has not yet reached the session at `rev`.
+    #[must_use]
+    pub fn pending_reindex(&self, rev: LogIndex) -> Option<Reindex> {
+        self.reindex()
+            .filter(|reindex| (reindex.next..reindex.index).contains(&rev))
+    }
+
+    /// Returns the stored session counts by application and database number.
+    #[must_use]
+    pub fn stored_counts(&self) -> &BTreeMap<String, BTreeMap<u16, StoredCounts>> {
+        &self.indexes.stored.0
+    }
+
+    /// Sums an application's stored session counts over all databases.
+    #[must_use]
+    pub fn application_stored_counts(&self, application: &str) -> StoredCounts {
+        let databases = self.stored_counts().get(application).into_iter().flatten();
+        databases.fold(StoredCounts::default(), |sum, (_, counts)| {
+            sum.combine(*counts, u64::strict_add)
+        })
+    }
+
+    /// Counts the active stored sessions of the applications that match `filter`. The work is
+    /// bounded, so the count is briefly too high after more than 1,000 sessions end at once.
+    #[must_use]
+    pub fn count_stored_sessions(&self, filter: impl Fn(&str) -> bool, now: Timestamp) -> u64 {
+        let applications = self.stored_counts().iter().filter(|(name, _)| filter(name));
+        let databases = applications.flat_map(|(_, databases)| databases.values());
+        let live: u64 = databases.map(|counts| counts.sessions).sum();
+        let expired = self.overdue_sessions(now, PENDING_SCAN_MAX);
+        let revoked = (self.tables.cutoffs.values())
+            .flat_map(|cutoff| self.indexes.covered_revs(cutoff, PENDING_SCAN_MAX));
+        let compromised = (self.pending_compromise_recovery().into_iter())
+            .flat_map(|(from, recovery)| self.indexes.live.range(from, recovery.index));
+        let pending: BTreeSet<LogIndex> = (expired.into_iter().map(|(rev, _)| rev))
+            .chain(revoked.take(PENDING_SCAN_MAX))
+            .chain(compromised.take(PENDING_SCAN_MAX))
+            .collect();
+        let ended = pending
+            .into_iter()
+            .filter_map(|rev| self.session_by_rev(rev))
+            .filter(|session| session.stored_key.is_some() && filter(&session.client_id))
+            .filter(|session| self.session_status(session, now) != SessionStatus::Active);
+        live.strict_sub(ended.count() as u64)
+    }
+}

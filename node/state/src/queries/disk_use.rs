@@ -1,0 +1,214 @@
+//! Decides which commands a leader rejects while its disk is full.
+//!
+//! The remaining space is reserved for revocations, deletions, and the small administrative and
+//! maintenance commands that keep the cluster running. The matches here are exhaustive, so every
+//! new command must be classified.
+
+use crate::State;
+use curfew_model::command::{
+    Command, HashUpdate, NonSessionChange, NonSessionWrite, Refresh, RenewStoredSession,
+    StoreSession, StoredWrite, WebhookChange,
+};
+use curfew_model::domain::{AuditKind, AuditRecord, RefreshAction, Timestamp, non_session_slot};
+
+/// Clients round TTLs to seconds, so a smaller difference does not count as shortening a TTL.
+const TTL_ROUNDING_MS: u64 = 1_000;
+
+/// How a command uses disk space, from least to most.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub enum DiskUse {
+    /// Revokes, deletes, or maintains the cluster. These commands may use the whole disk reserve.
+    Minimal,
+    /// Deletes part of a session whose user is unknown, which may be a logout. These commands may
+    /// use part of the reserve.
+    PossibleLogout,
+    /// Adds no application data, but must not use the reserve. Renewals are an example.
+    Rewrite,
+    /// Adds application data.
+    Growth,
+}
+
+impl DiskUse {
+    fn minimal_if(may_use_reserve: bool) -> Self {
+        if may_use_reserve {
+            Self::Minimal
+        } else {
+            Self::Rewrite
+        }
+    }
+}
+
+impl State {
+    /// Returns how `command` would use disk space if it were applied at `now`.
+    #[must_use]
+    pub fn disk_use(&self, command: &Command, now: Timestamp) -> DiskUse {
+        match command {
+            Command::Start(_) | Command::Patch(_) | Command::Extend(_) | Command::PutData(_) => {
+                DiskUse::Growth
+            }
+            Command::StoreSession(store) => self.session_disk_use(store, now),
+            Command::WritePlain(write) => self.non_session_disk_use(write, now),
+            Command::Transaction(transaction) => {
+                self.transaction_disk_use(&transaction.writes, now)
+            }
+            Command::RenewStoredSession(renew) => self.renewal_disk_use(renew, now),
+            Command::Refresh(refresh) => DiskUse::minimal_if(self.is_token_reused(refresh, now)),
+            Command::Audit(records) => DiskUse::minimal_if(records.iter().any(is_mutation)),
+            Command::NoteProvider(status) => DiskUse::minimal_if(status.stream.is_some()),
+            Command::ChangeWebhook(webhook) => {
+                DiskUse::minimal_if(!matches!(webhook.change, WebhookChange::Add(_)))
+            }
+
+            // Usage tracking, and setting up applications.
+            Command::Touch(_)
+            | Command::NoteApiKeys(_)
+            | Command::CreateApiKey(_)
+            | Command::AddApplication(_)
+            | Command::OpenImport(_)
+            | Command::AddProvider(_) => DiskUse::Rewrite,
+
+            // Revocation, expiration, and deletion.
+            Command::Revoke(_)
+            | Command::Expire(_)
+            | Command::FinalizeEndings(_)
+            | Command::DeleteExpired(_)
+            | Command::EndStoredSession(_)
+            | Command::DropVisitors(_)
+            | Command::RevokeExposed(_)
+            | Command::Exclude(_)
+            | Command::LogOut(_)
+            | Command::ContinueLogout(())
+            | Command::KeepReceipt(_)
+            // These update a tombstone at most twice. Without them, a logout could be dropped as a
+            // late save.
+            | Command::NoteSessionRead(_)
+            | Command::NoteApplicationRead(_)
+            // Administration, which an operator may need to resolve the problem.
+            | Command::Init(_)
+            | Command::RetireNode(_)
+            | Command::ResetRoot(_)
+            | Command::RecoverClock(_)
+            | Command::SetPolicy(_)
+            | Command::SetSettings(_)
+            | Command::SetFields(_)
+            | Command::SetIssuer(_)
+            | Command::SetJwtTyp(_)
+            | Command::SetAuditEntriesMax(_)
+            | Command::RotateApiKey(_)
+            | Command::RevokeApiKey(_)
+            | Command::CreateInvitation(_)
+            | Command::UseInvitation(_)
+            | Command::RevokeInvitation(_)
+            | Command::RemoveApplication(_)
+            | Command::ChangeCa(_)
+            | Command::RemoveProvider(_)
+            // Key management and background maintenance.
+            | Command::RotateSigningKey(_)
+            | Command::WithdrawSigningKey(_)
+            | Command::RetireSigningKeys(_)
+            | Command::RewrapSigningKeys(_)
+            | Command::Reseal(_)
+            | Command::Reread(_)
+            | Command::MoveKeys(_)
+            | Command::BoundSessionBytes(_)
+            | Command::ShareAuditLog(())
+            | Command::RaiseLevel(_)
+            | Command::Note(_)
+            | Command::NoteAccepting(_)
+            | Command::NoteDelivery(_) => DiskUse::Minimal,
+        }
+    }
+
+    fn transaction_disk_use(&self, writes: &[StoredWrite], now: Timestamp) -> DiskUse {
+        let disk_use = |write: &StoredWrite| match write {
+            StoredWrite::Store(store) => self.session_disk_use(store, now),
+            StoredWrite::NonSession(write) => self.non_session_disk_use(write, now),
+            StoredWrite::Renew(renew) => self.renewal_disk_use(renew, now),
+            StoredWrite::End(_) => DiskUse::Minimal,
+        };
+        let possible_logouts = writes
+            .iter()
+            .filter(|write| matches!(write, StoredWrite::End(_) | StoredWrite::Store(_)));
+        match writes.iter().map(disk_use).max() {
+            // A renewal must not block a logout in the same transaction.
+            Some(highest) if highest < DiskUse::Growth => {
+                possible_logouts.map(disk_use).min().unwrap_or(highest)
+            }
+            highest => highest.unwrap_or(DiskUse::Minimal),
+        }
+    }
+
+    /// Shortening a TTL schedules a deletion. It must be admitted, because the session service
+    /// reports a rejected renewal as a success.
+    fn renewal_disk_use(&self, renew: &RenewStoredSession, now: Timestamp) -> DiskUse {
+        DiskUse::minimal_if(self.session_by_rev(renew.rev).is_some_and(|session| {
+            let lifetime = |ttl_ms| self.stored_lifetime(ttl_ms, session.user_id.is_some());
+            let old = lifetime(self.session_data(session.rev).and_then(|data| data.ttl_ms));
+            let new_ms = lifetime(renew.ttl_ms)
+                .requested_ms
+                .saturating_add(TTL_ROUNDING_MS);
+            // Repeating a fixed deadline trims only the renewal margin, so the margin counts only
+            // if it makes up most of the remaining time.
+            new_ms < old.remaining_ms(session.expires_at, now)
+                || new_ms < session.expires_at.ms_since(now) / 2
+        }))
+    }
+
+    fn is_token_reused(&self, refresh: &Refresh, now: Timestamp) -> bool {
+        self.active_session_by_token(&refresh.token.secret, now)
+            .and_then(|session| session.rotation)
+            .is_some_and(|rotation| rotation.action(&refresh.token, now) == RefreshAction::Revoke)
+    }
+
+    fn session_disk_use(&self, store: &StoreSession, now: Timestamp) -> DiskUse {
+        let Some(session) = self.active_session_by_token(&store.token, now) else {
+            return DiskUse::Growth;
+        };
+        // A logout can make the value longer, for example by adding a flash message.
+        let is_logout =
+            session.user_id.is_some() && store.user_id.is_none() && !store.metadata.is_unreadable;
+        let old = self.session_data(session.rev);
+        if is_logout {
+            DiskUse::minimal_if(self.blocking_tombstone(Some(&session), store).is_none())
+        } else if old.is_none_or(|old| store.data.0.len() >= old.data.0.len()) {
+            DiskUse::Growth
+        } else if store.user_id.is_none() || store.metadata.is_unreadable {
+            DiskUse::PossibleLogout
+        } else {
+            DiskUse::Rewrite
+        }
+    }
+
+    fn non_session_disk_use(&self, write: &NonSessionWrite, now: Timestamp) -> DiskUse {
+        match &write.change {
+            NonSessionChange::Set(set) => {
+                match self
+                    .non_session_value(&non_session_slot(&write.application, &write.token), now)
+                {
+                    Some(old) if set.value.0.len() < old.content.value.0.len() => DiskUse::Rewrite,
+                    _ => DiskUse::Growth,
+                }
+            }
+            NonSessionChange::UpdateHash(HashUpdate::Delete(_)) => DiskUse::Rewrite,
+            NonSessionChange::Add(_)
+            | NonSessionChange::Import(_)
+            | NonSessionChange::UpdateHash(_) => DiskUse::Growth,
+            NonSessionChange::Expire(ttl_ms) => {
+                let old = self
+                    .non_session_value(&non_session_slot(&write.application, &write.token), now);
+                DiskUse::minimal_if(old.zip(*ttl_ms).is_some_and(|(old, ttl_ms)| {
+                    let new_expiry = now.plus_ms(ttl_ms).plus_ms(TTL_ROUNDING_MS);
+                    old.content
+                        .expires_at
+                        .is_none_or(|expiry| new_expiry < expiry)
+                }))
+            }
+            NonSessionChange::Delete(()) | NonSessionChange::DeleteImported(()) => DiskUse::Minimal,
+        }
+    }
+}
+
+fn is_mutation(record: &AuditRecord) -> bool {
+    matches!(record.kind(), AuditKind::Change | AuditKind::Revocation)
+        && record.code.as_deref() != Some("disk_full")
+}

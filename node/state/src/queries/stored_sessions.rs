@@ -1,0 +1,158 @@
+//! Queries about stored sessions and session data.
+
+use super::late_saves::was_deleted;
+use crate::State;
+use crate::rows::SessionData;
+use curfew_model::codec::APPLICATIONS_LEVEL;
+use curfew_model::command::StoredVersion;
+use curfew_model::domain::{
+    LogIndex, Session, SessionStatus, StoredLifetime, Timestamp, TokenHash,
+};
+use std::sync::Arc;
+
+/// Maximum sessions scanned per call, because the scan blocks writers.
+const SCAN_MAX: usize = 2_000;
+/// Soft limit on the total size of the values in a page.
+const PAGE_MAX_BYTES: usize = 4 << 20;
+
+impl State {
+    #[must_use]
+    pub fn session_data(&self, rev: LogIndex) -> Option<SessionData> {
+        self.tables.data.get(rev)
+    }
+
+    #[must_use]
+    pub fn active_session_by_token(
+        &self,
+        token: &TokenHash,
+        now: Timestamp,
+    ) -> Option<Arc<Session>> {
+        self.session_by_token(token)
+            .filter(|session| self.session_status(session, now) == SessionStatus::Active)
+    }
+
+    /// Returns the version of a key's session or non-session value, or `None` if the key is empty.
+    #[must_use]
+    fn stored_version(&self, token: &TokenHash, now: Timestamp) -> Option<StoredVersion> {
+        let Some(session) = self.active_session_by_token(token, now) else {
+            return self
+                .non_session_value(token, now)
+                .map(|value| value.version());
+        };
+        let data_version = self
+            .session_data(session.rev)
+            .map_or(0, |data| data.version);
+        Some(StoredVersion::new(&session, data_version))
+    }
+
+    /// Whether every key has its expected version at `now`.
+    #[must_use]
+    pub fn versions_match(
+        &self,
+        expected: &[(TokenHash, Option<StoredVersion>)],
+        now: Timestamp,
+    ) -> bool {
+        expected
+            .iter()
+            .all(|(token, version)| self.stored_version(token, now) == *version)
+    }
+
+    /// Returns a key's sessions, newest first. Only applications that share users with `client_id`
+    /// are included, because a logout in any other application does not affect these users.
+    pub(crate) fn sessions_for_key(
+        &self,
+        token: &TokenHash,
+        client_id: &str,
+    ) -> impl Iterator<Item = Arc<Session>> {
+        self.sessions_by_token(token)
+            .filter(move |session| self.in_same_user_group(&session.client_id, client_id))
+    }
+
+    /// Whether the key has an active or ended session in the application's user group.
+    #[must_use]
+    pub fn has_session_history(&self, token: &TokenHash, client_id: &str) -> bool {
+        self.sessions_for_key(token, client_id).next().is_some()
+    }
+
+    /// Returns the key's most recent non-anonymous session, whether active or ended.
+    #[must_use]
+    pub fn last_login(&self, token: &TokenHash, client_id: &str) -> Option<Arc<Session>> {
+        // The index shows which sessions are anonymous, so those don't have to be decoded.
+        let mut revs = self.indexes.by_token.candidates(&token.0);
+        revs.find(|rev| !self.indexes.anonymous.contains(*rev))?;
+        self.sessions_for_key(token, client_id)
+            .find(|session| session.user_id.is_some())
+    }
+
+    /// Computes a stored session's lifetime from the requested TTL and the policy.
+    #[must_use]
+    pub fn stored_lifetime(&self, requested_ms: Option<u64>, has_user: bool) -> StoredLifetime {
+        if self.has_level(APPLICATIONS_LEVEL) {
+            StoredLifetime::new(self.policy(), requested_ms, has_user)
+        } else {
+            StoredLifetime::with_full_margin(self.policy(), requested_ms, has_user)
+        }
+    }
+
+    /// Whether the index has exactly one session for this key. This does not decode any rows.
+    #[must_use]
+    pub fn has_single_record(&self, token: &TokenHash) -> bool {
+        self.indexes.by_token.candidates(&token.0).take(2).count() == 1
+    }
+
+    /// Whether the key is empty and this user's login under it has ended, which would make any
+    /// update a late save.
+    #[must_use]
+    pub fn has_login_ended(
+        &self,
+        token: &TokenHash,
+        client_id: &str,
+        user_id: Option<&str>,
+        now: Timestamp,
+    ) -> bool {
+        self.active_session_by_token(token, now).is_none()
+            && self
+                .sessions_for_key(token, client_id)
+                .filter(|session| session.user_id.is_some() || session.ended.is_some())
+                .filter(|session| !was_deleted(session))
+                .any(|session| session.user_id.as_deref() == user_id)
+    }
+
+    /// Returns up to `limit` active stored sessions that match `filter`, oldest first from start
+    /// index `from`, along with the index to resume from.
+    #[must_use]
+    pub fn stored_sessions_page(
+        &self,
+        filter: impl Fn(&Session) -> bool,
+        now: Timestamp,
+        from: LogIndex,
+        limit: usize,
+    ) -> (Vec<(Arc<Session>, SessionData)>, Option<LogIndex>) {
+        let (mut page, mut bytes) = (Vec::new(), 0);
+        for (visited, rev) in self.tables.data.keys_from(from).enumerate() {
+            if page.len() == limit || visited == SCAN_MAX || bytes >= PAGE_MAX_BYTES {
+                return (page, Some(rev));
+            }
+            let session = self.session_by_rev(rev).filter(|session| {
+                filter(session) && self.session_status(session, now) == SessionStatus::Active
+            });
+            let stored = session.and_then(|session| Some((session, self.session_data(rev)?)));
+            if let Some((session, data)) = stored.filter(|(_, data)| data.name.is_some()) {
+                bytes += data.data.0.len();
+                page.push((session, data));
+            }
+        }
+        (page, None)
+    }
+
+    /// The total size of the data attached to all sessions.
+    #[must_use]
+    pub fn data_bytes(&self) -> u64 {
+        self.indexes.data_bytes
+    }
+
+    #[must_use]
+    pub fn anonymous_session_count(&self) -> u64 {
+        self.indexes.anonymous.len()
+    }
+}

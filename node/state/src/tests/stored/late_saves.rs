@@ -1,0 +1,111 @@
+//! Late saves whose user Curfew cannot identify: unreadable values, deleted keys, new connections.
+
+use super::sessions::{EXPRESS, GORILLA, LastRead, PHP, some_session};
+use crate::tests::*;
+use curfew_model::command::{EndStoredSession, RemoveCondition};
+
+impl TestEnv {
+    pub(crate) fn delete_key(&mut self, key: u8) {
+        self.run(Command::EndStoredSession(EndStoredSession {
+            token: token(key),
+            condition: RemoveCondition::Always(()),
+            client_id: "shop".to_owned(),
+            revoked_by: "shop".to_owned(),
+        }));
+    }
+
+    pub(crate) fn put_unreadable(&mut self, key: u8) -> u64 {
+        let mut put = self.build_put(GORILLA, LastRead::default(), key, "", "garbage");
+        put.metadata.is_unreadable = true;
+        self.apply_put(put)
+    }
+
+    fn dropped_writes(&self, key: u8) -> u32 {
+        self.state
+            .session_by_token(&token(key))
+            .unwrap()
+            .stored_key
+            .unwrap()
+            .metadata
+            .dropped_writes
+    }
+}
+
+#[test]
+fn unreadable_value_inherits_previous_user() {
+    let mut env = TestEnv::at_newest_level();
+    env.put(EXPRESS, LastRead::default(), 1, "ann", "login");
+    assert_eq!(env.put_unreadable(1), 2);
+    assert_eq!(env.lookup(1), some_session("ann", "garbage"));
+    assert_eq!(env.state.application_stored_counts("shop").unreadable, 1);
+    env.revoke_user("ann", None);
+    env.read_key(1);
+    assert_eq!((env.put_unreadable(1), env.lookup(1)), (0, None));
+    env.put_unreadable(2);
+    assert_eq!(env.lookup(2), some_session("", "garbage"));
+    env.state.assert_consistent();
+}
+
+#[test]
+fn late_save_does_not_restore_deleted_anonymous_session() {
+    let mut env = TestEnv::at_newest_level();
+    for (key, writer) in [(1, EXPRESS), (2, PHP)] {
+        env.put(writer, LastRead::default(), key, "", "hidden login");
+        let stale_read = env.read_key(key);
+        env.delete_key(key);
+        env.read_key(key);
+        assert_eq!(env.put(writer, stale_read, key, "", "late"), 0);
+        assert_eq!(env.dropped_writes(key), 1);
+    }
+    let next_page = env.read_key(2);
+    assert_eq!(env.put(PHP, next_page, 2, "", "form"), 1);
+    assert_eq!(env.state.revocations_after(0, LogIndex::MAX, 9), []);
+    env.state.assert_consistent();
+}
+
+#[test]
+fn cache_can_reuse_deleted_key() {
+    let mut env = TestEnv::at_newest_level();
+    for (key, first, second) in [(1, GORILLA, GORILLA), (2, PHP, PHP), (3, EXPRESS, GORILLA)] {
+        env.put(first, LastRead::default(), key, "", "one");
+        env.delete_key(key);
+        assert_eq!(
+            env.put(second, LastRead::default(), key, "", "two"),
+            1,
+            "{key}"
+        );
+    }
+}
+
+#[test]
+fn php_save_without_prior_read_requires_active_login() {
+    let mut env = TestEnv::at_newest_level();
+    env.put(PHP, LastRead::default(), 1, "ann", "first");
+    env.revoke_key(1);
+    assert_eq!(env.put(PHP, LastRead::default(), 1, "ann", "late"), 0);
+    assert_eq!(env.dropped_writes(1), 1);
+    let login = env.read_key(1);
+    env.put(PHP, login, 1, "ann", "second");
+    assert_eq!(env.put(PHP, LastRead::default(), 1, "ann", "basket"), 2);
+}
+
+#[test]
+fn login_evicts_anonymous_tombstone_when_full() {
+    let mut env = TestEnv::with_policy(|policy| policy.sessions_max = 1);
+    env.run(Command::RaiseLevel(curfew_model::codec::NEWEST_LEVEL));
+    env.put(EXPRESS, LastRead::default(), 1, "", "crawler");
+    env.delete_key(1);
+    env.advance(2 * MINUTE);
+    assert_eq!(env.put(EXPRESS, LastRead::default(), 2, "ann", "login"), 1);
+}
+
+#[test]
+fn new_key_at_login_blocks_saves_to_revoked_key() {
+    let mut env = TestEnv::at_newest_level();
+    env.put(PHP, LastRead::default(), 1, "", "hidden login");
+    env.revoke_key(1);
+    let read = env.read_key(1);
+    let mut late_save = env.build_put(PHP, read, 1, "", "late");
+    late_save.metadata.has_new_key_at_login = true;
+    assert_eq!(env.apply_put(late_save), 0);
+}

@@ -1,0 +1,147 @@
+//! Tests for concurrent appends, syncs, and purges.
+
+use super::*;
+use futures::FutureExt as _;
+use futures::pin_mut;
+use std::ops::Deref;
+
+/// Opens the gate on drop, even if the test fails. Otherwise, dropping a store with a blocked sync
+/// would hang.
+struct GateGuard(Arc<SyncGate>);
+
+impl Deref for GateGuard {
+    type Target = SyncGate;
+
+    fn deref(&self) -> &SyncGate {
+        &self.0
+    }
+}
+
+impl Drop for GateGuard {
+    fn drop(&mut self) {
+        self.0.set_closed(false);
+    }
+}
+
+fn open_with_gate(test_dir: &TestDir) -> (OpenStore, GateGuard) {
+    let gate = SyncGate::open();
+    let store = Store::open_with_syncer(
+        &test_dir.settings(),
+        STORE_ID,
+        Arc::clone(&gate) as Arc<dyn Syncer>,
+    )
+    .unwrap();
+    (store, GateGuard(gate))
+}
+
+fn start_append(store: &OpenStore, new_entries: Vec<LogEntry>) {
+    block_on(store.log.append(new_entries, |result| result.unwrap())).unwrap();
+}
+
+#[test]
+fn table_sync_waits_for_all_earlier_writes() {
+    let test_dir = TestDir::new();
+    let (store, gate) = open_with_gate(&test_dir);
+    append(&store, entries(0..5, 10));
+    gate.set_closed(true);
+    start_append(&store, entries(5..6, 10));
+    gate.wait_for_blocked_sync();
+    start_append(&store, entries(6..10, 10));
+    // These entries are committed elsewhere and applied here, but this node's log has not yet
+    // synced them.
+    block_on(
+        store
+            .tables
+            .write(log_pos(4), None, vec![row(4, Some(vec![4]))]),
+    )
+    .unwrap();
+    block_on(store.tables.write(
+        log_pos(9),
+        Some((log_pos(9), "nine".into())),
+        vec![row(9, Some(vec![9]))],
+    ))
+    .unwrap();
+    let pending_sync = store.tables.sync();
+    pin_mut!(pending_sync);
+    assert!(watch_synced.as_mut().now_or_never().is_none());
+    gate.set_closed(false);
+    assert_eq!(
+        block_on(watch_synced).unwrap(),
+        Some(log_pos(9)),
+        "sync returned before the queued changes were durable"
+    );
+    let (rows, meta) = load(&store.tables);
+    assert_eq!(rows.len(), 2);
+    assert_eq!(
+        meta,
+        TablesMeta {
+            last_applied: Some(log_pos(9)),
+            membership: Some((Some(log_pos(9)), "nine".into()))
+        }
+    );
+    // The sync does not wait for entries that the log does not have.
+    block_on(store.tables.write(log_pos(10), None, Vec::new())).unwrap();
+    assert_eq!(block_on(store.tables.sync()).unwrap(), Some(log_pos(9)));
+}
+
+#[test]
+fn table_sync_fails_when_the_log_fails() {
+    let test_dir = TestDir::new();
+    let (store, gate) = open_with_gate(&test_dir);
+    gate.set_closed(true);
+    block_on(
+        store
+            .log
+            .append(entries(0..3, 10), |result| assert!(result.is_err())),
+    )
+    .unwrap();
+    gate.wait_for_blocked_sync();
+    block_on(store.tables.write(log_pos(2), None, Vec::new())).unwrap();
+    let pending_sync = store.tables.sync();
+    pin_mut!(pending_sync);
+    assert!(watch_synced.as_mut().now_or_never().is_none());
+    gate.inject_failure();
+    gate.set_closed(false);
+    assert!(block_on(watch_synced).is_err());
+}
+
+#[test]
+fn purge_yields_to_appends() {
+    let test_dir = TestDir::with_legacy_format();
+    let (store, gate) = open_with_gate(&test_dir);
+    // Entries of this size are each stored in a separate run.
+    let entries = |indexes| entries(indexes, 4_000);
+    append(&store, entries(0..1_500));
+    block_on(store.tables.write(log_pos(1_499), None, Vec::new())).unwrap();
+    block_on(store.tables.sync()).unwrap();
+    let purged_count = || Stats::get(&store.health.stats().purged_entries);
+    gate.set_closed(true);
+    start_append(&store, entries(1_500..1_501));
+    gate.wait_for_blocked_sync();
+    block_on(store.log.purge(log_pos(1_399))).unwrap();
+    let mut next_index = 1_501;
+    for batch_size in [1, 10, 1, 50] {
+        start_append(&store, entries(next_index..next_index + batch_size));
+        next_index += batch_size;
+        gate.advance_to_next_sync();
+        let before = purged_count();
+        // The blocked batch has `batch_size` entries. Only one purge step follows it, because more
+        // jobs are already queued.
+        start_append(&store, entries(next_index..next_index + 1));
+        next_index += 1;
+        gate.advance_to_next_sync();
+        assert!(
+            (1..=2 * batch_size).contains(&(purged_count() - before)),
+            "{} entries removed after an append of {batch_size}",
+            purged_count() - before
+        );
+    }
+    gate.set_closed(false);
+    while purged_count() < 1_400 {
+        std::thread::yield_now();
+    }
+    assert_eq!(
+        block_on(store.log.read(0..10_000)).unwrap().len() as u64,
+        next_index - 1_400
+    );
+}

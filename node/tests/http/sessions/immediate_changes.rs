@@ -1,0 +1,166 @@
+//! Session changes that apply immediately: the feed reports them (G8), and verifiers reject the
+//! older JWTs as quickly as those of a revoked session (G3, G4).
+
+use crate::client::send;
+use crate::feed::EventStream;
+use crate::node::{HttpNode, HttpSession, ROOT_KEY, node, start_node, start_with_default_timers};
+use curfew_verifier::{Refused, Verifier};
+use serde_json::{Value, json};
+use test_support::wait_until;
+
+const CHANGE_SCOPE_HEADER: &str = "Curfew-Scopes: session, user, all, key, change\r\n";
+
+fn demote_to_guest(node: HttpNode, session: &HttpSession, extra_fields: &Value) -> Value {
+    let mut body = json!({"claims": {"role": "guest"}, "apply": "now"});
+    for (name, value) in extra_fields.as_object().expect("an object") {
+        body[name] = value.clone();
+    }
+    node.request("PATCH", &path(session), Some(&body))
+        .expect(200, "")
+        .body
+}
+
+fn path(session: &HttpSession) -> String {
+    format!("/v1/sessions/{}", session.id)
+}
+
+fn create_admin_session(node: HttpNode, user: &str) -> HttpSession {
+    node.create_session_with(&json!({"user_id": user, "claims": {"role": "admin"}}))
+}
+
+#[test]
+fn change_events_reach_only_subscribers_that_support_them() {
+    let (node, _stopper) = start_node("http-change-feed");
+    let session = create_admin_session(node, "ada");
+    let (mut new_stream, mut legacy_stream) = (
+        EventStream::open(node, "?ack=1", CHANGE_SCOPE_HEADER),
+        EventStream::open(node, "?ack=1", ""),
+    );
+    let update = demote_to_guest(node, &session, &json!({}));
+    assert_eq!(update["session"]["claims"], json!({"role": "guest"}));
+    assert_eq!(update["older_verifiers"], 1, "{update}");
+    let event = new_stream.next_named("revocation").data;
+    assert_eq!(
+        (&event["index"], &event["revocations"][0]["scope"]),
+        (&update["index"], &json!("change"))
+    );
+    assert_eq!(event["revocations"][0]["session_id"], session.id.as_str());
+    let revocation = node
+        .post(
+            "/v1/sessions/revoke",
+            &json!({"session_id": session.id, "reason": "logout"}),
+        )
+        .expect(200, "");
+    let first = legacy_stream.next_named("revocation").data;
+    assert_eq!(
+        first["index"], revocation.body["index"],
+        "the change is omitted"
+    );
+
+    let count_entries = |headers: &[(&str, &str)]| {
+        let list = node.request_with_headers("GET", "/v1/revocations?limit=1000", headers, None);
+        let revocations = list.expect(200, "").body["revocations"].clone();
+        let entries = revocations.as_array().expect("a list").iter();
+        entries
+            .filter(|entry| entry["session_id"] == session.id.as_str())
+            .count()
+    };
+    assert_eq!(
+        (
+            count_entries(&[]),
+            count_entries(&[("Curfew-Scopes", "change")])
+        ),
+        (1, 2)
+    );
+    let resume_header = format!("Last-Event-ID: {}\r\n", session.position);
+    let mut stream = EventStream::open(node, "", &(resume_header.clone() + CHANGE_SCOPE_HEADER));
+    assert_eq!(
+        stream.next_named("revocation").data["index"],
+        update["index"]
+    );
+    let mut stream = EventStream::open(node, "", &resume_header);
+    assert_eq!(
+        stream.next_named("revocation").data["index"],
+        revocation.body["index"]
+    );
+}
+
+#[test]
+fn outdated_jwt_is_rejected_but_can_be_exchanged() {
+    let node = node();
+    let session = create_admin_session(node, "change-jwt");
+    demote_to_guest(node, &session, &json!({}));
+    let key = node.create_api_key("change-proxy", &["sessions:read"]).key;
+    let forward_auth = |jwt: &str| {
+        let headers = [
+            ("Curfew-Api-Key", key.as_str()),
+            ("Authorization", &format!("Bearer {jwt}")),
+        ];
+        send(node.api, "GET", "/v1/forward-auth", &headers, b"")
+    };
+    forward_auth(&session.jwt).expect(401, "session_changed");
+    let renewal = node
+        .authenticate(&json!({"session_jwt": session.jwt}))
+        .expect(200, "");
+    let jwt = renewal.body["session_jwt"].as_str().expect("a JWT");
+    assert_ne!(jwt, session.jwt);
+    forward_auth(jwt).expect(200, "");
+    let response = node
+        .authenticate(&json!({"session_token": session.token}))
+        .expect(200, "");
+    assert_eq!(response.body["session"]["claims"]["role"], "guest");
+}
+
+#[test]
+fn verifier_rejects_outdated_jwt_after_confirmation() {
+    let (node, _stopper) = start_with_default_timers("http-change-confirmed");
+    let session = create_admin_session(node, "ada");
+    let url = format!("http://{}", node.api);
+    let verifier = Verifier::builder()
+        .nodes([url])
+        .api_key(ROOT_KEY)
+        .issuer("http://127.0.0.1:7400")
+        .start()
+        .expect("the verifier starts");
+    // The keys are fetched in a separate request, so they can arrive after the lease.
+    wait_until("the verifier is fresh and has the keys", || {
+        let status = verifier.status();
+        status.fresh && status.keys > 0
+    });
+    // On a busy machine, the verifier can be stale for a moment.
+    let verify = |jwt: &str| {
+        wait_until("the verifier is fresh", || match verifier.verify(jwt) {
+            Err(Refused::Stale { .. }) => None,
+            verdict => Some(verdict),
+        })
+    };
+    verify(&session.jwt).expect("the session is active");
+    let update = demote_to_guest(node, &session, &json!({"confirm": "everywhere"}));
+    // The first verdict after the confirmation must already reject the JWT.
+    assert!(verifier.verify(&session.jwt).is_err());
+    assert_eq!(
+        verify(&session.jwt).as_ref().map_err(Refused::code),
+        Err("session_changed")
+    );
+    assert_eq!(update["older_verifiers"], 0);
+    assert_eq!(update["confirmed"]["verifiers"]["unbounded"], 0, "{update}");
+    let renewal = node
+        .authenticate(&json!({"session_token": session.token}))
+        .expect(200, "");
+    let jwt = renewal.body["session_jwt"].as_str().expect("a JWT");
+    let verified = verify(jwt).expect("the new JWT is accepted");
+    assert_eq!(verified.claims().get("role"), Some(&json!("guest")));
+}
+
+#[test]
+fn confirm_requires_apply_now() {
+    let node = node();
+    let session = node.create_session("change-confirm");
+    let change = |body: Value| node.request("PATCH", &path(&session), Some(&body));
+    change(json!({"claims": {"a": 1}, "confirm": "everywhere"})).expect(400, "invalid_field");
+    change(json!({"claims": {"a": 1}, "apply": "soon"})).expect(400, "invalid_field");
+    let response = change(json!({"claims": {"a": 1}, "apply": "next_jwt"})).expect(200, "");
+    assert!(response.body.get("older_verifiers").is_none());
+    node.authenticate(&json!({"session_jwt": session.jwt}))
+        .expect(200, "");
+}

@@ -1,0 +1,71 @@
+//! Tests that the CLI reports stored sessions with no identifiable user and suggests a fix.
+
+use crate::node::{ApiClient, CommandExt as _, curfew, serve};
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use serde_json::{Value, json};
+use test_support::wait_until;
+
+#[test]
+fn suggested_user_field_makes_sessions_revocable() {
+    let dir = tempfile::tempdir().expect("create temp directory");
+    let node = serve(&dir.path().join("curfew-data"));
+    let import = |item: Value| {
+        let body = json!({"application": "shop", "sessions": [item]});
+        ApiClient::admin(&node)
+            .post("/admin/v1/sessions/import", &body)
+            .expect(200, "");
+    };
+    let capture_output = |line: &str| {
+        let output = curfew()
+            .args(line.split(' '))
+            .target_node(&node)
+            .current_dir(dir.path())
+            .run();
+        assert!(output.status.success(), "{line}: {output:?}");
+        [output.stdout, output.stderr].map(|bytes| String::from_utf8(bytes).expect("valid UTF-8"))
+    };
+    let run = |line: &str| {
+        let [stdout, _] = capture_output(line);
+        stdout
+    };
+    run("applications add shop --out shop.key");
+    let session =
+        json!({"key": STANDARD.encode("sess:1"), "value": STANDARD.encode(r#"{"userId":"ann"}"#)});
+    import(session);
+
+    let [_, stderr] = capture_output("session list --user ann");
+    for output in [
+        run("cluster status"),
+        run("session revoke --user bob"),
+        stderr,
+    ] {
+        assert!(
+            output.contains("shop: 1 session, 0 with a user")
+                && output.contains("curfew applications fields shop"),
+            "{output}"
+        );
+    }
+    let output = run("applications fields shop");
+    let mut words = output.split(|c: char| !c.is_alphanumeric());
+    assert!(!words.any(|word| word == "ann"), "{output}");
+    let suggestion = output
+        .lines()
+        .find_map(|line| line.trim().strip_prefix("curfew "));
+    assert_eq!(suggestion, Some("applications fields shop --user userId"));
+    run("applications fields shop --user userId");
+    assert!(run("session revoke --user ann").starts_with("1 session revoked"));
+
+    let account = json!({"key": STANDARD.encode("account:1"), "value": STANDARD.encode(r#"{"userId":"bob"}"#)});
+    import(account);
+    // The revoked session is still counted until the leader finalizes it.
+    wait_until("only the account record is counted", || {
+        run("cluster status").contains("the policy will expire 1 session")
+    });
+    let [stdout, stderr] = capture_output("applications fields shop --plain account:* --yes");
+    assert!(
+        stderr.contains("non-session keys: 1\nOf these, 1 have a user"),
+        "{stderr}"
+    );
+    assert!(stdout.contains("1 non-session key"), "{stdout}");
+}

@@ -1,0 +1,84 @@
+//! Parses a field whose content is itself serialized. The content may be user input, so it is
+//! parsed only if a configured path or a framework rule points to it.
+
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+
+use super::{java, json, php, pickle};
+use crate::fields::{Fields, GroupId, ROOT, Value};
+use crate::scan::Scan;
+
+/// Maximum nesting depth of serialized fields. Each layer parses the same bytes again.
+pub(crate) const LAYERS_MAX: usize = 3;
+
+#[derive(Clone, Copy, PartialEq)]
+pub(crate) enum NestedError {
+    NotSerialized,
+    /// The field looks serialized, but is corrupt or exceeds a limit.
+    Unreadable,
+}
+
+/// Parses `field`, and passes its root value and fields to `visit`.
+pub(crate) fn read<T>(
+    field: Value,
+    scan: &Scan,
+    visit: impl FnOnce(Value, &Fields) -> T,
+) -> Result<T, NestedError> {
+    let text = field.bytes().ok_or(NestedError::NotSerialized)?;
+    let decoded = decode_base64(&text);
+    let text = decoded.as_deref().unwrap_or(&text);
+    let is_attribute = matches!(field, Value::SpringAttribute(_));
+    let (read, error): (Parser, _) = match text {
+        _ if text.starts_with(java::SIGNATURE) => (java::read, NestedError::Unreadable),
+        _ if is_attribute => (read_jackson, NestedError::Unreadable),
+        [b'{', b'"', ..] => (json::read_with_root, NestedError::Unreadable),
+        [b'{' | b'[', ..] => (json::read_with_root, NestedError::NotSerialized),
+        [0x80, 2..=5, ..] | [b'(', b'd', b'p', ..] => (read_pickle, NestedError::Unreadable),
+        [b'a' | b'O', b':', b'0'..=b'9', ..] => (php::read_serialized, NestedError::Unreadable),
+        _ if php::starts_with_variable(text) => (php::read_variables, NestedError::Unreadable),
+        _ => return Err(NestedError::NotSerialized),
+    };
+    scan.count_nested_bytes(text.len())
+        .ok_or(NestedError::Unreadable)?;
+    let (root, fields) = read(text, scan).ok_or(error)?;
+    Ok(visit(root, &fields))
+}
+
+type Parser = for<'a, 'n> fn(&'a [u8], &'n Scan<'n>) -> Option<(Value<'a>, Fields<'a, 'n>)>;
+
+/// Decodes Base64 only if the first few bytes look like a known format.
+fn decode_base64(text: &[u8]) -> Option<Vec<u8>> {
+    let mut start = [0; 48];
+    let length = STANDARD.decode_slice(&text[..text.len().min(64)], &mut start);
+    let start = &start[..length.ok()?];
+    let is_known = matches!(
+        start,
+        [b'{', b'"', ..] | [0x80, 2..=5, b'}' | 0x95, ..] | [b'a' | b'O', b':', b'0'..=b'9', ..]
+    );
+    (is_known || php::starts_with_variable(start)).then(|| STANDARD.decode(text).ok())?
+}
+
+fn read_pickle<'a, 'n>(text: &'a [u8], scan: &'n Scan<'n>) -> Option<(Value<'a>, Fields<'a, 'n>)> {
+    pickle::read(text, scan).filter(|(root, _)| *root == Value::Group(ROOT))
+}
+
+/// Jackson wraps a value that can't have a `@class` field, as in `["java.lang.Long", 7]`.
+fn read_jackson<'a, 'n>(text: &'a [u8], scan: &'n Scan<'n>) -> Option<(Value<'a>, Fields<'a, 'n>)> {
+    let (root, mut fields) = json::read_with_root(text, scan)?;
+    let root = match root {
+        Value::Group(group) => unwrap_typed_value(&fields, group).unwrap_or(root),
+        _ => root,
+    };
+    fields.replace_groups(unwrap_typed_value);
+    Some((root, fields))
+}
+
+fn unwrap_typed_value<'a>(fields: &Fields<'a, '_>, group: GroupId) -> Option<Value<'a>> {
+    let Value::Text(class) = fields.get(group, "0")? else {
+        return None;
+    };
+    let is_class_name_byte = |byte: &u8| byte.is_ascii_alphanumeric() || b"._$[;".contains(byte);
+    let is_class = class.contains(&b'.') && class.iter().all(is_class_name_byte);
+    let is_pair = !fields.has(group, "2") && !fields.has(group, java::CLASS_FIELD);
+    fields.get(group, "1").filter(|_| is_class && is_pair)
+}
