@@ -43,8 +43,9 @@ impl MachineClocks {
     }
 
     pub(crate) fn set_drift(&mut self, now: TrueTime, drift_ppm: i64) {
-        (self.boot_ns, self.since, self.drift_ppm) =
-            (self.boot_ns(now), now.max(self.since), drift_ppm);
+        self.boot_ns = self.boot_ns(now);
+        self.since = now.max(self.since);
+        self.drift_ppm = drift_ppm;
     }
 
     pub(crate) fn step_wall_clock(&mut self, us: i64) {

@@ -38,10 +38,8 @@ struct PendingConfirmation {
 
 impl Default for ConfirmationState {
     fn default() -> Self {
-        let (leases, member_history) = (
-            Leases::new(BootTime(0), CLOSED_STREAMS_MAX),
-            MemberHistory::new(BTreeSet::new(), BootTime(0)),
-        );
+        let leases = Leases::new(BootTime(0), CLOSED_STREAMS_MAX);
+        let member_history = MemberHistory::new(BTreeSet::new(), BootTime(0));
         Self {
             leases,
             bounds: StalenessBounds::new(0),
@@ -69,7 +67,8 @@ impl LeaseSimulation {
         node_id: usize,
         ClockReading { boot, .. }: ClockReading,
     ) {
-        let (visible_index, node_count) = (self.nodes[node_id].visible_index, self.members.len());
+        let visible_index = self.nodes[node_id].visible_index;
+        let node_count = self.members.len();
         // The stored policy includes the bounds from before the restart.
         let active_policy = self.history.active_policy(visible_index);
         let mut bounds =
@@ -108,10 +107,8 @@ impl LeaseSimulation {
     ) {
         for index in previous_index + 1..=last_index {
             if matches!(self.history.effect(index), EntryEffect::Removal(_)) {
-                let (boot, members) = (
-                    self.read_node_clock(node_id).boot,
-                    self.history.members(index, self.members.len()),
-                );
+                let boot = self.read_node_clock(node_id).boot;
+                let members = self.history.members(index, self.members.len());
                 self.nodes[node_id]
                     .confirmations
                     .member_history
@@ -121,11 +118,10 @@ impl LeaseSimulation {
     }
 
     pub(crate) fn record_bound(&mut self, node_id: usize) {
-        let (boot, bound_ms) = (
-            self.read_node_clock(node_id).boot,
-            self.history
-                .max_staleness_ms(self.nodes[node_id].visible_index),
-        );
+        let boot = self.read_node_clock(node_id).boot;
+        let bound_ms = self
+            .history
+            .max_staleness_ms(self.nodes[node_id].visible_index);
         self.nodes[node_id]
             .confirmations
             .bounds
@@ -196,7 +192,8 @@ impl LeaseSimulation {
             );
         }
         let boot = self.read_node_clock(node_id).boot;
-        let (bound_ms, delay) = (self.lease_bound_ms(node_id, boot), self.network_delay());
+        let bound_ms = self.lease_bound_ms(node_id, boot);
+        let delay = self.network_delay();
         self.schedule(
             delay,
             ScheduledEvent::Acknowledge {
@@ -342,7 +339,8 @@ impl LeaseSimulation {
                 .clone();
             let process = self.nodes[node_id].process;
             for member in &members {
-                let (delay, member) = (self.network_delay(), *member as usize);
+                let delay = self.network_delay();
+                let member = *member as usize;
                 self.schedule_node(
                     delay,
                     member,

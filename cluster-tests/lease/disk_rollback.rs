@@ -269,10 +269,8 @@ impl DiskSimulation {
 
     /// Copies the leader's log to the follower, using openraft's conflict rules.
     fn replicate(&mut self, leader: usize, follower: usize) {
-        let (log, term) = (
-            self.nodes[leader].disk.log.clone(),
-            self.nodes[leader].disk.term,
-        );
+        let log = self.nodes[leader].disk.log.clone();
+        let term = self.nodes[leader].disk.term;
         let disk = &mut self.nodes[follower].disk;
         let conflict = (disk.committed..disk.log.len().min(log.len()))
             .find(|index| disk.log[*index].term != log[*index].term);
@@ -292,10 +290,8 @@ impl DiskSimulation {
         follower: usize,
         report: &BTreeMap<NodeId, KnownDisk>,
     ) {
-        let (applied, state) = (
-            self.nodes[leader].disk.committed,
-            self.nodes[leader].disk.log.clone(),
-        );
+        let applied = self.nodes[leader].disk.committed;
+        let state = self.nodes[leader].disk.log.clone();
         let disk = &mut self.nodes[follower].disk;
         let differs =
             disk.committed > applied || disk.log[..disk.committed] != state[..disk.committed];

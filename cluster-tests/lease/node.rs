@@ -149,23 +149,24 @@ impl SimulatedNode {
 
 impl LeaseSimulation {
     pub(crate) fn start_node(&mut self, node_id: usize) {
-        let (round_delay, heartbeat_delay) = (
-            self.rng.between(0, self.timing.refresh),
-            self.rng.between(0, self.timing.heartbeat),
-        );
+        let round_delay = self.rng.between(0, self.timing.refresh);
+        let heartbeat_delay = self.rng.between(0, self.timing.heartbeat);
         let node = &mut self.nodes[node_id];
         node.process += 1;
         node.boot = format!("{node_id}.{}", node.process).into();
         let (clock, manual_clock) = Clock::manual();
-        (node.clock, node.manual_clock) = (clock, manual_clock);
-        (node.published_index, node.applied_index, node.is_applying) =
-            (node.visible_index, node.visible_index, false);
-        (node.lease_request, node.read_index, node.lease) = (None, None, None);
-        let (reading, bound_ms) = (
-            self.read_node_clock(node_id),
-            self.history
-                .max_staleness_ms(self.nodes[node_id].visible_index),
-        );
+        node.clock = clock;
+        node.manual_clock = manual_clock;
+        node.published_index = node.visible_index;
+        node.applied_index = node.visible_index;
+        node.is_applying = false;
+        node.lease_request = None;
+        node.read_index = None;
+        node.lease = None;
+        let reading = self.read_node_clock(node_id);
+        let bound_ms = self
+            .history
+            .max_staleness_ms(self.nodes[node_id].visible_index);
         self.nodes[node_id].sample = FreshnessSample::initial(reading, bound_ms, Timestamp(0));
         self.init_confirmations(node_id, reading);
         self.schedule_node(round_delay, node_id, NodeEvent::StartRound);
@@ -199,7 +200,8 @@ impl LeaseSimulation {
     }
 
     pub(crate) fn read_node_clock(&mut self, node_id: usize) -> ClockReading {
-        let (machine, node) = (&self.machines[node_id], &self.nodes[node_id]);
+        let machine = &self.machines[node_id];
+        let node = &self.nodes[node_id];
         node.manual_clock.set(
             BootTime(machine.boot_us(self.now)),
             machine.wall_ms(self.now),
@@ -286,7 +288,8 @@ impl LeaseSimulation {
         let receivers = self.members.clone();
         let index = match proposal {
             ClientProposal::Revocation => {
-                let (index, delay) = (self.history.revoke(self.now), self.rng.between(0, 2_000));
+                let index = self.history.revoke(self.now);
+                let delay = self.rng.between(0, 2_000);
                 let requester = self.rng.below(self.nodes.len());
                 if self.rng.chance(50) && self.members[requester] {
                     let process = self.nodes[requester].process;
@@ -335,16 +338,16 @@ impl LeaseSimulation {
         {
             return;
         }
-        let (reading, bound_ms) = (
-            self.read_node_clock(node_id),
-            self.history
-                .max_staleness_ms(self.nodes[node_id].visible_index),
-        );
+        let reading = self.read_node_clock(node_id);
+        let bound_ms = self
+            .history
+            .max_staleness_ms(self.nodes[node_id].visible_index);
         let node = &mut self.nodes[node_id];
         node.round += 1;
-        (node.lease_request, node.read_index) =
-            (Some((LeaseRequest::new(reading, bound_ms), self.now)), None);
-        let (process, round) = (node.process, node.round);
+        node.lease_request = Some((LeaseRequest::new(reading, bound_ms), self.now));
+        node.read_index = None;
+        let process = node.process;
+        let round = node.round;
         let Some(leader) = self.leader else { return };
         if leader != node_id
             && (self.nodes[node_id].partitioned_until > self.now
@@ -376,7 +379,9 @@ impl LeaseSimulation {
         round: u32,
     ) {
         if self.leader == Some(node_id) {
-            let (index, term, delay) = (self.history.last_index(), self.term, self.network_delay());
+            let index = self.history.last_index();
+            let term = self.term;
+            let delay = self.network_delay();
             self.schedule_node(
                 delay,
                 node_id,
@@ -433,11 +438,10 @@ impl LeaseSimulation {
         if self.config.bug == Some(InjectedBug::NodeLeaseStartsOnArrival)
             && let Some((_, requested_at)) = self.nodes[node_id].lease_request
         {
-            let (reading, bound_ms) = (
-                self.read_node_clock(node_id),
-                self.history
-                    .max_staleness_ms(self.nodes[node_id].visible_index),
-            );
+            let reading = self.read_node_clock(node_id);
+            let bound_ms = self
+                .history
+                .max_staleness_ms(self.nodes[node_id].visible_index);
             self.nodes[node_id].lease_request =
                 Some((LeaseRequest::new(reading, bound_ms), requested_at));
         }
@@ -458,7 +462,9 @@ impl LeaseSimulation {
             node.applied_index
         };
         if let Some(lease) = request.into_lease(index, applied) {
-            (node.lease, node.lease_request, node.read_index) = (Some(lease), None, None);
+            node.lease = Some(lease);
+            node.lease_request = None;
+            node.read_index = None;
             log_step!(self, "node {node_id} is fresh as of index {index}");
         }
     }
@@ -474,10 +480,8 @@ impl LeaseSimulation {
     }
 
     fn make_visible(&mut self, node_id: usize) {
-        let (previous_index, index) = (
-            self.nodes[node_id].visible_index,
-            self.nodes[node_id].committed_index,
-        );
+        let previous_index = self.nodes[node_id].visible_index;
+        let index = self.nodes[node_id].committed_index;
         self.nodes[node_id].visible_index = index;
         self.record_removals(node_id, previous_index, index);
         if self.config.bug == Some(InjectedBug::AppliesBeforePublishing) {
@@ -502,7 +506,8 @@ impl LeaseSimulation {
 
     fn mark_applied(&mut self, node_id: usize, index: LogIndex) {
         let node = &mut self.nodes[node_id];
-        (node.applied_index, node.is_applying) = (index, false);
+        node.applied_index = index;
+        node.is_applying = false;
         self.try_renew_lease(node_id);
         self.check_confirmations(node_id);
         self.apply(node_id);
@@ -510,7 +515,8 @@ impl LeaseSimulation {
 
     fn start_heartbeat(&mut self, node_id: usize) {
         self.schedule_node(self.timing.heartbeat, node_id, NodeEvent::StartHeartbeat);
-        let (reading, delay) = (self.read_node_clock(node_id), self.scheduler_delay());
+        let reading = self.read_node_clock(node_id);
+        let delay = self.scheduler_delay();
         self.schedule_node(delay, node_id, NodeEvent::SendHeartbeat(reading));
     }
 
@@ -524,11 +530,9 @@ impl LeaseSimulation {
         } else {
             reading
         };
-        let (fresh, staleness_ms, max_staleness_ms) = (
-            freshness.fresh,
-            freshness.staleness_ms,
-            freshness.max_staleness_ms,
-        );
+        let fresh = freshness.fresh;
+        let staleness_ms = freshness.staleness_ms;
+        let max_staleness_ms = freshness.max_staleness_ms;
         let node = &mut self.nodes[node_id];
         let sample = FreshnessSample {
             reading,
@@ -554,7 +558,8 @@ impl LeaseSimulation {
 
     fn start_read(&mut self, node_id: usize) {
         self.counts.local_reads += 1;
-        let (started_at, index_at_start) = (self.now, self.nodes[node_id].visible_index);
+        let started_at = self.now;
+        let index_at_start = self.nodes[node_id].visible_index;
         if self.config.bug == Some(InjectedBug::NodeChecksLeaseLast) || self.is_fresh(node_id) {
             let delay = self.scheduler_delay();
             self.schedule_node(
@@ -569,11 +574,10 @@ impl LeaseSimulation {
     }
 
     fn is_fresh(&mut self, node_id: usize) -> bool {
-        let (reading, bound_ms) = (
-            self.read_node_clock(node_id),
-            self.history
-                .max_staleness_ms(self.nodes[node_id].visible_index),
-        );
+        let reading = self.read_node_clock(node_id);
+        let bound_ms = self
+            .history
+            .max_staleness_ms(self.nodes[node_id].visible_index);
         Lease::evaluate(self.nodes[node_id].lease.as_ref(), reading, bound_ms).fresh
     }
 
@@ -621,10 +625,8 @@ impl LeaseSimulation {
     }
 
     fn on_subscribe(&mut self, node_id: usize, stream: usize, nonce: u32) {
-        let (published_index, position) = (
-            self.nodes[node_id].published_index,
-            self.streams[stream].position,
-        );
+        let published_index = self.nodes[node_id].published_index;
+        let position = self.streams[stream].position;
         let mut freshness_fields = self.current_freshness(node_id, position.min(published_index));
         let needs_resync = self.config.inject_faults && self.rng.chance(2);
         freshness_fields.fresh &= position >= published_index && !needs_resync;
@@ -669,11 +671,9 @@ impl LeaseSimulation {
         self.nodes[node_id].confirmations.record_ack(stream, index);
         self.check_confirmations(node_id);
         let freshness_fields = self.current_freshness(node_id, published_index);
-        let (delay, verifier, process) = (
-            self.network_delay(),
-            self.streams[stream].verifier,
-            self.streams[stream].process,
-        );
+        let delay = self.network_delay();
+        let verifier = self.streams[stream].verifier;
+        let process = self.streams[stream].process;
         let response = Box::new(AckResponse {
             stream,
             nonce,

@@ -113,7 +113,8 @@ impl LeaseSimulation {
             bound,
             end: START_TIME + 800_000 + bound + rng.between(bound, 2 * bound + 1),
         };
-        let (nodes, verifiers) = (rng.pick(&[3, 3, 4]), rng.pick(&[1, 2, 3]));
+        let nodes = rng.pick(&[3, 3, 4]);
+        let verifiers = rng.pick(&[1, 2, 3]);
         let mut world = Self {
             now: START_TIME,
             rng,
@@ -150,10 +151,8 @@ impl LeaseSimulation {
     }
 
     fn random_clocks(&mut self) -> MachineClocks {
-        let (boot_us, wall_offset_us) = (
-            self.rng.between(1_000_000, 9_000_000_000),
-            self.rng.between(0, 120_000_000) as i64,
-        );
+        let boot_us = self.rng.between(1_000_000, 9_000_000_000);
+        let wall_offset_us = self.rng.between(0, 120_000_000) as i64;
         let ppm = self.random_drift_ppm();
         MachineClocks::new(self.now, boot_us, wall_offset_us, ppm)
     }
@@ -170,7 +169,8 @@ impl LeaseSimulation {
     }
 
     fn schedule_workload(&mut self) {
-        let (start, end) = (START_TIME + 600_000, self.timing.end - self.timing.bound);
+        let start = START_TIME + 600_000;
+        let end = self.timing.end - self.timing.bound;
         for _ in 0..self.rng.between(2, 6) {
             let at = self.rng.between(start, end);
             self.schedule_at(at, ScheduledEvent::Propose(ClientProposal::Revocation));
@@ -343,8 +343,10 @@ impl LeaseSimulation {
 
     fn inject_fault(&mut self) {
         self.counts.faults += 1;
-        let (node_count, machine_count) = (self.nodes.len(), self.machines.len());
-        let (node, machine) = (self.rng.below(node_count), self.rng.below(machine_count));
+        let node_count = self.nodes.len();
+        let machine_count = self.machines.len();
+        let node = self.rng.below(node_count);
+        let machine = self.rng.below(machine_count);
         let bound = self.timing.bound;
         match self.rng.below(14) {
             0 | 1 => {
@@ -392,11 +394,9 @@ impl LeaseSimulation {
         else {
             return;
         };
-        let (node, pause_delay, resume_at) = (
-            self.streams[stream].node,
-            self.rng.between(50_000, 300_000),
-            until - 200_000,
-        );
+        let node = self.streams[stream].node;
+        let pause_delay = self.rng.between(50_000, 300_000);
+        let resume_at = until - 200_000;
         self.schedule(
             pause_delay,
             ScheduledEvent::PauseMachine {
@@ -435,10 +435,8 @@ impl LeaseSimulation {
     /// after, so that a backward step cannot hide a pause. Such hidden pauses are a documented
     /// limitation.
     fn disturb_clocks(&mut self, machine: usize) {
-        let (rate, step) = (
-            self.random_drift_ppm(),
-            self.rng.between(0, 4_000_000) as i64 - 2_000_000,
-        );
+        let rate = self.random_drift_ppm();
+        let step = self.rng.between(0, 4_000_000) as i64 - 2_000_000;
         self.machines[machine].set_drift(self.now, rate);
         log_step!(self, "the clock of machine {machine} runs {rate} ppm fast");
         if self.paused_until[machine] <= self.now {

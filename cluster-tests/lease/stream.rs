@@ -101,11 +101,9 @@ impl LeaseSimulation {
         let state = &mut self.streams[stream];
         state.earliest_delivery = state.earliest_delivery.max(arrival);
         state.in_flight.push_back(message);
-        let (delay, verifier, process) = (
-            state.earliest_delivery - self.now,
-            state.verifier,
-            state.process,
-        );
+        let delay = state.earliest_delivery - self.now;
+        let verifier = state.verifier;
+        let process = state.process;
         self.schedule(
             delay,
             ScheduledEvent::Verifier(verifier, process, VerifierEvent::MessageReceived(stream)),

@@ -54,7 +54,8 @@ struct IssuedSession {
 
 impl IssuedSession {
     fn new(index: LogIndex, signer: &Signer) -> Self {
-        let (session_id, expires_at) = (session_id(index), ISSUED_AT + JWT_LIFETIME.as_secs());
+        let session_id = session_id(index);
+        let expires_at = ISSUED_AT + JWT_LIFETIME.as_secs();
         let jwt = signer.jwt(&json!({
             "iss": ISSUER, "sub": "ada", "aud": "curfew", "client_id": "web", "jti": "A", "sid": session_id.to_string(), "rev": 1,
             "iat": ISSUED_AT, "exp": expires_at,
@@ -199,10 +200,8 @@ impl LeaseSimulation {
     }
 
     pub(crate) fn read_verifier_clock(&mut self, verifier_id: usize) -> Reading {
-        let (machine, verifier) = (
-            &self.machines[self.nodes.len() + verifier_id],
-            &self.verifiers[verifier_id],
-        );
+        let machine = &self.machines[self.nodes.len() + verifier_id];
+        let verifier = &self.verifiers[verifier_id];
         let boot_us = machine.boot_us(self.now);
         // Deriving the wall clock from the boot clock hides all jumps.
         let wall_ms = if self.config.bug == Some(InjectedBug::IgnoresClockJumps) {
@@ -264,11 +263,9 @@ impl LeaseSimulation {
     }
 
     fn request_list(&mut self, verifier_id: usize) {
-        let (node, nonce, process) = (
-            self.rng.below(self.nodes.len()),
-            self.register_request(verifier_id),
-            self.verifiers[verifier_id].process,
-        );
+        let node = self.rng.below(self.nodes.len());
+        let nonce = self.register_request(verifier_id);
+        let process = self.verifiers[verifier_id].process;
         let delay = self.network_delay();
         self.schedule_node(
             delay,
@@ -322,10 +319,8 @@ impl LeaseSimulation {
 
     /// Opens a stream to a random node, resuming from the verifier's position.
     pub(crate) fn connect(&mut self, verifier_id: usize) {
-        let (node, process) = (
-            self.rng.below(self.nodes.len()),
-            self.verifiers[verifier_id].process,
-        );
+        let node = self.rng.below(self.nodes.len());
+        let process = self.verifiers[verifier_id].process;
         let Some(position) = self.verifiers[verifier_id]
             .tracker
             .position()
@@ -333,16 +328,15 @@ impl LeaseSimulation {
         else {
             return;
         };
-        let (stream, nonce) = (self.streams.len(), self.register_request(verifier_id));
+        let stream = self.streams.len();
+        let nonce = self.register_request(verifier_id);
         self.streams
             .push(SimulatedStream::new(node, verifier_id, process, position));
         let verifier = &mut self.verifiers[verifier_id];
         verifier.tracker.opened();
-        (
-            verifier.stream,
-            verifier.last_activity,
-            verifier.cached_response,
-        ) = (Some(stream), self.now, None);
+        verifier.stream = Some(stream);
+        verifier.last_activity = self.now;
+        verifier.cached_response = None;
         let delay = self.network_delay();
         self.schedule_node(delay, node, NodeEvent::Subscribe { stream, nonce });
     }
@@ -588,12 +582,11 @@ impl LeaseSimulation {
             self.schedule_verifier(next_delay, verifier_id, VerifierEvent::Verify);
         }
         self.counts.verifications += 1;
-        let (started_at, delay) = (self.now, self.scheduler_delay());
+        let started_at = self.now;
+        let delay = self.scheduler_delay();
         if self.config.bug == Some(InjectedBug::VerifierChecksLeaseLast) {
-            let (last_index, memory) = (
-                self.history.last_index(),
-                self.verifiers[verifier_id].core.memory(),
-            );
+            let last_index = self.history.last_index();
+            let memory = self.verifiers[verifier_id].core.memory();
             let is_missing = |index: &LogIndex| {
                 last_index - index < 64
                     && memory

@@ -12,10 +12,8 @@ pub struct AckingSubscriber(pub Arc<FeedSubscriber>);
 impl AckingSubscriber {
     pub fn subscribe(cluster: &TestCluster, node: u64) -> Self {
         let feed = Arc::new(cluster.subscribe(node, None, "ack=1&stale=fail_closed"));
-        let (weak_feed, client) = (
-            Arc::downgrade(&feed),
-            cluster.client("verifier").without_retries(),
-        );
+        let weak_feed = Arc::downgrade(&feed);
+        let client = cluster.client("verifier").without_retries();
         std::thread::spawn(move || {
             let mut processed = 0;
             while let Some(feed) = weak_feed.upgrade() {

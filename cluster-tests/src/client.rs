@@ -354,7 +354,8 @@ impl RecordingClient {
         credential: &Value,
     ) -> PendingRead {
         let body = credential.to_string();
-        let (t0, address) = (now_us(), self.address(node).api);
+        let t0 = now_us();
+        let address = self.address(node).api;
         let mut socket = TcpStream::connect_timeout(&address, DEADLINE)
             .expect("the kernel of a paused node still accepts connections");
         let head = format!(
@@ -414,7 +415,9 @@ impl RecordingClient {
 
     /// Lists a user's sessions with a strict read and records their IDs in the history.
     pub fn list_sessions(&self, node: u64, user: &str) -> Result<(), String> {
-        let (t0, mut sessions, mut cursor) = (now_us(), Vec::new(), String::new());
+        let t0 = now_us();
+        let mut sessions = Vec::new();
+        let mut cursor = String::new();
         loop {
             let path = format!("/v1/users/{user}/sessions?status=all&consistency=strict{cursor}");
             let page = self.request(node, "GET", &path, None);

@@ -116,7 +116,8 @@ fn list_sessions_of_rejected_users(cluster: &TestCluster) {
         (Operation::Start { user, .. }, OperationOutcome::Refused { .. }) => Some(user),
         _ => None,
     });
-    let (client, nodes) = (cluster.client("last look"), cluster.running());
+    let client = cluster.client("last look");
+    let nodes = cluster.running();
     for (user, node) in users
         .collect::<BTreeSet<_>>()
         .iter()
@@ -183,7 +184,8 @@ pub fn add_member(cluster: &TestCluster, leader: u64, id: u64) {
 /// outcome.
 #[track_caller]
 pub fn remove_member(client: &RecordingClient, node: u64, member: u64) {
-    let (path, mut may_be_applied) = (format!("/admin/v1/cluster/members/{member}"), false);
+    let path = format!("/admin/v1/cluster/members/{member}");
+    let mut may_be_applied = false;
     wait_until(&format!("node {member} is removed"), || {
         match client.admin_write(node, "DELETE", &path, None) {
             WriteOutcome::Applied(_) => Ok(()),

@@ -71,7 +71,9 @@ impl FeedSubscriber {
             stop: AtomicBool::new(false),
         });
         let state = Arc::clone(&shared);
-        let (key, after, query) = (key.to_owned(), after.map(str::to_owned), query.to_owned());
+        let key = key.to_owned();
+        let after = after.map(str::to_owned);
+        let query = query.to_owned();
         std::thread::spawn(move || run_subscriber(&state, &nodes, &key, after, &query));
         Self { shared }
     }

@@ -60,7 +60,8 @@ impl VirtualNetwork {
         run_ip(&["-n", &switch, "link", "add", "switch", "type", "bridge"])?;
         run_ip(&["-n", &switch, "link", "set", "switch", "up"])?;
         for machine in 1..=count {
-            let (namespace, port) = (network.namespace(machine), port_name(machine));
+            let namespace = network.namespace(machine);
+            let port = port_name(machine);
             run_ip(&["netns", "add", &namespace])?;
             run_ip(&[
                 "-n", &switch, "link", "add", &port, "type", "veth", "peer", "name", "eth0",

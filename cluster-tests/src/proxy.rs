@@ -121,7 +121,8 @@ impl ProxyLink {
     /// Sets the state of all current and future connections.
     pub fn set(&self, state: LinkState) {
         self.update(|shared| {
-            (shared.state, shared.feed_state) = (state, None);
+            shared.state = state;
+            shared.feed_state = None;
             shared
                 .connections
                 .iter_mut()
@@ -428,7 +429,8 @@ fn next_action(
             let connection = &mut proxy.connections[index];
             connection.up_bytes += length;
             if connection.up_bytes > max {
-                (connection.state_override, proxy.state) = (Some(LinkState::Cut), LinkState::Pass);
+                connection.state_override = Some(LinkState::Cut);
+                proxy.state = LinkState::Pass;
                 continue;
             }
         }
@@ -650,7 +652,8 @@ mod tests {
     #[test]
     fn feed_fault_does_not_affect_other_connections() {
         let link = start_proxied_server();
-        let (mut feed, mut other) = (dial(&link), dial(&link));
+        let mut feed = dial(&link);
+        let mut other = dial(&link);
         feed.write_all(STREAM_REQUEST).expect("sent");
         feed.read_exact(&mut [0; STREAM_REQUEST.len()])
             .expect("a response to each byte");

@@ -24,11 +24,10 @@ pub struct LatencyMonitor {
 impl LatencyMonitor {
     #[must_use]
     pub fn start() -> Self {
-        let (stop, max_delay_us) = (
-            Arc::new(AtomicBool::new(false)),
-            Arc::new(AtomicU64::new(0)),
-        );
-        let (thread_stop, thread_max) = (Arc::clone(&stop), Arc::clone(&max_delay_us));
+        let stop = Arc::new(AtomicBool::new(false));
+        let max_delay_us = Arc::new(AtomicU64::new(0));
+        let thread_stop = Arc::clone(&stop);
+        let thread_max = Arc::clone(&max_delay_us);
         let thread = std::thread::spawn(move || {
             while !thread_stop.load(Ordering::SeqCst) {
                 let start_us = now_us();

@@ -161,7 +161,8 @@ mod tests {
             "session_jwt": format!("eyJhbGciOiJFUzI1NiJ9.{}.{}", "p".repeat(40), "s".repeat(86)),
             "api_key": {"id": "key_AAAAAAAAAAAAAAAA"}, "key": format!("cfk_{}", "k".repeat(43))}));
         assert_eq!(secrets.count(), 5, "a JWT header is not secret");
-        let (log, data) = (dir.path().join("log"), dir.path().join("data"));
+        let log = dir.path().join("log");
+        let data = dir.path().join("data");
         std::fs::create_dir(&data).expect("a directory");
         std::fs::write(&log, "info started\n").expect("a log");
         let leaks = || secrets.find_leaks(&[log.clone(), data.clone(), dir.path().join("missing")]);

@@ -60,7 +60,9 @@ impl<'a> StoredSessionClient<'a> {
     /// Starts a session with `SET`, then exchanges its key for a session ID and a JWT. Returns
     /// `None` if either step fails. The session's log index is unknown.
     pub fn start(&mut self, node: u64, user: &str) -> Option<StartedSession> {
-        let (token, save, t0) = (new_key(), next_id(), now_us());
+        let token = new_key();
+        let save = next_id();
+        let t0 = now_us();
         self.cluster.recorder().secrets.add(&token);
         let value = login_value(user, save).to_string();
         let outcome = write_outcome(self.send_command(node, &["SET", &token, &value]));
@@ -99,7 +101,8 @@ impl<'a> StoredSessionClient<'a> {
 
     /// Saves a new value with `SET`.
     pub fn set(&mut self, node: u64, session: &StartedSession) {
-        let (save, t0) = (next_id(), now_us());
+        let save = next_id();
+        let t0 = now_us();
         let value = login_value(&session.user, save).to_string();
         let reply = self.send_command(node, &["SET", &session.token, &value]);
         let session = session.id.clone();
@@ -113,7 +116,8 @@ impl<'a> StoredSessionClient<'a> {
 
     /// Saves a new value with `PUT /v1/sessions/{session_id}/data`.
     pub fn put_data(&self, node: u64, session: &StartedSession) {
-        let (save, t0) = (next_id(), now_us());
+        let save = next_id();
+        let t0 = now_us();
         let path = format!("/v1/sessions/{}/data", session.id);
         let value = login_value(&session.user, save);
         let outcome = match self.http.request(node, "PUT", &path, Some(&value)) {

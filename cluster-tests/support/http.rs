@@ -241,7 +241,8 @@ fn decode_chunked(mut rest: &[u8]) -> Vec<u8> {
     while let Some(line_end) = rest.windows(2).position(|window| window == b"\r\n") {
         let size =
             usize::from_str_radix(&String::from_utf8_lossy(&rest[..line_end]), 16).unwrap_or(0);
-        let (start, end) = (line_end + 2, (line_end + 2 + size).min(rest.len()));
+        let start = line_end + 2;
+        let end = (line_end + 2 + size).min(rest.len());
         body.extend_from_slice(&rest[start.min(end)..end]);
         rest = rest.get(end + 2..).unwrap_or(&[]);
         if size == 0 {

@@ -13,7 +13,8 @@ pub fn root() -> PathBuf {
 /// Returns all file paths relative to [`root`], except hidden and generated ones.
 #[must_use]
 pub fn files() -> Vec<String> {
-    let (mut files, mut dirs) = (Vec::new(), vec![String::new()]);
+    let mut files = Vec::new();
+    let mut dirs = vec![String::new()];
     while let Some(dir) = dirs.pop() {
         for entry in std::fs::read_dir(root().join(&dir)).expect("the directory exists") {
             let entry = entry.expect("an entry");

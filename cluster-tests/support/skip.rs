@@ -73,7 +73,8 @@ pub fn read_wycheproof_vectors(file: &str) -> Option<Vec<u8>> {
 
 #[track_caller]
 fn print_skip(reason: &str) {
-    let (thread, location) = (std::thread::current(), Location::caller());
+    let thread = std::thread::current();
+    let location = Location::caller();
     let test = thread.name().unwrap_or("a test");
     let line = format!("SKIPPED {test} ({}): {reason}\n", location.file());
     // Avoid `eprintln!`, whose output the test runner hides when the test passes.

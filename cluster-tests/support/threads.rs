@@ -4,7 +4,8 @@ const THREADS: usize = 8;
 
 /// Calls `task` for each index in `0..count` on several threads, and returns the results in order.
 pub fn run_concurrently<T: Send>(count: usize, task: impl Fn(usize) -> T + Sync) -> Vec<T> {
-    let (task, chunk_size) = (&task, count.div_ceil(THREADS).max(1));
+    let task = &task;
+    let chunk_size = count.div_ceil(THREADS).max(1);
     std::thread::scope(|scope| {
         let spawn = |first: usize| {
             let indexes = first..count.min(first + chunk_size);

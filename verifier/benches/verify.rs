@@ -119,7 +119,8 @@ fn measure_rate(threads: usize, iterations: u64, work: impl Fn(usize, u64) + Syn
     let start = Barrier::new(threads);
     let elapsed_us: Vec<u64> = std::thread::scope(|scope| {
         let spawn_worker = |thread| {
-            let (start, work) = (&start, &work);
+            let start = &start;
+            let work = &work;
             scope.spawn(move || {
                 start.wait();
                 let start_us = thread_cpu_time_us();
@@ -163,7 +164,8 @@ fn bench_cached(options: &Options, threads: usize) -> Vec<Value> {
         core
     });
     let work = |core: &Arc<Core>, revoke_each_pass: bool| {
-        let (core, jwts) = (core.clone(), &jwts);
+        let core = core.clone();
+        let jwts = &jwts;
         move |thread: usize, iterations: u64| {
             for _ in 0..iterations / JWTS_PER_THREAD as u64 {
                 if revoke_each_pass {
@@ -207,8 +209,10 @@ fn bench_cached(options: &Options, threads: usize) -> Vec<Value> {
 /// decoded in advance. The cache starts full, as in a long-running service.
 fn bench_uncached(options: &Options, threads: usize, alg: &str) -> Value {
     const CACHE_CAPACITY: usize = 16_384;
-    let (signer, iterations) = (Signer::new(alg, "k1"), (options.millis * 15).max(10));
-    let (key, core) = (public_key(&signer), core(&signer, CACHE_CAPACITY));
+    let signer = Signer::new(alg, "k1");
+    let iterations = (options.millis * 15).max(10);
+    let key = public_key(&signer);
+    let core = core(&signer, CACHE_CAPACITY);
     for n in 0..2 * CACHE_CAPACITY as u64 {
         core.verify(&signer.jwt(&claims(n))).expect("valid JWT");
     }

@@ -14,7 +14,8 @@ const APP_VARY_HEADER: (&str, &str) = ("vary", "Accept-Language");
 
 fn me(verified: &Verified) -> String {
     let claims = verified.claims();
-    let (user_id, session_id) = (claims.user_id.as_str(), claims.session_id.to_string());
+    let user_id = claims.user_id.as_str();
+    let session_id = claims.session_id.to_string();
     json!({"user_id": user_id, "session_id": session_id, "role": claims.get("role")}).to_string()
 }
 

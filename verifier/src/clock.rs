@@ -107,7 +107,8 @@ impl Watched {
     /// Reads both clocks.
     #[must_use]
     pub fn reading(&self) -> Reading {
-        let (boot_us, wall_ms) = (self.0.clock.boot_us(), self.0.clock.wall_ms());
+        let boot_us = self.0.clock.boot_us();
+        let wall_ms = self.0.clock.wall_ms();
         let is_offset_unchanged = clock_offset_us(boot_us, wall_ms)
             .abs_diff(self.0.wall_offset_us.load(Ordering::SeqCst))
             <= OFFSET_TOLERANCE_US;
@@ -194,7 +195,8 @@ mod tests {
             (WALL_MS + 90, 0),
             (WALL_MS - 3_600_000, 0),
         ] {
-            let (clock, initial_jumps) = (ManualClock::new(), 0);
+            let clock = ManualClock::new();
+            let initial_jumps = 0;
             let monitor = Watched::new(clock.clone());
             assert_eq!(
                 monitor.reading().jumps,
@@ -281,7 +283,8 @@ mod tests {
     #[test]
     fn system_clocks_advance() {
         let monitor = Watched::new(Arc::new(SystemClock));
-        let (first, second) = (monitor.reading(), monitor.reading());
+        let first = monitor.reading();
+        let second = monitor.reading();
         assert!(
             first.boot_us > 0
                 && second.boot_us >= first.boot_us

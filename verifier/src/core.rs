@@ -143,7 +143,8 @@ impl Core {
     /// # Errors
     /// See [`Refused`].
     pub fn verify(&self, jwt: &str) -> Result<Verified, Refused> {
-        let (now, clear_count) = (self.clock.reading(), self.memory.clear_count());
+        let now = self.clock.reading();
+        let clear_count = self.memory.clear_count();
         // Load the epoch before the keys and the issuer. Otherwise a result based on old keys could
         // be cached under the new epoch.
         let epoch = self.epoch.load(Ordering::Acquire);
@@ -227,7 +228,8 @@ impl Core {
             jwt_life_max,
             ..
         } = &self.settings;
-        let (leeway_seconds, max_ttl_seconds) = (leeway.as_secs(), jwt_life_max.as_secs());
+        let leeway_seconds = leeway.as_secs();
+        let max_ttl_seconds = jwt_life_max.as_secs();
         Expect {
             issuer,
             audience: audience.as_deref(),
@@ -293,13 +295,11 @@ impl Core {
     /// See [`Refused`]. An unknown key results in [`Refused::Stale`], because a stale verifier may
     /// have missed a key rotation.
     pub(crate) fn verify_without_lease(&self, jwt: &str) -> Result<Verified, Refused> {
-        let (now, clear_count, stale) = (
-            self.clock.reading(),
-            self.memory.clear_count(),
-            Refused::Stale {
-                retry_after_seconds: RETRY_SOON_SECONDS,
-            },
-        );
+        let now = self.clock.reading();
+        let clear_count = self.memory.clear_count();
+        let stale = Refused::Stale {
+            retry_after_seconds: RETRY_SOON_SECONDS,
+        };
         let issuer = self.issuer.load();
         let expected = self.expected_claims(
             issuer.as_deref().ok_or_else(|| stale.clone())?,
@@ -549,10 +549,8 @@ impl Core {
     /// Deletes expired entries from one shard of the memory and the cache. Each lease renewal
     /// sweeps the next shard, which spreads out the cost of a full sweep.
     fn sweep_next_shard(&self) {
-        let (shard, now) = (
-            self.sweep_count.fetch_add(1, Ordering::Relaxed),
-            self.clock.reading(),
-        );
+        let shard = self.sweep_count.fetch_add(1, Ordering::Relaxed);
+        let now = self.clock.reading();
         self.memory
             .sweep_shard(shard, now, self.extra_retention_us());
         let expired_before_ms = self

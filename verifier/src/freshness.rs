@@ -435,7 +435,8 @@ mod tests {
                 )
                 .unwrap()
         };
-        let (long, short) = (acquire(1_000, 10_000), acquire(2_000, 2_000));
+        let long = acquire(1_000, 10_000);
+        let short = acquire(2_000, 2_000);
         // A later heartbeat with a 2 s bound does not shorten the 10 s lease.
         assert_eq!((long.longer(short), short.longer(long)), (long, long));
         assert!(
@@ -512,7 +513,8 @@ mod tests {
         ) {
             // Converts true time to a drifting clock's time, in microseconds.
             let clock_time = |ppm: i64, offset: u64, us: u64| offset + us.checked_add_signed(i64::try_from(us).unwrap() * ppm / 1_000_000).unwrap();
-            let (local_time, node_time) = (|us| clock_time(local_ppm, 3_000_000, us), |us| clock_time(node_ppm, 900_000_000, us));
+            let local_time = |us| clock_time(local_ppm, 3_000_000, us);
+            let node_time = |us| clock_time(node_ppm, 900_000_000, us);
             let responded_at = sent_at + response_delay;
             let heartbeat_at = responded_at + heartbeat_delay;
             let read_at = heartbeat_at + read_delay;

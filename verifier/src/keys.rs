@@ -145,7 +145,8 @@ impl Keys {
 impl KeyEntry {
     /// Parses a key. Returns `None` if its type or algorithm is unsupported.
     fn parse(kid: String, mut jwk: Value) -> Result<Option<Self>, KeysError> {
-        let (kty, alg) = (jwk["kty"].as_str(), jwk["alg"].as_str());
+        let kty = jwk["kty"].as_str();
+        let alg = jwk["alg"].as_str();
         if kty == Some("oct") {
             return Err(KeysError::Shared);
         }
@@ -253,7 +254,8 @@ mod tests {
 
     #[test]
     fn ambiguous_key_set_is_rejected() {
-        let (first, second) = (Signer::new("ES256", "k1"), Signer::new("ES256", "k2"));
+        let first = Signer::new("ES256", "k1");
+        let second = Signer::new("ES256", "k2");
         let unsupported_key =
             |kid: &str| json!({"kty": "AKP", "kid": kid, "alg": "ML-DSA-44", "pub": "AAAA"});
         let key_error = |source| {

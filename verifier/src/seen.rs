@@ -290,7 +290,8 @@ mod tests {
 
     #[test]
     fn dropped_cache_frees_its_entries() {
-        let (cache, entry) = (Seen::new(64), new_entry("jwt", 10));
+        let cache = Seen::new(64);
+        let entry = new_entry("jwt", 10);
         cache.put(entry.clone());
         drop(cache);
         assert_eq!(Arc::strong_count(&entry), 1);

@@ -48,7 +48,8 @@ struct ReportThrottle(AtomicU64);
 impl ReportThrottle {
     /// Returns whether a report is allowed now. Only one of several concurrent callers gets `true`.
     fn try_acquire(&self, now: Reading) -> bool {
-        let (now_us, last_us) = (now.boot_us.max(1), self.0.load(Ordering::Relaxed));
+        let now_us = now.boot_us.max(1);
+        let last_us = self.0.load(Ordering::Relaxed);
         let is_due = last_us == 0 || now_us.saturating_sub(last_us) >= REPORT_INTERVAL_US;
         is_due
             && self
@@ -207,11 +208,9 @@ impl VerifierState {
     }
 
     pub(crate) fn status(&self) -> Status {
-        let (now, lease, snapshot) = (
-            self.core.reading(),
-            self.core.lease(),
-            self.feed_status.snapshot(),
-        );
+        let now = self.core.reading();
+        let lease = self.core.lease();
+        let snapshot = self.feed_status.snapshot();
         let total = |counter: &std::sync::atomic::AtomicU64| counter.load(Ordering::Relaxed);
         Status {
             fresh: lease.is_some_and(|lease| lease.check(now).is_some()),
@@ -268,18 +267,14 @@ mod tests {
 
     #[test]
     fn rejections_of_signed_jwts_are_reported() {
-        let (clock, signer, events) = (
-            ManualClock::new(),
-            Signer::new("ES256", "k1"),
-            Arc::new(Mutex::new(Vec::new())),
-        );
-        let (sink, wrong_settings) = (
-            events.clone(),
-            Settings {
-                issuer: Some("https://wrong.example.com".to_owned()),
-                ..settings()
-            },
-        );
+        let clock = ManualClock::new();
+        let signer = Signer::new("ES256", "k1");
+        let events = Arc::new(Mutex::new(Vec::new()));
+        let sink = events.clone();
+        let wrong_settings = Settings {
+            issuer: Some("https://wrong.example.com".to_owned()),
+            ..settings()
+        };
         let core = Arc::new(fresh_core(&clock, &signer, wrong_settings));
         let state = VerifierState::new(
             core,
@@ -317,7 +312,8 @@ mod tests {
 
     #[test]
     fn api_key_rejection_reports_are_rate_limited() {
-        let (clock, event_count) = (ManualClock::new(), Arc::new(AtomicUsize::new(0)));
+        let clock = ManualClock::new();
+        let event_count = Arc::new(AtomicUsize::new(0));
         let counter = event_count.clone();
         let core = Arc::new(fresh_core(&clock, &Signer::new("ES256", "k1"), settings()));
         let state = VerifierState::new(

@@ -194,12 +194,10 @@ impl Watches {
             .or_default()
             .insert(id);
         inner.by_user.entry(user_id.clone()).or_default().insert(id);
-        let (session_id, rev, kid, expires_at) = (
-            claims.session_id,
-            claims.rev,
-            claims.kid.to_string(),
-            claims.expires_at,
-        );
+        let session_id = claims.session_id;
+        let rev = claims.rev;
+        let kid = claims.kid.to_string();
+        let expires_at = claims.expires_at;
         inner.entries.insert(
             id,
             WatchEntry {
@@ -336,7 +334,8 @@ mod tests {
 
     impl WatchScenario {
         fn new() -> Self {
-            let (clock, signer) = (ManualClock::new(), Signer::new("ES256", "k1"));
+            let clock = ManualClock::new();
+            let signer = Signer::new("ES256", "k1");
             Self {
                 core: fresh_core(&clock, &signer, settings()),
                 clock,
@@ -373,12 +372,10 @@ mod tests {
     #[test]
     fn revocation_ends_only_watches_in_its_scope() {
         let scenario = WatchScenario::new();
-        let (mut target, mut exempt, mut newer, mut other_user) = (
-            scenario.watch(1, "ada", 5),
-            scenario.watch(2, "ada", 5),
-            scenario.watch(3, "ada", 9),
-            scenario.watch(4, "eve", 5),
-        );
+        let mut target = scenario.watch(1, "ada", 5);
+        let mut exempt = scenario.watch(2, "ada", 5);
+        let mut newer = scenario.watch(3, "ada", 9);
+        let mut other_user = scenario.watch(4, "eve", 5);
         let mut duplicate = scenario.watch(1, "ada", 5);
         scenario.revoke(Scope::User {
             user_id: "ada".to_owned(),

@@ -21,10 +21,8 @@ pub(crate) struct PopulatedNode {
 
 impl PopulatedNode {
     pub(crate) fn start(bench: &Bench<'_>) -> Result<Self, BenchError> {
-        let (nodes, sessions) = (
-            BenchCluster::launch(bench.options, 1),
-            bench.options.sessions(),
-        );
+        let nodes = BenchCluster::launch(bench.options, 1);
+        let sessions = bench.options.sessions();
         let message = format!("  starting {} sessions", format_thousands(sessions));
         bench.progress.print(&message);
         let api = NodeApi {

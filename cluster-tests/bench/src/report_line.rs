@@ -55,21 +55,24 @@ impl ReportLine {
     }
 
     pub(crate) fn to_markdown(&self) -> String {
-        let (label, unit) = (&self.what, self.unit);
+        let label = &self.what;
+        let unit = self.unit;
         let curfew = unit.format(self.curfew.median);
         match &self.peer {
             Some(peer) => {
                 let Summary {
                     median, min, max, ..
                 } = peer.ratio;
-                let (name, value) = (peer.name, unit.format(peer.figure.median));
+                let name = peer.name;
+                let value = unit.format(peer.figure.median);
                 format!(
                     "| {label} | {curfew} | {name}: {value} | {median:.2} ({min:.2} to {max:.2}) |"
                 )
             }
             None if self.curfew.rounds.len() == 1 => format!("| {label} | {curfew} | | |"),
             None => {
-                let (min, max) = (unit.format(self.curfew.min), unit.format(self.curfew.max));
+                let min = unit.format(self.curfew.min);
+                let max = unit.format(self.curfew.max);
                 format!("| {label} | {curfew} ({min} to {max}) | | |")
             }
         }

@@ -61,7 +61,8 @@ pub(crate) fn run(
         .args(["--seconds", &seconds.to_string()])
         .args(["--rate", &PER_SECOND.to_string()]);
     // The command sends its revocations to the first node.
-    let (leader, mut ids) = (nodes.wait_leader(), nodes.running());
+    let leader = nodes.wait_leader();
+    let mut ids = nodes.running();
     ids.sort_by_key(|id| *id != leader);
     for id in ids {
         command.args(["--node", &nodes.url(id)]);

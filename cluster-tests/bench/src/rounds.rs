@@ -62,7 +62,8 @@ impl Bench<'_> {
     ) -> Result<Rounds<T>, BenchError> {
         self.progress
             .print(&format!("  taking turns with {peer_name}"));
-        let (mut curfew, mut peer) = (Vec::new(), Vec::new());
+        let mut curfew = Vec::new();
+        let mut peer = Vec::new();
         for round in 0..=self.options.rounds() {
             let seconds = match round {
                 0 => WARM_UP_SECONDS,

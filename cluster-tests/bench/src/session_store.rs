@@ -65,7 +65,8 @@ impl SessionStore<'_> {
     /// Updates sessions until the trial ends, and returns the number of writes. On Redis, each
     /// write waits for one replica.
     pub(crate) fn write(self, trial: Trial, clients: u64) -> Result<u64, BenchError> {
-        let (writes, start_us) = (AtomicU64::new(0), now_us());
+        let writes = AtomicU64::new(0);
+        let start_us = now_us();
         let write_loop = |mut client: RedisClient| {
             while now_us() - start_us < trial.seconds * 1_000_000 {
                 let index = writes.fetch_add(1, Ordering::Relaxed);

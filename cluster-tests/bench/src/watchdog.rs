@@ -16,10 +16,9 @@ pub fn is_process_group_leader() -> bool {
 
 /// Spawns a thread that kills the entire process group after `timeout` or when the parent exits.
 pub fn spawn(timeout: Duration) {
-    let (parent, deadline_us) = (
-        getppid(),
-        now_us() + u64::try_from(timeout.as_micros()).expect("the timeout fits in a u64"),
-    );
+    let parent = getppid();
+    let deadline_us =
+        now_us() + u64::try_from(timeout.as_micros()).expect("the timeout fits in a u64");
     std::thread::spawn(move || {
         loop {
             sleep(CHECK_INTERVAL);

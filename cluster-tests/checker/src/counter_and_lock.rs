@@ -26,7 +26,8 @@ pub(crate) fn check_lock(history: &History, report: &mut Report) {
     holders.retain(|(_, count)| *count == 1);
     let unlocks: Vec<_> = possibly_applied_calls(history, Request::Unlock).collect();
     for pair in holders.windows(2) {
-        let (first, second) = (pair[0].0, pair[1].0);
+        let first = pair[0].0;
+        let second = pair[1].0;
         let is_between = |unlock: &&Call| match unlock.index() {
             None => unlock.started_at < second.ended_at,
             index => first.index() < index && index < second.index(),

@@ -71,7 +71,8 @@ fn last_write(history: &History, read: &TtlRead, conversions: &[&Call]) -> Optio
 /// Returns bounds on a value's expiry time, or `None` if the call is not an acknowledged write with
 /// a TTL. Log timestamps never decrease, so an unrecorded one lies between its recorded neighbors.
 fn expiry_bounds_ms(history: &History, write: CallNumber) -> Option<RangeInclusive<u64>> {
-    let (probes, index) = (&history.probes, history.calls[write].index()?);
+    let probes = &history.probes;
+    let index = history.calls[write].index()?;
     let ttl_ms = probes.ttl_writes.get(&write)?.ttl_ms;
     let (_, earliest_ms) = probes.timestamps_ms.range(..=index).next_back()?;
     let (_, latest_ms) = probes.timestamps_ms.range(index..).next()?;

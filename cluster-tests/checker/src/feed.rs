@@ -64,7 +64,8 @@ fn check_stream(stream: &[FeedEvent], expected: &BTreeSet<u64>, violations: &mut
                 gap.evidence.push(format!("missing positions: {missing:?}"));
                 violations.push(gap);
             }
-            (position, previous) = (index, event);
+            position = index;
+            previous = event;
         } else if index < position || event.revocation.is_some() {
             violations.push(violation(rules::FEED_ORDER, &[previous, event]));
         }

@@ -88,7 +88,8 @@ impl<'a> Lifecycles<'a> {
             let (end_causes, end_proof) =
                 lifecycles.find_end_causes(&lifecycles.sessions[&session], history);
             let session = lifecycles.session_mut(session);
-            (session.end_causes, session.end_proof) = (end_causes, end_proof);
+            session.end_causes = end_causes;
+            session.end_proof = end_proof;
         }
         lifecycles
     }

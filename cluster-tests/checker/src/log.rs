@@ -10,7 +10,9 @@ pub(crate) fn check_digests(history: &History, report: &mut Report) {
     for current in &history.digests {
         let first = *first_by_index.entry(current.index).or_insert(current);
         if first.digest != current.digest {
-            let (first_node, second_node, index) = (first.node, current.node, current.index);
+            let first_node = first.node;
+            let second_node = current.node;
+            let index = current.index;
             report.violations.push(Violation {
                 rule: STATES_DIFFER,
                 evidence: vec![format!(

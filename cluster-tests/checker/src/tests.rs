@@ -107,7 +107,8 @@ fn revocation_must_be_visible_within_staleness_bound() {
 
 #[test]
 fn unacknowledged_revocation_is_final_once_observed() {
-    let (revoke, accept) = ((5, REVOKE, Response::Unknown), read(9, 0, true, Active));
+    let revoke = (5, REVOKE, Response::Unknown);
+    let accept = read(9, 0, true, Active);
     assert_eq!(check_after_start(&[revoke, accept]), "");
     let rejection = read(8, 0, false, Revoked);
     assert_eq!(check_after_start(&[revoke, rejection, accept]), "G2");
@@ -133,7 +134,8 @@ fn revoking_actor_revokes_impersonation_session() {
 fn rejected_write_must_not_be_visible() {
     let login = start(NewSession::default());
     for (response, expected) in [(Response::Unknown, ""), (Response::Rejected, "G7")] {
-        let (revoked, loaded) = (read(9, 0, true, Revoked), Response::Value(Some(1)));
+        let revoked = read(9, 0, true, Revoked);
+        let loaded = Response::Value(Some(1));
         for steps in [
             [(5, login, response), read(9, 1, true, Active)],
             [(5, REVOKE, response), revoked],
@@ -265,10 +267,8 @@ fn detects_lost_and_duplicate_increments() {
 
 #[test]
 fn lock_has_one_holder() {
-    let (first, second) = (
-        (1, Request::Lock, applied_at(1)),
-        (3, Request::Lock, applied_at(3)),
-    );
+    let first = (1, Request::Lock, applied_at(1));
+    let second = (3, Request::Lock, applied_at(3));
     let unlock = |response| (2, Request::Unlock, response);
     assert_eq!(
         first_violation(&build_history(&[first, unlock(applied_at(2)), second])),
@@ -294,7 +294,8 @@ fn only_newly_published_signing_key_may_be_unknown() {
         )
     };
     let rejection = |ms| (ms, VERIFY, Response::Verdict(Invalid, None));
-    let (first, second) = (withdraw(5, 1), withdraw(9, 2));
+    let first = withdraw(5, 1);
+    let second = withdraw(9, 2);
     assert_eq!(check_after_start(&[second, rejection(10)]), "G6");
     assert_eq!(check_after_start(&[first, second, rejection(2_005)]), "");
     assert_eq!(check_after_start(&[first, second, rejection(2_006)]), "G6");
@@ -354,7 +355,8 @@ fn expiry_is_final_beyond_max_clock_skew() {
 fn overlapping_reads_are_ordered_unless_responses_are_delayed() {
     let login = (0, start(NewSession::default()), applied_at(10));
     let mut history = build_history(&[login, (1, REVOKE, applied_at(11))]);
-    let (accept, reject) = (read(0, 0, false, Active), read(0, 0, false, Revoked));
+    let accept = read(0, 0, false, Active);
+    let reject = read(0, 0, false, Revoked);
     let calls = [accept.1, reject.1].map(|read| history.begin(2, Endpoint::Node(1), read));
     history.end(3, calls[1], reject.2);
     history.end(4, calls[0], accept.2);
@@ -430,10 +432,8 @@ fn late_save_must_be_dropped() {
 
 #[test]
 fn late_save_in_a_transaction_must_not_become_visible() {
-    let (removal, save) = (
-        write(11, REVOKE, 1),
-        write(12, Request::Move(OTHER_KEY, KEY), 2),
-    );
+    let removal = write(11, REVOKE, 1);
+    let save = write(12, Request::Move(OTHER_KEY, KEY), 2);
     let load = |value| (13, Request::Load(KEY), Response::Value(value));
     assert!(check_after_read(true, &[removal, save, load(None)]).is_empty());
     assert_eq!(
@@ -460,10 +460,8 @@ fn transaction_must_fail_if_its_key_has_changed() {
         (Request::Save(KEY), REVOKE, Request::Move(KEY, OTHER_KEY)),
         (Request::Lock, Request::Unlock, Request::Unlock),
     ] {
-        let (applied, rejected) = (
-            write(13, transaction, 1),
-            (13, transaction, Response::Rejected),
-        );
+        let applied = write(13, transaction, 1);
+        let rejected = (13, transaction, Response::Rejected);
         let changed = write(11, set, 1);
         for was_present in [false, true] {
             assert_eq!(check_after_read(was_present, &[changed, applied]), conflict);
@@ -521,10 +519,12 @@ fn default_lifetimes_determine_the_deadline() {
 
 #[test]
 fn value_must_expire_at_write_time_plus_ttl() {
-    let (set, convert) = (Request::Other("WritePlain"), Request::Other("MoveKeys"));
+    let set = Request::Other("WritePlain");
+    let convert = Request::Other("MoveKeys");
     let read_at = |cluster_ms, value, second: Step| {
         let mut history = build_history(&[write(10, set, 1), second]);
-        let (probes, key) = (&mut history.probes, 0);
+        let probes = &mut history.probes;
+        let key = 0;
         probes.timestamps_ms.extend([(9, 100), (11, 110)]);
         probes.ttl_writes.insert(0, TtlWrite { key, ttl_ms: 500 });
         if second.1 == set {

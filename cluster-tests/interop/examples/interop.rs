@@ -4,7 +4,8 @@ use cluster_interop::ExampleResult;
 use std::process::ExitCode;
 
 fn main() -> ExitCode {
-    let (mut has_run, mut has_failed) = (false, false);
+    let mut has_run = false;
+    let mut has_failed = false;
     cluster_interop::run(std::env::args().nth(1).as_deref(), |name, outcome| {
         let status = match outcome {
             ExampleResult::Passed => "works".to_owned(),

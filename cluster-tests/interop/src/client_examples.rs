@@ -104,7 +104,8 @@ fn run_go(env: &ExampleEnv, dir: &Path) -> Result<String, ExampleResult> {
 
 fn run_java(env: &ExampleEnv, dir: &Path) -> Result<String, ExampleResult> {
     const PACKAGE: &str = "-Dartifact=com.nimbusds:nimbus-jose-jwt:10.5";
-    let (java, maven) = (find_program("java")?, find_program("mvn")?);
+    let java = find_program("java")?;
+    let maven = find_program("mvn")?;
     let program = write_file(
         dir,
         "Verify.java",

@@ -254,7 +254,8 @@ impl Node {
     fn accept_vote(&mut self, vote: PairVote) -> bool {
         let is_accepted = is_at_least(vote, self.vote);
         if is_accepted && vote != self.vote {
-            (self.vote, self.role) = (vote, Role::Follower);
+            self.vote = vote;
+            self.role = Role::Follower;
         }
         is_accepted
     }

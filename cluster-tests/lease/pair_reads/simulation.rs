@@ -164,7 +164,8 @@ impl<'a> PairSimulation<'a> {
         let is_first = self.machines.iter().all(|machine| !machine.is_rolled_back);
         let machine = &mut self.machines[id];
         if is_first && (1..machine.node.vote.term).contains(&machine.backup.vote.term) {
-            (machine.node, machine.is_rolled_back) = (machine.backup.clone(), true);
+            machine.node = machine.backup.clone();
+            machine.is_rolled_back = true;
             self.partition_side ^= NodeSet::from(self.rng.chance(50)) << id;
             self.restart(id);
         }
@@ -180,7 +181,8 @@ impl<'a> PairSimulation<'a> {
     /// Enters a joint membership with random voters, or leaves the current one.
     fn change_membership(&mut self, id: usize) {
         let node = &self.machines[id].node;
-        let (current, index) = (node.membership(), node.log.len());
+        let current = node.membership();
+        let index = node.log.len();
         let new = match current.is_joint() {
             true => current.new,
             false => self.rng.between(1, 1 << self.machines.len()) as NodeSet,
@@ -263,8 +265,8 @@ impl<'a> PairSimulation<'a> {
             node.vote
         };
         let vote = (!is_rolled_back || self.omits(SafetyCheck::NoRollbackInPair)).then_some(vote);
-        let (known_leader, random_node) =
-            (node.vote.node as usize, self.rng.below(self.machines.len()));
+        let known_leader = node.vote.node as usize;
+        let random_node = self.rng.below(self.machines.len());
         let leader = self.rng.pick(&[
             known_leader,
             known_leader,

@@ -213,7 +213,8 @@ impl Network {
     /// Returns the round-trip time in milliseconds and whether `to` is currently reachable.
     #[must_use]
     pub fn probe(&self, from: Host, to: Host) -> (u64, bool) {
-        let (outbound, inbound) = (self.link(from, to), self.link(to, from));
+        let outbound = self.link(from, to);
+        let inbound = self.link(to, from);
         let is_reachable =
             outbound.partitions + inbound.partitions == 0 && !self.powered_off.contains(&to);
         (outbound.delay_ms + inbound.delay_ms, is_reachable)
@@ -222,10 +223,8 @@ impl Network {
     /// Connects the current host to a listener. Returns the local endpoint, or `None` if nothing is
     /// listening.
     pub(crate) fn connect(&mut self, to: Host, port: u16) -> Option<u64> {
-        let (id, backlog) = (
-            self.next_endpoint_id,
-            self.listeners.get_mut(&address(to, port))?,
-        );
+        let id = self.next_endpoint_id;
+        let backlog = self.listeners.get_mut(&address(to, port))?;
         backlog.endpoints.push_back(id ^ 1);
         backlog.waker.take().into_iter().for_each(Waker::wake);
         for (id, host, peer) in [(id, self.current_host, to), (id ^ 1, to, self.current_host)] {
@@ -241,7 +240,8 @@ impl Network {
     }
 
     pub(crate) fn send(&mut self, from: u64, packet: Bytes) {
-        let (host, peer) = (self.endpoint_mut(from).host, self.endpoint_mut(from).peer);
+        let host = self.endpoint_mut(from).host;
+        let peer = self.endpoint_mut(from).peer;
         let mut arrival_ms = self.now_ms + self.link(host, peer).delay_ms;
         if self.packet_loss_one_in > 0 && rng::one_in(self.packet_loss_one_in) {
             arrival_ms += RETRANSMISSION_MS;
@@ -255,7 +255,8 @@ impl Network {
 
     pub(crate) fn close(&mut self, id: u64) {
         let endpoint = self.endpoint_mut(id);
-        (endpoint.is_closed, endpoint.waker) = (true, None);
+        endpoint.is_closed = true;
+        endpoint.waker = None;
         let host = endpoint.host;
         if self.endpoint_mut(id ^ 1).is_closed {
             self.endpoints.remove(&id);
@@ -284,7 +285,8 @@ impl Network {
         else {
             return;
         };
-        let (now_ms, link) = (self.now_ms, self.link(peer, host));
+        let now_ms = self.now_ms;
+        let link = self.link(peer, host);
         let is_reachable = link.partitions == 0 && !self.powered_off.contains(&host);
         let mut unlimited = usize::MAX;
         let budget = self
@@ -313,10 +315,8 @@ impl Network {
             .take_if(|at_ms| *at_ms <= now_ms)
             .is_some();
         endpoint.is_reset |= is_reset;
-        let (has_events, is_closed) = (
-            is_reset || endpoint.received.len() > previous_len,
-            endpoint.is_closed,
-        );
+        let has_events = is_reset || endpoint.received.len() > previous_len;
+        let is_closed = endpoint.is_closed;
         if has_events && let Some(waker) = endpoint.waker.take() {
             waker.wake();
         }

@@ -35,7 +35,8 @@ impl DemoProcess {
     pub fn start() -> (Self, [String; 2]) {
         let program = binary::without_faults();
         let home = tempfile::tempdir().expect("a temporary directory");
-        let (temp_dir, stderr_path) = (home.path().join("tmp"), home.path().join("said"));
+        let temp_dir = home.path().join("tmp");
+        let stderr_path = home.path().join("said");
         std::fs::create_dir(&temp_dir).expect("a temporary directory can be written");
         let mut command = Command::new(program);
         clear_curfew_env(&mut command)

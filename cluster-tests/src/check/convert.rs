@@ -64,10 +64,8 @@ impl<'a> Conversion<'a> {
     }
 
     fn add(&mut self, number: CallNumber, entry: &'a HistoryEntry) {
-        let (request, response) = (
-            self.convert_request(&entry.operation),
-            self.convert_response(entry),
-        );
+        let request = self.convert_request(&entry.operation);
+        let response = self.convert_response(entry);
         let time = |us| Time { us, step: 0 };
         let call = Call {
             number,
@@ -83,7 +81,8 @@ impl<'a> Conversion<'a> {
         };
         self.history.calls.push(call);
         if let OperationOutcome::Everywhere { .. } = entry.ending {
-            let (request, response) = (Request::Confirm(number), Response::Confirmed);
+            let request = Request::Confirm(number);
+            let response = Response::Confirmed;
             self.add_implied_call(
                 Call {
                     request,

@@ -24,7 +24,8 @@ fn entry(node: u64, operation: Operation, t0: u64, t1: u64, outcome: Outcome) ->
 }
 
 fn acked_start(index: u64, t0: u64, t1: u64) -> HistoryEntry {
-    let (user, session) = ("u".to_owned(), Some("s".to_owned()));
+    let user = "u".to_owned();
+    let session = Some("s".to_owned());
     entry(1, Start { user, session }, t0, t1, Done { index })
 }
 
@@ -38,7 +39,8 @@ fn acked_revocation(index: u64, t0: u64, t1: u64) -> HistoryEntry {
 }
 
 fn user_revocation(except: Option<&str>) -> HistoryEntry {
-    let (user, except) = ("u".to_owned(), except.map(str::to_owned));
+    let user = "u".to_owned();
+    let except = except.map(str::to_owned);
     entry(1, RevokeUser { user, except }, 20, 30, Done { index: 2 })
 }
 
@@ -121,10 +123,8 @@ fn all_reads_must_see_confirmed_revocation() {
     let verifier_accept = accepted_read(crate::load::readers::VERIFIER_ID_BASE + 1, false, 31, 40);
     assert_after_start(&[rule], &[&confirmed, &accepted_read(2, false, 31, 40)]);
     assert_after_start(&[rule], &[&confirmed, &verifier_accept]);
-    let (first, second) = (
-        accepted_read(3, false, 31, 40),
-        accepted_read(2, false, 900, 990),
-    );
+    let first = accepted_read(3, false, 31, 40);
+    let second = accepted_read(2, false, 900, 990);
     assert_after_start(&[rule, rule], &[&confirmed, &first, &second]);
     assert_after_start(&[], &[&confirmed, &accepted_read(2, false, 30, 40)]);
     assert_after_start(&[], &[&acked_revocation(2, 20, 30), &verifier_accept]);
@@ -134,14 +134,16 @@ fn all_reads_must_see_confirmed_revocation() {
 
 #[test]
 fn strict_reads_must_be_linearizable() {
-    let (unknown, accept) = (revocation(20, 30, Unknown), accepted_read(2, true, 41, 50));
+    let unknown = revocation(20, 30, Unknown);
+    let accept = accepted_read(2, true, 41, 50);
     let reject = |node, t0, t1| rejected_read(node, true, "session_revoked", t0, t1);
     let rules = [STRICT_READ_STALE, ACCEPTED_AFTER_REJECTION];
     assert_after_start(&rules, &[&unknown, &reject(2, 31, 40), &accept]);
     assert_after_start(&rules[..1], &[&unknown, &reject(3, 31, 40), &accept]);
     assert_after_start(&[], &[&unknown, &reject(2, 31, 60), &accept]);
     // The only revocation finished before the successful read began.
-    let (revoke, accept) = (acked_revocation(2, 20, 30), accepted_read(2, true, 35, 60));
+    let revoke = acked_revocation(2, 20, 30);
+    let accept = accepted_read(2, true, 35, 60);
     let rules = [STRICT_READ_STALE, NO_LINEARIZATION_POINT];
     assert_after_start(&rules, &[&revoke, &accept, &reject(3, 40, 65)]);
 }
@@ -170,10 +172,8 @@ fn local_reads_must_respect_max_staleness() {
 
 #[test]
 fn revoked_session_must_stay_revoked() {
-    let (revoke, reject) = (
-        acked_revocation(2, 20, 90),
-        rejected_read(2, false, "session_revoked", 31, 40),
-    );
+    let revoke = acked_revocation(2, 20, 90);
+    let reject = rejected_read(2, false, "session_revoked", 31, 40);
     let accept = accepted_read(2, false, 41, 50);
     assert_after_start(&[ACCEPTED_AFTER_REJECTION], &[&revoke, &reject, &accept]);
     // Another node may lag behind, but not longer than max_staleness.
@@ -193,13 +193,18 @@ fn acknowledged_session_must_not_be_lost() {
 /// Generates a linearizable history of one session, in which each operation takes effect atomically
 /// between its start and end.
 fn generate_valid_history(rng: &mut Rng) -> Vec<HistoryEntry> {
-    let (mut now, mut index, mut entries) = (0, 0, vec![]);
-    let (mut is_active, mut rejected_by) = (false, [false; 4]);
+    let mut now = 0;
+    let mut index = 0;
+    let mut entries = vec![];
+    let mut is_active = false;
+    let mut rejected_by = [false; 4];
     for step in 0..40 {
-        let (t0, effective_at) = (now, now + 1 + rng.below(5));
+        let t0 = now;
+        let effective_at = now + 1 + rng.below(5);
         let t1 = effective_at + rng.below(5);
         now = t1 + 1 + rng.below(3);
-        let (node, strict) = (1 + rng.below(3), rng.percent(33));
+        let node = 1 + rng.below(3);
+        let strict = rng.percent(33);
         if step == 0 {
             index += 1;
             is_active = true;
@@ -221,7 +226,8 @@ fn generate_valid_history(rng: &mut Rng) -> Vec<HistoryEntry> {
 #[test]
 fn valid_histories_pass_and_mutated_ones_fail() {
     let mut rng = Rng::from_env("checker");
-    let (mut injected, mut detected) = (0, 0);
+    let mut injected = 0;
+    let mut detected = 0;
     for _ in 0..1_000 {
         let valid = generate_valid_history(&mut rng);
         let violations = history_violations(&valid, STALENESS_MS);
@@ -281,7 +287,8 @@ fn mutate_history(valid: &[HistoryEntry]) -> Vec<Vec<HistoryEntry>> {
 #[test]
 fn detects_session_created_by_rejected_start() {
     let rules = |outcome: Outcome, sessions: &[&str]| {
-        let (user, session) = ("u".to_owned(), None);
+        let user = "u".to_owned();
+        let session = None;
         let start = Start { user, session };
         let list = Operation::List {
             user: "u".to_owned(),
@@ -306,7 +313,8 @@ fn detects_session_created_by_rejected_start() {
 /// a load.
 fn violated_value_rules(steps: &[(u64, Option<Outcome>)]) -> Vec<&'static str> {
     let entries = steps.iter().zip(0..).map(|((save, outcome), step)| {
-        let (session, save) = ("s".to_owned(), *save);
+        let session = "s".to_owned();
+        let save = *save;
         let operation = match outcome {
             Some(_) => Operation::Save { session, save },
             None => Operation::Load { session, save },
@@ -343,7 +351,8 @@ fn detects_read_of_overwritten_value() {
 
 #[test]
 fn unacknowledged_save_may_apply_late_or_never() {
-    let (unknown, acked) = ((1, Some(Unknown)), (2, Some(Acknowledged)));
+    let unknown = (1, Some(Unknown));
+    let acked = (2, Some(Acknowledged));
     assert!(violated_value_rules(&[acked.clone(), unknown.clone(), (2, None)]).is_empty());
     assert!(violated_value_rules(&[unknown, acked, (2, None), (1, None)]).is_empty());
 }
@@ -390,10 +399,8 @@ fn complete_ordered_feed_is_valid() {
 
 #[test]
 fn detects_missing_duplicate_and_reordered_events() {
-    let (hello, heartbeat) = (
-        |connection, index| event(connection, "hello", index),
-        || event(1, "heartbeat", 6),
-    );
+    let hello = |connection, index| event(connection, "hello", index);
+    let heartbeat = || event(1, "heartbeat", 6);
     let revoked = |connection, index| event(connection, "revocation", index);
     for (events, acknowledged, rule) in [
         ([hello(1, 3), heartbeat()], Some(4), FEED_GAP),

@@ -386,12 +386,13 @@ impl Layout {
 fn create_node_layout(dir: &Path, binary: &Path, id: u64, addresses: &[SocketAddr]) -> NodeLayout {
     let node_dir = dir.join(format!("node-{id}"));
     std::fs::create_dir(&node_dir).expect("a temporary directory can be written");
-    let (api, admin, peer, redis) = (addresses[0], addresses[1], addresses[2], addresses[3]);
-    let (config_file, data_dir, log_file) = (
-        node_dir.join("curfew.toml"),
-        node_dir.join("data"),
-        node_dir.join("log"),
-    );
+    let api = addresses[0];
+    let admin = addresses[1];
+    let peer = addresses[2];
+    let redis = addresses[3];
+    let config_file = node_dir.join("curfew.toml");
+    let data_dir = node_dir.join("data");
+    let log_file = node_dir.join("log");
     NodeLayout {
         id,
         binary: binary.to_owned(),

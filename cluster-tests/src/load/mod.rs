@@ -35,7 +35,8 @@ pub fn with_workers<T>(
     let stop = AtomicBool::new(false);
     std::thread::scope(|scope| {
         let stop_guard = SetOnDrop(&stop);
-        let (work, stop) = (&work, &stop);
+        let work = &work;
+        let stop = &stop;
         for id in 0..threads {
             scope.spawn(move || work(id, stop));
         }
@@ -58,10 +59,8 @@ impl Drop for SetOnDrop<'_> {
 fn run_client(cluster: &TestCluster, id: u64, mut rng: Rng, nodes: &[u64], stop: &AtomicBool) {
     // No other client logs in as this user, so the history contains all of its logins.
     let user = format!("load-{id}");
-    let (client, mut redis) = (
-        cluster.client(&user).without_retries(),
-        StoredSessionClient::new(cluster, &user),
-    );
+    let client = cluster.client(&user).without_retries();
+    let mut redis = StoredSessionClient::new(cluster, &user);
     let mut sessions: Vec<StartedSession> = Vec::new();
     while !stop.load(Ordering::SeqCst) {
         let node = *rng.pick(nodes);

@@ -32,13 +32,15 @@ pub fn with_revocations<T>(
     let nodes: Vec<SocketAddr> = (1..=3)
         .map(|id| cluster.api(id).parse().expect("an address"))
         .collect();
-    let (count, stop) = (AtomicU64::new(0), AtomicBool::new(false));
+    let count = AtomicU64::new(0);
+    let stop = AtomicBool::new(false);
     std::thread::scope(|scope| {
         let panic_guard = SetOnDrop(&stop);
         let handles: Vec<_> = (0..workers)
             .map(|id| {
                 let mut worker = Worker::new(id, &nodes, cluster.root_key());
-                let (count, stop) = (&count, &stop);
+                let count = &count;
+                let stop = &stop;
                 scope.spawn(move || {
                     while count.load(Ordering::SeqCst) < target && !stop.load(Ordering::SeqCst) {
                         worker.start_session(count);

@@ -68,7 +68,8 @@ impl MockProvider {
         let key = ProviderKey::generate(Self::KID);
         let jwks = Arc::new(Mutex::new(Some(key.key_set())));
         let key_fetches = Arc::<AtomicU64>::default();
-        let (counter, keys) = (key_fetches.clone(), jwks.clone());
+        let counter = key_fetches.clone();
+        let keys = jwks.clone();
         let server = Server::start(move |issuer, request| {
             let Some(keys) = keys.lock().expect("lock not poisoned").clone() else {
                 return Some((503, String::new()));

@@ -32,7 +32,8 @@ impl Server {
             address: listener.local_addr().expect("an address"),
             is_stopped: Arc::default(),
         };
-        let (url, is_stopped) = (server.url(), server.is_stopped.clone());
+        let url = server.url();
+        let is_stopped = server.is_stopped.clone();
         std::thread::spawn(move || {
             let streams = listener.incoming().flatten();
             for stream in streams.take_while(|_| !is_stopped.load(Ordering::SeqCst)) {
@@ -70,7 +71,8 @@ fn serve(mut stream: &TcpStream, handler: impl FnOnce(Request) -> Response) -> i
 }
 
 fn read_request(stream: &TcpStream) -> io::Result<Request> {
-    let (mut reader, mut head) = (BufReader::new(stream), String::new());
+    let mut reader = BufReader::new(stream);
+    let mut head = String::new();
     while !head.ends_with("\r\n\r\n") {
         if reader.read_line(&mut head)? == 0 {
             return Err(io::ErrorKind::UnexpectedEof.into());

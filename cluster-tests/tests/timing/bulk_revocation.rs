@@ -76,7 +76,9 @@ fn nodes_stay_fresh_during_bulk_revocation() {
     let stop = AtomicBool::new(false);
     let revocation = thread::scope(|scope| {
         for node in 1..=3 {
-            let (cluster, survivor, stop) = (&cluster, &survivor, &stop);
+            let cluster = &cluster;
+            let survivor = &survivor;
+            let stop = &stop;
             scope.spawn(move || assert_stays_fresh(&cluster.client("fresh"), node, survivor, stop));
         }
         let revocation = client

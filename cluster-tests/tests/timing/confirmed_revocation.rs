@@ -39,11 +39,9 @@ fn no_node_or_verifier_accepts_a_session_after_confirmed_revocation() {
     let cluster =
         TestCluster::launch_with(ClusterPlan::new("confirmed_revocation", 3).production_timers());
     let client = cluster.client("test").confirm_everywhere();
-    let (healthy, slow, partitioned) = (
-        ProxiedVerifier::start(&cluster, 1),
-        ProxiedVerifier::start(&cluster, 2),
-        ProxiedVerifier::start(&cluster, 3),
-    );
+    let healthy = ProxiedVerifier::start(&cluster, 1);
+    let slow = ProxiedVerifier::start(&cluster, 2);
+    let partitioned = ProxiedVerifier::start(&cluster, 3);
     let verifiers = [&healthy, &slow, &partitioned];
     let first = client.start_with_retry(1, "first");
     let victim = client.start_with_retry(2, "victim");
@@ -190,10 +188,8 @@ impl<'a> LatencyBudget<'a> {
     fn check(self, revocations: &[&AckedRevocation]) {
         self.stop.store(true, Ordering::SeqCst);
         self.writer.join().expect("writer thread panicked");
-        let (scheduling_latency, round_trip) = (
-            self.scheduling_monitor.finish(),
-            Duration::from_micros(self.slowest_write_us.load(Ordering::SeqCst)),
-        );
+        let scheduling_latency = self.scheduling_monitor.finish();
+        let round_trip = Duration::from_micros(self.slowest_write_us.load(Ordering::SeqCst));
         let staleness = Duration::from_millis(PRODUCTION_STALENESS_MS);
         let bound = staleness
             + staleness / 1_000

@@ -130,7 +130,8 @@ fn check_pipelined_commands(cluster: &TestCluster) {
     const READS: usize = 200;
     let connect =
         |id| RedisClient::connect(cluster.redis(id), cluster.root_key()).expect("a connection");
-    let (mut remote, mut local) = (connect(4), connect(1));
+    let mut remote = connect(4);
+    let mut local = connect(1);
     let values: Vec<_> = (0..SAVES).map(|n| json!({"n": n}).to_string()).collect();
     for value in &values {
         remote

@@ -290,7 +290,8 @@ impl Archive {
             let file = self.storage.read(&self.directory.join(name))?;
             let content = BackupReader::decrypt(file, self.secrets.as_deref())?;
             let header = content.header().clone();
-            let (mut content, mut line) = (BufReader::new(content), Vec::new());
+            let mut content = BufReader::new(content);
+            let mut line = Vec::new();
             let result = content
                 .by_ref()
                 .take(MANIFEST_BYTES_MAX)

@@ -72,7 +72,8 @@ struct Progress {
 impl Progress {
     fn advance(&mut self, index: LogIndex, until: Timestamp) {
         if Some(index) >= self.archived_index {
-            (self.archived_index, self.status.until) = (Some(index), Some(until));
+            self.archived_index = Some(index);
+            self.status.until = Some(until);
         }
     }
 
@@ -111,7 +112,8 @@ impl Archiver {
         view: View,
         tracker: ChangeTracker,
     ) -> Self {
-        let (pending, progress) = (Mutex::new(tracker.take()), Mutex::default());
+        let pending = Mutex::new(tracker.take());
+        let progress = Mutex::default();
         Self {
             archive,
             settings,
@@ -157,7 +159,8 @@ impl Archiver {
         if head.as_ref().map(|head| head.key_source) != Some(self.archive.key_source()) {
             progress.base = None;
         }
-        (progress.head, progress.head_changed_ms) = (head, Some(now_ms));
+        progress.head = head;
+        progress.head_changed_ms = Some(now_ms);
         progress.is_ahead_of_cluster = false;
     }
 
@@ -226,7 +229,8 @@ impl Archiver {
             return Ok(None);
         };
         if pending.index > archived {
-            let (index, node) = (pending.index, self.settings.node);
+            let index = pending.index;
+            let node = self.settings.node;
             let file = ArchiveFile {
                 index,
                 after: Some(archived),
@@ -250,7 +254,8 @@ impl Archiver {
         writer: Option<NodeId>,
     ) -> Result<(), ArchiveError> {
         let state = self.view.read();
-        let (sessions, lineage) = (state.active_session_count(), state.lineage());
+        let sessions = state.active_session_count();
+        let lineage = state.lineage();
         drop(state);
         self.archive.write_head(
             index,
@@ -283,7 +288,8 @@ impl Archiver {
         if !(is_due && progress.status.is_writer && progress.next_file_timestamp().is_some()) {
             return Ok(());
         }
-        let (archived, mut base) = (progress.archived_index, progress.base.map(|(base, _)| base));
+        let archived = progress.archived_index;
+        let mut base = progress.base.map(|(base, _)| base);
         progress.checked_ms = None;
         drop(progress);
 
@@ -328,13 +334,15 @@ impl Archiver {
         now_ms: u64,
     ) -> Result<Option<ArchiveFile>, ArchiveError> {
         let progress = self.progress();
-        let (timestamp, archived) = (progress.next_file_timestamp(), progress.archived_index);
+        let timestamp = progress.next_file_timestamp();
+        let archived = progress.archived_index;
         drop(progress);
         let state = self.view.read();
         let Some(until) = timestamp.filter(|_| Some(state.last_applied()) >= archived) else {
             return Ok(None);
         };
-        let (index, snapshot) = (state.last_applied(), state.freeze());
+        let index = state.last_applied();
+        let snapshot = state.freeze();
         let digest = (state.digest_algorithm(), state.digest());
         drop(state);
 
@@ -364,7 +372,8 @@ impl Archiver {
         if Some(index) > progress.archived_index {
             progress.advance(index, until);
         }
-        (progress.base, progress.status.has_gap) = (Some((base, now_ms)), false);
+        progress.base = Some((base, now_ms));
+        progress.status.has_gap = false;
         Ok(Some(base))
     }
 

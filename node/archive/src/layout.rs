@@ -34,7 +34,9 @@ impl ArchiveFile {
     pub(crate) fn parse(name: &str) -> Option<Self> {
         let mut numbers = name.split_once('.')?.0.rsplit('-');
         let mut next = || numbers.next()?.parse().ok();
-        let (node, index, after) = (next()?, next()?, next());
+        let node = next()?;
+        let index = next()?;
+        let after = next();
         Some(Self { index, after, node }).filter(|file| file.name() == name)
     }
 

@@ -36,9 +36,11 @@ impl ExportFile {
             return Ok(None);
         }
         let mut reader = ExportReader::new(BufReader::new(&file))?;
-        let (mut api_keys, mut policy) = (None, None);
+        let mut api_keys = None;
+        let mut policy = None;
         while let Some(part) = reader.next_part()? {
-            (api_keys, policy) = (part.api_keys.or(api_keys), Some(part.policy));
+            api_keys = part.api_keys.or(api_keys);
+            policy = Some(part.policy);
         }
         let ExportReader {
             bytes_read,
@@ -100,14 +102,18 @@ impl ExportFile {
 
     /// Appends `part` and syncs the file.
     pub fn append(&mut self, mut part: ExportPart) -> io::Result<()> {
-        let (position, until, policy) = (part.position.0, part.until.0, part.policy);
+        let position = part.position.0;
+        let until = part.until.0;
+        let policy = part.policy;
         let api_keys = part.api_keys.take();
         if api_keys != self.api_keys {
             part.api_keys.clone_from(&api_keys);
         }
         self.write_line(&part)?;
-        (self.position, self.until, self.api_keys, self.policy) =
-            (position, Some(until), api_keys, Some(policy));
+        self.position = position;
+        self.until = Some(until);
+        self.api_keys = api_keys;
+        self.policy = Some(policy);
         Ok(())
     }
 
@@ -203,7 +209,8 @@ impl<R: BufRead> ExportReader<R> {
         if !is_hash_valid || header.cluster.0 != after.cluster {
             return Err(ExportError::Damaged(1));
         }
-        (reader.start, reader.position) = (after, after);
+        reader.start = after;
+        reader.position = after;
         Ok(reader)
     }
 
@@ -215,15 +222,17 @@ impl<R: BufRead> ExportReader<R> {
         let Some((part, is_hash_valid)) = self.read_object::<ExportPart>()? else {
             return Ok(None);
         };
-        let (AsText(after), AsText(position), AsText(until)) =
-            (part.after, part.position, part.until);
+        let AsText(after) = part.after;
+        let AsText(position) = part.position;
+        let AsText(until) = part.until;
         if after != self.position {
             return Err(ExportError::Gap(self.line_number));
         }
         if !is_hash_valid || position.cluster != after.cluster || position.index < after.index {
             return Err(ExportError::Damaged(self.line_number));
         }
-        (self.position, self.until) = (position, Some(until));
+        self.position = position;
+        self.until = Some(until);
         Ok(Some(part))
     }
 

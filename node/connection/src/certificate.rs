@@ -88,10 +88,8 @@ impl Certificate {
     /// expires soon.
     #[must_use]
     pub fn validity_warning(&self, now: Timestamp) -> Option<String> {
-        let (valid_from, expires_at) = (
-            self.valid_from.map(timestamp_from_seconds),
-            self.expires_at.map(timestamp_from_seconds),
-        );
+        let valid_from = self.valid_from.map(timestamp_from_seconds);
+        let expires_at = self.expires_at.map(timestamp_from_seconds);
         if let Some(valid_from) = valid_from.filter(|valid_from| now < *valid_from) {
             return Some(format!(
                 "is not valid before {valid_from}: correct this machine's clock, or replace the certificate"
@@ -205,8 +203,8 @@ mod tests {
 
     #[test]
     fn error_identifies_the_invalid_file() {
-        let ((certificate, key), (_, other_key)) =
-            (generate_certificate(|_| {}), generate_certificate(|_| {}));
+        let (certificate, key) = generate_certificate(|_| {});
+        let (_, other_key) = generate_certificate(|_| {});
         let parse_error =
             |certificate: &str, key: &str| Certificate::from_pem(certificate, key).unwrap_err();
         assert!(

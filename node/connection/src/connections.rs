@@ -312,11 +312,9 @@ mod tests {
     #[test]
     fn idle_connection_is_closed_after_timeout() {
         let connections = Connections::new("test", 100, IdlePolicy::CloseAll);
-        let (unused, active, streaming) = (
-            register(&connections),
-            register(&connections),
-            register(&connections),
-        );
+        let unused = register(&connections);
+        let active = register(&connections);
+        let streaming = register(&connections);
         let _stream = RequestGuard::new(streaming.connection.clone());
         advance_ticks(&connections, IDLE_TICKS_MAX - 1);
         drop(RequestGuard::new(active.connection.clone()));
@@ -330,7 +328,8 @@ mod tests {
     #[test]
     fn pooled_connections_do_not_time_out() {
         let connections = Connections::new("test", 8, IdlePolicy::CloseUnused);
-        let (unused, used) = (register(&connections), register(&connections));
+        let unused = register(&connections);
+        let used = register(&connections);
         drop(RequestGuard::new(used.connection.clone()));
         advance_ticks(&connections, 2 * IDLE_TICKS_MAX);
         assert!(is_closed(&unused) && !is_closed(&used));

@@ -186,7 +186,8 @@ impl TlsServer {
 
     /// Performs the TLS handshake. Returns `None` if it fails or the client sends nothing.
     async fn accept(&self, stream: TcpStream) -> Option<TlsStream<TcpStream>> {
-        let (deadline, mut first_byte) = (wait::Deadline::after(HANDSHAKE_TIMEOUT), [0]);
+        let deadline = wait::Deadline::after(HANDSHAKE_TIMEOUT);
+        let mut first_byte = [0];
         let client_ip = stream.peer_addr().ok()?.ip();
         // A load balancer's port check sends nothing, and doesn't count as a failed handshake.
         let peeked = wait::timeout_at(deadline, stream.peek(&mut first_byte)).await;

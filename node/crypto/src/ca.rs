@@ -83,10 +83,8 @@ pub fn create(secrets: &SecretRing, secret_id: [u8; 8], now: Timestamp) -> Resul
 pub fn cross_sign(secrets: &SecretRing, signing: &Ca, next: Ca) -> Result<SecondaryCa, CaError> {
     let certify = |subject: &Ca, signer: &Ca| -> Result<String, CaError> {
         let params = ca_params(&subject.name, subject.expires_at);
-        let (subject, signer) = (
-            load_issuer(secrets, subject)?,
-            load_issuer(secrets, signer)?,
-        );
+        let subject = load_issuer(secrets, subject)?;
+        let signer = load_issuer(secrets, signer)?;
         Ok(params.signed_by(subject.key(), &signer)?.pem())
     };
     Ok(SecondaryCa {
@@ -152,7 +150,8 @@ fn common_params(name: &str, not_before: Timestamp, not_after: Timestamp) -> Cer
     let mut params = CertificateParams::default();
     params.distinguished_name = DistinguishedName::new();
     params.distinguished_name.push(DnType::CommonName, name);
-    (params.not_before, params.not_after) = (to_date_time(not_before), to_date_time(not_after));
+    params.not_before = to_date_time(not_before);
+    params.not_after = to_date_time(not_after);
     params.use_authority_key_identifier_extension = true;
     params
 }

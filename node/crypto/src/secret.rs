@@ -94,11 +94,9 @@ impl ClusterSecret {
             hkdf::Prk::new_less_safe(hkdf::HKDF_SHA256, &derive::<32>(&root, LABEL_BACKUP));
         let admission_prk =
             hkdf::Prk::new_less_safe(hkdf::HKDF_SHA256, &derive::<32>(&root, LABEL_ADMIT));
-        let (id, peer_key, log_key) = (
-            derive(&root, LABEL_ID),
-            derive(&root, LABEL_PEER),
-            derive(&root, LABEL_LOG),
-        );
+        let id = derive(&root, LABEL_ID);
+        let peer_key = derive(&root, LABEL_PEER);
+        let log_key = derive(&root, LABEL_LOG);
         Ok(Self {
             bytes: bytes.to_vec(),
             id,
@@ -613,7 +611,9 @@ mod tests {
 
     #[test]
     fn unseal_requires_matching_scope_and_body() {
-        let (scope, body_hash, issued_secret) = ([1; 32], [2; 32], [3; 32]);
+        let scope = [1; 32];
+        let body_hash = [2; 32];
+        let issued_secret = [3; 32];
         let sealed = ring(&[1, 2]).seal(&scope, &body_hash, &issued_secret, [4; 12]);
         assert_eq!(
             ring(&[2, 1]).unseal(&scope, &body_hash, &sealed),
@@ -666,7 +666,8 @@ mod tests {
 
             let mut flipped = wrapped.clone();
             let bit = flip.index(8 * (wrapped.nonce.len() + wrapped.ciphertext.len()));
-            let (byte, mask) = (bit / 8, 1 << (bit % 8));
+            let byte = bit / 8;
+            let mask = 1 << (bit % 8);
             match byte.checked_sub(wrapped.nonce.len()) {
                 None => flipped.nonce[byte] ^= mask,
                 Some(index) => flipped.ciphertext[index] ^= mask,

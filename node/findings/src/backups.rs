@@ -24,7 +24,8 @@ impl BackupChecker<'_> {
     /// Reports failed or overdue backups and archive problems.
     pub(super) fn check_health(&self, has_details: bool) -> Vec<Finding> {
         let failed = self.members.iter().filter_map(|member| {
-            let (id, backups) = (member.node_id, member.backups.as_ref()?);
+            let id = member.node_id;
+            let backups = member.backups.as_ref()?;
             let at = backups.failed_at.filter(|at| Some(*at) > backups.last_at)?;
             let reason = backups.failure.as_ref().filter(|_| has_details);
             let title = format!("The backup on node {id} failed at {at}");

@@ -97,7 +97,9 @@ impl LogoutChecker<'_> {
         let last = rejections
             .filter(is_unresolved)
             .max_by_key(|rejection| rejection.last_at)?;
-        let (at, kind, error) = (last.last_at, last.kind.name(), &last.last_error);
+        let at = last.last_at;
+        let kind = last.kind.name();
+        let error = &last.last_error;
         Some(format!(
             "At {at}, a {kind} for `{application}` was rejected: {error}."
         ))
@@ -128,7 +130,8 @@ impl LogoutChecker<'_> {
     /// Unlinked logins alone don't indicate a problem, because they may be password logins.
     fn check_unlinked_logins(&self, record: &ProviderRecord) -> Option<Finding> {
         let provider = &record.provider;
-        let (name, application) = (&provider.name, &provider.application);
+        let name = &provider.name;
+        let application = &provider.application;
         let has_no_link = self.state.linked_session_count(provider) == 0;
         let title = match record.unmatched_logout_at {
             Some(at) if has_no_link || self.now.ms_since(at) < REPORT_WINDOW_MS => format!(
@@ -150,7 +153,8 @@ impl LogoutChecker<'_> {
 
     fn check_missing_logins(&self, record: &ProviderRecord) -> Option<Finding> {
         let provider = &record.provider;
-        let (name, application) = (&provider.name, &provider.application);
+        let name = &provider.name;
+        let application = &provider.application;
         (record.has_only_unmatched_logouts() && self.state.linked_session_count(provider) == 0).then(|| {
             let title = format!("Logouts are arriving from `{name}`, but Curfew has no logins for `{application}`");
             Check::LoginsMissing
@@ -260,7 +264,8 @@ pub fn last_logout_finding(record: &ProviderRecord) -> Option<Finding> {
 
 fn check_signal_stream(record: &ProviderRecord) -> Option<Finding> {
     record.stream.is_stopped.then(|| {
-        let (name, at) = (&record.provider.name, record.stream.issued_at);
+        let name = &record.provider.name;
+        let at = record.stream.issued_at;
         Check::SignalsStopped
             .finding(
                 format!("The provider `{name}` stopped its Shared Signals stream at {at}"),

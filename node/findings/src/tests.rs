@@ -113,8 +113,11 @@ fn names(findings: &[Finding]) -> Vec<&str> {
 fn kill(status: &mut ClusterStatus, id: usize) {
     status.failure_tolerance = Some(0);
     let member = &mut status.members[id - 1];
-    (member.reachable, member.unreachable_since) = (Some(false), Some(Timestamp(NOW)));
-    (member.fresh, member.backups, member.health) = (None, None, None);
+    member.reachable = Some(false);
+    member.unreachable_since = Some(Timestamp(NOW));
+    member.fresh = None;
+    member.backups = None;
+    member.health = None;
 }
 
 fn health(status: &mut ClusterStatus, id: usize) -> &mut MemberHealth {
@@ -156,7 +159,8 @@ fn healthy_cluster_has_one_finding() {
 #[test]
 fn unjoined_node_reports_what_it_is_waiting_for() {
     let findings = check_health(|status| {
-        (status.cluster_id, status.waiting_for) = (None, Some("start node 2".into()))
+        status.cluster_id = None;
+        status.waiting_for = Some("start node 2".into());
     });
     assert_eq!(names(&findings), ["not_formed"]);
     assert_eq!(findings[0].remedy, ["Node 1 reports: start node 2."]);
@@ -397,7 +401,8 @@ fn only_application_facing_certificates_affect_readiness() {
 
 #[test]
 fn reports_failed_and_overdue_backups() {
-    let (day, week) = (Some(86_400), Some(7 * 86_400));
+    let day = Some(86_400);
+    let week = Some(7 * 86_400);
     for (backups, expected_health, expected_readiness) in [
         (
             backup_status(day, NOW - HOUR, Some(NOW)),
@@ -496,10 +501,8 @@ fn suggests_higher_max_staleness_for_distant_voters() {
         "{findings:?}"
     );
     let with_higher_limit = check_health(|status| {
-        (
-            status.extra_failover_ms,
-            status.node.freshness.max_staleness_ms,
-        ) = (1_600, 3_000);
+        status.extra_failover_ms = 1_600;
+        status.node.freshness.max_staleness_ms = 3_000;
     });
     assert_eq!(names(&with_higher_limit), ["healthy"]);
 }

@@ -64,7 +64,8 @@ pub fn start_http(
     let tls = TlsServer::start(name, tls, plaintext_response, failures)?;
     socket.serve(|connections, stop_signal| {
         move || {
-            let (tls, stop) = (tls.clone(), stop_signal.clone());
+            let tls = tls.clone();
+            let stop = stop_signal.clone();
             let accept = move |stream| tls.clone().accept_until(stream, stop.stopped());
             serve_http(
                 routes.clone(),
@@ -102,16 +103,19 @@ where
         .graceful_shutdown_signal(move || stop_signal.stopped())
         .finish(app);
     fn_factory(move || {
-        let (http, connections, accept) =
-            (http.new_service(()), connections.clone(), accept.clone());
+        let http = http.new_service(());
+        let connections = connections.clone();
+        let accept = accept.clone();
         async move {
             let http = Rc::new(http.await?);
             Ok::<_, ()>(fn_service(move |stream: TcpStream| {
                 // Nagle's algorithm would hold back a revocation until the client's kernel has
                 // acknowledged the previous heartbeat.
                 let _ = stream.set_nodelay(true);
-                let (client, handshake) = (stream.peer_addr().ok(), accept(stream));
-                let (http, connections) = (http.clone(), connections.clone());
+                let client = stream.peer_addr().ok();
+                let handshake = accept(stream);
+                let http = http.clone();
+                let connections = connections.clone();
                 async move {
                     // Box this large future. Otherwise, every async function that it passes through
                     // would reserve space for a copy, per connection.

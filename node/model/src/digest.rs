@@ -189,7 +189,8 @@ mod tests {
             row in prop::collection::vec(any::<u8>(), 9..1_200),
             bit: prop::sample::Index,
         ) {
-            let (mut corrupted, bit) = (row.clone(), bit.index(row.len() * 8));
+            let mut corrupted = row.clone();
+            let bit = bit.index(row.len() * 8);
             corrupted[bit / 8] ^= 1 << (bit % 8);
             for level in LEVELS {
                 let bytes = |row: &[u8]| digest(level, &[]).with_rows([row.split_at(9)]).to_bytes();

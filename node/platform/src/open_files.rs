@@ -62,10 +62,8 @@ impl ConnectionLimits {
     /// Divides an open file limit among the listeners. `api` and `redis` get equal shares.
     #[must_use]
     pub fn from_file_limit(limit: usize, workers: WorkerCounts) -> Self {
-        let (admin, peer) = (
-            (limit / 16).clamp(CONNECTIONS_MIN, ADMIN_CONNECTIONS_MAX),
-            (limit / 8).clamp(CONNECTIONS_MIN, PEER_CONNECTIONS_MAX),
-        );
+        let admin = (limit / 16).clamp(CONNECTIONS_MIN, ADMIN_CONNECTIONS_MAX);
+        let peer = (limit / 8).clamp(CONNECTIONS_MIN, PEER_CONNECTIONS_MAX);
         let rest = limit.saturating_sub(reserved_files(workers) + admin + peer);
         let (api, redis) = if workers.redis == 0 {
             (rest.max(CONNECTIONS_MIN), 0)

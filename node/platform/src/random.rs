@@ -98,7 +98,8 @@ thread_local! {
 impl IdPool {
     fn take(&mut self) -> [u8; 16] {
         if self.remaining == 0 {
-            (self.bytes, self.remaining) = (bytes(), 512 / 16);
+            self.bytes = bytes();
+            self.remaining = 512 / 16;
         }
         self.remaining -= 1;
         let (ids, _) = self.bytes.as_chunks();

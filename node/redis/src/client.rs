@@ -148,7 +148,8 @@ impl ClientState {
         clock: &Clock,
         args: Args<'_>,
     ) -> CompletedCommand {
-        let (started, audit) = (clock.boot(), AuditContext::default());
+        let started = clock.boot();
+        let audit = AuditContext::default();
         let mut uppercase = [0; COMMAND_NAME_MAX_BYTES];
         let name = to_uppercase(args.name(), &mut uppercase);
         let (command, reply) = match name {
@@ -160,7 +161,8 @@ impl ClientState {
                 )
             }
             "EXEC" if args.len() > 1 => {
-                (self.transaction, self.watched) = (None, WatchedKeys::default());
+                self.transaction = None;
+                self.watched = WatchedKeys::default();
                 let error = "EXECABORT Transaction discarded because of: wrong number of arguments for 'exec' command";
                 ("EXEC", Err(CommandError::new(error)))
             }

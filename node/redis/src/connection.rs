@@ -76,7 +76,8 @@ impl RespService for RedisService {
         let mut stopped = pin!(stopped.fuse());
         let mut requests = RequestReader::default();
         let mut output = BytesMut::new();
-        let (connection, address) = (peer.id, client.address().map(display));
+        let connection = peer.id;
+        let address = client.address().map(display);
         let span =
             tracing::debug_span!(target: WRITES_TARGET, "redis", connection, client = address);
         loop {
@@ -173,7 +174,8 @@ impl RedisService {
         output: &mut BytesMut,
     ) -> io::Result<Result<(), CloseReason>> {
         // The guard marks the connection as busy. Unauthenticated connections always count as idle.
-        let (mut request_guard, mut batch) = (None, CommandBatch::default());
+        let mut request_guard = None;
+        let mut batch = CommandBatch::default();
         let mut last_flush = self.clock.boot();
         loop {
             if client.is_authenticated() && request_guard.is_none() {

@@ -28,7 +28,8 @@ impl ClientState {
     /// `HELLO [version [AUTH user password] [SETNAME name]]`
     pub(crate) async fn hello(&mut self, node: Option<&Service>, args: Args<'_>) -> CommandReply {
         let version = self.version.negotiate(args.get(1))?;
-        let (mut rest, mut name) = (args.iter_from(2), None);
+        let mut rest = args.iter_from(2);
+        let mut name = None;
         while let Some(option) = rest.next() {
             if is_option(option, "AUTH") {
                 let (user, password) = rest.next().zip(rest.next()).ok_or(CommandError::SYNTAX)?;

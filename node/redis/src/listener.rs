@@ -70,7 +70,8 @@ impl RedisListener {
             )
         };
         let tls = self.tls.map(start_tls).transpose()?;
-        let (mut servers, mut sentinel) = (Vec::new(), None);
+        let mut servers = Vec::new();
+        let mut sentinel = None;
         if let Some(listener) = self.sentinel {
             let shared = Arc::new(Sentinel::new(
                 service.clone(),

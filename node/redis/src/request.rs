@@ -138,7 +138,9 @@ impl RequestReader {
             return;
         }
         self.buffer.advance(self.consumed_bytes);
-        (self.consumed_bytes, self.position, self.exceeded_limit) = (0, 0, None);
+        self.consumed_bytes = 0;
+        self.position = 0;
+        self.exceeded_limit = None;
         self.arg_ranges.clear();
         if self.buffer.is_empty() && self.buffer.capacity() > IDLE_BUFFER_MAX_BYTES {
             self.buffer = BytesMut::new();
@@ -157,7 +159,8 @@ impl RequestReader {
             let Some((length, start)) = self.parse_arg_header()? else {
                 return Ok(false);
             };
-            (self.skip_bytes, self.skip_args) = (start + length + 2, self.skip_args - 1);
+            self.skip_bytes = start + length + 2;
+            self.skip_args = self.skip_args - 1;
         }
     }
 
@@ -242,7 +245,8 @@ impl RequestReader {
             return Err(ProtocolError::InvalidBulkString);
         }
         self.arg_ranges.push(to_u32_range(start..end));
-        (self.position, self.remaining_args) = (end + 2, self.remaining_args - 1);
+        self.position = end + 2;
+        self.remaining_args = self.remaining_args - 1;
         Ok(true)
     }
 

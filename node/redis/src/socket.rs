@@ -78,8 +78,9 @@ impl<S: RespService> RespServer<S> {
         };
         socket.serve(|connections, stopping| {
             let serve = move |stream: TcpStream| {
-                let (server, connections, stopping) =
-                    (server.clone(), connections.clone(), stopping.clone());
+                let server = server.clone();
+                let connections = connections.clone();
+                let stopping = stopping.clone();
                 async move {
                     connections.serve(server.serve(stream, &stopping)).await;
                     Ok::<_, ()>(())
@@ -101,7 +102,8 @@ impl<S: RespService> RespServer<S> {
             address: stream.peer_addr().ok(),
             connected_at: earliest_arrival(&self.clock),
         };
-        let (listener, id) = (S::NAME, peer.id);
+        let listener = S::NAME;
+        let id = peer.id;
         let client = peer.address.map(|address| display(address.ip()));
         tracing::debug!(target: LOG_TARGET, listener, id, client, "a Redis client connected");
         let result = match self.tls.clone() {

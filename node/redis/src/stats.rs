@@ -93,7 +93,8 @@ pub(crate) fn format_command_stats() -> String {
     }
     let mut text = String::new();
     for (name, (calls, us, failed)) in commands {
-        let (name, us_per_call) = (name.to_ascii_lowercase(), us / calls.max(1));
+        let name = name.to_ascii_lowercase();
+        let us_per_call = us / calls.max(1);
         // Writing to a `String` cannot fail.
         let _ = write!(
             text,

@@ -78,9 +78,11 @@ impl QueuedTransaction {
         is_atomic: bool,
     ) -> CommandReply {
         let clock = &store.call.service.clock;
-        let (mut replies, mut rest) = (Vec::new(), self.commands.as_slice());
+        let mut replies = Vec::new();
+        let mut rest = self.commands.as_slice();
         while let [first, tail @ ..] = rest {
-            let (started, args) = (clock.boot(), first.args.as_args());
+            let started = clock.boot();
+            let args = first.args.as_args();
             let call = CommandCall::new(store, connection, args);
             let lifetime = tail
                 .first()
@@ -116,7 +118,8 @@ fn merged_set_lifetime(
     second: &QueuedCommand,
     now: Timestamp,
 ) -> Option<Lifetime> {
-    let (set, expiry) = (first.args.as_args(), second.args.as_args());
+    let set = first.args.as_args();
+    let expiry = second.args.as_args();
     let is_simple_set = first.command.name == "SET" && set.len() == 3 && expiry.len() == 3;
     if !is_simple_set || set.get(1) != expiry.get(1) {
         return None;

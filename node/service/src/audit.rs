@@ -53,7 +53,8 @@ impl AuditContext {
     /// Sets an audited call's target and the caller-supplied reason.
     pub fn set_target(&self, target: Option<String>, reason: Option<&str>) {
         if let Some(details) = &mut *self.0.borrow_mut() {
-            (details.target, details.reason) = (target, reason.map(redact_credential));
+            details.target = target;
+            details.reason = reason.map(redact_credential);
         }
     }
 

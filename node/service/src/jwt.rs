@@ -72,7 +72,8 @@ pub fn verify_detailed(
     jwt: &str,
     audience: Option<&str>,
 ) -> Result<Result<VerifiedJwt, VerifyError>, Problem> {
-    let (keys, now_ms) = (signing_keys(service)?, service.cluster.now().0);
+    let keys = signing_keys(service)?;
+    let now_ms = service.cluster.now().0;
     let issuers: Vec<String> = {
         let state = service.cluster.view().read();
         let is_issuer = |name: &str| accepted_issuers(&state).any(|issuer| issuer == name);

@@ -100,7 +100,8 @@ impl ServiceCall<'_> {
         now: Timestamp,
     ) -> Result<UserSessionPage, Problem> {
         self.caller.require_scope(ApiScope::SessionsRead)?;
-        let (mut sessions, batch_size) = (Vec::new(), limit + 1);
+        let mut sessions = Vec::new();
+        let batch_size = limit + 1;
         for _ in 0..SCAN_MAX.div_ceil(batch_size) {
             let batch = state.list_user_sessions(user_id, active_only, now, after, batch_size);
             let is_last = batch.len() < batch_size;

@@ -166,7 +166,8 @@ impl ProviderKeys {
         source: &KeySource,
         bytes: usize,
     ) -> Option<KeyWaitPermit> {
-        let (set, bytes) = (self.key_set(source), bytes.max(TOKEN_MIN_BYTES));
+        let set = self.key_set(source);
+        let bytes = bytes.max(TOKEN_MIN_BYTES);
         let share = (WAITING_MAX_BYTES / lock(&self.0).len().max(1)).max(SHARE_MIN_BYTES);
         let used_bytes = set.waiting_bytes.fetch_add(bytes, Ordering::Relaxed);
         Some(KeyWaitPermit { set, bytes }).filter(|_| used_bytes + bytes <= share)

@@ -51,10 +51,8 @@ impl ServiceCall<'_> {
             command,
             Command::Revoke(_) | Command::EndStoredSession(_) | Command::Refresh(_)
         );
-        let (deadline, idempotency) = (
-            self.deadline(&command),
-            self.idempotency_with_secret(secret),
-        );
+        let deadline = self.deadline(&command);
+        let idempotency = self.idempotency_with_secret(secret);
         let applied = self
             .service
             .cluster
@@ -195,7 +193,8 @@ impl ServiceCall<'_> {
         let Some(idempotency) = self.idempotency else {
             return Ok(None);
         };
-        let (now, state) = (self.now(), self.state());
+        let now = self.now();
+        let state = self.state();
         let ReplayedWrite {
             index,
             session,

@@ -82,7 +82,8 @@ fn list(
     let path = path.or(config.backup.directory.as_deref()).ok_or_else(|| {
         CliError::Usage("backup.directory is not set: specify a directory or bucket".to_owned())
     })?;
-    let (files, secrets) = (BackupFiles::new(config.backup.s3()), config.secrets()?);
+    let files = BackupFiles::new(config.backup.s3());
+    let secrets = config.secrets()?;
     let source = BackupSource::read(console, &files, path, &secrets)?;
     let current = source
         .inventory
@@ -108,9 +109,11 @@ fn delete(
     id: ClusterId,
     is_confirmed: bool,
 ) -> Result<(), CliError> {
-    let (files, secrets) = (BackupFiles::new(config.backup.s3()), config.secrets()?);
+    let files = BackupFiles::new(config.backup.s3());
+    let secrets = config.secrets()?;
     let source = BackupSource::read(console, &files, path, &secrets)?;
-    let (cluster, inventory) = (source.select_cluster(Some(id))?, &source.inventory);
+    let cluster = source.select_cluster(Some(id))?;
+    let inventory = &source.inventory;
     let has_alternative = source.alternatives(id).next().is_some();
     if !has_alternative || inventory.current().is_some_and(|current| current.id == id) {
         return Err(CliError::Rejected(format!(
@@ -162,9 +165,8 @@ fn create(console: &mut Console<'_>, args: &BackupArgs) -> Result<(), CliError> 
             out.display()
         )));
     }
-    let (files, usage_error) = (BackupFiles::default(), |error: io::Error| {
-        CliError::Usage(error.to_string())
-    });
+    let files = BackupFiles::default();
+    let usage_error = |error: io::Error| CliError::Usage(error.to_string());
     if !args.force && files.size(out).map_err(usage_error)?.is_some() {
         return Err(CliError::Usage(format!(
             "{} already exists, and is not overwritten: choose a new file, or add --force",

@@ -59,7 +59,8 @@ impl<'a> BackupSource<'a> {
         let inventory = &self.inventory;
         let cluster = id.map_or_else(|| inventory.current(), |id| inventory.cluster(id));
         cluster.ok_or_else(|| {
-            let (path, table) = (self.destination.path.display(), self.table());
+            let path = self.destination.path.display();
+            let table = self.table();
             CliError::Failed(match id {
                 _ if inventory.clusters.is_empty() => format!("{path} has no backup that can be read"),
                 Some(id) => format!("{path} has no backups of cluster {id}. It contains:\n{}", table.trim_end()),

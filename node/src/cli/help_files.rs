@@ -52,7 +52,8 @@ mod tests {
     }
 
     fn completion_script(shell: Shell) -> String {
-        let (mut out, mut err) = (Vec::new(), Vec::new());
+        let mut out = Vec::new();
+        let mut err = Vec::new();
         print_completions(
             &mut Console {
                 out: &mut out,

@@ -187,7 +187,8 @@ fn start_node(
 }
 
 fn load_config(args: &ServeArgs) -> Result<(Config, LaunchOptions), CliError> {
-    let (flags, invitation) = (args.flags(), None);
+    let flags = args.flags();
+    let invitation = None;
     Ok((Config::load(&flags)?, LaunchOptions { flags, invitation }))
 }
 

@@ -236,7 +236,8 @@ fn confirmation_prompt(node: NodeId, plan: RecoveryPlan) -> String {
 }
 
 fn describe_dropped_entries(dropped: &DroppedEntries, last: LogIndex) -> String {
-    let (first, count) = (dropped.first, dropped.revocations.len());
+    let first = dropped.first;
+    let count = dropped.revocations.len();
     let mut lines = vec![format!(
         "dropped entries: {first} to {last}\ndropped revocations: {count}"
     )];
@@ -247,7 +248,8 @@ fn describe_dropped_entries(dropped: &DroppedEntries, last: LogIndex) -> String 
 }
 
 fn report_dropped_entries(console: &mut Console<'_>, dropped: &DroppedEntries, config: &Config) {
-    let (first, revocations) = (dropped.first, &dropped.revocations);
+    let first = dropped.first;
+    let revocations = &dropped.revocations;
     console.eprint("the sessions stay active");
     if revocations.iter().any(|(index, _)| *index == first) {
         console.eprint(&format!(
@@ -319,7 +321,8 @@ mod tests {
         timeout: Duration,
         input: &str,
     ) -> (Result<(), CliError>, String) {
-        let (mut out, mut err) = (Vec::new(), Vec::new());
+        let mut out = Vec::new();
+        let mut err = Vec::new();
         let args = RecoverClockArgs {
             accept,
             yes,

@@ -56,7 +56,8 @@ fn run_as_owner(
     let secrets = load_secrets(config, args.secret_file.as_deref())?;
     let files = BackupFiles::new(config.backup.s3());
     let (point, source) = load_restore_point(console, args, &files, &secrets)?;
-    let (old_cluster, state_time) = (point.position.cluster, point.at);
+    let old_cluster = point.position.cluster;
+    let state_time = point.at;
     print_warnings(console, &point.warnings);
     let choose_retained_state = |console: &mut Console<'_>| {
         if args.accept_resurrection {
@@ -96,7 +97,8 @@ fn run_as_owner(
         serve.flags().to_saved().save_all(data_dir)
     };
     let summary = restore(config, secrets, point, retained_state, args.drill, &prepare)?;
-    let (data_dir, cluster) = (config.node.data_dir.display(), summary.cluster);
+    let data_dir = config.node.data_dir.display();
+    let cluster = summary.cluster;
     console.print(&format!(
         "{data_dir} has the new cluster {cluster}, with the state as of {state_time}"
     ))?;

@@ -40,7 +40,8 @@ pub(super) fn run(console: &mut Console<'_>, args: RevocationsArgs) -> Result<()
             .parse::<Position>()
             .map_err(|error| CliError::Usage(format!("--after {after:?}: {error}")))?;
     }
-    let (servers, api_key) = (args.target.api()?, args.target.api_key()?);
+    let servers = args.target.api()?;
+    let api_key = args.target.api_key()?;
     let nodes = servers.into_iter().map(|server| {
         let client =
             NodeClient::with_idle_timeout(STREAM_IDLE_TIMEOUT, server.clone(), api_key.clone());
@@ -264,10 +265,8 @@ fn format_revocation(position: &str, raw: &Value) -> String {
     let Ok(revocation) = RevocationView::deserialize(raw) else {
         return clean(&format!("- {position} {raw}"));
     };
-    let (user, before) = (
-        format_value(&revocation.user_id),
-        format_value(&revocation.rev_below),
-    );
+    let user = format_value(&revocation.user_id);
+    let before = format_value(&revocation.rev_below);
     let scope = match &*revocation.scope {
         "session" => format!("session {} of {user}", format_value(&revocation.session_id)),
         "user" => {

@@ -32,7 +32,8 @@ pub(super) fn run(console: &mut Console<'_>, args: SessionArgs) -> Result<(), Cl
                 .to_owned(),
         ));
     }
-    let (server, api_key) = (args.target.first_api()?, args.target.api_key()?);
+    let server = args.target.first_api()?;
+    let api_key = args.target.api_key()?;
     let needs_confirmation =
         matches!(&args.command, SessionCommand::Revoke(args) if args.confirm.confirm.is_some());
     let client = if needs_confirmation {
@@ -72,7 +73,8 @@ pub(super) fn run(console: &mut Console<'_>, args: SessionArgs) -> Result<(), Cl
 }
 
 fn build_start_request(args: &StartArgs) -> Result<StartRequest<Box<RawValue>>, CliError> {
-    let (attributes, claims) = (args.attributes.as_deref(), args.claims.as_deref());
+    let attributes = args.attributes.as_deref();
+    let claims = args.claims.as_deref();
     Ok(StartRequest {
         user_id: Some(args.user_id.clone()),
         ttl_seconds: args.ttl_seconds,
@@ -242,7 +244,8 @@ fn show_session(console: &mut Console<'_>, response: &SessionAnswer<'_>) -> Resu
 
 fn describe_revocation(revoked: &RevokedShape<'_>) -> String {
     let reason = revoked.reason.as_ref().map(|reason| format!(": {reason}"));
-    let (by, index) = (&revoked.by, revoked.index);
+    let by = &revoked.by;
+    let index = revoked.index;
     render::clean(&format!(
         "by {by}, index {index}{}",
         reason.unwrap_or_default()

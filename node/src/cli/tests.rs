@@ -139,7 +139,8 @@ fn run_cli_with_input(
     input: &mut dyn Input,
     serve: impl FnOnce(Config) -> ExitCode,
 ) -> CommandOutput {
-    let (mut out, mut err) = (Vec::new(), Vec::new());
+    let mut out = Vec::new();
+    let mut err = Vec::new();
     let args = std::iter::once("curfew")
         .chain(args.iter().copied())
         .map(OsString::from);
@@ -397,10 +398,13 @@ fn reads_invitation_from_file_or_stdin() {
         secret: [2; 32],
         addresses: vec!["10.0.0.1:7402".to_owned()],
     };
-    let (data_dir, file) = (fixture.path("data"), fixture.path("invitation"));
+    let data_dir = fixture.path("data");
+    let file = fixture.path("invitation");
     std::fs::write(&file, format!("\u{feff}\"{code}\"\r\n")).unwrap();
     let join = |extra_args: &[&str], input: &str| {
-        let (mut out, mut err, mut invitation) = (Vec::new(), Vec::new(), None);
+        let mut out = Vec::new();
+        let mut err = Vec::new();
+        let mut invitation = None;
         let mut console = Console {
             out: &mut out,
             err: &mut err,
@@ -858,13 +862,11 @@ fn status_watch_continues_after_failed_request() {
             json_response(503, &stale),
             json_response(200, &cluster_status()),
         ]);
-        let (mut out, mut err) = (
-            ClosingPipe {
-                remaining_flushes,
-                out: Vec::new(),
-            },
-            Vec::new(),
-        );
+        let mut out = ClosingPipe {
+            remaining_flushes,
+            out: Vec::new(),
+        };
+        let mut err = Vec::new();
         let mut console = Console {
             out: &mut out,
             err: &mut err,
@@ -1301,7 +1303,8 @@ const CREATE_KEY_ARGS: &[&str] = &[
 
 #[test]
 fn new_api_key_never_overwrites_a_file() {
-    let (fixture, out_dir) = (Fixture::new(), tempfile::tempdir().unwrap());
+    let fixture = Fixture::new();
+    let out_dir = tempfile::tempdir().unwrap();
     let out = out_dir.path().join("billing.key");
     let args_with_out = |extra_args: &[&'static str]| {
         [
@@ -1457,7 +1460,8 @@ fn unknown_outcome_prints_recovery_advice() {
 
 #[test]
 fn rejected_api_key_creation_leaves_no_file() {
-    let (fixture, out_dir) = (Fixture::new(), tempfile::tempdir().unwrap());
+    let fixture = Fixture::new();
+    let out_dir = tempfile::tempdir().unwrap();
     let out = out_dir.path().join("billing.key");
     let problem = json!({"title": "The API key lacks a scope", "detail": "the API key lacks the scope admin:keys", "code": "insufficient_scope", "status": 403});
     let (url, server) = spawn_server(vec![json_response(403, &problem)]);
@@ -1475,7 +1479,8 @@ fn rejected_api_key_creation_leaves_no_file() {
 
 #[test]
 fn api_key_is_rotated_and_revoked_by_name() {
-    let (fixture, out_dir) = (Fixture::new(), tempfile::tempdir().unwrap());
+    let fixture = Fixture::new();
+    let out_dir = tempfile::tempdir().unwrap();
     let out = out_dir.path().join("billing.key");
     std::fs::write(&out, "cfk_the-old-one").unwrap();
     let first_page = json!({"api_keys": [with_fields(api_key_response()["api_key"].take(), json!({"id": "key_AAAAAAAAAAAAAAAA", "name": "other"}))], "next_cursor": "c"});
@@ -1629,10 +1634,8 @@ fn session_start_output_is_accepted_as_credential_file() {
         .into_iter()
         .map(|request| request.body)
         .collect();
-    let (token, jwt) = (
-        json!({"session_token": "cft_secret"}),
-        json!({"session_jwt": "eyJ.x.y"}),
-    );
+    let token = json!({"session_token": "cft_secret"});
+    let jwt = json!({"session_jwt": "eyJ.x.y"});
     assert_eq!(
         [&bodies[1..3], &bodies[4..6]].concat(),
         [token.clone(), jwt.clone(), token, jwt]
@@ -1648,12 +1651,14 @@ fn api_key_create_output_is_accepted_as_key_file() {
         json_response(200, &json!({"generation": 1, "keys": []})),
     ]);
     let fixture = Fixture::new();
-    let (key, saved_key) = (fixture.path("key"), fixture.path("kept"));
+    let key = fixture.path("key");
+    let saved_key = fixture.path("kept");
     let flags = ["--admin-url", &url, "--key-file", key.to_str().unwrap()];
     let json = fixture
         .run(&url, &[CREATE_KEY_ARGS, &["--json"]].concat(), "")
         .stdout;
-    let (mut table, mut err) = (Vec::new(), Vec::new());
+    let mut table = Vec::new();
+    let mut err = Vec::new();
     let mut terminal = Console {
         out: &mut table,
         err: &mut err,
@@ -1738,10 +1743,8 @@ fn revoking_all_sessions_prompts_for_confirmation() {
         .into_iter()
         .map(|request| request.body)
         .collect();
-    let (dry_run, revoke) = (
-        json!({"issued_before": BEFORE, "dry_run": true}),
-        json!({"issued_before": BEFORE}),
-    );
+    let dry_run = json!({"issued_before": BEFORE, "dry_run": true});
+    let revoke = json!({"issued_before": BEFORE});
     assert_eq!(
         bodies,
         [
@@ -1955,7 +1958,8 @@ fn incomplete_backup_is_not_saved() {
 fn export_from_backup_requests_all_changes() {
     let fixture = Fixture::new();
     let key_source = BackupKeySource::passphrase();
-    let (cluster, at) = (ClusterId(0x7f3a_c210), Timestamp(1_767_261_600_000));
+    let cluster = ClusterId(0x7f3a_c210);
+    let at = Timestamp(1_767_261_600_000);
     let header = BackupHeader {
         after: None,
         config_fingerprint: None,
@@ -1974,7 +1978,8 @@ fn export_from_backup_requests_all_changes() {
     let part = json!({"after": "7f3ac210.5", "position": "7f3ac210.5", "until": at.to_string(), "revocations": [], "sessions": [], "api_keys": [],
         "policy": {"version": 1, "session_ttl_max_ms": 1, "idle_timeout_max_ms": 1}});
     let (url, server) = spawn_server(vec![json_response(200, &part)]);
-    let (backup_path, out) = (fixture.path("state.backup"), fixture.path("ended.jsonl"));
+    let backup_path = fixture.path("state.backup");
+    let out = fixture.path("ended.jsonl");
     let args = [
         "revocations",
         "export",
@@ -2017,7 +2022,8 @@ fn backup_output_must_be_a_regular_file() {
 #[test]
 fn passphrase_is_sent_in_the_body() {
     let fixture = Fixture::new();
-    let (out, file) = (fixture.path("state.backup"), fixture.path("passphrase"));
+    let out = fixture.path("state.backup");
+    let file = fixture.path("passphrase");
     std::fs::write(&file, "correct horse\n").unwrap();
     let (url, server) = spawn_server(vec![json_response(403, &json!({"title": "no"}))]);
     fixture.run(

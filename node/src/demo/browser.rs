@@ -61,10 +61,8 @@ impl DeviceBrowser {
             .request(Method::POST, "/session/start")
             .header(CONTENT_TYPE, "application/json");
         let response = try_send(request.body(json!({"user": user}).to_string())).await?;
-        let (session, jwt) = (
-            cookie_value(&response, SESSION_COOKIE)?,
-            cookie_value(&response, JWT_COOKIE)?,
-        );
+        let session = cookie_value(&response, SESSION_COOKIE)?;
+        let jwt = cookie_value(&response, JWT_COOKIE)?;
         *self.cookies() = Cookies { session, jwt };
         Some(())
     }
@@ -109,8 +107,8 @@ impl DeviceBrowser {
     }
 
     fn request(&self, method: Method, path: &str) -> RequestBuilder {
-        let (Device { host, port, .. }, Cookies { session, jwt }) =
-            (self.device, self.cookies().clone());
+        let Device { host, port, .. } = self.device;
+        let Cookies { session, jwt } = self.cookies().clone();
         let cookies = [(SESSION_COOKIE, session), (JWT_COOKIE, jwt)]
             .into_iter()
             .filter(|(_, value)| !value.is_empty());

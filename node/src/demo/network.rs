@@ -42,7 +42,8 @@ struct Relay {
 
 impl Relays {
     pub(super) async fn bind() -> io::Result<Self> {
-        let (mut listeners, mut ports) = (Vec::new(), [[0; NODE_COUNT]; NODE_COUNT]);
+        let mut listeners = Vec::new();
+        let mut ports = [[0; NODE_COUNT]; NODE_COUNT];
         for (from, ports) in ports.iter_mut().enumerate() {
             for to in (0..NODE_COUNT).filter(|to| *to != from) {
                 let listener = TcpListener::bind("127.0.0.1:0").await?;

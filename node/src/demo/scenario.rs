@@ -188,7 +188,8 @@ impl Scenario {
             // both cases.
             return Ok(());
         }
-        let (fault, started_at) = (self.current_fault(), self.clock.boot());
+        let fault = self.current_fault();
+        let started_at = self.clock.boot();
         let scenario = self.clone();
         let confirm_task =
             tokio::spawn(async move { scenario.confirm_logout(from, started_at).await });
@@ -268,7 +269,8 @@ impl Scenario {
 
     async fn node_views(&self) -> Vec<NodeView> {
         let health = self.nodes.health().await;
-        let (processes, unplugged) = (self.nodes.process_ids(), self.cables.unplugged());
+        let processes = self.nodes.process_ids();
+        let unplugged = self.cables.unplugged();
         let followers = |id| health.iter().filter(|node| node.leader == Some(id)).count();
         let view = |index: usize| NodeView {
             id: index + 1,

@@ -34,7 +34,8 @@ pub(super) fn serve(
 ) -> io::Result<ServerHandles> {
     let mut handles = Vec::new();
     for (shop, listener) in shops.into_iter().zip(listeners) {
-        let (shop, scenario) = (web::Data::new(shop), web::Data::from(scenario.clone()));
+        let shop = web::Data::new(shop);
+        let scenario = web::Data::from(scenario.clone());
         let app = move || {
             let headers = DefaultHeaders::new()
                 .add((CONTENT_SECURITY_POLICY, CSP))

@@ -45,7 +45,8 @@ impl DemoClient {
         path: &'static str,
         body: &impl Serialize,
     ) -> Option<DemoResponse> {
-        let (key, body) = (random::nonce(), serde_json::to_string(body).ok()?);
+        let key = random::nonce();
+        let body = serde_json::to_string(body).ok()?;
         let start = self
             .nodes
             .iter()

@@ -200,10 +200,8 @@ async fn log_out(shop: web::Data<Shop>, request: HttpRequest) -> HttpResponse {
 
 /// Returns the current user without contacting a node.
 async fn show_user(shop: web::Data<Shop>, verified: Option<Verified>) -> HttpResponse {
-    let (user, other) = (
-        verified.map(|verified| verified.claims().user_id.to_string()),
-        shop.other_device,
-    );
+    let user = verified.map(|verified| verified.claims().user_id.to_string());
+    let other = shop.other_device;
     HttpResponse::Ok()
         .json(json!({"user": user, "other": {"name": other.name, "address": other.address()}}))
 }

@@ -53,7 +53,8 @@ impl ChangeSet {
     pub fn append(&mut self, mut later: Self) {
         let is_contiguous = later.after == self.index;
         self.rows.append(&mut later.rows);
-        (self.index, self.digest) = (later.index, later.digest);
+        self.index = later.index;
+        self.digest = later.digest;
         if self.rows.len() > self.rows_max {
             self.discard_through(self.index);
         } else if !is_contiguous {
@@ -85,8 +86,10 @@ impl ChangeTracker {
     /// # Panics
     /// If a key is not a tag followed by an optional 64-bit number, which indicates a bug.
     pub fn record(&self, state: &State, rows: &[Row]) {
-        let (mut changes, index) = (self.lock(), state.last_applied());
-        (changes.index, changes.digest) = (index, state.ledger.digest);
+        let mut changes = self.lock();
+        let index = state.last_applied();
+        changes.index = index;
+        changes.digest = state.ledger.digest;
         if changes.rows.len() > changes.rows_max {
             // Leave the obsolete rows for the archiver to free; doing it here would stall `apply`.
             changes.after = index;
@@ -105,8 +108,11 @@ impl ChangeTracker {
     /// Starts over after a snapshot has replaced the state, because the changes in between are
     /// unknown.
     pub fn reset(&self, state: &State) {
-        let (mut changes, index) = (self.lock(), state.last_applied());
-        (changes.after, changes.index, changes.digest) = (index, index, state.ledger.digest);
+        let mut changes = self.lock();
+        let index = state.last_applied();
+        changes.after = index;
+        changes.index = index;
+        changes.digest = state.ledger.digest;
     }
 
     /// Returns the changes since the previous call.

@@ -41,7 +41,8 @@ impl<K: RowKey, V: Clone> ChunkedMap<K, V> {
         &self,
         range: impl RangeBounds<K>,
     ) -> impl DoubleEndedIterator<Item = &(K, V)> {
-        let (from, to) = (range.start_bound().cloned(), range.end_bound().cloned());
+        let from = range.start_bound().cloned();
+        let to = range.end_bound().cloned();
         let first = bound_key(from)
             .and_then(|from| self.chunks.range(..=from).next_back())
             .map(|(key, _)| *key);
@@ -93,7 +94,8 @@ impl<K: RowKey, V: Clone> ChunkedMap<K, V> {
 
     pub(crate) fn remove(&mut self, key: K) -> Option<V> {
         let (first, chunk) = self.chunks.range_mut(..=key).next_back()?;
-        let (first, index) = (*first, search_chunk(chunk, key).ok()?);
+        let first = *first;
+        let index = search_chunk(chunk, key).ok()?;
         let entries = Arc::make_mut(chunk);
         let (_, value) = entries.remove(index);
         if entries.is_empty() {
@@ -121,7 +123,8 @@ fn search_chunk<K: RowKey, V>(chunk: &[(K, V)], key: K) -> Result<usize, usize> 
     let max_index = chunk
         .first()
         .map_or(0, |(first, _)| key.offset_from(*first));
-    let (mut end, mut step) = (chunk.len().min(max_index.saturating_add(1)), 1);
+    let mut end = chunk.len().min(max_index.saturating_add(1));
+    let mut step = 1;
     while end > step && chunk[end - step].0 > key {
         end -= step;
         step *= 2;
@@ -167,7 +170,8 @@ mod tests {
             copied_at in 0usize..1_500,
             probes in prop::collection::vec((0u64..620, 0u64..620), 1..20),
         ) {
-            let (mut map, mut expected) = (ChunkedMap::default(), BTreeMap::new());
+            let mut map = ChunkedMap::default();
+            let mut expected = BTreeMap::new();
             let mut copy = (map.clone(), expected.clone());
             for (step, (key, kind)) in steps.into_iter().enumerate() {
                 if step == copied_at {
@@ -185,7 +189,8 @@ mod tests {
                 prop_assert_eq!(map.len(), expected.len());
                 prop_assert!(map.iter().map(|(key, step)| (key, step)).eq(expected));
                 for (a, b) in &probes {
-                    let (from, to) = (*a.min(b), *a.max(b));
+                    let from = *a.min(b);
+                    let to = *a.max(b);
                     prop_assert_eq!(map.get(from), expected.get(&from));
                     prop_assert!(map.range(from..to).map(|(key, _)| key).eq(expected.range(from..to).map(|(key, _)| key)));
                     prop_assert!(map.range(..=to).rev().map(|(key, _)| key).eq(expected.range(..=to).rev().map(|(key, _)| key)));

@@ -99,8 +99,8 @@ impl State {
             return;
         }
         let lifetime = |ttl_ms| self.stored_lifetime(ttl_ms, old.user_id.is_some());
-        let (old_lifetime, requested_ms) =
-            (lifetime(old_ttl_ms), lifetime(new_ttl_ms).requested_ms);
+        let old_lifetime = lifetime(old_ttl_ms);
+        let requested_ms = lifetime(new_ttl_ms).requested_ms;
         let remaining_ms = old_lifetime.remaining_ms(old.expires_at, entry.at);
         let is_follow_up = old_ttl_ms.is_none()
             && remaining_ms + FOLLOW_UP_WINDOW_MS > old_lifetime.requested_ms

@@ -7,7 +7,8 @@ use super::load::Loader;
 impl State {
     /// Asserts that each index has as many entries as its table has rows. Takes constant time.
     pub(crate) fn assert_counts(&self) {
-        let (tables, indexes) = (&self.tables, &self.indexes);
+        let tables = &self.tables;
+        let indexes = &self.indexes;
         let sessions = tables.sessions.len();
         let live = indexes.deadlines.len();
         let ended = indexes.tombstones.len() + indexes.stored_tombstones.len();

@@ -25,7 +25,8 @@ impl Workers {
         let Some(join) = self.0 else {
             return (first(), second());
         };
-        let (mut first, mut second) = (Some(first), Some(second));
+        let mut first = Some(first);
+        let mut second = Some(second);
         let mut results = (None, None);
         join(
             &mut || results.0 = first.take().map(|task| task()),

@@ -46,7 +46,8 @@ impl ProposerWindow {
     /// Closes this sequence number and any that the proposer has abandoned. Returns `false` if it
     /// was already closed.
     fn close(&mut self, sequence_id: WriteSequenceId) -> bool {
-        let (number, after) = (sequence_id.number, sequence_id.number.saturating_add(1));
+        let number = sequence_id.number;
+        let after = sequence_id.number.saturating_add(1);
         if number >= self.next {
             self.gaps
                 .extend((number > self.next).then_some(self.next..number));

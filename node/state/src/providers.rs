@@ -318,7 +318,8 @@ impl State {
 
     /// Finds a provider logout that covers this login.
     pub(crate) fn find_logout(&self, link: &ProviderLink) -> Option<&Arc<LogoutRecord>> {
-        let (index, mut subjects) = (&self.indexes.providers, link.subjects().into_iter());
+        let index = &self.indexes.providers;
+        let mut subjects = link.subjects().into_iter();
         let logout_index =
             subjects.find_map(|subject| index.first_logout_since(subject, link.issued_at))?;
         self.tables.logouts.get(logout_index)

@@ -84,7 +84,8 @@ impl<R: Record> Table<R> {
 
     pub(crate) fn put(&mut self, record: impl Into<Arc<R>>, ledger: &mut Ledger) {
         let record = record.into();
-        let (key, new) = (record.key(), encode_row(&*record, None));
+        let key = record.key();
+        let new = encode_row(&*record, None);
         let old = self.0.insert(key, record).map(|old| codec::encode(&*old));
         ledger.write(encode_key::<R>(key), old.as_deref(), Some(new));
     }
@@ -163,7 +164,8 @@ pub(crate) fn encode_key<R: Record>(key: R::Key) -> Vec<u8> {
 /// Asserts that encoded keys preserve order and start with the table's tag.
 #[cfg(test)]
 pub(crate) fn assert_key_order<R: Record>(first: R::Key, second: R::Key) {
-    let (a, b) = (encode_key::<R>(first), encode_key::<R>(second));
+    let a = encode_key::<R>(first);
+    let b = encode_key::<R>(second);
     assert_eq!(
         first.cmp(&second),
         a.cmp(&b),

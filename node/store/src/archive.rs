@@ -40,7 +40,8 @@ pub fn undo_interrupted_recovery(data_dir: &Path) -> Result<(), OpenError> {
         let mut names: Vec<_> = store_file_names().collect();
         names.reverse();
         for name in names {
-            let (from, to) = (archive_dir.join(name), data_dir.join(name));
+            let from = archive_dir.join(name);
+            let to = data_dir.join(name);
             if from.exists() {
                 disk::remove(&to)
                     .and_then(|()| fs::rename(&from, &to))

@@ -162,7 +162,8 @@ impl Directory {
 
     /// Upgrades a format 3 store to the latest format.
     pub fn upgrade_format(&self, store_id: StoreUuid) -> Result<(), StoreError> {
-        let (segments_dir, format_path) = (self.segments_dir(), self.format_path());
+        let segments_dir = self.segments_dir();
+        let format_path = self.format_path();
         self.create_segments_dir()
             .map_err(|error| StoreError::io("create", &segments_dir, error))?;
         disk::replace(&format_path, encode_header(store_id).as_bytes())

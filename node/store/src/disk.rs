@@ -63,7 +63,8 @@ pub(crate) fn replace_dir(dir: &Path) -> io::Result<()> {
 /// Removes the leftovers of [`replace_dir`], restoring the old directory if the new one is not in
 /// place.
 pub(crate) fn clean_up_replaced_dir(dir: &Path) -> io::Result<()> {
-    let (old_dir, temp_dir) = (dir.with_extension(OLD_EXTENSION), temp_path(dir));
+    let old_dir = dir.with_extension(OLD_EXTENSION);
+    let temp_dir = temp_path(dir);
     if !dir.exists() && old_dir.exists() {
         rename(&old_dir, dir)?;
     }

@@ -143,7 +143,8 @@ impl Store {
         syncer: Arc<dyn Syncer>,
     ) -> Result<OpenStore, OpenError> {
         let open_dir = Directory::open(settings, new_id)?;
-        let (directory, store_id) = (open_dir.directory, open_dir.store_id);
+        let directory = open_dir.directory;
+        let store_id = open_dir.store_id;
         let health = Health::new(settings.free_space_floor_bytes);
         let space_monitor = SpaceMonitor::new(
             directory.path(),
@@ -189,7 +190,8 @@ impl Store {
             recovered_log,
             settings.log_tail_entries,
         ));
-        let (marker_state, size_state) = (Arc::clone(&log_state), Arc::clone(&log_state));
+        let marker_state = Arc::clone(&log_state);
+        let size_state = Arc::clone(&log_state);
         let maintenance = maintenance::MaintenanceThread::start(
             &health,
             move || marker_state.update_marker(),

@@ -199,8 +199,8 @@ mod tests {
     fn ballast_shrinks_when_configured_size_is_reduced() {
         let dir = tempfile::tempdir().unwrap();
         for (setting, size) in [(1 << 20, Some(1 << 20)), (4096, Some(4096)), (0, None)] {
-            let (space_monitor, health) =
-                (SpaceMonitor::new(dir.path(), setting, 0), Health::new(0));
+            let space_monitor = SpaceMonitor::new(dir.path(), setting, 0);
+            let health = Health::new(0);
             space_monitor.refresh(&health);
             space_monitor.refresh(&health);
             let metadata = fs::metadata(dir.path().join("ballast"));

@@ -132,8 +132,10 @@ fn decode(bytes: &[u8]) -> Option<(StoreUuid, MarkerData)> {
         return None;
     }
     let store_id = StoreUuid(reader.array()?);
-    let (has_vote, vote) = (reader.flag()?, Vote::read_from(&mut reader)?);
-    let (has_committed, committed) = (reader.flag()?, LogPos::read_from(&mut reader)?);
+    let has_vote = reader.flag()?;
+    let vote = Vote::read_from(&mut reader)?;
+    let has_committed = reader.flag()?;
+    let committed = LogPos::read_from(&mut reader)?;
     reader.expect_end()?;
     Some((
         store_id,

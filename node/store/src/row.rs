@@ -55,11 +55,9 @@ impl SnapshotMeta {
 
     pub(crate) fn decode(bytes: &[u8]) -> Option<Self> {
         let mut reader = FieldReader(bytes);
-        let (last, membership_pos, row_count) = (
-            read_pos(&mut reader)?,
-            read_pos(&mut reader)?,
-            reader.u64()?,
-        );
+        let last = read_pos(&mut reader)?;
+        let membership_pos = read_pos(&mut reader)?;
+        let row_count = reader.u64()?;
         Some(Self {
             last,
             membership: Bytes::copy_from_slice(reader.0),

@@ -555,7 +555,8 @@ fn load_progress_counts_the_rows() {
     let rows = (0..3).map(|key| row(key, Some(vec![0]))).collect();
     block_on(store.tables.write(log_pos(0), None, rows)).unwrap();
     block_on(store.tables.sync()).unwrap();
-    let (progress, mut messages) = (store.health.load_progress(), Vec::new());
+    let progress = store.health.load_progress();
+    let mut messages = Vec::new();
     let mut record_progress = |_: &[u8], _: &[u8]| {
         messages.push(progress.to_string());
         Ok(())

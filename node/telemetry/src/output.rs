@@ -298,12 +298,14 @@ mod tests {
         let mut lines = BufReader::new(reader).lines().map(Result::unwrap);
         // The output has two gaps if the queue was already full when the writer took its first
         // batch.
-        let (mut next, mut reported) = (0, 0);
+        let mut next = 0;
+        let mut reported = 0;
         while next < LINES {
             let text = lines.next().unwrap();
             if let Some(missing) = text.strip_prefix("dropped ") {
                 let missing: u64 = missing.parse().unwrap();
-                (next, reported) = (next + missing, reported + missing);
+                next = next + missing;
+                reported = reported + missing;
             } else {
                 assert_eq!(format!("{text}\n"), line(next), "lines keep their order");
                 next += 1;

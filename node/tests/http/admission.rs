@@ -33,7 +33,8 @@ fn every_route_needs_a_valid_api_key() {
         } else {
             node.admin
         };
-        let (method, path) = (route.method.as_str(), sample_path(route));
+        let method = route.method.as_str();
+        let path = sample_path(route);
         let malformed_path = route
             .pattern
             .split('/')

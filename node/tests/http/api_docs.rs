@@ -103,7 +103,8 @@ fn every_error_code_is_documented_with_its_status() {
     let page = read_reference_page();
     let (_, errors) = page.split_once("\n## Errors\n").expect("a list of errors");
     for kind in Kind::ALL {
-        let (code, status) = (format!("`{}`", kind.code()), format!("{} ", kind.status()));
+        let code = format!("`{}`", kind.code());
+        let status = format!("{} ", kind.status());
         assert!(
             errors
                 .split("\n| ")
@@ -140,10 +141,8 @@ const DOCUMENTED_HEADERS: [&str; 12] = [
 /// this for every response.
 #[track_caller]
 pub(crate) fn assert_documented(method: &str, target: &str, response: &HttpResponse) {
-    let (method, path) = (
-        if method == "HEAD" { "GET" } else { method },
-        target.split('?').next().unwrap_or(target),
-    );
+    let method = if method == "HEAD" { "GET" } else { method };
+    let path = target.split('?').next().unwrap_or(target);
     // If several patterns match, the first one wins.
     let pattern = ROUTES
         .iter()
@@ -290,10 +289,8 @@ fn example_list_is_complete() {
 #[test]
 fn responses_match_documented_examples() {
     // Use a dedicated node, because some examples assume that nothing else has been revoked.
-    let ((node, stopper), document) = (
-        start_with_default_timers("http-documented"),
-        fetch_openapi(),
-    );
+    let (node, stopper) = start_with_default_timers("http-documented");
+    let document = fetch_openapi();
     let mut substitutions: BTreeMap<&str, String> = BTreeMap::new();
     for (method, pattern) in EXAMPLES {
         if *pattern == "/v1/devices" {

@@ -265,7 +265,8 @@ fn level_20_directory_opens_without_data_loss() {
 #[test]
 fn level_21_directory_opens_and_persists_new_writes() {
     let key = |number: usize| format!("sess:GzQoI0jwT5yQ2bLkXv7nPd{number:010}");
-    let (mut data_dir, long_text) = (copy_fixture("level-21", "level-21"), "long".repeat(2_000));
+    let mut data_dir = copy_fixture("level-21", "level-21");
+    let long_text = "long".repeat(2_000);
     for (expected, next) in [("first", "third"), ("third", "fourth")] {
         let (node, root_key, stopper) = start_from_dir(data_dir.clone());
         let mut client = node.redis_as(&root_key);

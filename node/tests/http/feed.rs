@@ -164,7 +164,8 @@ fn stream_sends_hello_heartbeats_and_revocations() {
 #[test]
 fn stream_resumes_after_the_given_position() {
     let node = node();
-    let (first, second) = (node.create_session("feed-2"), node.create_session("feed-2"));
+    let first = node.create_session("feed-2");
+    let second = node.create_session("feed-2");
     let first_revocation = node
         .post("/v1/sessions/revoke", &json!({"session_id": first.id}))
         .expect(200, "");

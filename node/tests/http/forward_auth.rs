@@ -17,10 +17,8 @@ fn forward_auth_returns_user_and_session_headers() {
     let key = ("Curfew-Api-Key", proxy.key.as_str());
     let forged = [("X-Session-User", "root"), ("X-Session-Id", "ses_forged")];
     for token in [&session.jwt, &session.token] {
-        let (bearer, cookie) = (
-            format!("Bearer {token}"),
-            format!("x=1; __Host-session={token}"),
-        );
+        let bearer = format!("Bearer {token}");
+        let cookie = format!("x=1; __Host-session={token}");
         for credentials in [
             [("Authorization", bearer.as_str()), ("X", "1")],
             [("Cookie", &cookie), ("Curfew-Cookie", "__Host-session")],
@@ -62,11 +60,9 @@ const FLASK_COOKIE: &str = "session=eyJfZnJlc2giOmZhbHNlfQ.aUvVxQ.k0x";
 fn unrelated_credentials_are_ignored() {
     let node = node();
     let proxy = node.create_api_key("forward proxy 3", &["sessions:read"]);
-    let (ann, bob, old) = (
-        node.create_session("forward-ann"),
-        node.create_session("forward-bob"),
-        node.create_session("forward-ann"),
-    );
+    let ann = node.create_session("forward-ann");
+    let bob = node.create_session("forward-bob");
+    let old = node.create_session("forward-ann");
     node.post("/v1/sessions/revoke", &json!({"session_id": old.id}))
         .expect(200, "");
     let cookie = |token: &str| format!("session={token}");
@@ -85,8 +81,9 @@ fn unrelated_credentials_are_ignored() {
             .concat(),
         )
     };
-    let (ann_cookie, revoked_cookie, bob_cookie) =
-        (cookie(&ann.token), cookie(&old.token), cookie(&bob.token));
+    let ann_cookie = cookie(&ann.token);
+    let revoked_cookie = cookie(&old.token);
+    let bob_cookie = cookie(&bob.token);
     let foreign_jwt = "Bearer eyJhbGciOiJIUzI1NiIsInR5cCI6IkpXVCJ9.eyJzdWIiOiJ4In0.c2ln";
     let revoked_bearer = format!("Bearer {}", old.token);
     for (name, value) in [
@@ -136,10 +133,8 @@ fn unrelated_credentials_are_ignored() {
 #[test]
 fn status_distinguishes_user_errors_from_proxy_errors() {
     let node = node();
-    let (proxy, writer) = (
-        node.create_api_key("forward proxy 2", &["sessions:read"]),
-        node.create_api_key("forward writer", &["sessions:write"]),
-    );
+    let proxy = node.create_api_key("forward proxy 2", &["sessions:read"]);
+    let writer = node.create_api_key("forward writer", &["sessions:write"]);
     let session = node.create_session_with(&json!({"user_id": "forward-2", "audience": ["shop"]}));
     let bearer = format!("Bearer {}", session.token);
     let user = ("Authorization", bearer.as_str());

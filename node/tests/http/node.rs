@@ -75,7 +75,8 @@ pub(crate) fn start_node(name: &str) -> (HttpNode, StopHandle) {
 pub(crate) fn start_with_default_timers(name: &str) -> (HttpNode, StopHandle) {
     start_node_with(name, |config| {
         let default = Config::default();
-        (config.raft, config.policy) = (default.raft, default.policy);
+        config.raft = default.raft;
+        config.policy = default.policy;
     })
 }
 
@@ -85,7 +86,8 @@ pub(crate) fn start_node_with(
     configure: impl FnOnce(&mut Config),
 ) -> (HttpNode, StopHandle) {
     log_scanner::init();
-    let (mut config, log_offset) = (config(&fresh_dir(name)), log_scanner::current_offset());
+    let mut config = config(&fresh_dir(name));
+    let log_offset = log_scanner::current_offset();
     configure(&mut config);
     let (node, view, stopper) = run(config);
     log_scanner::register_secrets(

@@ -80,10 +80,8 @@ fn metadata_lists_jwks_and_endpoint_urls() {
 #[test]
 fn introspection_is_limited_to_client_and_audience() {
     let node = node();
-    let (shop, billing) = (
-        node.create_api_key("oauth shop", &["sessions:read", "sessions:write"]),
-        node.create_api_key("oauth billing", &["sessions:read"]),
-    );
+    let shop = node.create_api_key("oauth shop", &["sessions:read", "sessions:write"]);
+    let billing = node.create_api_key("oauth billing", &["sessions:read"]);
     let other_client = node.create_api_key("oauth stranger", &["sessions:read"]);
     let body = json!({"user_id": "oauth-2", "audience": ["oauth billing"], "claims": {"scope": "read", "active": false}});
     let session = create_session(node, &shop, &body);
@@ -262,10 +260,8 @@ fn client_can_use_every_standard_auth_method() {
 fn client_revokes_only_its_own_sessions() {
     let node = node();
     let scopes = ["sessions:read", "sessions:write", "sessions:revoke"];
-    let (shop, other_client) = (
-        node.create_api_key("oauth shop 2", &scopes),
-        node.create_api_key("oauth stranger 2", &scopes),
-    );
+    let shop = node.create_api_key("oauth shop 2", &scopes);
+    let other_client = node.create_api_key("oauth stranger 2", &scopes);
     let revoke = |key: &str, token: &str, extra_headers: &[(&str, &str)]| {
         let bearer = format!("Bearer {key}");
         post_form(

@@ -13,7 +13,8 @@ fn node() -> HttpNode {
         let proxies = ["127.0.0.1", "10.0.0.0/8"]
             .map(|network| network.parse().expect("a network"))
             .to_vec();
-        (config.api.trusted_proxies, config.admin.trusted_proxies) = (proxies.clone(), proxies);
+        config.api.trusted_proxies = proxies.clone();
+        config.admin.trusted_proxies = proxies;
         config.cluster.issuer = Some(ISSUER.to_owned());
     })
     .0

@@ -210,10 +210,8 @@ fn unknown_paths_and_methods_are_rejected() {
 fn proxy_gets_200_or_401_for_any_request() {
     let (node, sidecar) = sidecar();
     let session = create_verified_session(node, sidecar, "sidecar/ü");
-    let (bearer, cookie) = (
-        format!("Bearer {}", session.jwt),
-        format!("x=1; __Host-session={}", session.jwt),
-    );
+    let bearer = format!("Bearer {}", session.jwt);
+    let cookie = format!("x=1; __Host-session={}", session.jwt);
     let forged = [
         ("X-Session-User", "root"),
         ("X-Session-Id", "ses_forged"),
@@ -302,14 +300,10 @@ fn proxy_gets_200_or_401_for_any_request() {
 #[test]
 fn unrelated_credentials_are_ignored() {
     let (node, sidecar) = sidecar();
-    let (ann, bob) = (
-        create_verified_session(node, sidecar, "sidecar-ann"),
-        create_verified_session(node, sidecar, "sidecar-bob"),
-    );
-    let (ann_cookie, bob_cookie) = (
-        format!("__Host-session={}", ann.jwt),
-        format!("__Host-session={}", bob.jwt),
-    );
+    let ann = create_verified_session(node, sidecar, "sidecar-ann");
+    let bob = create_verified_session(node, sidecar, "sidecar-bob");
+    let ann_cookie = format!("__Host-session={}", ann.jwt);
+    let bob_cookie = format!("__Host-session={}", bob.jwt);
     let forward_auth =
         |headers: &[(&str, &str)]| send(sidecar, "GET", "/forward-auth", headers, b"");
     for extra_header in [

@@ -223,10 +223,8 @@ impl Simulation {
 
     fn start_node(&self, id: usize, applied: usize, ring: &[u8]) -> Node {
         let state = replay(&self.log[..applied]);
-        let (tracker, state) = (
-            ChangeTracker::new(&state, self.rows_max),
-            StateWriter::new(state),
-        );
+        let tracker = ChangeTracker::new(&state, self.rows_max);
+        let state = StateWriter::new(state);
         let settings = ArchiverSettings {
             node: id as u64 + 1,
             base_interval_ms: 60_000,
@@ -247,7 +245,8 @@ impl Simulation {
     }
 
     fn step(&mut self, id: usize, action: &Action) -> Result<(), ArchiveError> {
-        let (node, committed) = (&mut self.nodes[id], &self.log[..self.committed]);
+        let node = &mut self.nodes[id];
+        let committed = &self.log[..self.committed];
         self.archived_until = self.archived_until.max(node.archiver.status().until);
         match *action {
             Action::Commit(count) => self.committed = self.log.len().min(self.committed + count),
@@ -255,7 +254,8 @@ impl Simulation {
             Action::InstallSnapshot => {
                 let state = replay(committed);
                 node.tracker.reset(&state);
-                (*node.state.write(), node.applied) = (state, committed.len());
+                *node.state.write() = state;
+                node.applied = committed.len();
             }
             Action::Round { has_quorum } => {
                 self.now_ms += 1_000;
@@ -272,8 +272,8 @@ impl Simulation {
                 replayed,
                 secrets,
             } => {
-                let (flush_result, applied) =
-                    (is_clean.then(|| node.archiver.flush()), node.applied);
+                let flush_result = is_clean.then(|| node.archiver.flush());
+                let applied = node.applied;
                 self.nodes[id] = self.start_node(id, applied.saturating_sub(replayed), &secrets);
                 self.nodes[id].apply_up_to(&self.log[..applied]);
                 flush_result.transpose()?;
@@ -360,7 +360,8 @@ fn assert_restore_preserves_state(mut state: State) {
             state.count_permanent_values().unwrap_or(0),
         )
     };
-    let (mut before, now) = (preserved_state(&state), state.last_applied_at());
+    let mut before = preserved_state(&state);
+    let now = state.last_applied_at();
     for (_, row) in before.0.iter_mut().filter(|(key, _)| key[0] == SESSION_TAG) {
         let mut session: Session = codec::decode(row).expect("a session");
         if let (Some(rotation), None) = (&mut session.rotation, &session.ended) {
@@ -427,7 +428,8 @@ proptest! {
         let paths = sim.paths("");
         let intact = sim.storage.files().stored.clone();
         for (file, flipped) in damage {
-            let (mut corrupt_files, path) = (intact.clone(), file.get(&paths));
+            let mut corrupt_files = intact.clone();
+            let path = file.get(&paths);
             match flipped {
                 Some(byte) => *byte.get_mut(corrupt_files.get_mut(path).expect("a stored file")) ^= 1,
                 None => drop(corrupt_files.remove(path)),
@@ -510,7 +512,8 @@ fn segment_from_a_diverged_node_fails_the_digest_check() {
 #[test]
 fn only_an_authentic_marker_fences_a_cluster() {
     let sim = Simulation::with_initial_archive();
-    let (archive, successor) = (sim.archive(CLUSTER, &[1]), ClusterId(2));
+    let archive = sim.archive(CLUSTER, &[1]);
+    let successor = ClusterId(2);
     assert_eq!(archive.replaced_by().unwrap(), None);
     let latest = archive.latest_header().unwrap().unwrap();
     let other = sim.archive(ClusterId(3), &[1]);

@@ -30,7 +30,9 @@ struct ReferenceEntry {
 }
 
 fn parse_entries(text: &str) -> Vec<ReferenceEntry> {
-    let (mut section, mut comment, mut entries) = (String::new(), String::new(), Vec::new());
+    let mut section = String::new();
+    let mut comment = String::new();
+    let mut entries = Vec::new();
     for (line, content) in text.lines().enumerate() {
         let uncommented = content.strip_prefix("# ").unwrap_or(content);
         let key = uncommented
@@ -88,10 +90,8 @@ fn reference_config_matches_defaults() {
 
 #[test]
 fn default_worker_count_is_based_on_cores() {
-    let (config, workers) = (
-        Config::default(),
-        curfew_platform::open_files::default_workers(),
-    );
+    let config = Config::default();
+    let workers = curfew_platform::open_files::default_workers();
     assert_eq!(
         [
             config.api.workers,
@@ -214,7 +214,8 @@ fn three_node_example_configs_are_consistent() {
 #[test]
 fn every_policy_setting_is_documented_with_its_bounds() {
     let read = |path| std::fs::read_to_string(configs_dir().join(path)).unwrap();
-    let (file, page) = (read("reference.toml"), read("../docs/reference/policy.md"));
+    let file = read("reference.toml");
+    let page = read("../docs/reference/policy.md");
     for setting in SETTINGS.iter().chain(EXTRA_SETTINGS) {
         let variable = format!("CURFEW__POLICY__{}\n", setting.name.to_uppercase());
         let in_file = file.split("\n\n").find(|part| part.contains(&variable));

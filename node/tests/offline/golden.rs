@@ -643,7 +643,8 @@ fn level_16_matches_golden_bytes() {
         ..start(1, "")
     };
     let mut state = populated_state();
-    let (index, at) = (state.last_applied() + 1, state.last_applied_at());
+    let index = state.last_applied() + 1;
+    let at = state.last_applied_at();
     let commands = level_16_commands();
     state.apply(
         index,
@@ -709,7 +710,8 @@ fn level_17_matches_golden_bytes() {
 /// Level 18 adds impersonation.
 #[test]
 fn level_18_matches_golden_bytes() {
-    let (session_id, reason) = (SessionId([3; 16]), "ticket 4711".to_owned());
+    let session_id = SessionId([3; 16]);
+    let reason = "ticket 4711".to_owned();
     let actor = Actor {
         rev: 4700,
         session_id,
@@ -737,7 +739,8 @@ fn level_18_matches_golden_bytes() {
 fn level_20_matches_golden_bytes() {
     let text = |text: &str| Some(text.to_owned());
     let mut state = populated_state();
-    let (index, at) = (state.last_applied() + 1, state.last_applied_at());
+    let index = state.last_applied() + 1;
+    let at = state.last_applied_at();
     let receipt = Receipt {
         cluster: ClusterId(0x7f3a_c210),
         index: 3,
@@ -962,7 +965,8 @@ fn ca_commands() -> Vec<Command> {
 }
 
 fn application_commands() -> Vec<Command> {
-    let (token, client_id) = (TokenHash([0x21; 32]), || "forum".to_owned());
+    let token = TokenHash([0x21; 32]);
+    let client_id = || "forum".to_owned();
     let add = AddApplication {
         api_key: CreateApiKey {
             id: ApiKeyId([0x21; 12]),
@@ -1093,7 +1097,8 @@ fn level_21_matches_golden_bytes() {
         .collect();
     let mut state = populated_state();
     for (id, command) in (0xc0..).zip([Command::RaiseLevel(21)].into_iter().chain(commands)) {
-        let (index, at) = (state.last_applied() + 1, state.last_applied_at());
+        let index = state.last_applied() + 1;
+        let at = state.last_applied_at();
         let request = Request {
             id: CommandId([id; 16]),
             created_at: at,
@@ -1167,7 +1172,8 @@ fn apply_and_encode(state: &mut State, commands: Vec<Command>) -> Vec<(String, V
 }
 
 fn level_22_commands() -> Vec<Command> {
-    let (application, token) = (|| "shop".to_owned(), TokenHash([0xe1; 32]));
+    let application = || "shop".to_owned();
+    let token = TokenHash([0xe1; 32]);
     let write = |change| NonSessionWrite {
         application: application(),
         fields_version: 0,
@@ -1274,7 +1280,8 @@ fn level_22_provider_commands(index: u64) -> Vec<Command> {
                     .has_back_channel = true;
             }
             Command::LogOut(logout) => {
-                (logout.sid, logout.is_signal) = (Some(Subject([5; 16])), true)
+                logout.sid = Some(Subject([5; 16]));
+                logout.is_signal = true;
             }
             Command::NoteProvider(note) => {
                 note.stream = Some(StreamStatus {
@@ -1320,7 +1327,8 @@ fn level_23_matches_golden_bytes() {
 fn level_23_commands(index: u64) -> Vec<Command> {
     use curfew_model::command::{HashUpdate, Refresh};
     use curfew_model::domain::HashedRefreshToken;
-    let (application, blob) = (|| "shop".to_owned(), |byte| Blob([byte].into()));
+    let application = || "shop".to_owned();
+    let blob = |byte| Blob([byte].into());
     let login = Start {
         rotation: true,
         ..start(0xf1, "ann")
@@ -1705,11 +1713,9 @@ fn rows_match_golden_bytes() {
     let mut lines: Vec<_> = state.rows().map(line).collect();
     lines.push(("digest".to_owned(), state.digest().to_vec()));
 
-    let (index, at, first) = (
-        state.last_applied() + 1,
-        state.last_applied_at(),
-        audit_record(),
-    );
+    let index = state.last_applied() + 1;
+    let at = state.last_applied_at();
+    let first = audit_record();
     let command = Command::Audit(vec![
         AuditRecord {
             key_id: None,
@@ -1738,7 +1744,8 @@ fn rows_match_golden_bytes() {
     ));
 
     let mut kinds: BTreeSet<u8> = state.rows().map(|(key, _)| key[0]).collect();
-    let (index, command) = (index + 1, Command::RevokeExposed(revoke_exposed()));
+    let index = index + 1;
+    let command = Command::RevokeExposed(revoke_exposed());
     state.apply(
         index,
         at,

@@ -145,7 +145,8 @@ impl SimulatedCluster {
                 self.rotations += 1;
             }
             RotationStep::ConcurrentMaintenance if self.state.is_rotation_due(self.now) => {
-                let (first, second) = (self.rotate_command("one"), self.rotate_command("other"));
+                let first = self.rotate_command("one");
+                let second = self.rotate_command("other");
                 assert_eq!(self.apply(first), Outcome::Done(()));
                 self.now = self.now.plus_ms(3 * SECOND);
                 assert_eq!(

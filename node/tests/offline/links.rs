@@ -75,7 +75,8 @@ fn markdown_links_are_not_broken() {
 /// Error messages, comments, and alerts refer to pages by their path from the repository root.
 #[test]
 fn docs_referenced_in_code_exist() {
-    let (mut broken, mut count) = (Vec::new(), 0);
+    let mut broken = Vec::new();
+    let mut count = 0;
     for (file, text) in text_files().filter(|(file, _)| !file.ends_with(".md")) {
         let words = text.split(|c: char| !c.is_ascii_alphanumeric() && !"/#._-".contains(c));
         for word in words.map(|word| word.trim_end_matches('.')) {

@@ -63,10 +63,8 @@ fn substrings_between<'a>(text: &'a str, start: &str, end: &str) -> Vec<&'a str>
 /// Returns the metrics and labels that no node exports. `text` is a PromQL expression along with
 /// its message templates.
 fn find_unknown_names(text: &str) -> Vec<String> {
-    let (mut unknown, mut known_labels) = (
-        Vec::new(),
-        BTreeSet::from_iter(PROMETHEUS_LABELS.iter().copied()),
-    );
+    let mut unknown = Vec::new();
+    let mut known_labels = BTreeSet::from_iter(PROMETHEUS_LABELS.iter().copied());
     for (offset, _) in text
         .match_indices("curfew_")
         .filter(|(offset, _)| !text[..*offset].ends_with(is_identifier_char))
@@ -147,10 +145,8 @@ fn detects_unknown_metrics_and_labels() {
 
 #[test]
 fn rules_and_dashboard_use_existing_metrics() {
-    let (rules, tests) = (
-        read("configs/monitoring/alerts.yaml"),
-        read("configs/monitoring/alerts-test.yaml"),
-    );
+    let rules = read("configs/monitoring/alerts.yaml");
+    let tests = read("configs/monitoring/alerts-test.yaml");
     let dashboard = read("configs/monitoring/dashboard.json");
     let mut texts: Vec<String> = rules
         .split("- alert:")
@@ -181,10 +177,8 @@ fn rules_and_dashboard_use_existing_metrics() {
 
 #[test]
 fn every_alert_has_runbook_and_test() {
-    let (rules, tests) = (
-        read("configs/monitoring/alerts.yaml"),
-        read("configs/monitoring/alerts-test.yaml"),
-    );
+    let rules = read("configs/monitoring/alerts.yaml");
+    let tests = read("configs/monitoring/alerts-test.yaml");
     let rules: Vec<&str> = rules.split("- alert: ").skip(1).collect();
     assert!(!rules.is_empty());
     for rule in rules {

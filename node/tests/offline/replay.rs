@@ -103,7 +103,8 @@ proptest! {
     #[test]
     fn restarts_and_snapshots_do_not_affect_state(log in mixed_logs(), restart_points in prop::collection::vec(any::<Index>(), 1..6)) {
         let restart_points: BTreeSet<usize> = restart_points.iter().map(|point| point.index(log.len())).collect();
-        let (mut uninterrupted, mut restarted) = (State::default(), State::default());
+        let mut uninterrupted = State::default();
+        let mut restarted = State::default();
         for (i, entry) in log.iter().enumerate() {
             prop_assert_eq!(apply(&mut uninterrupted, entry), apply(&mut restarted, entry), "entry {} had a different result", i);
             if restart_points.contains(&i) {
@@ -150,7 +151,8 @@ proptest! {
         let mut state = State::default();
         let mut reported: Vec<Arc<RevocationEntry>> = Vec::new();
         for entry in &log {
-            let (floor, recoveries) = (state.revocations_floor(), state.clock_recoveries());
+            let floor = state.revocations_floor();
+            let recoveries = state.clock_recoveries();
             for event in apply(&mut state, entry).map(|applied| applied.events).unwrap_or_default() {
                 if let Event::Revoked(revoked) = event {
                     prop_assert_eq!((revoked.index, revoked.at), (entry.index, state.last_applied_at()));
@@ -170,7 +172,8 @@ proptest! {
 
     #[test]
     fn state_matches_reference_model(log in modeled_logs(LOG_STEPS_MAX)) {
-        let (mut state, mut model) = (State::default(), Model::default());
+        let mut state = State::default();
+        let mut model = Model::default();
         for entry in &log {
             let outcome = apply(&mut state, entry).map(|applied| applied.outcome);
             let expected = entry.request.as_ref().and_then(|request| model.apply(entry.index, entry.at, request));
@@ -387,7 +390,8 @@ fn describe_end(status: &SessionStatus) -> String {
 fn modeled_logs_cover_expected_rows_and_commands() {
     use proptest::strategy::ValueTree;
     let mut runner = proptest::test_runner::TestRunner::deterministic();
-    let (mut tags, mut commands) = (BTreeSet::new(), BTreeSet::new());
+    let mut tags = BTreeSet::new();
+    let mut commands = BTreeSet::new();
     let mut ended_impersonations = BTreeSet::new();
     for iteration in 0..1_000 {
         // Impersonation is rare, because in most logs time jumps past the impersonator's expiry.
@@ -452,14 +456,16 @@ fn every_command_is_generated_and_takes_effect() {
         if missing_tags.is_empty() && !counts.values().copied().any(is_rare) {
             break;
         }
-        let (mut state, mut stored) = (State::default(), BTreeMap::new());
+        let mut state = State::default();
+        let mut stored = BTreeMap::new();
         for entry in logs.new_tree(&mut runner).expect("a log").current() {
             let (Some(applied), Some(request)) = (apply(&mut state, &entry), &entry.request) else {
                 continue;
             };
             let mut has_effect = false;
             for row in applied.rows {
-                let (tag, value) = (row.key[0], row.value.map(|value| value.to_vec()));
+                let tag = row.key[0];
+                let value = row.value.map(|value| value.to_vec());
                 let is_effect = match request.command {
                     Command::Note(_) => tag == IDEMPOTENCY_TAG && value.is_some(),
                     _ => !BOOKKEEPING_TAGS.contains(&tag),

@@ -657,7 +657,8 @@ fn find_cycles(files: &[SourceFile]) -> BTreeMap<String, BTreeSet<String>> {
                 let name = module.get(common_len).map_or("mod", |name| name);
                 format!("{dir}/{name}").trim_matches('/').to_owned()
             };
-            let (from, to) = (sibling_name(&file.module), sibling_name(&target));
+            let from = sibling_name(&file.module);
+            let to = sibling_name(&target);
             if from != to {
                 graph.entry(from).or_default().insert(to);
             }

@@ -187,7 +187,8 @@ context.wrap_socket(socket.create_connection(('127.0.0.1', int(sys.argv[1]))), s
 fn assert_clients(dir: &TestDir, node: &Node, ca: &str, should_connect: bool) {
     let file = dir.path("trusted.pem");
     fs::write(&file, ca).expect("write file");
-    let (file, api) = (path_str(&file), node.api.to_string());
+    let file = path_str(&file);
+    let api = node.api.to_string();
     let [port, redis, sentinel] =
         [node.api, node.redis, node.sentinel].map(|address| address.port().to_string());
     let url = format!("https://{api}/livez");
@@ -335,8 +336,10 @@ fn serve_jwks(key: &Ed25519KeyPair) -> String {
 
 #[test]
 fn provider_that_distrusts_the_ca_is_reported() {
-    let (dir, key) = (TestDir::new(), Ed25519KeyPair::generate().expect("a key"));
-    let (mut node, url) = (Node::new(&dir, "1"), serve_jwks(&key));
+    let dir = TestDir::new();
+    let key = Ed25519KeyPair::generate().expect("a key");
+    let mut node = Node::new(&dir, "1");
+    let url = serve_jwks(&key);
     node.set("CURFEW__OUTBOUND__ALLOW_NETWORKS", "[\"127.0.0.1\"]");
     node.start();
     let ca = node.ca();
@@ -427,7 +430,8 @@ fn assert_available_during(nodes: &[SocketAddr], cas: &[&str], step: impl FnOnce
             self.0.store(true, Ordering::SeqCst);
         }
     }
-    let (stopped, rounds) = (AtomicBool::new(false), AtomicU64::new(0));
+    let stopped = AtomicBool::new(false);
+    let rounds = AtomicU64::new(0);
     let round = || {
         for (address, ca) in nodes
             .iter()
@@ -650,9 +654,12 @@ fn restore_keeps_ca_only_if_it_can_be_decrypted() {
     let dir = TestDir::new();
     let mut node = Node::new(&dir, "data");
     node.start();
-    let (ca, backup, passphrase) = (node.ca(), dir.path("backup"), dir.path("passphrase"));
+    let ca = node.ca();
+    let backup = dir.path("backup");
+    let passphrase = dir.path("passphrase");
     fs::write(&passphrase, "a passphrase of some length").expect("a file");
-    let (backup, passphrase) = (path_str(&backup), path_str(&passphrase));
+    let backup = path_str(&backup);
+    let passphrase = path_str(&passphrase);
     node.run(&["backup", "--out", backup, "--passphrase-file", passphrase]);
     node.kill();
     let restore = ["restore", backup, "--passphrase-file", passphrase];

@@ -79,7 +79,8 @@ fn excess_confirmed_revocations_are_rejected_before_writing() {
         curfew().env("CURFEW__POLICY__MAX_STALENESS_MS", "30000"),
         &dir.path("data"),
     );
-    let (root, admin) = (ApiClient::root(&node), ApiClient::admin(&node));
+    let root = ApiClient::root(&node);
+    let admin = ApiClient::admin(&node);
     let [token, _] = root.create_session("ada");
     let revocation = |user: &str| {
         let headers = [

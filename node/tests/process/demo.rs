@@ -103,10 +103,8 @@ fn assert_rejects_cross_site_and_invalid_requests(window: &mut BrowserWindow) {
 
 #[test]
 fn global_logout_signs_out_other_device() {
-    let (dir, port) = (
-        tempfile::tempdir().expect("create temp directory"),
-        test_support::free_ports(2),
-    );
+    let dir = tempfile::tempdir().expect("create temp directory");
+    let port = test_support::free_ports(2);
     let demo = Process::spawn(
         clean_command(BINARY)
             .args(["demo", "--port", &port.to_string()])

@@ -319,7 +319,8 @@ impl Fixture {
         if test_support::skip_unless_installed(&["redis-server"]) {
             return None;
         }
-        let (dir, address) = (tempfile::tempdir().expect("a directory"), free_address());
+        let dir = tempfile::tempdir().expect("a directory");
+        let address = free_address();
         let mut command = curfew();
         command.env("CURFEW__REDIS__LISTEN", address.to_string());
         let node = ServeProcess::start(&mut command, &dir.path().join("curfew-data"));

@@ -48,7 +48,8 @@ pub(crate) fn serve(data_dir: &Path) -> ServeProcess {
 
 /// Waits until a node exits. Returns its exit code and the last line of its standard error.
 pub(crate) fn exit_reason(node: &ServeProcess) -> (Option<i32>, String) {
-    let (code, log) = (node.wait().code(), node.stderr());
+    let code = node.wait().code();
+    let log = node.stderr();
     (code, log.lines().last().unwrap_or_default().to_owned())
 }
 
@@ -94,7 +95,8 @@ impl CommandExt for Command {
     #[track_caller]
     fn run_checked(&mut self, succeeds: bool) -> String {
         let output = self.run();
-        let (text, args) = (combined_output(&output), self.get_args());
+        let text = combined_output(&output);
+        let args = self.get_args();
         assert_eq!(output.status.success(), succeeds, "{args:?}: {text}");
         text
     }
@@ -114,7 +116,8 @@ impl TestDir {
 
     /// Creates a data directory that contains only this cluster secret.
     pub(crate) fn data_dir_with_secret(&self, name: &str, secret: &Path) -> PathBuf {
-        let (data_dir, file) = (self.path(name), self.path(name).join("cluster.secret"));
+        let data_dir = self.path(name);
+        let file = self.path(name).join("cluster.secret");
         fs::create_dir(&data_dir).expect("directory is created");
         fs::copy(secret, &file).expect("a copy");
         fs::set_permissions(&file, Permissions::from_mode(0o600)).expect("a private file");

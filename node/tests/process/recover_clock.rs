@@ -25,7 +25,8 @@ fn assert_signal_cancels_request(signal: Signal) {
     wait_until("the request file exists", || request.exists());
 
     command.signal(signal);
-    let (code, stderr) = (command.wait().code(), command.stderr());
+    let code = command.wait().code();
+    let stderr = command.stderr();
     assert_eq!(code, Some(1), "{stderr}");
     assert!(
         stderr.contains("not responded yet") && !request.exists(),

@@ -39,20 +39,16 @@ fn revoke(client: &ApiClient, selector: &Value, count: u64) {
 #[test]
 fn restore_applies_revocations_made_after_backup() {
     let dir = TestDir::new();
-    let (old_dir, backup, export) = (
-        dir.path("old"),
-        dir.path("state.backup"),
-        dir.path("ended.jsonl"),
-    );
+    let old_dir = dir.path("old");
+    let backup = dir.path("state.backup");
+    let export = dir.path("ended.jsonl");
     let mut command = curfew();
     command.env("CURFEW__LOG__LEVEL", "error");
     let node = ServeProcess::start(&mut command, &old_dir);
     let root_file = old_dir.join("root.key");
     let root = ApiClient::root(&node);
-    let (api, admin) = (
-        format!("http://{}", node.api),
-        format!("http://{}", node.admin),
-    );
+    let api = format!("http://{}", node.api);
+    let admin = format!("http://{}", node.admin);
     let target = [
         "--url",
         &api,
@@ -78,11 +74,9 @@ fn restore_applies_revocations_made_after_backup() {
                 .expect("the new API key"),
         )
     };
-    let (shop, leaked, rotated) = (
-        create_client("shop"),
-        create_client("leaked"),
-        create_client("rotated"),
-    );
+    let shop = create_client("shop");
+    let leaked = create_client("leaked");
+    let rotated = create_client("rotated");
 
     // Create sessions, start the export, and take a backup.
     run(&[

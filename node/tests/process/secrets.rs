@@ -29,7 +29,8 @@ struct Node {
 
 impl Node {
     fn start(dir: &TestDir, name: &str, secrets: &[&str]) -> Self {
-        let (mut command, redis) = (curfew_with_secrets(secrets), free_address());
+        let mut command = curfew_with_secrets(secrets);
+        let redis = free_address();
         command.env("CURFEW__REDIS__LISTEN", redis.to_string());
         command.env("CURFEW__LOG__LEVEL", "error");
         let process = ServeProcess::start(&mut command, &dir.path(name));
@@ -95,9 +96,11 @@ impl Node {
 
     /// Creates a passphrase-protected backup, which can be opened without a cluster secret.
     fn back_up(&self, dir: &TestDir) {
-        let (backup, passphrase) = (dir.path("backup"), dir.path("passphrase"));
+        let backup = dir.path("backup");
+        let passphrase = dir.path("passphrase");
         fs::write(&passphrase, "a passphrase of some length").expect("a file");
-        let (out, passphrase) = (path_str(&backup), path_str(&passphrase));
+        let out = path_str(&backup);
+        let passphrase = path_str(&passphrase);
         self.run(
             &["backup", "--out", out, "--passphrase-file", passphrase],
             true,
@@ -106,7 +109,8 @@ impl Node {
 
     /// Exports the revocations since the backup.
     fn export(&self, dir: &TestDir) {
-        let (export, backup) = (dir.path("export"), dir.path("backup"));
+        let export = dir.path("export");
+        let backup = dir.path("backup");
         let files = ["--out", path_str(&export), "--backup", path_str(&backup)];
         self.run(
             &[&["revocations", "export", "--once"][..], &files].concat(),

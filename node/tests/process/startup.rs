@@ -56,10 +56,8 @@ fn connections_opened_during_startup_are_served_and_stay_open() {
     let store = BlockingStore::new();
     let node = ServeProcess::spawn(&mut curfew(), &store.data_dir());
     let mut header = store.wait_for_reader();
-    let (mut api, mut admin) = (
-        HttpConnection::open(node.api),
-        HttpConnection::open(node.admin),
-    );
+    let mut api = HttpConnection::open(node.api);
+    let mut admin = HttpConnection::open(node.admin);
     for connection in [&mut api, &mut admin] {
         assert!(connection.get("/livez").status == 200);
         let ready = connection.get("/readyz?verbose");

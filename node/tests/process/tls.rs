@@ -139,7 +139,8 @@ pub(crate) fn handshake(
 fn cli_explains_each_tls_error() {
     let pki = TestPki::new();
     let node = pki.start_node(curfew());
-    let (https, ca) = (format!("https://{}", node.api), pki.path("ca.pem"));
+    let https = format!("https://{}", node.api);
+    let ca = pki.path("ca.pem");
     assert!(pki.start_session(&https, Some(&ca)).expect("a session")["session_jwt"].is_string());
 
     let other_ca = pki.path("other.pem");
@@ -240,10 +241,8 @@ fn cli_locates_node_from_local_settings() {
         );
     }
 
-    let (ca, unused_url) = (
-        pki.path("ca.pem").display().to_string(),
-        &*format!("https://{}", free_address()),
-    );
+    let ca = pki.path("ca.pem").display().to_string();
+    let unused_url = &*format!("https://{}", free_address());
     let (code, output) = run(&["health"], &[("CURFEW__ADMIN__CERTIFICATE_FILE", &ca)]);
     assert!(
         code == Some(1) && output.contains("does not match the one in the local node's settings"),
@@ -270,7 +269,8 @@ fn cli_locates_node_from_local_settings() {
 fn new_certificate_is_used_without_a_restart() {
     let pki = TestPki::new();
     let node = pki.start_node(curfew());
-    let (https, ca) = (format!("https://{}", node.api), pki.path("ca.pem"));
+    let https = format!("https://{}", node.api);
+    let ca = pki.path("ca.pem");
     let connection = connect(&pki, node.api);
     pki.issue("127.0.0.1", 2020);
     let error = wait_until("the new certificate is served", || {
@@ -405,7 +405,8 @@ fn shutdown_closes_tls_connections_cleanly() {
     let pki = TestPki::new();
     let node = pki.start_node(curfew());
 
-    let (mut stream, mut idle) = (connect(&pki, node.api), connect(&pki, node.api));
+    let mut stream = connect(&pki, node.api);
+    let mut idle = connect(&pki, node.api);
     let _without_handshake = TcpStream::connect(node.api).expect("the node listens");
     write!(
         stream,
@@ -416,7 +417,8 @@ fn shutdown_closes_tls_connections_cleanly() {
     let mut head = [0; 12];
     stream.read_exact(&mut head).expect("the stream is open");
     let reader = std::thread::spawn(move || {
-        let (mut stream_output, mut idle_output) = (String::new(), String::new());
+        let mut stream_output = String::new();
+        let mut idle_output = String::new();
         // These reads fail unless the node sends `close_notify`.
         stream
             .read_to_string(&mut stream_output)

@@ -37,7 +37,8 @@ fn spans_follow_writes_to_commit_and_feed() {
             expected,
             "{command}"
         );
-        let (first, last) = (steps[0], steps[steps.len() - 1]);
+        let first = steps[0];
+        let last = steps[steps.len() - 1];
         assert!(
             steps
                 .iter()
@@ -79,7 +80,8 @@ fn format_step(line: &Value) -> String {
 
 /// Performs writes and returns the node's log, after checking that it leaks no secrets or IDs.
 fn capture_write_logs(level: &str) -> Vec<Value> {
-    let (dir, redis) = (tempfile::tempdir().expect("a directory"), free_address());
+    let dir = tempfile::tempdir().expect("a directory");
+    let redis = free_address();
     let data = dir.path().join("data");
     let mut command = curfew();
     command
@@ -104,10 +106,8 @@ fn capture_write_logs(level: &str) -> Vec<Value> {
     // Stop the node so that its log is complete.
     assert!(node.terminate().success());
     let log = node.stderr();
-    let (token, jwt) = (
-        as_str(&response["session_token"]),
-        as_str(&response["session_jwt"]),
-    );
+    let token = as_str(&response["session_token"]);
+    let jwt = as_str(&response["session_jwt"]);
     for secret in [&root.key, token, jwt, id, USER, SESSION_KEY, STORED_VALUE] {
         assert!(!log.contains(secret), "the log shows {secret}");
     }

@@ -13,10 +13,8 @@ use test_support::{ServeProcess, clean_command, connect, free_address};
 #[test]
 fn doctor_probes_unresponsive_addresses_concurrently() {
     let curfew = || clean_command(env!("CARGO_BIN_EXE_curfew"));
-    let (dir, sentinel) = (
-        tempfile::tempdir().expect("create temp directory"),
-        free_address(),
-    );
+    let dir = tempfile::tempdir().expect("create temp directory");
+    let sentinel = free_address();
     let node = ServeProcess::start(
         curfew()
             .env("CURFEW__REDIS__LISTEN", free_address().to_string())

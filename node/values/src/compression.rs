@@ -120,7 +120,8 @@ pub(crate) fn lzf(compressed: &[u8], scan: &Scan) -> Option<Vec<u8>> {
     let mut reader = Reader::new(compressed);
     let mut content = Vec::new();
     while let Some(first) = reader.byte() {
-        let (kind, low_bits) = (usize::from(first >> 5), usize::from(first & 0x1f));
+        let kind = usize::from(first >> 5);
+        let low_bits = usize::from(first & 0x1f);
         if kind == 0 {
             content.extend_from_slice(reader.take(low_bits + 1)?);
         } else {

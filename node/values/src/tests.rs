@@ -20,7 +20,8 @@ const WORST_CASE_GENERATORS: &[Generator] = &[
         let fields = concat_numbered(count, |index| {
             format!("\x11\x0e_security_{index:04}\x0e\x02")
         });
-        let (count, length) = (encode_u32(count + 1), encode_u32(login.len()));
+        let count = encode_u32(count + 1);
+        let length = encode_u32(login.len());
         let first = [b"\x11\x01a\x13", &length[..], login.as_bytes()].concat();
         [start, &count[..], &first, &fields].concat()
     },
@@ -125,7 +126,8 @@ proptest! {
             for (call, extra) in calls {
                 work_counter::STEPS.set(0);
                 let memory = allocation_counter::measure(call);
-                let (steps, bytes) = (work_counter::STEPS.get(), memory.bytes_total as usize);
+                let steps = work_counter::STEPS.get();
+                let bytes = memory.bytes_total as usize;
                 let steps_max = 8 * value.len() + 200 + 2 * extra;
                 let bytes_max = 64 * value.len() + 4096 + 1024 * extra;
                 prop_assert!(steps <= steps_max, "value {number}: {steps} steps");
@@ -186,7 +188,8 @@ proptest! {
             let memory = allocation_counter::measure(|| {
                 inspect(b"key", &value, &paths);
             });
-            let (steps, bytes) = (work_counter::STEPS.get(), memory.bytes_total as usize);
+            let steps = work_counter::STEPS.get();
+            let bytes = memory.bytes_total as usize;
             prop_assert!(steps <= 8 * value.len() + 200, "{steps} steps");
             prop_assert!(bytes <= 128 * value.len() + 4096, "{bytes} bytes");
         }

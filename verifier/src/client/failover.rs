@@ -70,7 +70,8 @@ impl NodeSelector {
     }
 
     pub(super) fn reset_failures(&mut self) {
-        (self.failures, self.auth_failures) = (0, 0);
+        self.failures = 0;
+        self.auth_failures = 0;
     }
 
     pub(super) fn header_timeout(&self) -> Duration {

@@ -18,7 +18,8 @@ const RETRY_DELAY_MAX: Duration = Duration::from_secs(30);
 /// Keeps the key set up to date indefinitely. Refresh requests that arrive during a fetch are
 /// merged into one additional fetch.
 pub(super) async fn refresh_loop(context: FollowerContext, nodes: Arc<[Arc<str>]>) {
-    let (mut backoff, mut header_timeout) = (RETRY_DELAY_MIN, HEADER_TIMEOUT_MIN);
+    let mut backoff = RETRY_DELAY_MIN;
+    let mut header_timeout = HEADER_TIMEOUT_MIN;
     loop {
         let outcome = fetch(&context, &nodes, header_timeout).await;
         match outcome {
@@ -31,7 +32,8 @@ pub(super) async fn refresh_loop(context: FollowerContext, nodes: Arc<[Arc<str>]
         }
         context.state.notify_check_completed();
         let delay = if matches!(outcome, FetchOutcome::Stored(_)) {
-            (backoff, header_timeout) = (RETRY_DELAY_MIN, HEADER_TIMEOUT_MIN);
+            backoff = RETRY_DELAY_MIN;
+            header_timeout = HEADER_TIMEOUT_MIN;
             REFRESH_INTERVAL
         } else {
             let delay = backoff;
@@ -41,10 +43,8 @@ pub(super) async fn refresh_loop(context: FollowerContext, nodes: Arc<[Arc<str>]
             } else {
                 RETRY_DELAY_MAX
             };
-            (backoff, header_timeout) = (
-                (backoff * 2).min(backoff_max),
-                (header_timeout * 2).min(HEADER_TIMEOUT_MAX),
-            );
+            backoff = (backoff * 2).min(backoff_max);
+            header_timeout = (header_timeout * 2).min(HEADER_TIMEOUT_MAX);
             delay
         };
         tokio::select! {
@@ -75,7 +75,8 @@ async fn fetch(
     nodes: &[Arc<str>],
     header_timeout: Duration,
 ) -> FetchOutcome {
-    let (core, mut stale_body) = (&context.state.core, None);
+    let core = &context.state.core;
+    let mut stale_body = None;
     let changes = core.key_changes();
     for node in context.nodes_by_preference(nodes) {
         // Request keys for all algorithms, because old JWTs remain valid after the algorithm

@@ -39,7 +39,8 @@ pub(super) async fn find_better_node(
     nodes: Vec<Arc<str>>,
     position: Option<String>,
 ) -> Arc<str> {
-    let (mut delay, mut header_timeout) = (PROBE_DELAY_MIN, HEADER_TIMEOUT_MIN);
+    let mut delay = PROBE_DELAY_MIN;
+    let mut header_timeout = HEADER_TIMEOUT_MIN;
     loop {
         // Even a CPU-starved process must eventually abandon a dead node.
         let is_overdue = delay == PROBE_DELAY_MAX;

@@ -176,11 +176,9 @@ impl Subscription {
         let nonce = self.new_nonce();
         let mut query = vec![("limit", PAGE_LIMIT), ("nonce", nonce.as_str())];
         query.extend(progress.cursor.as_deref().map(|cursor| ("cursor", cursor)));
-        let (http, url, header_timeout) = (
-            self.context.http.clone(),
-            build_url(node, "/v1/revocations", &query)?,
-            self.header_timeout,
-        );
+        let http = self.context.http.clone();
+        let url = build_url(node, "/v1/revocations", &query)?;
+        let header_timeout = self.header_timeout;
         Ok(Box::pin(async move {
             http.get(url, LIST_BODY_MAX_BYTES, header_timeout).await
         }))
@@ -472,10 +470,10 @@ impl Subscription {
     /// Cleans up after a disconnect. The returned reason determines the backoff.
     fn handle_disconnect(&mut self, node: Arc<str>, reason: Loss) -> FailoverReason {
         self.tracker.closed();
-        self.context
-            .state
-            .feed_status
-            .update(|snapshot| (snapshot.node, snapshot.subscriber) = (None, None));
+        self.context.state.feed_status.update(|snapshot| {
+            snapshot.node = None;
+            snapshot.subscriber = None;
+        });
         self.publish_status();
         match reason {
             Loss::Status(status @ (401 | 403)) => {
@@ -497,7 +495,8 @@ impl Subscription {
 
     /// Publishes the status and wakes callers that are waiting for readiness.
     fn publish_status(&self) {
-        let (subscriber, position) = (self.tracker.subscriber(), self.tracker.position());
+        let subscriber = self.tracker.subscriber();
+        let position = self.tracker.position();
         // This runs for every message, so allocate only when the stream or cluster changes.
         self.context.state.feed_status.update(|snapshot| {
             if snapshot.subscriber.as_ref() != subscriber {

@@ -44,7 +44,8 @@ impl TestService {
     }
 
     fn with_stale_mode(count: usize, stale: StaleMode, prepare: impl Fn(&MockNode)) -> Self {
-        let (signer, clock) = (Arc::new(Signer::new("ES256", "k1")), ManualClock::new());
+        let signer = Arc::new(Signer::new("ES256", "k1"));
+        let clock = ManualClock::new();
         let nodes: Vec<MockNode> = (0..count)
             .map(|_| MockNode::new(&signer, clock.clone()))
             .collect();
@@ -156,7 +157,8 @@ impl TestService {
         &self,
         call: impl FnOnce(Verifier) -> T + Send + 'static,
     ) -> T {
-        let (verifier, (sender, result)) = (self.verifier.clone(), tokio::sync::oneshot::channel());
+        let verifier = self.verifier.clone();
+        let (sender, result) = tokio::sync::oneshot::channel();
         std::thread::spawn(move || sender.send(call(verifier)));
         self.run(result).expect("blocking call panicked")
     }
@@ -262,7 +264,8 @@ fn verifier_follows_a_single_node() {
 fn verify_async_waits_for_an_unknown_key() {
     let service = TestService::with_nodes(1, |_| {});
     service.wait_until_ready();
-    let (unknown_signer, new_signer) = (Signer::new("ES256", "k9"), Signer::new("ES256", "k2"));
+    let unknown_signer = Signer::new("ES256", "k9");
+    let new_signer = Signer::new("ES256", "k2");
     assert_eq!(
         service.verify_async(&jwt(&unknown_signer, 1)),
         Err(Refused::UnknownKey)
@@ -600,7 +603,8 @@ fn resync_fetches_list_without_reopening_the_stream() {
 #[test]
 fn dropping_the_last_clone_stops_the_follower() {
     // This follower runs on its own thread, where no virtual time passes.
-    let (signer, clock) = (Signer::new("ES256", "k1"), ManualClock::new());
+    let signer = Signer::new("ES256", "k1");
+    let clock = ManualClock::new();
     let nodes = [MockNode::new(&signer, clock.clone())];
     let (builder, events) = builder_with_observer(&nodes, clock);
     let verifier = builder.start().unwrap();
@@ -636,7 +640,8 @@ fn only_validly_signed_jwts_are_checked_with_a_node() {
     service.wait_for_event("keys", |event| {
         matches!(event, Fact::KeysFetched { .. }).then_some(())
     });
-    let (first, second) = (&service.nodes[0], &service.nodes[1]);
+    let first = &service.nodes[0];
+    let second = &service.nodes[1];
     let set_response = |status: u16, body: &serde_json::Value| {
         [first, second]
             .iter()

@@ -174,10 +174,8 @@ mod tests {
         let verifier = WebPkiServerVerifier::builder_with_provider(Arc::new(roots), provider)
             .build()
             .unwrap();
-        let (name, now) = (
-            ServerName::try_from("localhost").unwrap(),
-            UnixTime::since_unix_epoch(Duration::from_secs(1_800_000_000)),
-        );
+        let name = ServerName::try_from("localhost").unwrap();
+        let now = UnixTime::since_unix_epoch(Duration::from_secs(1_800_000_000));
         let error = verifier
             .verify_server_cert(certificate.der(), &[], &name, &[], now)
             .unwrap_err();

@@ -13,7 +13,8 @@ pub(super) async fn poll_only_when_woken<T>(future: impl Future<Output = T>) -> 
         is_woken: AtomicBool::new(true),
         task: Mutex::new(Waker::noop().clone()),
     });
-    let (waker, mut task_waker) = (Waker::from(flag.clone()), Waker::noop().clone());
+    let waker = Waker::from(flag.clone());
+    let mut task_waker = Waker::noop().clone();
     let mut future = pin!(future);
     poll_fn(|context| {
         if !task_waker.will_wake(context.waker()) {

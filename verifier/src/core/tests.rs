@@ -16,7 +16,8 @@ struct CoreScenario {
 
 impl CoreScenario {
     fn new(settings: Settings) -> Self {
-        let (clock, signer) = (ManualClock::new(), Signer::new("ES256", "k1"));
+        let clock = ManualClock::new();
+        let signer = Signer::new("ES256", "k1");
         let core = fresh_core(&clock, &signer, settings);
         Self {
             clock,
@@ -131,7 +132,8 @@ fn revoked_jwt_is_rejected_whether_or_not_cached() {
     ];
     for (name, build_case) in cases {
         let scenario = CoreScenario::new(settings());
-        let (cached, uncached) = (scenario.jwt(1, "user-1", 7), scenario.jwt(1, "user-1", 7));
+        let cached = scenario.jwt(1, "user-1", 7);
+        let uncached = scenario.jwt(1, "user-1", 7);
         assert_eq!(scenario.verify(&cached), Ok(()), "{name}");
         let (scope, expected) = build_case();
         scenario.revoke(scope);
@@ -179,7 +181,8 @@ fn unrelated_revocations_do_not_affect_a_jwt() {
 
 #[test]
 fn nothing_is_accepted_without_a_valid_lease() {
-    let (clock, signer) = (ManualClock::new(), Signer::new("ES256", "k1"));
+    let clock = ManualClock::new();
+    let signer = Signer::new("ES256", "k1");
     let core = Core::new(settings(), clock.clone());
     core.set_keys(Keys::from_jwks(jwks(&[&signer]).as_bytes()).unwrap());
     let jwt = signer.jwt(&claims(session(1), "u", 1));
@@ -227,7 +230,8 @@ fn accept_until_enforces_revocations_and_grace_period() {
         stale: StaleMode::AcceptUntil(Duration::from_secs(60)),
         ..settings()
     });
-    let (jwt, revoked) = (scenario.jwt(1, "u", 1), scenario.jwt(2, "u", 1));
+    let jwt = scenario.jwt(1, "u", 1);
+    let revoked = scenario.jwt(2, "u", 1);
     scenario.clock.advance_ms(1_998 + 59_999);
     assert_eq!(scenario.verify(&jwt), Ok(()));
     scenario.revoke(Scope::Session(session(2)));
@@ -280,7 +284,8 @@ fn accept_until_enforces_revocations_and_grace_period() {
 #[test]
 fn expired_jwt_is_rejected_whether_or_not_cached() {
     let scenario = CoreScenario::new(settings());
-    let (jwt, uncached) = (scenario.jwt(1, "u", 1), scenario.jwt(1, "u", 1));
+    let jwt = scenario.jwt(1, "u", 1);
+    let uncached = scenario.jwt(1, "u", 1);
     scenario.advance_seconds(304);
     assert_eq!(scenario.verify(&jwt), Ok(()), "leeway");
     scenario.advance_seconds(1);
@@ -442,16 +447,14 @@ fn key_withdrawal_is_retained_while_key_is_published() {
 fn concurrent_sweep_or_clear_invalidates_lookup() {
     let scenario = CoreScenario::new(settings());
     scenario.renew_lease();
-    let (memory, proof, clear_count) = (
-        scenario.core.memory(),
-        scenario
-            .core
-            .lease()
-            .unwrap()
-            .check(scenario.core.reading())
-            .unwrap(),
-        scenario.core.memory().clear_count(),
-    );
+    let memory = scenario.core.memory();
+    let proof = scenario
+        .core
+        .lease()
+        .unwrap()
+        .check(scenario.core.reading())
+        .unwrap();
+    let clear_count = scenario.core.memory().clear_count();
     assert!(memory.was_lookup_complete(&proof, clear_count));
     let advance = |ms: u64| {
         scenario.clock.advance_ms(ms);
@@ -548,7 +551,8 @@ fn unknown_key_returns_stale_until_new_keys_arrive() {
 #[test]
 fn withdrawn_key_takes_precedence_over_expiry() {
     let scenario = CoreScenario::new(settings());
-    let (cached, uncached) = (scenario.jwt(1, "u", 1), scenario.jwt(2, "u", 1));
+    let cached = scenario.jwt(1, "u", 1);
+    let uncached = scenario.jwt(2, "u", 1);
     assert_eq!(scenario.verify(&cached), Ok(()));
     scenario.revoke(Scope::Key { kid: "k1".into() });
     scenario.advance_seconds(306);
@@ -598,7 +602,8 @@ fn only_configured_issuer_is_accepted() {
 
 #[test]
 fn expired_revocations_free_capacity() {
-    let (clock, signer) = (ManualClock::new(), Signer::new("ES256", "k1"));
+    let clock = ManualClock::new();
+    let signer = Signer::new("ES256", "k1");
     let core = Core::with_memory(settings(), clock.clone(), Memory::new(2));
     core.set_keys(Keys::from_jwks(jwks(&[&signer]).as_bytes()).unwrap());
     let revocation = |byte, keep_ms| Revocation {
@@ -657,7 +662,8 @@ fn clear_discards_all_state() {
 #[test]
 fn invalid_jwts_are_rejected_for_each_algorithm() {
     use crate::jwt::{JsonError, JwsError};
-    let (clock, valid_claims) = (ManualClock::new(), || claims(session(1), "u", 1));
+    let clock = ManualClock::new();
+    let valid_claims = || claims(session(1), "u", 1);
     let with_claim = |name: &str, value: Value| {
         let mut claims = valid_claims();
         claims[name] = value;

@@ -188,7 +188,8 @@ impl<'de> Visitor<'de> for RevocationVisitor {
 impl<'de> Deserialize<'de> for FeedItem {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         let raw = deserializer.deserialize_map(RevocationVisitor)?;
-        let (at_ms, reason) = (raw.at, raw.reason.clone());
+        let at_ms = raw.at;
+        let reason = raw.reason.clone();
         let keep_ms = raw
             .until
             .checked_sub(raw.at)

@@ -150,7 +150,8 @@ mod tests {
     type OwnedEvent = (String, String, Option<String>);
 
     fn parse_chunks(chunks: &[&[u8]]) -> Result<Vec<OwnedEvent>, SseError> {
-        let (mut parser, mut events) = (Parser::default(), Vec::new());
+        let mut parser = Parser::default();
+        let mut events = Vec::new();
         for chunk in chunks {
             parser.take(chunk, |event| {
                 events.push((

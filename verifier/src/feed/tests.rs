@@ -120,7 +120,8 @@ impl FeedScenario {
     }
 
     fn with_memory(memory: Memory) -> Self {
-        let (clock, signer) = (ManualClock::new(), Signer::new("ES256", "k1"));
+        let clock = ManualClock::new();
+        let signer = Signer::new("ES256", "k1");
         let core = Arc::new(Core::with_memory(settings(), clock.clone(), memory));
         let updates: Arc<Mutex<Vec<String>>> = Arc::default();
         let sink = updates.clone();
@@ -368,7 +369,9 @@ fn buffered_heartbeats_do_not_renew_lease_after_a_pause() {
 #[test]
 fn staleness_bound_holds_behind_a_buffering_proxy() {
     let mut scenario = FeedScenario::connected();
-    let (mut buffer, mut was_fresh, mut was_stale) = (String::new(), false, false);
+    let mut buffer = String::new();
+    let mut was_fresh = false;
+    let mut was_stale = false;
     for step in 1..=400u64 {
         scenario.clock.advance_ms(100);
         let should_revoke = step == 150;
@@ -874,7 +877,8 @@ proptest! {
         let mut offsets: Vec<usize> = splits.iter().map(|split| split.index(bytes.len() + 1)).chain([0, bytes.len()]).collect();
         offsets.sort_unstable();
 
-        let (mut unsplit, mut chunked) = (FeedScenario::connected(), FeedScenario::connected());
+        let mut unsplit = FeedScenario::connected();
+        let mut chunked = FeedScenario::connected();
         let mut due = chunked.tracker.stream(b"").unwrap();
         for pair in offsets.windows(2) {
             let next = chunked.tracker.stream(&bytes[pair[0]..pair[1]]).unwrap();

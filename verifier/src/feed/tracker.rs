@@ -286,14 +286,16 @@ impl Tracker {
     /// # Errors
     /// See [`FeedError`]. The caller must close the stream.
     pub fn stream(&mut self, bytes: &[u8]) -> Result<Due, FeedError> {
-        let (parser, state) = (&mut self.parser, &mut self.state);
+        let parser = &mut self.parser;
+        let state = &mut self.state;
         let mut due = Due::default();
         if let Err(error) = parser.take(bytes, |event| state.handle_event(event, &mut due)) {
             // The rest of the chunk is lost, so later events on this stream cannot be trusted.
             self.closed();
             return Err(error);
         }
-        (due.ack, due.list) = (state.ack_due(), state.required_list_index.is_some());
+        due.ack = state.ack_due();
+        due.list = state.required_list_index.is_some();
         Ok(due)
     }
 
@@ -320,7 +322,8 @@ impl Tracker {
     /// latest index in any message. Returns `None` while another acknowledgement is in progress or
     /// none is allowed.
     pub fn acknowledge(&mut self) -> Option<Acknowledgement> {
-        let (due, now) = (self.state.ack_due(), self.state.core.reading());
+        let due = self.state.ack_due();
+        let now = self.state.core.reading();
         let stream = self.state.stream.as_mut().filter(|stream| {
             stream.pending_ack.is_none() && self.state.required_list_index.is_none()
         })?;
@@ -398,10 +401,8 @@ impl Tracker {
     /// Returns the age of the current node's newest anchor, or `None` if it has no valid anchor.
     #[must_use]
     pub fn anchor_age_us(&self) -> Option<u64> {
-        let (now, sent_at) = (
-            self.state.core.reading(),
-            self.state.stream.as_ref()?.anchored_at?,
-        );
+        let now = self.state.core.reading();
+        let sent_at = self.state.stream.as_ref()?.anchored_at?;
         (sent_at.jumps == now.jumps).then(|| now.boot_us.saturating_sub(sent_at.boot_us))
     }
 }
@@ -472,10 +473,8 @@ impl TrackerState {
         let anchored_at = self.consume_nonce(nonce.as_deref(), &freshness_fields);
         // A `hello` without an ID is followed by `resync`, so entries up to its index are still
         // missing.
-        let (index, boot) = (
-            if has_id { freshness_fields.index } else { 0 },
-            freshness_fields.boot().to_owned(),
-        );
+        let index = if has_id { freshness_fields.index } else { 0 };
+        let boot = freshness_fields.boot().to_owned();
         self.stream = Some(OpenStream {
             subscriber: subscriber.into(),
             cluster,
@@ -591,7 +590,8 @@ impl TrackerState {
         // the old time, so drop its nonce.
         self.core.forget_time();
         self.pending_nonces.clear();
-        (self.position, self.list_cluster) = (None, None);
+        self.position = None;
+        self.list_cluster = None;
         self.required_list_index = Some(
             self.required_list_index
                 .unwrap_or(0)
@@ -608,12 +608,10 @@ impl TrackerState {
             return;
         }
         self.core.clear();
-        (
-            self.position,
-            self.list_cluster,
-            self.required_list_index,
-            self.is_memory_full,
-        ) = (None, None, Some(0), false);
+        self.position = None;
+        self.list_cluster = None;
+        self.required_list_index = Some(0);
+        self.is_memory_full = false;
         (self.on_update)(News::AnotherCluster);
     }
 
@@ -664,16 +662,15 @@ impl TrackerState {
                 needed,
             });
         }
-        (
-            self.required_list_index,
-            self.list_cluster,
-            self.is_memory_full,
-        ) = (None, None, false);
+        self.required_list_index = None;
+        self.list_cluster = None;
+        self.is_memory_full = false;
         (self.on_update)(News::Whole);
         if let Some(stream) = &mut self.stream {
             // Entries streamed after the gap count as applied only now that the gap is filled.
             let now = self.core.reading();
-            (stream.applied.1, stream.received.1) = (now, now);
+            stream.applied.1 = now;
+            stream.received.1 = now;
         }
         self.position = Some(match self.position.take() {
             Some(stream_position) if stream_position.index >= position.index => stream_position,
@@ -749,7 +746,8 @@ impl OpenStream {
 }
 
 fn partition_items(items: Vec<FeedItem>) -> (Vec<Revocation>, Vec<Change>) {
-    let (mut revocations, mut changes) = (Vec::new(), Vec::new());
+    let mut revocations = Vec::new();
+    let mut changes = Vec::new();
     for item in items {
         match item.kind {
             RevocationOrChange::Revocation(revocation) => revocations.push(revocation),

@@ -127,7 +127,8 @@ impl<'de> Visitor<'de> for RootVisitor<'_> {
             errors: self.errors,
         }
         .descend()?;
-        let (mut raw, mut names) = (RawClaims::default(), DuplicateDetector::new(self.errors));
+        let mut raw = RawClaims::default();
+        let mut names = DuplicateDetector::new(self.errors);
         while let Some(name) = map.next_key_seed(FieldNameVisitor)? {
             names.push(&name);
             let claim = map.next_value_seed(inner)?;
@@ -217,7 +218,8 @@ impl<'de> Visitor<'de> for ValueVisitor<'_> {
 
     fn visit_seq<A: SeqAccess<'de>>(self, mut seq: A) -> Result<Claim<'de>, A::Error> {
         let inner = self.descend()?;
-        let (mut strings, mut has_non_string) = (Vec::new(), false);
+        let mut strings = Vec::new();
+        let mut has_non_string = false;
         while let Some(element) = seq.next_element_seed(inner)? {
             match element {
                 Claim::String(text) => strings.push(text),
@@ -320,10 +322,8 @@ mod tests {
     /// Checks that both parsers return the same result. Errors are not compared, because an input
     /// can have several.
     fn compare_parsers(bytes: &[u8], depth_max: usize) -> Result<(), String> {
-        let (values, raw) = (
-            json::object(bytes, depth_max),
-            parse_raw_claims(bytes, depth_max),
-        );
+        let values = json::object(bytes, depth_max);
+        let raw = parse_raw_claims(bytes, depth_max);
         match (values, raw) {
             (Err(_), Err(_)) => Ok(()),
             (Ok(values), Ok(mut raw)) => {

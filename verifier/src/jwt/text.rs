@@ -168,13 +168,12 @@ mod tests {
     #[test]
     fn slice_behaves_like_str() {
         let buffer = Arc::from("user-1 billing");
-        let (user, out_of_range) = (Text::slice(&buffer, 0..6), Text::slice(&buffer, 20..21));
+        let user = Text::slice(&buffer, 0..6);
+        let out_of_range = Text::slice(&buffer, 20..21);
         assert_eq!((user.as_str(), &*out_of_range), ("user-1", ""));
-        let (same, other, owned) = (
-            Text::from("user-1"),
-            Text::from("user-2"),
-            "user-1".to_owned(),
-        );
+        let same = Text::from("user-1");
+        let other = Text::from("user-2");
+        let owned = "user-1".to_owned();
         for equal in [user == "user-1", user == same, user == owned, owned == user] {
             assert!(equal);
         }

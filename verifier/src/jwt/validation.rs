@@ -100,7 +100,8 @@ impl Expect<'_> {
         let is_in_future = |seconds: u64| {
             seconds.saturating_mul(1000) > self.now_ms.saturating_add(self.leeway_ms())
         };
-        let (iat, exp) = (claims.issued_at, claims.expires_at);
+        let iat = claims.issued_at;
+        let exp = claims.expires_at;
         if exp <= iat || exp - iat > self.max_ttl_seconds {
             return Err(JwtError::Life);
         }

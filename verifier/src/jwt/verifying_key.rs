@@ -210,7 +210,8 @@ fn parse_ec_key(
     key: &EllipticCurveKeyParameters,
     coordinate_bytes: usize,
 ) -> Result<PublicKey, JwkError> {
-    let (x, y) = (decode(&key.x)?, decode(&key.y)?);
+    let x = decode(&key.x)?;
+    let y = decode(&key.y)?;
     if [&x, &y]
         .into_iter()
         .any(|coordinate| coordinate.len() != coordinate_bytes)
@@ -226,7 +227,8 @@ fn parse_rsa_key(
     alg: &'static RsaParameters,
     key: &RSAKeyParameters,
 ) -> Result<PublicKey, JwkError> {
-    let (n, e) = (decode(&key.n)?, decode(&key.e)?);
+    let n = decode(&key.n)?;
+    let e = decode(&key.e)?;
     let long_enough = n.len() > MODULUS_MIN_BYTES || (n.len() == MODULUS_MIN_BYTES && n[0] >= 0x80);
     let is_valid_component = |number: &[u8], bytes_max| {
         !matches!(number, [] | [0, ..] | [1])

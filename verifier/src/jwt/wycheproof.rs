@@ -80,10 +80,8 @@ fn passes_rsa_2048_vectors() {
 /// Only vectors marked `valid` may verify. Those marked `acceptable` must be rejected.
 fn assert_vectors_pass(key: &VerifyingKey, tests: Vec<Test>) {
     for test in tests {
-        let (message, signature) = (
-            decode_hex(&test.msg.expect("a message")),
-            decode_hex(&test.sig.expect("a signature")),
-        );
+        let message = decode_hex(&test.msg.expect("a message"));
+        let signature = decode_hex(&test.sig.expect("a signature"));
         let accepted = key
             .check_signature(&message, &URL_SAFE_NO_PAD.encode(signature))
             .is_ok();

@@ -20,8 +20,10 @@ fn fresh() -> Fresh {
 }
 
 fn claims(session: u8, user: u8, rev: u64, kid: u8) -> Claims {
-    let (user_id, kid) = (format!("user-{user}").into(), format!("kid-{kid}").into());
-    let (jwt_id, audience) = ("j".into(), std::iter::once("curfew".into()).collect());
+    let user_id = format!("user-{user}").into();
+    let kid = format!("kid-{kid}").into();
+    let jwt_id = "j".into();
+    let audience = std::iter::once("curfew".into()).collect();
     let session_id = SessionId([session; 16]);
     Claims {
         session_id,
@@ -92,7 +94,8 @@ proptest! {
     /// Before any revocation expires, the memory and the model agree on everything.
     #[test]
     fn memory_agrees_with_the_model(scopes in prop::collection::vec(any_scope(), 0..12)) {
-        let (memory, mut model) = (Memory::default(), Model::default());
+        let memory = Memory::default();
+        let mut model = Model::default();
         for scope in scopes {
             memory.remember(&revocation(scope.clone(), 1_000), at(0)).unwrap();
             model.0.push((scope, 1_000));
@@ -110,7 +113,9 @@ proptest! {
         steps in prop::collection::vec((any_scope(), 0u64..20_000, 0u64..5_000), 1..12),
         grace_ms in 0u64..3_000,
     ) {
-        let (memory, mut model, mut now_ms) = (Memory::default(), Model::default(), 0);
+        let memory = Memory::default();
+        let mut model = Model::default();
+        let mut now_ms = 0;
         for (scope, keep_ms, elapsed_ms) in steps {
             memory.remember(&revocation(scope.clone(), keep_ms), at(now_ms)).unwrap();
             model.0.push((scope, now_ms + keep_ms + grace_ms));

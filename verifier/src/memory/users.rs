@@ -134,10 +134,8 @@ impl UserTable {
 impl Shard {
     fn insert(&mut self, user: &UserHash, rev_below: u64, except: Option<[u8; 16]>, until: Expiry) {
         let existing = self.cutoffs.get(user).copied();
-        let (highest, old_exemption) = (
-            existing.map_or(0, |cutoff| cutoff.rev_below.into()),
-            self.exemptions.get(user).copied(),
-        );
+        let highest = existing.map_or(0, |cutoff| cutoff.rev_below.into());
+        let old_exemption = self.exemptions.get(user).copied();
         let until = until.max(existing.map_or(0, |cutoff| cutoff.until));
         self.cutoffs.insert(
             *user,

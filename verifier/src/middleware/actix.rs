@@ -121,7 +121,8 @@ where
     }
 
     fn call(&self, request: ServiceRequest) -> Self::Future {
-        let (authenticator, inner) = (self.authenticator.clone(), Rc::clone(&self.inner));
+        let authenticator = self.authenticator.clone();
+        let inner = Rc::clone(&self.inner);
         Box::pin(async move {
             let authority = request
                 .uri()

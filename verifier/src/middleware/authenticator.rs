@@ -129,7 +129,8 @@ pub(super) mod testing {
     /// Returns a fresh verifier and two `Authorization` values: a valid JWT for ada, and a revoked
     /// one.
     pub(crate) fn fresh_verifier() -> (Verifier, String, String) {
-        let (clock, signer) = (ManualClock::new(), Signer::new("ES256", "key-1"));
+        let clock = ManualClock::new();
+        let signer = Signer::new("ES256", "key-1");
         let core = fresh_core(&clock, &signer, settings());
         let revocation = Revocation {
             scope: Scope::Session(session(2)),
@@ -139,10 +140,8 @@ pub(super) mod testing {
         core.remember(&[revocation], core.reading())
             .expect("memory is not full");
         let state = VerifierState::new(Arc::new(core), Arc::new(|_| {}));
-        let (ready, alive) = (
-            tokio::sync::watch::channel(true).1,
-            tokio::sync::watch::channel(()).0,
-        );
+        let ready = tokio::sync::watch::channel(true).1;
+        let alive = tokio::sync::watch::channel(()).0;
         let header =
             |number, user| format!("Bearer {}", signer.jwt(&claims(session(number), user, 7)));
         (

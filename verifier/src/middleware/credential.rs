@@ -35,7 +35,9 @@ pub(super) fn is_credential(text: &str) -> bool {
 /// unreadable, returns whether the header contains `alg`.
 fn has_session_id(text: &str) -> Option<bool> {
     let mut parts = text.split('.');
-    let (header, payload, signature) = (parts.next()?, parts.next()?, parts.next()?);
+    let header = parts.next()?;
+    let payload = parts.next()?;
+    let signature = parts.next()?;
     if header.is_empty()
         || signature.is_empty()
         || parts.next().is_some()
@@ -75,7 +77,8 @@ pub fn one_user<T, E>(
     may_be_valid: impl Fn(&E) -> bool,
     two_users: impl FnOnce() -> E,
 ) -> Result<Option<T>, E> {
-    let (mut accepted, mut rejection): (Option<T>, Option<E>) = (None, None);
+    let mut accepted: Option<T> = None;
+    let mut rejection: Option<E> = None;
     for verdict in verdicts {
         match verdict {
             Ok(token) => match &accepted {

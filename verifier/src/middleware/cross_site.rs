@@ -104,7 +104,8 @@ mod tests {
     #[test]
     fn unsafe_requests_require_same_or_trusted_origin() {
         let rule = CrossSite::refuse_except(["HTTPS://Admin.test:443/"]).unwrap();
-        let (site, origin) = ("sec-fetch-site", "origin");
+        let site = "sec-fetch-site";
+        let origin = "origin";
         for (method, headers, is_forged) in [
             ("POST", &[][..], false),
             ("POST", &[(site, "same-origin"), (origin, "null")], false),

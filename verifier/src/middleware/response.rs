@@ -148,7 +148,8 @@ impl Answer {
     }
 
     fn unauthorized(code: &str, title: &'static str, detail: &str, challenge: String) -> Self {
-        let (code, detail) = (code.to_owned(), detail.to_owned());
+        let code = code.to_owned();
+        let detail = detail.to_owned();
         Self {
             status: 401,
             code,
@@ -199,7 +200,8 @@ impl Answer {
             request_id,
             ..
         } = self;
-        let (r#type, request_id) = (format!("urn:curfew:problem:{code}"), request_id.as_deref());
+        let r#type = format!("urn:curfew:problem:{code}");
+        let request_id = request_id.as_deref();
         let document = ProblemDocument {
             r#type,
             title,

@@ -307,11 +307,9 @@ mod tests {
         let layer =
             VerifyLayer::new(verifier).carried_by(Carrier::bearer_or_cookie("session").unwrap());
         let cookie = |bearer: &str| format!("session={}", bearer.trim_start_matches("Bearer "));
-        let (ada, eve, flask) = (
-            cookie(&accepted),
-            cookie(&revoked),
-            "session=eyJfZnJlc2giOmZhbHNlfQ.aUvVxQ.k0x",
-        );
+        let ada = cookie(&accepted);
+        let eve = cookie(&revoked);
+        let flask = "session=eyJfZnJlc2giOmZhbHNlfQ.aUvVxQ.k0x";
         for extra_headers in [
             [("cookie", flask)],
             [("cookie", eve.as_str())],

@@ -44,7 +44,8 @@ pub(crate) fn core(signer: &Signer, cache_capacity: usize) -> Arc<Core> {
         Arc::new(SystemClock),
     );
     core.set_keys(Keys::from_jwks(jwks(&[signer]).as_bytes()).expect("a key set"));
-    let (now, mut anchors) = (core.reading(), Anchors::default());
+    let now = core.reading();
+    let mut anchors = Anchors::default();
     anchors.note(now, "boot", 1_000);
     let beat = Beat {
         boot: "boot".to_owned(),

@@ -69,7 +69,8 @@ fn read_scenario(path: &Path) -> Scenario {
 
 #[test]
 fn vector_files_are_up_to_date() {
-    let (on_disk, generated) = (load_scenarios(), scenarios::build_all(&Signer::generate()));
+    let on_disk = load_scenarios();
+    let generated = scenarios::build_all(&Signer::generate());
     let mut names: Vec<&str> = generated
         .iter()
         .map(|scenario| scenario.name.as_str())

@@ -113,11 +113,9 @@ impl Runner<'_> {
     }
 
     fn feed_stream(&mut self, bytes: &[u8], due: Option<&[String]>) -> Result<(), String> {
-        let (was_broken, needed_list, previous_ack_due) = (
-            self.is_stream_broken,
-            self.tracker.owes_list(),
-            self.tracker.ack_due(),
-        );
+        let was_broken = self.is_stream_broken;
+        let needed_list = self.tracker.owes_list();
+        let previous_ack_due = self.tracker.ack_due();
         let mut keys_due = false;
         for chunk in bytes.chunks(self.chunk_size) {
             if self.is_stream_broken {

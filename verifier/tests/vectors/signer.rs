@@ -232,11 +232,14 @@ impl Signer {
             }
             Key::Rsa => {
                 let public = self.0.rsa.public_key();
-                let (n, e) = (public.modulus(), public.exponent());
+                let n = public.modulus();
+                let e = public.exponent();
                 json!({"kty": "RSA", "n": encode(n.big_endian_without_leading_zero()), "e": encode(e.big_endian_without_leading_zero())})
             }
         };
-        (jwk["alg"], jwk["use"], jwk["kid"]) = (json!(key.alg()), json!("sig"), json!(key.kid()));
+        jwk["alg"] = json!(key.alg());
+        jwk["use"] = json!("sig");
+        jwk["kid"] = json!(key.kid());
         jwk
     }
 

@@ -34,7 +34,8 @@ pub(super) fn measure_archive(bench: &Bench<'_>) -> Result<Vec<ReportLine>, Benc
     let pids: Vec<_> = clusters.iter().flat_map(BenchCluster::pids).collect();
     let store = |side: Side| {
         let nodes = &clusters[side as usize];
-        let (address, password) = (nodes.redis(nodes.any_follower()), nodes.root_key());
+        let address = nodes.redis(nodes.any_follower());
+        let password = nodes.root_key();
         SessionStore {
             address,
             password,
@@ -83,10 +84,8 @@ pub(super) fn measure_archive(bench: &Bench<'_>) -> Result<Vec<ReportLine>, Benc
 
 pub(super) fn measure_restore(bench: &Bench<'_>) -> Result<Vec<ReportLine>, BenchError> {
     let destination = new_destination(bench, "restore")?;
-    let (nodes, sessions) = (
-        BenchCluster::launch_with_backups(bench.options, 1, &destination),
-        bench.options.sessions(),
-    );
+    let nodes = BenchCluster::launch_with_backups(bench.options, 1, &destination);
+    let sessions = bench.options.sessions();
     let sample = leader_api(&nodes).start_sessions("user", sessions, 1_000)?;
     nodes.terminate(1);
     nodes.wipe(1);

@@ -112,7 +112,8 @@ impl ClusterPair {
     }
 
     fn measure_revoke_ms(&self, trial: Trial) -> Result<f64, BenchError> {
-        let (api, user_prefix) = (self.curfew_leader(), format!("user-{}", trial.round));
+        let api = self.curfew_leader();
+        let user_prefix = format!("user-{}", trial.round);
         let sessions =
             api.start_sessions(&user_prefix, SEQUENTIAL_WRITES_MAX, SEQUENTIAL_WRITES_MAX)?;
         let bodies = sessions

@@ -16,7 +16,8 @@ pub(super) fn measure(bench: &Bench<'_>) -> Vec<ReportLine> {
 }
 
 fn measure_failover_ms(nodes: &BenchCluster) -> f64 {
-    let (client, leader) = (nodes.client("failover"), nodes.wait_all_fresh());
+    let client = nodes.client("failover");
+    let leader = nodes.wait_all_fresh();
     // Write first to reset the followers' election timers, as steady load would.
     client.start_with_retry(leader, "before");
     let killed_us = now_us();

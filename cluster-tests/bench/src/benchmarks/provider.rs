@@ -15,7 +15,8 @@ const SHOP: &str = "shop";
 
 pub(super) fn measure(bench: &Bench<'_>) -> Result<Vec<ReportLine>, BenchError> {
     let nodes = BenchCluster::launch_with_settings(bench.options, NODES, ALLOW_LOOPBACK);
-    let (provider, operator) = (MockProvider::start(), nodes.client("operator"));
+    let provider = MockProvider::start();
+    let operator = nodes.client("operator");
     let add = |resource: &str, body| {
         let outcome =
             operator.admin_write(1, "POST", &format!("/admin/v1/{resource}"), Some(&body));
@@ -29,9 +30,11 @@ pub(super) fn measure(bench: &Bench<'_>) -> Result<Vec<ReportLine>, BenchError> 
         "providers",
         json!({"name": SHOP, "issuer": provider.issuer(), "client_id": SHOP}),
     );
-    let (shop, follower) = (nodes.client(SHOP).with_key(key), nodes.any_follower());
+    let shop = nodes.client(SHOP).with_key(key);
+    let follower = nodes.any_follower();
 
-    let (mut medians, mut slowest) = (Vec::new(), Vec::new());
+    let mut medians = Vec::new();
+    let mut slowest = Vec::new();
     for round in 0..bench.options.rounds() {
         let feeds: Vec<_> = (1..=NODES)
             .map(|id| nodes.subscribe_pinned(id, None))

@@ -96,7 +96,9 @@ fn send_once(
     let send = |connection: &mut RawConnection, index: u64| {
         send_checked(connection, &requests[index as usize]).map(|_| None::<()>)
     };
-    let (count, signed_before, index_before) = (requests.len() as u64, signatures(), log_index()?);
+    let count = requests.len() as u64;
+    let signed_before = signatures();
+    let index_before = log_index()?;
     let start_us = now_us();
     parallel::send(count, || RawConnection::open(api.address), send)?;
     let elapsed_ms = ms_since(start_us);

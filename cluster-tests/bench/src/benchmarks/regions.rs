@@ -21,7 +21,8 @@ const SETTLE_TIME: Duration = Duration::from_secs(7);
 pub(super) fn measure(bench: &Bench<'_>) -> Result<Vec<ReportLine>, BenchError> {
     let nodes = BenchCluster::launch_behind_relays(bench.options, NODES);
     // Populate the log, because a long log makes failover more expensive.
-    let (address, key) = (nodes.leader_api(), nodes.root_key());
+    let address = nodes.leader_api();
+    let key = nodes.root_key();
     NodeApi { address, key }.start_sessions("earlier", bench.options.size(40_000, 1_000), 1)?;
     let round_trips = ROUND_TRIPS_MS
         .iter()
@@ -40,11 +41,14 @@ fn measure_with_latency(
     (1..=NODES).for_each(|id| nodes.set_relay(id, LinkState::Delay(round_trip_ms / 2)));
     nodes.start_all();
     let rounds = bench.options.rounds() as usize;
-    let (mut reads, mut revocations, mut failovers) = (vec![], vec![], vec![]);
+    let mut reads = vec![];
+    let mut revocations = vec![];
+    let mut failovers = vec![];
     for _ in 0..rounds {
         nodes.wait_all_fresh();
         sleep(SETTLE_TIME);
-        let (client, leader) = (nodes.client("regions"), nodes.wait_all_fresh());
+        let client = nodes.client("regions");
+        let leader = nodes.wait_all_fresh();
         let follower = leader % NODES + 1;
         let stream = nodes.subscribe_pinned(follower, None);
         let session = client.start_with_retry(leader, "ada");

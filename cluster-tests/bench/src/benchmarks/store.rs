@@ -99,15 +99,19 @@ impl StorePair {
 
     /// Measures each node's resource usage under sustained writes.
     fn measure_resource_usage(&self, bench: &Bench<'_>) -> Result<Vec<ReportLine>, BenchError> {
-        let (ids, pids) = (self.nodes.running(), self.nodes.pids());
+        let ids = self.nodes.running();
+        let pids = self.nodes.pids();
         let total_written = || {
             let total: Option<u64> = pids.iter().map(|pid| written_bytes(*pid)).sum();
             total.ok_or(BenchError::failed(
                 "/proc does not show what a node has written",
             ))
         };
-        let (store, trial) = (self.store(Side::Curfew), bench.sustained_trial());
-        let (before, mut memory, mut tables) = (total_written()?, 0, 0);
+        let store = self.store(Side::Curfew);
+        let trial = bench.sustained_trial();
+        let before = total_written()?;
+        let mut memory = 0;
+        let mut tables = 0;
         let roles = self.roles();
         let cpu_before = self.cpu_us(&roles)?;
         let saves = std::thread::scope(|scope| {
@@ -138,7 +142,8 @@ impl StorePair {
         );
 
         let megabytes = |bytes: u64| vec![bytes as f64 / 1e6];
-        let (sessions, seconds) = (format_thousands(SESSIONS), trial.seconds);
+        let sessions = format_thousands(SESSIONS);
+        let seconds = trial.seconds;
         let label = format!(
             "{sessions} sessions of {DATA_BYTES} bytes change for {seconds} s: a node writes for a save"
         );
@@ -165,7 +170,8 @@ impl StorePair {
     }
 
     fn roles(&self) -> Vec<(u64, &'static str)> {
-        let (leader, receiver) = (self.nodes.wait_leader(), self.nodes.any_follower());
+        let leader = self.nodes.wait_leader();
+        let receiver = self.nodes.any_follower();
         let role = |id| match id {
             _ if id == leader => (id, "the leader"),
             _ if id == receiver => (id, "the follower that serves the clients"),
@@ -188,7 +194,8 @@ impl StorePair {
         let mut pids = self.pids();
         pids.extend(replicas.iter().map(|replica| replica.process.pid()));
         bench.alternate("Redis with two replicas and `WAIT 1`", &pids, |trial| {
-            let (store, start_us) = (self.store(trial.side), now_us());
+            let store = self.store(trial.side);
+            let start_us = now_us();
             Ok(store.write(trial, CLIENTS)? as f64 * 1e3 / ms_since(start_us))
         })
     }

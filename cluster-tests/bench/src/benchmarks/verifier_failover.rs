@@ -21,7 +21,8 @@ const SETTLE_TIME: Duration = Duration::from_secs(3);
 pub(super) fn measure(bench: &Bench<'_>) -> Result<Vec<ReportLine>, BenchError> {
     let default_count = bench.options.size(5_000, 1_000);
     let verifiers = (bench.options.verifiers.unwrap_or(default_count)).next_multiple_of(PROCESSES);
-    let (mut times_ms, mut stale) = (Vec::new(), Vec::new());
+    let mut times_ms = Vec::new();
+    let mut stale = Vec::new();
     for _ in 0..bench.options.rounds() {
         let (kill, status) = kill_leader(bench, verifiers)?;
         let failover_us = status.last_moved_us;

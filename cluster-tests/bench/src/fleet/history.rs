@@ -48,7 +48,10 @@ impl History {
             }
             Fact::Lost { .. } => self.current_node = None,
             Fact::Fresh => self.is_fresh = true,
-            Fact::Stale => (self.is_fresh, self.last_stale_us) = (false, Some(now_us)),
+            Fact::Stale => {
+                self.is_fresh = false;
+                self.last_stale_us = Some(now_us);
+            }
             _ => {}
         }
     }

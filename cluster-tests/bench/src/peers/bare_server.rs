@@ -24,14 +24,16 @@ impl BareServer {
             send_checked(&mut RawConnection::open(address)?, request)
                 .map(|response| response.to_wire_format())
         };
-        let (response, response_file) = (send(node)?, dir.join("bare.response"));
+        let response = send(node)?;
+        let response_file = dir.join("bare.response");
         std::fs::write(&response_file, &response)?;
         let address = child_process::free_addresses(1)?[0];
         let mut command = Command::new(std::env::current_exe()?.with_file_name("bare"));
         command.arg(address.to_string()).arg(response_file);
         let mut process = ChildProcess::start("bare", dir, &mut command)?;
         process.wait_until(|| RawConnection::open(address).is_ok())?;
-        let (node_bytes, bare_bytes) = (response.len(), send(address)?.len());
+        let node_bytes = response.len();
+        let bare_bytes = send(address)?.len();
         if node_bytes.abs_diff(bare_bytes) > LENGTH_DIFFERENCE_BYTES_MAX {
             return Err(BenchError::failed(format!(
                 "the bare server answers with {bare_bytes} bytes, but the node with {node_bytes}"

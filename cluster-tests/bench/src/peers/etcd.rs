@@ -90,10 +90,8 @@ fn node_name(index: usize) -> String {
 fn command(index: usize, client: SocketAddr, peers: &[SocketAddr]) -> Command {
     let member = |(index, peer)| format!("{}=http://{peer}", node_name(index));
     let members: Vec<String> = peers.iter().enumerate().map(member).collect();
-    let (client, peer) = (
-        format!("http://{client}"),
-        format!("http://{}", peers[index]),
-    );
+    let client = format!("http://{client}");
+    let peer = format!("http://{}", peers[index]);
     let mut command = Command::new("etcd");
     command
         .args(["--name", &node_name(index), "--data-dir", &node_name(index)])

@@ -34,7 +34,9 @@ impl Redis {
     /// Starts a replica and waits for its initial sync.
     pub(crate) fn start_replica(&self, dir: &Path, password: &str) -> Result<Self, BenchError> {
         let mut replica = Self::start(dir, password)?;
-        let (address, ip, port) = (replica.address, self.address.ip(), self.address.port());
+        let address = replica.address;
+        let ip = self.address.ip();
+        let port = self.address.port();
         let send = |args: &[&str]| RedisClient::connect(address, password)?.request(args);
         send(&["REPLICAOF", &ip.to_string(), &port.to_string()])?;
         replica.process.wait_until(|| {

@@ -33,7 +33,8 @@ pub(crate) fn run(
     let unread = AtomicUsize::new(0);
     std::thread::scope(|scope| {
         for chunk in clients.chunks(sockets.div_ceil(readers)) {
-            let (unread, done_tx) = (&unread, done_tx.clone());
+            let unread = &unread;
+            let done_tx = done_tx.clone();
             scope.spawn(move || run_reader(chunk, unread, &done_tx));
         }
         let mut servers = servers.into_iter();
@@ -100,7 +101,9 @@ fn run_reader(sockets: &[TcpStream], unread: &AtomicUsize, done_tx: &Sender<u64>
         Ok(poll)
     };
     let Ok(poll) = register() else { return };
-    let (mut open, mut events, mut frame) = (sockets.len(), Vec::with_capacity(256), FRAME);
+    let mut open = sockets.len();
+    let mut events = Vec::with_capacity(256);
+    let mut frame = FRAME;
     while open > 0 && poll.wait(None, &mut events).is_ok() {
         for index in events.drain(..) {
             let mut socket = &sockets[index];

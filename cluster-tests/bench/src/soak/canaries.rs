@@ -34,7 +34,8 @@ pub(super) fn start_verifiers(
     policy: &Value,
 ) -> Vec<Verifier> {
     let start = |_| {
-        let (state, is_connected) = (state.clone(), AtomicBool::new(false));
+        let state = state.clone();
+        let is_connected = AtomicBool::new(false);
         let observer = move |event: &Fact| match event {
             Fact::Connected { .. } => is_connected.store(true, Ordering::Relaxed),
             Fact::Lost { why, .. } if is_connected.swap(false, Ordering::Relaxed) => {
@@ -116,7 +117,8 @@ fn start_pair(
             is_revoked,
         })
     };
-    let (active, revoked) = (start(false)?, start(true)?);
+    let active = start(false)?;
+    let revoked = start(true)?;
     let key = format!("soak-revocation-at-{second}");
     let body = json!({"session_id": revoked.credentials.session_id});
     write(REVOKE, 200, body, &[("Idempotency-Key", &key)])?;

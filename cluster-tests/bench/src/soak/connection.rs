@@ -101,7 +101,8 @@ mod tests {
     #[test]
     fn classifies_error_statuses() {
         let respond = |status| {
-            let (head, body) = (String::new(), String::new());
+            let head = String::new();
+            let body = String::new();
             check_status(200, RawResponse { status, head, body })
         };
         assert!(matches!(respond(503), Err(RequestError::NotApplied(_))));

@@ -119,7 +119,8 @@ fn choose_victim(
 }
 
 fn kill(cluster: &TestCluster, state: &SoakState, node: u64, was_leader: bool) {
-    let (second, killed_us) = (state.elapsed_seconds(), state.elapsed_us());
+    let second = state.elapsed_seconds();
+    let killed_us = state.elapsed_us();
     state
         .nodes()
         .entry(node)

@@ -27,7 +27,8 @@ pub(super) fn session_count(rate: u64) -> u64 {
 }
 
 pub(super) fn run(cluster: &TestCluster, state: &SoakState, options: &SoakOptions) {
-    let (rate, rng) = (options.total_rate(), Rng::from_env("soak"));
+    let rate = options.total_rate();
+    let rng = Rng::from_env("soak");
     let clients = rate.div_ceil(CLIENT_RATE).min(CLIENTS_MAX);
     std::thread::scope(|scope| {
         for index in 0..clients {
@@ -40,7 +41,8 @@ pub(super) fn run(cluster: &TestCluster, state: &SoakState, options: &SoakOption
                     .collect(),
                 ended: BTreeMap::new(),
             };
-            let (first_us, interval_us) = (index * SECOND_US / rate, clients * SECOND_US / rate);
+            let first_us = index * SECOND_US / rate;
+            let interval_us = clients * SECOND_US / rate;
             scope.spawn(move || {
                 client.run(
                     cluster,

@@ -130,10 +130,8 @@ fn change_policy(cluster: &TestCluster, changes: &Value) -> Value {
 /// Takes the samples, rotates the logs, and prints one line each minute.
 fn run_sampler(cluster: &TestCluster, state: &SoakState, report: &mut SoakReport) {
     let client = cluster.client("samples");
-    let (period, end) = (
-        report.options.sample_interval_seconds(),
-        report.options.duration_seconds(),
-    );
+    let period = report.options.sample_interval_seconds();
+    let end = report.options.duration_seconds();
     let mut last_printed: Option<Sample> = None;
     let mut due = 0;
     while due < end {
@@ -143,7 +141,8 @@ fn run_sampler(cluster: &TestCluster, state: &SoakState, report: &mut SoakReport
         state.wait_until(due);
         let sample = samples::take_sample(cluster, &client, state);
         for usage in sample.usages().filter(|usage| usage.ratio() > 1.0) {
-            let (node, name) = (usage.node, usage.figure.name());
+            let node = usage.node;
+            let name = usage.figure.name();
             state.fail(format!("above its bound on node {node}: {name}"));
         }
         report.samples.push(sample);

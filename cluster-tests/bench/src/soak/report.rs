@@ -245,7 +245,8 @@ impl SoakReport {
     }
 
     fn write_trends(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (trends, warm_up) = (self.trends(), self.options.warm_up);
+        let trends = self.trends();
+        let warm_up = self.options.warm_up;
         if trends.is_empty() {
             return writeln!(
                 f,

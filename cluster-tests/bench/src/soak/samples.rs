@@ -146,7 +146,8 @@ pub(super) fn take_sample(
     client: &RecordingClient,
     state: &SoakState,
 ) -> Sample {
-    let (second, counts) = (state.elapsed_seconds(), state.counts().clone());
+    let second = state.elapsed_seconds();
+    let counts = state.counts().clone();
     let ready = state.nodes().clone();
     let nodes = ready.into_iter().map(|(node, ready)| {
         let pid = ready.pid;

@@ -185,7 +185,8 @@ impl Session {
     /// Generates an Express session, padded with pseudorandom digits seeded by `version`.
     fn data(&self, version: u64) -> String {
         const COOKIE: &str = r#"{"originalMaxAge":null,"httpOnly":true,"path":"/"}"#;
-        let (user, mut rng) = (self.user, Rng::from_seed(version));
+        let user = self.user;
+        let mut rng = Rng::from_seed(version);
         let mut data =
             format!(r#"{{"cookie":{COOKIE},"passport":{{"user":"soak-{user:x}"}},"basket":""#);
         while data.len() < self.bytes {

@@ -66,7 +66,8 @@ impl LifecycleTest<'_> {
         wait_until("the application responds", || browser.open("/"));
         check_contains(&browser.open("/")?, "visits=2 user=", "a second visit")?;
         self.log_in(&mut browser)?;
-        let (before, after) = (browser.open("/")?, browser.open("/")?);
+        let before = browser.open("/")?;
+        let after = browser.open("/")?;
         if parse_visits(&after) != parse_visits(&before) + 1 {
             return Err(format!("the session is not kept: {before}, then {after}"));
         }
@@ -124,10 +125,8 @@ impl LifecycleTest<'_> {
         with_concurrent_read: bool,
     ) -> Result<(), String> {
         for delay_ms in SAVE_DELAYS_MS {
-            let (mut other_browser, listing) = (
-                browser.clone(),
-                self.session_command(1, &["list", self.user])?,
-            );
+            let mut other_browser = browser.clone();
+            let listing = self.session_command(1, &["list", self.user])?;
             let (mut slow_browser, is_in_time) =
                 self.run_during_request(browser, SLOW, delay_ms, || {
                     match cause {
@@ -178,7 +177,8 @@ impl LifecycleTest<'_> {
             "after the framework's own new id",
         )?;
 
-        let (before, mut old) = (browser.open("/")?, browser.clone());
+        let before = browser.open("/")?;
+        let mut old = browser.clone();
         browser.open("/rename?before=0&after=0")?;
         let expected = format!("visits={} {logged_in}", parse_visits(&before) + 1);
         check_contains(&browser.open("/")?, &expected, "after a RENAME")?;
@@ -234,8 +234,9 @@ impl LifecycleTest<'_> {
     ) -> Result<(CookieBrowser, bool), String> {
         let node_count = |node| command_count(self.cluster, node, page.waits_after);
         let total_count = || (1..=3).map(node_count).sum::<u64>();
-        let (mut slow_browser, before, start_us) =
-            (browser.clone(), total_count(), clock::now_us());
+        let mut slow_browser = browser.clone();
+        let before = total_count();
+        let start_us = clock::now_us();
         thread::scope(|scope| {
             let request = scope.spawn(|| {
                 // Ignore errors: after the revocation, Django returns 400 and `RENAME` fails.

@@ -14,7 +14,8 @@ const PASSWORD: &str = "the-password-of-redis";
 
 /// Checks that a user stays logged in after the migration.
 pub(super) fn migrate_to_redis(cluster: &TestCluster, dir: &Path) -> Result<(), ExampleResult> {
-    let (redis, store) = (find_program("redis-server")?, free_address());
+    let redis = find_program("redis-server")?;
+    let store = free_address();
     let curfew_config = ServerConfig::new(cluster, dir, &EXPRESS);
     let application = ApplicationServer::start(&curfew_config)?;
     let mut browser = application.browser();

@@ -182,7 +182,8 @@ fn session_settings(config: &ServerConfig<'_>) -> String {
 }
 
 fn puma_command(listen: SocketAddr, libraries: &str) -> Result<Command, ExampleResult> {
-    let (ruby, puma) = (find_program("ruby")?, find_program("puma")?);
+    let ruby = find_program("ruby")?;
+    let puma = find_program("puma")?;
     let required = libraries
         .split_whitespace()
         .flat_map(|library| ["-r", library]);

@@ -36,7 +36,8 @@ fn documented_setup_survives_loss_of_any_node() {
         result => result.expect("the applications are installed"),
     }
     machines.start_capture(1);
-    let (curfew, address) = (binary::with_faults(), VirtualNetwork::address(1));
+    let curfew = binary::with_faults();
+    let address = VirtualNetwork::address(1);
     machines.spawn(
         1,
         curfew,

@@ -105,10 +105,8 @@ impl PythonVerifier {
             .stdin(Stdio::piped())
             .stdout(Stdio::piped());
         let mut process = binary::spawn(&mut command).expect("python3 runs");
-        let (stdin, stdout) = (
-            process.stdin.take().expect("stdin is piped"),
-            process.stdout.take().expect("stdout is piped"),
-        );
+        let stdin = process.stdin.take().expect("stdin is piped");
+        let stdout = process.stdout.take().expect("stdout is piped");
         let (sender, verdicts) = channel();
         std::thread::spawn(move || {
             BufReader::new(stdout)

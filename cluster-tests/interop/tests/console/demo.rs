@@ -30,7 +30,8 @@ fn demo_works_end_to_end() {
         Ok(browser) => browser,
         Err(reason) => return test_support::skip(&reason),
     };
-    let (page, checker) = (DemoPage(&browser), PageChecker::load());
+    let page = DemoPage(&browser);
+    let checker = PageChecker::load();
     let (demo, [first_url, second_url]) = DemoProcess::start();
     browser.navigate(&first_url);
     page.wait_for_step("Log out everywhere");
@@ -151,7 +152,8 @@ fn check_console_api_key(page: DemoPage<'_>) {
         .strip_suffix("/console")
         .expect("the link ends with /console");
     let config = ureq::Agent::config_builder().proxy(None);
-    let (agent, bearer) = (config.build().new_agent(), format!("Bearer {key}"));
+    let agent = config.build().new_agent();
+    let bearer = format!("Bearer {key}");
     agent.get(&console).call().expect("the console loads");
     let request = agent
         .post(format!("{console}/session"))

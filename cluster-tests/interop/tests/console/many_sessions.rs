@@ -151,7 +151,8 @@ fn check_pagination_is_preserved(browser: &Browser) {
 /// Importing is faster than starting sessions, because no JWTs are signed.
 fn import_sessions(client: &RecordingClient, sessions: usize, user: fn(usize) -> String) {
     let session = |index: usize| {
-        let (user, encode) = (user(index), |text: String| STANDARD.encode(text));
+        let user = user(index);
+        let encode = |text: String| STANDARD.encode(text);
         let value = json!({"cookie": {"path": "/"}, "passport": {"user": user}});
         json!({"key": encode(format!("sess:{user}-{index:020}")), "value": encode(value.to_string())})
     };

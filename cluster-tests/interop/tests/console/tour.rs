@@ -245,7 +245,8 @@ fn check_unusual_user_ids(browser: &Browser, checker: &PageChecker, client: &Rec
         json!("Sessions – Curfew")
     );
 
-    let (user, agent) = ("w".repeat(255), format!("{MAC} {} end", "x".repeat(600)));
+    let user = "w".repeat(255);
+    let agent = format!("{MAC} {} end", "x".repeat(600));
     log_in(
         client,
         &user,
@@ -268,7 +269,8 @@ fn check_unusual_user_ids(browser: &Browser, checker: &PageChecker, client: &Rec
 fn check_node_failure_is_reported(browser: &Browser, checker: &PageChecker, cluster: &TestCluster) {
     open_view(browser, "cluster", "Healthy: 3 of 3 nodes");
     if cluster.wait_leader() == 3 {
-        let (path, body) = ("/admin/v1/cluster/leader/transfer", json!({"node_id": 1}));
+        let path = "/admin/v1/cluster/leader/transfer";
+        let body = json!({"node_id": 1});
         let client = cluster.client("leader");
         client
             .admin_write(1, "POST", path, Some(&body))

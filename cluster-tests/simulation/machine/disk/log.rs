@@ -67,7 +67,8 @@ impl LogContent {
     fn range(&self, range: &Range<u64>) -> vec_deque::Iter<'_, LogEntry> {
         let first = self.entries.front().map_or(0, |entry| entry.pos.index);
         let offset = |index: u64| index.saturating_sub(first).min(self.entries.len() as u64);
-        let (start, end) = (offset(range.start) as usize, offset(range.end) as usize);
+        let start = offset(range.start) as usize;
+        let end = offset(range.end) as usize;
         self.entries.range(start..end.max(start))
     }
 }

@@ -105,10 +105,8 @@ impl Tables {
     pub async fn sync(&self) -> Result<Option<LogPos>, StoreError> {
         self.wait_for_log(self.last_queued()).await;
         self.disk.wait_for_sync().await;
-        let (synced, tables) = (
-            *self.log.watch_synced().borrow(),
-            &mut self.disk.state().tables,
-        );
+        let synced = *self.log.watch_synced().borrow();
+        let tables = &mut self.disk.state().tables;
         tables.checkpoint(synced);
         Ok(tables.applied())
     }

@@ -147,7 +147,8 @@ impl Machine {
     /// Updates the process's clocks. If a clock step would mask a freeze, the process observes the
     /// freeze first.
     fn update_clocks(&mut self) {
-        let (boot, offset_ms) = (BootTime(self.boot_ns / 1000), self.wall_offset_ms);
+        let boot = BootTime(self.boot_ns / 1000);
+        let offset_ms = self.wall_offset_ms;
         let process = self.process.as_mut().expect("the process is running");
         if process.is_freeze_hidden(offset_ms) {
             process.set_clocks(boot, process.last_offset_ms);
@@ -155,7 +156,8 @@ impl Machine {
         }
         process.set_clocks(boot, offset_ms);
         if (process.frozen_ms, process.last_offset_ms) != (0, offset_ms) {
-            (process.frozen_ms, process.last_offset_ms) = (0, offset_ms);
+            process.frozen_ms = 0;
+            process.last_offset_ms = offset_ms;
             (process.read_clocks)();
         }
     }

@@ -52,7 +52,8 @@ pub(super) async fn run(node: Arc<Node>) {
     loop {
         sleep(Duration::from_millis(uniform(200..=2_000))).await;
         for task in TASKS {
-            let (now, max) = (node.cluster.now(), log_uniform(1..=200));
+            let now = node.cluster.now();
+            let max = log_uniform(1..=200);
             let command = task(&node.cluster.view().read(), now, max);
             if let Some(command) = command.filter(|_| node.cluster.is_leader()) {
                 propose_opaque(&node, command).await;
@@ -67,7 +68,8 @@ fn reindex(state: &State, now: Timestamp, max: u64) -> Option<Command> {
     let (revs, next) =
         state.list_application_sessions(WEB_APP, now, reindex.next..reindex.index, max as usize);
     let sessions = revs.into_iter().filter_map(|rev| {
-        let (session, data) = (state.session_by_rev(rev)?, state.session_data(rev)?);
+        let session = state.session_by_rev(rev)?;
+        let data = state.session_data(rev)?;
         Some(ReindexedSession {
             rev,
             versions: (session.version, data.version),

@@ -78,8 +78,12 @@ impl NodeHost {
     }
 
     pub(super) fn start_process(&mut self) {
-        let (id, clock, slot) = (self.machine.host, self.machine.start(), self.node.clone());
-        let (plan, disk, key) = (self.plan.clone(), self.disk.clone(), self.key.clone());
+        let id = self.machine.host;
+        let clock = self.machine.start();
+        let slot = self.node.clone();
+        let plan = self.plan.clone();
+        let disk = self.disk.clone();
+        let key = self.key.clone();
         self.machine.spawn(async move {
             let node = Arc::new(Node::start(id, plan, &disk, key, clock).await);
             tokio::spawn(node.cluster.clone().run_feed_heartbeats(node.hub.clone()));
@@ -174,7 +178,8 @@ impl Node {
         });
         listener.load_signing_keys();
         listener.record_digest();
-        let (policy, init_secrets) = (plan.initial_policy.clone(), secrets.clone());
+        let policy = plan.initial_policy.clone();
+        let init_secrets = secrets.clone();
         let params = ClusterParams {
             settings: consensus_settings(id, &plan),
             store,

@@ -58,7 +58,8 @@ pub(super) async fn authenticate(node: &Node, session: CallNumber, is_strict: bo
 pub(super) async fn load(node: Arc<Node>, key: StoredKey) {
     let call = recorder::begin_call(Endpoint::Node(node.id.into()), Request::Load(key));
     let read_value = |()| {
-        let (now, state) = (node.cluster.now(), node.cluster.view().read());
+        let now = node.cluster.now();
+        let state = node.cluster.view().read();
         non_session_keys::record_ttl_reads(&node, &state, now);
         let session = state.active_session_by_token(&key_hash(key), now);
         let data = session.map(|session| {
@@ -75,7 +76,8 @@ pub(super) async fn load(node: Arc<Node>, key: StoredKey) {
 }
 
 fn look_up(node: &Node, call: CallNumber, number: CallNumber) -> Response {
-    let (now, state) = (node.cluster.now(), node.cluster.view().read());
+    let now = node.cluster.now();
+    let state = node.cluster.view().read();
     let Some(session) = state.session(&session_id(number)) else {
         return Response::Verdict(Verdict::NotFound, None);
     };

@@ -82,10 +82,8 @@ impl VerifierHost {
     }
 
     pub(super) fn verify(&self, jwt: IssuedJwt) {
-        let (endpoint, core) = (
-            Endpoint::Verifier(self.machine.host, self.restarts),
-            self.core.clone(),
-        );
+        let endpoint = Endpoint::Verifier(self.machine.host, self.restarts);
+        let core = self.core.clone();
         self.machine.spawn(async move {
             let is_unexpired = START_WALL_MS + now_ms() + EXPIRY_MARGIN_MS < jwt.expires_at_ms;
             let info = JwtInfo {

@@ -64,7 +64,8 @@ fn pick_session_to_read(recorder: &Recorder) -> Option<CallNumber> {
 
 /// Returns a random write, or `None` if an admin command should be sent instead.
 fn random_write(plan: &Plan, recorder: &mut Recorder) -> Option<Request> {
-    let (user, key) = (below(plan.users), random_key(plan));
+    let user = below(plan.users);
+    let key = random_key(plan);
     let (session, params) = pick_recent(&recorder.starts).unwrap_or_default();
     let request = match below(115) {
         _ if recorder.starts.is_empty() => Request::Start(NewSession::default()),

@@ -53,7 +53,8 @@ pub(super) fn provider() -> Provider {
 }
 
 pub(super) fn generate_next_key(node: &Node, alg: Alg) -> SigningKeyRecord {
-    let (now, state) = (node.cluster.now(), SigningKeyState::Next(()));
+    let now = node.cluster.now();
+    let state = SigningKeyState::Next(());
     tokens::generate_signing_key(&node.secrets, now, state, random::bytes(), alg)
 }
 
@@ -72,7 +73,8 @@ pub(super) async fn propose_opaque(node: &Node, command: Command) -> bool {
 
 /// Proposes the command for a request, and sometimes waits for cluster-wide confirmation.
 pub(super) async fn write(node: Arc<Node>, request: Request) {
-    let (endpoint, start_ms) = (Endpoint::Node(node.id.into()), now_ms());
+    let endpoint = Endpoint::Node(node.id.into());
+    let start_ms = now_ms();
     let call = recorder::begin_call(endpoint, request);
     let mut idempotency = None;
     if let Request::Start(params) = request {
@@ -129,10 +131,8 @@ pub(super) async fn write(node: Arc<Node>, request: Request) {
 
 async fn confirm(node: &Node, write: CallNumber, committed: &CommittedWrite) -> Option<()> {
     let call = recorder::begin_call(Endpoint::Node(node.id.into()), Request::Confirm(write));
-    let (target, permit) = (
-        ConfirmTarget::from_write(committed),
-        node.cluster.acquire_confirm_permit().await?,
-    );
+    let target = ConfirmTarget::from_write(committed);
+    let permit = node.cluster.acquire_confirm_permit().await?;
     let confirmation = node
         .cluster
         .confirm(target, permit, watch::Sender::default());
@@ -171,7 +171,8 @@ pub(super) fn to_response(result: &Result<CommittedWrite, ProposeError>) -> Resp
 
 /// Returns `None` if the request refers to a session, provider, or key that doesn't exist yet.
 fn build_command(node: &Node, call: CallNumber, request: Request) -> Option<Command> {
-    let (now, state) = (node.cluster.now(), node.cluster.view().read());
+    let now = node.cluster.now();
+    let state = node.cluster.view().read();
     Some(match request {
         Request::Start(params) => Command::Start(build_start(node, call, params)),
         Request::Change(session) => Command::Patch(Patch {

@@ -229,7 +229,8 @@ fn api_key_changes_take_effect_immediately_on_all_nodes() {
     let scenario = ApiKeyCluster { cluster, root };
     let path = "/v1/users/ada/sessions";
     for attempt in 0..ATTEMPTS {
-        let (write_node, read_node) = (1 + attempt % 3, 1 + (attempt + 1) % 3);
+        let write_node = 1 + attempt % 3;
+        let read_node = 1 + (attempt + 1) % 3;
         let key = scenario.create(write_node, &format!("at once {attempt}"));
         let client = scenario.cluster.client("holder").with_key(&key.secret);
         let response = client

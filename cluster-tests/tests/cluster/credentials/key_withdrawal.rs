@@ -41,10 +41,8 @@ fn withdrawing_a_key_invalidates_only_its_jwts() {
     let withdrawn_sessions: Vec<StartedSession> = (1..=3)
         .map(|node| client.start_with_retry(node, "eve"))
         .collect();
-    let (first_key, second_key) = (
-        jwt_key_id(&old_sessions[0].jwt),
-        jwt_key_id(&withdrawn_sessions[0].jwt),
-    );
+    let first_key = jwt_key_id(&old_sessions[0].jwt);
+    let second_key = jwt_key_id(&withdrawn_sessions[0].jwt);
     assert!(
         first_key != second_key
             && withdrawn_sessions
@@ -54,7 +52,8 @@ fn withdrawing_a_key_invalidates_only_its_jwts() {
 
     let leader = cluster.wait_leader();
     let followers: Vec<u64> = (1..=3).filter(|node| *node != leader).collect();
-    let (connected, isolated) = (followers[0], followers[1]);
+    let connected = followers[0];
+    let isolated = followers[1];
     let subscriber = cluster.subscribe(connected, None, "");
     subscriber.wait("hello", |received| {
         received

@@ -343,10 +343,8 @@ fn run(command: &mut Command) -> (bool, String) {
 
 #[track_caller]
 fn assert_rejected_everywhere(cluster: &TestCluster, old_root_key: &str, credentials: &[&Value]) {
-    let (client, attacker) = (
-        cluster.client("test"),
-        cluster.client("thief").with_key(old_root_key),
-    );
+    let client = cluster.client("test");
+    let attacker = cluster.client("thief").with_key(old_root_key);
     for node in 1..=3 {
         for credential in credentials {
             let response = client

@@ -37,21 +37,17 @@ fn key_rotation_rejects_no_valid_jwt() {
     let initial_verifier = fetch_jwks(&cluster, 1);
     let old_key_id = jwt_key_id(&cluster.client("test").start_with_retry(1, "ada").jwt);
     let subscriber = cluster.subscribe(2, None, "");
-    let (stop, jwts_per_key) = (
-        AtomicBool::new(false),
-        Mutex::new(BTreeMap::<String, u64>::new()),
-    );
+    let stop = AtomicBool::new(false);
+    let jwts_per_key = Mutex::new(BTreeMap::<String, u64>::new());
     let received = std::thread::scope(|scope| {
         let stop_guard = SetOnDrop(&stop);
         let clients: Vec<_> = (0..3)
             .map(|number| {
-                let (client, stop, jwts_per_key) = (
-                    cluster
-                        .client(&format!("rotation_under_load-{number}"))
-                        .without_retries(),
-                    &stop,
-                    &jwts_per_key,
-                );
+                let client = cluster
+                    .client(&format!("rotation_under_load-{number}"))
+                    .without_retries();
+                let stop = &stop;
+                let jwts_per_key = &jwts_per_key;
                 let checks = JwtChecks {
                     cluster: &cluster,
                     initial_verifier: &initial_verifier,

@@ -201,7 +201,8 @@ fn node_with_wrong_secret_is_rejected_and_reports_why() {
             }
         });
         wait_until("both sides have logged the reason", || {
-            let (leader_log, node_log) = (cluster.log(leader), cluster.log(3));
+            let leader_log = cluster.log(leader);
+            let node_log = cluster.log(3);
             if leader_log.contains(leader_reason) && node_log.contains(node_reason) {
                 Ok(())
             } else {

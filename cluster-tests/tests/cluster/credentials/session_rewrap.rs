@@ -65,10 +65,8 @@ fn rewrap_completes_or_reports_what_blocks_it() {
     let log_in = |_, stop: &AtomicBool| {
         while !stop.load(Ordering::SeqCst) {
             let login = logins.fetch_add(1, Ordering::SeqCst);
-            let (key, value) = (
-                session_key(login * 7 % SESSIONS),
-                session_value(&format!("new-{login}")),
-            );
+            let key = session_key(login * 7 % SESSIONS);
+            let value = session_value(&format!("new-{login}"));
             wait_until("a login", || {
                 let redis = RedisClient::connect(cluster.redis(2), &api_key);
                 match redis.and_then(|mut redis| redis.request(&["SET", &key, &value])) {

@@ -76,12 +76,10 @@ fn backup_under_load_is_consistent() {
     let saved: Mutex<Vec<PathBuf>> = Mutex::default();
     let back_up = |number: u64, stop: &AtomicBool| {
         for attempt in 0.. {
-            let (file, is_last) = (
-                cluster
-                    .data_dir(number + 1)
-                    .with_extension(format!("{attempt}.backup")),
-                stop.load(Ordering::SeqCst),
-            );
+            let file = cluster
+                .data_dir(number + 1)
+                .with_extension(format!("{attempt}.backup"));
+            let is_last = stop.load(Ordering::SeqCst);
             match save_backup(&cluster, number + 1, &file) {
                 Ok(_) => saved.lock().expect("no thread panicked").push(file),
                 Err(error) => assert!(!is_last && !file.exists(), "{error}"),

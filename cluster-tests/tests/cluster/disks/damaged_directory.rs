@@ -188,7 +188,8 @@ fn copy_dir(from: &Path, to: &Path) {
     .expect("a directory's mode can be set");
     for entry in std::fs::read_dir(from).expect("a directory can be read") {
         let entry = entry.expect("an entry can be read");
-        let (path, copy) = (entry.path(), to.join(entry.file_name()));
+        let path = entry.path();
+        let copy = to.join(entry.file_name());
         if path.is_dir() {
             copy_dir(&path, &copy);
         } else {

@@ -84,7 +84,8 @@ impl Scenario {
 
     /// Starts the runbook's recovery command for `node` and enters `input` at the prompt.
     fn start_recovery(&self, node: u64, index: u64, input: &str, extra_args: &[&str]) -> Child {
-        let (index, data_dir) = (index.to_string(), self.cluster.data_dir(node));
+        let index = index.to_string();
+        let data_dir = self.cluster.data_dir(node);
         let args = find_runbook_line("curfew recover quorum")
             .split(' ')
             .skip(1);
@@ -146,7 +147,8 @@ impl Scenario {
 fn cluster_recovers_with_failing_task_disabled() {
     let plan = ClusterPlan::new("failed_task", 3).spares(2);
     let scenario = Scenario::new(plan, 5, (PANIC_FAULT, "Expire"));
-    let (node, cluster) = (scenario.start_cluster(), &scenario.cluster);
+    let node = scenario.start_cluster();
+    let cluster = &scenario.cluster;
     let client = cluster.client("test");
     let [active, revoked] = ["ada", "bob"].map(|user| client.start_with_retry(node, user));
     let revocation_index = client.revoke_with_retry(node, &revoked).index;
@@ -353,7 +355,8 @@ fn single_node_recovers_from_undecodable_entry() {
     let fault = ("CURFEW_FAULT_UNDECODABLE", "RevokeApiKey");
     let plan = ClusterPlan::new("undecodable_entry", 1).settings(crate::SHORT_LOG);
     let scenario = Scenario::new(plan, 1, fault);
-    let (node, cluster) = (scenario.start_cluster(), &scenario.cluster);
+    let node = scenario.start_cluster();
+    let cluster = &scenario.cluster;
     let client = cluster.client("test");
     let session = client.start_with_retry(node, "ada");
     crate::snapshot_and_purge(cluster, &[node]);
@@ -412,7 +415,8 @@ fn recovery_rejects_uncommitted_entry() {
 fn interrupted_recovery_loses_no_data() {
     let plan = ClusterPlan::new("killed_recovery", 1);
     let scenario = Scenario::new(plan, 1, (PANIC_FAULT, "RevokeApiKey"));
-    let (node, cluster) = (scenario.start_cluster(), &scenario.cluster);
+    let node = scenario.start_cluster();
+    let cluster = &scenario.cluster;
     let client = cluster.client("test");
     let [active, revoked] = ["ada", "bob"].map(|user| client.start_with_retry(node, user));
     client.revoke_with_retry(node, &revoked);

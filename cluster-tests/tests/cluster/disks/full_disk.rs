@@ -238,7 +238,8 @@ pub(super) fn try_mount_small_disk(cluster: &TestCluster, node: u64) -> bool {
 }
 
 pub(super) fn resize_disk(cluster: &TestCluster, node: u64, megabytes: u64) {
-    let (pid, disk) = (cluster.pid(node), cluster.data_dir(node).display());
+    let pid = cluster.pid(node);
+    let disk = cluster.data_dir(node).display();
     assert!(shell_succeeds(&format!(
         "nsenter --target {pid} --user --mount --preserve-credentials mount --options-mode ignore -o remount,size={megabytes}m '{disk}'"
     )));

@@ -40,7 +40,8 @@ impl KeyHolder {
             .recorder()
             .secrets
             .add_from_response(&response);
-        let (key, mut caller) = (expect_string(&response["key"]), fixture.shop.clone());
+        let key = expect_string(&response["key"]);
+        let mut caller = fixture.shop.clone();
         match entry_point {
             EntryPoint::Console => {
                 caller.console_cookie = sign_in(&fixture.cluster, &key).expect("a console")
@@ -133,10 +134,8 @@ pub(super) fn check_permissions(cells: &Cells) {
                 .with_caller(&with_only_scope(READ))
                 .assert_accepts(login);
         }
-        let (scope, value) = (
-            required_scope(entry_point, WRITE),
-            login_value(&login.user, 1),
-        );
+        let scope = required_scope(entry_point, WRITE);
+        let value = login_value(&login.user, 1);
         if let Some(outcome) = client
             .with_caller(&without_scope(scope))
             .save(login, &value)
@@ -241,7 +240,8 @@ pub(super) fn check_limits(cells: &Cells) {
         client.assert_rejects(first);
         client.assert_accepts(&older);
 
-        let (key, too_long) = (new_key(), TTL_MAX_SECONDS * 10);
+        let key = new_key();
+        let too_long = TTL_MAX_SECONDS * 10;
         let value = login_value(&new_user(), 0);
         match entry_point {
             EntryPoint::Http => {
@@ -355,10 +355,8 @@ pub(super) fn check_audit_log(cells: &Cells) {
             );
             return;
         }
-        let (scope, authorized) = (
-            required_scope(entry_point, REVOKE),
-            KeyHolder::without_scope(&fixture, entry_point, ""),
-        );
+        let scope = required_scope(entry_point, REVOKE);
+        let authorized = KeyHolder::without_scope(&fixture, entry_point, "");
         // The device routes use no API key, so there is no rejection to audit.
         if entry_point != EntryPoint::Devices {
             let unauthorized = KeyHolder::without_scope(&fixture, entry_point, scope);

@@ -95,7 +95,8 @@ pub(super) fn read_repo_file(path: &str) -> String {
 
 /// Returns the settings sections that have a `listen` address.
 fn listener_sections(settings: &str) -> Vec<String> {
-    let (mut section, mut sections) = ("", Vec::new());
+    let mut section = "";
+    let mut sections = Vec::new();
     for line in settings.lines() {
         if line.starts_with('[') {
             section = line;

@@ -97,7 +97,8 @@ pub(super) fn check_bounded_staleness(cells: &Cells) {
 
 pub(super) fn check_confirmed_revocation(cells: &Cells) {
     check_revocation_during_partition(cells, "g4", |fixture, entry_point, leader, login| {
-        let (client, path) = (fixture.client(entry_point, leader), "/v1/sessions/revoke");
+        let client = fixture.client(entry_point, leader);
+        let path = "/v1/sessions/revoke";
         let request = match entry_point {
             EntryPoint::Console => client.console("POST", path),
             _ => client.api("POST", path),
@@ -147,7 +148,8 @@ pub(super) fn check_no_resurrection(cells: &Cells) {
     let fixture = Fixture::new("g5", 3);
     let cases = cells.prepare(|_, origin| fixture.login(origin, 1));
     cells.check(&cases, |entry_point, login| {
-        let (late_client, value) = (fixture.client(entry_point, 2), login_value(&login.user, 1));
+        let late_client = fixture.client(entry_point, 2);
+        let value = login_value(&login.user, 1);
         let mut connection = late_client.redis();
         connection.request_with_retry(&["GET", &login.token]);
         fixture.client(entry_point, 3).revoke(login);
@@ -164,7 +166,8 @@ pub(super) fn check_no_resurrection(cells: &Cells) {
             .json(&extend)
             .expect_status(401);
         if login.is_stored() {
-            let (key, text) = (login.token.as_str(), value.to_string());
+            let key = login.token.as_str();
+            let text = value.to_string();
             assert_eq!(
                 late_client.via(EntryPoint::Redis).save(login, &value),
                 Some(Outcome::Accepted),
@@ -202,10 +205,8 @@ pub(super) fn check_no_resurrection(cells: &Cells) {
 
 /// Imports a session whose user was revoked after the import began.
 fn assert_import_skips_revoked_user(fixture: &Fixture) {
-    let (import, login) = (
-        fixture.client(EntryPoint::Import, 2),
-        fixture.login(EntryPoint::Import, 1),
-    );
+    let import = fixture.client(EntryPoint::Import, 2);
+    let login = fixture.login(EntryPoint::Import, 1);
     let read_after = import.import(json!({})).expect_status(200)["position"].take();
     let revoke = admin_request(&fixture.cluster, "POST", "/v1/sessions/revoke");
     revoke
@@ -359,10 +360,8 @@ pub(super) fn check_read_your_writes(cells: &Cells) {
         .cluster
         .set_node_links(lagging, LinkState::Delay(150));
     cells.check(&origins, |entry_point, origin| {
-        let (client, login) = (
-            fixture.client(entry_point, lagging),
-            fixture.login(*origin, leader),
-        );
+        let client = fixture.client(entry_point, lagging);
+        let login = fixture.login(*origin, leader);
         assert_eq!(
             Outcome::retry_until_final(|| client.try_check(&login, Local)),
             Outcome::Accepted

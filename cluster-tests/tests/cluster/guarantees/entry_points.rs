@@ -283,7 +283,8 @@ impl<'a> SessionClient<'a> {
 
     /// Checks once whether a session is active. Imported sessions are read through Redis.
     pub(super) fn try_check(self, login: &Login, level: ReadLevel) -> Outcome {
-        let (id, query) = (&login.id, format!("?consistency={}", level.as_str()));
+        let id = &login.id;
+        let query = format!("?consistency={}", level.as_str());
         match self.entry_point {
             EntryPoint::Http | EntryPoint::Provider => {
                 let body = json!({"session_token": login.token, "consistency": level.as_str()});

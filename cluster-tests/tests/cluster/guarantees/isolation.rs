@@ -25,13 +25,12 @@ struct SameUserLogins {
 pub(super) fn check_isolation(cells: &Cells) {
     let fixture = Fixture::new("applications", 3);
     let forum = add_application(&fixture.cluster, "forum");
-    let (stream, stream_verifier) = (
-        fixture.cluster.subscribe_with_key(2, &fixture.shop.key),
-        fixture.start_verifier(3),
-    );
+    let stream = fixture.cluster.subscribe_with_key(2, &fixture.shop.key);
+    let stream_verifier = fixture.start_verifier(3);
     stream.wait("hello", |received| received.first().map(drop));
     let cases = cells.prepare(|_, origin| {
-        let (client, user) = (fixture.client(origin, 1), new_user());
+        let client = fixture.client(origin, 1);
+        let user = new_user();
         SameUserLogins {
             shop_login: client.start(&user),
             forum_logins: [(); 2].map(|()| client.with_caller(&forum).start(&user)),

@@ -22,10 +22,8 @@ pub(super) fn rejected_start_is_not_applied_later(fixture: &Fixture) {
     };
     set_limit(Some(1));
     let (leader, follower) = fixture.leader_and_follower();
-    let (login, leader_client) = (
-        fixture.login(EntryPoint::Http, follower),
-        fixture.client(EntryPoint::Http, leader),
-    );
+    let login = fixture.login(EntryPoint::Http, follower);
+    let leader_client = fixture.client(EntryPoint::Http, leader);
     let before = fixture.cluster.metric(leader, LATE_ATTEMPTS_METRIC);
 
     fixture
@@ -56,10 +54,8 @@ pub(super) fn rejected_start_is_not_applied_later(fixture: &Fixture) {
 /// outcome.
 pub(super) fn retry_returns_original_outcome(fixture: &Fixture) {
     let (leader, follower) = fixture.leader_and_follower();
-    let (login, before) = (
-        fixture.login(EntryPoint::Http, follower),
-        fixture.cluster.metric(leader, LATE_ATTEMPTS_METRIC),
-    );
+    let login = fixture.login(EntryPoint::Http, follower);
+    let before = fixture.cluster.metric(leader, LATE_ATTEMPTS_METRIC);
     let request = fixture
         .client(EntryPoint::Http, follower)
         .revoke_request(&login)

@@ -247,7 +247,8 @@ fn unknown_outcome_closes_the_connection(fixture: &Fixture) {
     wait_until("a SET in the log of a leader without a majority", || {
         let login = fixture.login(EntryPoint::Redis, 1);
         let client = fixture.client(EntryPoint::Redis, fixture.leader_and_follower().0);
-        let (mut redis, value) = (client.redis(), login_value(&login.user, 1).to_string());
+        let mut redis = client.redis();
+        let value = login_value(&login.user, 1).to_string();
         match with_followers_paused(fixture, client.node, || {
             redis.request(&["SET", &login.token, &value])
         }) {
@@ -272,10 +273,8 @@ enum ClientBehavior {
 /// Clients write to a paused node, give up, and save a newer value at another node.
 fn resumed_node_rejects_expired_writes(cells: &Cells, fixture: &Fixture) {
     let (leader, paused_node) = fixture.leader_and_follower();
-    let (leader_client, paused_client) = (
-        fixture.client(EntryPoint::Redis, leader),
-        fixture.client(EntryPoint::Redis, paused_node),
-    );
+    let leader_client = fixture.client(EntryPoint::Redis, leader);
+    let paused_client = fixture.client(EntryPoint::Redis, paused_node);
     let login = || fixture.login(EntryPoint::Redis, paused_node);
     let behaviors = [
         ClientBehavior::Waits,
@@ -309,7 +308,9 @@ fn resumed_node_rejects_expired_writes(cells: &Cells, fixture: &Fixture) {
     wait_for("all threads of the node have stopped", || {
         is_stopped(fixture.cluster.pid(paused_node)).then_some(())
     });
-    let (mut cases, mut waiting, mut waiting_puts) = (Cases::new(), Vec::new(), Vec::new());
+    let mut cases = Cases::new();
+    let mut waiting = Vec::new();
+    let mut waiting_puts = Vec::new();
     for (behavior, name, login, mut redis) in commands.into_iter().flatten() {
         let value = login_value(&login.user, 1).to_string();
         let args: &[&str] = match name {
@@ -451,7 +452,8 @@ fn assert_single_winner(
     command: fn(&str) -> Vec<&str>,
 ) {
     let mut round = || {
-        let (key, client) = (new_key(), fixture.client(EntryPoint::Redis, 1));
+        let key = new_key();
+        let client = fixture.client(EntryPoint::Redis, 1);
         assert_eq!(
             Outcome::retry_until_final(
                 || client.redis_command(&["SET", &key, "first", "EX", "600"])
@@ -508,11 +510,10 @@ fn long_pipeline_is_not_rejected(fixture: &Fixture) {
     (1..=3).for_each(|node| fixture.cluster.set_node_links(node, LinkState::Delay(12)));
     // Retry, because a busy machine can stall the node. A real bug would fail every attempt.
     wait_until("a pipeline without a rejection", || {
-        let (login, client) = (
-            fixture.login(EntryPoint::Redis, 1),
-            fixture.client(EntryPoint::Redis, fixture.leader_and_follower().0),
-        );
-        let (mut redis, start_us) = (client.redis(), now_us());
+        let login = fixture.login(EntryPoint::Redis, 1);
+        let client = fixture.client(EntryPoint::Redis, fixture.leader_and_follower().0);
+        let mut redis = client.redis();
+        let start_us = now_us();
         for save in 1..=SAVES {
             let value = login_value(&login.user, save).to_string();
             redis

@@ -197,10 +197,8 @@ pub(super) fn check_backup_and_restore(cells: &Cells) {
     let forum = add_application(&fixture.cluster, "forum");
     let cases = create_pairs(cells, &fixture, 1);
     let revoked_after_backup = cells.prepare(|_, origin| fixture.login(origin, 1));
-    let (backup, export) = (
-        fixture.cluster.scratch_path("backup"),
-        fixture.cluster.scratch_path("jsonl"),
-    );
+    let backup = fixture.cluster.scratch_path("backup");
+    let export = fixture.cluster.scratch_path("jsonl");
     fixture.cluster.run_command(&["backup", "--out", &backup]);
     cells.step(&revoked_after_backup, |entry_point, login| {
         fixture.client(entry_point, 1).revoke(login)

@@ -27,7 +27,8 @@ pub(super) fn add_provider_request(cluster: &TestCluster, settings: &Value) -> R
 
 /// The token's signature is the credential, so removing a provider is like revoking an API key.
 pub(super) fn assert_logout_requires_valid_token(client: SessionClient<'_>, login: &Login) {
-    let (client_id, sid) = (&client.caller.provider, Some(login.sid.as_str()));
+    let client_id = &client.caller.provider;
+    let sid = Some(login.sid.as_str());
     let claims = PROVIDER.logout_claims(client_id, &login.user, sid);
     let sign_with_claim = |name: &str, value: &str| {
         let mut claims = claims.clone();

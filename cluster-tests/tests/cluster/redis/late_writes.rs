@@ -90,7 +90,8 @@ fn revoke_during_save(
     println!("the concurrent save returned {save_result:?}");
     assert_value_everywhere(cluster, &key, None);
 
-    let (key, value) = (application.key(browser, 2), application.value(&user, 3));
+    let key = application.key(browser, 2);
+    let value = application.value(&user, 3);
     wait_until("the user has logged in again", || {
         let mut connection = connect(cluster, save_node)?;
         // An earlier attempt with an unknown outcome may have been applied.
@@ -106,7 +107,8 @@ fn revoke_during_save(
 
 /// The idempotency key keeps a delayed first attempt from revoking the next login.
 fn revoke(cluster: &TestCluster, node: u64, user: &str, key: &str) {
-    let (client, body) = (cluster.client("test"), json!({"user_id": user}));
+    let client = cluster.client("test");
+    let body = json!({"user_id": user});
     let idempotency_key = format!("revoke-{key}");
     let headers = [("Idempotency-Key", idempotency_key.as_str())];
     wait_until("a revocation", || {

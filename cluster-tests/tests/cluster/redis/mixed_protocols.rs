@@ -45,7 +45,8 @@ fn redis_and_http_stay_consistent_under_random_faults() {
             .redis(&[]),
     );
     load::with_clients(&cluster, &rng, CLIENTS, &NODES, || {
-        let (mut rng, deadline_us) = (rng.fork(CLIENTS), now_us() + seconds * 1_000_000);
+        let mut rng = rng.fork(CLIENTS);
+        let deadline_us = now_us() + seconds * 1_000_000;
         let mut faults = [
             Fault::Links(LinkState::Cut),
             Fault::Links(LinkState::Hold),

@@ -54,7 +54,8 @@ fn new_leader_resumes_reindexing() {
         let body = json!({"application": "shop", "sessions": sessions.collect::<Vec<_>>()});
         post(&cluster, 1, "/admin/v1/sessions/import", &body);
     }
-    let (leader, last) = (cluster.wait_leader(), SESSIONS - 1);
+    let leader = cluster.wait_leader();
+    let last = SESSIONS - 1;
     let node = leader % 3 + 1;
     assert_eq!(stored_session_stats(&cluster, leader)["with_user"], 0);
 

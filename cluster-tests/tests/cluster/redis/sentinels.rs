@@ -98,7 +98,8 @@ fn sentinels_send_clients_to_a_serving_node() {
     let fixture = Fixture(TestCluster::launch_with(
         ClusterPlan::new("sentinels", 3).redis(&[]).sentinels(),
     ));
-    let (cluster, leader) = (&fixture.0, fixture.0.wait_leader());
+    let cluster = &fixture.0;
+    let leader = fixture.0.wait_leader();
     let node = leader % 3 + 1;
     fixture.wait_until_all_serving();
 

@@ -51,10 +51,8 @@ const RETRY_WINDOW: Duration = Duration::from_millis(1_500);
 #[test]
 fn webhooks_deliver_every_revocation_across_failovers() {
     let mut shop = Shop::launch();
-    let (healthy, failing) = (
-        shop.add_webhook("live", Some(200)),
-        shop.add_webhook("dead", None),
-    );
+    let healthy = shop.add_webhook("live", Some(200));
+    let failing = shop.add_webhook("dead", None);
 
     let leader = shop.cluster.wait_all_fresh();
     shop.revoke_with_each_method();
@@ -106,7 +104,9 @@ fn webhooks_deliver_every_revocation_across_failovers() {
 #[test]
 fn provider_gets_503_when_logout_cannot_be_committed() {
     let shop = Shop::launch_with(IDLE_SCENARIO, 3);
-    let (user, old_key, token) = (new_user(), new_key(), new_key());
+    let user = new_user();
+    let old_key = new_key();
+    let token = new_key();
     let mut value = login_value(&user, 0);
     value["id_token"] = json!(shop.provider.id_token(SHOP, &user, &user));
     shop.redis_command(1, &["SET", &old_key, &value.to_string()]);
@@ -148,14 +148,14 @@ fn provider_gets_503_when_logout_cannot_be_committed() {
 
 #[test]
 fn logout_is_applied_once_provider_keys_are_available() {
-    let (shop, key) = (
-        Shop::launch_with(IDLE_SCENARIO, 3),
-        ProviderKey::generate("second"),
-    );
-    let (pending, abandoned) = (shop.start_session(1), shop.start_session(2));
+    let shop = Shop::launch_with(IDLE_SCENARIO, 3);
+    let key = ProviderKey::generate("second");
+    let pending = shop.start_session(1);
+    let abandoned = shop.start_session(2);
     shop.provider.publish(None);
     for (node, login) in [(1, &pending), (2, &abandoned)] {
-        let (api, token) = (shop.cluster.api(node), shop.logout_signed_by(&key, login));
+        let api = shop.cluster.api(node);
+        let token = shop.logout_signed_by(&key, login);
         let response = MockProvider::push_logout(&api, SHOP, &token).expect("a response");
         assert_eq!(response.verdict(), "503 provider_keys_missing");
     }
@@ -176,7 +176,8 @@ fn logout_is_applied_once_provider_keys_are_available() {
 
 #[test]
 fn token_flood_for_one_provider_does_not_block_another() {
-    let (shop, other) = (Shop::launch(), MockProvider::start());
+    let shop = Shop::launch();
+    let other = MockProvider::start();
     let body =
         json!({"name": "other", "issuer": other.issuer(), "client_id": SHOP, "application": SHOP});
     shop.post_admin("providers", &body, 201);
@@ -184,7 +185,8 @@ fn token_flood_for_one_provider_does_not_block_another() {
     // Node 1 now caches the first key and won't refresh it for an hour.
     shop.revoke_by_logout(1);
 
-    let (api, unknown_key) = (shop.cluster.api(1), ProviderKey::generate("invented"));
+    let api = shop.cluster.api(1);
+    let unknown_key = ProviderKey::generate("invented");
     for padding in [11_000, 0] {
         let mut claims = other.logout_claims(SHOP, "eve", None);
         claims["padding"] = json!("x".repeat(padding));
@@ -196,7 +198,8 @@ fn token_flood_for_one_provider_does_not_block_another() {
     }
 
     // A forged token triggers a key fetch, which delays the next fetch by 10 s.
-    let (login, key) = (shop.start_session(1), ProviderKey::generate("second"));
+    let login = shop.start_session(1);
+    let key = ProviderKey::generate("second");
     let push = |key| {
         let token = shop.logout_signed_by(key, &login);
         let response = MockProvider::push_logout(&api, SHOP, &token).expect("a response");
@@ -234,11 +237,10 @@ fn provider_error_clears_without_another_logout() {
 #[test]
 fn webhook_reports_dropped_events_after_restore() {
     let shop = Shop::launch_with(IDLE_SCENARIO, 1);
-    let (cluster, crm) = (&shop.cluster, shop.add_webhook("crm", Some(200)));
-    let (backup, data_dir) = (
-        cluster.scratch_path("backup"),
-        cluster.data_dir(1).display().to_string(),
-    );
+    let cluster = &shop.cluster;
+    let crm = shop.add_webhook("crm", Some(200));
+    let backup = cluster.scratch_path("backup");
+    let data_dir = cluster.data_dir(1).display().to_string();
     cluster.run_command(&["backup", "--out", &backup]);
     cluster.terminate(1);
     cluster.wipe(1);
@@ -306,7 +308,8 @@ impl Webhook {
     /// Verifies every delivery's signature and returns the accepted messages without duplicates.
     #[track_caller]
     fn unique_messages(&self) -> Vec<Value> {
-        let (mut bodies, mut messages) = (BTreeMap::new(), Vec::<Value>::new());
+        let mut bodies = BTreeMap::new();
+        let mut messages = Vec::<Value>::new();
         for message in self.receiver.messages() {
             assert!(message.is_signed_with(&self.secret), "{message:?}");
             if !message.is_accepted {
@@ -432,7 +435,8 @@ impl Shop {
     }
 
     fn revoke_by_del(&self, node: u64) -> Login {
-        let (user, token) = (new_user(), new_key());
+        let user = new_user();
+        let token = new_key();
         self.redis_command(node, &["SET", &token, &login_value(&user, 0).to_string()]);
         self.redis_command(node, &["DEL", &token]);
         Login { user, token }
@@ -452,7 +456,8 @@ impl Shop {
     }
 
     fn revoke_by_signal(&self, node: u64) -> Login {
-        let (login, api) = (self.start_session(node), self.cluster.api(node));
+        let login = self.start_session(node);
+        let api = self.cluster.api(node);
         let token = self.provider.account_disabled_token(SHOP, &login.user);
         expect_status(202, || MockProvider::push_signal(&api, SHOP, &token));
         login
@@ -463,7 +468,8 @@ impl Shop {
     fn log_out_during_failover(&mut self) -> u64 {
         let login = self.start_session(1);
         let leader = self.cluster.wait_all_fresh();
-        let (follower, third) = (1 + leader % 3, 1 + (leader + 1) % 3);
+        let follower = 1 + leader % 3;
+        let third = 1 + (leader + 1) % 3;
         self.authenticate(follower, &login, 200);
         self.cluster.kill(leader);
         self.cluster.pause(third);
@@ -497,7 +503,8 @@ impl Shop {
 
     /// Sends a logout and returns the connection without reading the response.
     fn send_logout(&self, node: u64, login: &Login, read_timeout: Duration) -> TcpStream {
-        let (api, token) = (self.cluster.api(node), self.logout_token(login));
+        let api = self.cluster.api(node);
+        let token = self.logout_token(login);
         let form = format!("logout_token={token}");
         let request = format!(
             "POST /v1/providers/{SHOP}/logout HTTP/1.1\r\nHost: {api}\r\nConnection: close\r\n\
@@ -523,8 +530,9 @@ impl Shop {
             let status = self.cluster.status(node).expect("a status");
             status.node.last_log_index.expect("a log")
         };
-        let (tokens_before, fetches_before, index_before) =
-            (token_count(), self.provider.key_fetches(), index());
+        let tokens_before = token_count();
+        let fetches_before = self.provider.key_fetches();
+        let index_before = index();
 
         let start_us = cluster_tests::clock::now_us();
         let claims = self.provider.logout_claims(SHOP, &login.user, None);
@@ -540,18 +548,14 @@ impl Shop {
                 .then_some(())
                 .ok_or(format!("{count} checked"))
         });
-        let (fetches, entries) = (
-            self.provider.key_fetches() - fetches_before,
-            index() - index_before,
-        );
+        let fetches = self.provider.key_fetches() - fetches_before;
+        let entries = index() - index_before;
         println!(
             "the bad tokens have caused {fetches} fetches; the log has {entries} more entries"
         );
         let elapsed_us = cluster_tests::clock::now_us() - start_us;
-        let (fetches_max, idle_entries) = (
-            1 + elapsed_us / 10_000_000,
-            IDLE_ENTRIES_MAX * elapsed_us / 10_000_000,
-        );
+        let fetches_max = 1 + elapsed_us / 10_000_000;
+        let idle_entries = IDLE_ENTRIES_MAX * elapsed_us / 10_000_000;
         assert!((1..=fetches_max).contains(&fetches), "{fetches} fetches");
         assert!(
             entries <= idle_entries.max(IDLE_ENTRIES_MAX),

@@ -68,7 +68,8 @@ fn confirmed_revocations_hold_under_random_faults() {
     };
     readers::with_readers(readers, &watched, || {
         load::with_workers(REVOKERS, revoke, || {
-            let (mut rng, deadline_us) = (rng.fork(REVOKERS), now_us() + seconds * 1_000_000);
+            let mut rng = rng.fork(REVOKERS);
+            let deadline_us = now_us() + seconds * 1_000_000;
             while now_us() < deadline_us {
                 inject_fault(&cluster, &verifiers, &mut rng);
             }
@@ -129,9 +130,11 @@ fn run_revoker(
         .client(&format!("revoker-{number}"))
         .confirm_everywhere();
     let mut redis = StoredSessionClient::new(cluster, &format!("revoker-{number}"));
-    let (mut count, mut recent) = (0, VecDeque::new());
+    let mut count = 0;
+    let mut recent = VecDeque::new();
     while !stop.load(Ordering::SeqCst) {
-        let (node, user) = (1 + rng.below(3), format!("user-{number}-{count}"));
+        let node = 1 + rng.below(3);
+        let user = format!("user-{number}-{count}");
         let started = if count % 2 == 0 {
             redis.start(node, &user)
         } else {

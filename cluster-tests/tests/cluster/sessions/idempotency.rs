@@ -25,14 +25,17 @@ const LOGINS_BETWEEN_KILLS: usize = 40;
 #[test]
 fn idempotent_logins_apply_once_across_leader_crashes() {
     let cluster = TestCluster::launch("idempotency", 3);
-    let (completed, retries) = (AtomicUsize::new(0), AtomicUsize::new(0));
+    let completed = AtomicUsize::new(0);
+    let retries = AtomicUsize::new(0);
     let responses = Mutex::new(BTreeMap::new());
     std::thread::scope(|scope| {
         for client_id in 0..CLIENTS {
             let client = cluster
                 .client(&format!("starter-{client_id}"))
                 .without_retries();
-            let (completed, retries, responses) = (&completed, &retries, &responses);
+            let completed = &completed;
+            let retries = &retries;
+            let responses = &responses;
             scope.spawn(move || {
                 for i in 0..LOGINS_PER_CLIENT {
                     let user = format!("user-{client_id}-{i}");

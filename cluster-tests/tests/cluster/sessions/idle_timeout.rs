@@ -22,7 +22,8 @@ fn session_expires_only_after_going_idle() {
     let cluster = TestCluster::launch("idle_timeout", 3);
     let client = cluster.client("test");
     let sessions = std::thread::scope(|scope| {
-        let (client, mut nodes) = (&client, (1..=3).cycle());
+        let client = &client;
+        let mut nodes = (1..=3).cycle();
         let threads = [1, 1, 2, 2, 3, 3].map(|idle| {
             let node = nodes.next().expect("a node");
             scope.spawn(move || {
@@ -83,7 +84,8 @@ fn keep_session_active(
     first_node: u64,
     idle_seconds: u64,
 ) -> Option<(u64, StartedSession, Value)> {
-    let (mut last_accepted_us, mut last_view) = (now_us(), None);
+    let mut last_accepted_us = now_us();
+    let mut last_view = None;
     let settings = json!({"idle_timeout_seconds": idle_seconds});
     let session = client
         .start_with(first_node, "ada", settings)

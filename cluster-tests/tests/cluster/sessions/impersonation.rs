@@ -41,10 +41,8 @@ fn revoking_the_actor_revokes_the_impersonation_session() {
     let client = cluster.client("test");
     cluster.wait_all_fresh();
     let verifiers = [1, 2, 3].map(|node| start_verifier(&cluster, node));
-    let (staff, ada) = (
-        client.start_with_retry(1, "support-1"),
-        client.start_with_retry(1, "ada"),
-    );
+    let staff = client.start_with_retry(1, "support-1");
+    let ada = client.start_with_retry(1, "ada");
     let actor = json!({"session_token": staff.token, "reason": "ticket 4711"});
     let impersonation = client
         .request(

@@ -42,7 +42,9 @@ fn concurrent_refreshes_sign_one_jwt_per_node() {
 
     let barrier = Barrier::new(usize::try_from(REFRESHES).expect("fits in usize"));
     let jwts: BTreeSet<String> = std::thread::scope(|scope| {
-        let (barrier, client, session) = (&barrier, &client, &session);
+        let barrier = &barrier;
+        let client = &client;
+        let session = &session;
         let refresh = move |i: u64| {
             let body = if i.is_multiple_of(2) {
                 json!({"session_token": session.token})

@@ -65,7 +65,8 @@ fn lagging_follower_accepts_a_newly_rotated_token() {
 #[test]
 fn rotation_racing_a_confirmed_user_revocation_yields_no_usable_jwt() {
     let cluster = TestCluster::launch("refresh_race", 3);
-    let (backend, verifier) = (Backend::new(&cluster), ProxiedVerifier::start(&cluster, 1));
+    let backend = Backend::new(&cluster);
+    let verifier = ProxiedVerifier::start(&cluster, 1);
     let operator = cluster.client("operator").confirm_everywhere();
     for revoking_node in NODES {
         let sessions = NODES.map(|node| (node, backend.login(node)));
@@ -101,7 +102,8 @@ fn rotation_racing_a_confirmed_user_revocation_yields_no_usable_jwt() {
 fn reuse_revokes_the_session_on_nodes_verifiers_and_webhooks() {
     let cluster =
         TestCluster::launch_with(ClusterPlan::new("refresh_reuse", 3).settings(ALLOW_LOOPBACK));
-    let (backend, verifier) = (Backend::new(&cluster), ProxiedVerifier::start(&cluster, 1));
+    let backend = Backend::new(&cluster);
+    let verifier = ProxiedVerifier::start(&cluster, 1);
     let receiver = MockReceiver::start(Some(204));
     let webhook = json!({"name": "crm", "url": receiver.url()});
     backend
@@ -109,7 +111,8 @@ fn reuse_revokes_the_session_on_nodes_verifiers_and_webhooks() {
         .admin_write(1, "POST", "/admin/v1/webhooks", Some(&webhook))
         .expect_applied("adding the webhook");
 
-    let (mut session, other_device) = (backend.login(1), backend.login(2));
+    let mut session = backend.login(1);
+    let other_device = backend.login(2);
     // The attacker exchanges a copy of the first token, and then the owner rotates twice.
     let stolen = backend.rotate(1, &session.token);
     session.token = backend.rotate(2, &session.token);
@@ -279,7 +282,8 @@ impl<'a> Backend<'a> {
 
     /// Returns every JWT that the client obtained.
     fn rotate_until_revoked(&self, node: u64, session: &StartedSession) -> BTreeSet<String> {
-        let (mut token, mut jwts) = (session.token.clone(), BTreeSet::from([session.jwt.clone()]));
+        let mut token = session.token.clone();
+        let mut jwts = BTreeSet::from([session.jwt.clone()]);
         let rejection = wait_until("a refresh is rejected", || {
             let response = self.refresh(node, &backdate_token(&token));
             if response.status != 200 {

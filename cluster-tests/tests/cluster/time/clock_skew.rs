@@ -65,11 +65,9 @@ fn session_stays_rejected_after_its_revocation_is_pruned() {
         });
         verifier.into_fresh()
     };
-    let (accurate, slow, fast) = (
-        start_verifier(1, 0),
-        start_verifier(2, -TEN_MINUTES_MS),
-        start_verifier(3, TEN_MINUTES_MS),
-    );
+    let accurate = start_verifier(1, 0);
+    let slow = start_verifier(2, -TEN_MINUTES_MS);
+    let fast = start_verifier(3, TEN_MINUTES_MS);
     let verifiers = [&accurate, &slow, &fast];
 
     let sessions: Vec<StartedSession> = (0..SESSIONS as u64)
@@ -134,10 +132,8 @@ fn session_stays_rejected_after_its_revocation_is_pruned() {
         1,
         &json!({"jwt_ttl_seconds": 3600, "idle_timeout_seconds": null}),
     );
-    let (active, victim) = (
-        client.start_with_retry(1, "bob"),
-        client.start_with_retry(2, "bob"),
-    );
+    let active = client.start_with_retry(1, "bob");
+    let victim = client.start_with_retry(2, "bob");
     for verifier in verifiers {
         wait_until_accepted(verifier, &active);
         wait_until_accepted(verifier, &victim);

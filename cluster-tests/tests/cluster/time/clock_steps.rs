@@ -19,10 +19,8 @@ const DECADE_MS: i64 = 10 * 365 * 24 * HOUR_MS;
 fn clock_steps_do_not_change_session_status() {
     let cluster = TestCluster::launch("clock_steps", 3);
     let client = cluster.client("test");
-    let (revoked, active) = (
-        client.start_with_retry(1, "ada"),
-        client.start_with_retry(2, "ada"),
-    );
+    let revoked = client.start_with_retry(1, "ada");
+    let active = client.start_with_retry(2, "ada");
     let expired = client
         .start_with(3, "ada", json!({"ttl_seconds": 2}))
         .expect_applied("a login with a short TTL");

@@ -232,7 +232,8 @@ fn third_node_resolves_clock_disagreement_after_outage() {
         let body = json!({"ttl_seconds": ttl_seconds});
         client.start_with(1, "ada", body).expect_applied("a login")
     };
-    let (short_lived, long_lived) = (start(3_600), start(2_592_000));
+    let short_lived = start(3_600);
+    let long_lived = start(2_592_000);
     (1..=3).for_each(|node| cluster.kill(node));
     // Simulate a one-day outage during which node 1's clock is stopped.
     (2..=3).for_each(|node| cluster.step_wall_clock(node, DAY_MS));

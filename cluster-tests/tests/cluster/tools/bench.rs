@@ -60,10 +60,8 @@ fn revocation_bench_measures_every_verifier_and_saves_results() {
         ]
         .concat(),
     );
-    let (stdout, stderr) = (
-        String::from_utf8_lossy(&output.stdout),
-        String::from_utf8_lossy(&output.stderr),
-    );
+    let stdout = String::from_utf8_lossy(&output.stdout);
+    let stderr = String::from_utf8_lossy(&output.stderr);
     assert!(output.status.success(), "{stdout}\n{stderr}");
     assert!(
         stdout.contains("12 verifiers on 3 nodes")

@@ -60,7 +60,8 @@ fn startup_and_upgrade_findings_appear_and_clear() {
 fn network_findings_clear_when_partition_heals() {
     let cluster = TestCluster::launch("findings-network", 3);
     for name in ["no_leader", "node_behind", "no_majority"] {
-        let (leader, node) = (cluster.wait_all_fresh(), cluster.any_follower());
+        let leader = cluster.wait_all_fresh();
+        let node = cluster.any_follower();
         let third = 6 - leader - node;
         match name {
             "no_leader" => cluster.set_links(node, leader, LinkState::Reset),

@@ -36,11 +36,9 @@ fn verifier_behind_buffering_proxy_becomes_stale() {
     let cluster = TestCluster::launch("buffering_proxy", 3);
     let client = cluster.client("test");
     let verifier = ProxiedVerifier::start(&cluster, 1);
-    let (active, first_victim, second_victim) = (
-        client.start_with_retry(1, "good"),
-        client.start_with_retry(2, "bad"),
-        client.start_with_retry(3, "later"),
-    );
+    let active = client.start_with_retry(1, "good");
+    let first_victim = client.start_with_retry(2, "bad");
+    let second_victim = client.start_with_retry(3, "later");
     for session in [&active, &first_victim, &second_victim] {
         wait_until_accepted(&verifier, session);
     }

@@ -55,10 +55,8 @@ impl Services {
     /// Queries both HTTP services, passing the JWT in a header to actix-web and in a cookie to
     /// axum.
     fn get(&self, path: &str, jwt: &str) -> [HttpResponse; 2] {
-        let (bearer, cookie) = (
-            format!("Bearer {jwt}"),
-            format!("theme=dark; __Host-session={jwt}"),
-        );
+        let bearer = format!("Bearer {jwt}");
+        let cookie = format!("theme=dark; __Host-session={jwt}");
         [
             self.actix.get(path, &[("Authorization", &bearer)]),
             self.axum.get(path, &[("Cookie", &cookie)]),

@@ -155,10 +155,8 @@ fn assert_accepted(sidecar: &ServiceProcess, session: &StartedSession) {
 fn assert_rejected_in_time(sidecar: &ServiceProcess, session: &StartedSession, acked_us: u64) {
     wait_until("the sidecar rejects the session", || {
         let sent_us = now_us();
-        let (verify_response, proxy_response) = (
-            verify(sidecar, &session.jwt),
-            forward_auth(sidecar, &session.jwt),
-        );
+        let verify_response = verify(sidecar, &session.jwt);
+        let proxy_response = forward_auth(sidecar, &session.jwt);
         let is_late = sent_us > acked_us + MAX_STALENESS_MS * 1000;
         assert!(
             !is_late || (verify_response.status != 200 && proxy_response.status != 200),

@@ -171,10 +171,8 @@ fn check_session_revocation(service: &ObservedVerifier, client: &RecordingClient
         .verifier
         .verify(&sessions[1].jwt)
         .expect("the session is active");
-    let (mut watch, mut bystander_watch) = (
-        service.verifier.watch(&victim),
-        service.verifier.watch(&bystander),
-    );
+    let mut watch = service.verifier.watch(&victim);
+    let mut bystander_watch = service.verifier.watch(&bystander);
     let revocation = client.revoke_with_retry(2, &sessions[0]);
     service.assert_rejects_in_time(&sessions[0], revocation.t1, &Refused::Revoked);
     let ended = wait_for("the watch to end", || watch.has_ended());
@@ -234,10 +232,8 @@ fn check_failover(service: &ObservedVerifier, cluster: &TestCluster, client: &Re
         upstream_node,
         |_: &ObservedVerifier, cluster: &TestCluster| cluster.wait_leader(),
     ] {
-        let (survivor, victim) = (
-            client.start_with_retry(1, "lives"),
-            client.start_with_retry(2, "ends"),
-        );
+        let survivor = client.start_with_retry(1, "lives");
+        let victim = client.start_with_retry(2, "ends");
         service.assert_accepts(&survivor);
         let killed_node = choose_node(service, cluster);
         cluster.kill(killed_node);
@@ -299,7 +295,8 @@ fn check_key_rotation_and_withdrawal(
         &format!("/admin/v1/keys/{kid}/withdraw"),
         Some(&json!({"reason": "leaked"})),
     );
-    let (withdrawal, acknowledged_us) = (withdrawal.expect_applied("a withdrawal"), now_us());
+    let withdrawal = withdrawal.expect_applied("a withdrawal");
+    let acknowledged_us = now_us();
     assert!(withdrawal.index().is_some());
     new_sessions.iter().for_each(|session| {
         service.assert_rejects_in_time(session, acknowledged_us, &Refused::KeyWithdrawn)

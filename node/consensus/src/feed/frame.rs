@@ -270,7 +270,9 @@ impl<'a> RevocationView<'a> {
     #[must_use]
     pub fn new(entry: &RevocationEntry, revocation: &'a Revocation) -> Self {
         let reason = revocation.reason.as_deref();
-        let (index, at, until) = (entry.index, entry.at, entry.until);
+        let index = entry.index;
+        let at = entry.at;
+        let until = entry.until;
         let base = Self {
             index,
             scope: "".into(),
@@ -291,8 +293,8 @@ impl<'a> RevocationView<'a> {
                 ..base
             },
             RevocationScope::User(scope) => {
-                let (rev_below, except_session_id) =
-                    (Some(scope.rev_below), scope.except_session_id);
+                let rev_below = Some(scope.rev_below);
+                let except_session_id = scope.except_session_id;
                 Self {
                     scope: "user".into(),
                     user_id: Some(Cow::Borrowed(&scope.user_id)),

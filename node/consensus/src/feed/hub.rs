@@ -165,8 +165,8 @@ impl Hub {
             state.last_applied_at(),
         );
         let staleness_bounds = StalenessBounds::new(freshness.max_staleness_ms);
-        let (last_published, inherited_policy) =
-            (state.last_applied(), state.active_policy().clone());
+        let last_published = state.last_applied();
+        let inherited_policy = state.active_policy().clone();
         let has_policy = state.cluster().is_some();
         drop(state);
         let ring = Ring::new(settings.subscriber_queue_max);
@@ -174,11 +174,9 @@ impl Hub {
         let stream_registry =
             StreamRegistry::new(settings.subscribers_max, settings.streams_per_key_max);
         let leases = Leases::new(reading.boot, CLOSED_STREAMS_MAX);
-        let (boot_id, wake, min_acked) = (
-            random::nonce().into(),
-            SignalSender::default(),
-            watch::Sender::new(leases.min_acked()),
-        );
+        let boot_id = random::nonce().into();
+        let wake = SignalSender::default();
+        let min_acked = watch::Sender::new(leases.min_acked());
         let inner = HubState {
             last_published,
             last_key_change: last_published,
@@ -273,7 +271,8 @@ impl Hub {
             inner.ring.push(item);
         }
         inner.last_published = inner.last_published.max(applied);
-        let (freshness, caught_up_index) = (inner.freshness, inner.caught_up_index);
+        let freshness = inner.freshness;
+        let caught_up_index = inner.caught_up_index;
         drop(inner);
         if !is_empty {
             self.0.wake.send(Urgency::Immediate);
@@ -314,10 +313,12 @@ impl Hub {
         inner
             .staleness_bounds
             .update(policy.policy.max_staleness_ms, self.0.clock.boot());
-        (inner.inherited_policy, inner.has_policy) = (policy, true);
+        inner.inherited_policy = policy;
+        inner.has_policy = true;
         inner.ring.push(RingItem::SnapshotInstalled(applied));
         inner.ring.push(RingItem::SigningKeys(frame::keys()));
-        (inner.last_published, inner.last_key_change) = (applied, applied);
+        inner.last_published = applied;
+        inner.last_key_change = applied;
         drop(inner);
         self.0.wake.send(Urgency::Immediate);
     }

@@ -135,12 +135,10 @@ impl Leases {
     /// Creates an empty table. `started_at` is the process start time.
     #[must_use]
     pub fn new(started_at: BootTime, closed_max: usize) -> Self {
-        let (open, acked, closed_bounded, closed_unbounded) = (
-            HashMap::new(),
-            BTreeMap::new(),
-            BTreeMap::new(),
-            BTreeMap::new(),
-        );
+        let open = HashMap::new();
+        let acked = BTreeMap::new();
+        let closed_bounded = BTreeMap::new();
+        let closed_unbounded = BTreeMap::new();
         let never = BootTime(0);
         Self {
             started_at,

@@ -31,7 +31,8 @@ impl Subscriber {
             supports_changes,
             ..
         } = subscription;
-        let (ring_offset, closed) = (AtomicU64::new(ring_offset), AtomicBool::new(false));
+        let ring_offset = AtomicU64::new(ring_offset);
+        let closed = AtomicBool::new(false);
         Self {
             id,
             key_name: key_name.clone(),

@@ -757,7 +757,8 @@ fn ack_requires_matching_api_key_and_published_index() {
             ..new_subscription(None)
         })
         .unwrap();
-    let (id, last_published) = (stream.subscriber_id().to_owned(), node.hub.last_published());
+    let id = stream.subscriber_id().to_owned();
+    let last_published = node.hub.last_published();
     let before = node.hub.stats();
     assert_eq!(
         (before.verifiers, before.unbounded, before.ack_lag_max),
@@ -825,8 +826,8 @@ fn revoking_or_rotating_api_key_closes_its_streams() {
     };
     for command in [revoke, rotate(0)] {
         let mut node = FeedNode::new();
-        let (mut root_reader, mut reader) =
-            (node.subscribe(None), subscribe_with_new_key(&mut node));
+        let mut root_reader = node.subscribe(None);
+        let mut reader = subscribe_with_new_key(&mut node);
         node.apply_and_publish(command);
         assert!(reader.is_closed(), "must close before the next heartbeat");
         assert!(
@@ -920,7 +921,9 @@ fn list_paginates_unexpired_revocations() {
     node.manual_clock.advance_ms(3_600_000);
     let indexes: Vec<LogIndex> = (0..7).map(|_| node.revoke_new_session()).collect();
     node.send_heartbeat();
-    let (mut listed, mut after, mut pages) = (Vec::new(), None, 0);
+    let mut listed = Vec::new();
+    let mut after = None;
+    let mut pages = 0;
     loop {
         let page = node.hub.list(after, 3, true, None).unwrap();
         assert_eq!(
@@ -1079,7 +1082,8 @@ proptest! {
     #[test]
     fn no_revocation_is_missed_repeated_or_reordered(scenario in prop::collection::vec(arb_action(), 1..80)) {
         let mut node = FeedNode::with_settings(FeedSettings { subscriber_queue_max: 4, ..SETTINGS });
-        let (mut indexes, mut recorders) = (Vec::new(), Vec::<RecordingReader>::new());
+        let mut indexes = Vec::new();
+        let mut recorders = Vec::<RecordingReader>::new();
         for action in scenario {
             match action {
                 FeedAction::Revoke => indexes.push(node.revoke_new_session()),

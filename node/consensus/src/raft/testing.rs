@@ -566,7 +566,8 @@ fn init_factory(ring: Arc<SecretRing>, id: NodeId, can_init: Arc<AtomicBool>) ->
         let policy = Policy::default();
         let keyring =
             tokens::initial_keyring(&ring, now, &policy, [random::bytes(), random::bytes()]);
-        let (issuer, default_audience) = ("http://127.0.0.1".to_owned(), "tests".to_owned());
+        let issuer = "http://127.0.0.1".to_owned();
+        let default_audience = "tests".to_owned();
         Ok(Init {
             cluster_id,
             issuer,

@@ -22,7 +22,8 @@ fn new_runtime() -> Runtime {
 async fn start_sessions(nodes: &Arc<Vec<TestNode>>, count: usize, bytes: usize) {
     let data = Some(Blob(vec![7; bytes].into()));
     let writers = (0..WRITERS).map(|writer| {
-        let (nodes, data) = (nodes.clone(), data.clone());
+        let nodes = nodes.clone();
+        let data = data.clone();
         tokio::spawn(async move {
             for number in (writer..count).step_by(WRITERS) {
                 let node = &nodes[number % nodes.len()];

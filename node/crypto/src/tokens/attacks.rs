@@ -263,7 +263,9 @@ fn rejects_malformed_tokens() {
     let mut corpus = AttackCorpus::new();
     let valid = corpus.valid_token();
     let parts: Vec<&str> = valid.split('.').collect();
-    let (header, payload, signature) = (parts[0], parts[1], parts[2]);
+    let header = parts[0];
+    let payload = parts[1];
+    let signature = parts[2];
     let not_compact = [
         String::new(),
         ".".to_owned(),
@@ -603,7 +605,8 @@ fn der_signature(r: &[u8], s: &[u8]) -> Vec<u8> {
 #[test]
 fn accepts_unusual_but_valid_tokens() {
     let corpus = AttackCorpus::new();
-    let (header, body) = (corpus.valid_header(), claims());
+    let header = corpus.valid_header();
+    let body = claims();
     let mut cases = Vec::new();
     for typ in [
         "JWT",

@@ -152,7 +152,8 @@ impl SigningKeys {
         let signature = signer.sign(&jwt).ok_or(MintError::Signing)?;
         jwt.push('.');
         jwt.push_str(&signature);
-        let (kid, version) = (signer.kid.clone(), params.session.version);
+        let kid = signer.kid.clone();
+        let version = params.session.version;
         Ok(MintedJwt {
             jwt: jwt.into(),
             issued_at: timestamp_from_seconds(iat),
@@ -249,10 +250,8 @@ fn payload_bytes_max(params: &MintParams<'_>) -> Option<usize> {
 /// Returns the claims that the session's JWT would contain, except `jti`, for a caller that holds
 /// the session token. `exp` is the time at which the session expires if it is not used again.
 pub fn introspection_claims(params: &MintParams<'_>) -> Result<Map<String, Value>, MintError> {
-    let (iat, exp) = (
-        params.session.started_at.unix_seconds(),
-        params.session.deadline().at.unix_seconds(),
-    );
+    let iat = params.session.started_at.unix_seconds();
+    let exp = params.session.deadline().at.unix_seconds();
     let mut claims: Map<String, Value> = serde_json::from_slice(&build_payload(params, iat, exp)?)
         .expect("the payload is a JSON object");
     claims.remove("jti");
@@ -452,7 +451,9 @@ mod tests {
 
     #[test]
     fn presented_jwt_is_reused_only_if_claims_match() {
-        let (keys, policy, session) = (keys(), Policy::default(), session());
+        let keys = keys();
+        let policy = Policy::default();
+        let session = session();
         let minted = keys.mint(mint_params(&session, &policy)).unwrap();
         let verified = keys.verify(&minted.jwt, expectations()).unwrap();
         let later = NOW.plus_ms(100_000);
@@ -587,7 +588,8 @@ mod tests {
 
     #[test]
     fn jwt_ttl_is_capped_at_half_the_idle_timeout() {
-        let (keys, policy) = (keys(), Policy::default());
+        let keys = keys();
+        let policy = Policy::default();
         for (idle_ms, lifetime_seconds) in [
             (1_000, 1),
             (3_000, 1),
@@ -651,7 +653,8 @@ mod tests {
 
     #[test]
     fn jwt_expiry_is_capped_at_session_expiry() {
-        let (keys, policy) = (keys(), Policy::default());
+        let keys = keys();
+        let policy = Policy::default();
         let session_with_ttl = |ms: u64| Session {
             expires_at: NOW.plus_ms(ms),
             ..session()
@@ -844,7 +847,8 @@ mod tests {
     /// The limit is exact: one more byte of claims is rejected.
     #[test]
     fn longest_jwt_reaches_the_size_limit() {
-        let (keys, policy) = (keys_for_alg(Alg::Rs256(())), Policy::default());
+        let keys = keys_for_alg(Alg::Rs256(()));
+        let policy = Policy::default();
         let longest = (5_000..8_000)
             .take_while(|length| {
                 keys.check_jwt_size(mint_params(&session_with_claim_len(*length), &policy))

@@ -82,7 +82,8 @@ fn parse_p256(public: &[u8]) -> Option<AlgorithmParameters> {
     let (x, y) = coordinates
         .split_at_checked(32)
         .filter(|(_, y)| y.len() == 32)?;
-    let (key_type, curve) = (EllipticCurveKeyType::EC, EllipticCurve::P256);
+    let key_type = EllipticCurveKeyType::EC;
+    let curve = EllipticCurve::P256;
     Some(AlgorithmParameters::EllipticCurve(
         EllipticCurveKeyParameters {
             key_type,
@@ -98,10 +99,8 @@ fn parse_p256(public: &[u8]) -> Option<AlgorithmParameters> {
 fn parse_rsa(public: &[u8]) -> Option<AlgorithmParameters> {
     let mut reader = DerReader::new(public);
     let mut sequence = DerReader::new(reader.read_value(der::SEQUENCE)?);
-    let (modulus, exponent) = (
-        sequence.read_positive_integer()?,
-        sequence.read_positive_integer()?,
-    );
+    let modulus = sequence.read_positive_integer()?;
+    let exponent = sequence.read_positive_integer()?;
     let is_valid = modulus.len() == MODULUS_BYTES
         && modulus[0] >= 0x80
         && exponent == EXPONENT
@@ -117,7 +116,8 @@ fn parse_rsa(public: &[u8]) -> Option<AlgorithmParameters> {
 
 /// Parses an Ed25519 public key (RFC 8032 section 5.1.5).
 fn parse_ed25519(public: &[u8]) -> Option<AlgorithmParameters> {
-    let (key_type, curve) = (OctetKeyPairType::OctetKeyPair, EllipticCurve::Ed25519);
+    let key_type = OctetKeyPairType::OctetKeyPair;
+    let curve = EllipticCurve::Ed25519;
     (public.len() == 32).then(|| {
         AlgorithmParameters::OctetKeyPair(OctetKeyPairParameters {
             key_type,

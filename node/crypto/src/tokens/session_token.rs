@@ -157,7 +157,8 @@ mod tests {
 
     #[test]
     fn bound_token_matches_only_its_api_key() {
-        let (key, other_key) = (SecretHash([1; 32]), SecretHash([2; 32]));
+        let key = SecretHash([1; 32]);
+        let other_key = SecretHash([2; 32]);
         let token = SessionToken::for_api_key([3; 16], &key);
         assert!(token.matches_api_key(&key) && !token.matches_api_key(&other_key));
         assert!(

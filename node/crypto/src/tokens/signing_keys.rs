@@ -243,7 +243,8 @@ impl fmt::Debug for SigningKeys {
 
 impl ActiveSigner {
     fn new(record: &SigningKeyRecord, key: PrivateKey, typ: JwtTyp) -> Self {
-        let (kid, alg) = (&record.kid, record.alg);
+        let kid = &record.kid;
+        let alg = record.alg;
         // A kid is base64url, so it needs no escaping.
         let header = URL_SAFE_NO_PAD.encode(format!(
             r#"{{"alg":"{}","typ":"{}","kid":"{kid}"}}"#,
@@ -384,7 +385,8 @@ mod tests {
         let expected: Vec<Value> = keyring.keys[..3]
             .iter()
             .map(|key| {
-                let (x, y) = (URL_SAFE_NO_PAD.encode(&key.public[1..33]), URL_SAFE_NO_PAD.encode(&key.public[33..]));
+                let x = URL_SAFE_NO_PAD.encode(&key.public[1..33]);
+                let y = URL_SAFE_NO_PAD.encode(&key.public[33..]);
                 json!({"kty": "EC", "crv": "P-256", "x": x, "y": y, "use": "sig", "alg": "ES256", "kid": key.kid})
             })
             .collect();
@@ -398,10 +400,8 @@ mod tests {
             ClusterSecret::from_bytes(&[8; 32]).unwrap(),
             ClusterSecret::from_bytes(&[7; 32]).unwrap(),
         ]);
-        let (first, second) = (
-            SigningKeys::load(&keyring, &secret_ring()).unwrap(),
-            SigningKeys::load(&keyring, &reordered_secrets.unwrap()).unwrap(),
-        );
+        let first = SigningKeys::load(&keyring, &secret_ring()).unwrap();
+        let second = SigningKeys::load(&keyring, &reordered_secrets.unwrap()).unwrap();
         assert_eq!(first.jwks(), second.jwks());
     }
 

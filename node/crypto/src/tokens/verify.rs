@@ -287,13 +287,11 @@ mod tests {
 
     #[test]
     fn audience_is_checked_only_when_specified() {
-        let (keys, session) = (
-            keys(),
-            Session {
-                audience: vec!["a".to_owned(), "b".to_owned()],
-                ..session()
-            },
-        );
+        let keys = keys();
+        let session = Session {
+            audience: vec!["a".to_owned(), "b".to_owned()],
+            ..session()
+        };
         let minted = keys
             .mint(mint_params(&session, &Policy::default()))
             .unwrap();
@@ -344,16 +342,14 @@ mod tests {
     #[test]
     fn old_jwt_excludes_factors_added_later() {
         let keys = keys();
-        let (pwd, otp) = (
-            Factor {
-                method: "pwd".to_owned(),
-                at: NOW,
-            },
-            Factor {
-                method: "otp".to_owned(),
-                at: NOW,
-            },
-        );
+        let pwd = Factor {
+            method: "pwd".to_owned(),
+            at: NOW,
+        };
+        let otp = Factor {
+            method: "otp".to_owned(),
+            at: NOW,
+        };
         let build_session = |factors: &[&Factor], version| Session {
             factors: factors.iter().copied().cloned().collect(),
             version,

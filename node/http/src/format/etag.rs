@@ -83,7 +83,8 @@ impl Tag<'_> {
 /// Parses a list of tags, which may contain commas. Returns `None` if it is malformed.
 fn parse_tags(text: &str) -> Option<Vec<Tag<'_>>> {
     const WHITESPACE: [char; 2] = [' ', '\t'];
-    let (mut tags, mut rest) = (Vec::new(), text);
+    let mut tags = Vec::new();
+    let mut rest = text;
     loop {
         rest = rest.trim_start_matches([' ', '\t', ',']);
         if rest.is_empty() {

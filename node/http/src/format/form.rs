@@ -25,10 +25,8 @@ impl Form {
         let mut fields: Vec<(String, String)> = Vec::new();
         for part in text.split('&').filter(|part| !part.is_empty()) {
             let (name, value) = part.split_once('=').unwrap_or((part, ""));
-            let (name, value) = (
-                percent_decode(name, true).ok_or_else(malformed)?,
-                percent_decode(value, true).ok_or_else(malformed)?,
-            );
+            let name = percent_decode(name, true).ok_or_else(malformed)?;
+            let value = percent_decode(value, true).ok_or_else(malformed)?;
             if !KNOWN_FIELDS.contains(&name.as_str()) || value.is_empty() {
                 continue;
             }

@@ -116,7 +116,8 @@ mod tests {
     fn audited_path_includes_only_valid_ids() {
         let state = State::default();
         let path = |pattern: &str, path: &str| path_with_ids(pattern, path, &state);
-        let (session, key) = (SessionId([1; 16]), ApiKeyId([2; 12]));
+        let session = SessionId([1; 16]);
+        let key = ApiKeyId([2; 12]);
         assert_eq!(
             path(
                 "/v1/sessions/{session_id}",

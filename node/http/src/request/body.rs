@@ -266,7 +266,8 @@ async fn collect_chunks(
     max: usize,
     exact_len: Option<usize>,
 ) -> Result<Bytes, Problem> {
-    let (mut first, mut buffer) = (Bytes::new(), BytesMut::new());
+    let mut first = Bytes::new();
+    let mut buffer = BytesMut::new();
     while exact_len != Some(first.len() + buffer.len())
         && let Some(chunk) = payload.next().await
     {

@@ -324,8 +324,10 @@ impl Confirmation {
             removed_nodes_unknown,
             untracked_verifiers,
         } = outcome;
-        let (waited_for, unbounded) = (Vec::new(), Vec::new());
-        let (node_counts, verifiers) = (NodeCounts::default(), VerifierCounts::default());
+        let waited_for = Vec::new();
+        let unbounded = Vec::new();
+        let node_counts = NodeCounts::default();
+        let verifiers = VerifierCounts::default();
         let mut confirmation = Self {
             nodes: node_counts,
             verifiers,

@@ -185,7 +185,8 @@ impl<'a> RequestInfo<'a> {
 
     /// Logs why the request failed. Only internal errors (500) are logged above `debug`.
     fn log_failure(&self, problem: &Problem) {
-        let (code, detail) = (problem.kind().code(), problem.detail());
+        let code = problem.kind().code();
+        let detail = problem.detail();
         match problem.kind().status() {
             500 => {
                 self.in_span(|| tracing::error!(target: LOG_TARGET, code, detail, "request failed"))
@@ -200,9 +201,11 @@ impl<'a> RequestInfo<'a> {
     /// Records the access log line and metrics. Writes, internal errors (500), and unknown outcomes
     /// (504) are logged at `info`. Reads and probes are frequent, so they are logged at `debug`.
     fn record_response(&self, shared: &ApiContext, response: &HttpResponse) {
-        let (status, method) = (response.status().as_u16(), &self.method);
+        let status = response.status().as_u16();
+        let method = &self.method;
         let elapsed_us = shared.clock.boot().us_since(self.started);
-        let (listener, route) = (self.path.listener.name(), self.path.pattern);
+        let listener = self.path.listener.name();
+        let route = self.path.pattern;
         let client = self.client.map(display);
         let subject = || {
             let extensions = response.extensions();
@@ -275,8 +278,10 @@ fn is_valid_request_id(text: &str) -> bool {
 /// invalid.
 fn parse_trace_id(text: &str) -> Option<&str> {
     let mut parts = text.split('-');
-    let (version, trace, parent, flags) =
-        (parts.next()?, parts.next()?, parts.next()?, parts.next()?);
+    let version = parts.next()?;
+    let trace = parts.next()?;
+    let parent = parts.next()?;
+    let flags = parts.next()?;
     let lower_hex = |part: &str, len: usize| {
         part.len() == len
             && part

@@ -17,7 +17,8 @@ impl ReceiptQuota {
         let mut windows = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         let (window_start, count) = &mut windows[usize::from(is_admin_listener)];
         if now.ms_since(*window_start) >= 1_000 {
-            (*window_start, *count) = (now, 0);
+            *window_start = now;
+            *count = 0;
         }
         *count = count.saturating_add(1);
         *count
@@ -35,7 +36,8 @@ mod tests {
 
     #[test]
     fn api_and_admin_quotas_are_independent() {
-        let (quota, now) = (ReceiptQuota::default(), BootTime(5_000_000));
+        let quota = ReceiptQuota::default();
+        let now = BootTime(5_000_000);
         assert_eq!(
             (0..1_000).filter(|_| quota.try_acquire(false, now)).count(),
             10

@@ -152,7 +152,8 @@ fn insert_if_cacheable(
     let Some(row) = state.session_row(session) else {
         return;
     };
-    let (session_id, client_id) = (session.id, session.client_id.as_str().into());
+    let session_id = session.id;
+    let client_id = session.client_id.as_str().into();
     cache.put(Arc::new(CachedResponse {
         credential: credential.into(),
         session_id,

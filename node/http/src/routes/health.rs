@@ -130,7 +130,8 @@ pub(crate) fn cluster_checker<'a>(
     application: Option<&'a str>,
 ) -> ClusterChecker<'a> {
     let cluster = &shared.cluster;
-    let (now, cluster_now) = (conservative_now(cluster), cluster.now());
+    let now = conservative_now(cluster);
+    let cluster_now = cluster.now();
     let state = cluster.view().read();
     let logouts = LogoutChecker {
         state: &state,
@@ -194,7 +195,8 @@ pub fn metrics_response(telemetry: &Telemetry) -> HttpResponse {
 }
 
 fn conditions(shared: &ApiContext) -> Vec<Condition> {
-    let (cluster, freshness) = (&shared.cluster, shared.cluster.freshness());
+    let cluster = &shared.cluster;
+    let freshness = shared.cluster.freshness();
     let staleness = describe_staleness(freshness);
     let blocker = cluster
         .bootstrap_blocker()

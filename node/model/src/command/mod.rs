@@ -600,7 +600,9 @@ impl CreateApiKey {
             expires_at,
             created_by,
         } = self;
-        let (previous, rotated_at, last_used_at) = (None, None, None);
+        let previous = None;
+        let rotated_at = None;
+        let last_used_at = None;
         ApiKey {
             index,
             id,

@@ -276,7 +276,8 @@ mod tests {
     #[test]
     fn classifies_calls_by_kind() {
         let kind = |method: &str, path: &str, target: Option<&str>, code: Option<&str>| {
-            let (target, code) = (target.map(str::to_owned), code.map(str::to_owned));
+            let target = target.map(str::to_owned);
+            let code = code.map(str::to_owned);
             AuditRecord {
                 method: method.to_owned(),
                 path: path.to_owned(),

@@ -360,10 +360,8 @@ mod tests {
             (1, known_disk(&[11, 22], 90)),
             (2, known_disk(&[1, 2, 3, 4, 55], 90)),
         ];
-        let (old, current) = (
-            disk_state(&[11, 23], 1, 80),
-            disk_state(&[1, 2, 3, 4, 55, 66], 5, 99),
-        );
+        let old = disk_state(&[11, 23], 1, 80);
+        let current = disk_state(&[1, 2, 3, 4, 55, 66], 5, 99);
         let mut tracker = tracker_with_reports(&known_disks, &[(1, old.clone())]);
         assert_eq!(
             tracker.evaluate(1, 3, VOTERS, &BTreeSet::new()),
@@ -387,7 +385,8 @@ mod tests {
 
     #[test]
     fn later_acknowledgment_is_not_mistaken_for_rollback() {
-        let (old, current) = (disk_state(&[11, 23], 1, 80), disk_state(&[55], 1, 99));
+        let old = disk_state(&[11, 23], 1, 80);
+        let current = disk_state(&[55], 1, 99);
         let mut tracker = tracker_with_reports(&[(1, known_disk(&[11, 22], 90))], &[(2, current)]);
         assert_eq!(
             tracker.evaluate(2, 3, VOTERS, &BTreeSet::new()),
@@ -404,7 +403,8 @@ mod tests {
 
     #[test]
     fn rollback_flag_persists_until_node_catches_up() {
-        let (local_disk, peer_view) = (disk_state(&[11, 23], 1, 80), known_disk(&[11, 22], 90));
+        let local_disk = disk_state(&[11, 23], 1, 80);
+        let peer_view = known_disk(&[11, 22], 90);
         let mut tracker = DiskTracker::default();
         tracker.record_report(2, &disk_state(&[55], 1, 99), Some(peer_view), &local_disk);
         tracker.record_report(
@@ -437,10 +437,8 @@ mod tests {
             (1, known_disk(&[11, 22], 90)),
             (2, known_disk(&[1, 2, 3, 4, 55], 90)),
         ];
-        let (first, second) = (
-            disk_state(&[11, 23], 1, 80),
-            disk_state(&[1, 2, 3, 4, 56], 4, 85),
-        );
+        let first = disk_state(&[11, 23], 1, 80);
+        let second = disk_state(&[1, 2, 3, 4, 56], 4, 85);
         let mut tracker = tracker_with_reports(&known_disks, &[(1, first.clone()), (2, second)]);
         assert_eq!(
             tracker.evaluate(1, 3, VOTERS, &BTreeSet::new()),

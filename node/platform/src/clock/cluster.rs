@@ -578,13 +578,15 @@ impl ClockState {
             time: to,
             learned_at: boot,
         };
-        (self.last_returned, self.waiting_since) = (Timestamp(0), None);
+        self.last_returned = Timestamp(0);
+        self.waiting_since = None;
         self.fence.set_back(to.0)
     }
 
     /// Marks the clock as settled and continues from `at`, ignoring earlier wall clock readings.
     fn settle(&mut self, at: Timestamp) {
-        (self.is_settled, self.waiting_since) = (true, None);
+        self.is_settled = true;
+        self.waiting_since = None;
         if self
             .unconfirmed
             .take()

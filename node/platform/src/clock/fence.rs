@@ -112,9 +112,11 @@ impl Fence {
             !median.is_reliable && raw_ms > median.upper_bound_ms(at).max(expected_ms)
         });
         if expected_ms.abs_diff(raw_ms) <= STEP_MS && !is_drifting_ahead {
-            (self.at, self.wall_ms) = (at, raw_ms);
+            self.at = at;
+            self.wall_ms = raw_ms;
         } else {
-            (self.at, self.wall_ms) = (self.at.plus_ms(elapsed_ms), expected_ms);
+            self.at = self.at.plus_ms(elapsed_ms);
+            self.wall_ms = expected_ms;
         }
         if let Some(median) = self.median.filter(|median| median.is_reliable) {
             self.wall_ms = self.wall_ms.min(median.upper_bound_ms(at));
@@ -154,7 +156,8 @@ impl Fence {
             self.sync_period = None;
             return FenceChange::None;
         }
-        let (now, step_ms) = (self.at, signed_diff(self.raw_ms, self.wall_ms));
+        let now = self.at;
+        let step_ms = signed_diff(self.raw_ms, self.wall_ms);
         let period = self.sync_period.filter(|period| {
             now.ms_since(period.last) <= SYNC_GAP_MAX_MS
                 && period.step_ms.abs_diff(step_ms) <= STEP_MS
@@ -206,7 +209,8 @@ impl Fence {
     /// continues from `to_ms` or the fenced wall clock, whichever is earlier.
     pub(super) fn set_back(&mut self, to_ms: u64) -> FenceChange {
         let was_stepped = self.has_stepped();
-        (self.is_distrusted, self.sync_period) = (false, None);
+        self.is_distrusted = false;
+        self.sync_period = None;
         if self.raw_ms.abs_diff(to_ms) <= STEP_MS {
             self.wall_ms = self.raw_ms;
         } else {
@@ -243,7 +247,8 @@ impl Fence {
     fn accept_if(&mut self, is_confirmed: bool) -> FenceChange {
         let was_stepped = self.has_stepped();
         if is_confirmed {
-            (self.wall_ms, self.median) = (self.raw_ms, None);
+            self.wall_ms = self.raw_ms;
+            self.median = None;
         }
         self.finish_update(was_stepped)
     }
@@ -251,7 +256,8 @@ impl Fence {
     fn finish_update(&mut self, was_stepped: bool) -> FenceChange {
         let has_stepped = self.has_stepped();
         if !has_stepped {
-            (self.is_distrusted, self.sync_period) = (false, None);
+            self.is_distrusted = false;
+            self.sync_period = None;
         }
         match (was_stepped, has_stepped) {
             (false, true) => FenceChange::Stepped(signed_diff(self.raw_ms, self.wall_ms)),

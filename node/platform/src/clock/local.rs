@@ -217,7 +217,9 @@ mod tests {
         let budget = crate::clock::wait::Deadline::after(std::time::Duration::from_secs(2));
         let last_round = AtomicU64::new(ROUNDS);
         let (clock, manual) = Clock::manual();
-        let (arrived, stepped, missed) = (AtomicU64::new(0), AtomicU64::new(0), AtomicU64::new(0));
+        let arrived = AtomicU64::new(0);
+        let stepped = AtomicU64::new(0);
+        let missed = AtomicU64::new(0);
         let spin_until = |count: &AtomicU64, target: u64| {
             while count.load(Ordering::SeqCst) < target {
                 std::hint::spin_loop();

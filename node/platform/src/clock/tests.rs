@@ -117,7 +117,8 @@ impl TestCluster {
 
     /// Runs one leader round, which compares the clocks and writes an entry if needed.
     fn run_leader_round(&mut self) {
-        let (leader, offsets) = (&self.nodes[self.leader], self.offsets(self.leader));
+        let leader = &self.nodes[self.leader];
+        let offsets = self.offsets(self.leader);
         if self.nodes.len() == 1 {
             leader.time.update_single_node();
         } else {

@@ -85,7 +85,8 @@ async fn set_expiry(call: CommandCall<'_>, unit: TimeUnit) -> CommandReply {
         .map(ExpireCondition::parse)
         .collect::<CommandResult<Vec<_>>>()?;
     ExpireCondition::ensure_compatible(&conditions)?;
-    let (now, command) = (call.now(), String::from_utf8_lossy(call.args.name()));
+    let now = call.now();
+    let command = String::from_utf8_lossy(call.args.name());
     let time = unit.parse(call.args.get(2).unwrap_or_default(), now, &command)?;
     let apply = async |store: StoredSessions<'_>| match time.lifetime() {
         Some(lifetime) => store.expire(call.key(), lifetime).await,

@@ -38,7 +38,8 @@ pub(crate) async fn info(call: CommandCall<'_>) -> CommandReply {
 }
 
 fn default_sections(call: CommandCall<'_>) -> Vec<(&'static str, String)> {
-    let (availability, node) = (&call.connection.availability, call.store.call.service);
+    let availability = &call.connection.availability;
+    let node = call.store.call.service;
     let loading = match availability.has_leader(node) {
         true => "0",
         false => "1\r\nloading_eta_seconds:1",

@@ -42,10 +42,8 @@ pub(crate) async fn exists(call: CommandCall<'_>) -> CommandReply {
 
 /// `RENAME key new` and `RENAMENX key new`
 pub(crate) async fn rename(call: CommandCall<'_>) -> CommandReply {
-    let (to, overwrite) = (
-        call.args.get(2).unwrap_or_default(),
-        is_option(call.args.name(), "RENAME"),
-    );
+    let to = call.args.get(2).unwrap_or_default();
+    let overwrite = is_option(call.args.name(), "RENAME");
     let is_renamed = call.store.rename(call.key(), to, overwrite).await?;
     let is_renamed = is_renamed.ok_or(CommandError::new("ERR no such key"))?;
     Ok(if overwrite {
@@ -89,7 +87,8 @@ pub(crate) async fn scan(call: CommandCall<'_>) -> CommandReply {
 
 /// `KEYS pattern`
 pub(crate) async fn keys(call: CommandCall<'_>) -> CommandReply {
-    let (mut matches, mut cursor) = (Vec::new(), 0);
+    let mut matches = Vec::new();
+    let mut cursor = 0;
     loop {
         let (keys, next) = call.store.keys(cursor, PAGE_SIZE).await?;
         matches.extend(filter_by_pattern(call.key(), keys).await?);
@@ -125,7 +124,8 @@ pub(crate) async fn flush(call: CommandCall<'_>) -> CommandReply {
 
 /// `MEMORY USAGE key`: the combined size of the key and its value.
 pub(crate) async fn memory(call: CommandCall<'_>) -> CommandReply {
-    let (subcommand, key) = (call.key(), call.args.get(2));
+    let subcommand = call.key();
+    let key = call.args.get(2);
     let Some(key) = key.filter(|_| is_option(subcommand, "USAGE")) else {
         return Err(CommandError::new(
             "ERR unknown subcommand; this endpoint supports MEMORY USAGE key",
@@ -143,7 +143,8 @@ async fn filter_by_pattern(pattern: &[u8], keys: Vec<ListedKey>) -> CommandResul
             "ERR a pattern may have at most {PATTERN_MAX_BYTES} bytes"
         )));
     }
-    let (mut matches, mut steps) = (Vec::new(), 0);
+    let mut matches = Vec::new();
+    let mut steps = 0;
     for ListedKey { key, .. } in keys {
         steps += pattern.len() * key.len();
         if matches_pattern(pattern, &key) {

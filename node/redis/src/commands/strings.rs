@@ -22,7 +22,8 @@ pub(crate) async fn get(call: CommandCall<'_>) -> CommandReply {
 
 /// `MGET key ..`
 pub(crate) async fn get_many(call: CommandCall<'_>) -> CommandReply {
-    let (mut values, mut bytes) = (Vec::with_capacity(call.args.len() - 1), 0);
+    let mut values = Vec::with_capacity(call.args.len() - 1);
+    let mut bytes = 0;
     let mut sessions = pin!(call.read_all_keys());
     while let Some(stored) = sessions.try_next().await? {
         let stored = stored.filter(|stored| !stored.is_hash());
@@ -55,7 +56,8 @@ pub(crate) async fn get_and_delete(call: CommandCall<'_>) -> CommandReply {
 
 /// `GETEX key [EX s | PX ms | EXAT s | PXAT ms | PERSIST]`
 pub(crate) async fn get_and_expire(call: CommandCall<'_>) -> CommandReply {
-    let (mut expiry, mut rest) = (None, call.args.iter_from(2));
+    let mut expiry = None;
+    let mut rest = call.args.iter_from(2);
     while let Some(option) = rest.next() {
         set_exclusive_option(
             &mut expiry,
@@ -81,7 +83,8 @@ pub(crate) async fn get_and_expire(call: CommandCall<'_>) -> CommandReply {
 /// `SET key value [NX | XX] [GET] [EX s | PX ms | EXAT s | PXAT ms | KEEPTTL]`
 pub(crate) async fn set(call: CommandCall<'_>) -> CommandReply {
     let options = SetOptions::parse(call.args, call.now())?;
-    let (key, value) = (call.key(), value_arg(call.args, 2));
+    let key = call.key();
+    let value = value_arg(call.args, 2);
     let put = async |store: StoredSessions<'_>, has_session| match options.lifetime {
         Some(lifetime) => store.put(key, value, lifetime, options.condition).await,
         // The new value would expire immediately.
@@ -111,7 +114,8 @@ pub(crate) async fn set(call: CommandCall<'_>) -> CommandReply {
 
 /// `SETNX key value`
 pub(crate) async fn set_if_absent(call: CommandCall<'_>) -> CommandReply {
-    let (key, value) = (call.key(), value_arg(call.args, 2));
+    let key = call.key();
+    let value = value_arg(call.args, 2);
     Ok(call
         .store
         .put(key, value, Lifetime::Policy, Condition::IfAbsent)
@@ -179,7 +183,9 @@ struct SetOptions {
 
 impl SetOptions {
     fn parse(args: Args<'_>, now: Timestamp) -> CommandResult<Self> {
-        let (mut condition, mut expiry, mut return_previous) = (None, None, false);
+        let mut condition = None;
+        let mut expiry = None;
+        let mut return_previous = false;
         let mut rest = args.iter_from(3);
         while let Some(option) = rest.next() {
             if is_option(option, "NX") {

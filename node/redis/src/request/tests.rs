@@ -11,7 +11,8 @@ const LIMITS: RequestLimits = RequestLimits {
 type ParsedRequest = (Vec<Vec<u8>>, Option<LimitExceeded>);
 
 fn parse_in_chunks(input: &[u8], chunk_size: usize) -> Result<Vec<ParsedRequest>, ProtocolError> {
-    let (mut reader, mut requests) = (RequestReader::default(), Vec::new());
+    let mut reader = RequestReader::default();
+    let mut requests = Vec::new();
     for chunk in input.chunks(chunk_size) {
         reader.read_buffer().extend_from_slice(chunk);
         while let Some(args) = reader.next(&LIMITS)? {
@@ -73,7 +74,8 @@ fn parsing_resumes_after_oversized_request() {
         input.extend_from_slice(&encode(&["GET", "key"]));
         for chunk_size in [1, 7, 100, input.len()] {
             let requests = parse_in_chunks(&input, chunk_size).unwrap();
-            let (rejected, next) = (&requests[0], &requests[1]);
+            let rejected = &requests[0];
+            let next = &requests[1];
             assert_eq!(requests.len(), 2);
             assert!(
                 rejected
@@ -167,7 +169,8 @@ proptest! {
         chunk_size in 1_usize..50,
     ) {
         let input = input.concat();
-        let (unchunked, chunked) = (parse_in_chunks(&input, input.len().max(1)), parse_in_chunks(&input, chunk_size));
+        let unchunked = parse_in_chunks(&input, input.len().max(1));
+        let chunked = parse_in_chunks(&input, chunk_size);
         prop_assert_eq!(unchunked, chunked);
     }
 }

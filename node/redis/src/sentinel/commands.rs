@@ -89,10 +89,8 @@ impl Sentinel {
             Ok(address) => ("ok", address),
             Err(_) => ("sdown", self.redis.availability.address.clone()),
         };
-        let ((host, port), sentinels) = (
-            host_and_port(&address),
-            self.other_sentinels(false).len() + 1,
-        );
+        let (host, port) = host_and_port(&address);
+        let sentinels = self.other_sentinels(false).len() + 1;
         let masters = self.names.iter().enumerate().map(|(index, name)| {
             format!("master{index}:name={name},status={status},address={host}:{port},slaves=0,sentinels={sentinels}\r\n")
         });
@@ -120,7 +118,8 @@ impl Sentinel {
 }
 
 fn server_fields(name: &str, address: &str, flags: &str) -> Vec<(&'static str, Reply)> {
-    let ((host, port), id) = (host_and_port(address), run_id(address));
+    let (host, port) = host_and_port(address);
+    let id = run_id(address);
     let fields = [
         ("name", name),
         ("ip", host),

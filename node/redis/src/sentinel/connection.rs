@@ -34,8 +34,10 @@ impl RespService for Sentinel {
         peer: PeerInfo,
         stopped: impl Future<Output = ()>,
     ) -> io::Result<()> {
-        let (mut stopped, mut events) = (pin!(stopped), self.events.subscribe());
-        let (mut requests, mut client) = (RequestReader::default(), SentinelClient::default());
+        let mut stopped = pin!(stopped);
+        let mut events = self.events.subscribe();
+        let mut requests = RequestReader::default();
+        let mut client = SentinelClient::default();
         while !client.has_quit {
             tokio::select! {
                 biased;

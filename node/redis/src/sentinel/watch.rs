@@ -19,8 +19,10 @@ const DISCONNECT_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Runs until the Sentinel has stopped.
 pub(crate) async fn watch(sentinel: Weak<Sentinel>, cluster: Cluster) {
-    let (mut ticker, mut local) = (wait::ticker(LOCAL_CHECK_INTERVAL), LocalNode::default());
-    let (mut polls, mut polled_members) = (FuturesUnordered::new(), BTreeSet::new());
+    let mut ticker = wait::ticker(LOCAL_CHECK_INTERVAL);
+    let mut local = LocalNode::default();
+    let mut polls = FuturesUnordered::new();
+    let mut polled_members = BTreeSet::new();
     let poll = async |id, delay| {
         wait::sleep(delay).await;
         (id, cluster.fetch_redis_endpoint(id, POLL_TIMEOUT_MS).await)
@@ -63,7 +65,8 @@ struct LocalNode {
 
 impl LocalNode {
     fn publish_availability(&mut self, sentinel: &Sentinel, cluster: &Cluster) {
-        let (availability, node) = (&sentinel.redis.availability, sentinel.redis.node.get());
+        let availability = &sentinel.redis.availability;
+        let node = sentinel.redis.node.get();
         let has_leader = node.is_some_and(|node| availability.has_leader(node));
         let is_serving = sentinel.check_availability().is_ok();
         cluster.set_redis_endpoint(RedisEndpoint {
@@ -73,7 +76,8 @@ impl LocalNode {
         });
         // A node can find a leader, accept clients, and start shutting down between two checks.
         let may_have_served = self.was_serving || has_leader && !self.had_leader;
-        (self.had_leader, self.was_serving) = (has_leader, is_serving);
+        self.had_leader = has_leader;
+        self.was_serving = is_serving;
         if may_have_served && !is_serving {
             sentinel.report_down(&availability.address);
         }

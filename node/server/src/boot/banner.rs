@@ -62,11 +62,9 @@ pub(super) async fn print(
         } = addresses;
         let [redis, sentinel] =
             [redis, sentinel].map(|address| address.map(tracing::field::display));
-        let (version, node, data_dir) = (
-            env!("CARGO_PKG_VERSION"),
-            cluster.node_id(),
-            data_dir.display(),
-        );
+        let version = env!("CARGO_PKG_VERSION");
+        let node = cluster.node_id();
+        let data_dir = data_dir.display();
         tracing::info!(
             target: LOG_TARGET,
             version,

@@ -120,7 +120,8 @@ impl CertificateIssuer {
         };
         let ca = ca::create(&self.secrets, secret_id, cluster.now())
             .map_err(|error| error.to_string())?;
-        let (name, command) = (ca.name.clone(), Command::ChangeCa(CaChange::Create(ca)));
+        let name = ca.name.clone();
+        let command = Command::ChangeCa(CaChange::Create(ca));
         let result = cluster.propose(random::command_id(), command).await;
         let response =
             result.map_err(|error| format!("the cluster cannot create its CA: {error}"))?;
@@ -140,7 +141,8 @@ impl CertificateIssuer {
                 .map_err(|error| error.to_string())?;
             let certificate = parse(&issued.pem)?;
             let name = ca_ring.signing.name.clone();
-            (self.current, self.is_saved) = (Some((issued, ca_ring)), false);
+            self.current = Some((issued, ca_ring));
+            self.is_saved = false;
             // The first certificate makes the node ready, and the CLI then needs `ca.pem`, so save
             // it first. Later certificates can be installed first because they also validate
             // against the old `ca.pem`. A failed save is reported below.
@@ -167,7 +169,8 @@ impl CertificateIssuer {
             (CA_FILE, &ca_ring.trusted().pem),
         ];
         for (name, pem) in files {
-            let (path, text) = (self.data_dir.join(name), pem.trim_end().to_owned());
+            let path = self.data_dir.join(name);
+            let text = pem.trim_end().to_owned();
             let write = move || {
                 replace_secret_file(&path, &Secret::new(text))
                     .map_err(|error| format!("{} cannot be written: {error}", path.display()))

@@ -30,7 +30,8 @@ pub(super) async fn enable_for_large_state(disk: Health) {
     if !IS_SUSPENDED.load(Ordering::Relaxed) {
         return;
     }
-    let (mut is_enabled, mut peak_bytes) = (false, 0);
+    let mut is_enabled = false;
+    let mut peak_bytes = 0;
     loop {
         let rows_bytes = Stats::get(&disk.stats().rows_bytes);
         peak_bytes = peak_bytes.max(rows_bytes);

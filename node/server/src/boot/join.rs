@@ -41,7 +41,8 @@ pub(super) async fn join(
             code.cluster
         )));
     }
-    let (peer, api) = (config.peer_address(), config.api_address());
+    let peer = config.peer_address();
+    let api = config.api_address();
     let node = NewNode {
         key: secrets::load_node_key(&data_dir)?,
         store_uuid: identity.store_uuid(),

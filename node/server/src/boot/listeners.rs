@@ -17,11 +17,9 @@ impl Listeners {
     /// Starts the listeners. Until [`Self::open`], they report that the node is starting. Must be
     /// called on an actix system.
     pub(super) fn start(http: ListenerDeps, redis: Option<RedisListener>) -> io::Result<Self> {
-        let (connections_max, clock, timing) = (
-            http.connection_limits.redis,
-            http.clock.clone(),
-            http.settings.timing,
-        );
+        let connections_max = http.connection_limits.redis;
+        let clock = http.clock.clone();
+        let timing = http.settings.timing;
         Ok(Self {
             http: HttpListeners::start(http)?,
             redis: redis

@@ -29,7 +29,9 @@ pub(super) fn register(
     actors: &Actors,
     disk: Health,
 ) {
-    let (raft, feed, actor_pool) = (cluster.clone(), hub.clone(), actors.clone());
+    let raft = cluster.clone();
+    let feed = hub.clone();
+    let actor_pool = actors.clone();
     // Register the counters up front so that they report 0 instead of being absent.
     for name in [
         names::SESSIONS_STARTED_TOTAL,
@@ -55,7 +57,8 @@ pub(super) fn register(
     for alg in Alg::ALL {
         counter!(names::JWT_ISSUED_TOTAL, "alg" => alg.name()).increment(0);
     }
-    let (reported_peers, reported_applications) = (Mutex::default(), Mutex::default());
+    let reported_peers = Mutex::default();
+    let reported_applications = Mutex::default();
     let reported_series = Mutex::default();
     telemetry.on_scrape(move || {
         record_cluster_metrics(&raft);
@@ -94,10 +97,8 @@ fn record_replication_lag(cluster: &Cluster, reported: &Mutex<BTreeSet<NodeId>>)
 
 /// Records stored session counts for every application seen since startup.
 fn record_stored_sessions(cluster: &Cluster, reported: &Mutex<BTreeSet<String>>) {
-    let (mut reported, state) = (
-        reported.lock().unwrap_or_else(PoisonError::into_inner),
-        cluster.view().read(),
-    );
+    let mut reported = reported.lock().unwrap_or_else(PoisonError::into_inner);
+    let state = cluster.view().read();
     reported.extend(state.stored_counts().keys().cloned());
     for application in &*reported {
         let counts = state.application_stored_counts(application);
@@ -120,7 +121,8 @@ type Series = (&'static str, &'static str, String);
 fn record_providers_and_webhooks(cluster: &Cluster, reported: &Mutex<BTreeMap<Series, u64>>) {
     let mut reported = reported.lock().unwrap_or_else(PoisonError::into_inner);
     reported.values_mut().for_each(|value| *value = 0);
-    let (now, state) = (cluster.now(), cluster.view().read());
+    let now = cluster.now();
+    let state = cluster.view().read();
     for entry in state.providers() {
         let series = (
             names::PROVIDER_FAILING,
@@ -131,7 +133,8 @@ fn record_providers_and_webhooks(cluster: &Cluster, reported: &Mutex<BTreeMap<Se
         counter!(names::PROVIDER_TOKENS_TOTAL, "provider" => entry.provider.name.clone(), "result" => "failed").increment(0);
     }
     for webhook in state.webhooks() {
-        let (backlog, attempts) = (state.backlog(webhook), &webhook.attempts);
+        let backlog = state.backlog(webhook);
+        let attempts = &webhook.attempts;
         for (name, value) in [
             (names::WEBHOOK_BACKLOG, backlog.messages),
             (

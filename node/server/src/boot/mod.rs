@@ -133,8 +133,9 @@ impl Node {
         for warning in config.user_field_warnings().chain(disabled_tasks_warning) {
             tracing::warn!(target: LOG_TARGET, "{warning}");
         }
-        let (settings, clock, metrics) =
-            (api_settings(&config), Clock::system(), telemetry.clone());
+        let settings = api_settings(&config);
+        let clock = Clock::system();
+        let metrics = telemetry.clone();
         let http = ListenerDeps {
             api: ports.api,
             admin: ports.admin,
@@ -183,11 +184,9 @@ impl Node {
         progress.set("opening the store");
         config.check_for_data_loss()?;
         let (data_dir, store) = DataDir::open(&config).await?;
-        let (resumed, disk, log) = (
-            store.already_existed,
-            store.health.clone(),
-            store.log.clone(),
-        );
+        let resumed = store.already_existed;
+        let disk = store.health.clone();
+        let log = store.log.clone();
         #[cfg(target_os = "linux")]
         tokio::spawn(huge_pages::enable_for_large_state(disk.clone()));
         progress.set(disk.load_progress());
@@ -203,10 +202,8 @@ impl Node {
         );
         let (keys, event_listener) = load_signing_keys(&recovered.view, &data_dir.ring, &hub);
         progress.set("starting Raft");
-        let (raft, handshakes) = (
-            DedicatedRuntime::new("raft")?,
-            DedicatedRuntime::new("handshakes")?,
-        );
+        let raft = DedicatedRuntime::new("raft")?;
+        let handshakes = DedicatedRuntime::new("handshakes")?;
         let parts = ClusterParams {
             settings: raft_settings(&config, addresses)?,
             store,
@@ -384,7 +381,8 @@ async fn start_tasks(
     data_dir: &DataDir,
 ) {
     runtime.spawn(cluster.clone().run_feed_heartbeats(hub.clone()));
-    let (ring, path) = (data_dir.ring.clone(), data_dir.path.clone());
+    let ring = data_dir.ring.clone();
+    let path = data_dir.path.clone();
     recovery::recover_clock::start(runtime, cluster.clone(), ring, path.clone()).await;
     runtime.spawn(recovery::reset_root::watch(cluster.clone(), path.clone()));
     runtime.spawn(production_readiness::watch(cluster.clone(), config));
@@ -433,7 +431,8 @@ async fn wait_for_durable_commit(log: &Log) {
 
 /// Returns a function that builds a new cluster's `Init` command.
 fn make_init(config: &Config, data_dir: &DataDir) -> InitFactory {
-    let (ring, root_key) = (data_dir.ring.clone(), data_dir.root_key.clone());
+    let ring = data_dir.ring.clone();
+    let root_key = data_dir.root_key.clone();
     let issuer = config.initial_issuer();
     let default_audience = config.cluster.initial_default_audience().to_owned();
     let policy = config.policy.policy();
@@ -441,8 +440,9 @@ fn make_init(config: &Config, data_dir: &DataDir) -> InitFactory {
         let root = root_key.hash_or_generate()?;
         let keyring =
             tokens::initial_keyring(&ring, now, &policy, [random::bytes(), random::bytes()]);
-        let (issuer, default_audience, policy) =
-            (issuer.clone(), default_audience.clone(), policy.clone());
+        let issuer = issuer.clone();
+        let default_audience = default_audience.clone();
+        let policy = policy.clone();
         Ok(Init {
             cluster_id,
             issuer,

@@ -11,12 +11,11 @@ const CHECK_INTERVAL: Duration = Duration::from_millis(250);
 
 /// Records the readiness information and returns a future that keeps it up to date.
 pub(super) fn watch(cluster: Cluster, config: &Config) -> impl Future<Output = ()> + use<> {
-    let (is_supervised, memory_bytes) = (
-        config.node.supervised || has_known_supervisor(),
-        memory_bytes(),
-    );
+    let is_supervised = config.node.supervised || has_known_supervisor();
+    let memory_bytes = memory_bytes();
     cluster.with_readiness(|readiness| {
-        (readiness.is_supervised, readiness.memory_bytes) = (is_supervised, memory_bytes)
+        readiness.is_supervised = is_supervised;
+        readiness.memory_bytes = memory_bytes;
     });
     let root_key_path = config.node.data_dir.join(ROOT_KEY_FILE);
     async move {
@@ -31,7 +30,8 @@ pub(super) fn watch(cluster: Cluster, config: &Config) -> impl Future<Output = (
 /// Detects systemd, supervisord, or a container runtime. Process IDs are checked too, because a
 /// shell may inherit systemd's variables.
 fn has_known_supervisor() -> bool {
-    let (pid, parent) = (std::process::id(), std::os::unix::process::parent_id());
+    let pid = std::process::id();
+    let parent = std::os::unix::process::parent_id();
     let env_var = |name| std::env::var(name).ok();
     let is_under_systemd = match env_var("SYSTEMD_EXEC_PID") {
         Some(exec_pid) => exec_pid == pid.to_string(),

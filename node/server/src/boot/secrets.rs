@@ -230,7 +230,8 @@ mod tests {
             format!("\"{SECRET}\""),
             format!("CURFEW_CLUSTER_SECRET={SECRET}"),
         ] {
-            let (legacy, normalized) = (single_secret_ring(&text), single_secret_ring(SECRET));
+            let legacy = single_secret_ring(&text);
+            let normalized = single_secret_ring(SECRET);
             let upgraded = start(&text, SECRET, true).unwrap();
             assert_eq!(
                 upgraded

@@ -65,7 +65,8 @@ async fn start(
     };
     let schemes = banner::Schemes::from_config(&config);
     let node = Node::start(config, telemetry).await?;
-    let (saved_flags, data_dir) = (flags.to_saved(), node.data_dir.path.clone());
+    let saved_flags = flags.to_saved();
+    let data_dir = node.data_dir.path.clone();
     // A node with a full disk must still start.
     if let Err(error) = run_on_thread(move || Ok(saved_flags.save(&data_dir))).await? {
         tracing::warn!(

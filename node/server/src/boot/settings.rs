@@ -192,7 +192,8 @@ fn client_endpoints(config: &Config, api: String, bound: ListenAddresses) -> Cli
         let address = config.address_for_clients(ListenAddress(bound), address.as_ref());
         address.to_string()
     };
-    let (redis, sentinel) = (&config.redis, &config.sentinel);
+    let redis = &config.redis;
+    let sentinel = &config.sentinel;
     ClientEndpoints {
         api: Endpoint {
             address: api,
@@ -255,17 +256,17 @@ pub(super) async fn log_setting_mismatches(
 /// Keeps the metadata that `curfew config check` reads up to date, retrying failed writes. Also
 /// records whether this machine belongs to a multi-node cluster.
 pub(super) async fn persist_cluster_metadata(cluster: Cluster, data_dir: PathBuf) {
-    let (mut last_saved, mut has_warned, mut had_peers) = (None, false, None);
+    let mut last_saved = None;
+    let mut has_warned = false;
+    let mut had_peers = None;
     loop {
         let has_peers = cluster.has_other_members();
         if has_peers.is_some() && has_peers != had_peers {
-            let (data_dir, member) = (
-                data_dir.clone(),
-                cluster
-                    .cluster_id()
-                    .filter(|_| has_peers == Some(true))
-                    .map(|id| (cluster.node_id(), id)),
-            );
+            let data_dir = data_dir.clone();
+            let member = cluster
+                .cluster_id()
+                .filter(|_| has_peers == Some(true))
+                .map(|id| (cluster.node_id(), id));
             let _ =
                 tokio::task::spawn_blocking(move || update_member_file(&data_dir, member)).await;
             had_peers = has_peers;
@@ -280,11 +281,9 @@ pub(super) async fn persist_cluster_metadata(cluster: Cluster, data_dir: PathBuf
                 .collect();
             let default_audience = state.cluster().map(|info| info.default_audience.clone());
             default_audience.map(|default_audience| {
-                let (node_id, member_protocols, member_addresses) = (
-                    cluster.node_id(),
-                    cluster.member_protocols(),
-                    cluster.member_addresses(),
-                );
+                let node_id = cluster.node_id();
+                let member_protocols = cluster.member_protocols();
+                let member_addresses = cluster.member_addresses();
                 ClusterMetadata {
                     node_id,
                     issuers,
@@ -295,7 +294,8 @@ pub(super) async fn persist_cluster_metadata(cluster: Cluster, data_dir: PathBuf
             })
         };
         if let Some(metadata) = metadata.filter(|metadata| last_saved.as_ref() != Some(metadata)) {
-            let (new_metadata, data_dir) = (metadata.clone(), data_dir.clone());
+            let new_metadata = metadata.clone();
+            let data_dir = data_dir.clone();
             match tokio::task::spawn_blocking(move || new_metadata.save(&data_dir)).await {
                 Ok(Err(error)) if !has_warned => {
                     has_warned = true;
@@ -306,7 +306,10 @@ pub(super) async fn persist_cluster_metadata(cluster: Cluster, data_dir: PathBuf
                     );
                 }
                 Ok(Err(_)) => {}
-                _ => (last_saved, has_warned) = (Some(metadata), false),
+                _ => {
+                    last_saved = Some(metadata);
+                    has_warned = false;
+                }
             }
         }
         wait::sleep(METADATA_CHECK_INTERVAL).await;

@@ -124,7 +124,8 @@ mod tests {
 
     #[test]
     fn error_lists_only_missing_variables() {
-        let (key_id, secret) = ((KEY_ID_VAR, "id"), (SECRET_VAR, "hidden"));
+        let key_id = (KEY_ID_VAR, "id");
+        let secret = (SECRET_VAR, "hidden");
         assert_eq!(
             load_with_env(&[key_id, secret], None).unwrap(),
             ["id", "hidden"]

@@ -71,10 +71,8 @@ impl SigningClient {
         let upload_ms = request.body().content_length() as u64 / UPLOAD_BYTES_PER_MS;
         let base_timeout = Duration::from_millis(response_ms + upload_ms);
         let request = self.signer.sign(request).await?;
-        let (exponent, base_deadline) = (
-            doublings.load(Ordering::Relaxed),
-            Deadline::after(base_timeout),
-        );
+        let exponent = doublings.load(Ordering::Relaxed);
+        let base_deadline = Deadline::after(base_timeout);
         let Ok(response) =
             wait::timeout(base_timeout * (1 << exponent), self.client.execute(request)).await
         else {
@@ -105,7 +103,8 @@ impl HttpService for SigningClient {
 impl Connector {
     /// Adds the checksum and signature headers.
     async fn sign(&self, mut request: HttpRequest) -> Result<HttpRequest, HttpError> {
-        let (mut md5, mut sha256) = (Md5::new(), Context::new(&SHA256));
+        let mut md5 = Md5::new();
+        let mut sha256 = Context::new(&SHA256);
         let mut body = request.body().clone();
         while let Some(frame) = body.frame().await {
             if let Some(data) = frame?.data_ref() {

@@ -14,10 +14,8 @@ pub struct PolicySettings(pub PolicyOverrides);
 impl Default for PolicySettings {
     /// Sets every value that has a default independent of the preset.
     fn default() -> Self {
-        let (policy, aal2_policy) = (
-            Policy::from_preset(Preset::Aal1),
-            Policy::from_preset(Preset::Aal2),
-        );
+        let policy = Policy::from_preset(Preset::Aal1);
+        let aal2_policy = Policy::from_preset(Preset::Aal2);
         let mut settings = PolicyOverrides::default();
         settings.preset = Some(Preset::Aal1);
         settings.refresh_by_expired_jwt = Some(Exchange::from(policy.refresh_by_expired_jwt));

@@ -98,9 +98,11 @@ pub fn clean_value(text: &str) -> CleanedValue {
     let mut value = visible.trim();
     loop {
         if let Some(rest) = strip_assignment(value) {
-            (value, _) = (rest, removed.push("the name of a variable"));
+            value = rest;
+            _ = removed.push("the name of a variable");
         } else if let Some(rest) = strip_quotes(value) {
-            (value, _) = (rest, removed.push("quotes"));
+            value = rest;
+            _ = removed.push("quotes");
         } else {
             return CleanedValue {
                 value: value.to_owned(),

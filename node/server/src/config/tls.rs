@@ -49,7 +49,8 @@ impl Config {
     /// plus loopback.
     #[must_use]
     pub fn certificate_hosts(&self) -> Vec<String> {
-        let (redis, sentinel) = (&self.redis, &self.sentinel);
+        let redis = &self.redis;
+        let sentinel = &self.sentinel;
         let listen_addresses = [self.api.listen, self.admin.listen].into_iter();
         let listen_addresses = listen_addresses.chain(redis.listen).chain(sentinel.listen);
         let advertised = [&self.node.advertise, &redis.advertise, &sentinel.advertise];

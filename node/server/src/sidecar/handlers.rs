@@ -64,7 +64,8 @@ pub(super) async fn verify(
 
 fn success_response(verified: &Verified) -> HttpResponse {
     let claims = verified.claims();
-    let (session_id, user_id) = (claims.session_id.to_string(), claims.user_id.as_str());
+    let session_id = claims.session_id.to_string();
+    let user_id = claims.user_id.as_str();
     HttpResponse::Ok().json(AcceptedJwt {
         active: true,
         session_id,

@@ -150,7 +150,9 @@ impl AuditQueue {
 impl PendingRecords {
     /// Counts a read or rejection. Returns whether the queue should be flushed immediately.
     fn aggregate(&mut self, kind: AuditKind, record: AuditRecord) -> bool {
-        let (last_at, last_request_id, count) = (record.at, record.request_id, record.count);
+        let last_at = record.at;
+        let last_request_id = record.request_id;
+        let count = record.count;
         let mut key = (
             kind,
             AuditRecord {
@@ -168,7 +170,8 @@ impl PendingRecords {
         if distinct_count >= AGGREGATES_MAX && !self.aggregates.contains_key(&key) {
             key.1.client = MULTIPLE_CLIENTS.to_owned();
             if kind == AuditKind::Rejection {
-                (key.1.key_name, key.1.key_id) = ("-".to_owned(), None);
+                key.1.key_name = "-".to_owned();
+                key.1.key_id = None;
             }
             if distinct_count >= 2 * AGGREGATES_MAX && !self.aggregates.contains_key(&key) {
                 count_dropped_record();
@@ -195,7 +198,8 @@ impl PendingRecords {
             if aggregate.count > 0
                 && (self.is_urgent || !aggregate.written_at.is_some_and(is_within_window))
             {
-                let (at, count) = (aggregate.last_at, std::mem::take(&mut aggregate.count));
+                let at = aggregate.last_at;
+                let count = std::mem::take(&mut aggregate.count);
                 batch.push(AuditRecord {
                     at,
                     request_id: std::mem::take(&mut aggregate.last_request_id),

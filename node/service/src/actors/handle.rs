@@ -383,7 +383,8 @@ impl Actors {
         now: Timestamp,
         job: SessionJob,
     ) -> Result<(), NotApplied> {
-        let (rev, depth_guard) = (session.rev, MailboxDepthGuard::new(&self.shared.counters));
+        let rev = session.rev;
+        let depth_guard = MailboxDepthGuard::new(&self.shared.counters);
         let (job, depth_guard) = match self.shared.slots.get(rev) {
             None => (job, depth_guard),
             Some(entry) => match try_send_job(&entry, now, JobMessage { job, depth_guard })? {

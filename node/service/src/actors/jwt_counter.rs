@@ -54,7 +54,8 @@ mod tests {
 
     #[test]
     fn counts_are_overwritten_after_an_hour() {
-        let (counter, at) = (SignedJwtCounter::new(), Timestamp(7_200_000));
+        let counter = SignedJwtCounter::new();
+        let at = Timestamp(7_200_000);
         let hour_later = at.plus_ms(3_600_000);
         counter.increment(at);
         counter.increment(at.plus_ms(9_999));

@@ -75,7 +75,8 @@ pub(super) async fn patch_with_retry<E>(
     mut build_patch: impl FnMut(&Session) -> Result<Patch, E> + Send,
 ) -> Result<CommittedWrite, PatchError<E>> {
     let mut current = session;
-    let (mut attempts, started_at) = (1, proposer.now());
+    let mut attempts = 1;
+    let started_at = proposer.now();
     loop {
         current = current_session(&*proposer, current.rev).unwrap_or(current);
         let patch = build_patch(&current).map_err(PatchError::Aborted)?;

@@ -83,7 +83,8 @@ impl Service {
     /// revocation.
     pub(crate) fn console_session(&self, token: &TokenHash) -> Result<Arc<Session>, Problem> {
         self.ensure_fresh()?;
-        let (now, state) = (self.cluster.now(), self.cluster.view().read());
+        let now = self.cluster.now();
+        let state = self.cluster.view().read();
         state
             .session_by_token(token)
             .filter(|session| {

@@ -8,10 +8,8 @@ const KEY: &str = "a-root-key-of-at-least-32-characters";
 
 #[test]
 fn cluster_root_key_overrides_configured_root_key() {
-    let (root, other_root) = (
-        tokens::hash_api_key(KEY),
-        tokens::hash_api_key("another-root-key-of-32-characters!!"),
-    );
+    let root = tokens::hash_api_key(KEY);
+    let other_root = tokens::hash_api_key("another-root-key-of-32-characters!!");
     let identify = |cluster_root, configured_root| {
         let lookup = ApiKeyLookup {
             cluster_root,

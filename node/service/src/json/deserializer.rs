@@ -370,7 +370,8 @@ mod tests {
             delimiters in prop::sample::select(vec![("{", "}"), ("{ ", " }\n"), (" {", "}"), ("[", "]"), ("{", "}x"), ("{", ",}")]),
         ) {
             let text = format!("{}{}{}", delimiters.0, fields.join(","), delimiters.1);
-            let (fast, strict) = (super::super::parse_request::<FlatBody>(text.as_bytes()), parse_object(text.as_bytes()).and_then(super::super::JsonObject::deserialize::<FlatBody>));
+            let fast = super::super::parse_request::<FlatBody>(text.as_bytes());
+            let strict = parse_object(text.as_bytes()).and_then(super::super::JsonObject::deserialize::<FlatBody>);
             let normalize = |result: Result<FlatBody, Problem>| result.map_err(|problem| (problem.kind(), problem.detail().to_owned()));
             prop_assert_eq!(normalize(fast), normalize(strict), "{}", text);
         }

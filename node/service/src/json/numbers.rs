@@ -40,7 +40,9 @@ fn has_large_float(value: &Value) -> bool {
 
 /// Scans valid JSON for the first integer that exceeds 64 bits.
 fn find_large_integer(json: &[u8]) -> Option<Problem> {
-    let (mut path, mut last_string, mut offset) = (Vec::new(), &json[..0], 0);
+    let mut path = Vec::new();
+    let mut last_string = &json[..0];
+    let mut offset = 0;
     while let Some(byte) = json.get(offset) {
         let token = offset..offset + token_length(&json[offset..]);
         offset = token.end;
@@ -177,7 +179,8 @@ mod tests {
             filler in "[a-z{}\\[\\]:,\"\\\\0-9]{0,9}",
         ) {
             let quoted = |text: &str| Value::from(text).to_string();
-            let (mut json, mut path) = ("18446744073709551616".to_owned(), String::new());
+            let mut json = "18446744073709551616".to_owned();
+            let mut path = String::new();
             for level in levels.iter().rev() {
                 json = match level {
                     Nesting::Field(name) => format!("{{\"-\":{},{} : {json}}}", quoted(&filler), quoted(name)),

@@ -44,10 +44,8 @@ fn client(allowlist: &[&str], addresses: &[&str]) -> OutboundClient {
 /// connection counter.
 async fn start_server(response: String) -> (u16, Arc<AtomicUsize>) {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-    let (port, count) = (
-        listener.local_addr().unwrap().port(),
-        Arc::<AtomicUsize>::default(),
-    );
+    let port = listener.local_addr().unwrap().port();
+    let count = Arc::<AtomicUsize>::default();
     let counter = count.clone();
     tokio::spawn(async move {
         let mut open_streams = Vec::new();
@@ -175,7 +173,8 @@ async fn responses_are_limited_and_redirects_are_not_followed() {
 
 #[actix_rt::test]
 async fn https_requires_trusted_certificate_matching_hostname() {
-    let (ca_key, key) = (KeyPair::generate().unwrap(), KeyPair::generate().unwrap());
+    let ca_key = KeyPair::generate().unwrap();
+    let key = KeyPair::generate().unwrap();
     let mut ca = CertificateParams::default();
     ca.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
     ca.distinguished_name.push(DnType::CommonName, "CA");

@@ -71,7 +71,8 @@ pub(super) fn parse_logout(
             "it has no exp, and is older than 10 minutes",
         ));
     }
-    let (sub, sid) = (parse_id(claims.get("sub")), parse_id(claims.get("sid")));
+    let sub = parse_id(claims.get("sub"));
+    let sid = parse_id(claims.get("sid"));
     if sub.is_none() && sid.is_none() {
         return Err(invalid_request("it must have sub or sid"));
     }

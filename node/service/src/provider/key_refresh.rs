@@ -31,7 +31,8 @@ impl Service {
             return status;
         }
         let _guard = set.fetch_lock.lock().await;
-        let (now, last_triggered_at) = (self.clock.boot(), lock(&set.cache).last_triggered_at);
+        let now = self.clock.boot();
+        let last_triggered_at = lock(&set.cache).last_triggered_at;
         let may_fetch =
             last_triggered_at.is_none_or(|at| now.ms_since(at) >= TRIGGERED_FETCH_INTERVAL_MS);
         if may_fetch
@@ -99,7 +100,8 @@ impl Service {
         let mut cache = lock(&set.cache);
         match result {
             Ok(metadata) => {
-                (cache.keys, cache.error) = (Some((Arc::new(metadata.keys), started_at)), None)
+                cache.keys = Some((Arc::new(metadata.keys), started_at));
+                cache.error = None;
             }
             Err(error) => {
                 if cache.error.as_ref() != Some(&error) {
@@ -113,7 +115,9 @@ impl Service {
     /// Returns the key sets that are due for a refresh, and evicts those that no provider uses.
     fn key_sets_to_refresh(&self) -> Vec<(KeySource, Arc<KeySet>, Arc<ProviderRecord>)> {
         let providers: Vec<_> = self.cluster.view().read().providers().cloned().collect();
-        let (now, mut needed, mut due) = (self.clock.boot(), BTreeSet::new(), Vec::new());
+        let now = self.clock.boot();
+        let mut needed = BTreeSet::new();
+        let mut due = Vec::new();
         for record in providers {
             for source in key_sources(&record) {
                 let set = self.provider_keys.key_set(&source);

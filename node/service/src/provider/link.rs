@@ -186,7 +186,8 @@ fn find_issuing_provider<'a>(
 
 fn parse_login(provider: &Provider, jwt: &ProviderJwt) -> Option<ProviderLogin> {
     let claims = jwt.claims();
-    let (sub, sid) = (parse_id(claims.get("sub"))?, parse_id(claims.get("sid")));
+    let sub = parse_id(claims.get("sub"))?;
+    let sid = parse_id(claims.get("sid"));
     Some(ProviderLogin {
         link: provider.link(&sub, sid.as_deref(), parse_timestamp(claims, "iat").ok()??),
         user_id: user_id_from_sub(provider, Some(sub)),

@@ -72,7 +72,8 @@ impl<'a> LogoutGuard<'a> {
 
 impl Drop for LogoutGuard<'_> {
     fn drop(&mut self) {
-        let (provider, is_verified) = (self.provider, self.is_verified);
+        let provider = self.provider;
+        let is_verified = self.is_verified;
         for logout in self.logouts {
             let previous_count = if is_verified {
                 0

@@ -69,7 +69,8 @@ impl Service {
         self: &Arc<Self>,
         token: PushedToken,
     ) -> Result<(), Problem> {
-        let (service, (sender, receiver)) = (self.clone(), oneshot::channel());
+        let service = self.clone();
+        let (sender, receiver) = oneshot::channel();
         tokio::task::spawn_local(async move {
             let mut responder = ProviderResponder(Some(sender));
             match service.find_provider(&token.provider).await {
@@ -114,7 +115,8 @@ impl Service {
         token: &PushedToken,
         responder: &mut ProviderResponder,
     ) -> Result<&'static str, Problem> {
-        let (provider, now) = (&*record.provider, self.cluster.now());
+        let provider = &*record.provider;
+        let now = self.cluster.now();
         let source = KeySource::new(provider, token.kind).ok_or_else(|| {
             invalid_request("this provider has no signal stream; add it with --signals-audience")
         })?;
@@ -138,7 +140,8 @@ impl Service {
         let stream = signals::stream_status(&jwt).filter(|_| token.kind == TokenKind::Signal);
         // Any user could submit their signed ID token here, which must not mark the provider as
         // failing.
-        let (has_events, jwt) = (jwt.claims().contains_key("events"), jwt.without_claims());
+        let has_events = jwt.claims().contains_key("events");
+        let jwt = jwt.without_claims();
         let mut check = SignatureCheck::new(&jwt, self.clock.boot());
         let acquire_permit = || {
             self.provider_keys
@@ -153,7 +156,8 @@ impl Service {
                     && self.check_signature(&source, &mut check).await == SignatureStatus::Valid
                 {
                     if token.kind == TokenKind::Signal {
-                        let (application, kind) = (&provider.application, RejectionKind::Signal);
+                        let application = &provider.application;
+                        let kind = RejectionKind::Signal;
                         self.rejections.record_for_findings(
                             &self.cluster,
                             application,
@@ -393,7 +397,8 @@ impl Service {
                 .is_task_enabled(PeriodicTask::RecordProviderStatus)
             && self.should_report(record, true)
         {
-            let (provider, stream) = (record.index, None);
+            let provider = record.index;
+            let stream = None;
             let command = Command::NoteProvider(NoteProvider {
                 provider,
                 error,
@@ -406,7 +411,8 @@ impl Service {
     }
 
     fn should_report(&self, record: &ProviderRecord, is_status_update: bool) -> bool {
-        let (now, last_reported) = (self.clock.boot(), self.provider_limits.last_reported.lock());
+        let now = self.clock.boot();
+        let last_reported = self.provider_limits.last_reported.lock();
         let mut last_reported = last_reported.unwrap_or_else(PoisonError::into_inner);
         last_reported.retain(|_, at| now.ms_since(*at) < REPORT_INTERVAL_MS);
         let is_first = !last_reported.contains_key(&(record.index, is_status_update));

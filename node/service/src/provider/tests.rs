@@ -58,15 +58,14 @@ fn validate_logout(typ: &str, overrides: &Value) -> Result<(), String> {
 
 /// Formats each logout as `sub/sid/age_ms`, or returns the error message.
 fn describe_signal(overrides: &Value) -> String {
-    let (provider, now) = (provider(), Timestamp(NOW * 1000));
+    let provider = provider();
+    let now = Timestamp(NOW * 1000);
     let jwt = ProviderJwt::decode(&token("application/secevent+jwt", overrides)).unwrap();
     match signals::parse_logouts(&provider, provider.signals.as_ref().unwrap(), &jwt, now) {
         Ok(logouts) => {
             let descriptions = logouts.into_iter().map(|logout| {
-                let (sub, sid) = (
-                    logout.sub.unwrap_or_default(),
-                    logout.sid.unwrap_or_default(),
-                );
+                let sub = logout.sub.unwrap_or_default();
+                let sid = logout.sid.unwrap_or_default();
                 format!("{sub}/{sid}/{}", now.ms_since(logout.at))
             });
             descriptions.collect::<Vec<_>>().join(" ")
@@ -153,7 +152,8 @@ fn signal_subject_formats_are_parsed() {
 
 #[test]
 fn id_token_is_read_only_from_known_paths() {
-    let (providers, now) = ([Arc::new(provider())], Timestamp(NOW * 1000));
+    let providers = [Arc::new(provider())];
+    let now = Timestamp(NOW * 1000);
     let find_login = |value: Value| {
         link::login_from_stored_value(&providers, (b"key", value.to_string().as_bytes()), now)
     };
@@ -206,7 +206,8 @@ fn django_allauth_id_token_is_linked() {
     let value = json!({"_auth_user_id": "1", "socialaccount_openid_connect_sessions": {
         "keycloak": {"id_token": token("JWT", &json!({})), "sub": "ada"},
     }});
-    let (value, now) = (value.to_string(), Timestamp(NOW * 1000));
+    let value = value.to_string();
+    let now = Timestamp(NOW * 1000);
     let login =
         link::login_from_stored_value(&[Arc::new(provider())], (b"key", value.as_bytes()), now);
     assert_eq!(login.unwrap().link, provider().link("ada", None, now));

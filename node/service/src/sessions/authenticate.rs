@@ -72,7 +72,8 @@ impl ServiceCall<'_> {
         let mut extension = None;
         if let Some(ttl_ms) = params.extend_ms {
             let (session, new_extension) = self.extend(validated.session.id, ttl_ms).await?;
-            (validated.session, extension) = (session, Some(new_extension));
+            validated.session = session;
+            extension = Some(new_extension);
         }
         let result =
             touch_and_issue_jwt(self.service, validated, &params.credential, &verified).await;
@@ -152,7 +153,8 @@ fn read_session_data(
     service: &Service,
     session: &Session,
 ) -> Result<Option<SessionData>, ActorError> {
-    let (state, now) = (service.cluster.view().read(), service.cluster.now());
+    let state = service.cluster.view().read();
+    let now = service.cluster.now();
     let is_active = state
         .session_by_rev(session.rev)
         .is_some_and(|session| state.session_status(&session, now) == SessionStatus::Active);

@@ -62,7 +62,9 @@ impl SessionSearch<'_> {
                 .await?;
             range = self.scan_range(call).await?;
         }
-        let (mut index, mut first_index, mut revoked) = (range.end - 1, None, 0);
+        let mut index = range.end - 1;
+        let mut first_index = None;
+        let mut revoked = 0;
         while !range.is_empty() {
             let revs = self.next_page(call, &mut range).await;
             if revs.is_empty() {
@@ -154,7 +156,8 @@ impl SessionSearch<'_> {
             // Let other requests on this thread run.
             tokio::task::yield_now().await;
         }
-        let (now, state) = (call.now(), call.state());
+        let now = call.now();
+        let state = call.state();
         let (revs, next) = match self {
             Self::Application(name) => {
                 state.list_application_sessions(name, now, range.clone(), LISTED_SESSIONS_MAX)
@@ -216,11 +219,13 @@ impl ServiceCall<'_> {
             (SessionStatus::Ended(end), Some(entries)) => entries.contains(&end.index),
             _ => false,
         };
-        let (mut counts, mut remaining, mut upper_bound) =
-            (BTreeMap::new(), revoked, LogIndex::MAX);
+        let mut counts = BTreeMap::new();
+        let mut remaining = revoked;
+        let mut upper_bound = LogIndex::MAX;
         for _ in 0..COUNT_PAGES_MAX {
             {
-                let (now, state) = (self.now(), self.state());
+                let now = self.now();
+                let state = self.state();
                 let revs =
                     state.newest_user_revs(&user.user_id, true, upper_bound, LISTED_SESSIONS_MAX);
                 let mut matches = revs

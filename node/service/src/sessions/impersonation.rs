@@ -27,7 +27,8 @@ impl ServiceCall<'_> {
     /// Records an impersonation in the audit log. `actor` is `None` until it has been identified.
     pub fn audit_impersonation(self, user_id: &str, reason: &str, actor: Option<&Actor>) {
         let actor_suffix = actor.map(|actor| {
-            let (user_id, session_id) = (redact_credential(&actor.user_id), actor.session_id);
+            let user_id = redact_credential(&actor.user_id);
+            let session_id = actor.session_id;
             format!(", actor {user_id}, session_id {session_id}")
         });
         let target = format!(

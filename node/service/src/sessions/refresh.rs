@@ -35,7 +35,8 @@ impl ServiceCall<'_> {
             Problem::new(Kind::TokenInvalid, detail)
         })?;
         let hashed = token.hashed();
-        let (secret, step_up) = (VerifiedCredential::Token(hashed.secret), StepUp::default());
+        let secret = VerifiedCredential::Token(hashed.secret);
+        let step_up = StepUp::default();
         let check = || {
             validate(
                 self,

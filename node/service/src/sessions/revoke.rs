@@ -202,7 +202,8 @@ impl ServiceCall<'_> {
     /// cutoff applies to JWTs in every application, and above [`LISTED_SESSIONS_MAX`] sessions, the
     /// feed cannot hide the user from other applications.
     fn needs_session_list(self, user: &UserSelector) -> bool {
-        let (now, state) = (self.now(), self.state());
+        let now = self.now();
+        let state = self.state();
         self.caller.application_restriction().is_some()
             || state.has_applications()
                 && state.count_revocable(&Selector::User(user.clone()), now)

@@ -115,7 +115,8 @@ impl ServiceCall<'_> {
         }
         let write = AppliedWrite::from_applied(applied)?.with_secret(generated_token);
         let session = write.session()?.session.clone();
-        let (status, now) = (current_status(self.service, &session), session.started_at);
+        let status = current_status(self.service, &session);
+        let now = session.started_at;
         Ok(write.with_session(SessionWithStatus { session, status }, now))
     }
 
@@ -263,7 +264,8 @@ fn build_start_command(
 
 /// Checks the combined size of a session's attributes and claims.
 pub(crate) fn check_data_size(session: &Session, policy: &Policy) -> Result<(), Problem> {
-    let (bytes, max) = (session.data_bytes(), policy.session_data_max_bytes);
+    let bytes = session.data_bytes();
+    let max = policy.session_data_max_bytes;
     if bytes <= max {
         return Ok(());
     }
@@ -287,7 +289,8 @@ pub(crate) fn check_jwt_size(
     let mut session = Cow::Borrowed(draft);
     if (draft.rev, draft.changed_at) != (REV_MAX, changed_at) {
         let worst_case = session.to_mut();
-        (worst_case.rev, worst_case.changed_at) = (REV_MAX, changed_at);
+        worst_case.rev = REV_MAX;
+        worst_case.changed_at = changed_at;
     }
     let params = MintParams {
         issuer: &context.issuer,

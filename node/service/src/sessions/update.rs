@@ -49,7 +49,8 @@ impl ServiceCall<'_> {
             .then(random::token_bytes);
         let token =
             secret.map(|secret| hash_session_secret(&secret, current.session.rotation.is_some()));
-        let (is_conditional, service) = (update.expected.is_specified(), self.service.clone());
+        let is_conditional = update.expected.is_specified();
+        let service = self.service.clone();
         let build_patch = move |current: &Session| -> Result<Patch, Problem> {
             let patch = update.to_patch(current, token)?;
             let draft = update.preview(current, &patch);

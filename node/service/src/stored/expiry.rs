@@ -22,7 +22,8 @@ impl StoredSessions<'_> {
     pub async fn expire(self, key: &[u8], lifetime: Lifetime) -> Result<bool, Problem> {
         self.call.caller.require_scope(ApiScope::SessionsWrite)?;
         let is_absolute = matches!(lifetime, Lifetime::Until(_));
-        let (token, lifetime) = (hash_key(key)?, self.resolve_lifetime(lifetime));
+        let token = hash_key(key)?;
+        let lifetime = self.resolve_lifetime(lifetime);
         self.catch_up().await?;
         if let Some(non_session_key) = self.resolve_non_session_key(key).await? {
             let change = NonSessionChange::Expire(lifetime.ms());
@@ -105,10 +106,8 @@ impl StoredSessions<'_> {
         let ttl_ms = requested.ms();
         let lifetime = self.lifetime(current, ttl_ms);
         self.report_capped_lifetime(lifetime, current.session.user_id.is_some());
-        let (expires_at, limit) = (
-            current.session.expires_at,
-            self.call.state().latest_expiry(&current.session),
-        );
+        let expires_at = current.session.expires_at;
+        let limit = self.call.state().latest_expiry(&current.session);
         let is_sufficient = expires_at == limit
             || expires_at < limit && lifetime.can_skip_renewal(expires_at, self.call.now());
         let can_skip = requested == RequestedLifetime::Keep(())
@@ -124,10 +123,8 @@ impl StoredSessions<'_> {
         if !lifetime.is_capped {
             return;
         }
-        let (application, setting) = (
-            self.application().to_owned(),
-            StoredLifetime::limit_setting(has_user),
-        );
+        let application = self.application().to_owned();
+        let setting = StoredLifetime::limit_setting(has_user);
         metrics::counter!(names::LIFETIMES_CUT_TOTAL, "application" => application.clone(), "setting" => setting).increment(1);
         let logged_caps = self.call.service.logged_lifetime_caps.lock();
         if logged_caps

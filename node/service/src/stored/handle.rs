@@ -111,7 +111,8 @@ impl<'a> StoredSessions<'a> {
 
     /// Looks up a key's active session in this node's state.
     pub(super) fn find_active(self, token: &TokenHash) -> Result<Option<ActiveSession>, Problem> {
-        let (now, state) = (self.call.now(), self.call.state());
+        let now = self.call.now();
+        let state = self.call.state();
         let Some(session) = state.active_session_by_token(token, now) else {
             return Ok(None);
         };
@@ -125,11 +126,9 @@ impl<'a> StoredSessions<'a> {
         if !is_accessible {
             return Err(wrong_application_error());
         }
-        let (data, has_user, expires_at) = (
-            state.session_data(session.rev),
-            session.user_id.is_some(),
-            session.expires_at,
-        );
+        let data = state.session_data(session.rev);
+        let has_user = session.user_id.is_some();
+        let expires_at = session.expires_at;
         // A session at its maximum lifetime has no renewal margin to subtract.
         let is_capped = expires_at == state.latest_expiry(&session);
         let remaining_ms = |requested_ms| match is_capped {

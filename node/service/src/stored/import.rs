@@ -93,7 +93,8 @@ impl<'a> ServiceCall<'a> {
         sessions: &[ImportedValue],
         removed: &[TokenHash],
     ) -> Result<(Vec<Result<ImportOutcome, Problem>>, u64), Problem> {
-        let (application, read_after) = (run.application.as_str(), run.read_after);
+        let application = run.application.as_str();
+        let read_after = run.read_after;
         self.audit.set_target(
             Some(format!("application {}", redact_credential(application))),
             None,
@@ -147,7 +148,8 @@ impl<'a> ServiceCall<'a> {
     ) -> Result<ImportedKeys, Problem> {
         self.caller.require_scope(ApiScope::AdminWrite)?;
         self.catch_up().await?;
-        let (source, now) = (source_hash(source), self.now());
+        let source = source_hash(source);
+        let now = self.now();
         let store = StoredSessions {
             import_application: Some(application),
             ..self.stored_sessions(None)
@@ -203,8 +205,10 @@ fn source_hash(source: &str) -> u64 {
 impl StoredSessions<'_> {
     /// Tells the cluster to start recording logouts, if every member supports it.
     async fn open_import(self, run: &ImportRun) -> Result<(), Problem> {
-        let (restart, has_source) = (run.start_over, run.source.is_some());
-        let (application, now) = (self.application().to_owned(), self.call.now());
+        let restart = run.start_over;
+        let has_source = run.source.is_some();
+        let application = self.application().to_owned();
+        let now = self.call.now();
         let must_open = {
             let state = self.call.state();
             state.has_level(APPLICATIONS_LEVEL)
@@ -380,7 +384,8 @@ impl StoredSessions<'_> {
     }
 
     fn has_ended_in_cluster(self, token: TokenHash) -> bool {
-        let (state, application) = (self.call.state(), self.application());
+        let state = self.call.state();
+        let application = self.application();
         state.tombstone_blocks_import(&token, application)
             || state.is_key_excluded(application, token)
     }
@@ -392,10 +397,8 @@ impl StoredSessions<'_> {
             .find_active(&token)?
             .filter(|current| current.is_imported || current.origin.is_some())
         else {
-            let (slot, now) = (
-                non_session_slot(self.application(), &token),
-                self.call.now(),
-            );
+            let slot = non_session_slot(self.application(), &token);
+            let now = self.call.now();
             if self.call.state().non_session_value(&slot, now).is_none() {
                 return Ok(0);
             }

@@ -51,10 +51,13 @@ impl Service {
         patterns: &NonSessionPatterns,
         mut on_page: impl FnMut(MismatchedKeys),
     ) -> Result<(), Problem> {
-        let (cluster, mut next) = (&self.cluster, Some(0));
+        let cluster = &self.cluster;
+        let mut next = Some(0);
         while let Some(from) = next {
             let in_application = |session: &Session| session.client_id == application;
-            let (now, page_size, mut mismatched) = (cluster.now(), LISTED_SESSIONS_MAX, Vec::new());
+            let now = cluster.now();
+            let page_size = LISTED_SESSIONS_MAX;
+            let mut mismatched = Vec::new();
             let sessions;
             (sessions, next) =
                 cluster
@@ -71,7 +74,9 @@ impl Service {
         }
         next = Some(0);
         while let Some(from) = next {
-            let (now, page_size, mut mismatched) = (cluster.now(), LISTED_SESSIONS_MAX, Vec::new());
+            let now = cluster.now();
+            let page_size = LISTED_SESSIONS_MAX;
+            let mut mismatched = Vec::new();
             let values;
             (values, next) =
                 (cluster.view().read()).scan_non_session_values(application, now, from, page_size);
@@ -130,7 +135,8 @@ pub(super) async fn convert_all_keys(
     service: Arc<Service>,
     store: Arc<ApplicationStore>,
 ) -> Result<(), Problem> {
-    let (cluster, task_store) = (service.cluster.clone(), store.clone());
+    let cluster = service.cluster.clone();
+    let task_store = store.clone();
     let steps = tokio::task::spawn_blocking(move || service.plan_conversion(&task_store)).await;
     let steps = steps.map_err(|_| problems::unexpected_outcome("move"))??;
     let propose =
@@ -161,7 +167,8 @@ impl ServiceCall<'_> {
         application: &str,
         patterns: NonSessionPatterns,
     ) -> Result<ConversionCounts, Problem> {
-        let (service, application) = (self.service.clone(), application.to_owned());
+        let service = self.service.clone();
+        let application = application.to_owned();
         let count = move || {
             let mut counts = ConversionCounts {
                 non_session_bytes: service
@@ -201,7 +208,9 @@ impl StoredSessions<'_> {
         store: &ApplicationStore,
         key: &[u8],
     ) -> Result<(), Problem> {
-        let (service, token, now) = (self.call.service, hash_key(key)?, self.call.now());
+        let service = self.call.service;
+        let token = hash_key(key)?;
+        let now = self.call.now();
         let step = if store.non_session_patterns.contains(key) {
             let session = self.call.state().active_session_by_token(&token, now);
             let session = session.filter(|session| session.client_id == store.application);

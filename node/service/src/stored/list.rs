@@ -113,7 +113,8 @@ impl StoredSessions<'_> {
                 .caller
                 .can_access(Access::StoredKeys, application, &[])
         };
-        let (now, state) = (self.call.now(), self.call.state());
+        let now = self.call.now();
+        let state = self.call.state();
         Ok(state.count_stored_sessions(is_accessible, now)
             + state.count_non_session_values(self.application(), now))
     }
@@ -178,7 +179,8 @@ impl StoredSessions<'_> {
                     .filter(|session| session.rev <= last && session.user_id.is_some() == has_user);
                 matches.map(|session| session.rev).collect()
             };
-            let (anonymous_revs, user_revs) = (revs(false), revs(true));
+            let anonymous_revs = revs(false);
+            let user_revs = revs(true);
             if !anonymous_revs.is_empty() {
                 *removed += self.write(Command::DropVisitors(anonymous_revs)).await?;
             }

@@ -144,7 +144,8 @@ impl StoredSessions<'_> {
         key: NonSessionKey<'_>,
     ) -> Result<Option<NonSessionContent>, Problem> {
         let load = || {
-            let (now, state) = (self.call.now(), self.call.state());
+            let now = self.call.now();
+            let state = self.call.state();
             match state.fields_version(self.application()) == key.fields_version {
                 true => Ok(state.non_session_value(&key.slot, now).cloned()),
                 false => Err(fields_changed_error()),
@@ -222,7 +223,8 @@ impl StoredSessions<'_> {
                 | NonSessionChange::Import(_)
                 | NonSessionChange::UpdateHash(_)
         );
-        let (secrets, owner) = (&self.call.service.secrets, Owner::PlainKey(key.token));
+        let secrets = &self.call.service.secrets;
+        let owner = Owner::PlainKey(key.token);
         NonSessionWrite {
             application: self.application().to_owned(),
             fields_version: key.fields_version,

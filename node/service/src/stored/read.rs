@@ -76,7 +76,8 @@ impl StoredSessions<'_> {
     /// Records the read if a login has ended at this key, so that late saves can be detected.
     async fn record_read(self, token: TokenHash) -> Result<(), Problem> {
         let command = {
-            let (now, state) = (self.call.now(), self.call.state());
+            let now = self.call.now();
+            let state = self.call.state();
             if !state.must_record_read(&token, self.application(), now) {
                 return Ok(());
             }

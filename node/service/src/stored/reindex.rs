@@ -81,7 +81,8 @@ async fn reindex_batch(service: Arc<Service>, reindex: Reindex) -> bool {
 }
 
 fn read_next_batch(service: &Service, reindex: Reindex) -> Reread {
-    let (now, state) = (service.cluster.now(), service.cluster.view().read());
+    let now = service.cluster.now();
+    let state = service.cluster.view().read();
     let (page, mut next) = state.stored_sessions_page(
         |session| session.rev < reindex.index,
         now,
@@ -143,10 +144,8 @@ impl StoredSessions<'_> {
         let state = self.call.state();
         state.reindex()?;
         let session = state.active_session_by_token(token, self.call.now())?;
-        let (reindex, data) = (
-            state.pending_reindex(session.rev)?,
-            state.session_data(session.rev)?,
-        );
+        let reindex = state.pending_reindex(session.rev)?;
+        let data = state.session_data(session.rev)?;
         let reader = self.call.service.value_reader(&state, &session.client_id);
         let is_linked = state.link(session.rev).is_some();
         drop(state);

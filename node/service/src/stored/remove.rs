@@ -22,8 +22,9 @@ impl StoredSessions<'_> {
     /// Same as [`Self::put`].
     pub async fn remove(self, keys: &[&[u8]]) -> Result<u64, Problem> {
         self.call.caller.require_scope(ApiScope::SessionsRevoke)?;
-        let (mut tokens, mut session_keys, mut non_session_keys) =
-            (Vec::new(), Vec::new(), Vec::new());
+        let mut tokens = Vec::new();
+        let mut session_keys = Vec::new();
+        let mut non_session_keys = Vec::new();
         for key in keys {
             if let Some(key) = self.resolve_key_for_deletion(key).await? {
                 non_session_keys.push(key);
@@ -73,7 +74,8 @@ impl StoredSessions<'_> {
             sessions = self.find_sessions(tokens).await?;
         }
         self.audit_revocations(sessions.iter());
-        let (clock, mut removed) = (&self.call.service.clock, 0);
+        let clock = &self.call.service.clock;
+        let mut removed = 0;
         for batch in sessions.chunks(BATCH_MAX) {
             let started = clock.boot();
             let results = join_all(batch.iter().map(|session| {
@@ -95,7 +97,8 @@ impl StoredSessions<'_> {
     /// Ensures that a save is not considered late after the same connection deletes an anonymous
     /// session.
     fn clear_anonymous_reads(self, tokens: &[TokenHash]) {
-        let (now, state) = (self.call.now(), self.call.state());
+        let now = self.call.now();
+        let state = self.call.state();
         let is_anonymous = |token: &TokenHash| {
             state
                 .active_session_by_token(token, now)
@@ -130,7 +133,8 @@ impl StoredSessions<'_> {
 
     /// Fails if any key belongs to another application, so that nothing is deleted.
     async fn find_sessions(self, tokens: &[TokenHash]) -> Result<Vec<Arc<Session>>, Problem> {
-        let (clock, mut sessions) = (&self.call.service.clock, Vec::new());
+        let clock = &self.call.service.clock;
+        let mut sessions = Vec::new();
         for (index, batch) in tokens.chunks(BATCH_MAX).enumerate() {
             let started = clock.boot();
             for token in batch {

@@ -28,7 +28,8 @@ impl StoredSessions<'_> {
                 "a member runs an earlier release, which cannot move a session; finish the upgrade",
             ));
         }
-        let (old_token, new_token) = (hash_key(from)?, hash_key(to)?);
+        let old_token = hash_key(from)?;
+        let new_token = hash_key(to)?;
         self.atomically(async |store| {
             let Some(stored) = store.get(from).await? else {
                 return Ok(None);

@@ -97,9 +97,13 @@ impl ServiceCall<'_> {
     /// # Errors
     /// If the node is stopping.
     pub async fn count_non_session_logins(self, application: &str) -> Result<u64, Problem> {
-        let (service, application) = (self.service.clone(), application.to_owned());
+        let service = self.service.clone();
+        let application = application.to_owned();
         let count = move || {
-            let (cluster, mut next, mut scanned, mut logins) = (&service.cluster, Some(0), 0, 0);
+            let cluster = &service.cluster;
+            let mut next = Some(0);
+            let mut scanned = 0;
+            let mut logins = 0;
             while let Some(from) = next.filter(|_| scanned < SAMPLE_MAX) {
                 let now = cluster.now();
                 let values;
@@ -112,7 +116,8 @@ impl ServiceCall<'_> {
                 for value in values {
                     let key = service.decrypt_non_session_key(&value).unwrap_or_default();
                     let user = inspect(&key, &value.content.value.0, &[]).user;
-                    (scanned, logins) = (scanned + 1, logins + u64::from(user.is_some()));
+                    scanned = scanned + 1;
+                    logins = logins + u64::from(user.is_some());
                 }
             }
             logins
@@ -128,7 +133,8 @@ impl ServiceCall<'_> {
         mut result: T,
         visit: fn(&mut T, &[u8], &SessionData) -> ControlFlow<()>,
     ) -> Result<T, Problem> {
-        let (service, application) = (self.service.clone(), application.to_owned());
+        let service = self.service.clone();
+        let application = application.to_owned();
         let sample = move || {
             let _ = service.visit_sample(&application, |key, data| visit(&mut result, key, data));
             result
@@ -144,7 +150,8 @@ impl Service {
         application: &str,
         mut visit: impl FnMut(&[u8], &SessionData) -> ControlFlow<()>,
     ) -> ControlFlow<()> {
-        let (view, seen) = (self.cluster.view(), Cell::new(0));
+        let view = self.cluster.view();
+        let seen = Cell::new(0);
         let total = view.read().application_stored_counts(application).sessions;
         let stride = total.div_ceil(SAMPLE_MAX).max(1);
         let is_sampled = |session: &Session| {

@@ -49,7 +49,8 @@ impl StoredSessions<'_> {
         for key in keys {
             let (token, version) =
                 if let Some(non_session_key) = self.resolve_non_session_key(key).await? {
-                    let (now, state) = (self.call.now(), self.call.state());
+                    let now = self.call.now();
+                    let state = self.call.state();
                     (
                         non_session_key.slot,
                         state
@@ -190,7 +191,8 @@ impl StoredSessions<'_> {
             .non_session_writes
             .drain(..)
             .map(StoredWrite::NonSession);
-        let (mut writes, mut starts) = (non_session_writes.collect::<Vec<_>>(), Vec::new());
+        let mut writes = non_session_writes.collect::<Vec<_>>();
+        let mut starts = Vec::new();
         for key in &draft.keys {
             self.add_writes(key, &mut writes, &mut starts).await?;
         }
@@ -324,7 +326,8 @@ impl StoredSessions<'_> {
 
     /// Predicts which saves `apply` will drop, because its outcome does not report them.
     fn find_late_saves(self, writes: &[StoredWrite], starts: &[StoreSession]) -> Vec<TokenHash> {
-        let (now, state) = (self.call.now(), self.call.state());
+        let now = self.call.now();
+        let state = self.call.state();
         let updates = writes.iter().filter_map(|write| match write {
             StoredWrite::Store(put) => Some(put),
             StoredWrite::End(_) | StoredWrite::Renew(_) | StoredWrite::NonSession(_) => None,

@@ -237,7 +237,8 @@ impl SessionDraft {
     /// Returns whether the key had a session.
     pub(super) fn remove(&mut self) -> bool {
         let had_session = self.has_session();
-        (self.is_removed, self.pending) = (self.original.is_some(), None);
+        self.is_removed = self.original.is_some();
+        self.pending = None;
         self.lifetime = RequestedLifetime::Keep(());
         had_session
     }

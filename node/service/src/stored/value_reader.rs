@@ -50,10 +50,8 @@ impl Service {
     /// Whether `value` identifies a different user from the session's.
     pub(crate) fn has_other_user(&self, session: &Session, value: &[u8]) -> Result<bool, Problem> {
         let state = self.cluster.view().read();
-        let (reader, data) = (
-            self.value_reader(&state, &session.client_id),
-            state.session_data(session.rev),
-        );
+        let reader = self.value_reader(&state, &session.client_id);
+        let data = state.session_data(session.rev);
         drop(state);
         let key = data
             .and_then(|data| self.decrypt_session_key(session, &data))
@@ -112,7 +110,9 @@ impl ValueReader {
             return self.finish_parsing(key, value, inspection);
         }
         let permit = LARGE_VALUE_PERMITS.acquire().await;
-        let (reader, key, value) = (self.clone(), key.to_vec(), value.to_vec());
+        let reader = self.clone();
+        let key = key.to_vec();
+        let value = value.to_vec();
         let task = tokio::task::spawn_blocking(move || {
             let _permit = permit;
             reader.finish_parsing(&key, &value, inspect(&key, &value, reader.user_paths()))
@@ -170,7 +170,8 @@ impl ValueReader {
         data: &SessionData,
         is_linked: bool,
     ) -> Option<ReindexedSession> {
-        let (has_key, key) = (key.is_some(), key.unwrap_or_default());
+        let has_key = key.is_some();
+        let key = key.unwrap_or_default();
         let inspection = inspect(key, &data.data.0, self.user_paths());
         let parsed = self.finish_parsing(key, &data.data.0, inspection).ok();
         let (inspection, link) = parsed

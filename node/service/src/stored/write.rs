@@ -66,7 +66,8 @@ impl StoredSessions<'_> {
         condition: Condition,
     ) -> Result<bool, Problem> {
         self.call.caller.require_scope(ApiScope::SessionsWrite)?;
-        let (token, lifetime) = (hash_key(key)?, self.resolve_lifetime(lifetime));
+        let token = hash_key(key)?;
+        let lifetime = self.resolve_lifetime(lifetime);
         self.check_value_size(value)?;
         if let Some(non_session_key) = self.resolve_non_session_key(key).await? {
             let set = SetValue {
@@ -222,7 +223,8 @@ impl StoredSessions<'_> {
         token: &TokenHash,
         value: &[u8],
     ) -> Result<bool, Problem> {
-        let (application, now) = (self.application(), self.call.now());
+        let application = self.application();
+        let now = self.call.now();
         if !self.call.state().has_session_history(token, application) {
             return Ok(false);
         }
@@ -346,10 +348,8 @@ impl StoredSessions<'_> {
     }
 
     pub(super) fn check_value_size(self, value: &[u8]) -> Result<(), Problem> {
-        let (bytes, max) = (
-            value.len(),
-            self.call.state().policy().session_data_max_bytes,
-        );
+        let bytes = value.len();
+        let max = self.call.state().policy().session_data_max_bytes;
         if bytes as u64 > max {
             let error = ValueError::TooLarge((bytes as u64, max));
             return Err(problems::from_rejection(Rejection::BadValue(error)));

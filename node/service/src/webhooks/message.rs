@@ -137,10 +137,8 @@ impl OutgoingMessage {
 
     /// Makes a single delivery attempt.
     pub async fn send(self, service: &Service, webhook: &Webhook) -> Result<(), SendError> {
-        let (now, owner) = (
-            service.cluster.now(),
-            Owner::WebhookSecret(webhook.name.clone()),
-        );
+        let now = service.cluster.now();
+        let owner = Owner::WebhookSecret(webhook.name.clone());
         let timestamp = now.unix_seconds().to_string();
         let signing_input = format!("{}.{timestamp}.{}", self.id, self.body);
         let mut signatures = Vec::new();

@@ -100,7 +100,8 @@ impl WebhookSender {
 
     /// Runs until this node may no longer send, or a commit fails.
     async fn run(mut self) -> Option<()> {
-        let (service, mut failing_since) = (self.service.clone(), None);
+        let service = self.service.clone();
+        let mut failing_since = None;
         loop {
             // Subscribe before checking, so that no revocation is missed.
             let next_revocation = service.actors.next_revocation();
@@ -108,7 +109,8 @@ impl WebhookSender {
                 None => drop(wait::timeout(CHECK_INTERVAL, next_revocation).await),
                 Some((messages, progress)) => match self.send(messages).await {
                     Ok(()) => {
-                        (self.progress, failing_since) = (progress, None);
+                        self.progress = progress;
+                        failing_since = None;
                         self.uncommitted += 1;
                     }
                     Err(error) => {
@@ -135,10 +137,8 @@ impl WebhookSender {
     #[expect(clippy::option_option, reason = "the outer `None` stops `run`")]
     fn next_batch(&mut self) -> Option<Option<(Vec<OutgoingMessage>, NoteDelivery)>> {
         let cluster = may_send(&self.service).then(|| self.service.cluster.cluster_id())??;
-        let (now, state) = (
-            self.service.cluster.now(),
-            self.service.cluster.view().read(),
-        );
+        let now = self.service.cluster.now();
+        let state = self.service.cluster.view().read();
         let webhook = state.webhook(&self.webhook.name);
         self.webhook = webhook
             .filter(|webhook| webhook.index == self.progress.webhook && webhook.pause.is_none())?
@@ -175,7 +175,8 @@ impl WebhookSender {
             ..self.progress.clone()
         };
         let result = propose_as_node(cluster, Command::NoteDelivery(report)).await;
-        (self.uncommitted, self.next_commit) = (0, Deadline::after(COMMIT_INTERVAL));
+        self.uncommitted = 0;
+        self.next_commit = Deadline::after(COMMIT_INTERVAL);
         result.inspect_err(|error| tracing::debug!(target: LOG_TARGET, %error, "the cursor of a webhook was not stored"))
             .ok()
             .map(drop)

@@ -385,7 +385,8 @@ mod tests {
     const HANG_TIMEOUT: Duration = Duration::from_secs(120);
 
     fn reset(data_dir: &Path, timeout: Duration) -> (Result<(), CliError>, String) {
-        let (mut out, mut err) = (Vec::new(), Vec::new());
+        let mut out = Vec::new();
+        let mut err = Vec::new();
         let result = reset_root_key(
             &mut Console {
                 out: &mut out,

@@ -40,7 +40,8 @@ pub(crate) fn run(
         || request.plain_quota_bytes.is_some()
         || request.quarantine_ms.is_some()
         || request.new_key_at_login.is_some();
-    let (client, path) = (admin_client(target)?, format!("{application_path}/fields"));
+    let client = admin_client(target)?;
+    let path = format!("{application_path}/fields");
     if request.plain.is_some() {
         request.dry_run = Some(true);
         let preview: FieldsShape = client.post(&path, &request)?.parse()?;
@@ -223,7 +224,8 @@ fn suggest_command(application: &str, view: &FieldsShape) -> Option<String> {
     let flags = missing.flat_map(|(flag, _, paths)| {
         (paths.iter()).map(move |path| format!(" --{flag} {}", quote(path)))
     });
-    let (fields, plain): (String, _) = (flags.collect(), pattern_flags(&view.keys));
+    let fields: String = flags.collect();
+    let plain = pattern_flags(&view.keys);
     let flags = format!("{fields}{plain}");
     (!flags.is_empty()).then(|| {
         let checks = [

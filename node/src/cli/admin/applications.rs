@@ -127,7 +127,8 @@ fn add(
 
 /// Describes who else can access a new application's users and sessions.
 fn access_notices(application: &ApplicationShape) -> Vec<String> {
-    let (name, mut lines) = (format_value(&application.name), Vec::new());
+    let name = format_value(&application.name);
+    let mut lines = Vec::new();
     if !application.shares_users_with.is_empty() {
         lines.push(format!(
             "it shares its users with: {}",

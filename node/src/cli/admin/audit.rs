@@ -98,7 +98,8 @@ fn list(
             page.head.index.saturating_sub(limit)
         }
     };
-    let (limit, mut entries) = (usize::try_from(limit).unwrap_or(usize::MAX), Vec::new());
+    let limit = usize::try_from(limit).unwrap_or(usize::MAX);
+    let mut entries = Vec::new();
     for page in AuditPages::new(&client, start_index, PAGE_SIZE, key_name) {
         entries.extend(page?.entries);
         if after.is_some() && entries.len() >= limit {
@@ -208,7 +209,8 @@ fn verify_cluster(
     client: &NodeClient,
     json: bool,
 ) -> Result<(), CliError> {
-    let (mut first, mut last) = (None, None::<ChainEnd>);
+    let mut first = None;
+    let mut last = None::<ChainEnd>;
     let mut head = None;
     for page in AuditPages::new(client, 0, PAGE_SIZE, None) {
         let page = page?;
@@ -393,7 +395,8 @@ mod tests {
 
     /// Builds an export of `count` entries, starting at index `first`.
     fn export_lines(first: u64, count: u64) -> Vec<String> {
-        let (mut lines, mut last) = (Vec::new(), AuditHash::default());
+        let mut lines = Vec::new();
+        let mut last = AuditHash::default();
         for index in 1..first + count {
             let record = AuditRecord {
                 at: Timestamp(1_767_261_600_000 + index),

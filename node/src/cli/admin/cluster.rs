@@ -193,10 +193,8 @@ fn format_summary(status: &ClusterShape) -> String {
         ),
         None => format!("{} ({freshness})", status.node_id),
     };
-    let (applied, committed) = (
-        format_value(&node.applied_index),
-        format_value(&node.committed_index),
-    );
+    let applied = format_value(&node.applied_index);
+    let committed = format_value(&node.committed_index);
     let rows = [
         ("cluster", format_value(&status.cluster_id)),
         ("position", format_value(&status.position)),

@@ -97,7 +97,8 @@ fn set(
     }
     let view = response.parse()?;
     show_changes(console, &view)?;
-    let (version, position) = (view.version, format_value(&view.position));
+    let version = view.version;
+    let position = format_value(&view.position);
     console.eprint(&format!(
         "the policy is at version {version}, position {position}"
     ));
@@ -258,7 +259,8 @@ mod tests {
     use proptest::prelude::*;
 
     fn read(bytes: &[u8]) -> Result<Map<String, Value>, String> {
-        let (mut out, mut err) = (Vec::new(), Vec::new());
+        let mut out = Vec::new();
+        let mut err = Vec::new();
         let mut console = Console {
             out: &mut out,
             err: &mut err,

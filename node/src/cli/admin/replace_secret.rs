@@ -48,7 +48,8 @@ pub(crate) fn run(
     };
     let (plan, text) = post(&body)?;
     if let Some(replaced_at) = plan.replaced_at {
-        let (secret, replaced_at) = (format_value(&plan.secret_id), replaced_at.0);
+        let secret = format_value(&plan.secret_id);
+        let replaced_at = replaced_at.0;
         console.eprint(&format!(
             "the replacement was already completed at {replaced_at} for cluster secret {secret}; no changes were made. After another compromise, start with a new secret"
         ));

@@ -52,7 +52,8 @@ pub(super) fn run(
     };
     create_output_dir(out, data_dir)?;
 
-    let (saved_secret, saved_key) = (out.join(CLUSTER_SECRET_FILE), out.join(ROOT_KEY_FILE));
+    let saved_secret = out.join(CLUSTER_SECRET_FILE);
+    let saved_key = out.join(ROOT_KEY_FILE);
     save(&saved_secret, &secret)?;
     console.print(&format!(
         "the cluster secret is copied to {}; a restore needs it",

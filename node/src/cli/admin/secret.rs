@@ -193,7 +193,8 @@ mod tests {
     }
 
     fn run_new(out: Option<&Path>, as_json: bool) -> (Result<(), CliError>, String) {
-        let (mut stdout, mut err) = (Vec::new(), Vec::new());
+        let mut stdout = Vec::new();
+        let mut err = Vec::new();
         let mut console = Console {
             out: &mut stdout,
             err: &mut err,
@@ -208,7 +209,8 @@ mod tests {
 
     #[test]
     fn new_secret_is_printed_or_saved_without_overwriting() {
-        let (first, second) = (run_new(None, false).1, run_new(None, false).1);
+        let first = run_new(None, false).1;
+        let second = run_new(None, false).1;
         assert!(
             first.trim_end().len() >= curfew_crypto::secret::SECRET_MIN_BYTES
                 && first.lines().count() == 1

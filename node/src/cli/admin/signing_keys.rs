@@ -10,7 +10,8 @@ use crate::cli::terminal::render::{self, format_value};
 use curfew_http::types::{KeyringChanged, KeyringShape, RotateRequest, WithdrawRequest};
 
 pub(crate) fn run(console: &mut Console<'_>, args: KeysArgs) -> Result<(), CliError> {
-    let (server, api_key) = (args.target.admin()?, args.target.api_key()?);
+    let server = args.target.admin()?;
+    let api_key = args.target.api_key()?;
     let needs_confirmation =
         matches!(&args.command, KeysCommand::Withdraw { confirm, .. } if confirm.confirm.is_some());
     let client = if needs_confirmation {
@@ -39,7 +40,8 @@ pub(crate) fn run(console: &mut Console<'_>, args: KeysArgs) -> Result<(), CliEr
                     ),
                 )?;
             }
-            let (reason, confirm) = (reason.clone(), confirm.confirm);
+            let reason = reason.clone();
+            let confirm = confirm.confirm;
             let path = format!("/admin/v1/keys/{}/withdraw", encode_segment(kid));
             client.post(&path, &WithdrawRequest { reason, confirm })?
         }

@@ -120,7 +120,8 @@ fn read_headers(
             .map(|path: &std::path::PathBuf| read_text(console, path));
         text.transpose()
     };
-    let (lines, basic) = (read(&source.file)?, read(&source.basic_file)?);
+    let lines = read(&source.file)?;
+    let basic = read(&source.basic_file)?;
     parse_headers(lines.as_deref(), basic.as_deref())
         .map_err(|message| CliError::Usage(message.to_owned()))
 }
@@ -148,7 +149,8 @@ fn parse_headers(
         let (name, value) = line
             .split_once(':')
             .ok_or("each line of --file must be NAME: VALUE")?;
-        let (name, value) = (name.trim().to_ascii_lowercase(), value.trim().to_owned());
+        let name = name.trim().to_ascii_lowercase();
+        let value = value.trim().to_owned();
         if headers.insert(name, value).is_some() {
             return Err("a header appears twice; join its values with a comma");
         }

@@ -94,7 +94,8 @@ impl Axis {
             };
             // Keep bars at least one pixel tall so that outliers stay visible.
             let height = (PLOT_HEIGHT * to_f64(*count) / to_f64(max_count)).max(1.0);
-            let (x, width) = (edge(index) + 0.5, edge(index + 1) - edge(index) - 1.0);
+            let x = edge(index) + 0.5;
+            let width = edge(index + 1) - edge(index) - 1.0;
             svg.append(rectangle("bar", [x, baseline - height, width, height]));
         }
         self.draw_axes(svg, baseline, max_count, panel.unit);
@@ -130,7 +131,8 @@ impl Axis {
         ));
         for decade in 0..=self.decades {
             let us = decades_to_us(f64::from(decade));
-            let (x, time) = (self.x_coordinate(us), format!("{} ms", us / 1_000.0));
+            let x = self.x_coordinate(us);
+            let time = format!("{} ms", us / 1_000.0);
             svg.append(line("line", [x, baseline, x, baseline + 5.0]));
             svg.append(label(x, baseline + 18.0, "middle", &time));
         }
@@ -149,10 +151,8 @@ impl Axis {
             ("p99", summary.p99_ms),
             ("max", summary.max_ms),
         ]) {
-            let (x, y) = (
-                self.x_coordinate(latency_ms * 1_000.0),
-                baseline - PLOT_HEIGHT - 36.0 + 14.0 * f64::from(row),
-            );
+            let x = self.x_coordinate(latency_ms * 1_000.0);
+            let y = baseline - PLOT_HEIGHT - 36.0 + 14.0 * f64::from(row);
             svg.append(line("mark", [x, y - 9.0, x, baseline]));
             svg.append(text(
                 "marked",
@@ -253,13 +253,12 @@ mod tests {
                     .filter(|line| line.starts_with(prefix))
                     .collect::<Vec<_>>()
             };
-            let (lines, labels) = (
-                elements("<line class=\"mark\""),
-                elements("<text class=\"marked\""),
-            );
+            let lines = elements("<line class=\"mark\"");
+            let labels = elements("<text class=\"marked\"");
             assert_eq!((lines.len(), labels.len()), (6, 6));
             for label in labels {
-                let (x, y) = (numeric_attribute(label, "x"), numeric_attribute(label, "y"));
+                let x = numeric_attribute(label, "x");
+                let y = numeric_attribute(label, "y");
                 assert!(x + LABEL_WIDTH <= WIDTH, "{label}");
                 let crosses_label = |line: &&&str| {
                     (x..x + LABEL_WIDTH).contains(&numeric_attribute(line, "x1"))

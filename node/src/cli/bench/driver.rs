@@ -47,24 +47,21 @@ impl<S: VerifierUnderTest> Driver<'_, S> {
     pub(super) fn run(&self, seconds: u32, rate: u32) -> Result<Measurements, CliError> {
         let progress = ProgressMeter::new("revoking", u64::from(seconds));
         let mut measurements = Measurements::default();
-        let (mut sessions, mut created_at) = (
-            self.session_factory.start_batch(SESSION_BATCH_SIZE)?,
-            self.clock.boot(),
-        );
+        let mut sessions = self.session_factory.start_batch(SESSION_BATCH_SIZE)?;
+        let mut created_at = self.clock.boot();
         for session in sessions.drain(..WARM_UP_ROUNDS.min(SESSION_BATCH_SIZE)) {
             self.run_round(&session, self.clock.boot(), &mut measurements)?;
         }
         measurements = measurements.finish_warmup();
-        let (start, interval_us) = (self.clock.boot(), 1_000_000 / u64::from(rate));
+        let start = self.clock.boot();
+        let interval_us = 1_000_000 / u64::from(rate);
         let end = start.plus_ms(u64::from(seconds) * 1_000);
         let mut next_round_at = start;
         while next_round_at < end {
             if sessions.is_empty() || self.clock.boot().ms_since(created_at) > SESSION_AGE_MAX_MS {
                 revoke_all(&self.client, &sessions);
-                (sessions, created_at) = (
-                    self.session_factory.start_batch(SESSION_BATCH_SIZE)?,
-                    self.clock.boot(),
-                );
+                sessions = self.session_factory.start_batch(SESSION_BATCH_SIZE)?;
+                created_at = self.clock.boot();
             }
             let Some(session) = sessions.pop() else { break };
             self.run_round(&session, next_round_at, &mut measurements)?;

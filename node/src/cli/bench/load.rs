@@ -64,10 +64,8 @@ impl LoadGenerator {
             failed: AtomicU64::new(0),
         });
         let mut runtime = tokio::runtime::Builder::new_current_thread();
-        let (runtime, thread_state) = (
-            runtime.enable_all().build().map_err(spawn_error)?,
-            state.clone(),
-        );
+        let runtime = runtime.enable_all().build().map_err(spawn_error)?;
+        let thread_state = state.clone();
         let thread = std::thread::Builder::new()
             .name("load".to_owned())
             .spawn(move || {

@@ -75,7 +75,8 @@ impl Measurements {
         session_id: &str,
         outcomes: impl IntoIterator<Item = VerifierOutcome>,
     ) {
-        let (mut last_rejection, mut all_rejected) = (None, true);
+        let mut last_rejection = None;
+        let mut all_rejected = true;
         for (verifier, outcome) in outcomes.into_iter().enumerate() {
             all_rejected &= matches!(outcome, VerifierOutcome::Rejected(_));
             match outcome {

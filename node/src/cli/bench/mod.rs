@@ -43,17 +43,17 @@ pub(super) fn run(console: &mut Console<'_>, args: BenchArgs) -> Result<(), CliE
 }
 
 fn run_revocation_bench(console: &mut Console<'_>, args: &RevocationArgs) -> Result<(), CliError> {
-    let (nodes, api_key) = (
-        args.nodes()?,
-        args.sources().api_key(args.key_file.as_deref())?,
-    );
+    let nodes = args.nodes()?;
+    let api_key = args.sources().api_key(args.key_file.as_deref())?;
     limits::raise_fd_limit(
         args.subscribers,
         args.stalled + args.load.min(load::IN_FLIGHT_MAX) * u32::try_from(nodes.len()).unwrap_or(1),
     )?;
     // Open the output files first, so that an unwritable path fails before the benchmark runs.
-    let (json_file, svg_file) = (open_output(&args.json)?, open_output(&args.svg)?);
-    let (clock, session_factory) = (Clock::system(), SessionFactory::new(&nodes, &api_key));
+    let json_file = open_output(&args.json)?;
+    let svg_file = open_output(&args.svg)?;
+    let clock = Clock::system();
+    let session_factory = SessionFactory::new(&nodes, &api_key);
     let client = NodeClient::new(first_node(&nodes)?.clone(), api_key.clone());
     let feed = FeedInfo::fetch(&client)?;
     let stalled_streams = open_stalled_streams(&nodes, &api_key, &feed, args.stalled)?;

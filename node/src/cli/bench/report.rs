@@ -40,10 +40,8 @@ impl RevocationReport<'_> {
         } else {
             format!("{nodes} nodes")
         };
-        let (counted, total) = (
-            self.measurements.rounds.len() as u64,
-            self.measurements.ack_latency.count(),
-        );
+        let counted = self.measurements.rounds.len() as u64;
+        let total = self.measurements.ack_latency.count();
         let revocations = if counted == total {
             format!("{total} revocations")
         } else {
@@ -238,7 +236,8 @@ mod tests {
 
     #[test]
     fn table_and_json_agree() {
-        let (args, measurements) = (args(), sample_measurements());
+        let args = args();
+        let measurements = sample_measurements();
         let load = Some(LoadStats {
             wanted_per_second: 100,
             done_per_second: 50,
@@ -252,7 +251,8 @@ mod tests {
             load,
             max_staleness_ms: 2_000,
         };
-        let (table, json) = (report.table(), report.json());
+        let table = report.table();
+        let json = report.json();
         for expected in [
             "2 verifiers on 3 nodes, 2 of 3 revocations counted in 1 s, with 50 session starts per second, 1 stalled streams; not a valid result",
             "\nNOT VALID: ",
@@ -299,7 +299,8 @@ mod tests {
 
     #[test]
     fn run_without_failures_is_valid() {
-        let (args, mut measurements) = (args(), Measurements::default());
+        let args = args();
+        let mut measurements = Measurements::default();
         let rejected = || VerifierOutcome::Rejected(BootTime(4_250));
         let timing = RequestTiming {
             sent_at: BootTime(0),

@@ -60,8 +60,8 @@ pub(super) struct RoundSignals {
 
 impl BenchRound {
     pub(super) fn new(jwt: String, verifiers: usize, clock: Clock) -> (Arc<Self>, RoundSignals) {
-        let ((ready, ready_rx), (finished, finished_rx)) =
-            (Latch::new(verifiers), Latch::new(verifiers));
+        let (ready, ready_rx) = Latch::new(verifiers);
+        let (finished, finished_rx) = Latch::new(verifiers);
         let verdicts = (0..verifiers).map(|_| OnceLock::new()).collect();
         (
             Arc::new(Self {

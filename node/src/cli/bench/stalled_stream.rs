@@ -93,7 +93,8 @@ fn read_status(stream: &mut TcpStream) -> io::Result<u16> {
 
 /// Reads the body of an error response on a best-effort basis.
 fn read_error_body(stream: &mut TcpStream) -> String {
-    let (mut bytes, mut chunk) = (Vec::new(), [0; 1_024]);
+    let mut bytes = Vec::new();
+    let mut chunk = [0; 1_024];
     while bytes.len() < RESPONSE_MAX_BYTES && !bytes.ends_with(b"}") {
         match stream.read(&mut chunk) {
             Ok(0) | Err(_) => break,

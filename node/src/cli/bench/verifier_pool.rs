@@ -93,7 +93,8 @@ impl VerifierPool {
         let ready_count = Arc::new(AtomicU64::new(0));
         for index in 0..count as usize {
             let verifier = pool.spawn_verifier(nodes, api_key, claims)?;
-            let (handle, ready_count) = (verifier.clone(), ready_count.clone());
+            let handle = verifier.clone();
+            let ready_count = ready_count.clone();
             pool.runtime.spawn(async move {
                 if handle.ready().await {
                     ready_count.fetch_add(1, Ordering::Relaxed);
@@ -150,14 +151,17 @@ impl VerifierPool {
     ) -> Result<(), CliError> {
         let total = self.verifiers.len() as u64;
         let progress = ProgressMeter::new("connecting verifiers", total);
-        let (start, mut last_progress_at, mut last_count) = (clock.boot(), clock.boot(), 0);
+        let start = clock.boot();
+        let mut last_progress_at = clock.boot();
+        let mut last_count = 0;
         loop {
             let count = ready_count.load(Ordering::Relaxed);
             if count == total {
                 return Ok(());
             }
             if count > last_count {
-                (last_count, last_progress_at) = (count, clock.boot());
+                last_count = count;
+                last_progress_at = clock.boot();
                 progress.update(count, String::new());
             }
             if clock.boot().ms_since(last_progress_at) > STALL_TIMEOUT_MS {

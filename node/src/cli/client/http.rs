@@ -172,7 +172,8 @@ impl NodeClient {
             request = request.bearer_auth(key);
         }
         let result = self.runtime.block_on(async {
-            let (mut response, mut body) = (request.send().await?, Vec::new());
+            let mut response = request.send().await?;
+            let mut body = Vec::new();
             while body.len() < DIAGNOSTIC_RESPONSE_MAX_BYTES
                 && let Some(bytes) = response.chunk().await?
             {
@@ -312,7 +313,8 @@ impl NodeClient {
     }
 
     fn read_text(&self, response: Response) -> Result<String, CliError> {
-        let (mut body, mut text) = (self.body(response), Vec::new());
+        let mut body = self.body(response);
+        let mut text = Vec::new();
         while text.len() < RESPONSE_MAX_BYTES {
             let bytes = body.next_chunk();
             match bytes.map_err(|error| connection_error(&self.server, &error))? {

@@ -164,10 +164,8 @@ impl TargetResolver<'_> {
         let Some(value) = non_empty_variable(variable) else {
             return Ok(None);
         };
-        let (text, trust) = (
-            decode_text(value.as_bytes(), variable)?,
-            self.trusted_cas()?,
-        );
+        let text = decode_text(value.as_bytes(), variable)?;
+        let trust = self.trusted_cas()?;
         let urls = text.split([',', ' ']).filter(|url| !url.is_empty());
         let servers: Vec<_> = urls
             .map(|url| ListenerUrl::new(url, variable, &trust))
@@ -401,7 +399,8 @@ pub(crate) fn read_credential(
     );
     // JSON without the credential can also be a single word.
     value.filter(|word| !word.starts_with('{')).map(Some).ok_or_else(|| {
-        let (source, label) = (describe_source(path), credential.row_label);
+        let source = describe_source(path);
+        let label = credential.row_label;
         CliError::Usage(format!("{source} must contain one {label}, alone on a line or as `curfew session start` printed it"))
     })
 }
@@ -535,7 +534,8 @@ mod tests {
     #[test]
     fn key_comes_from_flag_then_environment_then_file() {
         let dir = tempfile::tempdir().unwrap();
-        let (explicit, default) = (dir.path().join("named"), dir.path().join("root.key"));
+        let explicit = dir.path().join("named");
+        let default = dir.path().join("root.key");
         std::fs::write(&explicit, "from-flag\n").unwrap();
         let key = |key_file: Option<&Path>, variable: Option<&str>| {
             let variable = variable.map(|value| (API_KEY_VARIABLE, OsString::from(value)));
@@ -575,7 +575,8 @@ mod tests {
         let file = dir.path().join("file");
         let read = |bytes: &[u8]| {
             std::fs::write(&file, bytes).unwrap();
-            let (mut out, mut err) = (Vec::new(), Vec::new());
+            let mut out = Vec::new();
+            let mut err = Vec::new();
             let mut console = Console {
                 out: &mut out,
                 err: &mut err,

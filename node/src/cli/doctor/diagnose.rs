@@ -376,7 +376,8 @@ fn certificate_finding(endpoint: &str, fault: &TlsFault) -> Finding {
 }
 
 fn check_api_key(key: &KeyFacts, is_for_redis: bool, now: Timestamp) -> Vec<Finding> {
-    let (name, mut findings) = (&key.name, Vec::new());
+    let name = &key.name;
+    let mut findings = Vec::new();
     let is_admin = |scope: &String| scope.starts_with("admin:");
     let missing_scopes_title = format!("The API key {name} lacks {}", key.lacks.join(", "));
     let lacks_sessions = key.lacks.iter().any(|scope| scope.starts_with("sessions:"));
@@ -428,7 +429,8 @@ fn check_jwt_claims(key: &KeyFacts, application: &ApplicationEnvironment) -> Vec
         key.audience.as_deref(),
     );
     // During an issuer change, CURFEW_ISSUER lists both the old and the new issuer.
-    let (listed, actual) = (application.issuer.as_deref(), key.issuer.as_deref());
+    let listed = application.issuer.as_deref();
+    let actual = key.issuer.as_deref();
     let matching = listed.and_then(|list| {
         list.split(',')
             .map(str::trim)
@@ -444,7 +446,8 @@ fn check_jwt_claims(key: &KeyFacts, application: &ApplicationEnvironment) -> Vec
         ),
         (Check::IssuerWrong, "issuer", "CURFEW_ISSUER", issuers),
     ];
-    let (mut findings, mut matching_claims) = (Vec::new(), Vec::new());
+    let mut findings = Vec::new();
+    let mut matching_claims = Vec::new();
     for (check, claim, variable, values) in comparisons {
         match values {
             (Some(expected), Some(actual)) if expected != actual => {

@@ -321,7 +321,8 @@ impl RedisSettings {
             })?;
         match address.master_name {
             Some(name) => {
-                (settings.master_name, settings.sentinels) = (Some(name), address.endpoints)
+                settings.master_name = Some(name);
+                settings.sentinels = address.endpoints;
             }
             None => settings.server = address.endpoints.pop(),
         }

@@ -71,7 +71,8 @@ fn check_single_node_issuer(issuer: &str, node_probe: &ProbeResult) -> Option<Fi
 /// members' addresses, and the default issuer is a placeholder that ignores the `api` port.
 pub(super) fn issuer_to_probe<'a>(issuer: &'a str, node_probe: &ProbeResult) -> Option<&'a str> {
     let checkup = &node_probe.checkup.as_ref()?.checkup;
-    let (address, nodes) = (host_and_port(issuer)?, &checkup.nodes);
+    let address = host_and_port(issuer)?;
+    let nodes = &checkup.nodes;
     let is_member = nodes
         .iter()
         .any(|node| node.api.eq_ignore_ascii_case(&address));

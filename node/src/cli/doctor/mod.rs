@@ -104,10 +104,8 @@ fn check_node(args: &DoctorArgs) -> Result<Vec<Finding>, CliError> {
         Err(error) if args.key_file.is_some() => return Err(error),
         key => key,
     };
-    let (admin, trusted_cas) = (
-        resolver.admin(args.admin_url.as_ref())?,
-        resolver.trusted_cas()?,
-    );
+    let admin = resolver.admin(args.admin_url.as_ref())?;
+    let trusted_cas = resolver.trusted_cas()?;
     let admin_probe = probe::probe_admin(&admin, key.as_deref().ok());
     if let (Err(error), Some(ProbeError::KeyRejected(_))) = (&key, &admin_probe.error) {
         return Ok(vec![diagnose::key_missing(
@@ -117,7 +115,8 @@ fn check_node(args: &DoctorArgs) -> Result<Vec<Finding>, CliError> {
     }
     let key = key.ok();
     let has_ca_file = trusted_cas != ServerTrust::System;
-    let (mut probes, mut additional) = (Vec::new(), Vec::new());
+    let mut probes = Vec::new();
+    let mut additional = Vec::new();
     if let Some(response) = &admin_probe.checkup {
         let trust = if has_ca_file {
             trusted_cas

@@ -217,7 +217,9 @@ fn fetch_checkup(
         None => (NodeClient::without_key(TIMEOUT, server.clone()), "/verdict"),
     };
     let now = || Timestamp(Clock::system().wall_ms());
-    let (sent_at, (status, text), received_at) = (now(), client.diagnostic_get(path)?, now());
+    let sent_at = now();
+    let (status, text) = client.diagnostic_get(path)?;
+    let received_at = now();
     match (status, serde_json::from_str(&text)) {
         (200, Ok(checkup)) => Ok(Some(TimedCheckup {
             checkup,

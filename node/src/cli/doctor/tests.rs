@@ -46,7 +46,8 @@ fn healthy_probe(id: u64) -> ProbeResult {
         nodes: vec![node(1), node(2)],
         key: Some(key),
     };
-    let (sent_at, received_at) = (Timestamp(NOW - 9_000), Timestamp(NOW + 9_000));
+    let sent_at = Timestamp(NOW - 9_000);
+    let received_at = Timestamp(NOW + 9_000);
     ProbeResult {
         checkup: Some(TimedCheckup {
             checkup,
@@ -309,8 +310,8 @@ fn clock_may_differ_by_five_seconds() {
         (NOW - 5_001, true),
     ] {
         let findings = problems_for_checkup("", |response| {
-            (response.sent_at, response.received_at) =
-                (Timestamp(local_time), Timestamp(local_time))
+            response.sent_at = Timestamp(local_time);
+            response.received_at = Timestamp(local_time);
         });
         assert_eq!(
             findings,

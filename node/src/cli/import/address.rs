@@ -125,7 +125,8 @@ impl Endpoint {
 
 impl fmt::Display for Endpoint {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (host, port) = (clean(&self.host), self.port);
+        let host = clean(&self.host);
+        let port = self.port;
         if host.contains(':') {
             write!(out, "[{host}]:{port}")
         } else {
@@ -135,7 +136,8 @@ impl fmt::Display for Endpoint {
 }
 
 fn percent_decode(text: &str) -> Option<String> {
-    let (mut bytes, mut rest) = (Vec::with_capacity(text.len()), text.as_bytes());
+    let mut bytes = Vec::with_capacity(text.len());
+    let mut rest = text.as_bytes();
     while let [first, tail @ ..] = rest {
         rest = tail;
         if *first == b'%' {

@@ -86,9 +86,11 @@ impl RedisCluster {
         &mut self,
         pool: &mut ConnectionPool,
     ) -> Result<(Vec<RedisNode>, Vec<String>), CliError> {
-        let (mut masters, mut failures) = (Vec::new(), Vec::new());
+        let mut masters = Vec::new();
+        let mut failures = Vec::new();
         let mut seeds: Vec<_> = self.nodes.values().chain([&self.seed]).cloned().collect();
-        let (mut pending, mut seen) = (Vec::new(), BTreeSet::new());
+        let mut pending = Vec::new();
+        let mut seen = BTreeSet::new();
         while let Some(endpoint) = pending.pop().or_else(|| seeds.pop()) {
             let nodes = match fetch_nodes(pool, &endpoint) {
                 Ok(nodes) => nodes,

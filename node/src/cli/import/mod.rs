@@ -48,10 +48,8 @@ pub(super) fn run(console: &mut Console<'_>, args: &ImportArgs) -> Result<(), Cl
     let mut position = node.open(args.anew)?;
     warn_if_node_outdated(console, &node);
     let mut import = Importer::new(store, node.clone(), args.vanished);
-    let (clock, meter) = (
-        Clock::system(),
-        ProgressMeter::counter("importing sessions"),
-    );
+    let clock = Clock::system();
+    let meter = ProgressMeter::counter("importing sessions");
     let notice = "the import will stop after this pass; press Ctrl-C again to stop immediately";
     let interrupts = args
         .follow
@@ -60,8 +58,8 @@ pub(super) fn run(console: &mut Console<'_>, args: &ImportArgs) -> Result<(), Cl
     let mut changed_at = clock.boot();
     let result = loop {
         let started_at = clock.boot();
-        let (next_position, had_rejection) =
-            (node.position()?, import.rejection_reason().is_some());
+        let next_position = node.position()?;
+        let had_rejection = import.rejection_reason().is_some();
         let changes = import.run_pass(console, &position, &meter)?;
         // The next pass must honor revocations made since this pass began, because a login on a
         // server that still uses Redis may predate them.

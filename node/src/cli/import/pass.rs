@@ -124,13 +124,16 @@ impl Importer {
         meter: &ProgressMeter,
     ) -> Result<u64, CliError> {
         let (batch_tx, batch_rx) = mpsc::sync_channel::<Vec<ImportItem>>(SENDER_THREADS);
-        let (batch_rx, has_failed) = (Mutex::new(batch_rx), AtomicBool::new(false));
+        let batch_rx = Mutex::new(batch_rx);
+        let has_failed = AtomicBool::new(false);
         let node = self.node.clone();
         thread::scope(|scope| {
             let (result_tx, result_rx) = mpsc::channel();
             for _ in 0..SENDER_THREADS {
-                let (sender, result_tx) = (node.sender(), result_tx.clone());
-                let (batch_rx, has_failed) = (&batch_rx, &has_failed);
+                let sender = node.sender();
+                let result_tx = result_tx.clone();
+                let batch_rx = &batch_rx;
+                let has_failed = &has_failed;
                 scope.spawn(move || {
                     while let Some(items) = next_batch(batch_rx) {
                         // After a failure, keep draining batches so that the reader doesn't block.
@@ -161,7 +164,9 @@ impl Importer {
         result_rx: &Receiver<BatchResult>,
         meter: &ProgressMeter,
     ) -> Result<u64, CliError> {
-        let (mut batch, mut bytes, mut changes) = (Vec::new(), 0, 0);
+        let mut batch = Vec::new();
+        let mut bytes = 0;
+        let mut changes = 0;
         self.store.begin_pass();
         loop {
             let Some(page) = self.store.next_page(console)? else {
@@ -227,7 +232,8 @@ impl Importer {
     fn track_change(&mut self, item: &ImportItem) -> bool {
         let mut hasher = DefaultHasher::new();
         item.value.hash(&mut hasher);
-        let (value, last_seen_pass) = (hasher.finish(), self.passes);
+        let value = hasher.finish();
+        let last_seen_pass = self.passes;
         let now_ms = self.clock.boot().ms_since(self.started_at);
         let expires_at_ms = item
             .ttl_ms
@@ -245,7 +251,8 @@ impl Importer {
         if !has_changed || known.result == ImportResult::Revoked {
             return false;
         }
-        (known.value_hash, known.expires_at_ms) = (value, expires_at_ms);
+        known.value_hash = value;
+        known.expires_at_ms = expires_at_ms;
         true
     }
 
@@ -272,7 +279,8 @@ impl Importer {
     /// Removes the keys that this pass did not find, and returns those that had not expired.
     fn prune_missing_keys(&mut self) -> Vec<TokenHash> {
         let now_ms = self.clock.boot().ms_since(self.started_at);
-        let (pass, counts) = (self.passes, &mut self.counts);
+        let pass = self.passes;
+        let counts = &mut self.counts;
         let mut deleted = Vec::new();
         self.known_keys.retain(|token, known| {
             if known.last_seen_pass == pass {
@@ -319,7 +327,8 @@ impl Importer {
         deleted: &[TokenHash],
         expected: usize,
     ) -> Result<(), CliError> {
-        let (count, decision) = (deleted.len(), self.on_vanished.take());
+        let count = deleted.len();
+        let decision = self.on_vanished.take();
         let limit = if self.store.has_failed() {
             VANISHED_AFTER_FAILURE_MAX
         } else {

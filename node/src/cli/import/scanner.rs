@@ -99,7 +99,8 @@ impl SourceStore {
     }
 
     pub(super) fn origin(&self) -> ImportSource {
-        let (database, names) = (self.database, self.topology.source_ids());
+        let database = self.database;
+        let names = self.topology.source_ids();
         let sources = names
             .iter()
             .map(|name| format!("{name} {database} {}", self.pattern));
@@ -119,7 +120,8 @@ impl SourceStore {
     }
 
     pub(super) fn begin_pass(&mut self) {
-        (self.progress, self.failures) = (ScanProgress::default(), None);
+        self.progress = ScanProgress::default();
+        self.failures = None;
     }
 
     /// Returns the next page, or `None` when the pass is complete. Keys may repeat.

@@ -194,9 +194,11 @@ impl ImportSender {
     }
 
     fn list_imported(&self, application: &str, source: &str) -> Result<PreviousImports, CliError> {
-        let (application, source) = (encode_segment(application), encode_segment(source));
+        let application = encode_segment(application);
+        let source = encode_segment(source);
         let base_path = format!("/admin/v1/applications/{application}/imported?source={source}");
-        let (mut path, mut imports) = (base_path.clone(), PreviousImports::default());
+        let mut path = base_path.clone();
+        let mut imports = PreviousImports::default();
         loop {
             let page: ImportedPage = with_retries(|| self.client.get(&path)?.parse())?;
             for key in page.keys {

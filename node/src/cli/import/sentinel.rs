@@ -21,7 +21,8 @@ pub(super) struct Sentinels {
 impl Sentinels {
     /// Returns the highest epoch that any Sentinel reports, and its master.
     pub(super) fn find_master(&mut self) -> Result<(u64, Endpoint), CliError> {
-        let (mut masters, mut failures) = (Vec::new(), Vec::new());
+        let mut masters = Vec::new();
+        let mut failures = Vec::new();
         for endpoint in &self.endpoints {
             match self.query_master(endpoint) {
                 Ok(master) if master.0 >= self.epoch => masters.push(master),

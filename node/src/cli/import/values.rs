@@ -45,7 +45,8 @@ pub(super) fn read(
         endpoint: endpoint.clone(),
         needs_asking: false,
     };
-    let (mut page, mut pending) = (Page::new(), BTreeMap::from([(first, keys)]));
+    let mut page = Page::new();
+    let mut pending = BTreeMap::from([(first, keys)]);
     for _ in 0..REDIRECTS_MAX {
         for (route, keys) in std::mem::take(&mut pending) {
             let read_at = Clock::system().boot();

@@ -86,10 +86,8 @@ fn read_process(pid: i32) -> Option<NodeProcess> {
                 .collect::<Vec<_>>(),
         )
     };
-    let (data_dir, cgroups) = (
-        system::locked_data_dir(pid)?,
-        fs::read_to_string(dir.join("cgroup")).ok()?,
-    );
+    let data_dir = system::locked_data_dir(pid)?;
+    let cgroups = fs::read_to_string(dir.join("cgroup")).ok()?;
     let args = match Args::try_parse_from(read_nul_separated("cmdline")?).ok()? {
         _ if cgroups
             .lines()
@@ -167,7 +165,8 @@ fn from_process(process: &NodeProcess, args: &InstallArgs) -> Result<ExistingNod
     if args.from_package && !trusted.iter().flatten().any(|ids| Some(ids.0) == user) {
         return reject("belongs to another user");
     }
-    let (overrides, process_flags) = (args.serve.flags(), process.args.flags());
+    let overrides = args.serve.flags();
+    let process_flags = process.args.flags();
     let flags = Flags {
         advertise: overrides.advertise.or(process_flags.advertise),
         members: if overrides.members.is_empty() {
@@ -213,7 +212,8 @@ fn find_on_disk(
     running_dirs: &str,
 ) -> Result<ExistingNode, CliError> {
     let serve = args.serve.for_local_node()?;
-    let (mut flags, mut environment) = (serve.flags(), std::env::vars_os().collect::<Vec<_>>());
+    let mut flags = serve.flags();
+    let mut environment = std::env::vars_os().collect::<Vec<_>>();
     let data_dir = resolve_data_dir(
         &SettingsDocument::from_sources(&flags, &environment, current_dir)?,
         current_dir,

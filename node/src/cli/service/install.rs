@@ -76,7 +76,8 @@ pub(super) fn plan(node: &ExistingNode, args: &InstallArgs) -> Result<Plan, CliE
     let earlier_settings = planner.plan(data_dir, destination.as_deref())?;
     let owned_backup_dir = backup_dir.filter(|path| Owner::Ids(owner).owns(path));
     if !node.uses_service_config {
-        let (data_dir, start) = (node.data_dir.clone(), node.start_command.clone());
+        let data_dir = node.data_dir.clone();
+        let start = node.start_command.clone();
         let record = InstallRecord {
             data_dir,
             owner,
@@ -124,7 +125,8 @@ pub(super) fn plan(node: &ExistingNode, args: &InstallArgs) -> Result<Plan, CliE
         plan.chown(backup_dir, Owner::Service);
     }
 
-    let (is_started, is_enabled) = (system::is_started(), system::is_enabled());
+    let is_started = system::is_started();
+    let is_enabled = system::is_enabled();
     let is_running = system::unit_property("ActiveState") == "active" && is_enabled;
     plan.success_message = format!(
         "the node runs as the service curfew, now and after each boot\n  settings  {SYSTEM_FILE}\n  data      {}\n  log       journalctl -u curfew\nnext: `sudo curfew doctor`",
@@ -148,7 +150,8 @@ pub(super) fn plan(node: &ExistingNode, args: &InstallArgs) -> Result<Plan, CliE
     }
     plan.steps
         .extend(is_started.then_some(Step::Systemctl("stop")));
-    let (from, start_command) = (node.data_dir.clone(), node.start_command.clone());
+    let from = node.data_dir.clone();
+    let start_command = node.start_command.clone();
     plan.steps.extend(node.pid.map(|pid| Step::StopProcess {
         pid,
         data_dir: from,

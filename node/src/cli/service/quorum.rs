@@ -70,10 +70,8 @@ mod tests {
     fn check_response(body: &Value) -> Result<Option<&'static str>, String> {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let dir = tempfile::tempdir().unwrap();
-        let (config, address) = (
-            dir.path().join("curfew.toml"),
-            listener.local_addr().unwrap(),
-        );
+        let config = dir.path().join("curfew.toml");
+        let address = listener.local_addr().unwrap();
         std::fs::write(&config, format!("[admin]\nlisten = \"{address}\"\n")).unwrap();
         std::fs::write(dir.path().join(ROOT_KEY_FILE), "cfk_test").unwrap();
         let body = body.to_string();
@@ -94,7 +92,8 @@ mod tests {
 
     fn check_cluster(members: usize, finding: &Finding) -> Result<Option<&'static str>, String> {
         let node = json!({"node_id": 1, "api": "n1:7400", "is_on_same_machine": false});
-        let (now, nodes) = ("2026-01-01T10:00:00.000Z", vec![node; members]);
+        let now = "2026-01-01T10:00:00.000Z";
+        let nodes = vec![node; members];
         check_response(&json!({"node_id": 1, "now": now, "findings": [finding], "nodes": nodes}))
     }
 

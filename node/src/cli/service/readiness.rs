@@ -47,7 +47,8 @@ pub(super) fn stop_process(pid: i32, data_dir: &Path) -> Result<(), String> {
 
 /// Returns whether the node became ready, or an error if its process exited.
 pub(super) fn wait_for_service() -> Result<bool, String> {
-    let (deadline, pid) = (Deadline::after(READY_TIMEOUT), unit_property("MainPID"));
+    let deadline = Deadline::after(READY_TIMEOUT);
+    let pid = unit_property("MainPID");
     loop {
         // Another node could be responding on the same port. An open data directory proves that
         // this process has bound its ports.

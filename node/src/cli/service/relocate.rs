@@ -149,7 +149,8 @@ mod tests {
     fn interrupted_move_leaves_exactly_one_intact_copy() {
         for steps in 0..=3 {
             let dir = tempfile::tempdir().unwrap();
-            let (from, to) = (dir.path().join("from"), dir.path().join("to"));
+            let from = dir.path().join("from");
+            let to = dir.path().join("to");
             create_data_dir(&from);
             let mut remaining = 0..steps;
             let result = copy_and_delete(&from, &to, &mut || {
@@ -174,7 +175,8 @@ mod tests {
     #[test]
     fn move_fails_if_destination_is_not_empty() {
         let dir = tempfile::tempdir().unwrap();
-        let (from, to) = (dir.path().join("from"), dir.path().join("to"));
+        let from = dir.path().join("from");
+        let to = dir.path().join("to");
         create_data_dir(&from);
         fs::create_dir(&to).unwrap();
         fs::write(to.join("cluster.secret"), "the only copy").unwrap();

@@ -43,7 +43,8 @@ pub(super) fn plan() -> Result<Plan, CliError> {
 }
 
 fn plan_restore(plan: &mut Plan, record: &InstallRecord) -> Result<(), CliError> {
-    let (data_dir, owner) = (&record.data_dir, Owner::Ids(record.owner));
+    let data_dir = &record.data_dir;
+    let owner = Owner::Ids(record.owner);
     for dir in [data_dir, Path::new(DATA_DIR)] {
         relocate::recover(dir).map_err(|error| {
             CliError::Failed(format!("{} cannot be used: {error}", dir.display()))

@@ -33,7 +33,8 @@ pub(crate) fn show(
 }
 
 fn headline(confirmation: &Confirmation) -> String {
-    let (nodes, verifiers) = (confirmation.nodes, confirmation.verifiers);
+    let nodes = confirmation.nodes;
+    let verifiers = confirmation.verifiers;
     let wait_note = if confirmation.early {
         ""
     } else if nodes.acked == nodes.total && verifiers.acked == verifiers.total {
@@ -49,7 +50,8 @@ fn headline(confirmation: &Confirmation) -> String {
 }
 
 fn format_lease_wait(entry: &WaitedFor) -> String {
-    let (node, followers) = (entry.node_id, format_followers(entry.verifiers));
+    let node = entry.node_id;
+    let followers = format_followers(entry.verifiers);
     let verifiers = format_verifiers(entry.verifiers, entry.api_key.as_deref());
     let reason = match &*entry.why {
         "no_answer" => format!("node {node} did not respond{followers}"),
@@ -82,7 +84,8 @@ fn format_followers(verifiers: Option<u64>) -> String {
 }
 
 fn format_unbounded(entry: &Unbounded) -> String {
-    let (node, seconds) = (entry.node_id, format_value(&entry.accept_seconds));
+    let node = entry.node_id;
+    let seconds = format_value(&entry.accept_seconds);
     let description = match (entry.verifiers, entry.api_key.as_deref()) {
         (count @ Some(_), key @ Some(_)) => format!(
             "{} at node {node} did not acknowledge, and may accept JWTs for {seconds} s while stale",
@@ -130,7 +133,8 @@ mod tests {
 
     fn headline(value: &Value) -> String {
         let mut value = value.clone();
-        (value["waited_for"], value["unbounded"]) = (json!([]), json!([]));
+        value["waited_for"] = json!([]);
+        value["unbounded"] = json!([]);
         super::headline(&Confirmation::deserialize(value).unwrap())
     }
 

@@ -31,10 +31,8 @@ impl EnvFileOutput {
         let mut lines = Vec::new();
         for VariableShape { name, value } in &connection.environment {
             let override_value = ca_file.as_ref().filter(|_| name == CA_VARIABLE);
-            let (name, value) = (
-                render::clean(name),
-                render::clean(override_value.unwrap_or(value)),
-            );
+            let name = render::clean(name);
+            let value = render::clean(override_value.unwrap_or(value));
             if is_safe_unquoted(&value) {
                 lines.push(format!("{name}={value}"));
             } else {
@@ -125,7 +123,8 @@ fn is_already_exists(error: &io::Error) -> bool {
 }
 
 fn has_contents(path: &Path, text: &str) -> bool {
-    let (mut contents, limit) = (String::new(), text.len() as u64 + 1);
+    let mut contents = String::new();
+    let limit = text.len() as u64 + 1;
     path.is_file()
         && File::open(path)
             .and_then(|file| file.take(limit).read_to_string(&mut contents))

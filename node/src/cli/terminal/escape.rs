@@ -28,7 +28,8 @@ pub(crate) fn escape_value(text: &str) -> String {
 }
 
 fn escape(text: &str, escape_outer_spaces: bool) -> String {
-    let (mut escaped, mut offset) = (String::with_capacity(text.len()), 0);
+    let mut escaped = String::with_capacity(text.len());
+    let mut offset = 0;
     while let Some(character) = text[offset..].chars().next() {
         if let Some(flag) = FLAG_EMOJI
             .iter()
@@ -38,7 +39,8 @@ fn escape(text: &str, escape_outer_spaces: bool) -> String {
             offset += flag.len();
             continue;
         }
-        let (before, after) = (&text[..offset], &text[offset + character.len_utf8()..]);
+        let before = &text[..offset];
+        let after = &text[offset + character.len_utf8()..];
         let needs_escape = match character {
             ' ' => escape_outer_spaces && (before.is_empty() || after.is_empty()),
             _ => is_invisible(character) && !is_valid_in_context(before, character, after),

@@ -114,7 +114,8 @@ impl State {
         if !self.has_prunable_audit_entries(now) || max == 0 {
             return 0;
         }
-        let (mut metadata, mut removed) = (self.audit_metadata(), 0);
+        let mut metadata = self.audit_metadata();
+        let mut removed = 0;
         while removed < max
             && self.has_prunable_audit_entries(now)
             && let Some(oldest) = self.tables.audit.first().cloned()

@@ -132,7 +132,8 @@ impl State {
         recovery: &CompromiseRecovery,
         exposed: &ExposedSessions,
     ) {
-        let (index, at) = (recovery.index, recovery.at);
+        let index = recovery.index;
+        let at = recovery.at;
         let entry = Entry { index, at };
         for rev in exposed.listed.iter().take(LISTED_SESSIONS_MAX) {
             let session = self.session_by_rev(*rev);

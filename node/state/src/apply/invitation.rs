@@ -33,7 +33,9 @@ impl State {
         if self.tables.invitations.len() >= INVITATIONS_MAX {
             return Err(Rejection::Overloaded(StateLimit::Invitations));
         }
-        let (index, created_at, expires_at) = (entry.index, entry.at, entry.at.plus_ms(ttl_ms));
+        let index = entry.index;
+        let created_at = entry.at;
+        let expires_at = entry.at.plus_ms(ttl_ms);
         self.tables.invitations.put(
             Invitation {
                 index,

@@ -78,8 +78,8 @@ impl State {
         }
         self.adapt_keyring_to_policy(entry, &current.policy, &policy, next)?;
         self.policy_history.add(entry.index, current.policy.clone());
-        let (longest_jwt_seconds, max_staleness_ms) =
-            (self.longest_jwt_ttl_seconds(), policy.max_staleness_ms);
+        let longest_jwt_seconds = self.longest_jwt_ttl_seconds();
+        let max_staleness_ms = policy.max_staleness_ms;
         self.tables.policy.put(
             current.next_version(policy, entry.at, longest_jwt_seconds),
             &mut self.ledger,

@@ -178,7 +178,8 @@ impl State {
             let oldest = oldest.ok_or(Rejection::Overloaded(StateLimit::ProviderLogouts))?;
             self.remove_logout(oldest.index);
         }
-        let (provider, is_signal) = (logout.provider, logout.is_signal);
+        let provider = logout.provider;
+        let is_signal = logout.is_signal;
         if let Some(unlinked) = &logout.unlinked {
             // An import may still add sessions for this user.
             let user = ExclusionTarget::User(unlinked.user_id.clone());

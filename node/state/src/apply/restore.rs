@@ -159,7 +159,8 @@ impl State {
     /// Keeps only the sessions and API keys that are still valid and unchanged in `later`, a later
     /// state of the same cluster. Each session gets the earlier of its two deadlines.
     pub fn retain_still_valid(&mut self, later: &Self) {
-        let (fork, at) = (self.last_applied, later.last_applied_at());
+        let fork = self.last_applied;
+        let at = later.last_applied_at();
         self.merge_revocations(later, fork);
         let revs: Vec<_> = self.indexes.live.range(0, LogIndex::MAX).collect();
         for rev in revs {
@@ -326,10 +327,8 @@ impl State {
             let Some(old) = self.session_by_rev(rev) else {
                 continue;
             };
-            let (expires_at, idle_timeout_ms) = (
-                old.expires_at.min(max_expiry),
-                cap_idle_timeout(old.idle_timeout_ms, idle_timeout_max_ms),
-            );
+            let expires_at = old.expires_at.min(max_expiry);
+            let idle_timeout_ms = cap_idle_timeout(old.idle_timeout_ms, idle_timeout_max_ms);
             if (expires_at, idle_timeout_ms) != (old.expires_at, old.idle_timeout_ms) {
                 self.update_session(
                     &old,

@@ -324,7 +324,8 @@ impl State {
     /// time. Returns `None` if there are no keys.
     #[must_use]
     pub fn next_rotation_at(&self) -> Option<Timestamp> {
-        let (signer, next) = (self.keyring().signing()?, self.keyring().next()?);
+        let signer = self.keyring().signing()?;
+        let next = self.keyring().next()?;
         let signs_from = signer.signs_from.filter(|_| signer.alg == next.alg);
         let period_end = signs_from.map(|from| from.plus_ms(self.policy().key_rotation_ms));
         self.next_key_ready_at().max(period_end)

@@ -83,7 +83,8 @@ mod tests {
             toggled in prop::collection::vec(rank(), 0..40),
             first in rank(),
         ) {
-            let (mut index, mut expected) = (AnonymousSessions::default(), BTreeSet::new());
+            let mut index = AnonymousSessions::default();
+            let mut expected = BTreeSet::new();
             for rank in toggled {
                 if expected.remove(&rank) {
                     index.remove(rank);

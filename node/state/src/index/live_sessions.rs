@@ -66,7 +66,8 @@ impl SessionBitmap {
     /// Counts the elements below `rev`. Reads one count per 65,536 start indexes, and at most 256
     /// leaves.
     pub(crate) fn count_below(&self, rev: LogIndex) -> u64 {
-        let (leaf, block) = (rev >> LEAF_BITS, rev >> COUNT_BITS);
+        let leaf = rev >> LEAF_BITS;
+        let block = rev >> COUNT_BITS;
         let in_earlier_blocks: u64 = self.counts.range(..block).map(|(_, count)| count).sum();
         let first_leaf = block << (COUNT_BITS - LEAF_BITS);
         let in_earlier_leaves: u64 = self
@@ -441,7 +442,8 @@ impl UserIndex {
             groups.for_each(<[_]>::sort_unstable);
             entries.into_iter().collect()
         });
-        let (mut cutoff_keys, mut uncovered) = (Vec::new(), Vec::<(UserHash, u64)>::new());
+        let mut cutoff_keys = Vec::new();
+        let mut uncovered = Vec::<(UserHash, u64)>::new();
         for (user, rev) in &self.live {
             match (self.find_cutoff_key(*user, *rev), uncovered.last_mut()) {
                 (Some(key), _) => cutoff_keys.push(key),
@@ -476,7 +478,8 @@ mod tests {
     proptest! {
         #[test]
         fn bitmap_behaves_like_btree_set(steps in prop::collection::vec((0u64..400_000, any::<bool>()), 1..300), probes in prop::collection::vec(0u64..400_001, 1..20)) {
-            let (mut bitmap, mut expected) = (SessionBitmap::default(), BTreeSet::new());
+            let mut bitmap = SessionBitmap::default();
+            let mut expected = BTreeSet::new();
             for (rev, sparse) in steps {
                 // Cluster half of the indexes so that leaves fill up and empty out.
                 let rev = if sparse { rev } else { rev % 600 };
@@ -485,7 +488,8 @@ mod tests {
             prop_assert_eq!((bitmap.len(), bitmap.first()), (expected.len() as u64, expected.first().copied()));
             for probe in probes {
                 prop_assert_eq!(bitmap.count_below(probe), expected.range(..probe).count() as u64);
-                let (from, to) = (probe / 2, probe);
+                let from = probe / 2;
+                let to = probe;
                 prop_assert_eq!(bitmap.range(from, to).collect::<Vec<_>>(), expected.range(from..to).copied().collect::<Vec<_>>());
             }
         }

@@ -130,7 +130,8 @@ impl Indexes {
             indexes.api_keys.try_insert(key)?;
         }
         for application in tables.applications.values() {
-            let (name, index) = (application.name.clone(), application.index);
+            let name = application.name.clone();
+            let index = application.index;
             if indexes.applications.insert(name, index).is_some() {
                 return Err(LoadError::Inconsistent(
                     "two applications have the same name",
@@ -205,7 +206,8 @@ impl Indexes {
         self.bytes = bytes;
         self.impersonations = impersonations.into_iter().collect();
         self.console_sessions = console_sessions.into_iter().collect();
-        (self.data_bytes, self.stored) = (tables.data.total_bytes(), stored);
+        self.data_bytes = tables.data.total_bytes();
+        self.stored = stored;
         let duplicates = |rev: LogIndex, index: &PrefixIndex, key: fn(&Session) -> &[u8]| {
             let Some(session) = tables.sessions.get(rev) else {
                 return Vec::new();
@@ -285,10 +287,8 @@ impl Indexes {
 
     /// Returns the earliest cutoff that covers a session, even if it has already ended.
     pub(crate) fn earliest_cutoff(&self, session: &Session) -> Option<&Arc<Cutoff>> {
-        let (user_cutoff, global_cutoff) = (
-            self.users.earliest_cutoff(session),
-            self.global_cutoffs.earliest_cutoff(session.rev),
-        );
+        let user_cutoff = self.users.earliest_cutoff(session);
+        let global_cutoff = self.global_cutoffs.earliest_cutoff(session.rev);
         user_cutoff
             .into_iter()
             .chain(global_cutoff)

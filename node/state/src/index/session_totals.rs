@@ -24,7 +24,8 @@ impl fmt::Display for SessionTotals {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}", self.sessions)?;
         if self.anonymous > 0 {
-            let (users, anonymous) = (self.user_sessions(), self.anonymous);
+            let users = self.user_sessions();
+            let anonymous = self.anonymous;
             write!(f, " ({users} with a user, {anonymous} anonymous)")?;
         }
         Ok(())

@@ -70,7 +70,8 @@ impl StoredIndex {
         let Some(key) = session.stored_key.filter(|_| session.ended.is_none()) else {
             return;
         };
-        let (metadata, has_user) = (key.metadata, session.user_id.is_some());
+        let metadata = key.metadata;
+        let has_user = session.user_id.is_some();
         let is_unknown = key.writer == SessionWriter::Unknown(());
         let is_reusable = has_user && key.writer.may_reuse_keys();
         let delta = StoredCounts {

@@ -218,7 +218,8 @@ impl State {
             .collect();
         let mut lines = describe_sessions(&format!("{action} of"), self.sessions_by_revs(&linked));
         lines.extend((logout.unlinked.iter()).map(|unlinked| {
-            let (user, application) = (&unlinked.user_id, &unlinked.application);
+            let user = &unlinked.user_id;
+            let application = &unlinked.application;
             format!("{action} of user {user} in {application}")
         }));
         if lines.is_empty() {

@@ -116,10 +116,8 @@ impl State {
         is_empty: bool,
         now: Timestamp,
     ) -> Option<StoredSessionKey> {
-        let (old, quarantine_ms) = (
-            key_record(tombstone),
-            self.quarantine_ms(&tombstone.client_id),
-        );
+        let old = key_record(tombstone);
+        let quarantine_ms = self.quarantine_ms(&tombstone.client_id);
         let is_relevant = match old.writer {
             SessionWriter::ReadsBeforeWrite(()) => quarantine_ms > 0,
             _ if old.metadata.was_deleted => false,

@@ -537,7 +537,8 @@ impl State {
             .time
             .singleton()
             .map_or(0, |clock| clock.recovery_index);
-        let (mut low, mut high) = (recovery_index, self.last_applied + 1);
+        let mut low = recovery_index;
+        let mut high = self.last_applied + 1;
         while low < high {
             let middle = low + (high - low) / 2;
             let is_earlier = self
@@ -614,7 +615,8 @@ impl State {
 
     /// Whether the audit log exceeds its size or age limit.
     pub(crate) fn has_prunable_audit_entries(&self, now: Timestamp) -> bool {
-        let (chain, entries) = (self.audit_chain(), &self.tables.audit);
+        let chain = self.audit_chain();
+        let entries = &self.tables.audit;
         entries.len() as u64 > chain.entries_max
             || entries
                 .first()

@@ -128,7 +128,8 @@ impl State {
         from: LogIndex,
         limit: usize,
     ) -> (Vec<(Arc<Session>, SessionData)>, Option<LogIndex>) {
-        let (mut page, mut bytes) = (Vec::new(), 0);
+        let mut page = Vec::new();
+        let mut bytes = 0;
         for (visited, rev) in self.tables.data.keys_from(from).enumerate() {
             if page.len() == limit || visited == SCAN_MAX || bytes >= PAGE_MAX_BYTES {
                 return (page, Some(rev));

@@ -73,7 +73,8 @@ proptest! {
 
     #[test]
     fn hash_chain_stays_valid_after_pruning(steps in prop::collection::vec((0_u64..40, 0_u64..60, any::<bool>(), 0_u64..9), 1..20)) {
-        let (mut env, mut restarted) = (TestEnv::new(), TestEnv::new());
+        let mut env = TestEnv::new();
+        let mut restarted = TestEnv::new();
         for (revocations, max, should_prune, changes) in steps {
             let prune = should_prune.then_some(Command::DeleteExpired(DeleteExpired { max: 25 }));
             let extra_command = if changes == 0 { Command::ShareAuditLog(()) } else { audit_changes(changes) };
@@ -222,7 +223,8 @@ fn expired_entries_are_pruned_without_breaking_chain() {
         audit_retention_seconds: Some(60),
     }));
     // The first entry would survive size-based pruning. The second is dated in the future.
-    let (now, path) = (env.now, "/admin/v1/policy".to_owned());
+    let now = env.now;
+    let path = "/admin/v1/policy".to_owned();
     let change = AuditRecord {
         at: now,
         path,

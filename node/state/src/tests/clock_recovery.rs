@@ -151,11 +151,9 @@ fn recovery_invalidates_signing_keys_and_feed_positions() {
         .iter()
         .map(|key| (key.kid.as_str(), key.state, key.created_at))
         .collect();
-    let (withdrawn, signing, next) = (
-        SigningKeyState::Withdrawn(()),
-        SigningKeyState::Signing(()),
-        SigningKeyState::Next(()),
-    );
+    let withdrawn = SigningKeyState::Withdrawn(());
+    let signing = SigningKeyState::Signing(());
+    let next = SigningKeyState::Next(());
     assert_eq!(
         states,
         [
@@ -346,7 +344,8 @@ fn revocation_by_time_works_after_a_recovery() {
 #[test]
 fn recovery_does_not_revive_rotated_api_key_secret() {
     let (mut env, true_time) = skewed_cluster();
-    let (first_id, second_id) = (ApiKeyId([1; 12]), ApiKeyId([2; 12]));
+    let first_id = ApiKeyId([1; 12]);
+    let second_id = ApiKeyId([2; 12]);
     for (id, hash) in [(first_id, 1), (second_id, 2)] {
         let create = CreateApiKey {
             id,
@@ -380,10 +379,8 @@ fn recovery_does_not_revive_rotated_api_key_secret() {
         Some(60),
         "durations are unaffected"
     );
-    let (first, second) = (
-        env.state.api_key(first_id).unwrap(),
-        env.state.api_key(second_id).unwrap(),
-    );
+    let first = env.state.api_key(first_id).unwrap();
+    let second = env.state.api_key(second_id).unwrap();
     assert_eq!(
         (first.created_at, first.rotated_at, first.last_used_at),
         (true_time, Some(true_time), Some(true_time))

@@ -66,15 +66,14 @@ fn detects_incorrect_counter() {
 
 /// Builds the `n`th command of a log. `seed` selects the key, the user, and an existing session.
 fn build_command(env: &TestEnv, n: u8, kind: u8, seed: u8) -> Command {
-    let (key, user_id) = (token(200 + seed % 4), USERS[usize::from(seed % 3)]);
+    let key = token(200 + seed % 4);
+    let user_id = USERS[usize::from(seed % 3)];
     let sessions: Vec<_> = env.state.tables.sessions.range(..).collect();
     let existing = sessions.get(usize::from(seed) % sessions.len().max(1));
     let (session_id, rev) = existing.map_or((id(0), 0), |session| (session.id, session.rev));
     let data = Blob(vec![0; usize::from(seed)].into());
-    let (sid, name) = (
-        [None, Some("a"), Some("b")][usize::from(seed / 7 % 3)],
-        ["one", "two"][usize::from(seed % 2)],
-    );
+    let sid = [None, Some("a"), Some("b")][usize::from(seed / 7 % 3)];
+    let name = ["one", "two"][usize::from(seed % 2)];
     let link = (seed > 99).then(|| link(sid, u64::from(n / 8)));
     let start = Start {
         link,

@@ -127,7 +127,8 @@ fn loaded_state_shares_unchanged_rows_with_previous_state() {
 #[test]
 fn frozen_state_is_unaffected_by_later_writes() {
     let mut env = populated_cluster();
-    let (frozen, before) = (env.state.freeze(), env.state.digest());
+    let frozen = env.state.freeze();
+    let before = env.state.digest();
     env.start("ann", 9);
     assert_eq!(frozen.tables.compute_digest().to_bytes(), before);
     assert_ne!(before, env.state.digest());

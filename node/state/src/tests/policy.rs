@@ -246,9 +246,15 @@ fn revocation_outlives_jwts_of_earlier_policies() {
 #[test]
 fn revocation_retention_honors_previous_leeway_and_staleness() {
     let mut env = setup();
-    env.change_policy(|policy| (policy.leeway_seconds, policy.max_staleness_ms) = (30, 60_000));
+    env.change_policy(|policy| {
+        policy.leeway_seconds = 30;
+        policy.max_staleness_ms = 60_000;
+    });
     env.advance(SECOND);
-    env.change_policy(|policy| (policy.leeway_seconds, policy.max_staleness_ms) = (0, 2_000));
+    env.change_policy(|policy| {
+        policy.leeway_seconds = 0;
+        policy.max_staleness_ms = 2_000;
+    });
     let retention = |env: &TestEnv| env.state.revocation_retention_ms(env.now);
     assert_eq!(retention(&env), (300 + 30 + 60 + 10) * SECOND);
     env.advance(70 * SECOND);
@@ -326,7 +332,10 @@ fn lifetime_cap_applies_at_the_next_extension() {
         ..start("ann", 1)
     }));
     let original_expiry = env.session(1).expires_at;
-    env.change_policy(|policy| (policy.session_ttl_ms, policy.session_ttl_max_ms) = (HOUR, HOUR));
+    env.change_policy(|policy| {
+        policy.session_ttl_ms = HOUR;
+        policy.session_ttl_max_ms = HOUR;
+    });
     assert_eq!(
         env.session(1).expires_at,
         original_expiry,
@@ -356,7 +365,8 @@ fn no_jwt_outlives_a_shortened_session() {
         ..start("ann", 1)
     }));
     env.change_policy(|policy| {
-        (policy.session_ttl_ms, policy.session_ttl_max_ms) = (MINUTE, MINUTE)
+        policy.session_ttl_ms = MINUTE;
+        policy.session_ttl_max_ms = MINUTE;
     });
     env.extend(1, MINUTE);
     assert_eq!(

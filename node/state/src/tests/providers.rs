@@ -46,14 +46,15 @@ impl TestEnv {
 
     fn save_linked(&mut self, writer: SessionWriter, key: u8, link: Option<ProviderLink>) -> u64 {
         let mut put = self.build_put(writer, LastRead::default(), key, "1", "data");
-        (put.metadata.link, put.metadata.fields_version) =
-            (link.map(Box::new), self.state.fields_version("shop"));
+        put.metadata.link = link.map(Box::new);
+        put.metadata.fields_version = self.state.fields_version("shop");
         self.apply_put(put)
     }
 
     fn save_without_user(&mut self, key: u8, link: Option<ProviderLink>) {
         let mut put = self.build_put(EXPRESS, LastRead::default(), key, "1", "data");
-        (put.user_id, put.metadata.link) = (None, link.map(Box::new));
+        put.user_id = None;
+        put.metadata.link = link.map(Box::new);
         put.metadata.fields_version = self.state.fields_version("shop");
         assert_eq!(self.apply_put(put), 1);
     }
@@ -378,7 +379,8 @@ fn provider_is_marked_untested_until_first_logout() {
 #[test]
 fn signal_does_not_mark_back_channel_as_tested() {
     for has_back_channel in [false, true] {
-        let (mut env, mut provider) = (TestEnv::with_provider(), provider());
+        let mut env = TestEnv::with_provider();
+        let mut provider = provider();
         provider.signals = Some(curfew_model::domain::SignalStream {
             issuer: provider.issuer.clone(),
             audience: "curfew".to_owned(),

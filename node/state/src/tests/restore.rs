@@ -54,7 +54,8 @@ fn source_cluster() -> TestEnv {
         ttl_ms: HOUR,
         created_by: "root".to_owned(),
     }));
-    let (name, application) = ("shop-1".to_owned(), "shop".to_owned());
+    let name = "shop-1".to_owned();
+    let application = "shop".to_owned();
     let create = CreateApiKey {
         id: ApiKeyId([1; 12]),
         name,
@@ -152,11 +153,9 @@ fn restore_revokes_all_sessions_and_signing_keys() {
         .iter()
         .map(|key| (key.kid.as_str(), key.state))
         .collect();
-    let (withdrawn, signing, next) = (
-        SigningKeyState::Withdrawn(()),
-        SigningKeyState::Signing(()),
-        SigningKeyState::Next(()),
-    );
+    let withdrawn = SigningKeyState::Withdrawn(());
+    let signing = SigningKeyState::Signing(());
+    let next = SigningKeyState::Next(());
     assert_eq!(
         states,
         [

@@ -135,7 +135,8 @@ fn oldest_gap_is_closed_when_limit_is_exceeded() {
 
 #[test]
 fn least_recently_active_proposer_is_evicted() {
-    let (mut env, max) = (TestEnv::at_newest_level(), PROPOSERS_MAX as u64);
+    let mut env = TestEnv::at_newest_level();
+    let max = PROPOSERS_MAX as u64;
     assert!((0..max).all(|proposer| env.try_write(proposer, 0, 0)));
     assert!(env.try_write(0, 1, 0) && env.try_write(max, 0, 0));
     let proposers = &env.state.tables.proposers;
@@ -145,9 +146,11 @@ fn least_recently_active_proposer_is_evicted() {
 proptest! {
     #[test]
     fn each_open_sequence_id_is_accepted_once(attempts in prop::collection::vec((0..60_u64, 0..90_u64), 0..100)) {
-        let (mut env, mut closed) = (TestEnv::at_newest_level(), BTreeSet::new());
+        let mut env = TestEnv::at_newest_level();
+        let mut closed = BTreeSet::new();
         for (number, pending_count) in attempts {
-            let (oldest_pending, is_open) = (number.saturating_sub(pending_count), closed.insert(number));
+            let oldest_pending = number.saturating_sub(pending_count);
+            let is_open = closed.insert(number);
             prop_assert_eq!(env.try_write(7, number, oldest_pending), is_open);
             closed.extend((0..oldest_pending).filter(|_| is_open));
         }

@@ -184,10 +184,8 @@ fn application_webhook_receives_only_its_own_revocations() {
 
 #[test]
 fn current_and_previous_secrets_are_both_rewrapped() {
-    let (mut env, kind) = (
-        TestEnv::with_webhooks(&["crm"]),
-        EncryptedKind::WebhookSecret(()),
-    );
+    let mut env = TestEnv::with_webhooks(&["crm"]);
+    let kind = EncryptedKind::WebhookSecret(());
     env.run(change_webhook(
         "crm",
         WebhookChange::Rotate(sealed_secret(2)),
@@ -284,10 +282,8 @@ fn skipping_message_affects_only_one_webhook() {
 
 #[test]
 fn header_values_can_be_rewrapped() {
-    let (mut env, kind) = (
-        TestEnv::with_webhooks(&["crm"]),
-        EncryptedKind::WebhookSecret(()),
-    );
+    let mut env = TestEnv::with_webhooks(&["crm"]);
+    let kind = EncryptedKind::WebhookSecret(());
     let headers = WebhookHeaders {
         names: vec!["authorization".to_owned()],
         values: Some(sealed_secret(7)),

@@ -191,13 +191,16 @@ pub(super) fn decode_run(
     run: &[u8],
     range: &Range<u64>,
 ) -> Result<Vec<LogEntry>, StoreError> {
-    let (mut entries, mut index, mut bytes_read) = (Vec::new(), first_index, 0);
+    let mut entries = Vec::new();
+    let mut index = first_index;
+    let mut bytes_read = 0;
     for (record, end) in records(run) {
         if range.contains(&index) {
             entries
                 .push(LogEntry::decode(index, record).ok_or_else(|| checksum_error(path, index))?);
         }
-        (index, bytes_read) = (index.saturating_add(1), end);
+        index = index.saturating_add(1);
+        bytes_read = end;
     }
     if bytes_read == run.len() {
         Ok(entries)
@@ -237,8 +240,8 @@ pub(super) fn build_purge_step(
     for pair in db.range(&entry_key(start), &end) {
         let (key, value) = pair?;
         if key.len() == ENTRY_KEY_LEN {
-            let (first_index, entry_count) =
-                (parse_entry_key(db, &key)?, count_entries_in_head(&value));
+            let first_index = parse_entry_key(db, &key)?;
+            let entry_count = count_entries_in_head(&value);
             if step.batch.len() >= keys_max {
                 step.next_index = Some(first_index);
                 break;
@@ -315,13 +318,11 @@ mod tests {
     use super::*;
 
     fn build_run(payloads: &[&'static [u8]]) -> RunBuilder {
-        let (mut run, mut batch) = (
-            RunBuilder {
-                next_index: 4711,
-                ..RunBuilder::default()
-            },
-            Batch::default(),
-        );
+        let mut run = RunBuilder {
+            next_index: 4711,
+            ..RunBuilder::default()
+        };
+        let mut batch = Batch::default();
         for (payload, index) in payloads.iter().zip(4711..) {
             run.push(
                 &LogEntry {
@@ -351,7 +352,8 @@ mod tests {
 
     #[test]
     fn entries_are_packed_and_split_by_chunk_size() {
-        let (mut run, mut batch) = (RunBuilder::default(), Batch::default());
+        let mut run = RunBuilder::default();
+        let mut batch = Batch::default();
         for (index, len) in [
             (0, 3_000),
             (1, 3_000),

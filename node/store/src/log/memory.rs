@@ -139,7 +139,8 @@ impl LogMemory {
     /// Asserts that the bounds and the entries in memory agree.
     pub(super) fn assert_bounds(&self) {
         let index = |pos: Option<LogPos>| pos.map(|pos| pos.index);
-        let (purged, last) = (index(self.bounds.last_purged), index(self.bounds.last));
+        let purged = index(self.bounds.last_purged);
+        let last = index(self.bounds.last);
         assert!(purged <= last, "the log ends before it begins");
         if let Some(first) = self.tail.first_index() {
             assert!(purged < Some(first), "a purged entry is in memory");

@@ -34,7 +34,8 @@ impl RecoveredLog {
         let purged = layout::read_purged(db)?;
         let durable_committed = marker.data().committed;
         let first_index = next_index(purged);
-        let (mut last, mut sizes) = (purged, LogSizes::default());
+        let mut last = purged;
+        let mut sizes = LogSizes::default();
         for entry in files.entries(first_index..u64::MAX)? {
             let entry = entry?;
             let expected = next_index(last);

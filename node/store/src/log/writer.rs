@@ -90,7 +90,8 @@ impl PurgeState {
     }
 
     fn activate(&mut self, upto: LogPos) {
-        (self.active, self.is_deleting_segments) = (Some(upto), true);
+        self.active = Some(upto);
+        self.is_deleting_segments = true;
         self.pending = self.pending.filter(|target| target.index > upto.index);
     }
 
@@ -196,7 +197,8 @@ impl LogWriter {
 
     /// Writes and syncs the jobs, then passes the same result to every callback.
     fn process_batch(&mut self, jobs: Vec<LogJob>) -> AppendStats {
-        let (mut operations, mut callbacks) = (Vec::new(), Vec::new());
+        let mut operations = Vec::new();
+        let mut callbacks = Vec::new();
         for job in jobs {
             if let LogJob::Write {
                 operation,
@@ -267,7 +269,9 @@ impl LogWriter {
         if let Some(committed) = take_dirty_committed(&shared, self.last) {
             batch.put_committed(committed);
         }
-        let (has_synced, vote, append_stats) = (batch.sync()?, batch.vote, batch.append_stats);
+        let has_synced = batch.sync()?;
+        let vote = batch.vote;
+        let append_stats = batch.append_stats;
         if let Some(vote) = vote {
             shared.marker.save_vote(vote)?;
             shared.memory().vote = Some(vote);

@@ -175,7 +175,8 @@ pub(super) fn write(
         },
     );
     out.write_all(&encode_header(&meta)).map_err(to_error)?;
-    let (mut crc, mut len) = (0, 0);
+    let mut crc = 0;
+    let mut len = 0;
     for (key, value) in rows {
         check_sizes(&key, &value)?;
         let prefix = encode_row_prefix(&key, &value);
@@ -341,12 +342,10 @@ fn read_header(reader: &mut impl Read) -> io::Result<(SnapshotMeta, u32)> {
     let mut prefix = [0; PREFIX_LEN];
     reader.read_exact(&mut prefix)?;
     let mut fields = FieldReader(&prefix);
-    let (magic, version, len, crc) = (
-        fields.array::<8>(),
-        fields.u16(),
-        fields.u32(),
-        fields.u32(),
-    );
+    let magic = fields.array::<8>();
+    let version = fields.u16();
+    let len = fields.u32();
+    let crc = fields.u32();
     if magic.as_ref() != Some(MAGIC) {
         return Err(invalid_data("it is not a curfew snapshot"));
     }
@@ -378,7 +377,8 @@ fn read_row(reader: &mut impl Read, crc: &mut u32) -> io::Result<(Vec<u8>, Vec<u
     let (key_len, value_len) = lens
         .filter(|(key, value)| *key <= ROW_KEY_BYTES_MAX && *value <= ROW_VALUE_BYTES_MAX)
         .ok_or_else(|| invalid_data("a row is too long"))?;
-    let (mut key, mut value) = (vec![0; key_len], vec![0; value_len]);
+    let mut key = vec![0; key_len];
+    let mut value = vec![0; value_len];
     reader.read_exact(&mut key)?;
     reader.read_exact(&mut value)?;
     if prefix != encode_row_prefix(&key, &value) {

@@ -268,7 +268,8 @@ impl VerifiedSnapshots {
 
     /// Verifies the snapshots in `dir`, renames damaged ones, and removes unfinished ones.
     pub fn find_and_verify(dir: &Path) -> Result<Self, OpenError> {
-        let (mut files, mut damaged) = (Vec::new(), Vec::new());
+        let mut files = Vec::new();
+        let mut damaged = Vec::new();
         for path in list_files(dir)? {
             match path.extension().and_then(|extension| extension.to_str()) {
                 Some(disk::TEMP_EXTENSION) => {

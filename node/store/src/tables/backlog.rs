@@ -252,7 +252,8 @@ mod tests {
 
     #[test]
     fn repeated_row_updates_trigger_checkpoint_and_backpressure() {
-        let (mut backlog, value) = (Backlog::default(), Arc::from(vec![0; 1 << 20]));
+        let mut backlog = Backlog::default();
+        let value = Arc::from(vec![0; 1 << 20]);
         for megabytes in 1..=1_024 {
             push_change(&mut backlog, 1, Some(1 << 20), Some(Arc::clone(&value)));
             assert_eq!(backlog.is_checkpoint_due(), megabytes >= 256);

@@ -28,19 +28,20 @@ pub(super) fn write(
     use_blocks: bool,
     produce_rows: impl FnOnce(&mut RowVisitor<'_>) -> Result<(), StoreError>,
 ) -> Result<(usize, u64), StoreError> {
-    let (mut loader, mut block) = (
-        BulkLoader::new(db, UNSYNCED_BYTES_MAX),
-        BlockBuilder::default(),
-    );
+    let mut loader = BulkLoader::new(db, UNSYNCED_BYTES_MAX);
+    let mut block = BlockBuilder::default();
     loader.pad_range_end(BLOCK_KEY_RANGE.1)?;
     loader.pad_range_end(ROW_KEY_RANGE.1)?;
-    let (mut count, mut bytes, mut last_key) = (0, 0, Vec::new());
+    let mut count = 0;
+    let mut bytes = 0;
+    let mut last_key = Vec::new();
     produce_rows(&mut |key, value| {
         if count > 0 && *key <= *last_key {
             return Err(db.corruption_error("its rows are not in key order"));
         }
         key.clone_into(&mut last_key);
-        (count, bytes) = (count + 1, bytes + row::stored_size(key, value.len()));
+        count = count + 1;
+        bytes = bytes + row::stored_size(key, value.len());
         if use_blocks && value.len() <= blocks::VALUE_BYTES_MAX {
             return block.add(&mut loader, key, value);
         }

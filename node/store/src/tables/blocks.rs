@@ -91,9 +91,11 @@ impl Block {
 }
 
 fn decode(body: &[u8]) -> Option<Vec<RowBytes<'_>>> {
-    let (mut reader, mut rows) = (FieldReader(body), Vec::new());
+    let mut reader = FieldReader(body);
+    let mut rows = Vec::new();
     while reader.expect_end().is_none() {
-        let (key_len, value_len) = (reader.u16()?, reader.u16()?);
+        let key_len = reader.u16()?;
+        let value_len = reader.u16()?;
         rows.push((
             reader.bytes(key_len.into())?,
             reader.bytes(value_len.into())?,

@@ -61,7 +61,8 @@ impl Manifest {
         if let Some((run_count, base_applied, meta)) = db.get_decoded(RUNS_KEY, decode_runs)?
             && base_applied == manifest.base_applied
         {
-            (manifest.run_count, manifest.meta) = (run_count, meta);
+            manifest.run_count = run_count;
+            manifest.meta = meta;
         }
         Ok(manifest)
     }
@@ -104,7 +105,8 @@ impl Manifest {
 
 fn decode_runs(body: &[u8]) -> Option<(u32, Option<LogPos>, TablesMeta)> {
     let mut reader = FieldReader(body);
-    let (run_count, base_applied) = (reader.u32()?, row::read_pos(&mut reader)?);
+    let run_count = reader.u32()?;
+    let base_applied = row::read_pos(&mut reader)?;
     let meta = TablesMeta {
         last_applied: row::read_pos(&mut reader)?,
         membership: match reader.0 {

@@ -65,7 +65,8 @@ impl Tables {
             log,
             health,
         });
-        let ((job_tx, job_rx), writer) = (channel(), TableWriter::new(Arc::clone(&state)));
+        let (job_tx, job_rx) = channel();
+        let writer = TableWriter::new(Arc::clone(&state));
         let thread = state
             .health
             .spawn("table-writer", move || writer.run(&job_rx))?;
@@ -166,7 +167,8 @@ impl Tables {
         visit: &mut dyn FnMut(&[u8], &[u8]) -> Result<(), String>,
     ) -> Result<TablesMeta, StoreError> {
         let state = &self.0.state;
-        let (row_store, mut bytes) = (state.row_store(), 0);
+        let row_store = state.row_store();
+        let mut bytes = 0;
         state
             .health
             .fail_on_error(visit_with_read_ahead(&row_store, |key, value| {
@@ -187,7 +189,8 @@ impl Tables {
     /// rejected without effect.
     pub async fn replace(&self, snapshot: SnapshotFile) -> Result<(), StoreError> {
         {
-            let (mut backlog, last) = (self.0.state.backlog(), snapshot.meta().last);
+            let mut backlog = self.0.state.backlog();
+            let last = snapshot.meta().last;
             if backlog.last.map(|queued| queued.index) > last.map(|last| last.index) {
                 return Err(StoreError::Rejected(
                     "the snapshot is older than the tables",
@@ -208,7 +211,8 @@ impl Tables {
         rows: impl Iterator<Item = (Vec<u8>, Vec<u8>)>,
     ) -> Result<(), StoreError> {
         let state = &self.0.state;
-        let (mut row_store, mut backlog) = (state.row_store(), state.backlog());
+        let mut row_store = state.row_store();
+        let mut backlog = state.backlog();
         let needs_rewrite =
             |bytes| row_store.is_oversized(bytes, 0) && !row_store.has_space_for_copy(bytes);
         if !backlog.rows_bytes.is_some_and(needs_rewrite) {
@@ -276,7 +280,8 @@ fn visit_with_read_ahead(
         let (batch_tx, batch_rx) = sync_channel(READ_AHEAD_BATCHES_MAX);
         let reader = scope.spawn(move || {
             // A batch consists of one buffer plus the lengths of its keys and values.
-            let (mut bytes, mut lengths) = (Vec::new(), Vec::new());
+            let mut bytes = Vec::new();
+            let mut lengths = Vec::new();
             let send = |batch| batch_tx.send(batch).map_err(|_| StoreError::Closed);
             row_store.for_each_row(&mut |key, value| {
                 bytes.extend_from_slice(key);

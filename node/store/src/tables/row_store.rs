@@ -215,7 +215,8 @@ impl RowStore {
             .db
             .file_size()?
             .saturating_sub(new_tables.rows_bytes);
-        (self.db, self.manifest) = (new_tables.db.with_dir(&tables_dir), new_tables.manifest);
+        self.db = new_tables.db.with_dir(&tables_dir);
+        self.manifest = new_tables.manifest;
         disk::clean_up_replaced_dir(&tables_dir).map_err(to_error)?;
         self.publish()
     }

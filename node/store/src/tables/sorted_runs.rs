@@ -25,7 +25,8 @@ const UNSYNCED_BYTES_MAX: usize = 256 * 1024;
 /// Writes a run, overwriting any unfinished one. It takes effect only once the manifest includes
 /// it.
 pub(super) fn write(db: &Database, run: u32, changes: &[RowChange<'_>]) -> Result<(), StoreError> {
-    let (mut loader, mut chunk_index) = (BulkLoader::new(db, UNSYNCED_BYTES_MAX), 0);
+    let mut loader = BulkLoader::new(db, UNSYNCED_BYTES_MAX);
+    let mut chunk_index = 0;
     let mut write_chunk = |chunk: &[u8]| {
         let key = chunk_key(run, chunk_index);
         chunk_index += 1;
@@ -183,7 +184,8 @@ impl<'a> RunReader<'a> {
 
     fn read_bytes(&mut self, len: usize) -> Result<&[u8], StoreError> {
         while self.buffer.len() - self.offset < len {
-            let (run, chunk_index) = (self.run, self.next_chunk);
+            let run = self.run;
+            let chunk_index = self.next_chunk;
             let missing_error = || {
                 self.db
                     .corruption_error(format!("piece {chunk_index} of run {run} is missing"))
@@ -194,7 +196,8 @@ impl<'a> RunReader<'a> {
                 .ok_or_else(missing_error)?;
             self.buffer.drain(..self.offset);
             self.buffer.extend_from_slice(&chunk);
-            (self.offset, self.next_chunk) = (0, chunk_index + 1);
+            self.offset = 0;
+            self.next_chunk = chunk_index + 1;
         }
         self.offset += len;
         Ok(&self.buffer[self.offset - len..self.offset])

@@ -187,10 +187,8 @@ fn acknowledged_writes_survive_a_kill() {
 
             let store = test_dir.open().unwrap();
             let LogBounds { last_purged, last } = store.log.bounds();
-            let (first, end) = (
-                last_purged.map_or(0, |purged| purged.index + 1),
-                last.map_or(0, |last| last.index + 1),
-            );
+            let first = last_purged.map_or(0, |purged| purged.index + 1);
+            let end = last.map_or(0, |last| last.index + 1);
             assert!(
                 acked.entry < Some(end),
                 "{acked:?}, and the log ends before {end}"

@@ -59,7 +59,8 @@ fn read_raw_records(test_dir: &TestDir, prefix: u8) -> Vec<(Vec<u8>, Vec<u8>)> {
 /// Creates a store with 210 base rows and one run that changes the first two. Returns the base
 /// rows.
 fn create_base_and_run(test_dir: &TestDir) -> ExpectedRows {
-    let (store, mut base) = (test_dir.open().unwrap(), ExpectedRows::default());
+    let store = test_dir.open().unwrap();
+    let mut base = ExpectedRows::default();
     base.write(&store, filled_rows(0..210, 1, 140));
     base.install_snapshot(&store);
     base.clone()
@@ -118,14 +119,17 @@ fn run_encoding_is_stable() {
 #[test]
 fn churn_does_not_grow_the_tables() {
     for len in [500, 5_000, 50_000] {
-        let (test_dir, peak) = (TestDir::new(), Arc::new(Mutex::new(0)));
-        let (data_dir, shared_peak) = (test_dir.settings().data_dir, Arc::clone(&peak));
+        let test_dir = TestDir::new();
+        let peak = Arc::new(Mutex::new(0));
+        let data_dir = test_dir.settings().data_dir;
+        let shared_peak = Arc::clone(&peak);
         let store = open_with_sync_hook(&test_dir, move |_| {
             let mut peak = shared_peak.lock().unwrap();
             *peak = table_files_size(&data_dir).max(*peak);
             Ok(())
         });
-        let (mut expected, tenth) = (ExpectedRows::default(), 500_000 / len as u64);
+        let mut expected = ExpectedRows::default();
+        let tenth = 500_000 / len as u64;
         assert!(expected.matches_store(&store));
         for step in 0..20_u8 {
             let first = u64::from(step) * tenth;
@@ -168,7 +172,8 @@ fn bloated_file_is_compacted_while_idle() {
 
 #[test]
 fn failed_compaction_loses_nothing() {
-    let (test_dir, (failure_tx, failure_rx)) = (TestDir::new(), channel());
+    let test_dir = TestDir::new();
+    let (failure_tx, failure_rx) = channel();
     let store = open_with_sync_hook(&test_dir, move |dir| {
         if dir.ends_with("tables.part") && fs::metadata(dir.join("db"))?.len() > 1 << 20 {
             failure_tx.send(()).unwrap();
@@ -262,7 +267,8 @@ proptest! {
     #[test]
     fn tables_behave_like_an_ordered_map(writes in prop::collection::vec((prop::collection::vec(any_row_batch(), 1..4), 0..5), 1..12)) {
         let test_dir = TestDir::new();
-        let (mut store, mut expected) = (test_dir.open().unwrap(), ExpectedRows::default());
+        let mut store = test_dir.open().unwrap();
+        let mut expected = ExpectedRows::default();
         for (number, (batches, next_action)) in writes.into_iter().enumerate() {
             expected.write(&store, batches.into_iter().flat_map(|(prefix, first, count, len)| {
                 (first..first + count).map(move |key| Row {

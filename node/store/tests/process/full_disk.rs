@@ -191,10 +191,8 @@ fn append_until_full(store: &OpenStore, mut next_index: u64) -> u64 {
 /// index.
 fn verify_and_purge(store: &OpenStore, acknowledged: u64) -> u64 {
     let LogBounds { last_purged, last } = store.log.bounds();
-    let (first, end) = (
-        last_purged.map_or(0, |purged| purged.index + 1),
-        last.map_or(0, |last| last.index + 1),
-    );
+    let first = last_purged.map_or(0, |purged| purged.index + 1);
+    let end = last.map_or(0, |last| last.index + 1);
     assert!(
         end >= acknowledged,
         "{acknowledged} entries were acknowledged, and the log ends before {end}"

@@ -31,10 +31,8 @@ fn activity_shows_logins_and_logouts() {
         5
     );
     assert_eq!(activity["newest_logins"][0]["session_id"], phone.id);
-    let (user_logout, session_logout) = (
-        &activity["newest_logouts"][0],
-        &activity["newest_logouts"][1],
-    );
+    let user_logout = &activity["newest_logouts"][0];
+    let session_logout = &activity["newest_logouts"][1];
     assert_eq!(
         json!([
             user_logout["scope"],

@@ -51,10 +51,8 @@ fn key_is_shown_once_and_works_until_revoked() {
     let node = node();
     let body = json!({"name": "life-1", "application": "billing", "scopes": ["sessions:read", "sessions:write"], "expires_in_seconds": 3600});
     let response = node.post(KEYS_PATH, &body).expect(201, "");
-    let (id, key) = (
-        response.json_string("/api_key/id"),
-        response.json_string("/key"),
-    );
+    let id = response.json_string("/api_key/id");
+    let key = response.json_string("/key");
     assert!(
         key.starts_with("cfk_") && key.len() == 47,
         "256 random bits with a prefix that secret scanners recognize"
@@ -243,10 +241,8 @@ fn key_can_grant_only_its_own_scopes() {
         )
     };
     for scope in curfew_service::scope::ApiScope::ALL.map(curfew_service::scope::ApiScope::name) {
-        let (name, response) = (
-            format!("granted {scope}"),
-            create(&format!("granted {scope}"), &["sessions:read", scope]),
-        );
+        let name = format!("granted {scope}");
+        let response = create(&format!("granted {scope}"), &["sessions:read", scope]);
         if CALLER_SCOPES.contains(&scope) {
             assert_eq!(
                 response.expect(201, "").json_string("/api_key/created_by"),
@@ -267,10 +263,8 @@ fn key_can_grant_only_its_own_scopes() {
 fn key_cannot_rotate_a_key_with_more_scopes() {
     let node = node();
     let caller = node.create_api_key("rotates", CALLER_SCOPES);
-    let (stronger, weaker) = (
-        node.create_api_key("stronger", &["sessions:read", "admin:keys"]),
-        node.create_api_key("weaker", &["sessions:read"]),
-    );
+    let stronger = node.create_api_key("stronger", &["sessions:read", "admin:keys"]);
+    let weaker = node.create_api_key("weaker", &["sessions:read"]);
     let rotate = |api_key: &NewApiKey| {
         node.request_as(
             &caller.key,

@@ -70,8 +70,10 @@ fn login_value(user: &str) -> String {
 
 #[test]
 fn user_revocation_is_scoped_to_the_application() {
-    let (shop, forum) = (App::with_name("shop-1"), App::with_name("forum-1"));
-    let (shop_session, forum_session) = (shop.create_session("u1"), forum.create_session("u1"));
+    let shop = App::with_name("shop-1");
+    let forum = App::with_name("forum-1");
+    let shop_session = shop.create_session("u1");
+    let forum_session = forum.create_session("u1");
     let body = json!({"user_id": "u1", "reason": "banned"});
     let revocation = forum
         .post("/v1/sessions/revoke", &body)
@@ -99,11 +101,9 @@ fn user_revocation_is_scoped_to_the_application() {
 
 #[test]
 fn operator_can_revoke_a_user_in_all_applications() {
-    let (shop, forum, blog) = (
-        App::with_name("shop-2"),
-        App::with_name("forum-2"),
-        App::with_name("blog-2"),
-    );
+    let shop = App::with_name("shop-2");
+    let forum = App::with_name("forum-2");
+    let blog = App::with_name("blog-2");
     let sessions = [
         shop.create_session("u2"),
         shop.create_session("u2"),
@@ -139,7 +139,8 @@ fn operator_can_revoke_a_user_in_all_applications() {
 
 #[test]
 fn operator_can_revoke_a_user_in_one_application() {
-    let (shop, forum) = (App::with_name("shop-one"), App::with_name("forum-one"));
+    let shop = App::with_name("shop-one");
+    let forum = App::with_name("forum-one");
     shop.create_session("u-one");
     forum.create_session("u-one");
     node().post("/v1/sessions", &json!({"user_id": "u-one"}));
@@ -204,7 +205,8 @@ fn applications_can_share_their_users() {
         node(),
         &json!({"name": "app-3", "shares_users_with": "shop-3"}),
     );
-    let (shop_session, app_session) = (shop.create_session("u3"), app.create_session("u3"));
+    let shop_session = shop.create_session("u3");
+    let app_session = app.create_session("u3");
     let id = shop_session["session"]["session_id"].as_str().unwrap();
     app.get(&format!("/v1/sessions/{id}"))
         .expect(404, "session_not_found");
@@ -232,11 +234,9 @@ fn user_session_limit_applies_per_application() {
     node.request("PATCH", "/admin/v1/policy", Some(&limit))
         .expect(200, "");
     let [shop, forum] = ["shop", "forum"].map(|name| App::add(node, &json!({"name": name})));
-    let (root_session, shop_session, forum_session) = (
-        node.create_session("7"),
-        shop.create_session("7"),
-        forum.create_session("7"),
-    );
+    let root_session = node.create_session("7");
+    let shop_session = shop.create_session("7");
+    let forum_session = forum.create_session("7");
     forum.create_session("7");
     assert_eq!(
         [shop.status(&shop_session), forum.status(&forum_session)],
@@ -401,7 +401,8 @@ fn stored_login_cannot_change_its_user_over_http() {
 
 #[test]
 fn import_skips_users_revoked_in_the_same_application() {
-    let (shop, forum) = (App::with_name("shop-8"), App::with_name("forum-8"));
+    let shop = App::with_name("shop-8");
+    let forum = App::with_name("forum-8");
     let import = |sessions: &[Value]| {
         let body = json!({"application": "shop-8", "source": "old", "sessions": sessions});
         let response = node().post("/admin/v1/sessions/import", &body);

@@ -75,10 +75,8 @@ fn changes_revocations_and_rejections_are_audited() {
         "target": "leeway_seconds", "reason": null, "status": 200, "code": null, "count": 1});
     assert_fields(&change_entry, &expected);
 
-    let (session, key) = (
-        node.create_session("audit-1"),
-        node.create_api_key("auditor", &["sessions:revoke"]),
-    );
+    let session = node.create_session("audit-1");
+    let key = node.create_api_key("auditor", &["sessions:revoke"]);
     let bearer = format!("Bearer {}", key.key);
     let auditor_headers = |id: &'static str| {
         [
@@ -305,7 +303,8 @@ fn revocation_is_audited_even_if_the_client_disconnects() {
     let (node, stopper) = start_node("http-audit-leaving");
     let mut requests = Vec::new();
     for n in 0..20 {
-        let (session, id) = (node.create_session("audit-3"), format!("req-left-{n}"));
+        let session = node.create_session("audit-3");
+        let id = format!("req-left-{n}");
         let body = json!({"session_id": session.id}).to_string();
         let head = format!(
             "POST /v1/sessions/revoke HTTP/1.1\r\nHost: x\r\nAuthorization: Bearer {ROOT_KEY}\r\nX-Request-Id: {id}\r\n"

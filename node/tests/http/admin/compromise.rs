@@ -23,10 +23,8 @@ fn status_with_key(node: HttpNode, key: &str) -> u16 {
 #[test]
 fn secret_replacement_revokes_root_key_sessions_and_api_keys() {
     let (node, stopper) = start_node("http-theft");
-    let (session, key) = (
-        node.create_session("theft-1"),
-        node.create_api_key("theft-1", &["sessions:read"]),
-    );
+    let session = node.create_session("theft-1");
+    let key = node.create_api_key("theft-1", &["sessions:read"]);
     node.post(REPLACE_PATH, &json!({}))
         .expect(400, "invalid_field");
     node.post(REPLACE_PATH, &json!({"root_key_hash": "x"}))

@@ -116,7 +116,8 @@ fn import_does_not_restore_a_revoked_user() {
 #[test]
 fn cli_imports_from_redis() {
     let (source, _stopper) = start_node_with("import-old", with_redis);
-    let (target, dir) = (node(), fresh_dir("import-files"));
+    let target = node();
+    let dir = fresh_dir("import-files");
     target.create_api_key("import-3", &["sessions:read"]);
     let mut redis = source.redis_as(ROOT_KEY);
     let key = |number: usize| format!("sess:import-{number:020}");
@@ -131,10 +132,8 @@ fn cli_imports_from_redis() {
     fs::create_dir_all(&dir).unwrap();
     let file = dir.join("key");
     fs::write(&file, ROOT_KEY).unwrap();
-    let (file, url) = (
-        file.to_str().expect("text"),
-        format!("redis://{}/0", source.redis.expect("the listener is on")),
-    );
+    let file = file.to_str().expect("text");
+    let url = format!("redis://{}/0", source.redis.expect("the listener is on"));
     let admin = format!("http://{}", target.admin);
     let run = |application: &str| {
         let args = [

@@ -51,7 +51,8 @@ fn unforced_rotation_waits_for_the_lead_time() {
     let (node, _stopper) = start_node("http-keys-rotate");
     let session = node.create_session("keys-1");
     let list = node.get("/admin/v1/keys").expect(200, "");
-    let (signer, next) = (kid_in_state(&list, "signing"), kid_in_state(&list, "next"));
+    let signer = kid_in_state(&list, "signing");
+    let next = kid_in_state(&list, "next");
     assert_eq!(
         (list.body["generation"].as_u64(), jwt_kid(&session.jwt)),
         (Some(1), signer.clone())

@@ -22,7 +22,8 @@ fn field_values(list: &Value, name: &str) -> Value {
 
 /// Collects the session IDs from all pages.
 fn list_session_ids(node: HttpNode, query: &str) -> Vec<String> {
-    let (mut ids, mut cursor) = (Vec::new(), String::new());
+    let mut ids = Vec::new();
+    let mut cursor = String::new();
     loop {
         let page = node
             .get(&format!("/admin/v1/sessions?{query}{cursor}"))

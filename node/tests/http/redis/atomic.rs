@@ -50,7 +50,8 @@ fn set_with_get_returns_each_value_once() {
 fn only_one_of_two_conflicting_transactions_commits() {
     let mut clients = clients::<2>();
     for round in 0..ROUNDS {
-        let (key, log) = (new_key(), new_key());
+        let key = new_key();
+        let log = new_key();
         if round % 2 == 0 {
             clients[0].call(&["SET", &key, "0"]);
         }
@@ -61,7 +62,8 @@ fn only_one_of_two_conflicting_transactions_commits() {
             client.call(&["SET", &key, value]);
         }
         let replies = race(&mut clients, [&["EXEC"]; 2]);
-        let (committed, aborted) = ("*2\r\n+OK\r\n+OK\r\n", "*-1\r\n");
+        let committed = "*2\r\n+OK\r\n+OK\r\n";
+        let aborted = "*-1\r\n";
         let winner = if replies[0] == committed { "a" } else { "b" };
         assert!(
             replies == [committed, aborted] || replies == [aborted, committed],
@@ -77,7 +79,9 @@ fn only_one_of_two_conflicting_transactions_commits() {
 #[test]
 fn transaction_with_watch_sees_its_own_writes() {
     let [mut client] = clients();
-    let (watched_key, deleted_key, created_key) = (new_key(), new_key(), new_key());
+    let watched_key = new_key();
+    let deleted_key = new_key();
+    let created_key = new_key();
     client.call(&["SET", &watched_key, "1"]);
     client.call(&["SET", &deleted_key, "1"]);
     client.call(&["WATCH", &watched_key]);

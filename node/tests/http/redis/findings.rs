@@ -6,8 +6,10 @@ use serde_json::json;
 
 #[test]
 fn each_kind_of_rejection_produces_a_finding() {
-    let (mut app, mut other_app) = (TestApp::new("refused"), TestApp::new("unaffected"));
-    let (foreign_key, large_value) = (other_app.store(&json!({})), "x".repeat(70_000));
+    let mut app = TestApp::new("refused");
+    let mut other_app = TestApp::new("unaffected");
+    let foreign_key = other_app.store(&json!({}));
+    let large_value = "x".repeat(70_000);
     app.assert_replies(&[
         ("JSON.GET secret-key", "-ERR unknown command"),
         ("SADD members secret-value", "-ERR SADD is not supported"),
@@ -56,12 +58,11 @@ fn each_kind_of_rejection_produces_a_finding() {
 
 #[test]
 fn restored_login_is_reported_until_fixed() {
-    let (mut app, key) = (TestApp::new("returning"), new_key());
+    let mut app = TestApp::new("returning");
+    let key = new_key();
     app.set_fields(&json!({"user": ["uid"]}));
-    let (save, read) = (
-        format!(r#"SET {key} {{"uid":"ann"}} EX 600"#),
-        format!("GET {key}"),
-    );
+    let save = format!(r#"SET {key} {{"uid":"ann"}} EX 600"#);
+    let read = format!("GET {key}");
     app.assert_replies(&[(&save, OK)]);
     let suggests_new_key = |app: &TestApp| {
         node().get(&app.fields_path()).body["keys"]["proposes_new_key_at_login"].clone()
@@ -151,8 +152,10 @@ fn info_includes_monitoring_statistics() {
 
 #[test]
 fn restored_encrypted_login_is_reported() {
-    let (mut app, key) = (TestApp::new("encrypted"), new_key());
-    let (save, delete) = (format!("SET {key} Zm9vYmFy EX 600"), format!("DEL {key}"));
+    let mut app = TestApp::new("encrypted");
+    let key = new_key();
+    let save = format!("SET {key} Zm9vYmFy EX 600");
+    let delete = format!("DEL {key}");
     let lock = [("SET a.lock Zm9v NX EX 200", OK), ("DEL a.lock", ":1")];
     app.assert_replies(&[lock, lock].concat());
     app.assert_replies(&[(&save, OK)]);
@@ -183,7 +186,8 @@ fn long_lived_lock_is_not_mistaken_for_a_login() {
 
 #[test]
 fn incorrect_new_key_at_login_setting_is_reported() {
-    let (mut app, key) = (TestApp::new("old-keys"), new_key());
+    let mut app = TestApp::new("old-keys");
+    let key = new_key();
     app.set_fields(&json!({"user": ["uid"], "new_key_at_login": true}));
     let save = format!(r#"SET {key} {{"uid":"ann"}} EX 600"#);
     app.assert_replies(&[(&save, OK)]);
@@ -198,7 +202,8 @@ fn incorrect_new_key_at_login_setting_is_reported() {
 
 #[test]
 fn non_session_pattern_matching_logins_is_reported() {
-    let (mut app, key) = (TestApp::new("wide"), new_key());
+    let mut app = TestApp::new("wide");
+    let key = new_key();
     assert!(
         app.redis
             .run("INCR rack::attack:7:ann")
@@ -216,7 +221,8 @@ fn non_session_pattern_matching_logins_is_reported() {
 
 #[test]
 fn django_cached_db_sessions_are_reported() {
-    let (mut app, key) = (TestApp::new("copies"), new_key());
+    let mut app = TestApp::new("copies");
+    let key = new_key();
     let save = |engine| {
         format!(r#"SET :1:django.contrib.sessions.{engine}{key} {{"_auth_user_id":"7"}} EX 600"#)
     };
@@ -233,7 +239,8 @@ fn django_cached_db_sessions_are_reported() {
 
 #[test]
 fn save_that_removes_the_user_is_audited_as_logout() {
-    let (mut app, key) = (TestApp::new("saving-logout"), new_key());
+    let mut app = TestApp::new("saving-logout");
+    let key = new_key();
     app.set_fields(&json!({"user": ["uid"]}));
     app.assert_replies(&[(&format!(r#"SET {key} {{"uid":"ann"}} EX 600"#), OK)]);
     let target = format!(

@@ -10,7 +10,8 @@ const USER_FIELD: &str = "sessionAttr:org.springframework.session.FindByIndexNam
 
 impl TestApp {
     fn spring_login(&mut self, user: &str, at_ms: u64) -> String {
-        let (old_key, key) = (new_key(), new_key());
+        let old_key = new_key();
+        let key = new_key();
         let times =
             format!("creationTime {at_ms} lastAccessedTime {at_ms} maxInactiveInterval 1800");
         self.assert_replies(&[
@@ -30,7 +31,8 @@ fn now_ms() -> u64 {
 
 #[test]
 fn hash_lists_its_fields() {
-    let (mut app, key) = (TestApp::new("lister"), new_key());
+    let mut app = TestApp::new("lister");
+    let key = new_key();
     let [a, one, b, two] = ["a", "1", "b", "2"].map(bulk);
     app.assert_replies(&[
         (&format!("HSET {key} b 2 a 1"), ":2"),

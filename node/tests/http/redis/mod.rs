@@ -101,7 +101,8 @@ fn clients_of_all_frameworks_can_connect() {
 #[test]
 fn replies_match_redis() {
     let mut client = root_client();
-    let (key, other_key) = (new_key(), new_key());
+    let key = new_key();
+    let other_key = new_key();
     let clock = curfew_platform::clock::Clock::system();
     let started = clock.boot();
     for (command, expected) in [
@@ -208,7 +209,8 @@ fn sessions_are_listed_by_pattern() {
         assert_eq!(client.call(&["SET", key, "v"]), "+OK\r\n");
     }
     let pattern = format!("{prefix}:*");
-    let (mut cursor, mut scanned_keys) = ("0".to_owned(), Vec::new());
+    let mut cursor = "0".to_owned();
+    let mut scanned_keys = Vec::new();
     loop {
         let page = client.call(&["SCAN", &cursor, "MATCH", &pattern, "COUNT", "10"]);
         let lines: Vec<_> = page.lines().collect();
@@ -259,7 +261,8 @@ fn pipeline_may_be_split_anywhere() {
 fn pipelined_commands_run_in_order() {
     let mut client = root_client();
     let keys: Vec<_> = (0..300).map(|_| new_key()).collect();
-    let (mut packet, mut expected) = (Vec::new(), String::new());
+    let mut packet = Vec::new();
+    let mut expected = String::new();
     for (number, key) in keys.iter().enumerate() {
         let value = number.to_string();
         for (args, reply) in [
@@ -384,7 +387,8 @@ fn transaction_runs_in_order() {
 
 #[test]
 fn changing_a_watched_key_aborts_the_transaction() {
-    let (mut client, mut other_client) = (root_client(), root_client());
+    let mut client = root_client();
+    let mut other_client = root_client();
     let key = new_key();
     let transact = |client: &mut RedisClient, value: &str| {
         assert_eq!(client.run("MULTI"), "+OK\r\n");
@@ -416,10 +420,8 @@ fn changing_a_watched_key_aborts_the_transaction() {
 #[test]
 fn late_save_with_xx_is_acknowledged_but_dropped() {
     let mut client = root_client();
-    let (key, login) = (
-        new_key(),
-        r#"{"cookie":{},"passport":{"user":"late-change"}}"#,
-    );
+    let key = new_key();
+    let login = r#"{"cookie":{},"passport":{"user":"late-change"}}"#;
     assert_eq!(client.call(&["SET", &key, login]), "+OK\r\n");
     assert_eq!(client.call(&["DEL", &key]), ":1\r\n");
     assert_eq!(client.call(&["SET", &key, login, "XX"]), "+OK\r\n");

@@ -27,7 +27,8 @@ fn revocation_does_not_affect_non_session_keys() {
     let mut app = TestApp::new("accounts");
     let keys = json!({"patterns": ["acc:*"], "exceptions": ["acc:session:*"]});
     app.set_fields(&json!({"user": ["userId"], "plain": keys}));
-    let (account, value) = ("acc:link:0123456789abcdefghij", r#"{"userId":"u1"}"#);
+    let account = "acc:link:0123456789abcdefghij";
+    let value = r#"{"userId":"u1"}"#;
     for key in [account, "acc:session:1", "other:acc:1"] {
         assert_eq!(app.redis.call(&["SET", key, value]), OK);
     }
@@ -142,7 +143,8 @@ fn watch_detects_a_write_to_a_non_session_key() {
 fn changing_patterns_converts_existing_keys() {
     let mut app = TestApp::new("mover");
     app.set_fields(&json!({"user": ["uid"]}));
-    let (ann, bob) = (r#"{"uid":"ann"}"#, r#"{"uid":"bob"}"#);
+    let ann = r#"{"uid":"ann"}"#;
+    let bob = r#"{"uid":"bob"}"#;
     for (key, value) in [("m:ann", ann), ("m:bob", bob), ("m:none", "{}")] {
         assert_eq!(app.redis.call(&["SET", key, value]), OK);
     }
@@ -283,10 +285,8 @@ fn non_session_hash_keeps_its_ttl_type_and_size_limit() {
 
 #[test]
 fn value_that_cannot_become_a_session_can_be_deleted() {
-    let (mut owner, mut other_app) = (
-        TestApp::new("key-owner"),
-        TestApp::with_non_session_keys("stuck", &["contested"]),
-    );
+    let mut owner = TestApp::new("key-owner");
+    let mut other_app = TestApp::with_non_session_keys("stuck", &["contested"]);
     owner.assert_replies(&[("SET contested mine", OK)]);
     other_app.assert_replies(&[("SET contested ours", OK)]);
     node()

@@ -143,7 +143,8 @@ fn login(user: &str) -> Value {
 fn unrecognized_user_field_is_suggested_and_can_be_configured() {
     let mut app = TestApp::new("unseen");
     let fields = json!({"userId": "ann-4711", "userAgent": FIREFOX, "ip": "192.0.2.7"});
-    let (key, _) = (app.store(&fields), app.store(&json!({"cart": 1})));
+    let key = app.store(&fields);
+    let _ = app.store(&json!({"cart": 1}));
     let revocation = app.revoke("ann-4711");
     assert_eq!(revocation["revoked"], 0);
     assert_eq!(
@@ -214,7 +215,8 @@ fn clearing_user_fields_restores_default_detection() {
 
 #[test]
 fn php_can_reuse_a_key_after_deleting_it() {
-    let (mut app, key) = (TestApp::new("php-cache"), new_key());
+    let mut app = TestApp::new("php-cache");
+    let key = new_key();
     for value in ["page|i:1;", "page|i:2;"] {
         app.redis.call(&["SET", &key, value]);
         assert_eq!(app.redis.call(&["GET", &key]), bulk(value));
@@ -225,10 +227,8 @@ fn php_can_reuse_a_key_after_deleting_it() {
 #[test]
 fn flushdb_affects_only_the_selected_database() {
     let mut app = TestApp::new("labels");
-    let (cache_key, moved_key) = (
-        app.store(&json!({"page": 1})),
-        app.store(&json!({"cart": 1})),
-    );
+    let cache_key = app.store(&json!({"page": 1}));
+    let moved_key = app.store(&json!({"cart": 1}));
     app.redis.run("SELECT 1");
     let session = app.store(&json!({"cart": 2}));
     app.redis.call(&[
@@ -254,7 +254,8 @@ fn flushdb_affects_only_the_selected_database() {
 fn ttl_is_honored_or_reported_as_capped() {
     const DAY: i64 = 86_400;
     let mut app = TestApp::new("lifetimes");
-    let (user, guest) = (app.store(&login("ann")), app.store(&json!({"cart": 1})));
+    let user = app.store(&login("ann"));
+    let guest = app.store(&json!({"cart": 1}));
     for (key, requested_days, granted_days) in [
         (&user, 30, 30),
         (&guest, 14, 14),
@@ -280,11 +281,9 @@ fn ttl_is_honored_or_reported_as_capped() {
 #[test]
 fn renamed_login_keeps_its_user() {
     let mut app = TestApp::new("rename");
-    let (value, old, new) = (
-        express_session(&login("ann")),
-        app.store(&login("ann")),
-        new_key(),
-    );
+    let value = express_session(&login("ann"));
+    let old = app.store(&login("ann"));
+    let new = new_key();
     for (from, to) in [(&old, &new), (&new, &old), (&old, &new)] {
         assert_eq!(app.redis.call(&["RENAME", from, to]), OK);
         assert_eq!(app.redis.call(&["GET", to]), bulk(&value));

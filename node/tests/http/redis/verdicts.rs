@@ -36,8 +36,10 @@ fn save_express(key: &str, fields: &str) -> String {
 
 #[test]
 fn fixes_converge_for_a_logout_that_keeps_its_key() {
-    let (mut app, key) = (TestApp::new("keeps-key"), new_key());
-    let (login, logout) = (save_express(&key, r#","userId":7"#), save_express(&key, ""));
+    let mut app = TestApp::new("keeps-key");
+    let key = new_key();
+    let login = save_express(&key, r#","userId":7"#);
+    let logout = save_express(&key, "");
     app.expect_verdict(&["logins_missing"]);
     app.assert_replies(&[(&login, OK)]);
     assert!(
@@ -91,7 +93,8 @@ fn safe_application_stays_safe_when_everyone_has_logged_out() {
 
 #[test]
 fn php_application_is_warned_before_a_logout_is_undone() {
-    let (mut app, key) = (TestApp::new("rereads"), new_key());
+    let mut app = TestApp::new("rereads");
+    let key = new_key();
     app.set_fields(&json!({"user": ["uid"]}));
     let login = format!(r#"SETEX {key} 1440 uid|s:3:"ada";"#);
     app.assert_replies(&[(&login, OK)]);
@@ -112,12 +115,11 @@ fn php_application_is_warned_before_a_logout_is_undone() {
 
 #[test]
 fn lockout_is_reported_even_if_no_user_is_visible() {
-    let (mut app, key) = (TestApp::new("locked-out"), new_key());
+    let mut app = TestApp::new("locked-out");
+    let key = new_key();
     app.set_fields(&json!({"new_key_at_login": true}));
-    let (save, read) = (
-        format!(r#"SET {key} {{"nonce":1}} EX 600"#),
-        format!("GET {key}"),
-    );
+    let save = format!(r#"SET {key} {{"nonce":1}} EX 600"#);
+    let read = format!("GET {key}");
     app.assert_replies(&[(&save, OK)]);
     node()
         .post("/v1/sessions/revoke", &json!({"application": app.name}))

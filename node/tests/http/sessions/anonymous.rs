@@ -16,10 +16,8 @@ fn anonymous_session_has_no_jwt() {
     let has_jwt =
         |body: &Value| ["session_jwt", "jwt_expires_at"].map(|name| body.get(name).is_some());
     assert_eq!(has_jwt(&create_response.body), [false, false]);
-    let (id, token) = (
-        create_response.json_string("/session/session_id"),
-        create_response.json_string("/session_token"),
-    );
+    let id = create_response.json_string("/session/session_id");
+    let token = create_response.json_string("/session_token");
     let credential = json!({"session_token": token});
     // The second response comes from the cache.
     for _ in 0..2 {

@@ -31,13 +31,12 @@ fn forward_auth(node: HttpNode, headers: &[(&str, &str)]) -> HttpResponse {
 
 #[test]
 fn custom_token_works_on_every_route() {
-    let (node, token) = (node(), "own-1.k7Qm2xZp9LwR4tYv8BnC");
+    let node = node();
+    let token = "own-1.k7Qm2xZp9LwR4tYv8BnC";
     let login = create_with_token(node, "own-token-1", token).expect(201, "");
     assert_eq!(login.body["session_token"], token);
-    let (id, credential) = (
-        login.json_string("/session/session_id"),
-        json!({"session_token": token}),
-    );
+    let id = login.json_string("/session/session_id");
+    let credential = json!({"session_token": token});
     let auth_response = node.authenticate(&credential).expect(200, "");
     assert_eq!(auth_response.body["session_jwt"], login.body["session_jwt"]);
     let explanation = node
@@ -66,14 +65,16 @@ fn custom_token_works_on_every_route() {
 
 #[test]
 fn token_belongs_to_one_active_session() {
-    let (node, token) = (node(), "own-2.k7Qm2xZp9LwR4tYv8BnC");
+    let node = node();
+    let token = "own-2.k7Qm2xZp9LwR4tYv8BnC";
     let body = json!({"user_id": "own-token-2", "session_token": token});
     let create = || {
         let key = [("Idempotency-Key", "own-token-2-start")];
         node.request_with_headers("POST", "/v1/sessions", &key, Some(&body))
             .expect(201, "")
     };
-    let (first, retry) = (create(), create());
+    let first = create();
+    let retry = create();
     assert_eq!(retry.header("idempotency-replayed"), Some("true"));
     assert_eq!(retry.body["session_token"], token);
     assert_eq!(
@@ -112,7 +113,8 @@ fn invalid_custom_tokens_get_specific_errors() {
 
 #[test]
 fn forward_auth_accepts_framework_cookies() {
-    let (node, id) = (node(), "own5GzQoI0jwk7Qm2xZp9LwR");
+    let node = node();
+    let id = "own5GzQoI0jwk7Qm2xZp9LwR";
     create_with_token(node, "own-token-5", &format!("sess:{id}")).expect(201, "");
     let check = |cookie: &str, extra_headers: &[(&str, &str)]| {
         let headers = [

@@ -173,10 +173,8 @@ fn devices_are_scoped_to_the_application() {
 #[test]
 fn audit_log_records_the_calling_session() {
     let node = node();
-    let (current, other) = (
-        node.create_session("devices-7"),
-        node.create_session("devices-7"),
-    );
+    let current = node.create_session("devices-7");
+    let other = node.create_session("devices-7");
     revoke_devices(node, &current, &json!({"session_id": other.id}));
     revoke_devices(node, &current, &json!({"others": true}));
     let mut audit_entries = Vec::new();

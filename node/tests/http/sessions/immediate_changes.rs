@@ -32,10 +32,8 @@ fn create_admin_session(node: HttpNode, user: &str) -> HttpSession {
 fn change_events_reach_only_subscribers_that_support_them() {
     let (node, _stopper) = start_node("http-change-feed");
     let session = create_admin_session(node, "ada");
-    let (mut new_stream, mut legacy_stream) = (
-        EventStream::open(node, "?ack=1", CHANGE_SCOPE_HEADER),
-        EventStream::open(node, "?ack=1", ""),
-    );
+    let mut new_stream = EventStream::open(node, "?ack=1", CHANGE_SCOPE_HEADER);
+    let mut legacy_stream = EventStream::open(node, "?ack=1", "");
     let update = demote_to_guest(node, &session, &json!({}));
     assert_eq!(update["session"]["claims"], json!({"role": "guest"}));
     assert_eq!(update["older_verifiers"], 1, "{update}");

@@ -69,10 +69,8 @@ fn every_response_includes_the_actor() {
 #[test]
 fn impersonation_is_revoked_with_the_staff_session() {
     let node = node();
-    let (staff, user) = (
-        node.create_session("acting-staff-2"),
-        node.create_session("acting-2"),
-    );
+    let staff = node.create_session("acting-staff-2");
+    let user = node.create_session("acting-2");
     let impersonation = impersonate(node, "acting-2", &staff).body;
     let body = json!({"user_id": "acting-staff-2", "reason": "left the company"});
     let revocation = node.post("/v1/sessions/revoke", &body).expect(200, "");
@@ -102,10 +100,8 @@ fn impersonation_is_revoked_with_the_staff_session() {
 #[test]
 fn user_can_see_and_revoke_an_impersonation() {
     let node = node();
-    let (staff, user) = (
-        node.create_session("acting-staff-3"),
-        node.create_session("acting-3"),
-    );
+    let staff = node.create_session("acting-staff-3");
+    let user = node.create_session("acting-3");
     let impersonation = impersonate(node, "acting-3", &staff).body;
     let token = impersonation["session_token"].as_str().expect("a token");
     let list = node

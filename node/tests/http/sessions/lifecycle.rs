@@ -145,8 +145,8 @@ fn revocation_selects_a_session_or_a_user() {
             "logout"
         );
     }
-    let (exempt_session, other_session) =
-        (node.create_session("life-3"), node.create_session("life-3"));
+    let exempt_session = node.create_session("life-3");
+    let other_session = node.create_session("life-3");
     let response = node
         .post(
             "/v1/sessions/revoke",
@@ -184,11 +184,9 @@ fn issued_before_revokes_only_older_sessions() {
             .expect(200, "")
             .json_string("/session/started_at")
     };
-    let (old_session, exempt_session, other_user) = (
-        node.create_session("life-older"),
-        node.create_session("life-older"),
-        node.create_session("life-other"),
-    );
+    let old_session = node.create_session("life-older");
+    let exempt_session = node.create_session("life-older");
+    let other_user = node.create_session("life-other");
     // Repeat until a session starts in a later millisecond.
     let new_session = loop {
         let session = node.create_session("life-older");

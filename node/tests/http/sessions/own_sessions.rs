@@ -20,10 +20,8 @@ fn create_key(node: HttpNode, name: &str, own_sessions: bool) -> NewApiKey {
 #[test]
 fn restricted_key_sees_only_its_own_sessions() {
     let node = node();
-    let (restricted, unrestricted) = (
-        create_key(node, "own bound", true),
-        create_key(node, "own free", false),
-    );
+    let restricted = create_key(node, "own bound", true);
+    let unrestricted = create_key(node, "own free", false);
     let start = |key: &NewApiKey| {
         node.request_as(
             &key.key,
@@ -34,7 +32,8 @@ fn restricted_key_sees_only_its_own_sessions() {
         .expect(201, "")
         .body
     };
-    let (own_session, other_session) = (start(&restricted), start(&unrestricted));
+    let own_session = start(&restricted);
+    let other_session = start(&unrestricted);
     let request = |key: &NewApiKey, method: &str, path: &str, body: Option<&Value>| {
         node.request_as(&key.key, method, path, body)
     };
@@ -164,10 +163,8 @@ fn restricted_key_sees_only_its_own_sessions() {
 #[test]
 fn revoking_by_application_revokes_all_its_sessions() {
     let node = node();
-    let (leaked_key, other_key) = (
-        create_key(node, "own leaked", false),
-        create_key(node, "own other", false),
-    );
+    let leaked_key = create_key(node, "own leaked", false);
+    let other_key = create_key(node, "own other", false);
     let start = |key: &NewApiKey, user: usize| {
         let body = json!({"user_id": format!("own-2-{user}")});
         node.request_as(&key.key, "POST", "/v1/sessions", Some(&body))

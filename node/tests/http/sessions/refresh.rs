@@ -68,7 +68,9 @@ fn rotation_is_opt_in_and_idempotent() {
 fn concurrent_refreshes_and_lost_responses_are_not_treated_as_reuse() {
     let mut current = refresh_token(&log_in());
     for _ in 0..3 {
-        let (lost, slow, fast) = (rotate(&current), rotate(&current), rotate(&current));
+        let lost = rotate(&current);
+        let slow = rotate(&current);
+        let fast = rotate(&current);
         assert!(lost != slow && slow != fast);
         for new_token in [&fast, &slow, &fast] {
             let response = refresh(new_token).expect(200, "");
@@ -84,10 +86,8 @@ fn concurrent_refreshes_and_lost_responses_are_not_treated_as_reuse() {
 #[test]
 fn stolen_token_rotated_in_parallel_is_detected() {
     let login = log_in();
-    let (owner, attacker) = (
-        rotate(&refresh_token(&login)),
-        rotate(&refresh_token(&login)),
-    );
+    let owner = rotate(&refresh_token(&login));
+    let attacker = rotate(&refresh_token(&login));
     let attacker = rotate(&attacker);
     refresh(&owner).expect(401, "refresh_token_reused");
     refresh(&attacker).expect(401, "session_revoked");

@@ -8,10 +8,8 @@ use serde_json::{Value, json};
 use test_support::http::HttpResponse;
 
 fn put(node: HttpNode, id: &str, extra_headers: &[(&str, &str)], data: &[u8]) -> HttpResponse {
-    let (path, bearer) = (
-        format!("/v1/sessions/{id}/data"),
-        format!("Bearer {ROOT_KEY}"),
-    );
+    let path = format!("/v1/sessions/{id}/data");
+    let bearer = format!("Bearer {ROOT_KEY}");
     let headers = [&[("Authorization", bearer.as_str())], extra_headers].concat();
     send(node.api, "PUT", &path, &headers, data)
 }
@@ -57,7 +55,8 @@ fn data_writes_honor_preconditions() {
 
 #[test]
 fn data_size_is_limited_by_the_policy() {
-    let (node, at_limit) = (node(), vec![0xff; 65_536]);
+    let node = node();
+    let at_limit = vec![0xff; 65_536];
     let body = json!({"user_id": "data-2", "data": STANDARD.encode(&at_limit)});
     let session = node.create_session_with(&body);
     put(node, &session.id, &[], &at_limit).expect(204, "");

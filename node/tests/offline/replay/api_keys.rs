@@ -50,8 +50,11 @@ impl ApiKeys {
             expires_at,
             created_by,
         } = create.clone();
-        let (previous, rotated_at, last_used_at) = (None, None, None);
-        let (created_at, created_by) = (now, created_by);
+        let previous = None;
+        let rotated_at = None;
+        let last_used_at = None;
+        let created_at = now;
+        let created_by = created_by;
         self.keys.push(ApiKey {
             index,
             id,

@@ -546,7 +546,8 @@ impl Generator<'_> {
 
     fn logout(&self) -> Option<ProviderLogout> {
         let record = self.pick(self.state.providers())?;
-        let (provider, user_id) = (&record.provider, self.user());
+        let provider = &record.provider;
+        let user_id = self.user();
         let sid = self.one_in(3).then(|| self.name("sid"));
         Some(ProviderLogout {
             provider: record.index,

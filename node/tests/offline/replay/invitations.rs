@@ -25,7 +25,8 @@ impl Invitations {
         if self.0.iter().any(|invitation| invitation.id == id) {
             return Outcome::Rejected(Rejection::AlreadyInUse(()));
         }
-        let (created_at, expires_at) = (now, now.plus_ms(ttl_ms));
+        let created_at = now;
+        let expires_at = now.plus_ms(ttl_ms);
         self.0.push(Invitation {
             index,
             id,

@@ -157,11 +157,12 @@ impl ModelKeyring {
             .expect("a signing key always exists");
         // The last JWT expires after the staleness bound, its TTL, the leeway, and 10 seconds of
         // clock skew. These logs always use the minimum exchange window of one hour.
-        let (stale_ms, leeway) = (active.max_staleness_ms(now), active.leeway_seconds(now));
+        let stale_ms = active.max_staleness_ms(now);
+        let leeway = active.leeway_seconds(now);
         let expires_at =
             now.plus_ms(stale_ms + 1000 * (signer.max_jwt_ttl_seconds + leeway) + 10_000);
-        (signer.signed_until, signer.deadlines) =
-            (Some(now), Some((expires_at, expires_at.plus_ms(3_600_000))));
+        signer.signed_until = Some(now);
+        signer.deadlines = Some((expires_at, expires_at.plus_ms(3_600_000)));
         self.promote_next_key(now, active);
         self.finish_update(now, Some(&rotate.next.kid))
     }
@@ -243,7 +244,8 @@ impl ModelKeyring {
         let next = self
             .find_by_state("next")
             .expect("a next key always exists");
-        (next.signs_from, next.max_jwt_ttl_seconds) = (Some(now), active.policy.jwt_ttl_seconds);
+        next.signs_from = Some(now);
+        next.max_jwt_ttl_seconds = active.policy.jwt_ttl_seconds;
     }
 
     fn finish_update(&mut self, now: Timestamp, new_kid: Option<&str>) -> Outcome {

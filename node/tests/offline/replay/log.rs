@@ -508,7 +508,8 @@ impl LogBuilder {
 
     /// Picks an impersonator's session. It is usually active, but may have ended or been deleted.
     fn pick_impersonator(&self, pick: &Index) -> Option<SessionId> {
-        let (state, now) = (&self.state, self.state.last_applied_at());
+        let state = &self.state;
+        let now = self.state.last_applied_at();
         let sessions = (1..=state.last_applied()).filter_map(|rev| state.session_by_rev(rev));
         let can_impersonate = |session: &Arc<Session>| {
             session.user_id.is_some()
@@ -706,7 +707,8 @@ impl LogBuilder {
                     .chain(["unknown".to_owned()])
                     .collect::<Vec<_>>();
                 let next = new_key(&self.new_kid(), SigningKeyState::Next(()));
-                let (generation, kid) = (self.generation(*stale), pick.get(&kids).clone());
+                let generation = self.generation(*stale);
+                let kid = pick.get(&kids).clone();
                 Command::WithdrawSigningKey(WithdrawSigningKey {
                     generation,
                     kid,
@@ -819,7 +821,8 @@ fn invitation_command(action: InvitationAction, id: u8, uses: u64, ttl_ms: u64) 
 }
 
 fn api_key_command(now: Timestamp, action: ApiKeyAction, id: u8, hash: u8, ms: u64) -> Command {
-    let (id, hash) = (ApiKeyId([id; 12]), SecretHash([hash; 32]));
+    let id = ApiKeyId([id; 12]);
+    let hash = SecretHash([hash; 32]);
     match action {
         ApiKeyAction::Create => Command::CreateApiKey(CreateApiKey {
             id,

@@ -452,7 +452,8 @@ impl Model {
                 }),
             };
             let session = self.sessions.get_mut(&rev).expect("session exists");
-            (session.end, session.record.ended) = (Some(end.clone()), Some(end));
+            session.end = Some(end.clone());
+            session.record.ended = Some(end);
         }
         let actor_session = actor
             .as_ref()
@@ -556,7 +557,8 @@ impl Model {
                     index,
                     cause: EndCause::Revoked(details),
                 };
-                (session.end, session.record.ended) = (Some(end.clone()), Some(end));
+                session.end = Some(end.clone());
+                session.record.ended = Some(end);
             }
         }
     }

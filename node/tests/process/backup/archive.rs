@@ -112,7 +112,8 @@ fn archive_gap_blocks_restore_until_node_repairs_it() {
 
     let segments = files_with_extension(&archive, "segment");
     let last = segments.last().unwrap();
-    let (wrong_segment, intact) = (fs::read(&segments[0]).unwrap(), fs::read(last).unwrap());
+    let wrong_segment = fs::read(&segments[0]).unwrap();
+    let intact = fs::read(last).unwrap();
     for (bytes, problem) in [
         (&wrong_segment[..], "does not match its name"),
         (&intact[..intact.len() - 1], "is incomplete"),
@@ -239,7 +240,8 @@ fn ca_or_secret_rotation_triggers_backup() {
     node.run(&["secret", "rewrap"], 0);
     drop(node);
 
-    let (_node, file) = (start(&new_secret), destination.dir.path("new.secret"));
+    let _node = start(&new_secret);
+    let file = destination.dir.path("new.secret");
     fs::write(&file, new_secret).expect("write file");
     fs::set_permissions(&file, fs::Permissions::from_mode(0o600)).expect("a private file");
     wait_until("the new secret alone opens the newest backup", || {

@@ -76,7 +76,8 @@ fn older_formats_restore_only_active_credentials() {
 fn incomplete_revocation_log_is_rejected() {
     let (destination, _) = copy_sample("level-22-backups");
     let log = files_with_extension(&destination.backups.join("revocations"), "ended");
-    let (first, last) = (&log[0], &log[log.len() - 1]);
+    let first = &log[0];
+    let last = &log[log.len() - 1];
     let intact = [first, last].map(|file| fs::read(file).unwrap());
     let assert_rejected = |problem| {
         let output = destination.restore("new", &["--yes"], false);
@@ -123,11 +124,9 @@ fn restore_warns_about_incomplete_exports_from_older_releases() {
     let reply = destination.call_redis(&create_api_key(&old, "shop"), "SET key value EX 9999");
     assert_eq!(reply, "+OK");
     let path = |name| destination.dir.path(name);
-    let (backup, export, secret) = (
-        destination.back_up(&old),
-        path("export"),
-        path("old/cluster.secret"),
-    );
+    let backup = destination.back_up(&old);
+    let export = path("export");
+    let secret = path("old/cluster.secret");
     let files = ["--backup", path_str(&backup), "--out", path_str(&export)];
     old.run(
         &[&["revocations", "export", "--once"][..], &files].concat(),
@@ -136,7 +135,8 @@ fn restore_warns_about_incomplete_exports_from_older_releases() {
     let released = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/released");
     let [old_backup, old_export, old_secret] = [".backup", ".export", "/cluster.secret"]
         .map(|suffix| released.join(format!("level-21{suffix}")));
-    let (old_cli_export, new_cli_export) = (path("by-old"), path("by-new"));
+    let old_cli_export = path("by-old");
+    let new_cli_export = path("by-new");
     copy_export(&export, &old_cli_export, false);
     copy_export(&old_export, &new_cli_export, true);
 

@@ -48,10 +48,8 @@ impl Destination {
 
     /// Waits until all writes are archived, then asserts how many sessions a restore would keep.
     pub(super) fn wait_until_archived(&self, node: &LocalNode, expected_sessions: u64) {
-        let (id, last_index) = (
-            cluster_id(node),
-            status(node)["node"]["digest"]["index"].as_u64(),
-        );
+        let id = cluster_id(node);
+        let last_index = status(node)["node"]["digest"]["index"].as_u64();
         assert!(last_index.is_some());
         wait_until("the writes are archived", || {
             let head = fs::File::open(self.archive_dir(&id).join("head")).expect("a head");
@@ -119,7 +117,8 @@ impl Destination {
 
     #[track_caller]
     pub(super) fn restore(&self, name: &str, extra_args: &[&str], succeeds: bool) -> String {
-        let (data_dir, secret) = (self.dir.path(name), self.dir.path("old/cluster.secret"));
+        let data_dir = self.dir.path(name);
+        let secret = self.dir.path("old/cluster.secret");
         let args = [
             "restore",
             path_str(&self.backups),

@@ -35,14 +35,13 @@ const SHOP_API_KEY: &str = "cfk_ruEnppRzvvTr3KypmoRmp3W0OUYiQWkyEpkCGShDH_Y";
 #[test]
 fn restore_invalidates_old_session_credentials() {
     let dir = TestDir::new();
-    let (old_dir, backup) = (dir.path("old"), dir.path("state.backup"));
+    let old_dir = dir.path("old");
+    let backup = dir.path("state.backup");
     let node = serve(&old_dir);
     let root_file = old_dir.join("root.key");
     let root = ApiClient::root(&node);
-    let (api, admin) = (
-        format!("http://{}", node.api),
-        format!("http://{}", node.admin),
-    );
+    let api = format!("http://{}", node.api);
+    let admin = format!("http://{}", node.admin);
     let target = [
         "--url",
         &api,
@@ -245,12 +244,10 @@ fn backup_from_older_release_restores_with_sessions() {
 #[test]
 fn passphrase_backup_restores_without_old_secret() {
     let dir = TestDir::new();
-    let (old_dir, new_dir, backup, passphrase) = (
-        dir.path("old"),
-        dir.path("new"),
-        dir.path("state.backup"),
-        dir.path("passphrase"),
-    );
+    let old_dir = dir.path("old");
+    let new_dir = dir.path("new");
+    let backup = dir.path("state.backup");
+    let passphrase = dir.path("passphrase");
     fs::write(&passphrase, "correct horse battery staple\n").expect("write file");
     let node = serve(&old_dir);
     let root_key = old_dir.join("root.key");
@@ -302,10 +299,8 @@ fn passphrase_backup_restores_without_old_secret() {
 #[test]
 fn restored_node_requires_same_cluster_secret_env_var() {
     let dir = TestDir::new();
-    let (data_dir, secret) = (
-        dir.path("data"),
-        fs::read_to_string(RELEASED_SECRET).expect("the secret"),
-    );
+    let data_dir = dir.path("data");
+    let secret = fs::read_to_string(RELEASED_SECRET).expect("the secret");
     let with_secret = || {
         let mut command = curfew();
         command.env("CURFEW_CLUSTER_SECRET", &secret);
@@ -336,7 +331,8 @@ fn restored_node_requires_same_cluster_secret_env_var() {
 #[test]
 fn failed_restore_creates_no_data_dir() {
     let dir = TestDir::new();
-    let (data_dir, file) = (dir.path("data"), dir.path("state.backup"));
+    let data_dir = dir.path("data");
+    let file = dir.path("state.backup");
     let intact = fs::read(RELEASED_BACKUP).expect("the backup");
     let mut corrupt = intact.clone();
     let middle = corrupt.len() / 2;
@@ -361,11 +357,10 @@ fn failed_restore_creates_no_data_dir() {
         assert!(output.contains(expected_error), "{output}");
         assert!(!data_dir.exists(), "{expected_error}");
     }
-    let (settings, secret) = (
-        dir.path("curfew.toml"),
-        dir.data_dir_with_secret("secrets", Path::new(RELEASED_SECRET))
-            .join("cluster.secret"),
-    );
+    let settings = dir.path("curfew.toml");
+    let secret = dir
+        .data_dir_with_secret("secrets", Path::new(RELEASED_SECRET))
+        .join("cluster.secret");
     fs::write(
         &settings,
         format!("[cluster]\nissuer = 'https://other.example'\nsecret_file = {secret:?}"),
@@ -405,7 +400,8 @@ fn failed_restore_creates_no_data_dir() {
 #[test]
 fn first_scheduled_backup_runs_immediately() {
     let dir = TestDir::new();
-    let (data_dir, backup_dir) = (dir.path("data"), dir.path("backups"));
+    let data_dir = dir.path("data");
+    let backup_dir = dir.path("backups");
     fs::create_dir(&backup_dir).expect("create directory");
     let mut command = curfew();
     command

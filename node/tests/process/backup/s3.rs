@@ -37,7 +37,8 @@ impl S3Server {
         if test_support::skip_unless_installed(&[&program]) {
             return None;
         }
-        let (host, port) = (address.ip().to_string(), address.port().to_string());
+        let host = address.ip().to_string();
+        let port = address.port().to_string();
         let process = Process::spawn(clean_command(program).args(["-H", &host, "-p", &port]));
         let response = HttpConnection::open(address).request("PUT", "/backups", b"");
         response.expect("a response").expect(200, "");
@@ -89,13 +90,12 @@ fn backs_up_to_and_restores_from_s3() {
     let Some(s3) = S3Server::start(&dir) else {
         return;
     };
-    let (old_dir, new_dir, backup) = (
-        dir.path("old"),
-        dir.path("new"),
-        "s3://backups/curfew/state.backup",
-    );
+    let old_dir = dir.path("old");
+    let new_dir = dir.path("new");
+    let backup = "s3://backups/curfew/state.backup";
     let node = s3.start_node(&s3.endpoint(), &old_dir);
-    let (admin, root_key) = (format!("http://{}", node.admin), old_dir.join("root.key"));
+    let admin = format!("http://{}", node.admin);
+    let root_key = old_dir.join("root.key");
     let backup_args = [
         "backup",
         "--out",
@@ -133,7 +133,8 @@ fn backs_up_to_and_restores_from_s3() {
         output.contains("\"sessions_that_stay\":1")
     });
     assert!(node.terminate().success());
-    let (with_sessions, secret) = (dir.path("with-sessions"), old_dir.join("cluster.secret"));
+    let with_sessions = dir.path("with-sessions");
+    let secret = old_dir.join("cluster.secret");
     let restore = [
         "restore",
         "s3://backups/daily",
@@ -228,7 +229,8 @@ fn stalled_put_is_retried() {
     let Some(s3) = S3Server::start(&dir) else {
         return;
     };
-    let (stall_put, data_dir) = (Arc::new(AtomicBool::new(false)), dir.path("node"));
+    let stall_put = Arc::new(AtomicBool::new(false));
+    let data_dir = dir.path("node");
     let proxy = unreliable_proxy(s3.address, stall_put.clone());
     let node = s3.start_node(&format!("http://{proxy}"), &data_dir);
     stall_put.store(true, Ordering::SeqCst);

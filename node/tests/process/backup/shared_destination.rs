@@ -136,7 +136,8 @@ fn empty_cluster_is_reported_and_not_restored_by_default() {
 fn only_authentic_marker_fences_replaced_cluster() {
     let destination = Destination::new();
     let old = destination.start_node("old", "7");
-    let (old_id, [token, _]) = (cluster_id(&old), old.root().create_session("ada"));
+    let old_id = cluster_id(&old);
+    let [token, _] = old.root().create_session("ada");
     let marker = destination.archive_dir(&old_id).join("replaced");
     assert!(
         destination

@@ -41,7 +41,9 @@ impl Fixture {
     }
 
     fn with_settings(settings: &[(&str, &str)]) -> Self {
-        let (pki, redis, sentinel) = (TestPki::new(), free_address(), free_address());
+        let pki = TestPki::new();
+        let redis = free_address();
+        let sentinel = free_address();
         let mut command = curfew();
         command
             .envs(settings.iter().copied())
@@ -49,7 +51,8 @@ impl Fixture {
             .env("CURFEW__SENTINEL__LISTEN", sentinel.to_string())
             .env("CURFEW__REDIS__CERTIFICATE_FILE", pki.path("server.pem"))
             .env("CURFEW__REDIS__PRIVATE_KEY_FILE", pki.path("server.key"));
-        let (node, key) = (pki.start_node(command), String::new());
+        let node = pki.start_node(command);
+        let key = String::new();
         let mut fixture = Self {
             node,
             pki,
@@ -88,7 +91,8 @@ impl Fixture {
             key,
             ..
         } = self;
-        let (api, file) = (self.node.api, self.pki.path("shop.env"));
+        let api = self.node.api;
+        let file = self.pki.path("shop.env");
         let lines = format!(
             "export CURFEW_URL=\"https://{api}\"\nCURFEW_API_KEY='{key}'\nCURFEW_AUDIENCE=shop\nCURFEW_CA_FILE=ca.pem\n\
              REDIS_URL=rediss://:{key}@{redis}\nREDIS_SENTINELS={sentinel}\nREDIS_SENTINEL_NAME=curfew\n{overrides}\n"
@@ -144,7 +148,8 @@ fn doctor_detects_application_misconfigurations() {
         key,
         ..
     } = &fixture;
-    let (api, admin) = (fixture.node.api, fixture.node.admin);
+    let api = fixture.node.api;
+    let admin = fixture.node.admin;
     fs::write(fixture.pki.path("other.pem"), new_ca().1).expect("write file");
     let reader_key = fixture.post(
         "api-keys",
@@ -155,7 +160,8 @@ fn doctor_detects_application_misconfigurations() {
         "api-keys",
         &json!({"name": "wide", "scopes": scopes, "expires_in_seconds": 3_600}),
     );
-    let (closed_port, localhost_address) = (free_address(), format!("localhost:{}", api.port()));
+    let closed_port = free_address();
+    let localhost_address = format!("localhost:{}", api.port());
     for (overrides, code, names) in [
         (String::new(), 0, ""),
         (
@@ -398,7 +404,8 @@ fn certificate_findings_track_validity_period() {
         (now - day, now + 90 * day, diagnosis(0, "")),
     ] {
         let mut params = rcgen::CertificateParams::new(["127.0.0.1".to_owned()]).expect("a name");
-        (params.not_before, params.not_after) = (from, until);
+        params.not_before = from;
+        params.not_after = until;
         fixture.pki.issue_from_params(&params);
         wait_until(&format!("the status has {expected:?}"), || {
             parse_diagnosis(&fixture.run_on_node_host(&["cluster", "status", "--json"])) == expected
@@ -422,7 +429,8 @@ fn doctor_detects_sentinel_advertising_closed_port() {
 #[test]
 fn doctor_trusts_cluster_ca_automatically() {
     let dir = tempfile::tempdir().expect("create temp directory");
-    let (data_dir, mut command) = (dir.path().join("data"), curfew());
+    let data_dir = dir.path().join("data");
+    let mut command = curfew();
     command
         .env("CURFEW__NODE__TLS", "true")
         .env("CURFEW__REDIS__LISTEN", free_address().to_string())

@@ -35,7 +35,8 @@ fn each_readiness_finding_clears_after_its_fix() {
     wait_until("the node has seen its key", || {
         node.finding("root_key_in_data")
     });
-    let (save_dir, key) = (dir.path("saved"), node.root().key);
+    let save_dir = dir.path("saved");
+    let key = node.root().key;
     let inside_data_dir = node.node.data_dir.join("saved");
     assert!(
         node.run(&["secret", "save", "--out", path_str(&inside_data_dir)], 2)
@@ -128,7 +129,8 @@ fn doctor_reports_missing_api_key() {
 fn unreachable_issuer_is_reported_after_restore() {
     let dir = TestDir::new();
     let old = LocalNode::start(&dir, "old", &[]);
-    let (issuer, backup) = (format!("http://{}", old.node.api), dir.path("backup"));
+    let issuer = format!("http://{}", old.node.api);
+    let backup = dir.path("backup");
     old.run(&["policy", "set", &format!("issuer={issuer}")], 0);
     old.run(&["backup", "--out", path_str(&backup)], 0);
     let data_dir = dir.data_dir_with_secret("new", &old.node.data_dir.join("cluster.secret"));

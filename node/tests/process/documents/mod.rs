@@ -454,10 +454,8 @@ fn check_page(page: &str) -> Result<(), String> {
     }
     let mut sandbox = Sandbox::new();
     if !PAGES_THAT_START_NODES.contains(&page) {
-        let (page, mut cluster_setup) = (
-            "docs/run/cluster.md",
-            self::runnable_sections("docs/run/cluster.md"),
-        );
+        let page = "docs/run/cluster.md";
+        let mut cluster_setup = self::runnable_sections("docs/run/cluster.md");
         cluster_setup
             .retain(|section| section.heading == "Form a cluster from configuration files");
         check_sections(page, cluster_setup, &mut sandbox)?;
@@ -473,7 +471,8 @@ fn documented_commands_produce_documented_output() {
     if TcpListener::bind("127.0.0.2:0").is_err() {
         return test_support::skip("this system has only one loopback address");
     }
-    let (pages, failures) = (Mutex::new(pages()), Mutex::new(String::new()));
+    let pages = Mutex::new(pages());
+    let failures = Mutex::new(String::new());
     let next_page = || pages.lock().expect("no thread panics").pop();
     thread::scope(|scope| {
         for _ in 0..CONCURRENT_PAGES {

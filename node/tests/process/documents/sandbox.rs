@@ -232,8 +232,9 @@ impl Sandbox {
     /// Runs each command in a block on the machines listed in its comment, and checks the output
     /// against `expected`.
     pub(super) fn run(&mut self, block: &str, expected: Option<&CodeBlock>) -> Result<(), String> {
-        let (commands, mut transcript, mut has_background_process) =
-            (split_commands(block), String::new(), false);
+        let commands = split_commands(block);
+        let mut transcript = String::new();
+        let mut has_background_process = false;
         // Validate all commands before running any.
         commands
             .iter()

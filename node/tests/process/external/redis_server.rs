@@ -196,7 +196,9 @@ fn replies_to_random_commands_match_redis() {
     if test_support::skip_unless_installed(&["redis-server"]) {
         return;
     }
-    let (dir, curfew_address, redis_address) = (TestDir::new(), free_address(), free_address());
+    let dir = TestDir::new();
+    let curfew_address = free_address();
+    let redis_address = free_address();
     let _redis = Process::spawn(
         Command::new("redis-server")
             .args(["--bind", "127.0.0.1", "--save", ""])
@@ -236,14 +238,12 @@ fn replies_to_random_commands_match_redis() {
             ["+OK\r\n"; 2]
         );
         let now_seconds = Clock::system().wall_ms() / 1000;
-        let (mut generator, mut history) = (
-            CommandGenerator {
-                state: seed,
-                ttl_counter: 0,
-                now_seconds,
-            },
-            Vec::new(),
-        );
+        let mut generator = CommandGenerator {
+            state: seed,
+            ttl_counter: 0,
+            now_seconds,
+        };
+        let mut history = Vec::new();
         for _ in 0..COMMANDS_PER_ROUND {
             let template = generator.one_of(&templates);
             let args = generator.expand_template(template);

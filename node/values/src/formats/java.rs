@@ -181,7 +181,8 @@ impl<'a> JavaStream<'a, '_> {
         read_content: fn(&mut Self, usize, GroupId) -> Option<Value<'a>>,
     ) -> Option<Handle<'a>> {
         let class = self.read_class()?;
-        let (handle, group) = (self.handles.len(), self.next_id);
+        let handle = self.handles.len();
+        let group = self.next_id;
         self.next_id += 1;
         self.handles.push(Handle::Value(Value::Group(group)));
         self.handles[handle] = Handle::Value(read_content(self, class, group)?);

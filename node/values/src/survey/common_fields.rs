@@ -118,7 +118,8 @@ fn strip_application_prefix(path: &str) -> Option<String> {
         .trim_start_matches(SPRING_ATTRIBUTE_PREFIX)
         .trim_start_matches('_');
     let end = (path.find(['_', '-', '.'])).or_else(|| path.find(char::is_uppercase))?;
-    let (prefix, rest) = (normalize(&path[..end]), normalize(&path[end..]));
+    let prefix = normalize(&path[..end]);
+    let rest = normalize(&path[end..]);
     let allowed_prefixes = if prefix == "*" {
         "auth"
     } else {

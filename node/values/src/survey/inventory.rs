@@ -53,7 +53,8 @@ impl FieldInventory {
     fn add_layer(&mut self, fields: &Fields, start: GroupId, path: Vec<String>, layer: usize) {
         self.has_more |= fields.is_incomplete();
         let mut groups = VecDeque::from([(path, start)]);
-        let (mut texts, mut seen) = (Vec::new(), BTreeSet::new());
+        let mut texts = Vec::new();
+        let mut seen = BTreeSet::new();
         while let Some((parent, group)) = groups.pop_front() {
             let mut is_declared = false;
             for (index, (name, value)) in fields.matching(group, "", "").enumerate() {

@@ -224,10 +224,8 @@ impl Survey {
             return path.join(".");
         }
         let names = path.iter().enumerate().map(|(depth, name)| {
-            let (count, parent_count) = (
-                self.session_count(&path[..=depth]),
-                self.session_count(&path[..depth]),
-            );
+            let count = self.session_count(&path[..=depth]);
+            let parent_count = self.session_count(&path[..depth]);
             let is_common = count >= 2 && count * 10 >= parent_count;
             let is_known =
                 is_framework_name(name.as_bytes()) || common_fields::is_common_name(name);

@@ -51,7 +51,8 @@ pub(super) fn propose(groups: &[KeyGroup], shown_count: usize) -> NonSessionProp
     });
     let is_non_session: Vec<_> = is_non_session.collect();
 
-    let (mut proposed, mut exceptions) = (Vec::new(), BTreeSet::new());
+    let mut proposed = Vec::new();
+    let mut exceptions = BTreeSet::new();
     for (group, _) in shown
         .iter()
         .zip(&is_non_session)

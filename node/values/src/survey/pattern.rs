@@ -34,7 +34,8 @@ struct WordUsage<'k> {
 impl<'k> PrefixWords<'k> {
     /// Collects the words that start nearly all keys, or the keys of several users.
     pub(super) fn learn(keys: impl Iterator<Item = (&'k [u8], Option<&'k str>)>) -> Self {
-        let (mut usages, mut total) = (BTreeMap::<_, WordUsage>::new(), 0);
+        let mut usages = BTreeMap::<_, WordUsage>::new();
+        let mut total = 0;
         let mut user_words = BTreeSet::new();
         for (key, user) in keys {
             total += 1;
@@ -99,7 +100,8 @@ impl<'k> PrefixWords<'k> {
         if segment.contains(&b'@') {
             return 0;
         }
-        let (mut known_len, mut offset) = (0, 0);
+        let mut known_len = 0;
+        let mut offset = 0;
         for piece in segment
             .split_inclusive(|byte| is_separator(*byte))
             .take(WORDS_MAX)

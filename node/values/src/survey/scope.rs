@@ -49,7 +49,8 @@ impl<'s> Scope<'s> {
                 .unwrap_or(|_| false)
         };
         let is_single = subgroups.len() == 1;
-        let (mut sessions, mut others) = (Vec::new(), Vec::new());
+        let mut sessions = Vec::new();
+        let mut others = Vec::new();
         for (group, is_non_session) in subgroups {
             if (is_single || !is_non_session) && is_session(&group) {
                 sessions.push(group);

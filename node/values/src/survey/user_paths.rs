@@ -19,7 +19,8 @@ pub(super) struct UserProposal<'s> {
 
 /// Returns the best path first, followed by the paths that other sessions use instead.
 pub(super) fn propose<'s>(sessions: impl Iterator<Item = &'s KeySample>) -> Vec<UserProposal<'s>> {
-    let (mut by_path, mut has_logins) = (BTreeMap::<_, Vec<_>>::new(), false);
+    let mut by_path = BTreeMap::<_, Vec<_>>::new();
+    let mut has_logins = false;
     for session in sessions {
         has_logins |= session.has_login;
         for field in &session.candidates {

@@ -7,7 +7,8 @@ use super::{find_user, sample};
 #[test]
 fn finds_user_after_deeply_nested_data() {
     let deep = |start: &[u8], open: &[u8], inner: &[u8], close: &[u8], end: &[u8]| {
-        let (open, close) = (open.repeat(20_000), close.repeat(20_000));
+        let open = open.repeat(20_000);
+        let close = close.repeat(20_000);
         [start, &open, inner, &close, end].concat()
     };
     let passport = br#","passport":{"user":7}}"#;

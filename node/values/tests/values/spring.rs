@@ -61,17 +61,16 @@ fn hash_encoding_round_trips() {
 fn reads_and_advances_java_and_json_timestamps() {
     let java = (sample("time.java-stream"), sample("interval.java-stream"));
     for (time, idle) in [java, (TIME_MS.to_string().into_bytes(), b"1800".to_vec())] {
-        let (last, idle) = (
-            ("lastAccessedTime", &time[..]),
-            ("maxInactiveInterval", &idle[..]),
-        );
+        let last = ("lastAccessedTime", &time[..]);
+        let idle = ("maxInactiveInterval", &idle[..]);
         let first = hash(&[("creationTime", &time), last, idle]);
         assert_eq!(first.spring_idle_ms(), Some(1_800_000));
         assert_eq!(first.spring_touch_time_ms(), None);
         assert!(!first.is_spring_update());
         assert!(hash(&[last, idle, ("sessionAttr:a", b"")]).is_spring_update());
         for (ms, expected) in [(TIME_MS - 1, TIME_MS), (TIME_MS + 999, TIME_MS + 999)] {
-            let (mut buffer, mut renewal) = (Vec::new(), hash(&[last]));
+            let mut buffer = Vec::new();
+            let mut renewal = hash(&[last]);
             renewal.advance_spring_access(ms, &mut buffer);
             assert_eq!(renewal.spring_touch_time_ms(), Some(expected));
             assert_eq!(renewal.0[last.0.as_bytes()].len(), time.len());
@@ -149,7 +148,8 @@ fn remember_me_is_detected_only_by_token_class() {
 
 #[test]
 fn principal_name_attribute_overrides_security_context() {
-    let (context, java) = (sample("spring6-user.json"), sample("text.java-stream"));
+    let context = sample("spring6-user.json");
+    let java = sample("text.java-stream");
     for (name, user) in [
         (&java[..], "value"),
         (b"\"ada\"", "ada"),

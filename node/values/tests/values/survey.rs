@@ -39,7 +39,8 @@ fn survey_proposes_paths_and_hides_data() {
 
 #[test]
 fn proposes_every_field_needed_to_find_users() {
-    let (common, rare) = (r#"{"userId":7,"uid":1}"#, r#"{"user":{"id":8}}"#);
+    let common = r#"{"userId":7,"uid":1}"#;
+    let rare = r#"{"user":{"id":8}}"#;
     let report = survey([common, common, common, rare, r#"{"username":"typed"}"#]);
     assert_eq!(report.user_fields, ["userId", "user.id"]);
 }

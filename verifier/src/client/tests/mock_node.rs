@@ -82,7 +82,8 @@ impl MockNode {
         let shared = state.clone();
         std::thread::spawn(move || {
             for socket in listener.incoming() {
-                let (socket, state) = (socket.unwrap(), shared.clone());
+                let socket = socket.unwrap();
+                let state = shared.clone();
                 std::thread::spawn(move || serve(socket, &state));
             }
         });
@@ -99,7 +100,8 @@ impl MockNode {
 
     pub(super) fn set_health(&self, health: MockHealth) {
         let mut state = self.state();
-        (state.health, state.health_changed_us) = (health, state.clock.boot_us());
+        state.health = health;
+        state.health_changed_us = state.clock.boot_us();
     }
 
     pub(super) fn set_heartbeat_interval(&self, interval: Duration) {
@@ -339,7 +341,8 @@ fn heartbeat_event(state: &NodeState) -> String {
 fn read_request(reader: &mut BufReader<TcpStream>) -> Option<MockRequest> {
     let mut line = String::new();
     reader.read_line(&mut line).ok().filter(|len| *len > 0)?;
-    let (mut headers, mut length) = (String::new(), 0);
+    let mut headers = String::new();
+    let mut length = 0;
     loop {
         let mut header = String::new();
         reader.read_line(&mut header).ok().filter(|len| *len > 0)?;

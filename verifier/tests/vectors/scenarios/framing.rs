@@ -197,7 +197,8 @@ fn malformed_event_closes_stream(builder: &mut ScenarioBuilder) {
             .revocation_event(&[revocation(101, 0, RETENTION_MS, scope)])
     };
     let bob = json!({"scope": "session", "session_id": session_id(2), "user_id": "bob"});
-    let (valid_event, heartbeat) = (revocations(&bob), A.at_index(101).heartbeat(100));
+    let valid_event = revocations(&bob);
+    let heartbeat = A.at_index(101).heartbeat(100);
     let malformed_events = [
         revocations(&json!({"scope": "planet", "user_id": "bob"})),
         revocations(&json!({"scope": "session", "session_id": "ses_2", "user_id": "bob"})),
@@ -243,7 +244,8 @@ fn stream_must_start_with_hello(builder: &mut ScenarioBuilder) {
     builder.bootstrap(&A);
     for nth in 0..4 {
         builder.at(builder.now_ms() + 1_000);
-        let (nonce, ms) = (builder.send_request(), builder.now_ms());
+        let nonce = builder.send_request();
+        let ms = builder.now_ms();
         let hello = A.hello(ms, Some(&nonce));
         let text = match nth {
             0 => A.heartbeat(ms) + &hello,

@@ -123,10 +123,8 @@ fn each_key_accepts_only_its_algorithm(builder: &mut ScenarioBuilder) {
             .into_iter()
             .filter(|other| other.alg() != key.alg())
         {
-            let (name, alg) = (
-                format!("{}-as-{}", key.kid(), other.kid()),
-                json!(other.alg()).to_string(),
-            );
+            let name = format!("{}-as-{}", key.kid(), other.kid());
+            let alg = json!(other.alg()).to_string();
             // Sign with `key`, but claim the other key's `alg`, and then both its `alg` and `kid`.
             builder.add_jwts(&[(
                 &name,

@@ -50,11 +50,9 @@ const INTEGER_MAX_PLUS_ONE: &str = "9007199254740993";
 /// A session revocation. The given fields, as raw JSON, replace the default ones or are appended.
 fn revocation(session: u8, fields: &[(&str, &str)]) -> String {
     let quoted = |text: String| format!("\"{text}\"");
-    let (id, at, until) = (
-        quoted(session_id(session)),
-        quoted(format_timestamp(0)),
-        quoted(format_timestamp(RETENTION_MS)),
-    );
+    let id = quoted(session_id(session));
+    let at = quoted(format_timestamp(0));
+    let until = quoted(format_timestamp(RETENTION_MS));
     let mut defaults = vec![
         ("index", "101"),
         ("scope", "\"session\""),
@@ -116,8 +114,9 @@ fn nested_arrays(depth: usize) -> String {
 fn json_is_parsed_strictly(builder: &mut ScenarioBuilder) {
     builder.bootstrap(&A);
     // The event, its array, and the revocation already use three nesting levels.
-    let (deepest, too_deep, very_deep) =
-        (nested_arrays(13), nested_arrays(14), nested_arrays(2_000));
+    let deepest = nested_arrays(13);
+    let too_deep = nested_arrays(14);
+    let very_deep = nested_arrays(2_000);
     for field in [
         ("scope", r#""later","scope":"session""#),
         ("sc\\u006fpe", r#""session""#),
@@ -135,7 +134,8 @@ fn json_is_parsed_strictly(builder: &mut ScenarioBuilder) {
     ] {
         expect_rejected(builder, &event(&[field]));
     }
-    let (bob, valid_event) = (revocation(2, &[]), event(&[]));
+    let bob = revocation(2, &[]);
+    let valid_event = event(&[]);
     let values = format!(
         r#"[101,"session","{}",null,null,null,null,null,"{}","{}"]"#,
         session_id(2),
@@ -167,7 +167,8 @@ fn json_is_parsed_strictly(builder: &mut ScenarioBuilder) {
 
 fn integers_must_be_canonical(builder: &mut ScenarioBuilder) {
     builder.bootstrap(&A);
-    let (valid_event, heartbeat) = (event(&[]), A.at_index(101).heartbeat(0));
+    let valid_event = event(&[]);
+    let heartbeat = A.at_index(101).heartbeat(0);
     let huge = "18446744073709551616";
     for invalid in [
         "101.0",

@@ -188,9 +188,12 @@ fn add_out_of_range_signatures(builder: &mut ScenarioBuilder) {
     let decode = |text: &str| URL_SAFE_NO_PAD.decode(text).expect("valid base64url");
     let jwt = builder.signer.sign(&valid_jwt());
     let (signed, signature) = jwt.rsplit_once('.').expect("a JWT has a signature");
-    let (signature, order, zero) = (decode(signature), decode(P256_ORDER), [0_u8; 32]);
+    let signature = decode(signature);
+    let order = decode(P256_ORDER);
+    let zero = [0_u8; 32];
     let (valid_r, valid_s) = signature.split_at(32);
-    let (order, zero) = (order.as_slice(), zero.as_slice());
+    let order = order.as_slice();
+    let zero = zero.as_slice();
     for (r_name, r) in [("zero", zero), ("order", order), ("valid", valid_r)] {
         for (s_name, s) in [("zero", zero), ("order", order), ("valid", valid_s)] {
             if (r_name, s_name) != ("valid", "valid") {
@@ -259,7 +262,8 @@ fn invalid_headers(builder: &mut ScenarioBuilder) {
 }
 
 fn ambiguous_json(builder: &mut ScenarioBuilder) {
-    let (signer, key) = (builder.signer.clone(), Key::First);
+    let signer = builder.signer.clone();
+    let key = Key::First;
     let good_header = r#"{"alg":"ES256","typ":"at+jwt","kid":"k1"}"#;
     let good_claims = {
         let claims: Vec<String> = valid_jwt()
@@ -460,7 +464,8 @@ fn invalid_claims(builder: &mut ScenarioBuilder) {
 }
 
 fn json_edge_cases(builder: &mut ScenarioBuilder) {
-    let (fits, too_large) = ("9".repeat(308), "9".repeat(309));
+    let fits = "9".repeat(308);
+    let too_large = "9".repeat(309);
     let long_fraction = format!("0.{}1", "0".repeat(5_000));
     let names: Vec<String> = (0..40).map(|nth| format!("\"n{nth}\":0")).collect();
     let many_fields = format!("{{{}}}", names.join(","));
@@ -553,7 +558,9 @@ fn error_precedence(builder: &mut ScenarioBuilder) {
         .signer
         .sign(&Jwt::with_key(Key::Second, "ada", 1, 10));
     let parts: Vec<&str> = unknown_key_jwt.split('.').collect();
-    let (header, payload, signature) = (parts[0], parts[1], parts[2]);
+    let header = parts[0];
+    let payload = parts[1];
+    let signature = parts[2];
     for (name, payload, signature) in [
         ("unknown-kid-no-payload", "", signature),
         ("unknown-kid-payload-unused-bits", "e31", signature),

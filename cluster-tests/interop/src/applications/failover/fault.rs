@@ -64,10 +64,8 @@ impl Role {
             Self::Leader => node,
             Self::Follower => node % 3 + 1,
         };
-        let (path, body) = (
-            "/admin/v1/cluster/leader/transfer",
-            json!({"node_id": leader}),
-        );
+        let path = "/admin/v1/cluster/leader/transfer";
+        let body = json!({"node_id": leader});
         wait_until(&format!("node {leader} leads"), || {
             if cluster.wait_all_fresh() == leader {
                 return Ok(());

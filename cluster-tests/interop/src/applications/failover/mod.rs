@@ -78,7 +78,8 @@ pub(super) fn run(
     plan: FailoverPlan,
     on_result: &mut impl FnMut(&str, &ExampleResult),
 ) {
-    let (mut haproxy, mut users) = (None, Vec::new());
+    let mut haproxy = None;
+    let mut users = Vec::new();
     for application in applications {
         let name = title(application);
         let mut config = ServerConfig::new(cluster, &dir.join(&name), application);
@@ -183,7 +184,8 @@ impl Drop for StopOnDrop<'_> {
 
 /// Starts HAProxy with the unmodified example configuration.
 fn start_haproxy(cluster: &TestCluster) -> Result<(ChildGuard, SocketAddr), ExampleResult> {
-    let (mut command, listen) = (Command::new(find_program("haproxy")?), free_address());
+    let mut command = Command::new(find_program("haproxy")?);
+    let listen = free_address();
     let key = create_scoped_key(cluster, "haproxy-redis", "haproxy", &["sessions:read"]);
     command
         .args(["-f", HAPROXY_FILE])

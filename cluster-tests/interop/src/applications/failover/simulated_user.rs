@@ -139,8 +139,9 @@ impl<'a> SimulatedUser<'a> {
     /// Returns the longest gap between successful page loads, and all errors.
     fn reload_until_stopped(&mut self, progress: &Progress) -> (Duration, Vec<String>) {
         let since = |us| Duration::from_micros(clock::now_us() - us);
-        let (mut gap, mut failures, mut last_success_us) =
-            (Duration::ZERO, Vec::new(), clock::now_us());
+        let mut gap = Duration::ZERO;
+        let mut failures = Vec::new();
+        let mut last_success_us = clock::now_us();
         while !progress.must_stop.load(Ordering::Relaxed) {
             let start_us = clock::now_us();
             let page = self.reload();
@@ -186,7 +187,8 @@ impl<'a> SimulatedUser<'a> {
             self.problems.push(problem);
         }
         let impacts = self.impacts.iter().map(|(fault, impact)| {
-            let (seconds, failed) = (impact.gap.as_secs_f64(), impact.failed_pages);
+            let seconds = impact.gap.as_secs_f64();
+            let failed = impact.failed_pages;
             format!("{fault:?} {seconds:.1} s, {failed} failed; ")
         });
         let title = super::title(self.config.application);

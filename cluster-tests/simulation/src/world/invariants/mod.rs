@@ -59,7 +59,8 @@ pub(super) fn check_lease(node: &Node) {
 /// Waits for a read barrier, and checks that it covers all previously applied entries and took at
 /// least one round trip.
 pub(super) async fn checked_barrier(node: &Node) -> Result<(), BarrierError> {
-    let (start_ms, round_trip_ms) = (now_ms(), min_round_trip_ms(node));
+    let start_ms = now_ms();
+    let round_trip_ms = min_round_trip_ms(node);
     let required_index = recorder::with(|recorder| recorder.applied.index_before(u64::MAX));
     let index = node.cluster.barrier().await?;
     let rule = "G2: a barrier misses an entry that was applied before it began";

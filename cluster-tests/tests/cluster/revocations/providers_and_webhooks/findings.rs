@@ -27,7 +27,8 @@ fn incomplete_provider_setup_raises_findings() {
     shop.wait_for_findings(&["logins_missing"]);
     shop.update_provider(&settings);
 
-    let (user, token) = (new_user(), new_key());
+    let user = new_user();
+    let token = new_key();
     let mut value = login_value(&user, 0);
     value["login"] = json!({"raw": shop.provider.id_token(SHOP, &user, &user)});
     shop.redis_command(1, &["SET", &token, &value.to_string()]);
@@ -61,10 +62,8 @@ fn incomplete_provider_setup_raises_findings() {
         (json!("paused"), "signals_stopped"),
         (json!({"status": "enabled"}), "healthy"),
     ] {
-        let (api, token) = (
-            shop.cluster.api(2),
-            shop.provider.stream_updated_token(SHOP, &status),
-        );
+        let api = shop.cluster.api(2);
+        let token = shop.provider.stream_updated_token(SHOP, &status);
         expect_status(202, || MockProvider::push_signal(&api, SHOP, &token));
         shop.wait_for_findings(&[finding]);
     }
@@ -74,15 +73,12 @@ fn incomplete_provider_setup_raises_findings() {
 fn rejected_provider_logout_raises_a_finding() {
     let shop = Shop::launch_with(IDLE_SCENARIO, 1);
     shop.revoke_by_logout(1);
-    let (api, login) = (shop.cluster.api(1), shop.start_session(1));
-    let (claims, key) = (
-        shop.provider.logout_claims(SHOP, &login.user, None),
-        shop.provider.key(),
-    );
-    let (valid, mut forged) = (
-        key.sign("logout+jwt", &claims),
-        key.sign("logout+jwt", &claims),
-    );
+    let api = shop.cluster.api(1);
+    let login = shop.start_session(1);
+    let claims = shop.provider.logout_claims(SHOP, &login.user, None);
+    let key = shop.provider.key();
+    let valid = key.sign("logout+jwt", &claims);
+    let mut forged = key.sign("logout+jwt", &claims);
     forged.replace_range(forged.rfind('.').expect("a signature").., ".AAAA");
     for (name, token, status) in [("typo", &valid, 404), (SHOP, &forged, 400)] {
         shop.wait_for_findings(&["healthy"]);
@@ -106,7 +102,8 @@ fn rejected_provider_logout_raises_a_finding() {
 #[test]
 fn provider_keys_url_may_differ_from_issuer() {
     let shop = Shop::launch_with(IDLE_SCENARIO, 1);
-    let (internal_url, issuer) = (shop.provider.issuer(), "https://outside.invalid");
+    let internal_url = shop.provider.issuer();
+    let issuer = "https://outside.invalid";
     let mut body = json!({"name": "inner", "issuer": issuer, "client_id": SHOP});
     body["metadata_url"] = json!(format!("{internal_url}/.well-known/openid-configuration"));
     let rejection = shop.post_admin("providers", &body, 400);
@@ -114,7 +111,8 @@ fn provider_keys_url_may_differ_from_issuer() {
         expect_string(&rejection["detail"]).contains("specifies a different issuer"),
         "{rejection}"
     );
-    (body["metadata_url"], body["keys_url"]) = (Value::Null, json!(format!("{internal_url}/keys")));
+    body["metadata_url"] = Value::Null;
+    body["keys_url"] = json!(format!("{internal_url}/keys"));
     body["signals_audience"] = json!(SHOP);
     shop.post_admin("providers", &body, 201);
 
@@ -126,10 +124,8 @@ fn provider_keys_url_may_differ_from_issuer() {
         expect_string(&shop.post_api(1, "/v1/sessions", &login_request, 201)["session_token"]);
     // Backdate the logout token by a second, as Zitadel does.
     claims["iat"] = json!(claims["iat"].as_i64().expect("a time") - 1);
-    let (api, logout) = (
-        shop.cluster.api(1),
-        shop.provider.key().sign("logout+jwt", &claims),
-    );
+    let api = shop.cluster.api(1);
+    let logout = shop.provider.key().sign("logout+jwt", &claims);
     expect_status(200, || MockProvider::push_logout(&api, "inner", &logout));
     shop.authenticate(
         1,

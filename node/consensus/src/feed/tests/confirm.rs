@@ -92,10 +92,8 @@ async fn confirm_waits_only_for_lagging_verifiers() {
     let revoked = node.revoke_new_session();
     // An entry without revocations.
     let entry = node.apply_and_publish(start_command(test_session_id(77)));
-    let (_non_verifier, _resumed) = (
-        node.subscribe(Some(0)),
-        node.subscribe_verifier(Some(revoked), StaleMode::FailClosed),
-    );
+    let _non_verifier = node.subscribe(Some(0));
+    let _resumed = node.subscribe_verifier(Some(revoked), StaleMode::FailClosed);
     let report = node
         .hub
         .confirm(

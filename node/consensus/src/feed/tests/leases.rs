@@ -461,7 +461,9 @@ proptest! {
     /// session, and counts each one once.
     #[test]
     fn leases_match_the_model(steps in arb_steps()) {
-        let (mut leases, mut model, mut now) = (new_leases(), Vec::new(), at(60_000));
+        let mut leases = new_leases();
+        let mut model = Vec::new();
+        let mut now = at(60_000);
         for step in &steps {
             apply_step(&mut model, &mut leases, step, &mut now);
             let LeaseStep::Confirm { required_index, waited_ms } = step else { continue };
@@ -486,7 +488,9 @@ proptest! {
     /// Evictions must never cause `Complete` to be reported too early.
     #[test]
     fn evicted_leases_are_not_treated_as_expired(steps in arb_steps(), closed_max in 0usize..3) {
-        let (mut leases, mut model, mut now) = (Leases::new(at(0), closed_max), Vec::new(), at(60_000));
+        let mut leases = Leases::new(at(0), closed_max);
+        let mut model = Vec::new();
+        let mut now = at(60_000);
         for step in &steps {
             apply_step(&mut model, &mut leases, step, &mut now);
             if let LeaseStep::Confirm { required_index, .. } = step

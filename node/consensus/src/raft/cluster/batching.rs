@@ -55,8 +55,8 @@ impl DeliveryTracker {
 
 impl InFlightBatch {
     pub(super) fn new() -> (Self, DeliveryGuard, BatchGuard) {
-        let ((deliveries, delivery_guard), (sender, results)) =
-            (DeliveryTracker::new(), oneshot::channel());
+        let (deliveries, delivery_guard) = DeliveryTracker::new();
+        let (sender, results) = oneshot::channel();
         (
             Self {
                 results,
@@ -84,7 +84,8 @@ mod tests {
     #[tokio::test]
     async fn next_batch_waits_until_all_results_are_delivered() {
         let (batch, first, batch_guard) = InFlightBatch::new();
-        let (second, mut wait) = (first.clone(), pin!(batch.wait_for_delivery()));
+        let second = first.clone();
+        let mut wait = pin!(batch.wait_for_delivery());
         drop((batch_guard, first));
         assert!(wait.as_mut().now_or_never().is_none());
         drop(second);

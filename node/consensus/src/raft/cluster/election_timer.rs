@@ -27,7 +27,8 @@ const LEARNER_FAILOVER_ROUND_TRIPS: u64 = 12;
 /// Returns openraft's timer configuration. Members do not vote during the leader lease, so the
 /// lease must not exceed the shortest election timeout.
 pub(crate) fn timer_config(settings: &ConsensusSettings) -> Config {
-    let (min, max) = (settings.election_min_ms, settings.election_max_ms);
+    let min = settings.election_min_ms;
+    let max = settings.election_max_ms;
     let lease = (max + min).min(WAN_LEASE_MS).max(max);
     Config {
         heartbeat_interval: settings.heartbeat_ms,
@@ -141,7 +142,8 @@ const fn election_timeout_ms(
 
 /// Triggers an election whenever the timer expires. Runs until openraft stops.
 pub(crate) async fn run(local: Arc<LocalNode>, leadership: Arc<Leadership>) {
-    let (local_id, mut timer) = (local.node_id(), ElectionTimer::new());
+    let local_id = local.node_id();
+    let mut timer = ElectionTimer::new();
     while let Some(state) = local
         .read_raft_state(move |raft_state| ElectionState::new(raft_state, local_id))
         .await
@@ -183,7 +185,8 @@ mod tests {
             (0..2_000).map(move |jitter| election_timeout_ms((150, 300), allowance, rank, jitter))
         };
         let wan = (extra_timeout_ms(240), extra_timeout_ms(240) + 480);
-        let (first, second) = (timeouts(wan, Some(0)).max(), timeouts(wan, Some(1)).min());
+        let first = timeouts(wan, Some(0)).max();
+        let second = timeouts(wan, Some(1)).min();
         assert!(first.unwrap() + 240 < second.unwrap());
         assert!(
             timeouts((0, 0), Some(0)).eq(timeouts((0, 0), Some(4))),

@@ -299,7 +299,8 @@ impl Cluster {
     /// known yet.
     #[must_use]
     pub fn has_other_members(&self) -> Option<bool> {
-        let (local, members) = (&self.0.local, self.0.local.members());
+        let local = &self.0.local;
+        let members = self.0.local.members();
         let was_removed = || {
             members
                 .iter()

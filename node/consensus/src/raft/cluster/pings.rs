@@ -27,8 +27,10 @@ const WARN_AFTER_INTERVALS: u32 = 20;
 /// Pings the members until shutdown. Pings run concurrently, so an unresponsive member does not
 /// delay the others.
 pub(crate) async fn run(local: Arc<LocalNode>, calls: Arc<PeerCalls>) {
-    let (mut tick, mut pings) = (ticker(PING_INTERVAL), FuturesUnordered::new());
-    let (mut in_flight, mut missed_intervals) = (BTreeSet::new(), BTreeMap::new());
+    let mut tick = ticker(PING_INTERVAL);
+    let mut pings = FuturesUnordered::new();
+    let mut in_flight = BTreeSet::new();
+    let mut missed_intervals = BTreeMap::new();
     let ping = async |id| {
         let pong = calls.ping(id).await;
         let placement = pong.and_then(|pong| pong.leader_rank);

@@ -119,10 +119,8 @@ pub(crate) async fn check_active_secret(
     reads: &Reads,
     monitor: &MemberMonitor,
 ) -> Result<MemberSecretIds, RewrapError> {
-    let (member_secrets, secret_id) = (
-        check_members_have_secret(local, reads, monitor).await?,
-        local.secret.first_id(),
-    );
+    let member_secrets = check_members_have_secret(local, reads, monitor).await?;
+    let secret_id = local.secret.first_id();
     let mismatched = members_using_other_secret(&member_secrets, &secret_id);
     if mismatched.is_empty() {
         Ok(member_secrets)

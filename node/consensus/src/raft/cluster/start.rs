@@ -233,7 +233,8 @@ fn engine_config(settings: &ConsensusSettings) -> Result<Config, String> {
 
 /// Checks that the node ID and the data directory belong to the same member.
 async fn check_node_identity(local: &LocalNode, raft: &Raft) -> Result<(), String> {
-    let (id, local_store) = (local.node_id(), local.store_uuid());
+    let id = local.node_id();
+    let local_store = local.store_uuid();
     // Read openraft's state directly, because its metrics may lag during startup.
     let members = raft.with_raft_state(|state| {
         let effective = state.membership_state.effective();

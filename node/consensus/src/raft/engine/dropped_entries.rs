@@ -62,7 +62,8 @@ impl DroppedEntry {
     /// # Errors
     /// Returns an error if the entry applies successfully.
     pub fn reproduce_failure(&self, state: &State) -> Result<FailedEntry, RecoveryError> {
-        let (index, proposal) = (self.index, self.proposal.as_ref());
+        let index = self.index;
+        let proposal = self.proposal.as_ref();
         let failure =
             proposal.and_then(|proposal| try_apply(&mut state.clone(), index, proposal).err());
         failure.ok_or(RecoveryError::EntryIsValid { index })

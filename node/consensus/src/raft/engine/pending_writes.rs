@@ -116,8 +116,10 @@ mod tests {
 
     #[test]
     fn retries_and_other_proposers_do_not_change_the_outcome() {
-        let (local, remote) = (PendingWrites::new(), PendingWrites::new());
-        let (write, skipped) = (local.register(), local.register());
+        let local = PendingWrites::new();
+        let remote = PendingWrites::new();
+        let write = local.register();
+        let skipped = local.register();
         local.record_outcome(remote.register().sequence_id, 4, &Outcome::Count(4));
         assert_eq!(write.status(), WriteStatus::Undecided);
         local.record_outcome(write.sequence_id, 5, &Outcome::Count(5));

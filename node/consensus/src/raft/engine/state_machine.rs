@@ -148,12 +148,10 @@ impl StateMachine {
         ),
         io::Error,
     > {
-        let (mut outcomes, mut rows, mut events, mut membership) = (
-            Vec::with_capacity(entries.len()),
-            Vec::new(),
-            Vec::new(),
-            None,
-        );
+        let mut outcomes = Vec::with_capacity(entries.len());
+        let mut rows = Vec::new();
+        let mut events = Vec::new();
+        let mut membership = None;
         let mut state = self.state.write();
         for (pos, payload) in entries {
             self.check_contiguous(pos.index)?;
@@ -311,7 +309,8 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
         });
         let state = load_task.await.map_err(io_error)??;
         self.tables.replace(snapshot).await.map_err(io_error)?;
-        let (last_applied_at, recoveries) = (state.last_applied_at(), state.clock_recoveries());
+        let last_applied_at = state.last_applied_at();
+        let recoveries = state.clock_recoveries();
         self.consistency.reset_digests(last.index, state.digest());
         // Drop the old state after the lock is released: it may be large, and readers must not wait
         // for that.
@@ -349,7 +348,8 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
 async fn next_batch(
     entries: &mut (impl Stream<Item = Result<EntryResponder<TypeConfig>, io::Error>> + Unpin),
 ) -> Result<Vec<EntryResponder<TypeConfig>>, io::Error> {
-    let (mut batch, mut bytes) = (Vec::new(), 0);
+    let mut batch = Vec::new();
+    let mut bytes = 0;
     let mut next = entries.next().await;
     while let Some(entry) = next {
         let (entry, responder) = entry?;
@@ -393,7 +393,8 @@ impl RaftSnapshotBuilder<TypeConfig> for StateSnapshotBuilder {
         let state = self.state.take().ok_or_else(|| {
             io_error("this snapshot builder has no state: each one builds a single snapshot")
         })?;
-        let (snapshots, meta) = (self.snapshots.clone(), self.meta.clone());
+        let snapshots = self.snapshots.clone();
+        let meta = self.meta.clone();
         let build_task = machine::spawn_blocking(move || snapshots.create(meta, state.rows()));
         let file = match (build_task.await.map_err(io_error)?, self.snapshots.newest()) {
             (Ok(file), _) => file,

@@ -416,7 +416,8 @@ mod tests {
             api: format!("127.0.0.1:1{n}"),
             store_uuid: StoreUuid([n; 16]),
         };
-        let (configs, nodes) = (vec![[1, 2].into()], [(1, member(1)), (2, member(2))].into());
+        let configs = vec![[1, 2].into()];
+        let nodes = [(1, member(1)), (2, member(2))].into();
         let decoded = decode_membership(&codec::encode(&MembershipRecord { configs, nodes }))
             .expect("a membership of an earlier release");
         assert_eq!(decoded.get_node(&2), Some(&member(2).into()));

@@ -84,7 +84,8 @@ mod tests {
 
     #[test]
     fn repeated_warning_is_counted_and_logged_later() {
-        let (warnings, start) = (WarningThrottle::default(), BootTime::default());
+        let warnings = WarningThrottle::default();
+        let start = BootTime::default();
         let check = |ms: u64, address: &str, reason: &str| {
             warnings.check(start.plus_ms(ms), address, reason)
         };
@@ -108,7 +109,8 @@ mod tests {
 
     #[test]
     fn warnings_from_many_addresses_are_bounded() {
-        let (warnings, start) = (WarningThrottle::default(), BootTime::default());
+        let warnings = WarningThrottle::default();
+        let start = BootTime::default();
         let count_logged = |ms: u64| {
             (0..1_000)
                 .filter(|n| {

@@ -74,12 +74,10 @@ async fn read_requests<H: Handler>(
             return Ok(());
         };
         let Envelope { request_id, body } = codec::decode::<Envelope<PeerRequest>>(&frame?)?;
-        let (local, handler, hello, responses) = (
-            local.clone(),
-            handler.clone(),
-            hello.clone(),
-            responses.clone(),
-        );
+        let local = local.clone();
+        let handler = handler.clone();
+        let hello = hello.clone();
+        let responses = responses.clone();
         tokio::spawn(async move {
             let body = respond(&local, &*handler, &hello, body).await;
             let _ = responses

@@ -137,7 +137,8 @@ impl PeerCalls {
 
     /// Measures the round-trip time to a member, connecting first if necessary.
     pub(crate) async fn ping(&self, target: NodeId) -> Option<Pong> {
-        let (channel, address) = (self.channel(target, false), self.local.member(target)?.peer);
+        let channel = self.channel(target, false);
+        let address = self.local.member(target)?.peer;
         drop(self.get_or_connect(&channel, target, address).await.ok()?);
         let sent_at = self.local.clock.boot();
         let response = self
@@ -207,7 +208,8 @@ impl PeerCalls {
         {
             return Ok(connection);
         }
-        let (local, generation) = (self.local.clone(), channel.generation.clone());
+        let local = self.local.clone();
+        let generation = channel.generation.clone();
         let connect_task = tokio::spawn(async move {
             let frames = dial_member(&local, target, &address, ConnectionKind::Calls(())).await?;
             generation.fetch_add(1, Ordering::Relaxed);
@@ -226,7 +228,8 @@ impl PeerConnection {
         let (outbox, outbox_rx) = mpsc::channel::<Bytes>(OUTBOX_MAX);
         let pending = PendingCalls::default();
         let response_count = Arc::new(AtomicU64::new(0));
-        let (callers, count) = (pending.clone(), response_count.clone());
+        let callers = pending.clone();
+        let count = response_count.clone();
         tokio::spawn(async move {
             // The outbox closes when either branch finishes, so later requests are reported as not
             // sent.

@@ -158,7 +158,8 @@ async fn handle_join<H: Handler>(server: &PeerServer<H>, connection: TlsConnecti
     .await
     {
         Ok(Some(pending)) => {
-            let (local, handler) = (server.local.clone(), server.handler.clone());
+            let local = server.local.clone();
+            let handler = server.handler.clone();
             server.runtime.spawn(async move {
                 let decision = handler.admit(pending.node.clone()).await;
                 pending.respond(&local, &decision).await;
@@ -173,7 +174,8 @@ async fn serve_connection<H: Handler>(
     server: &PeerServer<H>,
     AuthenticatedPeer { mut frames, hello }: AuthenticatedPeer,
 ) {
-    let (local, from) = (&server.local, hello.node_id);
+    let local = &server.local;
+    let from = hello.node_id;
     if let Err(error) = machine::move_here(frames.get_mut().get_mut().0) {
         return local.warn_throttled(
             "",
@@ -236,9 +238,8 @@ mod tests {
             max: 2,
             running: VecDeque::new(),
         };
-        let (finished, is_open) = (tokio::spawn(async {}), |sender: &mpsc::Sender<()>| {
-            !sender.is_closed()
-        });
+        let finished = tokio::spawn(async {});
+        let is_open = |sender: &mpsc::Sender<()>| !sender.is_closed();
         let mut spawn_idle_handshake = || {
             let (sender, receiver) = mpsc::channel::<()>(1);
             handshakes.running.push_back(tokio::spawn(async move {
@@ -247,7 +248,8 @@ mod tests {
             }));
             sender
         };
-        let (first, second) = (spawn_idle_handshake(), spawn_idle_handshake());
+        let first = spawn_idle_handshake();
+        let second = spawn_idle_handshake();
         handshakes.evict_oldest_if_full().await;
         assert!(!is_open(&first) && is_open(&second));
         // A finished handshake doesn't count toward the limit.

@@ -345,7 +345,8 @@ mod tests {
 
     #[tokio::test]
     async fn handshake_yields_peer_keys_and_a_unique_channel_binding() {
-        let (client_tls, server_tls) = (tls(), tls());
+        let client_tls = tls();
+        let server_tls = tls();
         let (mut client, mut server) = connect_pair(&client_tls, &server_tls).await;
         assert_eq!(
             (client.peer_key_hash, server.peer_key_hash),

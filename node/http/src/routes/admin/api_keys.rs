@@ -185,10 +185,8 @@ impl WriteRequest for RotateKey {
     }
 
     async fn execute(&mut self, call: &Call) -> Result<AppliedWrite, EarlyReturn> {
-        let (old_key, now) = (
-            find_key(call, self.id).ok_or_else(unknown_key_error)?,
-            call.shared.cluster.now(),
-        );
+        let old_key = find_key(call, self.id).ok_or_else(unknown_key_error)?;
+        let now = call.shared.cluster.now();
         check_can_grant(&call.caller, ApiScopes::from_bits(old_key.scopes))?;
         if let Some(at) = old_key.expires_at.filter(|at| now >= *at) {
             return Err(Problem::new(
@@ -385,16 +383,13 @@ impl ValidatedApiKey {
     }
 
     fn validate(body: NewKeyRequest, now: Timestamp) -> Result<Self, Problem> {
-        let (name, application) = (
-            validate_name("name", body.name)?,
-            body.application
-                .map(|text| validate_name("application", text))
-                .transpose()?,
-        );
-        let (scopes, own_sessions) = (
-            parse_scopes(body.scopes)?,
-            body.own_sessions.unwrap_or(false),
-        );
+        let name = validate_name("name", body.name)?;
+        let application = body
+            .application
+            .map(|text| validate_name("application", text))
+            .transpose()?;
+        let scopes = parse_scopes(body.scopes)?;
+        let own_sessions = body.own_sessions.unwrap_or(false);
         if own_sessions && scopes.has_admin() {
             return Err(Problem::invalid_field(
                 "own_sessions cannot be combined with admin scopes; remove one or the other",

@@ -106,7 +106,8 @@ impl ApplicationShape {
 /// Returns whether an API key has any access to the application's sessions. `admin:write` counts,
 /// because it allows importing sessions.
 fn can_access_sessions(caller: &Caller, application: &Application) -> bool {
-    let (name, audience) = (&application.name, slice::from_ref(&application.audience));
+    let name = &application.name;
+    let audience = slice::from_ref(&application.audience);
     let allows = |access, scopes: &[ApiScope]| {
         scopes.iter().any(|scope| caller.scopes.contains(*scope))
             && caller.can_access(access, name, audience)
@@ -251,7 +252,8 @@ impl WriteRequest for CreateApplication {
     }
 
     async fn execute(&mut self, call: &Call) -> Result<AppliedWrite, EarlyReturn> {
-        let (request, secret) = (&self.0, random::token_bytes());
+        let request = &self.0;
+        let secret = random::token_bytes();
         let new_key_at_login = request.new_key_at_login.unwrap_or(false);
         let api_key = CreateApiKey {
             id: random::api_key_id(),
@@ -281,7 +283,8 @@ impl WriteRequest for CreateApplication {
     async fn respond(&self, call: &Call, write: AppliedWrite) -> HandlerResult {
         let key = tokens::encode_api_key(write.issued_secret()?);
         let endpoints = ClusterEndpoints::fetch(&call.shared).await;
-        let (now, state) = (call.shared.cluster.now(), call.service().state());
+        let now = call.shared.cluster.now();
+        let state = call.service().state();
         if state.last_applied() < write.index {
             let detail = "the application was added, but this node has not applied the change \
                           yet. Retry with the same Idempotency-Key, or get a new secret with \

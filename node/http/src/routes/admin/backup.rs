@@ -66,7 +66,8 @@ pub(crate) async fn create(mut call: Call) -> HandlerResult {
             "passphrase must have at least {PASSPHRASE_MIN_CHARS} characters, and at most {PASSPHRASE_MAX_BYTES} bytes"
         )));
     }
-    let (cluster, ring) = (call.shared.cluster.clone(), call.shared.secrets.clone());
+    let cluster = call.shared.cluster.clone();
+    let ring = call.shared.secrets.clone();
     if cluster.cluster_id().is_none() {
         return Err(problems::not_formed());
     }
@@ -79,7 +80,8 @@ pub(crate) async fn create(mut call: Call) -> HandlerResult {
         .await
         .map_err(|reason| problems::snapshot_failed(&reason))?;
     call.service().revalidate_caller()?;
-    let (position, requested_by) = (header.position(), call.caller.name().to_owned());
+    let position = header.position();
+    let requested_by = call.caller.name().to_owned();
     let (sender, receiver) = channel(BUFFERED_CHUNKS_MAX);
     let writer = spawn_blocking(move || {
         let key = BackupKey::derive(&header, Some(&ring), passphrase.as_deref())

@@ -357,7 +357,10 @@ mod tests {
                 "node 2: a loopback",
             ),
             (
-                member_with(|endpoints| (endpoints.redis, endpoints.sentinel) = (None, None)),
+                member_with(|endpoints| {
+                    endpoints.redis = None;
+                    endpoints.sentinel = None;
+                }),
                 "node 2: no Sentinel",
             ),
             (

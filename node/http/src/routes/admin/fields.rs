@@ -258,7 +258,8 @@ impl WriteRequest for ChangeFields {
     async fn execute(&mut self, call: &Call) -> Result<AppliedWrite, EarlyReturn> {
         let service = call.service();
         service.catch_up().await?;
-        let (application, keys) = (application_from_path(call)?, &self.command.keys);
+        let application = application_from_path(call)?;
+        let keys = &self.command.keys;
         if keys.quarantine_ms.is_some() {
             service
                 .require_format_level(QUARANTINE_LEVEL, "quarantine_ms")
@@ -290,7 +291,8 @@ impl WriteRequest for ChangeFields {
     }
 
     async fn respond(&self, call: &Call, write: AppliedWrite) -> HandlerResult {
-        let (application, deadline) = (&self.command.application, Deadline::after(REINDEX_TIMEOUT));
+        let application = &self.command.application;
+        let deadline = Deadline::after(REINDEX_TIMEOUT);
         let is_pending = || {
             let state = call.service().state();
             state.last_applied() < write.index
@@ -401,10 +403,8 @@ async fn build_view(call: &Call, application: &str) -> Result<FieldsShape, Probl
         .application_store(application)
         .cloned()
         .unwrap_or_default();
-    let (fields, evidence) = (
-        store.fields.clone(),
-        LogoutEvidence::new(&state, application),
-    );
+    let fields = store.fields.clone();
+    let evidence = LogoutEvidence::new(&state, application);
     let key_groups = survey.key_patterns.into_iter().map(|group| ShapeOfKeys {
         pattern: group.pattern,
         keys: group.keys,

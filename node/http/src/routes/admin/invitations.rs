@@ -48,10 +48,8 @@ impl WriteRequest for CreateInvitation {
             uses,
             expires_in_seconds,
         } = call.optional_body().await?.deserialize()?;
-        let (uses, ttl_seconds) = (
-            uses.unwrap_or(1),
-            expires_in_seconds.unwrap_or(TTL_DEFAULT_SECONDS),
-        );
+        let uses = uses.unwrap_or(1);
+        let ttl_seconds = expires_in_seconds.unwrap_or(TTL_DEFAULT_SECONDS);
         check_range("uses", uses, INVITATION_USES_MAX)?;
         check_range(
             "expires_in_seconds",
@@ -73,11 +71,10 @@ impl WriteRequest for CreateInvitation {
     }
 
     async fn execute(&mut self, call: &Call) -> Result<AppliedWrite, EarlyReturn> {
-        let (id, secret) = (random::invitation_id(), random::token_bytes());
-        let (hash, created_by) = (
-            build_code(call, id, secret)?.hash(),
-            call.caller.name().to_owned(),
-        );
+        let id = random::invitation_id();
+        let secret = random::token_bytes();
+        let hash = build_code(call, id, secret)?.hash();
+        let created_by = call.caller.name().to_owned();
         let command = command::CreateInvitation {
             id,
             hash,
@@ -262,7 +259,9 @@ impl InvitationShape {
             Some(InvitationRejection::Expired) => "expired",
             Some(InvitationRejection::Used) => "used",
         };
-        let (id, uses, used) = (invitation.id, invitation.uses, invitation.used_by.len());
+        let id = invitation.id;
+        let uses = invitation.uses;
+        let used = invitation.used_by.len();
         Self {
             id: AsText(id),
             status: status.to_owned(),

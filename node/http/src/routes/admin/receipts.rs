@@ -59,7 +59,8 @@ pub(crate) async fn show(call: Call) -> HandlerResult {
 /// Waits for the receipt of a recent revocation. Returns whether it has arrived.
 async fn wait_for_receipt(call: &Call, position: Position) -> bool {
     let cluster = &call.shared.cluster;
-    let (now, deadline) = (cluster.now(), Deadline::after(RECEIPT_TIMEOUT));
+    let now = cluster.now();
+    let deadline = Deadline::after(RECEIPT_TIMEOUT);
     let is_recent = cluster.cluster_id() == Some(position.cluster) && {
         let state = cluster.view().read();
         let recent_ms = state

@@ -55,7 +55,8 @@ impl WriteRequest for SetWebhookHeaders {
         let Self(name, headers) = self;
         find_webhook(call, name)?;
         let values: Vec<_> = headers.values().map(String::as_str).collect();
-        let (owner, values) = (Owner::WebhookSecret(name.clone()), values.join("\n"));
+        let owner = Owner::WebhookSecret(name.clone());
+        let values = values.join("\n");
         let encrypt = || (call.shared.secrets).encrypt(&owner, values.as_bytes(), random::bytes());
         let headers = WebhookHeaders {
             names: headers.keys().cloned().collect(),
@@ -89,7 +90,8 @@ fn validate_headers(
         let name = HeaderName::try_from(name);
         let name =
             name.map_err(|_| invalid("a name contains a character that HTTP does not allow"))?;
-        let (name, value) = (name.as_str(), value.trim());
+        let name = name.as_str();
+        let value = value.trim();
         if RESERVED_HEADERS.contains(&name)
             || ["webhook-", "content-"]
                 .iter()
@@ -147,7 +149,8 @@ fn next_delivery(
     call: &Call,
     name: &str,
 ) -> Result<Option<(NextDelivery, Vec<OutgoingMessage>)>, Problem> {
-    let (webhook, cluster) = (find_webhook(call, name)?, &call.shared.cluster);
+    let webhook = find_webhook(call, name)?;
+    let cluster = &call.shared.cluster;
     let progress = NoteDelivery {
         cursor: webhook.cursor,
         ..NoteDelivery::default()

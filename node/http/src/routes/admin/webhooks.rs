@@ -251,7 +251,8 @@ pub(super) fn find_webhook(call: &Call, name: &str) -> Result<Arc<Webhook>, Prob
 }
 
 fn generate_secret(call: &Call, name: &str) -> ([u8; 32], SealedSecret) {
-    let (plaintext, owner) = (random::token_bytes(), Owner::WebhookSecret(name.to_owned()));
+    let plaintext = random::token_bytes();
+    let owner = Owner::WebhookSecret(name.to_owned());
     (
         plaintext,
         call.shared

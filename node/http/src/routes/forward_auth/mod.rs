@@ -151,7 +151,8 @@ fn header_values<'a>(headers: &'a HeaderMap, name: &HeaderName) -> impl Iterator
 
 /// Builds the response that allows a request. Envoy requires the status to be exactly 200.
 pub fn allow_response(user_id: &str, session_id: &str) -> HttpResponse {
-    let (user, session) = (percent_encode(user_id), percent_encode(session_id));
+    let user = percent_encode(user_id);
+    let session = percent_encode(session_id);
     HttpResponse::Ok()
         .insert_header(("X-Session-User", user))
         .insert_header(("X-Session-Id", session))
@@ -175,7 +176,8 @@ fn percent_encode(text: &str) -> String {
 /// Returns whether the credential's session is active in the local state. This is only a hint,
 /// because the credential is not verified.
 fn is_likely_active(shared: &ApiContext, credential: &str) -> bool {
-    let (state, now) = (shared.cluster.view().read(), shared.cluster.now());
+    let state = shared.cluster.view().read();
+    let now = shared.cluster.now();
     let session = match SessionCredential::parse(credential) {
         Ok(SessionCredential::Token(token)) => state.session_by_token(&token),
         Ok(SessionCredential::Jwt(jwt)) => {

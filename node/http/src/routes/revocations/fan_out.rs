@@ -68,7 +68,9 @@ impl StreamWaker {
 
 fn spawn_fan_out_task(hub: &Hub) -> Rc<WaitingStreams> {
     let streams = Rc::new(WaitingStreams::default());
-    let (waiting, mut signals, heartbeat_ms) = (streams.clone(), hub.signals(), hub.heartbeat_ms());
+    let waiting = streams.clone();
+    let mut signals = hub.signals();
+    let heartbeat_ms = hub.heartbeat_ms();
     actix_web::rt::spawn(async move {
         let mut round = WakeRound::default();
         loop {
@@ -171,7 +173,8 @@ mod tests {
     fn streams_are_woken_once_and_in_order() {
         let streams = Rc::new(WaitingStreams::default());
         let tasks = [(); 2].map(|()| {
-            let (streams, slot) = (streams.clone(), Slot::default());
+            let streams = streams.clone();
+            let slot = Slot::default();
             (
                 StreamWaker { streams, slot },
                 Arc::new(WakeCounter::default()),

@@ -26,7 +26,8 @@ pub(super) fn decode(field: &str, text: &str, policy: &Policy) -> Result<Blob, P
             "{field} must be valid Base64 (RFC 4648, section 4)"
         ))
     })?;
-    let (length, max) = (bytes.len() as u64, policy.session_data_max_bytes);
+    let length = bytes.len() as u64;
+    let max = policy.session_data_max_bytes;
     if length > max {
         return Err(Problem::invalid_field(format!(
             "{field} is {length} bytes, but session_data_max_bytes allows only {max}"

@@ -143,7 +143,8 @@ impl WriteRequest for RevokeDevices {
                 (RevokeTarget::Id(id), format!("session_id {id}"))
             }
             (None, Some(true)) => {
-                let (service, now) = (call.service(), call.shared.cluster.now());
+                let service = call.service();
+                let now = call.shared.cluster.now();
                 let current = service.calling_session(&service.state(), now)?;
                 let selector = UserSelector {
                     user_id: current.user().to_owned(),

@@ -93,7 +93,8 @@ impl ReadRequest for ListSessions {
         state: &State,
         now: Timestamp,
     ) -> Result<UserSessionPage, Problem> {
-        let (filter, page) = ((&*self.user_id, self.active_only), (self.limit, self.after));
+        let filter = (&*self.user_id, self.active_only);
+        let page = (self.limit, self.after);
         call.service().list_user_sessions(state, filter, page, now)
     }
 

@@ -331,7 +331,8 @@ mod tests {
 
     #[test]
     fn response_has_the_session_and_its_credentials() {
-        let (session, token) = (session(), SessionToken::from_bytes([7; 32]));
+        let session = session();
+        let token = SessionToken::from_bytes([7; 32]);
         let minted = MintedJwt {
             jwt: "e30.e30.AA".into(),
             issued_at: Timestamp(0),

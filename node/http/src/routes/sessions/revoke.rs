@@ -105,7 +105,8 @@ impl WriteRequest for DeleteSession {
 
 impl RevokeParams {
     async fn execute(&self, call: &Call) -> Result<AppliedWrite, EarlyReturn> {
-        let (service, reason) = (call.service(), self.reason.as_deref());
+        let service = call.service();
+        let reason = self.reason.as_deref();
         if !self.dry_run {
             return Ok(service
                 .revoke_sessions(&self.target, reason, self.confirm.is_everywhere())
@@ -269,11 +270,9 @@ pub(crate) struct RevokeParams {
 impl RevokeParams {
     fn parse(body: JsonObject) -> Result<Self, Problem> {
         let mut body: RevokeRequest = body.deserialize()?;
-        let (reason, confirm, dry_run) = (
-            validate_reason(body.reason.take())?,
-            body.confirm.unwrap_or_default(),
-            body.dry_run.unwrap_or(false),
-        );
+        let reason = validate_reason(body.reason.take())?;
+        let confirm = body.confirm.unwrap_or_default();
+        let dry_run = body.dry_run.unwrap_or(false);
         if dry_run && confirm == ConfirmLevel::Everywhere {
             return Err(Problem::invalid_field(
                 "confirm=everywhere is not allowed with dry_run, because a dry run revokes nothing",
@@ -406,10 +405,8 @@ mod tests {
 
     #[test]
     fn exactly_one_selector_is_required() {
-        let (id, token) = (
-            SessionId([1; 16]).to_string(),
-            SessionToken::from_bytes([2; 32]).reveal(),
-        );
+        let id = SessionId([1; 16]).to_string();
+        let token = SessionToken::from_bytes([2; 32]).reveal();
         for body in [
             json!({"session_id": id}),
             json!({"session_token": token}),

@@ -296,11 +296,9 @@ impl ProgressStream {
             .values()
             .map(|node| NodeProgress::new(node, self.started))
             .collect();
-        let (revoked, index, position) = (
-            self.summary.revoked,
-            self.position.index,
-            self.position.to_string(),
-        );
+        let revoked = self.summary.revoked;
+        let index = self.position.index;
+        let position = self.position.to_string();
         encode_event(
             "progress",
             &RevocationProgress {

@@ -108,7 +108,8 @@ format!("{} started under the key of a revoked login of the same user, or from a
         unmatched: &[String],
         suggested: &[String],
     ) -> Vec<Finding> {
-        let (name, ttl_warning) = (&self.application, self.lifetime_warning());
+        let name = &self.application;
+        let ttl_warning = self.lifetime_warning();
         let mut steps = self.warnings(counts);
         let no_users_identified = !self.reading_again && !self.has_visible_users;
         let (check, effect) = if no_users_identified {

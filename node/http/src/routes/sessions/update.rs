@@ -33,10 +33,8 @@ pub(crate) struct UpdateSession {
 
 impl WriteRequest for UpdateSession {
     async fn parse(call: &mut Call) -> Result<Self, Problem> {
-        let (id, expected) = (
-            lookup::parse_session_id(&call.path_param("session_id")?)?,
-            etag::if_match(call.headers())?,
-        );
+        let id = lookup::parse_session_id(&call.path_param("session_id")?)?;
+        let expected = etag::if_match(call.headers())?;
         Ok(Self {
             id,
             expected,

@@ -3,7 +3,8 @@
 /// Returns whether `key` matches `pattern`. Runs in O(pattern length * key length) time.
 #[must_use]
 pub fn matches_pattern(pattern: &[u8], key: &[u8]) -> bool {
-    let (mut rest, mut pos) = (pattern, 0);
+    let mut rest = pattern;
+    let mut pos = 0;
     // On a mismatch, backtrack by letting the last `*` consume one more byte. Earlier stars never
     // need to be revisited.
     let mut last_star = None;
@@ -17,13 +18,15 @@ pub fn matches_pattern(pattern: &[u8], key: &[u8]) -> bool {
             return true;
         }
         if let Some(tail) = key.get(pos).and_then(|byte| match_byte(rest, *byte)) {
-            (rest, pos) = (tail, pos + 1);
+            rest = tail;
+            pos = pos + 1;
             continue;
         }
         match &mut last_star {
             Some((tail, consumed)) if *consumed < key.len() => {
                 *consumed += 1;
-                (rest, pos) = (*tail, *consumed);
+                rest = *tail;
+                pos = *consumed;
             }
             _ => return false,
         }
@@ -101,7 +104,8 @@ mod tests {
 
     #[test]
     fn many_wildcards_do_not_cause_exponential_backtracking() {
-        let (pattern, key) = ("*a".repeat(500), "a".repeat(400) + "b");
+        let pattern = "*a".repeat(500);
+        let key = "a".repeat(400) + "b";
         assert!(!matches_pattern(pattern.as_bytes(), key.as_bytes()));
     }
 }

@@ -34,16 +34,12 @@ pub(crate) fn parse_unix_ms(text: &[u8]) -> Option<i64> {
     else {
         return None;
     };
-    let (year, month, day) = (
-        parse_digits(&[*y1, *y2, *y3, *y4])?,
-        parse_digits(&[*mo1, *mo2])?,
-        parse_digits(&[*d1, *d2])?,
-    );
-    let (hour, minute, second) = (
-        parse_digits(&[*h1, *h2])?,
-        parse_digits(&[*mi1, *mi2])?,
-        parse_digits(&[*s1, *s2])?,
-    );
+    let year = parse_digits(&[*y1, *y2, *y3, *y4])?;
+    let month = parse_digits(&[*mo1, *mo2])?;
+    let day = parse_digits(&[*d1, *d2])?;
+    let hour = parse_digits(&[*h1, *h2])?;
+    let minute = parse_digits(&[*mi1, *mi2])?;
+    let second = parse_digits(&[*s1, *s2])?;
     let (ms, offset) = parse_fraction(rest)?;
     let days = days_since_epoch(year, month, day)?;
     if hour > 23 || minute > 59 || second > 60 {
@@ -81,7 +77,8 @@ fn parse_offset_seconds(text: &[u8]) -> Option<i64> {
     match text {
         b"Z" | b"z" => Some(0),
         [sign @ (b'+' | b'-'), h1, h2, b':', m1, m2] => {
-            let (hours, minutes) = (parse_digits(&[*h1, *h2])?, parse_digits(&[*m1, *m2])?);
+            let hours = parse_digits(&[*h1, *h2])?;
+            let minutes = parse_digits(&[*m1, *m2])?;
             let offset = hours * 3_600 + minutes * 60;
             (hours <= 23 && minutes <= 59).then_some(if *sign == b'-' { -offset } else { offset })
         }
@@ -179,7 +176,8 @@ mod tests {
         fn timestamps_round_trip(expected in -62_135_596_800_000_i64..253_402_207_200_000, offset in -1_439_i64..1_440) {
             let local = jiff::Timestamp::from_millisecond(expected + offset * 60_000).unwrap_or_default();
             prop_assume!(local.as_millisecond() == expected + offset * 60_000);
-            let (sign, minutes) = (if offset < 0 { '-' } else { '+' }, offset.abs());
+            let sign = if offset < 0 { '-' } else { '+' };
+            let minutes = offset.abs();
             let text = format!("{}{sign}{:02}:{:02}", format!("{local:.3}").trim_end_matches('Z'), minutes / 60, minutes % 60);
             prop_assert_eq!(parse(&text), Some(expected), "{}", text);
         }

@@ -124,7 +124,8 @@ mod tests {
             let max_ms = if has_user { policy.session_ttl_max_ms } else { policy.visitor_ttl_ms };
             prop_assert!(lifetime.stored_ms <= max_ms);
             prop_assert_eq!((lifetime.requested_ms, lifetime.is_capped), (requested_ms.min(max_ms), requested_ms > max_ms));
-            let (start, now) = (Timestamp(1_000), Timestamp(1_000 + elapsed_ms % requested_ms));
+            let start = Timestamp(1_000);
+            let now = Timestamp(1_000 + elapsed_ms % requested_ms);
             let expires_at = start.plus_ms(lifetime.stored_ms);
             if lifetime.can_skip_renewal(expires_at, now) {
                 prop_assert!(expires_at >= now.plus_ms(lifetime.requested_ms));

@@ -100,10 +100,8 @@ impl PolicyValidator<'_> {
     }
 
     fn check_lifetimes(&mut self) {
-        let (ttl, ttl_max) = (
-            self.policy.session_ttl_ms / 1000,
-            self.policy.session_ttl_max_ms / 1000,
-        );
+        let ttl = self.policy.session_ttl_ms / 1000;
+        let ttl_max = self.policy.session_ttl_max_ms / 1000;
         if ttl > ttl_max {
             self.reject(
                 "session_ttl_seconds",
@@ -198,10 +196,8 @@ impl PolicyValidator<'_> {
     }
 
     fn check_key_rotation(&mut self) {
-        let (lead, rotation) = (
-            self.policy.key_lead_ms / 1000,
-            self.policy.key_rotation_ms / 1000,
-        );
+        let lead = self.policy.key_lead_ms / 1000;
+        let rotation = self.policy.key_rotation_ms / 1000;
         if lead > rotation {
             let message = format!(
                 "{rotation} is less than key_lead_seconds ({lead}): the next signing key must be published for that long before it signs"
@@ -424,16 +420,12 @@ mod tests {
     #[test]
     fn validation_does_not_overflow() {
         let violations = validate_modified_policy(|policy| {
-            (
-                policy.session_ttl_ms,
-                policy.session_ttl_max_ms,
-                policy.jwt_ttl_seconds,
-            ) = (u64::MAX, u64::MAX, u64::MAX);
-            (
-                policy.idle_timeout_ms,
-                policy.idle_timeout_max_ms,
-                policy.max_staleness_ms,
-            ) = (Some(u64::MAX), Some(u64::MAX), u64::MAX);
+            policy.session_ttl_ms = u64::MAX;
+            policy.session_ttl_max_ms = u64::MAX;
+            policy.jwt_ttl_seconds = u64::MAX;
+            policy.idle_timeout_ms = Some(u64::MAX);
+            policy.idle_timeout_max_ms = Some(u64::MAX);
+            policy.max_staleness_ms = u64::MAX;
         });
         assert!(!violations.is_empty());
         let timing = NodeTiming {

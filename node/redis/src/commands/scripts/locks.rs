@@ -108,10 +108,8 @@ pub(super) async fn refresh(script: ScriptCall<'_>, format: ReplyFormat) -> Comm
 
 /// Adds to a lock's existing TTL if the third argument is `0`, and replaces it otherwise.
 pub(super) async fn extend(script: ScriptCall<'_>) -> CommandReply {
-    let (ms, is_additive) = (
-        parse_integer(script.argument(1)?)?,
-        script.argument(2)? == b"0",
-    );
+    let ms = parse_integer(script.argument(1)?)?;
+    let is_additive = script.argument(2)? == b"0";
     let transaction = script.call.store.atomically(async |store| {
         let Some(remaining_ms) = script
             .held_locks(store)
@@ -156,7 +154,8 @@ pub(super) async fn release_all(script: ScriptCall<'_>) -> CommandReply {
 
 /// Returns 1 if it has deleted the lock, 0 if another client holds the lock, and -1 if the lock is free.
 pub(super) async fn release_with_status(script: ScriptCall<'_>) -> CommandReply {
-    let (key, token) = (script.keys[0], script.argument(0)?);
+    let key = script.keys[0];
+    let token = script.argument(0)?;
     let transaction = script.call.store.atomically(async |store| {
         Ok(match store.get(key).await? {
             None => Reply::Integer(-1),

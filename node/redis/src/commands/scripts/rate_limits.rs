@@ -64,10 +64,8 @@ pub(super) async fn increment_with_restart(
     if script.argument(0)? != b"1" {
         return increment_with_ttl(script, layout).await;
     }
-    let (key, ms) = (
-        script.keys[0],
-        script.lifetime_ms(layout.duration.0, layout.duration.1)?,
-    );
+    let key = script.keys[0];
+    let ms = script.lifetime_ms(layout.duration.0, layout.duration.1)?;
     let transaction = script.call.store.atomically(async |store| {
         let increment = CounterIncrement {
             amount: 1,

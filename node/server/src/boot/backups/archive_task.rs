@@ -73,7 +73,8 @@ impl ArchiveTask {
     }
 
     async fn write_segments(&self) {
-        let (mut was_available, mut was_writer) = (false, false);
+        let mut was_available = false;
+        let mut was_writer = false;
         loop {
             let next_ms = self.now_ms() + SEGMENT_INTERVAL_MS;
             let result = self.run_round().await;
@@ -86,7 +87,8 @@ impl ArchiveTask {
             if status.is_writer && !was_writer {
                 tracing::info!(target: LOG_TARGET, "this node is now the archive writer");
             }
-            (was_available, was_writer) = (is_available, status.is_writer);
+            was_available = is_available;
+            was_writer = status.is_writer;
             self.round_finished.notify_one();
             wait::sleep(Duration::from_millis(next_ms.saturating_sub(self.now_ms()))).await;
         }
@@ -127,7 +129,8 @@ impl ArchiveTask {
         if self.cluster.data_problem().is_some() {
             return Ok(());
         }
-        let (archiver, now_ms) = (self.archiver.clone(), self.now_ms());
+        let archiver = self.archiver.clone();
+        let now_ms = self.now_ms();
         run_blocking(move || step(&archiver, now_ms).map_err(io::Error::other)).await
     }
 

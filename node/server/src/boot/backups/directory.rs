@@ -448,7 +448,8 @@ mod tests {
         ] {
             let dir = tempfile::tempdir().unwrap();
             let path = |hour: u64| dir.path().join(file_name(1, AT.plus_ms(hour * 3_600_000)));
-            let (unreadable, unfinished) = (path(0), path(0).with_added_extension("part"));
+            let unreadable = path(0);
+            let unfinished = path(0).with_added_extension("part");
             damage(&unreadable)
                 .and(damage_unfinished(&unfinished))
                 .unwrap();

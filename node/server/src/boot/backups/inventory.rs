@@ -146,7 +146,8 @@ impl Destination {
                 self.path.display()
             ))
         };
-        let (mut clusters, mut warnings) = (BTreeMap::new(), Vec::new());
+        let mut clusters = BTreeMap::new();
+        let mut warnings = Vec::new();
         for (header, path) in self.backups(&mut warnings).map_err(read_error)? {
             record_header(&mut clusters, &header)
                 .backups

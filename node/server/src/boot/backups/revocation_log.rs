@@ -62,7 +62,8 @@ pub(crate) fn list(files: &BackupFiles, destination: &Path) -> io::Result<Vec<Re
     let mut log_files: Vec<_> = names.into_iter().filter_map(parse).collect();
     log_files.sort();
     for index in 1..log_files.len() {
-        let (previous, next) = (&log_files[index - 1], &log_files[index]);
+        let previous = &log_files[index - 1];
+        let next = &log_files[index];
         if (previous.cluster, previous.node) == (next.cluster, next.node) {
             log_files[index - 1].next_after = Some(next.after);
         }

@@ -54,7 +54,8 @@ impl BackupScheduler {
         config: &Config,
         destination: PathBuf,
     ) -> Self {
-        let (settings, data_dir) = (config.backup.clone(), config.node.data_dir.clone());
+        let settings = config.backup.clone();
+        let data_dir = config.node.data_dir.clone();
         Self {
             cluster,
             ring,
@@ -72,15 +73,16 @@ impl BackupScheduler {
             true => BUCKET_CHECK_INTERVAL.min(Duration::from_secs(interval_seconds)),
             false => CHECK_INTERVAL,
         };
-        let (mut last_failure, mut backoff) = (None, Duration::ZERO);
+        let mut last_failure = None;
+        let mut backoff = Duration::ZERO;
         while self.cluster.contradiction().is_none() {
             let last_state = (self.config_fingerprint(), self.cluster.freshness().fresh);
             let result = self.back_up_if_needed().await;
             let failure = result.as_ref().err().map(|reason| truncate_middle(reason));
             let now = Timestamp(self.cluster.clock().wall_ms());
             self.cluster.update_backup_status(|backups| {
-                (backups.failed_at, backups.failure) =
-                    (failure.as_ref().map(|_| now), failure.clone());
+                backups.failed_at = failure.as_ref().map(|_| now);
+                backups.failure = failure.clone();
             });
             if let Some(reason) = failure.as_ref().filter(|_| failure != last_failure) {
                 tracing::error!(target: LOG_TARGET, %reason, "a scheduled backup was not made; the node tries again");
@@ -164,7 +166,8 @@ impl BackupScheduler {
         mut directory: BackupDirectory,
         now: u64,
     ) -> Result<DestinationStatus, String> {
-        let (settings, data_dir) = (self.settings.clone(), self.data_dir.clone());
+        let settings = self.settings.clone();
+        let data_dir = self.data_dir.clone();
         let cluster = self
             .cluster
             .cluster_id()
@@ -184,7 +187,8 @@ impl BackupScheduler {
     }
 
     async fn create_backup(&self, mut directory: BackupDirectory) -> Result<(), String> {
-        let (cluster, ring) = (self.cluster.clone(), self.ring.clone());
+        let cluster = self.cluster.clone();
+        let ring = self.ring.clone();
         // Read this before the snapshot, so that a concurrent change triggers another backup.
         let config_fingerprint = Some(self.config_fingerprint());
         let (snapshot, header, is_current) =
@@ -193,10 +197,8 @@ impl BackupScheduler {
             config_fingerprint,
             ..header
         };
-        let (position, keep) = (
-            header.position(),
-            usize::try_from(self.settings.keep).unwrap_or(usize::MAX),
-        );
+        let position = header.position();
+        let keep = usize::try_from(self.settings.keep).unwrap_or(usize::MAX);
         let (cleanup_result, last_backup) = run_blocking(move || {
             let key = BackupKey::derive(&header, Some(&ring), None).map_err(io::Error::other)?;
             let has_left = |node| cluster.view().read().retired_store_uuid(node).is_some();

@@ -90,14 +90,12 @@ impl BackupTasks {
         changes: Option<ChangeTracker>,
         interval_seconds: u64,
     ) {
-        let (
-            cluster,
-            Destination {
-                files,
-                path,
-                secrets,
-            },
-        ) = (&watcher.cluster, &watcher.destination);
+        let cluster = &watcher.cluster;
+        let Destination {
+            files,
+            path,
+            secrets,
+        } = &watcher.destination;
         let id = wait_until_formed(cluster).await;
         if cluster.view().read().is_drill() {
             tracing::warn!(target: LOG_TARGET, "this cluster is a restore drill, so it ignores backup.directory");

@@ -75,7 +75,8 @@ impl Watcher {
     }
 
     async fn watch_other_clusters(&self, local_cluster: ClusterId) {
-        let (mut heads, mut has_failed) = (Heads::new(), false);
+        let mut heads = Heads::new();
+        let mut has_failed = false;
         let mut next_inventory = Deadline::after(Duration::ZERO);
         while self.cluster.contradiction().is_none() {
             let check = async {

@@ -22,10 +22,8 @@ impl LogFileContents {
         file: &RevocationLogFile,
         ring: Option<&SecretRing>,
     ) -> Result<Self, BackupError> {
-        let (mut content, mut lines) = (
-            BackupReader::decrypt(files.reader(&file.path)?, ring)?,
-            Vec::new(),
-        );
+        let mut content = BackupReader::decrypt(files.reader(&file.path)?, ring)?;
+        let mut lines = Vec::new();
         let header = content.header().clone();
         // The file name isn't authenticated, so check it against the header. Otherwise, a renamed
         // file could hide a gap.

@@ -24,7 +24,9 @@ pub(super) fn replay_other_cluster_log(
         return Vec::new();
     };
     let active_before = state.count_active_at(now);
-    let (mut until, mut missing_keys, mut read_error) = (None, BTreeSet::new(), None);
+    let mut until = None;
+    let mut missing_keys = BTreeSet::new();
+    let mut read_error = None;
     let api_keys = state.api_keys_after(None, usize::MAX);
     for file in log_files {
         match LogFileContents::read(files, file, ring) {

@@ -140,7 +140,9 @@ impl RecoverClockRequest {
 
 fn parse(data_dir: &Path, text: &str) -> Option<RecoverClockRequest> {
     let mut words = text.split(' ');
-    let (id, action_name, wall_ms) = (words.next()?, words.next()?, words.next()?.parse().ok()?);
+    let id = words.next()?;
+    let action_name = words.next()?;
+    let wall_ms = words.next()?.parse().ok()?;
     let action = match action_name {
         "accept" => ClockAction::Accept,
         "set-back" => ClockAction::SetBack,
@@ -275,7 +277,8 @@ impl ClockRequestHandler {
     /// Checks that the request is recent and that the local wall clock is plausible.
     fn check(&self, request: &RecoverClockRequest) -> Result<(), String> {
         let wall_ms = self.cluster.clock().wall_ms();
-        let (requested_at, wall) = (Timestamp(request.wall_ms), Timestamp(wall_ms));
+        let requested_at = Timestamp(request.wall_ms);
+        let wall = Timestamp(wall_ms);
         if wall_ms.saturating_add(STEP_MS) < request.wall_ms
             || wall_ms.saturating_sub(request.wall_ms) > REQUEST_TTL_MS
         {

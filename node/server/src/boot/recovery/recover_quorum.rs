@@ -117,7 +117,8 @@ fn read_survivor(config: &Config, plan: RecoveryPlan) -> Result<SurvivorReport, 
             "does not belong to a current member: the node was removed or had not finished joining",
         ));
     };
-    let (node_id, last_entry) = (*node_id, survivor.last);
+    let node_id = *node_id;
+    let last_entry = survivor.last;
     if node_id != config.node.id {
         return Err(restore_error(&format!(
             "contains the data of node {node_id}, but node.id is {}: use the settings of that node",
@@ -168,7 +169,8 @@ pub fn recover_quorum(
         }
     };
     let SalvagedState { state, dropped, .. } = report.survivor;
-    let (node, last_entry) = (report.node_id, report.last_entry);
+    let node = report.node_id;
+    let last_entry = report.last_entry;
     let retained = match report.plan {
         RecoveryPlan {
             accepts_resurrection: true,

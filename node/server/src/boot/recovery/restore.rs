@@ -119,14 +119,13 @@ pub(crate) fn create_cluster_from_state(
             "the clock of this machine shows {now}, before this release was built: set it right first"
         )));
     }
-    let (sessions, non_session_values) = (
-        state.active_session_totals(),
-        state.count_permanent_values(),
-    );
+    let sessions = state.active_session_totals();
+    let non_session_values = state.count_permanent_values();
     check_cluster_settings(config, &state)?;
     check_signing_keys(&node_secrets, &state, retained)?;
 
-    let (cluster, store_uuid) = (random::cluster_id(), random::store_uuid());
+    let cluster = random::cluster_id();
+    let store_uuid = random::store_uuid();
     let builder = StoreBuilder::new(&store_settings(config), store_uuid)?;
     let write_error = |error| {
         BootError::Restore(format!(

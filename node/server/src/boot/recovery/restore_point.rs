@@ -120,7 +120,8 @@ impl RestorePoint {
         if let Some(source) = inventory.cluster(self.position.cluster) {
             self.apply_source_cluster(destination, source)?;
         }
-        let (source_id, lineage) = (self.position.cluster, self.state.lineage());
+        let source_id = self.position.cluster;
+        let lineage = self.state.lineage();
         for other in inventory
             .clusters
             .iter()
@@ -128,7 +129,8 @@ impl RestorePoint {
         {
             let fork = lineage.fork_point(&other.lineage());
             if fork < Some(other.log_index) {
-                let (log, now) = ((&destination.files, &other.log_files[..]), self.now());
+                let log = (&destination.files, &other.log_files[..]);
+                let now = self.now();
                 self.warnings.extend(replay_other_cluster_log(
                     &mut self.state,
                     log,
@@ -185,7 +187,8 @@ impl RestorePoint {
 
     fn retain_still_valid(&mut self, mut latest: Self) {
         let count_keys = |state: &State| state.api_keys_after(None, usize::MAX).len() as u64;
-        let (sessions, keys) = (self.active_sessions(), count_keys(&self.state));
+        let sessions = self.active_sessions();
+        let keys = count_keys(&self.state);
         self.state.retain_still_valid(&latest.state);
         latest.warnings.push(
             "stored values are those of the backup, including non-session values that were deleted since. \
@@ -208,7 +211,8 @@ impl RestorePoint {
         destination: &Destination,
         other: &StoredCluster,
     ) -> Result<(), BootError> {
-        let (id, lineage) = (other.id, self.state.lineage());
+        let id = other.id;
+        let lineage = self.state.lineage();
         let files = destination.archive(id).files()?;
         let end = files.last().map_or(0, |file| file.index).max(other.index);
         if lineage

@@ -63,7 +63,8 @@ pub(super) fn replay_export(
             "begins at {start}, after the backup, which was made at {backup}: name an export that began before the backup"
         )));
     }
-    let (mut replay, mut api_keys) = (Replay::new(state, backup.index, now), Vec::new());
+    let mut replay = Replay::new(state, backup.index, now);
+    let mut api_keys = Vec::new();
     while let Some(mut part) = reader.next_part().map_err(export_error)? {
         api_keys = part.api_keys.take().unwrap_or(api_keys);
         replay.apply_export_part(part);
@@ -104,8 +105,9 @@ pub(super) fn replay_revocation_log(
         BootError::Restore(format!("{reason}. {hint}"))
     };
     let needed_files = revocation_log::files_after(log_files.to_vec(), backup);
-    let (mut replay, mut log_end, mut unreadable) =
-        (Replay::new(state, backup.index, now), None, Vec::new());
+    let mut replay = Replay::new(state, backup.index, now);
+    let mut log_end = None;
+    let mut unreadable = Vec::new();
     let coverage = revocation_log::contiguous_end(&needed_files, backup.index, |file| {
         match LogFileContents::read(files, file, secrets.as_deref())
             .and_then(|contents| replay.apply_log_file(contents))
@@ -169,10 +171,8 @@ struct Replay<'a> {
 
 impl<'a> Replay<'a> {
     fn new(state: &'a mut State, backup_index: LogIndex, now: Timestamp) -> Self {
-        let (active_before, limits) = (
-            state.count_active_at(now),
-            StrictestLimits::from_state(state),
-        );
+        let active_before = state.count_active_at(now);
+        let limits = StrictestLimits::from_state(state);
         Self {
             missing_expirations_reason: (!state.has_level(SEQUENCE_IDS_LEVEL))
                 .then_some("the backup was made while a node ran an earlier release"),
@@ -257,10 +257,8 @@ impl<'a> Replay<'a> {
     fn finish(self, until: Timestamp, mut warnings: Vec<String>) -> ReplaySummary {
         self.limits.apply(self.state, until);
         let now = self.now.max(until);
-        let (active_count, stored_count) = (
-            self.state.count_active_at(now),
-            self.state.count_stored_sessions(|_| true, now),
-        );
+        let active_count = self.state.count_active_at(now);
+        let stored_count = self.state.count_stored_sessions(|_| true, now);
         if let Some(reason) = self.missing_expirations_reason.filter(|_| stored_count > 0) {
             let names = (self.state.stored_counts().keys())
                 .filter(|name| {

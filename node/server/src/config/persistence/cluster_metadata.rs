@@ -469,10 +469,8 @@ mod tests {
     #[test]
     fn join_settings_restore_node_id_and_addresses() {
         let dir = tempfile::tempdir().unwrap();
-        let (advertise, members) = (
-            "10.0.0.2:7402".parse::<NodeAddress>().unwrap(),
-            vec!["10.0.0.1:7402".parse().unwrap()],
-        );
+        let advertise = "10.0.0.2:7402".parse::<NodeAddress>().unwrap();
+        let members = vec!["10.0.0.1:7402".parse().unwrap()];
         let join_settings = JoinSettings {
             node_id: 2,
             advertise: Some(advertise.clone()),

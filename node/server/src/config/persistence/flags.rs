@@ -147,7 +147,8 @@ mod tests {
     #[test]
     fn redis_is_exposed_only_with_advertised_address_and_tls() {
         let proxy = [("REDIS__BEHIND_TLS_PROXY", "true")];
-        let (loopback, exposed) = ("127.0.0.1:7406 127.0.0.1:7407", "0.0.0.0:7406 0.0.0.0:7407");
+        let loopback = "127.0.0.1:7406 127.0.0.1:7407";
+        let exposed = "0.0.0.0:7406 0.0.0.0:7407";
         let explicit_listen = [proxy[0], ("REDIS__LISTEN", "127.0.0.2:6379")];
         for (advertise, settings, listeners) in [
             (None, &[][..], loopback),

@@ -75,10 +75,8 @@ impl Config {
         let Some(member) = text.lines().next() else {
             return Ok(());
         };
-        let (source, file) = (
-            format!("data directory {}", data_dir.display()),
-            file.0.display(),
-        );
+        let source = format!("data directory {}", data_dir.display());
+        let file = file.0.display();
         let remedy = format!(
             "if its volume is not mounted, mount it. If the data is lost, run `curfew join` with a new invitation. To form a new cluster, delete {file}"
         );

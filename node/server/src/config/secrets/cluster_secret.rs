@@ -378,7 +378,8 @@ mod tests {
     /// The output of `openssl rand -base64 96` is indistinguishable from two 48-byte secrets.
     #[test]
     fn line_wrapped_secret_is_parsed_as_list_with_warning() {
-        let (first, second) = ("Kg".repeat(32), "bg".repeat(32));
+        let first = "Kg".repeat(32);
+        let second = "bg".repeat(32);
         let parsed = parse(format!("{first}\n{second}\n").as_bytes()).unwrap();
         assert_eq!(parsed.secrets, [Secret::new(first), Secret::new(second)]);
         assert!(parsed.warning.unwrap().contains("split across lines"));

@@ -201,7 +201,8 @@ pub struct ParsedApiKey {
 /// because earlier releases read them as part of the key and a cluster may know the key in that
 /// form.
 pub fn parse_api_key(text: &str) -> ParsedApiKey {
-    let (trimmed, cleaned) = (text.trim(), clean_value(text));
+    let trimmed = text.trim();
+    let cleaned = clean_value(text);
     if cleaned.removed.is_empty()
         || cleaned.value.starts_with(API_KEY_PREFIX)
         || !is_visible_ascii(trimmed)

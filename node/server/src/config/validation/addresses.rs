@@ -13,7 +13,8 @@ const SENTINEL_NAMES_MAX: usize = 16;
 
 impl Validator<'_> {
     pub(super) fn check_listeners(&mut self, config: &Config) {
-        let (api, admin) = (&config.api, &config.admin);
+        let api = &config.api;
+        let admin = &config.admin;
         let has_certificate = self.check_certificate_pair(
             "api",
             api.certificate_file.is_some(),
@@ -106,7 +107,8 @@ impl Validator<'_> {
     }
 
     fn check_sentinel(&mut self, config: &Config) {
-        let (redis, sentinel) = (&config.redis, &config.sentinel);
+        let redis = &config.redis;
+        let sentinel = &config.sentinel;
         let Some(listen) = sentinel.listen else {
             return;
         };
@@ -191,7 +193,8 @@ impl Validator<'_> {
                 format!("other nodes cannot connect to {address}: set an address of this machine"),
             );
         }
-        let (listen, advertised) = (config.peer_listen(), config.peer_address());
+        let listen = config.peer_listen();
+        let advertised = config.peer_address();
         if listen.0.ip().is_unspecified() && advertised == listen.into() {
             self.reject("peer.advertise", format!("must be set when peer.listen is {listen}: the other nodes need an address of this machine"));
         }

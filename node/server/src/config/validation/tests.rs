@@ -59,7 +59,8 @@ fn public_listener_needs_tls() {
         config.admin.listen = all_interfaces
     });
     assert_rejected("api.advertise: must be set", |config| {
-        (config.api.listen, config.api.behind_tls_proxy) = (all_interfaces, true)
+        config.api.listen = all_interfaces;
+        config.api.behind_tls_proxy = true;
     });
     assert_eq!(
         validation_errors(|config| {

@@ -90,10 +90,8 @@ async fn private_key_is_deleted_after_its_last_use() {
     let generated = generate_next_key(&FakeProposer(fixture.cluster.clone()), fixture.ring.clone())
         .await
         .unwrap();
-    let (old_kid, next_kid) = (
-        fixture.keyring().keys[0].kid.clone(),
-        generated.key.kid.clone(),
-    );
+    let old_kid = fixture.keyring().keys[0].kid.clone();
+    let next_kid = generated.key.kid.clone();
     fixture
         .cluster
         .apply(Command::RotateSigningKey(RotateSigningKey {

@@ -323,7 +323,8 @@ fn block_actor_thread<'a>(
 #[actix_rt::test]
 async fn waiting_callers_share_one_new_jwt() {
     let fixture = Fixture::with_settings(ONE_THREAD);
-    let (session, other_session) = (fixture.start_session(), fixture.start_session());
+    let session = fixture.start_session();
+    let other_session = fixture.start_session();
     // Block the actor thread so that all callers queue up.
     let (blocked, release) = block_actor_thread(&fixture, &other_session);
     let mut waiting: Vec<_> = (0..100).map(|_| Box::pin(fixture.jwt(&session))).collect();
@@ -419,7 +420,8 @@ async fn jwt_is_reused_for_half_its_lifetime() {
 
 #[actix_rt::test]
 async fn jwt_from_another_node_is_reused_and_cached() {
-    let (remote, local) = (Fixture::new(), Fixture::new());
+    let remote = Fixture::new();
+    let local = Fixture::new();
     let session = remote.start_session();
     let remote_jwt = remote.jwt(&session).await.unwrap();
     // `local` shares the signing keys but has not issued a JWT for this session.
@@ -577,7 +579,8 @@ async fn clock_recovery_stops_all_actors() {
 #[actix_rt::test]
 async fn actor_stops_when_its_session_is_revoked() {
     let fixture = Fixture::new();
-    let (first, second) = (fixture.start_session(), fixture.start_session());
+    let first = fixture.start_session();
+    let second = fixture.start_session();
     fixture.jwt(&first).await.unwrap();
     fixture.jwt(&second).await.unwrap();
     let revoke = |selector| Revoke {
@@ -618,7 +621,8 @@ async fn actor_stops_when_its_session_is_revoked() {
 #[actix_rt::test]
 async fn idle_actor_is_stopped() {
     let fixture = Fixture::new();
-    let (used, unused) = (fixture.start_session(), fixture.start_session());
+    let used = fixture.start_session();
+    let unused = fixture.start_session();
     fixture.jwt(&used).await.unwrap();
     fixture.jwt(&unused).await.unwrap();
     fixture.advance_clock(59_999);
@@ -775,7 +779,8 @@ async fn full_mailbox_is_reported_as_overload() {
         mailbox_max: 4,
         ..ONE_THREAD
     });
-    let (session, other_session) = (fixture.start_session(), fixture.start_session());
+    let session = fixture.start_session();
+    let other_session = fixture.start_session();
     let (blocked, release) = block_actor_thread(&fixture, &session);
     let mut requests: Vec<_> = (0..10)
         .map(|_| Box::pin(fixture.jwt(&other_session)))

@@ -113,7 +113,8 @@ impl State {
     /// If the limit was lowered below current usage, a write only needs to free as much as it adds.
     /// Otherwise, all writes would be rejected until enough sessions expired.
     fn plan_for_data_limit(&self, data: AddedData) -> Result<EvictionPlan, Rejection> {
-        let (mut plan, added) = (EvictionPlan::default(), data.bytes as u64);
+        let mut plan = EvictionPlan::default();
+        let added = data.bytes as u64;
         let max = self.policy().data_total_max_bytes;
         let excess = self.data_bytes().saturating_add(added).saturating_sub(max);
         if added == 0 || excess == 0 {

@@ -211,10 +211,8 @@ impl State {
         else {
             return Ok(Vec::new());
         };
-        let (user, max) = (
-            UserHash::for_user(start.user_id.as_deref()),
-            limit.max.max(1),
-        );
+        let user = UserHash::for_user(start.user_id.as_deref());
+        let max = limit.max.max(1);
         // Fast path: this count is an upper bound.
         if self.indexes.users.count_uncovered(user) < max {
             return Ok(Vec::new());

@@ -274,7 +274,8 @@ impl State {
         );
         let count = self.indexes.count_active_below(rev_below);
         if count > 0 {
-            let (revoked_by, reason) = (OPERATOR.to_owned(), Some(reason.to_owned()));
+            let revoked_by = OPERATOR.to_owned();
+            let reason = Some(reason.to_owned());
             let cutoff = Arc::new(Cutoff {
                 index: entry.index,
                 at: entry.at,

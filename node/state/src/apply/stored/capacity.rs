@@ -74,7 +74,8 @@ impl State {
         entry: Entry,
         data: AddedData,
     ) -> Result<(), Rejection> {
-        let (added, max) = (data.bytes, self.policy().data_total_max_bytes);
+        let added = data.bytes;
+        let max = self.policy().data_total_max_bytes;
         let fits = |state: &Self| state.data_bytes().saturating_add(added as u64) <= max;
         if added == 0 || fits(self) {
             return Ok(());

@@ -52,15 +52,16 @@ impl State {
             store.new_key_at_login = keys.new_key_at_login.or(store.new_key_at_login);
             store.quarantine_ms = keys.quarantine_ms.unwrap_or(store.quarantine_ms);
             if old_protection != (store.new_key_at_login, store.quarantine_ms) {
-                (store.behavior.dropped, store.behavior.relogin_delay_ms) = (None, None);
+                store.behavior.dropped = None;
+                store.behavior.relogin_delay_ms = None;
             }
             if let Some(patterns) = keys
                 .non_session
                 .filter(|patterns| *patterns != store.non_session_patterns)
             {
                 let revokes_logins = keys.revoke_logins;
-                (store.non_session_patterns, store.migration) =
-                    (patterns, Some(KeyMigration { revokes_logins }));
+                store.non_session_patterns = patterns;
+                store.migration = Some(KeyMigration { revokes_logins });
             }
         })?;
         self.begin_reindex();
@@ -111,7 +112,8 @@ impl State {
         else {
             return Outcome::Count(0);
         };
-        let (mut next, mut updated) = (batch.next.unwrap_or(0), 0);
+        let mut next = batch.next.unwrap_or(0);
+        let mut updated = 0;
         for (position, parsed) in batch.sessions.into_iter().enumerate() {
             let rev = parsed.rev;
             if position < LISTED_SESSIONS_MAX && self.reindex_session(entry, parsed) {

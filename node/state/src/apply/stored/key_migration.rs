@@ -62,7 +62,8 @@ impl State {
             return Ok(0);
         };
         let Some(name) = data.name else { return Ok(0) };
-        let (key, has_user) = (key_record(&session), session.user_id.is_some());
+        let key = key_record(&session);
+        let has_user = session.user_id.is_some();
         let keeps_value = !(has_user && ends_logins);
         if has_user {
             let revoked = RevocationDetails {

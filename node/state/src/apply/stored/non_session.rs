@@ -20,7 +20,8 @@ impl State {
         entry: Entry,
         write: NonSessionWrite,
     ) -> Result<i64, Rejection> {
-        let (application, token) = (&write.application, write.token);
+        let application = &write.application;
+        let token = write.token;
         self.check_fields_version(application, write.fields_version)?;
         if matches!(write.change, NonSessionChange::Import(_))
             && self.is_key_excluded(application, token)
@@ -51,10 +52,8 @@ impl State {
         let added = NonSessionValue::cost(&name, &content.value.0).saturating_sub(old_bytes);
         // The proposer checks the size of other writes, but cannot predict the result of a hash
         // update.
-        let (bytes, max) = (
-            content.value.0.len() as u64,
-            self.policy().session_data_max_bytes,
-        );
+        let bytes = content.value.0.len() as u64;
+        let max = self.policy().session_data_max_bytes;
         if matches!(write.change, NonSessionChange::UpdateHash(_)) && added > 0 && bytes > max {
             return Err(Rejection::BadValue(ValueError::TooLarge((bytes, max))));
         }

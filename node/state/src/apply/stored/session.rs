@@ -439,9 +439,11 @@ impl State {
         key.metadata.database = put.metadata.database;
         key.metadata.is_unreadable = put.metadata.is_unreadable;
         key.metadata.value_digest = put.metadata.value_digest;
-        (new.stored_key, new.version) = (Some(key), version_after_data_write(existing));
+        new.stored_key = Some(key);
+        new.version = version_after_data_write(existing);
         if let Some(device) = put.metadata.device.filter(|_| existing.attributes == "{}") {
-            (new.attributes, new.version) = (device, new.version.saturating_add(1));
+            new.attributes = device;
+            new.version = new.version.saturating_add(1);
         }
         if new != *existing {
             self.update_session(existing, new);

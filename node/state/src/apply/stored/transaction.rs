@@ -38,7 +38,8 @@ impl State {
         entry: Entry,
         writes: Vec<StoredWrite>,
     ) -> Result<CommandResult, Rejection> {
-        let (total, mut applied) = (writes.len(), 0);
+        let total = writes.len();
+        let mut applied = 0;
         for write in writes {
             let result = match write {
                 // Sessions are keyed by the entry's index, so only the last write may create one.

@@ -145,7 +145,8 @@ fn old_secret_is_valid_until_the_overlap_ends() {
         result.outcome == Outcome::Done(()) && !has_revoked_event(&result, 1),
         "the old secret is not revoked yet"
     );
-    let (until, row) = (env.now.plus_ms(HOUR), env.api_key(1).clone());
+    let until = env.now.plus_ms(HOUR);
+    let row = env.api_key(1).clone();
     assert_eq!(
         (row.rotated_at, row.previous_secret_expiry(env.now)),
         (Some(env.now), Some(until))

@@ -85,10 +85,8 @@ impl TestEnv {
     }
 
     fn withdraw_command(&self, kid: &str, next: &str) -> Command {
-        let (generation, next) = (
-            self.keyring().generation,
-            key(next, SigningKeyState::Signing(())),
-        );
+        let generation = self.keyring().generation;
+        let next = key(next, SigningKeyState::Signing(()));
         Command::WithdrawSigningKey(WithdrawSigningKey {
             generation,
             kid: kid.to_owned(),
@@ -106,7 +104,8 @@ impl TestEnv {
 #[test]
 fn initial_keys_are_stamped_with_cluster_time() {
     let env = setup(|_| ());
-    let (a, b) = (env.key("a"), env.key("b"));
+    let a = env.key("a");
+    let b = env.key("b");
     assert_eq!(
         (a.state, a.created_at, a.signs_from),
         (SigningKeyState::Signing(()), env.now, Some(env.now))
@@ -147,7 +146,10 @@ fn rotation_waits_for_next_key_lead_time() {
         [("a", "verifying"), ("b", "signing"), ("c", "next")]
     );
     assert_eq!(env.keyring().generation, 2);
-    let (now, a, b, c) = (env.now, env.key("a"), env.key("b"), env.key("c"));
+    let now = env.now;
+    let a = env.key("a");
+    let b = env.key("b");
+    let c = env.key("c");
     assert_eq!(
         (b.created_at, b.signs_from, b.max_jwt_ttl_seconds),
         (created_at, Some(now), 300)
@@ -306,10 +308,8 @@ fn withdrawn_verifying_key_is_not_replaced() {
 fn withdrawing_key_twice_is_no_op() {
     let mut env = setup(|_| ());
     env.withdraw("a", "c");
-    let (keyring, revocation_count) = (
-        env.keyring().clone(),
-        env.state.revocations_after(0, u64::MAX, 10).len(),
-    );
+    let keyring = env.keyring().clone();
+    let revocation_count = env.state.revocations_after(0, u64::MAX, 10).len();
     // The stale generation is ignored because the key is already withdrawn.
     let command = Command::WithdrawSigningKey(WithdrawSigningKey {
         generation: 1,
@@ -347,10 +347,8 @@ fn key_is_first_unpublished_and_then_retired() {
     let mut env =
         setup(|policy| policy.refresh_by_expired_jwt = RefreshByExpiredJwt::Within(Some(HOUR)));
     env.rotate(true, "c");
-    let (unpublished_at, retires_at) = (
-        env.key("a").unpublished_at.expect("set"),
-        env.key("a").retires_at.expect("set"),
-    );
+    let unpublished_at = env.key("a").unpublished_at.expect("set");
+    let retires_at = env.key("a").retires_at.expect("set");
     assert_eq!(retires_at, unpublished_at.plus_ms(HOUR));
     let published_kids = |env: &TestEnv| {
         env.keyring()

@@ -74,10 +74,8 @@ fn full_cluster_rejects_writes_that_add_bytes() {
         expect_rejection(env.run(Command::Start(start("bob", 9)))),
         overloaded(StateLimit::SessionBytes)
     );
-    let (longer, shorter) = (
-        format!(r#"{{"a":"{}"}}"#, "x".repeat(5_000)),
-        "{}".to_owned(),
-    );
+    let longer = format!(r#"{{"a":"{}"}}"#, "x".repeat(5_000));
+    let shorter = "{}".to_owned();
     assert_eq!(
         expect_rejection(env.run(Command::Patch(Patch {
             attributes: Some(longer),

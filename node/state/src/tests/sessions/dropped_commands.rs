@@ -61,11 +61,10 @@ fn describes_deletions_and_logouts_in_transaction() {
         env.run(env.build_write(key, &format!("user-{key}")).into());
     }
     env.revoke_key(4);
-    let (logout, save) = (env.build_write(2, ""), env.build_write(3, "user-3"));
-    let (read_set, writes) = (
-        Vec::new(),
-        vec![end_session(1), logout, save, end_session(4), end_session(5)],
-    );
+    let logout = env.build_write(2, "");
+    let save = env.build_write(3, "user-3");
+    let read_set = Vec::new();
+    let writes = vec![end_session(1), logout, save, end_session(4), end_session(5)];
     let transaction = Command::Transaction(Transaction { read_set, writes });
     let expected = [1, 2].map(|key| {
         let id = env.state.session_by_token(&token(key)).unwrap().id;

@@ -58,7 +58,8 @@ fn refresh_can_be_retried_hours_after_a_lost_response() {
 #[test]
 fn sibling_tokens_are_valid_until_one_rotates() {
     let mut env = TestEnv::with_rotation();
-    let (first, second) = (env.issue_token(0, 10), env.issue_token(0, 11));
+    let first = env.issue_token(0, 10);
+    let second = env.issue_token(0, 11);
     env.advance(ROTATION_AGE_MIN_MS - 1);
     assert_eq!(
         [first, second].map(|token| env.anchor_after_refresh(token)),
@@ -77,7 +78,8 @@ fn sibling_tokens_are_valid_until_one_rotates() {
 #[test]
 fn rotation_changes_only_the_anchor() {
     let mut env = TestEnv::with_rotation();
-    let (before, child) = (env.session(1), env.issue_token(0, 10));
+    let before = env.session(1);
+    let child = env.issue_token(0, 10);
     env.advance(HOUR);
     assert_eq!(env.anchor_after_refresh(child), Some(10));
     let after = Session::clone(&env.session(1));

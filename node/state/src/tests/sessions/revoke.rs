@@ -108,7 +108,9 @@ fn application_sessions_are_paginated() {
         }));
     }
     env.run(revoke(Selector::SessionId(id(1))));
-    let (mut ids, mut from, end) = (Vec::new(), Some(0), env.index + 1);
+    let mut ids = Vec::new();
+    let mut from = Some(0);
+    let end = env.index + 1;
     while let Some(start) = from {
         let (page, next) = env
             .state

@@ -50,8 +50,10 @@ fn new_session_is_found_in_every_index() {
 #[test]
 fn sessions_with_same_key_prefix_do_not_collide() {
     let mut env = TestEnv::new();
-    let (mut other_id, mut other_token) = (id(1), token(1));
-    (other_id.0[15], other_token.0[31]) = (2, 2);
+    let mut other_id = id(1);
+    let mut other_token = token(1);
+    other_id.0[15] = 2;
+    other_token.0[31] = 2;
     let first = env.start("ann", 1);
     assert!(
         env.state.session(&other_id).is_none()
@@ -291,7 +293,8 @@ fn full_cluster_evicts_only_old_tombstones() {
 #[test]
 fn default_lifetimes_come_from_the_policy() {
     let mut env = TestEnv::with_policy(|policy| {
-        (policy.session_ttl_ms, policy.idle_timeout_ms) = (HOUR, Some(20 * MINUTE))
+        policy.session_ttl_ms = HOUR;
+        policy.idle_timeout_ms = Some(20 * MINUTE);
     });
     env.run(Command::Start(Start {
         ttl_ms: None,

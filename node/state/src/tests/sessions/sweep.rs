@@ -9,7 +9,8 @@ fn oldest_sessions_are_finalized_first() {
         env.start("ann", n);
     }
     env.revoke_user("ann", Some(2));
-    let (index, at) = (env.index, env.now);
+    let index = env.index;
+    let at = env.now;
     env.advance(SECOND);
     env.start("ann", 6);
     assert_eq!(env.finalize_revocations(3), Outcome::Count(3));

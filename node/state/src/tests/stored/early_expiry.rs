@@ -35,7 +35,8 @@ fn shortened_ttl_is_replayed_onto_backup() {
     let mut env = TestEnv::at_newest_level();
     let [ada, bob, cai] =
         [(1, "ada"), (2, "bob"), (3, "")].map(|(key, user)| env.save_with_ttl(key, user, ONE_DAY));
-    let (mut backup, start) = (env.state.clone(), env.now);
+    let mut backup = env.state.clone();
+    let start = env.now;
     env.expire_in(&ada, 30 * SECOND);
     env.expire_in(&ada, SECOND);
     env.expire_in(&bob, 2 * DAY);

@@ -171,7 +171,8 @@ fn many_small_anonymous_sessions_do_not_block_large_value() {
         };
         // The first bytes select the hash bucket, and the last byte prevents collisions with
         // `id(n)`.
-        (anonymous.token.0[31], anonymous.session_id.0[15]) = (0, 0);
+        anonymous.token.0[31] = 0;
+        anonymous.session_id.0[15] = 0;
         anonymous.token.0[..2].copy_from_slice(&n.to_le_bytes());
         anonymous.session_id.0[..2].copy_from_slice(&n.to_le_bytes());
         env.run(Command::Start(anonymous));

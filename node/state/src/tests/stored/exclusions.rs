@@ -149,8 +149,8 @@ fn moving_session_does_not_evict_others() {
     env.run(env.reindex_command(&[(1, "ann"), (2, "ann")]));
     env.delete_key(2);
     let mut put = env.build_put(EXPRESS, LastRead::default(), 3, "ann", "data");
-    (put.condition, put.metadata.fields_version) =
-        (PutCondition::Moved(()), env.state.fields_version("shop"));
+    put.condition = PutCondition::Moved(());
+    put.metadata.fields_version = env.state.fields_version("shop");
     env.apply_put(put);
     assert_eq!([1, 3].map(|key| env.lookup(key).is_some()), [true; 2]);
 }

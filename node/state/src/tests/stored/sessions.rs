@@ -129,7 +129,8 @@ fn no_interleaving_revives_revoked_php_login() {
         let mut env = TestEnv::new();
         let first = env.read_key(1);
         env.put(PHP, first, 1, "ann", "old");
-        let (mut page, mut login) = (LastRead::default(), LastRead::default());
+        let mut page = LastRead::default();
+        let mut login = LastRead::default();
         for step in &order {
             match *step {
                 "page read" => page = env.read_key(1),
@@ -469,7 +470,8 @@ fn import_skips_revoked_and_locally_modified_sessions() {
 #[test]
 fn stored_session_tombstone_is_retained_for_an_hour() {
     let mut env = TestEnv::with_policy(|policy| {
-        (policy.tombstone_retention_ms, policy.sessions_max) = (MINUTE, 1);
+        policy.tombstone_retention_ms = MINUTE;
+        policy.sessions_max = 1;
     });
     env.put(PHP, LastRead(0), 1, "ann", "old");
     env.revoke_key(1);

@@ -158,7 +158,8 @@ fn deleting_many_logins_avoids_write_amplification() {
     for key in 0..LOGINS {
         env.run(env.build_write(key, &format!("user-{key}")).into());
     }
-    let (read_set, writes) = (Vec::new(), (0..LOGINS).map(end_session).collect());
+    let read_set = Vec::new();
+    let writes = (0..LOGINS).map(end_session).collect();
     let result = env.apply(Command::Transaction(Transaction { read_set, writes }));
 
     let revocations = published_revocations(&result);

@@ -61,8 +61,10 @@ impl FrameHeader {
             &location.checksum_key(),
             bytes.get(..HEADER_BYTES)?,
         )?);
-        let (run_bytes, first_index) = (reader.u32()?, reader.u64()?);
-        let (has_committed, committed) = (reader.flag()?, LogPos::read_from(&mut reader)?);
+        let run_bytes = reader.u32()?;
+        let first_index = reader.u64()?;
+        let has_committed = reader.flag()?;
+        let committed = LogPos::read_from(&mut reader)?;
         Some(Self {
             run_bytes,
             first_index,

@@ -153,7 +153,8 @@ impl SegmentWriter {
         self.active_segment = Some((file, end));
         self.frame.truncate(HEADER_BYTES);
         self.frame.shrink_to(RETAINED_BUFFER_BYTES);
-        (self.entries.start, self.is_dirty) = (self.entries.end, false);
+        self.entries.start = self.entries.end;
+        self.is_dirty = false;
         Ok(true)
     }
 

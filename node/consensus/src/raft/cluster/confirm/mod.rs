@@ -146,10 +146,8 @@ impl ConfirmCoordinator {
         verifier_tracker: Arc<VerifierTracker>,
         member_history: Arc<Mutex<MemberHistory>>,
     ) -> Self {
-        let (local_permits, remote_permits) = (
-            Arc::new(Semaphore::new(CONFIRMS_MAX)),
-            Semaphore::new(REMOTE_CONFIRMS_MAX),
-        );
+        let local_permits = Arc::new(Semaphore::new(CONFIRMS_MAX));
+        let remote_permits = Semaphore::new(REMOTE_CONFIRMS_MAX);
         Self {
             local,
             calls,
@@ -209,7 +207,8 @@ impl ConfirmCoordinator {
         };
         let mut pollers = JoinSet::new();
         let mut spawn_poller = |id: NodeId| {
-            let (confirmations, sender) = (self.clone(), sender.clone());
+            let confirmations = self.clone();
+            let sender = sender.clone();
             pollers.spawn(async move {
                 confirmations
                     .poll_member(id, target.index, deadline, report_interval_ms, sender)
@@ -231,7 +230,8 @@ impl ConfirmCoordinator {
         // Read the membership again after applying the revocation. Any node that joins later will
         // already have it.
         let (members, removed_ids, removed_nodes_unknown) = {
-            let (member_history, now) = (self.member_history(), clock.boot());
+            let member_history = self.member_history();
+            let now = clock.boot();
             (
                 member_history.members().clone(),
                 member_history.recent_departures(now, target.lease_bound_ms),

@@ -281,7 +281,8 @@ mod tests {
             Some(IncompleteReason::RecentlyStarted),
             Some(IncompleteReason::Evicted),
         ] {
-            let (complete, rows) = (incomplete_reason.is_none(), rows.clone());
+            let complete = incomplete_reason.is_none();
+            let rows = rows.clone();
             let report = AckReport {
                 complete,
                 acked: 1,

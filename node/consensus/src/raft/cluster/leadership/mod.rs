@@ -133,7 +133,8 @@ impl Leadership {
         &self,
         last_transfer: &mut Option<BootTime>,
     ) -> Option<NodeId> {
-        let (now, better_placed) = (self.local.clock.boot(), self.find_better_placed_voter());
+        let now = self.local.clock.boot();
+        let better_placed = self.find_better_placed_voter();
         if !self.local.is_leader()
             || last_transfer.is_some_and(|at| now.ms_since(at) < TRANSFER_COOLDOWN_MS)
         {
@@ -167,7 +168,8 @@ impl Leadership {
 
     /// Returns a voter that has consistently been better placed than this leader.
     fn find_better_placed_voter(&self) -> Option<NodeId> {
-        let (local, voters) = (&self.local, self.local.other_voters());
+        let local = &self.local;
+        let voters = self.local.other_voters();
         let candidates = (self.monitor.replication_lags().into_iter())
             .filter(|(id, _)| local.is_leader() && voters.contains(id))
             .filter_map(|(id, lag)| Some((id, local.known_peers.leader_rank(id)?, lag)));
@@ -481,7 +483,8 @@ mod tests {
     async fn node_with_full_disk_campaigns_only_after_heartbeats_stop() {
         let node = TestNode::start_single(NodeOptions::new(1).with_full_disk()).await;
         let core = &node.cluster.0;
-        let (local, calls) = (core.local.clone(), core.calls.clone());
+        let local = core.local.clone();
+        let calls = core.calls.clone();
         let leadership = Leadership::new(local, calls, core.monitor.clone(), core.reads.clone());
         wait_for("the node campaigns only if heartbeats stop", || {
             leadership.may_campaign(Duration::from_secs(60))

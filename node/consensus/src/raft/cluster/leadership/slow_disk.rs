@@ -33,7 +33,8 @@ impl SlowDiskDetector {
             self.slow_checks.saturating_add(checks)
         };
         if index <= applied {
-            (self.pending, self.slow_checks) = (None, slow_checks);
+            self.pending = None;
+            self.slow_checks = slow_checks;
         } else {
             self.pending = Some((index, checks.saturating_add(1)));
         }

@@ -108,7 +108,8 @@ async fn initialize_if_needed(
     if core.reads.barrier().await.is_err() || core.local.view.read().cluster().is_some() {
         return;
     }
-    let (build, now) = (build_init.clone(), core.local.time.now());
+    let build = build_init.clone();
+    let now = core.local.time.now();
     // RSA key generation is slow and must not block heartbeats.
     let result = machine::spawn_blocking(move || build(cluster, now)).await;
     let init = match result.unwrap_or_else(|error| Err(error.to_string())) {

@@ -104,7 +104,8 @@ mod tests {
         let newest = || Some(local.store.snapshots.newest()?.meta().last?.index);
         node.start_sessions(20).await;
         wait_for("the first snapshot", || newest().is_some()).await;
-        let (index, at) = (newest().unwrap(), local.clock.boot());
+        let index = newest().unwrap();
+        let at = local.clock.boot();
 
         node.start_sessions(40).await;
         clock_control.advance_ms(9);

@@ -118,11 +118,9 @@ impl Admission {
             })
             .await?;
         let id = self.choose_node_id(&newcomer.peer);
-        let (peer, api, promotion) = (
-            newcomer.peer.clone(),
-            newcomer.api.clone(),
-            Promotion::WhenCaughtUp(()),
-        );
+        let peer = newcomer.peer.clone();
+        let api = newcomer.api.clone();
+        let promotion = Promotion::WhenCaughtUp(());
         let member = Member {
             peer,
             api,
@@ -190,7 +188,8 @@ impl LearnerProgress {
     ) -> bool {
         let (last_matched, since) = self.0.entry(id).or_insert((matched, now));
         if *last_matched != matched || is_receiving_snapshot {
-            (*last_matched, *since) = (matched, now);
+            *last_matched = matched;
+            *since = now;
         }
         now.ms_since(*since) >= NO_PROGRESS_MAX_MS
     }
@@ -274,7 +273,8 @@ impl LearnerPromoter {
         let last_index = self.local.raft().map_or(0, |raft| {
             raft.metrics().borrow_watched().last_log_index.unwrap_or(0)
         });
-        let (states, now) = (self.monitor.member_states(), self.local.clock.boot());
+        let states = self.monitor.member_states();
+        let now = self.local.clock.boot();
         let mut learners = Vec::new();
         for (id, member) in &invited {
             let state = states.iter().find(|state| state.node_id == *id);
@@ -373,7 +373,8 @@ mod tests {
 
     #[test]
     fn second_node_is_promoted_only_together_with_third() {
-        let (new, waiting) = (Promotion::WhenCaughtUp(()), Promotion::WithNextLearner(()));
+        let new = Promotion::WhenCaughtUp(());
+        let waiting = Promotion::WithNextLearner(());
         assert_eq!(next_step(1, &[learner(2, new, false)]), AdmissionStep::None);
         assert_eq!(
             next_step(1, &[learner(2, new, true)]),

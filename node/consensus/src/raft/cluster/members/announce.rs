@@ -151,7 +151,9 @@ impl Announcer {
             // There is no other member that could check the address.
             let recorded = is_up_to_date || self.commit_local_addresses(advertised).await;
             let mut progress = self.progress();
-            (progress.recorded, progress.rejections, progress.problem) = (recorded, 0, None);
+            progress.recorded = recorded;
+            progress.rejections = 0;
+            progress.problem = None;
             return;
         }
         let result = match loopback_error(&self.local, self.local.node_id(), &advertised.peer) {
@@ -184,7 +186,9 @@ impl Announcer {
                 self.calls.request(*id, request, ANNOUNCE_TIMEOUT_MS).await,
             )
         });
-        let (mut is_reachable, mut is_recorded, mut last_rejection) = (false, false, None);
+        let mut is_reachable = false;
+        let mut is_recorded = false;
+        let mut last_rejection = None;
         let responses = join_all(requests).await;
         self.record_isolation(responses.iter().all(|(_, response)| response.is_err()));
         for (address, response) in responses {
@@ -227,14 +231,12 @@ impl Announcer {
             .peers
             .iter()
             .any(|peer| peer.node_id == self.local.node_id());
-        let (peer, setting) = (
-            advertised.peer.clone(),
-            if is_listed {
-                "cluster.peers"
-            } else {
-                "--advertise"
-            },
-        );
+        let peer = advertised.peer.clone();
+        let setting = if is_listed {
+            "cluster.peers"
+        } else {
+            "--advertise"
+        };
         // Building the advice may require a blocking DNS lookup.
         let advice = machine::spawn_blocking(move || suggest_address_fix(&peer, &member, setting))
             .await
@@ -247,7 +249,8 @@ impl Announcer {
     fn record_leader_contact(&self, has_leader: bool) -> bool {
         let mut progress = self.progress();
         if has_leader {
-            (progress.leaderless_rounds, progress.isolated_rounds) = (0, 0);
+            progress.leaderless_rounds = 0;
+            progress.isolated_rounds = 0;
         } else {
             progress.leaderless_rounds += 1;
         }
@@ -497,7 +500,8 @@ mod tests {
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
     async fn address_of_another_member_is_rejected() {
         let nodes = start_cluster_advertising("127.0.0.1:1").await;
-        let (leader, key) = (&nodes[0].cluster.0, nodes[2].cluster.0.local.tls.key_hash());
+        let leader = &nodes[0].cluster.0;
+        let key = nodes[2].cluster.0.local.tls.key_hash();
         let addresses = Addresses {
             peer: nodes[1].to_new_member().peer,
             api: String::new(),

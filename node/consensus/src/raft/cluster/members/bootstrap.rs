@@ -195,7 +195,8 @@ async fn try_form_cluster(local: &LocalNode) -> Result<(), InitError> {
         let hello = peers
             .get(&peer.node_id)
             .ok_or_else(|| InitError::NotReady(format!("node {} did not respond", peer.node_id)))?;
-        let (store_uuid, key) = (hello.store_uuid, Some(hello.key));
+        let store_uuid = hello.store_uuid;
+        let key = Some(hello.key);
         members.insert(
             peer.node_id,
             Member {

@@ -659,7 +659,8 @@ mod tests {
     async fn demoting_learner_cancels_automatic_promotion() {
         let leader = TestNode::start_single(NodeOptions::new(1)).await;
         let learner = TestNode::start_joining(NodeOptions::new(2), &leader).await;
-        let (cluster, local) = (&leader.cluster, &leader.cluster.0.local);
+        let cluster = &leader.cluster;
+        let local = &leader.cluster.0.local;
         leader.add_learner(&learner).await;
         let invited = Member {
             promotion: Promotion::WithNextLearner(()),
@@ -749,7 +750,8 @@ mod tests {
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
     async fn removal_is_rejected_during_joint_consensus() {
         let nodes = start_cluster(1..=3).await;
-        let (cluster, manager) = (&nodes[0].cluster, &nodes[0].cluster.0.changes.membership);
+        let cluster = &nodes[0].cluster;
+        let manager = &nodes[0].cluster.0.changes.membership;
         nodes[0].start_session().await.expect("write failed");
         // Holding the lock prevents the leader from finishing the change.
         let write_guard = manager.write_lock.lock().await;

@@ -90,7 +90,8 @@ mod tests {
     fn stuck_round_does_not_block_reads() {
         let mut barriers = Barriers::default();
         let mut poll_read = add_read(&mut barriers);
-        let (_stuck, later) = (barriers.begin_round(), barriers.begin_round());
+        let _stuck = barriers.begin_round();
+        let later = barriers.begin_round();
         barriers.complete_round(later, 9);
         assert_eq!(poll_read(), Some(9));
         barriers.fail_round();
@@ -99,7 +100,8 @@ mod tests {
 
     #[test]
     fn waiting_reads_are_bounded_while_rounds_fail() {
-        let (mut barriers, mut reads) = (Barriers::default(), Vec::new());
+        let mut barriers = Barriers::default();
+        let mut reads = Vec::new();
         for _ in 0..3 {
             while barriers.has_capacity() {
                 reads.push(add_read(&mut barriers));

@@ -75,7 +75,8 @@ impl Reads {
     /// Creates the read path and spawns the task that runs the rounds.
     pub(crate) fn start(rounds: ReadIndexRounds) -> Arc<Self> {
         let (waiters, waiters_rx) = mpsc::channel(WAITERS_MAX);
-        let (local, applied) = (rounds.local.clone(), rounds.applied.clone());
+        let local = rounds.local.clone();
+        let applied = rounds.applied.clone();
         let reads = Arc::new(Self {
             local,
             applied,
@@ -176,9 +177,11 @@ async fn run_rounds(reads: Arc<Reads>, mut waiters: mpsc::Receiver<Waiter>) {
     let mut tick = ticker(Duration::from_millis(
         reads.local.settings.refresh_interval_ms,
     ));
-    let (mut barriers, mut rounds) = (Barriers::default(), FuturesUnordered::new());
+    let mut barriers = Barriers::default();
+    let mut rounds = FuturesUnordered::new();
     // The earliest start of the next round, and the round that granted the current lease.
-    let (mut next_due, mut lease_round) = (after_ms(0), None);
+    let mut next_due = after_ms(0);
+    let mut lease_round = None;
     // The readers of the last round, if no other round is running. The next round can begin as soon
     // as they have all resumed.
     let mut readers: Option<DeliveryTracker> = None;

@@ -338,12 +338,11 @@ impl ReadIndexRounds {
     /// restored from copies, openraft may not notice a difference, because it compares only terms
     /// and indexes.
     async fn state_matches_leader(&self, leader: NodeId) -> bool {
-        let (now, term) = (
-            self.local.clock.boot(),
-            self.local
-                .raft()
-                .map_or(0, |raft| raft.metrics().borrow_watched().current_term),
-        );
+        let now = self.local.clock.boot();
+        let term = self
+            .local
+            .raft()
+            .map_or(0, |raft| raft.metrics().borrow_watched().current_term);
         let last = *self
             .last_comparison
             .lock()
@@ -402,10 +401,8 @@ fn compute_pair_read_index(
         node: vote.node,
         is_committed: vote.committed,
     };
-    let (committed, memberships) = (
-        to_log_pos(state.local_committed()?),
-        &state.membership_state,
-    );
+    let committed = to_log_pos(state.local_committed()?);
+    let memberships = &state.membership_state;
     // A member that was just removed must not get a lease (G4).
     memberships.effective().get_node(&follower)?;
     let leader = PairLeaderState {

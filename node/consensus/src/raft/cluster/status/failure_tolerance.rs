@@ -91,7 +91,8 @@ impl ToleranceLogger {
         if now.ms_since(since) < DEBOUNCE_MS {
             return None;
         }
-        (self.logged, self.pending) = (Some(tolerance), None);
+        self.logged = Some(tolerance);
+        self.pending = None;
         Some(logged)
     }
 }

@@ -132,10 +132,8 @@ impl Writes {
                 let Some(original) = self.original_outcome(pending, index, deadline).await? else {
                     // No attempt took effect, and none can anymore, so restart the write under a
                     // new sequence ID.
-                    (body, maybe_applied) = (
-                        self.encode_with_new_sequence_id(&mut request, Some(pending)),
-                        false,
-                    );
+                    body = self.encode_with_new_sequence_id(&mut request, Some(pending));
+                    maybe_applied = false;
                     continue;
                 };
                 attempt.result = ProposalResult::Applied(original);

@@ -24,7 +24,8 @@ pub(super) fn lease_ms(raft: &Raft) -> u64 {
 /// If a forwarded write were rejected instead, its retry would arrive one round trip later, just in
 /// time for the next gap.
 pub(super) async fn wait_for_write_lease(local: &LocalNode, raft: &Raft) {
-    let (lease, metrics) = (Duration::from_millis(lease_ms(raft)), raft.metrics());
+    let lease = Duration::from_millis(lease_ms(raft));
+    let metrics = raft.metrics();
     let is_expired = || {
         let acked = metrics.borrow_watched().last_quorum_acked;
         acked.is_some_and(|at| at.elapsed() >= lease)

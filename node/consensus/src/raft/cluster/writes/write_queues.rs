@@ -457,10 +457,8 @@ mod tests {
                 sequence_id: None,
             })
         };
-        let (old, new) = (
-            request(Command::Note(1)),
-            request(Command::ShareAuditLog(())),
-        );
+        let old = request(Command::Note(1));
+        let new = request(Command::ShareAuditLog(()));
         assert!(is_readable(&old, 13) && is_readable(&new, 14) && !is_readable(&new, 13));
     }
 

@@ -51,7 +51,8 @@ impl<'a> DiskCheck<'a> {
             .as_ref()
             .is_some_and(|disk| self.is_split_brain(disk))
         {
-            let (local_id, peer) = (self.local.node_id(), self.peer);
+            let local_id = self.local.node_id();
+            let peer = self.peer;
             self.local.consistency.report_rollback(&format!(
                 "node {local_id} has an older disk than node {peer} remembers"
             ));

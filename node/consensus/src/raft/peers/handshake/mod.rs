@@ -819,11 +819,10 @@ mod tests {
 
     #[test]
     fn peer_without_common_secret_or_protocol_is_rejected() {
-        let (local_ring, peer_ring) = (ring(&[1]), ring(&[2, 3]));
-        let (local_hello, peer_hello) = (
-            hello_with_secrets(&local_ring, 1),
-            hello_with_secrets(&peer_ring, 2),
-        );
+        let local_ring = ring(&[1]);
+        let peer_ring = ring(&[2, 3]);
+        let local_hello = hello_with_secrets(&local_ring, 1);
+        let peer_hello = hello_with_secrets(&peer_ring, 2);
         let rejection = |peer_hello: &Hello| {
             derive_shared_key(&local_ring, &local_hello, peer_hello)
                 .unwrap_err()
@@ -833,18 +832,16 @@ mod tests {
             rejection(&peer_hello),
             "node 2 and this node have no cluster secret in common"
         );
-        let (older, newer) = (
-            Hello {
-                protocol: 5,
-                oldest_protocol: 1,
-                ..node_2()
-            },
-            Hello {
-                protocol: PROTOCOL + 2,
-                oldest_protocol: PROTOCOL + 1,
-                ..node_2()
-            },
-        );
+        let older = Hello {
+            protocol: 5,
+            oldest_protocol: 1,
+            ..node_2()
+        };
+        let newer = Hello {
+            protocol: PROTOCOL + 2,
+            oldest_protocol: PROTOCOL + 1,
+            ..node_2()
+        };
         assert_eq!(
             rejection(&older),
             format!("node 2 speaks peer protocols 1 to 5, this node 13 to {PROTOCOL}")
@@ -967,8 +964,10 @@ mod tests {
 
     #[test]
     fn proof_is_bound_to_transcript_and_side() {
-        let (first_only, both) = (ring(&[1]), ring(&[1, 2]));
-        let (initiator, responder) = (hello_with_secrets(&both, 1), hello_with_secrets(&both, 2));
+        let first_only = ring(&[1]);
+        let both = ring(&[1, 2]);
+        let initiator = hello_with_secrets(&both, 1);
+        let responder = hello_with_secrets(&both, 2);
         let key = derive_shared_key(&both, &initiator, &responder).expect("the same ring");
         let required = requires(7, &first_only.ids());
         let responder_proof = key.prove(

@@ -341,13 +341,13 @@ async fn join_with_retry(
     node: &JoinCandidate,
     tls: &Tls,
 ) -> Result<JoinGrant, JoinError> {
-    let (unreachable_deadline, join_deadline) = (
-        Deadline::after(UNREACHABLE_TIMEOUT),
-        Deadline::after(JOIN_TIMEOUT),
-    );
+    let unreachable_deadline = Deadline::after(UNREACHABLE_TIMEOUT);
+    let join_deadline = Deadline::after(JOIN_TIMEOUT);
     let mut last_reason = String::new();
     loop {
-        let (mut errors, mut has_responded, mut is_unknown) = (Vec::new(), false, false);
+        let mut errors = Vec::new();
+        let mut has_responded = false;
+        let mut is_unknown = false;
         for address in &code.addresses {
             match request_admission(code, node, tls, address).await {
                 Ok(JoinOutcome::Admitted(grant)) => return Ok(grant),

@@ -102,7 +102,8 @@ impl CaStep for AddCa {
         if ring.secondary.is_some() {
             return Err(out_of_order_error(ring));
         }
-        let (cluster, secrets) = (&call.shared.cluster, &call.shared.secrets);
+        let cluster = &call.shared.cluster;
+        let secrets = &call.shared.secrets;
         // Prefer the active secret. A CA that was never encrypted with an older secret can be kept
         // if that older secret turns out to be compromised.
         let secret_id = match cluster.check_active_secret().await {

@@ -440,11 +440,9 @@ fn ensure_secret_is_new(state: &State, secret_id: &[u8; 8]) -> Result<(), Proble
 
 /// Generates signing keys on a blocking thread, because RSA key generation is slow.
 async fn generate_keyring(call: &Call) -> Result<Keyring, Problem> {
-    let (ring, now, nonces) = (
-        call.shared.secrets.clone(),
-        call.shared.cluster.now(),
-        [random::bytes(), random::bytes()],
-    );
+    let ring = call.shared.secrets.clone();
+    let now = call.shared.cluster.now();
+    let nonces = [random::bytes(), random::bytes()];
     let policy = call.shared.cluster.view().read().policy().clone();
     let result =
         tokio::task::spawn_blocking(move || initial_keyring(&ring, now, &policy, nonces)).await;

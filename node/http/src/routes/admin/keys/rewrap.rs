@@ -123,7 +123,8 @@ impl RewrapSecrets {
 
     /// Rewraps all values of one kind, one log entry at a time.
     async fn rewrap_values(&mut self, call: &Call, kind: EncryptedKind) -> Result<(), Problem> {
-        let (cluster, mut from) = (&call.shared.cluster, 0);
+        let cluster = &call.shared.cluster;
+        let mut from = 0;
         while let Some((command, next)) = scan_encrypted(call, move |ring, read| {
             rewrap::next_command(ring, kind, from, |from| read(kind, from))
         })
@@ -158,7 +159,8 @@ impl RewrapSecrets {
             "run this again"
         };
         let pending = counts.iter().filter(|count| count.left > 0).map(|count| {
-            let (name, remaining) = (count.display_name(), count.left);
+            let name = count.display_name();
+            let remaining = count.left;
             format!("{name}: {remaining} not rewrapped yet; {advice}")
         });
         let unreadable = counts
@@ -219,11 +221,9 @@ impl WriteRequest for RewrapSecrets {
         let members = members
             .map(|member| SecretHolder::from((member.node_id, member.secret_ids)))
             .collect();
-        let (index, secret_id, rewrapped) = (
-            written.recorded_result(),
-            hex(&secret_id),
-            self.rewrapped.clone(),
-        );
+        let index = written.recorded_result();
+        let secret_id = hex(&secret_id);
+        let rewrapped = self.rewrapped.clone();
         let position = position::from_index(&call.shared, index)?;
         let mut response = HttpResponse::Ok().json(Rewrapped {
             secret_id,
@@ -258,8 +258,10 @@ async fn scan_encrypted<T: Send + 'static>(
     call: &Call,
     work: impl FnOnce(&SecretRing, &dyn Fn(EncryptedKind, u64) -> EncryptedPage) -> T + Send + 'static,
 ) -> Result<T, Problem> {
-    let (ring, cluster) = (call.shared.secrets.clone(), &call.shared.cluster);
-    let (view, now) = (cluster.view().clone(), cluster.now());
+    let ring = call.shared.secrets.clone();
+    let cluster = &call.shared.cluster;
+    let view = cluster.view().clone();
+    let now = cluster.now();
     let scan = move || {
         work(&ring, &|kind, from| {
             view.read().encrypted_values(kind, from, now)

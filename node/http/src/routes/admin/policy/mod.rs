@@ -255,10 +255,8 @@ impl PolicySnapshot {
                 updated.audit.entries_max,
             ));
         }
-        let (from, to) = (
-            self.audit.retention_seconds,
-            updated.audit.retention_seconds,
-        );
+        let from = self.audit.retention_seconds;
+        let to = updated.audit.retention_seconds;
         if from != to {
             changes.push(SettingChanged::new("audit_retention_seconds", from, to));
         }

@@ -256,7 +256,8 @@ pub(super) fn setting_schemas(generator: &mut SchemaGenerator) -> Map<String, Va
 }
 
 fn number_schema(number: &NumberSetting) -> Value {
-    let (min, max) = (*number.range.start(), *number.range.end());
+    let min = *number.range.start();
+    let max = *number.range.end();
     let mut schema = json!({"type": "integer", "format": "uint64", "minimum": min});
     if max < u64::MAX {
         schema["maximum"] = json!(max);

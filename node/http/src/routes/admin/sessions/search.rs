@@ -123,7 +123,8 @@ fn rank_match(id: &str, needle: &str) -> Option<MatchRank> {
 /// Returns up to `limit` user IDs that contain `text`, ignoring case. An exact match comes first.
 /// The rest are ordered by [`MatchRank`] and then alphabetically.
 fn search_user_ids(scan: &SessionScan, text: &str, limit: usize) -> Vec<String> {
-    let (mut needle, mut lowercase) = (String::new(), String::new());
+    let mut needle = String::new();
+    let mut lowercase = String::new();
     write_lowercase(text, &mut needle);
     let include_console = needle.starts_with("console");
     // Sorted by (rank, lowercase ID, is inexact, ID).
