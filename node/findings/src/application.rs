@@ -176,14 +176,14 @@ impl<'a> LogoutEvidence<'a> {
             reason,
         } = self.store.behavior.dropped?;
         let explanation = match reason {
-            DropReason::StaleRead(()) => "Its request had read the old session.",
-            DropReason::OldKey(()) => {
+            DropReason::StaleRead => "Its request had read the old session.",
+            DropReason::OldKey => {
                 "It used the old session ID, although this application's logins are expected to get a new one."
             }
-            DropReason::NotRead(()) => {
+            DropReason::NotRead => {
                 "It may have been a real login, but Curfew didn't see its request read the session first."
             }
-            DropReason::Quarantine(()) => {
+            DropReason::Quarantine => {
                 "The key had not been read since its `--quarantine` passed. If it was a real login, the next attempt will succeed."
             }
         };

@@ -324,7 +324,7 @@ fn check_webhook(state: &State, webhook: &Webhook) -> Option<Finding> {
         _ if webhook.secrets.is_empty() => {
             format!("The webhook's secret was compromised. Run `curfew webhooks rotate {name}`.")
         }
-        Some(WebhookPause::Restored(())) => format!(
+        Some(WebhookPause::Restored) => format!(
             "The cluster was restored. Unless this is a test copy, run `curfew webhooks resume {name}`."
         ),
         Some(_) => format!(

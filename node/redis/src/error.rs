@@ -201,7 +201,7 @@ mod tests {
             Problem::from(BarrierError::Stale),
             Problem::from(NotApplied::NoLeader),
             Problem::from(NotApplied::TooOld),
-            from_rejection(Rejection::CommandTooOld(())),
+            from_rejection(Rejection::CommandTooOld),
         ] {
             assert_eq!(CommandError::from(problem).code(), "LOADING");
         }

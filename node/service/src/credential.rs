@@ -504,7 +504,7 @@ mod tests {
                 ensure_exchangeable(10, &session(), &policy, Timestamp(second * 1000)).is_ok()
             })
         };
-        assert_eq!(last_valid_second(RefreshByExpiredJwt::Off(())), Some(9));
+        assert_eq!(last_valid_second(RefreshByExpiredJwt::Off), Some(9));
         assert_eq!(
             last_valid_second(RefreshByExpiredJwt::Within(Some(60_000))),
             Some(69)
@@ -513,7 +513,7 @@ mod tests {
             last_valid_second(RefreshByExpiredJwt::Within(None)),
             Some(609)
         );
-        assert_eq!(last_valid_second(RefreshByExpiredJwt::On(())), Some(4_000));
+        assert_eq!(last_valid_second(RefreshByExpiredJwt::On), Some(4_000));
         let no_idle_timeout = Session {
             idle_timeout_ms: None,
             ..session()

@@ -299,7 +299,7 @@ impl AppliedWrite {
             ..Self::at_index(applied.index)
         };
         match applied.outcome {
-            Outcome::Done(()) => Ok(write),
+            Outcome::Done => Ok(write),
             Outcome::Count(count) => Ok(Self {
                 count: Some(count),
                 ..write

@@ -55,7 +55,7 @@ impl State {
             return Outcome::Rejected(Rejection::AboveCap(RECEIPT_MAX_BYTES as u64));
         }
         if self.tables.receipts.get(receipt.index).is_some() {
-            return Outcome::Done(());
+            return Outcome::Done;
         }
         let keys = self.indexes.receipts.add(&receipt);
         self.tables.receipts.put(receipt, &mut self.ledger);
@@ -64,7 +64,7 @@ impl State {
         {
             self.tables.receipts.remove(oldest, &mut self.ledger);
         }
-        Outcome::Done(())
+        Outcome::Done
     }
 
     /// Returns the receipt for the revocation at `position`.

@@ -62,7 +62,7 @@ impl State {
             return Outcome::Rejected(Rejection::AboveCap(STALE_ACCEPTANCE_MAX_SECONDS));
         }
         let index = match self.stale_acceptance(&key_name) {
-            Some(existing) if existing.accept_seconds >= accept_seconds => return Outcome::Done(()),
+            Some(existing) if existing.accept_seconds >= accept_seconds => return Outcome::Done,
             Some(existing) => existing.index,
             None if self.tables.stale_acceptances.len() >= STALE_ACCEPTANCE_KEYS_MAX => {
                 return Outcome::Rejected(Rejection::Overloaded(StateLimit::AcceptingApiKeys));
@@ -80,7 +80,7 @@ impl State {
             },
             &mut self.ledger,
         );
-        Outcome::Done(())
+        Outcome::Done
     }
 }
 

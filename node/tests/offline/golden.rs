@@ -128,15 +128,15 @@ fn policies() -> Vec<Policy> {
     vec![
         Policy::default(),
         Policy {
-            refresh_by_expired_jwt: RefreshByExpiredJwt::Off(()),
-            jwt_alg: Alg::Rs256(()),
-            sessions_per_user: limit(LimitMode::EvictOldest(())),
+            refresh_by_expired_jwt: RefreshByExpiredJwt::Off,
+            jwt_alg: Alg::Rs256,
+            sessions_per_user: limit(LimitMode::EvictOldest),
             ..aal2.clone()
         },
         Policy {
-            refresh_by_expired_jwt: RefreshByExpiredJwt::On(()),
-            jwt_alg: Alg::EdDsa(()),
-            sessions_per_user: limit(LimitMode::Reject(())),
+            refresh_by_expired_jwt: RefreshByExpiredJwt::On,
+            jwt_alg: Alg::EdDsa,
+            sessions_per_user: limit(LimitMode::Reject),
             ..aal2
         },
     ]
@@ -144,16 +144,16 @@ fn policies() -> Vec<Policy> {
 
 fn keyring() -> Keyring {
     let states = [
-        SigningKeyState::Signing(()),
-        SigningKeyState::Next(()),
-        SigningKeyState::Verifying(()),
-        SigningKeyState::Retired(()),
-        SigningKeyState::Withdrawn(()),
-        SigningKeyState::Unpublished(()),
+        SigningKeyState::Signing,
+        SigningKeyState::Next,
+        SigningKeyState::Verifying,
+        SigningKeyState::Retired,
+        SigningKeyState::Withdrawn,
+        SigningKeyState::Unpublished,
     ];
     let key = |state: SigningKeyState| SigningKeyRecord {
         kid: format!("kid-{}", state.tag()),
-        alg: Alg::Es256(()),
+        alg: Alg::Es256,
         state,
         created_at: Timestamp(1_767_261_600_000),
         signs_from: Some(Timestamp(1_767_261_600_001)),
@@ -316,28 +316,28 @@ fn level_16_commands() -> Vec<Command> {
     };
     vec![
         put(
-            RequestedLifetime::Unspecified(()),
-            PutCondition::Always(()),
-            SessionWriter::ReadsBeforeWrite(()),
+            RequestedLifetime::Unspecified,
+            PutCondition::Always,
+            SessionWriter::ReadsBeforeWrite,
         ),
         put(
             RequestedLifetime::Ms(86_400_000),
-            PutCondition::IfAbsent(()),
-            SessionWriter::NewKeyIfEmpty(()),
+            PutCondition::IfAbsent,
+            SessionWriter::NewKeyIfEmpty,
         ),
         put(
-            RequestedLifetime::Keep(()),
-            PutCondition::IfPresent(()),
-            SessionWriter::Unknown(()),
+            RequestedLifetime::Keep,
+            PutCondition::IfPresent,
+            SessionWriter::Unknown,
         ),
         put(
-            RequestedLifetime::Unspecified(()),
-            PutCondition::Import(()),
-            SessionWriter::NewKeyAtLogin(()),
+            RequestedLifetime::Unspecified,
+            PutCondition::Import,
+            SessionWriter::NewKeyAtLogin,
         ),
-        remove(RemoveCondition::Always(())),
+        remove(RemoveCondition::Always),
         remove(RemoveCondition::Version(3)),
-        remove(RemoveCondition::Imported(())),
+        remove(RemoveCondition::Imported),
         Command::RenewStoredSession(RenewStoredSession {
             rev: 4711,
             ttl_ms: Some(86_400_000),
@@ -453,7 +453,7 @@ fn commands() -> Vec<Command> {
         }),
         Command::SetJwtTyp(SetJwtTyp {
             expected_version: 1,
-            typ: JwtTyp::Plain(()),
+            typ: JwtTyp::Plain,
         }),
         Command::Audit(vec![audit_record()]),
         Command::SetAuditEntriesMax(SetAuditEntriesMax {
@@ -469,11 +469,11 @@ fn commands() -> Vec<Command> {
                 next: None,
             },
             issuer: Some("https://id.example".to_owned()),
-            jwt_typ: Some(JwtTyp::Plain(())),
+            jwt_typ: Some(JwtTyp::Plain),
             audit_entries_max: Some(5_000),
             audit_retention_seconds: None,
         }),
-        Command::ShareAuditLog(()),
+        Command::ShareAuditLog,
         Command::RaiseLevel(15),
     ];
     commands.extend(level_16_commands());
@@ -624,7 +624,7 @@ fn level_16_matches_golden_bytes() {
     };
     let stored_session = Session {
         stored_key: Some(key(
-            SessionWriter::Unknown(()),
+            SessionWriter::Unknown,
             Some(Timestamp(1_767_261_600_000)),
         )),
         ..session(None)
@@ -753,7 +753,7 @@ fn level_20_matches_golden_bytes() {
             reason: text("stolen"),
         },
         sessions: 4,
-        scope: ReceiptScope::Session(()),
+        scope: ReceiptScope::Session,
         user_id: text("ann"),
         application: text("shop"),
         device: Some(ReceiptDevice {
@@ -769,10 +769,10 @@ fn level_20_matches_golden_bytes() {
         nodes: "[]".to_owned(),
     };
     let scopes = [
-        ReceiptScope::Session(()),
-        ReceiptScope::User(()),
-        ReceiptScope::All(()),
-        ReceiptScope::Application(()),
+        ReceiptScope::Session,
+        ReceiptScope::User,
+        ReceiptScope::All,
+        ReceiptScope::Application,
     ];
     let command = Command::KeepReceipt(Box::new(receipt));
     let mut lines = vec![golden_line("command 42", &command)];
@@ -882,7 +882,7 @@ fn provider_commands(index: u64) -> Vec<Command> {
     vec![
         Command::RemoveProvider(text("id")),
         Command::AddProvider(Box::new(provider.clone())),
-        webhook(WebhookChange::Remove(())),
+        webhook(WebhookChange::Remove),
         webhook(WebhookChange::Add(NewWebhook {
             url: text("https://crm.test/"),
             application: None,
@@ -890,7 +890,7 @@ fn provider_commands(index: u64) -> Vec<Command> {
             created_by: text("root"),
         })),
         webhook(WebhookChange::Rotate(sealed_secret())),
-        webhook(WebhookChange::Resume(())),
+        webhook(WebhookChange::Resume),
         login(0xa1, "kept"),
         login(0xa2, "ended"),
         Command::LogOut(ProviderLogout {
@@ -906,7 +906,7 @@ fn provider_commands(index: u64) -> Vec<Command> {
             sid: None,
             is_signal: false,
         }),
-        Command::ContinueLogout(()),
+        Command::ContinueLogout,
         Command::NoteProvider(NoteProvider {
             provider: index,
             error: Some(text("no keys")),
@@ -989,15 +989,15 @@ fn application_commands() -> Vec<Command> {
             lifetime: RequestedLifetime::Ms(60_000),
             data: Blob([1, 2].into()),
             encrypted_key: None,
-            condition: PutCondition::Always(()),
-            writer: SessionWriter::Unknown(()),
+            condition: PutCondition::Always,
+            writer: SessionWriter::Unknown,
             last_read: 0,
             metadata: WriteMetadata::default(),
         })
     };
     let end = StoredWrite::End(EndStoredSession {
         token,
-        condition: RemoveCondition::Always(()),
+        condition: RemoveCondition::Always,
         client_id: client_id(),
         revoked_by: client_id(),
     });
@@ -1030,8 +1030,8 @@ fn stored_session_commands() -> Vec<Command> {
         lifetime: RequestedLifetime::Ms(u64::MAX),
         data: Blob([3].into()),
         encrypted_key: None,
-        condition: PutCondition::Moved(()),
-        writer: SessionWriter::Unknown(()),
+        condition: PutCondition::Moved,
+        writer: SessionWriter::Unknown,
         last_read: 0,
         metadata: WriteMetadata {
             link: None,
@@ -1081,7 +1081,7 @@ fn stored_session_commands() -> Vec<Command> {
             subjects: vec![
                 ExclusionTarget::User("6".to_owned()),
                 ExclusionTarget::Key(TokenHash([6; 32])),
-                ExclusionTarget::All(()),
+                ExclusionTarget::All,
             ],
             before: Some(Timestamp(4)),
         }),
@@ -1195,8 +1195,8 @@ fn level_22_commands() -> Vec<Command> {
                 expires_at: None,
             },
         )),
-        NonSessionChange::DeleteImported(()),
-        NonSessionChange::Delete(()),
+        NonSessionChange::DeleteImported,
+        NonSessionChange::Delete,
         NonSessionChange::Set(SetValue {
             value: value(),
             lifetime: RequestedLifetime::Ms(9_000),
@@ -1246,7 +1246,7 @@ fn level_22_commands() -> Vec<Command> {
     let steps = [
         MoveStep::ToNonSession(vec![3]),
         MoveStep::ToSession(conversion),
-        MoveStep::Done(()),
+        MoveStep::Done,
     ];
     commands.extend(steps.map(|step| {
         Command::MoveKeys(MoveKeys {
@@ -1256,7 +1256,7 @@ fn level_22_commands() -> Vec<Command> {
         })
     }));
     commands.push(Command::Reseal(Reseal {
-        kind: EncryptedKind::PlainKey(()),
+        kind: EncryptedKind::PlainKey,
         values: Vec::new(),
     }));
     commands
@@ -1369,8 +1369,8 @@ fn level_23_commands(index: u64) -> Vec<Command> {
                 lifetime: RequestedLifetime::Ms(60_000),
                 data: blob(id),
                 encrypted_key: None,
-                condition: PutCondition::Always(()),
-                writer: SessionWriter::Unknown(()),
+                condition: PutCondition::Always,
+                writer: SessionWriter::Unknown,
                 last_read: 0,
                 metadata: WriteMetadata {
                     fields_version: index + 1,
@@ -1449,43 +1449,43 @@ fn newest_level_has_a_sample() {
 fn outcomes_match_golden_bytes() {
     let ended_session = Arc::new(session(session_ends().into_iter().next()));
     let rejections = [
-        Rejection::SessionNotFound(()),
+        Rejection::SessionNotFound,
         Rejection::SessionEnded(ended_session),
         Rejection::VersionConflict(7),
         Rejection::SessionLimit(5),
         Rejection::Overloaded(StateLimit::Sessions),
-        Rejection::CommandTooOld(()),
-        Rejection::WrongPhase(()),
+        Rejection::CommandTooOld,
+        Rejection::WrongPhase,
         Rejection::AboveCap(86_400_000),
-        Rejection::AlreadyInUse(()),
+        Rejection::AlreadyInUse,
         Rejection::KeyringChanged(3),
         Rejection::NextKeyTooYoung(Timestamp(1_767_261_600_000)),
-        Rejection::UnknownSigningKey(()),
+        Rejection::UnknownSigningKey,
         Rejection::PolicyChanged(2),
-        Rejection::UnknownApiKey(()),
-        Rejection::NameTaken(()),
+        Rejection::UnknownApiKey,
+        Rejection::NameTaken,
         Rejection::InFuture(Timestamp(1_767_261_600_000)),
-        Rejection::BodyMismatch(()),
-        Rejection::TooManyIdempotentWrites(()),
+        Rejection::BodyMismatch,
+        Rejection::TooManyIdempotentWrites,
         Rejection::ClockNotAhead(Timestamp(1_767_261_600_000)),
-        Rejection::UnknownInvitation(()),
-        Rejection::InvitationClosed(()),
-        Rejection::UnknownApplication(()),
-        Rejection::ApplicationExists(()),
-        Rejection::AudienceTaken(()),
-        Rejection::ApplicationHasApiKeys(()),
+        Rejection::UnknownInvitation,
+        Rejection::InvitationClosed,
+        Rejection::UnknownApplication,
+        Rejection::ApplicationExists,
+        Rejection::AudienceTaken,
+        Rejection::ApplicationHasApiKeys,
         Rejection::ImportExpired(Timestamp(1_767_261_600_000)),
-        Rejection::CaChanged(()),
-        Rejection::UnknownProvider(()),
+        Rejection::CaChanged,
+        Rejection::UnknownProvider,
         Rejection::ProviderExists("id".to_owned()),
-        Rejection::LoggedOut(()),
-        Rejection::UnknownWebhook(()),
-        Rejection::WebhookExists(()),
-        Rejection::WebhookSecretMissing(()),
-        Rejection::ApplicationInUse(()),
-        Rejection::SequenceIdClosed(()),
-        Rejection::BadValue(ValueError::NotAnInteger(())),
-        Rejection::BadValue(ValueError::Overflow(())),
+        Rejection::LoggedOut,
+        Rejection::UnknownWebhook,
+        Rejection::WebhookExists,
+        Rejection::WebhookSecretMissing,
+        Rejection::ApplicationInUse,
+        Rejection::SequenceIdClosed,
+        Rejection::BadValue(ValueError::NotAnInteger),
+        Rejection::BadValue(ValueError::Overflow),
     ];
     let replayed = ReplayedWrite {
         index: 7,
@@ -1494,7 +1494,7 @@ fn outcomes_match_golden_bytes() {
         sealed: Some(sealed_secret()),
     };
     let successes = [
-        Outcome::Done(()),
+        Outcome::Done,
         Outcome::Session(Arc::new(session(None))),
         Outcome::Count(3),
         Outcome::Replayed(replayed),
@@ -1663,7 +1663,7 @@ fn populated_state() -> State {
     });
     let typ = Command::SetJwtTyp(SetJwtTyp {
         expected_version: state.active_policy().version + 1,
-        typ: JwtTyp::Plain(()),
+        typ: JwtTyp::Plain,
     });
     let api_key = ApiKeyId([1; 12]);
     let create = CreateApiKey {
@@ -1780,7 +1780,7 @@ fn rows_match_golden_bytes() {
         Request {
             id: CommandId([0xf1; 16]),
             created_at: at,
-            command: Command::ShareAuditLog(()),
+            command: Command::ShareAuditLog,
             idempotency: None,
             sequence_id: None,
         },

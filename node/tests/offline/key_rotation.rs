@@ -26,7 +26,7 @@ const FETCH_INTERVAL_MS: u64 = DAY - JWKS_CACHE_TTL_MS - 2 * SECOND;
 fn key(kid: String, state: SigningKeyState) -> SigningKeyRecord {
     SigningKeyRecord {
         kid,
-        alg: Alg::Es256(()),
+        alg: Alg::Es256,
         state,
         created_at: Timestamp(0),
         signs_from: None,
@@ -73,8 +73,8 @@ impl SimulatedCluster {
         let keyring = Keyring {
             generation: 1,
             keys: vec![
-                key("k0".into(), SigningKeyState::Signing(())),
-                key("k1".into(), SigningKeyState::Next(())),
+                key("k0".into(), SigningKeyState::Signing),
+                key("k1".into(), SigningKeyState::Next),
             ],
         };
         let mut cluster = Self {
@@ -92,7 +92,7 @@ impl SimulatedCluster {
             keyring,
             root_key: SecretHash([0; 32]),
         };
-        assert_eq!(cluster.apply(Command::Init(init)), Outcome::Done(()));
+        assert_eq!(cluster.apply(Command::Init(init)), Outcome::Done);
         cluster
     }
 
@@ -120,7 +120,7 @@ impl SimulatedCluster {
     fn rotate_command(&self, name: &str) -> Command {
         let next = key(
             format!("k-{}-{name}", self.state.last_applied()),
-            SigningKeyState::Next(()),
+            SigningKeyState::Next,
         );
         Command::RotateSigningKey(RotateSigningKey {
             generation: self.state.keyring().generation,
@@ -137,17 +137,17 @@ impl SimulatedCluster {
             {
                 assert_eq!(
                     self.apply(Command::RetireSigningKeys(RetireSigningKeys { generation })),
-                    Outcome::Done(())
+                    Outcome::Done
                 );
             }
             RotationStep::Maintenance if self.state.is_rotation_due(self.now) => {
-                assert_eq!(self.apply(self.rotate_command("keeper")), Outcome::Done(()));
+                assert_eq!(self.apply(self.rotate_command("keeper")), Outcome::Done);
                 self.rotations += 1;
             }
             RotationStep::ConcurrentMaintenance if self.state.is_rotation_due(self.now) => {
                 let first = self.rotate_command("one");
                 let second = self.rotate_command("other");
-                assert_eq!(self.apply(first), Outcome::Done(()));
+                assert_eq!(self.apply(first), Outcome::Done);
                 self.now = self.now.plus_ms(3 * SECOND);
                 assert_eq!(
                     self.apply(second),
@@ -156,7 +156,7 @@ impl SimulatedCluster {
                 self.rotations += 1;
             }
             RotationStep::Manual => match self.apply(self.rotate_command("operator")) {
-                Outcome::Done(()) => self.rotations += 1,
+                Outcome::Done => self.rotations += 1,
                 Outcome::Rejected(Rejection::NextKeyTooYoung(ready_at)) => {
                     assert!(self.now < ready_at)
                 }

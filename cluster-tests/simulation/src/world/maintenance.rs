@@ -42,7 +42,7 @@ const TASKS: [MaintenanceTask; 8] = [
         let retire = Command::RetireSigningKeys(RetireSigningKeys { generation });
         state.is_retirement_due(now).then_some(retire)
     },
-    |state, _, _| (state.has_unfinished_logouts()).then_some(Command::ContinueLogout(())),
+    |state, _, _| (state.has_unfinished_logouts()).then_some(Command::ContinueLogout),
     non_session_keys::move_keys,
     reindex,
     record_webhook_delivery,
@@ -145,7 +145,7 @@ fn random_command(node: &Node, state: &State) -> Command {
 
 fn random_webhook_change(node: &Node) -> WebhookChange {
     if one_in(5) {
-        return WebhookChange::Remove(());
+        return WebhookChange::Remove;
     }
     let owner = Owner::WebhookSecret(WEBHOOK.to_owned());
     WebhookChange::Add(NewWebhook {

@@ -279,7 +279,7 @@ fn consensus_settings(id: Host, plan: &Plan) -> ConsensusSettings {
         endpoints: ClientEndpoints {
             api: Endpoint {
                 address: api(id),
-                encryption: Encryption::Plain(()),
+                encryption: Encryption::Plain,
             },
             redis: None,
             sentinel: None,

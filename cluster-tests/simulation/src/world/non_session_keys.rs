@@ -45,7 +45,7 @@ pub(super) fn build_command(
         }
         Request::Lock => Command::WritePlain(write(
             LOCK,
-            set_random_value(RequestedLifetime::Unspecified(()), Some(false)),
+            set_random_value(RequestedLifetime::Unspecified, Some(false)),
         )),
         _ => {
             let slot = non_session_slot(LIMITER, &LOCK);
@@ -57,7 +57,7 @@ pub(super) fn build_command(
                 read_set: vec![(slot, version)],
                 writes: vec![StoredWrite::NonSession(write(
                     LOCK,
-                    NonSessionChange::Delete(()),
+                    NonSessionChange::Delete,
                 ))],
             })
         }
@@ -111,7 +111,7 @@ pub(super) fn move_keys(state: &State, now: Timestamp, max: u64) -> Option<Comma
     Some(Command::MoveKeys(MoveKeys {
         application: CACHE.to_owned(),
         fields_version: store.fields_version,
-        step: step.unwrap_or(MoveStep::Done(())),
+        step: step.unwrap_or(MoveStep::Done),
     }))
 }
 

@@ -45,8 +45,8 @@ impl PolicyRanges {
         let limit = SessionLimit {
             max: uniform(1..=4),
             mode: match self.may_evict && !one_in(4) {
-                true => LimitMode::EvictOldest(()),
-                false => LimitMode::Reject(()),
+                true => LimitMode::EvictOldest,
+                false => LimitMode::Reject,
             },
         };
         let defaults = Policy::default();
@@ -60,9 +60,9 @@ impl PolicyRanges {
             leeway_seconds: log_uniform(1..=31) - 1,
             max_staleness_ms: uniform(self.max_staleness_ms.clone()),
             refresh_by_expired_jwt: match below(3) {
-                0 => RefreshByExpiredJwt::Off(()),
+                0 => RefreshByExpiredJwt::Off,
                 1 => RefreshByExpiredJwt::Within(one_in(2).then(|| uniform(1_000..=60_000))),
-                _ => RefreshByExpiredJwt::On(()),
+                _ => RefreshByExpiredJwt::On,
             },
             tombstone_retention_ms: 60_000 + below(2) * below(30_000),
             idempotency_retention_ms: uniform(600_000..=LONG_LIFETIME_MS),
@@ -77,11 +77,7 @@ impl PolicyRanges {
             data_total_max_bytes: log_uniform(1 << 10..=1 << 30),
             key_lead_ms: uniform(10_000..=20_000),
             // RSA keys are slow to generate, and their encoded length doesn't depend on the seed.
-            jwt_alg: if one_in(4) {
-                Alg::EdDsa(())
-            } else {
-                Alg::Es256(())
-            },
+            jwt_alg: if one_in(4) { Alg::EdDsa } else { Alg::Es256 },
             // Only the session service and the actors use these.
             key_rotation_ms: defaults.key_rotation_ms,
             rotate_on_reauthentication: defaults.rotate_on_reauthentication,

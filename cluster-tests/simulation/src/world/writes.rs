@@ -54,7 +54,7 @@ pub(super) fn provider() -> Provider {
 
 pub(super) fn generate_next_key(node: &Node, alg: Alg) -> SigningKeyRecord {
     let now = node.cluster.now();
-    let state = SigningKeyState::Next(());
+    let state = SigningKeyState::Next;
     tokens::generate_signing_key(&node.secrets, now, state, random::bytes(), alg)
 }
 
@@ -158,7 +158,7 @@ pub(super) fn to_response(result: &Result<CommittedWrite, ProposeError>) -> Resp
                 .map(|session| session_number(session.id));
             return session.map_or(Response::Rejected, Response::Replayed);
         }
-        Outcome::Done(()) => (0, None),
+        Outcome::Done => (0, None),
         Outcome::Count(count) => (*count, None),
         Outcome::Session(session) => (0, Some(observe_session(session))),
     };
@@ -311,11 +311,11 @@ fn build_save(state: &State, call: CallNumber, key: StoredKey) -> StoreSession {
         token: key_hash(key),
         user_id: Some(user_id(key.user)),
         client_id: WEB_APP.to_owned(),
-        lifetime: RequestedLifetime::Unspecified(()),
+        lifetime: RequestedLifetime::Unspecified,
         data: Blob(call.to_le_bytes().into()),
         encrypted_key: None,
-        condition: PutCondition::Always(()),
-        writer: SessionWriter::ReadsBeforeWrite(()),
+        condition: PutCondition::Always,
+        writer: SessionWriter::ReadsBeforeWrite,
         last_read: read_rev.unwrap_or(state.last_applied() + 1),
         metadata: WriteMetadata {
             fields_version: state.fields_version(WEB_APP),
@@ -327,7 +327,7 @@ fn build_save(state: &State, call: CallNumber, key: StoredKey) -> StoreSession {
 fn build_removal(key: StoredKey) -> EndStoredSession {
     EndStoredSession {
         token: key_hash(key),
-        condition: RemoveCondition::Always(()),
+        condition: RemoveCondition::Always,
         client_id: WEB_APP.to_owned(),
         revoked_by: OPERATOR_NAME.to_owned(),
     }

@@ -312,7 +312,7 @@ impl TestNode {
                 endpoints: ClientEndpoints {
                     api: Endpoint {
                         address: address.clone(),
-                        encryption: Encryption::Plain(()),
+                        encryption: Encryption::Plain,
                     },
                     redis: None,
                     sentinel: None,
@@ -532,7 +532,7 @@ pub(crate) async fn create_invitation(member: &TestNode, uses: u64) -> Invitatio
         created_by: "tests".to_owned(),
     };
     let outcome = member.propose(Command::CreateInvitation(create)).await;
-    assert_eq!(outcome, Ok(Outcome::Done(())));
+    assert_eq!(outcome, Ok(Outcome::Done));
     code
 }
 

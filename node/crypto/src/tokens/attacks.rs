@@ -41,7 +41,7 @@ struct AttackCorpus {
 
 impl AttackCorpus {
     fn new() -> Self {
-        Self::with_keys(Alg::Es256(()), keys())
+        Self::with_keys(Alg::Es256, keys())
     }
 
     fn for_alg(alg: Alg) -> Self {
@@ -162,7 +162,7 @@ fn rejects_invalid_or_unknown_kid() {
     let foreign_kid = foreign_keys.signing_kid().unwrap();
     let token = sign(
         &foreign_keys,
-        to_json(&header_for_alg(Alg::Es256(()), foreign_kid)).as_bytes(),
+        to_json(&header_for_alg(Alg::Es256, foreign_kid)).as_bytes(),
         to_json(&claims()).as_bytes(),
     );
     corpus.add_token(
@@ -185,16 +185,13 @@ fn rejects_retired_or_withdrawn_key() {
     let keys = SigningKeys::load(&keyring, &secret_ring()).unwrap();
     let token = sign(
         &keys,
-        to_json(&header_for_alg(Alg::Es256(()), keys.signing_kid().unwrap())).as_bytes(),
+        to_json(&header_for_alg(Alg::Es256, keys.signing_kid().unwrap())).as_bytes(),
         to_json(&claims()).as_bytes(),
     );
     for (state, expected) in [
-        (SigningKeyState::Verifying(()), None),
-        (SigningKeyState::Retired(()), Some(VerifyError::RetiredKey)),
-        (
-            SigningKeyState::Withdrawn(()),
-            Some(VerifyError::WithdrawnKey),
-        ),
+        (SigningKeyState::Verifying, None),
+        (SigningKeyState::Retired, Some(VerifyError::RetiredKey)),
+        (SigningKeyState::Withdrawn, Some(VerifyError::WithdrawnKey)),
     ] {
         keyring.keys[0].state = state;
         let keys = SigningKeys::load(&keyring, &secret_ring()).unwrap();

@@ -75,7 +75,7 @@ fn mutated_jwts_are_rejected_or_decode_to_the_same_claims() {
 /// Curfew never issues such a header, and the signature covers it.
 #[test]
 fn only_jsonwebtoken_checks_the_type_of_unused_header_fields() {
-    let decoders = Decoders::new(Alg::Es256(()));
+    let decoders = Decoders::new(Alg::Es256);
     let payload = fixtures::to_json(&fixtures::claims());
     for name in ["x5t", "x5t#S256", "url", "nonce"] {
         let header = fixtures::to_json(&with_field(decoders.header.clone(), name, "1"));

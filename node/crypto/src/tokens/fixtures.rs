@@ -115,7 +115,7 @@ pub(super) fn expectations() -> Expect<'static> {
 pub(super) type JsonFields = Vec<(&'static str, String)>;
 
 pub(super) fn header(kid: &str) -> JsonFields {
-    header_for_alg(Alg::Es256(()), kid)
+    header_for_alg(Alg::Es256, kid)
 }
 
 pub(super) fn header_for_alg(alg: Alg, kid: &str) -> JsonFields {

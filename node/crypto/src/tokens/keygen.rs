@@ -30,9 +30,9 @@ pub fn generate_signing_key(
 ) -> SigningKeyRecord {
     let (kid, private, public) = loop {
         let (private, public) = match alg {
-            Alg::Es256(()) => generate_es256(),
-            Alg::Rs256(()) => generate_rs256(),
-            Alg::EdDsa(()) => generate_ed25519(),
+            Alg::Es256 => generate_es256(),
+            Alg::Rs256 => generate_rs256(),
+            Alg::EdDsa => generate_ed25519(),
         };
         let kid =
             public_key::thumbprint(alg, &public).expect("a generated public key is well-formed");
@@ -43,7 +43,7 @@ pub fn generate_signing_key(
         }
     };
     let wrapped = secrets.wrap(&kid, &private, nonce);
-    let signs_from = matches!(state, SigningKeyState::Signing(())).then_some(now);
+    let signs_from = matches!(state, SigningKeyState::Signing).then_some(now);
     SigningKeyRecord {
         kid,
         alg,
@@ -73,7 +73,7 @@ pub fn initial_keyring(
     let signing = generate_signing_key(
         secrets,
         now,
-        SigningKeyState::Signing(()),
+        SigningKeyState::Signing,
         signing_nonce,
         policy.jwt_alg,
     );
@@ -88,7 +88,7 @@ pub fn initial_keyring(
             generate_signing_key(
                 secrets,
                 now,
-                SigningKeyState::Next(()),
+                SigningKeyState::Next,
                 next_nonce,
                 policy.jwt_alg,
             ),

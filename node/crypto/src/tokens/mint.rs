@@ -259,7 +259,7 @@ pub fn introspection_claims(params: &MintParams<'_>) -> Result<Map<String, Value
 }
 
 /// The length of the longest signature. The header has the same length for every algorithm.
-const SIGNATURE_MAX_CHARS: usize = encoded_signature_len(Alg::Rs256(()));
+const SIGNATURE_MAX_CHARS: usize = encoded_signature_len(Alg::Rs256);
 
 fn check_length(message_bytes: usize, signature_chars: usize) -> Result<(), MintError> {
     let jwt_bytes = message_bytes
@@ -847,7 +847,7 @@ mod tests {
     /// The limit is exact: one more byte of claims is rejected.
     #[test]
     fn longest_jwt_reaches_the_size_limit() {
-        let keys = keys_for_alg(Alg::Rs256(()));
+        let keys = keys_for_alg(Alg::Rs256);
         let policy = Policy::default();
         let longest = (5_000..8_000)
             .take_while(|length| {

@@ -39,9 +39,9 @@ impl PrivateKey {
     /// `alg`, either this function or [`Self::sign`] returns `None`.
     pub(super) fn from_pkcs8(alg: Alg, pkcs8: &[u8]) -> Option<Self> {
         let key = match alg {
-            Alg::Es256(()) => EncodingKey::from_ec_der(pkcs8),
-            Alg::EdDsa(()) => EncodingKey::from_ed_der(pkcs8),
-            Alg::Rs256(()) => return RsaKeyPair::from_pkcs8(pkcs8).ok().map(Self::Rs256),
+            Alg::Es256 => EncodingKey::from_ec_der(pkcs8),
+            Alg::EdDsa => EncodingKey::from_ed_der(pkcs8),
+            Alg::Rs256 => return RsaKeyPair::from_pkcs8(pkcs8).ok().map(Self::Rs256),
         };
         Some(Self::EllipticCurve(alg, Arc::new(key)))
     }

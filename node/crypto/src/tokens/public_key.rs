@@ -33,9 +33,9 @@ const ED25519: &[u8] = &[0x30, 0x05, 0x06, 0x03, 0x2b, 0x65, 0x70];
 
 pub(super) fn algorithm(alg: Alg) -> Algorithm {
     match alg {
-        Alg::Es256(()) => Algorithm::ES256,
-        Alg::Rs256(()) => Algorithm::RS256,
-        Alg::EdDsa(()) => Algorithm::EdDSA,
+        Alg::Es256 => Algorithm::ES256,
+        Alg::Rs256 => Algorithm::RS256,
+        Alg::EdDsa => Algorithm::EdDSA,
     }
 }
 
@@ -68,9 +68,9 @@ pub(super) fn jwk(record: &SigningKeyRecord) -> Option<Jwk> {
 
 fn jwk_parameters(alg: Alg, public: &[u8]) -> Option<AlgorithmParameters> {
     match alg {
-        Alg::Es256(()) => parse_p256(public),
-        Alg::Rs256(()) => parse_rsa(public),
-        Alg::EdDsa(()) => parse_ed25519(public),
+        Alg::Es256 => parse_p256(public),
+        Alg::Rs256 => parse_rsa(public),
+        Alg::EdDsa => parse_ed25519(public),
     }
 }
 
@@ -134,9 +134,9 @@ fn encode(bytes: &[u8]) -> String {
 /// Encodes the public key as a PEM `SubjectPublicKeyInfo` (RFC 5280, section 4.1).
 pub(super) fn pem(alg: Alg, public: &[u8]) -> String {
     let algorithm = match alg {
-        Alg::Es256(()) => EC_P256,
-        Alg::Rs256(()) => RSA,
-        Alg::EdDsa(()) => ED25519,
+        Alg::Es256 => EC_P256,
+        Alg::Rs256 => RSA,
+        Alg::EdDsa => ED25519,
     };
     // The first byte of a BIT STRING is the number of unused bits in its last byte.
     let bits = der::encode(der::BIT_STRING, &[&[0], public]);

@@ -85,7 +85,7 @@ impl SigningKeys {
     /// Loads a keyring for access tokens. The current and next private keys are both decrypted and
     /// tested, so that a bad key is detected before the next rotation.
     pub fn load(keyring: &Keyring, secrets: &SecretRing) -> Result<Self, SigningKeyError> {
-        Self::load_with_typ(keyring, secrets, JwtTyp::AccessToken(()))
+        Self::load_with_typ(keyring, secrets, JwtTyp::AccessToken)
     }
 
     /// Loads a keyring that mints JWTs with the given `typ` header.
@@ -121,7 +121,7 @@ impl SigningKeys {
             if statuses.insert(record.kid.clone(), status).is_some() {
                 return Err(SigningKeyError::DuplicateKid(record.kid.clone()));
             }
-            if let (SigningKeyState::Signing(()), Some(key)) = (record.state, private_key)
+            if let (SigningKeyState::Signing, Some(key)) = (record.state, private_key)
                 && signer
                     .replace(ActiveSigner::new(record, key, typ))
                     .is_some()
@@ -273,8 +273,8 @@ impl ActiveSigner {
 /// for RSA-2048.
 pub(super) const fn encoded_signature_len(alg: Alg) -> usize {
     match alg {
-        Alg::Es256(()) | Alg::EdDsa(()) => 86,
-        Alg::Rs256(()) => 342,
+        Alg::Es256 | Alg::EdDsa => 86,
+        Alg::Rs256 => 342,
     }
 }
 
@@ -285,15 +285,15 @@ fn load_record(
     let verifying_key = VerifyingKey::from_jwk(&public_jwk(record)?)
         .map_err(|_| SigningKeyError::InvalidPublicKey(record.kid.clone()))?;
     match record.state {
-        SigningKeyState::Signing(()) | SigningKeyState::Next(()) => {
+        SigningKeyState::Signing | SigningKeyState::Next => {
             let key = decrypt_private_key(record, secrets, &verifying_key)?;
             Ok((KeyStatus::Valid(verifying_key), Some(key)))
         }
-        SigningKeyState::Verifying(()) | SigningKeyState::Unpublished(()) => {
+        SigningKeyState::Verifying | SigningKeyState::Unpublished => {
             Ok((KeyStatus::Valid(verifying_key), None))
         }
-        SigningKeyState::Retired(()) => Ok((KeyStatus::Retired, None)),
-        SigningKeyState::Withdrawn(()) => Ok((KeyStatus::Withdrawn, None)),
+        SigningKeyState::Retired => Ok((KeyStatus::Retired, None)),
+        SigningKeyState::Withdrawn => Ok((KeyStatus::Withdrawn, None)),
     }
 }
 
@@ -346,11 +346,11 @@ mod tests {
                     signing.signs_from,
                     signing.max_jwt_ttl_seconds
                 ),
-                (SigningKeyState::Signing(()), Some(NOW), 300)
+                (SigningKeyState::Signing, Some(NOW), 300)
             );
             assert_eq!(
                 (next.state, next.signs_from, next.max_jwt_ttl_seconds),
-                (SigningKeyState::Next(()), None, 0)
+                (SigningKeyState::Next, None, 0)
             );
             assert_eq!((signing.alg, next.alg), (alg, alg));
             assert_ne!(signing.kid, next.kid);
@@ -372,13 +372,13 @@ mod tests {
             generate_signing_key(
                 &secret_ring(),
                 NOW,
-                SigningKeyState::Verifying(()),
+                SigningKeyState::Verifying,
                 random::bytes(),
-                Alg::Es256(()),
+                Alg::Es256,
             )
         }));
-        keyring.keys[3].state = SigningKeyState::Retired(());
-        keyring.keys[4].state = SigningKeyState::Withdrawn(());
+        keyring.keys[3].state = SigningKeyState::Retired;
+        keyring.keys[4].state = SigningKeyState::Withdrawn;
         let jwks: Value =
             serde_json::from_str(SigningKeys::load(&keyring, &secret_ring()).unwrap().jwks())
                 .unwrap();
@@ -409,8 +409,8 @@ mod tests {
     /// algorithm.
     #[test]
     fn each_algorithm_has_separate_jwks() {
-        let mut keyring = cached_keyring(Alg::Es256(())).clone();
-        keyring.keys[1] = cached_keyring(Alg::EdDsa(())).keys[1].clone();
+        let mut keyring = cached_keyring(Alg::Es256).clone();
+        keyring.keys[1] = cached_keyring(Alg::EdDsa).keys[1].clone();
         let kids = |document: &str| -> Vec<String> {
             let set: Value = serde_json::from_str(document).unwrap();
             set["keys"]
@@ -422,22 +422,22 @@ mod tests {
         };
         let [signing, next] = [0, 1].map(|index: usize| keyring.keys[index].kid.clone());
         let keys = SigningKeys::load(&keyring, &secret_ring()).unwrap();
-        assert_eq!(keys.jwks(), keys.jwks_for_alg(Alg::Es256(())));
+        assert_eq!(keys.jwks(), keys.jwks_for_alg(Alg::Es256));
         assert_eq!(kids(keys.jwks()), [&*signing]);
-        assert_eq!(kids(keys.jwks_for_alg(Alg::EdDsa(()))), [&*next]);
-        assert_eq!(keys.jwks_for_alg(Alg::Rs256(())), EMPTY_JWKS);
+        assert_eq!(kids(keys.jwks_for_alg(Alg::EdDsa)), [&*next]);
+        assert_eq!(keys.jwks_for_alg(Alg::Rs256), EMPTY_JWKS);
         assert_eq!(kids(keys.combined_jwks()), [signing, next]);
-        keyring.keys[0].state = SigningKeyState::Verifying(());
-        keyring.keys[1].state = SigningKeyState::Signing(());
+        keyring.keys[0].state = SigningKeyState::Verifying;
+        keyring.keys[1].state = SigningKeyState::Signing;
         let keys = SigningKeys::load(&keyring, &secret_ring()).unwrap();
-        assert_eq!(keys.jwks(), keys.jwks_for_alg(Alg::EdDsa(())));
+        assert_eq!(keys.jwks(), keys.jwks_for_alg(Alg::EdDsa));
     }
 
     #[test]
     fn rsa_and_ed25519_jwks_have_standard_fields() {
         for (alg, names) in [
-            (Alg::Rs256(()), ["alg", "e", "kid", "kty", "n", "use"]),
-            (Alg::EdDsa(()), ["alg", "crv", "kid", "kty", "use", "x"]),
+            (Alg::Rs256, ["alg", "e", "kid", "kty", "n", "use"]),
+            (Alg::EdDsa, ["alg", "crv", "kid", "kty", "use", "x"]),
         ] {
             let set: Value = serde_json::from_str(keys_for_alg(alg).jwks()).unwrap();
             for (key, record) in set["keys"]
@@ -452,7 +452,7 @@ mod tests {
                     (&json!(alg.name()), &json!("sig"), &json!(record.kid))
                 );
                 match alg {
-                    Alg::Rs256(()) => assert_eq!(
+                    Alg::Rs256 => assert_eq!(
                         (&key["kty"], &key["e"], key["n"].as_str().unwrap().len()),
                         (&json!("RSA"), &json!("AQAB"), 342)
                     ),
@@ -474,17 +474,17 @@ mod tests {
             let set: Value = serde_json::from_str(keys_for_alg(alg).jwks()).unwrap();
             let field = |name: &str| set["keys"][0][name].as_str().unwrap().to_owned();
             let text = match alg {
-                Alg::Es256(()) => format!(
+                Alg::Es256 => format!(
                     r#"{{"crv":"P-256","kty":"EC","x":"{}","y":"{}"}}"#,
                     field("x"),
                     field("y")
                 ),
-                Alg::Rs256(()) => format!(
+                Alg::Rs256 => format!(
                     r#"{{"e":"{}","kty":"RSA","n":"{}"}}"#,
                     field("e"),
                     field("n")
                 ),
-                Alg::EdDsa(()) => {
+                Alg::EdDsa => {
                     format!(r#"{{"crv":"Ed25519","kty":"OKP","x":"{}"}}"#, field("x"))
                 }
             };
@@ -508,7 +508,7 @@ mod tests {
                 );
                 assert!(pem.lines().all(|line| line.len() <= 64), "{pem}");
             }
-            keyring.keys[0].state = SigningKeyState::Withdrawn(());
+            keyring.keys[0].state = SigningKeyState::Withdrawn;
             let keys = SigningKeys::load(&keyring, &secret_ring()).unwrap();
             assert_eq!((keys.pem(&kids[0]), keys.pem("")), (None, None));
             assert!(keys.pem(&kids[1]).is_some());
@@ -553,7 +553,7 @@ mod tests {
             ),
             (
                 "two signers",
-                |ring| ring.keys[1].state = SigningKeyState::Signing(()),
+                |ring| ring.keys[1].state = SigningKeyState::Signing,
                 |_, _| SigningKeyError::MultipleSigners,
             ),
             (

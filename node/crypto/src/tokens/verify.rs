@@ -470,7 +470,7 @@ mod tests {
             .unwrap()
             .jwt;
         let verified = old.verify(&jwt, expectations()).unwrap();
-        let typ = JwtTyp::AccessToken(());
+        let typ = JwtTyp::AccessToken;
         let new = old.load_successor(&keyring(), &secret_ring(), typ).unwrap();
         // An in-flight request that still holds the old keyring may cache a JWT after the change.
         old.cache_jwt(jwt.clone(), expectations().issuer, &verified);

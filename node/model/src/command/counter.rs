@@ -20,12 +20,12 @@ tagged! {
     #[derive(Clone, Copy, PartialEq, Eq, Debug)]
     pub enum ValueError {
         /// The value is not a 64-bit integer.
-        1 => NotAnInteger(()),
+        1 => NotAnInteger,
         /// The sum would overflow a 64-bit integer.
-        2 => Overflow(()),
-        3 => NotAHash(()) since 23,
+        2 => Overflow,
+        3 => NotAHash since 23,
         /// The hash field is not a 64-bit integer.
-        4 => FieldNotAnInteger(()) since 23,
+        4 => FieldNotAnInteger since 23,
         /// The updated value would be too large. Holds its size and the limit, in bytes.
         5 => TooLarge((u64, u64)) since 23,
     }
@@ -35,7 +35,7 @@ impl CounterIncrement {
     /// Parses `value` as an integer and adds `amount`. A missing value is treated as 0.
     pub fn sum(amount: i64, value: Option<&[u8]>) -> Result<i64, ValueError> {
         let number = value.map_or(Some(0), parse_strict_integer);
-        let number = number.ok_or(ValueError::NotAnInteger(()))?;
-        number.checked_add(amount).ok_or(ValueError::Overflow(()))
+        let number = number.ok_or(ValueError::NotAnInteger)?;
+        number.checked_add(amount).ok_or(ValueError::Overflow)
     }
 }

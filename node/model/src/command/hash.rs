@@ -29,7 +29,7 @@ impl HashUpdate {
     pub fn apply_to(&self, old: Option<&[u8]>) -> Result<(Option<Vec<u8>>, i64), ValueError> {
         let digits;
         let fields = old.map_or(Some(Fields::new()), hash::decode);
-        let mut fields = fields.ok_or(ValueError::NotAHash(()))?;
+        let mut fields = fields.ok_or(ValueError::NotAHash)?;
         let result = match self {
             Self::Set(pairs) => pairs
                 .iter()
@@ -42,7 +42,7 @@ impl HashUpdate {
             }
             Self::Add((name, amount)) => {
                 let sum = match CounterIncrement::sum(*amount, fields.get(&*name.0).copied()) {
-                    Err(ValueError::NotAnInteger(())) => Err(ValueError::FieldNotAnInteger(())),
+                    Err(ValueError::NotAnInteger) => Err(ValueError::FieldNotAnInteger),
                     sum => sum,
                 }?;
                 digits = sum.to_string();

@@ -6,11 +6,11 @@ tagged! {
     #[derive(Clone, Copy, PartialEq, Eq, Debug)]
     pub enum RequestedLifetime {
         /// Use the default lifetime.
-        1 => Unspecified(()),
+        1 => Unspecified,
         /// Expire after this many milliseconds.
         2 => Ms(u64),
         /// Keep the current expiry.
-        3 => Keep(()),
+        3 => Keep,
     }
 }
 
@@ -20,7 +20,7 @@ impl RequestedLifetime {
     pub fn ms(self) -> Option<u64> {
         match self {
             Self::Ms(ms) => Some(ms),
-            Self::Unspecified(()) | Self::Keep(()) => None,
+            Self::Unspecified | Self::Keep => None,
         }
     }
 }

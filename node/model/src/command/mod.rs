@@ -127,7 +127,7 @@ tagged! {
         /// Atomically replaces the policy and the settings stored alongside it.
         33 => SetSettings(SetSettings) since 14,
         /// Enables a separate audit log quota for each kind of API call.
-        34 => ShareAuditLog(()) since 14,
+        34 => ShareAuditLog since 14,
         /// Raises the cluster's format level. This command has no `since` level because the leader
         /// proposes it only when every member can read it.
         35 => RaiseLevel(u32),
@@ -170,7 +170,7 @@ tagged! {
         /// Revokes the sessions that a provider has logged out, and returns the count. Idempotent.
         55 => LogOut(ProviderLogout) since 21,
         /// Continues a logout that covers too many sessions for one log entry.
-        56 => ContinueLogout(()) since 21,
+        56 => ContinueLogout since 21,
         /// Records the result of processing a provider token that revoked no sessions.
         57 => NoteProvider(NoteProvider) since 21,
         /// Adds, changes or removes a webhook.
@@ -209,7 +209,7 @@ impl PeriodicTask {
             Command::Expire(_) => &[Self::Expire],
             Command::FinalizeEndings(_) => &[Self::FinalizeEndings],
             Command::DeleteExpired(_) => &[Self::DeleteExpired, Self::RecordTime],
-            Command::ContinueLogout(()) => &[Self::ContinueLogouts],
+            Command::ContinueLogout => &[Self::ContinueLogouts],
             Command::Reread(_) | Command::MoveKeys(_) => &[Self::Reindex],
             Command::NoteDelivery(_) => &[Self::SendWebhooks],
             Command::RotateSigningKey(_) => &[Self::RotateSigningKeys],
@@ -217,7 +217,7 @@ impl PeriodicTask {
             Command::RewrapSigningKeys(_) => &[Self::DeletePrivateKeys],
             Command::RaiseLevel(_) => &[Self::RaiseLevel],
             Command::BoundSessionBytes(_) => &[Self::BoundSessionBytes],
-            Command::ShareAuditLog(()) => &[Self::ShareAuditLog],
+            Command::ShareAuditLog => &[Self::ShareAuditLog],
             _ => &[],
         }
     }
@@ -753,7 +753,7 @@ tagged! {
     #[derive(Clone, PartialEq, Eq, Debug)]
     pub enum Outcome {
         /// The command succeeded and has no result.
-        1 => Done(()),
+        1 => Done,
         /// The current record of the session (start, patch, extend).
         2 => Session(Arc<Session>),
         /// A number. It counts the sessions that ended (`Revoke`, `Expire`, `FinalizeEndings`), the
@@ -785,7 +785,7 @@ tagged! {
     /// The reason that a command was not applied.
     #[derive(Clone, PartialEq, Eq, Debug)]
     pub enum Rejection {
-        1 => SessionNotFound(()),
+        1 => SessionNotFound,
         2 => SessionEnded(Arc<Session>),
         /// The record is not at the expected version. Holds the current version.
         3 => VersionConflict(u64),
@@ -794,14 +794,14 @@ tagged! {
         /// The replicated state has reached one of its limits.
         5 => Overloaded(StateLimit),
         /// The command ID is too old to be retried safely.
-        6 => CommandTooOld(()),
+        6 => CommandTooOld,
         /// The command is `Init` but the cluster is already initialized, or the command requires an
         /// initialized cluster.
-        7 => WrongPhase(()),
+        7 => WrongPhase,
         /// A requested value exceeds its maximum. Holds the maximum.
         8 => AboveCap(u64),
         /// The ID or token is already in use.
-        9 => AlreadyInUse(()),
+        9 => AlreadyInUse,
         /// The keyring is not at the generation that the command expects. Holds the current
         /// generation.
         10 => KeyringChanged(u64),
@@ -809,48 +809,48 @@ tagged! {
         /// an unforced rotation.
         11 => NextKeyTooYoung(Timestamp),
         /// The keyring has no key with this ID.
-        12 => UnknownSigningKey(()),
+        12 => UnknownSigningKey,
         /// The policy is not at the expected version. Holds the current version.
         13 => PolicyChanged(u64),
-        14 => UnknownApiKey(()),
+        14 => UnknownApiKey,
         /// Another API key has this name.
-        15 => NameTaken(()),
+        15 => NameTaken,
         /// The requested time is in the future. Holds the current cluster time.
         16 => InFuture(Timestamp),
         /// The `Idempotency-Key` was already used with a different request body.
-        17 => BodyMismatch(()),
+        17 => BodyMismatch,
         /// The state already holds the maximum number of idempotent writes.
-        18 => TooManyIdempotentWrites(()),
+        18 => TooManyIdempotentWrites,
         /// Cluster time is not ahead, so there is nothing to recover from. Holds the cluster time.
         19 => ClockNotAhead(Timestamp),
-        20 => UnknownInvitation(()),
+        20 => UnknownInvitation,
         /// The invitation has expired or has no uses left.
-        21 => InvitationClosed(()),
-        30 => UnknownApplication(()),
-        31 => ApplicationExists(()),
+        21 => InvitationClosed,
+        30 => UnknownApplication,
+        31 => ApplicationExists,
         /// The audience belongs to another application or is the cluster's default.
-        32 => AudienceTaken(()),
-        33 => ApplicationHasApiKeys(()),
+        32 => AudienceTaken,
+        33 => ApplicationHasApiKeys,
         /// The logouts recorded for the import have been pruned. Holds the time at which the import
         /// last ran.
         34 => ImportExpired(Timestamp),
         /// The CAs changed after the command was proposed.
-        35 => CaChanged(()),
-        36 => UnknownProvider(()),
+        35 => CaChanged,
+        36 => UnknownProvider,
         /// An existing provider has the same name, or the same issuer, client, and application.
         /// Holds its name.
         37 => ProviderExists(String),
         /// The provider has already reported a logout for this login.
-        38 => LoggedOut(()),
-        39 => UnknownWebhook(()),
-        40 => WebhookExists(()),
+        38 => LoggedOut,
+        39 => UnknownWebhook,
+        40 => WebhookExists,
         /// The webhook's secret was removed after a compromise and has not been replaced.
-        41 => WebhookSecretMissing(()),
+        41 => WebhookSecretMissing,
         /// The application still has an identity provider, a webhook, or non-session keys.
-        42 => ApplicationInUse(()),
+        42 => ApplicationInUse,
         /// The sequence ID can no longer be used. This attempt had no effect, but an earlier one
         /// may have been applied.
-        43 => SequenceIdClosed(()),
+        43 => SequenceIdClosed,
         /// The update is not valid for the non-session key's current value.
         44 => BadValue(ValueError),
     }

@@ -36,11 +36,11 @@ tagged! {
         2 => Add(CounterIncrement),
         /// Sets the TTL in milliseconds, or removes it if `None`.
         3 => Expire(Option<u64>),
-        4 => Delete(()),
+        4 => Delete,
         /// Imports a value from another store, unless an application has already written the key.
         5 => Import((Blob, ImportOrigin)),
         /// Deletes the value if it was imported and has not been modified since.
-        6 => DeleteImported(()),
+        6 => DeleteImported,
         7 => UpdateHash(HashUpdate) since 23,
     }
 }
@@ -79,7 +79,7 @@ impl NonSessionChange {
                     .is_none_or(|must_exist| must_exist == old.is_some()) =>
             {
                 let expires_at = match set.lifetime {
-                    RequestedLifetime::Keep(()) => old_expiry,
+                    RequestedLifetime::Keep => old_expiry,
                     requested => expiry_after(requested.ms()),
                 };
                 (Some(new_content(&set.value.0, expires_at)), 1)
@@ -106,8 +106,8 @@ impl NonSessionChange {
             (Self::Expire(ms), Some(old)) => {
                 (Some(new_content(&old.value.0, expiry_after(*ms))), 1)
             }
-            (Self::Delete(()), Some(_)) => (None, 1),
-            (Self::DeleteImported(()), _) if is_imported => (None, 1),
+            (Self::Delete, Some(_)) => (None, 1),
+            (Self::DeleteImported, _) if is_imported => (None, 1),
             (Self::Import((value, origin)), _) if old.is_none() || is_imported => {
                 let content = NonSessionContent {
                     origin: Some(*origin),
@@ -138,7 +138,7 @@ tagged! {
         /// Converts a non-session key to a session.
         2 => ToSession(SessionConversion),
         /// All keys have been converted.
-        3 => Done(()),
+        3 => Done,
     }
 }
 

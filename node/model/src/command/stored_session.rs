@@ -74,16 +74,16 @@ tagged! {
     #[derive(Clone, Copy, PartialEq, Eq, Debug)]
     pub enum PutCondition {
         /// Always, unless the write is a late save.
-        1 => Always(()),
+        1 => Always,
         /// Only if the key has no session.
-        2 => IfAbsent(()),
+        2 => IfAbsent,
         /// Only if the key has a session.
-        3 => IfPresent(()),
+        3 => IfPresent,
         /// For imported data: only if the key has no ended session and no application has written
         /// to it.
-        4 => Import(()),
+        4 => Import,
         /// Always. The session was moved from another key, so the write cannot be a late save.
-        5 => Moved(()) since 21,
+        5 => Moved since 21,
     }
 }
 
@@ -102,11 +102,11 @@ tagged! {
     /// The precondition for ending a stored session.
     #[derive(Clone, Copy, PartialEq, Eq, Debug)]
     pub enum RemoveCondition {
-        1 => Always(()),
+        1 => Always,
         /// Only if the data has this version.
         2 => Version(u64),
         /// Only if the data was imported and has not been modified since.
-        3 => Imported(()),
+        3 => Imported,
     }
 }
 
@@ -256,6 +256,6 @@ tagged! {
         1 => User(String),
         /// The stored session whose key has this hash.
         2 => Key(TokenHash),
-        3 => All(()),
+        3 => All,
     }
 }

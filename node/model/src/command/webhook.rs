@@ -19,9 +19,9 @@ tagged! {
         /// Replaces the secret. Messages are also signed with the previous secret for one day.
         2 => Rotate(SealedSecret),
         /// Resumes delivery after a pause, or skips the current retry backoff.
-        3 => Resume(()),
+        3 => Resume,
         /// Removes the webhook and its pending messages.
-        4 => Remove(()),
+        4 => Remove,
         5 => SetHeaders(WebhookHeaders) since 22,
         /// Drops the messages for this log entry if they are next in the queue. The receiver is
         /// notified of the gap.

@@ -47,10 +47,10 @@ tagged! {
     /// The set of sessions that a revocation targeted.
     #[derive(Clone, Copy, PartialEq, Eq, Debug)]
     pub enum ReceiptScope {
-        1 => Session(()) since 20,
-        2 => User(()) since 20,
-        3 => All(()) since 20,
-        4 => Application(()) since 20,
+        1 => Session since 20,
+        2 => User since 20,
+        3 => All since 20,
+        4 => Application since 20,
     }
 }
 

@@ -96,11 +96,11 @@ tagged! {
     #[derive(Clone, Copy, PartialEq, Eq, Debug)]
     pub enum SessionWriter {
         /// A connection serves one request at a time, and reads the key before it writes.
-        1 => ReadsBeforeWrite(()),
+        1 => ReadsBeforeWrite,
         /// If the key has no session, a login gets a new key.
-        2 => NewKeyIfEmpty(()),
-        3 => Unknown(()),
-        4 => NewKeyAtLogin(()),
+        2 => NewKeyIfEmpty,
+        3 => Unknown,
+        4 => NewKeyAtLogin,
     }
 }
 
@@ -108,7 +108,7 @@ impl SessionWriter {
     /// Returns whether the framework may save a new login to the key of an ended session.
     #[must_use]
     pub fn may_reuse_keys(self) -> bool {
-        matches!(self, Self::ReadsBeforeWrite(()) | Self::Unknown(()))
+        matches!(self, Self::ReadsBeforeWrite | Self::Unknown)
     }
 }
 
@@ -117,13 +117,13 @@ tagged! {
     #[derive(Clone, Copy, PartialEq, Eq, Debug)]
     pub enum DropReason {
         /// The connection last read the session before it ended.
-        1 => StaleRead(()),
+        1 => StaleRead,
         /// A real login would have used a new key.
-        2 => OldKey(()),
+        2 => OldKey,
         /// The writer was not seen to read the key after the session ended.
-        3 => NotRead(()),
+        3 => NotRead,
         /// The key has not been read since its quarantine passed.
-        4 => Quarantine(()),
+        4 => Quarantine,
     }
 }
 
@@ -132,10 +132,10 @@ impl DropReason {
     #[must_use]
     pub fn name(self) -> &'static str {
         match self {
-            Self::StaleRead(()) => "stale_read",
-            Self::OldKey(()) => "old_key",
-            Self::NotRead(()) => "not_read",
-            Self::Quarantine(()) => "quarantine",
+            Self::StaleRead => "stale_read",
+            Self::OldKey => "old_key",
+            Self::NotRead => "not_read",
+            Self::Quarantine => "quarantine",
         }
     }
 }

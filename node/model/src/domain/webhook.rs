@@ -56,11 +56,11 @@ tagged! {
     #[derive(Clone, Copy, PartialEq, Eq, Debug)]
     pub enum WebhookPause {
         /// The receiver responded with 410 Gone.
-        1 => Gone(()),
+        1 => Gone,
         /// The cluster was restored from a backup, so it may be a test copy.
-        2 => Restored(()),
+        2 => Restored,
         /// The webhook's secrets were deleted after a compromise.
-        3 => Compromised(()),
+        3 => Compromised,
     }
 }
 

@@ -183,10 +183,10 @@ pub(super) fn raft_settings(
 
 fn client_endpoints(config: &Config, api: String, bound: ListenAddresses) -> ClientEndpoints {
     let encryption = |certificate, is_proxied| match (certificate, is_proxied) {
-        (Some(CertificateSource::Ca), _) => Encryption::ClusterCa(()),
-        (Some(CertificateSource::Files), _) => Encryption::CertificateFiles(()),
-        (None, true) => Encryption::Proxy(()),
-        (None, false) => Encryption::Plain(()),
+        (Some(CertificateSource::Ca), _) => Encryption::ClusterCa,
+        (Some(CertificateSource::Files), _) => Encryption::CertificateFiles,
+        (None, true) => Encryption::Proxy,
+        (None, false) => Encryption::Plain,
     };
     let advertised = |bound, address: &Option<NodeAddress>| {
         let address = config.address_for_clients(ListenAddress(bound), address.as_ref());

@@ -55,7 +55,7 @@ fn generate_wrapped_key(
     alg: Alg,
     now: Timestamp,
 ) -> SigningKeyRecord {
-    let key = generate_signing_key(ring, now, SigningKeyState::Next(()), random::bytes(), alg);
+    let key = generate_signing_key(ring, now, SigningKeyState::Next, random::bytes(), alg);
     let rewrapped = keyring
         .signing()
         .filter(|signer| signer.wrapped.secret_id != key.wrapped.secret_id)
@@ -101,7 +101,7 @@ mod tests {
         );
         let signer_secret_id = keyring.signing().expect("a signer").wrapped.secret_id;
         let wrapping_secret_id = |secrets: &[u8]| {
-            generate_wrapped_key(&ring(secrets), &keyring, Alg::Es256(()), Timestamp(1))
+            generate_wrapped_key(&ring(secrets), &keyring, Alg::Es256, Timestamp(1))
                 .wrapped
                 .secret_id
         };
@@ -116,7 +116,7 @@ mod tests {
             signer_secret_id,
             "falls back to an available secret"
         );
-        let next = generate_wrapped_key(&ring(&[8, 7]), &keyring, Alg::Es256(()), Timestamp(1));
+        let next = generate_wrapped_key(&ring(&[8, 7]), &keyring, Alg::Es256, Timestamp(1));
         assert!(ring(&[7]).unwrap(&next.kid, &next.wrapped).is_ok());
     }
 }

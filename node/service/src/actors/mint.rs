@@ -116,8 +116,8 @@ mod tests {
     fn jwt_ttl_is_capped_at_signing_key_maximum() {
         let key = |max_jwt_ttl_seconds| SigningKeyRecord {
             kid: "a".to_owned(),
-            alg: curfew_model::domain::Alg::Es256(()),
-            state: SigningKeyState::Verifying(()),
+            alg: curfew_model::domain::Alg::Es256,
+            state: SigningKeyState::Verifying,
             created_at: Timestamp(0),
             signs_from: None,
             signed_until: None,

@@ -314,7 +314,7 @@ pub fn not_formed() -> Problem {
 pub fn from_rejection(rejection: Rejection) -> Problem {
     let cause = match rejection {
         Rejection::Overloaded(_) => Some(RejectionCause::Capacity),
-        Rejection::AlreadyInUse(()) => Some(RejectionCause::TokenInUse),
+        Rejection::AlreadyInUse => Some(RejectionCause::TokenInUse),
         _ => return describe_rejection(rejection),
     };
     Problem {
@@ -332,7 +332,7 @@ fn write_too_old() -> Problem {
 
 fn describe_rejection(rejection: Rejection) -> Problem {
     match rejection {
-        Rejection::SessionNotFound(()) => Problem::new(
+        Rejection::SessionNotFound => Problem::new(
             Kind::UnknownSession,
             "there is no such session, or its record has been deleted",
         ),
@@ -372,11 +372,11 @@ fn describe_rejection(rejection: Rejection) -> Problem {
             "the application's non-session keys have reached their quota; no changes were made. Raise it with `curfew applications fields NAME --quota-mib N`",
         ),
         // Clients compare these two messages with the ones that Redis returns.
-        Rejection::BadValue(ValueError::NotAnInteger(())) => {
+        Rejection::BadValue(ValueError::NotAnInteger) => {
             Problem::invalid_field("value is not an integer or out of range")
         }
-        Rejection::BadValue(ValueError::NotAHash(())) => Problem::wrong_type(),
-        Rejection::BadValue(ValueError::FieldNotAnInteger(())) => {
+        Rejection::BadValue(ValueError::NotAHash) => Problem::wrong_type(),
+        Rejection::BadValue(ValueError::FieldNotAnInteger) => {
             Problem::invalid_field("hash value is not an integer")
         }
         Rejection::BadValue(ValueError::TooLarge((bytes, max))) => {
@@ -384,7 +384,7 @@ fn describe_rejection(rejection: Rejection) -> Problem {
                 "the value has {bytes} bytes, and session_data_max_bytes allows {max}; store less in the session, or raise the setting"
             ))
         }
-        Rejection::BadValue(ValueError::Overflow(())) => {
+        Rejection::BadValue(ValueError::Overflow) => {
             Problem::invalid_field("increment or decrement would overflow")
         }
         Rejection::Overloaded(StateLimit::AnonymousSessions) => Problem::new(
@@ -405,26 +405,26 @@ fn describe_rejection(rejection: Rejection) -> Problem {
             Kind::Overloaded,
             format!("the limit {limit} has been reached; no changes were made. Retry later"),
         ),
-        Rejection::CommandTooOld(()) => write_too_old(),
-        Rejection::SequenceIdClosed(()) => ProposeError::Unknown.into(),
-        Rejection::UnknownApplication(()) => Problem::new(
+        Rejection::CommandTooOld => write_too_old(),
+        Rejection::SequenceIdClosed => ProposeError::Unknown.into(),
+        Rejection::UnknownApplication => Problem::new(
             Kind::UnknownApplication,
             "there is no such application; `curfew applications list` shows the applications that have been added",
         ),
-        Rejection::ApplicationExists(()) => Problem::new(
+        Rejection::ApplicationExists => Problem::new(
             Kind::Conflict,
             "an application with this name already exists; to create another API key for it, run `curfew api-keys create` with --application",
         ),
-        Rejection::AudienceTaken(()) => audience_taken(),
-        Rejection::ApplicationHasApiKeys(()) => Problem::new(
+        Rejection::AudienceTaken => audience_taken(),
+        Rejection::ApplicationHasApiKeys => Problem::new(
             Kind::Conflict,
             "the application still has API keys; revoke them first",
         ),
-        Rejection::ApplicationInUse(()) => Problem::new(
+        Rejection::ApplicationInUse => Problem::new(
             Kind::Conflict,
             "the application still has an identity provider, a webhook, or non-session keys; remove them first. `curfew applications fields NAME --clear-plain` converts non-session keys into sessions, which you can then revoke",
         ),
-        Rejection::UnknownProvider(()) => Problem::new(
+        Rejection::UnknownProvider => Problem::new(
             Kind::UnknownProvider,
             "there is no such provider; `curfew providers list` shows the providers",
         ),
@@ -434,23 +434,23 @@ fn describe_rejection(rejection: Rejection) -> Problem {
                 "the provider {name} has the same name, or the same issuer, client ID, and application; to change one of these, remove it first"
             ),
         ),
-        Rejection::LoggedOut(()) => Problem::new(
+        Rejection::LoggedOut => Problem::new(
             Kind::LoggedOut,
             "the identity provider has already logged out this ID token's login; no session was started. The user must log in again",
         ),
-        Rejection::UnknownWebhook(()) => Problem::new(
+        Rejection::UnknownWebhook => Problem::new(
             Kind::UnknownWebhook,
             "there is no such webhook; `curfew webhooks list` shows the webhooks",
         ),
-        Rejection::WebhookExists(()) => Problem::new(
+        Rejection::WebhookExists => Problem::new(
             Kind::Conflict,
             "a webhook with this name already exists; choose a different name",
         ),
-        Rejection::WebhookSecretMissing(()) => Problem::new(
+        Rejection::WebhookSecretMissing => Problem::new(
             Kind::Conflict,
             "the webhook's secret was removed after a compromise; run `curfew webhooks rotate` first",
         ),
-        Rejection::WrongPhase(()) => not_formed(),
+        Rejection::WrongPhase => not_formed(),
         Rejection::AboveCap(cap) => Problem::new(
             Kind::AbovePolicyCap,
             format!("a value may be at most {cap}"),
@@ -459,7 +459,7 @@ fn describe_rejection(rejection: Rejection) -> Problem {
             Kind::Conflict,
             "the signing keys changed during the request; no changes were made. List them before you retry",
         ),
-        Rejection::CaChanged(()) => Problem::new(
+        Rejection::CaChanged => Problem::new(
             Kind::Conflict,
             "the CAs changed during the request; no changes were made. Run `curfew ca show` before you retry",
         ),
@@ -469,7 +469,7 @@ fn describe_rejection(rejection: Rejection) -> Problem {
                 "verifiers may not have the next signing key yet; it can sign starting at {at}. Wait, or send force"
             ),
         ),
-        Rejection::UnknownSigningKey(()) => Problem::new(
+        Rejection::UnknownSigningKey => Problem::new(
             Kind::UnknownSigningKey,
             "there is no signing key with this kid",
         ),
@@ -477,25 +477,23 @@ fn describe_rejection(rejection: Rejection) -> Problem {
             Kind::VersionMismatch,
             format!("the policy has version {version}; read it again, then retry"),
         ),
-        Rejection::UnknownApiKey(()) => {
-            Problem::new(Kind::UnknownApiKey, "there is no such API key")
-        }
-        Rejection::NameTaken(()) => Problem::new(
+        Rejection::UnknownApiKey => Problem::new(Kind::UnknownApiKey, "there is no such API key"),
+        Rejection::NameTaken => Problem::new(
             Kind::Conflict,
             "another API key has this name; choose a different one",
         ),
         Rejection::InFuture(now) => Problem::invalid_field(format!(
             "issued_before must not be in the future; cluster time is {now}"
         )),
-        Rejection::BodyMismatch(()) => idempotency_key_reused(),
-        Rejection::TooManyIdempotentWrites(()) => Problem::new(
+        Rejection::BodyMismatch => idempotency_key_reused(),
+        Rejection::TooManyIdempotentWrites => Problem::new(
             Kind::TooManyIdempotentWrites,
             "the cluster cannot record more writes with an Idempotency-Key; no changes were made. Retry later",
         ),
-        Rejection::UnknownInvitation(()) => {
+        Rejection::UnknownInvitation => {
             Problem::new(Kind::UnknownInvitation, "there is no such invitation")
         }
-        Rejection::InvitationClosed(()) => Problem::new(
+        Rejection::InvitationClosed => Problem::new(
             Kind::Conflict,
             "the invitation has expired or was used; create a new one",
         ),
@@ -503,7 +501,7 @@ fn describe_rejection(rejection: Rejection) -> Problem {
             Kind::Conflict,
             format!("cluster time is {at}, which is not ahead of the clock; no changes were made"),
         ),
-        Rejection::AlreadyInUse(()) => Problem::new(
+        Rejection::AlreadyInUse => Problem::new(
             Kind::Conflict,
             "the generated ID or token is already in use; no changes were made. Retry",
         ),
@@ -641,7 +639,7 @@ mod tests {
             })
         };
         for (rejection, expected) in [
-            (Rejection::SessionNotFound(()), (404, "session_not_found")),
+            (Rejection::SessionNotFound, (404, "session_not_found")),
             (
                 Rejection::SessionEnded(ended_session()),
                 (409, "session_ended"),
@@ -652,13 +650,13 @@ mod tests {
                 Rejection::Overloaded(StateLimit::Sessions),
                 (503, "overloaded"),
             ),
-            (Rejection::CommandTooOld(()), (503, "overloaded")),
-            (Rejection::WrongPhase(()), (503, "not_formed")),
+            (Rejection::CommandTooOld, (503, "overloaded")),
+            (Rejection::WrongPhase, (503, "not_formed")),
             (Rejection::AboveCap(16), (400, "above_policy_cap")),
-            (Rejection::AlreadyInUse(()), (409, "conflict")),
-            (Rejection::BodyMismatch(()), (422, "idempotency_key_reused")),
+            (Rejection::AlreadyInUse, (409, "conflict")),
+            (Rejection::BodyMismatch, (422, "idempotency_key_reused")),
             (
-                Rejection::TooManyIdempotentWrites(()),
+                Rejection::TooManyIdempotentWrites,
                 (429, "too_many_keyed_writes"),
             ),
         ] {

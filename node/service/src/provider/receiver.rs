@@ -105,7 +105,7 @@ impl Service {
         if find().is_none() {
             self.catch_up_for_unknown_caller().await?;
         }
-        find().ok_or_else(|| problems::from_rejection(Rejection::UnknownProvider(())))
+        find().ok_or_else(|| problems::from_rejection(Rejection::UnknownProvider))
     }
 
     /// Verifies a token and applies its logouts. Returns the metric's `result` label.
@@ -208,7 +208,7 @@ impl Service {
         }
         unfinished.disarm();
         while self.cluster.view().read().has_unfinished_logouts() {
-            self.commit_with_retry(Command::ContinueLogout(())).await?;
+            self.commit_with_retry(Command::ContinueLogout).await?;
         }
         Ok(result)
     }

@@ -134,7 +134,7 @@ impl ServiceCall<'_> {
                 ..
             }) => (session, true),
             Outcome::Rejected(rejection) => return Err(credential_error(rejection, self.now())),
-            Outcome::Done(()) | Outcome::Count(_) | Outcome::Replayed(_) => {
+            Outcome::Done | Outcome::Count(_) | Outcome::Replayed(_) => {
                 return Err(problems::unexpected_outcome("extend"));
             }
         };
@@ -242,7 +242,7 @@ fn presented_jwt<'a>(
 /// an unknown or ended session results in 401.
 pub(super) fn credential_error(rejection: Rejection, now: Timestamp) -> Problem {
     match rejection {
-        Rejection::SessionNotFound(()) => Problem::new(
+        Rejection::SessionNotFound => Problem::new(
             Kind::SessionNotFound,
             "no session has this credential, or its record has been deleted; the user must log in",
         ),
@@ -277,7 +277,7 @@ mod tests {
             (kind.status(), kind.code())
         };
         assert_eq!(
-            status_and_code(Rejection::SessionNotFound(())),
+            status_and_code(Rejection::SessionNotFound),
             (401, "session_not_found")
         );
         assert_eq!(

@@ -103,7 +103,7 @@ impl SessionSearch<'_> {
         let (subject, before) = match self {
             Self::Application(name) => {
                 applications.retain(|application| *application == name);
-                (ExclusionTarget::All(()), None)
+                (ExclusionTarget::All, None)
             }
             Self::User(user, filter) => {
                 applications.retain(|application| {

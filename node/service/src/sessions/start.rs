@@ -108,7 +108,7 @@ impl ServiceCall<'_> {
             Outcome::Rejected(Rejection::AboveCap(cap_ms)) => {
                 return Err(policy_cap_error("a lifetime in seconds", cap_ms).mark_final());
             }
-            Outcome::Rejected(Rejection::AlreadyInUse(())) if generated_token.is_none() => {
+            Outcome::Rejected(Rejection::AlreadyInUse) if generated_token.is_none() => {
                 return Err(token_taken_error());
             }
             _ => {}
@@ -146,7 +146,7 @@ impl ServiceCall<'_> {
             .application(name)
             .map(|application| application.audience.clone());
         let allowed =
-            allowed.ok_or_else(|| problems::from_rejection(Rejection::UnknownApplication(())))?;
+            allowed.ok_or_else(|| problems::from_rejection(Rejection::UnknownApplication))?;
         if requested
             .iter()
             .flatten()

@@ -40,7 +40,7 @@ impl StoredSessions<'_> {
         };
         let is_same = is_absolute && self.is_within_renewal_margin(&current, lifetime.ms());
         let lifetime = if is_same {
-            RequestedLifetime::Keep(())
+            RequestedLifetime::Keep
         } else {
             lifetime
         };
@@ -110,7 +110,7 @@ impl StoredSessions<'_> {
         let limit = self.call.state().latest_expiry(&current.session);
         let is_sufficient = expires_at == limit
             || expires_at < limit && lifetime.can_skip_renewal(expires_at, self.call.now());
-        let can_skip = requested == RequestedLifetime::Keep(())
+        let can_skip = requested == RequestedLifetime::Keep
             || current.requested_ttl_ms == ttl_ms.map(|_| lifetime.requested_ms) && is_sufficient;
         (!can_skip).then_some(RenewStoredSession {
             rev: current.session.rev,

@@ -186,8 +186,8 @@ impl<'a> StoredSessions<'a> {
 
     pub(super) fn resolve_lifetime(self, lifetime: Lifetime) -> RequestedLifetime {
         match lifetime {
-            Lifetime::Keep => RequestedLifetime::Keep(()),
-            Lifetime::Policy => RequestedLifetime::Unspecified(()),
+            Lifetime::Keep => RequestedLifetime::Keep,
+            Lifetime::Policy => RequestedLifetime::Unspecified,
             Lifetime::Ms(ms) => RequestedLifetime::Ms(ms),
             Lifetime::Until(expires_at_ms) => {
                 RequestedLifetime::Ms(Timestamp(expires_at_ms).ms_since(self.call.now()))

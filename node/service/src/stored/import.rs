@@ -289,7 +289,7 @@ impl StoredSessions<'_> {
         }
         let mut lifetime = incoming
             .ttl_ms
-            .map_or(RequestedLifetime::Unspecified(()), RequestedLifetime::Ms);
+            .map_or(RequestedLifetime::Unspecified, RequestedLifetime::Ms);
         let has_level = self.call.state().has_level(APPLICATIONS_LEVEL);
         let origin = run
             .source
@@ -315,7 +315,7 @@ impl StoredSessions<'_> {
                     if !is_origin_outdated(current.origin, origin, self.call.now()) {
                         return Ok(result);
                     }
-                    lifetime = RequestedLifetime::Keep(());
+                    lifetime = RequestedLifetime::Keep;
                 }
             }
             None if self.has_ended_in_cluster(token) => return Ok(ImportOutcome::Ended),
@@ -328,7 +328,7 @@ impl StoredSessions<'_> {
                     &incoming.key,
                     &incoming.value,
                     lifetime,
-                    PutCondition::Import(()),
+                    PutCondition::Import,
                 )
                 .await?;
             put.metadata.origin = origin;
@@ -402,13 +402,12 @@ impl StoredSessions<'_> {
             if self.call.state().non_session_value(&slot, now).is_none() {
                 return Ok(0);
             }
-            let delete =
-                self.build_non_session_deletion(token, NonSessionChange::DeleteImported(()));
+            let delete = self.build_non_session_deletion(token, NonSessionChange::DeleteImported);
             return self
                 .with_fresh_deadline(async |store| store.write(Command::WritePlain(delete)).await)
                 .await;
         };
-        let end = self.remove_command(&current.session, RemoveCondition::Imported(()));
+        let end = self.remove_command(&current.session, RemoveCondition::Imported);
         self.with_fresh_deadline(async |store| store.write(Command::EndStoredSession(end)).await)
             .await
     }

@@ -154,7 +154,7 @@ pub(super) async fn convert_all_keys(
         result = results.into_iter().fold(result, Result::and);
     }
     result?;
-    propose(MoveStep::Done(())).await
+    propose(MoveStep::Done).await
 }
 
 impl ServiceCall<'_> {

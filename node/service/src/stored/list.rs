@@ -215,7 +215,7 @@ impl StoredSessions<'_> {
                     && label.is_none_or(|label| label == value.database)
             });
             let deletions = page.iter().map(|value| {
-                self.build_non_session_deletion(value.token, NonSessionChange::Delete(()))
+                self.build_non_session_deletion(value.token, NonSessionChange::Delete)
             });
             let transaction = Transaction {
                 read_set: Vec::new(),

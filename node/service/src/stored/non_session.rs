@@ -205,7 +205,7 @@ impl StoredSessions<'_> {
         let outcome = change.apply_to(old.as_ref(), self.call.now());
         let (new, result) =
             outcome.map_err(|error| problems::from_rejection(Rejection::BadValue(error)))?;
-        let affects_import = *change == NonSessionChange::Delete(())
+        let affects_import = *change == NonSessionChange::Delete
             && self.call.state().has_open_import(self.application());
         let needs_write = new != old || affects_import;
         Ok((new, result, needs_write))

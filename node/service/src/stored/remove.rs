@@ -43,8 +43,8 @@ impl StoredSessions<'_> {
         let clock = &self.call.service.clock;
         for batch in non_session_keys.chunks(BATCH_MAX) {
             let started = clock.boot();
-            let deletions = (batch.iter())
-                .map(|key| self.update_non_session(*key, NonSessionChange::Delete(())));
+            let deletions =
+                (batch.iter()).map(|key| self.update_non_session(*key, NonSessionChange::Delete));
             let results = join_all(deletions).await;
             let counts = results
                 .into_iter()
@@ -80,7 +80,7 @@ impl StoredSessions<'_> {
             let started = clock.boot();
             let results = join_all(batch.iter().map(|session| {
                 self.write(Command::EndStoredSession(
-                    self.remove_command(session, RemoveCondition::Always(())),
+                    self.remove_command(session, RemoveCondition::Always),
                 ))
             }))
             .await;

@@ -65,7 +65,7 @@ impl StoredSessions<'_> {
                 key.renew(
                     stored
                         .ttl_ms
-                        .map_or(RequestedLifetime::Unspecified(()), RequestedLifetime::Ms),
+                        .map_or(RequestedLifetime::Unspecified, RequestedLifetime::Ms),
                 );
             })?;
             Ok(Some(true))

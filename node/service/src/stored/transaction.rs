@@ -200,7 +200,7 @@ impl StoredSessions<'_> {
         if starts
             .iter()
             .skip(1)
-            .any(|put| put.condition == PutCondition::Moved(()))
+            .any(|put| put.condition == PutCondition::Moved)
         {
             return Err(Problem::invalid_field(
                 "a transaction after WATCH that renames a key cannot start another session; no changes were made",
@@ -277,7 +277,7 @@ impl StoredSessions<'_> {
     ) -> Result<(), Problem> {
         if let Some(original) = key.original.as_ref().filter(|_| key.is_removed) {
             writes.push(StoredWrite::End(
-                self.remove_command(&original.session, RemoveCondition::Always(())),
+                self.remove_command(&original.session, RemoveCondition::Always),
             ));
         }
         let Some(pending) = &key.pending else {
@@ -291,7 +291,7 @@ impl StoredSessions<'_> {
             database: pending.database,
             ..self
         };
-        let always = PutCondition::Always(());
+        let always = PutCondition::Always;
         let mut put = store
             .store_command(
                 key.token,
@@ -302,7 +302,7 @@ impl StoredSessions<'_> {
             )
             .await?;
         if let Some(renamed) = &pending.renamed_from {
-            put.condition = PutCondition::Moved(());
+            put.condition = PutCondition::Moved;
             if put.metadata.is_unreadable {
                 put.user_id.clone_from(&renamed.user_id);
             }

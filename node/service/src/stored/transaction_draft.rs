@@ -135,7 +135,7 @@ impl TransactionDraft {
             original: load()?,
             is_removed: false,
             pending: None,
-            lifetime: RequestedLifetime::Keep(()),
+            lifetime: RequestedLifetime::Keep,
             first_used_at,
         }))
     }
@@ -217,11 +217,11 @@ impl SessionDraft {
                 .or(original.map(|original| &original.value))?
                 .clone(),
             ttl_ms: match self.lifetime {
-                RequestedLifetime::Keep(()) => original.and_then(|original| original.ttl_ms),
+                RequestedLifetime::Keep => original.and_then(|original| original.ttl_ms),
                 requested => requested.ms(),
             },
             expires_at: match self.lifetime {
-                RequestedLifetime::Keep(()) => original.and_then(|original| original.expires_at),
+                RequestedLifetime::Keep => original.and_then(|original| original.expires_at),
                 requested => requested.ms().map(|ms| self.first_used_at.plus_ms(ms)),
             },
             read_at: self.first_used_at,
@@ -229,7 +229,7 @@ impl SessionDraft {
     }
 
     pub(super) fn renew(&mut self, lifetime: RequestedLifetime) {
-        if lifetime != RequestedLifetime::Keep(()) {
+        if lifetime != RequestedLifetime::Keep {
             self.lifetime = lifetime;
         }
     }
@@ -239,7 +239,7 @@ impl SessionDraft {
         let had_session = self.has_session();
         self.is_removed = self.original.is_some();
         self.pending = None;
-        self.lifetime = RequestedLifetime::Keep(());
+        self.lifetime = RequestedLifetime::Keep;
         had_session
     }
 }

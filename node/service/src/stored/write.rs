@@ -105,9 +105,9 @@ impl StoredSessions<'_> {
         };
         let build_command = async || {
             let condition = match condition {
-                Condition::Always => PutCondition::Always(()),
-                Condition::IfAbsent => PutCondition::IfAbsent(()),
-                Condition::IfPresent => PutCondition::IfPresent(()),
+                Condition::Always => PutCondition::Always,
+                Condition::IfAbsent => PutCondition::IfAbsent,
+                Condition::IfPresent => PutCondition::IfPresent,
             };
             self.store_command(token, key, value, lifetime, condition)
                 .await
@@ -150,7 +150,7 @@ impl StoredSessions<'_> {
     pub(super) fn report_late_write(self, key: &[u8], tombstone: Option<StoredSessionKey>) {
         let metadata = tombstone.map(|key| key.metadata).unwrap_or_default();
         let mut labels = vec![("application", self.application().to_owned())];
-        if let Some(reason @ DropReason::Quarantine(())) = metadata.drop_reason {
+        if let Some(reason @ DropReason::Quarantine) = metadata.drop_reason {
             labels.push(("reason", reason.name().to_owned()));
         }
         metrics::counter!(names::LATE_WRITES_DROPPED_TOTAL, &labels).increment(1);
@@ -162,7 +162,7 @@ impl StoredSessions<'_> {
         } else if metadata.dropped_writes >= OLD_KEY_WRITES_MIN
             && metadata
                 .drop_reason
-                .is_none_or(|reason| reason == DropReason::OldKey(()))
+                .is_none_or(|reason| reason == DropReason::OldKey)
             && self.uses_new_key_at_login(&self.reader())
         {
             (
@@ -327,13 +327,13 @@ impl StoredSessions<'_> {
                 // For anonymous sessions, the framework determines whether a save after `DEL` is
                 // late.
                 _ if has_new_key && (user_id.is_some() || !supports_metadata) => {
-                    SessionWriter::NewKeyAtLogin(())
+                    SessionWriter::NewKeyAtLogin
                 }
-                Writer::Unknown if has_new_key => SessionWriter::NewKeyAtLogin(()),
-                Writer::ReadsBeforeWrite => SessionWriter::ReadsBeforeWrite(()),
-                Writer::NewKeyIfEmpty => SessionWriter::NewKeyIfEmpty(()),
-                Writer::NewKeyAtLogin => SessionWriter::NewKeyAtLogin(()),
-                Writer::Unknown => SessionWriter::Unknown(()),
+                Writer::Unknown if has_new_key => SessionWriter::NewKeyAtLogin,
+                Writer::ReadsBeforeWrite => SessionWriter::ReadsBeforeWrite,
+                Writer::NewKeyIfEmpty => SessionWriter::NewKeyIfEmpty,
+                Writer::NewKeyAtLogin => SessionWriter::NewKeyAtLogin,
+                Writer::Unknown => SessionWriter::Unknown,
             },
             user_id,
             last_read: self

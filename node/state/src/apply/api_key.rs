@@ -19,10 +19,10 @@ impl State {
         command: CreateApiKey,
     ) -> Result<CommandResult, Rejection> {
         if self.api_key(command.id).is_some() || self.is_hash_in_use(&command.hash) {
-            return Err(Rejection::AlreadyInUse(()));
+            return Err(Rejection::AlreadyInUse);
         }
         if command.name == ROOT_KEY_NAME || self.indexes.api_keys.has_name(&command.name) {
-            return Err(Rejection::NameTaken(()));
+            return Err(Rejection::NameTaken);
         }
         if self.tables.api_keys.len() >= API_KEYS_MAX {
             return Err(Rejection::Overloaded(StateLimit::ApiKeys));
@@ -32,7 +32,7 @@ impl State {
             None => command,
         };
         self.put_api_key(command.into_api_key(entry.index, entry.at));
-        Ok(CommandResult::applied(StoredOutcome::Done(())))
+        Ok(CommandResult::applied(StoredOutcome::Done))
     }
 
     pub(super) fn rotate_api_key(
@@ -42,7 +42,7 @@ impl State {
     ) -> Result<CommandResult, Rejection> {
         let old = self.require_api_key(command.id)?;
         if self.is_hash_in_use(&command.hash) {
-            return Err(Rejection::AlreadyInUse(()));
+            return Err(Rejection::AlreadyInUse);
         }
         if command.overlap_ms > API_KEY_OVERLAP_MAX_MS {
             return Err(Rejection::AboveCap(API_KEY_OVERLAP_MAX_MS));
@@ -53,7 +53,7 @@ impl State {
         if invalidates_secret {
             self.ledger.emit(Event::ApiKeyRevoked(old.id));
         }
-        Ok(CommandResult::applied(StoredOutcome::Done(())))
+        Ok(CommandResult::applied(StoredOutcome::Done))
     }
 
     pub(super) fn revoke_api_key(
@@ -63,7 +63,7 @@ impl State {
         let key = self.require_api_key(command.id)?;
         self.remove_api_key(&key);
         self.ledger.emit(Event::ApiKeyRevoked(key.id));
-        Ok(CommandResult::applied(StoredOutcome::Done(())))
+        Ok(CommandResult::applied(StoredOutcome::Done))
     }
 
     pub(super) fn record_api_key_uses(&mut self, entry: Entry, command: &NoteApiKeys) -> Outcome {
@@ -104,9 +104,7 @@ impl State {
     }
 
     fn require_api_key(&self, id: ApiKeyId) -> Result<Arc<ApiKey>, Rejection> {
-        self.api_key(id)
-            .cloned()
-            .ok_or(Rejection::UnknownApiKey(()))
+        self.api_key(id).cloned().ok_or(Rejection::UnknownApiKey)
     }
 
     /// Whether a key with this hash exists, including the root key.

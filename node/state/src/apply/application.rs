@@ -17,7 +17,7 @@ impl State {
     ) -> Result<CommandResult, Rejection> {
         let name = add.api_key.application.clone();
         if self.application(&name).is_some() {
-            return Err(Rejection::ApplicationExists(()));
+            return Err(Rejection::ApplicationExists);
         }
         let is_default = |audience| {
             self.cluster()
@@ -28,7 +28,7 @@ impl State {
                 .applications()
                 .any(|existing| existing.audience == add.audience)
         {
-            return Err(Rejection::AudienceTaken(()));
+            return Err(Rejection::AudienceTaken);
         }
         if self.tables.applications.len() >= APPLICATIONS_MAX {
             return Err(Rejection::Overloaded(StateLimit::Applications));
@@ -37,7 +37,7 @@ impl State {
             None => UserGroup(entry.index),
             Some(other) => {
                 let other = self.application(other);
-                other.ok_or(Rejection::UnknownApplication(()))?.users
+                other.ok_or(Rejection::UnknownApplication)?.users
             }
         };
         let created_by = add.api_key.created_by.clone();
@@ -58,11 +58,11 @@ impl State {
     /// Fails if the application still has API keys, which depend on its audience and user group.
     pub(super) fn remove_application(&mut self, name: &str) -> Result<CommandResult, Rejection> {
         let application = self.application(name);
-        let index = application.ok_or(Rejection::UnknownApplication(()))?.index;
+        let index = application.ok_or(Rejection::UnknownApplication)?.index;
         let has_key = (self.tables.api_keys.values())
             .any(|key| key.is_application_scoped() && key.application == name);
         if has_key {
-            return Err(Rejection::ApplicationHasApiKeys(()));
+            return Err(Rejection::ApplicationHasApiKeys);
         }
         let uses_application = |webhook: &Webhook| {
             webhook
@@ -75,13 +75,13 @@ impl State {
             || self.application_providers(name).is_some()
             || self.webhooks().any(|webhook| uses_application(webhook))
         {
-            return Err(Rejection::ApplicationInUse(()));
+            return Err(Rejection::ApplicationInUse);
         }
         if let Some(store) = self.indexes.stores.remove(name) {
             self.tables.stores.remove(store, &mut self.ledger);
         }
         self.indexes.applications.remove(name);
         self.tables.applications.remove(index, &mut self.ledger);
-        Ok(CommandResult::applied(StoredOutcome::Done(())))
+        Ok(CommandResult::applied(StoredOutcome::Done))
     }
 }

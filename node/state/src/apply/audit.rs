@@ -65,7 +65,7 @@ impl State {
             return Err(Rejection::AboveCap(AUDIT_ENTRIES_MAX));
         }
         self.update_audit_limits(entry, |chain| chain.entries_max = set.max);
-        Ok(CommandResult::applied(StoredOutcome::Done(())))
+        Ok(CommandResult::applied(StoredOutcome::Done))
     }
 
     /// Updates the audit log's limits, and increments the policy version if they changed.
@@ -102,7 +102,7 @@ impl State {
                 .for_each(|entry| *counts.count_mut(entry.record.kind()) += 1);
             self.tables.audit_counts.put(counts, &mut self.ledger);
         }
-        Outcome::Done(())
+        Outcome::Done
     }
 
     /// Removes up to `max` of the oldest entries that exceed the size or age limit. The chain keeps

@@ -62,8 +62,8 @@ impl State {
                 .map(Some),
             CaChange::Reset(signer) => ring_with_signer(signer).map(|_| None),
         };
-        self.write_ca_ring(new_ring.ok_or(Rejection::CaChanged(()))?);
-        Ok(CommandResult::applied(StoredOutcome::Done(())))
+        self.write_ca_ring(new_ring.ok_or(Rejection::CaChanged)?);
+        Ok(CommandResult::applied(StoredOutcome::Done))
     }
 
     pub(super) fn remove_compromised_cas(&mut self, new_secret_id: [u8; 8]) {

@@ -52,11 +52,11 @@ impl State {
         command: RecoverClock,
     ) -> (LogIndex, Outcome) {
         if let Some(index) = self.indexes.by_command.get(&meta.id) {
-            return (*index, Outcome::Done(()));
+            return (*index, Outcome::Done);
         }
         let outcome = self
             .reset_clock(entry, meta, command)
-            .map_or_else(Outcome::Rejected, |()| Outcome::Done(()));
+            .map_or_else(Outcome::Rejected, |()| Outcome::Done);
         (entry.index, outcome)
     }
 
@@ -77,7 +77,7 @@ impl State {
             .iter()
             .any(|key| self.keyring().get(&key.kid).is_some())
         {
-            return Err(Rejection::AlreadyInUse(()));
+            return Err(Rejection::AlreadyInUse);
         }
         let recoveries = self
             .clock_recoveries()
@@ -105,7 +105,7 @@ impl State {
         // Time also moved backward for feed subscribers, so they must not resume from an earlier
         // position.
         self.put_revocations_floor(entry.index);
-        self.store_outcome(entry, meta, StoredOutcome::Done(()));
+        self.store_outcome(entry, meta, StoredOutcome::Done);
         self.ledger.emit(Event::ClockRecovered(to));
         Ok(())
     }
@@ -174,7 +174,7 @@ fn with_corrected_times(reset: ClockReset, key: SigningKeyRecord) -> SigningKeyR
     let clamp = |time: Option<Timestamp>| time.map(|time| reset.clamp_past(time));
     assert!(matches!(
         key.state,
-        SigningKeyState::Withdrawn(()) | SigningKeyState::Retired(())
+        SigningKeyState::Withdrawn | SigningKeyState::Retired
     ));
     SigningKeyRecord {
         created_at: reset.clamp_past(key.created_at),

@@ -41,7 +41,7 @@ impl State {
             .put(RootKey { hash: root_key }, &mut self.ledger);
         self.ledger.digest = self.tables.compute_digest();
         self.ledger.emit(Event::SigningKeys);
-        Outcome::Done(())
+        Outcome::Done
     }
 
     /// Retires a node ID. If it is already retired, the original store UUID is kept.
@@ -62,14 +62,14 @@ impl State {
                 &mut self.ledger,
             );
         }
-        Ok(CommandResult::applied(StoredOutcome::Done(())))
+        Ok(CommandResult::applied(StoredOutcome::Done))
     }
 
     pub(super) fn limit_session_bytes(&mut self, average: u64) -> Outcome {
         self.tables
             .session_byte_limit
             .put(SessionByteLimit { average }, &mut self.ledger);
-        Outcome::Done(())
+        Outcome::Done
     }
 
     /// The format level never decreases, because rows may already use the newer format.
@@ -87,7 +87,7 @@ impl State {
             self.tables.cluster.put(cluster, &mut self.ledger);
             self.ledger.digest.raise_level(level);
         }
-        Outcome::Done(())
+        Outcome::Done
     }
 
     pub(super) fn reset_root(&mut self, reset: &ResetRoot) -> CommandResult {
@@ -97,6 +97,6 @@ impl State {
             },
             &mut self.ledger,
         );
-        CommandResult::applied(StoredOutcome::Done(()))
+        CommandResult::applied(StoredOutcome::Done)
     }
 }

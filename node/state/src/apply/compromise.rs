@@ -43,14 +43,14 @@ impl State {
             .last_compromise_recovery()
             .is_some_and(|last| last.secret_id == secret_id)
         {
-            return Ok(CommandResult::applied(StoredOutcome::Done(())));
+            return Ok(CommandResult::applied(StoredOutcome::Done));
         }
         if keyring
             .keys
             .iter()
             .any(|key| self.keyring().get(&key.kid).is_some())
         {
-            return Err(Rejection::AlreadyInUse(()));
+            return Err(Rejection::AlreadyInUse);
         }
         let exposed = exposed.filter(|_| keep_sessions);
         let counts = exposed
@@ -89,7 +89,7 @@ impl State {
         }
         for kind in EncryptedKind::ALL {
             match kind {
-                EncryptedKind::SigningKey(()) => {
+                EncryptedKind::SigningKey => {
                     self.replace_signing_keys(entry, keyring.clone(), |key| SigningKeyRecord {
                         wrapped: key.wrapped.to_tombstone(),
                         ..key
@@ -97,10 +97,10 @@ impl State {
                 }
                 // The feed can omit these sessions, because withdrawing the signing keys
                 // invalidates their JWTs.
-                EncryptedKind::SessionKey(()) => {
+                EncryptedKind::SessionKey => {
                     recovery.finalize_from = exposed.as_ref().map(|_| 0).or(recovery.finalize_from);
                 }
-                EncryptedKind::ShownSecret(()) => {
+                EncryptedKind::ShownSecret => {
                     if let Some(exposed) = &exposed {
                         self.revoke_exposed_sessions(&recovery, exposed);
                     }
@@ -109,9 +109,9 @@ impl State {
                     }
                     self.revoke_all_invitations();
                 }
-                EncryptedKind::CaKey(()) => self.remove_compromised_cas(secret_id),
-                EncryptedKind::WebhookSecret(()) => self.clear_webhook_secrets(),
-                EncryptedKind::PlainKey(()) => self.expire_values_with_ttl(),
+                EncryptedKind::CaKey => self.remove_compromised_cas(secret_id),
+                EncryptedKind::WebhookSecret => self.clear_webhook_secrets(),
+                EncryptedKind::PlainKey => self.expire_values_with_ttl(),
             }
         }
         self.tables
@@ -123,7 +123,7 @@ impl State {
         if exposed.is_some() {
             self.revoke_orphaned_impersonations(entry);
         }
-        Ok(CommandResult::applied(StoredOutcome::Done(())))
+        Ok(CommandResult::applied(StoredOutcome::Done))
     }
 
     /// Revokes the listed sessions and publishes them to the feed, so that exports include them.

@@ -118,11 +118,11 @@ impl State {
 
     pub(super) fn resolve_outcome(&self, outcome: StoredOutcome) -> Outcome {
         match outcome {
-            StoredOutcome::Done(()) => Outcome::Done(()),
+            StoredOutcome::Done => Outcome::Done,
             StoredOutcome::Count(count) => Outcome::Count(count),
             StoredOutcome::Session(rev) => match self.session_by_rev(rev) {
                 Some(session) => Outcome::Session(session),
-                None => Outcome::Rejected(Rejection::SessionNotFound(())),
+                None => Outcome::Rejected(Rejection::SessionNotFound),
             },
         }
     }
@@ -191,7 +191,7 @@ impl State {
         match self.match_idempotent_write(original, idempotency) {
             IdempotencyMatch::Replay(replayed) => (original.index, Outcome::Replayed(replayed)),
             IdempotencyMatch::BodyMismatch => {
-                (entry.index, Outcome::Rejected(Rejection::BodyMismatch(())))
+                (entry.index, Outcome::Rejected(Rejection::BodyMismatch))
             }
         }
     }
@@ -249,7 +249,7 @@ impl State {
         if self.tables.idempotent_writes.len() < IDEMPOTENT_WRITES_MAX {
             Ok(())
         } else {
-            Err(Rejection::TooManyIdempotentWrites(()))
+            Err(Rejection::TooManyIdempotentWrites)
         }
     }
 
@@ -289,7 +289,7 @@ impl State {
 /// Returns `None` for rejections and replays, which are not stored.
 fn to_stored_outcome(outcome: &Outcome) -> Option<StoredOutcome> {
     match outcome {
-        Outcome::Done(()) => Some(StoredOutcome::Done(())),
+        Outcome::Done => Some(StoredOutcome::Done),
         Outcome::Session(session) => Some(StoredOutcome::Session(session.rev)),
         Outcome::Count(count) => Some(StoredOutcome::Count(*count)),
         Outcome::Rejected(_) | Outcome::Replayed(_) => None,
@@ -343,7 +343,7 @@ impl State {
             return IdempotencyMatch::BodyMismatch;
         }
         let (session, count) = match row.outcome {
-            StoredOutcome::Done(()) => (None, None),
+            StoredOutcome::Done => (None, None),
             StoredOutcome::Session(rev) => (self.session_by_rev(rev), None),
             StoredOutcome::Count(count) => (None, Some(count)),
         };

@@ -22,7 +22,7 @@ impl State {
             created_by,
         } = command;
         if self.invitation(id).is_some() {
-            return Err(Rejection::AlreadyInUse(()));
+            return Err(Rejection::AlreadyInUse);
         }
         if ttl_ms > INVITATION_TTL_MAX_MS {
             return Err(Rejection::AboveCap(INVITATION_TTL_MAX_MS));
@@ -49,7 +49,7 @@ impl State {
             },
             &mut self.ledger,
         );
-        Ok(CommandResult::applied(StoredOutcome::Done(())))
+        Ok(CommandResult::applied(StoredOutcome::Done))
     }
 
     pub(super) fn use_invitation(
@@ -62,13 +62,13 @@ impl State {
             .rejection_reason(command.store_uuid, entry.at)
             .is_some()
         {
-            return Err(Rejection::InvitationClosed(()));
+            return Err(Rejection::InvitationClosed);
         }
         if !invitation.used_by.contains(&command.store_uuid) {
             invitation.used_by.push(command.store_uuid);
             self.tables.invitations.put(invitation, &mut self.ledger);
         }
-        Ok(CommandResult::applied(StoredOutcome::Done(())))
+        Ok(CommandResult::applied(StoredOutcome::Done))
     }
 
     pub(super) fn revoke_invitation(
@@ -77,7 +77,7 @@ impl State {
     ) -> Result<CommandResult, Rejection> {
         let index = self.require_invitation(id)?.index;
         self.tables.invitations.remove(index, &mut self.ledger);
-        Ok(CommandResult::applied(StoredOutcome::Done(())))
+        Ok(CommandResult::applied(StoredOutcome::Done))
     }
 
     /// Deletes up to `max` expired invitations whose retention has passed. Returns the number
@@ -110,6 +110,6 @@ impl State {
     fn require_invitation(&self, id: InvitationId) -> Result<Arc<Invitation>, Rejection> {
         self.invitation(id)
             .cloned()
-            .ok_or(Rejection::UnknownInvitation(()))
+            .ok_or(Rejection::UnknownInvitation)
     }
 }

@@ -126,17 +126,17 @@ impl State {
         let with_index = |outcome| (entry.index, outcome);
         let is_init = matches!(request.command, Command::Init(_));
         if is_init == self.cluster().is_some() {
-            return with_index(Outcome::Rejected(Rejection::WrongPhase(())));
+            return with_index(Outcome::Rejected(Rejection::WrongPhase));
         }
         if request
             .sequence_id
             .is_some_and(|sequence_id| !self.consume_sequence_id(entry.index, sequence_id))
         {
-            return with_index(Outcome::Rejected(Rejection::SequenceIdClosed(())));
+            return with_index(Outcome::Rejected(Rejection::SequenceIdClosed));
         }
         let is_clock_recovery = matches!(request.command, Command::RecoverClock(_));
         if !is_clock_recovery && entry.at.ms_since(request.created_at) > COMMAND_ID_TTL_MS {
-            return with_index(Outcome::Rejected(Rejection::CommandTooOld(())));
+            return with_index(Outcome::Rejected(Rejection::CommandTooOld));
         }
         let meta = CommandMeta {
             id: request.id,
@@ -241,7 +241,7 @@ impl State {
                 self.apply_once(entry, meta, |state| Ok(state.append_audit(records)))
             }
             Command::BoundSessionBytes(average) => with_index(self.limit_session_bytes(average)),
-            Command::ShareAuditLog(()) => with_index(self.enable_fair_audit_pruning()),
+            Command::ShareAuditLog => with_index(self.enable_fair_audit_pruning()),
             Command::RaiseLevel(level) => with_index(self.raise_format_level(level)),
             Command::StoreSession(put) => self.save_session_once(entry, meta, put),
             Command::EndStoredSession(end) => self.apply_once(entry, meta, |state| {
@@ -284,7 +284,7 @@ impl State {
             Command::LogOut(logout) => {
                 with_index(count_outcome(self.apply_provider_logout(entry, logout)))
             }
-            Command::ContinueLogout(()) => with_index(count_outcome(self.continue_logout(entry))),
+            Command::ContinueLogout => with_index(count_outcome(self.continue_logout(entry))),
             Command::NoteProvider(command) => {
                 with_index(self.record_provider_status(entry, command))
             }

@@ -74,7 +74,7 @@ impl State {
             return Err(Rejection::PolicyChanged(current.version));
         }
         if *current.policy == policy {
-            return Ok(CommandResult::applied(StoredOutcome::Done(())));
+            return Ok(CommandResult::applied(StoredOutcome::Done));
         }
         self.adapt_keyring_to_policy(entry, &current.policy, &policy, next)?;
         self.policy_history.add(entry.index, current.policy.clone());
@@ -85,7 +85,7 @@ impl State {
             &mut self.ledger,
         );
         self.ledger.emit(Event::Policy { max_staleness_ms });
-        Ok(CommandResult::applied(StoredOutcome::Done(())))
+        Ok(CommandResult::applied(StoredOutcome::Done))
     }
 
     pub(super) fn set_issuer(
@@ -103,7 +103,7 @@ impl State {
         }
         let current = self.issuer().unwrap_or_default().to_owned();
         if current == issuer {
-            return Ok(CommandResult::applied(StoredOutcome::Done(())));
+            return Ok(CommandResult::applied(StoredOutcome::Done));
         }
         let mut previous: Vec<String> = self
             .previous_issuers()
@@ -128,7 +128,7 @@ impl State {
             },
             &mut self.ledger,
         );
-        Ok(CommandResult::applied(StoredOutcome::Done(())))
+        Ok(CommandResult::applied(StoredOutcome::Done))
     }
 
     pub(super) fn set_jwt_typ(
@@ -157,7 +157,7 @@ impl State {
             // Every node must sign with the new header from now on.
             self.ledger.emit_once(Event::SigningKeys);
         }
-        Ok(CommandResult::applied(StoredOutcome::Done(())))
+        Ok(CommandResult::applied(StoredOutcome::Done))
     }
 
     pub(super) fn set_settings(
@@ -247,13 +247,13 @@ impl State {
             // the new key.
             keyring
                 .keys
-                .retain(|key| !matches!(key.state, SigningKeyState::Next(())));
+                .retain(|key| !matches!(key.state, SigningKeyState::Next));
             keyring.keys.push(as_next_key(entry, next));
         }
         if let Some(signer) = keyring
             .keys
             .iter_mut()
-            .find(|key| matches!(key.state, SigningKeyState::Signing(())))
+            .find(|key| matches!(key.state, SigningKeyState::Signing))
         {
             signer.max_jwt_ttl_seconds = signer.max_jwt_ttl_seconds.max(new.jwt_ttl_seconds);
         }

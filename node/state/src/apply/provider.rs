@@ -69,14 +69,14 @@ impl State {
         };
         self.tables.providers.put(record, &mut self.ledger);
         self.indexes.providers.set_providers(&self.tables);
-        Ok(CommandResult::applied(StoredOutcome::Done(())))
+        Ok(CommandResult::applied(StoredOutcome::Done))
     }
 
     pub(super) fn remove_provider(&mut self, name: &str) -> Result<CommandResult, Rejection> {
-        let record = self.provider(name).ok_or(Rejection::UnknownProvider(()))?;
+        let record = self.provider(name).ok_or(Rejection::UnknownProvider)?;
         self.tables.providers.remove(record.index, &mut self.ledger);
         self.indexes.providers.set_providers(&self.tables);
-        Ok(CommandResult::applied(StoredOutcome::Done(())))
+        Ok(CommandResult::applied(StoredOutcome::Done))
     }
 
     pub(super) fn record_provider_status(
@@ -91,10 +91,7 @@ impl State {
                 .filter(|status| status.issued_at >= record.stream.issued_at);
             record.stream = newer.unwrap_or(record.stream);
         });
-        updated.map_or(
-            Outcome::Rejected(Rejection::UnknownProvider(())),
-            Outcome::Done,
-        )
+        updated.map_or(Outcome::Rejected(Rejection::UnknownProvider), Outcome::Done)
     }
 
     fn update_provider(
@@ -160,10 +157,7 @@ impl State {
         let provider = self.tables.providers.get(logout.provider);
         let by = format!(
             "provider {}",
-            provider
-                .ok_or(Rejection::UnknownProvider(()))?
-                .provider
-                .name
+            provider.ok_or(Rejection::UnknownProvider)?.provider.name
         );
         if self.has_logout(&logout) {
             return Ok(0);

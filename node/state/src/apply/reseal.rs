@@ -19,12 +19,12 @@ impl State {
     pub(super) fn reseal(&mut self, Reseal { kind, values }: Reseal) -> u64 {
         let values = values.into_iter().take(SWEEP_ENTRY_MAX as usize);
         let replaced = values.filter_map(|value| match kind {
-            EncryptedKind::SigningKey(()) => self.reseal_signing_key(value),
-            EncryptedKind::SessionKey(()) => self.reseal_session_key(value),
-            EncryptedKind::ShownSecret(()) => self.reseal_response_secret(value),
-            EncryptedKind::CaKey(()) => self.reseal_ca_key(value),
-            EncryptedKind::WebhookSecret(()) => self.reseal_webhook_secret(value),
-            EncryptedKind::PlainKey(()) => self.reseal_non_session_key(value),
+            EncryptedKind::SigningKey => self.reseal_signing_key(value),
+            EncryptedKind::SessionKey => self.reseal_session_key(value),
+            EncryptedKind::ShownSecret => self.reseal_response_secret(value),
+            EncryptedKind::CaKey => self.reseal_ca_key(value),
+            EncryptedKind::WebhookSecret => self.reseal_webhook_secret(value),
+            EncryptedKind::PlainKey => self.reseal_non_session_key(value),
         });
         replaced.count() as u64
     }

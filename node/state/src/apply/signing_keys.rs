@@ -29,18 +29,18 @@ impl State {
         ensure_unique_kid(&keyring, &next)?;
         let ready_at = self
             .next_key_ready_at()
-            .ok_or(Rejection::UnknownSigningKey(()))?;
+            .ok_or(Rejection::UnknownSigningKey)?;
         if entry.at < ready_at && !force {
             return Err(Rejection::NextKeyTooYoung(ready_at));
         }
         ensure_keyring_capacity(entry, &mut keyring)?;
-        if let Some(signer) = find_by_state(&mut keyring, SigningKeyState::Signing(())) {
+        if let Some(signer) = find_by_state(&mut keyring, SigningKeyState::Signing) {
             self.demote_signer(entry, signer);
         }
         promote_next_key(entry, self.policy(), &mut keyring);
         keyring.keys.push(as_next_key(entry, next));
         self.put_keyring(keyring);
-        Ok(CommandResult::applied(StoredOutcome::Done(())))
+        Ok(CommandResult::applied(StoredOutcome::Done))
     }
 
     /// Withdraws a key, which invalidates every JWT that it signed, and publishes the withdrawal to
@@ -59,12 +59,12 @@ impl State {
         let target = self
             .keyring()
             .get(&kid)
-            .ok_or(Rejection::UnknownSigningKey(()))?;
+            .ok_or(Rejection::UnknownSigningKey)?;
         if is_inactive(target) {
-            return Ok(CommandResult::applied(StoredOutcome::Done(())));
+            return Ok(CommandResult::applied(StoredOutcome::Done));
         }
-        let was_signing = matches!(target.state, SigningKeyState::Signing(()));
-        let needs_replacement = was_signing || matches!(target.state, SigningKeyState::Next(()));
+        let was_signing = matches!(target.state, SigningKeyState::Signing);
+        let needs_replacement = was_signing || matches!(target.state, SigningKeyState::Next);
         let mut keyring = self.keyring_for_update(generation)?;
         if needs_replacement {
             ensure_unique_kid(&keyring, &next)?;
@@ -93,7 +93,7 @@ impl State {
             keyring.keys.push(as_next_key(entry, next));
         }
         self.put_keyring(keyring);
-        Ok(CommandResult::applied(StoredOutcome::Done(())))
+        Ok(CommandResult::applied(StoredOutcome::Done))
     }
 
     /// Unpublishes and retires the keys that are due.
@@ -111,7 +111,7 @@ impl State {
             .iter_mut()
             .for_each(|key| key.state = scheduled_state(key, entry.at));
         self.put_keyring(keyring);
-        Ok(CommandResult::applied(StoredOutcome::Done(())))
+        Ok(CommandResult::applied(StoredOutcome::Done))
     }
 
     /// Re-encrypts the private keys without changing any key's state. JWTs and verifiers are not
@@ -130,12 +130,12 @@ impl State {
                 .keys
                 .iter_mut()
                 .find(|key| key.kid == kid)
-                .ok_or(Rejection::UnknownSigningKey(()))?;
+                .ok_or(Rejection::UnknownSigningKey)?;
             key.wrapped = wrapped;
         }
         self.write_keyring(keyring);
         self.ledger.emit(Event::SigningKeysRewrapped);
-        Ok(CommandResult::applied(StoredOutcome::Done(())))
+        Ok(CommandResult::applied(StoredOutcome::Done))
     }
 
     /// Returns a copy of the keyring to modify. Rejects the command if the keyring has changed
@@ -174,7 +174,7 @@ impl State {
             self.active_policy()
                 .retention_ms(entry.at, key.max_jwt_ttl_seconds),
         );
-        key.state = SigningKeyState::Verifying(());
+        key.state = SigningKeyState::Verifying;
         key.signed_until = Some(entry.at);
         key.unpublished_at = Some(unpublished_at);
         key.retires_at = Some(unpublished_at.plus_ms(self.policy().exchange_window_max_ms()));
@@ -184,8 +184,8 @@ impl State {
 /// Prepares a newly generated keyring for use, taking its timestamps from the entry.
 pub(super) fn init_keyring(entry: Entry, policy: &Policy, keyring: Keyring) -> Keyring {
     let init_key = |key: SigningKeyRecord| match key.state {
-        SigningKeyState::Signing(()) => as_signer(entry, policy, as_next_key(entry, key)),
-        SigningKeyState::Next(()) => as_next_key(entry, key),
+        SigningKeyState::Signing => as_signer(entry, policy, as_next_key(entry, key)),
+        SigningKeyState::Next => as_next_key(entry, key),
         _ => key,
     };
     Keyring {
@@ -199,13 +199,13 @@ pub(super) fn as_withdrawn(entry: Entry, key: &SigningKeyRecord) -> SigningKeyRe
     if is_inactive(key) {
         return key.clone();
     }
-    let signed_until = if key.state == SigningKeyState::Signing(()) {
+    let signed_until = if key.state == SigningKeyState::Signing {
         Some(entry.at)
     } else {
         key.signed_until
     };
     SigningKeyRecord {
-        state: SigningKeyState::Withdrawn(()),
+        state: SigningKeyState::Withdrawn,
         signed_until,
         ..key.clone()
     }
@@ -215,7 +215,7 @@ pub(super) fn as_withdrawn(entry: Entry, key: &SigningKeyRecord) -> SigningKeyRe
 pub(super) fn as_next_key(entry: Entry, key: SigningKeyRecord) -> SigningKeyRecord {
     let at: Timestamp = entry.at;
     SigningKeyRecord {
-        state: SigningKeyState::Next(()),
+        state: SigningKeyState::Next,
         created_at: at,
         signs_from: None,
         signed_until: None,
@@ -229,7 +229,7 @@ pub(super) fn as_next_key(entry: Entry, key: SigningKeyRecord) -> SigningKeyReco
 /// Returns the key as the signing key, starting with this entry.
 fn as_signer(entry: Entry, policy: &Policy, key: SigningKeyRecord) -> SigningKeyRecord {
     SigningKeyRecord {
-        state: SigningKeyState::Signing(()),
+        state: SigningKeyState::Signing,
         signs_from: Some(entry.at),
         max_jwt_ttl_seconds: policy.jwt_ttl_seconds,
         ..key
@@ -243,8 +243,8 @@ fn ensure_keyring_capacity(entry: Entry, keyring: &mut Keyring) -> Result<(), Re
         return Ok(());
     }
     let has_expired = |key: &&mut SigningKeyRecord| match key.state {
-        SigningKeyState::Unpublished(()) => true,
-        SigningKeyState::Verifying(()) => key.unpublished_at.is_some_and(|at| entry.at >= at),
+        SigningKeyState::Unpublished => true,
+        SigningKeyState::Verifying => key.unpublished_at.is_some_and(|at| entry.at >= at),
         _ => false,
     };
     let oldest = keyring
@@ -252,12 +252,12 @@ fn ensure_keyring_capacity(entry: Entry, keyring: &mut Keyring) -> Result<(), Re
         .iter_mut()
         .find(has_expired)
         .ok_or(Rejection::Overloaded(StateLimit::SigningKeys))?;
-    oldest.state = SigningKeyState::Retired(());
+    oldest.state = SigningKeyState::Retired;
     Ok(())
 }
 
 fn promote_next_key(entry: Entry, policy: &Policy, keyring: &mut Keyring) {
-    if let Some(next) = find_by_state(keyring, SigningKeyState::Next(())) {
+    if let Some(next) = find_by_state(keyring, SigningKeyState::Next) {
         *next = as_signer(entry, policy, next.clone());
     }
 }
@@ -269,7 +269,7 @@ fn find_by_state(keyring: &mut Keyring, state: SigningKeyState) -> Option<&mut S
 /// Rejects a duplicate `kid`, which would leave every node without usable keys.
 fn ensure_unique_kid(keyring: &Keyring, next: &SigningKeyRecord) -> Result<(), Rejection> {
     if keyring.get(&next.kid).is_some() {
-        Err(Rejection::AlreadyInUse(()))
+        Err(Rejection::AlreadyInUse)
     } else {
         Ok(())
     }
@@ -278,7 +278,7 @@ fn ensure_unique_kid(keyring: &Keyring, next: &SigningKeyRecord) -> Result<(), R
 fn is_inactive(key: &SigningKeyRecord) -> bool {
     matches!(
         key.state,
-        SigningKeyState::Retired(()) | SigningKeyState::Withdrawn(())
+        SigningKeyState::Retired | SigningKeyState::Withdrawn
     )
 }
 
@@ -368,13 +368,11 @@ impl State {
 pub(super) fn scheduled_state(key: &SigningKeyRecord, now: Timestamp) -> SigningKeyState {
     let has_passed = |deadline: Option<Timestamp>| deadline.is_some_and(|deadline| now >= deadline);
     match key.state {
-        SigningKeyState::Verifying(()) | SigningKeyState::Unpublished(())
-            if has_passed(key.retires_at) =>
-        {
-            SigningKeyState::Retired(())
+        SigningKeyState::Verifying | SigningKeyState::Unpublished if has_passed(key.retires_at) => {
+            SigningKeyState::Retired
         }
-        SigningKeyState::Verifying(()) if has_passed(key.unpublished_at) => {
-            SigningKeyState::Unpublished(())
+        SigningKeyState::Verifying if has_passed(key.unpublished_at) => {
+            SigningKeyState::Unpublished
         }
         state => state,
     }

@@ -23,21 +23,21 @@ impl State {
         entry: Entry,
         ChangeWebhook { name, change }: ChangeWebhook,
     ) -> Result<CommandResult, Rejection> {
-        let result = CommandResult::applied(StoredOutcome::Done(()));
+        let result = CommandResult::applied(StoredOutcome::Done);
         let existing = self.webhook(&name).map(|webhook| Webhook::clone(webhook));
         let mut webhook = match (change, existing) {
-            (WebhookChange::Add(_), Some(_)) => return Err(Rejection::WebhookExists(())),
+            (WebhookChange::Add(_), Some(_)) => return Err(Rejection::WebhookExists),
             (WebhookChange::Add(new), None) => self.new_webhook(entry, name, new)?,
-            (_, None) => return Err(Rejection::UnknownWebhook(())),
-            (WebhookChange::Remove(()), Some(webhook)) => {
+            (_, None) => return Err(Rejection::UnknownWebhook),
+            (WebhookChange::Remove, Some(webhook)) => {
                 self.tables.webhooks.remove(webhook.index, &mut self.ledger);
                 self.indexes.outbox.backlogs.remove(&webhook.index);
                 return Ok(result);
             }
-            (WebhookChange::Resume(()), Some(webhook)) if webhook.secrets.is_empty() => {
-                return Err(Rejection::WebhookSecretMissing(()));
+            (WebhookChange::Resume, Some(webhook)) if webhook.secrets.is_empty() => {
+                return Err(Rejection::WebhookSecretMissing);
             }
-            (WebhookChange::Resume(()), Some(webhook)) => Webhook {
+            (WebhookChange::Resume, Some(webhook)) => Webhook {
                 pause: None,
                 ..webhook
             },
@@ -61,7 +61,7 @@ impl State {
                 webhook.secrets.insert(0, WebhookSecret { sealed, until });
                 webhook
                     .pause
-                    .take_if(|pause| *pause == WebhookPause::Compromised(()));
+                    .take_if(|pause| *pause == WebhookPause::Compromised);
                 webhook
             }
         };
@@ -81,7 +81,7 @@ impl State {
         }
         let application = new.application.map(|name| match self.application(&name) {
             Some(application) => Ok((name, application.users)),
-            None => Err(Rejection::UnknownApplication(())),
+            None => Err(Rejection::UnknownApplication),
         });
         let application = application.transpose()?;
         let backlogs = &mut self.indexes.outbox.backlogs;
@@ -109,7 +109,7 @@ impl State {
     /// Removes up to [`SWEEP_ENTRY_MAX`] delivered messages from the backlog.
     pub(super) fn record_delivery(&mut self, entry: Entry, delivery: NoteDelivery) -> Outcome {
         let Some(webhook) = self.tables.webhooks.get(delivery.webhook) else {
-            return Outcome::Rejected(Rejection::UnknownWebhook(()));
+            return Outcome::Rejected(Rejection::UnknownWebhook);
         };
         let mut webhook = Webhook::clone(webhook);
         let before = (webhook.cursor, webhook.dropped_through);
@@ -126,10 +126,10 @@ impl State {
             webhook.attempts.record(entry.at, delivery.error);
         }
         if delivery.is_gone {
-            webhook.pause.get_or_insert(WebhookPause::Gone(()));
+            webhook.pause.get_or_insert(WebhookPause::Gone);
         }
         self.tables.webhooks.put(webhook, &mut self.ledger);
-        Outcome::Done(())
+        Outcome::Done
     }
 
     /// Advances the cursor past the next backlog entry if its index is in `range`.
@@ -253,7 +253,7 @@ impl State {
     /// the backup.
     pub(super) fn pause_restored_webhooks(&mut self, entry: Entry) {
         self.update_all_webhooks(|webhook| {
-            webhook.pause = Some(WebhookPause::Restored(()));
+            webhook.pause = Some(WebhookPause::Restored);
             webhook.dropped_through = Some(entry.index - 1);
         });
     }
@@ -262,7 +262,7 @@ impl State {
         self.update_all_webhooks(|webhook| {
             webhook.secrets.clear();
             webhook.headers.values = None;
-            webhook.pause.get_or_insert(WebhookPause::Compromised(()));
+            webhook.pause.get_or_insert(WebhookPause::Compromised);
         });
     }
 

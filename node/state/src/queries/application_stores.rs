@@ -72,7 +72,7 @@ impl StoredIndex {
         };
         let metadata = key.metadata;
         let has_user = session.user_id.is_some();
-        let is_unknown = key.writer == SessionWriter::Unknown(());
+        let is_unknown = key.writer == SessionWriter::Unknown;
         let is_reusable = has_user && key.writer.may_reuse_keys();
         let delta = StoredCounts {
             sessions: 1,

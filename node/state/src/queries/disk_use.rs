@@ -77,7 +77,7 @@ impl State {
             | Command::RevokeExposed(_)
             | Command::Exclude(_)
             | Command::LogOut(_)
-            | Command::ContinueLogout(())
+            | Command::ContinueLogout
             | Command::KeepReceipt(_)
             // These update a tombstone at most twice. Without them, a logout could be dropped as a
             // late save.
@@ -111,7 +111,7 @@ impl State {
             | Command::Reread(_)
             | Command::MoveKeys(_)
             | Command::BoundSessionBytes(_)
-            | Command::ShareAuditLog(())
+            | Command::ShareAuditLog
             | Command::RaiseLevel(_)
             | Command::Note(_)
             | Command::NoteAccepting(_)
@@ -203,7 +203,7 @@ impl State {
                         .is_none_or(|expiry| new_expiry < expiry)
                 }))
             }
-            NonSessionChange::Delete(()) | NonSessionChange::DeleteImported(()) => DiskUse::Minimal,
+            NonSessionChange::Delete | NonSessionChange::DeleteImported => DiskUse::Minimal,
         }
     }
 }

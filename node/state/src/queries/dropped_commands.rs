@@ -96,14 +96,14 @@ impl State {
                 WebhookChange::Rotate(_) => {
                     single_line(format!("new secret for the webhook {}", command.name))
                 }
-                WebhookChange::Remove(()) => {
+                WebhookChange::Remove => {
                     single_line(format!("removal of the webhook {}", command.name))
                 }
                 WebhookChange::SetHeaders(_) => {
                     single_line(format!("new headers for the webhook {}", command.name))
                 }
                 WebhookChange::Add(_)
-                | WebhookChange::Resume(())
+                | WebhookChange::Resume
                 | WebhookChange::Skip(_)
                 | WebhookChange::SkipGap(_) => Vec::new(),
             },
@@ -112,7 +112,7 @@ impl State {
             // These commands are derived from the state, so the new leader will propose them again.
             Command::Expire(_)
             | Command::FinalizeEndings(_)
-            | Command::ContinueLogout(())
+            | Command::ContinueLogout
             | Command::Reread(_)
             | Command::MoveKeys(_)
             | Command::RetireSigningKeys(_) => Vec::new(),
@@ -133,7 +133,7 @@ impl State {
             | Command::Audit(_)
             | Command::SetAuditEntriesMax(_)
             | Command::BoundSessionBytes(_)
-            | Command::ShareAuditLog(())
+            | Command::ShareAuditLog
             | Command::RaiseLevel(_)
             | Command::RenewStoredSession(_)
             | Command::NoteSessionRead(_)
@@ -200,7 +200,7 @@ impl State {
             let target = match subject {
                 ExclusionTarget::User(user) => format!("the sessions of user {user}"),
                 ExclusionTarget::Key(_) => "the session under one key".to_owned(),
-                ExclusionTarget::All(()) => "all sessions".to_owned(),
+                ExclusionTarget::All => "all sessions".to_owned(),
             };
             format!("revocation of {target}{before} in {applications}, for an import or a reindex")
         };
@@ -246,7 +246,7 @@ impl State {
 
 /// Deletions are reported because the value may have been a single-use token.
 fn describe_non_session_write(write: &NonSessionWrite) -> Vec<String> {
-    let is_deletion = write.change == NonSessionChange::Delete(());
+    let is_deletion = write.change == NonSessionChange::Delete;
     let text = || format!("deletion of a non-session key of {}", write.application);
     is_deletion.then(text).into_iter().collect()
 }

@@ -59,7 +59,7 @@ impl State {
             })
         };
         match kind {
-            EncryptedKind::SigningKey(()) => {
+            EncryptedKind::SigningKey => {
                 // Positions in the keyring are not stable, so return all keys in one page.
                 let keys = self.keyring().keys.iter();
                 let keys = keys.filter(|key| from == 0 && key.is_signing_or_next());
@@ -73,7 +73,7 @@ impl State {
                     is_last: true,
                 }
             }
-            EncryptedKind::CaKey(()) => {
+            EncryptedKind::CaKey => {
                 let cas = self.ca_ring().filter(|_| from == 0).into_iter();
                 let values = cas
                     .flat_map(CaRing::all)
@@ -84,7 +84,7 @@ impl State {
                     is_last: true,
                 }
             }
-            EncryptedKind::WebhookSecret(()) => {
+            EncryptedKind::WebhookSecret => {
                 let webhooks = self.webhooks().filter(|_| from == 0);
                 let values = webhooks.flat_map(|webhook| {
                     let secrets = webhook.active_secrets(now).chain(&webhook.headers.values);
@@ -99,7 +99,7 @@ impl State {
                     is_last: true,
                 }
             }
-            EncryptedKind::SessionKey(()) => {
+            EncryptedKind::SessionKey => {
                 let rows = self.tables.data.range(from..).map(|data| {
                     let encrypted = data.name.and_then(|name| {
                         let session = find_active(data.rev)?;
@@ -112,7 +112,7 @@ impl State {
                 });
                 collect_page(from, rows)
             }
-            EncryptedKind::PlainKey(()) => {
+            EncryptedKind::PlainKey => {
                 let rows = self.tables.non_session.range(from..).map(|row| {
                     let encrypted = (self.is_unexpired(row, now))
                         .then(|| value(row.id, Owner::PlainKey(row.token), row.name.clone()));
@@ -120,7 +120,7 @@ impl State {
                 });
                 collect_page(from, rows)
             }
-            EncryptedKind::ShownSecret(()) => {
+            EncryptedKind::ShownSecret => {
                 // Secrets from before a compromise are never returned again and are being deleted.
                 let from = from.max(
                     self.last_compromise_recovery()
@@ -130,7 +130,7 @@ impl State {
                     let encrypted = row.sealed.clone().map(|sealed| EncryptedValue {
                         session: match row.outcome {
                             StoredOutcome::Session(rev) => find_active(rev).map(|_| rev),
-                            StoredOutcome::Done(()) | StoredOutcome::Count(_) => None,
+                            StoredOutcome::Done | StoredOutcome::Count(_) => None,
                         },
                         ..value(
                             row.index,

@@ -88,7 +88,7 @@ impl State {
             .clone()
             .map(ExclusionTarget::User)
             .into_iter()
-            .chain([ExclusionTarget::All(())]);
+            .chain([ExclusionTarget::All]);
         self.is_key_excluded(&put.client_id, put.token)
             || targets.any(|target| {
                 self.is_excluded_after(&put.client_id, &target, put.metadata.read_after)
@@ -146,7 +146,7 @@ pub(crate) fn exclusion_hash(application: Option<&str>, target: &ExclusionTarget
     let (kind, bytes): (u8, &[u8]) = match target {
         ExclusionTarget::User(user) => (1, user.as_bytes()),
         ExclusionTarget::Key(token) => (2, &token.0),
-        ExclusionTarget::All(()) => (3, &[]),
+        ExclusionTarget::All => (3, &[]),
     };
     let mut hash = Context::new(&SHA256);
     // This encoding is unambiguous because application names are non-empty and contain no NUL.

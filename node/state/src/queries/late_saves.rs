@@ -29,7 +29,7 @@ impl State {
         let mut revs = self.indexes.by_token.candidates(&put.token.0);
         let has_no_tombstone = revs.all(|rev| self.indexes.live.contains(rev));
         if has_no_tombstone
-            || matches!(put.condition, PutCondition::Moved(()))
+            || matches!(put.condition, PutCondition::Moved)
             || self.acquires_lock(put)
         {
             return None;
@@ -55,21 +55,21 @@ impl State {
         put: &StoreSession,
     ) -> Option<DropReason> {
         let key = key_record(tombstone);
-        let is_php = put.writer == SessionWriter::ReadsBeforeWrite(());
+        let is_php = put.writer == SessionWriter::ReadsBeforeWrite;
         // A PHP connection serves one request, so its last read shows what that request saw.
         let has_read = is_php && (put.last_read > 0 || !self.has_level(APPLICATIONS_LEVEL));
         let expects_new_key = put.metadata.has_new_key_at_login && !key.metadata.was_deleted;
         if has_read && put.last_read <= tombstone.rev && !expects_new_key {
-            return Some(DropReason::StaleRead(()));
+            return Some(DropReason::StaleRead);
         }
         if current.is_some_and(|current| current.user_id == put.user_id) {
             return None;
         }
         if expects_new_key
-            || put.writer == SessionWriter::NewKeyAtLogin(())
-            || put.writer == SessionWriter::NewKeyIfEmpty(()) && current.is_none()
+            || put.writer == SessionWriter::NewKeyAtLogin
+            || put.writer == SessionWriter::NewKeyIfEmpty && current.is_none()
         {
-            return Some(DropReason::OldKey(()));
+            return Some(DropReason::OldKey);
         }
         if key.metadata.was_deleted && !has_read {
             return None;
@@ -80,16 +80,16 @@ impl State {
         let store = self.application_store(&tombstone.client_id);
         let may_restore = has_read && !store.is_some_and(|store| has_condition(&store.fields.user));
         if has_quarantine && !is_exempt_from_quarantine(tombstone, put, may_restore) {
-            return (!key.metadata.was_reopened).then_some(DropReason::Quarantine(()));
+            return (!key.metadata.was_reopened).then_some(DropReason::Quarantine);
         }
         // Without a quarantine, only a PHP request's own read counts.
         let was_read = has_read || key.was_read && (has_quarantine || !is_php);
-        (!was_read).then_some(DropReason::NotRead(()))
+        (!was_read).then_some(DropReason::NotRead)
     }
 
     /// Whether a write acquires a lock, which may reuse its key. A late save never has `NX`.
     pub(crate) fn acquires_lock(&self, put: &StoreSession) -> bool {
-        put.condition == PutCondition::IfAbsent(())
+        put.condition == PutCondition::IfAbsent
             && put.metadata.is_unreadable
             && put.user_id.is_none()
             && self.has_level(NON_SESSION_KEYS_LEVEL)
@@ -119,16 +119,16 @@ impl State {
         let old = key_record(tombstone);
         let quarantine_ms = self.quarantine_ms(&tombstone.client_id);
         let is_relevant = match old.writer {
-            SessionWriter::ReadsBeforeWrite(()) => quarantine_ms > 0,
+            SessionWriter::ReadsBeforeWrite => quarantine_ms > 0,
             _ if old.metadata.was_deleted => false,
             // Turning `--new-key-at-login` off must let locked-out browsers log in again.
-            SessionWriter::NewKeyAtLogin(()) => {
+            SessionWriter::NewKeyAtLogin => {
                 let store = self.application_store(&tombstone.client_id);
                 store.is_some_and(|store| store.new_key_at_login == Some(false))
                     && self.has_level(QUARANTINE_LEVEL)
             }
-            SessionWriter::NewKeyIfEmpty(()) => !is_empty,
-            SessionWriter::Unknown(()) => true,
+            SessionWriter::NewKeyIfEmpty => !is_empty,
+            SessionWriter::Unknown => true,
         };
         let is_quarantine_over = match self.session_status(tombstone, now) {
             // After a clock recovery, the end time can be in the future.
@@ -183,7 +183,7 @@ pub(crate) fn was_deleted(session: &Session) -> bool {
 /// Returns a session's key record, or an empty one if the session was created through HTTP.
 pub(crate) fn key_record(session: &Session) -> StoredSessionKey {
     session.stored_key.unwrap_or(StoredSessionKey {
-        writer: SessionWriter::Unknown(()),
+        writer: SessionWriter::Unknown,
         was_read: false,
         rejected_at: None,
         metadata: KeyMetadata::default(),

@@ -64,7 +64,7 @@ impl State {
         self.tables
             .jwt_typ
             .singleton()
-            .map_or(JwtTyp::AccessToken(()), |typ| **typ)
+            .map_or(JwtTyp::AccessToken, |typ| **typ)
     }
 
     /// Returns the cluster-wide policy, or the default policy before initialization.

@@ -23,7 +23,7 @@ tagged! {
     /// A compact form of an outcome, which refers to a session by its start index.
     #[derive(Clone, Copy, PartialEq, Eq, Debug)]
     pub(crate) enum StoredOutcome {
-        1 => Done(()),
+        1 => Done,
         /// A retry returns the session's current record.
         2 => Session(LogIndex),
         3 => Count(u64),

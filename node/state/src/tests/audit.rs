@@ -77,7 +77,7 @@ proptest! {
         let mut restarted = TestEnv::new();
         for (revocations, max, should_prune, changes) in steps {
             let prune = should_prune.then_some(Command::DeleteExpired(DeleteExpired { max: 25 }));
-            let extra_command = if changes == 0 { Command::ShareAuditLog(()) } else { audit_changes(changes) };
+            let extra_command = if changes == 0 { Command::ShareAuditLog } else { audit_changes(changes) };
             for command in [audit_revocations(revocations), set_entry_limit(&env, max), extra_command].into_iter().chain(prune) {
                 prop_assert_eq!(env.apply(command.clone()), restarted.apply(command));
             }
@@ -108,7 +108,7 @@ fn revocation_entries_do_not_evict_admin_changes() {
         let mut env = TestEnv::new();
         env.run(set_entry_limit(&env, 40));
         let enable_sharing =
-            |env: &mut TestEnv| assert_eq!(env.run(Command::ShareAuditLog(())), Outcome::Done(()));
+            |env: &mut TestEnv| assert_eq!(env.run(Command::ShareAuditLog), Outcome::Done);
         if !enable_late {
             enable_sharing(&mut env);
         }
@@ -179,7 +179,7 @@ fn audit_log_limits_are_enforced() {
     );
     let stale_command = set_entry_limit(&env, 7);
     let version = env.state.active_policy().version;
-    assert_eq!(env.run(set_entry_limit(&env, 5)), Outcome::Done(()));
+    assert_eq!(env.run(set_entry_limit(&env, 5)), Outcome::Done);
     assert_eq!(
         expect_rejection(env.run(stale_command)),
         Rejection::PolicyChanged(version + 1)
@@ -210,7 +210,7 @@ fn load_detects_missing_audit_entry() {
 #[test]
 fn expired_entries_are_pruned_without_breaking_chain() {
     let mut env = TestEnv::at_newest_level();
-    env.run(Command::ShareAuditLog(()));
+    env.run(Command::ShareAuditLog);
     env.run(Command::SetSettings(SetSettings {
         policy: SetPolicy {
             expected_version: env.state.active_policy().version,

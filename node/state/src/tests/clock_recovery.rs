@@ -15,7 +15,7 @@ const DECADE: u64 = 10 * 365 * DAY;
 pub(super) fn key(kid: &str, state: SigningKeyState) -> SigningKeyRecord {
     SigningKeyRecord {
         kid: kid.to_owned(),
-        alg: Alg::Es256(()),
+        alg: Alg::Es256,
         state,
         created_at: Timestamp(1),
         signs_from: None,
@@ -34,8 +34,8 @@ pub(super) fn key(kid: &str, state: SigningKeyState) -> SigningKeyRecord {
 
 fn recover_clock(to: Timestamp, kids: [&str; 2]) -> Command {
     let keys = vec![
-        key(kids[0], SigningKeyState::Signing(())),
-        key(kids[1], SigningKeyState::Next(())),
+        key(kids[0], SigningKeyState::Signing),
+        key(kids[1], SigningKeyState::Next),
     ];
     Command::RecoverClock(RecoverClock {
         to,
@@ -57,8 +57,8 @@ fn skewed_cluster() -> (TestEnv, Timestamp) {
     let keyring = Keyring {
         generation: 1,
         keys: vec![
-            key("a", SigningKeyState::Signing(())),
-            key("b", SigningKeyState::Next(())),
+            key("a", SigningKeyState::Signing),
+            key("b", SigningKeyState::Next),
         ],
     };
     assert_eq!(
@@ -66,7 +66,7 @@ fn skewed_cluster() -> (TestEnv, Timestamp) {
             keyring,
             ..defaults
         })),
-        Outcome::Done(())
+        Outcome::Done
     );
     (env, true_time)
 }
@@ -80,7 +80,7 @@ fn recovery_revokes_every_session() {
     env.run(revoke(Selector::SessionId(id(1))));
     env.advance(HOUR + MINUTE);
     let result = env.apply(recover_clock(true_time, ["c", "d"]));
-    assert_eq!(result.outcome, Outcome::Done(()));
+    assert_eq!(result.outcome, Outcome::Done);
     env.now = true_time;
     assert_eq!(
         (env.state.last_applied_at(), env.state.clock_recoveries()),
@@ -151,9 +151,9 @@ fn recovery_invalidates_signing_keys_and_feed_positions() {
         .iter()
         .map(|key| (key.kid.as_str(), key.state, key.created_at))
         .collect();
-    let withdrawn = SigningKeyState::Withdrawn(());
-    let signing = SigningKeyState::Signing(());
-    let next = SigningKeyState::Next(());
+    let withdrawn = SigningKeyState::Withdrawn;
+    let signing = SigningKeyState::Signing;
+    let next = SigningKeyState::Next;
     assert_eq!(
         states,
         [
@@ -196,10 +196,7 @@ fn retried_recovery_is_applied_once() {
     env.now = true_time.plus_ms(20 * SECOND);
     env.start("ann", 2);
     let retry = env.apply_request(request);
-    assert_eq!(
-        (retry.index, retry.outcome),
-        (first.index, Outcome::Done(()))
-    );
+    assert_eq!((retry.index, retry.outcome), (first.index, Outcome::Done));
     assert_eq!((retry.rows.len(), retry.events.len()), (0, 0));
     assert!(env.is_active(2));
     assert_eq!(env.state.last_applied_at(), true_time.plus_ms(20 * SECOND));
@@ -215,7 +212,7 @@ fn recovery_succeeds_regardless_of_request_timestamp() {
             created_at,
             ..env.request(recover_clock(true_time, ["c", "d"]))
         };
-        assert_eq!(env.apply_request(request).outcome, Outcome::Done(()));
+        assert_eq!(env.apply_request(request).outcome, Outcome::Done);
         assert_eq!(env.state.last_applied_at(), true_time);
     }
 }
@@ -225,7 +222,7 @@ fn recovery_with_existing_signing_key_is_rejected() {
     let (mut env, true_time) = skewed_cluster();
     assert_eq!(
         expect_rejection(env.run(recover_clock(true_time, ["b", "d"]))),
-        Rejection::AlreadyInUse(())
+        Rejection::AlreadyInUse
     );
     assert_eq!(env.state.clock_recoveries(), 0);
 }
@@ -314,7 +311,7 @@ fn only_one_concurrent_recovery_succeeds() {
     let (mut env, true_time) = skewed_cluster();
     assert_eq!(
         env.run(recover_clock(true_time.plus_ms(200), ["c", "d"])),
-        Outcome::Done(())
+        Outcome::Done
     );
     assert!(matches!(
         expect_rejection(env.run(recover_clock(true_time, ["e", "f"]))),
@@ -356,7 +353,7 @@ fn recovery_does_not_revive_rotated_api_key_secret() {
             expires_at: None,
             created_by: "root".to_owned(),
         };
-        assert_eq!(env.run(Command::CreateApiKey(create)), Outcome::Done(()));
+        assert_eq!(env.run(Command::CreateApiKey(create)), Outcome::Done);
         env.run(Command::RotateApiKey(RotateApiKey {
             id,
             hash: SecretHash([hash + 10; 32]),

@@ -73,10 +73,7 @@ fn command_with_expired_id_is_rejected() {
     let request = env.request(revoke_user("ann", None));
     env.advance(COMMAND_ID_TTL_MS + 1);
     let result = env.apply_request(request);
-    assert_eq!(
-        expect_rejection(result.outcome),
-        Rejection::CommandTooOld(())
-    );
+    assert_eq!(expect_rejection(result.outcome), Rejection::CommandTooOld);
     assert!(env.is_active(1));
 }
 
@@ -147,8 +144,8 @@ fn retiring_node_twice_keeps_original_store_uuid() {
             store_uuid: StoreUuid([byte; 16]),
         })
     };
-    assert_eq!(env.run(retire(1)), Outcome::Done(()));
-    assert_eq!(env.run(retire(2)), Outcome::Done(()));
+    assert_eq!(env.run(retire(1)), Outcome::Done);
+    assert_eq!(env.run(retire(2)), Outcome::Done);
     assert_eq!(env.state.retired_store_uuid(2), Some(StoreUuid([1; 16])));
     assert_eq!(env.state.retired_store_uuid(3), None);
 }
@@ -163,6 +160,6 @@ fn retried_root_key_reset_does_not_undo_later_reset() {
     env.run(Command::ResetRoot(ResetRoot {
         root_key: SecretHash([2; 32]),
     }));
-    assert_eq!(env.apply_request(first).outcome, Outcome::Done(()));
+    assert_eq!(env.apply_request(first).outcome, Outcome::Done);
     assert_eq!(env.state.root_key(), Some(&SecretHash([2; 32])));
 }

@@ -80,7 +80,7 @@ fn same_key_with_different_body_is_rejected() {
     let conflict = env.apply_idempotent(key_with_secret(1, 2, 2), Command::Start(start("bob", 2)));
     assert_eq!(
         (expect_rejection(conflict.outcome), conflict.index),
-        (Rejection::BodyMismatch(()), env.index)
+        (Rejection::BodyMismatch, env.index)
     );
     assert!(env.state.session(&id(2)).is_none());
     assert!(
@@ -147,7 +147,7 @@ fn rejection_is_not_stored() {
     };
     assert_eq!(
         expect_rejection(env.apply_idempotent(idempotency_key(1), extend()).outcome),
-        Rejection::SessionNotFound(())
+        Rejection::SessionNotFound
     );
     env.start("ann", 1);
     let first = env.apply_idempotent(idempotency_key(1), extend());
@@ -230,7 +230,7 @@ fn full_table_evicts_oldest_writes_early() {
     (0..max).for_each(|n| drop(env.write_note(n)));
     assert_eq!(
         expect_rejection(env.write_note(max)),
-        Rejection::TooManyIdempotentWrites(())
+        Rejection::TooManyIdempotentWrites
     );
     env.start("ann", 1);
     assert_eq!(
@@ -241,7 +241,7 @@ fn full_table_evicts_oldest_writes_early() {
     env.advance(IDEMPOTENCY_RETENTION_MIN_MS);
     assert_eq!(
         expect_rejection(env.write_note(max)),
-        Rejection::TooManyIdempotentWrites(()),
+        Rejection::TooManyIdempotentWrites,
         "the minimum retention has not yet elapsed"
     );
     env.advance(1);

@@ -109,7 +109,7 @@ fn build_command(env: &TestEnv, n: u8, kind: u8, seed: u8) -> Command {
             lifetime: RequestedLifetime::Ms(HOUR),
             data,
             encrypted_key: None,
-            condition: PutCondition::Always(()),
+            condition: PutCondition::Always,
             writer: [PHP, EXPRESS, GORILLA][usize::from(kind - 5)],
             last_read: 0,
             metadata: WriteMetadata {
@@ -122,7 +122,7 @@ fn build_command(env: &TestEnv, n: u8, kind: u8, seed: u8) -> Command {
         }),
         8 => Command::EndStoredSession(EndStoredSession {
             token: key,
-            condition: RemoveCondition::Always(()),
+            condition: RemoveCondition::Always,
             client_id: start.client_id,
             revoked_by: "shop".to_owned(),
         }),
@@ -173,7 +173,7 @@ fn build_command(env: &TestEnv, n: u8, kind: u8, seed: u8) -> Command {
             ..env.build_logout(sid, u64::from(n / 8))
         }),
         28 => webhooks::add_webhook(name, None),
-        29 if seed < 50 => webhooks::change_webhook(name, WebhookChange::Remove(())),
+        29 if seed < 50 => webhooks::change_webhook(name, WebhookChange::Remove),
         29 if seed < 100 => webhooks::change_webhook(name, WebhookChange::Skip(rev)),
         29 => Command::NoteDelivery(env.delivery(name, rev)),
         _ => Command::DeleteExpired(DeleteExpired { max: 3 }),
@@ -189,7 +189,7 @@ proptest! {
         let mut env = TestEnv::with_policy(|policy| {
             let max;
             (policy.sessions_max, policy.visitors_max, max, policy.data_total_max_bytes) = limits;
-            policy.sessions_per_user = Some(SessionLimit { max, mode: LimitMode::EvictOldest(()) });
+            policy.sessions_per_user = Some(SessionLimit { max, mode: LimitMode::EvictOldest });
         });
         for (n, (kind, seed, minutes)) in (1..).zip(steps) {
             env.advance(minutes * MINUTE);

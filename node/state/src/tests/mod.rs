@@ -51,7 +51,7 @@ impl TestEnv {
         let mut policy = Policy::default();
         configure(&mut policy);
         let mut env = Self::uninitialized();
-        assert_eq!(env.run(init(policy)), Outcome::Done(()));
+        assert_eq!(env.run(init(policy)), Outcome::Done);
         env
     }
 

@@ -10,7 +10,7 @@ use curfew_model::domain::{
 };
 
 fn key(kid: &str, alg: Alg, state: SigningKeyState) -> SigningKeyRecord {
-    let is_signing = matches!(state, SigningKeyState::Signing(()));
+    let is_signing = matches!(state, SigningKeyState::Signing);
     SigningKeyRecord {
         kid: kid.to_owned(),
         alg,
@@ -34,8 +34,8 @@ fn key(kid: &str, alg: Alg, state: SigningKeyState) -> SigningKeyRecord {
 fn setup() -> TestEnv {
     let mut env = TestEnv::uninitialized();
     let keys = vec![
-        key("one", Alg::Es256(()), SigningKeyState::Signing(())),
-        key("two", Alg::Es256(()), SigningKeyState::Next(())),
+        key("one", Alg::Es256, SigningKeyState::Signing),
+        key("two", Alg::Es256, SigningKeyState::Next),
     ];
     let Command::Init(init) = init(Policy::default()) else {
         unreachable!("expected an Init command")
@@ -48,7 +48,7 @@ fn setup() -> TestEnv {
             },
             ..init
         })),
-        Outcome::Done(())
+        Outcome::Done
     );
     env
 }
@@ -89,7 +89,7 @@ fn update_based_on_stale_policy_version_is_rejected() {
     assert_eq!(
         (result.outcome, result.events),
         (
-            Outcome::Done(()),
+            Outcome::Done,
             vec![Event::Policy {
                 max_staleness_ms: Policy::default().max_staleness_ms
             }]
@@ -120,7 +120,7 @@ fn setting_identical_policy_is_no_op() {
     let result = env.change_policy(|_| ());
     assert_eq!(
         (result.outcome, result.events, env.policy_version()),
-        (Outcome::Done(()), Vec::new(), 1)
+        (Outcome::Done, Vec::new(), 1)
     );
 }
 
@@ -141,7 +141,7 @@ fn retried_command_changes_policy_once() {
     let retry = env.apply_request(request);
     assert_eq!(
         (retry.index, retry.outcome, env.policy_version()),
-        (first.index, Outcome::Done(()), 2)
+        (first.index, Outcome::Done, 2)
     );
 }
 
@@ -150,7 +150,7 @@ fn new_algorithm_replaces_only_the_next_key() {
     let mut env = setup();
     env.advance(SECOND);
     let rs256 = Policy {
-        jwt_alg: Alg::Rs256(()),
+        jwt_alg: Alg::Rs256,
         ..Policy::default()
     };
     let set = |next| {
@@ -164,8 +164,8 @@ fn new_algorithm_replaces_only_the_next_key() {
     let digest = env.state.digest();
     for invalid_key in [
         None,
-        Some(key("three", Alg::Es256(()), SigningKeyState::Next(()))),
-        Some(key("one", Alg::Rs256(()), SigningKeyState::Next(()))),
+        Some(key("three", Alg::Es256, SigningKeyState::Next)),
+        Some(key("one", Alg::Rs256, SigningKeyState::Next)),
     ] {
         assert_eq!(
             expect_rejection(env.run(set(invalid_key))),
@@ -175,13 +175,13 @@ fn new_algorithm_replaces_only_the_next_key() {
     assert_eq!((env.policy_version(), env.state.digest()), (1, digest));
     let result = env.apply(set(Some(key(
         "three",
-        Alg::Rs256(()),
-        SigningKeyState::Signing(()),
+        Alg::Rs256,
+        SigningKeyState::Signing,
     ))));
     assert_eq!(
         (result.outcome, result.events),
         (
-            Outcome::Done(()),
+            Outcome::Done,
             vec![
                 Event::SigningKeys,
                 Event::Policy {
@@ -199,8 +199,8 @@ fn new_algorithm_replaces_only_the_next_key() {
     assert_eq!(
         kids,
         [
-            ("one", SigningKeyState::Signing(())),
-            ("three", SigningKeyState::Next(()))
+            ("one", SigningKeyState::Signing),
+            ("three", SigningKeyState::Next)
         ]
     );
     assert_eq!(
@@ -385,7 +385,7 @@ fn session_limit_applies_at_the_next_start() {
     env.change_policy(|policy| {
         policy.sessions_per_user = Some(SessionLimit {
             max: 3,
-            mode: LimitMode::Reject(()),
+            mode: LimitMode::Reject,
         })
     });
     assert_eq!(env.state.active_session_count(), 6);
@@ -396,7 +396,7 @@ fn session_limit_applies_at_the_next_start() {
     env.change_policy(|policy| {
         policy.sessions_per_user = Some(SessionLimit {
             max: 3,
-            mode: LimitMode::EvictOldest(()),
+            mode: LimitMode::EvictOldest,
         })
     });
     env.start("ann", 7);
@@ -441,7 +441,7 @@ fn session_limit_ignores_expired_sessions() {
     env.change_policy(|policy| {
         policy.sessions_per_user = Some(SessionLimit {
             max: 4,
-            mode: LimitMode::EvictOldest(()),
+            mode: LimitMode::EvictOldest,
         })
     });
     let revocations = published_revocations(&env.apply(Command::Start(bot_session(2_004, HOUR))));
@@ -458,27 +458,27 @@ fn session_limit_ignores_expired_sessions() {
 #[test]
 fn jwt_type_can_be_changed() {
     let mut env = TestEnv::new();
-    assert_eq!(env.state.jwt_typ(), JwtTyp::AccessToken(()));
+    assert_eq!(env.state.jwt_typ(), JwtTyp::AccessToken);
     let set = |expected_version, typ| {
         Command::SetJwtTyp(SetJwtTyp {
             expected_version,
             typ,
         })
     };
-    let result = env.apply(set(1, JwtTyp::Plain(())));
+    let result = env.apply(set(1, JwtTyp::Plain));
     assert_eq!(
         (result.outcome, result.events),
-        (Outcome::Done(()), vec![Event::SigningKeys])
+        (Outcome::Done, vec![Event::SigningKeys])
     );
     assert_eq!(
         (env.state.jwt_typ(), env.state.active_policy().version),
-        (JwtTyp::Plain(()), 2)
+        (JwtTyp::Plain, 2)
     );
     assert_eq!(
-        env.run(set(1, JwtTyp::AccessToken(()))),
+        env.run(set(1, JwtTyp::AccessToken)),
         Outcome::Rejected(Rejection::PolicyChanged(2))
     );
-    assert!(env.apply(set(2, JwtTyp::Plain(()))).events.is_empty());
+    assert!(env.apply(set(2, JwtTyp::Plain)).events.is_empty());
 }
 
 #[test]
@@ -495,7 +495,7 @@ fn multiple_settings_change_atomically() {
                 next: None,
             },
             issuer: Some("https://id.example".to_owned()),
-            jwt_typ: Some(JwtTyp::Plain(())),
+            jwt_typ: Some(JwtTyp::Plain),
             audit_entries_max: Some(audit_entries_max),
             audit_retention_seconds: None,
         })
@@ -514,7 +514,7 @@ fn multiple_settings_change_atomically() {
         before,
         "a rejected update must not modify the state"
     );
-    assert_eq!(env.run(settings(1, 5)), Outcome::Done(()));
+    assert_eq!(env.run(settings(1, 5)), Outcome::Done);
     let state = &env.state;
     assert_eq!(
         (
@@ -522,13 +522,13 @@ fn multiple_settings_change_atomically() {
             state.jwt_typ(),
             state.audit_chain().entries_max
         ),
-        (Some("https://id.example"), JwtTyp::Plain(()), 5)
+        (Some("https://id.example"), JwtTyp::Plain, 5)
     );
     assert_eq!(
         (state.policy().leeway_seconds, state.active_policy().version),
         (1, 2)
     );
-    assert_eq!(env.run(settings(2, 5)), Outcome::Done(()));
+    assert_eq!(env.run(settings(2, 5)), Outcome::Done);
     assert_eq!(
         env.state.active_policy().version,
         2,
@@ -545,14 +545,14 @@ fn previous_issuers_are_retained() {
             issuer: issuer.to_owned(),
         }))
     };
-    assert_eq!(set_issuer(1, "https://one"), Outcome::Done(()));
+    assert_eq!(set_issuer(1, "https://one"), Outcome::Done);
     assert_eq!(
         set_issuer(1, "https://two"),
         Outcome::Rejected(Rejection::PolicyChanged(2))
     );
-    assert_eq!(set_issuer(2, "https://two"), Outcome::Done(()));
-    assert_eq!(set_issuer(3, "https://one"), Outcome::Done(()));
-    assert_eq!(set_issuer(4, "https://one"), Outcome::Done(()));
+    assert_eq!(set_issuer(2, "https://two"), Outcome::Done);
+    assert_eq!(set_issuer(3, "https://one"), Outcome::Done);
+    assert_eq!(set_issuer(4, "https://one"), Outcome::Done);
     assert_eq!(env.state.issuer(), Some("https://one"));
     assert_eq!(
         env.state.previous_issuers().collect::<Vec<_>>(),
@@ -581,7 +581,7 @@ fn policy_history_is_available_until_reload() {
                 policy,
                 next: None
             })),
-            Outcome::Done(())
+            Outcome::Done
         );
     }
     let lowest_ttl_cap = |state: &State, index| {

@@ -122,7 +122,7 @@ fn logout_blocks_delayed_logins_but_not_newer_ones() {
     env.reload();
     assert_eq!(
         expect_rejection(env.start_linked(1, link(Some("a"), 10))),
-        Rejection::LoggedOut(())
+        Rejection::LoggedOut
     );
     env.save_linked(EXPRESS, 2, Some(link(Some("a"), 9)));
     assert_eq!(env.lookup(2), None);
@@ -198,7 +198,7 @@ fn large_logout_is_split_across_log_entries() {
     );
     env.start("1", 255);
     env.reload();
-    assert_eq!(env.run(Command::ContinueLogout(())), Outcome::Count(3));
+    assert_eq!(env.run(Command::ContinueLogout), Outcome::Count(3));
     assert!(!env.state.has_unfinished_logouts());
     assert!(env.is_active(254) && env.is_active(255));
 }

@@ -19,7 +19,7 @@ fn receipt(index: LogIndex) -> Receipt {
             reason: Some("logout".to_owned()),
         },
         sessions: 1,
-        scope: ReceiptScope::User(()),
+        scope: ReceiptScope::User,
         user_id: Some("ann".to_owned()),
         application: None,
         device: None,
@@ -73,7 +73,7 @@ fn duplicate_receipt_does_not_overwrite_original() {
             elapsed_ms: 2,
             ..receipt(1)
         }),
-        Outcome::Done(())
+        Outcome::Done
     );
     assert_eq!(
         env.state

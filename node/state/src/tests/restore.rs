@@ -16,8 +16,8 @@ fn keyring(kids: [&str; 2]) -> Keyring {
     Keyring {
         generation: 1,
         keys: vec![
-            key(kids[0], SigningKeyState::Signing(())),
-            key(kids[1], SigningKeyState::Next(())),
+            key(kids[0], SigningKeyState::Signing),
+            key(kids[1], SigningKeyState::Next),
         ],
     }
 }
@@ -37,7 +37,7 @@ fn source_cluster() -> TestEnv {
             keyring: keyring(["a", "b"]),
             ..defaults
         })),
-        Outcome::Done(())
+        Outcome::Done
     );
     env.start("ann", 1);
     env.start("bob", 2);
@@ -65,7 +65,7 @@ fn source_cluster() -> TestEnv {
         expires_at: None,
         created_by: "root".to_owned(),
     };
-    assert_eq!(env.run(Command::CreateApiKey(create)), Outcome::Done(()));
+    assert_eq!(env.run(Command::CreateApiKey(create)), Outcome::Done);
     env
 }
 
@@ -153,9 +153,9 @@ fn restore_revokes_all_sessions_and_signing_keys() {
         .iter()
         .map(|key| (key.kid.as_str(), key.state))
         .collect();
-    let withdrawn = SigningKeyState::Withdrawn(());
-    let signing = SigningKeyState::Signing(());
-    let next = SigningKeyState::Next(());
+    let withdrawn = SigningKeyState::Withdrawn;
+    let signing = SigningKeyState::Signing;
+    let next = SigningKeyState::Next;
     assert_eq!(
         states,
         [

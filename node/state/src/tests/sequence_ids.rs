@@ -8,7 +8,7 @@ use curfew_model::domain::{LimitMode, SessionLimit};
 use proptest::prelude::*;
 use std::collections::BTreeSet;
 
-const CLOSED: Outcome = Outcome::Rejected(Rejection::SequenceIdClosed(()));
+const CLOSED: Outcome = Outcome::Rejected(Rejection::SequenceIdClosed);
 
 impl TestEnv {
     /// Applies one attempt of a write while all earlier writes are still pending.
@@ -62,7 +62,7 @@ fn rejected_start_is_not_applied_by_late_attempt() {
     let mut env = TestEnv::with_policy(|policy| {
         policy.sessions_per_user = Some(SessionLimit {
             max: 1,
-            mode: LimitMode::Reject(()),
+            mode: LimitMode::Reject,
         });
     });
     env.run(Command::RaiseLevel(curfew_model::codec::NEWEST_LEVEL));

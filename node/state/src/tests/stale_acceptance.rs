@@ -55,7 +55,7 @@ fn new_api_key_is_rejected_at_limit() {
     for n in 0..STALE_ACCEPTANCE_KEYS_MAX {
         assert_eq!(
             env.run(declare_acceptance(&format!("key-{n}"), 1)),
-            Outcome::Done(())
+            Outcome::Done
         );
     }
     assert_eq!(
@@ -68,7 +68,7 @@ fn new_api_key_is_rejected_at_limit() {
             env.run(declare_acceptance("key-7", 60)),
             env.accept_seconds("key-7")
         ),
-        (None, Outcome::Done(()), Some(60))
+        (None, Outcome::Done, Some(60))
     );
 }
 

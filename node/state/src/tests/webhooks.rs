@@ -100,7 +100,7 @@ fn message_is_retained_until_delivered_to_every_webhook() {
         ),
         (1, None)
     );
-    env.run(change_webhook("dead", WebhookChange::Remove(())));
+    env.run(change_webhook("dead", WebhookChange::Remove));
     env.delete_expired();
     assert_eq!(env.state.tables.outbox.len(), 0);
     env.state.assert_consistent();
@@ -185,7 +185,7 @@ fn application_webhook_receives_only_its_own_revocations() {
 #[test]
 fn current_and_previous_secrets_are_both_rewrapped() {
     let mut env = TestEnv::with_webhooks(&["crm"]);
-    let kind = EncryptedKind::WebhookSecret(());
+    let kind = EncryptedKind::WebhookSecret;
     env.run(change_webhook(
         "crm",
         WebhookChange::Rotate(sealed_secret(2)),
@@ -234,11 +234,8 @@ fn compromise_recovery_clears_secret_and_queues_revocations() {
     assert!(
         matches!(&env.queued_scopes("crm")[..], [RevocationScope::Session(scope)] if scope.user_id == "ann")
     );
-    let outcome = env.run(change_webhook("crm", WebhookChange::Resume(())));
-    assert_eq!(
-        expect_rejection(outcome),
-        Rejection::WebhookSecretMissing(())
-    );
+    let outcome = env.run(change_webhook("crm", WebhookChange::Resume));
+    assert_eq!(expect_rejection(outcome), Rejection::WebhookSecretMissing);
     env.run(change_webhook(
         "crm",
         WebhookChange::Rotate(sealed_secret(2)),
@@ -253,7 +250,7 @@ fn compromise_recovery_clears_secret_and_queues_revocations() {
 fn webhooks_are_paused_after_restore() {
     let mut env = TestEnv::with_webhooks(&["crm"]);
     env.restore(SessionRestoreMode::Resurrect);
-    assert_eq!(env.webhook("crm").pause, Some(WebhookPause::Restored(())));
+    assert_eq!(env.webhook("crm").pause, Some(WebhookPause::Restored));
     assert!(env.webhook("crm").dropped_through.is_some());
 }
 
@@ -283,7 +280,7 @@ fn skipping_message_affects_only_one_webhook() {
 #[test]
 fn header_values_can_be_rewrapped() {
     let mut env = TestEnv::with_webhooks(&["crm"]);
-    let kind = EncryptedKind::WebhookSecret(());
+    let kind = EncryptedKind::WebhookSecret;
     let headers = WebhookHeaders {
         names: vec!["authorization".to_owned()],
         values: Some(sealed_secret(7)),

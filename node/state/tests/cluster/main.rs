@@ -59,7 +59,7 @@ fn initialized_state() -> State {
     };
     let mut state = State::default();
     let result = apply(&mut state, STARTED_AT, Command::Init(init));
-    assert_eq!(result.outcome, Outcome::Done(()));
+    assert_eq!(result.outcome, Outcome::Done);
     state
 }
 

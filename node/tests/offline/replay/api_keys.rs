@@ -36,10 +36,10 @@ impl ApiKeys {
         create: &CreateApiKey,
     ) -> Outcome {
         if self.find(create.id).is_some() || self.is_hash_in_use(create.hash) {
-            return Outcome::Rejected(Rejection::AlreadyInUse(()));
+            return Outcome::Rejected(Rejection::AlreadyInUse);
         }
         if create.name == ROOT_KEY_NAME || self.keys.iter().any(|key| key.name == create.name) {
-            return Outcome::Rejected(Rejection::NameTaken(()));
+            return Outcome::Rejected(Rejection::NameTaken);
         }
         let CreateApiKey {
             id,
@@ -69,15 +69,15 @@ impl ApiKeys {
             last_used_at,
             created_by,
         });
-        Outcome::Done(())
+        Outcome::Done
     }
 
     pub(super) fn rotate(&mut self, now: Timestamp, rotate: &RotateApiKey) -> Outcome {
         if self.find(rotate.id).is_none() {
-            return Outcome::Rejected(Rejection::UnknownApiKey(()));
+            return Outcome::Rejected(Rejection::UnknownApiKey);
         }
         if self.is_hash_in_use(rotate.hash) {
-            return Outcome::Rejected(Rejection::AlreadyInUse(()));
+            return Outcome::Rejected(Rejection::AlreadyInUse);
         }
         let key = self.find(rotate.id).expect("checked above");
         let old = std::mem::replace(&mut key.hash, rotate.hash);
@@ -90,16 +90,16 @@ impl ApiKeys {
             })
         };
         key.rotated_at = Some(now);
-        Outcome::Done(())
+        Outcome::Done
     }
 
     pub(super) fn revoke(&mut self, id: ApiKeyId) -> Outcome {
         let before = self.keys.len();
         self.keys.retain(|key| key.id != id);
         if self.keys.len() < before {
-            Outcome::Done(())
+            Outcome::Done
         } else {
-            Outcome::Rejected(Rejection::UnknownApiKey(()))
+            Outcome::Rejected(Rejection::UnknownApiKey)
         }
     }
 

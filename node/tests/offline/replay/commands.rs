@@ -111,7 +111,7 @@ impl<'a> Generator<'a> {
             Kind::RevokeExposed => Command::RevokeExposed(self.revoke_exposed()),
             Kind::BoundSessionBytes => Command::BoundSessionBytes(1_024 + self.random_below(1_024)),
             Kind::SetSettings => Command::SetSettings(self.settings(expected_version)),
-            Kind::ShareAuditLog => Command::ShareAuditLog(()),
+            Kind::ShareAuditLog => Command::ShareAuditLog,
             Kind::RaiseLevel => {
                 let level = state.cluster()?.format_level.max(LAST_UNRECORDED_LEVEL);
                 Command::RaiseLevel(NEWEST_LEVEL.min(level + 1))
@@ -150,7 +150,7 @@ impl<'a> Generator<'a> {
                 Command::RemoveProvider(self.pick(state.providers())?.provider.name.clone())
             }
             Kind::LogOut => Command::LogOut(self.logout()?),
-            Kind::ContinueLogout if state.has_unfinished_logouts() => Command::ContinueLogout(()),
+            Kind::ContinueLogout if state.has_unfinished_logouts() => Command::ContinueLogout,
             Kind::ContinueLogout => return self.large_logout(),
             Kind::NoteProvider => Command::NoteProvider(self.provider_status()?),
             Kind::ChangeWebhook => Command::ChangeWebhook(self.change_webhook()),
@@ -293,16 +293,16 @@ impl Generator<'_> {
             data: self.blob(),
             encrypted_key: Some(self.sealed_secret()),
             condition: match self.random_below(8) {
-                _ if is_import => PutCondition::Import(()),
-                0 => PutCondition::IfAbsent(()),
-                1 => PutCondition::IfPresent(()),
-                _ => PutCondition::Always(()),
+                _ if is_import => PutCondition::Import,
+                0 => PutCondition::IfAbsent,
+                1 => PutCondition::IfPresent,
+                _ => PutCondition::Always,
             },
             writer: match self.random_below(6) {
-                0 => SessionWriter::ReadsBeforeWrite(()),
-                1 => SessionWriter::NewKeyIfEmpty(()),
-                2 => SessionWriter::NewKeyAtLogin(()),
-                _ => SessionWriter::Unknown(()),
+                0 => SessionWriter::ReadsBeforeWrite,
+                1 => SessionWriter::NewKeyIfEmpty,
+                2 => SessionWriter::NewKeyAtLogin,
+                _ => SessionWriter::Unknown,
             },
             last_read: self.one_of([0, self.state.last_applied()]),
             metadata: WriteMetadata {
@@ -324,9 +324,9 @@ impl Generator<'_> {
         Some(EndStoredSession {
             token: session.token,
             condition: match self.random_below(6) {
-                0 => RemoveCondition::Imported(()),
+                0 => RemoveCondition::Imported,
                 1 => RemoveCondition::Version(self.maybe_stale(self.data_version(&session))),
-                _ => RemoveCondition::Always(()),
+                _ => RemoveCondition::Always,
             },
             client_id: session.client_id.clone(),
             revoked_by: session.client_id.clone(),
@@ -369,9 +369,9 @@ impl Generator<'_> {
                     reset_if_no_ttl: self.one_in(2),
                 }),
                 2 => NonSessionChange::Expire(self.ttl_ms()),
-                3 | 4 => NonSessionChange::Delete(()),
+                3 | 4 => NonSessionChange::Delete,
                 5 => NonSessionChange::Import((self.blob(), self.origin())),
-                6 => NonSessionChange::DeleteImported(()),
+                6 => NonSessionChange::DeleteImported,
                 7 => NonSessionChange::UpdateHash(HashUpdate::Add((self.blob(), 1))),
                 8 => {
                     NonSessionChange::UpdateHash(HashUpdate::Set(vec![(self.blob(), self.blob())]))
@@ -469,7 +469,7 @@ impl Generator<'_> {
         Some(MoveKeys {
             application: store.application.clone(),
             fields_version: self.maybe_stale(store.fields_version),
-            step: self.pick(to_non_session.chain(to_session).chain([MoveStep::Done(())]))?,
+            step: self.pick(to_non_session.chain(to_session).chain([MoveStep::Done]))?,
         })
     }
 
@@ -479,7 +479,7 @@ impl Generator<'_> {
             subjects: vec![self.one_of([
                 ExclusionTarget::User(self.user()),
                 ExclusionTarget::Key(self.session_key()),
-                ExclusionTarget::All(()),
+                ExclusionTarget::All,
             ])],
             before: self.one_in(3).then_some(self.now),
         }
@@ -586,7 +586,7 @@ impl Generator<'_> {
             sid: None,
             ..self.logout()?
         });
-        let continuation = (!self.one_in(4)).then_some(Command::ContinueLogout(()));
+        let continuation = (!self.one_in(4)).then_some(Command::ContinueLogout);
         Some(logins.chain([logout]).chain(continuation).collect())
     }
 
@@ -612,8 +612,8 @@ impl Generator<'_> {
             }),
             Some(webhook) => self.one_of([
                 WebhookChange::Rotate(self.sealed_secret()),
-                WebhookChange::Resume(()),
-                WebhookChange::Remove(()),
+                WebhookChange::Resume,
+                WebhookChange::Remove,
                 WebhookChange::SetHeaders(WebhookHeaders {
                     names: vec![self.name("header")],
                     values: Some(self.sealed_secret()),
@@ -701,7 +701,7 @@ impl Generator<'_> {
                 reason: None,
             },
             sessions: 1,
-            scope: ReceiptScope::User(()),
+            scope: ReceiptScope::User,
             user_id: Some(self.user()),
             application: None,
             device: None,
@@ -712,7 +712,7 @@ impl Generator<'_> {
     }
 
     fn keyring(&self) -> Keyring {
-        let states = [SigningKeyState::Signing(()), SigningKeyState::Next(())];
+        let states = [SigningKeyState::Signing, SigningKeyState::Next];
         let keys =
             states.map(|state| new_key(&format!("k-{:x}", self.random_below(u64::MAX)), state));
         Keyring {
@@ -858,7 +858,7 @@ impl Generator<'_> {
     }
 
     fn jwt_typ(&self) -> JwtTyp {
-        self.one_of([JwtTyp::AccessToken(()), JwtTyp::Plain(())])
+        self.one_of([JwtTyp::AccessToken, JwtTyp::Plain])
     }
 
     fn ttl_ms(&self) -> Option<u64> {
@@ -866,10 +866,7 @@ impl Generator<'_> {
     }
 
     fn lifetime(&self) -> RequestedLifetime {
-        let unspecified = self.one_of([
-            RequestedLifetime::Unspecified(()),
-            RequestedLifetime::Keep(()),
-        ]);
+        let unspecified = self.one_of([RequestedLifetime::Unspecified, RequestedLifetime::Keep]);
         self.ttl_ms().map_or(unspecified, RequestedLifetime::Ms)
     }
 

@@ -23,7 +23,7 @@ impl Invitations {
             created_by,
         } = create.clone();
         if self.0.iter().any(|invitation| invitation.id == id) {
-            return Outcome::Rejected(Rejection::AlreadyInUse(()));
+            return Outcome::Rejected(Rejection::AlreadyInUse);
         }
         let created_at = now;
         let expires_at = now.plus_ms(ttl_ms);
@@ -37,7 +37,7 @@ impl Invitations {
             expires_at,
             created_by: created_by,
         });
-        Outcome::Done(())
+        Outcome::Done
     }
 
     pub(super) fn join(&mut self, now: Timestamp, join: &UseInvitation) -> Outcome {
@@ -46,25 +46,25 @@ impl Invitations {
             .iter_mut()
             .find(|invitation| invitation.id == join.id)
         else {
-            return Outcome::Rejected(Rejection::UnknownInvitation(()));
+            return Outcome::Rejected(Rejection::UnknownInvitation);
         };
         if invitation.used_by.contains(&join.store_uuid) {
-            return Outcome::Done(());
+            return Outcome::Done;
         }
         if now >= invitation.expires_at || invitation.used_by.len() as u64 >= invitation.uses {
-            return Outcome::Rejected(Rejection::InvitationClosed(()));
+            return Outcome::Rejected(Rejection::InvitationClosed);
         }
         invitation.used_by.push(join.store_uuid);
-        Outcome::Done(())
+        Outcome::Done
     }
 
     pub(super) fn revoke(&mut self, id: InvitationId) -> Outcome {
         let before = self.0.len();
         self.0.retain(|invitation| invitation.id != id);
         if self.0.len() < before {
-            Outcome::Done(())
+            Outcome::Done
         } else {
-            Outcome::Rejected(Rejection::UnknownInvitation(()))
+            Outcome::Rejected(Rejection::UnknownInvitation)
         }
     }
 

@@ -12,7 +12,7 @@ use curfew_state::INACTIVE_KEYS_MAX;
 pub(super) fn new_key(kid: &str, state: SigningKeyState) -> SigningKeyRecord {
     SigningKeyRecord {
         kid: kid.to_owned(),
-        alg: Alg::Es256(()),
+        alg: Alg::Es256,
         state,
         created_at: Timestamp(0),
         signs_from: None,
@@ -33,8 +33,8 @@ pub(super) fn initial_keyring() -> Keyring {
     Keyring {
         generation: 1,
         keys: vec![
-            new_key("k0", SigningKeyState::Signing(())),
-            new_key("k1", SigningKeyState::Next(())),
+            new_key("k0", SigningKeyState::Signing),
+            new_key("k1", SigningKeyState::Next),
         ],
     }
 }
@@ -142,7 +142,7 @@ impl ModelKeyring {
             return Outcome::Rejected(Rejection::KeyringChanged(self.generation));
         }
         if self.keys.iter().any(|key| key.kid == rotate.next.kid) {
-            return Outcome::Rejected(Rejection::AlreadyInUse(()));
+            return Outcome::Rejected(Rejection::AlreadyInUse);
         }
         let ready_at = self
             .find_by_state("next")
@@ -179,17 +179,17 @@ impl ModelKeyring {
             .find(|key| key.kid == withdraw.kid)
             .map(KeyHistory::state_name)
         else {
-            return Outcome::Rejected(Rejection::UnknownSigningKey(()));
+            return Outcome::Rejected(Rejection::UnknownSigningKey);
         };
         if matches!(old_state, "withdrawn" | "retired") {
-            return Outcome::Done(());
+            return Outcome::Done;
         }
         if withdraw.generation != self.generation {
             return Outcome::Rejected(Rejection::KeyringChanged(self.generation));
         }
         let needs_replacement = old_state != "verifying";
         if needs_replacement && self.keys.iter().any(|key| key.kid == withdraw.next.kid) {
-            return Outcome::Rejected(Rejection::AlreadyInUse(()));
+            return Outcome::Rejected(Rejection::AlreadyInUse);
         }
         self.keys
             .iter_mut()
@@ -228,7 +228,7 @@ impl ModelKeyring {
             .iter()
             .any(|(kid, _)| self.keys.iter().all(|key| key.kid != *kid))
         {
-            return Outcome::Rejected(Rejection::UnknownSigningKey(()));
+            return Outcome::Rejected(Rejection::UnknownSigningKey);
         }
         for (kid, wrapped) in &rewrap.wrapped {
             self.keys
@@ -237,7 +237,7 @@ impl ModelKeyring {
                 .for_each(|key| key.rewrap_secret_id = Some(wrapped.secret_id));
         }
         self.generation += 1;
-        Outcome::Done(())
+        Outcome::Done
     }
 
     fn promote_next_key(&mut self, now: Timestamp, active: &ActivePolicy) {
@@ -263,7 +263,7 @@ impl ModelKeyring {
                 .expect("an inactive key exists");
             self.keys.remove(oldest);
         }
-        Outcome::Done(())
+        Outcome::Done
     }
 
     fn find_by_state(&mut self, state: &str) -> Option<&mut KeyHistory> {

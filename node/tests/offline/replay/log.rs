@@ -92,8 +92,8 @@ pub(crate) fn modeled_logs(max: usize) -> impl Strategy<Value = Vec<ReplayEntry>
 fn policies() -> impl Strategy<Value = Policy> {
     let limits = prop_oneof![
         2 => Just(None),
-        2 => (1u64..4).prop_map(|max| Some(SessionLimit { max, mode: LimitMode::EvictOldest(()) })),
-        1 => (1u64..4).prop_map(|max| Some(SessionLimit { max, mode: LimitMode::Reject(()) })),
+        2 => (1u64..4).prop_map(|max| Some(SessionLimit { max, mode: LimitMode::EvictOldest })),
+        1 => (1u64..4).prop_map(|max| Some(SessionLimit { max, mode: LimitMode::Reject })),
     ];
     let totals = prop_oneof![3 => Just(1_000u64), 1 => 2u64..8];
     let retentions = prop_oneof![Just(0u64), Just(90_000), Just(86_400_000)];
@@ -694,7 +694,7 @@ impl LogBuilder {
                 Command::RotateSigningKey(RotateSigningKey {
                     generation: self.generation(*stale),
                     force: *force,
-                    next: new_key(&kid, SigningKeyState::Next(())),
+                    next: new_key(&kid, SigningKeyState::Next),
                 })
             }
             LogStep::WithdrawSigningKey { pick, stale } => {
@@ -706,7 +706,7 @@ impl LogBuilder {
                     .map(|key| key.kid.clone())
                     .chain(["unknown".to_owned()])
                     .collect::<Vec<_>>();
-                let next = new_key(&self.new_kid(), SigningKeyState::Next(()));
+                let next = new_key(&self.new_kid(), SigningKeyState::Next);
                 let generation = self.generation(*stale);
                 let kid = pick.get(&kids).clone();
                 Command::WithdrawSigningKey(WithdrawSigningKey {
@@ -744,10 +744,7 @@ impl LogBuilder {
                 let kids = keys
                     .iter()
                     .filter(|key| {
-                        matches!(
-                            key.state,
-                            SigningKeyState::Signing(()) | SigningKeyState::Next(())
-                        )
+                        matches!(key.state, SigningKeyState::Signing | SigningKeyState::Next)
                     })
                     .map(|key| key.kid.clone());
                 let rewrap = |kid| {

@@ -104,10 +104,10 @@ impl Model {
     ) -> Option<Outcome> {
         self.now = self.now.max(at.plus_ms(0));
         if matches!(request.command, Command::Init(_)) == self.policy.is_some() {
-            return Some(Outcome::Rejected(Rejection::WrongPhase(())));
+            return Some(Outcome::Rejected(Rejection::WrongPhase));
         }
         if self.now.ms_since(request.created_at) > COMMAND_ID_TTL_MS {
-            return Some(Outcome::Rejected(Rejection::CommandTooOld(())));
+            return Some(Outcome::Rejected(Rejection::CommandTooOld));
         }
         let Some(key) = &request.idempotency else {
             return self.apply_once(index, request);
@@ -154,7 +154,7 @@ impl Model {
             });
         }
         if write.body != key.body {
-            return Some(Outcome::Rejected(Rejection::BodyMismatch(())));
+            return Some(Outcome::Rejected(Rejection::BodyMismatch));
         }
         let session = write
             .replay
@@ -248,21 +248,21 @@ impl Model {
                 | Command::RetireSigningKeys(_)
                 | Command::RewrapSigningKeys(_)
                 | Command::SetPolicy(_),
-                Some(Outcome::Done(())),
-            ) => ExpectedOutcome::Exact(Outcome::Done(())),
+                Some(Outcome::Done),
+            ) => ExpectedOutcome::Exact(Outcome::Done),
             (
                 Command::CreateApiKey(_)
                 | Command::RotateApiKey(_)
                 | Command::RevokeApiKey(_)
                 | Command::ResetRoot(_),
-                Some(Outcome::Done(())),
-            ) => ExpectedOutcome::Exact(Outcome::Done(())),
+                Some(Outcome::Done),
+            ) => ExpectedOutcome::Exact(Outcome::Done),
             (
                 Command::CreateInvitation(_)
                 | Command::UseInvitation(_)
                 | Command::RevokeInvitation(_),
-                Some(Outcome::Done(())),
-            ) => ExpectedOutcome::Exact(Outcome::Done(())),
+                Some(Outcome::Done),
+            ) => ExpectedOutcome::Exact(Outcome::Done),
             _ => return,
         };
         self.outcomes.insert(request.id, expected);
@@ -275,7 +275,7 @@ impl Model {
                 self.policy = Some(ActivePolicy::initial(init.policy.clone(), self.now));
                 self.keys.init(self.now, init.policy.jwt_ttl_seconds);
                 self.api_keys.root = Some(init.root_key);
-                Some(Outcome::Done(()))
+                Some(Outcome::Done)
             }
             Command::Start(command) => {
                 Some(self.start(index, command).unwrap_or_else(Outcome::Rejected))
@@ -318,10 +318,10 @@ impl Model {
                 None
             }
             Command::SetPolicy(command) => Some(self.set_policy(command)),
-            Command::RetireNode(_) => Some(Outcome::Done(())),
+            Command::RetireNode(_) => Some(Outcome::Done),
             Command::ResetRoot(command) => {
                 self.api_keys.root = Some(command.root_key);
-                Some(Outcome::Done(()))
+                Some(Outcome::Done)
             }
             Command::CreateApiKey(command) => Some(self.api_keys.create(index, self.now, command)),
             Command::RotateApiKey(command) => Some(self.api_keys.rotate(self.now, command)),
@@ -329,7 +329,7 @@ impl Model {
             Command::NoteApiKeys(command) => Some(self.api_keys.record_usage(self.now, command)),
             Command::RaiseLevel(_) => {
                 self.has_newest_format = true;
-                Some(Outcome::Done(()))
+                Some(Outcome::Done)
             }
             Command::NoteAccepting(command)
                 if command.accept_seconds > STALE_ACCEPTANCE_MAX_SECONDS =>
@@ -344,7 +344,7 @@ impl Model {
                     .entry(command.key_name.clone())
                     .or_default();
                 *seconds = command.accept_seconds.max(*seconds);
-                Some(Outcome::Done(()))
+                Some(Outcome::Done)
             }
             Command::CreateInvitation(command) => {
                 Some(self.invitations.create(index, self.now, command))
@@ -379,7 +379,7 @@ impl Model {
                 .max(current.policy.jwt_ttl_seconds);
             self.policy = Some(current.next_version(command.policy.clone(), self.now, longest));
         }
-        Outcome::Done(())
+        Outcome::Done
     }
 
     /// Returns the active policy, including the bounds of earlier policies that still apply.
@@ -419,7 +419,7 @@ impl Model {
             return if is_retry {
                 Ok(Outcome::Session(Arc::new(existing.clone())))
             } else {
-                Err(Rejection::AlreadyInUse(()))
+                Err(Rejection::AlreadyInUse)
             };
         }
         if self
@@ -427,7 +427,7 @@ impl Model {
             .values()
             .any(|session| session.record.token == start.token)
         {
-            return Err(Rejection::AlreadyInUse(()));
+            return Err(Rejection::AlreadyInUse);
         }
         if start.ttl_ms.unwrap_or(0) > policy.session_ttl_max_ms {
             return Err(Rejection::AboveCap(policy.session_ttl_max_ms));
@@ -528,7 +528,7 @@ impl Model {
                     reason: request.reason.clone(),
                 }))
             }
-            _ => Err(Rejection::SessionNotFound(())),
+            _ => Err(Rejection::SessionNotFound),
         }
     }
 
@@ -575,8 +575,8 @@ impl Model {
             .collect();
         match policy.sessions_per_user {
             Some(limit) if active.len() as u64 >= limit.max => match limit.mode {
-                LimitMode::Reject(()) => Err(Rejection::SessionLimit(limit.max)),
-                LimitMode::EvictOldest(()) => {
+                LimitMode::Reject => Err(Rejection::SessionLimit(limit.max)),
+                LimitMode::EvictOldest => {
                     let excess = active.len() + 1 - limit.max as usize;
                     Ok(active.into_iter().take(excess.min(EVICTIONS_MAX)).collect())
                 }
@@ -641,7 +641,7 @@ impl Model {
     }
 
     fn require_active(&self, index: LogIndex, id: &SessionId) -> Result<LogIndex, Rejection> {
-        let rev = self.find(id).ok_or(Rejection::SessionNotFound(()))?;
+        let rev = self.find(id).ok_or(Rejection::SessionNotFound)?;
         match self.sessions[&rev].compute_end(index, self.now) {
             None => Ok(rev),
             Some(end) => Err(Rejection::SessionEnded(Arc::new(Session {
@@ -680,7 +680,7 @@ impl Model {
             );
         }
         if is_token_in_use {
-            return Err(Rejection::AlreadyInUse(()));
+            return Err(Rejection::AlreadyInUse);
         }
         record.version += 1;
         if patch.revoke_old_jwts && record.user_id.is_some() {

@@ -43,7 +43,7 @@ impl Cluster {
             return Some(self.0.local.settings.endpoints.clone());
         }
         let calls = self.0.calls.clone();
-        let request = PeerRequest::Endpoints(());
+        let request = PeerRequest::Endpoints;
         let call = async move { calls.request(member, request, RESPONSE_TIMEOUT_MS).await };
         match self.0.runtime.spawn(call).await {
             Ok(Ok(PeerResponse::Endpoints(endpoints))) => Some(endpoints),

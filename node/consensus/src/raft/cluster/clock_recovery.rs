@@ -83,7 +83,7 @@ impl Cluster {
             )
             .await
         {
-            Ok(PeerResponse::ClockAccepted(())) => Ok(()),
+            Ok(PeerResponse::ClockAccepted) => Ok(()),
             Ok(PeerResponse::Rejected(CallRejection {
                 code: REJECTED_CLOCK,
                 detail,
@@ -126,7 +126,7 @@ pub(crate) fn handle_accept_clock(local: &LocalNode, wall_ms: u64) -> PeerRespon
             time = %at,
             "audit: the cluster continues from the clock of another member, which its operator has confirmed"
         );
-        return PeerResponse::ClockAccepted(());
+        return PeerResponse::ClockAccepted;
     }
     let local_ms = local.clock.wall_ms();
     if local_ms.abs_diff(wall_ms) > STEP_MS {
@@ -147,7 +147,7 @@ pub(crate) fn handle_accept_clock(local: &LocalNode, wall_ms: u64) -> PeerRespon
             "audit: the wall clock of this node was accepted, because the operator of another member has confirmed its time"
         );
     }
-    PeerResponse::ClockAccepted(())
+    PeerResponse::ClockAccepted
 }
 
 fn check_majority_agrees(

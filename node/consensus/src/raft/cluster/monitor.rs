@@ -162,7 +162,7 @@ impl MemberMonitor {
         }
         match self
             .calls
-            .request(leader, PeerRequest::Members(()), MEMBERS_TIMEOUT_MS)
+            .request(leader, PeerRequest::Members, MEMBERS_TIMEOUT_MS)
             .await
         {
             Ok(PeerResponse::Members(states)) => Some(states),

@@ -37,7 +37,7 @@ pub(crate) async fn recover_cluster_time(local: &LocalNode, calls: &PeerCalls) {
     let requests = others.map(async |id| {
         let sent_at = local.clock.boot();
         let Ok(PeerResponse::Clock(clock)) = calls
-            .request(id, PeerRequest::Clock(()), CLOCK_TIMEOUT_MS)
+            .request(id, PeerRequest::Clock, CLOCK_TIMEOUT_MS)
             .await
         else {
             return None;

@@ -66,7 +66,7 @@ async fn refresh_spare_connections(local: &LocalNode, id: NodeId, is_reachable: 
         return local.spare_connections.retain(|other| other != id);
     };
     let missing = 0..local.spare_connections.missing_count(id);
-    let dial = |_| dial_member(local, id, &member.peer, ConnectionKind::Appends(()));
+    let dial = |_| dial_member(local, id, &member.peer, ConnectionKind::Appends);
     for connection in join_all(missing.map(dial)).await.into_iter().flatten() {
         local.spare_connections.add(id, connection);
     }

@@ -18,11 +18,7 @@ impl Cluster {
         timeout_ms: u64,
     ) -> Option<RedisEndpoint> {
         let calls = self.0.calls.clone();
-        let call = async move {
-            calls
-                .request(member, PeerRequest::Redis(()), timeout_ms)
-                .await
-        };
+        let call = async move { calls.request(member, PeerRequest::Redis, timeout_ms).await };
         match self.0.runtime.spawn(call).await {
             Ok(Ok(PeerResponse::Redis(endpoint))) => endpoint,
             _ => None,

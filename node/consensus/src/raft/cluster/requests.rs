@@ -29,27 +29,27 @@ impl Handler for ClusterCore {
             PeerRequest::Digest(request) => {
                 state_comparison::respond(&self.local, &self.reads.rounds.applied, request).await
             }
-            PeerRequest::LeaderState(()) => self.reads.rounds.handle_leader_state(),
+            PeerRequest::LeaderState => self.reads.rounds.handle_leader_state(),
             PeerRequest::Propose(requests) if requests.is_empty() => {
                 self.changes.leadership.handle_disk_probe()
             }
             PeerRequest::Propose(requests) => {
                 self.writes.propose_forwarded(requests, from.protocol).await
             }
-            PeerRequest::Members(()) => PeerResponse::Members(self.monitor.member_states()),
+            PeerRequest::Members => PeerResponse::Members(self.monitor.member_states()),
             PeerRequest::AcceptClock(wall_ms) => {
                 clock_recovery::handle_accept_clock(&self.local, wall_ms)
             }
-            PeerRequest::Clock(()) => outage::handle_clock_request(&self.local),
+            PeerRequest::Clock => outage::handle_clock_request(&self.local),
             PeerRequest::Ack(ack) => self.acks.handle_forwarded_ack(&ack),
-            PeerRequest::Info(()) => PeerResponse::Info(self.status.node_info()),
-            PeerRequest::Health(()) => PeerResponse::Health(self.status.health(from.protocol)),
+            PeerRequest::Info => PeerResponse::Info(self.status.node_info()),
+            PeerRequest::Health => PeerResponse::Health(self.status.health(from.protocol)),
             PeerRequest::Confirm(query) => self.confirmations.handle_request(&query).await,
-            PeerRequest::OlderVerifiers(()) => {
+            PeerRequest::OlderVerifiers => {
                 PeerResponse::OlderVerifiers(self.acks.hub.legacy_verifier_count())
             }
-            PeerRequest::Redis(()) => PeerResponse::Redis(self.redis.load().as_deref().cloned()),
-            PeerRequest::Endpoints(()) => {
+            PeerRequest::Redis => PeerResponse::Redis(self.redis.load().as_deref().cloned()),
+            PeerRequest::Endpoints => {
                 PeerResponse::Endpoints(self.local.settings.endpoints.clone())
             }
             PeerRequest::Announce(addresses) => {

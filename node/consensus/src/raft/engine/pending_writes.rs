@@ -62,13 +62,13 @@ impl PendingWrites {
         index: LogIndex,
         outcome: &Outcome,
     ) {
-        if matches!(outcome, Outcome::Rejected(Rejection::SequenceIdClosed(()))) {
+        if matches!(outcome, Outcome::Rejected(Rejection::SequenceIdClosed)) {
             metrics::counter!(names::RAFT_LATE_ATTEMPTS_TOTAL).increment(1);
         } else if sequence_id.proposer == self.proposer
             && let Some(status) = self.lock().pending.get_mut(&sequence_id.number)
         {
             debug_assert!(
-                !matches!(status, WriteStatus::Decided(_, first) if *first != Outcome::Rejected(Rejection::WrongPhase(()))),
+                !matches!(status, WriteStatus::Decided(_, first) if *first != Outcome::Rejected(Rejection::WrongPhase)),
                 "entry {index} decides a write a second time (G7)"
             );
             *status = WriteStatus::Decided(index, outcome.clone());
@@ -126,7 +126,7 @@ mod tests {
         local.record_outcome(
             write.sequence_id,
             6,
-            &Outcome::Rejected(Rejection::SequenceIdClosed(())),
+            &Outcome::Rejected(Rejection::SequenceIdClosed),
         );
         local.record_snapshot();
         assert_eq!(write.status(), WriteStatus::Decided(5, Outcome::Count(5)));

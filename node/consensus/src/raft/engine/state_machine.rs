@@ -184,7 +184,7 @@ impl StateMachine {
                         self.membership = (Some(pos), bytes.clone());
                         membership = Some((pos, bytes));
                     }
-                    AppliedOutcome(pos.index, Outcome::Done(()))
+                    AppliedOutcome(pos.index, Outcome::Done)
                 }
             });
             self.consistency.record_digest(pos.index, state.digest());

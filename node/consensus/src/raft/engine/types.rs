@@ -54,18 +54,18 @@ tagged! {
     #[derive(Clone, Copy, PartialEq, Eq, Debug)]
     pub enum Promotion {
         /// An operator promotes the node.
-        1 => Manual(()),
+        1 => Manual,
         /// The node joined by invitation. The leader promotes it when it has caught up.
-        2 => WhenCaughtUp(()),
+        2 => WhenCaughtUp,
         /// The node has caught up but is waiting for a second learner, because two voters tolerate
         /// no more failures than one.
-        3 => WithNextLearner(()),
+        3 => WithNextLearner,
     }
 }
 
 impl Default for Promotion {
     fn default() -> Self {
-        Self::Manual(())
+        Self::Manual
     }
 }
 
@@ -378,7 +378,7 @@ mod tests {
             promotion: Promotion::default(),
         };
         let learner = Member {
-            promotion: Promotion::WithNextLearner(()),
+            promotion: Promotion::WithNextLearner,
             ..member(3)
         };
         let nodes: BTreeMap<NodeId, Member> = [(1, member(1)), (2, member(2)), (3, learner)].into();
@@ -436,10 +436,7 @@ mod tests {
             )
         };
         assert_eq!(encode(Promotion::default())[0], FORMAT_WITH_KEYS);
-        assert_eq!(
-            encode(Promotion::WhenCaughtUp(()))[0],
-            FORMAT_WITH_PROMOTIONS
-        );
+        assert_eq!(encode(Promotion::WhenCaughtUp)[0], FORMAT_WITH_PROMOTIONS);
     }
 
     #[test]

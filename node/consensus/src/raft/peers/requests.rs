@@ -106,7 +106,7 @@ async fn respond(
         return reject(REJECTED_UNAVAILABLE, "this node is not in the cluster");
     }
     match request {
-        PeerRequest::Ping(()) => PeerResponse::Pong(Pong {
+        PeerRequest::Ping => PeerResponse::Pong(Pong {
             vote: local.reliable_vote().await,
             leader_rank: (!local.is_draining() && !local.disks.is_rolled_back())
                 .then(|| local.leader_rank()),

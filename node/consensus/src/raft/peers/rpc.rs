@@ -142,7 +142,7 @@ impl PeerCalls {
         drop(self.get_or_connect(&channel, target, address).await.ok()?);
         let sent_at = self.local.clock.boot();
         let response = self
-            .request(target, PeerRequest::Ping(()), PING_TIMEOUT_MS)
+            .request(target, PeerRequest::Ping, PING_TIMEOUT_MS)
             .await;
         let Ok(PeerResponse::Pong(pong)) = response else {
             return None;
@@ -211,7 +211,7 @@ impl PeerCalls {
         let local = self.local.clone();
         let generation = channel.generation.clone();
         let connect_task = tokio::spawn(async move {
-            let frames = dial_member(&local, target, &address, ConnectionKind::Calls(())).await?;
+            let frames = dial_member(&local, target, &address, ConnectionKind::Calls).await?;
             generation.fetch_add(1, Ordering::Relaxed);
             *connection = Some(PeerConnection::spawn(frames));
             Ok(connection)

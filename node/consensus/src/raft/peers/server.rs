@@ -185,11 +185,11 @@ async fn serve_connection<H: Handler>(
     }
     let protocol = hello.protocol.min(local.protocol());
     let result = match hello.connection_kind {
-        ConnectionKind::Calls(()) => requests::serve(local, &server.handler, frames, hello).await,
-        ConnectionKind::Appends(()) if in_same_cluster(local, &hello) => {
+        ConnectionKind::Calls => requests::serve(local, &server.handler, frames, hello).await,
+        ConnectionKind::Appends if in_same_cluster(local, &hello) => {
             append_receiver::serve(local, frames, protocol).await
         }
-        ConnectionKind::Snapshot(()) if in_same_cluster(local, &hello) => {
+        ConnectionKind::Snapshot if in_same_cluster(local, &hello) => {
             snapshot_receiver::serve(local, frames, protocol).await
         }
         _ => Err(WireError::Rejected(

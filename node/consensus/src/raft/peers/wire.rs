@@ -139,11 +139,11 @@ tagged! {
     #[derive(Clone, Copy, PartialEq, Eq, Debug)]
     pub(crate) enum ConnectionKind {
         /// Requests and responses, in any order.
-        1 => Calls(()),
+        1 => Calls,
         /// Appends, with their responses in order.
-        2 => Appends(()),
+        2 => Appends,
         /// One snapshot.
-        3 => Snapshot(()),
+        3 => Snapshot,
     }
 }
 
@@ -198,7 +198,7 @@ pub(crate) struct DiskReport {
 tagged! {
     #[derive(Clone, PartialEq, Eq, Debug)]
     pub(crate) enum HandshakeResult {
-        1 => Accepted(()),
+        1 => Accepted,
         2 => Rejected(String),
     }
 }
@@ -434,13 +434,13 @@ tagged! {
     #[derive(Clone, Copy, PartialEq, Eq, Debug)]
     pub enum Encryption {
         /// No encryption.
-        1 => Plain(()),
+        1 => Plain,
         /// TLS with a certificate from the cluster's CA.
-        2 => ClusterCa(()),
+        2 => ClusterCa,
         /// TLS with a certificate provided by the operator.
-        3 => CertificateFiles(()),
+        3 => CertificateFiles,
         /// TLS terminated by a proxy in front of the node.
-        4 => Proxy(()),
+        4 => Proxy,
     }
 }
 
@@ -601,7 +601,7 @@ tagged! {
         /// `leadership` module).
         5 => Propose(Vec<Bytes>),
         /// Requests the leader's view of the members.
-        6 => Members(()),
+        6 => Members,
         7 => AddLearner(NewLearner),
         8 => Promote(NodeId),
         9 => Remove(NodeId),
@@ -616,22 +616,22 @@ tagged! {
         /// Demotes a voter to a learner.
         16 => Demote(NodeId),
         17 => Replace(Replacement),
-        18 => Info(()),
-        19 => LeaderState(()),
+        18 => Info,
+        19 => LeaderState,
         /// Announces the sender's addresses and asks the receiver to check that they are reachable.
         20 => Announce(Addresses),
         /// Requests the receiver's clock readings, so that the leader can confirm the time after an
         /// outage.
-        24 => Clock(()),
+        24 => Clock,
         /// Asks how many of the receiver's verifiers don't support change events.
-        25 => OlderVerifiers(()),
+        25 => OlderVerifiers,
         /// Requests the receiver's Redis endpoint.
-        26 => Redis(()),
+        26 => Redis,
         /// Requests the receiver's client endpoints.
-        29 => Endpoints(()),
-        30 => Health(()),
+        29 => Endpoints,
+        30 => Health,
         /// Measures the round-trip time and requests the receiver's vote and leader rank.
-        31 => Ping(()),
+        31 => Ping,
         /// Like `ReadIndex`, with the vote that the sender held after its read began.
         32 => PairRead((ReadIndexRequest, Vote)),
         33 => Digest(DigestRequest),
@@ -654,13 +654,13 @@ impl PeerRequest {
     /// it.
     pub(crate) fn required_protocol(&self) -> Option<u32> {
         match self {
-            Self::LeaderState(()) => Some(DISK_REPORTS_SINCE),
+            Self::LeaderState => Some(DISK_REPORTS_SINCE),
             Self::Announce(_) => Some(ANNOUNCE_SINCE),
-            Self::Clock(()) => Some(CLOCK_SINCE),
-            Self::OlderVerifiers(()) => Some(OLDER_VERIFIERS_SINCE),
-            Self::Redis(()) | Self::Endpoints(()) => Some(REDIS_SINCE),
-            Self::Health(()) => Some(HEALTH_SINCE),
-            Self::Ping(()) | Self::PairRead(_) => Some(PING_SINCE),
+            Self::Clock => Some(CLOCK_SINCE),
+            Self::OlderVerifiers => Some(OLDER_VERIFIERS_SINCE),
+            Self::Redis | Self::Endpoints => Some(REDIS_SINCE),
+            Self::Health => Some(HEALTH_SINCE),
+            Self::Ping | Self::PairRead(_) => Some(PING_SINCE),
             Self::Digest(_) => Some(codec::DIGEST_VOTE_LEVEL),
             _ => None,
         }
@@ -682,7 +682,7 @@ tagged! {
         /// stream.
         8 => Acked(AckFreshness),
         /// The leader's wall clock agrees with the confirmed time and has been accepted.
-        9 => ClockAccepted(()),
+        9 => ClockAccepted,
         /// `None` if the node has not applied the index.
         10 => Confirm(Option<ConfirmReport>),
         11 => Info(NodeInfo),
@@ -753,7 +753,7 @@ tagged! {
         /// Definitely not applied. Contains one of the `NOT_APPLIED_*` codes.
         2 => NotApplied(u8),
         /// The proposal may or may not have been applied.
-        3 => Unknown(()),
+        3 => Unknown,
     }
 }
 
@@ -777,7 +777,7 @@ tagged! {
     #[derive(Clone, PartialEq, Eq, Debug)]
     pub(crate) enum SnapshotResponse {
         /// Send the next chunk.
-        1 => Continue(()),
+        1 => Continue,
         /// The snapshot is installed. Contains the receiver's vote.
         2 => Installed(Vote),
         3 => Failed(String),

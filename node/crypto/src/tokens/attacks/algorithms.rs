@@ -147,7 +147,7 @@ fn token_verifies_only_with_its_signing_key() {
     };
     for alg in Alg::ALL {
         let mut key = cached_keyring(alg).keys[0].clone();
-        key.state = SigningKeyState::Verifying(());
+        key.state = SigningKeyState::Verifying;
         keyring.keys.push(key);
     }
     let all_keys = SigningKeys::load(&keyring, &secret_ring()).unwrap();
@@ -243,7 +243,7 @@ pub(super) const P256_ORDER: [u8; 32] = [
 fn rejects_forged_p256_signatures() {
     let zero = [0; 32];
     let one = [&[0; 31][..], &[1]].concat();
-    assert_forgeries_rejected(AttackCorpus::for_alg(Alg::Es256(())), |signature| {
+    assert_forgeries_rejected(AttackCorpus::for_alg(Alg::Es256), |signature| {
         let (r, s) = signature.split_at(32);
         vec![
             ("r is 0", [&zero[..], s].concat()),
@@ -270,7 +270,7 @@ fn rejects_forged_ed25519_signatures() {
     // The neutral element has small order, so some verifiers accept a signature built from it for
     // any message.
     let neutral = [&[1][..], &[0; 31]].concat();
-    assert_forgeries_rejected(AttackCorpus::for_alg(Alg::EdDsa(())), |signature| {
+    assert_forgeries_rejected(AttackCorpus::for_alg(Alg::EdDsa), |signature| {
         let (r, s) = signature.split_at(32);
         vec![
             (
@@ -298,11 +298,11 @@ fn add_little_endian(left: &[u8], right: &[u8]) -> Vec<u8> {
 
 #[test]
 fn rejects_forged_rsa_signatures() {
-    let record = &cached_keyring(Alg::Rs256(())).keys[0];
+    let record = &cached_keyring(Alg::Rs256).keys[0];
     let private =
         RsaKeyPair::from_pkcs8(&secret_ring().unwrap(&record.kid, &record.wrapped).unwrap())
             .unwrap();
-    let corpus = AttackCorpus::for_alg(Alg::Rs256(()));
+    let corpus = AttackCorpus::for_alg(Alg::Rs256);
     let valid_token = corpus.valid_token();
     let message = valid_token.rsplit_once('.').unwrap().0.to_owned();
     let sign_with_padding = |padding: &'static dyn RsaEncoding| {
@@ -339,7 +339,7 @@ fn modulus(keys: &SigningKeys) -> Vec<u8> {
 /// Clusters use a fixed RSA key size and exponent, so any other key is invalid.
 #[test]
 fn rsa_key_with_wrong_size_fails_to_load() {
-    let mut keyring = cached_keyring(Alg::Rs256(())).clone();
+    let mut keyring = cached_keyring(Alg::Rs256).clone();
     let larger = rsa::KeyPair::generate(rsa::KeySize::Rsa3072).unwrap();
     use aws_lc_rs::signature::KeyPair as _;
     keyring.keys[0].public = larger.public_key().as_ref().to_vec();

@@ -268,7 +268,7 @@ fn find_key(call: &Call, id: ApiKeyId) -> Option<Arc<ApiKey>> {
 }
 
 fn unknown_key_error() -> Problem {
-    problems::from_rejection(Rejection::UnknownApiKey(()))
+    problems::from_rejection(Rejection::UnknownApiKey)
 }
 
 pub(super) fn check_can_grant(caller: &Caller, requested: ApiScopes) -> Result<(), Problem> {

@@ -356,5 +356,5 @@ impl WriteRequest for DeleteApplication {
 }
 
 fn unknown_application_error() -> Problem {
-    problems::from_rejection(Rejection::UnknownApplication(()))
+    problems::from_rejection(Rejection::UnknownApplication)
 }

@@ -47,7 +47,7 @@ impl ClusterEndpoints {
         let issuer = node.cluster.view().read().issuer().map(str::to_owned);
         // Include the CA only if it is needed, because a CA file can override the system's trust
         // store.
-        let uses_ca = |endpoint: &Endpoint| endpoint.encryption == Encryption::ClusterCa(());
+        let uses_ca = |endpoint: &Endpoint| endpoint.encryption == Encryption::ClusterCa;
         let is_needed = members.iter().any(|member| has_listener(member, uses_ca));
         let ca_pem = trusted_pem(node).filter(|_| is_needed);
         Self {
@@ -90,7 +90,7 @@ impl ClusterEndpoints {
             (self.members.len() > 1).then(|| format!(
                 "the logout URL points only to node {id}, so logouts are lost while that node is down. Put a proxy in front of all nodes, and specify it with --cluster-url"
             )),
-            (encryption == Some(Encryption::ClusterCa(()))).then(|| {
+            (encryption == Some(Encryption::ClusterCa)).then(|| {
                 "the logout URL uses a certificate from the cluster's own CA, which the provider does not trust by default. Configure the provider to trust the output of `curfew ca show --pem`, or use a proxy with a certificate that it already trusts".to_owned()
             }),
         ];
@@ -206,13 +206,13 @@ impl ClusterEndpoints {
             ),
             (
                 self.describe_nodes_with_listener(|endpoint| {
-                    endpoint.encryption == Encryption::CertificateFiles(())
+                    endpoint.encryption == Encryption::CertificateFiles
                 }),
                 "the certificate is loaded from a file, so the cluster does not know its CA. If you use a private CA, add it to the file in CURFEW_CA_FILE",
             ),
             (
                 self.describe_nodes_with_listener(|endpoint| {
-                    endpoint.encryption == Encryption::Proxy(()) && has_tls(endpoint)
+                    endpoint.encryption == Encryption::Proxy && has_tls(endpoint)
                 }),
                 "behind a TLS proxy, which the cluster cannot check. The variables must contain the proxy's address, and the application must trust the proxy's CA",
             ),
@@ -274,10 +274,10 @@ fn has_listener(member: &MemberEndpoints, predicate: impl Fn(&Endpoint) -> bool)
 
 fn has_tls(endpoint: &Endpoint) -> bool {
     match endpoint.encryption {
-        Encryption::Plain(()) => false,
+        Encryption::Plain => false,
         // A loopback address is the listener itself, not its proxy.
-        Encryption::Proxy(()) => !is_loopback(&endpoint.address),
-        Encryption::ClusterCa(()) | Encryption::CertificateFiles(()) => true,
+        Encryption::Proxy => !is_loopback(&endpoint.address),
+        Encryption::ClusterCa | Encryption::CertificateFiles => true,
     }
 }
 
@@ -306,7 +306,7 @@ mod tests {
     }
 
     fn three_nodes() -> ClusterEndpoints {
-        let member = |id| member(id, &format!("n{id}"), Encryption::ClusterCa(()));
+        let member = |id| member(id, &format!("n{id}"), Encryption::ClusterCa);
         ClusterEndpoints {
             members: (1..=3).map(member).collect(),
             ca_pem: Some("pem".to_owned()),
@@ -342,7 +342,7 @@ mod tests {
     #[test]
     fn each_connection_problem_produces_a_warning() {
         let member_with = |change: fn(&mut ClientEndpoints)| {
-            let mut second = member(2, "n2", Encryption::ClusterCa(()));
+            let mut second = member(2, "n2", Encryption::ClusterCa);
             second.reported.iter_mut().for_each(change);
             second
         };
@@ -353,7 +353,7 @@ mod tests {
         for (second, warning) in [
             (unresponsive, "node 2: not responding"),
             (
-                member(2, "127.0.0.1", Encryption::ClusterCa(())),
+                member(2, "127.0.0.1", Encryption::ClusterCa),
                 "node 2: a loopback",
             ),
             (
@@ -364,15 +364,15 @@ mod tests {
                 "node 2: no Sentinel",
             ),
             (
-                member(2, "n2", Encryption::Plain(())),
+                member(2, "n2", Encryption::Plain),
                 "node 2: no TLS for Redis",
             ),
             (
-                member(2, "n2", Encryption::CertificateFiles(())),
+                member(2, "n2", Encryption::CertificateFiles),
                 "node 2: the certificate",
             ),
             (
-                member(2, "n2", Encryption::Proxy(())),
+                member(2, "n2", Encryption::Proxy),
                 "node 2: behind a TLS proxy",
             ),
         ] {

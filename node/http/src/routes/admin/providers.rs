@@ -354,7 +354,7 @@ impl WriteRequest for RemoveProvider {
 
     async fn execute(&mut self, call: &Call) -> Result<AppliedWrite, EarlyReturn> {
         if call.service().state().provider(&self.0).is_none() {
-            return Err(problems::from_rejection(Rejection::UnknownProvider(())).into());
+            return Err(problems::from_rejection(Rejection::UnknownProvider).into());
         }
         call.set_audit_target(Some(format!("provider {}", self.0)), None);
         Ok(call

@@ -49,9 +49,9 @@ impl WebhookShape {
     fn new(state: &State, webhook: &Webhook) -> Self {
         let backlog = state.backlog(webhook);
         let paused = webhook.pause.map(|pause| match pause {
-            WebhookPause::Gone(()) => "gone",
-            WebhookPause::Restored(()) => "restored",
-            WebhookPause::Compromised(()) => "stolen",
+            WebhookPause::Gone => "gone",
+            WebhookPause::Restored => "restored",
+            WebhookPause::Compromised => "stolen",
         });
         Self {
             name: webhook.name.clone(),
@@ -218,8 +218,8 @@ impl<const RESUMES: bool> WriteRequest for ResumeOrRemoveWebhook<RESUMES> {
     async fn execute(&mut self, call: &Call) -> Result<AppliedWrite, EarlyReturn> {
         find_webhook(call, &self.0)?;
         let change = match RESUMES {
-            true => WebhookChange::Resume(()),
-            false => WebhookChange::Remove(()),
+            true => WebhookChange::Resume,
+            false => WebhookChange::Remove,
         };
         Ok(propose_change(call, &self.0, change, None).await?)
     }
@@ -245,7 +245,7 @@ pub(crate) async fn test(mut call: Call) -> HandlerResult {
 
 pub(super) fn find_webhook(call: &Call, name: &str) -> Result<Arc<Webhook>, Problem> {
     let webhook = call.service().state().webhook(name).cloned();
-    let webhook = webhook.ok_or_else(|| problems::from_rejection(Rejection::UnknownWebhook(())))?;
+    let webhook = webhook.ok_or_else(|| problems::from_rejection(Rejection::UnknownWebhook))?;
     call.set_audit_target(Some(format!("webhook {name}")), None);
     Ok(webhook)
 }

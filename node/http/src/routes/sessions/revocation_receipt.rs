@@ -103,24 +103,22 @@ impl ReceiptDraft {
     fn into_receipt(self, state: &State, Position { cluster, index }: Position) -> Receipt {
         let ReceiptSubject { target, reason } = self.subject;
         let (scope, session, user_id, application) = match target {
-            ReceiptTarget::Id(id) => (ReceiptScope::Session(()), state.session(&id), None, None),
+            ReceiptTarget::Id(id) => (ReceiptScope::Session, state.session(&id), None, None),
             ReceiptTarget::Token(token) => {
                 // A newer session may have reused the token.
                 let session = state
                     .sessions_by_token(&token)
                     .find(|session| session.rev < index);
-                (ReceiptScope::Session(()), session, None, None)
+                (ReceiptScope::Session, session, None, None)
             }
             ReceiptTarget::User(id) => (
-                ReceiptScope::User(()),
+                ReceiptScope::User,
                 None,
                 Some(id),
                 self.application_restriction,
             ),
-            ReceiptTarget::Application(name) => {
-                (ReceiptScope::Application(()), None, None, Some(name))
-            }
-            ReceiptTarget::All => (ReceiptScope::All(()), None, None, None),
+            ReceiptTarget::Application(name) => (ReceiptScope::Application, None, None, Some(name)),
+            ReceiptTarget::All => (ReceiptScope::All, None, None, None),
         };
         let entry = state
             .last_revocation_up_to(index)

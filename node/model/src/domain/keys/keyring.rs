@@ -10,11 +10,11 @@ tagged! {
     #[derive(Clone, Copy, PartialEq, Eq, Debug)]
     pub enum Alg {
         /// ECDSA with P-256 and SHA-256.
-        1 => Es256(()),
+        1 => Es256,
         /// RSASSA-PKCS1-v1_5 with SHA-256, 2048 bits.
-        2 => Rs256(()),
+        2 => Rs256,
         /// Ed25519 (RFC 8037).
-        3 => EdDsa(()),
+        3 => EdDsa,
     }
 }
 
@@ -23,9 +23,9 @@ tagged! {
     #[derive(Clone, Copy, PartialEq, Eq, Debug)]
     pub enum JwtTyp {
         /// `at+jwt`: an access token (RFC 9068).
-        1 => AccessToken(()),
+        1 => AccessToken,
         /// `JWT`, for verifiers that accept no other type.
-        2 => Plain(()),
+        2 => Plain,
     }
 }
 
@@ -34,22 +34,22 @@ impl JwtTyp {
     #[must_use]
     pub fn name(self) -> &'static str {
         match self {
-            Self::AccessToken(()) => "at+jwt",
-            Self::Plain(()) => "JWT",
+            Self::AccessToken => "at+jwt",
+            Self::Plain => "JWT",
         }
     }
 }
 
 impl Alg {
-    pub const ALL: [Self; 3] = [Self::Es256(()), Self::Rs256(()), Self::EdDsa(())];
+    pub const ALL: [Self; 3] = [Self::Es256, Self::Rs256, Self::EdDsa];
 
     /// Returns the JOSE algorithm name.
     #[must_use]
     pub fn name(self) -> &'static str {
         match self {
-            Self::Es256(()) => "ES256",
-            Self::Rs256(()) => "RS256",
-            Self::EdDsa(()) => "EdDSA",
+            Self::Es256 => "ES256",
+            Self::Rs256 => "RS256",
+            Self::EdDsa => "EdDSA",
         }
     }
 
@@ -64,18 +64,18 @@ tagged! {
     #[derive(Clone, Copy, PartialEq, Eq, Debug)]
     pub enum SigningKeyState {
         /// Published, but does not sign yet.
-        1 => Next(()),
+        1 => Next,
         /// Signs new JWTs.
-        2 => Signing(()),
+        2 => Signing,
         /// Only verifies JWTs that it has signed.
-        3 => Verifying(()),
+        3 => Verifying,
         /// Neither signs nor verifies.
-        4 => Retired(()),
+        4 => Retired,
         /// Withdrawn in an emergency. JWTs signed with it are rejected.
-        5 => Withdrawn(()),
+        5 => Withdrawn,
         /// No longer published, because every JWT that it signed has expired. It still verifies
         /// expired JWTs that are exchanged for new ones.
-        6 => Unpublished(()),
+        6 => Unpublished,
     }
 }
 
@@ -84,11 +84,11 @@ impl SigningKeyState {
     #[must_use]
     pub fn name(self) -> &'static str {
         match self {
-            Self::Next(()) => "next",
-            Self::Signing(()) => "signing",
-            Self::Verifying(()) | Self::Unpublished(()) => "verifying",
-            Self::Retired(()) => "retired",
-            Self::Withdrawn(()) => "withdrawn",
+            Self::Next => "next",
+            Self::Signing => "signing",
+            Self::Verifying | Self::Unpublished => "verifying",
+            Self::Retired => "retired",
+            Self::Withdrawn => "withdrawn",
         }
     }
 }
@@ -150,10 +150,7 @@ impl SigningKeyRecord {
     /// Returns whether this is the current or next signing key. Only those two need a private key.
     #[must_use]
     pub fn is_signing_or_next(&self) -> bool {
-        matches!(
-            self.state,
-            SigningKeyState::Signing(()) | SigningKeyState::Next(())
-        )
+        matches!(self.state, SigningKeyState::Signing | SigningKeyState::Next)
     }
 }
 
@@ -172,14 +169,14 @@ impl Keyring {
     pub fn signing(&self) -> Option<&SigningKeyRecord> {
         self.keys
             .iter()
-            .find(|key| matches!(key.state, SigningKeyState::Signing(())))
+            .find(|key| matches!(key.state, SigningKeyState::Signing))
     }
 
     #[must_use]
     pub fn next(&self) -> Option<&SigningKeyRecord> {
         self.keys
             .iter()
-            .find(|key| matches!(key.state, SigningKeyState::Next(())))
+            .find(|key| matches!(key.state, SigningKeyState::Next))
     }
 
     #[must_use]
@@ -194,7 +191,7 @@ impl Keyring {
         self.get(kid).is_some_and(|key| {
             !matches!(
                 key.state,
-                SigningKeyState::Retired(()) | SigningKeyState::Withdrawn(())
+                SigningKeyState::Retired | SigningKeyState::Withdrawn
             )
         })
     }
@@ -215,7 +212,7 @@ impl Keyring {
         let unpublished = self
             .keys
             .iter()
-            .filter(|key| matches!(key.state, SigningKeyState::Unpublished(())));
+            .filter(|key| matches!(key.state, SigningKeyState::Unpublished));
         self.published()
             .chain(unpublished)
             .map(|key| key.max_jwt_ttl_seconds)
@@ -228,9 +225,7 @@ impl Keyring {
         self.keys.iter().filter(|key| {
             matches!(
                 key.state,
-                SigningKeyState::Next(())
-                    | SigningKeyState::Signing(())
-                    | SigningKeyState::Verifying(())
+                SigningKeyState::Next | SigningKeyState::Signing | SigningKeyState::Verifying
             )
         })
     }

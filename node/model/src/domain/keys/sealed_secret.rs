@@ -17,7 +17,7 @@ macro_rules! kinds {
             /// A kind of value that the cluster secret encrypts.
             #[derive(Clone, Copy, PartialEq, Eq, Debug)]
             pub enum EncryptedKind {
-                $( $(#[$doc])* $tag => $kind(()), )+
+                $( $(#[$doc])* $tag => $kind, )+
             }
         }
 
@@ -28,12 +28,12 @@ macro_rules! kinds {
         }
 
         impl EncryptedKind {
-            pub const ALL: &[Self] = &[$( Self::$kind(()) ),+];
+            pub const ALL: &[Self] = &[$( Self::$kind ),+];
 
             /// Returns the kind's name in the API.
             #[must_use]
             pub fn name(self) -> &'static str {
-                match self { $( Self::$kind(()) => $name ),+ }
+                match self { $( Self::$kind => $name ),+ }
             }
         }
     };

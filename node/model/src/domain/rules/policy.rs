@@ -27,12 +27,12 @@ tagged! {
     /// Whether an expired JWT may be exchanged for a fresh one.
     #[derive(Clone, Copy, PartialEq, Eq, Debug)]
     pub enum RefreshByExpiredJwt {
-        1 => Off(()),
+        1 => Off,
         /// For this many milliseconds after it expires. If `None`, for the length of the session's
         /// idle timeout, or for one hour if the session has none.
         2 => Within(Option<u64>),
         /// As long as the session is active.
-        3 => On(()),
+        3 => On,
     }
 }
 
@@ -40,8 +40,8 @@ tagged! {
     /// The action to take when a user exceeds the session limit.
     #[derive(Clone, Copy, PartialEq, Eq, Debug)]
     pub enum LimitMode {
-        1 => EvictOldest(()),
-        2 => Reject(()),
+        1 => EvictOldest,
+        2 => Reject,
     }
 }
 
@@ -133,7 +133,7 @@ impl Policy {
             acr: AcrTable::default(),
             key_lead_ms: DAY_MS,
             key_rotation_ms: 30 * DAY_MS,
-            jwt_alg: Alg::Es256(()),
+            jwt_alg: Alg::Es256,
             idempotency_retention_ms: HOUR_MS,
             session_data_max_bytes: SESSION_DATA_MAX_BYTES,
             visitor_ttl_ms: VISITOR_TTL_MS,
@@ -147,9 +147,9 @@ impl Policy {
     #[must_use]
     pub fn exchange_window_ms(&self, idle_timeout_ms: Option<u64>) -> Option<u64> {
         match self.refresh_by_expired_jwt {
-            RefreshByExpiredJwt::Off(()) => Some(0),
+            RefreshByExpiredJwt::Off => Some(0),
             RefreshByExpiredJwt::Within(ms) => Some(ms.or(idle_timeout_ms).unwrap_or(HOUR_MS)),
-            RefreshByExpiredJwt::On(()) => None,
+            RefreshByExpiredJwt::On => None,
         }
     }
 
@@ -159,13 +159,13 @@ impl Policy {
     #[must_use]
     pub fn exchange_window_max_ms(&self) -> u64 {
         match self.refresh_by_expired_jwt {
-            RefreshByExpiredJwt::Off(()) => 0,
+            RefreshByExpiredJwt::Off => 0,
             RefreshByExpiredJwt::Within(Some(ms)) => ms,
             RefreshByExpiredJwt::Within(None) => self
                 .idle_timeout_max_ms
                 .unwrap_or(self.session_ttl_max_ms)
                 .max(HOUR_MS),
-            RefreshByExpiredJwt::On(()) => self.session_ttl_max_ms,
+            RefreshByExpiredJwt::On => self.session_ttl_max_ms,
         }
     }
 }

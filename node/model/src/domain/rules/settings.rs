@@ -140,7 +140,7 @@ pub static SETTINGS: &[Setting] = &[
             is_nullable: true,
             get: |policy| policy.sessions_per_user.map(|limit| limit.max),
             set: |policy, max| {
-                let mode = policy.sessions_per_user.map_or(LimitMode::EvictOldest(()), |limit| limit.mode);
+                let mode = policy.sessions_per_user.map_or(LimitMode::EvictOldest, |limit| limit.mode);
                 policy.sessions_per_user = max.map(|max| SessionLimit { max, mode });
             },
         }),

@@ -343,7 +343,7 @@ mod tests {
                 Box::new(|policy| {
                     policy.sessions_per_user = Some(SessionLimit {
                         max: 0,
-                        mode: LimitMode::Reject(()),
+                        mode: LimitMode::Reject,
                     })
                 }),
             ),

@@ -120,10 +120,7 @@ pub(crate) async fn run_round(
                     metrics::counter!(names::SESSIONS_EXPIRED_TOTAL).increment(expired_count)
                 }
                 Outcome::Rejected(rejection) => return Err(LeaderTaskError::Rejected(rejection)),
-                Outcome::Done(())
-                | Outcome::Session(_)
-                | Outcome::Count(_)
-                | Outcome::Replayed(_) => {}
+                Outcome::Done | Outcome::Session(_) | Outcome::Count(_) | Outcome::Replayed(_) => {}
             }
             if command_count == COMMANDS_PER_ROUND_MAX {
                 backlog = backlog.max(task_backlog);
@@ -166,7 +163,7 @@ async fn rotate_signing_key(
         .await?
         .outcome
     {
-        Outcome::Done(()) => {
+        Outcome::Done => {
             metrics::counter!(names::KEYS_ROTATED_TOTAL).increment(1);
             tracing::info!(target: LOG_TARGET, signs = signing_kid, "the signing key was rotated");
             Ok(())
@@ -180,7 +177,7 @@ async fn rotate_signing_key(
 /// Resumes a provider logout, in case the receiving node failed before revoking all its sessions.
 fn continue_logout(proposer: &dyn Proposer, _max: u64) -> Option<Command> {
     let is_unfinished = proposer.view().read().has_unfinished_logouts();
-    is_unfinished.then_some(Command::ContinueLogout(()))
+    is_unfinished.then_some(Command::ContinueLogout)
 }
 
 fn expire_sessions(proposer: &dyn Proposer, max: u64) -> Option<Command> {

@@ -79,7 +79,7 @@ async fn leader_unpublishes_key_after_its_jwts_expire() {
     fixture.run_leader_tasks().await;
     assert_eq!(
         fixture.keyring().get(&old_key.kid).map(|key| key.state),
-        Some(SigningKeyState::Unpublished(()))
+        Some(SigningKeyState::Unpublished)
     );
 }
 

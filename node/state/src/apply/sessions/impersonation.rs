@@ -30,7 +30,7 @@ impl State {
             .user_id
             .clone()
             .filter(|_| actor_session.actor.is_none() && start.user_id.is_some())
-            .ok_or(Rejection::SessionNotFound(()))?;
+            .ok_or(Rejection::SessionNotFound)?;
         if self.indexes.impersonations.len() >= IMPERSONATION_SESSIONS_MAX {
             return Err(Rejection::Overloaded(StateLimit::ImpersonationSessions));
         }

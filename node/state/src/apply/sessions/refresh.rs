@@ -24,7 +24,7 @@ impl State {
         let found = self
             .session_by_token(&token.secret)
             .and_then(|session| Some((session.id, session.rotation?)));
-        let (id, rotation) = found.ok_or(Rejection::SessionNotFound(()))?;
+        let (id, rotation) = found.ok_or(Rejection::SessionNotFound)?;
         let session = self.require_active_session(entry, &id)?;
         match rotation.action(&token, entry.at) {
             RefreshAction::IssueSuccessor | RefreshAction::KeepToken => {}

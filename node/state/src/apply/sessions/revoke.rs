@@ -219,7 +219,7 @@ impl State {
             self.tables.cutoffs.put(cutoff, &mut self.ledger);
             self.revoke_orphaned_impersonations(entry);
         }
-        self.add_exclusion(None, &ExclusionTarget::All(()), rev_below);
+        self.add_exclusion(None, &ExclusionTarget::All, rev_below);
         Ok(CommandResult::applied(StoredOutcome::Count(count)))
     }
 

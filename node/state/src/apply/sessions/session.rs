@@ -29,7 +29,7 @@ impl State {
         }
         let link = start.link;
         if link.is_some_and(|link| self.find_logout(&link).is_some()) {
-            return Err(Rejection::LoggedOut(()));
+            return Err(Rejection::LoggedOut);
         }
         let anonymous = self.find_replaced_anonymous_session(entry, &start)?;
         self.check_lifetimes(&start)?;
@@ -115,13 +115,13 @@ impl State {
         };
         if !start.has_custom_token {
             if self.session_by_token(&start.token).is_some() {
-                return Err(Rejection::AlreadyInUse(()));
+                return Err(Rejection::AlreadyInUse);
             }
         } else if let Some(existing) = self.find_active_or_finalize(entry, &start.token) {
             return if is_replaceable(&existing) {
                 Ok(Some(existing))
             } else {
-                Err(Rejection::AlreadyInUse(()))
+                Err(Rejection::AlreadyInUse)
             };
         }
         let anonymous_token = start.anonymous_token.as_ref();
@@ -238,8 +238,8 @@ impl State {
         let excess = (active + 1).saturating_sub(max);
         match limit.mode {
             _ if excess == 0 => Ok(Vec::new()),
-            LimitMode::Reject(()) => Err(Rejection::SessionLimit(max)),
-            LimitMode::EvictOldest(()) => {
+            LimitMode::Reject => Err(Rejection::SessionLimit(max)),
+            LimitMode::EvictOldest => {
                 self.check_revocation_capacity()?;
                 let excess = usize::try_from(excess)
                     .unwrap_or(EVICTIONS_MAX)
@@ -392,7 +392,7 @@ fn resolve_duplicate_start(
     if same_token && existing.user_id == start.user_id && existing.client_id == start.client_id {
         Ok(existing)
     } else {
-        Err(Rejection::AlreadyInUse(()))
+        Err(Rejection::AlreadyInUse)
     }
 }
 
@@ -413,7 +413,7 @@ impl State {
             .and_then(|token| self.session_by_token(&token))
             .is_some_and(|other| other.rev != old.rev)
         {
-            return Err(Rejection::AlreadyInUse(()));
+            return Err(Rejection::AlreadyInUse);
         }
         // Anonymous sessions have no JWTs.
         let revokes_jwts = patch.revoke_old_jwts && old.user_id.is_some();

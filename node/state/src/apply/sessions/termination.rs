@@ -28,7 +28,7 @@ impl State {
         entry: Entry,
         id: &SessionId,
     ) -> Result<Arc<Session>, Rejection> {
-        let session = self.session(id).ok_or(Rejection::SessionNotFound(()))?;
+        let session = self.session(id).ok_or(Rejection::SessionNotFound)?;
         match self.resolve_session_end(entry, &session) {
             None => Ok(session),
             Some(end) => Err(Rejection::SessionEnded(Arc::new(Session {

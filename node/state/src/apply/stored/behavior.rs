@@ -33,7 +33,7 @@ impl State {
                 }
                 (Some(_), None) if new.user_id.is_some() => behavior.login_keeps_key = Some(true),
                 (Some(old), None) => {
-                    let is_reusable = key_record(old).writer != SessionWriter::NewKeyAtLogin(());
+                    let is_reusable = key_record(old).writer != SessionWriter::NewKeyAtLogin;
                     behavior.logout_keeps_key = Some(is_reusable);
                 }
                 (None, None) => {}

@@ -65,7 +65,7 @@ impl State {
             }
         })?;
         self.begin_reindex();
-        Ok(CommandResult::applied(StoredOutcome::Done(())))
+        Ok(CommandResult::applied(StoredOutcome::Done))
     }
 
     pub(crate) fn update_store(

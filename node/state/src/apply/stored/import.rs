@@ -30,7 +30,7 @@ impl State {
                 is_open: true,
             });
         })?;
-        Ok(CommandResult::applied(StoredOutcome::Done(())))
+        Ok(CommandResult::applied(StoredOutcome::Done))
     }
 
     pub(crate) fn apply_exclusions(&mut self, entry: Entry, exclude: &Exclude) -> Outcome {
@@ -42,7 +42,7 @@ impl State {
                 self.add_exclusion(Some(application), subject, rev_below);
             }
         }
-        Outcome::Done(())
+        Outcome::Done
     }
 
     /// Prevents an import from restoring this session.

@@ -38,7 +38,7 @@ impl State {
                 .sum()
             }),
             MoveStep::ToSession(moved) => self.convert_to_session(entry, application, moved),
-            MoveStep::Done(()) => {
+            MoveStep::Done => {
                 self.update_store(entry, application, |store| store.migration = None)?;
                 // The reindex extracts the devices and ID tokens of the new sessions.
                 self.begin_reindex();
@@ -132,11 +132,11 @@ impl State {
                 user_id: moved.user_id,
                 client_id: application.to_owned(),
                 lifetime: (value.content.expires_at)
-                    .map_or(RequestedLifetime::Unspecified(()), remaining_ttl),
+                    .map_or(RequestedLifetime::Unspecified, remaining_ttl),
                 data: value.content.value.clone(),
                 encrypted_key: Some(value.name.clone()),
-                condition: PutCondition::Moved(()),
-                writer: SessionWriter::Unknown(()),
+                condition: PutCondition::Moved,
+                writer: SessionWriter::Unknown,
                 last_read: 0,
                 metadata: WriteMetadata {
                     database: value.database,

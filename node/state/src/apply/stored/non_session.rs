@@ -34,7 +34,7 @@ impl State {
         let changed = (write.change).apply_to(old.as_ref().map(|old| &old.content), entry.at);
         let (content, result) = changed.map_err(Rejection::BadValue)?;
         // An import must not restore a single-use token that was already consumed.
-        if write.change == NonSessionChange::Delete(()) && self.has_open_import(application) {
+        if write.change == NonSessionChange::Delete && self.has_open_import(application) {
             self.add_exclusion(Some(application), &ExclusionTarget::Key(token), entry.index);
         }
         if content.as_ref() == old.as_ref().map(|old| &old.content) {

@@ -48,9 +48,9 @@ impl State {
         let may_be_login = put.user_id.is_some()
             || put.metadata.is_unreadable
                 && !self.acquires_lock(put)
-                && put.writer == SessionWriter::Unknown(())
+                && put.writer == SessionWriter::Unknown
                 && self.may_be_encrypted_login(&put.client_id, put.lifetime.ms());
-        let is_login = may_be_login && put.condition != PutCondition::Moved(());
+        let is_login = may_be_login && put.condition != PutCondition::Moved;
         (is_login && self.has_level(NON_SESSION_KEYS_LEVEL)).then_some(())?;
         self.sessions_for_key(&put.token, &put.client_id)
             .find(|session| session.user_id == put.user_id && is_revoked(session))
@@ -78,7 +78,7 @@ impl State {
     /// only for frameworks that may reuse keys.
     pub(super) fn is_login_with_new_key(&self, entry: Entry, put: &StoreSession) -> bool {
         let has_level = self.has_level(QUARANTINE_LEVEL);
-        let is_unknown = put.writer == SessionWriter::Unknown(());
+        let is_unknown = put.writer == SessionWriter::Unknown;
         let is_from_earlier_request = |session: Arc<Session>| {
             session.user_id.is_some()
                 || entry.at.ms_since(session.started_at) > SAME_REQUEST_MAX_MS
@@ -86,7 +86,7 @@ impl State {
         };
         put.user_id.is_some()
             && (is_unknown || has_level && put.writer.may_reuse_keys())
-            && put.condition != PutCondition::Import(())
+            && put.condition != PutCondition::Import
             && self.has_level(NON_SESSION_KEYS_LEVEL)
             && !self
                 .sessions_for_key(&put.token, &put.client_id)

@@ -55,7 +55,7 @@ impl State {
         let is_too_old = entry.at.ms_since(meta.created_at) > PUT_AGE_MAX_MS;
         let result = match self.find_applied_version(&put) {
             Some(version) if !is_too_old || stores_outcomes => Ok(version),
-            _ if is_too_old => Err(Rejection::CommandTooOld(())),
+            _ if is_too_old => Err(Rejection::CommandTooOld),
             _ => self.save_session(entry, put, true),
         };
         if let Ok(version @ 1..) = result
@@ -75,7 +75,7 @@ impl State {
     pub(crate) fn check_write_age(&self, entry: Entry, meta: CommandMeta) -> Result<(), Rejection> {
         if entry.at.ms_since(meta.created_at) > PUT_AGE_MAX_MS && self.has_level(APPLICATIONS_LEVEL)
         {
-            return Err(Rejection::CommandTooOld(()));
+            return Err(Rejection::CommandTooOld);
         }
         Ok(())
     }
@@ -93,7 +93,7 @@ impl State {
             .as_ref()
             .is_some_and(|existing| existing.client_id != put.client_id)
         {
-            return Err(Rejection::AlreadyInUse(()));
+            return Err(Rejection::AlreadyInUse);
         }
         if !self.is_condition_met(existing.as_deref(), &put) {
             return Ok(0);
@@ -126,7 +126,7 @@ impl State {
             }
             self.check_revocation_capacity()?;
         }
-        let is_new_login = put.condition != PutCondition::Moved(()) && !is_logged_out;
+        let is_new_login = put.condition != PutCondition::Moved && !is_logged_out;
         let (rev, version) = match existing {
             Some(existing) if existing.user_id == put.user_id => (
                 existing.rev,
@@ -183,11 +183,11 @@ impl State {
     /// anonymous.
     fn inherit_user_if_unreadable(&self, put: &mut StoreSession) {
         if put.metadata.is_unreadable
-            && put.condition != PutCondition::Moved(())
+            && put.condition != PutCondition::Moved
             && let Some(login) = self.last_login(&put.token, &put.client_id)
         {
             put.user_id.clone_from(&login.user_id);
-            if put.writer == SessionWriter::Unknown(()) {
+            if put.writer == SessionWriter::Unknown {
                 put.writer = key_record(&login).writer;
             }
         }
@@ -221,10 +221,10 @@ impl State {
 
     fn is_condition_met(&self, existing: Option<&Session>, put: &StoreSession) -> bool {
         match put.condition {
-            PutCondition::Always(()) | PutCondition::Moved(()) => true,
-            PutCondition::IfAbsent(()) => existing.is_none(),
-            PutCondition::IfPresent(()) => existing.is_some(),
-            PutCondition::Import(()) => existing.is_none_or(|existing| self.is_imported(existing)),
+            PutCondition::Always | PutCondition::Moved => true,
+            PutCondition::IfAbsent => existing.is_none(),
+            PutCondition::IfPresent => existing.is_some(),
+            PutCondition::Import => existing.is_none_or(|existing| self.is_imported(existing)),
         }
     }
 
@@ -241,7 +241,7 @@ impl State {
         existing: Option<&Session>,
         put: &StoreSession,
     ) -> Result<bool, Rejection> {
-        if put.condition == PutCondition::Import(()) {
+        if put.condition == PutCondition::Import {
             // Callers that specify no origin are responsible for tracking logouts themselves.
             let closed = self
                 .find_import(&put.client_id)
@@ -363,7 +363,7 @@ impl State {
         };
         let session =
             self.create_session(entry, start, replaced, Some(key), added, is_new_login)?;
-        if !matches!(put.condition, PutCondition::Import(())) {
+        if !matches!(put.condition, PutCondition::Import) {
             self.activity.record_start(&session);
         }
         self.write_data(SessionData {
@@ -373,7 +373,7 @@ impl State {
             name: put
                 .encrypted_key
                 .or_else(|| old_data.and_then(|data| data.name)),
-            is_imported: matches!(put.condition, PutCondition::Import(())),
+            is_imported: matches!(put.condition, PutCondition::Import),
             recent_write_ids: Vec::new(),
             data: put.data,
             origin: put.metadata.origin,
@@ -427,7 +427,7 @@ impl State {
         let excess = recent_write_ids.len().saturating_sub(RECENT_WRITE_IDS_MAX);
         recent_write_ids.drain(..excess);
         let (mut new, ttl_ms) = match put.lifetime {
-            RequestedLifetime::Keep(()) => (existing.clone(), old_ttl_ms),
+            RequestedLifetime::Keep => (existing.clone(), old_ttl_ms),
             requested => self.with_renewed_ttl(entry, existing, requested.ms()),
         };
         self.track_renewal(entry, (existing, old_ttl_ms), (&mut new, ttl_ms));
@@ -453,7 +453,7 @@ impl State {
             version: version.saturating_add(1),
             ttl_ms,
             name: name.or(put.encrypted_key),
-            is_imported: matches!(put.condition, PutCondition::Import(())),
+            is_imported: matches!(put.condition, PutCondition::Import),
             recent_write_ids,
             data: put.data,
             origin,
@@ -542,9 +542,9 @@ impl State {
                 .map_or(0, |data| data.version)
         };
         let meets_condition = |session: &Arc<Session>| match command.condition {
-            RemoveCondition::Always(()) => true,
+            RemoveCondition::Always => true,
             RemoveCondition::Version(expected) => version(session) == expected,
-            RemoveCondition::Imported(()) => (self.session_data(session.rev))
+            RemoveCondition::Imported => (self.session_data(session.rev))
                 .is_some_and(|data| data.is_imported || data.origin.is_some()),
         };
         let session = self
@@ -563,7 +563,7 @@ impl State {
             return self.revoke_one(entry, Some(session), revoked);
         }
         match command.condition {
-            RemoveCondition::Imported(()) => self.remove_anonymous_session(entry, &session),
+            RemoveCondition::Imported => self.remove_anonymous_session(entry, &session),
             _ => self.delete_anonymous_stored_session(entry, &session, revoked),
         }
         Ok(CommandResult::applied(StoredOutcome::Count(1)))
@@ -580,7 +580,7 @@ impl State {
         let mut key = key_record(session);
         let is_known_writer = matches!(
             key.writer,
-            SessionWriter::ReadsBeforeWrite(()) | SessionWriter::NewKeyIfEmpty(())
+            SessionWriter::ReadsBeforeWrite | SessionWriter::NewKeyIfEmpty
         );
         let ttl_ms = || self.session_data(session.rev)?.ttl_ms;
         let needs_tombstone = is_known_writer

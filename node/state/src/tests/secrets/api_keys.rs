@@ -70,7 +70,7 @@ fn has_revoked_event(result: &ApplyResult, n: u8) -> bool {
 fn api_key_is_valid_until_it_is_revoked() {
     let mut env = TestEnv::new();
     assert!(!env.is_secret_valid(1));
-    assert_eq!(env.run(create_key(1)), Outcome::Done(()));
+    assert_eq!(env.run(create_key(1)), Outcome::Done);
     let api_key = env.api_key(1);
     assert_eq!(
         (
@@ -86,11 +86,11 @@ fn api_key_is_valid_until_it_is_revoked() {
         "the root key also remains valid"
     );
     let result = env.apply(revoke_key(1));
-    assert!(result.outcome == Outcome::Done(()) && has_revoked_event(&result, 1));
+    assert!(result.outcome == Outcome::Done && has_revoked_event(&result, 1));
     assert!(!env.is_secret_valid(1) && env.state.api_key_by_hash(&secret_hash(1)).is_none());
     assert_eq!(
         expect_rejection(env.run(revoke_key(1))),
-        Rejection::UnknownApiKey(())
+        Rejection::UnknownApiKey
     );
 }
 
@@ -105,24 +105,24 @@ fn ids_hashes_and_names_are_unique() {
     };
     assert_eq!(
         create_invalid(&mut env, |key| key.id = ApiKeyId([1; 12])),
-        Rejection::AlreadyInUse(())
+        Rejection::AlreadyInUse
     );
     assert_eq!(
         create_invalid(&mut env, |key| key.hash = secret_hash(1)),
-        Rejection::AlreadyInUse(())
+        Rejection::AlreadyInUse
     );
     assert_eq!(
         create_invalid(&mut env, |key| key.hash = SecretHash([7; 32])),
-        Rejection::AlreadyInUse(()),
+        Rejection::AlreadyInUse,
         "the hash belongs to the root key"
     );
     assert_eq!(
         create_invalid(&mut env, |key| key.name = "key-1".to_owned()),
-        Rejection::NameTaken(())
+        Rejection::NameTaken
     );
     assert_eq!(
         create_invalid(&mut env, |key| key.name = ROOT_KEY_NAME.to_owned()),
-        Rejection::NameTaken(())
+        Rejection::NameTaken
     );
     env.run(revoke_key(1));
     assert_eq!(
@@ -130,7 +130,7 @@ fn ids_hashes_and_names_are_unique() {
             name: "key-1".to_owned(),
             ..new_key(2)
         })),
-        Outcome::Done(()),
+        Outcome::Done,
         "a revoked key's name can be reused"
     );
 }
@@ -142,7 +142,7 @@ fn old_secret_is_valid_until_the_overlap_ends() {
     env.advance(MINUTE);
     let result = env.apply(rotate_key(1, 2, HOUR));
     assert!(
-        result.outcome == Outcome::Done(()) && !has_revoked_event(&result, 1),
+        result.outcome == Outcome::Done && !has_revoked_event(&result, 1),
         "the old secret is not revoked yet"
     );
     let until = env.now.plus_ms(HOUR);
@@ -165,7 +165,7 @@ fn old_secret_is_valid_until_the_overlap_ends() {
     assert_eq!(env.api_key(1).previous_secret_expiry(env.now), None);
     assert_eq!(
         expect_rejection(env.run(rotate_key(1, 1, 0))),
-        Rejection::AlreadyInUse(()),
+        Rejection::AlreadyInUse,
         "the previous secret cannot be reused"
     );
 }
@@ -200,15 +200,15 @@ fn invalid_rotation_is_rejected() {
     env.run(create_key(2));
     assert_eq!(
         expect_rejection(env.run(rotate_key(9, 3, 0))),
-        Rejection::UnknownApiKey(())
+        Rejection::UnknownApiKey
     );
     assert_eq!(
         expect_rejection(env.run(rotate_key(1, 2, 0))),
-        Rejection::AlreadyInUse(())
+        Rejection::AlreadyInUse
     );
     assert_eq!(
         expect_rejection(env.run(rotate_key(1, 1, 0))),
-        Rejection::AlreadyInUse(()),
+        Rejection::AlreadyInUse,
         "the new secret must be different"
     );
     assert_eq!(
@@ -217,7 +217,7 @@ fn invalid_rotation_is_rejected() {
     );
     assert_eq!(
         env.run(rotate_key(1, 3, API_KEY_OVERLAP_MAX_MS)),
-        Outcome::Done(())
+        Outcome::Done
     );
 }
 
@@ -292,7 +292,7 @@ fn key_count_is_limited_and_listing_is_ordered() {
         command.id.0[..8].copy_from_slice(&n.to_be_bytes());
         command.hash.0[..8].copy_from_slice(&n.to_be_bytes());
         command.name = format!("key {n}");
-        assert_eq!(env.run(Command::CreateApiKey(command)), Outcome::Done(()));
+        assert_eq!(env.run(Command::CreateApiKey(command)), Outcome::Done);
         env.advance(SECOND);
     }
     let before = env.state.digest();
@@ -321,7 +321,7 @@ fn retried_command_is_applied_once() {
     assert_eq!((first.index, first.outcome), (retry.index, retry.outcome));
     let request = env.request(rotate_key(1, 2, HOUR));
     env.apply_request(request.clone());
-    assert_eq!(env.apply_request(request).outcome, Outcome::Done(()));
+    assert_eq!(env.apply_request(request).outcome, Outcome::Done);
     assert!(
         env.is_secret_valid(1) && env.is_secret_valid(2),
         "a retry does not end the overlap"

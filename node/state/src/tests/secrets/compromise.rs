@@ -12,8 +12,8 @@ const SECRET: [u8; 8] = [2; 8];
 
 pub(crate) fn revoke_exposed(kids: [&str; 2], secret_id: [u8; 8]) -> RevokeExposed {
     let keys = vec![
-        key(kids[0], SigningKeyState::Signing(())),
-        key(kids[1], SigningKeyState::Next(())),
+        key(kids[0], SigningKeyState::Signing),
+        key(kids[1], SigningKeyState::Next),
     ];
     let keyring = Keyring {
         generation: 1,
@@ -56,8 +56,8 @@ fn compromised_cluster() -> TestEnv {
     let keyring = Keyring {
         generation: 1,
         keys: vec![
-            key("a", SigningKeyState::Signing(())),
-            key("b", SigningKeyState::Next(())),
+            key("a", SigningKeyState::Signing),
+            key("b", SigningKeyState::Next),
         ],
     };
     assert_eq!(
@@ -65,7 +65,7 @@ fn compromised_cluster() -> TestEnv {
             keyring,
             ..defaults
         })),
-        Outcome::Done(())
+        Outcome::Done
     );
     let create = CreateApiKey {
         id: ApiKeyId([1; 12]),
@@ -117,7 +117,7 @@ fn recovery_revokes_all_exposed_credentials() {
     assert!(replayed_secret(&env, 1).is_some());
     assert_eq!(
         env.run(Command::RevokeExposed(revoke_exposed(["c", "d"], SECRET))),
-        Outcome::Done(())
+        Outcome::Done
     );
     let state = &env.state;
     assert!(!env.is_active(1) && !env.is_active(2));
@@ -212,7 +212,7 @@ fn second_recovery_with_same_secret_is_no_op() {
     };
     assert_eq!(
         env.run(Command::RevokeExposed(second_recovery.clone())),
-        Outcome::Done(())
+        Outcome::Done
     );
     assert!(
         env.is_active(3)
@@ -224,7 +224,7 @@ fn second_recovery_with_same_secret_is_no_op() {
             secret_id: [3; 8],
             ..second_recovery
         })),
-        Outcome::Done(())
+        Outcome::Done
     );
     assert!(!env.is_active(3) && !env.state.keyring().can_verify("c"));
     assert!(
@@ -238,7 +238,7 @@ fn recovery_with_existing_signing_key_is_rejected() {
     let mut env = compromised_cluster();
     assert_eq!(
         expect_rejection(env.run(Command::RevokeExposed(revoke_exposed(["a", "d"], SECRET)))),
-        Rejection::AlreadyInUse(())
+        Rejection::AlreadyInUse
     );
     assert!(env.is_active(1) && env.state.last_compromise_recovery().is_none());
 }

@@ -12,8 +12,8 @@ use curfew_model::command::{
 };
 use curfew_model::domain::{EncryptedKind, EndCause, RevocationScope, SealedSecret, SessionWriter};
 
-const SESSION_KEY: EncryptedKind = EncryptedKind::SessionKey(());
-const SHOWN_SECRET: EncryptedKind = EncryptedKind::ShownSecret(());
+const SESSION_KEY: EncryptedKind = EncryptedKind::SessionKey;
+const SHOWN_SECRET: EncryptedKind = EncryptedKind::ShownSecret;
 
 fn sealed_secret(secret: u8, nonce: u8) -> SealedSecret {
     SealedSecret {
@@ -39,13 +39,7 @@ impl TestEnv {
             .is_none();
         let put = StoreSession {
             encrypted_key: is_new.then(|| sealed_secret(1, n)),
-            ..self.build_put(
-                SessionWriter::Unknown(()),
-                LastRead::default(),
-                n,
-                user,
-                "data",
-            )
+            ..self.build_put(SessionWriter::Unknown, LastRead::default(), n, user, "data")
         };
         self.run(Command::StoreSession(put));
         self.state.session_by_token(&token(n)).expect("a session")
@@ -257,13 +251,7 @@ fn save_during_compromise_recovery_does_not_revoke_preserved_session() {
     env.start("ann", 1);
     env.recover_keeping_sessions(2, Some(exposed_sessions(0, &[])));
     let save = |env: &mut TestEnv| {
-        let put = env.build_put(
-            SessionWriter::Unknown(()),
-            LastRead::default(),
-            1,
-            "ann",
-            "x",
-        );
+        let put = env.build_put(SessionWriter::Unknown, LastRead::default(), 1, "ann", "x");
         env.run(Command::StoreSession(put))
     };
     let rejection = expect_rejection(save(&mut env));

@@ -34,17 +34,17 @@ impl TestEnv {
     }
 }
 
-const CLOSED: Outcome = Outcome::Rejected(Rejection::InvitationClosed(()));
-const UNKNOWN: Outcome = Outcome::Rejected(Rejection::UnknownInvitation(()));
+const CLOSED: Outcome = Outcome::Rejected(Rejection::InvitationClosed);
+const UNKNOWN: Outcome = Outcome::Rejected(Rejection::UnknownInvitation);
 
 #[test]
 fn invitation_enforces_use_limit() {
     let mut env = TestEnv::new();
-    assert_eq!(env.invite(1, 2), Outcome::Done(()));
+    assert_eq!(env.invite(1, 2), Outcome::Done);
     for store_id in [1, 2, 1] {
         assert_eq!(
             env.join(1, store_id),
-            Outcome::Done(()),
+            Outcome::Done,
             "a node may retry after a crash"
         );
     }
@@ -56,12 +56,9 @@ fn invitation_expires_after_ttl() {
     let mut env = TestEnv::new();
     env.invite(1, 2);
     env.advance(30 * MINUTE - 1);
-    assert_eq!(env.join(1, 1), Outcome::Done(()));
+    assert_eq!(env.join(1, 1), Outcome::Done);
     env.advance(1);
-    assert_eq!(
-        (env.join(1, 2), env.join(1, 1)),
-        (CLOSED, Outcome::Done(()))
-    );
+    assert_eq!((env.join(1, 2), env.join(1, 1)), (CLOSED, Outcome::Done));
     env.delete_expired();
     assert_eq!(
         env.state.invitations().count(),
@@ -78,7 +75,7 @@ fn invitation_expires_after_ttl() {
 fn revoked_invitation_is_rejected() {
     let mut env = TestEnv::new();
     env.invite(1, 1);
-    assert_eq!(env.run(Command::RevokeInvitation(id(1))), Outcome::Done(()));
+    assert_eq!(env.run(Command::RevokeInvitation(id(1))), Outcome::Done);
     assert_eq!(env.join(1, 1), UNKNOWN);
 }
 
@@ -94,7 +91,7 @@ fn invitation_ttl_and_count_are_limited() {
         Outcome::Rejected(Rejection::AboveCap(INVITATION_TTL_MAX_MS))
     );
     for n in 0..u16::try_from(INVITATIONS_MAX).expect("limit fits in u16") {
-        assert_eq!(env.invite(n, 1), Outcome::Done(()));
+        assert_eq!(env.invite(n, 1), Outcome::Done);
     }
     assert_eq!(
         env.invite(9_999, 1),

@@ -15,7 +15,7 @@ fn wrapped_key(secret: u8) -> WrappedSigningKey {
 fn key(kid: &str, state: SigningKeyState) -> SigningKeyRecord {
     SigningKeyRecord {
         kid: kid.to_owned(),
-        alg: Alg::Es256(()),
+        alg: Alg::Es256,
         state,
         created_at: Timestamp(DAY),
         signs_from: None,
@@ -34,9 +34,9 @@ fn setup() -> TestEnv {
         panic!("expected an Init command")
     };
     let keys = vec![
-        key("old", SigningKeyState::Verifying(())),
-        key("now", SigningKeyState::Signing(())),
-        key("next", SigningKeyState::Next(())),
+        key("old", SigningKeyState::Verifying),
+        key("now", SigningKeyState::Signing),
+        key("next", SigningKeyState::Next),
     ];
     assert_eq!(
         env.run(Command::Init(Init {
@@ -46,7 +46,7 @@ fn setup() -> TestEnv {
             },
             ..init
         })),
-        Outcome::Done(())
+        Outcome::Done
     );
     env
 }
@@ -68,11 +68,11 @@ fn rewrap_changes_only_the_encryption() {
     let result = env.apply(rewrap(7, &["now", "next"]));
     assert_eq!(
         (result.outcome, result.events),
-        (Outcome::Done(()), vec![Event::SigningKeysRewrapped])
+        (Outcome::Done, vec![Event::SigningKeysRewrapped])
     );
     let after = env.state.keyring().clone();
     let expected = before.keys.iter().map(|key| {
-        let is_rewrapped = !matches!(key.state, SigningKeyState::Verifying(()));
+        let is_rewrapped = !matches!(key.state, SigningKeyState::Verifying);
         SigningKeyRecord {
             wrapped: wrapped_key(if is_rewrapped { 2 } else { 1 }),
             ..key.clone()
@@ -89,10 +89,7 @@ fn rewrap_of_mismatched_keyring_is_rejected() {
     for (command, rejection) in [
         (rewrap(6, &["now"]), Rejection::KeyringChanged(7)),
         (rewrap(8, &["now"]), Rejection::KeyringChanged(7)),
-        (
-            rewrap(7, &["now", "gone"]),
-            Rejection::UnknownSigningKey(()),
-        ),
+        (rewrap(7, &["now", "gone"]), Rejection::UnknownSigningKey),
     ] {
         let result = env.apply(command);
         assert_eq!(
@@ -101,7 +98,7 @@ fn rewrap_of_mismatched_keyring_is_rejected() {
         );
         assert_eq!(*env.state.keyring(), before);
     }
-    assert_eq!(env.run(rewrap(7, &["now"])), Outcome::Done(()));
+    assert_eq!(env.run(rewrap(7, &["now"])), Outcome::Done);
     assert_eq!(
         env.run(rewrap(7, &["now"])),
         Outcome::Rejected(Rejection::KeyringChanged(8)),

@@ -12,7 +12,7 @@ use curfew_model::domain::{
 fn key(kid: &str, state: SigningKeyState) -> SigningKeyRecord {
     SigningKeyRecord {
         kid: kid.to_owned(),
-        alg: Alg::Es256(()),
+        alg: Alg::Es256,
         state,
         created_at: Timestamp(1),
         signs_from: Some(Timestamp(2)),
@@ -39,8 +39,8 @@ fn setup(configure: impl FnOnce(&mut Policy)) -> TestEnv {
     let keyring = Keyring {
         generation: 1,
         keys: vec![
-            key("a", SigningKeyState::Signing(())),
-            key("b", SigningKeyState::Next(())),
+            key("a", SigningKeyState::Signing),
+            key("b", SigningKeyState::Next),
         ],
     };
     let mut env = TestEnv::uninitialized();
@@ -49,7 +49,7 @@ fn setup(configure: impl FnOnce(&mut Policy)) -> TestEnv {
             keyring,
             ..defaults
         })),
-        Outcome::Done(())
+        Outcome::Done
     );
     env
 }
@@ -76,7 +76,7 @@ impl TestEnv {
         self.apply(Command::RotateSigningKey(RotateSigningKey {
             generation,
             force,
-            next: key(next, SigningKeyState::Retired(())),
+            next: key(next, SigningKeyState::Retired),
         }))
     }
 
@@ -86,7 +86,7 @@ impl TestEnv {
 
     fn withdraw_command(&self, kid: &str, next: &str) -> Command {
         let generation = self.keyring().generation;
-        let next = key(next, SigningKeyState::Signing(()));
+        let next = key(next, SigningKeyState::Signing);
         Command::WithdrawSigningKey(WithdrawSigningKey {
             generation,
             kid: kid.to_owned(),
@@ -108,7 +108,7 @@ fn initial_keys_are_stamped_with_cluster_time() {
     let b = env.key("b");
     assert_eq!(
         (a.state, a.created_at, a.signs_from),
-        (SigningKeyState::Signing(()), env.now, Some(env.now))
+        (SigningKeyState::Signing, env.now, Some(env.now))
     );
     assert_eq!(
         (
@@ -121,7 +121,7 @@ fn initial_keys_are_stamped_with_cluster_time() {
     );
     assert_eq!(
         (b.state, b.created_at, b.signs_from, b.max_jwt_ttl_seconds),
-        (SigningKeyState::Next(()), env.now, None, 0)
+        (SigningKeyState::Next, env.now, None, 0)
     );
 }
 
@@ -139,7 +139,7 @@ fn rotation_waits_for_next_key_lead_time() {
     let result = env.rotate(false, "c");
     assert_eq!(
         (result.outcome, result.events),
-        (Outcome::Done(()), vec![Event::SigningKeys])
+        (Outcome::Done, vec![Event::SigningKeys])
     );
     assert_eq!(
         env.key_states(),
@@ -176,7 +176,7 @@ fn rotation_waits_for_next_key_lead_time() {
 #[test]
 fn forced_rotation_skips_lead_time() {
     let mut env = setup(|_| ());
-    assert_eq!(env.rotate(true, "c").outcome, Outcome::Done(()));
+    assert_eq!(env.rotate(true, "c").outcome, Outcome::Done);
     assert_eq!(
         env.key_states(),
         [("a", "verifying"), ("b", "signing"), ("c", "next")]
@@ -193,10 +193,10 @@ fn two_leaders_cannot_rotate_twice() {
         Command::RotateSigningKey(RotateSigningKey {
             generation: initial_generation,
             force: false,
-            next: key(next, SigningKeyState::Next(())),
+            next: key(next, SigningKeyState::Next),
         })
     };
-    assert_eq!(env.run(propose("c")), Outcome::Done(()));
+    assert_eq!(env.run(propose("c")), Outcome::Done);
     assert_eq!(
         expect_rejection(env.run(propose("d"))),
         Rejection::KeyringChanged(2)
@@ -204,7 +204,7 @@ fn two_leaders_cannot_rotate_twice() {
     let forced = Command::RotateSigningKey(RotateSigningKey {
         generation: initial_generation,
         force: true,
-        next: key("d", SigningKeyState::Next(())),
+        next: key("d", SigningKeyState::Next),
     });
     assert_eq!(
         expect_rejection(env.run(forced)),
@@ -223,11 +223,11 @@ fn kid_cannot_be_used_twice() {
     for existing_kid in ["a", "b"] {
         assert_eq!(
             expect_rejection(env.rotate(true, existing_kid).outcome),
-            Rejection::AlreadyInUse(())
+            Rejection::AlreadyInUse
         );
         assert_eq!(
             expect_rejection(env.withdraw("a", existing_kid).outcome),
-            Rejection::AlreadyInUse(())
+            Rejection::AlreadyInUse
         );
     }
     assert_eq!(env.key_states(), [("a", "signing"), ("b", "next")]);
@@ -238,7 +238,7 @@ fn next_key_replaces_a_withdrawn_signing_key() {
     let mut env = setup(|_| ());
     env.advance(SECOND);
     let result = env.withdraw("a", "c");
-    assert_eq!(result.outcome, Outcome::Done(()));
+    assert_eq!(result.outcome, Outcome::Done);
     assert_eq!(
         published_revocations(&result),
         [Revocation::new(
@@ -291,7 +291,7 @@ fn withdrawn_verifying_key_is_not_replaced() {
     let result = env.withdraw("a", "e");
     assert_eq!(
         (result.outcome.clone(), published_revocations(&result).len()),
-        (Outcome::Done(()), 1)
+        (Outcome::Done, 1)
     );
     assert_eq!(
         env.key_states(),
@@ -314,11 +314,11 @@ fn withdrawing_key_twice_is_no_op() {
     let command = Command::WithdrawSigningKey(WithdrawSigningKey {
         generation: 1,
         kid: "a".to_owned(),
-        next: key("d", SigningKeyState::Next(())),
+        next: key("d", SigningKeyState::Next),
         reason: None,
     });
     let result = env.apply(command);
-    assert_eq!((result.outcome, result.events), (Outcome::Done(()), vec![]));
+    assert_eq!((result.outcome, result.events), (Outcome::Done, vec![]));
     assert_eq!(
         (
             env.keyring().clone(),
@@ -328,12 +328,12 @@ fn withdrawing_key_twice_is_no_op() {
     );
     assert_eq!(
         expect_rejection(env.withdraw("z", "d").outcome),
-        Rejection::UnknownSigningKey(())
+        Rejection::UnknownSigningKey
     );
     let stale = Command::WithdrawSigningKey(WithdrawSigningKey {
         generation: 1,
         kid: "b".to_owned(),
-        next: key("d", SigningKeyState::Next(())),
+        next: key("d", SigningKeyState::Next),
         reason: None,
     });
     assert_eq!(
@@ -370,7 +370,7 @@ fn key_is_first_unpublished_and_then_retired() {
     let result = env.retire();
     assert_eq!(
         (result.outcome, result.events, env.keyring().generation),
-        (Outcome::Done(()), vec![Event::SigningKeys], 3)
+        (Outcome::Done, vec![Event::SigningKeys], 3)
     );
     assert_eq!(published_kids(&env), ["b", "c"]);
     assert!(
@@ -395,7 +395,7 @@ fn key_is_first_unpublished_and_then_retired() {
 
 #[test]
 fn overdue_key_is_unpublished_and_retired_in_one_step() {
-    let mut env = setup(|policy| policy.refresh_by_expired_jwt = RefreshByExpiredJwt::Off(()));
+    let mut env = setup(|policy| policy.refresh_by_expired_jwt = RefreshByExpiredJwt::Off);
     env.rotate(true, "c");
     env.advance(HOUR);
     env.retire();
@@ -413,7 +413,7 @@ fn key_is_retained_while_expired_jwts_can_be_exchanged() {
             .ms_since(key.unpublished_at.expect("set"))
     };
     assert_eq!(
-        window(|policy| policy.refresh_by_expired_jwt = RefreshByExpiredJwt::Off(())),
+        window(|policy| policy.refresh_by_expired_jwt = RefreshByExpiredJwt::Off),
         0
     );
     assert_eq!(
@@ -421,7 +421,7 @@ fn key_is_retained_while_expired_jwts_can_be_exchanged() {
         MINUTE
     );
     assert_eq!(
-        window(|policy| policy.refresh_by_expired_jwt = RefreshByExpiredJwt::On(())),
+        window(|policy| policy.refresh_by_expired_jwt = RefreshByExpiredJwt::On),
         30 * DAY
     );
     assert_eq!(
@@ -442,12 +442,9 @@ fn key_is_retained_while_expired_jwts_can_be_exchanged() {
 
 #[test]
 fn number_of_keys_is_limited() {
-    let mut env = setup(|policy| policy.refresh_by_expired_jwt = RefreshByExpiredJwt::Off(()));
+    let mut env = setup(|policy| policy.refresh_by_expired_jwt = RefreshByExpiredJwt::Off);
     for n in 2..KEYS_IN_USE_MAX {
-        assert_eq!(
-            env.rotate(true, &format!("k{n}")).outcome,
-            Outcome::Done(())
-        );
+        assert_eq!(env.rotate(true, &format!("k{n}")).outcome, Outcome::Done);
     }
     assert_eq!(
         expect_rejection(env.rotate(true, "more").outcome),
@@ -456,10 +453,7 @@ fn number_of_keys_is_limited() {
     );
     // An emergency withdrawal succeeds even when the keyring is full.
     let signer = env.keyring().signing().expect("a signer").kid.clone();
-    assert_eq!(
-        env.withdraw(&signer, "emergency").outcome,
-        Outcome::Done(())
-    );
+    assert_eq!(env.withdraw(&signer, "emergency").outcome, Outcome::Done);
     env.advance(DAY);
     env.retire();
     assert_eq!(env.keyring().keys.len(), 2 + INACTIVE_KEYS_MAX);
@@ -467,10 +461,7 @@ fn number_of_keys_is_limited() {
     assert!(env.keyring().get(&signer).is_some());
     for n in 0..100 {
         let next = env.keyring().next().expect("a next key").kid.clone();
-        assert_eq!(
-            env.withdraw(&next, &format!("n{n}")).outcome,
-            Outcome::Done(())
-        );
+        assert_eq!(env.withdraw(&next, &format!("n{n}")).outcome, Outcome::Done);
     }
     assert_eq!(env.keyring().keys.len(), 2 + INACTIVE_KEYS_MAX);
 }
@@ -478,12 +469,12 @@ fn number_of_keys_is_limited() {
 /// With a one-month exchange window, hourly rotation would otherwise need hundreds of keys.
 #[test]
 fn rotation_continues_when_keyring_is_full() {
-    let mut env = setup(|policy| policy.refresh_by_expired_jwt = RefreshByExpiredJwt::On(()));
+    let mut env = setup(|policy| policy.refresh_by_expired_jwt = RefreshByExpiredJwt::On);
     for n in 0..2 * KEYS_IN_USE_MAX {
         env.advance(HOUR);
         assert_eq!(
             env.rotate(true, &format!("k{n}")).outcome,
-            Outcome::Done(()),
+            Outcome::Done,
             "{n}"
         );
     }
@@ -523,14 +514,11 @@ fn retried_rotation_returns_original_outcome() {
     let request = env.request(Command::RotateSigningKey(RotateSigningKey {
         generation: 1,
         force: true,
-        next: key("c", SigningKeyState::Next(())),
+        next: key("c", SigningKeyState::Next),
     }));
     let first = env.apply_request(request.clone());
     let retry = env.apply_request(request);
-    assert_eq!(
-        (retry.outcome, retry.index),
-        (Outcome::Done(()), first.index)
-    );
+    assert_eq!((retry.outcome, retry.index), (Outcome::Done, first.index));
     assert_eq!(env.keyring().generation, 2);
 }
 
@@ -541,7 +529,7 @@ fn withdrawal_is_retained_with_other_revocations() {
     let mut env = setup(|policy| {
         policy.sessions_per_user = Some(SessionLimit {
             max: 1,
-            mode: LimitMode::EvictOldest(()),
+            mode: LimitMode::EvictOldest,
         })
     });
     env.start("ada", 1);

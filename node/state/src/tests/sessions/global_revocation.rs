@@ -165,7 +165,7 @@ fn revoked_sessions_do_not_count_toward_limit() {
     let mut env = TestEnv::with_policy(|policy| {
         policy.sessions_per_user = Some(curfew_model::domain::SessionLimit {
             max: 2,
-            mode: curfew_model::domain::LimitMode::Reject(()),
+            mode: curfew_model::domain::LimitMode::Reject,
         })
     });
     env.start("ann", 1);

@@ -25,7 +25,7 @@ fn setup() -> TestEnv {
     let mut env = TestEnv::with_policy(|policy| {
         policy.sessions_per_user = Some(SessionLimit {
             max: 1,
-            mode: LimitMode::EvictOldest(()),
+            mode: LimitMode::EvictOldest,
         });
     });
     env.run(Command::Start(Start {
@@ -140,7 +140,7 @@ fn impersonation_lasts_at_most_one_hour() {
 #[test]
 fn only_logged_in_user_can_impersonate() {
     let mut env = setup();
-    let not_found = Rejection::SessionNotFound(());
+    let not_found = Rejection::SessionNotFound;
     assert_eq!(expect_rejection(env.run(impersonate(4, 9))), not_found);
     assert_eq!(
         expect_rejection(env.run(impersonate(4, 2))),

@@ -125,7 +125,7 @@ fn rotation_committed_after_step_up_is_rejected() {
     }));
     assert_eq!(
         expect_rejection(env.refresh(delayed)),
-        Rejection::SessionNotFound(())
+        Rejection::SessionNotFound
     );
     assert_eq!(env.session(1).rotation.unwrap().anchor, None);
     assert!(env.is_active(1));

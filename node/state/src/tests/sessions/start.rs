@@ -16,17 +16,17 @@ fn init_must_run_first_and_only_once() {
     let mut env = TestEnv::uninitialized();
     assert_eq!(
         expect_rejection(env.run(Command::Start(start("ann", 1)))),
-        Rejection::WrongPhase(())
+        Rejection::WrongPhase
     );
     assert!(env.state.cluster().is_none());
     let result = env.apply(init(Policy::default()));
     assert_eq!(
         (result.outcome, result.events),
-        (Outcome::Done(()), vec![Event::SigningKeys])
+        (Outcome::Done, vec![Event::SigningKeys])
     );
     assert_eq!(
         expect_rejection(env.run(init(Policy::default()))),
-        Rejection::WrongPhase(())
+        Rejection::WrongPhase
     );
     assert_eq!(env.state.root_key(), Some(&SecretHash([7; 32])));
 }
@@ -107,7 +107,7 @@ fn duplicate_id_or_token_is_rejected() {
     ] {
         assert_eq!(
             expect_rejection(env.run(Command::Start(duplicate))),
-            Rejection::AlreadyInUse(())
+            Rejection::AlreadyInUse
         );
     }
 }
@@ -142,7 +142,7 @@ fn lifetimes_above_cap_are_rejected() {
 
 #[test]
 fn oldest_session_is_evicted_at_the_limit() {
-    let mut env = with_session_limit(2, LimitMode::EvictOldest(()));
+    let mut env = with_session_limit(2, LimitMode::EvictOldest);
     env.start("ann", 1);
     env.start("ann", 2);
     env.start("bob", 9);
@@ -170,7 +170,7 @@ fn oldest_session_is_evicted_at_the_limit() {
 
 #[test]
 fn start_rejected_at_limit_changes_nothing() {
-    let mut env = with_session_limit(1, LimitMode::Reject(()));
+    let mut env = with_session_limit(1, LimitMode::Reject);
     env.start("ann", 1);
     let result = env.apply(Command::Start(start("ann", 2)));
     assert_eq!(expect_rejection(result.outcome), Rejection::SessionLimit(1));
@@ -190,7 +190,7 @@ fn login_after(previous: u8, user: &str, n: u8) -> Start {
 
 #[test]
 fn login_replaces_previous_session_in_same_browser() {
-    for mode in [LimitMode::Reject(()), LimitMode::EvictOldest(())] {
+    for mode in [LimitMode::Reject, LimitMode::EvictOldest] {
         let mut env = with_session_limit(2, mode);
         env.start("ann", 1);
         env.start("ann", 2);
@@ -210,7 +210,7 @@ fn login_replaces_previous_session_in_same_browser() {
 
 #[test]
 fn rejected_login_keeps_previous_session() {
-    let mut env = with_session_limit(1, LimitMode::Reject(()));
+    let mut env = with_session_limit(1, LimitMode::Reject);
     env.start("ann", 1);
     env.start("bob", 2);
     let outcome = env.run(Command::Start(login_after(2, "ann", 3)));
@@ -238,7 +238,7 @@ fn login_revokes_other_applications_session_only_if_allowed() {
 
 #[test]
 fn ended_sessions_do_not_count_toward_limit() {
-    let mut env = with_session_limit(1, LimitMode::Reject(()));
+    let mut env = with_session_limit(1, LimitMode::Reject);
     env.start("ann", 1);
     env.advance(HOUR);
     env.start("ann", 2);
@@ -249,7 +249,7 @@ fn ended_sessions_do_not_count_toward_limit() {
 
 #[test]
 fn limit_ignores_console_sessions() {
-    for mode in [LimitMode::Reject(()), LimitMode::EvictOldest(())] {
+    for mode in [LimitMode::Reject, LimitMode::EvictOldest] {
         let mut env = with_session_limit(1, mode);
         for n in [1, 2] {
             env.run(Command::Start(Start {
@@ -267,7 +267,7 @@ fn limit_ignores_console_sessions() {
             "{mode:?}"
         );
         env.run(Command::Start(start("console:root", 5)));
-        assert_eq!(env.is_active(3), mode == LimitMode::Reject(()), "{mode:?}");
+        assert_eq!(env.is_active(3), mode == LimitMode::Reject, "{mode:?}");
         assert!([1, 2, 4].into_iter().all(|n| env.is_active(n)), "{mode:?}");
     }
 }

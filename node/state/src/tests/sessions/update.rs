@@ -112,7 +112,7 @@ fn new_token_replaces_the_old_one() {
             token: Some(token(2)),
             ..patch(&old)
         }))),
-        Rejection::AlreadyInUse(())
+        Rejection::AlreadyInUse
     );
     env.run(Command::Patch(Patch {
         token: Some(token(8)),
@@ -222,7 +222,7 @@ fn ended_session_cannot_be_changed() {
             session_id: id(9),
             ttl_ms: 1
         }))),
-        Rejection::SessionNotFound(())
+        Rejection::SessionNotFound
     );
 }
 

@@ -24,7 +24,7 @@ fn non_session(key: u8, change: NonSessionChange) -> StoredWrite {
 fn set(value: &str) -> NonSessionChange {
     NonSessionChange::Set(SetValue {
         value: Blob(value.as_bytes().into()),
-        lifetime: RequestedLifetime::Unspecified(()),
+        lifetime: RequestedLifetime::Unspecified,
         must_exist: None,
     })
 }
@@ -35,7 +35,7 @@ fn writes_are_classified_by_disk_use() {
     env.put(GORILLA, LastRead::default(), 1, "ada", "value");
     env.put(GORILLA, LastRead::default(), 2, "bob", "value");
     env.revoke_key(2);
-    env.set_value(3, RequestedLifetime::Unspecified(()));
+    env.set_value(3, RequestedLifetime::Unspecified);
     let store = |key, data| {
         StoredWrite::Store(env.build_put(GORILLA, LastRead::default(), key, "ada", data))
     };
@@ -71,7 +71,7 @@ fn writes_are_classified_by_disk_use() {
         (without_user(false), Minimal),
         (store(1, "less"), Rewrite),
         (non_session(3, set("")), Rewrite),
-        (non_session(3, NonSessionChange::Delete(())), Minimal),
+        (non_session(3, NonSessionChange::Delete), Minimal),
         (non_session(3, NonSessionChange::Expire(Some(1))), Minimal),
         (end_session(1), Minimal),
         (renew(HOUR), Minimal),
@@ -86,7 +86,7 @@ fn writes_are_classified_by_disk_use() {
                 writes: vec![first, write.clone()],
             }))
         };
-        let deletion = non_session(3, NonSessionChange::Delete(()));
+        let deletion = non_session(3, NonSessionChange::Delete);
         assert_eq!(combined_with(deletion), expected, "{write:?}");
         let with_logout = if expected == Growth { Growth } else { Minimal };
         assert_eq!(combined_with(end_session(1)), with_logout, "{write:?}");

@@ -73,13 +73,13 @@ fn ordinary_saves_do_not_record_early_expiry() {
         env.advance(elapsed_ms);
         env.expire_in(&fixed_deadline, remaining_ms);
     }
-    let set_then_expire = env.save_with_ttl(2, "bob", RequestedLifetime::Unspecified(()));
+    let set_then_expire = env.save_with_ttl(2, "bob", RequestedLifetime::Unspecified);
     env.advance(5);
     env.expire_in(&set_then_expire, HOUR);
     assert_eq!(env.early_expiries(), []);
 
     for (pause_ms, ttl_ms, count) in [(5, SECOND, 1), (MINUTE, HOUR, 2)] {
-        let session = env.save_with_ttl(2 + count, "cai", RequestedLifetime::Unspecified(()));
+        let session = env.save_with_ttl(2 + count, "cai", RequestedLifetime::Unspecified);
         env.advance(pause_ms);
         env.expire_in(&session, ttl_ms);
         assert_eq!(env.early_expiries().len(), usize::from(count));
@@ -94,7 +94,7 @@ fn unrecorded_ttl_reduction_is_recorded_on_expiry() {
     (1..9)
         .rev()
         .for_each(|seconds| env.expire_in(&shortened, seconds * SECOND));
-    let set_then_expire = env.save_with_ttl(3, "ada", RequestedLifetime::Unspecified(()));
+    let set_then_expire = env.save_with_ttl(3, "ada", RequestedLifetime::Unspecified);
     env.expire_in(&set_then_expire, MINUTE);
     assert_eq!(env.early_expiries(), []);
 
@@ -125,7 +125,7 @@ fn deleting_anonymous_session_always_records_early_expiry() {
         env.run(Command::EndStoredSession(EndStoredSession {
             token: token(key),
             client_id: "shop".to_owned(),
-            condition: RemoveCondition::Always(()),
+            condition: RemoveCondition::Always,
             revoked_by: "shop".to_owned(),
         }));
     }

@@ -36,7 +36,7 @@ impl TestEnv {
             policy,
             next: None,
         };
-        assert_eq!(self.run(Command::SetPolicy(set)), Outcome::Done(()));
+        assert_eq!(self.run(Command::SetPolicy(set)), Outcome::Done);
     }
 }
 
@@ -69,7 +69,7 @@ fn oversized_write_does_not_evict_anonymous_sessions() {
 fn login_over_user_limit_does_not_evict_anonymous_sessions() {
     for (level, survivors) in SURVIVORS_BY_LEVEL {
         let mut env = cluster_at_level(level, |policy| {
-            let mode = LimitMode::Reject(());
+            let mode = LimitMode::Reject;
             policy.sessions_per_user = Some(SessionLimit { max: 1, mode });
             policy.data_total_max_bytes = 3_000;
         });

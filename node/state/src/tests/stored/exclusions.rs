@@ -30,7 +30,7 @@ pub(crate) fn open_import(restart: bool) -> Command {
 impl TestEnv {
     fn with_anonymous_sessions(count: u8) -> Self {
         let mut env = Self::with_policy(|policy| {
-            let mode = LimitMode::EvictOldest(());
+            let mode = LimitMode::EvictOldest;
             policy.sessions_per_user = Some(SessionLimit { max: 1, mode });
         });
         env.run(Command::RaiseLevel(curfew_model::codec::NEWEST_LEVEL));
@@ -72,7 +72,7 @@ impl TestEnv {
 
     fn import(&mut self, key: u8, user: &str) -> Outcome {
         self.run(Command::StoreSession(StoreSession {
-            condition: PutCondition::Import(()),
+            condition: PutCondition::Import,
             ..self.build_put(EXPRESS, LastRead::default(), key, user, "old")
         }))
     }
@@ -128,7 +128,7 @@ fn revocation_covers_login_imported_as_anonymous() {
     env.run(open_import(false));
     env.revoke_user("ann", None);
     let mut put = env.build_put(EXPRESS, LastRead::default(), 1, "", "old");
-    put.condition = PutCondition::Import(());
+    put.condition = PutCondition::Import;
     put.metadata.origin = Some(ImportOrigin {
         source: 1,
         expires_at: None,
@@ -149,7 +149,7 @@ fn moving_session_does_not_evict_others() {
     env.run(env.reindex_command(&[(1, "ann"), (2, "ann")]));
     env.delete_key(2);
     let mut put = env.build_put(EXPRESS, LastRead::default(), 3, "ann", "data");
-    put.condition = PutCondition::Moved(());
+    put.condition = PutCondition::Moved;
     put.metadata.fields_version = env.state.fields_version("shop");
     env.apply_put(put);
     assert_eq!([1, 3].map(|key| env.lookup(key).is_some()), [true; 2]);
@@ -229,7 +229,7 @@ fn import_is_rejected_after_exclusions_are_pruned() {
         assert_eq!(env.state.tables.exclusions.len(), 0);
         let import_from_source = |env: &mut TestEnv| {
             let mut put = env.build_put(EXPRESS, LastRead::default(), 1, "bob", "old");
-            put.condition = PutCondition::Import(());
+            put.condition = PutCondition::Import;
             put.metadata.origin = Some(curfew_model::domain::ImportOrigin {
                 source: 1,
                 expires_at: None,

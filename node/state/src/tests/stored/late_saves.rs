@@ -8,7 +8,7 @@ impl TestEnv {
     pub(crate) fn delete_key(&mut self, key: u8) {
         self.run(Command::EndStoredSession(EndStoredSession {
             token: token(key),
-            condition: RemoveCondition::Always(()),
+            condition: RemoveCondition::Always,
             client_id: "shop".to_owned(),
             revoked_by: "shop".to_owned(),
         }));

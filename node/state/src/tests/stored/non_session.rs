@@ -36,7 +36,7 @@ impl TestEnv {
 fn value_expires_exactly_at_its_deadline() {
     let mut env = TestEnv::at_newest_level();
     env.set_value(1, RequestedLifetime::Ms(DAY));
-    env.set_value(2, RequestedLifetime::Unspecified(()));
+    env.set_value(2, RequestedLifetime::Unspecified);
     env.advance(DAY - 1);
     env.reload();
     assert!(env.has_value(1));
@@ -55,14 +55,14 @@ fn value_expires_exactly_at_its_deadline() {
 fn bulk_expired_values_stay_expired_after_reload() {
     let mut env = TestEnv::at_newest_level();
     env.set_value(1, RequestedLifetime::Ms(DAY));
-    env.set_value(2, RequestedLifetime::Unspecified(()));
+    env.set_value(2, RequestedLifetime::Unspecified);
     env.state.expire_values_with_ttl();
     env.reload();
     assert_eq!([1, 2].map(|key| env.has_value(key)), [false, true]);
     env.set_value(3, RequestedLifetime::Ms(DAY));
     let encrypted = env
         .state
-        .encrypted_values(EncryptedKind::PlainKey(()), 0, env.now);
+        .encrypted_values(EncryptedKind::PlainKey, 0, env.now);
     assert_eq!(encrypted.values.len(), 2);
     assert_eq!([1, 2, 3].map(|key| env.has_value(key)), [false, true, true]);
     env.state.assert_consistent();

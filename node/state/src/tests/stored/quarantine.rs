@@ -187,7 +187,7 @@ fn quarantine_blocks_anonymous_save_only_if_value_is_unchanged() {
 #[test]
 fn turning_new_key_at_login_off_ends_a_lockout() {
     let mut env = TestEnv::at_newest_level();
-    let writer = SessionWriter::NewKeyAtLogin(());
+    let writer = SessionWriter::NewKeyAtLogin;
     env.read_and_save(writer, "ann");
     env.revoke_key(1);
     assert_eq!(env.read_and_save(writer, "ann"), "old_key");

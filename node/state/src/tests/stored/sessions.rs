@@ -7,9 +7,9 @@ use curfew_model::command::{
 };
 use curfew_model::domain::{Blob, LimitMode, SessionLimit, SessionWriter};
 
-pub(crate) const PHP: SessionWriter = SessionWriter::ReadsBeforeWrite(());
-pub(crate) const EXPRESS: SessionWriter = SessionWriter::NewKeyIfEmpty(());
-pub(crate) const GORILLA: SessionWriter = SessionWriter::Unknown(());
+pub(crate) const PHP: SessionWriter = SessionWriter::ReadsBeforeWrite;
+pub(crate) const EXPRESS: SessionWriter = SessionWriter::NewKeyIfEmpty;
+pub(crate) const GORILLA: SessionWriter = SessionWriter::Unknown;
 
 /// The position of a connection's most recent read of a key.
 #[derive(Clone, Copy, Default, Debug)]
@@ -54,7 +54,7 @@ impl TestEnv {
             lifetime: RequestedLifetime::Ms(DAY),
             data: Blob(data.as_bytes().into()),
             encrypted_key: None,
-            condition: PutCondition::Always(()),
+            condition: PutCondition::Always,
             writer,
             last_read,
             metadata: WriteMetadata::default(),
@@ -187,7 +187,7 @@ fn unknown_framework_can_reuse_revoked_key_after_read() {
 
 #[test]
 fn new_key_at_login_prevents_reuse_of_revoked_key() {
-    let strict = SessionWriter::NewKeyAtLogin(());
+    let strict = SessionWriter::NewKeyAtLogin;
     let mut env = TestEnv::new();
     env.put(strict, LastRead(0), 1, "ann", "old");
     env.revoke_key(1);
@@ -241,7 +241,7 @@ fn late_save_from_evicted_session_does_not_evict_new_login() {
     let mut env = TestEnv::with_policy(|policy| {
         policy.sessions_per_user = Some(SessionLimit {
             max: 1,
-            mode: LimitMode::EvictOldest(()),
+            mode: LimitMode::EvictOldest,
         })
     });
     env.put(EXPRESS, LastRead(0), 1, "ann", "old");
@@ -261,7 +261,7 @@ fn delayed_write_does_not_overwrite_newer_write() {
     env.put(EXPRESS, LastRead(0), 1, "ann", "v2");
     assert_eq!(
         expect_rejection(env.apply_request(request).outcome),
-        Rejection::CommandTooOld(())
+        Rejection::CommandTooOld
     );
     assert_eq!(env.lookup(1), some_session("ann", "v2"));
 }
@@ -428,7 +428,7 @@ fn removed_anonymous_session_leaves_no_tombstone() {
     assert_eq!(env.run(matching_version), Outcome::Count(1));
     assert!(env.state.session_by_token(&token(1)).is_none());
     env.put(EXPRESS, LastRead(0), 2, "ann", "in");
-    let result = env.apply(remove(2, RemoveCondition::Always(())));
+    let result = env.apply(remove(2, RemoveCondition::Always));
     assert_eq!(
         (result.outcome.clone(), published_revocations(&result).len()),
         (Outcome::Count(1), 1)
@@ -440,7 +440,7 @@ fn removed_anonymous_session_leaves_no_tombstone() {
 fn import_skips_revoked_and_locally_modified_sessions() {
     let mut env = TestEnv::new();
     let import = |env: &TestEnv, key, user: &str, data: &str| StoreSession {
-        condition: PutCondition::Import(()),
+        condition: PutCondition::Import,
         ..env.build_put(PHP, LastRead(0), key, user, data)
     };
     for (key, data) in [(1, "a"), (2, "b"), (3, "c")] {
@@ -547,7 +547,7 @@ fn login_replaces_anonymous_session_and_inherits_its_data() {
     };
     assert_eq!(
         expect_rejection(env.run(Command::Start(duplicate))),
-        Rejection::AlreadyInUse(())
+        Rejection::AlreadyInUse
     );
 }
 

@@ -12,7 +12,7 @@ use curfew_model::domain::{Blob, LimitMode, SessionLimit, SessionWriter};
 
 impl TestEnv {
     pub(crate) fn build_write(&self, key: u8, user: &str) -> StoredWrite {
-        let writer = SessionWriter::Unknown(());
+        let writer = SessionWriter::Unknown;
         StoredWrite::Store(self.build_put(writer, LastRead::default(), key, user, "value"))
     }
 
@@ -39,7 +39,7 @@ impl TestEnv {
 pub(crate) fn end_session(key: u8) -> StoredWrite {
     StoredWrite::End(EndStoredSession {
         token: token(key),
-        condition: RemoveCondition::Always(()),
+        condition: RemoveCondition::Always,
         client_id: "shop".to_owned(),
         revoked_by: "shop".to_owned(),
     })
@@ -78,7 +78,7 @@ fn transaction_starts_at_most_one_session() {
 
 #[test]
 fn transaction_that_hits_limit_returns_applied_write_count() {
-    let mode = LimitMode::Reject(());
+    let mode = LimitMode::Reject;
     let mut env = TestEnv::with_policy(|policy| {
         policy.sessions_per_user = Some(SessionLimit { max: 1, mode })
     });
@@ -115,7 +115,7 @@ fn delayed_writes_are_rejected_from_format_level_21() {
             let request = env.request(command);
             env.advance(PUT_AGE_MAX_MS + 1);
             let expected = match level {
-                APPLICATIONS_LEVEL => Outcome::Rejected(Rejection::CommandTooOld(())),
+                APPLICATIONS_LEVEL => Outcome::Rejected(Rejection::CommandTooOld),
                 _ => Outcome::Count(1),
             };
             assert_eq!(env.apply_request(request).outcome, expected);

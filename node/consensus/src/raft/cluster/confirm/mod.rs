@@ -475,7 +475,7 @@ impl ConfirmCoordinator {
         let counts = join_all(peers.map(async |id| {
             let call = self
                 .calls
-                .request(id, PeerRequest::OlderVerifiers(()), COUNT_TIMEOUT_MS);
+                .request(id, PeerRequest::OlderVerifiers, COUNT_TIMEOUT_MS);
             match call.await {
                 Ok(PeerResponse::OlderVerifiers(count)) => Some(count),
                 _ => None,

@@ -130,7 +130,7 @@ async fn initialize_if_needed(
         .propose(random::command_id(), Command::Init(init))
         .await
     {
-        Ok(result) if result.outcome == Outcome::Done(()) => {
+        Ok(result) if result.outcome == Outcome::Done => {
             tracing::info!(target: LOG_TARGET, %cluster, index = result.index, "the cluster is ready")
         }
         Ok(_) => {}
@@ -178,7 +178,7 @@ async fn limit_session_bytes(core: &ClusterCore) {
 
 /// Divides the audit log's capacity by entry kind once all members support that.
 async fn partition_audit_log(core: &ClusterCore) {
-    let command = Command::ShareAuditLog(());
+    let command = Command::ShareAuditLog;
     let is_due = core.local.is_leader() && {
         let state = core.local.view.read();
         state.cluster().is_some() && state.needs_audit_log_sharing()

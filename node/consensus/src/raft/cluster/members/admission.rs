@@ -120,7 +120,7 @@ impl Admission {
         let id = self.choose_node_id(&newcomer.peer);
         let peer = newcomer.peer.clone();
         let api = newcomer.api.clone();
-        let promotion = Promotion::WhenCaughtUp(());
+        let promotion = Promotion::WhenCaughtUp;
         let member = Member {
             peer,
             api,
@@ -218,7 +218,7 @@ fn next_step(voters: usize, learners: &[Learner]) -> AdmissionStep {
         .collect();
     match ready.as_slice() {
         [] => AdmissionStep::None,
-        [learner] if voters == 1 && learner.promotion == Promotion::WhenCaughtUp(()) => {
+        [learner] if voters == 1 && learner.promotion == Promotion::WhenCaughtUp => {
             AdmissionStep::Wait(learner.id)
         }
         [_] if voters == 1 => AdmissionStep::None,
@@ -259,9 +259,7 @@ impl LearnerPromoter {
         };
         let voters: BTreeSet<NodeId> = membership.voter_ids().collect();
         let invited: Vec<(NodeId, Member)> = (membership.nodes())
-            .filter(|(id, member)| {
-                !voters.contains(id) && member.promotion != Promotion::Manual(())
-            })
+            .filter(|(id, member)| !voters.contains(id) && member.promotion != Promotion::Manual)
             .map(|(id, member)| (*id, member.clone()))
             .collect();
         self.progress
@@ -288,7 +286,7 @@ impl LearnerPromoter {
             });
             let is_receiving_snapshot = self.local.snapshot_receivers.contains(*id, now);
             if !has_caught_up
-                && member.promotion == Promotion::WhenCaughtUp(())
+                && member.promotion == Promotion::WhenCaughtUp
                 && self
                     .progress
                     .is_stuck(*id, matched, is_receiving_snapshot, now)
@@ -325,7 +323,7 @@ impl LearnerPromoter {
                     return;
                 };
                 let waiting = Member {
-                    promotion: Promotion::WithNextLearner(()),
+                    promotion: Promotion::WithNextLearner,
                     ..member
                 };
                 log_if_failed(
@@ -373,8 +371,8 @@ mod tests {
 
     #[test]
     fn second_node_is_promoted_only_together_with_third() {
-        let new = Promotion::WhenCaughtUp(());
-        let waiting = Promotion::WithNextLearner(());
+        let new = Promotion::WhenCaughtUp;
+        let waiting = Promotion::WithNextLearner;
         assert_eq!(next_step(1, &[learner(2, new, false)]), AdmissionStep::None);
         assert_eq!(
             next_step(1, &[learner(2, new, true)]),

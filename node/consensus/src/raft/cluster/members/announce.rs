@@ -355,7 +355,7 @@ impl Announcer {
             .filter(|address| **address != settings.advertised.peer)
             .map(|address| async move {
                 if let Ok(connection) =
-                    dial(&self.local, None, address, ConnectionKind::Calls(())).await
+                    dial(&self.local, None, address, ConnectionKind::Calls).await
                 {
                     self.local.record_address(connection.hello.node_id, address);
                 }

@@ -215,7 +215,7 @@ async fn try_form_cluster(local: &LocalNode) -> Result<(), InitError> {
 /// Returns `None` if an operator has yet to add it.
 async fn query_join_status(local: &LocalNode) -> Option<String> {
     for address in &local.settings.join {
-        match dial(local, None, address, ConnectionKind::Calls(())).await {
+        match dial(local, None, address, ConnectionKind::Calls).await {
             Ok(member)
                 if member
                     .hello
@@ -256,13 +256,7 @@ async fn check_peers(local: &LocalNode) -> Result<BTreeMap<NodeId, Hello>, InitE
     let probes = others.map(|peer| async move {
         (
             peer,
-            dial(
-                local,
-                Some(peer.node_id),
-                &peer.peer,
-                ConnectionKind::Calls(()),
-            )
-            .await,
+            dial(local, Some(peer.node_id), &peer.peer, ConnectionKind::Calls).await,
         )
     });
     let mut hellos = BTreeMap::new();
@@ -449,7 +443,7 @@ mod tests {
             &member.cluster.0.local,
             None,
             &wiped.peer,
-            ConnectionKind::Calls(()),
+            ConnectionKind::Calls,
         )
         .await;
         wait_for("the node reports the existing cluster", || {

@@ -120,7 +120,7 @@ impl MembershipManager {
             &self.local,
             Some(learner.node_id),
             &learner.peer,
-            ConnectionKind::Calls(()),
+            ConnectionKind::Calls,
         )
         .await;
         let hello = connection
@@ -663,7 +663,7 @@ mod tests {
         let local = &leader.cluster.0.local;
         leader.add_learner(&learner).await;
         let invited = Member {
-            promotion: Promotion::WithNextLearner(()),
+            promotion: Promotion::WithNextLearner,
             ..local.member(2).expect("a member")
         };
         let change = ChangeMembers::SetNodes([(2, invited)].into());
@@ -673,12 +673,12 @@ mod tests {
             .expect("membership change failed");
         let promotion = || local.member(2).map(|member| member.promotion);
         wait_for("node 2 is awaiting promotion", || {
-            promotion() == Some(Promotion::WithNextLearner(()))
+            promotion() == Some(Promotion::WithNextLearner)
         })
         .await;
         change_membership(|| cluster.demote(2)).await;
         wait_for("node 2 requires manual promotion", || {
-            promotion() == Some(Promotion::Manual(()))
+            promotion() == Some(Promotion::Manual)
         })
         .await;
     }
@@ -900,7 +900,7 @@ mod tests {
             api: longest.clone(),
             store_uuid: StoreUuid([255; 16]),
             key,
-            promotion: Promotion::WithNextLearner(()),
+            promotion: Promotion::WithNextLearner,
         };
         assert!(
             check_addresses(&longest, &longest).is_ok()

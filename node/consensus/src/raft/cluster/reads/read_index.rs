@@ -146,7 +146,7 @@ impl ReadIndexRounds {
         let (_, id) = nearest.filter(|(ms, _)| *ms > 0)?;
         match self
             .calls
-            .request(id, PeerRequest::Ping(()), REQUEST_TIMEOUT_MS)
+            .request(id, PeerRequest::Ping, REQUEST_TIMEOUT_MS)
             .await
         {
             Ok(PeerResponse::Pong(pong)) => self.pair_read_index(id, pong.vote).await,
@@ -358,7 +358,7 @@ impl ReadIndexRounds {
         }
         let state = match self
             .calls
-            .request(leader, PeerRequest::LeaderState(()), REQUEST_TIMEOUT_MS)
+            .request(leader, PeerRequest::LeaderState, REQUEST_TIMEOUT_MS)
             .await
         {
             Ok(PeerResponse::LeaderState(state)) => state,

@@ -179,7 +179,7 @@ impl StatusReporter {
                 self.calls
                     .request(member.node_id, request, MEMBERS_TIMEOUT_MS)
             };
-            match join(send(PeerRequest::Info(())), send(PeerRequest::Health(()))).await {
+            match join(send(PeerRequest::Info), send(PeerRequest::Health)).await {
                 (Ok(PeerResponse::Info(info)), Ok(PeerResponse::Health(health))) => {
                     (Some(info), health)
                 }

@@ -15,7 +15,7 @@ use std::time::Duration;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpListener, TcpStream};
 
-const CALLS: ConnectionKind = ConnectionKind::Calls(());
+const CALLS: ConnectionKind = ConnectionKind::Calls;
 const ROUND_TRIP: Duration = Duration::from_millis(400);
 
 /// Proxies one connection, delaying each response.

@@ -126,7 +126,7 @@ impl Writes {
             if let Some(pending) = &mut pending
                 && let ProposalResult::Applied((
                     index,
-                    Outcome::Rejected(Rejection::SequenceIdClosed(())),
+                    Outcome::Rejected(Rejection::SequenceIdClosed),
                 )) = attempt.result
             {
                 let Some(original) = self.original_outcome(pending, index, deadline).await? else {
@@ -142,7 +142,7 @@ impl Writes {
                 ProposalResult::Applied((index, Outcome::Rejected(_))) => ("refused", Some(*index)),
                 ProposalResult::Applied((index, _)) => ("done", Some(*index)),
                 ProposalResult::NotApplied(_) => ("not done", None),
-                ProposalResult::Unknown(()) => ("unknown", None),
+                ProposalResult::Unknown => ("unknown", None),
             };
             spans::record_attempt(span.as_ref(), result, index);
             match attempt.result {
@@ -150,10 +150,9 @@ impl Writes {
                 // behind the leader's. The rejection is itself a log entry, and applying it
                 // corrects the time. The write keeps its original age, because a newer write may
                 // have overtaken it.
-                ProposalResult::Applied((
-                    index,
-                    Outcome::Rejected(Rejection::CommandTooOld(())),
-                )) if !is_restamped && !maybe_applied && !leader_deadline.has_passed() => {
+                ProposalResult::Applied((index, Outcome::Rejected(Rejection::CommandTooOld)))
+                    if !is_restamped && !maybe_applied && !leader_deadline.has_passed() =>
+                {
                     is_restamped = true;
                     if timeout_at(leader_deadline, self.applied.wait_for(index))
                         .await
@@ -220,7 +219,7 @@ impl Writes {
                     return Err(self.no_leader_error().into());
                 }
                 ProposalResult::NotApplied(_) => {}
-                ProposalResult::Unknown(()) => maybe_applied = true,
+                ProposalResult::Unknown => maybe_applied = true,
             }
             if deadline.has_passed() {
                 return Err(if maybe_applied {
@@ -375,7 +374,7 @@ impl Writes {
             results.push(match write {
                 Some(result) => timeout_at(deadline, result)
                     .await
-                    .map_or(ProposalResult::Unknown(()), |attempt| attempt.result),
+                    .map_or(ProposalResult::Unknown, |attempt| attempt.result),
                 None => ProposalResult::NotApplied(NOT_APPLIED_OVERLOADED),
             });
         }

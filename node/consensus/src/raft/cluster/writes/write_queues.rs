@@ -135,7 +135,7 @@ impl WriteQueue {
         }
         Some(receiver.map(|result| {
             result.map_or(
-                ProposalResult::Unknown(()).into(),
+                ProposalResult::Unknown.into(),
                 |(attempt, _delivery_guard)| attempt,
             )
         }))
@@ -298,7 +298,7 @@ async fn send_results(
                 ProposalResult::Applied((response.response.0, response.response.1))
             }
             Some(Ok(Err(error))) => classify_write_error(&error),
-            Some(Err(_)) | None => ProposalResult::Unknown(()),
+            Some(Err(_)) | None => ProposalResult::Unknown,
         };
         reply.send(result);
     }
@@ -307,7 +307,7 @@ async fn send_results(
 /// A discarded entry may still have been committed, so its result is unknown.
 fn classify_write_error(error: &ClientWriteError<TypeConfig>) -> ProposalResult {
     match error {
-        ClientWriteError::LogEntryDiscarded(_) => ProposalResult::Unknown(()),
+        ClientWriteError::LogEntryDiscarded(_) => ProposalResult::Unknown,
         ClientWriteError::ForwardToLeader(_) => ProposalResult::NotApplied(NOT_APPLIED_NO_LEADER),
         ClientWriteError::ChangeMembershipError(_) | ClientWriteError::PreconditionFailed(_) => {
             ProposalResult::NotApplied(NOT_APPLIED_OVERLOADED)
@@ -354,13 +354,13 @@ async fn forward(
                 not_applied(NOT_APPLIED_REMOVED)
             }
             Ok(_) | Err(PeerCallError::NotSent(..)) => not_applied(NOT_APPLIED_NO_LEADER),
-            Err(PeerCallError::NoResponse(_)) => repeat_result(ProposalResult::Unknown(())),
+            Err(PeerCallError::NoResponse(_)) => repeat_result(ProposalResult::Unknown),
         },
         _ => not_applied(NOT_APPLIED_NO_LEADER),
     };
     let mut results = results.into_iter();
     for reply in replies {
-        let result = results.next().unwrap_or(ProposalResult::Unknown(()));
+        let result = results.next().unwrap_or(ProposalResult::Unknown);
         reply.send(AttemptResult {
             result,
             lease_bound_ms,
@@ -458,7 +458,7 @@ mod tests {
             })
         };
         let old = request(Command::Note(1));
-        let new = request(Command::ShareAuditLog(()));
+        let new = request(Command::ShareAuditLog);
         assert!(is_readable(&old, 13) && is_readable(&new, 14) && !is_readable(&new, 13));
     }
 
@@ -484,7 +484,7 @@ mod tests {
         let results = futures::stream::unfold((), |()| async { None });
         send_results(results.boxed(), waiting.take_batch(&mut writes).1).await;
         for outcome in outcomes {
-            assert!(matches!(outcome.await.result, ProposalResult::Unknown(())));
+            assert!(matches!(outcome.await.result, ProposalResult::Unknown));
         }
     }
 }

@@ -289,7 +289,7 @@ async fn respond(
         .await?;
     let identity = local_identity(local, required_secrets);
     match check_peer(local, &identity, &peer_hello, &proof.required_secrets).await {
-        Ok(()) => send(&mut frames, &HandshakeResult::Accepted(())).await?,
+        Ok(()) => send(&mut frames, &HandshakeResult::Accepted).await?,
         Err(reason) => {
             send(&mut frames, &HandshakeResult::Rejected(reason.clone())).await?;
             return Err(WireError::Rejected(reason));
@@ -684,7 +684,7 @@ mod tests {
             protocol: PROTOCOL,
             oldest_protocol: OLDEST_PROTOCOL,
             release: "0.2.0".to_owned(),
-            connection_kind: ConnectionKind::Calls(()),
+            connection_kind: ConnectionKind::Calls,
             cluster: Some(CLUSTER),
             node_id: 2,
             store_uuid: DISK_2,

@@ -55,7 +55,7 @@ tagged! {
         1 => Proof([u8; 32]),
         2 => Rejected(String),
         /// The member does not know the invitation; another member may.
-        3 => Unknown(()),
+        3 => Unknown,
     }
 }
 
@@ -140,7 +140,7 @@ pub(crate) async fn authenticate(
         .invitation(invitation)
         .map(|invitation| invitation.hash)
     else {
-        return send(&mut frames, &JoinResponse::Unknown(()))
+        return send(&mut frames, &JoinResponse::Unknown)
             .await
             .map(|()| None);
     };
@@ -418,7 +418,7 @@ async fn request_admission(
     };
     match with_timeout(HANDSHAKE_TIMEOUT_MS, exchange).await? {
         JoinResponse::Rejected(reason) => return Ok(JoinOutcome::Rejected(reason)),
-        JoinResponse::Unknown(()) => return Ok(JoinOutcome::UnknownInvitation),
+        JoinResponse::Unknown => return Ok(JoinOutcome::UnknownInvitation),
         JoinResponse::Proof(proof) => {
             let key = hmac::Key::new(hmac::HMAC_SHA256, &code.hash().0);
             if hmac::verify(&key, &[PROOF_LABEL, &binding].concat(), &proof).is_err() {

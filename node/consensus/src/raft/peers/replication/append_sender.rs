@@ -76,7 +76,7 @@ impl AppendSender {
 
     async fn connect(&mut self, address: &str) -> Result<&mut Link, WireError> {
         if self.link.is_none() {
-            let kind = ConnectionKind::Appends(());
+            let kind = ConnectionKind::Appends;
             let frames = match self.local.spare_connections.take(self.target) {
                 Some(spare) => spare,
                 None => dial_member(&self.local, self.target, address, kind).await?,

@@ -60,7 +60,7 @@ async fn download(
     // The sender decides when to retry. This timeout only removes the draft if the sender vanishes.
     let stall_ms = backoff_ms(STALL_TIMEOUT_MS, u32::MAX);
     loop {
-        link.queue(&SnapshotResponse::Continue(()))?;
+        link.queue(&SnapshotResponse::Continue)?;
         let SnapshotChunk {
             offset,
             bytes,
@@ -143,7 +143,7 @@ mod tests {
         for is_repeated in [true, false] {
             let mut meta = installed.meta().clone();
             meta.last.as_mut().unwrap().index += u64::from(!is_repeated);
-            let frames = dial_member(local, 2, &address, ConnectionKind::Snapshot(())).await;
+            let frames = dial_member(local, 2, &address, ConnectionKind::Snapshot).await;
             let mut link = Link::new(frames.unwrap(), PROTOCOL);
             link.queue(&SnapshotOffer {
                 vote,

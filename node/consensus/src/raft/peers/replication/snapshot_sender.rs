@@ -54,7 +54,7 @@ impl SnapshotSender {
         file: &SnapshotFile,
     ) -> Result<Vote, WireError> {
         let target = self.target;
-        let kind = ConnectionKind::Snapshot(());
+        let kind = ConnectionKind::Snapshot;
         let peer = dial(&self.local, Some(target), address, kind).await?;
         let link = Link::new(peer.frames, peer.hello.protocol.min(self.local.protocol()));
         let result = self.transfer(link, vote, file).await;
@@ -93,7 +93,7 @@ impl SnapshotSender {
             match link.receive(Some(stall_ms)).await? {
                 SnapshotResponse::Installed(vote) => return Ok(vote),
                 SnapshotResponse::Failed(reason) => return Err(WireError::Rejected(reason)),
-                SnapshotResponse::Continue(()) => {}
+                SnapshotResponse::Continue => {}
             }
             if offset == 0 {
                 link.keep_alive(self.verify(file)).await?;

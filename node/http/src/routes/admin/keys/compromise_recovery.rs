@@ -341,7 +341,7 @@ async fn find_exposed_sessions(call: &Call) -> Result<Option<ExposedSessions>, P
         let read_page = |from| {
             scan.view
                 .read()
-                .encrypted_values(EncryptedKind::ShownSecret(()), from, now)
+                .encrypted_values(EncryptedKind::ShownSecret, from, now)
         };
         let cached_token_revs: BTreeSet<_> = rewrap::values(read_page)
             .filter_map(|value| value.session)
@@ -373,7 +373,7 @@ async fn find_exposed_sessions(call: &Call) -> Result<Option<ExposedSessions>, P
         let read_page = |from| {
             scan.view
                 .read()
-                .encrypted_values(EncryptedKind::SessionKey(()), from, now)
+                .encrypted_values(EncryptedKind::SessionKey, from, now)
         };
         let any_exposed = counts.total() > 0 || rewrap::values(read_page).next().is_some();
         any_exposed.then_some(ExposedSessions {

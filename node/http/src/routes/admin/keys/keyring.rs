@@ -310,7 +310,7 @@ impl KeyringShape {
 
 impl SigningKey {
     fn from_record(key: &SigningKeyRecord, next_signs_from: Option<Timestamp>) -> Self {
-        let is_next = matches!(key.state, SigningKeyState::Next(()));
+        let is_next = matches!(key.state, SigningKeyState::Next);
         Self {
             kid: key.kid.clone(),
             alg: key.alg.name().to_owned(),

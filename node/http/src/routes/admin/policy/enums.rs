@@ -90,8 +90,8 @@ pub enum ExchangeName {
 impl From<Exchange> for RefreshByExpiredJwt {
     fn from(exchange: Exchange) -> Self {
         match exchange {
-            Exchange::Named(ExchangeName::Off) => Self::Off(()),
-            Exchange::Named(ExchangeName::On) => Self::On(()),
+            Exchange::Named(ExchangeName::Off) => Self::Off,
+            Exchange::Named(ExchangeName::On) => Self::On,
             Exchange::Named(ExchangeName::Within) => Self::Within(None),
             Exchange::Within { within_seconds } => {
                 Self::Within(Some(within_seconds.saturating_mul(1000)))
@@ -103,8 +103,8 @@ impl From<Exchange> for RefreshByExpiredJwt {
 impl From<RefreshByExpiredJwt> for Exchange {
     fn from(rule: RefreshByExpiredJwt) -> Self {
         match rule {
-            RefreshByExpiredJwt::Off(()) => Self::Named(ExchangeName::Off),
-            RefreshByExpiredJwt::On(()) => Self::Named(ExchangeName::On),
+            RefreshByExpiredJwt::Off => Self::Named(ExchangeName::Off),
+            RefreshByExpiredJwt::On => Self::Named(ExchangeName::On),
             RefreshByExpiredJwt::Within(None) => Self::Named(ExchangeName::Within),
             RefreshByExpiredJwt::Within(Some(ms)) => Self::Within {
                 within_seconds: ms / 1000,

@@ -269,7 +269,7 @@ mod tests {
     fn omitted_settings_are_unchanged() {
         let limit = Some(SessionLimit {
             max: 5,
-            mode: LimitMode::Reject(()),
+            mode: LimitMode::Reject,
         });
         let current = Policy {
             sessions_per_user: limit,
@@ -291,7 +291,7 @@ mod tests {
                 jwt_ttl_seconds: 60,
                 sessions_per_user: Some(SessionLimit {
                     max: 7,
-                    mode: LimitMode::Reject(())
+                    mode: LimitMode::Reject
                 }),
                 ..current.clone()
             }
@@ -378,7 +378,7 @@ mod tests {
             sessions_max: 10,
             sessions_per_user: Some(SessionLimit {
                 max: 2,
-                mode: LimitMode::Reject(()),
+                mode: LimitMode::Reject,
             }),
             acr: AcrTable {
                 aal2: vec![vec!["x".to_owned()]],
@@ -386,7 +386,7 @@ mod tests {
             },
             key_lead_ms: 60_000,
             key_rotation_ms: 120_000,
-            jwt_alg: Alg::EdDsa(()),
+            jwt_alg: Alg::EdDsa,
             idempotency_retention_ms: 600_000,
             ..Policy::default()
         };

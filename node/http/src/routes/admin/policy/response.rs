@@ -168,7 +168,7 @@ mod tests {
         let response = json!(PolicyAnswer::new(
             &ActivePolicy::initial(Policy::default(), Timestamp(1_000)),
             "https://id.example",
-            JwtTyp::AccessToken(()),
+            JwtTyp::AccessToken,
             AuditLimits {
                 entries_max: 100_000,
                 retention_seconds: None
