@@ -63,10 +63,10 @@ fn table_sync_waits_for_all_earlier_writes() {
     .unwrap();
     let pending_sync = store.tables.sync();
     pin_mut!(pending_sync);
-    assert!(synced.as_mut().now_or_never().is_none());
+    assert!(pending_sync.as_mut().now_or_never().is_none());
     gate.set_closed(false);
     assert_eq!(
-        block_on(synced).unwrap(),
+        block_on(pending_sync).unwrap(),
         Some(log_pos(9)),
         "sync returned before the queued changes were durable"
     );
@@ -99,10 +99,10 @@ fn table_sync_fails_when_the_log_fails() {
     block_on(store.tables.write(log_pos(2), None, Vec::new())).unwrap();
     let pending_sync = store.tables.sync();
     pin_mut!(pending_sync);
-    assert!(synced.as_mut().now_or_never().is_none());
+    assert!(pending_sync.as_mut().now_or_never().is_none());
     gate.inject_failure();
     gate.set_closed(false);
-    assert!(block_on(synced).is_err());
+    assert!(block_on(pending_sync).is_err());
 }
 
 #[test]
