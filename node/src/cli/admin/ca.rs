@@ -2,7 +2,7 @@
 
 use crate::cli::Console;
 use crate::cli::args::TargetArgs;
-use crate::cli::args::ca_args::CaCommand;
+use crate::cli::args::ca::CaCommand;
 use crate::cli::client::http::NodeClient;
 use crate::cli::error::CliError;
 use crate::cli::terminal::prompt;

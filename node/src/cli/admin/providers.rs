@@ -2,7 +2,7 @@
 
 use crate::cli::Console;
 use crate::cli::args::ProvidersArgs;
-use crate::cli::args::provider_args::{AddProviderArgs, ProvidersCommand};
+use crate::cli::args::providers::{AddProviderArgs, ProvidersCommand};
 use crate::cli::client::http::{NodeClient, encode_segment};
 use crate::cli::error::CliError;
 use crate::cli::terminal::render::{self, clean, format_value};

@@ -4,7 +4,7 @@ use super::api_keys::KeyOutput;
 use super::providers::{attempt_rows, join_paragraphs};
 use crate::cli::Console;
 use crate::cli::args::WebhooksArgs;
-use crate::cli::args::provider_args::{HeaderArgs, WebhooksCommand};
+use crate::cli::args::providers::{HeaderArgs, WebhooksCommand};
 use crate::cli::client::http::{NodeClient, NodeResponse, encode_segment};
 use crate::cli::client::target::read_text;
 use crate::cli::error::CliError;

@@ -1,7 +1,7 @@
 //! Adds command groups, aliases, and examples to the command tree that clap derives from [`Args`].
 //! Parsing, `--help`, shell completions, and man pages all use the resulting [`command`].
 
-use super::Args;
+use super::command::Args;
 use clap::{Command, CommandFactory as _, FromArgMatches as _};
 use std::ffi::OsString;
 

@@ -1,6 +1,6 @@
 //! Resolves the nodes that the `curfew bench` arguments specify.
 
-use crate::cli::args::bench_args::RevocationArgs;
+use crate::cli::args::bench::RevocationArgs;
 use crate::cli::client::target::{ListenerUrl, TargetResolver};
 use crate::cli::error::CliError;
 
@@ -21,9 +21,7 @@ impl RevocationArgs {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::cli::args::bench_args::{
-        BenchArgs, BenchCommand, DEFAULT_JSON_FILE, DEFAULT_SVG_FILE,
-    };
+    use crate::cli::args::bench::{BenchArgs, BenchCommand, DEFAULT_JSON_FILE, DEFAULT_SVG_FILE};
     use clap::Parser;
 
     #[derive(Debug, Parser)]

@@ -20,7 +20,7 @@ mod verifier_pool;
 mod verifier_under_test;
 
 use super::Console;
-use super::args::bench_args::{BenchArgs, BenchCommand, RevocationArgs};
+use super::args::bench::{BenchArgs, BenchCommand, RevocationArgs};
 use super::client::http::NodeClient;
 use super::client::target::ListenerUrl;
 use super::error::CliError;

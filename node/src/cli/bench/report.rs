@@ -4,7 +4,7 @@ use super::chart::{Panel, render};
 use super::histogram::{Bucket, Histogram, Summary};
 use super::load::LoadStats;
 use super::measurements::Measurements;
-use crate::cli::args::bench_args::RevocationArgs;
+use crate::cli::args::bench::RevocationArgs;
 use crate::cli::terminal::render;
 use serde_json::{Value, json};
 

@@ -12,7 +12,7 @@ mod probe;
 mod tests;
 
 use super::Console;
-use super::args::doctor_args::DoctorArgs;
+use super::args::doctor::DoctorArgs;
 use super::args::shell_quote;
 use super::client::http::NodeClient;
 use super::client::target::{ListenerUrl, TargetResolver, read_text_detecting_bom};

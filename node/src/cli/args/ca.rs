@@ -1,6 +1,15 @@
-//! The subcommands of `curfew ca`.
+//! The arguments of `curfew ca`.
 
-use clap::Subcommand;
+use super::common::TargetArgs;
+use clap::{Args, Subcommand};
+
+#[derive(Debug, Args)]
+pub(crate) struct CaArgs {
+    #[command(flatten)]
+    pub(crate) target: TargetArgs,
+    #[command(subcommand)]
+    pub(crate) command: CaCommand,
+}
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum CaCommand {

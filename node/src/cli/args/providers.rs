@@ -1,8 +1,25 @@
-//! The subcommands of `curfew providers` and `curfew webhooks`.
+//! The arguments of `curfew providers` and `curfew webhooks`.
 
+use super::common::TargetArgs;
 use clap::{Args, Subcommand};
 use curfew_server::config::Interval;
 use std::path::PathBuf;
+
+#[derive(Debug, Args)]
+pub(crate) struct ProvidersArgs {
+    #[command(flatten)]
+    pub(crate) target: TargetArgs,
+    #[command(subcommand)]
+    pub(crate) command: ProvidersCommand,
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct WebhooksArgs {
+    #[command(flatten)]
+    pub(crate) target: TargetArgs,
+    #[command(subcommand)]
+    pub(crate) command: WebhooksCommand,
+}
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum ProvidersCommand {

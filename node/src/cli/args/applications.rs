@@ -1,0 +1,126 @@
+//! The arguments of `curfew applications`.
+
+use super::common::{KeyOutputArgs, TargetArgs, parse_seconds};
+use clap::{Args, Subcommand};
+
+#[derive(Debug, Args)]
+pub(crate) struct ApplicationsArgs {
+    #[command(flatten)]
+    pub(crate) target: TargetArgs,
+    #[command(subcommand)]
+    pub(crate) command: ApplicationsCommand,
+}
+
+#[derive(Debug, Subcommand)]
+pub(crate) enum ApplicationsCommand {
+    /// Add an application and print its environment variables
+    ///
+    /// The application gets its own sessions, user IDs, and audience. Its API key is shown only
+    /// once.
+    Add(AddApplicationArgs),
+    /// List the applications
+    List,
+    /// Show an application and its environment variables
+    ///
+    /// Also lists the API keys that can access the application. The variables don't include the API
+    /// key.
+    Show {
+        /// Application name
+        name: String,
+    },
+    /// Show or configure how stored sessions are interpreted
+    ///
+    /// Shows the keys and field names in an application's stored sessions. Use the flags to specify
+    /// which fields identify the user and the device, and which keys aren't sessions.
+    Fields(FieldsArgs),
+    /// Remove an application that has no API keys and no active sessions
+    Remove {
+        /// Application name
+        name: String,
+    },
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct FieldsArgs {
+    /// Application name
+    pub(crate) name: String,
+    /// Path of the user ID, such as userId or passport.user.id. Can be repeated. Replaces the
+    /// previous paths, including for sessions that are already stored
+    #[arg(long, value_name = "PATH")]
+    pub(crate) user: Vec<String>,
+    /// Path of the browser's User-Agent
+    #[arg(long, value_name = "PATH")]
+    pub(crate) browser: Vec<String>,
+    /// Path of the browser's IP address
+    #[arg(long, value_name = "PATH")]
+    pub(crate) address: Vec<String>,
+    /// Remove all paths except those given in this command
+    #[arg(long)]
+    pub(crate) clear: bool,
+    #[command(flatten)]
+    pub(crate) keys: KeyRuleArgs,
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct KeyRuleArgs {
+    /// Pattern that matches non-session keys, such as 'lock:*'. Can be repeated. Replaces the
+    /// previous patterns and exceptions, including for keys that are already stored
+    #[arg(long, value_name = "PATTERN")]
+    pub(crate) plain: Vec<String>,
+    /// Pattern of keys that are sessions even though they match --plain
+    #[arg(long, value_name = "PATTERN", requires = "plain")]
+    pub(crate) except: Vec<String>,
+    /// Remove all patterns, so that every key is a session
+    #[arg(long, conflicts_with = "plain")]
+    pub(crate) clear_plain: bool,
+    /// Treat sessions that match --plain and have a user as logins: revoke them and discard their
+    /// values
+    #[arg(long, requires = "plain")]
+    pub(crate) end_logins: bool,
+    /// Storage quota for non-session keys in MiB (initially 64)
+    #[arg(long, value_name = "N")]
+    pub(crate) quota_mib: Option<u32>,
+    /// Declare that the application assigns a new session ID at each login. Use =false to turn this
+    /// off
+    #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
+    pub(crate) new_key_at_login: Option<bool>,
+    /// Block a login from returning under the same session ID for this long after it ends, such as
+    /// 2s. Use 0 to turn this off
+    #[arg(long, value_name = "DURATION", value_parser = parse_milliseconds)]
+    pub(crate) quarantine: Option<u64>,
+    /// Skip the confirmation prompt when logins become non-session keys or non-session keys become
+    /// sessions
+    #[arg(long)]
+    pub(crate) yes: bool,
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct AddApplicationArgs {
+    /// Application name, which becomes the client_id of its sessions
+    pub(crate) name: String,
+    /// Audience of the application's JWTs [default: the application name]
+    #[arg(long)]
+    pub(crate) audience: Option<String>,
+    /// Existing application in which the same user ID refers to the same person. Logging a user out
+    /// everywhere then covers both applications
+    #[arg(long, value_name = "APPLICATION")]
+    pub(crate) share_users_with: Option<String>,
+    /// Declare that the application assigns a new session ID at each login. Applies only to the
+    /// Redis-compatible endpoint
+    #[arg(long)]
+    pub(crate) new_key_at_login: bool,
+    #[command(flatten)]
+    pub(crate) output: KeyOutputArgs,
+}
+
+/// Parses a duration into milliseconds. Unlike [`parse_seconds`], also accepts zero and `ms`.
+fn parse_milliseconds(text: &str) -> Result<u64, &'static str> {
+    let ms = match text.strip_suffix("ms") {
+        Some(number) => number.parse().ok(),
+        None if matches!(text, "0" | "0s") => Some(0),
+        None => parse_seconds(text)
+            .ok()
+            .map(|seconds| seconds.saturating_mul(1_000)),
+    };
+    ms.ok_or("expected a whole number followed by ms, s, or m, such as 2s")
+}
