@@ -13,6 +13,6 @@ mod wait;
 pub use ports::{connect, free_address, free_ports};
 pub use process::{Process, clean_command};
 pub use serve::ServeProcess;
-pub use skip::{is_skip_forbidden, read_wycheproof_vectors, skip, skip_unless_installed};
+pub use skip::{is_skip_forbidden, skip, skip_unless_installed};
 pub use threads::run_concurrently;
 pub use wait::{Condition, DEADLINE, retry_until_ok, retry_with_timeout, wait_until};

@@ -4,9 +4,8 @@
 //! `CURFEW_FORBID_SKIPS=1`, as in CI, it fails the test instead. The scripts and the tests in
 //! `clients/` honor the same variable.
 
-use std::io::{ErrorKind, Write as _};
+use std::io::Write as _;
 use std::panic::Location;
-use std::path::PathBuf;
 use std::process::Command;
 
 const FORBID_SKIPS_VAR: &str = "CURFEW_FORBID_SKIPS";
@@ -21,7 +20,14 @@ pub fn skip(reason: &str) {
         !is_skip_forbidden(),
         "this test cannot run, and {FORBID_SKIPS_VAR} forbids a skip: {reason}"
     );
-    print_skip(reason);
+    let thread = std::thread::current();
+    let location = Location::caller();
+    let test = thread.name().unwrap_or("a test");
+    let line = format!("SKIPPED {test} ({}): {reason}\n", location.file());
+    // Avoid `eprintln!`, whose output the test runner hides when the test passes.
+    std::io::stderr()
+        .write_all(line.as_bytes())
+        .expect("stderr is writable");
 }
 
 /// Calls [`skip`] and returns `true` if one of these programs is not installed.
@@ -39,48 +45,6 @@ pub fn skip_unless_installed(programs: &[&str]) -> bool {
 #[must_use]
 pub fn is_skip_forbidden() -> bool {
     std::env::var_os(FORBID_SKIPS_VAR).is_some_and(|value| !value.is_empty())
-}
-
-/// Reads a Wycheproof test vector file from `wycheproof/` in `CURFEW_VECTORS`, which defaults to
-/// `../shared/vectors` next to the repository. Returns `None` if that directory does not exist.
-/// This is the only skip that CI allows, because the vectors are not in the repository.
-///
-/// # Panics
-/// If the file cannot be read even though the directory exists or the variable is set.
-#[must_use]
-#[track_caller]
-pub fn read_wycheproof_vectors(file: &str) -> Option<Vec<u8>> {
-    let custom_dir = std::env::var_os("CURFEW_VECTORS").map(PathBuf::from);
-    let default_dir = PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("../../../shared/vectors");
-    let dir = custom_dir
-        .as_ref()
-        .unwrap_or(&default_dir)
-        .join("wycheproof");
-    let path = dir.join(file);
-    match std::fs::read(&path) {
-        Ok(vectors) => Some(vectors),
-        Err(error)
-            if error.kind() == ErrorKind::NotFound && custom_dir.is_none() && !dir.exists() =>
-        {
-            print_skip(&format!(
-                "CURFEW_VECTORS names no folder with wycheproof/{file}"
-            ));
-            None
-        }
-        Err(error) => panic!("{}: {error}", path.display()),
-    }
-}
-
-#[track_caller]
-fn print_skip(reason: &str) {
-    let thread = std::thread::current();
-    let location = Location::caller();
-    let test = thread.name().unwrap_or("a test");
-    let line = format!("SKIPPED {test} ({}): {reason}\n", location.file());
-    // Avoid `eprintln!`, whose output the test runner hides when the test passes.
-    std::io::stderr()
-        .write_all(line.as_bytes())
-        .expect("stderr is writable");
 }
 
 #[cfg(test)]

@@ -1,5 +1,6 @@
 //! Checks `Jws::parse` and `VerifyingKey::check` against the public Wycheproof vectors for JWS and
-//! JWK.
+//! JWK. The vectors are not in the repository, so these tests belong to no tier and require
+//! `CURFEW_VECTORS`.
 
 use aws_lc_rs::hmac;
 use base64::engine::{DecodePaddingMode, GeneralPurpose, GeneralPurposeConfig};
@@ -9,6 +10,7 @@ use curfew_verifier::jwt::{Jws, JwsError, VerifyingKey};
 use jsonwebtoken::jwk::Jwk;
 use serde::Deserialize;
 use serde_json::{Value, json};
+use std::path::Path;
 
 /// Vectors whose expected result is wrong.
 const JWS_EXCEPTIONS: &[(u64, &str)] = &[
@@ -61,13 +63,15 @@ struct Test {
     jws: Value,
 }
 
-/// Returns `None` if the vectors are not installed.
-fn load_vectors(file: &str) -> Option<Vectors> {
-    let vectors: Vectors = serde_json::from_slice(&test_support::read_wycheproof_vectors(file)?)
-        .expect("valid test vector JSON");
+fn load_vectors(file: &str) -> Vectors {
+    let dir = std::env::var_os("CURFEW_VECTORS")
+        .expect("CURFEW_VECTORS must be set to a directory that contains wycheproof/");
+    let path = Path::new(&dir).join("wycheproof").join(file);
+    let bytes = std::fs::read(&path).unwrap_or_else(|error| panic!("{}: {error}", path.display()));
+    let vectors: Vectors = serde_json::from_slice(&bytes).expect("valid test vector JSON");
     let count: usize = vectors.groups.iter().map(|group| group.tests.len()).sum();
     assert_eq!(count, vectors.number_of_tests, "vectors are missing");
-    Some(vectors)
+    vectors
 }
 
 /// The verifier doesn't support HMAC, but most malformed-token vectors use it. The test therefore
@@ -137,25 +141,19 @@ fn has_valid_encoding(signature: &str) -> bool {
 
 #[test]
 fn jws_vectors_match_with_known_exceptions() {
-    let Some(vectors) = load_vectors("json_web_signature_test.json") else {
-        return;
-    };
+    let vectors = load_vectors("json_web_signature_test.json");
     assert_vectors_pass_except(vectors, JWS_EXCEPTIONS);
 }
 
 #[test]
 fn key_vectors_match_with_known_exceptions() {
-    let Some(vectors) = load_vectors("json_web_key_test.json") else {
-        return;
-    };
+    let vectors = load_vectors("json_web_key_test.json");
     assert_vectors_pass_except(vectors, KEY_EXCEPTIONS);
 }
 
 #[test]
 fn invalid_key_sets_are_rejected() {
-    let Some(vectors) = load_vectors("json_web_key_test.json") else {
-        return;
-    };
+    let vectors = load_vectors("json_web_key_test.json");
     let set_count = vectors
         .groups
         .iter()

@@ -1,3 +1,0 @@
-//! Tests that need files from outside the repository.
-
-mod wycheproof;
