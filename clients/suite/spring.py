@@ -1,4 +1,6 @@
-"""Tests cluster-tests/applications/spring with three real nodes that speak TLS. `scripts/interop spring` runs it.
+"""Tests cluster-tests/interop/applications/spring with three real nodes that speak TLS.
+
+`scripts/interop spring` runs it.
 
 Requires `mvn`, `java`, `redis-server`, `openssl`, and the Python package `redis`. CURFEW_BIN is the path of the binary.
 Arguments select checks by part of their names. To test only one Spring Boot version, set CURFEW_TEST_BOOT to 4 or 3.5.
@@ -31,7 +33,7 @@ from urllib.parse import parse_qsl, urlencode, urlsplit
 from servers import ENVIRONMENT, ROOT, START_SECONDS, Nodes, Server, expect_blocks_from, run, run_checks
 from wire import PATIENCE_SECONDS, Exchange, Headers, Response, until
 
-APPLICATIONS = ROOT / "cluster-tests/applications"
+APPLICATIONS = ROOT / "cluster-tests/interop/applications"
 EXAMPLE = APPLICATIONS / "spring"
 PASSWORD = secrets.token_hex(8)
 KEY_PREFIX = "spring:session:sessions:"

@@ -16,6 +16,8 @@ from collections.abc import Callable
 from contextlib import ExitStack
 from pathlib import Path
 
+sys.path.append(str(Path(__file__).resolve().parents[2] / "cluster-tests/interop"))
+
 from tried import (
     auth_openidc,
     authjs,

@@ -15,7 +15,7 @@ use std::net::SocketAddr;
 use std::path::Path;
 use std::process::Command;
 
-const SOURCE: &str = include_str!("../../../applications/express.mjs");
+const SOURCE: &str = include_str!("../../../interop/applications/express.mjs");
 const USERS: u64 = 1_000;
 
 pub(super) fn measure(bench: &Bench<'_>) -> Result<Vec<ReportLine>, BenchError> {

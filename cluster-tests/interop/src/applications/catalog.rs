@@ -67,13 +67,13 @@ pub(super) const EXPRESS: Application = Application {
     ..Application::new(
         "Express",
         "express.mjs",
-        Runtime::Node(include_str!("../../../applications/express.mjs.packages")),
+        Runtime::Node(include_str!("../../applications/express.mjs.packages")),
     )
 };
 const DJANGO: Application = Application::new(
     "Django",
     "django-app.py",
-    Runtime::Python(include_str!("../../../applications/django-app.py.packages")),
+    Runtime::Python(include_str!("../../applications/django-app.py.packages")),
 );
 
 const NODE_REDIS: Application = Application {

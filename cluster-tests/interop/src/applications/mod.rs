@@ -158,7 +158,7 @@ enum ConnectionMode {
     Sentinels(&'static [(&'static str, &'static str)]),
 }
 
-/// A test application in `cluster-tests/applications`.
+/// A test application in `cluster-tests/interop/applications`.
 #[derive(Clone, Copy)]
 struct Application {
     name: &'static str,

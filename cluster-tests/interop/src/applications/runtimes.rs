@@ -1,5 +1,5 @@
 //! Installs dependencies and builds the commands that run the applications in
-//! `cluster-tests/applications`.
+//! `cluster-tests/interop/applications`.
 
 use super::server::{SENTINELS_VARIABLE, ServerConfig};
 use super::{Application, ConnectionMode, MANUAL_PAGE, read_file};
@@ -11,7 +11,7 @@ use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-const SOURCE_DIR: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../applications");
+const SOURCE_DIR: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/applications");
 /// Where Debian installs PHP libraries.
 const PHP_LIBRARIES: &str = "/usr/share/php";
 /// The comments that mark the source lines to replace with a setup from the manual.

@@ -139,22 +139,22 @@ const NOT_RUN: &[(&str, &str, &str)] = &[
     (
         "docs/use/keycloak.md",
         "haproxy ",
-        "clients/suite/tried/keycloak.py runs it",
+        "cluster-tests/interop/tried/keycloak.py runs it",
     ),
     (
         "docs/use/keycloak.md",
         "curfew providers add",
-        "clients/suite/tried/keycloak.py runs it",
+        "cluster-tests/interop/tried/keycloak.py runs it",
     ),
     (
         "docs/use/keycloak.md",
         "spring.security",
-        "clients/suite/tried/keycloak.py runs it",
+        "cluster-tests/interop/tried/keycloak.py runs it",
     ),
     (
         "docs/use/keycloak.md",
         "OIDC_",
-        "clients/suite/tried/keycloak.py runs it",
+        "cluster-tests/interop/tried/keycloak.py runs it",
     ),
     (
         "docs/use/keycloak.md",

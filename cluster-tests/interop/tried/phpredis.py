@@ -20,7 +20,8 @@ class PlainPhp(Application):
         ini = site.folder / f"php-{port}.ini"
         settings = settings.replace("cfk_...", site.variables["CURFEW_API_KEY"])
         ini.write_text(f"{settings}display_errors = 0\nlog_errors = 1\n")
-        command = ["php", "-c", str(ini), "-S", f"127.0.0.1:{port}", str(ROOT / "cluster-tests/applications/php.php")]
+        script = ROOT / "cluster-tests/interop/applications/php.php"
+        command = ["php", "-c", str(ini), "-S", f"127.0.0.1:{port}", str(script)]
         self.server = site.launch_with_workers(command, {"PHP_CLI_SERVER_WORKERS": "4"}, port)
         self.server.wait_for("/", expected_status)
 

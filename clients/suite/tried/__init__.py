@@ -1,1 +1,0 @@
-"""The rows of whole.py, and what they share."""

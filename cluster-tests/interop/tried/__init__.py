@@ -1,0 +1,1 @@
+"""The rows of clients/suite/whole.py, and what they share."""
