@@ -154,6 +154,7 @@ impl ImportSender {
         items: &[ImportItem],
     ) -> Result<(Vec<ImportResult>, Option<String>), CliError> {
         let mut results = vec![ImportResult::Retry; items.len()];
+        let mut rejection_reason = None;
         let deadline = Deadline::after(RETRY_TIMEOUT);
         loop {
             let pending_indexes = |results: &[ImportResult]| -> Vec<usize> {
@@ -173,8 +174,10 @@ impl ImportSender {
             for (index, result) in pending.iter().zip(response.sessions) {
                 results[*index] = result;
             }
+            // Rejected sessions are not resent, so later responses omit their reason.
+            rejection_reason = rejection_reason.or(response.error);
             if pending_indexes(&results).is_empty() {
-                return Ok((results, response.error));
+                return Ok((results, rejection_reason));
             }
             if deadline.has_passed() {
                 return Err(CliError::Failed(
