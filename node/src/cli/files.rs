@@ -1,11 +1,14 @@
 //! File operations that root performs on behalf of another user. They never follow symbolic links,
 //! because that user may control the directory.
 
+use rustix::fs::{AtFlags, CWD, Dir, Gid, Mode, OFlags, Uid, chownat, openat};
+use rustix::io::Errno;
+use std::ffi::{CStr, CString};
 use std::fs::{self, File, Permissions};
 use std::io::{self, Write as _};
-use std::os::unix::fs::{
-    MetadataExt as _, OpenOptionsExt as _, PermissionsExt as _, fchown, lchown,
-};
+use std::os::fd::{AsFd as _, BorrowedFd};
+use std::os::unix::ffi::OsStrExt as _;
+use std::os::unix::fs::{MetadataExt as _, OpenOptionsExt as _, PermissionsExt as _, fchown};
 use std::path::Path;
 
 /// A `(uid, gid)` pair.
@@ -68,14 +71,61 @@ pub(super) fn remove(path: &Path) -> io::Result<()> {
 /// Changes the owner of a directory tree. The top directory is changed last, so its owner indicates
 /// whether the operation completed.
 pub(super) fn chown_recursive(path: &Path, owner: OwnerIds) -> io::Result<()> {
-    if fs::symlink_metadata(path)?.is_dir() {
-        for entry in fs::read_dir(path)? {
-            match chown_recursive(&entry?.path(), owner) {
-                // A running node may have just removed the file.
-                Err(error) if error.kind() == io::ErrorKind::NotFound => {}
-                result => result?,
-            }
+    let path = CString::new(path.as_os_str().as_bytes())?;
+    chown_tree_at(CWD, &path, Uid::from_raw(owner.0), Gid::from_raw(owner.1)).map_err(Into::into)
+}
+
+/// Resolves names relative to open directories, so that replacing a directory with a symbolic link
+/// cannot redirect the traversal.
+fn chown_tree_at(parent: BorrowedFd<'_>, name: &CStr, uid: Uid, gid: Gid) -> Result<(), Errno> {
+    let flags = OFlags::RDONLY | OFlags::DIRECTORY | OFlags::NOFOLLOW | OFlags::CLOEXEC;
+    let dir = match openat(parent, name, flags, Mode::empty()) {
+        Err(Errno::NOTDIR | Errno::LOOP) => {
+            return chownat(
+                parent,
+                name,
+                Some(uid),
+                Some(gid),
+                AtFlags::SYMLINK_NOFOLLOW,
+            );
+        }
+        result => result?,
+    };
+    for entry in Dir::read_from(&dir)? {
+        let entry = entry?;
+        if [c".", c".."].contains(&entry.file_name()) {
+            continue;
+        }
+        match chown_tree_at(dir.as_fd(), entry.file_name(), uid, gid) {
+            // A running node may have just removed the file.
+            Err(Errno::NOENT) => {}
+            result => result?,
         }
     }
-    lchown(path, Some(owner.0), Some(owner.1))
+    rustix::fs::fchown(&dir, Some(uid), Some(gid))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn chown_recursive_does_not_follow_symlinks() {
+        let temp = tempfile::tempdir().unwrap();
+        let tree = temp.path().join("tree");
+        fs::create_dir_all(tree.join("dir")).unwrap();
+        fs::write(tree.join("dir/file"), "").unwrap();
+        // Following this link would leave the tree and recurse forever.
+        std::os::unix::fs::symlink(temp.path(), tree.join("link")).unwrap();
+        let original = file_owner(temp.path()).unwrap();
+        let owner = if is_root() { (1, 1) } else { original };
+
+        chown_recursive(&tree, owner).unwrap();
+
+        for name in [".", "dir", "dir/file", "link"] {
+            let metadata = fs::symlink_metadata(tree.join(name)).unwrap();
+            assert_eq!((metadata.uid(), metadata.gid()), owner, "{name}");
+        }
+        assert_eq!(file_owner(temp.path()).unwrap(), original);
+    }
 }
