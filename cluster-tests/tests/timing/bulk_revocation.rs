@@ -14,6 +14,7 @@ use cluster_tests::clock;
 use cluster_tests::cluster::ClusterPlan;
 use cluster_tests::cluster::TestCluster;
 use cluster_tests::conditions::{self, wait_until};
+use cluster_tests::load::SetOnDrop;
 use serde_json::{Value, json};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
@@ -75,6 +76,7 @@ fn nodes_stay_fresh_during_bulk_revocation() {
 
     let stop = AtomicBool::new(false);
     let revocation = thread::scope(|scope| {
+        let _stop_guard = SetOnDrop(&stop);
         for node in 1..=3 {
             let cluster = &cluster;
             let survivor = &survivor;
@@ -103,7 +105,6 @@ fn nodes_stay_fresh_during_bulk_revocation() {
                 Err(format!("tombstones: {tombstones}"))
             }
         });
-        stop.store(true, Ordering::Relaxed);
         revocation
     });
     assert_eq!(revocation.count, SESSIONS as u64);
