@@ -6,7 +6,7 @@ use crate::tokens::fixtures::{
     NOW, cached_keyring, claims, encode, expectations, header_for_alg, keys_for_alg, secret_ring,
     sign, to_json, with_field, without_field,
 };
-use crate::tokens::{MintError, SigningKeys};
+use crate::tokens::{MintError, SigningKeys, public_key};
 use aws_lc_rs::rand::SystemRandom;
 use aws_lc_rs::signature::{RSA_PKCS1_SHA512, RSA_PSS_SHA256, RsaEncoding, RsaKeyPair};
 use aws_lc_rs::{hmac, rsa};
@@ -343,6 +343,11 @@ fn rsa_key_with_wrong_size_fails_to_load() {
     let larger = rsa::KeyPair::generate(rsa::KeySize::Rsa3072).unwrap();
     use aws_lc_rs::signature::KeyPair as _;
     keyring.keys[0].public = larger.public_key().as_ref().to_vec();
+    // Loading would also fail because of the old kid, so check that no kid can match this key.
+    assert_eq!(
+        public_key::thumbprint(Alg::Rs256, &keyring.keys[0].public),
+        None
+    );
     let error = SigningKeys::load(&keyring, &secret_ring()).unwrap_err();
     assert_eq!(
         error,
