@@ -83,7 +83,8 @@ impl ConnectionLimits {
     /// too low.
     #[must_use]
     pub fn for_current_process(workers: WorkerCounts) -> Self {
-        let (limit, connections) = (limit(), Self::from_file_limit(limit(), workers));
+        let limit = limit();
+        let connections = Self::from_file_limit(limit, workers);
         let needed = reserved_files(workers) + connections.total();
         if needed > limit {
             tracing::warn!(target: LOG_TARGET, limit,

@@ -25,7 +25,8 @@ impl HttpNode {
     /// Spawns a verifier that acknowledges every event until the process exits.
     fn spawn_verifier(&self, key: &str, query: &str) {
         let node = *self;
-        let (key, mut events) = (key.to_owned(), EventStream::open_as(key, node, query, ""));
+        let mut events = EventStream::open_as(key, node, query, "");
+        let key = key.to_owned();
         let subscriber = events.next_named("hello").data["subscriber"].clone();
         std::thread::spawn(move || {
             loop {

@@ -20,7 +20,8 @@ fn get(node: HttpNode, id: &str) -> HttpResponse {
 
 #[test]
 fn data_writes_honor_preconditions() {
-    let (node, session) = (node(), node().create_session("data-1"));
+    let node = node();
+    let session = node.create_session("data-1");
     let put =
         |extra_headers: &[(&str, &str)], data: &[u8]| put(node, &session.id, extra_headers, data);
     get(node, &session.id).expect(404, "data_not_found");
@@ -102,10 +103,8 @@ fn authenticate_returns_data_only_on_request() {
 
 #[test]
 fn data_requires_access_and_an_active_session() {
-    let (node, reader) = (
-        node(),
-        node().create_api_key("data other", &["sessions:read"]),
-    );
+    let node = node();
+    let reader = node.create_api_key("data other", &["sessions:read"]);
     let session = node.create_session_with(&json!({"user_id": "data-4", "data": "AA=="}));
     let path = format!("/v1/sessions/{}/data", session.id);
     node.request_as(&reader.key, "GET", &path, None)

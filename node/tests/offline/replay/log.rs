@@ -800,7 +800,8 @@ impl LogBuilder {
 }
 
 fn invitation_command(action: InvitationAction, id: u8, uses: u64, ttl_ms: u64) -> Command {
-    let (id, hash) = (InvitationId([id; 12]), SecretHash([id; 32]));
+    let hash = SecretHash([id; 32]);
+    let id = InvitationId([id; 12]);
     match action {
         InvitationAction::Create => Command::CreateInvitation(CreateInvitation {
             id,

@@ -110,7 +110,8 @@ impl MockNode {
 
     pub(super) fn set_revocation_list(&self, index: u64, sessions: &[u8]) {
         let mut state = self.state();
-        (state.index, state.revocation_list) = (index, state.revocations(sessions));
+        state.revocation_list = state.revocations(sessions);
+        state.index = index;
     }
 
     pub(super) fn set_keys(&self, signers: &[&Signer]) {

@@ -243,7 +243,8 @@ fn key_parameters_are_validated(builder: &mut ScenarioBuilder) {
             .expect("a string")
             .to_owned()
     };
-    let (x, ed_x) = (x(Second), x(Ed));
+    let ed_x = x(Ed);
+    let x = x(Second);
     let number = |parts: &[&[u8]]| json!(encode(&parts.concat()));
     let ones = [0xff; 1024];
     // The 12-byte SubjectPublicKeyInfo prefix for Ed25519.
