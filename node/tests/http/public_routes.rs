@@ -304,7 +304,7 @@ fn admin_listener_serves_status_actors_and_metrics() {
         assert_eq!(
             metric.map(|metric| metric.labels.to_vec()),
             Some(labels.collect()),
-            "telemetry/names.rs does not describe {series}"
+            "telemetry/src/names.rs does not describe {series}"
         );
     }
     for secret in [&session.id, &session.token, "public-1"] {

@@ -171,7 +171,7 @@ fn rules_and_dashboard_use_existing_metrics() {
         .collect();
     assert!(
         unknown.is_empty(),
-        "telemetry/names.rs does not have {unknown:?}"
+        "telemetry/src/names.rs does not have {unknown:?}"
     );
 }
 
