@@ -6,7 +6,7 @@
 //! curl -i -H "Authorization: Bearer $JWT" http://127.0.0.1:8080/me
 //! ```
 
-mod setting;
+mod common;
 
 use actix_web::{App, HttpServer, web};
 use curfew_verifier::Verified;
@@ -28,7 +28,7 @@ async fn hello(verified: Option<Verified>) -> String {
 
 #[actix_web::main]
 async fn main() -> Result<(), Box<dyn std::error::Error>> {
-    let (listener, verifier) = setting::from_arguments()?;
+    let (listener, verifier) = common::from_arguments()?;
     let app = move || {
         let verify = Verify::new(verifier.clone());
         App::new()

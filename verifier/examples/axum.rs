@@ -7,7 +7,7 @@
 //! curl -i -H "Cookie: __Host-session=$JWT" http://127.0.0.1:8080/me
 //! ```
 
-mod setting;
+mod common;
 
 use axum::routing::get;
 use axum::{Extension, Router};
@@ -31,7 +31,7 @@ async fn hello(verified: Option<Extension<Verified>>) -> String {
 
 #[tokio::main(flavor = "current_thread")]
 async fn main() -> Result<(), Box<dyn std::error::Error>> {
-    let (listener, verifier) = setting::from_arguments()?;
+    let (listener, verifier) = common::from_arguments()?;
     let verify = VerifyLayer::new(verifier)
         .carried_by(Carrier::bearer_or_cookie("__Host-session")?)
         .cross_site(CrossSite::refuse());

@@ -18,7 +18,7 @@
 //! websocat -H "Authorization: Bearer $JWT" ws://127.0.0.1:8080/ws
 //! ```
 
-mod setting;
+mod common;
 
 use axum::extract::ws::{CloseFrame, Message, WebSocket, WebSocketUpgrade};
 use axum::response::Response;
@@ -156,7 +156,7 @@ async fn sleep_until_expiry(verified: &Verified) {
 
 #[tokio::main(flavor = "current_thread")]
 async fn main() -> Result<(), Box<dyn std::error::Error>> {
-    let (listener, verifier) = setting::from_arguments()?;
+    let (listener, verifier) = common::from_arguments()?;
     let app = Router::new()
         .route("/ws", get(handle_upgrade))
         .layer(Extension(verifier.clone()))

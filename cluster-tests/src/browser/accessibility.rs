@@ -14,7 +14,7 @@ const SCREENS: [(u32, u32); 4] = [(1920, 1080), WIDE, (768, 1024), NARROW];
 const AXE_SCRIPT: &str = "return axe.run({ resultTypes: ['violations'], preload: false }).then(({ violations }) => \
                     violations.flatMap(({ id, nodes }) => nodes.map((node) => `${id}: ${node.html}: ${node.failureSummary}`)))";
 /// A script that returns one message per layout problem.
-const LAYOUT_SCRIPT: &str = include_str!("looks.js");
+const LAYOUT_SCRIPT: &str = include_str!("layout.js");
 
 /// Checks a page's layout and accessibility.
 #[derive(Debug)]

@@ -197,7 +197,6 @@ fn generate_valid_history(rng: &mut Rng) -> Vec<HistoryEntry> {
     let mut index = 0;
     let mut entries = vec![];
     let mut is_active = false;
-    let mut rejected_by = [false; 4];
     for step in 0..40 {
         let t0 = now;
         let effective_at = now + 1 + rng.below(5);
@@ -216,7 +215,6 @@ fn generate_valid_history(rng: &mut Rng) -> Vec<HistoryEntry> {
         } else if is_active {
             entries.push(accepted_read(node, strict, t0, t1));
         } else {
-            rejected_by[usize::try_from(node).expect("a small number")] = true;
             entries.push(rejected_read(node, strict, "session_revoked", t0, t1));
         }
     }

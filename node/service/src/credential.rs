@@ -9,7 +9,7 @@ use super::custom_token::hash_custom_token;
 use super::jwt;
 use super::lookup::SessionWithStatus;
 use super::service::Service;
-pub(crate) use crate::error::problems::{ensure_active, unknown_credential as unknown};
+pub(crate) use crate::error::problems::{ensure_active, unknown_credential};
 use crate::error::{Kind, Problem};
 use crate::json::is_jwt;
 use base64::Engine as _;
@@ -174,9 +174,9 @@ fn validate_against_state(
             // This node has applied the session's start, so either the record was deleted or the
             // caller cannot access it.
             VerifiedCredential::Jwt(verified) if verified.rev <= state.last_applied() => {
-                unknown().mark_final()
+                unknown_credential().mark_final()
             }
-            _ => unknown(),
+            _ => unknown_credential(),
         })?;
     let found = SessionWithStatus::new(state, session, now);
     validate_against_session(&found, state.policy(), credential, step_up, now)?;

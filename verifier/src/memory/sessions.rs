@@ -57,7 +57,6 @@ struct SessionKey([u8; 16]);
 
 impl Hash for SessionKey {
     fn hash<H: Hasher>(&self, state: &mut H) {
-        let [_, .., _] = self.0;
         state.write_u64(u64::from_le_bytes(
             self.0[..8].try_into().expect("slice has 8 bytes"),
         ));

@@ -91,7 +91,7 @@ impl ScriptedNode {
         if let Some(nonce) = nonce {
             data.insert("nonce".to_owned(), json!(nonce));
         }
-        event("hello", &Value::Object(data))
+        event_without_id("hello", &Value::Object(data))
     }
 
     pub(crate) fn heartbeat(&self, ms: u64) -> String {
@@ -100,7 +100,7 @@ impl ScriptedNode {
 
     /// Builds a heartbeat for a subscriber that is ahead of this node.
     pub(crate) fn heartbeat_without_id(&self, ms: u64) -> String {
-        event("heartbeat", &Value::Object(self.freshness_fields(ms)))
+        event_without_id("heartbeat", &Value::Object(self.freshness_fields(ms)))
     }
 
     /// Builds one page of the revocation list.
@@ -144,17 +144,13 @@ impl ScriptedNode {
     }
 }
 
-fn event(name: &str, data: &Value) -> String {
+pub(crate) fn event_without_id(name: &str, data: &Value) -> String {
     format!("event: {name}\ndata: {data}\n\n")
 }
 
 /// Builds a `resync` event at the node's position.
 pub(crate) fn resync(node: &ScriptedNode) -> String {
-    event("resync", &json!({"position": node.position()}))
-}
-
-pub(crate) fn event_without_id(name: &str, data: &Value) -> String {
-    event(name, data)
+    event_without_id("resync", &json!({"position": node.position()}))
 }
 
 /// Builds a revocation created at `ms` and retained for `retention_ms`.

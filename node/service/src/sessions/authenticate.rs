@@ -7,8 +7,8 @@ use crate::call::ServiceCall;
 use crate::caller::Access;
 use crate::consistency::ReadConsistency;
 use crate::credential::{
-    SessionCredential, StepUp, ValidatedSession, VerifiedCredential, ensure_active, unknown,
-    validate, validate_unexpired,
+    SessionCredential, StepUp, ValidatedSession, VerifiedCredential, ensure_active,
+    unknown_credential, validate, validate_unexpired,
 };
 use crate::error::{Kind, Problem, problems};
 use crate::scope::ApiScope;
@@ -114,7 +114,7 @@ impl ServiceCall<'_> {
         let found = validate_unexpired(self, access, level, credential).await?;
         Some(found)
             .filter(|(validated, _)| validated.session.user_id.is_some())
-            .ok_or_else(unknown)
+            .ok_or_else(unknown_credential)
     }
 
     /// Extends a session at most once per idempotency key. A retry's credential is still validated

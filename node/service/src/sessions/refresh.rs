@@ -5,7 +5,9 @@ use crate::actors::ActorError;
 use crate::call::ServiceCall;
 use crate::caller::Access;
 use crate::consistency::ReadConsistency;
-use crate::credential::{StepUp, ValidatedSession, VerifiedCredential, unknown, validate};
+use crate::credential::{
+    StepUp, ValidatedSession, VerifiedCredential, unknown_credential, validate,
+};
 use crate::error::{Kind, Problem, problems};
 use crate::scope::ApiScope;
 use curfew_crypto::tokens::{MintedJwt, RefreshToken};
@@ -52,7 +54,7 @@ impl ServiceCall<'_> {
         } = check().await?;
         let version = session.version;
         let action = |session: &Session| Some(session.rotation?.action(&hashed, validated_at));
-        match action(&session).ok_or_else(unknown)? {
+        match action(&session).ok_or_else(unknown_credential)? {
             RefreshAction::IssueSuccessor | RefreshAction::KeepToken => {}
             // This node may have missed a rotation, so only `apply` can decide that a token was reused.
             RefreshAction::Rotate | RefreshAction::Revoke => {

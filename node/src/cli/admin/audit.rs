@@ -4,6 +4,7 @@
 //! fields, and `previous` is the hash of the preceding entry, so an altered, missing, or reordered
 //! line can be detected without contacting a node.
 
+use super::api_keys::admin_client;
 use crate::cli::Console;
 use crate::cli::args::{AuditArgs, AuditCommand, TargetArgs};
 use crate::cli::client::http::{NodeClient, encode_segment, invalid_response_error};
@@ -35,10 +36,6 @@ pub(crate) fn run(console: &mut Console<'_>, args: AuditArgs) -> Result<(), CliE
         }
         AuditCommand::Verify { file: Some(file) } => verify_file(console, &target, &file),
     }
-}
-
-fn admin_client(target: &TargetArgs) -> Result<NodeClient, CliError> {
-    Ok(NodeClient::new(target.admin()?, target.api_key()?))
 }
 
 /// An entry with every field that the node sent, including fields from a later release, because the

@@ -119,6 +119,7 @@ fn parse_app_name(user_agent: &str) -> Option<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use proptest::prelude::*;
 
     #[test]
     fn model_parsing_ignores_placeholders() {
@@ -139,7 +140,6 @@ mod tests {
             assert_eq!(parse_model(&user_agent), expected, "{platform}");
         }
     }
-    use proptest::prelude::*;
 
     #[test]
     fn common_user_agents_get_readable_names() {
