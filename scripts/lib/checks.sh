@@ -70,6 +70,12 @@ step() {
     fi
 }
 
+# Lists a step as skipped, even if CURFEW_FORBID_SKIPS is set. Arguments: its name and the reason.
+skipped_step() {
+    CURFEW_FORBID_SKIPS='' step "$1" skip "$2"
+    touch "$steps_folder/$step_count.skipped"
+}
+
 # Runs a step that the later steps depend on.
 required_step() {
     step "$@"
@@ -140,10 +146,12 @@ report_steps() {
     printf "\n$row" "step of ${0##*/}" seconds processor result
     for ((number = 1; number <= step_count; number++)); do
         file="$steps_folder/$number" result=passed
+        [[ ! -e "$file.skipped" ]] || result=skipped
         [[ -e "$file.passed" ]] || result=FAILED code=1
         read -r seconds user system < <(grep -E '^[0-9 ]+$' "$file.times" || echo 0 0 0)
         printf "$row" "$(<"$file.name")" "$seconds" "$((user + system))" "$result"
     done
+    result=passed
     ((code == 0)) || result=FAILED
     printf "$row" all "$SECONDS" "" "$result"
     rm -r "$steps_folder"
