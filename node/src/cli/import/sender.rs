@@ -171,11 +171,13 @@ impl ImportSender {
                 .map(|index| items[*index].to_request(now))
                 .collect();
             let response = self.post(Some(read_after), sessions, vec![])?;
+            // Rejected sessions are not resent, so later responses omit their reason.
+            if response.sessions.contains(&ImportResult::Refused) {
+                rejection_reason = rejection_reason.or(response.error);
+            }
             for (index, result) in pending.iter().zip(response.sessions) {
                 results[*index] = result;
             }
-            // Rejected sessions are not resent, so later responses omit their reason.
-            rejection_reason = rejection_reason.or(response.error);
             if pending_indexes(&results).is_empty() {
                 return Ok((results, rejection_reason));
             }

@@ -162,7 +162,11 @@ impl WriteRequest for ImportSessions {
             _ => problem,
         })?;
         self.revoked_count = revoked_count;
-        self.error = results.iter().find_map(|result| result.clone().err());
+        // A rejection takes precedence over a temporary failure.
+        self.error = results
+            .iter()
+            .filter_map(|result| result.clone().err())
+            .min_by_key(|error| ImportResult::from(Err(error.clone())) == ImportResult::Retry);
         self.results = results.into_iter().map(ImportResult::from).collect();
         Ok(AppliedWrite::at_index(call.shared.cluster.last_applied()))
     }
