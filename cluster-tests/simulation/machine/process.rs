@@ -18,6 +18,8 @@ thread_local! {
 
 /// Makes [`page_size`] return random sizes, so that a short run crosses page boundaries.
 pub fn randomize_page_sizes() {
+    #[cfg(curfew_simulation)]
+    curfew_model::paging::SIMULATED.get_or_init(|| page_size);
     PAGE_SIZES.set(Some(BTreeMap::new()));
 }
 

@@ -13,12 +13,12 @@ extern crate simulated_machine as curfew_store;
 #[cfg(curfew_simulation)]
 use simulated_machine::process as machine;
 
-pub mod feed;
+pub use curfew_feed as feed;
+
 #[cfg(not(curfew_simulation))]
 mod machine;
 pub mod propose;
 pub mod raft;
-mod spans;
 #[cfg(test)]
 #[path = "../../store/src/testing.rs"]
 #[expect(dead_code, reason = "only the store's tests use every helper")]

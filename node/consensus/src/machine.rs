@@ -26,11 +26,6 @@ pub(crate) fn peer_connections_max() -> usize {
     ConnectionLimits::from_file_limit(open_files::limit(), WorkerCounts::default()).peer
 }
 
-/// Returns the size of a page or batch. The simulator returns a random size up to `max` instead.
-pub(crate) const fn page_size(max: usize) -> usize {
-    max
-}
-
 /// Sets the TCP options of a new connection.
 pub(crate) fn prepare(stream: TcpStream) -> TcpStream {
     let _ = stream.set_nodelay(true);

@@ -29,7 +29,6 @@ pub use routes::table::ROUTES;
 pub use startup::StartupProgress;
 
 // Shared with scheduled backups.
-pub use routes::admin::backup::{begin_backup, record_backup};
 
 // The demo page reuses the console's `programs.js`.
 pub use routes::console::assets::console_file;

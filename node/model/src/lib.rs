@@ -6,8 +6,10 @@
 #![forbid(unsafe_code)]
 
 pub mod codec;
+pub mod collections;
 pub mod command;
 pub mod digest;
 pub mod domain;
 pub mod hash;
+pub mod paging;
 pub mod serde_string;

@@ -8,12 +8,14 @@ use super::client::target::read_text;
 use super::error::CliError;
 use super::terminal::prompt;
 use super::terminal::render;
-use curfew_archive::GapPolicy;
-use curfew_backup::{self as backup, Backup, BackupError, BackupHeader, BackupKeySource};
+use curfew_backup::archive::GapPolicy;
+use curfew_backup::destination::BackupFiles;
+use curfew_backup::format::{self as backup, Backup, BackupError, BackupHeader, BackupKeySource};
+use curfew_backup::restore::RestorePoint;
 use curfew_crypto::secret::hex;
 use curfew_http::types::{BackupRequest, StoredRequest};
 use curfew_model::domain::ClusterId;
-use curfew_server::boot::{BackupFiles, BootError, RestorePoint, count_encrypted, read_backup};
+use curfew_server::boot::{BootError, count_encrypted, read_backup};
 use curfew_server::config::{CLUSTER_SECRET_VARIABLE, Config, NodeSecrets};
 use curfew_service::rewrap::EncryptedCount;
 use curfew_state::State;
@@ -371,6 +373,12 @@ impl BackupCheck<'_> {
         ]);
         print_warnings(console, &point.warnings);
         Ok(point)
+    }
+}
+
+impl From<curfew_backup::RestoreError> for CliError {
+    fn from(error: curfew_backup::RestoreError) -> Self {
+        Self::Failed(error.0)
     }
 }
 

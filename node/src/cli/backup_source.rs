@@ -5,12 +5,12 @@ use super::args::PassphraseArgs;
 use super::error::CliError;
 use super::terminal::progress_bar::ProgressMeter;
 use super::terminal::render::{self, clean};
-use curfew_archive::GapPolicy;
-use curfew_backup::{Backup, BackupError, BackupKeySource};
+use curfew_backup::archive::GapPolicy;
+use curfew_backup::destination::{BackupFiles, Destination, Inventory, StoredCluster};
+use curfew_backup::format::{Backup, BackupError, BackupKeySource};
+use curfew_backup::restore::RestorePoint;
 use curfew_model::domain::ClusterId;
-use curfew_server::boot::{
-    BackupFiles, Destination, Inventory, RestorePoint, StoredCluster, read_backup,
-};
+use curfew_server::boot::read_backup;
 use curfew_server::config::NodeSecrets;
 use serde::Serialize;
 use std::path::{Path, PathBuf};
@@ -43,7 +43,7 @@ impl<'a> BackupSource<'a> {
         path: &Path,
         secrets: &'a NodeSecrets,
     ) -> Result<Self, CliError> {
-        let destination = Destination::new(files, path, secrets)?;
+        let destination = curfew_server::boot::open_destination(files, path, secrets)?;
         let inventory = destination.inventory()?;
         print_warnings(console, &inventory.warnings);
         Ok(Self {

@@ -4,10 +4,10 @@ use super::Console;
 use super::args::{ConfigArgs, ConfigCommand};
 use super::error::CliError;
 use super::terminal::render;
+use curfew_backup::destination::check_backup_directory;
 use curfew_connection::tls::{IssuedCertificate, ListenerTls};
 use curfew_model::domain::Timestamp;
 use curfew_platform::clock::Clock;
-use curfew_server::boot::check_backup_directory;
 use curfew_server::config::ListenerCertificates;
 use curfew_server::config::{Config, NodeSecrets};
 
@@ -52,7 +52,12 @@ pub(super) fn run(console: &mut Console<'_>, args: ConfigArgs) -> Result<(), Cli
     for warning in warnings.chain(config.disabled_tasks().warning()) {
         console.eprint(&format!("warning: {warning}"));
     }
-    if let Err(reason) = check_backup_directory(&config.backup) {
+    if let Some(Err(reason)) = config
+        .backup
+        .directory
+        .as_deref()
+        .map(check_backup_directory)
+    {
         console.eprint(&format!(
             "warning: the node will make no scheduled backups: {reason}"
         ));

@@ -8,10 +8,11 @@ use super::error::CliError;
 use super::files;
 use super::terminal::prompt;
 use super::terminal::render::clean;
-use curfew_archive::GapPolicy;
+use curfew_backup::archive::GapPolicy;
+use curfew_backup::destination::BackupFiles;
+use curfew_backup::restore::RestorePoint;
 use curfew_server::boot::{
-    BackupFiles, RestorePoint, RestoreSummary, RestoredCa, RetainedState, check_restore_target,
-    restore,
+    RestoreSummary, RestoredCa, RetainedState, check_restore_target, restore,
 };
 use curfew_server::config::{
     CLUSTER_SECRET_FILE, CLUSTER_SECRET_VARIABLE, Config, NodeSecrets, SYSTEM_FILE,

@@ -8,11 +8,11 @@ use super::client::http::{NodeClient, ResponseBody, read_json, response_error, r
 use super::client::target::ListenerUrl;
 use super::error::CliError;
 use super::terminal::render::{clean, format_value};
-use curfew_backup::{ExportError, ExportFile, ExportPart};
+use curfew_backup::destination::BackupFiles;
+use curfew_backup::format::{ExportError, ExportFile, ExportPart};
 use curfew_http::types::{FreshnessFields, RevocationData, RevocationView};
 use curfew_model::domain::{Position, Timestamp};
 use curfew_platform::clock::wait;
-use curfew_server::boot::BackupFiles;
 use curfew_service::error::Kind;
 use curfew_verifier::feed::sse::{Event, Parser, SseError};
 use serde::Deserialize as _;

@@ -2,7 +2,7 @@
 
 use super::terminal::console::Input;
 use super::*;
-use curfew_backup::{BackupHeader, BackupKey, BackupKeySource};
+use curfew_backup::format::{BackupHeader, BackupKey, BackupKeySource};
 use curfew_model::domain::{ClusterId, InvitationId, Timestamp};
 use serde_json::{Value, json};
 use std::io::{BufRead as _, BufReader, Read, Write};
@@ -1973,7 +1973,7 @@ fn export_from_backup_requests_all_changes() {
     };
     let key = BackupKey::derive(&header, None, Some("correct horse battery")).unwrap();
     let mut backup = Vec::new();
-    curfew_backup::write(&b"x"[..], &header, &key, &mut backup).unwrap();
+    curfew_backup::format::write(&b"x"[..], &header, &key, &mut backup).unwrap();
     std::fs::write(fixture.path("state.backup"), backup).unwrap();
     let part = json!({"after": "7f3ac210.5", "position": "7f3ac210.5", "until": at.to_string(), "revocations": [], "sessions": [], "api_keys": [],
         "policy": {"version": 1, "session_ttl_max_ms": 1, "idle_timeout_max_ms": 1}});

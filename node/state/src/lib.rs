@@ -9,7 +9,6 @@
 mod activity;
 mod apply;
 mod changes;
-mod chunked_map;
 mod early_expiry;
 mod index;
 mod invariants;

@@ -1,14 +1,13 @@
 //! Ordered tables, each holding the rows of one [`Record`] type.
 
-use super::chunked_map::ChunkedMap;
 use super::ledger::Ledger;
 use super::load::LoadError;
 use super::parallel::Workers;
 use curfew_model::codec;
+use curfew_model::collections::chunked_map::{ChunkedMap, RowKey};
 use curfew_model::domain::LogIndex;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
-use std::fmt::Debug;
 use std::ops::RangeBounds;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
@@ -25,34 +24,6 @@ pub(crate) trait Record: Serialize + DeserializeOwned {
     type Key: RowKey;
 
     fn key(&self) -> Self::Key;
-}
-
-/// A key that orders rows. Its bytes must sort in the same order as the key.
-pub(crate) trait RowKey: Ord + Copy + Debug {
-    fn append_to(self, bytes: &mut Vec<u8>);
-
-    /// Returns the number of possible keys in `first..self`.
-    fn offset_from(self, first: Self) -> usize;
-}
-
-/// The key of a single-row table.
-impl RowKey for () {
-    fn append_to(self, _: &mut Vec<u8>) {}
-
-    fn offset_from(self, (): Self) -> usize {
-        0
-    }
-}
-
-/// Used for log indexes and node IDs.
-impl RowKey for LogIndex {
-    fn append_to(self, bytes: &mut Vec<u8>) {
-        bytes.extend_from_slice(&self.to_be_bytes());
-    }
-
-    fn offset_from(self, first: Self) -> usize {
-        usize::try_from(self.saturating_sub(first)).unwrap_or(usize::MAX)
-    }
 }
 
 /// A table of decoded records.

@@ -9,6 +9,7 @@ mod logs;
 mod messages;
 pub mod names;
 mod output;
+pub mod spans;
 mod stdio;
 
 pub use logs::{

@@ -3,7 +3,7 @@
 //! state exactly and contain every write that was acknowledged before the time it reports.
 
 use crate::replay::log::{ReplayEntry, apply, logs, replay};
-use curfew_archive::{
+use curfew_backup::archive::{
     Archive, ArchiveError, ArchivedState, Archiver, ArchiverSettings, GapPolicy, Storage,
     WriteContent,
 };

@@ -17,7 +17,7 @@ const CRATES: &[&str] = &[
     "crypto/src",
     "backup/src",
     "store/src",
-    "archive/src",
+    "feed/src",
     "consensus/src",
     "service/src",
     "connection/src",
@@ -46,12 +46,12 @@ const RESTRICTED_PACKAGES: &[(&str, &str, &[&str])] = &[
     ("src", "actix_web", &["demo"]),
     ("src", "clap", &["cli"]),
     ("server/src", "figment", &["config"]),
-    ("server/src", "http_body_util", &["bucket"]),
+    ("backup/src", "http_body_util", &["bucket"]),
     ("src", "icu_properties", &["cli"]),
     ("src", "jsonwebtoken", &["demo"]),
-    ("server/src", "md5", &["bucket"]),
+    ("backup/src", "md5", &["bucket"]),
     ("server/src", "nix", &["boot"]),
-    ("server/src", "object_store", &["bucket"]),
+    ("backup/src", "object_store", &["bucket"]),
     ("server/src", "toml_edit", &["config"]),
     ("src", "rustls", &["cli"]),
     ("../verifier/src", "actix_web", &["middleware"]),
@@ -84,7 +84,7 @@ const IMPURE_APIS: &[&str] = &[
 ];
 
 const DIRS_WITH_ALLOWED_CYCLES: &[&str] = &[
-    "backup/src/",
+    "backup/src/format/",
     "telemetry/src/",
     "crypto/src/tokens/",
     "state/src/",
@@ -284,6 +284,7 @@ fn log_calls_specify_explicit_target() {
     let crates = [
         "platform",
         "store",
+        "backup",
         "service",
         "connection",
         "redis",

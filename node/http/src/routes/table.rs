@@ -47,7 +47,7 @@ use crate::request::handler::{read, write};
 use crate::request::position::WritePosition;
 use crate::request::route::{ListenerName, Route, RouteAccess};
 use actix_web::http::Method;
-use curfew_backup::ExportPart;
+use curfew_backup::format::ExportPart;
 use curfew_service::actors::ActorsSeen;
 use curfew_service::error::Kind;
 use curfew_service::json::Nothing;

@@ -2,9 +2,9 @@
 //! emitted as two log events.
 
 use super::ListenAddresses;
-use super::certificate_issuer::is_ca_published;
 use super::secrets::LocalRootKey;
 use crate::config::{CA_FILE, Config};
+use crate::tasks::certificate_issuer::is_ca_published;
 use curfew_consensus::raft::Cluster;
 use curfew_platform::clock::wait;
 use curfew_telemetry::{self as telemetry, LogFormat};

@@ -1,11 +1,11 @@
 //! Opens the store, secrets, and node key in the data directory, and loads the sessions.
 
 use super::BootError;
-use super::backups::tasks::change_tracker_factory;
 use super::runtimes::run_on_thread;
 use super::secrets::{self, LocalRootKey};
 use super::settings::store_settings;
 use crate::config::{Config, NodeSecrets};
+use curfew_backup::tasks::change_tracker_factory;
 use curfew_consensus::raft::{self, NodeKey, RecoveredState};
 use curfew_crypto::secret::SecretRing;
 use curfew_platform::random;
@@ -60,7 +60,8 @@ pub(super) async fn recover(
     store: OpenStore,
     config: &Config,
 ) -> Result<(OpenStore, RecoveredState), BootError> {
-    let start_tracking = change_tracker_factory(config);
+    let start_tracking =
+        change_tracker_factory(config.backup.directory.is_some() && config.backup.revocations);
     run_on_thread(move || {
         let recovered =
             raft::recover_with_tracker(&store, start_tracking).map_err(BootError::Store)?;

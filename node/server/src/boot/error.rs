@@ -53,6 +53,12 @@ pub enum BootError {
     Runtime(String),
 }
 
+impl From<curfew_backup::RestoreError> for BootError {
+    fn from(error: curfew_backup::RestoreError) -> Self {
+        Self::Restore(error.0)
+    }
+}
+
 impl BootError {
     /// Returns the process exit code. systemd doesn't restart a node that exits with status 2.
     pub(super) fn exit_code(&self) -> u8 {

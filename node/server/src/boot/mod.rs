@@ -9,19 +9,12 @@
 //! handoff would wake a thread, and batches would be smaller. Long-running work must run elsewhere,
 //! or it would block heartbeats.
 
-mod backups;
 mod banner;
-mod certificate_issuer;
 mod data_dir;
 mod error;
-mod event_listener;
-#[cfg(target_os = "linux")]
-mod huge_pages;
 mod join;
 mod listeners;
-mod metrics;
 mod ports;
-mod production_readiness;
 pub(crate) mod recovery;
 mod rejoin;
 mod runtimes;
@@ -29,9 +22,6 @@ mod secrets;
 pub mod serve;
 mod settings;
 
-pub use backups::directory::check_backup_directory;
-pub use backups::files::{BackupFiles, PendingBackup};
-pub use backups::inventory::{Destination, Inventory, StoredCluster};
 pub use error::BootError;
 pub use join::detect_peer_address;
 pub use ports::ListenAddresses;
@@ -41,15 +31,15 @@ pub use recovery::recover_quorum::{
 };
 pub use recovery::reset_root::ResetRootRequest;
 pub use recovery::restore::{
-    RestoreSummary, RestoredCa, RetainedState, check_restore_target, count_encrypted, read_backup,
-    restore,
+    RestoreSummary, RestoredCa, RetainedState, check_restore_target, count_encrypted,
+    open_destination, read_backup, restore,
 };
-pub use recovery::restore_point::RestorePoint;
-pub use recovery::revocation_replay::ReplaySummary;
 
 use crate::config::{Config, ListenerCertificates};
+use crate::tasks::event_listener::{EventListener, SigningKeyWatcher};
+use crate::tasks::{certificate_issuer, metrics, production_readiness};
 use arc_swap::ArcSwapOption;
-use backups::tasks::BackupTasks;
+use curfew_backup::tasks::BackupTasks;
 use curfew_connection::certificate_tracker::CertificateTracker;
 use curfew_connection::tls::IssuedCertificate;
 use curfew_consensus::feed::Hub;
@@ -68,7 +58,6 @@ use curfew_state::View;
 use curfew_store::{Health, Log};
 use curfew_telemetry::{Telemetry, silence_raft};
 use data_dir::{DataDir, recover};
-use event_listener::{EventListener, SigningKeyWatcher};
 use listeners::Listeners;
 use ports::Ports;
 use runtimes::{DedicatedRuntime, run_on_thread};
@@ -188,7 +177,9 @@ impl Node {
         let disk = store.health.clone();
         let log = store.log.clone();
         #[cfg(target_os = "linux")]
-        tokio::spawn(huge_pages::enable_for_large_state(disk.clone()));
+        tokio::spawn(crate::tasks::huge_pages::enable_for_large_state(
+            disk.clone(),
+        ));
         progress.set(disk.load_progress());
         let (store, recovered) = recover(store, &config).await?;
         let changes = recovered.changes.clone();
@@ -238,7 +229,14 @@ impl Node {
             );
             raft.spawn(issuer.run(cluster.clone()));
         }
-        let backups = BackupTasks::start(&raft, &cluster, &config, &data_dir.ring, changes).await;
+        let backups = BackupTasks::start(
+            raft.runtime().handle(),
+            &cluster,
+            settings::backup_settings(&config),
+            &data_dir.ring,
+            changes,
+        )
+        .await;
         start_tasks(&raft, &cluster, &hub, &config, &data_dir).await;
         let shutdown_delay = Duration::from_secs(config.node.shutdown_delay_seconds);
         let fatal_error = watch_failures(&raft, &cluster, disk, log);

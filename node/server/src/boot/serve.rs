@@ -30,7 +30,7 @@ pub struct LaunchOptions {
 #[must_use]
 pub fn serve(config: Config, options: LaunchOptions) -> u8 {
     #[cfg(target_os = "linux")]
-    super::huge_pages::suspend();
+    crate::tasks::huge_pages::suspend();
     actix_rt::System::new().block_on(async move {
         let mut signals = StopSignals::listen();
         let telemetry = match Telemetry::install(&config.log) {

@@ -40,6 +40,17 @@ pub(super) fn store_settings(config: &Config) -> curfew_store::DataSettings {
     }
 }
 
+/// Returns `None` if backups are disabled.
+pub(super) fn backup_settings(config: &Config) -> Option<curfew_backup::tasks::TaskSettings> {
+    Some(curfew_backup::tasks::TaskSettings {
+        destination: config.backup.directory.clone()?,
+        s3: config.backup.s3(),
+        interval_seconds: config.backup.every.seconds(),
+        keep: usize::try_from(config.backup.keep).unwrap_or(usize::MAX),
+        data_dir: config.node.data_dir.clone(),
+    })
+}
+
 pub(super) fn feed_settings(
     config: &Config,
     connection_limits: ConnectionLimits,

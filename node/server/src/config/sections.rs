@@ -3,7 +3,7 @@
 use super::address::{deserialize_advertised, deserialize_members};
 use super::interval::Interval;
 use super::{ListenAddress, NodeAddress};
-use crate::bucket::S3Settings;
+use curfew_backup::bucket::S3Settings;
 use curfew_model::command::PeriodicTask;
 use curfew_model::domain::NodeId;
 use curfew_platform::open_files::default_workers;

@@ -13,7 +13,7 @@ use super::{relocate, system};
 use crate::cli::args::InstallArgs;
 use crate::cli::error::CliError;
 use crate::cli::files::{OwnerIds, file_owner};
-use curfew_server::bucket::is_s3;
+use curfew_backup::bucket::is_s3;
 use curfew_server::config::{Flags, MemberFile, SYSTEM_FILE, SettingsDocument};
 use curfew_store::{belongs_to_cluster, is_in_use};
 use std::fs;

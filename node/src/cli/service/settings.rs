@@ -5,7 +5,7 @@ use super::discovery::ExistingNode;
 use super::layout::SETTINGS_DIR;
 use super::steps::{FileSpec, Owner, Plan, ROOT};
 use crate::cli::error::CliError;
-use curfew_server::bucket::is_s3;
+use curfew_backup::bucket::is_s3;
 use curfew_server::config::{CLUSTER_SECRET_VARIABLE, SYSTEM_FILE, SettingsDocument};
 use std::fs;
 use std::os::unix::ffi::OsStrExt as _;

@@ -91,7 +91,9 @@ impl State {
                 .filter(|status| status.issued_at >= record.stream.issued_at);
             record.stream = newer.unwrap_or(record.stream);
         });
-        updated.map_or(Outcome::Rejected(Rejection::UnknownProvider), Outcome::Done)
+        updated.map_or(Outcome::Rejected(Rejection::UnknownProvider), |()| {
+            Outcome::Done
+        })
     }
 
     fn update_provider(

@@ -4,7 +4,6 @@
 pub(crate) mod anonymous;
 mod api_keys;
 pub(crate) mod live_sessions;
-mod prefix_index;
 pub(crate) mod session_totals;
 
 use super::limits::SessionBytes;
@@ -19,9 +18,9 @@ use crate::queries::application_stores::StoredIndex;
 use crate::table::PackedTable;
 use anonymous::{AnonymousSessions, EvictionRank};
 use api_keys::ApiKeyIndex;
+use curfew_model::collections::prefix_index::{PrefixEntry, PrefixIndex, key_prefix};
 use curfew_model::domain::{CommandId, LogIndex, Session, SessionEnd, StoredSessionKey, Timestamp};
 use live_sessions::{SessionBitmap, UserHash, UserIndex};
-use prefix_index::{PrefixEntry, PrefixIndex, key_prefix};
 use session_totals::TotalsByApplication;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::hash::{BuildHasherDefault, Hasher};

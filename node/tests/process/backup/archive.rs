@@ -2,7 +2,7 @@
 
 use super::destination::{Destination, cluster_id, create_api_key, files_with_extension, revoke};
 use crate::node::{ApiClient, CommandExt as _, LocalNode, curfew, path_str};
-use curfew_backup::BackupHeader;
+use curfew_backup::format::BackupHeader;
 use serde_json::json;
 use std::fs;
 use std::os::unix::fs::PermissionsExt as _;
@@ -10,7 +10,7 @@ use test_support::wait_until;
 
 #[test]
 fn restore_keeps_everything_written_since_the_backup() {
-    let destination = Destination::new();
+    let destination = curfew_server::boot::open_destination();
     let old = destination.start_node("old", "7");
     let leaked = create_api_key(&old, "leaked");
     let [ada, bob] = ["ada", "bob"].map(|user| old.root().create_session(user));
@@ -91,7 +91,7 @@ fn restore_keeps_everything_written_since_the_backup() {
 
 #[test]
 fn archive_gap_blocks_restore_until_node_repairs_it() {
-    let destination = Destination::new();
+    let destination = curfew_server::boot::open_destination();
     let old = destination.start_node("old", "7");
     let archive = destination.archive_dir(&cluster_id(&old));
     old.root().create_session("ada");
@@ -149,7 +149,7 @@ fn archive_gap_blocks_restore_until_node_repairs_it() {
 
 #[test]
 fn restore_preserves_shortened_ttls_and_flushes() {
-    let destination = Destination::new();
+    let destination = curfew_server::boot::open_destination();
     let old = destination.start_node("old", "7");
     let shop = create_api_key(&old, "shop");
     let redis = |command: &str| destination.call_redis(&shop, command);
@@ -185,7 +185,7 @@ fn restore_preserves_shortened_ttls_and_flushes() {
 
 #[test]
 fn archive_that_ends_before_the_backup_is_reported() {
-    let destination = Destination::new();
+    let destination = curfew_server::boot::open_destination();
     drop(destination.start_node("old", "7"));
     let old = LocalNode::start(&destination.dir, "old", &[]);
     wait_until("the archive is much older than the backup", || {
@@ -197,7 +197,7 @@ fn archive_that_ends_before_the_backup_is_reported() {
 
 #[test]
 fn restore_drops_short_lived_api_key_revoked_after_backup() {
-    let destination = Destination::new();
+    let destination = curfew_server::boot::open_destination();
     let old = destination.start_node("old", "7");
     old.root().create_session("ada");
     create_api_key(&old, "brief");
@@ -212,7 +212,7 @@ fn restore_drops_short_lived_api_key_revoked_after_backup() {
 
 #[test]
 fn ca_or_secret_rotation_triggers_backup() {
-    let destination = Destination::new();
+    let destination = curfew_server::boot::open_destination();
     let start = |secrets: &str| {
         let settings = [
             ("CURFEW__BACKUP__DIRECTORY", path_str(&destination.backups)),
@@ -260,7 +260,7 @@ fn ca_or_secret_rotation_triggers_backup() {
 
 #[test]
 fn archive_reports_lag_and_catches_up_without_gap() {
-    let destination = Destination::new();
+    let destination = curfew_server::boot::open_destination();
     let old = destination.start_node("old", "7");
     old.root().create_session("ada");
     destination.back_up(&old);
@@ -296,7 +296,7 @@ fn archive_reports_lag_and_catches_up_without_gap() {
 
 #[test]
 fn hanging_destination_blocks_neither_requests_nor_shutdown() {
-    let destination = Destination::new();
+    let destination = curfew_server::boot::open_destination();
     let old = destination.start_node("old", "7");
     // Opening a named pipe blocks forever, like a file on an unresponsive network file system.
     let pipe = destination

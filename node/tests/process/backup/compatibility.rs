@@ -2,7 +2,7 @@
 
 use super::destination::{Destination, create_api_key, files_with_extension};
 use crate::node::{ApiClient, path_str, run_curfew};
-use curfew_backup::{ExportFile, ExportReader};
+use curfew_backup::format::{ExportFile, ExportReader};
 use serde_json::{Value, json};
 use std::fs;
 use std::io::BufReader;
@@ -15,7 +15,7 @@ fn copy_sample(name: &str) -> (Destination, Value) {
     let sample = Path::new(env!("CARGO_MANIFEST_DIR"))
         .join("tests/released")
         .join(name);
-    let destination = Destination::new();
+    let destination = curfew_server::boot::open_destination();
     let status = Command::new("cp")
         .arg("-R")
         .args([&sample.join("."), &destination.backups])
@@ -119,7 +119,7 @@ fn copy_export(from: &Path, to: &Path, has_early_ends: bool) {
 
 #[test]
 fn restore_warns_about_incomplete_exports_from_older_releases() {
-    let destination = Destination::new();
+    let destination = curfew_server::boot::open_destination();
     let old = destination.start_node("old", "7");
     let reply = destination.call_redis(&create_api_key(&old, "shop"), "SET key value EX 9999");
     assert_eq!(reply, "+OK");

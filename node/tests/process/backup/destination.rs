@@ -54,7 +54,7 @@ impl Destination {
         wait_until("the writes are archived", || {
             let head = fs::File::open(self.archive_dir(&id).join("head")).expect("a head");
             Some(
-                curfew_backup::BackupHeader::read_from(head)
+                curfew_backup::format::BackupHeader::read_from(head)
                     .expect("a header")
                     .index,
             ) >= last_index

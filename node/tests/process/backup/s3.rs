@@ -2,7 +2,7 @@
 //! skipped if it is not installed.
 
 use crate::node::{ApiClient, CommandExt as _, TestDir, curfew, path_str, serve};
-use curfew_server::bucket::{Bucket, S3Address, S3Settings};
+use curfew_backup::bucket::{Bucket, S3Address, S3Settings};
 use serde_json::json;
 use std::fs;
 use std::io::{Read as _, Write as _};

@@ -31,7 +31,7 @@ fn wait_for_other_cluster(node: &LocalNode, old_label: &str) {
 
 #[test]
 fn restore_requires_cluster_id_when_backups_overlap() {
-    let destination = Destination::new();
+    let destination = curfew_server::boot::open_destination();
     let old = destination.start_node("old", "7");
     let old_id = cluster_id(&old);
     old.root().create_session("ada");
@@ -80,7 +80,7 @@ fn restore_requires_cluster_id_when_backups_overlap() {
 
 #[test]
 fn empty_cluster_is_reported_and_not_restored_by_default() {
-    let destination = Destination::new();
+    let destination = curfew_server::boot::open_destination();
     let old = destination.start_node("old", "7");
     let old_id = cluster_id(&old);
     old.root().create_session("ada");
@@ -134,7 +134,7 @@ fn empty_cluster_is_reported_and_not_restored_by_default() {
 
 #[test]
 fn only_authentic_marker_fences_replaced_cluster() {
-    let destination = Destination::new();
+    let destination = curfew_server::boot::open_destination();
     let old = destination.start_node("old", "7");
     let old_id = cluster_id(&old);
     let [token, _] = old.root().create_session("ada");
@@ -190,7 +190,7 @@ fn only_authentic_marker_fences_replaced_cluster() {
 
 #[test]
 fn restore_drill_does_not_affect_production() {
-    let destination = Destination::new();
+    let destination = curfew_server::boot::open_destination();
     let old = destination.start_node("old", "7");
     let [token, _] = old.root().create_session("ada");
     destination.wait_until_archived(&old, 1);
@@ -225,7 +225,7 @@ fn restore_drill_does_not_affect_production() {
 
 #[test]
 fn restore_applies_revocations_from_both_clusters() {
-    let destination = Destination::new();
+    let destination = curfew_server::boot::open_destination();
     let old = destination.start_node("old", "7");
     let sessions = ["ada", "bob", "cai"].map(|user| old.root().create_session(user));
     create_api_key(&old, "changed");

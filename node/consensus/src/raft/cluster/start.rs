@@ -218,7 +218,7 @@ async fn start_engine(
 fn engine_config(settings: &ConsensusSettings) -> Result<Config, String> {
     let config = Config {
         cluster_name: "curfew".to_owned(),
-        max_payload_entries: machine::page_size(APPEND_ENTRIES_MAX) as u64,
+        max_payload_entries: curfew_model::paging::page_size(APPEND_ENTRIES_MAX) as u64,
         snapshot_policy: SnapshotPolicy::Never,
         // Disable openraft's log purging, because the `purge` module handles it.
         max_in_snapshot_log_to_keep: u64::MAX,

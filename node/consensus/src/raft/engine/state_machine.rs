@@ -12,13 +12,13 @@ use super::types::{
     snapshot_meta, stored_membership, to_log_pos,
 };
 use crate::machine;
-use crate::spans;
 use bytes::Bytes;
 use curfew_model::command::{Event, Outcome, Request};
 use curfew_model::domain::{LogIndex, NodeId, Stamp};
 use curfew_platform::clock::{Clock, ClusterClock};
 use curfew_state::{ApplyResult, ChangeTracker, FrozenState, Loader, Row, StateWriter};
 use curfew_store::{Health, LogPos, SnapshotFile, SnapshotMeta, Snapshots, Tables};
+use curfew_telemetry::spans;
 use futures::{FutureExt as _, Stream, StreamExt};
 use openraft::storage::{EntryResponder, RaftSnapshotBuilder, RaftStateMachine};
 use openraft::type_config::alias::{LogIdOf, SnapshotMetaOf, SnapshotOf, StoredMembershipOf};
@@ -357,8 +357,8 @@ async fn next_batch(
             bytes += proposal.len();
         }
         batch.push((entry, responder));
-        let is_full =
-            batch.len() >= machine::page_size(APPLY_BATCH_MAX) || bytes >= APPLY_BATCH_BYTES;
+        let is_full = batch.len() >= curfew_model::paging::page_size(APPLY_BATCH_MAX)
+            || bytes >= APPLY_BATCH_BYTES;
         next = if is_full {
             None
         } else {

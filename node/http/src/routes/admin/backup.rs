@@ -8,26 +8,20 @@ use crate::request::call::{Call, HandlerResult};
 use actix_web::HttpResponse;
 use actix_web::http::header::{CACHE_CONTROL, CONTENT_TYPE, HeaderName};
 use bytes::Bytes;
-use curfew_backup::{
-    self as backup, BackupHeader, BackupKey, BackupKeySource, PASSPHRASE_MIN_CHARS,
-};
-use curfew_consensus::raft::Cluster;
-use curfew_model::domain::{Position, Timestamp};
-use curfew_platform::random;
+use curfew_backup::format::{self as backup, BackupKey, BackupKeySource, PASSPHRASE_MIN_CHARS};
+use curfew_backup::snapshot::{begin_backup, record_backup, record_success};
+use curfew_model::domain::Position;
 use curfew_service::error::{Problem, problems};
-use curfew_telemetry::names;
 use futures::{Stream, stream};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
-use std::io::{self, Read, Write};
-use std::time::Duration;
+use std::io::{self, Write};
 use tokio::sync::mpsc::{Receiver, Sender, channel};
 use tokio::task::{JoinHandle, spawn_blocking};
 
 const LOG_TARGET: &str = "curfew_api::admin::backup";
 
 const PASSPHRASE_MAX_BYTES: usize = 1_024;
-const SNAPSHOT_TIMEOUT: Duration = Duration::from_secs(600);
 /// Maximum number of chunks, about 1 MiB each, buffered for a slow client.
 const BUFFERED_CHUNKS_MAX: usize = 2;
 
@@ -149,65 +143,6 @@ pub(crate) async fn confirm_stored(mut call: Call) -> HandlerResult {
     }
     let last_at = record_success(cluster, call.caller.name(), position).to_string();
     Ok(HttpResponse::Ok().json(BackupCounted { last_at }))
-}
-
-/// Takes a snapshot for a backup. Returns a reader, the backup header, and whether the snapshot
-/// includes every acknowledged write. If it may not, the header has the time of its last write.
-///
-/// # Errors
-/// Returns an error message for the operator.
-pub async fn begin_backup(
-    cluster: &Cluster,
-    key_source: BackupKeySource,
-) -> Result<(impl Read + Send + use<>, BackupHeader, bool), String> {
-    // Continue without a quorum, because that is when a backup is needed most.
-    let is_current = cluster.barrier().await.is_ok();
-    let snapshot = cluster.ensure_snapshot(SNAPSHOT_TIMEOUT).await?;
-    // An inconsistency may have been detected while the snapshot was being built.
-    cluster.data_problem().map_or(Ok(()), Err)?;
-    let header = BackupHeader {
-        after: None,
-        config_fingerprint: None,
-        cluster: cluster
-            .cluster_id()
-            .ok_or("this node has not joined a cluster yet")?,
-        index: snapshot.meta().last.map_or(0, |last| last.index),
-        at: if is_current {
-            cluster.now()
-        } else {
-            cluster.view().read().last_applied_at()
-        },
-        release: env!("CARGO_PKG_VERSION").to_owned(),
-        content_bytes: snapshot.len(),
-        key_source,
-        salt: random::bytes(),
-    };
-    Ok((snapshot.reader(), header, is_current))
-}
-
-/// Logs a completed backup, and records it as successful if it is up to date.
-pub fn record_backup(cluster: &Cluster, requested_by: &str, position: Position, is_current: bool) {
-    if is_current {
-        record_success(cluster, requested_by, position);
-    } else {
-        tracing::warn!(
-            target: LOG_TARGET,
-            by = requested_by,
-            %position,
-            "a backup was made of a node that reaches no majority, so it may lack later writes"
-        );
-    }
-}
-
-/// Records a stored backup that includes every previously acknowledged write. Returns the current
-/// time.
-fn record_success(cluster: &Cluster, requested_by: &str, position: Position) -> Timestamp {
-    let now = Timestamp(cluster.clock().wall_ms());
-    cluster.update_backup_status(|backups| backups.last_at = Some(now));
-    metrics::gauge!(names::BACKUP_LAST_SUCCESS_TIMESTAMP_SECONDS)
-        .set(u32::try_from(now.0 / 1_000).unwrap_or(u32::MAX));
-    tracing::info!(target: LOG_TARGET, by = requested_by, %position, "a backup was made");
-    now
 }
 
 /// Forwards writes to the response body. Blocks if the client is slow, and fails if it disconnects.

@@ -9,7 +9,7 @@ use crate::request::call::{Call, HandlerResult};
 use crate::routes::revocations::parse_position;
 use actix_web::HttpResponse;
 use actix_web::http::header::CACHE_CONTROL;
-use curfew_backup::{
+use curfew_backup::format::{
     ChangedSession, EarlyEnd, ExistingApiKey, ExportPart, ExportedPolicy, ExportedRevocation,
 };
 use curfew_model::domain::{

@@ -1,11 +1,7 @@
 //! Recovery operations that an operator runs on the data directory when the cluster cannot recover
 //! automatically.
 
-mod log_file;
-mod other_clusters;
 pub(crate) mod recover_clock;
 pub(crate) mod recover_quorum;
 pub(crate) mod reset_root;
 pub(crate) mod restore;
-pub(crate) mod restore_point;
-pub(crate) mod revocation_replay;

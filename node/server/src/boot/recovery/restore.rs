@@ -1,11 +1,12 @@
 //! `curfew restore`: creates the data directory of a new cluster from a backup. The directory is
 //! written only when the whole backup has been decrypted and checked.
 
-use super::restore_point::RestorePoint;
 use crate::boot::settings::{check_cluster_settings, store_settings};
 use crate::boot::{BootError, secrets};
 use crate::config::{Config, NodeSecrets, Secret, replace_secret_file};
-use curfew_backup::{Backup, BackupKey};
+use curfew_backup::destination::{BackupFiles, Destination};
+use curfew_backup::format::{Backup, BackupKey};
+use curfew_backup::restore::RestorePoint;
 use curfew_consensus::raft::{self, AdvertisedAddresses};
 use curfew_crypto::secret::SecretRing;
 use curfew_crypto::tokens::{SigningKeys, initial_keyring};
@@ -288,6 +289,19 @@ fn check_signing_keys(
         "{flag} keeps the signing keys, but the settings do not have the cluster secret that opens them: set \
          CURFEW_CLUSTER_SECRET or cluster.secret_file to the secret of the old cluster{alternative}"
     )))
+}
+
+/// Opens a backup destination with the node's cluster secrets, without sending a request.
+pub fn open_destination(
+    files: &BackupFiles,
+    path: &Path,
+    node_secrets: &NodeSecrets,
+) -> Result<Destination, BootError> {
+    Ok(Destination {
+        files: files.clone(),
+        path: path.to_owned(),
+        secrets: secrets::configured_ring(node_secrets)?.map(Into::into),
+    })
 }
 
 /// Decrypts the backup at `path` with the cluster secrets or the passphrase, and loads its state.

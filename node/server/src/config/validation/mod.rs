@@ -5,7 +5,7 @@ mod addresses;
 use super::Config;
 use super::error::SettingProblem;
 use super::limits::AUDIENCE_MAX_BYTES;
-use crate::bucket::{S3Address, is_s3};
+use curfew_backup::bucket::{S3Address, is_s3};
 use curfew_http::LimitName;
 use curfew_model::domain::check_issuer;
 use curfew_platform::open_files::WORKERS_MAX;

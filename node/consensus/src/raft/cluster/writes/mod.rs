@@ -17,13 +17,13 @@ use crate::raft::peers::wire::{
     NOT_APPLIED_UNKNOWN_PROTOCOL, NOT_APPLIED_UNREADABLE, OLDEST_PROTOCOL, PROTOCOL, PeerResponse,
     ProposalResult, ProposeResponse,
 };
-use crate::spans;
 use bytes::Bytes;
 use curfew_model::codec;
 use curfew_model::command::{Command, DeleteExpired, Outcome, Rejection, Request};
 use curfew_model::domain::{CommandId, Idempotency, LogIndex, Timestamp};
 use curfew_platform::clock::wait::{Deadline, sleep, timeout, timeout_at};
 use curfew_platform::random;
+use curfew_telemetry::spans;
 use openraft::async_runtime::WatchReceiver;
 use std::sync::Arc;
 use std::time::Duration;

@@ -2,7 +2,6 @@
 //! batches.
 
 use super::write_lease::wait_for_write_lease;
-use crate::machine::page_size;
 use crate::raft::cluster::batching::{BatchGuard, DeliveryGuard, InFlightBatch};
 use crate::raft::engine::types::{BATCH_BYTES_MAX, Proposal, TypeConfig};
 use crate::raft::peers::local_node::LocalNode;
@@ -16,6 +15,7 @@ use bytes::Bytes;
 use curfew_model::codec;
 use curfew_model::command::{Command, Request};
 use curfew_model::domain::Timestamp;
+use curfew_model::paging::page_size;
 use curfew_state::DiskUse;
 use curfew_store::RESERVED_BYTES;
 use futures::{FutureExt as _, StreamExt};

@@ -16,13 +16,13 @@ macro_rules! string_enum {
 
         impl From<$names> for $type {
             fn from(name: $names) -> Self {
-                match name { $( $names::$name => $value(()) ),+ }
+                match name { $( $names::$name => $value ),+ }
             }
         }
 
         impl From<$type> for $names {
             fn from(value: $type) -> Self {
-                match value { $( $value(()) => Self::$name ),+ }
+                match value { $( $value => Self::$name ),+ }
             }
         }
     };

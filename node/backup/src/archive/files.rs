@@ -1,0 +1,364 @@
+//! Reads and writes the individual files of one cluster's archive.
+//!
+//! Every file uses the encrypted backup container. Its content begins with one line of JSON, the
+//! [`Manifest`]. The header and the manifest are authenticated, but the name is not, so readers
+//! check that all three agree.
+
+use super::layout::{ARCHIVE_DIRECTORY, ArchiveFile};
+use super::rows::{ChangedRow, RowEncoder, read_row};
+use crate::format::{BackupError, BackupHeader, BackupKey, BackupKeySource, BackupReader};
+use curfew_crypto::secret::{SecretRing, hex};
+use curfew_model::digest::DigestAlgorithm;
+use curfew_model::domain::{ClusterId, LogIndex, NodeId, Timestamp};
+use curfew_platform::random;
+use curfew_state::Lineage;
+use serde::{Deserialize, Serialize};
+use std::io::{self, BufRead as _, BufReader, Read, Write};
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+const HEAD_FILE: &str = "head";
+const FENCE_MARKER_FILE: &str = "replaced";
+const MANIFEST_BYTES_MAX: u64 = 1 << 20;
+
+/// A callback that writes a file's contents.
+pub type WriteContent<'a> = dyn FnMut(&mut dyn Write) -> io::Result<()> + 'a;
+
+/// A storage backend, such as a local directory or an object storage bucket.
+pub trait Storage: Send + Sync {
+    /// Lists the name and size of each file in a directory. A missing directory is treated as
+    /// empty.
+    fn list(&self, directory: &Path) -> io::Result<Vec<(String, u64)>>;
+    /// Opens a file, or returns [`io::ErrorKind::NotFound`] if it does not exist.
+    fn read(&self, path: &Path) -> io::Result<Box<dyn Read + Send>>;
+    /// Creates or replaces a file, atomically and durably.
+    fn write(&self, path: &Path, content: &mut WriteContent<'_>) -> io::Result<()>;
+    /// Deletes a file if it exists.
+    fn remove(&self, path: &Path) -> io::Result<()>;
+}
+
+#[derive(Debug, thiserror::Error)]
+pub enum ArchiveError {
+    #[error("{} {}", .0.display(), .1)]
+    File(PathBuf, BackupError),
+    /// The rebuilt state is invalid or does not match the archived digest.
+    #[error("the state rebuilt from {} is invalid: {}", .0.display(), .1)]
+    InvalidState(PathBuf, String),
+    #[error("old archive files cannot be deleted: {0}")]
+    Prune(io::Error),
+    /// The archive contains log entries that the running cluster lacks.
+    #[error(
+        "the archive is ahead of this cluster, so the cluster's disks were rolled back or copied. \
+         Restore from the archive to keep its newer revocations, or use a new backup destination"
+    )]
+    AheadOfCluster,
+    /// Files needed to restore the latest state are missing or unusable.
+    #[error("{0}")]
+    Incomplete(String),
+}
+
+/// The contents of the `head` file. The file's header records the last archived index, and the time
+/// up to which all acknowledged writes are archived.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct Head {
+    /// The node that writes segments, or `None` if it has shut down.
+    pub writer: Option<NodeId>,
+    /// The number of active sessions.
+    pub sessions: u64,
+    /// The cluster and its ancestors.
+    pub lineage: Lineage,
+}
+
+#[derive(Serialize, Deserialize)]
+#[serde(tag = "kind", rename_all = "snake_case")]
+enum Manifest {
+    /// A base or segment. Its rows follow the manifest.
+    Rows {
+        #[serde(default)]
+        algorithm: DigestAlgorithm,
+        #[serde(alias = "sha256")]
+        digest: String,
+    },
+    Head(Head),
+    Replaced {
+        by: ClusterId,
+    },
+}
+
+type DecryptingReader = BufReader<BackupReader<Box<dyn Read + Send>>>;
+
+/// Iterates over the rows of a base or segment.
+pub(crate) struct RowReader {
+    /// The state at the file's index includes every write acknowledged before this time.
+    pub(crate) until: Timestamp,
+    /// The algorithm and the hexadecimal digest of the state at the file's index.
+    pub(crate) digest: (DigestAlgorithm, String),
+    pub(crate) key_source: BackupKeySource,
+    path: PathBuf,
+    content: DecryptingReader,
+}
+
+impl Iterator for RowReader {
+    type Item = Result<ChangedRow, ArchiveError>;
+
+    fn next(&mut self) -> Option<Self::Item> {
+        let row = read_row(&mut self.content).transpose()?;
+        Some(row.map_err(|error| ArchiveError::File(self.path.clone(), into_backup_error(error))))
+    }
+}
+
+fn into_backup_error(error: io::Error) -> BackupError {
+    error.downcast().unwrap_or_else(BackupError::from)
+}
+
+/// The archive of one cluster.
+#[derive(Clone)]
+pub struct Archive {
+    pub(crate) storage: Arc<dyn Storage>,
+    pub(crate) directory: PathBuf,
+    pub(crate) cluster: ClusterId,
+    pub(crate) secrets: Option<Arc<SecretRing>>,
+}
+
+impl Archive {
+    /// Creates a handle to the archive. Without `secrets`, only file names and headers can be read.
+    #[must_use]
+    pub fn new(
+        storage: Arc<dyn Storage>,
+        destination: &Path,
+        cluster: ClusterId,
+        secrets: Option<Arc<SecretRing>>,
+    ) -> Self {
+        let directory = destination
+            .join(ARCHIVE_DIRECTORY)
+            .join(cluster.to_string());
+        Self {
+            storage,
+            directory,
+            cluster,
+            secrets,
+        }
+    }
+
+    /// Lists the bases and segments, ordered by their last log index.
+    pub fn files(&self) -> Result<Vec<ArchiveFile>, ArchiveError> {
+        let entries = self.list()?;
+        let parsed = entries
+            .iter()
+            .filter_map(|(name, _)| ArchiveFile::parse(name));
+        let mut files: Vec<_> = parsed.collect();
+        files.sort();
+        Ok(files)
+    }
+
+    /// Returns the unauthenticated header of `head` or, if that is unreadable, of the latest
+    /// readable file. Returns `None` if the archive is empty.
+    pub fn latest_header(&self) -> Result<Option<BackupHeader>, ArchiveError> {
+        let read_header = |name: &str| {
+            let file = self.storage.read(&self.directory.join(name));
+            let header = file
+                .map_err(BackupError::Io)
+                .and_then(BackupHeader::read_from);
+            header.map_err(|error| self.file_error(name, error))
+        };
+        let head = read_header(HEAD_FILE);
+        if head.is_ok() {
+            return head.map(Some);
+        }
+        let files = self.files()?;
+        match files
+            .iter()
+            .rev()
+            .find_map(|file| read_header(&file.name()).ok())
+        {
+            Some(header) => Ok(Some(header)),
+            None => none_if_not_found(files.last().map_or(head, |file| read_header(&file.name()))),
+        }
+    }
+
+    /// Reads `head`, if it exists.
+    pub fn head(&self) -> Result<Option<(BackupHeader, Head)>, ArchiveError> {
+        match none_if_not_found(self.open(HEAD_FILE))? {
+            None => Ok(None),
+            Some((header, Manifest::Head(head), _)) => Ok(Some((header, head))),
+            Some(_) => Err(self.file_error(HEAD_FILE, BackupError::NameMismatch)),
+        }
+    }
+
+    /// Returns the cluster that replaced this one, if the archive contains an authentic fence
+    /// marker.
+    pub fn replaced_by(&self) -> Result<Option<ClusterId>, ArchiveError> {
+        match none_if_not_found(self.open(FENCE_MARKER_FILE))? {
+            None => Ok(None),
+            Some((_, Manifest::Replaced { by }, _)) => Ok(Some(by)),
+            Some(_) => Err(self.file_error(FENCE_MARKER_FILE, BackupError::NameMismatch)),
+        }
+    }
+
+    #[must_use]
+    pub fn fence_marker_path(&self) -> PathBuf {
+        self.directory.join(FENCE_MARKER_FILE)
+    }
+
+    /// Writes the fence marker. `latest` is the header of the cluster's latest file. The marker uses
+    /// the same secret, so that the cluster's nodes can decrypt it.
+    pub fn mark_replaced(
+        &self,
+        successor: ClusterId,
+        latest: &BackupHeader,
+    ) -> Result<(), ArchiveError> {
+        let mut header = self.new_header(None, latest.index, latest.at);
+        if let BackupKeySource::ClusterSecret(_) = latest.key_source {
+            header.key_source = latest.key_source;
+        }
+        self.write(
+            FENCE_MARKER_FILE,
+            &header,
+            &Manifest::Replaced { by: successor },
+            io::empty(),
+        )
+    }
+
+    /// Deletes the archive, except for the fence marker. `head` is deleted last, so that a restore
+    /// can detect an interrupted deletion.
+    pub fn delete(&self) -> Result<(), ArchiveError> {
+        let mut names: Vec<_> = self.list()?.into_iter().map(|(name, _)| name).collect();
+        names.retain(|name| ArchiveFile::parse_including_temp(name).is_some());
+        names.push(HEAD_FILE.to_owned());
+        names.iter().try_for_each(|name| self.remove(name))
+    }
+
+    pub(crate) fn list(&self) -> Result<Vec<(String, u64)>, ArchiveError> {
+        let result = self.storage.list(&self.directory);
+        result.map_err(|error| self.file_error("", BackupError::Io(error)))
+    }
+
+    pub(crate) fn remove(&self, name: &str) -> Result<(), ArchiveError> {
+        let result = self.storage.remove(&self.directory.join(name));
+        result.map_err(ArchiveError::Prune)
+    }
+
+    /// Returns the key source for new files. If no secret is configured, returns a placeholder that
+    /// makes writes fail.
+    pub(crate) fn key_source(&self) -> BackupKeySource {
+        BackupKeySource::ClusterSecret(self.secrets.as_ref().map_or([0; 8], |ring| ring.first_id()))
+    }
+
+    pub(crate) fn write_head(
+        &self,
+        index: LogIndex,
+        until: Timestamp,
+        head: Head,
+    ) -> Result<(), ArchiveError> {
+        let header = self.new_header(None, index, until);
+        self.write(HEAD_FILE, &header, &Manifest::Head(head), io::empty())
+    }
+
+    pub(crate) fn write_rows(
+        &self,
+        file: ArchiveFile,
+        until: Timestamp,
+        (algorithm, digest): (DigestAlgorithm, [u8; 32]),
+        rows: impl Iterator<Item = (Vec<u8>, Option<impl AsRef<[u8]>>)>,
+    ) -> Result<(), ArchiveError> {
+        let header = self.new_header(file.after, file.index, until);
+        let manifest = Manifest::Rows {
+            algorithm,
+            digest: hex(&digest),
+        };
+        self.write(&file.name(), &header, &manifest, RowEncoder::new(rows))
+    }
+
+    pub(crate) fn read_rows(&self, file: ArchiveFile) -> Result<RowReader, ArchiveError> {
+        let name = file.name();
+        let (header, manifest, content) = self.open(&name)?;
+        let matches_name = (header.after, header.index) == (file.after.or(Some(0)), file.index);
+        match manifest {
+            Manifest::Rows { algorithm, digest } if matches_name => Ok(RowReader {
+                until: header.at,
+                digest: (algorithm, digest),
+                key_source: header.key_source,
+                path: self.directory.join(name),
+                content,
+            }),
+            _ => Err(self.file_error(&name, BackupError::NameMismatch)),
+        }
+    }
+
+    fn open(&self, name: &str) -> Result<(BackupHeader, Manifest, DecryptingReader), ArchiveError> {
+        let open = || {
+            let file = self.storage.read(&self.directory.join(name))?;
+            let content = BackupReader::decrypt(file, self.secrets.as_deref())?;
+            let header = content.header().clone();
+            let mut content = BufReader::new(content);
+            let mut line = Vec::new();
+            let result = content
+                .by_ref()
+                .take(MANIFEST_BYTES_MAX)
+                .read_until(b'\n', &mut line);
+            result.map_err(into_backup_error)?;
+            match serde_json::from_slice(&line) {
+                Ok(manifest) if header.cluster == self.cluster => Ok((header, manifest, content)),
+                _ => Err(BackupError::NameMismatch),
+            }
+        };
+        open().map_err(|error| self.file_error(name, error))
+    }
+
+    fn write(
+        &self,
+        name: &str,
+        header: &BackupHeader,
+        manifest: &Manifest,
+        mut rows: impl Read,
+    ) -> Result<(), ArchiveError> {
+        let key = BackupKey::derive(header, self.secrets.as_deref(), None)
+            .map_err(|error| self.file_error(name, error))?;
+        let result = self
+            .storage
+            .write(&self.directory.join(name), &mut |writer| {
+                let line = serde_json::to_string(manifest)? + "\n";
+                crate::format::write(line.as_bytes().chain(&mut rows), header, &key, writer)
+            });
+        // Report the directory, so that repeated failures have the same message.
+        result.map_err(|error| self.file_error("", BackupError::Write(error)))
+    }
+
+    fn new_header(&self, after: Option<LogIndex>, index: LogIndex, at: Timestamp) -> BackupHeader {
+        BackupHeader {
+            cluster: self.cluster,
+            index,
+            // Only full backups omit `after`.
+            after: after.or(Some(0)),
+            at,
+            config_fingerprint: None,
+            release: env!("CARGO_PKG_VERSION").to_owned(),
+            content_bytes: 0,
+            key_source: self.key_source(),
+            salt: random::bytes(),
+        }
+    }
+
+    fn file_error(&self, name: &str, error: BackupError) -> ArchiveError {
+        ArchiveError::File(self.directory.join(name), error)
+    }
+}
+
+impl ArchiveError {
+    /// Returns true if the storage could not be read, as opposed to containing an invalid file.
+    #[must_use]
+    pub fn is_io(&self) -> bool {
+        matches!(self, Self::File(_, BackupError::Io(_)))
+    }
+}
+
+fn none_if_not_found<T>(result: Result<T, ArchiveError>) -> Result<Option<T>, ArchiveError> {
+    match result {
+        Err(ArchiveError::File(_, BackupError::Io(error)))
+            if error.kind() == io::ErrorKind::NotFound =>
+        {
+            Ok(None)
+        }
+        result => result.map(Some),
+    }
+}

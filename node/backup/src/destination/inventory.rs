@@ -1,0 +1,270 @@
+//! Lists the clusters in a backup destination and selects the one to restore.
+
+use super::files::BackupFiles;
+use super::revocation_log::{self, RevocationLogFile};
+use super::storage::open_archive;
+use crate::RestoreError;
+use crate::archive::{ARCHIVE_DIRECTORY, Archive, ArchiveError, Head};
+use crate::format::{BackupError, BackupHeader};
+use curfew_crypto::secret::SecretRing;
+use curfew_model::domain::{ClusterId, LogIndex, Timestamp};
+use curfew_platform::clock::wait::{self, Deadline};
+use curfew_state::Lineage;
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
+use std::io;
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+
+/// A running cluster writes to its destination within this time, even during a writer takeover.
+const QUIET_PERIOD: Duration = Duration::from_secs(15);
+const QUIET_CHECK_INTERVAL: Duration = Duration::from_secs(1);
+
+/// A directory or bucket that contains the nodes' backups. All functions block.
+#[derive(Clone)]
+pub struct Destination {
+    pub files: BackupFiles,
+    /// The directory, or an `s3://` address.
+    pub path: PathBuf,
+    pub secrets: Option<Arc<SecretRing>>,
+}
+
+/// The contents of a destination.
+pub struct Inventory {
+    /// Sorted by last write, newest first.
+    pub clusters: Vec<StoredCluster>,
+    /// One warning for each unreadable file.
+    pub warnings: Vec<String>,
+    quiet_until: Deadline,
+}
+
+/// The files of one cluster.
+#[derive(Clone)]
+pub struct StoredCluster {
+    pub id: ClusterId,
+    /// The highest log index in any file.
+    pub index: LogIndex,
+    /// The earliest timestamp in any file.
+    pub first_at: Timestamp,
+    /// The header of the most recent file.
+    pub latest: BackupHeader,
+    /// Full backups, newest first.
+    pub backups: Vec<(BackupHeader, PathBuf)>,
+    /// The latest timestamp in the archive, if there is one.
+    pub archived_at: Option<Timestamp>,
+    /// The archive's head, if it can be decrypted.
+    pub head: Option<Head>,
+    /// The revocation log written by version 0.2.0, which ends at `log_index`.
+    pub(crate) log_files: Vec<RevocationLogFile>,
+    pub(crate) log_index: LogIndex,
+}
+
+impl StoredCluster {
+    pub(crate) fn lineage(&self) -> Lineage {
+        let recorded = self.head.iter().flat_map(|head| &head.lineage.0);
+        let ancestors = recorded.copied().filter(|(id, _)| *id != self.id);
+        Lineage(ancestors.chain([(self.id, self.index)]).collect())
+    }
+
+    /// Whether this cluster shares history with `other`, or may have been restored from it.
+    #[must_use]
+    pub fn is_related_to(&self, other: &Self) -> bool {
+        let lineage = self.lineage();
+        lineage.fork_point(&other.lineage()).is_some()
+            || lineage.may_descend_from(other.id, other.index)
+    }
+
+    /// Whether this cluster was restored from `other`, which has written nothing since.
+    fn supersedes(&self, other: &Self) -> bool {
+        self.lineage().may_descend_from(other.id, other.index) && other.latest.at <= self.first_at
+    }
+}
+
+impl Inventory {
+    /// Returns the cluster that supersedes all others, or `None` if the operator must choose.
+    #[must_use]
+    pub fn current(&self) -> Option<&StoredCluster> {
+        let (latest, others) = self.clusters.split_first()?;
+        others
+            .iter()
+            .all(|other| latest.supersedes(other))
+            .then_some(latest)
+    }
+
+    #[must_use]
+    pub fn cluster(&self, id: ClusterId) -> Option<&StoredCluster> {
+        self.clusters.iter().find(|cluster| cluster.id == id)
+    }
+}
+
+impl From<ArchiveError> for RestoreError {
+    fn from(error: ArchiveError) -> Self {
+        Self(error.to_string())
+    }
+}
+
+impl Destination {
+    /// Opens a cluster's archive, which may be empty.
+    #[must_use]
+    pub fn archive(&self, cluster: ClusterId) -> Archive {
+        open_archive(&self.files, &self.path, (cluster, 0), self.secrets.clone())
+    }
+
+    /// Reads the header of every backup and the head of every archive.
+    ///
+    /// # Errors
+    /// The destination or one of its archives cannot be read.
+    pub fn inventory(&self) -> Result<Inventory, RestoreError> {
+        let read_error = |error: io::Error| {
+            let is_denied = error.kind() == io::ErrorKind::PermissionDenied;
+            let advice = if is_denied {
+                "; run the command with sudo"
+            } else {
+                ""
+            };
+            RestoreError(format!(
+                "{} cannot be read: {error}{advice}",
+                self.path.display()
+            ))
+        };
+        let mut clusters = BTreeMap::new();
+        let mut warnings = Vec::new();
+        for (header, path) in self.backups(&mut warnings).map_err(read_error)? {
+            record_header(&mut clusters, &header)
+                .backups
+                .push((header, path));
+        }
+        for id in self.archived_clusters().map_err(read_error)? {
+            let archive = self.archive(id);
+            if let Some(header) = archive.latest_header()? {
+                let cluster = record_header(
+                    &mut clusters,
+                    &BackupHeader {
+                        cluster: id,
+                        ..header
+                    },
+                );
+                cluster.archived_at = Some(header.at);
+                cluster.head = archive.head().ok().flatten().map(|(_, head)| head);
+            }
+        }
+        let log_files = revocation_log::list(&self.files, &self.path).map_err(read_error)?;
+        for file in log_files.iter().filter(|file| file.next_after.is_none()) {
+            match self.files.header(&file.path) {
+                Ok(header) => {
+                    let cluster = record_header(&mut clusters, &header);
+                    cluster.log_index = cluster.log_index.max(header.index);
+                }
+                Err(error) => warnings.push(format!("{} {error}", file.path.display())),
+            }
+        }
+        for file in log_files {
+            clusters
+                .entry(file.cluster)
+                .and_modify(|cluster| cluster.log_files.push(file));
+        }
+        let mut clusters: Vec<_> = clusters.into_values().collect();
+        clusters.sort_by_key(|cluster| Reverse((cluster.latest.at, cluster.index)));
+        Ok(Inventory {
+            clusters,
+            warnings,
+            quiet_until: Deadline::after(QUIET_PERIOD),
+        })
+    }
+
+    /// Waits long enough to tell whether a cluster has kept writing since `inventory` was taken.
+    ///
+    /// # Errors
+    /// Same as [`Self::inventory`].
+    pub fn is_running(
+        &self,
+        inventory: &Inventory,
+        cluster: ClusterId,
+    ) -> Result<bool, RestoreError> {
+        let last_write = |inventory: &Inventory| {
+            inventory
+                .cluster(cluster)
+                .map(|stored_cluster| (stored_cluster.archived_at, stored_cluster.latest.at))
+        };
+        loop {
+            let is_last_check = inventory.quiet_until.has_passed();
+            let has_written = last_write(&self.inventory()?) != last_write(inventory);
+            if has_written || is_last_check {
+                return Ok(has_written);
+            }
+            wait::sleep_thread(QUIET_CHECK_INTERVAL);
+        }
+    }
+
+    /// Deletes a cluster's files, except for its fence marker. Full backups are deleted first, so
+    /// that an interruption can't leave a backup without its later revocations.
+    ///
+    /// # Errors
+    /// A file cannot be deleted.
+    pub fn delete(&self, cluster: &StoredCluster) -> Result<(), RestoreError> {
+        let backups = cluster
+            .backups
+            .iter()
+            .map(|(_, path)| self.files.remove(path));
+        let log_files = cluster
+            .log_files
+            .iter()
+            .map(|file| file.remove(&self.files));
+        let result: io::Result<()> = backups.chain(log_files).collect();
+        result.map_err(|error| RestoreError(error.to_string()))?;
+        Ok(self.archive(cluster.id).delete()?)
+    }
+
+    pub(crate) fn archived_clusters(&self) -> io::Result<Vec<ClusterId>> {
+        let names = self
+            .files
+            .subdirectories(&self.path.join(ARCHIVE_DIRECTORY))?;
+        Ok(names.iter().filter_map(|name| name.parse().ok()).collect())
+    }
+
+    /// Lists all full backups regardless of name, newest first.
+    fn backups(&self, warnings: &mut Vec<String>) -> io::Result<Vec<(BackupHeader, PathBuf)>> {
+        let mut backups = Vec::new();
+        for (name, _) in self.files.list(&self.path)? {
+            let path = self.path.join(&name);
+            if name.ends_with(".part") || path.exists() && !path.is_file() {
+                continue;
+            }
+            match self.files.header(&path) {
+                Ok(header) if header.after.is_some() => {}
+                Ok(header) => backups.push((header, path)),
+                Err(BackupError::NotABackup | BackupError::Io(_)) if !name.ends_with(".backup") => {
+                }
+                Err(error) => warnings.push(format!("{} {error}", path.display())),
+            }
+        }
+        backups.sort_by_key(|(header, _)| Reverse((header.index, header.at)));
+        Ok(backups)
+    }
+}
+
+fn record_header<'a>(
+    clusters: &'a mut BTreeMap<ClusterId, StoredCluster>,
+    header: &BackupHeader,
+) -> &'a mut StoredCluster {
+    let cluster = clusters
+        .entry(header.cluster)
+        .or_insert_with(|| StoredCluster {
+            id: header.cluster,
+            index: header.index,
+            first_at: header.at,
+            latest: header.clone(),
+            backups: Vec::new(),
+            archived_at: None,
+            head: None,
+            log_files: Vec::new(),
+            log_index: 0,
+        });
+    cluster.index = cluster.index.max(header.index);
+    cluster.first_at = cluster.first_at.min(header.at);
+    if header.at > cluster.latest.at {
+        cluster.latest = header.clone();
+    }
+    cluster
+}

@@ -1,0 +1,9 @@
+//! Builds the state that a restored cluster starts with.
+
+mod log_file;
+mod other_clusters;
+mod restore_point;
+mod revocation_replay;
+
+pub use restore_point::RestorePoint;
+pub use revocation_replay::ReplaySummary;

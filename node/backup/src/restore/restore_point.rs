@@ -1,0 +1,272 @@
+//! Combines the files in a backup destination into the state that a restore starts from.
+
+use super::other_clusters::replay_other_cluster_log;
+use super::revocation_replay::{ReplaySummary, replay_export, replay_revocation_log};
+use crate::RestoreError;
+use crate::archive::{ArchivedState, GapPolicy};
+use crate::destination::inventory::{Destination, Inventory, StoredCluster};
+use crate::format::{BackupHeader, BackupKeySource};
+use curfew_model::domain::{ApiKey, Position, Timestamp};
+use curfew_platform::clock::Clock;
+use curfew_state::State;
+use std::path::Path;
+
+/// If a full backup is this much newer than the archive, archiving had stopped.
+const ARCHIVE_AGE_MAX_MS: u64 = 10_000;
+
+/// A state to restore, with its metadata.
+pub struct RestorePoint {
+    pub state: State,
+    /// The last log entry included in the state.
+    pub position: Position,
+    /// The state's timestamp. An archived state contains every write acknowledged before it.
+    pub at: Timestamp,
+    /// The time up to which revocations are known. If `None`, sessions cannot be kept safely.
+    pub revocations_until: Option<Timestamp>,
+    /// The result of applying later revocations to an older state.
+    pub replay_summary: Option<ReplaySummary>,
+    /// Warnings to show before the operator confirms.
+    pub warnings: Vec<String>,
+}
+
+impl RestorePoint {
+    #[must_use]
+    pub fn from_backup(header: &BackupHeader, state: State) -> Self {
+        Self {
+            state,
+            position: header.position(),
+            at: header.at,
+            revocations_until: None,
+            replay_summary: None,
+            warnings: Vec::new(),
+        }
+    }
+
+    /// Loads the latest state from a cluster's archive and verifies its digest.
+    ///
+    /// # Errors
+    /// The archive is incomplete or cannot be read.
+    pub fn from_archive(
+        destination: &Destination,
+        cluster: &StoredCluster,
+        gaps: GapPolicy,
+    ) -> Result<Self, RestoreError> {
+        let backups = cluster
+            .backups
+            .iter()
+            .filter(|(header, _)| matches!(header.key_source, BackupKeySource::ClusterSecret(_)));
+        let backups: Vec<_> = backups
+            .map(|(header, path)| (header.index, path.clone()))
+            .collect();
+        let result = destination.archive(cluster.id).load(&backups, gaps);
+        let ArchivedState {
+            state,
+            until,
+            mut warnings,
+        } = result.map_err(|error| {
+            RestoreError(format!(
+                "{error}\nSee \"If the restore fails\" in docs/run/disaster-recovery.md"
+            ))
+        })?;
+        if let Some((archived_at, (newest, _))) = cluster.archived_at.zip(cluster.backups.first())
+            && newest.at.ms_since(archived_at) > ARCHIVE_AGE_MAX_MS
+        {
+            warnings.push(format!(
+                "archiving stopped at {archived_at}, before the newest full backup, so no logout after the \
+                 backup is known. To revoke all sessions instead, restore from the backup file alone"
+            ));
+        }
+        let position = Position {
+            cluster: cluster.id,
+            index: state.last_applied(),
+        };
+        Ok(Self {
+            state,
+            position,
+            at: until,
+            revocations_until: Some(until),
+            replay_summary: None,
+            warnings,
+        })
+    }
+
+    /// The number of sessions that would be active if the sessions were kept.
+    #[must_use]
+    pub fn active_sessions(&self) -> u64 {
+        self.state.count_active_at(self.now())
+    }
+
+    /// Applies a file written by `curfew revocations export`.
+    ///
+    /// # Errors
+    /// Fails if the export is corrupt or doesn't cover this state's position.
+    pub fn apply_export(&mut self, export: &Path) -> Result<(), RestoreError> {
+        let now = self.now();
+        let summary = replay_export(&mut self.state, self.position, export, now)?;
+        self.record_replay(summary);
+        Ok(())
+    }
+
+    /// Applies all revocations in a destination that this state lacks, including those of related
+    /// clusters.
+    ///
+    /// # Errors
+    /// Some of this cluster's revocations are missing or cannot be read.
+    pub fn apply_revocations(
+        &mut self,
+        destination: &Destination,
+        inventory: &Inventory,
+    ) -> Result<(), RestoreError> {
+        if let Some(source) = inventory.cluster(self.position.cluster) {
+            self.apply_source_cluster(destination, source)?;
+        }
+        let source_id = self.position.cluster;
+        let lineage = self.state.lineage();
+        for other in inventory
+            .clusters
+            .iter()
+            .filter(|other| other.id != source_id)
+        {
+            let fork = lineage.fork_point(&other.lineage());
+            if fork < Some(other.log_index) {
+                let log = (&destination.files, &other.log_files[..]);
+                let now = self.now();
+                self.warnings.extend(replay_other_cluster_log(
+                    &mut self.state,
+                    log,
+                    destination.secrets.as_deref(),
+                    now,
+                ));
+            }
+            // Without its head, the other cluster's lineage is unknown until its state is loaded.
+            if other.archived_at.is_some()
+                && (fork.is_some() || other.head.is_none())
+                && let Err(error) = self.apply_related_cluster(destination, other)
+            {
+                self.warnings.push(format!(
+                    "any revocations in cluster {} are not applied: {error}",
+                    other.id
+                ));
+            }
+        }
+        Ok(())
+    }
+
+    fn apply_source_cluster(
+        &mut self,
+        destination: &Destination,
+        source: &StoredCluster,
+    ) -> Result<(), RestoreError> {
+        let mut replay_start = (self.position, self.at);
+        if self.revocations_until.is_none() && source.archived_at.is_some() {
+            let latest = Self::from_archive(destination, source, GapPolicy::Reject)?;
+            if latest.position.index < self.position.index {
+                return Err(RestoreError(format!(
+                    "the archive ends at {}, before the backup was made at {}. To restore without the sessions, omit --revocations",
+                    latest.position, self.position
+                )));
+            }
+            replay_start = (latest.position, latest.at);
+            self.retain_still_valid(latest);
+        }
+        // During a rolling upgrade, the revocation log of an older node may reach further.
+        if source.archived_at.is_none() || source.log_index > replay_start.0.index {
+            let now = self.now();
+            if let Some(summary) = replay_revocation_log(
+                &mut self.state,
+                replay_start,
+                destination,
+                &source.log_files,
+                now,
+            )? {
+                self.record_replay(summary);
+            }
+        }
+        Ok(())
+    }
+
+    fn retain_still_valid(&mut self, mut latest: Self) {
+        let count_keys = |state: &State| state.api_keys_after(None, usize::MAX).len() as u64;
+        let sessions = self.active_sessions();
+        let keys = count_keys(&self.state);
+        self.state.retain_still_valid(&latest.state);
+        latest.warnings.push(
+            "stored values are those of the backup, including non-session values that were deleted since. \
+             To restore the latest values, specify the destination instead of a file".to_owned(),
+        );
+        self.record_replay(ReplaySummary {
+            has_all_policies: true,
+            until: latest.at,
+            retained_anonymous_sessions: self.state.count_anonymous_at(latest.now()),
+            ended_sessions: sessions.saturating_sub(self.active_sessions()),
+            api_keys_revoked: keys - count_keys(&self.state),
+            warnings: latest.warnings,
+        });
+    }
+
+    /// Related clusters both accept the sessions and API keys from before their fork, so
+    /// revocations from either must be honored.
+    fn apply_related_cluster(
+        &mut self,
+        destination: &Destination,
+        other: &StoredCluster,
+    ) -> Result<(), RestoreError> {
+        let id = other.id;
+        let lineage = self.state.lineage();
+        let files = destination.archive(id).files()?;
+        let end = files.last().map_or(0, |file| file.index).max(other.index);
+        if lineage
+            .0
+            .iter()
+            .any(|(ancestor, fork)| *ancestor == id && *fork >= end)
+        {
+            return Ok(());
+        }
+        let related = Self::from_archive(destination, other, GapPolicy::Accept)?;
+        let Some(fork) = lineage.fork_point(&related.state.lineage()) else {
+            return Ok(());
+        };
+        let active_before = self.active_sessions();
+        self.state.merge_revocations(&related.state, fork);
+        self.warnings.push(format!(
+            "the related cluster {id} ran separately until {}, and its revocations also apply. \
+             Sessions that are revoked only for that reason: {}.",
+            related.at,
+            active_before.saturating_sub(self.active_sessions())
+        ));
+        let is_shared = |key: &ApiKey| key.index <= fork;
+        for key in self
+            .state
+            .api_keys_after(None, usize::MAX)
+            .iter()
+            .filter(|key| is_shared(key))
+        {
+            let consequence = match related.state.api_key(key.id) {
+                None => "so the restore revokes it",
+                Some(related_key) if related_key.hash != key.hash => {
+                    "so rotate it again if you rotated it there"
+                }
+                Some(_) => continue,
+            };
+            self.warnings.push(format!(
+                "cluster {id} does not accept the API key {}, {consequence}",
+                key.name
+            ));
+        }
+        self.state
+            .retain_api_keys(|key| !is_shared(key) || related.state.api_key(key.id).is_some());
+        self.warnings.extend(related.warnings);
+        Ok(())
+    }
+
+    fn record_replay(&mut self, mut summary: ReplaySummary) {
+        self.revocations_until = self.revocations_until.max(Some(summary.until));
+        self.warnings.append(&mut summary.warnings);
+        self.replay_summary = Some(summary);
+    }
+
+    /// A slow clock on this machine must not make expired sessions active again.
+    fn now(&self) -> Timestamp {
+        Timestamp(Clock::system().wall_ms()).max(self.revocations_until.unwrap_or_default())
+    }
+}

@@ -1,0 +1,450 @@
+//! Replays later revocations from an export or the revocation log onto a backup's state.
+
+use super::log_file::{LogFileContents, fingerprints};
+use crate::RestoreError;
+use crate::destination::inventory::Destination;
+use crate::destination::revocation_log::{self, Gap, RevocationLogFile};
+use crate::format::{
+    BackupError, BackupHeader, ExistingApiKey, ExportError, ExportPart, ExportReader,
+    ExportedPolicy, RevocationLogRecord,
+};
+use curfew_model::codec::SEQUENCE_IDS_LEVEL;
+use curfew_model::domain::{
+    AllScope, ApiKey, Fingerprint, LogIndex, Position, RevocationScope, Timestamp,
+};
+use curfew_state::State;
+use std::fs::File;
+use std::io::BufReader;
+use std::path::Path;
+
+/// If a backup is this much newer than the revocation log, logging had stopped.
+const LOG_AGE_MAX_MS: u64 = 10_000;
+
+/// The changes since a backup, according to an export, a revocation log, or an archive.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct ReplaySummary {
+    /// Whether every policy change since the backup is known. If not, all sessions are revoked.
+    pub has_all_policies: bool,
+    /// All revocations acknowledged before this time are included.
+    pub until: Timestamp,
+    pub retained_anonymous_sessions: u64,
+    /// The number of sessions that have ended since the backup.
+    pub ended_sessions: u64,
+    /// The number of API keys revoked or rotated since the backup.
+    pub api_keys_revoked: u64,
+    /// Warnings about missing revocations and other clusters at the destination.
+    pub warnings: Vec<String>,
+}
+
+/// Replays an export onto a backup's state. `now` is the local wall clock time.
+///
+/// # Errors
+/// Fails if the export is corrupt, belongs to another cluster, or doesn't cover the backup's
+/// position.
+pub(super) fn replay_export(
+    state: &mut State,
+    backup: Position,
+    path: &Path,
+    now: Timestamp,
+) -> Result<ReplaySummary, RestoreError> {
+    let restore_error = |reason: String| RestoreError(format!("{} {reason}", path.display()));
+    let export_error = |error: ExportError| restore_error(error.to_string());
+    let file = File::open(path).map_err(|error| export_error(error.into()))?;
+    let mut reader = ExportReader::new(BufReader::new(file)).map_err(export_error)?;
+    let start = reader.start;
+    if start.cluster != backup.cluster {
+        return Err(restore_error(format!(
+            "is an export of the cluster {}, but the backup is of the cluster {}",
+            start.cluster, backup.cluster
+        )));
+    }
+    if start.index > backup.index {
+        return Err(restore_error(format!(
+            "begins at {start}, after the backup, which was made at {backup}: name an export that began before the backup"
+        )));
+    }
+    let mut replay = Replay::new(state, backup.index, now);
+    let mut api_keys = Vec::new();
+    while let Some(mut part) = reader.next_part().map_err(export_error)? {
+        api_keys = part.api_keys.take().unwrap_or(api_keys);
+        replay.apply_export_part(part);
+    }
+    let Some(until) = reader.until else {
+        return Err(restore_error(
+            "has only its beginning, from before the backup: continue it with `curfew revocations export`, or name another export".to_owned(),
+        ));
+    };
+    if reader.position.index < backup.index {
+        return Err(restore_error(format!(
+            "ends at {}, before the backup, which was made at {backup}: name an export that reaches further",
+            reader.position
+        )));
+    }
+    replay.retain_api_keys(&api_keys);
+    replay.state.revoke_linked_anonymous_sessions(until);
+    Ok(replay.finish(until, Vec::new()))
+}
+
+/// Like [`replay_export`], but reads the cluster's revocation log. Returns `None` if there is none.
+///
+/// # Errors
+/// The log has a gap, or an unreadable file may contain revocations that no other file has.
+pub(super) fn replay_revocation_log(
+    state: &mut State,
+    (backup, backup_time): (Position, Timestamp),
+    Destination {
+        files,
+        path,
+        secrets,
+    }: &Destination,
+    log_files: &[RevocationLogFile],
+    now: Timestamp,
+) -> Result<Option<ReplaySummary>, RestoreError> {
+    let restore_error = |reason: String| {
+        let hint = "To restore without the sessions, specify a single backup file";
+        RestoreError(format!("{reason}. {hint}"))
+    };
+    let needed_files = revocation_log::files_after(log_files.to_vec(), backup);
+    let mut replay = Replay::new(state, backup.index, now);
+    let mut log_end = None;
+    let mut unreadable = Vec::new();
+    let coverage = revocation_log::contiguous_end(&needed_files, backup.index, |file| {
+        match LogFileContents::read(files, file, secrets.as_deref())
+            .and_then(|contents| replay.apply_log_file(contents))
+        {
+            Ok(header) => {
+                log_end = log_end.max(Some((header.index, header.at)));
+                Some(header.index)
+            }
+            Err(error) => {
+                unreadable.push((file.clone(), format!("{} {error}", file.path.display())));
+                None
+            }
+        }
+    });
+    let (Ok(last_index) | Err(Gap(last_index, _))) = coverage;
+    let may_have_more = |file: &RevocationLogFile| match files.header(&file.path) {
+        Ok(header) => header.index > last_index,
+        Err(_) => file.next_after.is_none_or(|next| next > last_index),
+    };
+    if let Some((_, reason)) = unreadable
+        .iter()
+        .find(|(file, _)| log_end.is_none() || may_have_more(file))
+    {
+        let hint = "If you remove it and all later files, their logouts are undone";
+        return Err(restore_error(format!(
+            "{reason}. No other file contains its logouts. {hint}"
+        )));
+    }
+    coverage.map_err(|Gap(after, to)| {
+        restore_error(format!(
+            "the revocation log in {} has a gap between entries {after} and {to}. Use a later backup, or add the missing files from another copy",
+            path.display()
+        ))
+    })?;
+    let Some((_, until)) = log_end else {
+        return Ok(None);
+    };
+    let to_warning =
+        |(_, reason)| format!("{reason}. The backup or other files contain its logouts");
+    let mut warnings: Vec<_> = unreadable.into_iter().map(to_warning).collect();
+    if backup_time.ms_since(until) > LOG_AGE_MAX_MS {
+        warnings.push(format!(
+            "the logouts there end at {until}, before the backup was made, so no logout after the backup is known. \
+             Was backup.revocations off? To end all sessions, name the file of the backup alone"
+        ));
+    }
+    Ok(Some(replay.finish(until, warnings)))
+}
+
+/// Applies later changes to a backup's state. Duplicate changes are harmless.
+struct Replay<'a> {
+    state: &'a mut State,
+    backup_index: LogIndex,
+    now: Timestamp,
+    active_before: u64,
+    limits: StrictestLimits,
+    /// If set, explains why early expirations of stored sessions are unknown.
+    missing_expirations_reason: Option<&'static str>,
+    api_keys_revoked: u64,
+}
+
+impl<'a> Replay<'a> {
+    fn new(state: &'a mut State, backup_index: LogIndex, now: Timestamp) -> Self {
+        let active_before = state.count_active_at(now);
+        let limits = StrictestLimits::from_state(state);
+        Self {
+            missing_expirations_reason: (!state.has_level(SEQUENCE_IDS_LEVEL))
+                .then_some("the backup was made while a node ran an earlier release"),
+            state,
+            backup_index,
+            now,
+            active_before,
+            limits,
+            api_keys_revoked: 0,
+        }
+    }
+
+    fn apply_log_file(&mut self, contents: LogFileContents) -> Result<BackupHeader, BackupError> {
+        if contents.header.index > self.backup_index {
+            let is_valid =
+                |key: &ApiKey| !contents.is_key_revoked(key) && !contents.is_key_rotated(key);
+            self.api_keys_revoked += self.state.retain_api_keys(is_valid);
+        }
+        let mut records = contents.records;
+        records.retain(|record| record.export.position.0.index > self.backup_index);
+        for RevocationLogRecord {
+            export,
+            without_user,
+            provider_logouts,
+        } in records
+        {
+            match without_user {
+                Some(ids) => ids
+                    .iter()
+                    .for_each(|id| self.state.replay_session_end(&id.0, export.until.0)),
+                None => self.state.revoke_all_anonymous_sessions(export.until.0),
+            }
+            for logout in provider_logouts {
+                self.state
+                    .restore_provider_logout(&logout)
+                    .map_err(|_| BackupError::Damaged)?;
+            }
+            self.apply_export_part(export);
+        }
+        Ok(contents.header)
+    }
+
+    fn apply_export_part(&mut self, part: ExportPart) {
+        if part.position.0.index <= self.backup_index {
+            return;
+        }
+        self.limits.merge(part.policy);
+        for revocation in part.revocations {
+            self.state
+                .replay_revocation(&revocation.into(), part.until.0);
+        }
+        if let Some(rev_below) = part
+            .stored_sessions_below
+            .filter(|index| *index > self.backup_index)
+        {
+            self.state.revoke_stored_sessions(rev_below, part.until.0);
+        }
+        if part.early_ends.is_none() {
+            self.missing_expirations_reason
+                .get_or_insert("an earlier release has written the export");
+        }
+        for expiry in part.early_ends.into_iter().flatten() {
+            self.state
+                .replay_early_expiry(&expiry.session_id.0, expiry.expires_at.0, part.until.0);
+        }
+        for session in part.sessions {
+            self.state.revoke_if_changed(
+                &session.session_id.0,
+                session.fingerprint.0,
+                part.until.0,
+            );
+        }
+    }
+
+    fn retain_api_keys(&mut self, existing: &[ExistingApiKey]) {
+        let existing = fingerprints(existing);
+        self.api_keys_revoked += self
+            .state
+            .retain_api_keys(|key| existing.get(&key.id) == Some(&Fingerprint::from_api_key(key)));
+    }
+
+    fn finish(self, until: Timestamp, mut warnings: Vec<String>) -> ReplaySummary {
+        self.limits.apply(self.state, until);
+        let now = self.now.max(until);
+        let active_count = self.state.count_active_at(now);
+        let stored_count = self.state.count_stored_sessions(|_| true, now);
+        if let Some(reason) = self.missing_expirations_reason.filter(|_| stored_count > 0) {
+            let names = (self.state.stored_counts().keys())
+                .filter(|name| {
+                    self.state
+                        .count_stored_sessions(|application| application == *name, now)
+                        > 0
+                })
+                .cloned()
+                .collect::<Vec<_>>()
+                .join(", ");
+            warnings.push(format!(
+                "{reason}. So a stored session returns if the application has shortened its lifetime since, has made its value \
+                 unreadable for Curfew, or has deleted it while it had no user. Stored sessions that stay: {stored_count}. To end them after the start, run \
+                 `curfew session revoke --application NAME` for each of these: {names}"
+            ));
+        }
+        ReplaySummary {
+            has_all_policies: !self.limits.is_incomplete,
+            until,
+            retained_anonymous_sessions: self.state.count_anonymous_at(now),
+            ended_sessions: self.active_before.saturating_sub(active_count),
+            api_keys_revoked: self.api_keys_revoked,
+            warnings,
+        }
+    }
+}
+
+/// The strictest limits of any policy since the backup. Extending a session under that policy may
+/// have shortened it to these limits.
+struct StrictestLimits {
+    version: u64,
+    session_ttl_max_ms: u64,
+    idle_timeout_max_ms: Option<u64>,
+    /// Whether the export missed a short-lived policy, in which case all sessions are revoked.
+    is_incomplete: bool,
+}
+
+impl StrictestLimits {
+    fn from_state(state: &State) -> Self {
+        let policy = state.policy();
+        let session_ttl_max_ms = policy
+            .session_ttl_max_ms
+            .max(state.longest_jwt_ttl_seconds().saturating_mul(1_000));
+        let version = state.active_policy().version;
+        Self {
+            version,
+            session_ttl_max_ms,
+            idle_timeout_max_ms: policy.idle_timeout_max_ms,
+            is_incomplete: false,
+        }
+    }
+
+    fn merge(&mut self, policy: ExportedPolicy) {
+        self.is_incomplete |= policy.version > self.version + 1 && !policy.of_all;
+        self.version = self.version.max(policy.version);
+        self.session_ttl_max_ms = self.session_ttl_max_ms.min(policy.session_ttl_max_ms);
+        self.idle_timeout_max_ms = self
+            .idle_timeout_max_ms
+            .into_iter()
+            .chain(policy.idle_timeout_max_ms)
+            .min();
+    }
+
+    fn apply(&self, state: &mut State, until: Timestamp) {
+        if self.is_incomplete {
+            state.replay_revocation(
+                &RevocationScope::All(AllScope {
+                    rev_below: u64::MAX,
+                }),
+                until,
+            );
+        }
+        state.limit_lifetimes(self.session_ttl_max_ms, self.idle_timeout_max_ms);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::format::ExportFile;
+    use curfew_model::domain::ClusterId;
+    use curfew_model::serde_string::AsText;
+
+    const CLUSTER: ClusterId = ClusterId(0x7f3a_c210);
+
+    /// Replays an export of indexes 10 to 20 onto an empty backup.
+    fn replay_test_export(cluster: ClusterId, backup_index: u64) -> Result<ReplaySummary, String> {
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("export");
+        let at = |index| Position { cluster, index };
+        let part = ExportPart {
+            after: AsText(at(10)),
+            position: AsText(at(20)),
+            until: AsText(Timestamp(1_767_261_700_000)),
+            revocations: Vec::new(),
+            sessions: Vec::new(),
+            early_ends: Some(Vec::new()),
+            stored_sessions_below: None,
+            api_keys: Some(Vec::new()),
+            policy: ExportedPolicy {
+                version: 1,
+                session_ttl_max_ms: 1,
+                idle_timeout_max_ms: None,
+                of_all: true,
+            },
+        };
+        ExportFile::create(&path, at(10))
+            .unwrap()
+            .append(part)
+            .unwrap();
+        replay_export(
+            &mut State::default(),
+            Position {
+                cluster: CLUSTER,
+                index: backup_index,
+            },
+            &path,
+            Timestamp(0),
+        )
+        .map_err(|error| error.to_string())
+    }
+
+    #[test]
+    fn export_must_cover_backup_position() {
+        for index in [10, 15, 20] {
+            assert_eq!(
+                replay_test_export(CLUSTER, index).unwrap().until,
+                Timestamp(1_767_261_700_000)
+            );
+        }
+        assert!(
+            replay_test_export(CLUSTER, 9)
+                .unwrap_err()
+                .contains("begins at 7f3ac210.10, after the backup")
+        );
+        assert!(
+            replay_test_export(CLUSTER, 21)
+                .unwrap_err()
+                .contains("ends at 7f3ac210.20, before the backup")
+        );
+        assert!(
+            replay_test_export(ClusterId(1), 15)
+                .unwrap_err()
+                .contains("is an export of the cluster 00000001")
+        );
+    }
+
+    #[test]
+    fn merge_keeps_strictest_limits() {
+        let policy = |version, session_ttl_max_ms, idle_timeout_max_ms| ExportedPolicy {
+            version,
+            session_ttl_max_ms,
+            idle_timeout_max_ms,
+            of_all: false,
+        };
+        let mut limits = StrictestLimits {
+            version: 3,
+            session_ttl_max_ms: 50,
+            idle_timeout_max_ms: None,
+            is_incomplete: false,
+        };
+        for next_policy in [
+            policy(3, 50, None),
+            policy(4, 20, Some(9)),
+            policy(5, 70, None),
+        ] {
+            limits.merge(next_policy);
+        }
+        assert_eq!(
+            (
+                limits.session_ttl_max_ms,
+                limits.idle_timeout_max_ms,
+                limits.is_incomplete
+            ),
+            (20, Some(9), false)
+        );
+        limits.merge(ExportedPolicy {
+            of_all: true,
+            ..policy(7, 15, None)
+        });
+        assert_eq!(
+            (limits.session_ttl_max_ms, limits.is_incomplete),
+            (15, false),
+            "the cumulative limits include policy 6"
+        );
+        limits.merge(policy(9, 70, None));
+        assert!(limits.is_incomplete, "policy 8 is missing");
+    }
+}

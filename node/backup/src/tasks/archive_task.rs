@@ -1,0 +1,159 @@
+//! Runs the archiver on a timer, and reports its status.
+
+use super::blocking::{run_blocking, truncate_middle};
+use crate::archive::{ArchiveError, Archiver};
+use crate::destination::files::BackupFiles;
+use curfew_consensus::raft::{ArchiveStatus, Cluster};
+use curfew_platform::clock::{BootTime, wait};
+use std::io;
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
+use tokio::sync::Notify;
+
+const LOG_TARGET: &str = "curfew_node::boot::backups";
+
+const SEGMENT_INTERVAL_MS: u64 = 2_000;
+/// After a base snapshot fails, back off for this multiple of the attempt's duration, so that
+/// retries against a full destination don't compete with requests.
+const BASE_BACKOFF_FACTOR: u64 = 4;
+const BASE_BACKOFF_MAX_MS: u64 = 60_000;
+/// How long the final segment can delay a shutdown.
+const FLUSH_TIMEOUT: Duration = Duration::from_secs(3);
+
+#[derive(Clone, Copy)]
+enum Job {
+    Segments,
+    Bases,
+}
+
+pub(super) struct ArchiveTask {
+    cluster: Cluster,
+    archiver: Arc<Archiver>,
+    files: BackupFiles,
+    started_at: BootTime,
+    /// The latest failure of each [`Job`].
+    failures: Mutex<[Option<String>; 2]>,
+    round_finished: Notify,
+    /// Notified on the first successful round and after each recovery from a failure.
+    pub(super) became_available: Notify,
+}
+
+impl ArchiveTask {
+    pub(super) fn new(cluster: Cluster, archiver: Archiver, files: BackupFiles) -> Self {
+        let status = ArchiveStatus {
+            complete_until: cluster.now(),
+            ..ArchiveStatus::default()
+        };
+        cluster.with_readiness(|readiness| readiness.archive = Some(status));
+        Self {
+            started_at: cluster.clock().boot(),
+            cluster,
+            archiver: Arc::new(archiver),
+            files,
+            failures: Mutex::default(),
+            round_finished: Notify::new(),
+            became_available: Notify::new(),
+        }
+    }
+
+    /// Runs until the node stops.
+    pub(super) async fn run(&self) {
+        tokio::join!(self.write_segments(), self.write_bases());
+    }
+
+    /// Archives the last changes before the process exits.
+    pub(super) async fn flush(&self) {
+        let result =
+            wait::timeout(FLUSH_TIMEOUT, self.run_step(|archiver, _| archiver.flush())).await;
+        if let Err(reason) =
+            result.unwrap_or_else(|_| Err("the backup destination timed out".to_owned()))
+        {
+            tracing::warn!(target: LOG_TARGET, reason, "this node could not archive its last changes before shutting down");
+        }
+    }
+
+    async fn write_segments(&self) {
+        let mut was_available = false;
+        let mut was_writer = false;
+        loop {
+            let next_ms = self.now_ms() + SEGMENT_INTERVAL_MS;
+            let result = self.run_round().await;
+            let status = self.archiver.status();
+            let is_available = result.is_ok() && status.until.is_some();
+            self.report(Job::Segments, result);
+            if is_available && !was_available {
+                self.became_available.notify_one();
+            }
+            if status.is_writer && !was_writer {
+                tracing::info!(target: LOG_TARGET, "this node is now the archive writer");
+            }
+            was_available = is_available;
+            was_writer = status.is_writer;
+            self.round_finished.notify_one();
+            wait::sleep(Duration::from_millis(next_ms.saturating_sub(self.now_ms()))).await;
+        }
+    }
+
+    async fn run_round(&self) -> Result<(), String> {
+        self.run_step(Archiver::read_head).await?;
+        let started_at = self.cluster.now();
+        let barrier_at = self.cluster.barrier().await.ok().map(|_| started_at);
+        self.run_step(move |archiver, now_ms| archiver.write_changes(now_ms, barrier_at))
+            .await
+    }
+
+    async fn write_bases(&self) {
+        loop {
+            self.round_finished.notified().await;
+            let started_ms = self.now_ms();
+            let gaps_before = self.archiver.status().gaps_found;
+            let result = self.run_step(Archiver::maintain).await;
+            let status = self.archiver.status();
+            if status.gaps_found > gaps_before {
+                tracing::warn!(target: LOG_TARGET, repaired = !status.has_gap, "files were missing from the archive; find out what deleted them");
+            }
+            self.report(Job::Bases, result.clone());
+            if result.is_err() {
+                let backoff_ms = BASE_BACKOFF_FACTOR * (self.now_ms() - started_ms);
+                wait::sleep(Duration::from_millis(backoff_ms.min(BASE_BACKOFF_MAX_MS))).await;
+            }
+        }
+    }
+
+    /// Runs `step` on a blocking thread. Skips it if the node is fenced, or its data is disputed or
+    /// conflicts with the cluster's.
+    async fn run_step(
+        &self,
+        step: impl FnOnce(&Archiver, u64) -> Result<(), ArchiveError> + Send + 'static,
+    ) -> Result<(), String> {
+        if self.cluster.data_problem().is_some() {
+            return Ok(());
+        }
+        let archiver = self.archiver.clone();
+        let now_ms = self.now_ms();
+        run_blocking(move || step(&archiver, now_ms).map_err(io::Error::other)).await
+    }
+
+    fn report(&self, job: Job, result: Result<(), String>) {
+        let mut failures = self.failures.lock().unwrap_or_else(PoisonError::into_inner);
+        if let Err(reason) = &result {
+            self.files.reconnect();
+            if failures[job as usize].is_none() {
+                tracing::error!(target: LOG_TARGET, reason, "the archive could not be updated; the node will retry");
+            }
+        }
+        failures[job as usize] = result.err().map(|reason| truncate_middle(&reason));
+        let status = self.archiver.status();
+        self.cluster.with_readiness(|readiness| {
+            if let Some(reported) = &mut readiness.archive {
+                reported.complete_until = status.until.unwrap_or(reported.complete_until);
+                reported.has_gap = status.has_gap;
+                reported.failure = failures.iter().flatten().next().cloned();
+            }
+        });
+    }
+
+    fn now_ms(&self) -> u64 {
+        self.cluster.clock().boot().ms_since(self.started_at)
+    }
+}

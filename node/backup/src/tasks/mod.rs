@@ -1,0 +1,146 @@
+//! Starts and stops the tasks that use the backup destination.
+
+mod archive_task;
+mod blocking;
+mod schedule;
+mod watcher;
+
+pub use schedule::TaskSettings;
+
+use crate::archive::{Archiver, ArchiverSettings};
+use crate::bucket::is_s3;
+use crate::destination::files::BackupFiles;
+use crate::destination::inventory::Destination;
+use crate::destination::storage::open_archive;
+use archive_task::ArchiveTask;
+use curfew_consensus::raft::Cluster;
+use curfew_crypto::secret::SecretRing;
+use curfew_model::domain::ClusterId;
+use curfew_platform::clock::wait;
+use curfew_state::{ChangeTracker, State};
+use schedule::BackupScheduler;
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
+use tokio::runtime::Handle;
+use tokio::sync::Notify;
+use watcher::Watcher;
+
+const LOG_TARGET: &str = "curfew_node::boot::backups";
+
+/// If more rows than this are waiting to be archived, the node drops them and writes a new base.
+const PENDING_ROWS_MAX: usize = 1_000_000;
+/// How long an unresponsive destination can delay startup, or the first scheduled backup.
+const STARTUP_WAIT: Duration = Duration::from_secs(5);
+/// How often the writer lists its archive. Listing a bucket costs requests.
+const DIRECTORY_CHECK_MS: u64 = 10_000;
+const BUCKET_CHECK_MS: u64 = 60_000;
+
+/// Returns a function that starts tracking changes if this node is configured to archive them.
+pub fn change_tracker_factory(is_archiving: bool) -> fn(&State) -> Option<ChangeTracker> {
+    if is_archiving {
+        |state| (!state.is_drill()).then(|| ChangeTracker::new(state, PENDING_ROWS_MAX))
+    } else {
+        |_| None
+    }
+}
+
+/// A handle to the running tasks.
+#[derive(Clone, Default)]
+pub struct BackupTasks(Arc<OnceLock<ArchiveTask>>);
+
+impl BackupTasks {
+    /// Looks for a fence marker before it returns, so call it before the node serves requests.
+    pub async fn start(
+        runtime: &Handle,
+        cluster: &Cluster,
+        settings: Option<TaskSettings>,
+        ring: &Arc<SecretRing>,
+        changes: Option<ChangeTracker>,
+    ) -> Self {
+        let tasks = Self::default();
+        if let Some(settings) = settings {
+            let scheduler = BackupScheduler::new(cluster.clone(), ring.clone(), settings.clone());
+            let files = BackupFiles::new(settings.s3);
+            let destination = Destination {
+                files,
+                path: settings.destination,
+                secrets: Some(ring.clone()),
+            };
+            let watcher = Watcher::new(cluster.clone(), destination);
+            let _ =
+                wait::timeout(STARTUP_WAIT, runtime.spawn(watcher.clone().check_marker())).await;
+            let interval_seconds = settings.interval_seconds;
+            runtime.spawn(
+                tasks
+                    .clone()
+                    .run(watcher, scheduler, changes, interval_seconds),
+            );
+        }
+        tasks
+    }
+
+    /// Archives the last changes before the process exits.
+    pub async fn flush(self) {
+        if let Some(archive_task) = self.0.get() {
+            archive_task.flush().await;
+        }
+    }
+
+    async fn run(
+        self,
+        watcher: Watcher,
+        scheduler: BackupScheduler,
+        changes: Option<ChangeTracker>,
+        interval_seconds: u64,
+    ) {
+        let cluster = &watcher.cluster;
+        let Destination {
+            files,
+            path,
+            secrets,
+        } = &watcher.destination;
+        let id = wait_until_formed(cluster).await;
+        if cluster.view().read().is_drill() {
+            tracing::warn!(target: LOG_TARGET, "this cluster is a restore drill, so it ignores backup.directory");
+            return;
+        }
+        cluster.update_backup_status(|backups| backups.every_seconds = Some(interval_seconds));
+        let Some(changes) = changes else {
+            let never = Notify::new();
+            tokio::join!(watcher.run(id), scheduler.run(&never));
+            return;
+        };
+        let node = cluster.node_id();
+        let check_interval_ms = if is_s3(path) {
+            BUCKET_CHECK_MS
+        } else {
+            DIRECTORY_CHECK_MS
+        };
+        let settings = ArchiverSettings {
+            node,
+            base_interval_ms: interval_seconds * 1_000,
+            check_interval_ms,
+        };
+        let archive = open_archive(files, path, (id, node), secrets.clone());
+        let archiver = Archiver::new(archive, settings, cluster.view().clone(), changes);
+        let archive_task = self
+            .0
+            .get_or_init(|| ArchiveTask::new(cluster.clone(), archiver, files.clone()));
+        let backups = async {
+            // Wait for the archive, so that the first reported backup can be restored with its
+            // sessions.
+            let _ = wait::timeout(STARTUP_WAIT, archive_task.became_available.notified()).await;
+            scheduler.run(&archive_task.became_available).await;
+        };
+        tokio::join!(watcher.run(id), archive_task.run(), backups);
+    }
+}
+
+async fn wait_until_formed(cluster: &Cluster) -> ClusterId {
+    loop {
+        if let Some(info) = cluster.view().read().cluster() {
+            return info.cluster_id;
+        }
+        wait::sleep(Duration::from_millis(100)).await;
+    }
+}

@@ -1,0 +1,109 @@
+//! Dispatches the events of applied entries to the other components of the node.
+//!
+//! Events are delivered in a fixed order: to the signing keys, then the subscribers, then the
+//! actors. A subscriber that receives a `keys` event fetches the keys immediately and must get the
+//! new ones. Decrypting a keyring is rare and takes less than a millisecond.
+
+use curfew_consensus::feed::Hub;
+use curfew_consensus::raft::{FailedEntry, Listener};
+use curfew_crypto::secret::SecretRing;
+use curfew_crypto::tokens::SigningKeys;
+use curfew_model::command::Event;
+use curfew_model::domain::LogIndex;
+use curfew_service::actors::Actors;
+use curfew_service::service::SigningKeySource;
+use curfew_state::View;
+use curfew_telemetry as telemetry;
+use std::sync::{Arc, OnceLock};
+
+const LOG_TARGET: &str = "curfew_node::boot::listener";
+
+pub(crate) struct EventListener {
+    hub: Hub,
+    keys: SigningKeyWatcher,
+    actors: OnceLock<Actors>,
+}
+
+impl EventListener {
+    pub(crate) fn new(hub: Hub, keys: SigningKeyWatcher) -> Self {
+        Self {
+            hub,
+            keys,
+            actors: OnceLock::new(),
+        }
+    }
+
+    pub(crate) fn set_actors(&self, actors: Actors) {
+        let _ = self.actors.set(actors);
+    }
+}
+
+impl Listener for EventListener {
+    fn on_applied(&self, applied: LogIndex, events: &[Event]) {
+        if events
+            .iter()
+            .any(|event| matches!(event, Event::SigningKeys | Event::SigningKeysRewrapped))
+        {
+            self.keys.reload();
+        }
+        self.hub.publish(applied, events);
+        if let Some(actors) = self.actors.get()
+            && !events.is_empty()
+        {
+            actors.on_events(events);
+        }
+    }
+
+    fn on_snapshot_installed(&self, applied: LogIndex) {
+        self.keys.reload();
+        self.hub.publish_snapshot(applied);
+        if let Some(actors) = self.actors.get() {
+            actors.on_snapshot_installed();
+        }
+    }
+
+    /// Logs immediately instead of at exit, because any thread that reads the state may now panic.
+    fn on_apply_failed(&self, entry: &FailedEntry) {
+        telemetry::log_fatal_and_close(entry);
+    }
+}
+
+/// Reloads the decrypted signing keys whenever the replicated keyring changes.
+pub(crate) struct SigningKeyWatcher {
+    view: View,
+    ring: Arc<SecretRing>,
+    keys: SigningKeySource,
+}
+
+impl SigningKeyWatcher {
+    pub(crate) fn new(view: View, ring: Arc<SecretRing>, keys: SigningKeySource) -> Self {
+        Self { view, ring, keys }
+    }
+
+    /// Decrypts the current keyring. On failure, the node keeps serving but cannot sign or verify
+    /// JWTs.
+    pub(crate) fn reload(&self) {
+        let (keyring, typ) = {
+            let state = self.view.read();
+            (state.keyring().clone(), state.jwt_typ())
+        };
+        if keyring.keys.is_empty() {
+            return;
+        }
+        let result = match self.keys.load_full() {
+            Some(previous) => previous.load_successor(&keyring, &self.ring, typ),
+            None => SigningKeys::load_with_typ(&keyring, &self.ring, typ),
+        };
+        match result {
+            Ok(keys) => self.keys.store(Some(Arc::new(keys))),
+            Err(error) => {
+                tracing::error!(
+                    target: LOG_TARGET,
+                    %error,
+                    "the node cannot decrypt the signing keys with its cluster secrets"
+                );
+                self.keys.store(None);
+            }
+        }
+    }
+}

@@ -1,0 +1,76 @@
+//! Collects this machine's production readiness information, so that `curfew doctor` can report
+//! what is missing.
+
+use crate::config::{Config, ROOT_KEY_FILE};
+use curfew_consensus::raft::Cluster;
+use curfew_platform::clock::wait;
+use std::time::Duration;
+
+/// How often to check for the root API key file.
+const CHECK_INTERVAL: Duration = Duration::from_millis(250);
+
+/// Records the readiness information and returns a future that keeps it up to date.
+pub(crate) fn watch(cluster: Cluster, config: &Config) -> impl Future<Output = ()> + use<> {
+    let is_supervised = config.node.supervised || has_known_supervisor();
+    let memory_bytes = memory_bytes();
+    cluster.with_readiness(|readiness| {
+        readiness.is_supervised = is_supervised;
+        readiness.memory_bytes = memory_bytes;
+    });
+    let root_key_path = config.node.data_dir.join(ROOT_KEY_FILE);
+    async move {
+        loop {
+            let exists = root_key_path.exists();
+            cluster.with_readiness(|readiness| readiness.has_root_key_file = exists);
+            wait::sleep(CHECK_INTERVAL).await;
+        }
+    }
+}
+
+/// Detects systemd, supervisord, or a container runtime. Process IDs are checked too, because a
+/// shell may inherit systemd's variables.
+fn has_known_supervisor() -> bool {
+    let pid = std::process::id();
+    let parent = std::os::unix::process::parent_id();
+    let env_var = |name| std::env::var(name).ok();
+    let is_under_systemd = match env_var("SYSTEMD_EXEC_PID") {
+        Some(exec_pid) => exec_pid == pid.to_string(),
+        None => parent == 1 && env_var("INVOCATION_ID").is_some(),
+    };
+    is_under_systemd || pid == 1 || env_var("SUPERVISOR_ENABLED").is_some()
+}
+
+/// Returns total memory or the cgroup limit, whichever is lower. The systemd service cannot read
+/// /proc/meminfo.
+#[cfg(target_os = "linux")]
+fn memory_bytes() -> Option<u64> {
+    use std::fs::read_to_string;
+    use std::path::Path;
+
+    let system = rustix::system::sysinfo();
+    let cgroups = read_to_string("/proc/self/cgroup").unwrap_or_default();
+    let cgroup = cgroups
+        .lines()
+        .find_map(|line| line.strip_prefix("0::/"))
+        .unwrap_or_default();
+    let files = Path::new(cgroup)
+        .ancestors()
+        .map(|group| group.join("memory.max"));
+    let limits = files
+        .chain(["memory/memory.limit_in_bytes".into()])
+        .filter_map(|file| {
+            read_to_string(Path::new("/sys/fs/cgroup").join(file))
+                .ok()?
+                .trim()
+                .parse()
+                .ok()
+        });
+    limits
+        .chain(system.totalram.checked_mul(system.mem_unit.into()))
+        .min()
+}
+
+#[cfg(not(target_os = "linux"))]
+fn memory_bytes() -> Option<u64> {
+    None
+}
