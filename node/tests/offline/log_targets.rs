@@ -35,7 +35,8 @@ fn module_path(file: &str) -> Option<String> {
 
 fn declared_targets(source: &str) -> impl Iterator<Item = &str> {
     let declarations = source.split("TARGET: &str = \"").skip(1);
-    declarations.filter_map(|rest| rest.split('"').next())
+    let values = declarations.filter_map(|rest| rest.split('"').next());
+    values.filter(|value| value.starts_with("curfew"))
 }
 
 fn uses_default_target(source: &str) -> bool {

@@ -22,7 +22,7 @@ macro_rules! commands {
         pub(super) fn name(command: &Command) -> &'static str {
             match command {
                 $(Command::$step(_) => stringify!($step),)+
-                $(Command::$kind(_) => stringify!($kind),)+
+                $(Command::$kind { .. } => stringify!($kind),)+
             }
         }
 
