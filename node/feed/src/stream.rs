@@ -119,7 +119,8 @@ impl Stream {
             }
         };
         let Some(page) = page else {
-            return self.cursor.needs_resync = true;
+            self.cursor.needs_resync = true;
+            return;
         };
         let include_changes = self.subscriber.supports_changes;
         for entry in page
@@ -128,6 +129,8 @@ impl Stream {
         {
             self.push_entry(entry);
         }
+        // Advance past skipped entries too, or a full page of them would be read forever.
+        self.cursor.position = page.last().map_or(after, |entry| entry.index);
         if page.len() < page_size(PAGE_ENTRIES) {
             assert!(
                 end_index >= self.cursor.position,
