@@ -3,7 +3,7 @@
 use super::Console;
 use super::args::DemoArgs;
 use super::error::CliError;
-use crate::demo;
+use curfew_demo as demo;
 
 pub(super) fn run(console: &mut Console<'_>, args: &DemoArgs) -> Result<(), CliError> {
     demo::run(args.port, |text| console.eprint(text))

@@ -91,7 +91,7 @@ fn run_with_console(
             relays,
             ..
         })) => {
-            crate::demo::init_node_process(&relays);
+            curfew_demo::init_node_process(&relays);
             return start_node(
                 console,
                 load_config(&ServeArgs::from_config_file(file)),

@@ -25,6 +25,7 @@ const CRATES: &[&str] = &[
     "findings/src",
     "http/src",
     "server/src",
+    "demo/src",
     "src",
     "../verifier/src",
 ];
@@ -43,12 +44,10 @@ const RESTRICTED_PACKAGES: &[(&str, &str, &[&str])] = &[
     ("service/src", "reqwest", &["outbound"]),
     ("server/src", "actix_rt", &["sidecar", "boot"]),
     ("server/src", "actix_web", &["sidecar", "boot"]),
-    ("src", "actix_web", &["demo"]),
     ("src", "clap", &["cli"]),
     ("server/src", "figment", &["config"]),
     ("backup/src", "http_body_util", &["bucket"]),
     ("src", "icu_properties", &["cli"]),
-    ("src", "jsonwebtoken", &["demo"]),
     ("backup/src", "md5", &["bucket"]),
     ("server/src", "nix", &["boot"]),
     ("backup/src", "object_store", &["bucket"]),
@@ -126,7 +125,7 @@ fn timer_apis_are_used_only_in_clock_modules() {
 #[test]
 fn commands_do_not_index_json_by_string() {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("src");
-    let files = ["cli", "demo"].map(|dir| rust_files(&root.join(dir)));
+    let files = ["cli", "../demo/src"].map(|dir| rust_files(&root.join(dir)));
     for path in files
         .iter()
         .flatten()

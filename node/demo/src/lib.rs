@@ -5,6 +5,8 @@
 //! `shop`, `cookies`, and `sessions` also serve as an example for your own service. They use only
 //! the public interfaces: the nodes' HTTP API and the `curfew-verifier` crate.
 
+#![forbid(unsafe_code)]
+
 mod browser;
 mod cookies;
 mod error;
