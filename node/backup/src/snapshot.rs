@@ -27,6 +27,7 @@ pub async fn begin_backup(
     // An inconsistency may have been detected while the snapshot was being built.
     cluster.data_problem().map_or(Ok(()), Err)?;
     let header = BackupHeader {
+        history: None,
         after: None,
         config_fingerprint: None,
         cluster: cluster

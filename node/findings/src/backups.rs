@@ -125,7 +125,7 @@ impl BackupChecker<'_> {
         let gap = archive.has_gap.then(|| {
             Check::BackupGap
                 .finding(
-                    format!("Files are missing from the archive of node {id}"),
+                    format!("The archive of node {id} has missing or damaged files"),
                     "Logins continue to work, but a restore could not preserve sessions.",
                 )
                 .with_summary("Backup has a gap")

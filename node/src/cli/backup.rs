@@ -2,7 +2,9 @@
 
 use super::Console;
 use super::args::{BackupArgs, BackupCommand, BackupSettingsArgs, PassphraseArgs};
-use super::backup_source::{BackupSource, open_for_cluster, print_warnings, progress_callback};
+use super::backup_source::{
+    BackupSource, backup_files, open_for_cluster, print_warnings, progress_callback,
+};
 use super::client::http::NodeClient;
 use super::client::target::read_text;
 use super::error::CliError;
@@ -84,7 +86,7 @@ fn list(
     let path = path.or(config.backup.directory.as_deref()).ok_or_else(|| {
         CliError::Usage("backup.directory is not set: specify a directory or bucket".to_owned())
     })?;
-    let files = BackupFiles::new(config.backup.s3());
+    let files = backup_files(&config);
     let secrets = config.secrets()?;
     let source = BackupSource::read(console, &files, path, &secrets)?;
     let current = source
@@ -111,7 +113,7 @@ fn delete(
     id: ClusterId,
     is_confirmed: bool,
 ) -> Result<(), CliError> {
-    let files = BackupFiles::new(config.backup.s3());
+    let files = backup_files(&config);
     let secrets = config.secrets()?;
     let source = BackupSource::read(console, &files, path, &secrets)?;
     let cluster = source.select_cluster(Some(id))?;

@@ -6,19 +6,24 @@ use super::error::CliError;
 use super::terminal::progress_bar::ProgressMeter;
 use super::terminal::render::{self, clean};
 use curfew_backup::archive::GapPolicy;
-use curfew_backup::destination::{BackupFiles, Destination, Inventory, StoredCluster};
+use curfew_backup::bucket::{ProgressReporter, S3Settings};
+use curfew_backup::destination::{
+    ActivityMonitor, BackupFiles, Destination, Inventory, StoredCluster,
+};
 use curfew_backup::format::{Backup, BackupError, BackupKeySource};
 use curfew_backup::restore::RestorePoint;
 use curfew_model::domain::ClusterId;
 use curfew_server::boot::read_backup;
-use curfew_server::config::NodeSecrets;
+use curfew_server::config::{Config, NodeSecrets};
 use serde::Serialize;
+use std::io::{self, Write as _};
 use std::path::{Path, PathBuf};
 
 /// A backup destination and its contents.
 pub(super) struct BackupSource<'a> {
     pub(super) destination: Destination,
     pub(super) inventory: Inventory,
+    activity: ActivityMonitor,
     secrets: &'a NodeSecrets,
 }
 
@@ -32,6 +37,9 @@ pub(super) struct ClusterSummary {
     sessions: Option<u64>,
     full_backups: usize,
     has_archive: bool,
+    /// The range of times that `restore --until` can return to.
+    restorable_from: Option<String>,
+    restorable_until: Option<String>,
     restored_from: Option<String>,
     fenced_by: Option<String>,
 }
@@ -47,6 +55,7 @@ impl<'a> BackupSource<'a> {
         let inventory = destination.inventory()?;
         print_warnings(console, &inventory.warnings);
         Ok(Self {
+            activity: ActivityMonitor::start(&destination, &inventory)?,
             destination,
             inventory,
             secrets,
@@ -121,7 +130,7 @@ impl<'a> BackupSource<'a> {
     }
 
     fn ensure_stopped(&self, id: ClusterId) -> Result<(), CliError> {
-        if self.destination.is_running(&self.inventory, id)? {
+        if self.activity.is_running(id)? {
             return Err(CliError::Rejected(format!(
                 "cluster {id} is still writing to {}, so no changes were made. If you no longer need that cluster, stop its nodes first",
                 self.destination.path.display()
@@ -196,6 +205,12 @@ impl<'a> BackupSource<'a> {
                     render::format_value(&row.restored_from)
                 }),
                 ("fenced by", |row| render::format_value(&row.fenced_by)),
+                ("restorable from", |row| {
+                    render::format_value(&row.restorable_from)
+                }),
+                ("restorable until", |row| {
+                    render::format_value(&row.restorable_until)
+                }),
             ],
         )
     }
@@ -211,7 +226,8 @@ impl<'a> BackupSource<'a> {
     fn summarize(&self, cluster: &StoredCluster) -> ClusterSummary {
         let head = cluster.head.as_ref();
         let parent = head.and_then(|head| head.lineage.0.iter().nth_back(1));
-        let successor = self.destination.archive(cluster.id).replaced_by();
+        let archive = self.destination.archive(cluster.id);
+        let successor = archive.replaced_by();
         ClusterSummary {
             cluster: cluster.id.to_string(),
             first_backup_at: cluster.first_at.to_string(),
@@ -221,12 +237,27 @@ impl<'a> BackupSource<'a> {
                 .or_else(|| self.count_backup_sessions(cluster)),
             full_backups: cluster.backups.len(),
             has_archive: cluster.archived_at.is_some(),
+            restorable_from: archive
+                .restorable_from()
+                .map_or(Some("unreadable".to_owned()), |at| {
+                    at.map(|at| at.to_string())
+                }),
+            restorable_until: cluster.archived_at.map(|at| at.to_string()),
             restored_from: parent.map(|(id, _)| id.to_string()),
             fenced_by: successor.map_or(Some("unverified".to_owned()), |id| {
                 id.map(|id| id.to_string())
             }),
         }
     }
+}
+
+/// Opens backup files for a command, which waits for a busy bucket and shows its progress.
+pub(super) fn backup_files(config: &Config) -> BackupFiles {
+    let reporter = ProgressReporter::new(|line| drop(writeln!(io::stderr(), "{line}")));
+    BackupFiles::new(S3Settings {
+        reporter: Some(reporter.into()),
+        ..config.backup.s3()
+    })
 }
 
 pub(super) fn print_warnings(console: &mut Console<'_>, warnings: &[String]) {

@@ -3,14 +3,14 @@
 use super::Console;
 use super::args::{RestoreArgs, ServeArgs};
 use super::backup::ensure_no_secret_in_env;
-use super::backup_source::{BackupSource, open_for_cluster, print_warnings};
+use super::backup_source::{BackupSource, backup_files, open_for_cluster, print_warnings};
 use super::error::CliError;
 use super::files;
 use super::terminal::prompt;
 use super::terminal::render::clean;
 use curfew_backup::archive::GapPolicy;
 use curfew_backup::destination::BackupFiles;
-use curfew_backup::restore::RestorePoint;
+use curfew_backup::restore::{DiscardedRevocations, RestorePoint};
 use curfew_server::boot::{
     RestoreSummary, RestoredCa, RetainedState, check_restore_target, restore,
 };
@@ -55,16 +55,29 @@ fn run_as_owner(
     // Check this before the user types a passphrase.
     check_restore_target(config)?;
     let secrets = load_secrets(config, args.secret_file.as_deref())?;
-    let files = BackupFiles::new(config.backup.s3());
-    let (point, source) = load_restore_point(console, args, &files, &secrets)?;
+    let files = backup_files(config);
+    let (mut point, source) = load_restore_point(console, args, &files, &secrets)?;
+    let discarded = match args.until.zip(source.as_ref()) {
+        Some((time, source)) => Some(point.rewind(
+            &source.destination,
+            &source.inventory,
+            gap_policy(args),
+            time,
+        )?),
+        None => None,
+    };
     let old_cluster = point.position.cluster;
     let state_time = point.at;
     print_warnings(console, &point.warnings);
+    if let Some(discarded) = discarded {
+        check_discarded(console, args, &point, discarded)?;
+    }
     let choose_retained_state = |console: &mut Console<'_>| {
-        if args.accept_resurrection {
+        if ignores_revocations(args, &point) {
             Ok(RetainedState::Everything)
         } else if source.is_some() || args.revocations.is_some() {
-            confirm(console, &point, args.yes || args.drill)
+            let accepts_gap = args.accept_resurrection && args.until.is_none();
+            confirm(console, &point, args.yes || args.drill || accepts_gap)
         } else {
             Ok(RetainedState::Nothing)
         }
@@ -134,6 +147,39 @@ fn run_as_owner(
     Ok(())
 }
 
+fn gap_policy(args: &RestoreArgs) -> GapPolicy {
+    match args.accept_resurrection {
+        true => GapPolicy::Accept,
+        false => GapPolicy::Reject,
+    }
+}
+
+/// Returns whether the state is restored as it is, including its signing keys.
+fn ignores_revocations(args: &RestoreArgs, point: &RestorePoint) -> bool {
+    args.accept_resurrection && args.until.is_none() && !point.has_gap
+}
+
+/// Reports the revocations that `--until` would undo, and fails unless the operator accepts them.
+fn check_discarded(
+    console: &mut Console<'_>,
+    args: &RestoreArgs,
+    point: &RestorePoint,
+    discarded: DiscardedRevocations,
+) -> Result<(), CliError> {
+    let DiscardedRevocations { sessions, api_keys } = discarded;
+    console.eprint(&format!(
+        "returning to the state as of {} discards all later changes\n\
+         later revocations that are discarded: {} (sessions: {sessions}, API keys: {api_keys})",
+        point.at,
+        sessions + api_keys
+    ));
+    if sessions + api_keys > 0 && !args.accept_resurrection {
+        let message = "those sessions and API keys would become valid again, so no changes were made. To continue, add --accept-resurrection";
+        return Err(CliError::Rejected(message.to_owned()));
+    }
+    Ok(())
+}
+
 /// Loads the state and applies later revocations. Also returns the backup destination, if one was
 /// specified.
 fn load_restore_point<'a>(
@@ -144,9 +190,15 @@ fn load_restore_point<'a>(
 ) -> Result<(RestorePoint, Option<BackupSource<'a>>), CliError> {
     let (mut point, mut source) = if files.is_destination(&args.file) {
         let source = BackupSource::read(console, files, &args.file, secrets)?;
-        (load_latest(console, args, &source, secrets)?, Some(source))
+        let point = load_latest(console, args, &source, secrets)?;
+        source.inventory.check_readable_after(point.at)?;
+        (point, Some(source))
     } else {
         let backup = open_for_cluster(files, &args.file, args.cluster)?;
+        if args.until.is_some() {
+            let message = "--until needs the archive: specify the backup directory or bucket instead of a file";
+            return Err(CliError::Usage(message.to_owned()));
+        }
         (
             args.passphrase
                 .decrypt(console, secrets, backup, &args.file)?,
@@ -163,7 +215,10 @@ fn load_restore_point<'a>(
         }
         None => {}
     }
-    if let Some(source) = source.as_ref().filter(|_| !args.accept_resurrection) {
+    if let Some(source) = source
+        .as_ref()
+        .filter(|_| !ignores_revocations(args, &point))
+    {
         point.apply_revocations(&source.destination, &source.inventory)?;
     }
     Ok((point, source))
@@ -176,9 +231,13 @@ fn load_latest(
     secrets: &NodeSecrets,
 ) -> Result<RestorePoint, CliError> {
     let cluster = source.select_cluster(args.cluster)?;
+    let successor = match source.destination.archive(cluster.id).replaced_by() {
+        Err(error) if error.is_io() => return Err(CliError::Failed(error.to_string())),
+        result => result.ok().flatten(),
+    };
     if args.cluster.is_none()
         && !args.drill
-        && let Ok(Some(successor)) = source.destination.archive(cluster.id).replaced_by()
+        && let Some(successor) = successor
     {
         return Err(CliError::Rejected(format!(
             "cluster {0} was already replaced by cluster {successor}, which has no backups here. Restore from that \
@@ -188,12 +247,7 @@ fn load_latest(
     }
     // `--revocations` always applies to a full backup.
     if cluster.archived_at.is_some() && args.revocations.is_none() {
-        let gap_policy = if args.accept_resurrection {
-            GapPolicy::Accept
-        } else {
-            GapPolicy::Reject
-        };
-        let point = RestorePoint::from_archive(&source.destination, cluster, gap_policy)?;
+        let point = RestorePoint::from_archive(&source.destination, cluster, gap_policy(args))?;
         console.eprint(&format!(
             "verified the archive of cluster {}: it contains every write acknowledged before {}",
             cluster.id, point.at

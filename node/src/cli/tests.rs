@@ -1961,6 +1961,7 @@ fn export_from_backup_requests_all_changes() {
     let cluster = ClusterId(0x7f3a_c210);
     let at = Timestamp(1_767_261_600_000);
     let header = BackupHeader {
+        history: None,
         after: None,
         config_fingerprint: None,
         cluster,

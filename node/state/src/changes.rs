@@ -2,7 +2,7 @@
 
 use crate::{Row, State};
 use curfew_model::digest::Digest;
-use curfew_model::domain::LogIndex;
+use curfew_model::domain::{HistoryPoint, LogIndex};
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
@@ -28,11 +28,18 @@ pub struct ChangeSet {
     pub index: LogIndex,
     /// The digest of the state at `index`.
     pub digest: Digest,
+    pub point: HistoryPoint,
     rows: BTreeMap<CompactKey, Change>,
     rows_max: usize,
 }
 
 impl ChangeSet {
+    #[must_use]
+    pub fn value_bytes(&self) -> usize {
+        let values = self.rows.values().flat_map(|change| &change.value);
+        values.map(|value| value.len()).sum()
+    }
+
     /// Returns the changed rows in key order. A value of `None` is a deletion.
     pub fn rows(&self) -> impl Iterator<Item = (Vec<u8>, Option<&[u8]>)> {
         self.rows.iter().map(|((tag, number), change)| {
@@ -55,6 +62,7 @@ impl ChangeSet {
         self.rows.append(&mut later.rows);
         self.index = later.index;
         self.digest = later.digest;
+        self.point = later.point;
         if self.rows.len() > self.rows_max {
             self.discard_through(self.index);
         } else if !is_contiguous {
@@ -76,6 +84,7 @@ impl ChangeTracker {
             after: state.last_applied(),
             index: state.last_applied(),
             digest: state.ledger.digest,
+            point: state.history_point(),
             rows: BTreeMap::new(),
             rows_max,
         })))
@@ -90,6 +99,7 @@ impl ChangeTracker {
         let index = state.last_applied();
         changes.index = index;
         changes.digest = state.ledger.digest;
+        changes.point = state.history_point();
         if changes.rows.len() > changes.rows_max {
             // Leave the obsolete rows for the archiver to free; doing it here would stall `apply`.
             changes.after = index;
@@ -113,6 +123,7 @@ impl ChangeTracker {
         changes.after = index;
         changes.index = index;
         changes.digest = state.ledger.digest;
+        changes.point = state.history_point();
     }
 
     /// Returns the changes since the previous call.

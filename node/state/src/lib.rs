@@ -26,6 +26,7 @@ mod receipts;
 mod rows;
 mod stale_acceptance;
 mod table;
+mod timeline;
 
 #[cfg(test)]
 mod tests;
@@ -85,6 +86,7 @@ pub struct State {
     defaults: Defaults,
     policy_history: PolicyHistory,
     activity: Activity,
+    recent_times: timeline::RecentTimes,
     /// `Some` only while [`State::batch_revocations`] is running.
     revocation_batch: Option<RevocationBatch>,
 }

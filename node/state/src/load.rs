@@ -148,6 +148,7 @@ impl Loader {
             last_applied,
             defaults: Defaults::default(),
             policy_history: PolicyHistory::new(last_applied),
+            recent_times: Default::default(),
             revocation_batch: None,
         })
     }

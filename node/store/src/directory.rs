@@ -140,6 +140,7 @@ impl Directory {
             self.snapshots_dir(),
             self.cluster_id_path(),
             self.history_path(),
+            self.fence_path(),
         ] {
             disk::remove(&leftover).map_err(create_error(&leftover))?;
         }
@@ -235,6 +236,10 @@ impl Directory {
 
     pub(crate) fn history_path(&self) -> PathBuf {
         self.path().join("history")
+    }
+
+    pub(crate) fn fence_path(&self) -> PathBuf {
+        self.path().join("fenced")
     }
 
     pub(crate) fn marker_path(&self) -> PathBuf {

@@ -8,7 +8,7 @@ use std::fs::File;
 use std::path::Path;
 
 /// All files that an incomplete store may contain.
-pub(crate) const STORE_FILES: [&str; 14] = [
+pub(crate) const STORE_FILES: [&str; 16] = [
     "LOCK",
     "FORMAT.part",
     "marker",
@@ -23,6 +23,8 @@ pub(crate) const STORE_FILES: [&str; 14] = [
     "cluster.part",
     "history",
     "history.part",
+    "fenced",
+    "fenced.part",
 ];
 
 /// Files that exist only in a complete store.

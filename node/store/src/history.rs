@@ -6,11 +6,13 @@
 use super::directory::Directory;
 use super::disk;
 use super::error::OpenError;
-use curfew_model::domain::{ClusterId, KnownDisk, LogIndex, NodeId, StartHistory, StoreUuid};
+use curfew_model::domain::{
+    ClusterId, Fence, KnownDisk, LogIndex, NodeId, StartHistory, StoreUuid,
+};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::io;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 /// The contents of the `history` file.
@@ -46,7 +48,8 @@ struct HistoryFileInner {
     path: PathBuf,
     store_id: StoreUuid,
     history: Mutex<DiskHistory>,
-    _directory: Directory,
+    fence: Option<Fence>,
+    directory: Directory,
 }
 
 impl HistoryFile {
@@ -71,7 +74,8 @@ impl HistoryFile {
             path,
             store_id,
             history: Mutex::new(history),
-            _directory: directory,
+            fence: read_fence(&directory.fence_path())?,
+            directory,
         })))
     }
 
@@ -97,11 +101,32 @@ impl HistoryFile {
         Ok(())
     }
 
+    /// Returns the fence that an earlier process saved.
+    #[must_use]
+    pub fn saved_fence(&self) -> Option<Fence> {
+        self.0.fence
+    }
+
+    /// Saves the fence in a separate file, which an operator can move aside to lift it. Blocking.
+    pub fn save_fence(&self, fence: Fence) -> io::Result<()> {
+        disk::replace(&self.0.directory.fence_path(), &serde_json::to_vec(&fence)?)
+    }
+
     fn lock(&self) -> MutexGuard<'_, DiskHistory> {
         self.0
             .history
             .lock()
             .unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+fn read_fence(path: &Path) -> Result<Option<Fence>, OpenError> {
+    match std::fs::read(path) {
+        Ok(bytes) => serde_json::from_slice(&bytes)
+            .map(Some)
+            .map_err(|error| OpenError::damaged(path, error.to_string())),
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
+        Err(error) => Err(OpenError::io("read", path, error)),
     }
 }
 

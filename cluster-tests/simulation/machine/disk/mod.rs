@@ -6,7 +6,7 @@ pub(crate) mod log;
 pub(crate) mod snapshots;
 pub(crate) mod tables;
 
-use curfew_model::domain::{ClusterId, KnownDisk, NodeId, StartHistory, StoreUuid};
+use curfew_model::domain::{ClusterId, Fence, KnownDisk, NodeId, StartHistory, StoreUuid};
 use curfew_platform::clock::wait::sleep;
 use curfew_platform::random;
 use curfew_store::{LogPos, Stats, StoreError};
@@ -32,6 +32,7 @@ struct DiskState {
     store_id: StoreUuid,
     cluster_id: Option<ClusterId>,
     history: DiskHistory,
+    fence: Option<Fence>,
     log: LogFile,
     tables: TablesFile,
     snapshot: Option<SnapshotFile>,
@@ -48,6 +49,7 @@ impl Disk {
             store_id: random::store_uuid(),
             cluster_id: None,
             history: DiskHistory::default(),
+            fence: None,
             log: LogFile::default(),
             tables: TablesFile::default(),
             snapshot: None,
@@ -208,6 +210,15 @@ pub struct DiskHistory {
 pub struct HistoryFile(Disk);
 
 impl HistoryFile {
+    pub fn saved_fence(&self) -> Option<Fence> {
+        self.0.state().fence
+    }
+
+    pub fn save_fence(&self, fence: Fence) -> io::Result<()> {
+        self.0.state().fence = Some(fence);
+        Ok(())
+    }
+
     pub fn read(&self) -> DiskHistory {
         self.0.state().history.clone()
     }

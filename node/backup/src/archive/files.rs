@@ -9,7 +9,7 @@ use super::rows::{ChangedRow, RowEncoder, read_row};
 use crate::format::{BackupError, BackupHeader, BackupKey, BackupKeySource, BackupReader};
 use curfew_crypto::secret::{SecretRing, hex};
 use curfew_model::digest::DigestAlgorithm;
-use curfew_model::domain::{ClusterId, LogIndex, NodeId, Timestamp};
+use curfew_model::domain::{ClusterId, HistoryPoint, LogIndex, NodeId, Timestamp};
 use curfew_platform::random;
 use curfew_state::Lineage;
 use serde::{Deserialize, Serialize};
@@ -35,6 +35,8 @@ pub trait Storage: Send + Sync {
     fn write(&self, path: &Path, content: &mut WriteContent<'_>) -> io::Result<()>;
     /// Deletes a file if it exists.
     fn remove(&self, path: &Path) -> io::Result<()>;
+    /// Returns whether space is running out, so that older restore points must be given up.
+    fn is_low_on_space(&self, directory: &Path) -> bool;
 }
 
 #[derive(Debug, thiserror::Error)]
@@ -46,10 +48,9 @@ pub enum ArchiveError {
     InvalidState(PathBuf, String),
     #[error("old archive files cannot be deleted: {0}")]
     Prune(io::Error),
-    /// The archive contains log entries that the running cluster lacks.
     #[error(
-        "the archive is ahead of this cluster, so the cluster's disks were rolled back or copied. \
-         Restore from the archive to keep its newer revocations, or use a new backup destination"
+        "the archive has changes that this node lacks, so the node writes nothing to it. See \"The \
+         disks were rolled back\" in docs/run/disaster-recovery.md"
     )]
     AheadOfCluster,
     /// Files needed to restore the latest state are missing or unusable.
@@ -85,15 +86,31 @@ enum Manifest {
     },
 }
 
+/// The state that a file at the end of the archive describes.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Tip {
+    pub point: HistoryPoint,
+    /// `false` if the file needs a secret that this node lacks. Such a file can prevent writes, but
+    /// anyone could have forged it, so it never stops a cluster.
+    pub is_authentic: bool,
+}
+
+impl Tip {
+    pub(super) fn authentic(header: &BackupHeader) -> Self {
+        Self {
+            point: header.history_point(),
+            is_authentic: true,
+        }
+    }
+}
+
 type DecryptingReader = BufReader<BackupReader<Box<dyn Read + Send>>>;
 
 /// Iterates over the rows of a base or segment.
 pub(crate) struct RowReader {
-    /// The state at the file's index includes every write acknowledged before this time.
-    pub(crate) until: Timestamp,
+    pub(crate) header: BackupHeader,
     /// The algorithm and the hexadecimal digest of the state at the file's index.
     pub(crate) digest: (DigestAlgorithm, String),
-    pub(crate) key_source: BackupKeySource,
     path: PathBuf,
     content: DecryptingReader,
 }
@@ -107,7 +124,7 @@ impl Iterator for RowReader {
     }
 }
 
-fn into_backup_error(error: io::Error) -> BackupError {
+pub(super) fn into_backup_error(error: io::Error) -> BackupError {
     error.downcast().unwrap_or_else(BackupError::from)
 }
 
@@ -151,29 +168,74 @@ impl Archive {
         Ok(files)
     }
 
-    /// Returns the unauthenticated header of `head` or, if that is unreadable, of the latest
-    /// readable file. Returns `None` if the archive is empty.
+    /// Returns the unauthenticated header of `head` or, if that is missing or damaged, of the latest
+    /// intact file. Returns `None` if the archive is empty.
     pub fn latest_header(&self) -> Result<Option<BackupHeader>, ArchiveError> {
-        let read_header = |name: &str| {
-            let file = self.storage.read(&self.directory.join(name));
-            let header = file
-                .map_err(BackupError::Io)
-                .and_then(BackupHeader::read_from);
-            header.map_err(|error| self.file_error(name, error))
-        };
-        let head = read_header(HEAD_FILE);
-        if head.is_ok() {
-            return head.map(Some);
+        if let Some(head) = none_if_lost(self.read_header(HEAD_FILE))? {
+            return Ok(Some(head));
         }
         let files = self.files()?;
-        match files
-            .iter()
-            .rev()
-            .find_map(|file| read_header(&file.name()).ok())
-        {
-            Some(header) => Ok(Some(header)),
-            None => none_if_not_found(files.last().map_or(head, |file| read_header(&file.name()))),
+        for file in files.iter().rev() {
+            if let Some(header) = none_if_lost(self.read_header(&file.name()))? {
+                return Ok(Some(header));
+            }
         }
+        let last = files.last().map_or(HEAD_FILE.to_owned(), ArchiveFile::name);
+        none_if_not_found(self.read_header(&last))
+    }
+
+    /// Returns the earliest time that a restore can return to.
+    pub fn restorable_from(&self) -> Result<Option<Timestamp>, ArchiveError> {
+        for base in self.files()?.into_iter().filter(ArchiveFile::is_base) {
+            if let Some(header) = none_if_lost(self.read_header(&base.name()))? {
+                return Ok(Some(header.last_write_at()));
+            }
+        }
+        Ok(None)
+    }
+
+    /// Returns the states of `head` and of the newest intact file. Only a cluster whose history
+    /// contains both may change the archive.
+    pub fn tips(&self) -> Result<Vec<Tip>, ArchiveError> {
+        let tips = [self.head_tip()?, self.newest_tip(&self.files()?)?];
+        Ok(tips.into_iter().flatten().collect())
+    }
+
+    pub(crate) fn head_tip(&self) -> Result<Option<Tip>, ArchiveError> {
+        self.read_tip(HEAD_FILE)
+    }
+
+    /// `files` must be sorted.
+    pub(super) fn newest_tip(&self, files: &[ArchiveFile]) -> Result<Option<Tip>, ArchiveError> {
+        let mut newest_first = files.iter().rev();
+        newest_first
+            .find_map(|file| self.read_tip(&file.name()).transpose())
+            .transpose()
+    }
+
+    fn read_tip(&self, name: &str) -> Result<Option<Tip>, ArchiveError> {
+        match self.open(name) {
+            Err(ArchiveError::File(_, BackupError::UnknownSecret(_))) => Ok(Some(Tip {
+                point: self.read_header(name)?.history_point(),
+                is_authentic: false,
+            })),
+            result => none_if_lost(result.map(|(header, ..)| Tip::authentic(&header))),
+        }
+    }
+
+    /// Reads a file's header without authenticating it.
+    pub(super) fn read_header(&self, name: &str) -> Result<BackupHeader, ArchiveError> {
+        let file = self.storage.read(&self.directory.join(name));
+        let header = file
+            .map_err(BackupError::Io)
+            .and_then(BackupHeader::read_from);
+        header.map_err(|error| self.file_error(name, error))
+    }
+
+    /// Reads a base or segment to its end, and returns its header if it is intact.
+    pub(super) fn verify(&self, file: ArchiveFile) -> Result<BackupHeader, ArchiveError> {
+        let mut rows = self.read_rows(file)?;
+        rows.try_for_each(|row| row.map(drop)).map(|()| rows.header)
     }
 
     /// Reads `head`, if it exists.
@@ -207,7 +269,7 @@ impl Archive {
         successor: ClusterId,
         latest: &BackupHeader,
     ) -> Result<(), ArchiveError> {
-        let mut header = self.new_header(None, latest.index, latest.at);
+        let mut header = self.new_header(None, latest.history_point(), latest.at);
         if let BackupKeySource::ClusterSecret(_) = latest.key_source {
             header.key_source = latest.key_source;
         }
@@ -246,22 +308,23 @@ impl Archive {
 
     pub(crate) fn write_head(
         &self,
-        index: LogIndex,
+        point: HistoryPoint,
         until: Timestamp,
         head: Head,
     ) -> Result<(), ArchiveError> {
-        let header = self.new_header(None, index, until);
+        let header = self.new_header(None, point, until);
         self.write(HEAD_FILE, &header, &Manifest::Head(head), io::empty())
     }
 
     pub(crate) fn write_rows(
         &self,
         file: ArchiveFile,
+        point: HistoryPoint,
         until: Timestamp,
         (algorithm, digest): (DigestAlgorithm, [u8; 32]),
         rows: impl Iterator<Item = (Vec<u8>, Option<impl AsRef<[u8]>>)>,
     ) -> Result<(), ArchiveError> {
-        let header = self.new_header(file.after, file.index, until);
+        let header = self.new_header(file.after, point, until);
         let manifest = Manifest::Rows {
             algorithm,
             digest: hex(&digest),
@@ -275,9 +338,8 @@ impl Archive {
         let matches_name = (header.after, header.index) == (file.after.or(Some(0)), file.index);
         match manifest {
             Manifest::Rows { algorithm, digest } if matches_name => Ok(RowReader {
-                until: header.at,
+                header,
                 digest: (algorithm, digest),
-                key_source: header.key_source,
                 path: self.directory.join(name),
                 content,
             }),
@@ -324,10 +386,16 @@ impl Archive {
         result.map_err(|error| self.file_error("", BackupError::Write(error)))
     }
 
-    fn new_header(&self, after: Option<LogIndex>, index: LogIndex, at: Timestamp) -> BackupHeader {
+    fn new_header(
+        &self,
+        after: Option<LogIndex>,
+        point: HistoryPoint,
+        at: Timestamp,
+    ) -> BackupHeader {
         BackupHeader {
             cluster: self.cluster,
-            index,
+            index: point.index,
+            history: Some(point),
             // Only full backups omit `after`.
             after: after.or(Some(0)),
             at,
@@ -345,10 +413,22 @@ impl Archive {
 }
 
 impl ArchiveError {
-    /// Returns true if the storage could not be read, as opposed to containing an invalid file.
+    /// Returns whether the storage failed, as opposed to a file being missing or damaged.
     #[must_use]
     pub fn is_io(&self) -> bool {
-        matches!(self, Self::File(_, BackupError::Io(_)))
+        matches!(self, Self::File(_, BackupError::Io(error)) if error.kind() != io::ErrorKind::NotFound)
+    }
+
+    pub(super) fn needs_secret(&self) -> bool {
+        matches!(self, Self::File(_, BackupError::UnknownSecret(_)))
+    }
+}
+
+/// Maps a missing or unusable file to `None`, and keeps only failures of the storage as errors.
+pub(crate) fn none_if_lost<T>(result: Result<T, ArchiveError>) -> Result<Option<T>, ArchiveError> {
+    match result {
+        Err(error) if error.is_io() => Err(error),
+        result => Ok(result.ok()),
     }
 }
 

@@ -1,29 +1,36 @@
-//! Rebuilds a cluster's latest state from its archive.
+//! Rebuilds a cluster's latest state, or an earlier one, from its archive.
 
-use super::files::{Archive, ArchiveError};
+use super::files::{Archive, ArchiveError, into_backup_error, none_if_lost};
 use super::layout::{ArchiveFile, segment_chain};
 use super::rows::ChangedRow;
 use crate::format::{BackupError, BackupReader};
 use curfew_crypto::secret::hex;
 use curfew_model::digest::{Digest, DigestAlgorithm};
-use curfew_model::domain::{LogIndex, Timestamp};
+use curfew_model::domain::{HistoryPoint, LogIndex, Timestamp};
 use curfew_state::{LoadError, Loader, State};
 use curfew_store::{StoreError, read_snapshot};
 use std::collections::BTreeMap;
+use std::io;
 use std::panic::resume_unwind;
 use std::path::{Path, PathBuf};
+use std::sync::mpsc;
 
 /// Number of segments to download in parallel, to hide object storage latency.
 const CONCURRENT_READS: usize = 16;
 /// Maximum number of unusable files to list in an error message.
 const LISTED_ERRORS_MAX: usize = 3;
+/// If this many starting points yield an invalid state, the last segment is suspected instead.
+const INVALID_STARTS_MAX: usize = 3;
+/// How many final segments a node with a corrupt state may have written before it was stopped.
+const INVALID_SEGMENTS_MAX: usize = 3;
 
-/// How to handle missing or unusable files that prevent a complete restore.
+/// How to handle missing or damaged files before the end of the archive. A file that is merely
+/// unreadable is always an error.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum GapPolicy {
     /// Return an error.
     Reject,
-    /// Return the state before the gap, with a warning.
+    /// Return the state before the gap, with the revocations of the later segments applied.
     Accept,
 }
 
@@ -32,6 +39,8 @@ pub struct ArchivedState {
     pub state: State,
     /// The state contains every write that was acknowledged before this time.
     pub until: Timestamp,
+    /// Whether later changes were lost in a gap.
+    pub has_gap: bool,
     /// Warnings about gaps and unusable files.
     pub warnings: Vec<String>,
 }
@@ -51,36 +60,180 @@ struct Overlay {
     last: Option<(Timestamp, (DigestAlgorithm, String))>,
 }
 
+/// The progress of one attempt to find files that form a valid state.
+struct Search {
+    /// The files that have not proven unusable, in order.
+    files: Vec<ArchiveFile>,
+    /// The index to reach.
+    end: Option<LogIndex>,
+    /// The state at `end`. A newer full backup that lacks it comes from a rolled-back cluster.
+    tip: Option<HistoryPoint>,
+    errors: Vec<ArchiveError>,
+}
+
+impl Search {
+    /// Fails if the search skipped a file that may be intact.
+    fn check_readable(&mut self) -> Result<(), ArchiveError> {
+        let unreadable = self
+            .errors
+            .iter()
+            .position(|error| error.is_io() || error.needs_secret());
+        unreadable.map_or(Ok(()), |position| Err(self.errors.remove(position)))
+    }
+
+    fn describe_errors(&self) -> Vec<String> {
+        let errors = self.errors.iter().take(LISTED_ERRORS_MAX);
+        let mut lines: Vec<_> = errors.map(ToString::to_string).collect();
+        let omitted_count = self.errors.len() - lines.len();
+        lines.extend((omitted_count > 0).then(|| format!("other unusable files: {omitted_count}")));
+        lines
+    }
+}
+
 type Rows = Box<dyn Iterator<Item = Result<ChangedRow, ArchiveError>>>;
 
 impl Archive {
     /// Applies the segments to the newest intact base, and verifies the digest of the result.
     /// `backups` lists the cluster's full backups with their indexes, which can also serve as bases.
-    ///
-    /// # Errors
-    /// Fails if a file is missing or unusable and no other file contains its changes.
     pub fn load(
         &self,
         backups: &[(LogIndex, PathBuf)],
         gap_policy: GapPolicy,
     ) -> Result<ArchivedState, ArchiveError> {
-        let mut warnings = Vec::new();
         // Read `head` first, because a running cluster may be adding files.
         let head = match self.head() {
-            Err(error) if error.is_io() && gap_policy == GapPolicy::Reject => return Err(error),
+            Err(error) if error.is_io() => return Err(error),
             Err(error) => Err(error.to_string()),
             Ok(head) => head.ok_or_else(|| "the archive has no head file".to_owned()),
         };
-        let head = head
-            .inspect_err(|reason| warnings.push(reason.clone()))
-            .ok();
-        let head = head.map(|(header, _)| (header.index, header.at));
-        let mut files = self.files()?;
-        let end = files
+        let mut loaded = self.load_files(self.files()?, backups, gap_policy)?;
+        let index = loaded.state.last_applied();
+        match head {
+            Ok((head, _)) if head.index == index => loaded.until = loaded.until.max(head.at),
+            Ok((head, _)) if head.index > index && !loaded.has_gap => loaded.warnings.push(format!(
+                "the archive ends early: its last segment is from {}, but the cluster kept writing until {}. \
+                 This is normal for a copy of a destination that was in use. If you have a newer copy, use that instead",
+                loaded.until, head.at
+            )),
+            // Ignore the timestamp of an older `head`, which may predate a clock recovery.
+            Ok(_) => {}
+            Err(reason) => loaded.warnings.push(reason),
+        }
+        Ok(loaded)
+    }
+
+    /// Loads the newest archived state that contains no write after `time`. Returns `None` if the
+    /// archive begins later.
+    pub fn load_until(
+        &self,
+        backups: &[(LogIndex, PathBuf)],
+        gap_policy: GapPolicy,
+        time: Timestamp,
+    ) -> Result<Option<ArchivedState>, ArchiveError> {
+        let all_files = self.files()?;
+        let mut files = all_files[..self.count_files_until(&all_files, time)?].to_vec();
+        while let Some(last) = files
             .last()
-            .map(|file| file.index)
-            .max(head.map(|(index, _)| index));
-        let bases = files.iter().filter(|file| file.is_base());
+            .copied()
+            .filter(|_| files.iter().any(ArchiveFile::is_base))
+        {
+            let mut backups = backups.to_vec();
+            backups.retain(|(index, _)| *index <= last.index);
+            let mut loaded = self.load_files(files.clone(), &backups, gap_policy)?;
+            if loaded.state.last_applied_at() <= time {
+                loaded.until = loaded.until.min(time);
+                let is_newest = all_files.iter().all(|file| file.index <= last.index);
+                if !is_newest && segment_chain(&all_files, last.index).0.is_empty() {
+                    loaded.warnings.push(format!(
+                        "the archive has no segments for the time between {} and {time}",
+                        loaded.until
+                    ));
+                }
+                return Ok(Some(loaded));
+            }
+            // The time in a header from version 0.3.0 can be earlier than the file's last write.
+            files.retain(|file| file.index < last.index);
+        }
+        Ok(None)
+    }
+
+    /// Counts the leading files that contain no write after `time`, using a binary search.
+    fn count_files_until(
+        &self,
+        files: &[ArchiveFile],
+        time: Timestamp,
+    ) -> Result<usize, ArchiveError> {
+        let mut range = 0..files.len();
+        while !range.is_empty() {
+            let middle = range.start.midpoint(range.end);
+            // A damaged file takes the time of the next intact one.
+            let header = files[middle..]
+                .iter()
+                .find_map(|file| none_if_lost(self.read_header(&file.name())).transpose());
+            match header.transpose()? {
+                Some(header) if header.last_write_at() <= time => range.start = middle + 1,
+                _ => range.end = middle,
+            }
+        }
+        Ok(range.start)
+    }
+
+    fn load_files(
+        &self,
+        files: Vec<ArchiveFile>,
+        backups: &[(LogIndex, PathBuf)],
+        gap_policy: GapPolicy,
+    ) -> Result<ArchivedState, ArchiveError> {
+        let mut search = Search {
+            end: files.last().map(|file| file.index),
+            tip: self.newest_tip(&files)?.map(|tip| tip.point),
+            files: files.clone(),
+            errors: Vec::new(),
+        };
+        let mut loaded = self.find_valid_state(&mut search, backups, gap_policy)?;
+        for _ in 0..INVALID_SEGMENTS_MAX {
+            let is_invalid = |error: &ArchiveError| matches!(error, ArchiveError::InvalidState(..));
+            if loaded.is_none()
+                && search.errors.iter().any(is_invalid)
+                && search.files.pop_if(|file| !file.is_base()).is_some()
+            {
+                loaded = self.find_valid_state(&mut search, backups, gap_policy)?;
+            }
+        }
+        let Some((mut state, until)) = loaded else {
+            search.check_readable()?;
+            return Err(self.incomplete("has no usable base", &search));
+        };
+        let index = state.last_applied();
+        let gap = describe_gap(&search, index);
+        if gap.is_some() {
+            let later = files
+                .into_iter()
+                .filter(|file| file.index > index && !file.is_base());
+            self.replay_revocations(&mut state, &later.collect::<Vec<_>>(), &mut search)?;
+            search.check_readable()?;
+        }
+        let has_gap = gap.is_some();
+        let mut warnings = search.describe_errors();
+        warnings.extend(gap.map(|gap| {
+            format!("the archive {gap}. Revocations in the later intact segments are applied, but other later changes are lost")
+        }));
+        Ok(ArchivedState {
+            state,
+            until,
+            has_gap,
+            warnings,
+        })
+    }
+
+    /// Tries the starting points from newest to oldest.
+    fn find_valid_state(
+        &self,
+        search: &mut Search,
+        backups: &[(LogIndex, PathBuf)],
+        gap_policy: GapPolicy,
+    ) -> Result<Option<(State, Timestamp)>, ArchiveError> {
+        let bases = search.files.iter().filter(|file| file.is_base());
         let mut starts: Vec<_> = bases
             .map(|base| (base.index, StartingPoint::Base(*base)))
             .collect();
@@ -90,61 +243,87 @@ impl Archive {
                 .map(|(index, path)| (*index, StartingPoint::Backup(path))),
         );
         starts.sort();
-
-        let mut problem = "has no usable base".to_owned();
+        // The last index of each chain that has yielded an invalid state.
+        let mut invalid = Vec::new();
         while let Some(&(from, start)) = starts.last() {
-            let (segments, last_index) = segment_chain(&files, from);
-            let gap = end.filter(|end| last_index < *end).map(|end| {
-                format!("has a gap: it ends at log index {end}, but can be restored only up to {last_index}")
-            });
-            if let (Some(gap), GapPolicy::Reject) = (&gap, gap_policy) {
-                problem.clone_from(gap);
+            let (segments, last_index) = segment_chain(&search.files, from);
+            if invalid.len() == INVALID_STARTS_MAX || invalid.last() > Some(&last_index) {
                 break;
             }
-            let result = match self.read_segments(&segments) {
-                Ok(overlay) => self.merge(start, overlay, last_index).inspect_err(|_| {
-                    starts.pop();
-                }),
-                Err((segment, error)) => {
-                    files.retain(|file| *file != segment);
-                    Err(error)
+            if let Some(gap) = describe_gap(search, last_index) {
+                search.check_readable()?;
+                if gap_policy == GapPolicy::Reject {
+                    return Err(self.incomplete(&gap, search));
                 }
-            };
-            match result {
-                Ok((state, until)) => {
-                    // Ignore the timestamp of an older `head`, which may predate a clock recovery.
-                    let head = head.filter(|(index, _)| *index == last_index);
-                    let until = head.map_or(until, |(_, at)| at.max(until));
-                    warnings.extend(gap.map(|gap| format!("the archive {gap}")));
-                    return Ok(ArchivedState {
-                        state,
-                        until,
-                        warnings,
-                    });
-                }
-                Err(error) => warnings.push(error.to_string()),
             }
+            let mut overlay = Overlay::default();
+            let is_intact = self.read_segments(&segments, search, |segment| {
+                overlay.rows.extend(segment.rows);
+                overlay.last = segment.last;
+                Ok(())
+            })?;
+            if !is_intact {
+                continue;
+            }
+            let tip = search.tip.filter(|tip| tip.index <= last_index);
+            let error = match (self.merge(start, overlay, last_index), start) {
+                (Ok((state, _)), StartingPoint::Backup(path))
+                    if tip.is_some_and(|tip| !state.history_contains(tip)) =>
+                {
+                    ArchiveError::File(path.to_owned(), BackupError::RolledBack)
+                }
+                (Ok(loaded), _) => return Ok(Some(loaded)),
+                (Err(error), _) => error,
+            };
+            if matches!(error, ArchiveError::InvalidState(..)) && !segments.is_empty() {
+                invalid.push(last_index);
+            }
+            search.errors.push(error);
+            starts.pop();
         }
+        Ok(None)
+    }
+
+    fn replay_revocations(
+        &self,
+        state: &mut State,
+        segments: &[ArchiveFile],
+        search: &mut Search,
+    ) -> Result<(), ArchiveError> {
+        let replay = |segment: Overlay| {
+            let mut rows = segment.rows.iter();
+            rows.try_for_each(|(key, value)| state.replay_row_revocation(key, value.as_deref()))
+                .map_err(|error| {
+                    ArchiveError::InvalidState(self.directory.clone(), error.to_string())
+                })
+        };
+        self.read_segments(segments, search, replay).map(drop)
+    }
+
+    fn incomplete(&self, problem: &str, search: &Search) -> ArchiveError {
         let mut lines = vec![format!(
             "the archive in {} {problem}",
             self.directory.display()
         )];
-        let omitted_count = warnings.len().saturating_sub(LISTED_ERRORS_MAX);
-        lines.extend(warnings.into_iter().take(LISTED_ERRORS_MAX));
-        lines.extend((omitted_count > 0).then(|| format!("other unusable files: {omitted_count}")));
-        Err(ArchiveError::Incomplete(lines.join("\n  ")))
+        lines.extend(search.describe_errors());
+        ArchiveError::Incomplete(lines.join("\n  "))
     }
 
+    /// Visits the intact segments in order, and removes the others from the search. Returns whether
+    /// all were intact.
     fn read_segments(
         &self,
         segments: &[ArchiveFile],
-    ) -> Result<Overlay, (ArchiveFile, ArchiveError)> {
-        let read = |segment: ArchiveFile| {
+        search: &mut Search,
+        mut visit: impl FnMut(Overlay) -> Result<(), ArchiveError>,
+    ) -> Result<bool, ArchiveError> {
+        let read = |segment: ArchiveFile| -> Result<Overlay, ArchiveError> {
             let mut reader = self.read_rows(segment)?;
-            let rows: Vec<_> = reader.by_ref().collect::<Result<_, ArchiveError>>()?;
-            Ok((rows, (reader.until, reader.digest)))
+            let rows = reader.by_ref().collect::<Result<_, _>>()?;
+            let last = Some((reader.header.at, reader.digest));
+            Ok(Overlay { rows, last })
         };
-        let mut overlay = Overlay::default();
+        let errors_before = search.errors.len();
         for batch in segments.chunks(CONCURRENT_READS) {
             std::thread::scope(|scope| {
                 let threads: Vec<_> = batch
@@ -152,15 +331,21 @@ impl Archive {
                     .map(|segment| scope.spawn(|| read(*segment)))
                     .collect();
                 for (segment, thread) in batch.iter().zip(threads) {
-                    let result = thread.join().unwrap_or_else(|panic| resume_unwind(panic));
-                    let (rows, last) = result.map_err(|error: ArchiveError| (*segment, error))?;
-                    overlay.rows.extend(rows);
-                    overlay.last = Some(last);
+                    match thread.join().unwrap_or_else(|panic| resume_unwind(panic)) {
+                        Ok(overlay) => visit(overlay)?,
+                        Err(error) if error.is_io() => return Err(error),
+                        Err(error) => {
+                            if let Ok(position) = search.files.binary_search(segment) {
+                                search.files.remove(position);
+                                search.errors.push(error);
+                            }
+                        }
+                    }
                 }
                 Ok(())
             })?;
         }
-        Ok(overlay)
+        Ok(search.errors.len() == errors_before)
     }
 
     /// Merges the base rows with the overlay in key order. Overlay rows take precedence.
@@ -174,7 +359,7 @@ impl Archive {
             StartingPoint::Backup(path) => (path.to_owned(), None, self.read_backup(path)?),
             StartingPoint::Base(base) => {
                 let reader = self.read_rows(base)?;
-                let base_metadata = Some((reader.until, reader.digest.clone()));
+                let base_metadata = Some((reader.header.at, reader.digest.clone()));
                 (
                     self.directory.join(base.name()),
                     base_metadata,
@@ -224,13 +409,44 @@ impl Archive {
         let content = file
             .and_then(|file| BackupReader::decrypt(file, self.secrets.as_deref()))
             .map_err(|error| ArchiveError::File(path.to_owned(), error))?;
+        let (errors, read_errors) = mpsc::channel();
         let file = path.to_owned();
-        let invalid_state =
-            move |error: StoreError| ArchiveError::InvalidState(file.clone(), error.to_string());
-        let (_, rows) = read_snapshot(content, path).map_err(&invalid_state)?;
+        let classify = move |error: StoreError| match read_errors.try_recv() {
+            Ok(cause) => ArchiveError::File(file.clone(), into_backup_error(cause)),
+            Err(_) => ArchiveError::InvalidState(file.clone(), error.to_string()),
+        };
+        let (_, rows) =
+            read_snapshot(ErrorReporter { content, errors }, path).map_err(&classify)?;
         Ok(Box::new(rows.map(move |row| {
             row.map(|(key, value)| (key, Some(value)))
-                .map_err(&invalid_state)
+                .map_err(&classify)
         })))
     }
+}
+
+/// Preserves read errors, because the snapshot parser doesn't distinguish unreadable from damaged.
+struct ErrorReporter<R> {
+    content: R,
+    errors: mpsc::Sender<io::Error>,
+}
+
+impl<R: io::Read> io::Read for ErrorReporter<R> {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        self.content.read(buffer).map_err(|error| {
+            let kind = error.kind();
+            let _ = self.errors.send(error);
+            kind.into()
+        })
+    }
+}
+
+fn describe_gap(search: &Search, last_index: LogIndex) -> Option<String> {
+    let end = search.end.filter(|end| last_index < *end)?;
+    let problem = match search.errors.is_empty() {
+        true => "has a gap, because a segment is missing",
+        false => "has damaged files",
+    };
+    Some(format!(
+        "{problem}: it ends at log index {end}, but can be restored only up to {last_index}"
+    ))
 }

@@ -20,9 +20,12 @@ mod archiver;
 mod files;
 mod layout;
 mod load;
+mod retention;
 mod rows;
+mod scrub;
 
 pub use archiver::{ArchiveStatus, Archiver, ArchiverSettings};
-pub use files::{Archive, ArchiveError, Head, Storage, WriteContent};
+pub(crate) use files::none_if_lost;
+pub use files::{Archive, ArchiveError, Head, Storage, Tip, WriteContent};
 pub use layout::{ARCHIVE_DIRECTORY, ArchiveFile};
 pub use load::{ArchivedState, GapPolicy};

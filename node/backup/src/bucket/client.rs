@@ -1,22 +1,16 @@
 //! Lists, reads, writes, and deletes objects in a bucket.
 
+use super::download::Download;
+use super::progress::ProgressReporter;
 use super::request_error::{is_rejection, to_bucket_error};
 use super::runtime::BucketRuntime;
 use super::upload::Upload;
 use super::{BucketError, S3Address, S3Settings};
-use bytes::{Buf as _, Bytes};
-use curfew_platform::clock::wait;
-use futures::StreamExt as _;
-use futures::stream::BoxStream;
 use object_store::aws::AmazonS3;
 use object_store::path::Path;
 use object_store::{Error::NotFound, ObjectStore as _, ObjectStoreExt as _};
-use std::io::{self, Read};
+use std::io::Read;
 use std::sync::Arc;
-use std::time::Duration;
-
-/// How long a download may go without receiving data.
-const STALL_TIMEOUT: Duration = Duration::from_secs(30);
 
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct BucketObject {
@@ -32,6 +26,7 @@ pub struct BucketObject {
 pub struct Bucket {
     pub(super) store: Arc<AmazonS3>,
     pub(super) runtime: Arc<BucketRuntime>,
+    reporter: Option<Arc<ProgressReporter>>,
 }
 
 impl Bucket {
@@ -48,6 +43,7 @@ impl Bucket {
         Ok(Self {
             store: Arc::new(store),
             runtime: Arc::new(BucketRuntime::start()?),
+            reporter: settings.reporter.clone(),
         })
     }
 
@@ -128,11 +124,12 @@ impl Bucket {
             .runtime
             .block_on(self.store.get(&object_path(address)?))
             .map_err(|error| to_bucket_error(address, &error))?;
-        Ok(Download {
-            runtime: self.runtime.clone(),
-            chunks: response.into_stream(),
-            chunk: Bytes::new(),
-        })
+        Ok(Download::new(
+            self.store.clone(),
+            self.runtime.clone(),
+            self.reporter.clone(),
+            response,
+        ))
     }
 
     /// Creates or replaces a small object with a single request.
@@ -163,29 +160,6 @@ impl Bucket {
 fn object_path(address: &S3Address) -> Result<Path, BucketError> {
     Path::parse(&address.key)
         .map_err(|error| BucketError::new(format!("{address} cannot be used: {error}")))
-}
-
-struct Download {
-    runtime: Arc<BucketRuntime>,
-    chunks: BoxStream<'static, object_store::Result<Bytes>>,
-    chunk: Bytes,
-}
-
-impl Read for Download {
-    fn read(&mut self, buf: &mut [u8]) -> io::Result<usize> {
-        while self.chunk.is_empty() {
-            let next = self
-                .runtime
-                .block_on(wait::timeout(STALL_TIMEOUT, self.chunks.next()));
-            match next.map_err(|_| io::ErrorKind::TimedOut)? {
-                Some(chunk) => self.chunk = chunk.map_err(io::Error::other)?,
-                None => return Ok(0),
-            }
-        }
-        let length = buf.len().min(self.chunk.len());
-        self.chunk.copy_to_slice(&mut buf[..length]);
-        Ok(length)
-    }
 }
 
 #[cfg(test)]

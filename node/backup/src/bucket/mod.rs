@@ -10,7 +10,10 @@
 mod address;
 mod client;
 mod credentials;
+mod download;
 mod error;
+mod large_put;
+mod progress;
 mod request_error;
 mod requests;
 mod runtime;
@@ -20,5 +23,6 @@ mod upload;
 pub use address::{S3Address, is_s3};
 pub use client::{Bucket, BucketObject};
 pub use error::BucketError;
+pub use progress::ProgressReporter;
 pub use settings::S3Settings;
 pub use upload::Upload;

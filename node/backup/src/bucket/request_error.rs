@@ -10,6 +10,9 @@ pub(super) fn to_bucket_error(address: &S3Address, error: &Error) -> BucketError
     let code_suffix = code.map(|code| format!(" ({code})")).unwrap_or_default();
     let kind = match error {
         NotFound { .. } => std::io::ErrorKind::NotFound,
+        _ if has_status(&text, "507") || code.is_some_and(|code| code.contains("Quota")) => {
+            std::io::ErrorKind::StorageFull
+        }
         _ => std::io::ErrorKind::Other,
     };
     let message = match (code, error) {

@@ -5,6 +5,8 @@
 //! `Content-MD5`, but `object_store` can send only the newer `x-amz-checksum-` headers, which some
 //! providers reject.
 
+use super::large_put;
+use super::progress::ProgressReporter;
 use aws_lc_rs::digest::{Context, SHA256};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -19,13 +21,18 @@ use object_store::client::{
 };
 use object_store::{ClientOptions, HeaderValue};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU32, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 use std::time::Duration;
+use tokio::sync::OnceCell;
 
 const CONTENT_MD5: &str = "content-md5";
-/// The base response timeout, excluding the time to upload the body.
+/// How long a failing request is retried.
+pub(super) const RETRY_TIMEOUT: Duration = Duration::from_secs(150);
+const BACKOFF_MIN: Duration = Duration::from_millis(250);
+const BACKOFF_MAX: Duration = Duration::from_secs(4);
 const RESPONSE_TIMEOUT_MS: u64 = 3_000;
-const UPLOAD_BYTES_PER_MS: u64 = 500;
+/// A larger body is sent with [`large_put`].
+const SMALL_BODY_BYTES_MAX: usize = 32 << 10;
 /// A POST starts or completes a multipart upload, which can be slow.
 const POST_TIMEOUT_MS: u64 = 60_000;
 /// How many times the timeout can double.
@@ -36,6 +43,7 @@ const DOUBLINGS_MAX: u32 = 3;
 pub(super) struct Connector {
     pub(super) credential: Arc<AwsCredential>,
     pub(super) region: String,
+    pub(super) reporter: Option<Arc<ProgressReporter>>,
 }
 
 impl HttpConnector for Connector {
@@ -44,6 +52,8 @@ impl HttpConnector for Connector {
         Ok(HttpClient::new(SigningClient {
             client,
             signer: self.clone(),
+            large_put_client: OnceCell::new(),
+            has_responded: AtomicBool::new(false),
             doublings: Default::default(),
         }))
     }
@@ -53,24 +63,66 @@ impl HttpConnector for Connector {
 struct SigningClient {
     client: HttpClient,
     signer: Connector,
-    /// How many times the timeout has doubled: for upload parts, other PUTs, and all other requests.
-    doublings: [AtomicU32; 3],
+    large_put_client: OnceCell<reqwest::Client>,
+    /// Until the first response, a connection error most likely means a wrong endpoint.
+    has_responded: AtomicBool,
+    /// How many times the timeout has doubled, for PUT requests and for all others.
+    doublings: [AtomicU32; 2],
 }
 
 impl SigningClient {
+    /// Waits out temporary failures if there is a reporter. The retries of `object_store` alone end
+    /// within two seconds.
+    async fn send_with_retries(&self, request: HttpRequest) -> Result<HttpResponse, HttpError> {
+        let Some(reporter) = &self.signer.reporter else {
+            return self.send(request).await;
+        };
+        let deadline = Deadline::after(RETRY_TIMEOUT);
+        let mut backoff = BACKOFF_MIN;
+        loop {
+            let result = self.send(request.clone()).await;
+            let has_responded = self
+                .has_responded
+                .fetch_or(result.is_ok(), Ordering::Relaxed);
+            let cause = match result.as_ref().map(|response| response.status()) {
+                _ if deadline.has_passed() => return result,
+                Ok(status) if matches!(status.as_u16(), 408 | 429 | 500 | 502..=504) => {
+                    status.to_string()
+                }
+                Err(_) if has_responded => "no response".to_owned(),
+                _ => return result,
+            };
+            reporter.report(format_args!(
+                "the bucket is temporarily unavailable ({cause}); retrying"
+            ));
+            wait::sleep(backoff).await;
+            backoff = BACKOFF_MAX.min(backoff * 2);
+        }
+    }
+
     /// Times out quickly so that `object_store` retries a stalled request. To support slow
     /// providers, the timeout doubles after each expiry and resets after a fast response.
     async fn send(&self, request: HttpRequest) -> Result<HttpResponse, HttpError> {
-        let [parts, puts, others] = &self.doublings;
+        let request = self.signer.sign(request).await?;
+        let [puts, others] = &self.doublings;
         let (doublings, response_ms) = match request.method().as_str() {
-            "PUT" if request.uri().query().is_some() => (parts, RESPONSE_TIMEOUT_MS),
+            "PUT" if request.body().content_length() > SMALL_BODY_BYTES_MAX => {
+                let build = async || {
+                    reqwest::Client::builder()
+                        .http1_only()
+                        .redirect(reqwest::redirect::Policy::none())
+                        .build()
+                };
+                let client = self.large_put_client.get_or_try_init(build).await;
+                let client =
+                    client.map_err(|error| HttpError::new(HttpErrorKind::Unknown, error))?;
+                return large_put::send(client, request).await;
+            }
             "PUT" => (puts, RESPONSE_TIMEOUT_MS),
             "POST" => (others, POST_TIMEOUT_MS),
             _ => (others, RESPONSE_TIMEOUT_MS),
         };
-        let upload_ms = request.body().content_length() as u64 / UPLOAD_BYTES_PER_MS;
-        let base_timeout = Duration::from_millis(response_ms + upload_ms);
-        let request = self.signer.sign(request).await?;
+        let base_timeout = Duration::from_millis(response_ms);
         let exponent = doublings.load(Ordering::Relaxed);
         let base_deadline = Deadline::after(base_timeout);
         let Ok(response) =
@@ -96,7 +148,7 @@ impl HttpService for SigningClient {
         'a: 'b,
         Self: 'b,
     {
-        Box::pin(self.send(request))
+        Box::pin(self.send_with_retries(request))
     }
 }
 
@@ -143,6 +195,7 @@ mod tests {
         };
         let connector = Connector {
             credential: Arc::new(credential),
+            reporter: None,
             region: "us-east-1".to_owned(),
         };
         let mut request = HttpRequest::new(HttpRequestBody::from(PutPayload::from_iter(

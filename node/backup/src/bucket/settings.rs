@@ -2,7 +2,8 @@
 
 use super::BucketError;
 use super::credentials::{self, Environment};
-use super::requests::Connector;
+use super::progress::ProgressReporter;
+use super::requests::{Connector, RETRY_TIMEOUT};
 use object_store::aws::AmazonS3Builder;
 use object_store::{ClientOptions, RetryConfig};
 use std::path::PathBuf;
@@ -13,10 +14,9 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 /// The upper limit for any wait. `requests.rs` sets a shorter timeout for each response.
 const READ_TIMEOUT: Duration = Duration::from_secs(300);
 const RETRIES_MAX: usize = 4;
-const RETRY_TIMEOUT: Duration = Duration::from_secs(150);
 
 /// Provider-specific settings. Unset values fall back to the standard `AWS_*` variables.
-#[derive(Clone, PartialEq, Eq, Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub struct S3Settings {
     /// The provider's URL. Defaults to AWS.
     pub endpoint: Option<String>,
@@ -25,6 +25,9 @@ pub struct S3Settings {
     pub allow_http: bool,
     /// A file in the format of `~/.aws/credentials`.
     pub credentials_file: Option<PathBuf>,
+    /// If set, requests wait out an overloaded provider, and report their progress here. A node
+    /// fails quickly instead, so that it can report the problem and a standby can take over.
+    pub reporter: Option<Arc<ProgressReporter>>,
 }
 
 impl S3Settings {
@@ -86,6 +89,7 @@ impl S3Settings {
             .with_skip_signature(true)
             .with_http_connector(Connector {
                 credential: Arc::new(credentials),
+                reporter: self.reporter.clone(),
                 region,
             })
             // Some providers, including Google, don't support bulk deletes.

@@ -328,6 +328,7 @@ mod tests {
 
     fn write_backup_at_index(cluster: ClusterId, index: LogIndex, path: &Path, seconds: u64) {
         let header = BackupHeader {
+            history: None,
             after: None,
             config_fingerprint: None,
             cluster,

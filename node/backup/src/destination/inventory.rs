@@ -4,22 +4,16 @@ use super::files::BackupFiles;
 use super::revocation_log::{self, RevocationLogFile};
 use super::storage::open_archive;
 use crate::RestoreError;
-use crate::archive::{ARCHIVE_DIRECTORY, Archive, ArchiveError, Head};
-use crate::format::{BackupError, BackupHeader};
+use crate::archive::{ARCHIVE_DIRECTORY, Archive, ArchiveError, Head, none_if_lost};
+use crate::format::{BackupError, BackupHeader, BackupKeySource};
 use curfew_crypto::secret::SecretRing;
 use curfew_model::domain::{ClusterId, LogIndex, Timestamp};
-use curfew_platform::clock::wait::{self, Deadline};
 use curfew_state::Lineage;
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::io;
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::time::Duration;
-
-/// A running cluster writes to its destination within this time, even during a writer takeover.
-const QUIET_PERIOD: Duration = Duration::from_secs(15);
-const QUIET_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// A directory or bucket that contains the nodes' backups. All functions block.
 #[derive(Clone)]
@@ -36,7 +30,8 @@ pub struct Inventory {
     pub clusters: Vec<StoredCluster>,
     /// One warning for each unreadable file.
     pub warnings: Vec<String>,
-    quiet_until: Deadline,
+    /// The modification time and error of the newest full backup that the storage failed to read.
+    unreadable: Option<(Timestamp, String)>,
 }
 
 /// The files of one cluster.
@@ -67,6 +62,15 @@ impl StoredCluster {
         Lineage(ancestors.chain([(self.id, self.index)]).collect())
     }
 
+    /// Returns the full backups that segments can be applied to, each with its log index.
+    pub(crate) fn backups_as_bases(&self) -> Vec<(LogIndex, PathBuf)> {
+        self.backups
+            .iter()
+            .filter(|(header, _)| matches!(header.key_source, BackupKeySource::ClusterSecret(_)))
+            .map(|(header, path)| (header.index, path.clone()))
+            .collect()
+    }
+
     /// Whether this cluster shares history with `other`, or may have been restored from it.
     #[must_use]
     pub fn is_related_to(&self, other: &Self) -> bool {
@@ -82,6 +86,16 @@ impl StoredCluster {
 }
 
 impl Inventory {
+    /// Fails if an unreadable full backup may be newer than a state as of `time`.
+    pub fn check_readable_after(&self, time: Timestamp) -> Result<(), RestoreError> {
+        match &self.unreadable {
+            Some((at, message)) if *at > time => Err(RestoreError(format!(
+                "{message}\nThat file may contain newer changes, so make it readable or move it aside"
+            ))),
+            _ => Ok(()),
+        }
+    }
+
     /// Returns the cluster that supersedes all others, or `None` if the operator must choose.
     #[must_use]
     pub fn current(&self) -> Option<&StoredCluster> {
@@ -100,7 +114,9 @@ impl Inventory {
 
 impl From<ArchiveError> for RestoreError {
     fn from(error: ArchiveError) -> Self {
-        Self(error.to_string())
+        Self(format!(
+            "{error}\nSee \"If the restore fails\" in docs/run/disaster-recovery.md"
+        ))
     }
 }
 
@@ -130,7 +146,11 @@ impl Destination {
         };
         let mut clusters = BTreeMap::new();
         let mut warnings = Vec::new();
-        for (header, path) in self.backups(&mut warnings).map_err(read_error)? {
+        let mut unreadable = None;
+        for (header, path) in self
+            .backups(&mut warnings, &mut unreadable)
+            .map_err(read_error)?
+        {
             record_header(&mut clusters, &header)
                 .backups
                 .push((header, path));
@@ -146,7 +166,9 @@ impl Destination {
                     },
                 );
                 cluster.archived_at = Some(header.at);
-                cluster.head = archive.head().ok().flatten().map(|(_, head)| head);
+                cluster.head = none_if_lost(archive.head())?
+                    .flatten()
+                    .map(|(_, head)| head);
             }
         }
         let log_files = revocation_log::list(&self.files, &self.path).map_err(read_error)?;
@@ -169,32 +191,8 @@ impl Destination {
         Ok(Inventory {
             clusters,
             warnings,
-            quiet_until: Deadline::after(QUIET_PERIOD),
+            unreadable,
         })
-    }
-
-    /// Waits long enough to tell whether a cluster has kept writing since `inventory` was taken.
-    ///
-    /// # Errors
-    /// Same as [`Self::inventory`].
-    pub fn is_running(
-        &self,
-        inventory: &Inventory,
-        cluster: ClusterId,
-    ) -> Result<bool, RestoreError> {
-        let last_write = |inventory: &Inventory| {
-            inventory
-                .cluster(cluster)
-                .map(|stored_cluster| (stored_cluster.archived_at, stored_cluster.latest.at))
-        };
-        loop {
-            let is_last_check = inventory.quiet_until.has_passed();
-            let has_written = last_write(&self.inventory()?) != last_write(inventory);
-            if has_written || is_last_check {
-                return Ok(has_written);
-            }
-            wait::sleep_thread(QUIET_CHECK_INTERVAL);
-        }
     }
 
     /// Deletes a cluster's files, except for its fence marker. Full backups are deleted first, so
@@ -224,9 +222,13 @@ impl Destination {
     }
 
     /// Lists all full backups regardless of name, newest first.
-    fn backups(&self, warnings: &mut Vec<String>) -> io::Result<Vec<(BackupHeader, PathBuf)>> {
+    fn backups(
+        &self,
+        warnings: &mut Vec<String>,
+        unreadable: &mut Option<(Timestamp, String)>,
+    ) -> io::Result<Vec<(BackupHeader, PathBuf)>> {
         let mut backups = Vec::new();
-        for (name, _) in self.files.list(&self.path)? {
+        for (name, modified_at) in self.files.list(&self.path)? {
             let path = self.path.join(&name);
             if name.ends_with(".part") || path.exists() && !path.is_file() {
                 continue;
@@ -236,7 +238,14 @@ impl Destination {
                 Ok(header) => backups.push((header, path)),
                 Err(BackupError::NotABackup | BackupError::Io(_)) if !name.ends_with(".backup") => {
                 }
-                Err(error) => warnings.push(format!("{} {error}", path.display())),
+                Err(error) => {
+                    let message = format!("{} {error}", path.display());
+                    if matches!(error, BackupError::Io(_)) {
+                        let at = Timestamp(modified_at.saturating_add(1).saturating_mul(1_000));
+                        *unreadable = unreadable.take().max(Some((at, message.clone())));
+                    }
+                    warnings.push(message);
+                }
             }
         }
         backups.sort_by_key(|(header, _)| Reverse((header.index, header.at)));

@@ -1,11 +1,13 @@
 //! Access to a backup destination, which is a directory or a bucket.
 
+mod activity;
 pub(crate) mod directory;
 pub(crate) mod files;
 pub(crate) mod inventory;
 pub(crate) mod revocation_log;
 pub(crate) mod storage;
 
+pub use activity::ActivityMonitor;
 pub use directory::check_backup_directory;
 pub use files::{BackupFiles, PendingBackup};
 pub use inventory::{Destination, Inventory, StoredCluster};

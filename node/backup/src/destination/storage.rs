@@ -11,9 +11,12 @@ use std::io::{self, Read, Write};
 use std::os::unix::fs::{MetadataExt as _, fchown};
 use std::path::Path;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 /// Larger objects use a multipart upload.
 const SINGLE_PUT_BYTES_MAX: usize = 8 << 20;
+/// Older restore points must not fill a directory, which may share its disk with a node's data.
+const FREE_BYTES_MIN: u64 = 512 << 20;
 
 /// Opens a cluster's archive. `node` is 0 if the caller is not a node.
 pub(crate) fn open_archive(
@@ -24,7 +27,11 @@ pub(crate) fn open_archive(
 ) -> Archive {
     let files = files.clone();
     Archive::new(
-        Arc::new(ArchiveStorage { files, node }),
+        Arc::new(ArchiveStorage {
+            files,
+            node,
+            was_full: AtomicBool::new(false),
+        }),
         destination,
         cluster,
         secrets,
@@ -35,6 +42,8 @@ struct ArchiveStorage {
     files: BackupFiles,
     /// Makes temporary names unique, because several nodes may write `head` at once.
     node: NodeId,
+    /// Whether a write has run out of space since the last check.
+    was_full: AtomicBool,
 }
 
 impl Storage for ArchiveStorage {
@@ -53,6 +62,31 @@ impl Storage for ArchiveStorage {
     }
 
     fn write(&self, path: &Path, write_content: &mut WriteContent<'_>) -> io::Result<()> {
+        self.write_file(path, write_content).inspect_err(|error| {
+            let is_full = matches!(
+                error.kind(),
+                io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded
+            );
+            self.was_full.fetch_or(is_full, Ordering::Relaxed);
+        })
+    }
+
+    fn remove(&self, path: &Path) -> io::Result<()> {
+        self.files.remove(path)
+    }
+
+    fn is_low_on_space(&self, directory: &Path) -> bool {
+        // Some network file systems report no size at all.
+        let is_low = |disk: rustix::fs::StatVfs| {
+            disk.f_blocks > 0 && disk.f_bavail.saturating_mul(disk.f_frsize) < FREE_BYTES_MIN
+        };
+        self.was_full.swap(false, Ordering::Relaxed)
+            || !is_s3(directory) && rustix::fs::statvfs(directory).is_ok_and(is_low)
+    }
+}
+
+impl ArchiveStorage {
+    fn write_file(&self, path: &Path, write_content: &mut WriteContent<'_>) -> io::Result<()> {
         if is_s3(path) {
             let mut object = ObjectWriter {
                 files: &self.files,
@@ -78,10 +112,6 @@ impl Storage for ArchiveStorage {
         inherit_owner(pending.file(), path)?;
         write_content(&mut pending.file())?;
         pending.finish()
-    }
-
-    fn remove(&self, path: &Path) -> io::Result<()> {
-        self.files.remove(path)
     }
 }
 

@@ -19,6 +19,8 @@ pub enum BackupError {
     /// The file is intact, but it is not the archive file that its name specifies.
     #[error("does not match its name, so it was copied or renamed")]
     NameMismatch,
+    #[error("lacks changes that the archive has, because it comes from a rolled-back cluster")]
+    RolledBack,
     /// The backup requires a cluster secret that is not configured. Contains the secret's ID.
     #[error(
         "is encrypted with the cluster secret {0}, which is not configured: provide it with --secret-file, \

@@ -5,7 +5,7 @@ use super::BackupError;
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use curfew_crypto::secret::hex;
-use curfew_model::domain::{ClusterId, LogIndex, Position, Timestamp, decode_exact};
+use curfew_model::domain::{ClusterId, HistoryPoint, LogIndex, Position, Timestamp, decode_exact};
 use serde::{Deserialize, Serialize};
 use std::io::Read;
 
@@ -28,6 +28,8 @@ pub struct BackupHeader {
     /// For a full backup, the cluster time at which it was created. Other files cover every write
     /// acknowledged before this time.
     pub at: Timestamp,
+    /// Identifies the state at `index`. Only archive files have it, starting with version 0.4.0.
+    pub history: Option<HistoryPoint>,
     /// An opaque string that identifies the CA, cluster secret, and format level in use at backup
     /// time. Only scheduled backups set it.
     pub config_fingerprint: Option<String>,
@@ -60,6 +62,8 @@ struct RawHeader {
     after: Option<LogIndex>,
     at_ms: u64,
     #[serde(skip_serializing_if = "Option::is_none")]
+    history: Option<HistoryPoint>,
+    #[serde(skip_serializing_if = "Option::is_none")]
     made_with: Option<String>,
     release: String,
     content_bytes: u64,
@@ -79,6 +83,20 @@ impl BackupHeader {
         }
     }
 
+    #[must_use]
+    pub fn history_point(&self) -> HistoryPoint {
+        HistoryPoint {
+            index: self.index,
+            ..self.history.unwrap_or_default()
+        }
+    }
+
+    /// Returns the time of the last included write. For a file without `history`, this is an estimate.
+    #[must_use]
+    pub fn last_write_at(&self) -> Timestamp {
+        self.history_point().time.map_or(self.at, |(_, at)| at)
+    }
+
     /// Encodes the header, including the magic number, version, and length prefix.
     ///
     /// # Panics
@@ -94,6 +112,7 @@ impl BackupHeader {
             index: self.index,
             after: self.after,
             at_ms: self.at.0,
+            history: self.history,
             made_with: self.config_fingerprint.clone(),
             release: self.release.clone(),
             content_bytes: self.content_bytes,
@@ -174,6 +193,7 @@ impl RawHeader {
             index: self.index,
             after: self.after,
             at: Timestamp(self.at_ms),
+            history: self.history,
             config_fingerprint: self.made_with,
             release: self.release,
             content_bytes: self.content_bytes,

@@ -10,6 +10,7 @@ fn ring(byte: u8) -> SecretRing {
 
 fn header(key_source: BackupKeySource) -> BackupHeader {
     BackupHeader {
+        history: None,
         after: None,
         config_fingerprint: None,
         cluster: ClusterId(0x7f3a_c210),

@@ -5,5 +5,5 @@ mod other_clusters;
 mod restore_point;
 mod revocation_replay;
 
-pub use restore_point::RestorePoint;
+pub use restore_point::{DiscardedRevocations, RestorePoint};
 pub use revocation_replay::ReplaySummary;

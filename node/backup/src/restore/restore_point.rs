@@ -3,16 +3,23 @@
 use super::other_clusters::replay_other_cluster_log;
 use super::revocation_replay::{ReplaySummary, replay_export, replay_revocation_log};
 use crate::RestoreError;
-use crate::archive::{ArchivedState, GapPolicy};
+use crate::archive::{ArchiveError, ArchivedState, GapPolicy};
 use crate::destination::inventory::{Destination, Inventory, StoredCluster};
-use crate::format::{BackupHeader, BackupKeySource};
-use curfew_model::domain::{ApiKey, Position, Timestamp};
+use crate::format::BackupHeader;
+use curfew_model::domain::{ApiKey, ClusterId, Position, Timestamp};
 use curfew_platform::clock::Clock;
 use curfew_state::State;
 use std::path::Path;
 
-/// If a full backup is this much newer than the archive, archiving had stopped.
+/// A full backup that is this much newer than the archive shows that archiving stopped.
 const ARCHIVE_AGE_MAX_MS: u64 = 10_000;
+
+/// The revocations that returning to an earlier time would undo.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub struct DiscardedRevocations {
+    pub sessions: u64,
+    pub api_keys: u64,
+}
 
 /// A state to restore, with its metadata.
 pub struct RestorePoint {
@@ -25,6 +32,8 @@ pub struct RestorePoint {
     pub revocations_until: Option<Timestamp>,
     /// The result of applying later revocations to an older state.
     pub replay_summary: Option<ReplaySummary>,
+    /// Whether missing or damaged files hide some of the later changes.
+    pub has_gap: bool,
     /// Warnings to show before the operator confirms.
     pub warnings: Vec<String>,
 }
@@ -38,6 +47,7 @@ impl RestorePoint {
             at: header.at,
             revocations_until: None,
             replay_summary: None,
+            has_gap: false,
             warnings: Vec::new(),
         }
     }
@@ -51,43 +61,82 @@ impl RestorePoint {
         cluster: &StoredCluster,
         gaps: GapPolicy,
     ) -> Result<Self, RestoreError> {
-        let backups = cluster
-            .backups
-            .iter()
-            .filter(|(header, _)| matches!(header.key_source, BackupKeySource::ClusterSecret(_)));
-        let backups: Vec<_> = backups
-            .map(|(header, path)| (header.index, path.clone()))
-            .collect();
-        let result = destination.archive(cluster.id).load(&backups, gaps);
-        let ArchivedState {
-            state,
-            until,
-            mut warnings,
-        } = result.map_err(|error| {
-            RestoreError(format!(
-                "{error}\nSee \"If the restore fails\" in docs/run/disaster-recovery.md"
-            ))
-        })?;
+        let archive = destination.archive(cluster.id);
+        let mut loaded = archive.load(&cluster.backups_as_bases(), gaps)?;
         if let Some((archived_at, (newest, _))) = cluster.archived_at.zip(cluster.backups.first())
             && newest.at.ms_since(archived_at) > ARCHIVE_AGE_MAX_MS
+            && newest.index <= loaded.state.last_applied()
         {
-            warnings.push(format!(
+            loaded.warnings.push(format!(
                 "archiving stopped at {archived_at}, before the newest full backup, so no logout after the \
                  backup is known. To revoke all sessions instead, restore from the backup file alone"
             ));
         }
-        let position = Position {
-            cluster: cluster.id,
-            index: state.last_applied(),
-        };
-        Ok(Self {
-            state,
-            position,
-            at: until,
-            revocations_until: Some(until),
+        Ok(Self::from_archived_state(cluster.id, loaded))
+    }
+
+    fn from_archived_state(cluster: ClusterId, loaded: ArchivedState) -> Self {
+        let index = loaded.state.last_applied();
+        Self {
+            state: loaded.state,
+            position: Position { cluster, index },
+            at: loaded.until,
+            revocations_until: Some(loaded.until),
             replay_summary: None,
-            warnings,
-        })
+            has_gap: loaded.has_gap,
+            warnings: loaded.warnings,
+        }
+    }
+
+    /// Replaces this state, which must be the latest one, with the archived state as of `time`.
+    pub fn rewind(
+        &mut self,
+        destination: &Destination,
+        inventory: &Inventory,
+        gaps: GapPolicy,
+        time: Timestamp,
+    ) -> Result<DiscardedRevocations, RestoreError> {
+        let id = self.position.cluster;
+        let archive = destination.archive(id);
+        let backups = inventory.cluster(id).map(StoredCluster::backups_as_bases);
+        let Some(loaded) = archive.load_until(&backups.unwrap_or_default(), gaps, time)? else {
+            let range = match archive.restorable_from()? {
+                Some(from) => format!("its archive begins at {from}"),
+                None => "it has no archive".to_owned(),
+            };
+            return Err(RestoreError(format!(
+                "cluster {id} cannot be restored to {time}, because {range}. Run `curfew backup list` to see \
+                 the times that each cluster can be restored to, or restore a full backup file"
+            )));
+        };
+        let latest = std::mem::replace(self, Self::from_archived_state(id, loaded));
+        let now = latest.now();
+        let mut valid = self.state.clone();
+        valid.retain_still_valid(&latest.state);
+        let discarded = DiscardedRevocations {
+            sessions: self
+                .state
+                .count_active_at(now)
+                .saturating_sub(valid.count_active_at(now)),
+            api_keys: count_api_keys(&self.state) - count_api_keys(&valid),
+        };
+        let mut last_write = latest.at;
+        for cluster in &inventory.clusters {
+            // Segments can be newer than `head`.
+            let tips = destination.archive(cluster.id).tips()?;
+            let times = tips
+                .iter()
+                .filter(|tip| tip.is_authentic)
+                .filter_map(|tip| tip.point.time);
+            last_write = times
+                .map(|(_, at)| at.min(now))
+                .fold(last_write, Timestamp::max);
+        }
+        self.state.discard_related_history(last_write);
+        self.warnings
+            .retain(|warning| !latest.warnings.contains(warning));
+        self.warnings.extend(latest.warnings);
+        Ok(discarded)
     }
 
     /// The number of sessions that would be active if the sessions were kept.
@@ -128,7 +177,7 @@ impl RestorePoint {
             .filter(|other| other.id != source_id)
         {
             let fork = lineage.fork_point(&other.lineage());
-            if fork < Some(other.log_index) {
+            if fork < Some(other.log_index) && self.discarded_until() < Some(other.latest.at) {
                 let log = (&destination.files, &other.log_files[..]);
                 let now = self.now();
                 self.warnings.extend(replay_other_cluster_log(
@@ -143,6 +192,9 @@ impl RestorePoint {
                 && (fork.is_some() || other.head.is_none())
                 && let Err(error) = self.apply_related_cluster(destination, other)
             {
+                if error.is_io() {
+                    return Err(error.into());
+                }
                 self.warnings.push(format!(
                     "any revocations in cluster {} are not applied: {error}",
                     other.id
@@ -186,9 +238,8 @@ impl RestorePoint {
     }
 
     fn retain_still_valid(&mut self, mut latest: Self) {
-        let count_keys = |state: &State| state.api_keys_after(None, usize::MAX).len() as u64;
         let sessions = self.active_sessions();
-        let keys = count_keys(&self.state);
+        let keys = count_api_keys(&self.state);
         self.state.retain_still_valid(&latest.state);
         latest.warnings.push(
             "stored values are those of the backup, including non-session values that were deleted since. \
@@ -199,7 +250,7 @@ impl RestorePoint {
             until: latest.at,
             retained_anonymous_sessions: self.state.count_anonymous_at(latest.now()),
             ended_sessions: sessions.saturating_sub(self.active_sessions()),
-            api_keys_revoked: keys - count_keys(&self.state),
+            api_keys_revoked: keys - count_api_keys(&self.state),
             warnings: latest.warnings,
         });
     }
@@ -210,10 +261,11 @@ impl RestorePoint {
         &mut self,
         destination: &Destination,
         other: &StoredCluster,
-    ) -> Result<(), RestoreError> {
+    ) -> Result<(), ArchiveError> {
         let id = other.id;
         let lineage = self.state.lineage();
-        let files = destination.archive(id).files()?;
+        let archive = destination.archive(id);
+        let files = archive.files()?;
         let end = files.last().map_or(0, |file| file.index).max(other.index);
         if lineage
             .0
@@ -222,19 +274,31 @@ impl RestorePoint {
         {
             return Ok(());
         }
-        let related = Self::from_archive(destination, other, GapPolicy::Accept)?;
+        let backups = other.backups_as_bases();
+        let related = archive.load(&backups, GapPolicy::Accept)?;
         let Some(fork) = lineage.fork_point(&related.state.lineage()) else {
             return Ok(());
         };
+        let discarded = match self.discarded_until() {
+            Some(time) if !related.has_gap && related.state.last_applied_at() <= time => {
+                return Ok(());
+            }
+            Some(time) => archive.load_until(&backups, GapPolicy::Accept, time)?,
+            None => None,
+        };
+        let discarded = discarded.as_ref().map(|loaded| &loaded.state);
         let active_before = self.active_sessions();
-        self.state.merge_revocations(&related.state, fork);
+        self.state
+            .merge_revocations(&related.state, fork, discarded);
         self.warnings.push(format!(
             "the related cluster {id} ran separately until {}, and its revocations also apply. \
              Sessions that are revoked only for that reason: {}.",
-            related.at,
+            related.until,
             active_before.saturating_sub(self.active_sessions())
         ));
-        let is_shared = |key: &ApiKey| key.index <= fork;
+        let is_shared = |key: &ApiKey| {
+            key.index <= fork && discarded.is_none_or(|state| state.api_key(key.id).is_some())
+        };
         for key in self
             .state
             .api_keys_after(None, usize::MAX)
@@ -259,6 +323,10 @@ impl RestorePoint {
         Ok(())
     }
 
+    fn discarded_until(&self) -> Option<Timestamp> {
+        self.state.cluster()?.discarded_until
+    }
+
     fn record_replay(&mut self, mut summary: ReplaySummary) {
         self.revocations_until = self.revocations_until.max(Some(summary.until));
         self.warnings.append(&mut summary.warnings);
@@ -269,4 +337,8 @@ impl RestorePoint {
     fn now(&self) -> Timestamp {
         Timestamp(Clock::system().wall_ms()).max(self.revocations_until.unwrap_or_default())
     }
+}
+
+fn count_api_keys(state: &State) -> u64 {
+    state.api_keys_after(None, usize::MAX).len() as u64
 }

@@ -1,6 +1,7 @@
 //! Runs the archiver on a timer, and reports its status.
 
 use super::blocking::{run_blocking, truncate_middle};
+use super::history::require_tips;
 use crate::archive::{ArchiveError, Archiver};
 use crate::destination::files::BackupFiles;
 use curfew_consensus::raft::{ArchiveStatus, Cluster};
@@ -13,6 +14,7 @@ use tokio::sync::Notify;
 const LOG_TARGET: &str = "curfew_node::boot::backups";
 
 const SEGMENT_INTERVAL_MS: u64 = 2_000;
+const RENEWAL_CHECK_INTERVAL: Duration = Duration::from_millis(500);
 /// After a base snapshot fails, back off for this multiple of the attempt's duration, so that
 /// retries against a full destination don't compete with requests.
 const BASE_BACKOFF_FACTOR: u64 = 4;
@@ -24,6 +26,7 @@ const FLUSH_TIMEOUT: Duration = Duration::from_secs(3);
 enum Job {
     Segments,
     Bases,
+    Renewal,
 }
 
 pub(super) struct ArchiveTask {
@@ -32,7 +35,7 @@ pub(super) struct ArchiveTask {
     files: BackupFiles,
     started_at: BootTime,
     /// The latest failure of each [`Job`].
-    failures: Mutex<[Option<String>; 2]>,
+    failures: Mutex<[Option<String>; 3]>,
     round_finished: Notify,
     /// Notified on the first successful round and after each recovery from a failure.
     pub(super) became_available: Notify,
@@ -58,7 +61,7 @@ impl ArchiveTask {
 
     /// Runs until the node stops.
     pub(super) async fn run(&self) {
-        tokio::join!(self.write_segments(), self.write_bases());
+        tokio::join!(self.write_segments(), self.write_bases(), self.renew_head());
     }
 
     /// Archives the last changes before the process exits.
@@ -96,21 +99,32 @@ impl ArchiveTask {
 
     async fn run_round(&self) -> Result<(), String> {
         self.run_step(Archiver::read_head).await?;
+        require_tips(&self.cluster, &self.archiver.missing_tips());
         let started_at = self.cluster.now();
         let barrier_at = self.cluster.barrier().await.ok().map(|_| started_at);
         self.run_step(move |archiver, now_ms| archiver.write_changes(now_ms, barrier_at))
             .await
     }
 
+    async fn renew_head(&self) {
+        loop {
+            wait::sleep(RENEWAL_CHECK_INTERVAL).await;
+            self.report(Job::Renewal, self.run_step(Archiver::renew_head).await);
+        }
+    }
+
     async fn write_bases(&self) {
         loop {
             self.round_finished.notified().await;
             let started_ms = self.now_ms();
-            let gaps_before = self.archiver.status().gaps_found;
+            let before = self.archiver.status();
             let result = self.run_step(Archiver::maintain).await;
             let status = self.archiver.status();
-            if status.gaps_found > gaps_before {
-                tracing::warn!(target: LOG_TARGET, repaired = !status.has_gap, "files were missing from the archive; find out what deleted them");
+            if status.gaps_found > before.gaps_found {
+                tracing::warn!(target: LOG_TARGET, repaired = !status.has_gap, "files were missing from the archive or damaged; check the backup destination");
+            }
+            if status.is_low_on_space && !before.is_low_on_space {
+                tracing::warn!(target: LOG_TARGET, "the backup destination is low on space, so older restore points are being deleted");
             }
             self.report(Job::Bases, result.clone());
             if result.is_err() {

@@ -2,6 +2,7 @@
 
 mod archive_task;
 mod blocking;
+mod history;
 mod schedule;
 mod watcher;
 
@@ -49,7 +50,7 @@ pub fn change_tracker_factory(is_archiving: bool) -> fn(&State) -> Option<Change
 pub struct BackupTasks(Arc<OnceLock<ArchiveTask>>);
 
 impl BackupTasks {
-    /// Looks for a fence marker before it returns, so call it before the node serves requests.
+    /// Checks whether the cluster was replaced or rolled back, so call this before serving requests.
     pub async fn start(
         runtime: &Handle,
         cluster: &Cluster,
@@ -67,8 +68,11 @@ impl BackupTasks {
                 secrets: Some(ring.clone()),
             };
             let watcher = Watcher::new(cluster.clone(), destination);
-            let _ =
-                wait::timeout(STARTUP_WAIT, runtime.spawn(watcher.clone().check_marker())).await;
+            let _ = wait::timeout(
+                STARTUP_WAIT,
+                runtime.spawn(watcher.clone().check_at_startup()),
+            )
+            .await;
             let interval_seconds = settings.interval_seconds;
             runtime.spawn(
                 tasks
@@ -107,7 +111,10 @@ impl BackupTasks {
         cluster.update_backup_status(|backups| backups.every_seconds = Some(interval_seconds));
         let Some(changes) = changes else {
             let never = Notify::new();
-            tokio::join!(watcher.run(id), scheduler.run(&never));
+            tokio::join!(
+                watcher.run(id),
+                scheduler.run(watcher.destination.archive(id), &never)
+            );
             return;
         };
         let node = cluster.node_id();
@@ -130,7 +137,12 @@ impl BackupTasks {
             // Wait for the archive, so that the first reported backup can be restored with its
             // sessions.
             let _ = wait::timeout(STARTUP_WAIT, archive_task.became_available.notified()).await;
-            scheduler.run(&archive_task.became_available).await;
+            scheduler
+                .run(
+                    watcher.destination.archive(id),
+                    &archive_task.became_available,
+                )
+                .await;
         };
         tokio::join!(watcher.run(id), archive_task.run(), backups);
     }

@@ -1,6 +1,8 @@
 //! Creates a full backup whenever the newest one is too old or outdated.
 
 use super::blocking::{run_blocking, truncate_middle};
+use super::history::check_may_back_up;
+use crate::archive::Archive;
 use crate::bucket::{S3Settings, is_s3};
 use crate::destination::directory::{BackupDirectory, Membership, check_backup_directory, is_due};
 use crate::destination::files::BackupFiles;
@@ -66,7 +68,7 @@ impl BackupScheduler {
     }
 
     /// Runs until the node stops serving. `retry` signals that the destination works again.
-    pub(super) async fn run(&self, retry: &Notify) {
+    pub(super) async fn run(&self, archive: Archive, retry: &Notify) {
         let interval_seconds = self.settings.interval_seconds;
         let check_interval = match is_s3(&self.settings.destination) {
             true => BUCKET_CHECK_INTERVAL.min(Duration::from_secs(interval_seconds)),
@@ -76,7 +78,7 @@ impl BackupScheduler {
         let mut backoff = Duration::ZERO;
         while self.cluster.contradiction().is_none() {
             let last_state = (self.config_fingerprint(), self.cluster.freshness().fresh);
-            let result = self.back_up_if_needed().await;
+            let result = self.back_up_if_needed(&archive).await;
             let failure = result.as_ref().err().map(|reason| truncate_middle(reason));
             let now = Timestamp(self.cluster.clock().wall_ms());
             self.cluster.update_backup_status(|backups| {
@@ -129,7 +131,7 @@ impl BackupScheduler {
     }
 
     /// Returns whether it created a backup ahead of schedule.
-    async fn back_up_if_needed(&self) -> Result<bool, String> {
+    async fn back_up_if_needed(&self, archive: &Archive) -> Result<bool, String> {
         let directory = BackupDirectory {
             files: BackupFiles::new(self.settings.s3.clone()),
             path: self.settings.destination.clone(),
@@ -156,6 +158,7 @@ impl BackupScheduler {
         if !(is_due || is_outdated && self.cluster.freshness().fresh) {
             return Ok(false);
         }
+        check_may_back_up(&self.cluster, archive.clone()).await?;
         self.create_backup(directory).await?;
         Ok(!is_due)
     }

@@ -2,6 +2,7 @@
 //! destination that cannot be read never stops a node.
 
 use super::blocking::run_blocking;
+use super::history::read_tips;
 use crate::bucket::is_s3;
 use crate::destination::inventory::Destination;
 use curfew_consensus::raft::Cluster;
@@ -46,17 +47,28 @@ impl Watcher {
         );
     }
 
+    /// Ignores errors, because the recurring tasks repeat these checks and report them.
+    pub(super) async fn check_at_startup(self) {
+        if let Some(id) = self.cluster.cluster_id() {
+            let tips = read_tips(&self.cluster, self.destination.archive(id));
+            let _ = tokio::join!(self.clone().check_marker(), tips);
+            // The node may have obtained a lease while it was reading.
+            if self.cluster.freshness().fresh {
+                let _ = self.cluster.barrier().await;
+            }
+        }
+    }
+
     /// Fences this node if its cluster's archive contains an authentic marker.
-    pub(super) async fn check_marker(self) -> Result<(), String> {
+    async fn check_marker(self) -> Result<(), String> {
         let Some(local_cluster) = self.cluster.cluster_id() else {
             return Ok(());
         };
         let archive = self.destination.archive(local_cluster);
-        let marker = archive.fence_marker_path();
         if let Some(successor) =
             run_blocking(move || archive.replaced_by().map_err(io::Error::other)).await?
         {
-            self.cluster.fence(successor, &marker.display().to_string());
+            self.cluster.fence(successor);
         }
         Ok(())
     }

@@ -57,7 +57,8 @@ pub(crate) const LEVELS: &[(u32, &str)] = &[
     ),
     (
         DIGEST_VOTE_LEVEL,
-        "digest comparisons between voters, progress reports and conflict hints in replication",
+        "digest comparisons between voters, progress reports and conflict hints in replication, \
+         timelines, history that a restore discarded",
     ),
 ];
 
@@ -88,6 +89,8 @@ pub const ROTATION_LEVEL: u32 = 23;
 pub const DIRECT_USE_LEVEL: u32 = 23;
 /// From this level on, the state digest uses XXH3 instead of SHA-256.
 pub const FAST_DIGEST_LEVEL: u32 = 23;
+/// From this level on, the state records timelines, and a fenced node tells its peers why.
+pub const TIMELINE_LEVEL: u32 = 24;
 /// From this level on, any member can ask a voter for its state digest.
 pub const DIGEST_VOTE_LEVEL: u32 = 24;
 /// From this level on, replication uses progress reports and conflict hints.

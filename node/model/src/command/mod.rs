@@ -183,6 +183,8 @@ tagged! {
         61 => MoveKeys(MoveKeys) since 22,
         /// Rotates a refresh token, or revokes its session if the token was reused.
         62 => Refresh(Refresh) since 23,
+        /// Precedes the first command that a process proposes as the leader. Contains a random ID.
+        63 => BeginTimeline(u64) since 24,
     }
 }
 

@@ -9,6 +9,7 @@ pub(crate) mod basic;
 mod client_errors;
 mod disk_rollback;
 mod fingerprint;
+mod history;
 mod idempotency;
 mod impersonation;
 pub(crate) mod keys;
@@ -37,6 +38,7 @@ pub use basic::validation::{InvalidText, check_issuer, check_name, check_reason,
 pub use client_errors::{FailedHandshakes, RejectedCommands, RejectionKind};
 pub use disk_rollback::{DiskState, DiskTracker, DiskVerdict, KnownDisk, StartHistory};
 pub use fingerprint::Fingerprint;
+pub use history::{Fence, HistoryPoint, HistoryTime};
 pub use idempotency::Idempotency;
 pub use impersonation::{Actor, IMPERSONATION_TTL_MAX_MS};
 pub use keys::api_key::{

@@ -174,6 +174,7 @@ impl BackupSettings {
     #[must_use]
     pub fn s3(&self) -> S3Settings {
         S3Settings {
+            reporter: None,
             endpoint: self.s3_endpoint.clone(),
             region: self.s3_region.clone(),
             allow_http: self.s3_allow_http,

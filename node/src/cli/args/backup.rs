@@ -141,8 +141,8 @@ pub(crate) struct RestoreArgs {
     pub(crate) serve: ServeArgs,
     #[command(flatten)]
     pub(crate) passphrase: PassphraseArgs,
-    /// Keep the sessions and signing keys. Anything revoked or withdrawn after the backup becomes
-    /// valid again, which the node logs on its first start
+    /// Keep the sessions, although anything revoked after the restored state becomes valid again.
+    /// Also keeps the signing keys, except with --until or a damaged archive
     #[arg(long, conflicts_with = "revocations")]
     pub(crate) accept_resurrection: bool,
     /// Keep the sessions, except those recorded as ended in this `curfew revocations export` file
@@ -150,6 +150,10 @@ pub(crate) struct RestoreArgs {
     /// confirmation
     #[arg(long, value_name = "EXPORT")]
     pub(crate) revocations: Option<PathBuf>,
+    /// Restore the state as of this time (RFC 3339) and discard all later changes. If that undoes
+    /// any revocations, --accept-resurrection is also required
+    #[arg(long, value_name = "TIME", conflicts_with = "revocations")]
+    pub(crate) until: Option<curfew_model::domain::Timestamp>,
     /// Cluster to restore, if the destination contains several
     #[arg(long, value_name = "ID")]
     pub(crate) cluster: Option<ClusterId>,

@@ -29,6 +29,8 @@ impl State {
                 format_level,
                 ancestors: Vec::new(),
                 is_drill: false,
+                timelines: Vec::new(),
+                discarded_until: None,
             },
             &mut self.ledger,
         );

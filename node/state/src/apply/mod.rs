@@ -48,14 +48,16 @@ impl State {
     /// invariant, which indicates a bug.
     pub fn apply(&mut self, index: LogIndex, at: Timestamp, request: Request) -> ApplyResult {
         self.advance(index);
-        let before = (self.clock_recoveries(), self.last_applied_at());
+        let before = self.history_time();
         let entry = Entry {
             index,
             at: self.resolve_entry_time(at, &request.command),
         };
         let (index, outcome) = self.apply_request(entry, request);
+        let after = self.history_time();
+        self.record_recent_time(after);
         assert!(
-            before <= (self.clock_recoveries(), self.last_applied_at()),
+            before <= after,
             "entry {} moves cluster time backward without a recovery (G5)",
             entry.index
         );
@@ -93,8 +95,12 @@ impl State {
 
     /// Determines the entry's cluster time. `RecoverClock` is stamped with the incorrect time that
     /// it is meant to fix, so it never advances cluster time, whether or not it succeeds.
+    /// Neither does `BeginTimeline`, which records the time of the previous command.
     fn resolve_entry_time(&mut self, at: Timestamp, command: &Command) -> Timestamp {
-        if matches!(command, Command::RecoverClock(_)) {
+        if matches!(
+            command,
+            Command::RecoverClock(_) | Command::BeginTimeline(_)
+        ) {
             self.last_applied_at()
         } else {
             self.advance_time(at)
@@ -242,6 +248,7 @@ impl State {
             }
             Command::BoundSessionBytes(average) => with_index(self.limit_session_bytes(average)),
             Command::ShareAuditLog => with_index(self.enable_fair_audit_pruning()),
+            Command::BeginTimeline(id) => with_index(self.begin_timeline(id)),
             Command::RaiseLevel(level) => with_index(self.raise_format_level(level)),
             Command::StoreSession(put) => self.save_session_once(entry, meta, put),
             Command::EndStoredSession(end) => self.apply_once(entry, meta, |state| {

@@ -10,9 +10,10 @@ use super::sessions::termination::OPERATOR;
 use crate::index::live_sessions::UserHash;
 use crate::limits::PROVIDER_LOGOUT_RETENTION_MS;
 use crate::providers::LogoutRecord;
-use crate::rows::{ClusterMetadata, RootKey, SessionData};
+use crate::rows::{ClusterMetadata, Cutoff, RootKey, SessionData};
+use crate::table::Record as _;
 use crate::{LoadError, State};
-use curfew_model::codec::{self, DecodeError, LINEAGE_LEVEL};
+use curfew_model::codec::{self, DecodeError, LINEAGE_LEVEL, TIMELINE_LEVEL};
 use curfew_model::domain::{
     ApiKey, AuditRecord, ClusterId, EndCause, Fingerprint, Keyring, LogIndex, RevocationDetails,
     RevocationScope, SecretHash, Session, SessionEnd, SessionId, SessionStatus, Timestamp,
@@ -70,6 +71,7 @@ impl State {
                 self.lineage().0
             },
             is_drill: new.is_drill,
+            timelines: Vec::new(),
             ..ClusterMetadata::clone(cluster)
         };
         let index = self
@@ -77,6 +79,7 @@ impl State {
             .checked_add(INDEX_GAP)
             .ok_or(LoadError::Inconsistent("the log index is too high"))?;
         self.advance(index);
+        self.recent_times.clear();
         let entry = Entry {
             index,
             at: self.advance_time(new.now),
@@ -123,6 +126,18 @@ impl State {
         self.ledger.take();
         Ok(index)
     }
+
+    /// Sets [`ClusterMetadata::discarded_until`]. Call this before [`State::restore`].
+    pub fn discard_related_history(&mut self, until: Timestamp) {
+        self.raise_format_level(TIMELINE_LEVEL);
+        if let Some(cluster) = self.cluster() {
+            let cluster = ClusterMetadata {
+                discarded_until: cluster.discarded_until.max(Some(until)),
+                ..ClusterMetadata::clone(cluster)
+            };
+            self.tables.cluster.put(cluster, &mut self.ledger);
+        }
+    }
 }
 
 const REASON_ENDED_AFTER_BACKUP: &str = "the session ended after the backup";
@@ -134,20 +149,24 @@ const REASON_PROVIDER_STATUS_UNKNOWN: &str =
 /// Methods that replay revocations made after the backup. Call them before [`State::restore`].
 impl State {
     /// Revokes the sessions that `other` has revoked or no longer contains. The two states share
-    /// their history up to the index `fork`.
-    pub fn merge_revocations(&mut self, other: &Self, fork: LogIndex) {
+    /// their history up to the index `fork`. Ignores the revocations in `discarded`, which is an
+    /// earlier state of `other`.
+    pub fn merge_revocations(&mut self, other: &Self, fork: LogIndex, discarded: Option<&Self>) {
         let at = self.last_applied_at();
         let shared: Vec<_> = self.indexes.live.range(0, fork.saturating_add(1)).collect();
         for rev in shared {
-            let is_revoked = other.session_by_rev(rev).is_none_or(|session| {
-                let status = other.session_status(&session, at);
-                matches!(status, SessionStatus::Ended(end) if !matches!(end.cause, EndCause::Expired(_)))
-            });
-            if is_revoked {
+            let is_revoked_in = |state: &Self| {
+                state.session_by_rev(rev).is_none_or(|session| {
+                    let status = state.session_status(&session, at);
+                    matches!(status, SessionStatus::Ended(end) if !matches!(end.cause, EndCause::Expired(_)))
+                })
+            };
+            if is_revoked_in(other) && !discarded.is_some_and(is_revoked_in) {
                 self.revoke_restored_session(rev, at);
             }
         }
-        let Some(early_expiries) = other.early_expiries_after(fork) else {
+        let after = discarded.map_or(fork, Self::last_applied);
+        let Some(early_expiries) = other.early_expiries_after(after) else {
             // Some logouts that only changed a value or a TTL are no longer on record.
             return self.revoke_stored_sessions(fork.saturating_add(1), at);
         };
@@ -161,7 +180,7 @@ impl State {
     pub fn retain_still_valid(&mut self, later: &Self) {
         let fork = self.last_applied;
         let at = later.last_applied_at();
-        self.merge_revocations(later, fork);
+        self.merge_revocations(later, fork, None);
         let revs: Vec<_> = self.indexes.live.range(0, LogIndex::MAX).collect();
         for rev in revs {
             let Some((old, new)) = self.session_by_rev(rev).zip(later.session_by_rev(rev)) else {
@@ -194,6 +213,60 @@ impl State {
                 .api_key(key.id)
                 .is_some_and(|new| new.hash == key.hash)
         });
+    }
+
+    /// Applies any revocation that a row of a later state implies, when the states in between are
+    /// lost. A `value` of `None` is a deletion.
+    pub fn replay_row_revocation(
+        &mut self,
+        key: &[u8],
+        value: Option<&[u8]>,
+    ) -> Result<(), DecodeError> {
+        let Some((&[tag], number)) = key.split_last_chunk() else {
+            return Ok(());
+        };
+        let index = LogIndex::from_be_bytes(*number);
+        let at = self.last_applied_at();
+        match (tag, value) {
+            (Session::TAG, _) => match value.map(codec::decode::<Session>).transpose()? {
+                Some(new) if new.ended.is_none() => {
+                    self.revoke_if_changed(&new.id, Fingerprint::from_session(&new), at);
+                    self.replay_early_expiry(&new.id, new.expires_at, at);
+                }
+                _ => self.revoke_restored_session(index, at),
+            },
+            // If the user is unknown, a new value may be a logout.
+            (SessionData::TAG, Some(value)) if self.indexes.live.contains(index) => {
+                if self
+                    .session_by_rev(index)
+                    .is_some_and(|session| session.user_id.is_none())
+                {
+                    self.write_data(codec::decode(value)?);
+                    self.ledger.take();
+                }
+            }
+            (Cutoff::TAG, Some(value)) => {
+                let cutoff: Cutoff = codec::decode(value)?;
+                let revs: Vec<_> = match cutoff.user() {
+                    Some(user) => self
+                        .active_user_sessions(UserHash::for_user(Some(&user.user_id)), 0, at)
+                        .map(|session| session.rev)
+                        .collect(),
+                    None => self.indexes.live.range(0, LogIndex::MAX).collect(),
+                };
+                for rev in revs.into_iter().filter(|rev| cutoff.covers_rev(*rev)) {
+                    self.revoke_restored_session(rev, at);
+                }
+            }
+            (ApiKey::TAG, _) => {
+                let new = value.map(codec::decode::<ApiKey>).transpose()?;
+                let hash = new.map(|key| key.hash);
+                self.retain_api_keys(|key| key.index != index || Some(key.hash) == hash);
+            }
+            (LogoutRecord::TAG, Some(value)) => self.restore_provider_logout(value)?,
+            _ => {}
+        }
+        Ok(())
     }
 
     /// Applies a revocation that happened after the backup.

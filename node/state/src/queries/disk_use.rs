@@ -113,6 +113,7 @@ impl State {
             | Command::BoundSessionBytes(_)
             | Command::ShareAuditLog
             | Command::RaiseLevel(_)
+            | Command::BeginTimeline(_)
             | Command::Note(_)
             | Command::NoteAccepting(_)
             | Command::NoteDelivery(_) => DiskUse::Minimal,

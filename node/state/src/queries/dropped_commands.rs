@@ -135,6 +135,7 @@ impl State {
             | Command::BoundSessionBytes(_)
             | Command::ShareAuditLog
             | Command::RaiseLevel(_)
+            | Command::BeginTimeline(_)
             | Command::RenewStoredSession(_)
             | Command::NoteSessionRead(_)
             | Command::PutData(_)

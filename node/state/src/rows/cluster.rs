@@ -1,6 +1,7 @@
 //! The rows for the cluster's identity, time, settings, and signing keys.
 
 use crate::table::Record;
+use crate::timeline::Timeline;
 use curfew_model::codec::{LevelNumber, Since};
 use curfew_model::domain::{
     ActivePolicy, CaRing, ClusterId, JwtTyp, Keyring, LogIndex, NodeId, StoreUuid, Timestamp,
@@ -8,9 +9,9 @@ use curfew_model::domain::{
 use serde::{Deserialize, Serialize};
 
 // Key space 1: the cluster's identity (a single row). Written at initialization and whenever the
-// format level is raised.
+// format level is raised or a timeline begins.
 
-/// Cluster properties that are set at initialization. Only the format level changes afterward.
+/// Cluster properties that are set at initialization. Only the format level and timelines change.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct ClusterMetadata {
     pub cluster_id: ClusterId,
@@ -27,6 +28,13 @@ pub struct ClusterMetadata {
     /// Whether this cluster is a restore drill, which replaces nothing and writes no backups.
     #[serde(with = "Since::<23>")]
     pub(crate) is_drill: bool,
+    /// The most recent timelines, oldest first.
+    #[serde(with = "Since::<24>")]
+    pub(crate) timelines: Vec<Timeline>,
+    /// An operator chose to discard what related clusters did up to this time, so later restores
+    /// must not apply those revocations again.
+    #[serde(with = "Since::<24>")]
+    pub discarded_until: Option<Timestamp>,
 }
 
 impl Record for ClusterMetadata {

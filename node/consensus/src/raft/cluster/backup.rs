@@ -8,7 +8,7 @@ use crate::raft::peers::former_cluster::{OldCluster, OtherCluster};
 use crate::raft::peers::local_node::AdvertisedAddresses;
 use crate::raft::peers::wire::{BackupStatus, ProductionReadiness};
 use bytes::Bytes;
-use curfew_model::domain::{ClusterId, NodeId, StoreUuid};
+use curfew_model::domain::{ClusterId, Fence, HistoryPoint, NodeId, StoreUuid};
 use curfew_platform::clock::wait::{self, Deadline};
 use curfew_store::SnapshotFile;
 use openraft::Membership;
@@ -37,10 +37,21 @@ impl Cluster {
         visit(&mut readiness.lock().unwrap_or_else(PoisonError::into_inner))
     }
 
-    /// Stops this node from serving requests because a fence marker was found at `marker`.
-    pub fn fence(&self, successor: ClusterId, marker: &str) {
-        let undo_hint = format!("stop the new cluster, delete {marker}");
-        self.0.local.consistency.fence(successor, &undo_hint);
+    /// Stops this node from serving requests because `successor` has replaced its cluster.
+    pub fn fence(&self, successor: ClusterId) {
+        self.0.local.consistency.fence(Fence::Replaced(successor));
+    }
+
+    /// Stops this node at its next contact with a quorum, unless its history then contains `point`.
+    /// The point must come from an authenticated archive file.
+    pub fn require_history(&self, point: HistoryPoint) {
+        self.0.local.consistency.require_history(point);
+    }
+
+    /// Returns whether a majority has agreed with this node's state since the node started.
+    #[must_use]
+    pub fn was_state_confirmed(&self) -> bool {
+        self.0.local.dispute.was_confirmed()
     }
 
     /// Records that a related cluster is writing to the backup destination.
@@ -52,13 +63,13 @@ impl Cluster {
     #[must_use]
     pub fn other_cluster(&self) -> Option<OtherCluster> {
         let local = &self.0.local;
-        match local.cluster_id().zip(local.consistency.successor()) {
-            Some((local, other)) => Some(OtherCluster {
+        match local.cluster_id().zip(local.consistency.current_fence()) {
+            Some((local, Fence::Replaced(other))) => Some(OtherCluster {
                 local,
                 other,
                 old: OldCluster::This,
             }),
-            None => local
+            _ => local
                 .former_cluster
                 .recent_other_cluster(local.clock.boot()),
         }

@@ -3,7 +3,8 @@
 //! digests.
 
 use crate::machine;
-use curfew_model::domain::{ClusterId, LogIndex};
+use curfew_model::domain::{Fence, HistoryPoint, LogIndex};
+use curfew_state::View;
 use curfew_store::HistoryFile;
 use std::collections::VecDeque;
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
@@ -22,7 +23,9 @@ pub(crate) struct ConsistencyGuard(Arc<Inner>);
 struct Inner {
     file: HistoryFile,
     stop_reason: OnceLock<String>,
-    successor: OnceLock<ClusterId>,
+    fence: OnceLock<Fence>,
+    /// An archived state that the next read round must find in the cluster's history.
+    required: Mutex<Option<HistoryPoint>>,
     stopped: Notify,
     digests: Mutex<VecDeque<(LogIndex, [u8; 32])>>,
 }
@@ -30,14 +33,17 @@ struct Inner {
 impl ConsistencyGuard {
     /// Loads any inconsistency recorded before a restart.
     pub(crate) fn new(file: HistoryFile) -> Self {
+        let fence = file.saved_fence();
         let stop_reason = file
             .read()
             .contradiction
+            .or(fence.map(describe_fence))
             .map_or_else(OnceLock::new, OnceLock::from);
         Self(Arc::new(Inner {
             file,
             stop_reason,
-            successor: OnceLock::new(),
+            fence: fence.map_or_else(OnceLock::new, OnceLock::from),
+            required: Mutex::default(),
             stopped: Notify::new(),
             digests: Mutex::default(),
         }))
@@ -77,21 +83,54 @@ impl ConsistencyGuard {
         });
     }
 
-    /// Fences this node because a restore or a recovery has replaced its cluster. The operator may
-    /// have made a mistake, so this lasts only until the process exits. `undo` lists the steps to
-    /// take before restarting the node in that case.
-    pub(crate) fn fence(&self, successor: ClusterId, undo: &str) {
-        let _ = self.0.successor.set(successor);
-        self.stop(&format!(
-            "cluster {successor} has replaced this cluster through a restore or a recovery, so this \
-             node no longer serves requests. Stop it, move its data directory aside, and join it to \
-             the new cluster. If the replacement was a mistake, {undo}, and then restart this node"
-        ));
+    /// Stops this node until an operator lifts the fence.
+    pub(crate) fn fence(&self, fence: Fence) {
+        if self.0.fence.set(fence).is_err() {
+            return;
+        }
+        self.stop(&describe_fence(fence));
+        let file = self.0.file.clone();
+        machine::spawn_blocking(move || {
+            if let Err(error) = file.save_fence(fence) {
+                tracing::error!(target: LOG_TARGET, %error, "the node could not record that it is fenced; do not start it again with this data");
+            }
+        });
     }
 
-    /// Returns the cluster that fenced this node, if any.
-    pub(crate) fn successor(&self) -> Option<ClusterId> {
-        self.0.successor.get().copied()
+    pub(crate) fn current_fence(&self) -> Option<Fence> {
+        self.0.fence.get().copied()
+    }
+
+    /// Makes the next read round fence this node unless the cluster's history contains `point`.
+    pub(crate) fn require_history(&self, point: HistoryPoint) {
+        let mut required = self.required();
+        *required = Some(point).max(*required);
+    }
+
+    /// Runs a read round and then checks the required history. The point was committed before the
+    /// round began, so a node that still lacks it afterward was rolled back, not merely behind.
+    pub(crate) async fn check_history_after(
+        &self,
+        round: impl Future<Output = Option<LogIndex>>,
+        view: &View,
+    ) -> Option<LogIndex> {
+        let required = *self.required();
+        let index = round.await?;
+        if let Some(point) = required {
+            if !view.read().history_contains(point) {
+                self.fence(Fence::RolledBack(point));
+                return None;
+            }
+            self.required().take_if(|current| *current == point);
+        }
+        Some(index)
+    }
+
+    fn required(&self) -> MutexGuard<'_, Option<HistoryPoint>> {
+        self.0
+            .required
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Stops serving. Returns `false` if the node was already stopped.
@@ -149,5 +188,24 @@ impl ConsistencyGuard {
             .digests
             .lock()
             .unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+fn describe_fence(fence: Fence) -> String {
+    match fence {
+        Fence::Replaced(successor) => format!(
+            "cluster {successor} has replaced this cluster through a restore or a recovery, so this \
+             node no longer serves requests. Stop it, move its data directory aside, and join it to \
+             the new cluster. If the replacement was a mistake, see \"Lift a fence\" in \
+             docs/run/disaster-recovery.md"
+        ),
+        Fence::RolledBack(HistoryPoint { index, .. }) => format!(
+            "this node's disk was rolled back: the backup archive has changes up to log entry {index} \
+             that this node lacks, so it could accept revoked sessions. If a majority of the nodes \
+             have newer disks, replace only this node. Otherwise, stop all nodes, move their data \
+             directories aside, and run `curfew restore DESTINATION --replace`. To keep the \
+             rolled-back state instead, run `curfew recover quorum --accept-resurrection`. See \"The \
+             disks were rolled back\" in docs/run/disaster-recovery.md"
+        ),
     }
 }

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use curfew_model::codec::{self, DecodeError};
 use curfew_model::command::Outcome;
 use curfew_model::domain::{
-    ClusterId, DiskState, InvitationId, KnownDisk, LogIndex, NodeId, NodeKeyHash, StoreUuid,
+    ClusterId, DiskState, Fence, InvitationId, KnownDisk, LogIndex, NodeId, NodeKeyHash, StoreUuid,
     Timestamp, Validity,
 };
 use curfew_model::domain::{FailedHandshakes, RejectedCommands};
@@ -200,6 +200,8 @@ tagged! {
     pub(crate) enum HandshakeResult {
         1 => Accepted,
         2 => Rejected(String),
+        /// A rejection by a fenced node, for peers that may be unable to read the backups.
+        3 => Fenced((String, Fence)),
     }
 }
 

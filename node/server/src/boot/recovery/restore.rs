@@ -162,6 +162,9 @@ pub(crate) fn create_cluster_from_state(
     };
     let load_error =
         |error: LoadError| BootError::Restore(format!("{} cannot be used: {error}", origin.from));
+    if retained == RetainedState::Everything {
+        state.discard_related_history(now);
+    }
     let record = build_audit_record(&origin, retained, now);
     let index = state
         .restore(NewCluster {

@@ -167,7 +167,12 @@ impl ReadIndexRounds {
     pub(crate) async fn run(&self) -> Option<LogIndex> {
         let time_limit =
             Duration::from_millis(ROUND_TIMEOUT_MS + 2 * self.local.extra_timeout_ms());
-        timeout(time_limit, self.run_without_timeout()).await.ok()?
+        let round = async { timeout(time_limit, self.run_without_timeout()).await.ok()? };
+        let local = &self.local;
+        local
+            .consistency
+            .check_history_after(round, &local.view)
+            .await
     }
 
     async fn run_without_timeout(&self) -> Option<LogIndex> {

@@ -16,6 +16,7 @@ use curfew_model::codec;
 use curfew_model::command::{Command, Request};
 use curfew_model::domain::Timestamp;
 use curfew_model::paging::page_size;
+use curfew_platform::random;
 use curfew_state::DiskUse;
 use curfew_store::RESERVED_BYTES;
 use futures::{FutureExt as _, StreamExt};
@@ -214,6 +215,7 @@ impl WriteQueues {
 
 /// Stamps queued writes with cluster time and submits them to openraft in batches.
 async fn run_propose_loop(local: Arc<LocalNode>, mut queue: WriteReceiver) {
+    let timeline = u64::from_be_bytes(random::bytes());
     let mut batch = Vec::with_capacity(BATCH_MAX);
     while queue.receive(&mut batch).await {
         let Some(raft) = local.raft() else { continue };
@@ -249,8 +251,10 @@ async fn run_propose_loop(local: Arc<LocalNode>, mut queue: WriteReceiver) {
         let stamp = local.time.entry_stamp();
         while !batch.is_empty() {
             let (bodies, replies) = queue.take_batch(&mut batch);
-            let proposals: Vec<_> = bodies
+            let preamble = begin_timeline_request(&local, timeline, stamp.at);
+            let proposals: Vec<_> = preamble
                 .iter()
+                .chain(&bodies)
                 .map(|body| Proposal::new(stamp, body))
                 .collect();
             match raft
@@ -258,6 +262,7 @@ async fn run_propose_loop(local: Arc<LocalNode>, mut queue: WriteReceiver) {
                 .await
             {
                 Ok(results) => {
+                    let results = results.skip(usize::from(preamble.is_some())).boxed();
                     tokio::spawn(send_results(results, replies));
                 }
                 Err(_) if local.is_draining() => {}
@@ -267,6 +272,23 @@ async fn run_propose_loop(local: Arc<LocalNode>, mut queue: WriteReceiver) {
             }
         }
     }
+}
+
+/// Returns the request that begins this process's timeline, unless that is already the current one.
+/// Every batch repeats the request until it is applied, so no write can be committed before it.
+fn begin_timeline_request(local: &LocalNode, timeline: u64, now: Timestamp) -> Option<Bytes> {
+    let state = local.view.read();
+    if !state.has_level(codec::TIMELINE_LEVEL) || state.history_point().timeline == Some(timeline) {
+        return None;
+    }
+    let request = Request {
+        id: random::command_id(),
+        created_at: now.max(state.last_applied_at()),
+        command: Command::BeginTimeline(timeline),
+        idempotency: None,
+        sequence_id: None,
+    };
+    Some(codec::encode(&request).into())
 }
 
 fn reject_all(writes: impl Iterator<Item = QueuedWrite>, code: u8) {

@@ -18,7 +18,8 @@ use super::wire::{
 use crate::machine::{self, TcpStream, lookup_host, prepare};
 use curfew_crypto::secret::{PeerKey, SECRETS_MAX, SecretRing, hex};
 use curfew_model::codec;
-use curfew_model::domain::{ClusterId, NodeId, NodeKeyHash, StoreUuid};
+use curfew_model::codec::TIMELINE_LEVEL;
+use curfew_model::domain::{ClusterId, Fence, NodeId, NodeKeyHash, StoreUuid};
 use curfew_platform::random;
 use disk_check::DiskCheck;
 use futures::FutureExt as _;
@@ -210,13 +211,21 @@ async fn initiate(
     disk_check
         .exchange(&mut frames, &local_hello, &peer_hello)
         .await?;
-    if let HandshakeResult::Rejected(reason) = receive(&mut frames).await? {
+    let result = receive(&mut frames).await?;
+    if let HandshakeResult::Fenced((_, fence)) = result {
+        match fence {
+            Fence::Replaced(_) => local.consistency.fence(fence),
+            // The peer may be the only node that was rolled back.
+            Fence::RolledBack(point) => local.consistency.require_history(point),
+        }
+    }
+    if let HandshakeResult::Rejected(reason) | HandshakeResult::Fenced((reason, _)) = result {
         // The restored node at a member's address may have any node ID.
         if reason.contains(REPLACED_MARKER)
             && expected_id.is_some_and(|id| local.member(id).is_some())
             && let Some(successor) = peer_hello.cluster
         {
-            local.consistency.fence(successor, "stop the new cluster");
+            local.consistency.fence(Fence::Replaced(successor));
         }
         return Err(parse_rejection(&reason));
     }
@@ -291,7 +300,13 @@ async fn respond(
     match check_peer(local, &identity, &peer_hello, &proof.required_secrets).await {
         Ok(()) => send(&mut frames, &HandshakeResult::Accepted).await?,
         Err(reason) => {
-            send(&mut frames, &HandshakeResult::Rejected(reason.clone())).await?;
+            let shares_fence =
+                peer_hello.cluster == local.cluster_id() && peer_hello.protocol >= TIMELINE_LEVEL;
+            let result = match local.consistency.current_fence() {
+                Some(fence) if shares_fence => HandshakeResult::Fenced((reason.clone(), fence)),
+                _ => HandshakeResult::Rejected(reason.clone()),
+            };
+            send(&mut frames, &result).await?;
             return Err(WireError::Rejected(reason));
         }
     }

@@ -1,0 +1,301 @@
+//! Elects the writer, and writes segments and `head`.
+
+use super::progress::{ArchiveStatus, Progress, has_elapsed};
+use crate::archive::files::{Archive, ArchiveError, Head, Tip, none_if_lost};
+use crate::archive::layout::ArchiveFile;
+use crate::format::BackupHeader;
+use curfew_model::domain::{HistoryPoint, NodeId, Timestamp};
+use curfew_state::{ChangeSet, ChangeTracker, View};
+use std::sync::{Mutex, MutexGuard, PoisonError};
+
+/// The minimum time between writes of `head`. In practice, it is written on every other call to
+/// `write_changes`.
+const HEAD_INTERVAL_MS: u64 = 3_000;
+/// If an upload delays `head` for this long, the writer rewrites it to show that it is still working.
+const HEAD_RENEWAL_MS: u64 = 4_500;
+/// A standby takes over if `head` hasn't changed for this long.
+const TAKEOVER_TIMEOUT_MS: u64 = 7_000;
+/// The largest segment that a standby uploads before it knows that it has won the takeover.
+const CONTESTED_BYTES_MAX: usize = 256 << 10;
+
+#[derive(Clone, Copy, Debug)]
+pub struct ArchiverSettings {
+    pub node: NodeId,
+    /// The maximum time between bases.
+    pub base_interval_ms: u64,
+    /// How often the writer lists the archive and reads part of it back.
+    pub check_interval_ms: u64,
+}
+
+/// Writes this node's changes to the archive. All `now_ms` arguments are monotonic times.
+pub struct Archiver {
+    pub(super) archive: Archive,
+    pub(super) settings: ArchiverSettings,
+    pub(super) view: View,
+    tracker: ChangeTracker,
+    /// Locked for the duration of a segment upload.
+    pending: Mutex<ChangeSet>,
+    /// Locked while `head` is written, so that a renewal can't overwrite a newer `head`.
+    head_lock: Mutex<()>,
+    progress: Mutex<Progress>,
+}
+
+impl Archiver {
+    /// Creates an archiver. `tracker` must track the state in `view`.
+    #[must_use]
+    pub fn new(
+        archive: Archive,
+        settings: ArchiverSettings,
+        view: View,
+        tracker: ChangeTracker,
+    ) -> Self {
+        Self {
+            archive,
+            settings,
+            view,
+            pending: Mutex::new(tracker.take()),
+            tracker,
+            head_lock: Mutex::default(),
+            progress: Mutex::default(),
+        }
+    }
+
+    pub fn status(&self) -> ArchiveStatus {
+        self.progress().status
+    }
+
+    /// Returns the archived states that this node's history lacks. An authentic one that is still
+    /// missing after a read barrier proves that the cluster was rolled back.
+    pub fn missing_tips(&self) -> Vec<Tip> {
+        let mut tips = self.progress().tips.clone().unwrap_or_default();
+        tips.retain(|tip| !self.contains(tip));
+        tips
+    }
+
+    pub(super) fn contains(&self, tip: &Tip) -> bool {
+        self.view.read().history_contains(tip.point)
+    }
+
+    /// Returns the `until` timestamp for the next file, or `None` if this node must not change the
+    /// archive. A partitioned node still archives what it has applied, but keeps the old timestamp.
+    pub(super) fn authorize_write(&self) -> Option<Timestamp> {
+        let progress = self.progress();
+        let until = progress
+            .barrier_at
+            .or(progress.archived.and(progress.status.until));
+        let tips = progress.tips.as_ref()?;
+        until.filter(|_| tips.iter().all(|tip| self.contains(tip)))
+    }
+
+    /// Reads `head` to update the archived state and determine whether this node is the writer.
+    pub fn read_head(&self, now_ms: u64) -> Result<(), ArchiveError> {
+        let head = none_if_lost(self.archive.head())?;
+        let known_tips = self.progress().tips.clone();
+        // Listing is expensive, and `head` is enough to follow an archive that was listed once.
+        let mut tips = match (&head, known_tips) {
+            (Some(Some(_)), Some(mut tips)) => {
+                tips.retain(|tip| !self.contains(tip));
+                // Don't collect every `head` while this node is partitioned.
+                tips.truncate(2);
+                tips
+            }
+            _ => self.archive.tips()?,
+        };
+        let mut progress = self.progress();
+        // Treat an invalid `head` as a stalled writer, and take over after the timeout.
+        let mut is_available = false;
+        if let Some(head) = head {
+            let (header, head) = head.unzip();
+            let writer = head.and_then(|head| head.writer);
+            is_available = writer.is_none_or(|node| node == self.settings.node);
+            tips.extend(header.as_ref().map(Tip::authentic));
+            progress.confirmations_needed = match writer {
+                None => 0,
+                Some(_) if is_available => progress.confirmations_needed.saturating_sub(1),
+                Some(_) => 2,
+            };
+            self.record_head(&mut progress, header, now_ms);
+        }
+        progress.tips = Some(tips);
+        let unchanged_ms = now_ms.saturating_sub(*progress.head_changed_ms.get_or_insert(now_ms));
+        progress.status.is_writer = is_available || unchanged_ms >= TAKEOVER_TIMEOUT_MS;
+        progress.status.has_gap &= progress.status.is_writer;
+        Ok(())
+    }
+
+    fn record_head(&self, progress: &mut Progress, head: Option<BackupHeader>, now_ms: u64) {
+        if progress.head == head {
+            return;
+        }
+        match &head {
+            Some(head) => progress.advance(head.history_point(), head.at),
+            None => progress.archived = None,
+        }
+        if head.as_ref().map(|head| head.key_source) != Some(self.archive.key_source()) {
+            progress.base = None;
+        }
+        if head.as_ref().map(|head| head.index) < progress.head.as_ref().map(|head| head.index) {
+            // The destination may have been restored to an older version, so look for a gap now.
+            progress.next_check_ms = 0;
+        }
+        progress.head = head;
+        progress.head_changed_ms = Some(now_ms);
+    }
+
+    /// Writes a segment and `head`, as needed. `barrier_at` is the cluster time just before a read
+    /// barrier that followed [`Self::read_head`], or `None` if the barrier failed.
+    pub fn write_changes(
+        &self,
+        now_ms: u64,
+        barrier_at: Option<Timestamp>,
+    ) -> Result<(), ArchiveError> {
+        if barrier_at.is_some() && !self.missing_tips().is_empty() {
+            // List the files again, in case an operator moves them aside.
+            self.progress().tips = None;
+            return Err(ArchiveError::AheadOfCluster);
+        }
+        let mut progress = self.progress();
+        progress.barrier_at = barrier_at.or(progress.barrier_at);
+        progress.has_quorum = barrier_at.is_some();
+        let is_contested = progress.is_contested();
+        let bytes_max = match is_contested {
+            true => CONTESTED_BYTES_MAX,
+            false => usize::MAX,
+        };
+        let is_writer = progress.status.is_writer;
+        let is_head_due = has_elapsed(progress.head_written_ms, HEAD_INTERVAL_MS, now_ms);
+        drop(progress);
+
+        let archived = self.write_segment(is_writer.then_some(bytes_max))?;
+        // Without a barrier, leave `head` unchanged, so that a healthy node takes over.
+        if (archived.is_some() || is_contested) && barrier_at.is_some() && is_head_due {
+            self.write_head(archived, Some(self.settings.node), now_ms)?;
+        }
+        Ok(())
+    }
+
+    /// Keeps the standbys from taking over during a long upload. The storage fails an upload that
+    /// makes no progress, and after that, this node no longer holds on to its role.
+    pub fn renew_head(&self, now_ms: u64) -> Result<(), ArchiveError> {
+        let progress = self.progress();
+        let is_due = progress.uploads_in_flight > 0
+            && progress.status.is_writer
+            && progress.has_quorum
+            && !progress.has_upload_failed
+            && has_elapsed(progress.head_written_ms, HEAD_RENEWAL_MS, now_ms);
+        drop(progress);
+        if is_due && let Some((header, head)) = none_if_lost(self.archive.head())?.flatten() {
+            let node = self.settings.node;
+            let is_writer = head.writer.is_none_or(|writer| writer == node)
+                && self.contains(&Tip::authentic(&header));
+            if is_writer {
+                return self.write_head(None, Some(node), now_ms);
+            }
+            // A node that is taking over has yet to replace the previous writer's `head`.
+            let mut progress = self.progress();
+            progress.status.is_writer &= progress.head == Some(header);
+        }
+        Ok(())
+    }
+
+    /// Archives the remaining changes at shutdown, and lets a standby take over immediately.
+    pub fn flush(&self) -> Result<(), ArchiveError> {
+        match self.write_segment(Some(usize::MAX))? {
+            Some(archived) => self.write_head(Some(archived), None, 0),
+            None => Ok(()),
+        }
+    }
+
+    /// Writes the pending changes as a segment, if they fit in `bytes_max`. Returns the archive's
+    /// state and timestamp if it now contains all of this node's changes. A standby passes `None`,
+    /// and only discards the changes that are already archived.
+    fn write_segment(
+        &self,
+        bytes_max: Option<usize>,
+    ) -> Result<Option<(HistoryPoint, Timestamp)>, ArchiveError> {
+        let mut pending = self.pending.lock().unwrap_or_else(PoisonError::into_inner);
+        // Read the timestamp first, so that the changes taken next include every write before it.
+        let until = self.authorize_write();
+        pending.append(self.tracker.take());
+        let mut progress = self.progress();
+        let archived = progress
+            .archived
+            .filter(|point| point.index >= pending.after);
+        progress.needs_base = archived.is_none();
+        drop(progress);
+        let Some(archived) = archived else {
+            return Ok(None);
+        };
+        pending.discard_through(archived.index);
+        let Some((until, bytes_max)) = until.zip(bytes_max) else {
+            return Ok(None);
+        };
+        if pending.index <= archived.index {
+            return Ok(Some((archived, until)));
+        }
+        if pending.value_bytes() > bytes_max {
+            return Ok(None);
+        }
+        let file = ArchiveFile {
+            index: pending.index,
+            after: Some(archived.index),
+            node: self.settings.node,
+        };
+        let digest = (pending.digest.algorithm(), pending.digest.to_bytes());
+        self.track_upload(|| {
+            self.archive
+                .write_rows(file, pending.point, until, digest, pending.rows())
+        })?;
+        self.progress().advance(pending.point, until);
+        Ok(Some((pending.point, until)))
+    }
+
+    pub(super) fn track_upload(
+        &self,
+        upload: impl FnOnce() -> Result<(), ArchiveError>,
+    ) -> Result<(), ArchiveError> {
+        self.progress().uploads_in_flight += 1;
+        let result = upload();
+        let mut progress = self.progress();
+        progress.uploads_in_flight -= 1;
+        progress.has_upload_failed = result.is_err();
+        result
+    }
+
+    /// Writes `head`, unless this node has lost its role. Without `archived`, `head` repeats the
+    /// last known state.
+    fn write_head(
+        &self,
+        archived: Option<(HistoryPoint, Timestamp)>,
+        writer: Option<NodeId>,
+        now_ms: u64,
+    ) -> Result<(), ArchiveError> {
+        let _guard = self
+            .head_lock
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner);
+        let may_write = self.status().is_writer && self.authorize_write().is_some();
+        let progress = self.progress();
+        let archived = archived.or(progress.archived.zip(progress.status.until));
+        drop(progress);
+        let Some((point, until)) = archived.filter(|_| may_write) else {
+            return Ok(());
+        };
+        let state = self.view.read();
+        let head = Head {
+            writer,
+            sessions: state.active_session_count(),
+            lineage: state.lineage(),
+        };
+        drop(state);
+        self.archive.write_head(point, until, head)?;
+        let mut progress = self.progress();
+        progress.advance(point, until);
+        progress.head_written_ms = progress.head_written_ms.max(Some(now_ms));
+        Ok(())
+    }
+
+    pub(super) fn progress(&self) -> MutexGuard<'_, Progress> {
+        self.progress.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}

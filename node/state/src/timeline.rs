@@ -1,0 +1,104 @@
+//! Decides whether the history of this state includes another state of the same cluster.
+//!
+//! A process begins a *timeline* with a random ID before it proposes anything as the leader. After a
+//! rollback of the disks, the reused indexes therefore belong to a different timeline. A rollback
+//! that also restores memory continues the same timeline, but its entries have different times.
+
+use crate::State;
+use crate::rows::ClusterMetadata;
+use curfew_model::command::Outcome;
+use curfew_model::domain::{HistoryPoint, HistoryTime, LogIndex};
+use serde::{Deserialize, Serialize};
+use std::collections::VecDeque;
+
+const TIMELINES_MAX: usize = 1_024;
+/// Covers at least a minute, because time advances in milliseconds.
+const RECENT_TIMES_MAX: usize = 65_536;
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub(crate) struct Timeline {
+    id: u64,
+    first_index: LogIndex,
+    /// The time of the previous timeline's last command. Entries without a command can come between
+    /// two timelines, and would otherwise pass for commands that a rollback has lost.
+    previous_end: HistoryTime,
+}
+
+/// The indexes at which the time last changed, oldest first. These are not replicated.
+pub(crate) type RecentTimes = VecDeque<(LogIndex, HistoryTime)>;
+
+impl State {
+    #[must_use]
+    pub fn history_point(&self) -> HistoryPoint {
+        HistoryPoint {
+            index: self.last_applied,
+            timeline: self.timelines().last().map(|timeline| timeline.id),
+            time: Some(self.history_time()),
+        }
+    }
+
+    /// Returns whether `point` is this state or an earlier one. A point that predates all retained
+    /// timelines can't be compared, and is assumed to be an earlier state.
+    #[must_use]
+    pub fn history_contains(&self, point: HistoryPoint) -> bool {
+        let timelines = self.timelines();
+        let started = timelines.partition_point(|timeline| timeline.first_index <= point.index);
+        let (earlier, later) = timelines.split_at(started);
+        let is_same_timeline = later.len() == TIMELINES_MAX
+            || earlier.last().map(|timeline| timeline.id) == point.timeline;
+        let end = later
+            .first()
+            .map_or(self.history_time(), |next| next.previous_end);
+        let times = self.recent_time_at(point.index).zip(point.time);
+        point.index <= self.last_applied
+            && is_same_timeline
+            && point.time <= Some(end)
+            && times.is_none_or(|(local, other)| local == other)
+    }
+
+    pub(crate) fn begin_timeline(&mut self, id: u64) -> Outcome {
+        if let Some(cluster) = self.cluster()
+            && self.history_point().timeline != Some(id)
+        {
+            let mut cluster = ClusterMetadata::clone(cluster);
+            if cluster.timelines.len() == TIMELINES_MAX {
+                cluster.timelines.remove(0);
+            }
+            cluster.timelines.push(Timeline {
+                id,
+                first_index: self.last_applied,
+                previous_end: self.history_time(),
+            });
+            self.tables.cluster.put(cluster, &mut self.ledger);
+        }
+        Outcome::Done
+    }
+
+    pub(crate) fn record_recent_time(&mut self, time: HistoryTime) {
+        if self
+            .recent_times
+            .back()
+            .is_none_or(|(_, last)| *last != time)
+        {
+            if self.recent_times.len() == RECENT_TIMES_MAX {
+                self.recent_times.pop_front();
+            }
+            self.recent_times.push_back((self.last_applied, time));
+        }
+    }
+
+    pub(crate) fn history_time(&self) -> HistoryTime {
+        (self.clock_recoveries(), self.last_applied_at())
+    }
+
+    fn recent_time_at(&self, index: LogIndex) -> Option<HistoryTime> {
+        let count = self
+            .recent_times
+            .partition_point(|(from, _)| *from <= index);
+        Some(self.recent_times[count.checked_sub(1)?].1)
+    }
+
+    fn timelines(&self) -> &[Timeline] {
+        self.cluster().map_or(&[], |cluster| &cluster.timelines)
+    }
+}
