@@ -11,12 +11,14 @@ use std::io::{self, Read, Write};
 use std::os::unix::fs::{MetadataExt as _, fchown};
 use std::path::Path;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicU32, Ordering};
 
 /// Larger objects use a multipart upload.
 const SINGLE_PUT_BYTES_MAX: usize = 8 << 20;
 /// Older restore points must not fill a directory, which may share its disk with a node's data.
 const FREE_BYTES_MIN: u64 = 512 << 20;
+/// A brief shortage must not cost the older restore points. This many errors take about a minute.
+const FULL_ERRORS_MIN: u32 = 30;
 
 /// Opens a cluster's archive. `node` is 0 if the caller is not a node.
 pub(crate) fn open_archive(
@@ -30,7 +32,7 @@ pub(crate) fn open_archive(
         Arc::new(ArchiveStorage {
             files,
             node,
-            was_full: AtomicBool::new(false),
+            full_errors: AtomicU32::new(0),
         }),
         destination,
         cluster,
@@ -42,8 +44,8 @@ struct ArchiveStorage {
     files: BackupFiles,
     /// Makes temporary names unique, because several nodes may write `head` at once.
     node: NodeId,
-    /// Whether a write has run out of space since the last check.
-    was_full: AtomicBool,
+    /// How many writes have run out of space since that was last reported.
+    full_errors: AtomicU32,
 }
 
 impl Storage for ArchiveStorage {
@@ -67,7 +69,8 @@ impl Storage for ArchiveStorage {
                 error.kind(),
                 io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded
             );
-            self.was_full.fetch_or(is_full, Ordering::Relaxed);
+            self.full_errors
+                .fetch_add(is_full.into(), Ordering::Relaxed);
         })
     }
 
@@ -80,7 +83,10 @@ impl Storage for ArchiveStorage {
         let is_low = |disk: rustix::fs::StatVfs| {
             disk.f_blocks > 0 && disk.f_bavail.saturating_mul(disk.f_frsize) < FREE_BYTES_MIN
         };
-        self.was_full.swap(false, Ordering::Relaxed)
+        let reset = |count| (count >= FULL_ERRORS_MIN).then_some(0);
+        self.full_errors
+            .fetch_update(Ordering::Relaxed, Ordering::Relaxed, reset)
+            .is_ok()
             || !is_s3(directory) && rustix::fs::statvfs(directory).is_ok_and(is_low)
     }
 }

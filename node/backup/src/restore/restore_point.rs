@@ -110,6 +110,7 @@ impl RestorePoint {
             )));
         };
         let latest = std::mem::replace(self, Self::from_archived_state(id, loaded));
+        self.apply_related_clusters(destination, inventory, Some(time))?;
         let now = latest.now();
         let mut valid = self.state.clone();
         valid.retain_still_valid(&latest.state);
@@ -169,6 +170,16 @@ impl RestorePoint {
         if let Some(source) = inventory.cluster(self.position.cluster) {
             self.apply_source_cluster(destination, source)?;
         }
+        self.apply_related_clusters(destination, inventory, None)
+    }
+
+    /// Applies the revocations of related clusters, except those that they archived after `until`.
+    fn apply_related_clusters(
+        &mut self,
+        destination: &Destination,
+        inventory: &Inventory,
+        until: Option<Timestamp>,
+    ) -> Result<(), RestoreError> {
         let source_id = self.position.cluster;
         let lineage = self.state.lineage();
         for other in inventory
@@ -190,7 +201,7 @@ impl RestorePoint {
             // Without its head, the other cluster's lineage is unknown until its state is loaded.
             if other.archived_at.is_some()
                 && (fork.is_some() || other.head.is_none())
-                && let Err(error) = self.apply_related_cluster(destination, other)
+                && let Err(error) = self.apply_related_cluster(destination, other, until)
             {
                 if error.is_io() {
                     return Err(error.into());
@@ -261,6 +272,7 @@ impl RestorePoint {
         &mut self,
         destination: &Destination,
         other: &StoredCluster,
+        until: Option<Timestamp>,
     ) -> Result<(), ArchiveError> {
         let id = other.id;
         let lineage = self.state.lineage();
@@ -275,7 +287,13 @@ impl RestorePoint {
             return Ok(());
         }
         let backups = other.backups_as_bases();
-        let related = archive.load(&backups, GapPolicy::Accept)?;
+        let related = match until {
+            Some(time) => archive.load_until(&backups, GapPolicy::Accept, time)?,
+            None => Some(archive.load(&backups, GapPolicy::Accept)?),
+        };
+        let Some(related) = related else {
+            return Ok(());
+        };
         let Some(fork) = lineage.fork_point(&related.state.lineage()) else {
             return Ok(());
         };

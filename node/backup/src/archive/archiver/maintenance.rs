@@ -24,7 +24,7 @@ impl Archiver {
         let parse = |(name, bytes): &(String, u64)| Some((ArchiveFile::parse(name)?, *bytes));
         let mut sizes: Vec<_> = entries.iter().filter_map(parse).collect();
         sizes.sort();
-        let files: Vec<_> = sizes.iter().map(|(file, _)| *file).collect();
+        let mut files: Vec<_> = sizes.iter().map(|(file, _)| *file).collect();
         if self
             .archive
             .newest_tip(&files)?
@@ -34,6 +34,10 @@ impl Archiver {
             self.progress().tips = None;
             return Ok(());
         }
+        // Any later file is damaged, and no base could make up for it.
+        let applied = self.view.read().last_applied();
+        files.retain(|file| file.index <= applied);
+        sizes.truncate(files.len());
         if self.progress().barrier_at.is_none() {
             // No quorum has confirmed this node's state, so it must not displace anything.
             return self.write_base(&files, now_ms).map(drop);
@@ -113,9 +117,13 @@ impl Archiver {
         let mut batch = self.progress().segment_scrubber.next_batch(&segments);
         batch.extend(self.progress().base_scrubber.next_batch(&bases));
         for file in batch {
-            let header = none_if_lost(self.archive.verify(file))?;
-            if !header.is_some_and(|header| self.contains(&Tip::authentic(&header))) {
+            let Some(header) = none_if_lost(self.archive.verify(file))? else {
                 return Ok(true);
+            };
+            let tip = Tip::authentic(&header);
+            if !self.contains(&tip) {
+                self.progress().tips = Some(vec![tip]);
+                return Err(ArchiveError::AheadOfCluster);
             }
         }
         Ok(false)

@@ -91,9 +91,13 @@ impl Archiver {
     pub fn read_head(&self, now_ms: u64) -> Result<(), ArchiveError> {
         let head = none_if_lost(self.archive.head())?;
         let known_tips = self.progress().tips.clone();
+        // If the machine was rolled back with its memory, this process has forgotten its own writes.
+        let is_forgotten = |(header, head): &(BackupHeader, Head)| {
+            head.writer == Some(self.settings.node) && Some(header.at) > self.status().until
+        };
         // Listing is expensive, and `head` is enough to follow an archive that was listed once.
         let mut tips = match (&head, known_tips) {
-            (Some(Some(_)), Some(mut tips)) => {
+            (Some(Some(head)), Some(mut tips)) if !is_forgotten(head) => {
                 tips.retain(|tip| !self.contains(tip));
                 // Don't collect every `head` while this node is partitioned.
                 tips.truncate(2);
@@ -120,6 +124,7 @@ impl Archiver {
         let unchanged_ms = now_ms.saturating_sub(*progress.head_changed_ms.get_or_insert(now_ms));
         progress.status.is_writer = is_available || unchanged_ms >= TAKEOVER_TIMEOUT_MS;
         progress.status.has_gap &= progress.status.is_writer;
+        progress.has_upload_failed &= progress.status.is_writer;
         Ok(())
     }
 
@@ -200,6 +205,13 @@ impl Archiver {
 
     /// Archives the remaining changes at shutdown, and lets a standby take over immediately.
     pub fn flush(&self) -> Result<(), ArchiveError> {
+        if self
+            .archive
+            .head_tip()?
+            .is_some_and(|tip| !self.contains(&tip))
+        {
+            return Ok(());
+        }
         match self.write_segment(Some(usize::MAX))? {
             Some(archived) => self.write_head(Some(archived), None, 0),
             None => Ok(()),
@@ -255,10 +267,13 @@ impl Archiver {
         upload: impl FnOnce() -> Result<(), ArchiveError>,
     ) -> Result<(), ArchiveError> {
         self.progress().uploads_in_flight += 1;
+        let head_written_ms = self.progress().head_written_ms;
         let result = upload();
         let mut progress = self.progress();
         progress.uploads_in_flight -= 1;
-        progress.has_upload_failed = result.is_err();
+        // If `head` couldn't be written either, a standby would probably do no better.
+        progress.has_upload_failed = result.is_err()
+            && (progress.has_upload_failed || progress.head_written_ms != head_written_ms);
         result
     }
 
