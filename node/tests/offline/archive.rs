@@ -2,6 +2,12 @@
 //! install snapshots, lose quorum, and change secrets. At any point, a restore must reproduce the
 //! state exactly and contain every write that was acknowledged before the time it reports.
 
+mod cluster;
+mod history;
+mod loading;
+mod rollbacks;
+mod writing;
+
 use crate::replay::log::{ReplayEntry, apply, logs, replay};
 use curfew_backup::archive::{
     Archive, ArchiveError, ArchivedState, Archiver, ArchiverSettings, GapPolicy, Storage,
@@ -40,6 +46,11 @@ struct Files {
     delayed: Vec<(PathBuf, Vec<u8>)>,
     /// Faults to inject into upcoming requests.
     faults: Vec<Option<Fault>>,
+    is_unreachable: bool,
+    is_low_on_space: bool,
+    unreadable: Option<PathBuf>,
+    /// Runs while the next write is in flight.
+    during_write: Option<Box<dyn FnOnce() + Send>>,
 }
 
 #[derive(Default)]
@@ -50,9 +61,18 @@ impl MemoryStorage {
         self.0.lock().expect("no thread panicked")
     }
 
+    fn paths(&self, suffix: &str) -> Vec<PathBuf> {
+        let paths: Vec<_> = self.files().stored.keys().cloned().collect();
+        paths
+            .into_iter()
+            .filter(|path| path.to_string_lossy().ends_with(suffix))
+            .collect()
+    }
+
     fn request<T>(&self, operation: impl FnOnce(&mut Files, Option<Fault>) -> T) -> io::Result<T> {
         let mut files = self.files();
-        let fault = files.faults.pop().flatten();
+        let outage = files.is_unreachable.then_some(Fault::Rejected);
+        let fault = outage.or(files.faults.pop().flatten());
         let result = (fault != Some(Fault::Rejected)).then(|| operation(&mut files, fault));
         result
             .filter(|_| fault.is_none())
@@ -72,6 +92,9 @@ impl Storage for MemoryStorage {
     }
 
     fn read(&self, path: &Path) -> io::Result<Box<dyn Read + Send>> {
+        if self.files().unreadable.as_deref() == Some(path) {
+            return Err(io::ErrorKind::TimedOut.into());
+        }
         let bytes = self.request(|files, _| files.stored.get(path).cloned())?;
         Ok(Box::new(io::Cursor::new(
             bytes.ok_or(io::ErrorKind::NotFound)?,
@@ -81,6 +104,10 @@ impl Storage for MemoryStorage {
     fn write(&self, path: &Path, content: &mut WriteContent<'_>) -> io::Result<()> {
         let mut bytes = Vec::new();
         content(&mut bytes)?;
+        let during_write = self.files().during_write.take();
+        if let Some(callback) = during_write {
+            callback();
+        }
         self.request(|files, fault| match fault {
             Some(Fault::Delayed) => files.delayed.push((path.to_owned(), bytes)),
             _ => drop(files.stored.insert(path.to_owned(), bytes)),
@@ -89,6 +116,10 @@ impl Storage for MemoryStorage {
 
     fn remove(&self, path: &Path) -> io::Result<()> {
         self.request(|files, _| drop(files.stored.remove(path)))
+    }
+
+    fn is_low_on_space(&self, _: &Path) -> bool {
+        self.files().is_low_on_space
     }
 }
 
@@ -152,10 +183,27 @@ struct Node {
     /// The number of applied entries.
     applied: usize,
     tracker: ChangeTracker,
-    archiver: Archiver,
+    archiver: Arc<Archiver>,
 }
 
 impl Node {
+    fn new(id: usize, state: State, applied: usize, archive: Archive, rows_max: usize) -> Self {
+        let tracker = ChangeTracker::new(&state, rows_max);
+        let state = StateWriter::new(state);
+        let settings = ArchiverSettings {
+            node: id as u64 + 1,
+            base_interval_ms: 60_000,
+            check_interval_ms: 4_000,
+        };
+        let archiver = Archiver::new(archive, settings, state.view().clone(), tracker.clone());
+        Self {
+            state,
+            applied,
+            tracker,
+            archiver: Arc::new(archiver),
+        }
+    }
+
     fn apply_up_to(&mut self, entries: &[ReplayEntry]) {
         let mut state = self.state.write();
         for batch in entries[self.applied..].chunks(3) {
@@ -223,25 +271,13 @@ impl Simulation {
 
     fn start_node(&self, id: usize, applied: usize, ring: &[u8]) -> Node {
         let state = replay(&self.log[..applied]);
-        let tracker = ChangeTracker::new(&state, self.rows_max);
-        let state = StateWriter::new(state);
-        let settings = ArchiverSettings {
-            node: id as u64 + 1,
-            base_interval_ms: 60_000,
-            check_interval_ms: 4_000,
-        };
-        let archiver = Archiver::new(
-            self.archive(CLUSTER, ring),
-            settings,
-            state.view().clone(),
-            tracker.clone(),
-        );
-        Node {
+        Node::new(
+            id,
             state,
             applied,
-            tracker,
-            archiver,
-        }
+            self.archive(CLUSTER, ring),
+            self.rows_max,
+        )
     }
 
     fn step(&mut self, id: usize, action: &Action) -> Result<(), ArchiveError> {
@@ -331,14 +367,13 @@ impl Simulation {
             "an acknowledged write is missing"
         );
     }
+}
 
-    fn paths(&self, suffix: &str) -> Vec<PathBuf> {
-        let paths: Vec<_> = self.storage.files().stored.keys().cloned().collect();
-        paths
-            .into_iter()
-            .filter(|path| path.to_string_lossy().ends_with(suffix))
-            .collect()
-    }
+fn ends_early(restored: &ArchivedState) -> bool {
+    restored
+        .warnings
+        .iter()
+        .any(|warning| warning.contains("ends early"))
 }
 
 /// Checks that starting a new cluster changes only what the manual lists.
@@ -411,9 +446,11 @@ proptest! {
         log in logs(120),
         steps in prop::collection::vec(steps(), 20..120),
         rows_max in prop::sample::select(&[12, 60, usize::MAX]),
+        is_low_on_space in any::<bool>(),
         damage in prop::collection::vec(any::<(Index, Option<Index>)>(), 3),
     ) {
         let mut sim = Simulation::new(log, rows_max);
+        sim.storage.files().is_low_on_space = is_low_on_space;
         for (id, action, faults) in steps {
             let has_faults = faults.iter().any(Option::is_some);
             sim.storage.files().faults = faults;
@@ -425,7 +462,7 @@ proptest! {
         let state = sim.settle(sim.log.len());
 
         // `head` and the last file both record where the archive ends, so losing one is detected.
-        let paths = sim.paths("");
+        let paths = sim.storage.paths("");
         let intact = sim.storage.files().stored.clone();
         for (file, flipped) in damage {
             let mut corrupt_files = intact.clone();
@@ -435,32 +472,29 @@ proptest! {
                 None => drop(corrupt_files.remove(path)),
             }
             sim.storage.files().stored = corrupt_files;
-            prop_assert!(sim.restore().ok().is_none_or(|restored| restored.state.digest() == state.digest()));
+            if let Ok(restored) = sim.restore() && restored.state.digest() != state.digest() {
+                prop_assert!(flipped.is_none() && ends_early(&restored), "{:?}", restored.warnings);
+            }
         }
         assert_restore_preserves_state(state);
     }
 }
 
 #[test]
-fn writer_repairs_a_gap_and_keeps_two_bases() {
+fn writer_repairs_a_gap_and_keeps_recent_bases() {
     let mut sim = Simulation::with_initial_archive();
+    let initial_bases = sim.storage.paths(".base").len();
     for committed in [20, 30, 40] {
         let before_gap = sim.restore().unwrap().state.digest();
         sim.settle(committed);
-        let newest = sim.paths(".segment").pop().unwrap();
+        let newest = sim.storage.paths(".segment").pop().unwrap();
         sim.storage.files().stored.remove(&newest);
-        assert!(matches!(sim.restore(), Err(error) if error.to_string().contains("has a gap")));
-        let partial = sim
-            .archive(CLUSTER, &[1])
-            .load(&[], GapPolicy::Accept)
-            .unwrap();
-        assert_eq!(
-            (partial.state.digest(), partial.warnings.len()),
-            (before_gap, 1)
-        );
+        let partial = sim.restore().unwrap();
+        assert_eq!(partial.state.digest(), before_gap);
+        assert!(ends_early(&partial));
         sim.settle(committed);
     }
-    assert_eq!(sim.paths(".base").len(), 2);
+    assert_eq!(sim.storage.paths(".base").len(), initial_bases + 3);
     assert_eq!(sim.nodes[0].archiver.status().gaps_found, 3);
     sim.storage.files().stored.clear();
     sim.settle(40);
@@ -489,7 +523,7 @@ fn rolled_back_cluster_does_not_overwrite_the_archive() {
     sim.settle(20);
     let before = sim.storage.files().stored.clone();
     sim.nodes[0] = sim.start_node(0, 10, &[1, 2]);
-    for committed in [10, 30] {
+    for committed in [10, 19] {
         sim.committed = committed;
         let round = sim.step(0, &Action::Round { has_quorum: true });
         assert!(matches!(round, Err(ArchiveError::AheadOfCluster)));
@@ -518,7 +552,10 @@ fn only_an_authentic_marker_fences_a_cluster() {
     let latest = archive.latest_header().unwrap().unwrap();
     let other = sim.archive(ClusterId(3), &[1]);
     other.mark_replaced(successor, &latest).unwrap();
-    for source in [other.fence_marker_path(), sim.paths("head").remove(0)] {
+    for source in [
+        other.fence_marker_path(),
+        sim.storage.paths("head").remove(0),
+    ] {
         let copy = sim.storage.files().stored[&source].clone();
         sim.storage
             .files()

@@ -4,7 +4,7 @@
 use curfew_model::codec;
 use curfew_model::command::*;
 use curfew_model::domain::{StateLimit, *};
-use curfew_state::{Loader, State};
+use curfew_state::{LoadError, Loader, State};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use std::collections::BTreeSet;
@@ -186,7 +186,7 @@ fn sealed_secret() -> SealedSecret {
     }
 }
 
-fn init() -> Init {
+pub(crate) fn init() -> Init {
     Init {
         cluster_id: ClusterId(0x7f3a_c210),
         issuer: "https://curfew.example".to_owned(),
@@ -198,7 +198,7 @@ fn init() -> Init {
     }
 }
 
-fn start(n: u8, user: &str) -> Start {
+pub(crate) fn start(n: u8, user: &str) -> Start {
     Start {
         session_id: SessionId([n; 16]),
         token: TokenHash([n; 32]),
@@ -528,7 +528,8 @@ fn commands_match_golden_bytes() {
         .into_iter()
         .chain(level_21_commands())
         .chain(level_22_commands())
-        .chain(level_23_commands(0));
+        .chain(level_23_commands(0))
+        .chain(level_24_commands());
     assert_covers_all_variants::<Command>(
         "command",
         all_commands.map(|command| command.tag()).chain([42]),
@@ -1428,9 +1429,22 @@ fn level_23_commands_match_golden_bytes() {
     );
 }
 
+fn level_24_commands() -> Vec<Command> {
+    vec![
+        Command::RaiseLevel(24),
+        Command::BeginTimeline(0x0123_4567_89ab_cdef),
+        Command::BeginTimeline(7),
+    ]
+}
+
+/// Level 24 adds the timelines and the end of any discarded history to the cluster's row.
 #[test]
 fn level_24_commands_match_golden_bytes() {
-    let lines = apply_and_encode(&mut populated_state(), vec![Command::RaiseLevel(24)]);
+    let mut state = populated_state();
+    let mut lines = apply_and_encode(&mut state, level_24_commands());
+    state.discard_related_history(Timestamp(1_769_853_600_000));
+    let (_, cluster) = state.rows().next().expect("the cluster's row");
+    lines.push(("cluster with discarded history".to_owned(), cluster));
     assert_golden("level-24-commands.txt", &lines);
 }
 
@@ -1792,9 +1806,16 @@ fn rows_match_golden_bytes() {
         kinds.iter().copied().eq(1..=22),
         "a kind of row is missing: {kinds:?}"
     );
+    // Tags from 23 up are compared in the test for their format level.
+    let is_known = |tag: &u8| {
+        !matches!(
+            Loader::new().add_row(&[*tag], &[]),
+            Err(LoadError::UnknownTag(_))
+        )
+    };
     assert!(
-        Loader::new().add_row(&[23], &[]).is_err(),
-        "this test is missing a row type"
+        (0..=u8::MAX).filter(is_known).eq(1..=37),
+        "a new row type needs a golden sample"
     );
     assert_golden("rows.txt", &lines);
 }

@@ -44,7 +44,8 @@ commands! {
         Exclude 2, ChangeCa 4, AddProvider 2, RemoveProvider 1, LogOut 3, ContinueLogout 1,
         NoteProvider 1, ChangeWebhook 5, NoteDelivery 3, WritePlain 10, MoveKeys 5,
         RotateApiKey 1, RevokeApiKey 1, NoteApiKeys 1, CreateInvitation 2, UseInvitation 2,
-        RevokeInvitation 1, Patch 2, Extend 2, Touch 3, Refresh 4, RetireSigningKeys 4;
+        RevokeInvitation 1, Patch 2, Extend 2, Touch 3, Refresh 4, RetireSigningKeys 4,
+        BeginTimeline 2;
 }
 
 pub(crate) fn user_id(user: u8) -> String {
@@ -112,6 +113,7 @@ impl<'a> Generator<'a> {
             Kind::BoundSessionBytes => Command::BoundSessionBytes(1_024 + self.random_below(1_024)),
             Kind::SetSettings => Command::SetSettings(self.settings(expected_version)),
             Kind::ShareAuditLog => Command::ShareAuditLog,
+            Kind::BeginTimeline => Command::BeginTimeline(self.random_below(4)),
             Kind::RaiseLevel => {
                 let level = state.cluster()?.format_level.max(LAST_UNRECORDED_LEVEL);
                 Command::RaiseLevel(NEWEST_LEVEL.min(level + 1))
