@@ -53,7 +53,7 @@ fn newest_segment(destination: &str) -> Option<(u64, u64)> {
 }
 
 /// Waits for the archive to catch up with `node`, then compares their digests.
-fn assert_archive_matches(cluster: &TestCluster, destination: &str, node: u64) {
+pub(super) fn assert_archive_matches(cluster: &TestCluster, destination: &str, node: u64) {
     let mut observed = Vec::new();
     wait_until("the archive has caught up", || {
         observed.push(cluster.status(node).ok_or("no status")?.node.digest);

@@ -246,7 +246,7 @@ fn wait_for_startup_recorded(cluster: &TestCluster, node: u64) {
     );
 }
 
-fn kill_nodes(cluster: &TestCluster, nodes: &[u64]) {
+pub(super) fn kill_nodes(cluster: &TestCluster, nodes: &[u64]) {
     nodes.iter().for_each(|node| cluster.kill(*node));
 }
 
@@ -258,7 +258,7 @@ pub(super) fn copy_disk(cluster: &TestCluster, node: u64, name: &str) {
     copy_dir(cluster.data_dir(node), &disk_copy_path(cluster, node, name));
 }
 
-fn restore_disk(cluster: &TestCluster, node: u64, name: &str) {
+pub(super) fn restore_disk(cluster: &TestCluster, node: u64, name: &str) {
     cluster.wipe(node);
     copy_dir(&disk_copy_path(cluster, node, name), cluster.data_dir(node));
 }

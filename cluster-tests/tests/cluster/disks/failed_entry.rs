@@ -342,7 +342,10 @@ fn recovery_keeps_entries_before_the_failed_entry() {
                 .without_retries()
                 .authenticate(*old_node, &after, ReadLevel::Local);
         assert!(matches!(read, ReadOutcome::Unavailable(_)), "{read:?}");
+        let fence = cluster.data_dir(*old_node).join("fenced");
+        wait_for("the fence is saved", || fence.exists().then_some(()));
         cluster.kill(*old_node);
+        std::fs::remove_file(fence).expect("the fence is lifted");
     }
     followers
         .iter()

@@ -1,6 +1,7 @@
 //! Acknowledged writes survive crashes and lost or damaged disks.
 
 mod archive;
+mod archive_rollback;
 mod backup_under_load;
 mod catch_up;
 mod damaged_directory;

@@ -1,6 +1,8 @@
 //! Tests restoring from a node's continuous archive.
 
-use super::destination::{Destination, cluster_id, create_api_key, files_with_extension, revoke};
+use super::destination::{
+    Destination, accepted, cluster_id, create_api_key, files_with_extension, revoke,
+};
 use crate::node::{ApiClient, CommandExt as _, LocalNode, curfew, path_str};
 use curfew_backup::format::BackupHeader;
 use serde_json::json;
@@ -10,7 +12,7 @@ use test_support::wait_until;
 
 #[test]
 fn restore_keeps_everything_written_since_the_backup() {
-    let destination = curfew_server::boot::open_destination();
+    let destination = Destination::new();
     let old = destination.start_node("old", "7");
     let leaked = create_api_key(&old, "leaked");
     let [ada, bob] = ["ada", "bob"].map(|user| old.root().create_session(user));
@@ -91,7 +93,7 @@ fn restore_keeps_everything_written_since_the_backup() {
 
 #[test]
 fn archive_gap_blocks_restore_until_node_repairs_it() {
-    let destination = curfew_server::boot::open_destination();
+    let destination = Destination::new();
     let old = destination.start_node("old", "7");
     let archive = destination.archive_dir(&cluster_id(&old));
     old.root().create_session("ada");
@@ -121,19 +123,14 @@ fn archive_gap_blocks_restore_until_node_repairs_it() {
         fs::write(last, bytes).unwrap();
         let output = destination.restore("second", &["--yes"], false);
         assert!(
-            output.contains("has a gap") && output.contains(problem),
+            output.contains("has damaged files") && output.contains(problem),
             "{output}"
         );
     }
     fs::remove_file(last).unwrap();
+    let output = destination.restore("second", &["--yes"], true);
     assert!(
-        destination
-            .restore("second", &["--yes"], false)
-            .contains("has a gap")
-    );
-    let output = destination.restore("second", &["--accept-resurrection"], true);
-    assert!(
-        output.contains("warning: the archive has a gap"),
+        output.contains("warning: the archive ends early"),
         "{output}"
     );
 
@@ -149,7 +146,7 @@ fn archive_gap_blocks_restore_until_node_repairs_it() {
 
 #[test]
 fn restore_preserves_shortened_ttls_and_flushes() {
-    let destination = curfew_server::boot::open_destination();
+    let destination = Destination::new();
     let old = destination.start_node("old", "7");
     let shop = create_api_key(&old, "shop");
     let redis = |command: &str| destination.call_redis(&shop, command);
@@ -185,7 +182,7 @@ fn restore_preserves_shortened_ttls_and_flushes() {
 
 #[test]
 fn archive_that_ends_before_the_backup_is_reported() {
-    let destination = curfew_server::boot::open_destination();
+    let destination = Destination::new();
     drop(destination.start_node("old", "7"));
     let old = LocalNode::start(&destination.dir, "old", &[]);
     wait_until("the archive is much older than the backup", || {
@@ -197,7 +194,7 @@ fn archive_that_ends_before_the_backup_is_reported() {
 
 #[test]
 fn restore_drops_short_lived_api_key_revoked_after_backup() {
-    let destination = curfew_server::boot::open_destination();
+    let destination = Destination::new();
     let old = destination.start_node("old", "7");
     old.root().create_session("ada");
     create_api_key(&old, "brief");
@@ -212,7 +209,7 @@ fn restore_drops_short_lived_api_key_revoked_after_backup() {
 
 #[test]
 fn ca_or_secret_rotation_triggers_backup() {
-    let destination = curfew_server::boot::open_destination();
+    let destination = Destination::new();
     let start = |secrets: &str| {
         let settings = [
             ("CURFEW__BACKUP__DIRECTORY", path_str(&destination.backups)),
@@ -260,7 +257,7 @@ fn ca_or_secret_rotation_triggers_backup() {
 
 #[test]
 fn archive_reports_lag_and_catches_up_without_gap() {
-    let destination = curfew_server::boot::open_destination();
+    let destination = Destination::new();
     let old = destination.start_node("old", "7");
     old.root().create_session("ada");
     destination.back_up(&old);
@@ -296,7 +293,7 @@ fn archive_reports_lag_and_catches_up_without_gap() {
 
 #[test]
 fn hanging_destination_blocks_neither_requests_nor_shutdown() {
-    let destination = curfew_server::boot::open_destination();
+    let destination = Destination::new();
     let old = destination.start_node("old", "7");
     // Opening a named pipe blocks forever, like a file on an unresponsive network file system.
     let pipe = destination
@@ -318,4 +315,60 @@ fn hanging_destination_blocks_neither_requests_nor_shutdown() {
     assert!(old.node.terminate().success());
     old.node
         .wait_for_stderr("could not archive its last changes");
+}
+
+#[test]
+fn revocations_after_a_damaged_or_missing_segment_still_apply() {
+    let destination = Destination::new();
+    let old = destination.start_node("old", "7");
+    let archive = destination.archive_dir(&cluster_id(&old));
+    let [[ada, _], [bob, _]] = ["ada", "bob"].map(|user| old.root().create_session(user));
+    destination.wait_until_archived(&old, 2);
+    old.root().create_session("cai");
+    destination.wait_until_archived(&old, 3);
+    let segment = files_with_extension(&archive, "segment").pop().unwrap();
+    revoke(&old.root(), "bob");
+    destination.wait_until_archived(&old, 2);
+    drop(old);
+
+    let check_restore = |name, problem: &str| {
+        let output = destination.restore(name, &["--yes"], false);
+        assert!(output.contains(problem), "{output}");
+        let output = destination.restore(name, &["--accept-resurrection"], true);
+        assert!(
+            output.contains(&format!("warning: the archive {problem}")),
+            "{output}"
+        );
+        let new = LocalNode::start(&destination.dir, name, &[]);
+        assert_eq!(accepted(&new, [&ada, &bob]), [true, false]);
+    };
+    fs::write(&segment, "CURF").unwrap();
+    check_restore("damaged", "has damaged files");
+    fs::remove_file(&segment).unwrap();
+    check_restore("missing", "has a gap");
+}
+
+/// A tool such as `rsync` lists the files first, so it copies a newer `head` but no newer segments.
+#[test]
+fn copy_of_a_live_destination_restores_up_to_its_last_segment() {
+    let destination = Destination::new();
+    let old = destination.start_node("old", "7");
+    let archive = destination.archive_dir(&cluster_id(&old));
+    let [ada, _] = old.root().create_session("ada");
+    destination.wait_until_archived(&old, 1);
+    let listed_count = files_with_extension(&archive, "segment").len();
+    let [bob, _] = old.root().create_session("bob");
+    destination.wait_until_archived(&old, 2);
+    drop(old);
+    for segment in &files_with_extension(&archive, "segment")[listed_count..] {
+        fs::remove_file(segment).unwrap();
+    }
+
+    let output = destination.restore("new", &["--yes"], true);
+    assert!(
+        output.contains("ends early") && !output.contains("has a gap"),
+        "{output}"
+    );
+    let new = LocalNode::start(&destination.dir, "new", &[]);
+    assert_eq!(accepted(&new, [&ada, &bob]), [true, false]);
 }

@@ -1,26 +1,25 @@
 //! Tests restoring backups written by earlier releases.
 
-use super::destination::{Destination, create_api_key, files_with_extension};
-use crate::node::{ApiClient, path_str, run_curfew};
+use super::destination::{
+    Destination, accepted, copy_dir, create_api_key, files_with_extension, revoke,
+};
+use crate::node::{ApiClient, LocalNode, path_str, run_curfew};
 use curfew_backup::format::{ExportFile, ExportReader};
+use curfew_platform::clock::Clock;
+use curfew_server::boot::{ClockAction, RecoverClockRequest};
 use serde_json::{Value, json};
 use std::fs;
 use std::io::BufReader;
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::Path;
-use std::process::Command;
 
 /// Copies a sample backup destination and returns it with its credentials.
 fn copy_sample(name: &str) -> (Destination, Value) {
     let sample = Path::new(env!("CARGO_MANIFEST_DIR"))
         .join("tests/released")
         .join(name);
-    let destination = curfew_server::boot::open_destination();
-    let status = Command::new("cp")
-        .arg("-R")
-        .args([&sample.join("."), &destination.backups])
-        .status();
-    assert!(status.expect("cp runs").success());
+    let destination = Destination::new();
+    copy_dir(&sample, &destination.backups);
     let secret = destination
         .dir
         .data_dir_with_secret("old", &sample.join("cluster.secret"))
@@ -73,6 +72,71 @@ fn older_formats_restore_only_active_credentials() {
 }
 
 #[test]
+fn older_archive_restores_to_a_point_in_time() {
+    let (destination, _) = copy_sample("level-23-backups");
+    for (name, time, sessions) in [
+        ("before-logins", "2026-12-31T03:50:35Z", 0),
+        ("after-logouts", "2026-12-31T03:50:41Z", 3),
+    ] {
+        let output = destination.restore(name, &["--yes", "--until", time], true);
+        assert!(
+            output.contains(&format!("stay active: {sessions}\n")),
+            "{output}"
+        );
+    }
+
+    let (destination, credentials) = copy_sample("level-23-upgrade-backups");
+    let before_logout = ["--yes", "--until", "2027-01-01T06:20:42.500Z"];
+    let output = destination.restore("new", &before_logout, false);
+    assert!(output.contains("add --accept-resurrection"), "{output}");
+    destination.restore(
+        "new",
+        &[&before_logout[..], &["--accept-resurrection"]].concat(),
+        true,
+    );
+    let tokens = ["ada", "bob", "cai"].map(|user| credentials[user].as_str().unwrap());
+    let expected = [true; 3];
+    assert_eq!(
+        accepted(&destination.start_node("new", "7"), tokens),
+        expected
+    );
+    destination.restore("third", &["--yes"], true);
+    assert_eq!(
+        accepted(&LocalNode::start(&destination.dir, "third", &[]), tokens),
+        expected
+    );
+}
+
+#[test]
+fn upgraded_node_keeps_serving_and_continues_its_archive() {
+    let (destination, credentials) = copy_sample("level-23-upgrade-backups");
+    let data_dir = destination.dir.path("old");
+    copy_dir(
+        &Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/released/level-23"),
+        &data_dir,
+    );
+    // The sample's last entry may be more than 30 days old.
+    RecoverClockRequest::submit(&data_dir, ClockAction::Accept, Clock::system().wall_ms()).unwrap();
+    let [ada, bob, cai] = ["ada", "bob", "cai"].map(|user| credentials[user].as_str().unwrap());
+    let old = destination.start_node("old", "7");
+    assert_eq!(accepted(&old, [ada, bob, cai]), [true, false, true]);
+    revoke(&old.root(), "cai");
+    destination.wait_until_archived(&old, 1);
+    drop(old);
+    let old = destination.start_node("old", "7");
+    let [dan, _] = old.root().create_session("dan");
+    destination.wait_until_archived(&old, 2);
+    drop(old);
+
+    destination.restore("new", &["--yes"], true);
+    let new = LocalNode::start(&destination.dir, "new", &[]);
+    assert_eq!(
+        accepted(&new, [ada, bob, cai, &dan]),
+        [true, false, false, true]
+    );
+}
+
+#[test]
 fn incomplete_revocation_log_is_rejected() {
     let (destination, _) = copy_sample("level-22-backups");
     let log = files_with_extension(&destination.backups.join("revocations"), "ended");
@@ -119,7 +183,7 @@ fn copy_export(from: &Path, to: &Path, has_early_ends: bool) {
 
 #[test]
 fn restore_warns_about_incomplete_exports_from_older_releases() {
-    let destination = curfew_server::boot::open_destination();
+    let destination = Destination::new();
     let old = destination.start_node("old", "7");
     let reply = destination.call_redis(&create_api_key(&old, "shop"), "SET key value EX 9999");
     assert_eq!(reply, "+OK");

@@ -2,9 +2,11 @@
 
 use crate::node::{ApiClient, LocalNode, TestDir, path_str, run_curfew};
 use serde_json::{Value, json};
+use std::collections::BTreeMap;
 use std::fs;
-use std::net::SocketAddr;
+use std::net::{SocketAddr, TcpStream};
 use std::path::{Path, PathBuf};
+use std::process::Command;
 use test_support::redis::RedisClient;
 use test_support::{free_address, wait_until};
 
@@ -38,6 +40,16 @@ impl Destination {
                 && self.archive_dir(&cluster_id(&node)).join("head").exists()
         });
         node
+    }
+
+    /// Starts a node without waiting for it. It has no Redis listener, so that it can run alongside
+    /// another cluster.
+    pub(super) fn spawn_node(&self, name: &str) -> LocalNode {
+        LocalNode::spawn(
+            &self.dir,
+            name,
+            &[("CURFEW__BACKUP__DIRECTORY", path_str(&self.backups))],
+        )
     }
 
     pub(super) fn back_up(&self, node: &LocalNode) -> PathBuf {
@@ -196,4 +208,65 @@ pub(super) fn create_api_key(node: &LocalNode, name: &str) -> String {
         .find(|word| word.starts_with("cfk_"))
         .expect("the key")
         .to_owned()
+}
+
+/// Returns whether each token is accepted, and asserts that all routes agree.
+#[track_caller]
+pub(super) fn accepted<const N: usize>(node: &LocalNode, tokens: [&str; N]) -> [bool; N] {
+    tokens.map(|token| {
+        let results = node.root().accepts(token);
+        assert_eq!(results, [results[0]; 3]);
+        results[0]
+    })
+}
+
+/// Asserts that a node serves nothing from the moment it listens, and that `doctor` gives `reason`.
+#[track_caller]
+pub(super) fn assert_fenced(node: &LocalNode, token: &str, reason: &str) -> String {
+    wait_until("the node listens", || {
+        TcpStream::connect(node.node.api).and(TcpStream::connect(node.node.admin))
+    });
+    let body = json!({"session_token": token}).to_string();
+    let key = format!("Bearer {}", node.node.root_key());
+    let headers = [
+        ("Authorization", &key[..]),
+        ("Content-Type", "application/json"),
+    ];
+    wait_until("the node has saved the fence", || {
+        let is_saved = node.node.data_dir.join("fenced").exists();
+        let response = test_support::http::send_once(
+            node.node.api,
+            "POST",
+            "/v1/sessions/authenticate",
+            &headers,
+            body.as_bytes(),
+        );
+        assert_eq!(response.status, 503, "{response:?}");
+        is_saved
+    });
+    let report = node.run(&["doctor"], 1);
+    let unwrapped = report.split_whitespace().collect::<Vec<_>>().join(" ");
+    assert!(unwrapped.contains(reason), "{report}");
+    report
+}
+
+/// Copies the contents of a directory, and makes the copy private.
+pub(super) fn copy_dir(from: &Path, to: &Path) {
+    let copy = Command::new("cp")
+        .arg("-R")
+        .arg(from.join("."))
+        .arg(to)
+        .status();
+    assert!(copy.expect("cp runs").success());
+    let chmod = Command::new("chmod").args(["-R", "go="]).arg(to).status();
+    assert!(chmod.expect("chmod runs").success());
+}
+
+pub(super) fn read_tree(path: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
+    match fs::read_dir(path) {
+        Ok(entries) => entries
+            .flat_map(|entry| read_tree(&entry.expect("an entry").path()))
+            .collect(),
+        Err(_) => [(path.to_owned(), fs::read(path).expect("a file"))].into(),
+    }
 }

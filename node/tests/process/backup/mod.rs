@@ -3,7 +3,10 @@
 mod archive;
 mod compatibility;
 mod destination;
+mod point_in_time;
+mod rollback;
 mod s3;
+mod s3_faults;
 mod shared_destination;
 
 use crate::node::{

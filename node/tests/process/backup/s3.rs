@@ -1,75 +1,135 @@
-//! Tests S3 backups against a local `moto_server` (Python package `moto[server]`). The tests are
-//! skipped if it is not installed.
+//! Tests S3 backups against local `moto_server` and MinIO processes, which `scripts/install-tools`
+//! installs. A test is skipped if its server is missing.
 
 use crate::node::{ApiClient, CommandExt as _, TestDir, curfew, path_str, serve};
 use curfew_backup::bucket::{Bucket, S3Address, S3Settings};
 use serde_json::json;
 use std::fs;
 use std::io::{Read as _, Write as _};
-use std::net::{Shutdown, SocketAddr, TcpListener, TcpStream};
+use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
 use test_support::http::HttpConnection;
 use test_support::{Process, ServeProcess, clean_command, free_address, wait_until};
 
 /// Large enough to require a multipart upload.
 const LARGE_OBJECT_BYTES: usize = 20 << 20;
 
-/// A fake S3 server with a `backups` bucket. The process is killed on drop.
-struct S3Server {
+/// An S3 server with a `backups` bucket. The process is killed on drop.
+pub(super) struct S3Server {
     _process: Process,
-    address: SocketAddr,
+    pub(super) address: SocketAddr,
     credentials: PathBuf,
 }
 
 impl S3Server {
     /// Returns `None` if `moto_server` is not installed.
-    fn start(dir: &TestDir) -> Option<Self> {
+    pub(super) fn start_moto(dir: &TestDir) -> Option<Self> {
+        let program = std::env::var("MOTO_SERVER").unwrap_or_else(|_| "moto_server".to_owned());
+        if test_support::skip_unless_installed(&[&program]) {
+            return None;
+        }
         let address = free_address();
+        let host = address.ip().to_string();
+        let port = address.port().to_string();
+        let process = Process::spawn(clean_command(program).args(["-H", &host, "-p", &port]));
+        let response = HttpConnection::open(address).request("PUT", "/backups", b"");
+        response.expect("a response").expect(200, "");
+        Some(Self::new(dir, process, address))
+    }
+
+    /// Unlike moto, MinIO verifies signatures. Returns `None` if it is not installed.
+    fn start_minio(dir: &TestDir) -> Option<Self> {
+        let installed = concat!(env!("CARGO_MANIFEST_DIR"), "/../target/minio/bin/minio");
+        let program = std::env::var("MINIO_SERVER").unwrap_or_else(|_| installed.to_owned());
+        if test_support::skip_unless_installed(&[&program]) {
+            return None;
+        }
+        let address = free_address();
+        // MinIO treats each directory as a bucket.
+        fs::create_dir_all(dir.path("minio/backups")).expect("create directory");
+        let process = Process::spawn(
+            clean_command(program)
+                .env("HOME", dir.path("minio-home"))
+                .env("MINIO_ROOT_USER", "tester")
+                .env("MINIO_ROOT_PASSWORD", "of-no-value")
+                .env("MINIO_UPDATE", "off")
+                .env("MINIO_BROWSER", "off")
+                .args(["server", "--address", &address.to_string()])
+                .arg(dir.path("minio")),
+        );
+        let server = Self::new(dir, process, address);
+        let prefix = "s3://backups/daily".parse().expect("an address");
+        wait_until("MinIO serves the bucket", || {
+            Bucket::open(&prefix, &server.settings())?.list(&prefix)
+        });
+        Some(server)
+    }
+
+    fn new(dir: &TestDir, process: Process, address: SocketAddr) -> Self {
         let credentials = dir.path("credentials");
         fs::write(
             &credentials,
             "[default]\naws_access_key_id = tester\naws_secret_access_key = of-no-value\n",
         )
         .expect("write file");
-        let program = std::env::var("MOTO_SERVER").unwrap_or_else(|_| "moto_server".to_owned());
-        if test_support::skip_unless_installed(&[&program]) {
-            return None;
-        }
-        let host = address.ip().to_string();
-        let port = address.port().to_string();
-        let process = Process::spawn(clean_command(program).args(["-H", &host, "-p", &port]));
-        let response = HttpConnection::open(address).request("PUT", "/backups", b"");
-        response.expect("a response").expect(200, "");
-        Some(Self {
+        Self {
             _process: process,
             address,
             credentials,
-        })
+        }
+    }
+
+    pub(super) fn settings(&self) -> S3Settings {
+        S3Settings {
+            endpoint: Some(self.endpoint()),
+            allow_http: true,
+            credentials_file: Some(self.credentials.clone()),
+            ..S3Settings::default()
+        }
     }
 
     fn endpoint(&self) -> String {
         format!("http://{}", self.address)
     }
 
-    /// Starts a node that backs up to `s3://backups/daily`, and waits for its first backup.
-    fn start_node(&self, endpoint: &str, data_dir: &Path) -> ServeProcess {
+    /// Starts a node that backs up to `s3://backups/daily`.
+    pub(super) fn spawn_node(&self, data_dir: &Path) -> ServeProcess {
         let mut command = curfew();
         command
             .env("CURFEW__BACKUP__DIRECTORY", "s3://backups/daily")
-            .env("CURFEW__BACKUP__S3_ENDPOINT", endpoint)
+            .env("CURFEW__BACKUP__S3_ENDPOINT", self.endpoint())
             .env("CURFEW__BACKUP__S3_ALLOW_HTTP", "true")
             .env("CURFEW__BACKUP__S3_CREDENTIALS_FILE", &self.credentials)
             .env("NO_PROXY", "*");
-        let node = ServeProcess::spawn(&mut command, data_dir);
+        ServeProcess::spawn(&mut command, data_dir)
+    }
+
+    /// Starts a node and waits for its first backup.
+    pub(super) fn start_node(&self, data_dir: &Path) -> ServeProcess {
+        let node = self.spawn_node(data_dir);
         node.wait_for_stderr("a backup was made by=\"schedule\"");
         node
     }
 
+    /// Waits until a restore would keep this many sessions.
+    pub(super) fn wait_until_archived(&self, node: &ServeProcess, sessions: u64) {
+        let check = [
+            "backup",
+            "check",
+            "s3://backups/daily/",
+            "--json",
+            "--data-dir",
+            path_str(&node.data_dir),
+        ];
+        wait_until("the writes are archived", || {
+            self.curfew(&check, true)
+                .contains(&format!("\"sessions_that_stay\":{sessions}"))
+        });
+    }
+
     /// Runs a command against this server and returns its output.
     #[track_caller]
-    fn curfew(&self, args: &[&str], succeeds: bool) -> String {
+    pub(super) fn curfew(&self, args: &[&str], succeeds: bool) -> String {
         let mut command = curfew();
         command
             .env("AWS_ENDPOINT_URL", self.endpoint())
@@ -86,14 +146,23 @@ impl S3Server {
 
 #[test]
 fn backs_up_to_and_restores_from_s3() {
+    check_backup_and_restore(S3Server::start_moto);
+}
+
+#[test]
+fn backs_up_to_and_restores_from_minio() {
+    check_backup_and_restore(S3Server::start_minio);
+}
+
+fn check_backup_and_restore(start_server: fn(&TestDir) -> Option<S3Server>) {
     let dir = TestDir::new();
-    let Some(s3) = S3Server::start(&dir) else {
+    let Some(s3) = start_server(&dir) else {
         return;
     };
     let old_dir = dir.path("old");
     let new_dir = dir.path("new");
     let backup = "s3://backups/curfew/state.backup";
-    let node = s3.start_node(&s3.endpoint(), &old_dir);
+    let node = s3.start_node(&old_dir);
     let admin = format!("http://{}", node.admin);
     let root_key = old_dir.join("root.key");
     let backup_args = [
@@ -118,20 +187,7 @@ fn backs_up_to_and_restores_from_s3() {
             .status,
         200
     );
-    wait_until("the bucket has the logout", || {
-        let output = s3.curfew(
-            &[
-                "backup",
-                "check",
-                "s3://backups/daily/",
-                "--data-dir",
-                path_str(&old_dir),
-                "--json",
-            ],
-            true,
-        );
-        output.contains("\"sessions_that_stay\":1")
-    });
+    s3.wait_until_archived(&node, 1);
     assert!(node.terminate().success());
     let with_sessions = dir.path("with-sessions");
     let secret = old_dir.join("cluster.secret");
@@ -178,12 +234,7 @@ fn backs_up_to_and_restores_from_s3() {
     );
     s3.curfew(&["restore", backup, "--data-dir", path_str(&new_dir)], true);
     serve(&new_dir);
-    let settings = S3Settings {
-        endpoint: Some(s3.endpoint()),
-        allow_http: true,
-        credentials_file: Some(s3.credentials.clone()),
-        ..S3Settings::default()
-    };
+    let settings = s3.settings();
     let daily: S3Address = "s3://backups/daily".parse().expect("an address");
     let objects = Bucket::open(&daily, &settings)
         .and_then(|bucket| bucket.list(&daily))
@@ -194,73 +245,22 @@ fn backs_up_to_and_restores_from_s3() {
     );
 }
 
-/// Forwards requests to `target`. When `stall_put` is set, the next PUT gets no response.
-fn unreliable_proxy(target: SocketAddr, stall_put: Arc<AtomicBool>) -> SocketAddr {
-    let listener = TcpListener::bind("127.0.0.1:0").expect("a free port");
-    let address = listener.local_addr().expect("an address");
-    let forward =
-        move |mut client: TcpStream, stall_put: Arc<AtomicBool>| -> std::io::Result<u64> {
-            // The server closes the connection after each response.
-            let mut method = [0; 3];
-            client.read_exact(&mut method)?;
-            if &method == b"PUT" && stall_put.swap(false, Ordering::SeqCst) {
-                return std::io::copy(&mut client, &mut std::io::sink());
-            }
-            let server = TcpStream::connect(target)?;
-            std::thread::scope(|scope| {
-                scope.spawn(|| std::io::copy(&mut method.chain(&client), &mut &server));
-                let result = std::io::copy(&mut &server, &mut &client);
-                client.shutdown(Shutdown::Both).and(result)
-            })
-        };
-    std::thread::spawn(move || {
-        for client in listener.incoming().flatten() {
-            let stall_put = stall_put.clone();
-            std::thread::spawn(move || forward(client, stall_put));
-        }
-    });
-    address
-}
-
-/// The retry must not depend on the five-minute idle timeout, which exceeds the test's deadline.
-#[test]
-fn stalled_put_is_retried() {
-    let dir = TestDir::new();
-    let Some(s3) = S3Server::start(&dir) else {
-        return;
-    };
-    let stall_put = Arc::new(AtomicBool::new(false));
-    let data_dir = dir.path("node");
-    let proxy = unreliable_proxy(s3.address, stall_put.clone());
-    let node = s3.start_node(&format!("http://{proxy}"), &data_dir);
-    stall_put.store(true, Ordering::SeqCst);
-    wait_until("a PUT hangs", || !stall_put.load(Ordering::SeqCst));
-    ApiClient::root(&node).create_session("ada");
-    wait_until("the login is archived", || {
-        let check = [
-            "backup",
-            "check",
-            "s3://backups/daily",
-            "--json",
-            "--data-dir",
-            path_str(&data_dir),
-        ];
-        s3.curfew(&check, true).contains("\"sessions_that_stay\":1")
-    });
-}
-
 #[test]
 fn object_is_visible_only_after_upload_finishes() {
+    check_multipart_upload(S3Server::start_moto);
+}
+
+#[test]
+fn object_is_visible_only_after_upload_finishes_on_minio() {
+    check_multipart_upload(S3Server::start_minio);
+}
+
+fn check_multipart_upload(start_server: fn(&TestDir) -> Option<S3Server>) {
     let dir = TestDir::new();
-    let Some(s3) = S3Server::start(&dir) else {
+    let Some(s3) = start_server(&dir) else {
         return;
     };
-    let settings = S3Settings {
-        endpoint: Some(s3.endpoint()),
-        allow_http: true,
-        credentials_file: Some(s3.credentials.clone()),
-        ..S3Settings::default()
-    };
+    let settings = s3.settings();
     let address = S3Address::parse_object(Path::new("s3://backups/large")).expect("an address");
     let bucket = Bucket::open(&address, &settings).expect("the settings are complete");
     let content: Vec<u8> = (0..LARGE_OBJECT_BYTES)

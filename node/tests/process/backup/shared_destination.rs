@@ -1,20 +1,12 @@
 //! Tests backup destinations shared by several clusters: selection, fencing, drills, and cleanup.
 
 use super::destination::{
-    Destination, cluster_id, create_api_key, files_with_extension, parse_first_line, revoke,
+    Destination, assert_fenced, cluster_id, create_api_key, files_with_extension, parse_first_line,
+    revoke,
 };
-use crate::node::{ApiClient, LocalNode, path_str};
+use crate::node::{ApiClient, LocalNode, curfew, path_str};
 use std::fs;
-use test_support::wait_until;
-
-/// Starts a node without a Redis listener, so that it can run alongside another cluster.
-fn spawn_node(destination: &Destination, name: &str) -> LocalNode {
-    LocalNode::spawn(
-        &destination.dir,
-        name,
-        &[("CURFEW__BACKUP__DIRECTORY", path_str(&destination.backups))],
-    )
-}
+use test_support::{Process, wait_until};
 
 fn wait_for_other_cluster(node: &LocalNode, old_label: &str) {
     wait_until("the node listens", || {
@@ -31,7 +23,7 @@ fn wait_for_other_cluster(node: &LocalNode, old_label: &str) {
 
 #[test]
 fn restore_requires_cluster_id_when_backups_overlap() {
-    let destination = curfew_server::boot::open_destination();
+    let destination = Destination::new();
     let old = destination.start_node("old", "7");
     let old_id = cluster_id(&old);
     old.root().create_session("ada");
@@ -47,7 +39,7 @@ fn restore_requires_cluster_id_when_backups_overlap() {
     assert_eq!(new.finding("backup_of_other_cluster"), None);
 
     // The old cluster is started by mistake, and each cluster notices the other.
-    let old = spawn_node(&destination, "old");
+    let old = destination.spawn_node("old");
     wait_for_other_cluster(&old, "this");
     wait_for_other_cluster(&new, "other");
     wait_until("the verdict identifies the old cluster", || {
@@ -80,7 +72,7 @@ fn restore_requires_cluster_id_when_backups_overlap() {
 
 #[test]
 fn empty_cluster_is_reported_and_not_restored_by_default() {
-    let destination = curfew_server::boot::open_destination();
+    let destination = Destination::new();
     let old = destination.start_node("old", "7");
     let old_id = cluster_id(&old);
     old.root().create_session("ada");
@@ -134,7 +126,7 @@ fn empty_cluster_is_reported_and_not_restored_by_default() {
 
 #[test]
 fn only_authentic_marker_fences_replaced_cluster() {
-    let destination = curfew_server::boot::open_destination();
+    let destination = Destination::new();
     let old = destination.start_node("old", "7");
     let old_id = cluster_id(&old);
     let [token, _] = old.root().create_session("ada");
@@ -153,44 +145,33 @@ fn only_authentic_marker_fences_replaced_cluster() {
             .contains("was already replaced")
     );
 
-    let assert_fenced = |node: LocalNode| {
+    let assert_replaced = |node: LocalNode| {
         wait_for_other_cluster(&node, "this");
-        let body = serde_json::json!({"session_token": token}).to_string();
-        let key = format!("Bearer {}", node.node.root_key());
-        let headers = [
-            ("Authorization", &key[..]),
-            ("Content-Type", "application/json"),
-        ];
-        let response = test_support::http::send_once(
-            node.node.api,
-            "POST",
-            "/v1/sessions/authenticate",
-            &headers,
-            body.as_bytes(),
-        );
-        assert_eq!(response.status, 503);
-        let report = node.run(&["doctor"], 1);
-        assert!(
-            report.contains("other_cluster_runs") && report.contains(&old_id),
-            "{report}"
-        );
+        let report = assert_fenced(&node, &token, "other_cluster_runs");
+        assert!(report.contains(&old_id), "{report}");
     };
-    assert_fenced(spawn_node(&destination, "old"));
+    assert_replaced(destination.spawn_node("old"));
 
-    // A forged marker is reported and ignored.
+    // The saved fence outlasts the marker. Once it is lifted, a forged marker is reported and ignored.
     let authentic = fs::read(&marker).unwrap();
     fs::copy(marker.with_file_name("head"), &marker).unwrap();
+    assert_replaced(destination.spawn_node("old"));
+    fs::rename(
+        destination.dir.path("old/fenced"),
+        destination.dir.path("fenced"),
+    )
+    .unwrap();
     let old = destination.start_node("old", "7");
     old.node
         .wait_for_stderr("the fence marker cannot be checked");
     assert_eq!(old.root().accepts(&token), [true; 3]);
     fs::write(&marker, authentic).unwrap();
-    assert_fenced(old);
+    assert_replaced(old);
 }
 
 #[test]
 fn restore_drill_does_not_affect_production() {
-    let destination = curfew_server::boot::open_destination();
+    let destination = Destination::new();
     let old = destination.start_node("old", "7");
     let [token, _] = old.root().create_session("ada");
     destination.wait_until_archived(&old, 1);
@@ -201,7 +182,7 @@ fn restore_drill_does_not_affect_production() {
             .contains("the drill succeeded")
     );
 
-    let drill = spawn_node(&destination, "drill");
+    let drill = destination.spawn_node("drill");
     drill.node.wait_for_stdout("is ready");
     drill
         .node
@@ -221,11 +202,14 @@ fn restore_drill_does_not_affect_production() {
     );
     destination.wait_until_archived(&old, 1);
     assert_eq!(old.root().accepts(&token), [true; 3]);
+    drop(old);
+    let old = destination.start_node("old", "7");
+    assert_eq!(old.root().accepts(&token), [true; 3]);
 }
 
 #[test]
 fn restore_applies_revocations_from_both_clusters() {
-    let destination = curfew_server::boot::open_destination();
+    let destination = Destination::new();
     let old = destination.start_node("old", "7");
     let sessions = ["ada", "bob", "cai"].map(|user| old.root().create_session(user));
     create_api_key(&old, "changed");
@@ -265,4 +249,36 @@ fn restore_applies_revocations_from_both_clusters() {
             .map(|credentials| node.root().accepts(&credentials[0]));
         assert_eq!(accepted, [[false; 3], [false; 3], [true; 3]], "{name}");
     }
+}
+
+#[test]
+fn replace_notices_a_new_segment_without_a_new_head() {
+    let destination = Destination::new();
+    let old = destination.start_node("old", "7");
+    let archive = destination.archive_dir(&cluster_id(&old));
+    let head = fs::read(archive.join("head")).unwrap();
+    old.root().create_session("ada");
+    destination.wait_until_archived(&old, 1);
+    drop(old);
+    fs::write(archive.join("head"), head).unwrap();
+    let segment = files_with_extension(&archive, "segment").pop().unwrap();
+    let in_flight = destination.dir.path("in-flight");
+    fs::rename(&segment, &in_flight).unwrap();
+
+    let data_dir = destination
+        .dir
+        .data_dir_with_secret("new", &destination.dir.path("old/cluster.secret"));
+    let restore = Process::spawn(curfew().args([
+        "restore",
+        path_str(&destination.backups),
+        "--yes",
+        "--replace",
+        "--data-dir",
+        path_str(&data_dir),
+    ]));
+    restore.wait_for_stderr("verified the archive");
+    fs::rename(&in_flight, &segment).unwrap();
+    assert!(!restore.wait().success());
+    restore.wait_for_stderr("is still writing");
+    assert!(!archive.join("replaced").exists());
 }
