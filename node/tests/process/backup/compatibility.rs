@@ -74,11 +74,19 @@ fn older_formats_restore_only_active_credentials() {
 #[test]
 fn older_archive_restores_to_a_point_in_time() {
     let (destination, _) = copy_sample("level-23-backups");
-    for (name, time, sessions) in [
-        ("before-logins", "2026-12-31T03:50:35Z", 0),
-        ("after-logouts", "2026-12-31T03:50:41Z", 3),
+    for (name, time, sessions, discarded) in [
+        ("before-logins", "2026-12-31T03:50:35Z", 0, 0),
+        ("between-logouts", "2026-12-31T03:50:41Z", 3, 1),
     ] {
-        let output = destination.restore(name, &["--yes", "--until", time], true);
+        let output = destination.restore(
+            name,
+            &["--yes", "--accept-resurrection", "--until", time],
+            true,
+        );
+        assert!(
+            output.contains(&format!("discarded: {discarded} ")),
+            "{output}"
+        );
         assert!(
             output.contains(&format!("stay active: {sessions}\n")),
             "{output}"
