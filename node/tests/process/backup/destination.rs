@@ -232,7 +232,7 @@ pub(super) fn assert_fenced(node: &LocalNode, token: &str, reason: &str) -> Stri
         ("Authorization", &key[..]),
         ("Content-Type", "application/json"),
     ];
-    wait_until("the node has saved the fence", || {
+    wait_until("the node has started and saved the fence", || {
         let is_saved = node.node.data_dir.join("fenced").exists();
         let response = test_support::http::send_once(
             node.node.api,
@@ -242,7 +242,7 @@ pub(super) fn assert_fenced(node: &LocalNode, token: &str, reason: &str) -> Stri
             body.as_bytes(),
         );
         assert_eq!(response.status, 503, "{response:?}");
-        is_saved
+        is_saved && !response.text.contains("this node is starting")
     });
     let report = node.run(&["doctor"], 1);
     let unwrapped = report.split_whitespace().collect::<Vec<_>>().join(" ");
