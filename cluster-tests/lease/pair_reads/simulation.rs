@@ -293,7 +293,8 @@ impl<'a> PairSimulation<'a> {
         required_index: usize,
     ) {
         let node = &self.machines[id].node;
-        if let Some(index) = vote.and_then(|vote| self.pair_read_index(id, follower, vote)) {
+        if let Some(index) = vote.and_then(|vote| self.read_index_with_follower(id, follower, vote))
+        {
             let is_newer_leader =
                 |other: &Machine| other.node.is_leader() && other.node.vote.term > node.vote.term;
             let is_changing = node.membership().is_joint() || !node.is_membership_committed();
@@ -320,7 +321,12 @@ impl<'a> PairSimulation<'a> {
     }
 
     /// Calls the production code, falsifying the input for each omitted check.
-    fn pair_read_index(&self, id: usize, follower: usize, vote: PairVote) -> Option<LogIndex> {
+    fn read_index_with_follower(
+        &self,
+        id: usize,
+        follower: usize,
+        vote: PairVote,
+    ) -> Option<LogIndex> {
         let Machine { node, metrics, .. } = &self.machines[id];
         let node = if self.omits(SafetyCheck::StateIsFresh) {
             metrics

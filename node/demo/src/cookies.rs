@@ -5,7 +5,7 @@
 
 use actix_web::http::header::{COOKIE, HeaderName, SET_COOKIE};
 use actix_web::{HttpRequest, HttpResponseBuilder};
-use curfew_http::types::SessionAnswer;
+use curfew_http::types::SessionResponse;
 
 pub(super) const SESSION_COOKIE: &str = "session";
 pub(super) const JWT_COOKIE: &str = "jwt";
@@ -18,12 +18,12 @@ fn cookie(name: &str, value: &str, path: &str, seconds: u32) -> (HeaderName, Str
     )
 }
 
-pub(super) fn session_cookie(response: &SessionAnswer<'_>) -> (HeaderName, String) {
+pub(super) fn session_cookie(response: &SessionResponse<'_>) -> (HeaderName, String) {
     let token = response.session_token.as_deref().unwrap_or_default();
     cookie(SESSION_COOKIE, token, "/session", 2_592_000)
 }
 
-pub(super) fn jwt_cookie(response: &SessionAnswer<'_>) -> (HeaderName, String) {
+pub(super) fn jwt_cookie(response: &SessionResponse<'_>) -> (HeaderName, String) {
     let jwt = response.session_jwt.as_deref().unwrap_or_default();
     cookie(JWT_COOKIE, jwt, "/", 300)
 }

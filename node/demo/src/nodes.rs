@@ -3,7 +3,7 @@
 
 use super::DemoError;
 use curfew_crypto::secret::hex;
-use curfew_http::types::{ApiKeyShown, NewKeyRequest, ProblemDocument, Readiness};
+use curfew_http::types::{ApiKeySecretResponse, NewKeyRequest, ProblemDocument, Readiness};
 use curfew_platform::clock::wait;
 use curfew_platform::faults;
 use curfew_platform::random;
@@ -296,7 +296,7 @@ impl DemoNodes {
             wait::sleep(CREATE_KEY_RETRY_DELAY).await;
         };
         let text = response.bytes().await.map_err(to_error)?;
-        let created_key = serde_json::from_slice::<ApiKeyShown>(&text).ok();
+        let created_key = serde_json::from_slice::<ApiKeySecretResponse>(&text).ok();
         created_key
             .and_then(|created_key| created_key.key)
             .ok_or_else(|| {

@@ -7,7 +7,7 @@ use super::network::Cables;
 use super::nodes::{DemoNodes, NODE_COUNT};
 use super::plain_jwt::{PlainJwtService, PlainJwtVerdict};
 use super::shop::{Shop, us_to_ms};
-use curfew_http::types::WaitedFor;
+use curfew_http::types::LeaseWaitView;
 use curfew_platform::clock::{BootTime, Clock, wait};
 use curfew_verifier::Verifier;
 use futures::future::{join, join_all};
@@ -79,7 +79,10 @@ struct DemoLogout {
 #[serde(tag = "state", rename_all = "snake_case")]
 enum DemoConfirmation {
     Waiting,
-    Confirmed { ms: f64, waited_for: Vec<WaitedFor> },
+    Confirmed {
+        ms: f64,
+        waited_for: Vec<LeaseWaitView>,
+    },
     Failed,
 }
 

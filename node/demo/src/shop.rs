@@ -6,8 +6,8 @@ use actix_web::http::header::USER_AGENT;
 use actix_web::{HttpRequest, HttpResponse, web};
 use bytes::Bytes;
 use curfew_http::types::{
-    AuthenticateRequest, ConfirmLevel, ProblemDocument, RevokeRequest, SessionsEnded, StartRequest,
-    WaitedFor,
+    AuthenticateRequest, ConfirmLevel, LeaseWaitView, ProblemDocument, RevokeRequest,
+    RevokeResponse, StartRequest,
 };
 use curfew_platform::clock::{BootTime, Clock};
 use curfew_verifier::middleware::actix::Verify;
@@ -211,7 +211,7 @@ pub(super) struct LogoutResponse {
     ms: f64,
     nodes: u64,
     verifiers: u64,
-    pub(super) waited_for: Vec<WaitedFor>,
+    pub(super) waited_for: Vec<LeaseWaitView>,
 }
 
 /// Logs out on all devices. Responds once no node or verifier accepts any of the user's sessions.
@@ -224,7 +224,7 @@ async fn log_out_everywhere(shop: web::Data<Shop>, verified: Verified) -> HttpRe
         ..RevokeRequest::default()
     };
     let response = shop.post("/v1/sessions/revoke", &body).await;
-    match response.and_then(|response| response.parse::<SessionsEnded>()?.confirmed) {
+    match response.and_then(|response| response.parse::<RevokeResponse>()?.confirmed) {
         Some(confirmed) => clear_cookies(HttpResponse::Ok()).json(LogoutResponse {
             ms: us_to_ms(shop.logout_timer.elapsed_us()),
             nodes: confirmed.nodes.total,

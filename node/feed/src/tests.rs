@@ -6,8 +6,8 @@ mod leases;
 
 use super::*;
 use curfew_model::command::{
-    Command, CreateApiKey, DeleteExpired, Event, Init, Outcome, Request, Revoke, RevokeApiKey,
-    RotateApiKey, Selector, Start,
+    Command, CreateApiKey, DeleteExpired, Event, Init, Outcome, Patch, Request, Revoke,
+    RevokeApiKey, RotateApiKey, Selector, Start,
 };
 use curfew_model::domain::{
     ApiKeyId, ClusterId, CommandId, Keyring, LogIndex, Policy, Position, SecretHash, SessionId,
@@ -450,6 +450,43 @@ fn long_backlog_is_sent_before_next_heartbeat() {
         frames.last().map(|last| (last.event.as_str(), last.id)),
         Some(("heartbeat", indexes.last().copied()))
     );
+}
+
+#[test]
+fn backlog_advances_past_full_page_of_skipped_changes() {
+    let mut node = FeedNode::new();
+    let session_id = node.start_session();
+    let after = Some(Position {
+        cluster: CLUSTER,
+        index: node.hub.last_published(),
+    });
+    for expected_version in (1..).take(stream::PAGE_ENTRIES) {
+        node.apply_and_publish(Command::Patch(Patch {
+            session_id,
+            expected_version,
+            attributes: None,
+            claims: Some(format!(r#"{{"revision":{expected_version}}}"#)),
+            add_factor: None,
+            token: None,
+            revoke_old_jwts: true,
+        }));
+    }
+    let index = node.revoke_new_session();
+    assert_eq!(
+        revocation_indexes(&node.subscribe_at(after).drain()).len(),
+        stream::PAGE_ENTRIES + 1,
+        "the changes must fill the first page"
+    );
+
+    let subscription = Subscription {
+        supports_changes: false,
+        ..new_subscription(after)
+    };
+    let mut reader = FrameReader::new(node.hub.subscribe(subscription).unwrap());
+    node.send_heartbeat();
+    let frames = reader.drain();
+    assert_eq!(event_names(&frames), ["hello", "revocation", "heartbeat"]);
+    assert_eq!(revocation_indexes(&frames), [index]);
 }
 
 #[test]

@@ -190,7 +190,7 @@ impl ClusterChecker<'_> {
             // separately.
             None if self.status.members.iter().any(has_unconfirmed_clock) => [None, None],
             // It also omits a leader whose state is disputed.
-            None if self.status.members.iter().any(is_disputed) => [None, None],
+            None if self.status.members.iter().any(fails_data_check) => [None, None],
             None => [Some(self.no_leader_finding()), None],
             Some(tolerance) => [self.check_down_nodes(tolerance), self.check_lagging_nodes()],
         }
@@ -598,7 +598,7 @@ fn condition_failure<'a>(member: &'a MemberStatus, condition: &str) -> Option<&'
     member.health.as_ref()?.failing.get(condition)
 }
 
-fn is_disputed(member: &MemberStatus) -> bool {
+fn fails_data_check(member: &MemberStatus) -> bool {
     condition_failure(member, "data").is_some()
 }
 

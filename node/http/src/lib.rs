@@ -12,11 +12,11 @@ mod listeners;
 mod request;
 mod router;
 mod routes;
-#[cfg(test)]
-#[path = "../../service/src/sample.rs"]
-mod sample;
 mod server;
 mod startup;
+#[cfg(test)]
+#[path = "../../service/src/test_fixtures.rs"]
+mod test_fixtures;
 pub mod types;
 
 pub use error_response::{CURFEW_ERROR, problem_response};

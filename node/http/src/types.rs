@@ -5,61 +5,66 @@
 //! or have `#[serde(default)]`, plus `#[schemars(!default)]` if the node always sends it. Earlier
 //! releases reject unknown request fields, so a new request field must be an `Option` too.
 
-pub use crate::request::confirm::{ConfirmLevel, Confirmation, Unbounded, WaitedFor};
+pub use crate::request::confirm::{
+    ConfirmLevel, Confirmation, LeaseWaitView, UnboundedVerifiersView,
+};
 pub use crate::request::consistency::Consistency;
 pub use crate::request::position::WritePosition;
 pub use crate::routes::admin::api_keys::{
-    ApiKeyShape, ApiKeyShown, KeyPage, NewKeyRequest, RotateKeyRequest,
+    ApiKeySecretResponse, ApiKeyView, KeyPage, NewKeyRequest, RotateKeyRequest,
 };
 pub use crate::routes::admin::applications::{
-    ApplicationList, ApplicationRequest, ApplicationShape, ApplicationShown,
+    ApplicationList, ApplicationRequest, ApplicationResponse, ApplicationView,
 };
-pub use crate::routes::admin::audit::{AuditLink, AuditPage, AuditShape, ChainEnd};
+pub use crate::routes::admin::audit::{AuditEntryView, AuditLink, AuditPage, ChainEnd};
 pub use crate::routes::admin::backup::{BackupRequest, StoredRequest};
 pub use crate::routes::admin::cluster::{
-    ClusterShape, MemberShape, MembershipChanged, NewMemberRequest, ReplaceRequest, TransferRequest,
+    ClusterView, MemberView, MembershipChangeResponse, NewMemberRequest, ReplaceRequest,
+    TransferRequest,
 };
 pub use crate::routes::admin::connection::{
-    CA_FILE, ConnectionShape, KEY_PLACEHOLDER, VariableShape,
+    CA_FILE, ConnectionView, KEY_PLACEHOLDER, VariableView,
 };
 pub use crate::routes::admin::delivery_status::DeliveryStatus;
 pub use crate::routes::admin::fields::{
-    FieldsRequest, FieldsShape, KeysShape, MovesShape, PlainKeysShape,
+    FieldsRequest, FieldsView, KeyMovesView, KeysView, NonSessionKeysView,
 };
 pub use crate::routes::admin::import::{
-    ImportAnswer, ImportRequest, ImportResult, ImportedPage, SessionToImport,
+    ImportRequest, ImportResponse, ImportResult, ImportedPage, SessionToImport,
 };
-pub use crate::routes::admin::invitations::{InvitationCreated, InvitationList, InviteRequest};
+pub use crate::routes::admin::invitations::{InvitationList, InviteRequest, InviteResponse};
 pub use crate::routes::admin::keys::ca::CaList;
-pub use crate::routes::admin::keys::compromise_recovery::{ReplaceSecretRequest, SecretReplaced};
-pub use crate::routes::admin::keys::keyring::{
-    KeyringChanged, KeyringShape, RotateRequest, WithdrawRequest,
+pub use crate::routes::admin::keys::compromise_recovery::{
+    ReplaceSecretRequest, ReplaceSecretResponse,
 };
-pub use crate::routes::admin::keys::rewrap::{Rewrapped, SecretHolder};
-pub use crate::routes::admin::policy::{PolicyAnswer, SettingList, SettingShape};
+pub use crate::routes::admin::keys::keyring::{
+    KeyringChangeResponse, KeyringView, RotateRequest, WithdrawRequest,
+};
+pub use crate::routes::admin::keys::rewrap::{RewrapResponse, SecretHolder};
+pub use crate::routes::admin::policy::{PolicyResponse, SettingList, SettingView};
 pub use crate::routes::admin::providers::{
-    ProviderAdded, ProviderList, ProviderRequest, ProviderShape,
+    AddProviderResponse, ProviderList, ProviderRequest, ProviderView,
 };
 pub use crate::routes::admin::webhook_messages::{
     NextMessages, SkipRequest, WebhookHeadersRequest,
 };
 pub use crate::routes::admin::webhooks::{
-    WebhookList, WebhookRequest, WebhookShape, WebhookShown, WebhookTested,
+    WebhookList, WebhookRequest, WebhookSecretResponse, WebhookTestResponse, WebhookView,
 };
-pub use crate::routes::checkup::{Checkup, KeyFacts, NodeListeners};
+pub use crate::routes::checkup::{ApiKeyDetails, Checkup, NodeListeners};
 pub use crate::routes::health::Readiness;
 pub use crate::routes::revocations::RevocationList;
 pub use crate::routes::sessions::authenticate::AuthenticateRequest;
 pub use crate::routes::sessions::device_info::describe_device;
-pub use crate::routes::sessions::explain::{ExplainRequest, Explained};
+pub use crate::routes::sessions::explain::{ExplainRequest, ExplainResponse};
 pub use crate::routes::sessions::lookup::SessionPage;
-pub use crate::routes::sessions::response::{RevokedShape, SessionAnswer};
+pub use crate::routes::sessions::response::{RevocationDetailsView, SessionResponse};
 pub use crate::routes::sessions::revoke::RevokeRequest;
-pub use crate::routes::sessions::revoke_response::SessionsEnded;
+pub use crate::routes::sessions::revoke_response::RevokeResponse;
 pub use crate::routes::sessions::store_report::StoreReport;
 pub use crate::routes::sessions::validation::StartRequest;
 pub use curfew_consensus::feed::{FreshnessFields, RevocationData, RevocationView};
 pub use curfew_findings::check::{Check, Finding, Level};
 pub use curfew_findings::formatting::shell_quote;
 pub use curfew_service::error::document::ProblemDocument;
-pub use curfew_service::json::{DateTime, Nothing};
+pub use curfew_service::json::{DateTime, EmptyRequest};

@@ -363,7 +363,7 @@ fn format_challenge_params(step_up: &StepUp) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::sample::session;
+    use crate::test_fixtures::session;
     use curfew_model::domain::{
         EndCause, EvictionDetails, ExpiryDetails, RefreshByExpiredJwt, RevocationDetails,
         SessionDeadline, SessionEnd, SessionId, SessionStatus,

@@ -34,11 +34,11 @@ pub mod provider;
 pub mod provider_keys;
 pub mod rejections;
 pub mod rewrap;
-#[cfg(test)]
-mod sample;
 pub mod scope;
 pub mod service;
 pub mod sessions;
 pub mod stored;
+#[cfg(test)]
+mod test_fixtures;
 pub mod webhooks;
 pub mod write;

@@ -4,7 +4,7 @@ use super::Console;
 use super::args::PassphraseArgs;
 use super::error::CliError;
 use super::terminal::progress_bar::ProgressMeter;
-use super::terminal::render::{self, clean};
+use super::terminal::render::{self, escape_text};
 use curfew_backup::archive::GapPolicy;
 use curfew_backup::bucket::{ProgressReporter, S3Settings};
 use curfew_backup::destination::{
@@ -151,7 +151,7 @@ impl<'a> BackupSource<'a> {
             if matches!(header.key_source, BackupKeySource::Passphrase { .. })
                 && passphrase.passphrase_file.is_none()
             {
-                console.eprint(&clean(&format!(
+                console.eprint(&escape_text(&format!(
                     "{name} was skipped because it needs --passphrase-file"
                 )));
                 continue;
@@ -262,7 +262,7 @@ pub(super) fn backup_files(config: &Config) -> BackupFiles {
 
 pub(super) fn print_warnings(console: &mut Console<'_>, warnings: &[String]) {
     for warning in warnings {
-        let lines: Vec<_> = warning.lines().map(clean).collect();
+        let lines: Vec<_> = warning.lines().map(escape_text).collect();
         console.eprint(&format!("warning: {}", lines.join("\n")));
     }
 }

@@ -38,7 +38,7 @@ fn not_ready_message(readiness: Readiness) -> String {
         .map(|condition| format!("  {}", condition.detail));
     let lines = std::iter::once(summary).chain(reasons);
     lines
-        .map(|line| super::terminal::render::clean(&line))
+        .map(|line| super::terminal::render::escape_text(&line))
         .collect::<Vec<_>>()
         .join("\n")
 }

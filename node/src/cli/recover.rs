@@ -242,7 +242,7 @@ fn describe_dropped_entries(dropped: &DroppedEntries, last: LogIndex) -> String 
         "dropped entries: {first} to {last}\ndropped revocations: {count}"
     )];
     for (index, text) in &dropped.revocations {
-        lines.push(format!("  entry {index}: {}", render::clean(text)));
+        lines.push(format!("  entry {index}: {}", render::escape_text(text)));
     }
     lines.join("\n")
 }

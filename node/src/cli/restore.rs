@@ -7,7 +7,7 @@ use super::backup_source::{BackupSource, backup_files, open_for_cluster, print_w
 use super::error::CliError;
 use super::files;
 use super::terminal::prompt;
-use super::terminal::render::clean;
+use super::terminal::render::escape_text;
 use curfew_backup::archive::GapPolicy;
 use curfew_backup::destination::BackupFiles;
 use curfew_backup::restore::{DiscardedRevocations, RestorePoint};
@@ -256,7 +256,7 @@ fn load_latest(
     }
     let newest = source.open_newest(console, cluster, &args.passphrase)?;
     let (backup, file) = newest.ok_or_else(|| source.no_backup_error(cluster))?;
-    console.eprint(&clean(&format!(
+    console.eprint(&escape_text(&format!(
         "the newest intact backup of cluster {} is {}, created at {}",
         cluster.id,
         file.display(),

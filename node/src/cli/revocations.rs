@@ -7,7 +7,7 @@ use super::args::{ExportArgs, RevocationsArgs, RevocationsCommand, TargetArgs};
 use super::client::http::{NodeClient, ResponseBody, read_json, response_error, root_cause};
 use super::client::target::ListenerUrl;
 use super::error::CliError;
-use super::terminal::render::{clean, format_value};
+use super::terminal::render::{escape_text, format_value};
 use curfew_backup::destination::BackupFiles;
 use curfew_backup::format::{ExportError, ExportFile, ExportPart};
 use curfew_http::types::{FreshnessFields, RevocationData, RevocationView};
@@ -156,7 +156,7 @@ impl RevocationPrinter {
         }
         let description = resume_position.map_or_else(
             || "new revocations".to_owned(),
-            |position| format!("revocations after {}", clean(&position)),
+            |position| format!("revocations after {}", escape_text(&position)),
         );
         self.print_notice(
             console,
@@ -263,7 +263,7 @@ impl RevocationPrinter {
 /// are shown as raw JSON.
 fn format_revocation(position: &str, raw: &Value) -> String {
     let Ok(revocation) = RevocationView::deserialize(raw) else {
-        return clean(&format!("- {position} {raw}"));
+        return escape_text(&format!("- {position} {raw}"));
     };
     let user = format_value(&revocation.user_id);
     let before = format_value(&revocation.rev_below);
@@ -282,7 +282,7 @@ fn format_revocation(position: &str, raw: &Value) -> String {
     };
     let reason = revocation.reason.map(|reason| format!(": {reason}"));
     let reason = reason.unwrap_or_default();
-    clean(&format!("{} {position} {scope}{reason}", revocation.at.0))
+    escape_text(&format!("{} {position} {scope}{reason}", revocation.at.0))
 }
 
 /// If the cluster is lost, the export misses any revocations since the last poll.

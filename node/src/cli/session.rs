@@ -11,8 +11,9 @@ use super::error::CliError;
 use super::terminal::render::{self, format_value};
 use super::terminal::{confirmation, prompt};
 use curfew_http::types::{
-    AuthenticateRequest, Consistency, DateTime, ExplainRequest, Explained, RevokeRequest,
-    RevokedShape, SessionAnswer, SessionPage, SessionsEnded, StartRequest, describe_device,
+    AuthenticateRequest, Consistency, DateTime, ExplainRequest, ExplainResponse,
+    RevocationDetailsView, RevokeRequest, RevokeResponse, SessionPage, SessionResponse,
+    StartRequest, describe_device,
 };
 use curfew_model::domain::{ROOT_KEY_NAME, SessionId};
 use serde::de::IgnoredAny;
@@ -139,7 +140,10 @@ fn build_explain_request(
     })
 }
 
-fn show_explanation(console: &mut Console<'_>, response: &Explained<'_>) -> Result<(), CliError> {
+fn show_explanation(
+    console: &mut Console<'_>,
+    response: &ExplainResponse<'_>,
+) -> Result<(), CliError> {
     let clock_warning = "the wall clock of this node stepped and is ignored";
     console.print(&render::optional_fields([
         ("session", Some(format_value(&response.session_id))),
@@ -206,7 +210,7 @@ fn revoke(
 }
 
 /// Prints a session and, if the response has any, its credentials.
-fn show_session(console: &mut Console<'_>, response: &SessionAnswer<'_>) -> Result<(), CliError> {
+fn show_session(console: &mut Console<'_>, response: &SessionResponse<'_>) -> Result<(), CliError> {
     let session = &response.session;
     console.print(&render::optional_fields([
         ("session", Some(format_value(&session.session_id))),
@@ -242,11 +246,11 @@ fn show_session(console: &mut Console<'_>, response: &SessionAnswer<'_>) -> Resu
     Ok(())
 }
 
-fn describe_revocation(revoked: &RevokedShape<'_>) -> String {
+fn describe_revocation(revoked: &RevocationDetailsView<'_>) -> String {
     let reason = revoked.reason.as_ref().map(|reason| format!(": {reason}"));
     let by = &revoked.by;
     let index = revoked.index;
-    render::clean(&format!(
+    render::escape_text(&format!(
         "by {by}, index {index}{}",
         reason.unwrap_or_default()
     ))
@@ -292,7 +296,7 @@ fn show_list(
 
 fn show_revoked(
     console: &mut Console<'_>,
-    response: &SessionsEnded,
+    response: &RevokeResponse,
     args: &RevokeArgs,
 ) -> Result<(), CliError> {
     if response.revoked == 0 && args.selector.application.is_some() && args.selector.user.is_none()
@@ -336,20 +340,20 @@ fn show_revoked(
 }
 
 /// Returns whether any revoked session belongs to an application rather than the root API key.
-fn has_applications(response: &SessionsEnded) -> bool {
+fn has_applications(response: &RevokeResponse) -> bool {
     let mut names = response.applications.iter().flatten().map(|(name, _)| name);
     names.any(|name| name != ROOT_KEY_NAME)
 }
 
 /// Prints the number of revoked sessions in each application, and warns about applications in which
 /// Curfew can't identify users.
-fn show_applications(console: &mut Console<'_>, response: &SessionsEnded) -> Result<(), CliError> {
+fn show_applications(console: &mut Console<'_>, response: &RevokeResponse) -> Result<(), CliError> {
     let Some(applications) = &response.applications else {
         return Ok(());
     };
     if has_applications(response) {
         for (name, count) in applications {
-            console.print(&format!("  {count} in {}", render::clean(name)))?;
+            console.print(&format!("  {count} in {}", render::escape_text(name)))?;
         }
     }
     match response.revoked.saturating_sub(applications.values().sum()) {
@@ -360,7 +364,7 @@ fn show_applications(console: &mut Console<'_>, response: &SessionsEnded) -> Res
     warnings.try_for_each(|line| console.print(&line))
 }
 
-fn format_session_count(response: &SessionsEnded) -> String {
+fn format_session_count(response: &RevokeResponse) -> String {
     match response.revoked {
         1 => "1 session".to_owned(),
         count => format!("{count} sessions"),

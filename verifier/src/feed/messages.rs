@@ -34,7 +34,7 @@ pub(super) struct FreshnessFields {
 }
 
 impl FreshnessFields {
-    pub(super) fn boot(&self) -> &str {
+    pub(super) fn boot_id(&self) -> &str {
         &self.boot
     }
 

@@ -474,7 +474,7 @@ impl TrackerState {
         // A `hello` without an ID is followed by `resync`, so entries up to its index are still
         // missing.
         let index = if has_id { freshness_fields.index } else { 0 };
-        let boot = freshness_fields.boot().to_owned();
+        let boot = freshness_fields.boot_id().to_owned();
         self.stream = Some(OpenStream {
             subscriber: subscriber.into(),
             cluster,
@@ -694,7 +694,7 @@ impl TrackerState {
         let (Some(stream), Some(index)) = (&mut self.stream, pending_ack) else {
             return Err(FeedError::NotAsked);
         };
-        if stream.boot == freshness_fields.boot() {
+        if stream.boot == freshness_fields.boot_id() {
             stream.anchored_at = Some(sent_at);
         }
         stream.acked_index = stream.acked_index.max(index);
@@ -728,7 +728,7 @@ impl TrackerState {
             return None;
         }
         self.anchors
-            .note(sent_at, freshness_fields.boot(), freshness_fields.t_ms());
+            .note(sent_at, freshness_fields.boot_id(), freshness_fields.t_ms());
         Some(sent_at)
     }
 }

@@ -163,13 +163,13 @@ fn header_values(headers: &HeaderMap, name: HeaderName) -> impl Iterator<Item = 
 }
 
 impl From<&Answer> for HttpResponse {
-    fn from(answer: &Answer) -> Self {
-        let status = StatusCode::from_u16(answer.status()).expect("the status code is valid");
+    fn from(rejection: &Answer) -> Self {
+        let status = StatusCode::from_u16(rejection.status()).expect("the status code is valid");
         let mut response = Self::build(status);
-        for header in answer.headers() {
+        for header in rejection.headers() {
             response.insert_header(header);
         }
-        response.body(answer.body())
+        response.body(rejection.body())
     }
 }
 

@@ -153,11 +153,11 @@ fn header_values(headers: &HeaderMap, name: HeaderName) -> impl Iterator<Item = 
 }
 
 impl<R: From<String>> From<&Answer> for Response<R> {
-    fn from(answer: &Answer) -> Self {
-        let mut response = Self::new(R::from(answer.body()));
+    fn from(rejection: &Answer) -> Self {
+        let mut response = Self::new(R::from(rejection.body()));
         *response.status_mut() =
-            StatusCode::from_u16(answer.status()).expect("the status code is valid");
-        for (name, value) in answer.headers() {
+            StatusCode::from_u16(rejection.status()).expect("the status code is valid");
+        for (name, value) in rejection.headers() {
             response.headers_mut().insert(
                 name,
                 HeaderValue::try_from(value).expect("the header values are visible ASCII"),

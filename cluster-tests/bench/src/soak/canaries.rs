@@ -176,7 +176,7 @@ pub(super) fn check_on_nodes(cluster: &TestCluster, state: &SoakState, canaries:
 }
 
 /// Checks that every verifier eventually becomes fresh.
-pub(super) fn check_fresh(state: &SoakState, verifiers: &[Verifier]) {
+pub(super) fn check_verifiers_become_fresh(state: &SoakState, verifiers: &[Verifier]) {
     let all_fresh = retry(OPERATION_TIMEOUT, |_| {
         match verifiers
             .iter()

@@ -91,7 +91,7 @@ pub fn run(cluster: &TestCluster, options: &SoakOptions) -> SoakReport {
 
     state.log("the load has ended; checking sampled sessions, verifiers and digests");
     canaries::check_on_nodes(cluster, &state, &canaries);
-    canaries::check_fresh(&state, &verifiers);
+    canaries::check_verifiers_become_fresh(&state, &verifiers);
     report.witnesses = Some(canaries.len());
     report.equal_at_index = compare_digests(cluster)
         .map_err(|error| state.fail(error))

@@ -16,7 +16,7 @@
 //! 3. The old nodes are started by mistake with a fixed release. They stop serving, and both
 //!    clusters report it. They serve again only after restarting without the recovered node.
 //!
-//! A single node that cannot decode the entry recovers the same way. Recovery is refused on a
+//! A single node that cannot decode the entry recovers the same way. Recovery is rejected on a
 //! leader that lost its followers before the commit, because another leader may have replaced its
 //! entries. Killing the command loses no data, and disabled tasks write no entries.
 
@@ -433,7 +433,7 @@ fn interrupted_recovery_loses_no_data() {
     let (_, index) = scenario.wait_for_crash(node, 1);
 
     // These paths appear in order while the old store is moved aside. If the kill comes too late,
-    // the new cluster already exists and the next command is refused.
+    // the new cluster already exists and the next command is rejected.
     let old_store = cluster.data_dir(node).join("before-recovery");
     for step in [old_store.clone(), old_store.join("FORMAT")] {
         let mut child = scenario.start_recovery(node, index, "", &["--yes"]);

@@ -12,7 +12,7 @@ use curfew_connection::arrival_time::earliest_arrival;
 use curfew_connection::connections::wake_soon;
 use curfew_platform::clock::wait;
 use curfew_service::error::{Kind, Problem};
-use curfew_service::json::{self, JsonObject, Nothing};
+use curfew_service::json::{self, EmptyRequest, JsonObject};
 use futures::StreamExt as _;
 use serde::de::DeserializeOwned;
 use std::future::poll_fn;
@@ -85,8 +85,8 @@ impl Call {
     pub(crate) async fn require_empty_body(&mut self) -> Result<(), Problem> {
         self.optional_body()
             .await?
-            .deserialize::<Nothing>()
-            .map(|Nothing {}| ())
+            .deserialize::<EmptyRequest>()
+            .map(|EmptyRequest {}| ())
     }
 
     /// Reads the raw body.

@@ -188,10 +188,10 @@ pub struct Confirmation {
     pub elapsed_us: u64,
     /// Nodes and verifiers that did not acknowledge the revocation. The request waited for their
     /// leases to expire, so they no longer accept the revoked credentials.
-    pub waited_for: Vec<WaitedFor>,
+    pub waited_for: Vec<LeaseWaitView>,
     /// Verifiers that accept JWTs while stale and did not acknowledge the revocation. They may
     /// still accept the revoked credentials.
-    pub unbounded: Vec<Unbounded>,
+    pub unbounded: Vec<UnboundedVerifiersView>,
     /// The number of additional verifier groups that could not be counted and are omitted from
     /// `unbounded`.
     #[serde(default, skip_serializing_if = "is_zero")]
@@ -283,7 +283,8 @@ pub struct VerifierCounts {
 }
 
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize, JsonSchema)]
-pub struct WaitedFor {
+#[schemars(rename = "WaitedFor")]
+pub struct LeaseWaitView {
     pub node_id: NodeId,
     pub why: Cow<'static, str>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -295,7 +296,8 @@ pub struct WaitedFor {
 }
 
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize, JsonSchema)]
-pub struct Unbounded {
+#[schemars(rename = "Unbounded")]
+pub struct UnboundedVerifiersView {
     pub node_id: NodeId,
     pub why: Cow<'static, str>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -338,7 +340,7 @@ impl Confirmation {
             unbounded_more: untracked_verifiers.omitted,
         };
         if removed_nodes_unknown && !completed_early {
-            confirmation.waited_for.push(WaitedFor {
+            confirmation.waited_for.push(LeaseWaitView {
                 node_id: local_id,
                 why: "members_unknown".into(),
                 api_key: None,
@@ -371,7 +373,7 @@ impl Confirmation {
             None => self.nodes.acked += 1,
             Some(reason) => {
                 self.nodes.lease_expired += 1;
-                self.waited_for.push(WaitedFor {
+                self.waited_for.push(LeaseWaitView {
                     node_id,
                     why: reason.into(),
                     api_key: None,
@@ -383,13 +385,14 @@ impl Confirmation {
                     .as_ref()
                     .map(|report| report.unbounded)
                     .filter(|count| *count > 0);
-                self.unbounded.extend(unbounded_count.map(|_| Unbounded {
-                    node_id,
-                    why: reason.into(),
-                    api_key: None,
-                    verifiers: unbounded_count,
-                    accept_seconds: None,
-                }));
+                self.unbounded
+                    .extend(unbounded_count.map(|_| UnboundedVerifiersView {
+                        node_id,
+                        why: reason.into(),
+                        api_key: None,
+                        verifiers: unbounded_count,
+                        accept_seconds: None,
+                    }));
             }
         }
         if let Some(report) = verifiers {
@@ -421,7 +424,7 @@ impl Confirmation {
                     IncompleteReason::Evicted => "many_gone",
                 });
         self.waited_for
-            .extend(incomplete_reason.map(|reason| WaitedFor {
+            .extend(incomplete_reason.map(|reason| LeaseWaitView {
                 node_id,
                 why: reason.into(),
                 api_key: None,
@@ -448,7 +451,7 @@ impl Confirmation {
         };
         if accept_seconds.is_some() {
             if self.unbounded.len() < LISTED_GROUPS_MAX {
-                self.unbounded.push(Unbounded {
+                self.unbounded.push(UnboundedVerifiersView {
                     node_id,
                     why: reason.into(),
                     api_key: Some(key_name),
@@ -461,7 +464,7 @@ impl Confirmation {
         if self.waited_for.len() >= LISTED_GROUPS_MAX {
             return;
         }
-        self.waited_for.push(WaitedFor {
+        self.waited_for.push(LeaseWaitView {
             node_id,
             why: reason.into(),
             api_key: Some(key_name),
@@ -486,7 +489,7 @@ fn untracked_to_unbounded(
         key,
         reason,
     }: UntrackedGroup,
-) -> Unbounded {
+) -> UnboundedVerifiersView {
     let reason = match reason {
         UntrackedReason::NodeUnconfirmed(status) => unapplied_reason(status).unwrap_or("unknown"),
         UntrackedReason::Restarted => "restarted",
@@ -496,7 +499,7 @@ fn untracked_to_unbounded(
     let (api_key, accept_seconds) = key
         .map(|key| (key.key_name.clone(), key.accept_seconds))
         .unzip();
-    Unbounded {
+    UnboundedVerifiersView {
         node_id,
         why: reason.into(),
         api_key,

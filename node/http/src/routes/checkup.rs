@@ -37,7 +37,7 @@ pub struct Checkup {
     /// The addresses at which clients can reach the members.
     pub nodes: Vec<NodeListeners>,
     /// The API key of the request.
-    pub key: Option<KeyFacts>,
+    pub key: Option<ApiKeyDetails>,
 }
 
 /// The advertised addresses of a member.
@@ -59,7 +59,8 @@ pub struct NodeListeners {
 
 /// An API key, and the JWTs of its sessions.
 #[derive(Clone, Serialize, Deserialize, JsonSchema)]
-pub struct KeyFacts {
+#[schemars(rename = "KeyFacts")]
+pub struct ApiKeyDetails {
     /// Its name.
     pub name: String,
     /// Its scopes.
@@ -101,7 +102,7 @@ pub(crate) async fn get_findings(call: Call) -> HandlerResult {
     checkup
         .findings
         .extend(providers.filter_map(|record| logouts::last_logout_finding(record)));
-    checkup.key = Some(KeyFacts::new(&call.caller, &state));
+    checkup.key = Some(ApiKeyDetails::new(&call.caller, &state));
     Ok(HttpResponse::Ok().json(checkup))
 }
 
@@ -248,7 +249,7 @@ impl NodeListeners {
     }
 }
 
-impl KeyFacts {
+impl ApiKeyDetails {
     fn new(caller: &Caller, state: &State) -> Self {
         let missing_scopes = APPLICATION_SCOPES
             .into_iter()

@@ -8,37 +8,41 @@
 //! that lacks the required scope.
 
 use super::admin::activity::ActivityView;
-use super::admin::api_keys::{ApiKeyShown, KeyPage, NewKeyRequest, RotateKeyRequest};
-use super::admin::applications::{ApplicationList, ApplicationRequest, ApplicationShown};
+use super::admin::api_keys::{ApiKeySecretResponse, KeyPage, NewKeyRequest, RotateKeyRequest};
+use super::admin::applications::{ApplicationList, ApplicationRequest, ApplicationResponse};
 use super::admin::audit::AuditPage;
-use super::admin::backup::{BackupCounted, BackupRequest, StoredRequest};
+use super::admin::backup::{BackupRequest, BackupStoredResponse, StoredRequest};
 use super::admin::cluster::{
-    ClusterShape, MembershipChanged, NewMemberRequest, ReplaceRequest, SnapshotBuilt,
+    BuildSnapshotResponse, ClusterView, MembershipChangeResponse, NewMemberRequest, ReplaceRequest,
     TransferRequest,
 };
-use super::admin::fields::{FieldsRequest, FieldsShape};
-use super::admin::import::{ImportAnswer, ImportRequest, ImportedPage};
-use super::admin::invitations::{InvitationCreated, InvitationList, InviteRequest};
+use super::admin::fields::{FieldsRequest, FieldsView};
+use super::admin::import::{ImportRequest, ImportResponse, ImportedPage};
+use super::admin::invitations::{InvitationList, InviteRequest, InviteResponse};
 use super::admin::keys::ca::CaList;
-use super::admin::keys::compromise_recovery::{ReplaceSecretRequest, SecretReplaced};
-use super::admin::keys::keyring::{KeyringChanged, KeyringShape, RotateRequest, WithdrawRequest};
-use super::admin::keys::rewrap::Rewrapped;
-use super::admin::policy::{PolicyAnswer, PolicyRequest, PolicyView, SettingList};
-use super::admin::providers::{ProviderAdded, ProviderList, ProviderRequest};
+use super::admin::keys::compromise_recovery::{ReplaceSecretRequest, ReplaceSecretResponse};
+use super::admin::keys::keyring::{
+    KeyringChangeResponse, KeyringView, RotateRequest, WithdrawRequest,
+};
+use super::admin::keys::rewrap::RewrapResponse;
+use super::admin::policy::{PolicyRequest, PolicyResponse, PolicyView, SettingList};
+use super::admin::providers::{AddProviderResponse, ProviderList, ProviderRequest};
 use super::admin::receipts::ReceiptView;
 use super::admin::sessions::search::{SearchRequest, SearchResult};
-use super::admin::sessions::{DeviceAnswer, DevicePage};
+use super::admin::sessions::{DevicePage, DeviceResponse};
 use super::admin::webhook_messages::{NextMessages, SkipRequest, WebhookHeadersRequest};
-use super::admin::webhooks::{WebhookList, WebhookRequest, WebhookShown, WebhookTested};
+use super::admin::webhooks::{
+    WebhookList, WebhookRequest, WebhookSecretResponse, WebhookTestResponse,
+};
 use super::checkup::{self, Checkup};
-use super::console::sign_in::SignedIn;
+use super::console::sign_in::SignInResponse;
 use super::health::{self, Readiness};
-use super::oauth::endpoints::{Introspected, Metadata};
+use super::oauth::endpoints::{IntrospectionResponse, Metadata};
 use super::revocations::{AckRequest, AckResponse, RevocationList};
 use super::sessions::{
     self, AuthenticateRequest, ChangeRequest, DeviceList, EndDevicesRequest, EndRequest,
-    ExplainRequest, Explained, RefreshRequest, RevokeRequest, SessionAnswer, SessionPage,
-    SessionsEnded, StartRequest,
+    ExplainRequest, ExplainResponse, RefreshRequest, RevokeRequest, RevokeResponse, SessionPage,
+    SessionResponse, StartRequest,
 };
 use super::{admin, ca, console, oauth, openapi, providers};
 use super::{forward_auth, revocations};
@@ -48,9 +52,9 @@ use crate::request::position::WritePosition;
 use crate::request::route::{ListenerName, Route, RouteAccess};
 use actix_web::http::Method;
 use curfew_backup::format::ExportPart;
-use curfew_service::actors::ActorsSeen;
+use curfew_service::actors::ActorStatsView;
 use curfew_service::error::Kind;
-use curfew_service::json::Nothing;
+use curfew_service::json::EmptyRequest;
 use curfew_service::scope::ApiScope;
 use serde_json::{Map, Value};
 
@@ -113,14 +117,14 @@ routes! {
         /// session or rejects the request, depending on the policy.
         POST "/v1/sessions" API Needs(SessionsWrite), Write, []
             => write::<sessions::CreateSession>,
-            takes StartRequest, up to StandardPlusData, returns 201 SessionAnswer<'static>,
+            takes StartRequest, up to StandardPlusData, returns 201 SessionResponse<'static>,
             or [AbovePolicyCap SessionLimit TokenTaken LoggedOut SigningKeysUnavailable TokenInvalid TokenExpired
                 SessionNotFound SessionRevoked SessionExpired SessionChanged];
 
         /// Validates a credential and returns its session and a fresh JWT.
         POST "/v1/sessions/authenticate" API Needs(SessionsRead), Read, []
             => sessions::authenticate,
-            takes AuthenticateRequest, returns 200 SessionAnswer<'static>,
+            takes AuthenticateRequest, returns 200 SessionResponse<'static>,
             or [TokenInvalid SessionNotFound SessionRevoked SessionExpired JwtTooOld Reauthenticate
                 SessionChanged SigningKeysUnavailable AbovePolicyCap NoLeader OutcomeUnknown Conflict
                 IdempotencyKeyReused FirstResponseGone TooManyIdempotentWrites];
@@ -132,7 +136,7 @@ routes! {
         /// to retry, and `Idempotency-Key` is ignored.
         POST "/v1/sessions/refresh" API Needs(SessionsWrite), Read, []
             => sessions::refresh,
-            takes RefreshRequest, returns 200 SessionAnswer<'static>,
+            takes RefreshRequest, returns 200 SessionResponse<'static>,
             or [TokenInvalid RefreshTokenReused SessionNotFound SessionRevoked SessionExpired
                 SigningKeysUnavailable NoLeader OutcomeUnknown];
 
@@ -149,20 +153,20 @@ routes! {
         /// `detail`. If neither event arrives, the connection has failed, and you should retry with
         /// the same `Idempotency-Key`.
         POST "/v1/sessions/revoke" BOTH Needs(SessionsRevoke), Write, ["consistency"]
-            => write::<sessions::RevokeSessions>, takes RevokeRequest, returns 200 SessionsEnded;
+            => write::<sessions::RevokeSessions>, takes RevokeRequest, returns 200 RevokeResponse;
 
         /// Explains why a session or credential is accepted or rejected.
         POST "/v1/sessions/explain" BOTH Needs(SessionsRead), Read, ["consistency"]
             => read::<sessions::ExplainSession>,
-            takes ExplainRequest, returns 200 Explained<'static>, or [UnknownSession];
+            takes ExplainRequest, returns 200 ExplainResponse<'static>, or [UnknownSession];
 
         /// Returns the rule that ended or will end a session.
         GET "/v1/sessions/{session_id}/explain" BOTH Needs(SessionsRead), Read, ["consistency"]
-            => read::<sessions::ExplainSession>, returns 200 Explained<'static>, or [UnknownSession];
+            => read::<sessions::ExplainSession>, returns 200 ExplainResponse<'static>, or [UnknownSession];
 
         /// Returns a session, even if it has ended.
         GET "/v1/sessions/{session_id}" BOTH Needs(SessionsRead), Read, ["consistency"]
-            => read::<sessions::ShowSession>, returns 200 SessionAnswer<'static>, or [UnknownSession];
+            => read::<sessions::ShowSession>, returns 200 SessionResponse<'static>, or [UnknownSession];
 
         /// Updates a session's attributes and claims, or adds a factor.
         ///
@@ -170,7 +174,7 @@ routes! {
         /// `older_verifiers`. With `"confirm": "everywhere"`, it includes `confirmed` as well.
         PATCH "/v1/sessions/{session_id}" API Needs(SessionsWrite), Write, []
             => write::<sessions::UpdateSession>,
-            takes ChangeRequest, returns 200 SessionAnswer<'static>,
+            takes ChangeRequest, returns 200 SessionResponse<'static>,
             or [UnknownSession SessionEnded VersionMismatch];
 
         /// Revokes a session.
@@ -178,7 +182,7 @@ routes! {
         /// `reason`, `confirm`, and the response are the same as for `POST /v1/sessions/revoke`.
         DELETE "/v1/sessions/{session_id}" API Needs(SessionsRevoke), Write, ["confirm"]
             => write::<sessions::DeleteSession>,
-            may take EndRequest, returns 200 SessionsEnded, or [VersionMismatch];
+            may take EndRequest, returns 200 RevokeResponse, or [VersionMismatch];
 
         /// Returns a session's data.
         ///
@@ -237,7 +241,7 @@ routes! {
         /// `revoked`. The revocation's reason is `ended by the user`. A session can revoke itself,
         /// in which case a retry of the request returns 401 `session_revoked`.
         POST "/v1/devices/end" API User, Write, []
-            => write::<sessions::RevokeDevices>, takes EndDevicesRequest, returns 200 SessionsEnded;
+            => write::<sessions::RevokeDevices>, takes EndDevicesRequest, returns 200 RevokeResponse;
     }
 
     /// To verify a JWT, a service checks its signature against the public keys and follows the
@@ -326,7 +330,7 @@ routes! {
         /// created the session or be in its `audience`. A registered application must have created
         /// the session.
         POST "/oauth2/introspect" API Client(SessionsRead), Read, ["consistency"]
-            => oauth::endpoints::introspect, returns 200 Introspected;
+            => oauth::endpoints::introspect, returns 200 IntrospectionResponse;
 
         /// Revokes the session that a JWT or session token belongs to (RFC 7009).
         ///
@@ -334,7 +338,7 @@ routes! {
         /// `unauthorized_client` if the session is not for your application, using the same rule as
         /// `POST /oauth2/introspect`.
         POST "/oauth2/revoke" API Client(SessionsRevoke), Write, []
-            => write::<oauth::endpoints::RevokeToken>, returns 200 Introspected, or [ForeignToken];
+            => write::<oauth::endpoints::RevokeToken>, returns 200 IntrospectionResponse, or [ForeignToken];
     }
 
     /// Lets a reverse proxy authenticate each user request with a node.
@@ -391,7 +395,7 @@ routes! {
         /// contain an ID token. If a provider with the same name, issuer, client ID, and
         /// application exists, its settings are replaced.
         POST "/admin/v1/providers" ADMIN Needs(AdminWrite), StrictWrite, [] => write::<admin::providers::AddProvider>,
-            takes ProviderRequest, returns 201 ProviderAdded, or [UnknownApplication];
+            takes ProviderRequest, returns 201 AddProviderResponse, or [UnknownApplication];
         /// Removes a provider.
         ///
         /// Sessions keep their links, which take effect again if you add a provider with the same
@@ -406,19 +410,19 @@ routes! {
         /// Also requires the `revocations:read` scope. The receiver is notified of all subsequent
         /// revocations.
         POST "/admin/v1/webhooks" ADMIN Needs(AdminWrite), StrictWrite, [] => write::<admin::webhooks::AddWebhook>,
-            takes WebhookRequest, returns 201 WebhookShown, or [UnknownApplication];
+            takes WebhookRequest, returns 201 WebhookSecretResponse, or [UnknownApplication];
         /// Removes a webhook and its queued messages.
         DELETE "/admin/v1/webhooks/{webhook}" ADMIN Needs(AdminWrite), StrictWrite, []
             => write::<admin::webhooks::RemoveWebhook>, returns 200 WritePosition, or [UnknownWebhook];
         /// Sends a `webhook.test` message from the node that handles the request.
         POST "/admin/v1/webhooks/{webhook}/test" ADMIN Needs(AdminWrite), Immediate, [] => admin::webhooks::test,
-            may take Nothing, returns 200 WebhookTested, or [UnknownWebhook];
+            may take EmptyRequest, returns 200 WebhookTestResponse, or [UnknownWebhook];
         /// Rotates a webhook's secret.
         ///
         /// Also requires the `revocations:read` scope. For one day, messages are also signed with
         /// the previous secret.
         POST "/admin/v1/webhooks/{webhook}/rotate" ADMIN Needs(AdminWrite), StrictWrite, []
-            => write::<admin::webhooks::RotateWebhookSecret>, may take Nothing, returns 200 WebhookShown, or [UnknownWebhook];
+            => write::<admin::webhooks::RotateWebhookSecret>, may take EmptyRequest, returns 200 WebhookSecretResponse, or [UnknownWebhook];
         /// Replaces a webhook's custom headers, such as `Authorization`.
         POST "/admin/v1/webhooks/{webhook}/headers" ADMIN Needs(AdminWrite), StrictWrite, []
             => write::<admin::webhook_messages::SetWebhookHeaders>, takes WebhookHeadersRequest, returns 200 WritePosition, or [UnknownWebhook Conflict];
@@ -434,7 +438,7 @@ routes! {
             => write::<admin::webhook_messages::SkipMessage>, takes SkipRequest, returns 200 WritePosition, or [UnknownWebhook Conflict];
         /// Resumes a webhook that is paused or waiting to retry.
         POST "/admin/v1/webhooks/{webhook}/resume" ADMIN Needs(AdminWrite), StrictWrite, []
-            => write::<admin::webhooks::ResumeWebhook>, may take Nothing, returns 200 WritePosition, or [UnknownWebhook];
+            => write::<admin::webhooks::ResumeWebhook>, may take EmptyRequest, returns 200 WritePosition, or [UnknownWebhook];
     }
 
     /// Probes, findings, metrics and this document.
@@ -495,15 +499,15 @@ routes! {
         ///
         /// Only the console page can call this route. Other clients use the API key directly.
         POST "/console/session" ADMIN Needs(AdminRead), Write, []
-            => write::<console::sign_in::SignIn>, may take Nothing, returns 201 SignedIn<'static>;
+            => write::<console::sign_in::SignIn>, may take EmptyRequest, returns 201 SignInResponse<'static>;
 
         /// Returns the API key's name, ID, and scopes.
         GET "/console/session" ADMIN Needs(AdminRead), Immediate, []
-            => console::sign_in::current_session, returns 200 SignedIn<'static>;
+            => console::sign_in::current_session, returns 200 SignInResponse<'static>;
 
         /// Signs out by revoking the cookie's session.
         DELETE "/console/session" ADMIN Needs(AdminRead), Write, []
-            => write::<console::sign_in::SignOut>, returns 200 SignedIn<'static>;
+            => write::<console::sign_in::SignOut>, returns 200 SignInResponse<'static>;
 
         /// Returns one of the console's static files.
         GET "/console/{file}" ADMIN Open, Immediate, []
@@ -517,36 +521,36 @@ routes! {
         /// `consistency` defaults to `local`, in which case the node responds even if there is no
         /// leader.
         GET "/admin/v1/cluster" ADMIN Needs(AdminRead), Read, ["consistency"]
-            => admin::cluster::get_status, returns 200 ClusterShape;
+            => admin::cluster::get_status, returns 200 ClusterView;
 
         /// Immediately tries to form the cluster described in this node's settings.
         ///
         /// The node also does this automatically. If a precondition is not met, the node returns
         /// 409 with the reason.
         POST "/admin/v1/cluster/init" ADMIN Needs(AdminMembers), ClusterChange, []
-            => write::<admin::cluster::FormCluster>, may take Nothing, returns 200 ClusterShape;
+            => write::<admin::cluster::FormCluster>, may take EmptyRequest, returns 200 ClusterView;
 
         /// Adds a node as a learner, which does not vote.
         POST "/admin/v1/cluster/members" ADMIN Needs(AdminMembers), ClusterChange, []
             => write::<admin::cluster::AddMember>,
-            takes NewMemberRequest, returns 202 MembershipChanged;
+            takes NewMemberRequest, returns 202 MembershipChangeResponse;
 
         /// Promotes a learner to a voter.
         POST "/admin/v1/cluster/members/{id}/promote" ADMIN Needs(AdminMembers), ClusterChange, []
             => write::<admin::cluster::PromoteMember>,
-            may take Nothing, returns 200 MembershipChanged, or [UnknownMember];
+            may take EmptyRequest, returns 200 MembershipChangeResponse, or [UnknownMember];
 
         /// Demotes a voter to a learner.
         POST "/admin/v1/cluster/members/{id}/demote" ADMIN Needs(AdminMembers), ClusterChange, []
             => write::<admin::cluster::DemoteMember>,
-            may take Nothing, returns 200 MembershipChanged, or [UnknownMember];
+            may take EmptyRequest, returns 200 MembershipChangeResponse, or [UnknownMember];
 
         /// Replaces a member with another node.
         ///
         /// The replaced member leaves the cluster.
         POST "/admin/v1/cluster/members/{id}/replace" ADMIN Needs(AdminMembers), ClusterChange, []
             => write::<admin::cluster::ReplaceMember>,
-            takes ReplaceRequest, returns 200 MembershipChanged, or [UnknownMember];
+            takes ReplaceRequest, returns 200 MembershipChangeResponse, or [UnknownMember];
 
         /// Allows an empty node that is configured with `id` to rejoin.
         ///
@@ -555,14 +559,14 @@ routes! {
         /// within 10 s, the response is 409.
         POST "/admin/v1/cluster/members/{id}/admit" ADMIN Needs(AdminMembers), ClusterChange, []
             => write::<admin::cluster::AdmitNode>,
-            may take Nothing, returns 200 MembershipChanged, or [UnknownMember];
+            may take EmptyRequest, returns 200 MembershipChangeResponse, or [UnknownMember];
 
         /// Removes a member.
         ///
         /// Its ID can never be reused.
         DELETE "/admin/v1/cluster/members/{id}" ADMIN Needs(AdminMembers), ClusterChange, []
             => write::<admin::cluster::RemoveMember>,
-            returns 200 MembershipChanged, or [UnknownMember];
+            returns 200 MembershipChangeResponse, or [UnknownMember];
 
         /// Lists the invitations.
         GET "/admin/v1/cluster/invitations" ADMIN Needs(AdminRead), Read, ["consistency"]
@@ -573,7 +577,7 @@ routes! {
         /// The API key must have every scope, because a member has full access to the cluster.
         POST "/admin/v1/cluster/invitations" ADMIN Needs(AdminMembers), StrictWrite, []
             => write::<admin::invitations::CreateInvitation>,
-            may take InviteRequest, returns 201 InvitationCreated;
+            may take InviteRequest, returns 201 InviteResponse;
 
         /// Revokes an invitation.
         DELETE "/admin/v1/cluster/invitations/{invitation_id}" ADMIN Needs(AdminMembers), Write, []
@@ -583,18 +587,18 @@ routes! {
         /// Transfers leadership to another voter.
         POST "/admin/v1/cluster/leader/transfer" ADMIN Needs(AdminWrite), ClusterChange, []
             => write::<admin::cluster::TransferLeadership>,
-            may take TransferRequest, returns 200 MembershipChanged, or [UnknownMember];
+            may take TransferRequest, returns 200 MembershipChangeResponse, or [UnknownMember];
 
         /// Creates a snapshot on the node that handles the request.
         POST "/admin/v1/cluster/snapshots" ADMIN Needs(AdminWrite), ClusterChange, []
-            => write::<admin::cluster::BuildSnapshot>, may take Nothing, returns 200 SnapshotBuilt;
+            => write::<admin::cluster::BuildSnapshot>, may take EmptyRequest, returns 200 BuildSnapshotResponse;
     }
 
     /// The settings that all nodes share. `docs/reference/policy.md` explains each of them.
     "Policy" {
         /// Returns the settings that all nodes share.
         GET "/admin/v1/policy" ADMIN Needs(AdminRead), Read, ["consistency"]
-            => read::<admin::policy::ShowPolicy>, returns 200 PolicyAnswer<PolicyView<'static>>;
+            => read::<admin::policy::ShowPolicy>, returns 200 PolicyResponse<PolicyView<'static>>;
 
         /// Lists each setting's purpose, unit, bounds, and whether it can be `null`.
         GET "/admin/v1/policy/settings" ADMIN Needs(AdminRead), Immediate, []
@@ -603,7 +607,7 @@ routes! {
         /// An alias for `PATCH`, for older clients.
         PUT "/admin/v1/policy" ADMIN Needs(AdminWrite), StrictWrite, []
             => write::<admin::policy::ChangePolicy>,
-            takes PolicyRequest, returns 200 PolicyAnswer<PolicyView<'static>>, or [VersionMismatch];
+            takes PolicyRequest, returns 200 PolicyResponse<PolicyView<'static>>, or [VersionMismatch];
 
         /// Atomically updates the specified settings, leaving all others unchanged.
         ///
@@ -613,7 +617,7 @@ routes! {
         /// `conflict`.
         PATCH "/admin/v1/policy" ADMIN Needs(AdminWrite), StrictWrite, []
             => write::<admin::policy::ChangePolicy>,
-            takes PolicyRequest, returns 200 PolicyAnswer<PolicyView<'static>>, or [VersionMismatch];
+            takes PolicyRequest, returns 200 PolicyResponse<PolicyView<'static>>, or [VersionMismatch];
     }
 
     /// Signing keys, the CA, applications, API keys, cluster secrets, backups, imports and the
@@ -621,19 +625,19 @@ routes! {
     "Keys" {
         /// Lists the signing keys, without their private keys.
         GET "/admin/v1/keys" ADMIN Needs(AdminRead), Read, ["consistency"]
-            => read::<admin::keys::keyring::ListSigningKeys>, returns 200 KeyringShape;
+            => read::<admin::keys::keyring::ListSigningKeys>, returns 200 KeyringView;
 
         /// Rotates to the next signing key.
         POST "/admin/v1/keys/rotate" ADMIN Needs(AdminKeys), StrictWrite, []
             => write::<admin::keys::keyring::RotateKey>,
-            may take RotateRequest, returns 200 KeyringChanged, or [NextKeyTooYoung];
+            may take RotateRequest, returns 200 KeyringChangeResponse, or [NextKeyTooYoung];
 
         /// Withdraws a signing key after a leak.
         ///
         /// Nodes and verifiers then reject all JWTs signed with that key.
         POST "/admin/v1/keys/{kid}/withdraw" ADMIN Needs(AdminKeys), StrictWrite, []
             => write::<admin::keys::keyring::WithdrawKey>,
-            may take WithdrawRequest, returns 200 KeyringChanged, or [UnknownSigningKey];
+            may take WithdrawRequest, returns 200 KeyringChangeResponse, or [UnknownSigningKey];
 
         /// Lists the CAs.
         GET "/admin/v1/ca" ADMIN Needs(AdminRead), Read, ["consistency"]
@@ -644,21 +648,21 @@ routes! {
         /// To rotate the CA, call `add`, `activate`, and `retire`, in that order. A step that is
         /// out of order returns 409 `conflict`.
         POST "/admin/v1/ca/add" ADMIN Needs(AdminKeys), StrictWrite, []
-            => write::<admin::keys::ca::AddCa>, may take Nothing, returns 200 CaList, or [NoCa];
+            => write::<admin::keys::ca::AddCa>, may take EmptyRequest, returns 200 CaList, or [NoCa];
 
         /// Activates the next CA for signing certificates.
         POST "/admin/v1/ca/activate" ADMIN Needs(AdminKeys), StrictWrite, []
-            => write::<admin::keys::ca::ActivateCa>, may take Nothing, returns 200 CaList, or [NoCa];
+            => write::<admin::keys::ca::ActivateCa>, may take EmptyRequest, returns 200 CaList, or [NoCa];
 
         /// Deletes the previous CA.
         POST "/admin/v1/ca/retire" ADMIN Needs(AdminKeys), StrictWrite, []
-            => write::<admin::keys::ca::RetireCa>, may take Nothing, returns 200 CaList, or [NoCa];
+            => write::<admin::keys::ca::RetireCa>, may take EmptyRequest, returns 200 CaList, or [NoCa];
 
         /// Deletes all CAs.
         ///
         /// The nodes then create a new CA.
         POST "/admin/v1/ca/reset" ADMIN Needs(AdminKeys), StrictWrite, []
-            => write::<admin::keys::ca::ResetCa>, may take Nothing, returns 200 CaList, or [NoCa];
+            => write::<admin::keys::ca::ResetCa>, may take EmptyRequest, returns 200 CaList, or [NoCa];
 
         /// Lists the applications.
         GET "/admin/v1/applications" ADMIN Needs(AdminRead), Read, ["consistency"]
@@ -670,14 +674,14 @@ routes! {
         /// `sessions:read`, `sessions:write`, `sessions:revoke`, and `revocations:read`.
         POST "/admin/v1/applications" ADMIN Needs(AdminWrite), StrictWrite, []
             => write::<admin::applications::CreateApplication>,
-            takes ApplicationRequest, returns 201 ApplicationShown, or [UnknownApplication];
+            takes ApplicationRequest, returns 201 ApplicationResponse, or [UnknownApplication];
 
         /// Returns an application.
         ///
         /// Its `connection` contains `YOUR_API_KEY` in place of the key.
         GET "/admin/v1/applications/{application}" ADMIN Needs(AdminRead), Read, ["consistency"]
             => read::<admin::applications::ShowApplication>,
-            returns 200 ApplicationShown, or [UnknownApplication];
+            returns 200 ApplicationResponse, or [UnknownApplication];
 
         /// Removes an application.
         ///
@@ -693,7 +697,7 @@ routes! {
         /// The response never includes field values. The application does not have to be
         /// registered.
         GET "/admin/v1/applications/{application}/fields" ADMIN Needs(AdminRead), Read, []
-            => admin::fields::show, returns 200 FieldsShape, or [UnknownApplication];
+            => admin::fields::show, returns 200 FieldsView, or [UnknownApplication];
 
         /// Updates an application's field settings and how Curfew treats its keys.
         ///
@@ -701,7 +705,7 @@ routes! {
         /// and returns the same response as `GET`.
         POST "/admin/v1/applications/{application}/fields" ADMIN Needs(AdminWrite), StrictWrite, []
             => write::<admin::fields::ChangeFields>,
-            takes FieldsRequest, returns 200 FieldsShape, or [UnknownApplication];
+            takes FieldsRequest, returns 200 FieldsView, or [UnknownApplication];
 
         /// Lists the sessions that were imported from a source.
         GET "/admin/v1/applications/{application}/imported" ADMIN Needs(AdminWrite), Read, ["source" "cursor"]
@@ -716,11 +720,11 @@ routes! {
         /// Your key must also have every scope that is granted to the new key. The new key is
         /// returned only in this response.
         POST "/admin/v1/api-keys" ADMIN Needs(AdminWrite), StrictWrite, []
-            => write::<admin::api_keys::CreateKey>, takes NewKeyRequest, returns 201 ApiKeyShown;
+            => write::<admin::api_keys::CreateKey>, takes NewKeyRequest, returns 201 ApiKeySecretResponse;
 
         /// Returns an API key, without its secret.
         GET "/admin/v1/api-keys/{key_id}" ADMIN Needs(AdminRead), Read, ["consistency"]
-            => read::<admin::api_keys::ShowApiKey>, returns 200 ApiKeyShown, or [UnknownApiKey];
+            => read::<admin::api_keys::ShowApiKey>, returns 200 ApiKeySecretResponse, or [UnknownApiKey];
 
         /// Revokes an API key.
         DELETE "/admin/v1/api-keys/{key_id}" ADMIN Needs(AdminWrite), Write, []
@@ -732,14 +736,14 @@ routes! {
         /// Your key must also have every scope of the rotated key.
         POST "/admin/v1/api-keys/{key_id}/rotate" ADMIN Needs(AdminWrite), StrictWrite, []
             => write::<admin::api_keys::RotateKey>,
-            may take RotateKeyRequest, returns 200 ApiKeyShown, or [UnknownApiKey];
+            may take RotateKeyRequest, returns 200 ApiKeySecretResponse, or [UnknownApiKey];
 
         /// Re-encrypts everything that the cluster secret protects, using this node's first secret.
         ///
         /// The node scans all stored sessions before it responds. If the request fails, retry it.
         POST "/admin/v1/secrets/rewrap" ADMIN Needs(AdminKeys), Write, []
             => write::<admin::keys::rewrap::RewrapSecrets>,
-            may take Nothing, returns 200 Rewrapped, or [ClusterSecretMissing];
+            may take EmptyRequest, returns 200 RewrapResponse, or [ClusterSecretMissing];
 
         /// Replaces a compromised cluster secret and revokes the exposed credentials.
         ///
@@ -748,7 +752,7 @@ routes! {
         /// this for the same secret, the node returns that result and makes no changes.
         POST "/admin/v1/secrets/replace" ADMIN Needs(AdminKeys), StrictWrite, []
             => write::<admin::keys::compromise_recovery::ReplaceSecret>,
-            takes ReplaceSecretRequest, returns 200 SecretReplaced, or [ClusterSecretMissing];
+            takes ReplaceSecretRequest, returns 200 ReplaceSecretResponse, or [ClusterSecretMissing];
 
         /// Streams a backup.
         ///
@@ -765,7 +769,7 @@ routes! {
 
         /// Notifies the node that you have stored a backup.
         POST "/admin/v1/backup/stored" ADMIN Needs(AdminKeys), Immediate, []
-            => admin::backup::confirm_stored, takes StoredRequest, returns 200 BackupCounted;
+            => admin::backup::confirm_stored, takes StoredRequest, returns 200 BackupStoredResponse;
 
         /// Imports sessions from another store, such as those that `curfew import` reads from
         /// Redis.
@@ -778,7 +782,7 @@ routes! {
         /// without `anew` returns 409.
         POST "/admin/v1/sessions/import" ADMIN Needs(AdminWrite), Write, []
             => write::<admin::import::ImportSessions>,
-            takes ImportRequest, up to Batch, returns 200 ImportAnswer, or [Conflict NoLeader];
+            takes ImportRequest, up to Batch, returns 200 ImportResponse, or [Conflict NoLeader];
 
         /// Lists audit log entries, oldest first.
         ///
@@ -789,7 +793,7 @@ routes! {
 
         /// Returns this node's session actor counters.
         GET "/admin/v1/actors" ADMIN Needs(AdminRead), Immediate, []
-            => admin::cluster::get_actor_stats, returns 200 ActorsSeen;
+            => admin::cluster::get_actor_stats, returns 200 ActorStatsView;
     }
 
     /// Routes for the console and other operator tools. They expose the sessions of all
@@ -808,7 +812,7 @@ routes! {
         /// Also requires the `sessions:read` scope.
         GET "/admin/v1/sessions/{session_id}" ADMIN Needs(AdminRead), Read, ["consistency"]
             => read::<admin::sessions::ShowDevice>,
-            returns 200 DeviceAnswer<'static>, or [UnknownSession];
+            returns 200 DeviceResponse<'static>, or [UnknownSession];
 
         /// Searches for users by partial ID, and for IP addresses.
         ///

@@ -17,7 +17,7 @@
 //! 3. Copy the field in `state/src/apply/sessions/session.rs`. If it can change later, also extend
 //!    `Patch` and `http/src/routes/sessions/update.rs`.
 //! 4. Read it in `http/src/routes/sessions/validation.rs`, pass it on in `start.rs`, and return it in
-//!    `SessionShape` (`response.rs`). A returned value must be derivable from the record, because
+//!    `SessionView` (`response.rs`). A returned value must be derivable from the record, because
 //!    `http/src/request/response_cache.rs` replays responses.
 //! 5. Add a sample to the level's test in `tests/offline/golden.rs`. Describe the field in its doc
 //!    comment, and regenerate `docs/reference/openapi.json` (see CONTRIBUTING.md).
@@ -261,7 +261,7 @@ mod tests {
     }
 
     #[derive(Serialize, Deserialize, PartialEq, Debug, Clone)]
-    struct OuterRecord {
+    struct NestedTestRecord {
         inner: Vec<NewRecord>,
         last: u8,
     }
@@ -279,14 +279,14 @@ mod tests {
         fn records_round_trip(inner in prop::collection::vec((any::<u64>(), prop::option::of(".{1,9}"), prop::option::of(".{0,9}"), any::<u64>()), 0..4), last: u8) {
             let inner: Vec<_> = inner.into_iter().map(|(id, name, device, max)| NewRecord { id, name, device, max }).collect();
             let is_old = inner.iter().all(|record| record.name.is_some() && record.device.is_none() && record.max == 64);
-            let value = OuterRecord { inner, last };
+            let value = NestedTestRecord { inner, last };
             let bytes = encode(&value);
             prop_assert_eq!(bytes[0], if is_old { VERSION } else { 15u8 });
             for hint in 15..=NEWEST_LEVEL {
                 prop_assert!(with_encoded(&value, Some(hint), |hinted, _| hinted == bytes));
             }
             prop_assert_eq!(required_level(&value), if is_old { OLDEST_LEVEL } else { 15 });
-            prop_assert_eq!(decode::<OuterRecord>(&bytes).expect("a valid record"), value);
+            prop_assert_eq!(decode::<NestedTestRecord>(&bytes).expect("a valid record"), value);
         }
     }
 

@@ -490,7 +490,7 @@ mod tests {
         );
         assert_eq!(
             config.policy.0.sessions_per_user_mode,
-            Some(LimitName::Refuse)
+            Some(LimitName::Reject)
         );
         assert!(config.admin.metrics_public);
         assert_eq!(config.log.format, LogFormat::Json);

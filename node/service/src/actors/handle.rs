@@ -13,7 +13,7 @@ use super::mint;
 use super::proposer::Proposer;
 use super::registry::{DispatchJob, Registry};
 use super::slots::{ActorEntry, Slots};
-use super::stats::{ActorsSeen, Counters, MailboxDepthGuard, increment};
+use super::stats::{ActorStatsView, Counters, MailboxDepthGuard, increment};
 use super::update::{self, PatchError};
 use actix::dev::channel;
 use actix::{Actor, Addr, Arbiter, Context};
@@ -345,7 +345,7 @@ impl Actors {
     }
 
     #[must_use]
-    pub fn stats(&self) -> ActorsSeen {
+    pub fn stats(&self) -> ActorStatsView {
         self.shared.counters.snapshot(self.shared.settings.live_max)
     }
 

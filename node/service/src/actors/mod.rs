@@ -39,5 +39,5 @@ pub use context::ActorSettings;
 pub(crate) use error::ActorError;
 pub use handle::Actors;
 pub use keys::NextSigningKey;
-pub use stats::ActorsSeen;
+pub use stats::ActorStatsView;
 pub(crate) use update::PatchError;

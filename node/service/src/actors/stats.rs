@@ -7,7 +7,8 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 /// Statistics about this node's actors.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, JsonSchema)]
-pub struct ActorsSeen {
+#[schemars(rename = "ActorsSeen")]
+pub struct ActorStatsView {
     /// Session actors that are currently running.
     pub live: u64,
     /// The maximum number of session actors that can run at once.
@@ -38,7 +39,7 @@ pub struct ActorsSeen {
     pub(crate) touches_dropped: u64,
 }
 
-/// The counters for [`ActorsSeen`].
+/// The counters for [`ActorStatsView`].
 #[derive(Debug, Default)]
 pub(super) struct Counters {
     pub(super) live: AtomicU64,
@@ -56,9 +57,9 @@ pub(super) struct Counters {
 }
 
 impl Counters {
-    pub(super) fn snapshot(&self, live_max: usize) -> ActorsSeen {
+    pub(super) fn snapshot(&self, live_max: usize) -> ActorStatsView {
         let load = |counter: &AtomicU64| counter.load(Ordering::Relaxed);
-        ActorsSeen {
+        ActorStatsView {
             live: load(&self.live),
             live_max: live_max as u64,
             woken: load(&self.started),

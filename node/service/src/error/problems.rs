@@ -550,7 +550,7 @@ pub(crate) fn unexpected_outcome(command: &'static str) -> Problem {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::sample::session;
+    use crate::test_fixtures::session;
     use curfew_model::domain::{ExpiryDetails, SessionEnd, Timestamp};
     use std::sync::Arc;
 

@@ -235,7 +235,7 @@ mod tests {
         number: Option<u64>,
         flag: Option<bool>,
         at: Option<DateTime>,
-        mode: Option<Mode>,
+        mode: Option<SampleConfirmLevel>,
         #[serde(default)]
         items: Vec<SampleItem>,
         free: Option<Map<String, Value>>,
@@ -243,7 +243,7 @@ mod tests {
 
     #[derive(Deserialize, Debug, PartialEq)]
     #[serde(rename_all = "snake_case")]
-    enum Mode {
+    enum SampleConfirmLevel {
         Quorum,
         Everywhere,
     }
@@ -266,7 +266,7 @@ mod tests {
         let body = parse_body(text).expect("valid body");
         assert_eq!(
             (body.name.as_str(), body.number, body.flag, body.mode),
-            ("a", Some(7), None, Some(Mode::Everywhere))
+            ("a", Some(7), None, Some(SampleConfirmLevel::Everywhere))
         );
         assert_eq!(
             parse_body(r#"{"name":"a","number":600.0}"#)
@@ -358,7 +358,7 @@ mod tests {
     struct FlatBody {
         name: String,
         number: Option<u64>,
-        mode: Option<Mode>,
+        mode: Option<SampleConfirmLevel>,
     }
 
     proptest! {

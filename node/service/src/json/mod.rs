@@ -142,7 +142,8 @@ impl JsonObject {
 /// A request with no fields.
 #[derive(Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
-pub struct Nothing {}
+#[schemars(rename = "Nothing")]
+pub struct EmptyRequest {}
 
 /// A date and time in RFC 3339, such as `2026-01-01T10:00:00.000Z`.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, JsonSchema)]
@@ -348,7 +349,7 @@ mod tests {
             "Bearer secret",
         ] {
             let problem = object(&format!("{{\"{secret}\":1}}"))
-                .deserialize::<Nothing>()
+                .deserialize::<EmptyRequest>()
                 .err()
                 .expect("unknown field");
             assert_eq!(

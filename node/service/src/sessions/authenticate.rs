@@ -258,7 +258,7 @@ pub(super) fn credential_error(rejection: Rejection, now: Timestamp) -> Problem 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::sample::session;
+    use crate::test_fixtures::session;
     use curfew_model::domain::{EndCause, ExpiryDetails, SessionEnd};
 
     #[test]

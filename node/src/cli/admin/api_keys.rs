@@ -13,7 +13,7 @@ use crate::cli::error::CliError;
 use crate::cli::terminal::render::{self, format_value};
 use curfew_crypto::tokens;
 use curfew_http::types::{
-    ApiKeyShape, ApiKeyShown, KeyPage, NewKeyRequest, RotateKeyRequest, WritePosition,
+    ApiKeySecretResponse, ApiKeyView, KeyPage, NewKeyRequest, RotateKeyRequest, WritePosition,
 };
 use curfew_model::domain::ApiKeyId;
 use curfew_platform::clock::wait;
@@ -67,7 +67,7 @@ fn create(
     let issued_key = response
         .as_ref()
         .ok()
-        .map(NodeResponse::parse::<ApiKeyShown>);
+        .map(NodeResponse::parse::<ApiKeySecretResponse>);
     deliver_key(console, output, response, recovery_hint)?;
     let can_access_all_sessions = issued_key.transpose()?.is_some_and(|issued_key| {
         !issued_key.api_key.own_sessions
@@ -113,7 +113,7 @@ fn revoke(
     }
     console.print(&format!(
         "{} is revoked at position {}",
-        render::clean(id_or_name),
+        render::escape_text(id_or_name),
         format_value(&response.parse::<WritePosition>()?.position)
     ))
 }
@@ -144,7 +144,7 @@ fn list(
     console.print_page(&table, page.next_cursor.as_deref())
 }
 
-fn format_scopes(key: &ApiKeyShape) -> String {
+fn format_scopes(key: &ApiKeyView) -> String {
     let mut text = format_value(&key.scopes);
     if key.own_sessions {
         text.push_str(" (own sessions only)");
@@ -177,7 +177,7 @@ fn resolve_key_path(client: &NodeClient, id_or_name: &str) -> Result<String, Cli
         if cursor.is_none() {
             return Err(CliError::Rejected(format!(
                 "no API key has the ID or name {}",
-                render::clean(id_or_name)
+                render::escape_text(id_or_name)
             )));
         }
     }
@@ -240,7 +240,8 @@ fn deliver_key(
     response: Result<NodeResponse, CliError>,
     recovery_hint: &str,
 ) -> Result<(), CliError> {
-    let result = response.and_then(|response| Ok((response.parse::<ApiKeyShown>()?, response)));
+    let result =
+        response.and_then(|response| Ok((response.parse::<ApiKeySecretResponse>()?, response)));
     let (issued_key, response) = result.inspect_err(|error| {
         if error.is_outcome_unknown() {
             console.eprint(recovery_hint);
@@ -302,7 +303,7 @@ pub(crate) fn print_unsaved_key(
 }
 
 /// Describes a new key. `secret` is either the secret itself or its location.
-fn describe_key(key: &ApiKeyShape, secret: Option<String>) -> String {
+fn describe_key(key: &ApiKeyView, secret: Option<String>) -> String {
     render::optional_fields([
         ("API key", Some(format_value(&key.id))),
         ("name", Some(format_value(&key.name))),

@@ -5,9 +5,9 @@ use crate::cli::Console;
 use crate::cli::args::{FieldsArgs, KeyRuleArgs, TargetArgs};
 use crate::cli::error::CliError;
 use crate::cli::terminal::prompt;
-use crate::cli::terminal::render::{self, clean, format_value};
+use crate::cli::terminal::render::{self, escape_text, format_value};
 use curfew_http::types::{
-    FieldsRequest, FieldsShape, KeysShape, MovesShape, PlainKeysShape, StoreReport, shell_quote,
+    FieldsRequest, FieldsView, KeyMovesView, KeysView, NonSessionKeysView, StoreReport, shell_quote,
 };
 
 pub(crate) fn run(
@@ -23,7 +23,7 @@ pub(crate) fn run(
         user: if_specified(&args.user),
         browser: if_specified(&args.browser),
         address: if_specified(&args.address),
-        plain: (keys.clear_plain || !keys.plain.is_empty()).then(|| PlainKeysShape {
+        plain: (keys.clear_plain || !keys.plain.is_empty()).then(|| NonSessionKeysView {
             patterns: keys.plain.clone(),
             exceptions: keys.except.clone(),
         }),
@@ -44,7 +44,7 @@ pub(crate) fn run(
     let path = format!("{application_path}/fields");
     if request.plain.is_some() {
         request.dry_run = Some(true);
-        let preview: FieldsShape = client.post(&path, &request)?.parse()?;
+        let preview: FieldsView = client.post(&path, &request)?.parse()?;
         preview.keys.moves.map_or(Ok(()), |moves| {
             confirm_reclassification(console, keys, &moves)
         })?;
@@ -58,7 +58,7 @@ pub(crate) fn run(
     if target.json {
         return console.print(&response.text);
     }
-    let view: FieldsShape = response.parse()?;
+    let view: FieldsView = response.parse()?;
     console.print(&report_lines(&view.stored).join("\n"))?;
     console.print(&format_settings(&view))?;
     if !has_changes {
@@ -94,7 +94,7 @@ pub(crate) fn run(
     for token in &view.unlinked_id_tokens {
         console.print(&format!(
             "\nSome logins contain an ID token that is not linked to an identity provider. Check that only a login sets it, then run:\n  {}",
-            clean(&token.command)
+            escape_text(&token.command)
         ))?;
     }
     Ok(())
@@ -105,7 +105,7 @@ pub(crate) fn run(
 fn confirm_reclassification(
     console: &mut Console<'_>,
     args: &KeyRuleArgs,
-    moves: &MovesShape,
+    moves: &KeyMovesView,
 ) -> Result<(), CliError> {
     let logins = match (moves.logins_to_plain, args.end_logins) {
         (0, _) => String::new(),
@@ -132,13 +132,13 @@ pub(crate) fn report_lines(report: &StoreReport) -> Vec<String> {
     let warnings = report
         .warnings
         .iter()
-        .map(|warning| format!("  {}", clean(warning)));
-    std::iter::once(clean(&report.summary))
+        .map(|warning| format!("  {}", escape_text(warning)));
+    std::iter::once(escape_text(&report.summary))
         .chain(warnings)
         .collect()
 }
 
-fn format_settings(view: &FieldsShape) -> String {
+fn format_settings(view: &FieldsView) -> String {
     let user = match (&*view.user, &*view.default_user) {
         ([], []) => "the framework's login".to_owned(),
         ([], default) => format!("{} (redis.user_fields)", format_value(&default)),
@@ -171,7 +171,7 @@ fn format_settings(view: &FieldsShape) -> String {
     ])
 }
 
-fn format_key_patterns(keys: &KeysShape) -> String {
+fn format_key_patterns(keys: &KeysView) -> String {
     let table = render::list(
         &keys.shapes,
         &[
@@ -191,7 +191,7 @@ fn format_key_patterns(keys: &KeysShape) -> String {
     format!("\nThe {heading}:\n{table}")
 }
 
-fn format_field_names(view: &FieldsShape) -> String {
+fn format_field_names(view: &FieldsView) -> String {
     let table = render::list(
         &view.names,
         &[
@@ -208,7 +208,7 @@ fn format_field_names(view: &FieldsShape) -> String {
 }
 
 /// Suggests a command that applies the proposed settings, if any are missing.
-fn suggest_command(application: &str, view: &FieldsShape) -> Option<String> {
+fn suggest_command(application: &str, view: &FieldsView) -> Option<String> {
     let proposed = &view.proposed;
     let proposed = [
         ("user", &view.user, proposed.user.as_slice()),
@@ -252,11 +252,11 @@ fn suggest_command(application: &str, view: &FieldsShape) -> Option<String> {
 
 /// The flags replace all existing patterns, so the suggestion includes the current ones.
 fn pattern_flags(
-    KeysShape {
+    KeysView {
         plain,
         proposed_plain: new,
         ..
-    }: &KeysShape,
+    }: &KeysView,
 ) -> String {
     let lists = [
         ("plain", &plain.patterns, &new.patterns),
@@ -279,5 +279,5 @@ fn format_duration(ms: u64) -> String {
 }
 
 fn quote(text: &str) -> String {
-    shell_quote(&clean(text))
+    shell_quote(&escape_text(text))
 }

@@ -9,7 +9,7 @@ use crate::cli::error::CliError;
 use crate::cli::terminal::env_file::EnvFileOutput;
 use crate::cli::terminal::render::{self, format_value};
 use curfew_http::types::{
-    ApplicationList, ApplicationRequest, ApplicationShape, ApplicationShown, KEY_PLACEHOLDER,
+    ApplicationList, ApplicationRequest, ApplicationResponse, ApplicationView, KEY_PLACEHOLDER,
     WritePosition,
 };
 use std::path::Path;
@@ -37,7 +37,7 @@ pub(crate) fn run(console: &mut Console<'_>, args: ApplicationsArgs) -> Result<(
             let position = response.parse::<WritePosition>()?.position;
             format!(
                 "{} is removed at position {}",
-                render::clean(&name),
+                render::escape_text(&name),
                 format_value(&position)
             )
         }
@@ -49,7 +49,10 @@ pub(crate) fn run(console: &mut Console<'_>, args: ApplicationsArgs) -> Result<(
     console.print(&text)
 }
 
-fn show_application(console: &mut Console<'_>, details: &ApplicationShown) -> Result<(), CliError> {
+fn show_application(
+    console: &mut Console<'_>,
+    details: &ApplicationResponse,
+) -> Result<(), CliError> {
     let EnvFileOutput { lines, notes } =
         EnvFileOutput::prepare(&details.connection, Path::new("."));
     console.print(&format!(
@@ -85,7 +88,7 @@ fn add(
     let output = KeyOutput::open(console, args.output.out.as_deref(), target, true)?;
     let result = client
         .post(PATH, &body)
-        .and_then(|response| Ok((response.parse::<ApplicationShown>()?, response)));
+        .and_then(|response| Ok((response.parse::<ApplicationResponse>()?, response)));
     let (details, response) = result.inspect_err(|error| {
         if error.is_outcome_unknown() {
             console.eprint("the application may have been created: if `curfew applications list` shows it, get a new secret with `curfew api-keys rotate`");
@@ -126,7 +129,7 @@ fn add(
 }
 
 /// Describes who else can access a new application's users and sessions.
-fn access_notices(application: &ApplicationShape) -> Vec<String> {
+fn access_notices(application: &ApplicationView) -> Vec<String> {
     let name = format_value(&application.name);
     let mut lines = Vec::new();
     if !application.shares_users_with.is_empty() {
@@ -153,7 +156,7 @@ fn access_notices(application: &ApplicationShape) -> Vec<String> {
     lines
 }
 
-fn format_table(applications: &[ApplicationShape]) -> String {
+fn format_table(applications: &[ApplicationView]) -> String {
     render::list(
         applications,
         &[
@@ -168,7 +171,7 @@ fn format_table(applications: &[ApplicationShape]) -> String {
     )
 }
 
-fn describe_application(application: &ApplicationShape) -> String {
+fn describe_application(application: &ApplicationView) -> String {
     render::format_table(&render::named_values([
         ("application", format_value(&application.name)),
         ("audience", format_value(&application.audience)),

@@ -9,8 +9,8 @@ use crate::cli::Console;
 use crate::cli::args::{AuditArgs, AuditCommand, TargetArgs};
 use crate::cli::client::http::{NodeClient, encode_segment, invalid_response_error};
 use crate::cli::error::CliError;
-use crate::cli::terminal::render::{self, clean, format_value};
-use curfew_http::types::{AuditLink, AuditPage, AuditShape, ChainEnd};
+use crate::cli::terminal::render::{self, escape_text, format_value};
+use curfew_http::types::{AuditEntryView, AuditLink, AuditPage, ChainEnd};
 use curfew_model::domain::AuditHash;
 use curfew_service::json::{parse_value, to_canonical_string};
 use serde::Deserialize as _;
@@ -108,7 +108,7 @@ fn list(
     if target.json {
         return console.print(&json!({ "entries": entries }).to_string());
     }
-    let entries: Result<Vec<_>, _> = entries.iter().map(AuditShape::deserialize).collect();
+    let entries: Result<Vec<_>, _> = entries.iter().map(AuditEntryView::deserialize).collect();
     console.print(&render::list(
         &entries.map_err(invalid_response_error)?,
         &[
@@ -117,12 +117,12 @@ fn list(
             ("key", |entry| format_value(&entry.key_name)),
             ("client", |entry| format_value(&entry.client)),
             ("call", |entry| {
-                clean(&format!("{} {}", entry.method, entry.path))
+                escape_text(&format!("{} {}", entry.method, entry.path))
             }),
             ("target", |entry| format_value(&entry.target)),
             ("reason", |entry| format_value(&entry.reason)),
             ("status", |entry| match &entry.code {
-                Some(code) => format!("{} {}", entry.status, clean(code)),
+                Some(code) => format!("{} {}", entry.status, escape_text(code)),
                 None => format_value(&entry.status),
             }),
             ("count", |entry| format_value(&entry.count)),
@@ -254,7 +254,7 @@ fn report_intact(
         Some(first) => console.print(&format!(
             "entries {first} to {} are intact; the last hash is {}",
             last.index,
-            clean(&last.hash)
+            escape_text(&last.hash)
         )),
         None => console.print("the audit log has no entries"),
     }

@@ -7,7 +7,7 @@ use crate::cli::client::http::NodeClient;
 use crate::cli::error::CliError;
 use crate::cli::terminal::prompt;
 use crate::cli::terminal::render::{self, format_value};
-use curfew_http::types::{CaList, Nothing};
+use curfew_http::types::{CaList, EmptyRequest};
 
 const PATH: &str = "/admin/v1/ca";
 
@@ -17,7 +17,7 @@ pub(crate) fn run(
     command: &CaCommand,
 ) -> Result<(), CliError> {
     let client = NodeClient::new(target.admin()?, target.api_key()?);
-    let post_action = |name: &str| client.post(&format!("{PATH}/{name}"), &Nothing {});
+    let post_action = |name: &str| client.post(&format!("{PATH}/{name}"), &EmptyRequest {});
     let mut confirm = |yes: bool, prompt: &str| {
         if yes {
             Ok(())
@@ -59,7 +59,7 @@ pub(crate) fn run(
         ));
     };
     if matches!(command, CaCommand::Show { pem: true }) {
-        let lines: Vec<_> = trusted.pem.lines().map(render::clean).collect();
+        let lines: Vec<_> = trusted.pem.lines().map(render::escape_text).collect();
         return console.print(&lines.join("\n"));
     }
     console.print(&format_table(&list))?;

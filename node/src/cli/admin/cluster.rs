@@ -8,8 +8,8 @@ use crate::cli::error::{CliError, ErrorFormat};
 use crate::cli::terminal::render::{self, format_value};
 use crate::cli::terminal::{findings, prompt};
 use curfew_http::types::{
-    ClusterShape, Finding, InvitationCreated, InvitationList, InviteRequest, MemberShape,
-    MembershipChanged, NewMemberRequest, Nothing, ReplaceRequest, TransferRequest, WritePosition,
+    ClusterView, EmptyRequest, Finding, InvitationList, InviteRequest, InviteResponse, MemberView,
+    MembershipChangeResponse, NewMemberRequest, ReplaceRequest, TransferRequest, WritePosition,
 };
 use curfew_model::domain::Timestamp;
 use curfew_platform::clock::{Clock, wait};
@@ -51,14 +51,16 @@ pub(crate) fn run(console: &mut Console<'_>, args: ClusterArgs) -> Result<(), Cl
             client.post(MEMBERS_PATH, &body)?
         }
         ClusterCommand::Admit { node_id } => {
-            client.post(&format!("{MEMBERS_PATH}/{node_id}/admit"), &Nothing {})?
+            client.post(&format!("{MEMBERS_PATH}/{node_id}/admit"), &EmptyRequest {})?
         }
-        ClusterCommand::Promote { node_id } => {
-            client.post(&format!("{MEMBERS_PATH}/{node_id}/promote"), &Nothing {})?
-        }
-        ClusterCommand::Demote { node_id } => {
-            client.post(&format!("{MEMBERS_PATH}/{node_id}/demote"), &Nothing {})?
-        }
+        ClusterCommand::Promote { node_id } => client.post(
+            &format!("{MEMBERS_PATH}/{node_id}/promote"),
+            &EmptyRequest {},
+        )?,
+        ClusterCommand::Demote { node_id } => client.post(
+            &format!("{MEMBERS_PATH}/{node_id}/demote"),
+            &EmptyRequest {},
+        )?,
         ClusterCommand::Replace {
             old_id,
             new_id,
@@ -89,7 +91,7 @@ pub(crate) fn run(console: &mut Console<'_>, args: ClusterArgs) -> Result<(), Cl
     {
         console.print(&format_members(&status))?;
     }
-    let change: MembershipChanged = response.parse()?;
+    let change: MembershipChangeResponse = response.parse()?;
     console.eprint(&format!(
         "done at position {}",
         format_value(&change.position)
@@ -145,7 +147,7 @@ fn confirm_removal(console: &mut Console<'_>, node_id: u64, yes: bool) -> Result
 /// Returns the formatted status and its findings.
 fn fetch_status(client: &NodeClient, json: bool) -> Result<(String, Vec<Finding>), CliError> {
     let response = client.get(STATUS_PATH)?;
-    let status: ClusterShape = response.parse()?;
+    let status: ClusterView = response.parse()?;
     if json {
         return Ok((response.text, status.findings));
     }
@@ -158,7 +160,7 @@ fn fetch_status(client: &NodeClient, json: bool) -> Result<(String, Vec<Finding>
     Ok((parts.join("\n"), status.findings))
 }
 
-fn format_summary(status: &ClusterShape) -> String {
+fn format_summary(status: &ClusterView) -> String {
     let node = &status.node;
     let freshness = if node.fresh {
         format!("fresh, staleness {} ms", format_value(&node.staleness_ms))
@@ -209,7 +211,7 @@ fn format_summary(status: &ClusterShape) -> String {
 }
 
 /// Describes how many more voters the cluster can lose.
-fn failure_tolerance(status: &ClusterShape) -> String {
+fn failure_tolerance(status: &ClusterView) -> String {
     let Some(tolerance) = status.failure_tolerance else {
         return "unknown".to_owned();
     };
@@ -218,7 +220,7 @@ fn failure_tolerance(status: &ClusterShape) -> String {
 }
 
 /// Returns the earliest expiry date among a member's certificates.
-fn earliest_certificate_expiry(member: &MemberShape) -> Option<String> {
+fn earliest_certificate_expiry(member: &MemberView) -> Option<String> {
     let certificates = member.certificates.iter().flatten();
     let earliest = certificates
         .filter_map(|certificate| Some(certificate.expires_at?.0))
@@ -226,8 +228,8 @@ fn earliest_certificate_expiry(member: &MemberShape) -> Option<String> {
     Some(earliest.to_string().split_once('T')?.0.to_owned())
 }
 
-fn format_members(status: &ClusterShape) -> String {
-    let mut columns: Vec<render::Column<'_, MemberShape>> = vec![
+fn format_members(status: &ClusterView) -> String {
+    let mut columns: Vec<render::Column<'_, MemberView>> = vec![
         ("node", |member| format_value(&member.node_id)),
         ("role", |member| format_value(&member.role)),
         ("voter", |member| format_value(&member.voter)),
@@ -274,7 +276,7 @@ fn invite(
     if as_json {
         return console.print(&response.text);
     }
-    let created: InvitationCreated = response.parse()?;
+    let created: InviteResponse = response.parse()?;
     let count = if args.uses == 1 {
         "one node".to_owned()
     } else {
@@ -314,7 +316,7 @@ fn run_invitations(
             ))?;
             let message = format!(
                 "{} is revoked at position {}",
-                render::clean(&invitation_id),
+                render::escape_text(&invitation_id),
                 format_value(&response.parse::<WritePosition>()?.position)
             );
             console.print(if as_json { &response.text } else { &message })

@@ -5,8 +5,8 @@ use crate::cli::args::{PolicyArgs, PolicyChangeArgs, PolicyCommand};
 use crate::cli::client::http::NodeClient;
 use crate::cli::client::target::read_text;
 use crate::cli::error::CliError;
-use crate::cli::terminal::render::{self, clean, format_value};
-use curfew_http::types::{PolicyAnswer, SettingList, SettingShape};
+use crate::cli::terminal::render::{self, escape_text, format_value};
+use curfew_http::types::{PolicyResponse, SettingList, SettingView};
 use curfew_service::json::parse_value;
 use serde_json::{Map, Value, json};
 use std::collections::BTreeSet;
@@ -34,7 +34,7 @@ fn get(console: &mut Console<'_>, client: &NodeClient, json: bool) -> Result<(),
     if json {
         return console.print(&response.text);
     }
-    let view: PolicyAnswer = response.parse()?;
+    let view: PolicyResponse = response.parse()?;
     let header = [
         format_value(&view.version),
         format_value(&view.since),
@@ -73,10 +73,10 @@ fn list_settings(
     ))
 }
 
-fn describe_bounds(setting: &SettingShape) -> String {
+fn describe_bounds(setting: &SettingView) -> String {
     let mut text = match (setting.minimum, setting.maximum) {
         (Some(min), Some(max)) => format!("{min} to {max} {}", format_value(&setting.unit)),
-        _ => setting.unit.as_deref().map(clean).unwrap_or_default(),
+        _ => setting.unit.as_deref().map(escape_text).unwrap_or_default(),
     };
     if setting.nullable {
         text.push_str(", or null");
@@ -117,7 +117,7 @@ fn diff(
     let response = client
         .put(PATH, &body, None)
         .map_err(CliError::into_diff_error)?;
-    let view: PolicyAnswer = response.parse().map_err(CliError::into_diff_error)?;
+    let view: PolicyResponse = response.parse().map_err(CliError::into_diff_error)?;
     if json {
         console.print(&response.text)?;
     } else {
@@ -130,7 +130,7 @@ fn diff(
     }
 }
 
-fn show_changes(console: &mut Console<'_>, response: &PolicyAnswer) -> Result<(), CliError> {
+fn show_changes(console: &mut Console<'_>, response: &PolicyResponse) -> Result<(), CliError> {
     let changes = response.changed.as_deref().unwrap_or_default();
     if changes.is_empty() {
         console.eprint("nothing differs from the current policy");
@@ -149,8 +149,8 @@ fn show_changes(console: &mut Console<'_>, response: &PolicyAnswer) -> Result<()
 /// Formats a setting the way `set` accepts it.
 fn format_setting(value: &Value) -> String {
     match value {
-        Value::String(text) => clean(text),
-        other => clean(&other.to_string()),
+        Value::String(text) => escape_text(text),
+        other => escape_text(&other.to_string()),
     }
 }
 

@@ -5,9 +5,9 @@ use crate::cli::args::ProvidersArgs;
 use crate::cli::args::providers::{AddProviderArgs, ProvidersCommand};
 use crate::cli::client::http::{NodeClient, encode_segment};
 use crate::cli::error::CliError;
-use crate::cli::terminal::render::{self, clean, format_value};
+use crate::cli::terminal::render::{self, escape_text, format_value};
 use curfew_http::types::{
-    DeliveryStatus, ProviderAdded, ProviderList, ProviderRequest, ProviderShape,
+    AddProviderResponse, DeliveryStatus, ProviderList, ProviderRequest, ProviderView,
 };
 
 const PATH: &str = "/admin/v1/providers";
@@ -26,11 +26,11 @@ pub(crate) fn run(console: &mut Console<'_>, args: ProvidersArgs) -> Result<(), 
     match command {
         _ if target.json => console.print(&response.text),
         ProvidersCommand::Add(_) => {
-            let ProviderAdded { provider, warnings } = response.parse()?;
+            let AddProviderResponse { provider, warnings } = response.parse()?;
             console.print(&render::optional_fields(url_rows(&provider)))?;
             console.eprint("enter the logout URL as the client's back-channel logout URL at the identity provider. Then log in, log out on the provider's page, and run `curfew doctor`");
             for warning in warnings {
-                console.eprint(&format!("warning: {}", clean(&warning)));
+                console.eprint(&format!("warning: {}", escape_text(&warning)));
             }
             Ok(())
         }
@@ -41,7 +41,9 @@ pub(crate) fn run(console: &mut Console<'_>, args: ProvidersArgs) -> Result<(), 
                 "no providers",
             ))
         }
-        ProvidersCommand::Remove { name } => console.print(&format!("{} is removed", clean(&name))),
+        ProvidersCommand::Remove { name } => {
+            console.print(&format!("{} is removed", escape_text(&name)))
+        }
     }
 }
 
@@ -64,14 +66,14 @@ fn build_request(args: &AddProviderArgs) -> ProviderRequest {
 
 type Row = (&'static str, Option<String>);
 
-fn url_rows(provider: &ProviderShape) -> [Row; 2] {
+fn url_rows(provider: &ProviderView) -> [Row; 2] {
     [
         ("logout URL", Some(format_value(&provider.logout_url))),
         ("events URL", provider.events_url.as_ref().map(format_value)),
     ]
 }
 
-fn describe_provider(provider: &ProviderShape) -> String {
+fn describe_provider(provider: &ProviderView) -> String {
     let fields = &provider.id_token_fields;
     let rows = [
         ("provider", Some(format_value(&provider.name))),
@@ -116,8 +118,13 @@ fn describe_provider(provider: &ProviderShape) -> String {
 
 pub(crate) fn attempt_rows(attempts: &DeliveryStatus) -> [Row; 2] {
     let error = attempts.last_error.as_ref();
-    let error =
-        error.map(|error| format!("{} {}", format_value(&attempts.last_error_at), clean(error)));
+    let error = error.map(|error| {
+        format!(
+            "{} {}",
+            format_value(&attempts.last_error_at),
+            escape_text(error)
+        )
+    });
     [
         (
             "last success",

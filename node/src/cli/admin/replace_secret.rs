@@ -12,7 +12,7 @@ use crate::cli::terminal::render::format_value;
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use curfew_crypto::tokens;
-use curfew_http::types::{ReplaceSecretRequest, SecretHolder, SecretReplaced};
+use curfew_http::types::{ReplaceSecretRequest, ReplaceSecretResponse, SecretHolder};
 use curfew_platform::random;
 use curfew_server::config::{Secret, create_secret_file};
 use std::time::Duration;
@@ -42,7 +42,7 @@ pub(crate) fn run(
         rewrapped: Some(args.rewrapped),
         dry_run: Some(true),
     };
-    let post = |body: &ReplaceSecretRequest| -> Result<(SecretReplaced, String), CliError> {
+    let post = |body: &ReplaceSecretRequest| -> Result<(ReplaceSecretResponse, String), CliError> {
         let response = client.post(PATH, body)?;
         Ok((response.parse()?, response.text))
     };
@@ -118,7 +118,7 @@ fn print_outcome(
     console: &mut Console<'_>,
     target: &TargetArgs,
     text: &str,
-    response: &SecretReplaced,
+    response: &ReplaceSecretResponse,
 ) -> Result<(), CliError> {
     if target.json {
         return console.print(text);
@@ -133,7 +133,7 @@ fn print_outcome(
     Ok(())
 }
 
-fn confirmation_prompt(plan: &SecretReplaced) -> String {
+fn confirmation_prompt(plan: &ReplaceSecretResponse) -> String {
     let names = if plan.api_keys.is_empty() {
         String::new()
     } else {
@@ -158,7 +158,7 @@ fn confirmation_prompt(plan: &SecretReplaced) -> String {
 }
 
 /// Explains why some sessions are revoked despite `--keep-sessions`.
-fn describe_exposed_sessions(response: &SecretReplaced) -> String {
+fn describe_exposed_sessions(response: &ReplaceSecretResponse) -> String {
     let Some(exposed) = &response.given_away else {
         return String::new();
     };
@@ -178,7 +178,9 @@ fn describe_exposed_sessions(response: &SecretReplaced) -> String {
     lines.collect()
 }
 
-fn describe_revoked_credentials(SecretReplaced { ended, .. }: &SecretReplaced) -> String {
+fn describe_revoked_credentials(
+    ReplaceSecretResponse { ended, .. }: &ReplaceSecretResponse,
+) -> String {
     let pluralize = |count, noun| format!("{count} {noun}{}", if count == 1 { "" } else { "s" });
     let cas = match ended.cas {
         0 => String::new(),
@@ -194,7 +196,7 @@ fn describe_revoked_credentials(SecretReplaced { ended, .. }: &SecretReplaced) -
 }
 
 /// Lists the follow-up steps that the operator must perform manually.
-fn remaining_steps(response: &SecretReplaced) -> String {
+fn remaining_steps(response: &ReplaceSecretResponse) -> String {
     let mut steps = Vec::new();
     if response.ended.cas > 0 {
         steps.push("replace every client's CA file with the output of `curfew ca show --pem`: an attacker can impersonate a node to any client that trusts the old CA".to_owned());
@@ -253,7 +255,7 @@ mod tests {
     use super::*;
     use serde_json::{Value, json};
 
-    fn sample_response(members: &Value) -> SecretReplaced {
+    fn sample_response(members: &Value) -> ReplaceSecretResponse {
         let body = json!({"secret_id": "02", "by_this_request": false, "index": 42, "replaced_at": null, "ended": {"signing_keys": 2, "sessions": 1, "api_keys": 1, "invitations": 0},
             "api_keys": ["billing"], "webhooks": ["crm"], "members": members, "position": "7f3ac210.42"});
         serde_json::from_value(body).unwrap()

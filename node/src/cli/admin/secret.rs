@@ -8,7 +8,7 @@ use crate::cli::client::http::NodeClient;
 use crate::cli::error::CliError;
 use crate::cli::terminal::render::{self, format_value};
 use curfew_crypto::secret::generate;
-use curfew_http::types::{Nothing, Rewrapped};
+use curfew_http::types::{EmptyRequest, RewrapResponse};
 use curfew_server::config::{Secret, create_secret_file};
 use serde_json::json;
 use std::io;
@@ -59,8 +59,8 @@ fn rewrap(console: &mut Console<'_>, args: &SecretArgs) -> Result<(), CliError> 
         args.target.admin()?,
         args.target.api_key()?,
     );
-    let response = client.post("/admin/v1/secrets/rewrap", &Nothing {})?;
-    let report: Rewrapped = response.parse()?;
+    let response = client.post("/admin/v1/secrets/rewrap", &EmptyRequest {})?;
+    let report: RewrapResponse = response.parse()?;
     console.print(&if args.target.json {
         response.text
     } else {
@@ -86,7 +86,7 @@ fn rewrap(console: &mut Console<'_>, args: &SecretArgs) -> Result<(), CliError> 
     Ok(())
 }
 
-fn format_counts(report: &Rewrapped) -> String {
+fn format_counts(report: &RewrapResponse) -> String {
     render::list(
         &report.encrypted,
         &[
@@ -98,7 +98,7 @@ fn format_counts(report: &Rewrapped) -> String {
     )
 }
 
-fn format_keys(report: &Rewrapped) -> String {
+fn format_keys(report: &RewrapResponse) -> String {
     let mut table = render::table(&["signing key", "cluster secret", ""]);
     for kid in &report.kids {
         let was_rewrapped = report.rewrapped.contains(kid);
@@ -116,7 +116,7 @@ fn format_keys(report: &Rewrapped) -> String {
     render::format_table(&table)
 }
 
-fn next_step_hint(report: &Rewrapped) -> String {
+fn next_step_hint(report: &RewrapResponse) -> String {
     let secret_id = format_value(&report.secret_id);
     let nodes = nodes_with_other_secrets(&report.members, &report.secret_id);
     if nodes.is_empty() {
@@ -152,7 +152,7 @@ mod tests {
     use super::*;
     use serde_json::Value;
 
-    fn sample_report() -> Rewrapped {
+    fn sample_report() -> RewrapResponse {
         let body = json!({"secret_id": "02", "kids": ["abc", "def"], "rewrapped": ["def"], "index": 7, "position": "7f3ac210.7",
             "members": [{"node_id": 1, "secret_ids": ["02", "01"]}, {"node_id": 2, "secret_ids": ["02"]}, {"node_id": 3, "secret_ids": null}]});
         serde_json::from_value(body).unwrap()
@@ -179,7 +179,7 @@ mod tests {
                 && !hint.contains("node 3"),
             "{hint}"
         );
-        let rerun_hint = next_step_hint(&Rewrapped {
+        let rerun_hint = next_step_hint(&RewrapResponse {
             rewrapped: Vec::new(),
             ..sample_report()
         });

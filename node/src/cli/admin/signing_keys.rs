@@ -7,7 +7,7 @@ use crate::cli::error::CliError;
 use crate::cli::terminal::confirmation;
 use crate::cli::terminal::prompt;
 use crate::cli::terminal::render::{self, format_value};
-use curfew_http::types::{KeyringChanged, KeyringShape, RotateRequest, WithdrawRequest};
+use curfew_http::types::{KeyringChangeResponse, KeyringView, RotateRequest, WithdrawRequest};
 
 pub(crate) fn run(console: &mut Console<'_>, args: KeysArgs) -> Result<(), CliError> {
     let server = args.target.admin()?;
@@ -32,7 +32,7 @@ pub(crate) fn run(console: &mut Console<'_>, args: KeysArgs) -> Result<(), CliEr
             confirm,
         } => {
             if !yes && console.input.is_interactive() {
-                let kid = render::clean(kid);
+                let kid = render::escape_text(kid);
                 prompt::confirm(
                     console,
                     &format!(
@@ -52,7 +52,7 @@ pub(crate) fn run(console: &mut Console<'_>, args: KeysArgs) -> Result<(), CliEr
     if matches!(args.command, KeysCommand::List) {
         return console.print(&format_table(&response.parse()?));
     }
-    let change: KeyringChanged = response.parse()?;
+    let change: KeyringChangeResponse = response.parse()?;
     console.print(&format_table(&change.keyring))?;
     let position = format_value(&change.position);
     console.eprint(&match args.command {
@@ -64,7 +64,7 @@ pub(crate) fn run(console: &mut Console<'_>, args: KeysArgs) -> Result<(), CliEr
     confirmation::show(console, change.confirmed.as_ref())
 }
 
-fn format_table(keyring: &KeyringShape) -> String {
+fn format_table(keyring: &KeyringView) -> String {
     render::list(
         &keyring.keys,
         &[

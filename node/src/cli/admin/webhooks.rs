@@ -8,12 +8,12 @@ use crate::cli::args::providers::{HeaderArgs, WebhooksCommand};
 use crate::cli::client::http::{NodeClient, NodeResponse, encode_segment};
 use crate::cli::client::target::read_text;
 use crate::cli::error::CliError;
-use crate::cli::terminal::render::{self, clean, format_value};
+use crate::cli::terminal::render::{self, escape_text, format_value};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use curfew_http::types::{
-    NextMessages, Nothing, SkipRequest, WebhookHeadersRequest, WebhookList, WebhookRequest,
-    WebhookShape, WebhookShown, WebhookTested,
+    EmptyRequest, NextMessages, SkipRequest, WebhookHeadersRequest, WebhookList, WebhookRequest,
+    WebhookSecretResponse, WebhookTestResponse, WebhookView,
 };
 use curfew_server::config::Secret;
 use std::collections::BTreeMap;
@@ -32,7 +32,7 @@ pub(crate) fn run(console: &mut Console<'_>, args: WebhooksArgs) -> Result<(), C
     // Use the longer timeout, because `test` waits for the receiver to respond.
     let client = NodeClient::for_confirmation(target.admin()?, target.api_key()?);
     let path = |name: &str, action: &str| format!("{PATH}/{}/{action}", encode_segment(name));
-    let post = |name: &str, action| client.post(&path(name, action), &Nothing {});
+    let post = |name: &str, action| client.post(&path(name, action), &EmptyRequest {});
     let (response, text) = match command {
         WebhooksCommand::Add {
             name,
@@ -65,11 +65,11 @@ pub(crate) fn run(console: &mut Console<'_>, args: WebhooksArgs) -> Result<(), C
         }
         WebhooksCommand::Test { name } => {
             let response = post(&name, "test")?;
-            let WebhookTested { node_id, error, .. } = response.parse()?;
+            let WebhookTestResponse { node_id, error, .. } = response.parse()?;
             if let Some(error) = error {
                 return Err(CliError::Failed(format!(
                     "node {node_id} failed to deliver the test message: {}",
-                    clean(&error)
+                    escape_text(&error)
                 )));
             }
             (
@@ -79,7 +79,11 @@ pub(crate) fn run(console: &mut Console<'_>, args: WebhooksArgs) -> Result<(), C
         }
         WebhooksCommand::Headers { name, source } => {
             let headers = read_headers(console, &source)?;
-            let text = format!("custom headers for {}: {}", clean(&name), headers.len());
+            let text = format!(
+                "custom headers for {}: {}",
+                escape_text(&name),
+                headers.len()
+            );
             let request = WebhookHeadersRequest { headers };
             (client.post(&path(&name, "headers"), &request)?, text)
         }
@@ -100,11 +104,11 @@ pub(crate) fn run(console: &mut Console<'_>, args: WebhooksArgs) -> Result<(), C
         }
         WebhooksCommand::Resume { name } => (
             post(&name, "resume")?,
-            format!("{} is resumed", clean(&name)),
+            format!("{} is resumed", escape_text(&name)),
         ),
         WebhooksCommand::Remove { name } => (
             client.delete(&format!("{PATH}/{}", encode_segment(&name)))?,
-            format!("{} is removed", clean(&name)),
+            format!("{} is removed", escape_text(&name)),
         ),
     };
     console.print(if target.json { &response.text } else { &text })
@@ -162,13 +166,17 @@ fn describe_queued_messages(name: &str, NextMessages { messages }: &NextMessages
     let Some(first) = messages.first() else {
         return "no messages are queued".to_owned();
     };
-    let paragraphs = messages
-        .iter()
-        .map(|message| format!("{}\n{}\n\n", clean(&message.id), clean(&message.body)));
+    let paragraphs = messages.iter().map(|message| {
+        format!(
+            "{}\n{}\n\n",
+            escape_text(&message.id),
+            escape_text(&message.body)
+        )
+    });
     let skip_hint = format!(
         "To skip this, run: curfew webhooks skip {} {}",
-        clean(name),
-        clean(&first.id)
+        escape_text(name),
+        escape_text(&first.id)
     );
     paragraphs.chain([skip_hint]).collect()
 }
@@ -186,10 +194,10 @@ fn deliver_secret(
             ));
         }
     })?;
-    let secret = response.parse::<WebhookShown>()?.secret;
+    let secret = response.parse::<WebhookSecretResponse>()?.secret;
     match output {
         KeyOutput::Json => return console.print(&response.text),
-        KeyOutput::Terminal | KeyOutput::Pipe => console.print(&clean(&secret))?,
+        KeyOutput::Terminal | KeyOutput::Pipe => console.print(&escape_text(&secret))?,
         KeyOutput::File(path, file) => {
             let path = path.display();
             file.write(&Secret::new(secret)).map_err(|error| {
@@ -204,7 +212,7 @@ fn deliver_secret(
     Ok(())
 }
 
-fn describe_webhook(webhook: &WebhookShape) -> String {
+fn describe_webhook(webhook: &WebhookView) -> String {
     let state = match &webhook.paused {
         Some(reason) => format!("paused ({})", format_value(reason)),
         None if webhook.attempts.is_failing => "failing".to_owned(),

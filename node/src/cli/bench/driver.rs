@@ -8,7 +8,7 @@ use super::verifier_under_test::VerifierUnderTest;
 use crate::cli::client::http::NodeClient;
 use crate::cli::error::CliError;
 use crate::cli::terminal::progress_bar::ProgressMeter;
-use curfew_http::types::SessionsEnded;
+use curfew_http::types::RevokeResponse;
 use curfew_platform::clock::{BootTime, Clock, wait};
 use curfew_platform::random;
 use std::sync::Arc;
@@ -107,7 +107,7 @@ impl<S: VerifierUnderTest> Driver<'_, S> {
             sent_at,
             acknowledged_at: self.clock.boot(),
         };
-        if response.parse::<SessionsEnded>()?.revoked != 1 {
+        if response.parse::<RevokeResponse>()?.revoked != 1 {
             return Err(CliError::Failed(format!(
                 "the session {} ended before the benchmark revoked it",
                 session.id

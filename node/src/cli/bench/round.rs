@@ -86,7 +86,7 @@ impl BenchRound {
     fn begin(&self, verifier: usize, subject: &impl VerifierUnderTest) -> Option<SessionEndFuture> {
         let session_end = subject.watch(&self.jwt);
         let session_end = session_end
-            .map_err(|verdict| self.record_verdict(verifier, classify_early_verdict(verdict)))
+            .map_err(|verdict| self.record_verdict(verifier, mark_rejection_inconclusive(verdict)))
             .ok();
         self.ready.count_down();
         session_end
@@ -109,7 +109,7 @@ impl BenchRound {
 }
 
 /// Treats a rejection that precedes the revocation as an error.
-fn classify_early_verdict(verdict: JwtVerdict) -> JwtVerdict {
+fn mark_rejection_inconclusive(verdict: JwtVerdict) -> JwtVerdict {
     if verdict == JwtVerdict::Rejected {
         JwtVerdict::Inconclusive("rejected the JWT before the session was revoked".to_owned())
     } else {

@@ -5,7 +5,7 @@ use crate::cli::client::target::ListenerUrl;
 use crate::cli::error::CliError;
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
-use curfew_http::types::{RevokeRequest, SessionAnswer, StartRequest};
+use curfew_http::types::{RevokeRequest, SessionResponse, StartRequest};
 use curfew_platform::random;
 use serde::Deserialize;
 use serde_json::Value;
@@ -104,7 +104,7 @@ impl SessionFactory {
     }
 
     fn start(&self, client: &NodeClient) -> Result<BenchSession, CliError> {
-        let response: SessionAnswer<'_> =
+        let response: SessionResponse<'_> =
             client.post(SESSIONS_PATH, &self.next_request())?.parse()?;
         let no_jwt = || CliError::Failed("a new session has no JWT".to_owned());
         Ok(BenchSession {

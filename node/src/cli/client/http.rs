@@ -3,7 +3,7 @@
 use super::target::ListenerUrl;
 use super::trust::ServerTrust;
 use crate::cli::error::CliError;
-use crate::cli::terminal::render::clean;
+use crate::cli::terminal::render::escape_text;
 use bytes::{Buf as _, Bytes};
 use curfew_http::types::ProblemDocument;
 use curfew_verifier::{TlsFault, tls_fault};
@@ -375,7 +375,7 @@ pub(crate) fn read_json<T: DeserializeOwned>(text: &str) -> Result<T, CliError> 
 }
 
 pub(crate) fn invalid_response_error(error: serde_json::Error) -> CliError {
-    CliError::InvalidResponse(clean(&error.to_string()))
+    CliError::InvalidResponse(escape_text(&error.to_string()))
 }
 
 fn connection_error(server: &ListenerUrl, error: &reqwest::Error) -> CliError {
@@ -437,7 +437,7 @@ pub(crate) fn response_error(server: &ListenerUrl, status: u16, text: &str) -> C
         format!(", request {}", problem.request_id)
     };
     CliError::Problem {
-        message: clean(&format!("{message} ({code}{request})")),
+        message: escape_text(&format!("{message} ({code}{request})")),
         document,
     }
 }

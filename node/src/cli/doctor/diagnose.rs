@@ -4,7 +4,7 @@
 use super::environment::{ApplicationEnvironment, CA_FILE, SettingError};
 use super::probe::{ProbeError, ProbeResult, Protocol, TimedCheckup};
 use curfew_consensus::raft::is_loopback;
-use curfew_http::types::{Check, Finding, KEY_PLACEHOLDER, KeyFacts, Level, NodeListeners};
+use curfew_http::types::{ApiKeyDetails, Check, Finding, KEY_PLACEHOLDER, Level, NodeListeners};
 use curfew_model::domain::Timestamp;
 use curfew_platform::clock::STEP_MS;
 use curfew_service::scope::ApiScope;
@@ -375,7 +375,7 @@ fn certificate_finding(endpoint: &str, fault: &TlsFault) -> Finding {
         .step(remedy)
 }
 
-fn check_api_key(key: &KeyFacts, is_for_redis: bool, now: Timestamp) -> Vec<Finding> {
+fn check_api_key(key: &ApiKeyDetails, is_for_redis: bool, now: Timestamp) -> Vec<Finding> {
     let name = &key.name;
     let mut findings = Vec::new();
     let is_admin = |scope: &String| scope.starts_with("admin:");
@@ -422,7 +422,7 @@ fn check_api_key(key: &KeyFacts, is_for_redis: bool, now: Timestamp) -> Vec<Find
     )
 }
 
-fn check_jwt_claims(key: &KeyFacts, application: &ApplicationEnvironment) -> Vec<Finding> {
+fn check_jwt_claims(key: &ApiKeyDetails, application: &ApplicationEnvironment) -> Vec<Finding> {
     const EFFECT: &str = "The application rejects every JWT.";
     let audiences = (
         application.audience.as_deref().or(Some(DEFAULT_AUDIENCE)),

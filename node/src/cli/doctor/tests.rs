@@ -2,7 +2,7 @@ use super::super::import::address::Endpoint;
 use super::environment::{ApplicationEnvironment, Variables};
 use super::probe::{ProbeError, ProbeResult, ProbeTarget, Protocol, TimedCheckup};
 use super::{check_application, diagnose, issuer, redact_secrets};
-use curfew_http::types::{Check, Checkup, Finding, KeyFacts, Level, NodeListeners};
+use curfew_http::types::{ApiKeyDetails, Check, Checkup, Finding, Level, NodeListeners};
 use curfew_model::domain::{ClusterId, Timestamp};
 use curfew_model::serde_string::AsText;
 use curfew_verifier::TlsFault;
@@ -30,7 +30,7 @@ fn healthy_probe(id: u64) -> ProbeResult {
         tls: None,
         is_on_same_machine: false,
     };
-    let key = KeyFacts {
+    let key = ApiKeyDetails {
         name: "shop".to_owned(),
         scopes: strings(&["sessions:read"]),
         lacks: Vec::new(),
@@ -264,7 +264,7 @@ fn issuer_probe_skips_members_and_remote_loopback_addresses() {
 
 #[test]
 fn reports_api_key_scope_and_expiry_problems() {
-    let problems = |extra_settings, change: fn(&mut KeyFacts)| {
+    let problems = |extra_settings, change: fn(&mut ApiKeyDetails)| {
         problems_for_checkup(extra_settings, |response| {
             change(response.checkup.key.as_mut().unwrap())
         })

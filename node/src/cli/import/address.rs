@@ -1,7 +1,7 @@
 //! Parses the address of a Redis server, in the `REDIS_URL` format, or of its Sentinels.
 
 use super::super::error::CliError;
-use crate::cli::terminal::render::clean;
+use crate::cli::terminal::render::escape_text;
 use reqwest::Url;
 use std::fmt;
 
@@ -125,7 +125,7 @@ impl Endpoint {
 
 impl fmt::Display for Endpoint {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let host = clean(&self.host);
+        let host = escape_text(&self.host);
         let port = self.port;
         if host.contains(':') {
             write!(out, "[{host}]:{port}")

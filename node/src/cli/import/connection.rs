@@ -6,7 +6,7 @@ use super::super::error::CliError;
 use super::address::{Endpoint, RedisCredentials};
 use super::reply::Reply;
 use super::tls::TlsConnector;
-use crate::cli::terminal::render::clean;
+use crate::cli::terminal::render::escape_text;
 use std::io::{self, BufReader, Read, Write};
 use std::net::{TcpStream, ToSocketAddrs as _};
 use std::time::Duration;
@@ -170,7 +170,7 @@ pub(super) fn command_error(endpoint: &Endpoint, command: &str, message: &str) -
 
 /// Redis echoes the arguments of an unknown command, which may include a password or session key.
 pub(in crate::cli) fn strip_arguments(error: &str) -> String {
-    clean(error.split(", with args").next().unwrap_or_default())
+    escape_text(error.split(", with args").next().unwrap_or_default())
 }
 
 pub(super) fn unexpected_reply(endpoint: &Endpoint, command: &str) -> CliError {

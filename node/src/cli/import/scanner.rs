@@ -249,7 +249,10 @@ mod tests {
     use super::*;
 
     /// Begins a round with these `(owner, target)` slots and returns the ports in scan order.
-    fn scan_order(progress: &mut ScanProgress, slots: [(u16, Option<u16>); 2]) -> Vec<u16> {
+    fn ports_in_scan_order(
+        progress: &mut ScanProgress,
+        slots: [(u16, Option<u16>); 2],
+    ) -> Vec<u16> {
         let endpoint = |port| Endpoint {
             host: "old".to_owned(),
             port,
@@ -275,9 +278,18 @@ mod tests {
     #[test]
     fn moved_slot_is_scanned_again() {
         let progress = &mut ScanProgress::default();
-        assert_eq!(scan_order(progress, [(1, None), (2, None)]), [2, 1]);
-        assert_eq!(scan_order(progress, [(1, Some(2)), (2, None)]), [1, 2]);
-        assert_eq!(scan_order(progress, [(2, None), (2, Some(3))]), [2]);
-        assert!(scan_order(progress, [(2, None), (3, None)]).is_empty());
+        assert_eq!(
+            ports_in_scan_order(progress, [(1, None), (2, None)]),
+            [2, 1]
+        );
+        assert_eq!(
+            ports_in_scan_order(progress, [(1, Some(2)), (2, None)]),
+            [1, 2]
+        );
+        assert_eq!(
+            ports_in_scan_order(progress, [(2, None), (2, Some(3))]),
+            [2]
+        );
+        assert!(ports_in_scan_order(progress, [(2, None), (3, None)]).is_empty());
     }
 }

@@ -6,7 +6,7 @@ use crate::cli::client::target::ListenerUrl;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use curfew_http::types::{
-    ImportAnswer, ImportRequest, ImportResult, ImportedPage, SessionToImport,
+    ImportRequest, ImportResponse, ImportResult, ImportedPage, SessionToImport,
 };
 use curfew_model::domain::TokenHash;
 use curfew_platform::clock::wait::{self, Deadline};
@@ -228,7 +228,7 @@ impl ImportSender {
         read_after: Option<&str>,
         sessions: Vec<SessionToImport>,
         removed: Vec<String>,
-    ) -> Result<ImportAnswer, CliError> {
+    ) -> Result<ImportResponse, CliError> {
         self.send(&ImportRequest {
             read_after: read_after.map(str::to_owned),
             sessions,
@@ -237,7 +237,7 @@ impl ImportSender {
         })
     }
 
-    fn send(&self, request: &ImportRequest) -> Result<ImportAnswer, CliError> {
+    fn send(&self, request: &ImportRequest) -> Result<ImportResponse, CliError> {
         with_retries(|| self.client.post(IMPORT_PATH, request)?.parse())
     }
 }

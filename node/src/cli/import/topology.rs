@@ -6,7 +6,7 @@ use super::cluster::{RedisCluster, SlotAssignment};
 use super::connection::{RedisConnection, info_field};
 use super::pool::ConnectionPool;
 use super::sentinel::Sentinels;
-use crate::cli::terminal::render::clean;
+use crate::cli::terminal::render::escape_text;
 use std::rc::Rc;
 
 pub(super) enum Topology {
@@ -87,7 +87,7 @@ fn replica_warning(
         return Ok(None);
     }
     let info = redis.query("INFO", &["replication"])?;
-    let field = |name| clean(info_field(&info, name).unwrap_or("unknown"));
+    let field = |name| escape_text(info_field(&info, name).unwrap_or("unknown"));
     let master = format!("{} port {}", field("master_host"), field("master_port"));
     if field("master_link_status") != "up" {
         return Err(CliError::Failed(format!(

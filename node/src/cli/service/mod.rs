@@ -21,7 +21,7 @@ use super::args::{PlanArgs, ServiceCommand, shell_quote};
 use super::error::CliError;
 use super::files::is_root;
 use super::terminal::prompt;
-use super::terminal::render::clean;
+use super::terminal::render::escape_text;
 use std::io;
 use std::path::Path;
 use steps::{Plan, Step};
@@ -73,11 +73,11 @@ fn execute_plan(console: &mut Console<'_>, plan: &Plan, args: &PlanArgs) -> Resu
     }
     console.print("This command will:")?;
     for text in plan.steps.iter().filter_map(Step::describe) {
-        console.print(&clean(&format!("- {text}")))?;
+        console.print(&escape_text(&format!("- {text}")))?;
     }
     plan.warnings
         .iter()
-        .for_each(|warning| console.eprint(&clean(&format!("warning: {warning}"))));
+        .for_each(|warning| console.eprint(&escape_text(&format!("warning: {warning}"))));
     if args.dry_run {
         return Ok(());
     }

@@ -1,10 +1,10 @@
 //! Prints the result of `--confirm everywhere`: which nodes and verifiers acknowledged, whose
 //! leases had to expire, and which verifiers are unbounded.
 
-use super::render::{clean, format_value};
+use super::render::{escape_text, format_value};
 use crate::cli::Console;
 use crate::cli::error::CliError;
-use curfew_http::types::{Confirmation, Unbounded, WaitedFor};
+use curfew_http::types::{Confirmation, LeaseWaitView, UnboundedVerifiersView};
 
 /// Prints the `confirmation` field of a response, if there is one.
 pub(crate) fn show(
@@ -49,7 +49,7 @@ fn headline(confirmation: &Confirmation) -> String {
     format!("ended on {nodes} and {verifiers} in {elapsed}{wait_note}")
 }
 
-fn format_lease_wait(entry: &WaitedFor) -> String {
+fn format_lease_wait(entry: &LeaseWaitView) -> String {
     let node = entry.node_id;
     let followers = format_followers(entry.verifiers);
     let verifiers = format_verifiers(entry.verifiers, entry.api_key.as_deref());
@@ -68,7 +68,7 @@ fn format_lease_wait(entry: &WaitedFor) -> String {
         ),
         "not_acknowledged" => format!("{verifiers} at node {node} did not acknowledge"),
         "gone" => format!("{verifiers} lost the stream from node {node}"),
-        other => format!("node {node}: {}", clean(other)),
+        other => format!("node {node}: {}", escape_text(other)),
     };
     format!("waited for leases to expire: {reason}")
 }
@@ -83,7 +83,7 @@ fn format_followers(verifiers: Option<u64>) -> String {
     }
 }
 
-fn format_unbounded(entry: &Unbounded) -> String {
+fn format_unbounded(entry: &UnboundedVerifiersView) -> String {
     let node = entry.node_id;
     let seconds = format_value(&entry.accept_seconds);
     let description = match (entry.verifiers, entry.api_key.as_deref()) {
@@ -113,7 +113,7 @@ fn format_unbounded(entry: &Unbounded) -> String {
             )
         }
     };
-    format!("MAY STILL ACCEPT: {}", clean(&description))
+    format!("MAY STILL ACCEPT: {}", escape_text(&description))
 }
 
 fn format_verifiers(count: Option<u64>, api_key: Option<&str>) -> String {
@@ -139,11 +139,11 @@ mod tests {
     }
 
     fn lease_wait_line(value: &Value) -> String {
-        super::format_lease_wait(&WaitedFor::deserialize(value).unwrap())
+        super::format_lease_wait(&LeaseWaitView::deserialize(value).unwrap())
     }
 
     fn unbounded_line(value: &Value) -> String {
-        super::format_unbounded(&Unbounded::deserialize(value).unwrap())
+        super::format_unbounded(&UnboundedVerifiersView::deserialize(value).unwrap())
     }
 
     #[test]

@@ -33,7 +33,7 @@ impl Console<'_> {
         next_cursor: Option<&str>,
     ) -> Result<(), CliError> {
         self.print(table)?;
-        if let Some(cursor) = next_cursor.map(render::clean) {
+        if let Some(cursor) = next_cursor.map(render::escape_text) {
             self.eprint(&format!(
                 "more results are available: continue with --cursor {cursor}"
             ));

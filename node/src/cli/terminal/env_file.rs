@@ -7,7 +7,7 @@
 use super::render;
 use curfew_crypto::secret::hex;
 use curfew_crypto::tokens::hash_api_key;
-use curfew_http::types::{CA_FILE, ConnectionShape, VariableShape};
+use curfew_http::types::{CA_FILE, ConnectionView, VariableView};
 use std::fs::File;
 use std::io::{self, Read as _, Write as _};
 use std::path::Path;
@@ -24,15 +24,15 @@ pub(crate) struct EnvFileOutput {
 impl EnvFileOutput {
     /// Formats the variables and saves the CA in `directory`. A failure to save is only a warning,
     /// because the output may contain an API key that cannot be shown again.
-    pub(crate) fn prepare(connection: &ConnectionShape, directory: &Path) -> Self {
+    pub(crate) fn prepare(connection: &ConnectionView, directory: &Path) -> Self {
         let mut notes = Vec::new();
         let pem = connection.ca_pem.as_deref();
         let ca_file = pem.map(|pem| save_ca(pem, directory, &mut notes));
         let mut lines = Vec::new();
-        for VariableShape { name, value } in &connection.environment {
+        for VariableView { name, value } in &connection.environment {
             let override_value = ca_file.as_ref().filter(|_| name == CA_VARIABLE);
-            let name = render::clean(name);
-            let value = render::clean(override_value.unwrap_or(value));
+            let name = render::escape_text(name);
+            let value = render::escape_text(override_value.unwrap_or(value));
             if is_safe_unquoted(&value) {
                 lines.push(format!("{name}={value}"));
             } else {
@@ -43,7 +43,7 @@ impl EnvFileOutput {
             }
         }
         let warnings = connection.warnings.iter();
-        notes.extend(warnings.map(|warning| format!("warning: {}", render::clean(warning))));
+        notes.extend(warnings.map(|warning| format!("warning: {}", render::escape_text(warning))));
         Self {
             lines: lines.join("\n"),
             notes,
@@ -96,7 +96,7 @@ fn save_ca(pem: &str, directory: &Path, notes: &mut Vec<String>) -> String {
             "the cluster's CA certificate is in {name}: copy this file to the application's working directory"
         ),
         Err(error) => {
-            let lines: Vec<_> = pem.lines().map(render::clean).collect();
+            let lines: Vec<_> = pem.lines().map(render::escape_text).collect();
             format!(
                 "warning: {name} cannot be written: {error}. Save the following text under that name in the application's working directory:\n{}",
                 lines.join("\n")
@@ -137,11 +137,11 @@ mod tests {
     use super::*;
 
     fn prepare(directory: &Path, pem: &str, audience: &str) -> EnvFileOutput {
-        let variable = |(name, value): (&str, &str)| VariableShape {
+        let variable = |(name, value): (&str, &str)| VariableView {
             name: name.to_owned(),
             value: value.to_owned(),
         };
-        let connection = ConnectionShape {
+        let connection = ConnectionView {
             environment: [("CURFEW_AUDIENCE", audience), (CA_VARIABLE, CA_FILE)]
                 .map(variable)
                 .into(),

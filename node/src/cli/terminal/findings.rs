@@ -1,6 +1,6 @@
 //! Prints findings, and turns them into an exit code.
 
-use super::render::clean;
+use super::render::escape_text;
 use crate::cli::error::CliError;
 use curfew_http::types::{Finding, Level};
 
@@ -31,7 +31,7 @@ pub(crate) fn render(findings: &[Finding]) -> String {
                 .map(|step| format!("         - {step}")),
         );
     }
-    lines.iter().map(|line| clean(line) + "\n").collect()
+    lines.iter().map(|line| escape_text(line) + "\n").collect()
 }
 
 pub(crate) fn worst_level(findings: &[Finding]) -> Level {

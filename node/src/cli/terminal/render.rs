@@ -5,7 +5,7 @@ use comfy_table::{Table, presets};
 use serde::Serialize;
 use serde_json::Value;
 
-pub(crate) use escape::escape_text as clean;
+pub(crate) use escape::escape_text;
 
 pub(crate) fn table(header: &[&str]) -> Table {
     let mut table = borderless_table();
@@ -72,7 +72,7 @@ pub(crate) fn format_value(value: &impl Serialize) -> String {
             .collect::<Vec<_>>()
             .join(", "),
         Value::Object(fields) if fields.is_empty() => "-".to_owned(),
-        other => clean(&other.to_string()),
+        other => escape_text(&other.to_string()),
     }
 }
 

@@ -467,15 +467,17 @@ impl State {
     #[must_use]
     pub fn count_revocable(&self, selector: &Selector, now: Timestamp) -> u64 {
         match selector {
-            Selector::SessionId(id) => self.count_active(self.session(id), now),
-            Selector::Version(session) => self.count_active(self.session(&session.session_id), now),
-            Selector::Token(token) => self.count_active(self.session_by_token(token), now),
+            Selector::SessionId(id) => self.count_if_active(self.session(id), now),
+            Selector::Version(session) => {
+                self.count_if_active(self.session(&session.session_id), now)
+            }
+            Selector::Token(token) => self.count_if_active(self.session_by_token(token), now),
             Selector::IssuedBefore(time) => {
                 self.count_active_below(self.first_rev_since(*time), now)
             }
             Selector::Listed(revs) => revs
                 .iter()
-                .map(|rev| self.count_active(self.session_by_rev(*rev), now))
+                .map(|rev| self.count_if_active(self.session_by_rev(*rev), now))
                 .sum(),
             Selector::User(user) => {
                 let exempt_session = user
@@ -483,12 +485,12 @@ impl State {
                     .and_then(|id| self.session(&id))
                     .filter(|session| session.user_id.as_ref() == Some(&user.user_id));
                 self.count_active_for_user(UserHash::for_user(Some(&user.user_id)), now, |_| true)
-                    - self.count_active(exempt_session, now)
+                    - self.count_if_active(exempt_session, now)
             }
         }
     }
 
-    fn count_active(&self, session: Option<Arc<Session>>, now: Timestamp) -> u64 {
+    fn count_if_active(&self, session: Option<Arc<Session>>, now: Timestamp) -> u64 {
         session.map_or(0, |session| {
             u64::from(self.session_status(&session, now) == SessionStatus::Active)
         })

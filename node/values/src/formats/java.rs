@@ -272,7 +272,7 @@ impl<'a> JavaStream<'a, '_> {
             *object = Value::JavaUuid(start.first_chunk()?);
         }
         if flags & HAS_WRITE_METHOD != 0 {
-            self.read_entries(group, layout.resolve_immutable(first))?;
+            self.read_entries(group, layout.resolve_collection_tag(first))?;
         }
         Some(())
     }

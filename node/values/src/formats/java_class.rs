@@ -81,7 +81,7 @@ impl Layout {
         }
     }
 
-    pub(super) fn resolve_immutable(self, tag: Value) -> Self {
+    pub(super) fn resolve_collection_tag(self, tag: Value) -> Self {
         match (self, tag) {
             (Self::Immutable, Value::Integer(3)) => Self::Map,
             (Self::Immutable, _) => Self::List,

@@ -9,7 +9,7 @@ use crate::formats::Format;
 
 const CANDIDATES_MAX: usize = 8;
 
-/// The IDs that applications give to anonymous visitors.
+/// The IDs that applications give to anonymous users.
 const PLACEHOLDERS: [&str; 6] = ["0", "-1", "anon", "anonymous", "anonymoususer", "guest"];
 
 pub(super) struct UserCandidate {
@@ -54,7 +54,7 @@ pub(super) fn find(key: &[u8], value: &[u8], inventory: &FieldInventory) -> Vec<
         .filter_map(|(mut rank, names)| {
             let path = names.join(".");
             let id = extract_text(key, value, slice::from_ref(&path))?;
-            // FreshRSS sets this field for every visitor, and omits its flag until the login.
+            // FreshRSS sets this field for anonymous users too, but omits their logged-in flag.
             rank.needs_flag |= path == "currentUser" && inventory.format == Format::Php;
             // Unless it is a row number, `id` usually identifies the session itself.
             if path == "id" && !matches!(id.parse(), Ok(-1..100_000_000)) {

@@ -64,7 +64,7 @@ fn evaluate<'s>(occurrences: &[(&'s KeySample, &'s UserCandidate)]) -> Option<Us
         .iter()
         .filter_map(|(_, field)| field.flag.as_ref());
     let flag = flags.max_by_key(|(_, is_set)| *is_set);
-    // Moodle's `USER.id` is 0 for visitors, whether or not the sample includes one.
+    // Moodle's `USER.id` is 0 for anonymous users, whether or not the sample includes one.
     let has_zero = path == "USER.id" || occurrences.iter().any(|(_, field)| field.id == "0");
     let condition = flag.map(|(name, _)| name).or(has_zero.then_some(path));
     let setting = condition.map_or_else(|| path.clone(), |name| format!("{path} if {name}"));

@@ -115,7 +115,7 @@ pub(crate) struct LocalNode {
     /// When this process started.
     pub(crate) started_at: BootTime,
     pub(crate) draining: AtomicBool,
-    /// Whether openraft was told to shut down.
+    /// Whether an openraft shutdown was requested.
     pub(crate) is_stopped: AtomicBool,
     pub(crate) snapshot_receivers: SnapshotReceivers,
     pub(crate) stalls: ReplicationStalls,

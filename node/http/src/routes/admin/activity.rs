@@ -4,7 +4,7 @@ use crate::format::display::{display, display_option};
 use crate::request::call::{Call, HandlerResult};
 use crate::request::handler::ReadRequest;
 use crate::routes::sessions::device_info::{DeviceRecord, SessionDevice};
-use crate::routes::sessions::response::{RevokedShape, revocation_from_end};
+use crate::routes::sessions::response::{RevocationDetailsView, revocation_from_end};
 use actix_web::HttpResponse;
 use curfew_model::domain::{Position, Timestamp};
 use curfew_service::error::Problem;
@@ -176,7 +176,7 @@ struct ActivityPointView {
 #[schemars(rename = "Logout")]
 struct LogoutView<'a> {
     #[serde(flatten)]
-    revoked: RevokedShape<'a>,
+    revoked: RevocationDetailsView<'a>,
     /// `session`, `user` or `all`.
     scope: &'static str,
     sessions: u64,

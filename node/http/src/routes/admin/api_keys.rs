@@ -35,7 +35,7 @@ const EXPIRES_IN_MAX_SECONDS: u64 = 10 * 365 * 86_400;
 
 #[derive(Serialize, Deserialize, JsonSchema)]
 pub struct KeyPage {
-    pub api_keys: Vec<ApiKeyShape>,
+    pub api_keys: Vec<ApiKeyView>,
     pub next_cursor: Option<String>,
 }
 
@@ -61,7 +61,7 @@ impl ReadRequest for ListApiKeys {
         let next_cursor =
             truncate_to_page(&mut keys, self.limit, CursorKind::ApiKeys, |key| key.index);
         Ok(HttpResponse::Ok().json(KeyPage {
-            api_keys: keys.iter().map(|key| ApiKeyShape::new(key, now)).collect(),
+            api_keys: keys.iter().map(|key| ApiKeyView::new(key, now)).collect(),
             next_cursor,
         }))
     }
@@ -88,8 +88,8 @@ impl ReadRequest for ShowApiKey {
     }
 
     fn respond(&self, _: &Call, (key, now): Self::Output) -> HandlerResult {
-        Ok(HttpResponse::Ok().json(ApiKeyShown {
-            api_key: ApiKeyShape::new(&key, now),
+        Ok(HttpResponse::Ok().json(ApiKeySecretResponse {
+            api_key: ApiKeyView::new(&key, now),
             key: None,
         }))
     }
@@ -295,20 +295,22 @@ fn respond_with_secret(
             .is_some_and(|previous| previous.hash == hash);
     require_for_replay("the secret in that response", is_valid.then_some(()))?;
     call.set_audit_target(Some(format!("key_id {} ({})", row.id, row.name)), None);
-    let api_key = ApiKeyShape::new(row, call.shared.cluster.now());
-    let mut response = builder
-        .insert_header((CACHE_CONTROL, "no-store"))
-        .json(ApiKeyShown {
-            api_key,
-            key: Some(key),
-        });
+    let api_key = ApiKeyView::new(row, call.shared.cluster.now());
+    let mut response =
+        builder
+            .insert_header((CACHE_CONTROL, "no-store"))
+            .json(ApiKeySecretResponse {
+                api_key,
+                key: Some(key),
+            });
     set_log_subject(&mut response, &row.id.0);
     Ok(response)
 }
 
 #[derive(Serialize, Deserialize, JsonSchema)]
-pub struct ApiKeyShown {
-    pub api_key: ApiKeyShape,
+#[schemars(rename = "ApiKeyShown")]
+pub struct ApiKeySecretResponse {
+    pub api_key: ApiKeyView,
     /// The secret. It is returned only when the key is created or rotated.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub key: Option<String>,
@@ -316,7 +318,8 @@ pub struct ApiKeyShown {
 
 /// An API key, without its secret.
 #[derive(Serialize, Deserialize, JsonSchema)]
-pub struct ApiKeyShape {
+#[schemars(rename = "ApiKeyShape")]
+pub struct ApiKeyView {
     pub id: AsText<ApiKeyId>,
     pub name: String,
     pub application: String,
@@ -337,7 +340,7 @@ pub struct ApiKeyShape {
     pub last_used_at: Option<AsText<Timestamp>>,
 }
 
-impl ApiKeyShape {
+impl ApiKeyView {
     pub(super) fn new(key: &ApiKey, now: Timestamp) -> Self {
         Self {
             id: AsText(key.id),
@@ -638,8 +641,7 @@ mod tests {
             last_used_at: Some(Timestamp(2)),
             created_by: "root".to_owned(),
         };
-        let to_json =
-            |now| serde_json::to_value(ApiKeyShape::new(&key, now)).expect("serializable");
+        let to_json = |now| serde_json::to_value(ApiKeyView::new(&key, now)).expect("serializable");
         let expected = json!({"id": "key_AQEBAQEBAQEBAQEB", "name": "billing", "application": "shop", "scopes": ["sessions:read", "sessions:write"], "own_sessions": false, "new_key_at_login": false,
             "created_at": "1970-01-01T00:00:00.000Z", "created_by": "root", "expires_at": null, "rotated_at": "1970-01-01T00:00:00.001Z",
             "overlap_until": "2026-01-01T10:00:00.001Z", "last_used_at": "1970-01-01T00:00:00.002Z"});

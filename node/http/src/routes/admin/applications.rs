@@ -1,8 +1,8 @@
 //! Routes to add, list, show, and remove applications. An application's API keys can access only
 //! its own sessions.
 
-use super::api_keys::{ApiKeyShape, check_can_grant, validate_name};
-use super::connection::{ClusterEndpoints, ConnectionShape, KEY_PLACEHOLDER};
+use super::api_keys::{ApiKeyView, check_can_grant, validate_name};
+use super::connection::{ClusterEndpoints, ConnectionView, KEY_PLACEHOLDER};
 use crate::request::call::{Call, HandlerResult};
 use crate::request::handler::{EarlyReturn, ReadRequest, WriteRequest};
 use crate::request::position::WritePosition;
@@ -35,7 +35,8 @@ const AUDIENCE_MAX_BYTES: usize = 255;
 
 /// An application.
 #[derive(Serialize, Deserialize, JsonSchema)]
-pub struct ApplicationShape {
+#[schemars(rename = "ApplicationShape")]
+pub struct ApplicationView {
     /// The `client_id` of its sessions.
     pub name: String,
     /// The `aud` claim of its JWTs.
@@ -64,7 +65,7 @@ pub struct ApplicationShape {
     pub created_by: String,
 }
 
-impl ApplicationShape {
+impl ApplicationView {
     fn new(state: &State, application: &Application, now: Timestamp) -> Self {
         let sharing_applications = state
             .applications()
@@ -124,22 +125,23 @@ fn can_access_sessions(caller: &Caller, application: &Application) -> bool {
 #[derive(Serialize, Deserialize, JsonSchema)]
 pub struct ApplicationList {
     /// The applications.
-    pub applications: Vec<ApplicationShape>,
+    pub applications: Vec<ApplicationView>,
 }
 
 /// An application. When the application is added, the response also includes its first API key.
 #[derive(Serialize, Deserialize, JsonSchema)]
-pub struct ApplicationShown {
+#[schemars(rename = "ApplicationShown")]
+pub struct ApplicationResponse {
     /// The application.
-    pub application: ApplicationShape,
+    pub application: ApplicationView,
     /// Its first API key, without the secret.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub api_key: Option<ApiKeyShape>,
+    pub api_key: Option<ApiKeyView>,
     /// The secret of that key.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub key: Option<String>,
     /// The settings that the application needs to connect to the cluster.
-    pub connection: ConnectionShape,
+    pub connection: ConnectionView,
 }
 
 /// `GET /admin/v1/applications`
@@ -151,7 +153,7 @@ pub(crate) async fn list(call: Call) -> HandlerResult {
     // Building each view scans all API keys, so release the lock between applications.
     let views = applications
         .iter()
-        .map(|application| ApplicationShape::new(&call.service().state(), application, now));
+        .map(|application| ApplicationView::new(&call.service().state(), application, now));
     let applications = views.collect();
     Ok(HttpResponse::Ok().json(ApplicationList { applications }))
 }
@@ -163,7 +165,7 @@ pub(crate) struct ShowApplication {
 }
 
 impl ReadRequest for ShowApplication {
-    type Output = ApplicationShape;
+    type Output = ApplicationView;
 
     async fn parse(call: &mut Call) -> Result<Self, Problem> {
         Ok(Self {
@@ -177,15 +179,15 @@ impl ReadRequest for ShowApplication {
         _: &Call,
         state: &State,
         now: Timestamp,
-    ) -> Result<ApplicationShape, Problem> {
+    ) -> Result<ApplicationView, Problem> {
         let application = state
             .application(&self.name)
             .ok_or_else(unknown_application_error)?;
-        Ok(ApplicationShape::new(state, application, now))
+        Ok(ApplicationView::new(state, application, now))
     }
 
-    fn respond(&self, _: &Call, application: ApplicationShape) -> HandlerResult {
-        Ok(HttpResponse::Ok().json(ApplicationShown {
+    fn respond(&self, _: &Call, application: ApplicationView) -> HandlerResult {
+        Ok(HttpResponse::Ok().json(ApplicationResponse {
             connection: self
                 .endpoints
                 .connection_settings(&application.audience, KEY_PLACEHOLDER),
@@ -296,9 +298,9 @@ impl WriteRequest for CreateApplication {
             state.api_key_by_hash(&tokens::hash_api_key(&key)),
         )?;
         let application = require_for_replay("the application", state.application(&self.0.name))?;
-        Ok(HttpResponse::Created().json(ApplicationShown {
-            application: ApplicationShape::new(&state, application, now),
-            api_key: Some(ApiKeyShape::new(api_key, now)),
+        Ok(HttpResponse::Created().json(ApplicationResponse {
+            application: ApplicationView::new(&state, application, now),
+            api_key: Some(ApiKeyView::new(api_key, now)),
             connection: endpoints.connection_settings(&application.audience, &key),
             key: Some(key),
         }))

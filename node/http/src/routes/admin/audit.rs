@@ -18,7 +18,7 @@ use std::sync::Arc;
 const SCANNED_ENTRIES_MAX: usize = 10_000;
 
 #[derive(Serialize, Deserialize, JsonSchema)]
-pub struct AuditPage<Entry = AuditShape> {
+pub struct AuditPage<Entry = AuditEntryView> {
     pub entries: Vec<Entry>,
     /// The last entry in the entire audit log.
     pub head: ChainEnd,
@@ -38,7 +38,8 @@ pub struct ChainEnd {
 /// An audit log entry. `hash` is the SHA-256 of the other fields, serialized as JSON without
 /// whitespace and sorted by name.
 #[derive(Serialize, Deserialize, JsonSchema)]
-pub struct AuditShape {
+#[schemars(rename = "AuditShape")]
+pub struct AuditEntryView {
     #[serde(flatten)]
     pub link: AuditLink,
     /// The cluster time of the response.
@@ -79,7 +80,7 @@ pub struct AuditLink {
     pub hash: String,
 }
 
-impl AuditShape {
+impl AuditEntryView {
     fn from_entry(entry: &AuditEntry) -> Self {
         let record = &entry.record;
         Self {
@@ -150,7 +151,7 @@ impl ReadRequest for ListAudit {
         Ok(HttpResponse::Ok().json(AuditPage {
             entries: entries
                 .iter()
-                .map(|entry| AuditShape::from_entry(entry))
+                .map(|entry| AuditEntryView::from_entry(entry))
                 .collect(),
             head: ChainEnd {
                 index: chain.last,
@@ -214,7 +215,8 @@ mod tests {
             count: 7,
         };
         let entry = AuditEntry::chain_after(4, AuditHash([9; 32]), record);
-        let Ok(Value::Object(mut fields)) = serde_json::to_value(AuditShape::from_entry(&entry))
+        let Ok(Value::Object(mut fields)) =
+            serde_json::to_value(AuditEntryView::from_entry(&entry))
         else {
             panic!("an entry is an object")
         };

@@ -124,7 +124,8 @@ pub struct StoredRequest {
 }
 
 #[derive(Serialize, JsonSchema)]
-pub(crate) struct BackupCounted {
+#[schemars(rename = "BackupCounted")]
+pub(crate) struct BackupStoredResponse {
     /// When this node last counted a backup.
     last_at: String,
 }
@@ -142,7 +143,7 @@ pub(crate) async fn confirm_stored(mut call: Call) -> HandlerResult {
         ));
     }
     let last_at = record_success(cluster, call.caller.name(), position).to_string();
-    Ok(HttpResponse::Ok().json(BackupCounted { last_at }))
+    Ok(HttpResponse::Ok().json(BackupStoredResponse { last_at }))
 }
 
 /// Forwards writes to the response body. Blocks if the client is slow, and fails if it disconnects.

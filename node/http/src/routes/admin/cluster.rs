@@ -28,7 +28,7 @@ const ADDRESS_MAX_BYTES: usize = 255;
 /// set, it works even without a leader or a cluster.
 pub(crate) async fn get_status(call: Call) -> HandlerResult {
     catch_up_if_strict(&call).await?;
-    let mut view = ClusterShape::current(&call).await;
+    let mut view = ClusterView::current(&call).await;
     view.stored_sessions = StoreReport::all(&call.service().state()).collect();
     Ok(HttpResponse::Ok().json(view))
 }
@@ -52,7 +52,7 @@ impl WriteRequest for FormCluster {
 
     async fn respond(&self, call: &Call, write: AppliedWrite) -> HandlerResult {
         let position = position::from_index(&call.shared, write.recorded_result())?;
-        let mut response = HttpResponse::Ok().json(ClusterShape::current(call).await);
+        let mut response = HttpResponse::Ok().json(ClusterView::current(call).await);
         position::set_header(&mut response, position);
         Ok(response)
     }
@@ -257,7 +257,7 @@ impl WriteRequest for BuildSnapshot {
 
     async fn respond(&self, call: &Call, write: AppliedWrite) -> HandlerResult {
         let snapshot_index = write.recorded_result();
-        let mut response = HttpResponse::Ok().json(SnapshotBuilt { snapshot_index });
+        let mut response = HttpResponse::Ok().json(BuildSnapshotResponse { snapshot_index });
         position::set_header(
             &mut response,
             position::from_index(&call.shared, snapshot_index)?,
@@ -291,7 +291,8 @@ pub struct TransferRequest {
 }
 
 #[derive(Serialize, JsonSchema)]
-pub(crate) struct SnapshotBuilt {
+#[schemars(rename = "SnapshotBuilt")]
+pub(crate) struct BuildSnapshotResponse {
     snapshot_index: LogIndex,
 }
 
@@ -302,11 +303,12 @@ pub(crate) async fn get_actor_stats(call: Call) -> HandlerResult {
 }
 
 #[derive(Serialize, Deserialize, JsonSchema)]
-pub struct MembershipChanged {
+#[schemars(rename = "MembershipChanged")]
+pub struct MembershipChangeResponse {
     pub index: LogIndex,
     pub position: String,
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub member: Option<MemberShape>,
+    pub member: Option<MemberView>,
 }
 
 /// Builds the response to a membership change, with its log position and the affected member.
@@ -323,8 +325,8 @@ async fn respond_with_member(
         .members
         .iter()
         .find(|member| Some(member.node_id) == node_id)
-        .map(MemberShape::from_status);
-    let mut response = builder.json(MembershipChanged {
+        .map(MemberView::from_status);
+    let mut response = builder.json(MembershipChangeResponse {
         index,
         position: position.to_string(),
         member,
@@ -395,16 +397,17 @@ fn validate_address(field: &str, text: String) -> Result<String, Problem> {
 }
 
 #[derive(Serialize, Deserialize, JsonSchema)]
-pub struct ClusterShape {
+#[schemars(rename = "ClusterShape")]
+pub struct ClusterView {
     pub cluster_id: Option<AsText<ClusterId>>,
     pub position: Option<String>,
     pub node_id: NodeId,
-    pub leader: Option<LeaderShape>,
+    pub leader: Option<LeaderView>,
     pub term: u64,
     /// The leaders that this node has seen since it started, newest first, up to 16.
     #[serde(default)]
     #[schemars(!default)]
-    pub recent_leaders: Vec<LeaderSeenShape>,
+    pub recent_leaders: Vec<ObservedLeaderView>,
     /// The number of additional voter failures that the cluster can tolerate, or `null` if no
     /// leader responded.
     pub failure_tolerance: Option<usize>,
@@ -413,8 +416,8 @@ pub struct ClusterShape {
     /// are none.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub earlier_releases: Vec<NodeId>,
-    pub members: Vec<MemberShape>,
-    pub node: NodeShape,
+    pub members: Vec<MemberView>,
+    pub node: NodeStatusView,
     /// Why the node has not joined a cluster yet.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub waiting_for: Option<String>,
@@ -428,7 +431,7 @@ pub struct ClusterShape {
     pub findings: Vec<Finding>,
 }
 
-impl ClusterShape {
+impl ClusterView {
     async fn current(call: &Call) -> Self {
         let cluster = &call.shared.cluster;
         let status = cluster.status().await;
@@ -440,7 +443,7 @@ impl ClusterShape {
 
     fn from_status(status: &ClusterStatus) -> Self {
         let applied = status.node.applied_index.unwrap_or(0);
-        let leader = status.leader.map(|id| LeaderShape {
+        let leader = status.leader.map(|id| LeaderView {
             node_id: id,
             api: status
                 .members
@@ -463,16 +466,12 @@ impl ClusterShape {
             recent_leaders: status
                 .recent_leaders
                 .iter()
-                .map(LeaderSeenShape::new)
+                .map(ObservedLeaderView::new)
                 .collect(),
             failure_tolerance: status.failure_tolerance,
             earlier_releases: status.outdated_members.clone(),
-            members: status
-                .members
-                .iter()
-                .map(MemberShape::from_status)
-                .collect(),
-            node: NodeShape::from_status(&status.node),
+            members: status.members.iter().map(MemberView::from_status).collect(),
+            node: NodeStatusView::from_status(&status.node),
             waiting_for: status.waiting_for.clone(),
             stored_sessions: Vec::new(),
             findings: Vec::new(),
@@ -481,19 +480,21 @@ impl ClusterShape {
 }
 
 #[derive(Serialize, Deserialize, JsonSchema)]
-pub struct LeaderShape {
+#[schemars(rename = "LeaderShape")]
+pub struct LeaderView {
     pub node_id: NodeId,
     pub api: Option<String>,
 }
 
 #[derive(Serialize, Deserialize, JsonSchema)]
-pub struct LeaderSeenShape {
+#[schemars(rename = "LeaderSeenShape")]
+pub struct ObservedLeaderView {
     pub node_id: NodeId,
     pub term: u64,
     pub at: AsText<Timestamp>,
 }
 
-impl LeaderSeenShape {
+impl ObservedLeaderView {
     fn new(
         &ObservedLeader {
             node_id,
@@ -510,7 +511,8 @@ impl LeaderSeenShape {
 }
 
 #[derive(Serialize, Deserialize, JsonSchema)]
-pub struct MemberShape {
+#[schemars(rename = "MemberShape")]
+pub struct MemberView {
     pub node_id: NodeId,
     pub role: String,
     pub voter: bool,
@@ -537,23 +539,24 @@ pub struct MemberShape {
     /// member itself, and are `null` if it did not respond or runs an earlier release.
     pub fresh: Option<bool>,
     pub staleness_ms: Option<u64>,
-    pub backups: Option<BackupShape>,
+    pub backups: Option<BackupView>,
     /// The names of the member's failing `/readyz` conditions. This field and `certificates` are
     /// `null` if the member did not respond or runs an earlier release.
     pub failing: Option<Vec<String>>,
-    pub certificates: Option<Vec<CertificateShape>>,
+    pub certificates: Option<Vec<CertificateView>>,
 }
 
 /// A listener's current certificate. A timestamp is `null` if it cannot be read or if the listener
 /// has no certificate yet.
 #[derive(Serialize, Deserialize, JsonSchema)]
-pub struct CertificateShape {
+#[schemars(rename = "CertificateShape")]
+pub struct CertificateView {
     pub listener: String,
     pub valid_from: Option<AsText<Timestamp>>,
     pub expires_at: Option<AsText<Timestamp>>,
 }
 
-impl CertificateShape {
+impl CertificateView {
     fn new((listener, validity): (&String, &Option<Validity>)) -> Self {
         Self {
             listener: listener.clone(),
@@ -565,7 +568,8 @@ impl CertificateShape {
 
 /// The backups of a member.
 #[derive(Serialize, Deserialize, JsonSchema)]
-pub struct BackupShape {
+#[schemars(rename = "BackupShape")]
+pub struct BackupView {
     /// The interval between scheduled backups, or `null` if the member has no backup schedule.
     pub every_seconds: Option<u64>,
     /// The time of the last complete backup that the member knows about.
@@ -575,7 +579,7 @@ pub struct BackupShape {
     pub failure: Option<String>,
 }
 
-impl BackupShape {
+impl BackupView {
     fn from_status(
         BackupStatus {
             every_seconds,
@@ -593,7 +597,7 @@ impl BackupShape {
     }
 }
 
-impl MemberShape {
+impl MemberView {
     fn from_status(member: &MemberStatus) -> Self {
         let mut version_parts = member
             .version
@@ -621,13 +625,13 @@ impl MemberShape {
                 .map(|ids| ids.iter().map(|id| hex(id)).collect()),
             fresh: member.fresh,
             staleness_ms: member.staleness_ms,
-            backups: member.backups.as_ref().map(BackupShape::from_status),
+            backups: member.backups.as_ref().map(BackupView::from_status),
             failing: health.map(|health| health.failing.keys().cloned().collect()),
             certificates: health.map(|health| {
                 health
                     .certificates
                     .iter()
-                    .map(CertificateShape::new)
+                    .map(CertificateView::new)
                     .collect()
             }),
         }
@@ -635,7 +639,8 @@ impl MemberShape {
 }
 
 #[derive(Serialize, Deserialize, JsonSchema)]
-pub struct NodeShape {
+#[schemars(rename = "NodeShape")]
+pub struct NodeStatusView {
     pub role: String,
     pub last_log_index: Option<LogIndex>,
     pub committed_index: Option<LogIndex>,
@@ -643,13 +648,14 @@ pub struct NodeShape {
     pub snapshot_index: Option<LogIndex>,
     pub fresh: bool,
     pub staleness_ms: Option<u64>,
-    pub digest: DigestShape,
+    pub digest: DigestView,
     pub version: String,
     pub uptime_seconds: u64,
 }
 
 #[derive(Serialize, Deserialize, JsonSchema)]
-pub struct DigestShape {
+#[schemars(rename = "DigestShape")]
+pub struct DigestView {
     pub index: LogIndex,
     /// The digest as 64 hexadecimal digits. The field has this name regardless of the algorithm.
     pub sha256: String,
@@ -658,7 +664,7 @@ pub struct DigestShape {
     pub algorithm: DigestAlgorithm,
 }
 
-impl NodeShape {
+impl NodeStatusView {
     fn from_status(node: &NodeStatus) -> Self {
         Self {
             role: role_name(node.role).to_owned(),
@@ -669,7 +675,7 @@ impl NodeShape {
             fresh: node.freshness.fresh,
             // `u64::MAX` means that the node has not been fresh since it started.
             staleness_ms: Some(node.freshness.staleness_ms).filter(|ms| *ms != u64::MAX),
-            digest: DigestShape {
+            digest: DigestView {
                 index: node.digest_index,
                 sha256: hex(&node.digest),
                 algorithm: node.digest_algorithm,
@@ -782,8 +788,7 @@ mod tests {
 
     #[test]
     fn cluster_response_matches_documented_format() {
-        let body =
-            serde_json::to_value(ClusterShape::from_status(&status())).expect("serializable");
+        let body = serde_json::to_value(ClusterView::from_status(&status())).expect("serializable");
         let expected = json!({"cluster_id": "7f3ac210", "position": "7f3ac210.4711", "node_id": 2,
             "leader": {"node_id": 1, "api": "127.0.0.1:7410"}, "term": 3,
             "recent_leaders": [{"node_id": 1, "term": 3, "at": "2026-01-01T10:00:00.000Z"}], "failure_tolerance": 0,
@@ -821,8 +826,8 @@ mod tests {
             waiting_for,
             ..status()
         };
-        let body = serde_json::to_value(ClusterShape::from_status(&unformed_status))
-            .expect("serializable");
+        let body =
+            serde_json::to_value(ClusterView::from_status(&unformed_status)).expect("serializable");
         assert_eq!(
             (&body["cluster_id"], &body["position"], &body["leader"]),
             (&Value::Null, &Value::Null, &Value::Null)

@@ -17,9 +17,10 @@ const NODES_FOR_FAILOVER: usize = 3;
 
 /// The settings that an application needs to connect to the cluster.
 #[derive(Serialize, Deserialize, JsonSchema)]
-pub struct ConnectionShape {
+#[schemars(rename = "ConnectionShape")]
+pub struct ConnectionView {
     /// The application's environment variables.
-    pub environment: Vec<VariableShape>,
+    pub environment: Vec<VariableView>,
     /// The contents of the file in `CURFEW_CA_FILE`, or `null` if no node uses the cluster's CA.
     pub ca_pem: Option<String>,
     /// Reasons why these values may not work from another machine or after a node fails.
@@ -28,7 +29,8 @@ pub struct ConnectionShape {
 
 /// An environment variable.
 #[derive(Serialize, Deserialize, JsonSchema)]
-pub struct VariableShape {
+#[schemars(rename = "VariableShape")]
+pub struct VariableView {
     pub name: String,
     pub value: String,
 }
@@ -97,7 +99,7 @@ impl ClusterEndpoints {
         warnings.into_iter().flatten().collect()
     }
 
-    pub(super) fn connection_settings(&self, audience: &str, api_key: &str) -> ConnectionShape {
+    pub(super) fn connection_settings(&self, audience: &str, api_key: &str) -> ConnectionView {
         let sentinels: Vec<_> = self.sentinels().map(|(address, _)| address).collect();
         let redis_url = self.redis_endpoints().next().map(|redis| {
             let scheme = if has_tls(redis) { "rediss" } else { "redis" };
@@ -123,12 +125,12 @@ impl ClusterEndpoints {
             ),
         ];
         let environment = variables.into_iter().filter_map(|(name, value)| {
-            Some(VariableShape {
+            Some(VariableView {
                 name: name.to_owned(),
                 value: value?,
             })
         });
-        ConnectionShape {
+        ConnectionView {
             environment: environment.collect(),
             ca_pem: self.ca_pem.clone(),
             warnings: self.warnings(),
@@ -316,7 +318,7 @@ mod tests {
 
     fn env_lines(endpoints: &ClusterEndpoints) -> Vec<String> {
         let environment = endpoints.connection_settings("shop", "KEY").environment;
-        let line = |variable: &VariableShape| format!("{}={}", variable.name, variable.value);
+        let line = |variable: &VariableView| format!("{}={}", variable.name, variable.value);
         environment.iter().map(line).collect()
     }
 

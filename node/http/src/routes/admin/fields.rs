@@ -46,7 +46,7 @@ pub struct FieldsRequest {
     pub address: Option<Vec<String>>,
     /// The non-session keys.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub plain: Option<PlainKeysShape>,
+    pub plain: Option<NonSessionKeysView>,
     /// If `true`, sessions that have a user and match `plain` are treated as logins: they are
     /// revoked, and their values are deleted.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -71,7 +71,8 @@ pub struct FieldsRequest {
 /// pattern that falls within an exception overrides that exception. Both use the syntax of `KEYS`.
 #[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
-pub struct PlainKeysShape {
+#[schemars(rename = "PlainKeysShape")]
+pub struct NonSessionKeysView {
     pub patterns: Vec<String>,
     #[serde(default)]
     pub exceptions: Vec<String>,
@@ -79,20 +80,21 @@ pub struct PlainKeysShape {
 
 /// An application's keys and how Curfew treats them.
 #[derive(Default, Serialize, Deserialize, JsonSchema)]
-pub struct KeysShape {
+#[schemars(rename = "KeysShape")]
+pub struct KeysView {
     /// The non-session keys.
-    pub plain: PlainKeysShape,
+    pub plain: NonSessionKeysView,
     /// The number of bytes that the non-session keys count toward the quota.
     pub plain_bytes: u64,
     pub plain_quota_bytes: u64,
     /// Whether each login gets a new session ID. If `null`, the API key's option applies.
     pub new_key_at_login: Option<bool>,
     /// The key patterns of the sampled sessions, most frequent first.
-    pub shapes: Vec<ShapeOfKeys>,
+    pub shapes: Vec<KeyPatternView>,
     /// `true` if there are more patterns than the 50 listed in `shapes`.
     pub has_more_shapes: bool,
     /// Patterns for the sampled keys that don't appear to be sessions.
-    pub proposed_plain: PlainKeysShape,
+    pub proposed_plain: NonSessionKeysView,
     /// Whether the logins need `new_key_at_login` and have all used new keys so far.
     pub proposes_new_key_at_login: bool,
     /// How long the key of an ended login is quarantined, or 0 if it isn't.
@@ -102,12 +104,13 @@ pub struct KeysShape {
     /// The suggested quarantine, if the application needs one and has none.
     pub proposed_quarantine_ms: Option<u64>,
     /// In a dry run, how the new patterns would affect the stored keys.
-    pub moves: Option<MovesShape>,
+    pub moves: Option<KeyMovesView>,
 }
 
 /// A group of similar keys. In the pattern, `*` replaces each segment that looks like data.
 #[derive(Serialize, Deserialize, JsonSchema)]
-pub struct ShapeOfKeys {
+#[schemars(rename = "ShapeOfKeys")]
+pub struct KeyPatternView {
     pub pattern: String,
     pub keys: u64,
     /// The number of these keys for which the application has not set a TTL.
@@ -117,7 +120,8 @@ pub struct ShapeOfKeys {
 }
 
 #[derive(Serialize, Deserialize, JsonSchema)]
-pub struct MovesShape {
+#[schemars(rename = "MovesShape")]
+pub struct KeyMovesView {
     /// The number of sessions that become non-session keys.
     pub to_plain: u64,
     /// The number of those sessions that have a user.
@@ -128,7 +132,8 @@ pub struct MovesShape {
 
 /// The fields of an application.
 #[derive(Serialize, Deserialize, JsonSchema)]
-pub struct FieldsShape {
+#[schemars(rename = "FieldsShape")]
+pub struct FieldsView {
     /// The paths to the user ID in a session value. If empty, `default_user` applies.
     pub user: Vec<String>,
     /// The paths to the browser's `User-Agent`.
@@ -153,7 +158,7 @@ pub struct FieldsShape {
     pub unmatched: Vec<String>,
     #[serde(default)]
     #[schemars(!default)]
-    pub keys: KeysShape,
+    pub keys: KeysView,
     /// The ID tokens in the sampled sessions that are not linked to any provider.
     #[serde(default)]
     #[schemars(!default)]
@@ -302,7 +307,7 @@ impl WriteRequest for ChangeFields {
             wait::sleep(REINDEX_CHECK_INTERVAL).await;
         }
         let mut view = build_view(call, application).await?;
-        view.keys.moves = self.is_dry_run.then_some(MovesShape {
+        view.keys.moves = self.is_dry_run.then_some(KeyMovesView {
             to_plain: self.moves.to_non_session,
             logins_to_plain: self.moves.logins_to_non_session,
             to_sessions: self.moves.to_sessions,
@@ -317,10 +322,10 @@ impl WriteRequest for ChangeFields {
 }
 
 fn validate_patterns(
-    PlainKeysShape {
+    NonSessionKeysView {
         patterns,
         exceptions,
-    }: PlainKeysShape,
+    }: NonSessionKeysView,
 ) -> Result<NonSessionPatterns, Problem> {
     let is_invalid = |pattern: &String| {
         pattern.is_empty()
@@ -388,7 +393,7 @@ pub(super) fn require_application(call: &Call, name: &str) -> Result<(), Problem
     Err(Problem::new(Kind::UnknownApplication, detail))
 }
 
-async fn build_view(call: &Call, application: &str) -> Result<FieldsShape, Problem> {
+async fn build_view(call: &Call, application: &str) -> Result<FieldsView, Problem> {
     let survey = call.service().survey(application).await?;
     let unmatched = call.service().unmatched_paths(application).await?;
     let tokens = call.service().unlinked_tokens(application).await?;
@@ -405,14 +410,14 @@ async fn build_view(call: &Call, application: &str) -> Result<FieldsShape, Probl
         .unwrap_or_default();
     let fields = store.fields.clone();
     let evidence = LogoutEvidence::new(&state, application);
-    let key_groups = survey.key_patterns.into_iter().map(|group| ShapeOfKeys {
+    let key_groups = survey.key_patterns.into_iter().map(|group| KeyPatternView {
         pattern: group.pattern,
         keys: group.keys,
         without_lifetime: group.without_lifetime,
         with_user: group.with_user,
     });
-    let keys = KeysShape {
-        plain: PlainKeysShape {
+    let keys = KeysView {
+        plain: NonSessionKeysView {
             patterns: store.non_session_patterns.patterns.clone(),
             exceptions: store.non_session_patterns.exceptions.clone(),
         },
@@ -421,7 +426,7 @@ async fn build_view(call: &Call, application: &str) -> Result<FieldsShape, Probl
         new_key_at_login: store.new_key_at_login,
         shapes: key_groups.collect(),
         has_more_shapes: survey.has_more_key_patterns,
-        proposed_plain: PlainKeysShape {
+        proposed_plain: NonSessionKeysView {
             patterns: survey.plain_patterns,
             exceptions: survey.plain_exceptions,
         },
@@ -436,7 +441,7 @@ async fn build_view(call: &Call, application: &str) -> Result<FieldsShape, Probl
         path: field.path,
         sessions: field.sessions,
     });
-    Ok(FieldsShape {
+    Ok(FieldsView {
         user: fields.user,
         browser: fields.browser,
         address: fields.address,

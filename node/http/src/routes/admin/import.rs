@@ -62,7 +62,8 @@ pub struct SessionToImport {
 
 /// The result of an import.
 #[derive(Serialize, Deserialize, JsonSchema)]
-pub struct ImportAnswer {
+#[schemars(rename = "ImportAnswer")]
+pub struct ImportResponse {
     /// The result for each session in the request.
     pub sessions: Vec<ImportResult>,
     pub removed: u64,
@@ -175,7 +176,7 @@ impl WriteRequest for ImportSessions {
         let application = &self.run.application;
         let is_tracking_logouts =
             self.run.source.is_some() && call.service().state().has_open_import(application);
-        Ok(HttpResponse::Ok().json(ImportAnswer {
+        Ok(HttpResponse::Ok().json(ImportResponse {
             remembered_for: is_tracking_logouts.then(|| application.clone()),
             sessions: self.results.clone(),
             removed: self.revoked_count,

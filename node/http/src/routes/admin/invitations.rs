@@ -112,7 +112,7 @@ impl WriteRequest for CreateInvitation {
         )?;
         call.set_audit_target(Some(format!("invitation_id {}", record.id)), None);
         let code = build_code(call, record.id, secret)?;
-        let invitation = InvitationShape::new(&record, call.shared.cluster.now());
+        let invitation = InvitationView::new(&record, call.shared.cluster.now());
         let mut builder = HttpResponse::Created();
         builder
             .insert_header((
@@ -120,7 +120,7 @@ impl WriteRequest for CreateInvitation {
                 format!("/admin/v1/cluster/invitations/{}", record.id),
             ))
             .insert_header((CACHE_CONTROL, "no-store"));
-        let mut response = builder.json(InvitationCreated {
+        let mut response = builder.json(InviteResponse {
             invitation,
             code: code.to_string(),
             addresses: code.addresses.clone(),
@@ -132,7 +132,7 @@ impl WriteRequest for CreateInvitation {
 
 #[derive(Serialize, Deserialize, JsonSchema)]
 pub struct InvitationList {
-    pub invitations: Vec<InvitationShape>,
+    pub invitations: Vec<InvitationView>,
 }
 
 /// `GET /admin/v1/cluster/invitations`
@@ -152,7 +152,7 @@ impl ReadRequest for ListInvitations {
     fn respond(&self, _: &Call, (records, now): Self::Output) -> HandlerResult {
         let invitations = records
             .iter()
-            .map(|invitation| InvitationShape::new(invitation, now))
+            .map(|invitation| InvitationView::new(invitation, now))
             .collect();
         Ok(HttpResponse::Ok().json(InvitationList { invitations }))
     }
@@ -231,8 +231,9 @@ fn build_invitation(
 }
 
 #[derive(Serialize, Deserialize, JsonSchema)]
-pub struct InvitationCreated {
-    pub invitation: InvitationShape,
+#[schemars(rename = "InvitationCreated")]
+pub struct InviteResponse {
+    pub invitation: InvitationView,
     /// The secret for `curfew join`. It is returned only in this response.
     pub code: String,
     pub addresses: Vec<String>,
@@ -240,7 +241,8 @@ pub struct InvitationCreated {
 
 /// An invitation, without its secret.
 #[derive(Serialize, Deserialize, JsonSchema)]
-pub struct InvitationShape {
+#[schemars(rename = "InvitationShape")]
+pub struct InvitationView {
     pub id: AsText<InvitationId>,
     /// `open`, `used` or `expired`.
     pub status: String,
@@ -251,7 +253,7 @@ pub struct InvitationShape {
     pub expires_at: AsText<Timestamp>,
 }
 
-impl InvitationShape {
+impl InvitationView {
     fn new(invitation: &Invitation, now: Timestamp) -> Self {
         // No node has the zero store UUID, so it stands in for a node that has not joined yet.
         let status = match invitation.rejection_reason(StoreUuid::default(), now) {

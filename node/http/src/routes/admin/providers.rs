@@ -26,7 +26,8 @@ const AUDIENCE_MAX_BYTES: usize = 1_024;
 
 /// A client registered with an identity provider.
 #[derive(Serialize, Deserialize, JsonSchema)]
-pub struct ProviderShape {
+#[schemars(rename = "ProviderShape")]
+pub struct ProviderView {
     pub name: String,
     pub issuer: String,
     pub client_id: String,
@@ -58,7 +59,7 @@ pub struct ProviderShape {
     pub created_by: String,
 }
 
-impl ProviderShape {
+impl ProviderView {
     fn new(state: &State, record: &ProviderRecord, base_url: &str) -> Self {
         let provider = Provider::clone(&record.provider);
         let base_url = provider.urls.cluster.as_deref().unwrap_or(base_url);
@@ -92,13 +93,14 @@ impl ProviderShape {
 /// All providers, oldest first.
 #[derive(Serialize, Deserialize, JsonSchema)]
 pub struct ProviderList {
-    pub providers: Vec<ProviderShape>,
+    pub providers: Vec<ProviderView>,
 }
 
 /// A provider that was added.
 #[derive(Serialize, Deserialize, JsonSchema)]
-pub struct ProviderAdded {
-    pub provider: ProviderShape,
+#[schemars(rename = "ProviderAdded")]
+pub struct AddProviderResponse {
+    pub provider: ProviderView,
     /// Warnings that logouts may not arrive or that the provider's previous settings were replaced.
     pub warnings: Vec<String>,
 }
@@ -112,7 +114,7 @@ pub(crate) async fn list(call: Call) -> HandlerResult {
     let state = call.service().state();
     let providers = state
         .providers()
-        .map(|record| ProviderShape::new(&state, record, &base_url));
+        .map(|record| ProviderView::new(&state, record, &base_url));
     let providers = providers.collect();
     Ok(HttpResponse::Ok().json(ProviderList { providers }))
 }
@@ -268,10 +270,10 @@ impl WriteRequest for AddProvider {
             LOCATION,
             format!("/admin/v1/providers/{}", self.request.name),
         ));
-        let provider = ProviderShape::new(&state, record, &base_url);
+        let provider = ProviderView::new(&state, record, &base_url);
         let mut warnings = self.warnings.clone();
         warnings.extend(access.provider_warnings(&provider.logout_url));
-        Ok(response.json(ProviderAdded { provider, warnings }))
+        Ok(response.json(AddProviderResponse { provider, warnings }))
     }
 }
 

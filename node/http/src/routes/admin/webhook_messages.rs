@@ -121,12 +121,13 @@ fn validate_headers(
 #[derive(Serialize, Deserialize, JsonSchema)]
 pub struct NextMessages {
     /// Empty if no messages are queued.
-    pub messages: Vec<MessageShape>,
+    pub messages: Vec<MessageView>,
 }
 
 /// A webhook message.
 #[derive(Serialize, Deserialize, JsonSchema)]
-pub struct MessageShape {
+#[schemars(rename = "MessageShape")]
+pub struct MessageView {
     /// The value of the `webhook-id` header.
     pub id: String,
     /// The JSON body that is sent.
@@ -139,7 +140,7 @@ pub(crate) async fn next(call: Call) -> HandlerResult {
     call.service().catch_up().await?;
     let next = next_delivery(&call, &call.path_param("webhook")?)?;
     let messages = next.into_iter().flat_map(|(_, messages)| messages);
-    let messages = messages.map(|OutgoingMessage { id, body }| MessageShape { id, body });
+    let messages = messages.map(|OutgoingMessage { id, body }| MessageView { id, body });
     Ok(HttpResponse::Ok().json(NextMessages {
         messages: messages.collect(),
     }))

@@ -20,7 +20,8 @@ use std::sync::Arc;
 
 /// A receiver of revocations.
 #[derive(Serialize, Deserialize, JsonSchema)]
-pub struct WebhookShape {
+#[schemars(rename = "WebhookShape")]
+pub struct WebhookView {
     pub name: String,
     /// A query string is shown as `?...` because it often contains a secret.
     pub url: String,
@@ -45,7 +46,7 @@ pub struct WebhookShape {
     pub created_by: String,
 }
 
-impl WebhookShape {
+impl WebhookView {
     fn new(state: &State, webhook: &Webhook) -> Self {
         let backlog = state.backlog(webhook);
         let paused = webhook.pause.map(|pause| match pause {
@@ -75,13 +76,14 @@ impl WebhookShape {
 /// All webhooks, oldest first.
 #[derive(Serialize, Deserialize, JsonSchema)]
 pub struct WebhookList {
-    pub webhooks: Vec<WebhookShape>,
+    pub webhooks: Vec<WebhookView>,
 }
 
 /// A webhook with its new secret.
 #[derive(Serialize, Deserialize, JsonSchema)]
-pub struct WebhookShown {
-    pub webhook: WebhookShape,
+#[schemars(rename = "WebhookShown")]
+pub struct WebhookSecretResponse {
+    pub webhook: WebhookView,
     /// The secret for the receiver, which begins with `whsec_`. It is returned only in this
     /// response.
     pub secret: String,
@@ -89,7 +91,8 @@ pub struct WebhookShown {
 
 /// The result of sending a test message.
 #[derive(Serialize, Deserialize, JsonSchema)]
-pub struct WebhookTested {
+#[schemars(rename = "WebhookTested")]
+pub struct WebhookTestResponse {
     /// The node that sent the message.
     pub node_id: NodeId,
     /// Whether the receiver returned a 2xx status.
@@ -102,7 +105,7 @@ pub struct WebhookTested {
 pub(crate) struct ListWebhooks;
 
 impl ReadRequest for ListWebhooks {
-    type Output = Vec<WebhookShape>;
+    type Output = Vec<WebhookView>;
 
     async fn parse(_: &mut Call) -> Result<Self, Problem> {
         Ok(Self)
@@ -111,7 +114,7 @@ impl ReadRequest for ListWebhooks {
     fn evaluate(&self, _: &Call, state: &State, _: Timestamp) -> Result<Self::Output, Problem> {
         Ok(state
             .webhooks()
-            .map(|webhook| WebhookShape::new(state, webhook))
+            .map(|webhook| WebhookView::new(state, webhook))
             .collect())
     }
 
@@ -236,7 +239,7 @@ pub(crate) async fn test(mut call: Call) -> HandlerResult {
     let webhook = find_webhook(&call, &call.path_param("webhook")?)?;
     let message = OutgoingMessage::test(&webhook, call.service().now());
     let result = message.send(&call.shared, &webhook).await;
-    Ok(HttpResponse::Ok().json(WebhookTested {
+    Ok(HttpResponse::Ok().json(WebhookTestResponse {
         node_id: call.shared.cluster.node_id(),
         delivered: result.is_ok(),
         error: result.err().map(|error| error.to_string()),
@@ -279,8 +282,8 @@ fn respond_with_secret(
     written: &AppliedWrite,
 ) -> HandlerResult {
     let state = call.service().state();
-    Ok(response.json(WebhookShown {
-        webhook: WebhookShape::new(
+    Ok(response.json(WebhookSecretResponse {
+        webhook: WebhookView::new(
             &state,
             require_for_replay("the webhook", state.webhook(name))?,
         ),

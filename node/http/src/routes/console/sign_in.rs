@@ -19,7 +19,8 @@ use serde::Serialize;
 
 /// The API key of the caller, for the console.
 #[derive(Serialize, JsonSchema)]
-pub(crate) struct SignedIn<'a> {
+#[schemars(rename = "SignedIn")]
+pub(crate) struct SignInResponse<'a> {
     key_name: &'a str,
     /// `null` for the root key.
     #[serde(serialize_with = "display_option")]
@@ -28,7 +29,7 @@ pub(crate) struct SignedIn<'a> {
     scopes: Vec<&'static str>,
 }
 
-impl<'a> SignedIn<'a> {
+impl<'a> SignInResponse<'a> {
     fn from_call(call: &'a Call) -> Self {
         let caller = &call.caller;
         Self {
@@ -41,7 +42,7 @@ impl<'a> SignedIn<'a> {
 
 /// `GET /console/session`
 pub(crate) async fn current_session(call: Call) -> HandlerResult {
-    Ok(HttpResponse::Ok().json(SignedIn::from_call(&call)))
+    Ok(HttpResponse::Ok().json(SignInResponse::from_call(&call)))
 }
 
 /// `POST /console/session`: exchanges the API key for a cookie.
@@ -68,7 +69,7 @@ impl WriteRequest for SignIn {
         let token = SessionToken::from_bytes(written.issued_secret()?);
         Ok(HttpResponse::Created()
             .insert_header((SET_COOKIE, console_cookie::set(&token)))
-            .json(SignedIn::from_call(call)))
+            .json(SignInResponse::from_call(call)))
     }
 }
 
@@ -87,6 +88,6 @@ impl WriteRequest for SignOut {
     async fn respond(&self, call: &Call, _: AppliedWrite) -> HandlerResult {
         Ok(HttpResponse::Ok()
             .insert_header((SET_COOKIE, console_cookie::unset()))
-            .json(SignedIn::from_call(call)))
+            .json(SignInResponse::from_call(call)))
     }
 }

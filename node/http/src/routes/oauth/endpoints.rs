@@ -92,7 +92,8 @@ pub(crate) async fn introspect(mut call: Call) -> HandlerResult {
 
 /// Whether a credential is valid, and its claims.
 #[derive(Serialize, JsonSchema)]
-pub(crate) struct Introspected {
+#[schemars(rename = "Introspected")]
+pub(crate) struct IntrospectionResponse {
     active: bool,
     #[serde(skip_serializing_if = "Option::is_none")]
     token_type: Option<&'static str>,
@@ -107,7 +108,7 @@ fn introspect_session(
     shared: &ApiContext,
     validated: &ValidatedSession,
     credential: &VerifiedCredential,
-) -> Result<Introspected, Problem> {
+) -> Result<IntrospectionResponse, Problem> {
     let mut claims: Map<String, Value> = match credential {
         VerifiedCredential::Jwt(verified) => verified
             .all
@@ -129,7 +130,7 @@ fn introspect_session(
     };
     claims.remove("active");
     claims.remove("token_type");
-    Ok(Introspected {
+    Ok(IntrospectionResponse {
         active: true,
         token_type: Some("Bearer"),
         claims,
@@ -170,7 +171,7 @@ async fn read_token_field(call: &mut Call) -> Result<String, Problem> {
 }
 
 fn inactive_response() -> HttpResponse {
-    HttpResponse::Ok().json(Introspected {
+    HttpResponse::Ok().json(IntrospectionResponse {
         active: false,
         token_type: None,
         claims: Map::new(),

@@ -4,7 +4,7 @@
 //! Simple requests are served from a response cache when possible. All others are passed to the
 //! session service.
 
-use super::response::{SessionAnswer, serialize_auth_response};
+use super::response::{SessionResponse, serialize_auth_response};
 use super::validation::{self, AcrName};
 use crate::request::call::{Call, HandlerResult, set_debug_log_subject};
 use crate::request::consistency::Consistency;
@@ -83,9 +83,9 @@ pub(crate) struct RefreshRequest {
 pub(crate) async fn refresh(mut call: Call) -> HandlerResult {
     let RefreshRequest { refresh_token } = call.json().await?;
     let refreshed = call.service().refresh(&refresh_token).await?;
-    let body = SessionAnswer {
+    let body = SessionResponse {
         refresh_token: refreshed.successor.map(|token| token.reveal()),
-        ..SessionAnswer::new(&refreshed.session, &SessionStatus::Active)?
+        ..SessionResponse::new(&refreshed.session, &SessionStatus::Active)?
     };
     let mut response = json_response(body.with_jwt(&refreshed.jwt).into_json()?.into());
     set_debug_log_subject(&mut response, &refreshed.session.id.0);

@@ -4,7 +4,7 @@
 //! contains the session token and the first JWT, and is rebuilt for a retry with the same
 //! `Idempotency-Key`.
 
-use super::response::{SessionAnswer, with_session_token};
+use super::response::{SessionResponse, with_session_token};
 use super::validation::{StartRequest, validate_create_request};
 use crate::format::etag;
 use crate::request::call::{Call, HandlerResult, set_log_subject};
@@ -49,7 +49,7 @@ impl WriteRequest for CreateSession {
         let SessionWithStatus { session, status } = written.session()?;
         let terms = ResponseDependencies::capture(&call.shared.cluster.view().read());
         let minted = call.service().first_jwt(&written)?;
-        let mut response = SessionAnswer::new(session, status)?;
+        let mut response = SessionResponse::new(session, status)?;
         if let Some(minted) = &minted {
             response = response.with_jwt(minted);
         }

@@ -1,7 +1,7 @@
 //! Derives device information from a session's attributes, and defines the operator's view of a
 //! session.
 
-use super::response::{RevokedShape, ended_at, revocation_from_status, status_name};
+use super::response::{RevocationDetailsView, ended_at, revocation_from_status, status_name};
 use super::user_agent::{device_name, parse_browser, parse_model, parse_os};
 use crate::format::display::{display, display_option};
 use curfew_model::domain::{Position, Session, SessionId, SessionStatus, Timestamp};
@@ -137,7 +137,7 @@ pub(crate) struct SessionDevice<'a> {
     #[serde(serialize_with = "display_option")]
     #[schemars(with = "Option<String>")]
     ended_at: Option<Timestamp>,
-    revoked: Option<RevokedShape<'a>>,
+    revoked: Option<RevocationDetailsView<'a>>,
     actor: Option<DeviceActor>,
     /// The position of the receipt for the session's revocation, if the receipt is retained.
     #[serde(serialize_with = "display_option")]

@@ -39,14 +39,15 @@ pub(crate) struct ListDevices {
 /// use.
 #[derive(Serialize, JsonSchema)]
 pub(crate) struct DeviceList {
-    devices: Vec<DeviceShape>,
+    devices: Vec<DeviceView>,
 }
 
 /// An active session, as shown to its user. `device`, `place`, and `ip_address` come from the
 /// attributes that your application stored with the session. Each is `null` if its attribute is not
 /// a string. Escape these values before displaying them in a web page.
 #[derive(Serialize, JsonSchema)]
-struct DeviceShape {
+#[schemars(rename = "DeviceShape")]
+struct DeviceView {
     #[serde(serialize_with = "display")]
     #[schemars(with = "String")]
     session_id: SessionId,
@@ -70,7 +71,7 @@ struct DeviceShape {
     actor: Option<DeviceActor>,
 }
 
-impl DeviceShape {
+impl DeviceView {
     fn new(session: &Session, current: bool) -> Self {
         let attributes = Attributes::parse(&session.attributes);
         Self {
@@ -109,7 +110,7 @@ impl ReadRequest for ListDevices {
         let devices = sessions
             .iter()
             .enumerate()
-            .map(|(i, session)| DeviceShape::new(session, i == 0))
+            .map(|(i, session)| DeviceView::new(session, i == 0))
             .collect();
         let mut response = HttpResponse::Ok().json(DeviceList { devices });
         if let Some(current) = sessions.first() {

@@ -4,7 +4,7 @@
 //! This module makes no decisions itself. It only describes the session's status in the state and
 //! the result of verifying a JWT.
 
-use super::response::{RevokedShape, revocation_from_status, status_name};
+use super::response::{RevocationDetailsView, revocation_from_status, status_name};
 use crate::request::call::{Call, HandlerResult, set_log_subject};
 use crate::request::context::ApiContext;
 use crate::request::handler::ReadRequest;
@@ -83,7 +83,7 @@ impl ReadRequest for ExplainSession {
             .and_then(|verification| DecidingRule::from_jwt(&verification, &found, &policy, now));
         let rule = jwt_rule.unwrap_or(session_rule);
         let mut response =
-            HttpResponse::Ok().json(Explained::new(&call.shared, &found, &rule, now));
+            HttpResponse::Ok().json(ExplainResponse::new(&call.shared, &found, &rule, now));
         set_log_subject(&mut response, &found.session.id.0);
         Ok(response)
     }
@@ -274,7 +274,8 @@ fn rule_name(error: &VerifyError) -> &'static str {
 
 /// Why a session or one of its credentials is accepted or rejected.
 #[derive(Serialize, Deserialize, JsonSchema)]
-pub struct Explained<'a> {
+#[schemars(rename = "Explained")]
+pub struct ExplainResponse<'a> {
     pub session_id: AsText<SessionId>,
     pub user_id: Option<Cow<'a, str>>,
     pub status: Cow<'static, str>,
@@ -286,7 +287,7 @@ pub struct Explained<'a> {
     pub at: Option<AsText<Timestamp>>,
     pub detail: Cow<'a, str>,
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub revoked: Option<RevokedShape<'a>>,
+    pub revoked: Option<RevocationDetailsView<'a>>,
     /// The number of late saves that the cluster dropped because they arrived after the session
     /// ended. For an active session, this describes an earlier session under the same key.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -301,25 +302,26 @@ pub struct Explained<'a> {
     /// a remember-me cookie after a revocation. Omitted otherwise.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub returned: Option<bool>,
-    pub clock: ClockShape,
+    pub clock: ClockView,
 }
 
 /// The responding node's clock, which time-based rules depend on.
 #[derive(Serialize, Deserialize, JsonSchema)]
-pub struct ClockShape {
+#[schemars(rename = "ClockShape")]
+pub struct ClockView {
     pub now: AsText<Timestamp>,
     pub wall_offset_ms: i64,
     pub stepped: bool,
 }
 
-impl<'a> Explained<'a> {
+impl<'a> ExplainResponse<'a> {
     fn new(
         shared: &ApiContext,
         found: &'a SessionWithStatus,
         rule: &'a DecidingRule,
         now: Timestamp,
     ) -> Self {
-        let clock = ClockShape {
+        let clock = ClockView {
             now: AsText(now),
             wall_offset_ms: shared.cluster.clock_offset_ms(),
             stepped: shared.cluster.clock_rejection().is_some(),
@@ -362,7 +364,7 @@ impl<'a> Explained<'a> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::sample::session;
+    use crate::test_fixtures::session;
     use curfew_model::domain::{EvictionDetails, ExpiryDetails, RevocationDetails, SessionEnd};
     use curfew_service::error::Kind;
     use curfew_service::json;

@@ -61,13 +61,14 @@ impl ActorRequest {
 
 /// The staff member who is impersonating the user.
 #[derive(Serialize, Deserialize, JsonSchema)]
-pub struct ActorShape<'a> {
+#[schemars(rename = "ActorShape")]
+pub struct ActorView<'a> {
     pub user_id: Cow<'a, str>,
     pub session_id: String,
     pub reason: Cow<'a, str>,
 }
 
-impl<'a> ActorShape<'a> {
+impl<'a> ActorView<'a> {
     pub(super) fn new(actor: &'a Actor) -> Self {
         Self {
             user_id: Cow::Borrowed(&actor.user_id),

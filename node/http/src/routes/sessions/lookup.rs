@@ -1,6 +1,6 @@
 //! Routes to get a session or list a user's sessions.
 
-use super::response::{SessionAnswer, SessionShape};
+use super::response::{SessionResponse, SessionView};
 use super::store_report::StoreReport;
 use super::validation;
 use crate::format::cursor::{self, CursorKind};
@@ -37,7 +37,7 @@ impl ReadRequest for ShowSession {
     }
 
     fn respond(&self, _: &Call, found: SessionWithStatus) -> HandlerResult {
-        let body = SessionAnswer::new(&found.session, &found.status)?;
+        let body = SessionResponse::new(&found.session, &found.status)?;
         let mut response = body.respond(
             HttpResponse::Ok().insert_header((ETAG, etag::from_version(found.session.version))),
         )?;
@@ -56,7 +56,7 @@ pub(crate) struct ListSessions {
 
 #[derive(Serialize, Deserialize, JsonSchema)]
 pub struct SessionPage<'a> {
-    pub sessions: Vec<SessionShape<'a>>,
+    pub sessions: Vec<SessionView<'a>>,
     pub next_cursor: Option<String>,
     /// If the list is empty, the applications whose stored sessions may include logins by this user
     /// that Curfew cannot identify.
@@ -115,7 +115,7 @@ impl ReadRequest for ListSessions {
         let sessions = page
             .sessions
             .iter()
-            .map(|entry| SessionShape::new(&entry.session, &entry.status))
+            .map(|entry| SessionView::new(&entry.session, &entry.status))
             .collect::<Result<_, _>>()?;
         let mut response = HttpResponse::Ok().json(SessionPage {
             sessions,

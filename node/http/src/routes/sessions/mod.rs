@@ -25,10 +25,10 @@ pub(crate) use authenticate::{AuthenticateRequest, RefreshRequest, authenticate,
 pub(crate) use create::CreateSession;
 pub(crate) use data::{ShowData, StoreData};
 pub(crate) use devices::{DeviceList, EndDevicesRequest, ListDevices, RevokeDevices};
-pub(crate) use explain::{ExplainRequest, ExplainSession, Explained};
+pub(crate) use explain::{ExplainRequest, ExplainResponse, ExplainSession};
 pub(crate) use lookup::{ListSessions, SessionPage, ShowSession};
-pub(crate) use response::SessionAnswer;
+pub(crate) use response::SessionResponse;
 pub(crate) use revoke::{DeleteSession, EndRequest, RevokeRequest, RevokeSessions};
-pub(crate) use revoke_response::{RevocationProgress, SessionsEnded};
+pub(crate) use revoke_response::{RevocationProgress, RevokeResponse};
 pub(crate) use update::{ChangeRequest, UpdateSession};
 pub(crate) use validation::StartRequest;

@@ -2,7 +2,7 @@
 
 use super::change_receipt::ChangeReceipt;
 use super::data_encoding;
-use super::impersonation::ActorShape;
+use super::impersonation::ActorView;
 use actix_web::http::header::ContentType;
 use actix_web::{HttpResponse, HttpResponseBuilder};
 use bytes::Bytes;
@@ -27,8 +27,9 @@ const BODY_CAPACITY_BYTES: usize = 640;
 
 /// A session, and its new credentials if there are any.
 #[derive(Serialize, Deserialize, JsonSchema)]
-pub struct SessionAnswer<'a> {
-    pub session: SessionShape<'a>,
+#[schemars(rename = "SessionAnswer")]
+pub struct SessionResponse<'a> {
+    pub session: SessionView<'a>,
     /// Included only when the session is created or when a new factor replaces the token.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub session_token: Option<String>,
@@ -52,11 +53,11 @@ pub struct SessionAnswer<'a> {
     pub receipt: Option<ChangeReceipt>,
 }
 
-impl<'a> SessionAnswer<'a> {
+impl<'a> SessionResponse<'a> {
     /// Creates a response without credentials.
     pub(crate) fn new(session: &'a Session, status: &'a SessionStatus) -> Result<Self, Problem> {
         Ok(Self {
-            session: SessionShape::new(session, status)?,
+            session: SessionView::new(session, status)?,
             session_token: None,
             refresh_token: None,
             session_jwt: None,
@@ -129,7 +130,7 @@ impl<'a> SessionAnswer<'a> {
     }
 }
 
-/// Returns a copy of a [`SessionAnswer`] body with the `session_token` field added.
+/// Returns a copy of a [`SessionResponse`] body with the `session_token` field added.
 pub(super) fn with_session_token(body: &[u8], token: &str) -> Vec<u8> {
     const FIELD_PREFIX: &[u8] = b",\"session_token\":";
     let mut output = Vec::with_capacity(body.len() + FIELD_PREFIX.len() + token.len() + 2);
@@ -146,7 +147,7 @@ pub(super) fn serialize_auth_response(
     minted: Option<&MintedJwt>,
     data: Option<&SessionData>,
 ) -> Result<Bytes, Problem> {
-    let mut response = SessionAnswer::new(session, &SessionStatus::Active)?;
+    let mut response = SessionResponse::new(session, &SessionStatus::Active)?;
     if let Some(minted) = minted {
         response = response.with_jwt(minted);
     }
@@ -165,7 +166,8 @@ fn serialization_error() -> Problem {
 
 /// A session.
 #[derive(Serialize, Deserialize, JsonSchema)]
-pub struct SessionShape<'a> {
+#[schemars(rename = "SessionShape")]
+pub struct SessionView<'a> {
     pub session_id: AsText<SessionId>,
     /// `null` for an anonymous session.
     pub user_id: Option<Cow<'a, str>>,
@@ -177,13 +179,13 @@ pub struct SessionShape<'a> {
     pub idle_expires_at: Option<AsText<Timestamp>>,
     #[schemars(with = "Map<String, Value>")]
     pub attributes: Cow<'a, RawValue>,
-    pub factors: Vec<FactorShape<'a>>,
+    pub factors: Vec<FactorView<'a>>,
     #[schemars(with = "Map<String, Value>")]
     pub claims: Cow<'a, RawValue>,
     pub audience: Cow<'a, [String]>,
     /// The staff member who is impersonating the user in this session.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub actor: Option<ActorShape<'a>>,
+    pub actor: Option<ActorView<'a>>,
     /// Whether the session uses refresh token rotation.
     #[serde(default)]
     pub rotation: bool,
@@ -194,10 +196,10 @@ pub struct SessionShape<'a> {
     pub ended_at: Option<AsText<Timestamp>>,
     /// Included only if the session was revoked.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub revoked: Option<RevokedShape<'a>>,
+    pub revoked: Option<RevocationDetailsView<'a>>,
 }
 
-impl<'a> SessionShape<'a> {
+impl<'a> SessionView<'a> {
     /// Fails with [`Kind::Internal`] if the stored attributes or claims are not valid JSON.
     pub(crate) fn new(session: &'a Session, status: &'a SessionStatus) -> Result<Self, Problem> {
         Ok(Self {
@@ -209,10 +211,10 @@ impl<'a> SessionShape<'a> {
             expires_at: AsText(session.expires_at),
             idle_expires_at: session.idle_expires_at().map(AsText),
             attributes: Cow::Borrowed(raw_json(&session.attributes)?),
-            factors: session.factors.iter().map(FactorShape::new).collect(),
+            factors: session.factors.iter().map(FactorView::new).collect(),
             claims: Cow::Borrowed(raw_json(&session.claims)?),
             audience: Cow::Borrowed(&session.audience),
-            actor: session.actor.as_ref().map(ActorShape::new),
+            actor: session.actor.as_ref().map(ActorView::new),
             rotation: session.rotation.is_some(),
             version: session.version,
             ended_at: ended_at(status).map(AsText),
@@ -222,12 +224,13 @@ impl<'a> SessionShape<'a> {
 }
 
 #[derive(Serialize, Deserialize, JsonSchema)]
-pub struct FactorShape<'a> {
+#[schemars(rename = "FactorShape")]
+pub struct FactorView<'a> {
     pub method: Cow<'a, str>,
     pub at: AsText<Timestamp>,
 }
 
-impl<'a> FactorShape<'a> {
+impl<'a> FactorView<'a> {
     fn new(factor: &'a Factor) -> Self {
         Self {
             method: Cow::Borrowed(&factor.method),
@@ -238,7 +241,8 @@ impl<'a> FactorShape<'a> {
 
 /// Who revoked a session, and why.
 #[derive(Serialize, Deserialize, JsonSchema)]
-pub struct RevokedShape<'a> {
+#[schemars(rename = "RevokedShape")]
+pub struct RevocationDetailsView<'a> {
     pub reason: Option<Cow<'a, str>>,
     /// The name of an API key or the ID of a session. A session ID identifies the newer session
     /// that replaced this one, the session from which the user logged this one out, or the staff
@@ -269,7 +273,7 @@ pub(super) fn ended_at(status: &SessionStatus) -> Option<Timestamp> {
 }
 
 /// Returns who revoked the session and why, or `None` if it was not revoked.
-pub(crate) fn revocation_from_status(status: &SessionStatus) -> Option<RevokedShape<'_>> {
+pub(crate) fn revocation_from_status(status: &SessionStatus) -> Option<RevocationDetailsView<'_>> {
     match status {
         SessionStatus::Ended(end) => revocation_from_end(end),
         SessionStatus::Active | SessionStatus::Expired(_) => None,
@@ -279,13 +283,13 @@ pub(crate) fn revocation_from_status(status: &SessionStatus) -> Option<RevokedSh
 /// Returns who revoked the session and why, or `None` if it expired.
 pub(crate) fn revocation_from_end(
     SessionEnd { at, index, cause }: &SessionEnd,
-) -> Option<RevokedShape<'_>> {
+) -> Option<RevocationDetailsView<'_>> {
     let (reason, by) = match cause {
         EndCause::Expired(_) => return None,
         EndCause::Revoked(revoked) => (revoked.reason.as_deref(), revoked.by.clone()),
         EndCause::Evicted(evicted) => (Some(EVICTION_REASON), evicted.replaced_by.to_string()),
     };
-    Some(RevokedShape {
+    Some(RevocationDetailsView {
         reason: reason.map(Cow::from),
         by,
         at: AsText(*at),
@@ -301,14 +305,14 @@ fn raw_json(text: &str) -> Result<&RawValue, Problem> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::sample::session;
+    use crate::test_fixtures::session;
     use curfew_model::domain::{
         EvictionDetails, ExpiryDetails, RevocationDetails, SessionDeadline,
     };
     use serde_json::{Value, json};
 
     fn to_json(session: &Session, status: &SessionStatus) -> Value {
-        serde_json::to_value(SessionAnswer::new(session, status).expect("valid session"))
+        serde_json::to_value(SessionResponse::new(session, status).expect("valid session"))
             .expect("response serializes")
     }
 
@@ -340,7 +344,7 @@ mod tests {
             kid: "k".into(),
             version: 1,
         };
-        let render = |payload: SessionAnswer<'_>| {
+        let render = |payload: SessionResponse<'_>| {
             let response = payload
                 .respond(&mut HttpResponse::Created())
                 .expect("response serializes");
@@ -359,7 +363,7 @@ mod tests {
             serde_json::from_slice::<Value>(&body).expect("JSON")
         };
         let new_response =
-            || SessionAnswer::new(&session, &SessionStatus::Active).expect("valid session");
+            || SessionResponse::new(&session, &SessionStatus::Active).expect("valid session");
         let mut expected = to_json(&session, &SessionStatus::Active);
         assert_eq!(render(new_response()), expected);
         expected["session_jwt"] = json!("e30.e30.AA");

@@ -29,7 +29,8 @@ use tokio::sync::watch;
 
 /// The result of a revocation.
 #[derive(Serialize, Deserialize, JsonSchema)]
-pub struct SessionsEnded {
+#[schemars(rename = "SessionsEnded")]
+pub struct RevokeResponse {
     /// The number of sessions that were revoked or, in a dry run, would be revoked.
     pub revoked: u64,
     /// The number of revoked sessions per application, included only when revoking a user's
@@ -101,7 +102,7 @@ pub(super) fn session_id_warning(id: &str) -> Option<&'static str> {
 /// The result of a confirmation and the position of its receipt, if one will be stored.
 type ConfirmOutcome = Result<(ConfirmResult, Option<Position>), Problem>;
 
-impl SessionsEnded {
+impl RevokeResponse {
     fn new(summary: RevocationSummary, position: Position, elapsed_ms: u64) -> Self {
         Self {
             revoked: summary.revoked,
@@ -162,7 +163,7 @@ pub(super) async fn confirm_and_respond(
                 let outcome =
                     run_confirmation(call, pending, draft, watch::Sender::default()).await?;
                 let elapsed_ms = call.shared.clock.boot().ms_since(call.started);
-                SessionsEnded::new(summary, position, elapsed_ms)
+                RevokeResponse::new(summary, position, elapsed_ms)
                     .with_confirmation(outcome)
                     .respond(position)
             }
@@ -206,9 +207,9 @@ pub(super) fn respond_without_confirmation(
 ) -> HandlerResult {
     let position = position::from_index(&call.shared, index)?;
     let elapsed_ms = call.shared.clock.boot().ms_since(call.started);
-    Ok(SessionsEnded {
+    Ok(RevokeResponse {
         dry_run,
-        ..SessionsEnded::new(summary, position, elapsed_ms)
+        ..RevokeResponse::new(summary, position, elapsed_ms)
     }
     .respond(position))
 }
@@ -315,7 +316,7 @@ impl ProgressStream {
         match outcome {
             Ok(outcome) => {
                 let body =
-                    SessionsEnded::new(self.summary.clone(), self.position, self.elapsed_ms());
+                    RevokeResponse::new(self.summary.clone(), self.position, self.elapsed_ms());
                 encode_event("ended", &body.with_confirmation(outcome))
             }
             Err(problem) => {

@@ -2,7 +2,7 @@
 //! adding a factor. A change that applies immediately also invalidates the session's older JWTs.
 
 use super::change_receipt::ChangeReceipt;
-use super::response::SessionAnswer;
+use super::response::SessionResponse;
 use super::validation::{self, FactorRequest};
 use crate::format::etag;
 use crate::request::call::{Call, HandlerResult, set_log_subject};
@@ -68,7 +68,7 @@ impl WriteRequest for UpdateSession {
         let secret = written.secret().filter(|secret| {
             hash_session_secret(secret, session.rotation.is_some()) == session.token
         });
-        let mut body = SessionAnswer::new(session, status)?;
+        let mut body = SessionResponse::new(session, status)?;
         if let Some(secret) = secret {
             body = body.with_secret(secret);
         }
@@ -167,7 +167,7 @@ fn validate_change(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::sample::session;
+    use crate::test_fixtures::session;
     use curfew_model::command::Patch;
     use curfew_model::domain::{Policy, Session};
     use curfew_service::error::Kind;

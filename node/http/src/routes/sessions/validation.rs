@@ -228,8 +228,8 @@ fn parse_token_field(field: &str, description: &str, text: &str) -> Result<Token
 }
 
 /// Rejects fields that require a user.
-fn validate_anonymous(factors: &[Factor], has_visitor_token: bool) -> Result<(), Problem> {
-    if has_visitor_token {
+fn validate_anonymous(factors: &[Factor], has_anonymous_token: bool) -> Result<(), Problem> {
+    if has_anonymous_token {
         Err(Problem::invalid_field(
             "visitor_token applies only to a login; send user_id too, or omit visitor_token",
         ))

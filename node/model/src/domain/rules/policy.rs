@@ -89,11 +89,11 @@ pub struct Policy {
     #[serde(with = "SinceOr::<15, SESSION_DATA_MAX_BYTES>")]
     pub session_data_max_bytes: u64,
     /// The maximum lifetime of an anonymous session, in milliseconds.
-    #[serde(with = "SinceOr::<16, VISITOR_TTL_MS>")]
+    #[serde(with = "SinceOr::<16, ANONYMOUS_TTL_MS>")]
     pub visitor_ttl_ms: u64,
     /// The maximum number of anonymous sessions. At the limit, a new one evicts the oldest that was
     /// never modified.
-    #[serde(with = "SinceOr::<16, VISITORS_MAX>")]
+    #[serde(with = "SinceOr::<16, ANONYMOUS_SESSIONS_MAX>")]
     pub visitors_max: u64,
     /// The maximum total size of the data attached to all sessions.
     #[serde(with = "SinceOr::<16, DATA_TOTAL_MAX_BYTES>")]
@@ -103,9 +103,9 @@ pub struct Policy {
 /// The default for policies stored before `session_data_max_bytes` existed.
 const SESSION_DATA_MAX_BYTES: u64 = 64 * 1024;
 /// The default for policies stored before `visitor_ttl_ms` existed.
-const VISITOR_TTL_MS: u64 = 14 * DAY_MS;
+const ANONYMOUS_TTL_MS: u64 = 14 * DAY_MS;
 /// The default for policies stored before `visitors_max` existed.
-const VISITORS_MAX: u64 = 1_000_000;
+const ANONYMOUS_SESSIONS_MAX: u64 = 1_000_000;
 /// The default for policies stored before `data_total_max_bytes` existed.
 const DATA_TOTAL_MAX_BYTES: u64 = 1 << 30;
 
@@ -136,8 +136,8 @@ impl Policy {
             jwt_alg: Alg::Es256,
             idempotency_retention_ms: HOUR_MS,
             session_data_max_bytes: SESSION_DATA_MAX_BYTES,
-            visitor_ttl_ms: VISITOR_TTL_MS,
-            visitors_max: VISITORS_MAX,
+            visitor_ttl_ms: ANONYMOUS_TTL_MS,
+            visitors_max: ANONYMOUS_SESSIONS_MAX,
             data_total_max_bytes: DATA_TOTAL_MAX_BYTES,
         }
     }

@@ -92,10 +92,10 @@ scripts! {
         => |script| locks::release_each(script);
     // Better Auth 1.7
     "ebd3cc05b1e73798b9e59a5db2d6c5dc10c862cc" "edf571acaf51218e412f25deb56d44c42a5861c3"
-        => |script| rate_limits::increment(script, window(None, 0, Seconds));
+        => |script| rate_limits::increment(script, window_layout(None, 0, Seconds));
     // limits 5 for Python
     "628bd136a573a06b346879695681af12ccef300f" "8a3f78546d7bb9b0f135ef571391f23083f4494d"
-        => |script| rate_limits::increment(script, window(Some(1), 0, Seconds));
+        => |script| rate_limits::increment(script, window_layout(Some(1), 0, Seconds));
     // rate-limit-redis 4
     "81dbecea94d2d10514719b20ed51faf711529d9d" "428629da7fbee2d912ee6c35b9fac77c21da13b0"
         => |script| rate_limits::increment_with_restart(script, restarting_window(1));
@@ -107,10 +107,14 @@ scripts! {
         => |script| rate_limits::get_with_ttl(script);
     // rate-limiter-flexible 11
     "a1de965f42e177aa339706bd580f049065eca79a" "40779c26c761a48579608667ec8f17b55bc1fd11"
-        => |script| rate_limits::increment_with_ttl(script, window(Some(0), 1, Seconds));
+        => |script| rate_limits::increment_with_ttl(script, window_layout(Some(0), 1, Seconds));
 }
 
-fn window(amount_index: Option<usize>, duration_index: usize, unit: TimeUnit) -> ArgumentLayout {
+fn window_layout(
+    amount_index: Option<usize>,
+    duration_index: usize,
+    unit: TimeUnit,
+) -> ArgumentLayout {
     ArgumentLayout {
         amount_index,
         duration: (duration_index, unit),
@@ -121,7 +125,7 @@ fn window(amount_index: Option<usize>, duration_index: usize, unit: TimeUnit) ->
 fn restarting_window(duration_index: usize) -> ArgumentLayout {
     ArgumentLayout {
         reset_if_no_ttl: true,
-        ..window(None, duration_index, Milliseconds)
+        ..window_layout(None, duration_index, Milliseconds)
     }
 }
 

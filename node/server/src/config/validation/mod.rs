@@ -126,7 +126,7 @@ impl Validator<'_> {
             self.reject(&format!("policy.{}", violation.setting), violation.message);
         }
         if config.policy.policy().sessions_per_user.is_none()
-            && config.policy.0.sessions_per_user_mode == Some(LimitName::Refuse)
+            && config.policy.0.sessions_per_user_mode == Some(LimitName::Reject)
         {
             self.reject(
                 "policy.sessions_per_user_mode",

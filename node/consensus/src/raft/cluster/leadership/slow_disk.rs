@@ -75,7 +75,7 @@ mod tests {
     }
 
     #[test]
-    fn slow_count_is_retained_while_idle() {
+    fn idle_checks_do_not_reset_slow_disk_detection() {
         let mut detector = SlowDiskDetector::default();
         assert_eq!(simulate_entries(&mut detector, 1, 20), 20);
         assert_eq!(

@@ -89,7 +89,7 @@ impl ReadIndexRounds {
                 detail: detail.to_owned(),
             })
         };
-        let index = match self.pair_read_index(hello.node_id, vote).await {
+        let index = match self.read_index_with_follower(hello.node_id, vote).await {
             None => self.quorum_read_index().await,
             index => index,
         };
@@ -128,7 +128,11 @@ impl ReadIndexRounds {
     }
 
     /// Returns the read index if this leader and the follower form a quorum.
-    async fn pair_read_index(&self, follower: NodeId, vote: Option<Vote>) -> Option<LogIndex> {
+    async fn read_index_with_follower(
+        &self,
+        follower: NodeId,
+        vote: Option<Vote>,
+    ) -> Option<LogIndex> {
         // A rolled-back disk may have lost a later vote.
         let vote = vote.filter(|_| !self.local.disks.is_rolled_back())?;
         let read_index =
@@ -149,7 +153,7 @@ impl ReadIndexRounds {
             .request(id, PeerRequest::Ping, REQUEST_TIMEOUT_MS)
             .await
         {
-            Ok(PeerResponse::Pong(pong)) => self.pair_read_index(id, pong.vote).await,
+            Ok(PeerResponse::Pong(pong)) => self.read_index_with_follower(id, pong.vote).await,
             _ => None,
         }
     }

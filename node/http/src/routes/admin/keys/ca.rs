@@ -24,11 +24,12 @@ const APPLY_TIMEOUT: Duration = Duration::from_secs(2);
 #[derive(Serialize, Deserialize, JsonSchema)]
 pub struct CaList {
     /// The signing CA, followed by the next or previous CA. Empty if the cluster has no CA.
-    pub cas: Vec<CaShape>,
+    pub cas: Vec<CaView>,
 }
 
 #[derive(Serialize, Deserialize, JsonSchema)]
-pub struct CaShape {
+#[schemars(rename = "CaShape")]
+pub struct CaView {
     pub name: String,
     /// `next`, `signing` or `previous`.
     pub state: String,
@@ -44,7 +45,7 @@ pub struct CaShape {
 impl CaList {
     fn from_state(state: &State) -> Self {
         let cas = state.ca_ring().into_iter().flat_map(|ring| {
-            ring.all().map(move |ca| CaShape {
+            ring.all().map(move |ca| CaView {
                 name: ca.name.clone(),
                 state: ca_state(ring, ca).to_owned(),
                 fingerprint: hex(&ca.fingerprint),

@@ -56,7 +56,8 @@ pub struct ReplaceSecretRequest {
 }
 
 #[derive(Serialize, Deserialize, JsonSchema)]
-pub struct SecretReplaced {
+#[schemars(rename = "SecretReplaced")]
+pub struct ReplaceSecretResponse {
     /// The ID of the new cluster secret, which is this node's first secret.
     pub secret_id: String,
     /// When the old secret was replaced, or `null` if it has not been replaced yet.
@@ -303,7 +304,7 @@ impl ReplaceSecret {
         }
         let exposed = recovery.map_or(self.exposed_counts, |recovery| recovery.exposed_sessions);
         let position = position::from_index(&call.shared, index)?;
-        let mut response = HttpResponse::Ok().json(SecretReplaced {
+        let mut response = HttpResponse::Ok().json(ReplaceSecretResponse {
             secret_id: hex(&call.shared.secrets.first_id()),
             replaced_at: recovery.map(|recovery| AsText(recovery.at)),
             by_this_request: write_index == Some(index),

@@ -48,17 +48,17 @@ pub struct WithdrawRequest {
 pub(crate) struct ListSigningKeys;
 
 impl ReadRequest for ListSigningKeys {
-    type Output = KeyringShape;
+    type Output = KeyringView;
 
     async fn parse(_: &mut Call) -> Result<Self, Problem> {
         Ok(Self)
     }
 
-    fn evaluate(&self, _: &Call, state: &State, _: Timestamp) -> Result<KeyringShape, Problem> {
-        Ok(KeyringShape::from_state(state))
+    fn evaluate(&self, _: &Call, state: &State, _: Timestamp) -> Result<KeyringView, Problem> {
+        Ok(KeyringView::from_state(state))
     }
 
-    fn respond(&self, _: &Call, keyring: KeyringShape) -> HandlerResult {
+    fn respond(&self, _: &Call, keyring: KeyringView) -> HandlerResult {
         Ok(HttpResponse::Ok().json(keyring))
     }
 }
@@ -245,9 +245,9 @@ fn respond_with_keyring(
     confirmed: Option<confirm::Confirmation>,
 ) -> HandlerResult {
     let position = position::from_index(&call.shared, index)?;
-    let keyring = KeyringShape::from_state(&call.shared.cluster.view().read());
+    let keyring = KeyringView::from_state(&call.shared.cluster.view().read());
     let elapsed_ms = call.shared.clock.boot().ms_since(call.started);
-    let mut response = HttpResponse::Ok().json(KeyringChanged {
+    let mut response = HttpResponse::Ok().json(KeyringChangeResponse {
         keyring,
         index,
         position: position.to_string(),
@@ -259,9 +259,10 @@ fn respond_with_keyring(
 }
 
 #[derive(Serialize, Deserialize, JsonSchema)]
-pub struct KeyringChanged {
+#[schemars(rename = "KeyringChanged")]
+pub struct KeyringChangeResponse {
     #[serde(flatten)]
-    pub keyring: KeyringShape,
+    pub keyring: KeyringView,
     pub index: LogIndex,
     pub position: String,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -270,7 +271,8 @@ pub struct KeyringChanged {
 }
 
 #[derive(Serialize, Deserialize, JsonSchema)]
-pub struct KeyringShape {
+#[schemars(rename = "KeyringShape")]
+pub struct KeyringView {
     pub generation: u64,
     /// When the leader will rotate the signing key automatically.
     pub next_rotation_at: Option<AsText<Timestamp>>,
@@ -292,7 +294,7 @@ pub struct SigningKey {
     pub max_jwt_ttl_seconds: u64,
 }
 
-impl KeyringShape {
+impl KeyringView {
     fn from_state(state: &State) -> Self {
         let keyring = state.keyring();
         let keys = keyring

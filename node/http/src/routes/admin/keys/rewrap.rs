@@ -26,7 +26,8 @@ const ATTEMPTS_MAX: usize = 3;
 const APPLY_TIMEOUT: Duration = Duration::from_secs(10);
 
 #[derive(Serialize, Deserialize, JsonSchema)]
-pub struct Rewrapped {
+#[schemars(rename = "Rewrapped")]
+pub struct RewrapResponse {
     /// The ID of the cluster secret that encrypts the current and next signing keys.
     pub secret_id: String,
     /// The IDs of these two keys.
@@ -225,7 +226,7 @@ impl WriteRequest for RewrapSecrets {
         let secret_id = hex(&secret_id);
         let rewrapped = self.rewrapped.clone();
         let position = position::from_index(&call.shared, index)?;
-        let mut response = HttpResponse::Ok().json(Rewrapped {
+        let mut response = HttpResponse::Ok().json(RewrapResponse {
             secret_id,
             kids,
             rewrapped,

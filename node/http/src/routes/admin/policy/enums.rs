@@ -34,7 +34,7 @@ string_enum! {
         /// The oldest session is evicted.
         EvictOldest = "evict_oldest" is LimitMode::EvictOldest;
         /// The new session is rejected.
-        Refuse = "refuse" is LimitMode::Reject;
+        Reject = "refuse" is LimitMode::Reject;
     }
 }
 

@@ -23,13 +23,13 @@ use curfew_service::write::AppliedWrite;
 use curfew_state::State;
 pub use enums::{AlgName, Exchange, LimitName};
 pub(crate) use request::PolicyRequest;
-pub use response::PolicyAnswer;
+pub use response::PolicyResponse;
 pub(crate) use response::PolicyView;
 pub use settings::PolicyOverrides;
-pub use settings::{SettingList, SettingShape};
+pub use settings::{SettingList, SettingView};
 
 use request::PolicyChange;
-use response::{AuditLimits, SettingChanged, diff_policies};
+use response::{AuditLimits, SettingChangeView, diff_policies};
 use std::sync::Arc;
 
 const LOG_TARGET: &str = "curfew_api::admin::policy";
@@ -70,7 +70,7 @@ pub(crate) struct ChangePolicy {
     change: PolicyChange,
     expected: ExpectedVersions,
     /// The settings that this request changed. `None` for a replayed response.
-    changes: Option<Vec<SettingChanged>>,
+    changes: Option<Vec<SettingChangeView>>,
 }
 
 impl WriteRequest for ChangePolicy {
@@ -191,8 +191,8 @@ impl PolicySnapshot {
         })
     }
 
-    fn to_response(&self, position: String) -> PolicyAnswer<PolicyView<'_>> {
-        PolicyAnswer::new(
+    fn to_response(&self, position: String) -> PolicyResponse<PolicyView<'_>> {
+        PolicyResponse::new(
             &self.active,
             &self.issuer,
             self.jwt_typ,
@@ -232,24 +232,24 @@ impl PolicySnapshot {
         })
     }
 
-    fn diff(&self, updated: &Self) -> Vec<SettingChanged> {
+    fn diff(&self, updated: &Self) -> Vec<SettingChangeView> {
         let mut changes = diff_policies(&self.active.policy, &updated.active.policy);
         if self.issuer != updated.issuer {
-            changes.push(SettingChanged::new(
+            changes.push(SettingChangeView::new(
                 "issuer",
                 &*self.issuer,
                 &*updated.issuer,
             ));
         }
         if self.jwt_typ != updated.jwt_typ {
-            changes.push(SettingChanged::new(
+            changes.push(SettingChangeView::new(
                 "jwt_typ",
                 self.jwt_typ.name(),
                 updated.jwt_typ.name(),
             ));
         }
         if self.audit.entries_max != updated.audit.entries_max {
-            changes.push(SettingChanged::new(
+            changes.push(SettingChangeView::new(
                 "audit_entries_max",
                 self.audit.entries_max,
                 updated.audit.entries_max,
@@ -258,7 +258,7 @@ impl PolicySnapshot {
         let from = self.audit.retention_seconds;
         let to = updated.audit.retention_seconds;
         if from != to {
-            changes.push(SettingChanged::new("audit_retention_seconds", from, to));
+            changes.push(SettingChangeView::new("audit_retention_seconds", from, to));
         }
         changes
     }
@@ -306,7 +306,7 @@ impl PolicySnapshot {
         }
     }
 
-    fn dry_run_response(&self, call: &Call, changes: Vec<SettingChanged>) -> HandlerResult {
+    fn dry_run_response(&self, call: &Call, changes: Vec<SettingChangeView>) -> HandlerResult {
         let position = position::from_index(&call.shared, self.last_applied)?.to_string();
         Ok(respond_with_etag(
             &self.to_response(position).with_changes(Some(changes), true),
@@ -331,7 +331,7 @@ async fn generate_key_if_alg_changed(
     Ok(Some(next_key.key))
 }
 
-fn respond_with_etag(body: &PolicyAnswer<PolicyView<'_>>, version: u64) -> HttpResponse {
+fn respond_with_etag(body: &PolicyResponse<PolicyView<'_>>, version: u64) -> HttpResponse {
     HttpResponse::Ok()
         .insert_header((ETAG, format!("\"{version}\"")))
         .json(body)

@@ -229,7 +229,7 @@ impl PolicyChange {
     ) -> Result<Policy, Problem> {
         let policy = self.settings.apply_to(current);
         if policy.sessions_per_user.is_none()
-            && self.settings.sessions_per_user_mode == Some(LimitName::Refuse)
+            && self.settings.sessions_per_user_mode == Some(LimitName::Reject)
         {
             return Err(Problem::invalid_field(
                 "sessions_per_user_mode: refuse requires a limit; set sessions_per_user_max too",

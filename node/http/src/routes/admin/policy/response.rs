@@ -13,20 +13,21 @@ use std::borrow::Cow;
 
 /// The policy, and the changes that a request made.
 #[derive(Serialize, Deserialize, JsonSchema)]
-pub struct PolicyAnswer<Settings = Map<String, Value>> {
+#[schemars(rename = "PolicyAnswer")]
+pub struct PolicyResponse<Settings = Map<String, Value>> {
     pub policy: Settings,
     pub version: u64,
     pub since: AsText<Timestamp>,
     /// Wider bounds from earlier policies that are still in effect.
-    pub lingering: Vec<LingeringShape>,
+    pub lingering: Vec<PreviousBoundView>,
     pub position: String,
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub changed: Option<Vec<SettingChanged>>,
+    pub changed: Option<Vec<SettingChangeView>>,
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub dry_run: bool,
 }
 
-impl<'a> PolicyAnswer<PolicyView<'a>> {
+impl<'a> PolicyResponse<PolicyView<'a>> {
     pub(super) fn new(
         active: &'a ActivePolicy,
         issuer: &'a str,
@@ -37,7 +38,7 @@ impl<'a> PolicyAnswer<PolicyView<'a>> {
         let lingering = active
             .previous_bounds
             .iter()
-            .map(LingeringShape::new)
+            .map(PreviousBoundView::new)
             .collect();
         let policy = PolicyView {
             policy: &active.policy,
@@ -56,7 +57,11 @@ impl<'a> PolicyAnswer<PolicyView<'a>> {
         }
     }
 
-    pub(super) fn with_changes(self, changed: Option<Vec<SettingChanged>>, dry_run: bool) -> Self {
+    pub(super) fn with_changes(
+        self,
+        changed: Option<Vec<SettingChangeView>>,
+        dry_run: bool,
+    ) -> Self {
         Self {
             changed,
             dry_run,
@@ -67,13 +72,14 @@ impl<'a> PolicyAnswer<PolicyView<'a>> {
 
 /// A setting that has changed, with its old and its new value.
 #[derive(Clone, Serialize, Deserialize, JsonSchema, Debug, PartialEq)]
-pub struct SettingChanged {
+#[schemars(rename = "SettingChanged")]
+pub struct SettingChangeView {
     pub name: String,
     pub from: Value,
     pub to: Value,
 }
 
-impl SettingChanged {
+impl SettingChangeView {
     pub(super) fn new(name: &str, from: impl Into<Value>, to: impl Into<Value>) -> Self {
         Self {
             name: name.to_owned(),
@@ -84,7 +90,7 @@ impl SettingChanged {
 }
 
 /// Returns the settings that differ between two policies.
-pub(super) fn diff_policies(from: &Policy, to: &Policy) -> Vec<SettingChanged> {
+pub(super) fn diff_policies(from: &Policy, to: &Policy) -> Vec<SettingChangeView> {
     let (Value::Object(from), Value::Object(mut to)) =
         (json!(SettingsView(from)), json!(SettingsView(to)))
     else {
@@ -92,19 +98,20 @@ pub(super) fn diff_policies(from: &Policy, to: &Policy) -> Vec<SettingChanged> {
     };
     let pairs = from.into_iter().map(|(name, from)| {
         let to = to.remove(&name).unwrap_or_default();
-        SettingChanged { name, from, to }
+        SettingChangeView { name, from, to }
     });
     pairs.filter(|change| change.from != change.to).collect()
 }
 
 #[derive(Serialize, Deserialize, JsonSchema)]
-pub struct LingeringShape {
+#[schemars(rename = "LingeringShape")]
+pub struct PreviousBoundView {
     pub until: AsText<Timestamp>,
     pub leeway_seconds: u64,
     pub max_staleness_ms: u64,
 }
 
-impl LingeringShape {
+impl PreviousBoundView {
     fn new(bound: &PreviousBound) -> Self {
         let PreviousBound {
             until,
@@ -165,7 +172,7 @@ mod tests {
 
     #[test]
     fn response_uses_config_file_setting_names() {
-        let response = json!(PolicyAnswer::new(
+        let response = json!(PolicyResponse::new(
             &ActivePolicy::initial(Policy::default(), Timestamp(1_000)),
             "https://id.example",
             JwtTyp::AccessToken,

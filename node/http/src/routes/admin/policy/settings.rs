@@ -184,12 +184,13 @@ impl Serialize for SettingsView<'_> {
 /// The available policy settings, for clients that display or change them.
 #[derive(Serialize, Deserialize, JsonSchema)]
 pub struct SettingList {
-    pub settings: Vec<SettingShape>,
+    pub settings: Vec<SettingView>,
 }
 
 /// A setting, without its value.
 #[derive(Serialize, Deserialize, JsonSchema)]
-pub struct SettingShape {
+#[schemars(rename = "SettingShape")]
+pub struct SettingView {
     pub name: String,
     pub help: String,
     /// The unit, if the setting is a number.
@@ -211,7 +212,7 @@ impl SettingList {
             let bounds = number
                 .map(|number| &number.range)
                 .filter(|range| *range.end() < u64::MAX);
-            SettingShape {
+            SettingView {
                 name: setting.name.to_owned(),
                 help: setting.help.to_owned(),
                 unit: number.map(|number| number.unit.name()).map(str::to_owned),

@@ -31,7 +31,8 @@ pub(crate) struct ShowDevice(SessionId);
 
 /// One session with its device.
 #[derive(Serialize, JsonSchema)]
-pub(crate) struct DeviceAnswer<'a> {
+#[schemars(rename = "DeviceAnswer")]
+pub(crate) struct DeviceResponse<'a> {
     session: SessionDevice<'a>,
 }
 
@@ -55,7 +56,7 @@ impl ReadRequest for ShowDevice {
 
     fn respond(&self, _: &Call, device: DeviceRecord) -> HandlerResult {
         let session = SessionDevice::new(&device);
-        Ok(HttpResponse::Ok().json(DeviceAnswer { session }))
+        Ok(HttpResponse::Ok().json(DeviceResponse { session }))
     }
 }
 
