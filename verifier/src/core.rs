@@ -101,7 +101,8 @@ impl Core {
         Self::with_memory(settings, clock, Memory::default())
     }
 
-    /// Like [`new`](Self::new), but with a custom revocation memory, such as a smaller one.
+    /// Like [`new`](Self::new), but stores revocations in `memory`, which may have a custom
+    /// capacity.
     #[must_use]
     #[doc(hidden)]
     pub fn with_memory(settings: Settings, clock: Arc<dyn Clock>, memory: Memory) -> Self {

@@ -9,7 +9,7 @@ use serde_json::json;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-/// Allows for the shop trying each node for 5 seconds.
+/// Long enough for the shop to try every node, at up to 5 seconds each.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(20);
 
 pub(super) struct DeviceBrowser {

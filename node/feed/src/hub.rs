@@ -207,8 +207,8 @@ impl Hub {
         }))
     }
 
-    /// Publishes the events of the entries up to `applied`. Must be called in log order, after the
-    /// view contains the entries and before the node counts `applied` toward its freshness. Blocks
+    /// Publishes the events of the log entries up to `applied`. Call this in log order, after
+    /// applying the entries and before the node reports that it has caught up to `applied`. Blocks
     /// only on the hub's lock.
     pub fn publish(&self, applied: LogIndex, events: &[Event]) {
         let items: Vec<RingItem> = self.cluster().map_or_else(Vec::new, |cluster| {

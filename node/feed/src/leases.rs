@@ -43,7 +43,8 @@ pub struct Leases {
     acked: BTreeMap<LogIndex, usize>,
     /// Closed streams of bounded verifiers, ordered by lease expiry.
     closed_bounded: BTreeMap<ExpiryKey, LeaseHolder>,
-    /// Closed streams of unbounded verifiers, ordered by when they stop accepting JWTs.
+    /// Disconnected verifiers that keep accepting JWTs while stale, ordered by the end of their
+    /// acceptance period.
     closed_unbounded: BTreeMap<ExpiryKey, LeaseHolder>,
     close_count: u64,
     /// `closed_unbounded` is incomplete until this time because of an eviction.

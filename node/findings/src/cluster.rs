@@ -46,7 +46,8 @@ impl ClusterChecker<'_> {
             findings.push(self.stopped_finding(reason));
             return findings;
         }
-        // While a second cluster is running, restoring or deleting its backups is not the remedy.
+        // If a second running cluster was reported above, don't report its backups too. The advice
+        // to restore or delete them would be wrong.
         let foreign_backups = self
             .backups()
             .check_foreign_backups()
@@ -242,7 +243,8 @@ impl ClusterChecker<'_> {
             .is_some_and(|(lost_at, until)| lost_at.ms_since(until) <= RESTORE_LOSS_MAX_MS)
     }
 
-    /// Peers that reject each other appear unreachable, but restarting or recovering won't help.
+    /// Returns advice to fix this node's peer connections if its `peers` health check fails. Nodes
+    /// that reject each other look unreachable, but a restart or recovery would not help.
     fn peer_rejection_step(&self) -> Option<String> {
         let id = self.status.node_id;
         let local = self

@@ -245,7 +245,8 @@ fn authority(url: &str) -> Option<String> {
     })
 }
 
-/// Shows when a provider's logouts last worked. Other findings cover a provider that has sent none.
+/// Reports when the provider last sent a logout, and when a logout last revoked a session. Returns
+/// `None` if no logout has arrived.
 pub fn last_logout_finding(record: &ProviderRecord) -> Option<Finding> {
     let received_at = record
         .received_at

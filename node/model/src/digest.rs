@@ -105,7 +105,8 @@ impl Digest {
     }
 }
 
-/// The 128-bit hash fills only two lanes, so the other two cover the key and the value's length.
+/// Hashes a row into four 64-bit words: two for the 128-bit row hash, one for the key's hash, and
+/// one for the value's length.
 fn xxh3(seed: u64, key: &[u8], value: &[u8]) -> Lanes {
     let key_hash = XxHash3_64::oneshot_with_seed(seed, key);
     let hash = XxHash3_128::oneshot_with_seed(key_hash, value);
@@ -117,7 +118,8 @@ fn xxh3(seed: u64, key: &[u8], value: &[u8]) -> Lanes {
     ]
 }
 
-/// The hash includes the key's length, so that the boundary between key and value matters.
+/// Hashes a row. The key is length-prefixed so that `("ab", "c")` and `("a", "bc")` hash
+/// differently.
 fn sha256(key: &[u8], value: &[u8]) -> Lanes {
     let mut context = Context::new(&SHA256);
     context.update(&(key.len() as u64).to_be_bytes());

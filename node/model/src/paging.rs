@@ -1,4 +1,4 @@
-//! Page and batch sizes, which the simulator shrinks so that a short run crosses their boundaries.
+//! Page and batch sizes. The simulator reduces them so that even short runs span several pages.
 
 /// Maps each maximum to the size that the simulation uses.
 #[cfg(curfew_simulation)]

@@ -1,5 +1,4 @@
-//! Stores what revocation confirmations depend on: receipts, and which verifiers accept tokens
-//! while stale.
+//! Stores revocation receipts, and records which verifiers keep accepting tokens while stale.
 
 use crate::error::{Problem, problems};
 use crate::write::propose_as_node;

@@ -11,7 +11,7 @@ type CompactKey = (u8, Option<u64>);
 
 #[derive(Clone)]
 struct Change {
-    /// The row has not changed after this index.
+    /// An upper bound on the log index of the row's last change.
     index: LogIndex,
     value: Option<Arc<[u8]>>,
 }
@@ -55,8 +55,8 @@ impl ChangeSet {
         self.rows.retain(|_, change| change.index > self.after);
     }
 
-    /// Adds the changes that followed this set. If some are missing in between, or the result is
-    /// too large, `after` advances, so the set never claims a range that it doesn't cover.
+    /// Merges a later change set into this one. If there is a gap between the sets or the result is
+    /// too large, `after` advances so that the remaining range is complete.
     pub fn append(&mut self, mut later: Self) {
         let is_contiguous = later.after == self.index;
         self.rows.append(&mut later.rows);

@@ -1,10 +1,9 @@
-//! Tracks the most recent stored sessions that ended early without a revocation. This happens when
-//! the application shortens a lifetime, deletes an anonymous session, or overwrites a login with a
-//! value that Curfew cannot read. A restore must not give these sessions the lifetime recorded in
-//! the backup.
+//! Tracks stored sessions that ended early without being revoked, so that restoring a backup does
+//! not bring them back. A session ends early if the application shortens its TTL, deletes it while
+//! it is anonymous, or overwrites it with an unparsable value.
 //!
-//! Some clients shorten the lifetime on every save. Writing a row each time would flood the
-//! revocation log files, so such a session gets a single row when it expires.
+//! Some clients shorten the TTL on every save. To keep the revocation log files small, these
+//! repeated changes are recorded only once, when the session expires.
 
 use super::State;
 use super::table::Record;
@@ -20,7 +19,7 @@ pub(crate) const EARLY_EXPIRIES_MAX: usize = if cfg!(test) { 8 } else { 100_000 
 const ROUNDING_TOLERANCE_MS: u64 = 2_000;
 /// Some clients save a value without a TTL and set one in a follow-up command within this time.
 const FOLLOW_UP_WINDOW_MS: u64 = 1_000;
-/// A follow-up command that sets a TTL below this is treated as a logout.
+/// Setting a TTL shorter than this right after a save is treated as a logout.
 const FOLLOW_UP_TTL_MIN_MS: u64 = 60_000;
 
 // Key space 37: early expiries, numbered from 0.
@@ -75,7 +74,8 @@ impl State {
         self.evict_anonymous_session(entry, session);
     }
 
-    /// Must be called when a session is marked as ended.
+    /// Records an early expiry if a restore could not otherwise tell that this session ended. Must
+    /// be called whenever a session is marked as ended.
     pub(crate) fn track_session_end(&mut self, session: &Session, end: &SessionEnd) {
         let is_early = session.stored_key.is_some_and(|key| match end.cause {
             EndCause::Expired(_) => key.metadata.is_shortened,
@@ -87,8 +87,8 @@ impl State {
         }
     }
 
-    /// Must be called when a stored session's TTL is set. `old` and `new` are each paired with the
-    /// TTL that the application requested.
+    /// Tracks renewals that shorten a stored session's lifetime. Must be called whenever a TTL is
+    /// set. `old` and `new` are each paired with the requested TTL.
     pub(crate) fn track_renewal(
         &mut self,
         entry: Entry,
@@ -112,8 +112,8 @@ impl State {
         }
     }
 
-    /// Must be called before saving a value that Curfew cannot parse. The session keeps its user,
-    /// but the value may represent a logout.
+    /// Records an early expiry when a login is overwritten with an unparsable value, which may
+    /// represent a logout. Must be called before the value is saved.
     pub(crate) fn track_unreadable_value(&mut self, entry: Entry, session: &Session) {
         if session.user_id.is_some()
             && session

@@ -9,8 +9,8 @@ use std::collections::BTreeMap;
 /// The maximum number of factors per session. At the limit, a new factor replaces the oldest one
 /// with the same method, or is rejected if there is none.
 pub const FACTORS_MAX: usize = 16;
-/// The maximum number of last-seen times per entry. Any more are ignored, but nodes never send
-/// more.
+/// The maximum number of last-seen times per log entry. Nodes never exceed it, and `apply` ignores
+/// any excess.
 pub(crate) const TOUCHES_MAX: usize = 10_000;
 /// The maximum number of sessions that one login may evict. Later logins evict the rest.
 pub const EVICTIONS_MAX: usize = 100;
@@ -53,12 +53,13 @@ pub(crate) const OUTBOX_RETENTION_MS: u64 = 4 * 24 * 3_600_000;
 pub(crate) const OUTBOX_SIZE_MAX: usize = if cfg!(test) { 20 } else { 1_000_000 };
 /// How long an import stays open after its last run.
 pub const IMPORT_IDLE_TIMEOUT_MS: u64 = 7 * 24 * 3_600_000;
-/// Reaching this many exclusions closes all imports, which must then be restarted explicitly.
+/// The maximum number of logouts recorded for imports and reindexing. Reaching it closes all
+/// imports, which must then be restarted explicitly.
 pub(crate) const EXCLUSIONS_MAX: usize = if cfg!(test) { 20 } else { 1_000_000 };
 /// The maximum number of tombstones retained per session key.
 pub(crate) const TOMBSTONES_PER_KEY_MAX: usize = 8;
-/// Writes to a key are rejected after this long. The client times out after two seconds, and a
-/// delayed write must not overwrite its next one.
+/// The maximum age of a write to a key when it is applied. Clients time out after two seconds, so
+/// an older write could overwrite data that the client has sent since.
 pub const PUT_AGE_MAX_MS: u64 = 1_500;
 /// The number of write IDs stored with a session's data to detect retries.
 pub(crate) const RECENT_WRITE_IDS_MAX: usize = 4;
@@ -67,8 +68,8 @@ pub(crate) const ANONYMOUS_EVICTIONS_PER_ENTRY: usize = 64;
 /// The hard limit on evictions for one write. A write that reaches it is accepted even if too
 /// little space was freed.
 pub(crate) const ANONYMOUS_EVICTIONS_MAX: usize = 1_000;
-/// How many anonymous sessions a new one may evict. This is more than one so that the total
-/// converges on a lowered limit.
+/// The maximum number of anonymous sessions evicted to admit a new one. Evicting more than one lets
+/// the total shrink after the limit is lowered.
 pub(crate) const ANONYMOUS_EVICTIONS_PER_START: usize = 2;
 /// The maximum number of signing keys that are neither retired nor withdrawn. This can block a
 /// rotation, but never a withdrawal.
@@ -105,8 +106,8 @@ pub const STALE_ACCEPTANCE_MAX_SECONDS: u64 = 86_400;
 pub const AUDIT_ENTRIES_MAX: u64 = 1_000_000;
 /// The default audit log size. The oldest entries are deleted first.
 pub(crate) const AUDIT_ENTRIES_DEFAULT: u64 = 100_000;
-/// The maximum number of audit records per command. Any more are ignored, but nodes never send
-/// more.
+/// The maximum number of audit records per command. Nodes never exceed it, and `apply` ignores any
+/// excess.
 pub const AUDIT_BATCH_MAX: usize = 500;
 
 /// The maximum number of receipts per listener. At the limit, a new one replaces the oldest.
@@ -122,9 +123,11 @@ pub(crate) const SESSION_CAPACITY_MIN_BYTES: u64 = if cfg!(test) { 40_000 } else
 /// The share of the total session size limit that one application's live sessions may use.
 pub(crate) const APPLICATION_SHARE_PERCENT: u64 = 75;
 
-/// How many expired outcomes each entry deletes. An entry adds fewer, so they cannot accumulate.
+/// The maximum number of expired outcomes deleted per log entry. This exceeds the number that an
+/// entry can add, so expired outcomes cannot accumulate.
 pub(crate) const OUTCOMES_PRUNED_PER_ENTRY: usize = 4;
-/// How many expired idempotent writes each entry deletes. An entry adds fewer than this.
+/// The maximum number of expired idempotent writes deleted per log entry. This exceeds the number
+/// that an entry can add.
 pub(crate) const IDEMPOTENT_WRITES_PRUNED_PER_ENTRY: usize = 4;
 /// How many tombstones may be evicted to free capacity for a new session.
 pub(crate) const TOMBSTONE_EVICTIONS_PER_START: usize = 2;

@@ -21,14 +21,15 @@ impl Lineage {
         shared.max()
     }
 
-    /// Whether the history passes through `cluster`.
+    /// Returns whether `cluster` is the current cluster or one of its recorded ancestors.
     #[must_use]
     pub fn includes(&self, cluster: ClusterId) -> bool {
         self.0.iter().any(|(id, _)| *id == cluster)
     }
 
-    /// Whether `cluster` is a recorded ancestor, or its `index` shows that it predates all recorded
-    /// ancestors. Every restore raises the index by [`INDEX_GAP`].
+    /// Returns whether `cluster` is in this lineage or could be an unrecorded ancestor. Each
+    /// restore adds [`INDEX_GAP`] to the log index, so `index` shows whether `cluster` predates all
+    /// recorded ancestors.
     #[must_use]
     pub fn may_descend_from(&self, cluster: ClusterId, index: LogIndex) -> bool {
         let oldest = self.0.first().map_or(0, |(_, index)| *index);

@@ -14,7 +14,7 @@ use std::sync::Arc;
 /// The approximate memory overhead of a value, in addition to its key and content. It counts toward
 /// the quota, so it must not change (G9).
 const OVERHEAD_BYTES: u64 = 400;
-/// The maximum number of values that one query scans, because it blocks writers.
+/// The maximum number of values scanned per query, which limits how long writers are blocked.
 const SCAN_MAX: usize = 2_000;
 
 // Key space 36: non-session values, keyed by an ID that is never reused.
@@ -25,7 +25,8 @@ pub struct NonSessionValue {
     pub(crate) id: u64,
     /// The index of the entry that last wrote this value.
     pub(crate) version: u64,
-    /// The era at the time of the write. Starting a new era expires all values that have a TTL.
+    /// The value of the `non_session_era` counter at the last write. Incrementing that counter
+    /// expires all values that have a TTL.
     pub(crate) era: u64,
     pub application: String,
     /// The hash of the key.

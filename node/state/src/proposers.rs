@@ -13,10 +13,11 @@ use serde::{Deserialize, Serialize};
 use std::ops::Range;
 
 /// The maximum number of tracked proposers. At the limit, the least recently active one is evicted.
-/// Its retries are by then too old to apply, unless this many nodes start within 30 s.
+/// This is safe unless this many processes start within 30 seconds, the time for which a command
+/// can be retried.
 pub(crate) const PROPOSERS_MAX: usize = 1_024;
-/// The maximum number of gaps in a process's closed numbers. At the limit, a new gap closes the
-/// oldest, and the process assigns new numbers to the affected writes.
+/// The maximum number of ranges of skipped sequence numbers per proposer. At the limit, the oldest
+/// range becomes unusable, and the proposer retries the affected writes with new numbers.
 pub(crate) const GAPS_MAX: usize = 64;
 
 // Key space 35: proposer windows, keyed by proposer ID.
@@ -27,9 +28,9 @@ pub(crate) struct ProposerWindow {
     id: u64,
     /// The last entry that contained a new write from this proposer.
     last_index: LogIndex,
-    /// This number and all higher ones are open.
+    /// This sequence number and all higher ones are unused.
     next: u64,
-    /// The open numbers below `next`, in order.
+    /// The sequence numbers below `next` that can still be used, in order.
     gaps: Vec<Range<u64>>,
 }
 

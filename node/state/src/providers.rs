@@ -42,7 +42,8 @@ pub struct ProviderRecord {
     /// When the last revocation signal was accepted.
     #[serde(with = "Since::<22>")]
     pub signal_at: Option<Timestamp>,
-    /// When a logout or signal last arrived, even under earlier settings.
+    /// When the last logout token or signal arrived. Changing the provider's settings does not
+    /// reset this.
     #[serde(with = "Since::<23>")]
     pub received_at: Option<Timestamp>,
     /// When a logout or signal last revoked a session.
@@ -51,7 +52,8 @@ pub struct ProviderRecord {
 }
 
 impl ProviderRecord {
-    /// Whether no logout has confirmed yet that the provider can reach the cluster.
+    /// Returns whether the cluster is still waiting for a first logout to confirm that the provider
+    /// can reach it.
     #[must_use]
     pub fn is_awaiting_first_logout(&self) -> bool {
         // Rows written before level 22 only have `attempts`.
@@ -286,7 +288,8 @@ impl State {
                 let link = self
                     .link(session.rev)
                     .filter(|link| link.client == provider.client_subject())?;
-                // A late save or a new key starts a new session, but must not restart the lifetime.
+                // Measure the lifetime from the provider login, because one login can span several
+                // sessions, for example if its key changes.
                 let logged_in_at = session
                     .started_at
                     .min(link.issued_at.plus_ms(PROVIDER_LEEWAY_MS));

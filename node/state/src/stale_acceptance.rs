@@ -1,7 +1,7 @@
 //! Tracks the API keys whose verifiers have declared that they accept JWTs while stale (G4).
 //!
-//! A key is recorded before its first such stream opens, so every node knows about it even if the
-//! node that serves the verifier fails.
+//! An API key is recorded before the verifier's feed stream opens, so the record survives a failure
+//! of the node that serves the stream.
 
 use super::apply::Entry;
 use super::table::Record;
@@ -34,8 +34,7 @@ impl Record for StaleAcceptance {
 }
 
 impl State {
-    /// Returns `None` if no verifier with this API key has declared that it accepts JWTs while
-    /// stale.
+    /// Returns the record of how long this API key's verifiers accept JWTs while stale, if any do.
     #[must_use]
     pub fn stale_acceptance(&self, key_name: &str) -> Option<&Arc<StaleAcceptance>> {
         self.tables
@@ -48,7 +47,8 @@ impl State {
         self.tables.stale_acceptances.values()
     }
 
-    /// The recorded duration only ever increases, so this is idempotent.
+    /// Records how long an API key's verifiers accept JWTs while stale, keeping the longest
+    /// duration reported.
     pub(crate) fn record_stale_acceptance(
         &mut self,
         entry: Entry,

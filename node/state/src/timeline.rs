@@ -1,4 +1,5 @@
-//! Decides whether the history of this state includes another state of the same cluster.
+//! Detects cluster rollbacks by checking whether a previously seen state is part of the current
+//! history.
 //!
 //! A process begins a *timeline* with a random ID before it proposes anything as the leader. After a
 //! rollback of the disks, the reused indexes therefore belong to a different timeline. A rollback
@@ -12,19 +13,20 @@ use serde::{Deserialize, Serialize};
 use std::collections::VecDeque;
 
 const TIMELINES_MAX: usize = 1_024;
-/// Covers at least a minute, because time advances in milliseconds.
+/// The number of recent timestamps to retain. They are at least a millisecond apart, so this covers
+/// more than a minute.
 const RECENT_TIMES_MAX: usize = 65_536;
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub(crate) struct Timeline {
     id: u64,
     first_index: LogIndex,
-    /// The time of the previous timeline's last command. Entries without a command can come between
-    /// two timelines, and would otherwise pass for commands that a rollback has lost.
+    /// The time of the previous timeline's last command. Indexes alone cannot show where that
+    /// timeline ended, because empty entries may reuse the indexes of commands lost in a rollback.
     previous_end: HistoryTime,
 }
 
-/// The indexes at which the time last changed, oldest first. These are not replicated.
+/// Recent changes of cluster time, each with its log index, oldest first. Not replicated.
 pub(crate) type RecentTimes = VecDeque<(LogIndex, HistoryTime)>;
 
 impl State {

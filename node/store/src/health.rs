@@ -76,8 +76,8 @@ impl Health {
         self.free_space() >= self.0.floor_bytes
     }
 
-    /// Reserves space for a write below the floor, unless that would leave fewer than `keep_free`
-    /// bytes. The reservation lasts until the next measurement.
+    /// Reserves `bytes` on a nearly full disk. Returns `false` if fewer than `keep_free` bytes
+    /// would remain. The reservation lasts until free space is next measured.
     #[must_use]
     pub fn try_reserve(&self, bytes: u64, keep_free: u64) -> bool {
         let reserve = |free: u64| free.checked_sub(bytes).filter(|&rest| rest >= keep_free);

@@ -36,7 +36,8 @@ mod settings;
 mod snapshots;
 mod tables;
 
-// `curfew-consensus` also compiles `testing`, so that file refers to this crate by name.
+// Lets the `testing` module use `curfew_store::` paths, which it needs because its source is also
+// compiled into `curfew-consensus`.
 #[cfg(test)]
 extern crate self as curfew_store;
 #[cfg(test)]

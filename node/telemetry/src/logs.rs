@@ -150,9 +150,9 @@ fn build_filter(level: &str) -> Result<Targets, String> {
         .map_err(|error| format!("{level:?}: {error}"))
 }
 
-/// Applies each level for `curfew_node` to the other log target prefixes as well, so that
-/// `curfew_node::raft=debug` also matches `curfew_consensus::raft`. The prefixes are released names
-/// and do not follow the current crate names.
+/// Copies each `curfew_node` filter directive to the other log target prefixes, so that
+/// `curfew_node::raft=debug` also matches `curfew_consensus::raft`. For backward compatibility, the
+/// prefixes don't change when crates are renamed.
 fn expand_target_aliases(level: &str) -> String {
     let mut levels = vec![level.to_owned()];
     for module in level

@@ -100,8 +100,8 @@ pub(crate) fn is_framework_name(name: &[u8]) -> bool {
             .any(|known| known.as_bytes() == name)
 }
 
-/// Whether `name` occurs in the path or its condition. Names may contain dots, so `a.b.c` also
-/// includes `a.b` and `b.c`.
+/// Returns whether `name` matches one or more consecutive segments of `path`. For example, `a`,
+/// `b.c`, and `d` all match `a.b.c if d`.
 pub(crate) fn is_in_path(name: &[u8], path: &str) -> bool {
     let mut rest = path.as_bytes();
     while !matches!(rest.strip_prefix(name), Some([] | [b'.' | b' ', ..])) {

@@ -723,8 +723,8 @@ impl TrackerState {
             .position(|(pending, _)| Some(pending.as_str()) == nonce)?;
         let (_, sent_at) = self.pending_nonces.remove(index);
         if sent_at.jumps != self.core.reading().jumps {
-            // The request was sent before a wall clock jump, so its response is not an anchor and
-            // must not replace the anchors from after the jump.
+            // The wall clock jumped after the request was sent, so `sent_at` cannot be used to
+            // correlate the node's clock with the local clock.
             return None;
         }
         self.anchors

@@ -2,9 +2,9 @@
 //!
 //! 1. A staff member logs in on one node and impersonates Ada through another. A service at each
 //!    node accepts the JWT and finds the staff member in `act`.
-//! 2. All of the staff member's sessions are revoked through the third node, without specifying Ada
-//!    or the impersonation session. Every service and node rejects the JWT within `max_staleness`.
-//!    Ada's own session stays active.
+//! 2. The third node revokes the staff member's sessions by user ID.
+//! 3. Every service and node rejects the impersonation JWT within `max_staleness`, while Ada's own
+//!    session stays active.
 
 use cluster_tests::clock::now_us;
 use cluster_tests::cluster::MAX_STALENESS_MS;

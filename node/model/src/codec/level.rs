@@ -62,7 +62,8 @@ pub(crate) const LEVELS: &[(u32, &str)] = &[
     ),
 ];
 
-/// The last level that is stored neither in the cluster state nor in record headers.
+/// The newest format level that predates level tracking. Only higher levels are written to the
+/// cluster state and to record headers.
 pub const LAST_UNRECORDED_LEVEL: u32 = 14;
 /// From this level on, members cannot be downgraded to a release that reads only data format 3.
 pub const FORMAT_4_LEVEL: u32 = 19;
@@ -85,11 +86,12 @@ pub const QUARANTINE_LEVEL: u32 = 23;
 pub const ATOMIC_UPDATES_LEVEL: u32 = 23;
 /// From this level on, a session can have a rotating refresh token.
 pub const ROTATION_LEVEL: u32 = 23;
-/// From this level on, members report whether services depend on their address.
+/// From this level on, each member reports whether services connect directly to its address.
 pub const DIRECT_USE_LEVEL: u32 = 23;
 /// From this level on, the state digest uses XXH3 instead of SHA-256.
 pub const FAST_DIGEST_LEVEL: u32 = 23;
-/// From this level on, the state records timelines, and a fenced node tells its peers why.
+/// From this level on, the state records the timeline IDs used to detect a cluster rollback, and a
+/// node that must stop serving sends the reason to its peers.
 pub const TIMELINE_LEVEL: u32 = 24;
 /// From this level on, any member can ask a voter for its state digest.
 pub const DIGEST_VOTE_LEVEL: u32 = 24;

@@ -104,8 +104,8 @@ fn encode_at_lowest_level<T: Serialize + ?Sized>(value: &T, bytes: &mut Vec<u8>)
     }
 }
 
-/// Returns the format level in a record's header, or `None` if the record needs at most
-/// [`LAST_UNRECORDED_LEVEL`].
+/// Reads the format level from a record's header. Returns `None` for older formats (up to
+/// [`LAST_UNRECORDED_LEVEL`]), whose headers don't contain a level.
 #[must_use]
 pub fn header_level(record: &[u8]) -> Option<u32> {
     let header = u32::from(*record.first()?);

@@ -14,7 +14,7 @@ const BUCKET_ENTRIES: usize = 16;
 /// A full bucket grows by an eighth plus this many entries, to limit unused memory.
 const SPARE_ENTRIES: usize = 4;
 
-/// The first eight bytes of a key, and a start index.
+/// The first eight bytes of a key, and the log index at which its session started.
 pub type PrefixEntry = (u64, LogIndex);
 
 /// Maps key prefixes to session start indexes.

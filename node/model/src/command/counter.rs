@@ -10,7 +10,7 @@ pub struct CounterIncrement {
     pub amount: i64,
     /// The TTL to set if the counter doesn't have one yet.
     pub initial_ttl_ms: Option<u64>,
-    /// Whether a counter without a TTL restarts from 0.
+    /// Whether to reset the counter to 0 before incrementing it, if it has no TTL.
     #[serde(with = "Since::<23>")]
     pub reset_if_no_ttl: bool,
 }

@@ -146,7 +146,7 @@ tagged! {
         /// Adds an application with its first API key.
         43 => AddApplication(AddApplication) since 21,
         44 => RemoveApplication(String) since 21,
-        /// Like [`Command::NoteSessionRead`], but limited to one application.
+        /// Records that a specific application read a key after the key's session ended.
         45 => NoteApplicationRead(ApplicationRead) since 21,
         /// Applies several writes if the keys that the client read have not changed.
         46 => Transaction(Transaction) since 21,
@@ -183,7 +183,8 @@ tagged! {
         61 => MoveKeys(MoveKeys) since 22,
         /// Rotates a refresh token, or revokes its session if the token was reused.
         62 => Refresh(Refresh) since 23,
-        /// Precedes the first command that a process proposes as the leader. Contains a random ID.
+        /// Records a random ID for the leader's process, so that a rollback of the cluster can be
+        /// detected later. Each process proposes this before its first command as leader.
         63 => BeginTimeline(u64) since 24,
     }
 }
@@ -225,7 +226,7 @@ impl PeriodicTask {
     }
 }
 
-/// Records a success or failure in a provider's status.
+/// A command that records whether a token from an identity provider was processed successfully.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct NoteProvider {
     /// The index of the entry that added the provider.
@@ -292,8 +293,8 @@ pub struct Start {
     /// it.
     #[serde(with = "Since::<16>")]
     pub has_custom_token: bool,
-    /// The token of the anonymous session that this login continues. That session ends, and the new
-    /// session inherits its data.
+    /// The token of the anonymous session that the user had before logging in. The anonymous
+    /// session ends, and the new session inherits its data.
     #[serde(with = "Since::<16>")]
     pub anonymous_token: Option<TokenHash>,
     #[serde(with = "Since::<16>")]
@@ -312,8 +313,8 @@ pub struct Start {
     pub rotation: bool,
 }
 
-/// Presents a refresh token that either rotates or has been reused. The outcome is the session, or a
-/// count if the session was revoked.
+/// Rotates a refresh token, or revokes its session if the token was reused. The outcome is the
+/// session after a rotation, or a count after a revocation.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Refresh {
     pub token: HashedRefreshToken,
@@ -372,10 +373,11 @@ pub struct Extend {
     pub ttl_ms: u64,
 }
 
-/// Records when sessions were last seen. Each node batches these updates into one log entry.
+/// A command that updates the last-seen times of a batch of sessions, which postpones their idle
+/// timeouts.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Touch {
-    /// For each session, its `rev` and when it was seen.
+    /// Pairs of a session's start index and the time at which the session was last used.
     pub seen: Vec<(LogIndex, Timestamp)>,
 }
 
@@ -383,7 +385,7 @@ pub struct Touch {
 /// command was proposed.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Expire {
-    /// For each session, its `rev` and the deadline that the proposer saw.
+    /// Pairs of a session's start index and its deadline when the command was proposed.
     pub due: Vec<(LogIndex, Timestamp)>,
 }
 
@@ -466,7 +468,7 @@ pub struct ResetRoot {
 pub struct RotateSigningKey {
     /// The expected keyring generation. `apply` rejects the command on a mismatch.
     pub generation: u64,
-    /// Whether to rotate even if the next key has not been published for its lead time.
+    /// Whether to rotate even if the next key was published less than `key_lead_ms` ago.
     pub force: bool,
     /// The successor key. `apply` fills in its timestamps and state.
     pub next: SigningKeyRecord,
@@ -527,7 +529,7 @@ pub struct SetPolicy {
     pub next: Option<SigningKeyRecord>,
 }
 
-/// Sets the `iss` claim of new JWTs. This counts as a policy change.
+/// Sets the `iss` claim of new JWTs. A change increments the policy version.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct SetIssuer {
     /// The expected policy version. `apply` rejects the command on a mismatch.
@@ -535,7 +537,7 @@ pub struct SetIssuer {
     pub issuer: String,
 }
 
-/// Sets the `typ` header of new JWTs. This counts as a policy change.
+/// Sets the `typ` header of new JWTs. A change increments the policy version.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct SetJwtTyp {
     /// The expected policy version. `apply` rejects the command on a mismatch.
@@ -543,7 +545,7 @@ pub struct SetJwtTyp {
     pub typ: JwtTyp,
 }
 
-/// Sets the maximum number of audit log entries. This counts as a policy change.
+/// Sets the maximum number of audit log entries. A change increments the policy version.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct SetAuditEntriesMax {
     /// The expected policy version. `apply` rejects the command on a mismatch.
@@ -551,7 +553,8 @@ pub struct SetAuditEntriesMax {
     pub max: u64,
 }
 
-/// Replaces the policy and the settings stored alongside it. This counts as one policy change.
+/// Atomically replaces the policy and related settings, incrementing the policy version at most
+/// once.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct SetSettings {
     /// The new policy, or the current one if only other settings change.
@@ -654,14 +657,15 @@ pub struct RevokeApiKey {
     pub id: ApiKeyId,
 }
 
-/// Records when API keys were last used. Each node batches these updates into one log entry.
+/// A command that updates the last-used times of a batch of API keys.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct NoteApiKeys {
     pub last_used: Vec<(ApiKeyId, Timestamp)>,
 }
 
-/// Records that verifiers using an API key may keep accepting JWTs while stale. This is idempotent
-/// because the state keeps the longest duration ever reported.
+/// A command that records how long an API key's verifiers keep accepting JWTs after their
+/// revocation data becomes stale. The state retains the longest duration reported, so retries are
+/// harmless.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct NoteAccepting {
     pub key_name: String,
@@ -721,12 +725,12 @@ pub struct RevokeExposed {
     pub exposed: Option<ExposedSessions>,
 }
 
-/// The exposed sessions, whose credentials an attacker can decrypt. These are all stored sessions,
-/// plus the sessions selected by the fields below, whose tokens were retained in the response to an
-/// idempotent write.
+/// Selects the sessions whose credentials an attacker can decrypt. Stored sessions are always
+/// included. The fields select additional sessions, whose tokens were cached in responses to
+/// idempotent writes.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct ExposedSessions {
-    /// All sessions with a lower start index.
+    /// Selects every session that started before this log index.
     pub rev_below: LogIndex,
     /// The sessions with these start indexes, at most [`LISTED_SESSIONS_MAX`].
     pub listed: Vec<LogIndex>,
@@ -833,8 +837,8 @@ tagged! {
         /// The audience belongs to another application or is the cluster's default.
         32 => AudienceTaken,
         33 => ApplicationHasApiKeys,
-        /// The logouts recorded for the import have been pruned. Holds the time at which the import
-        /// last ran.
+        /// The import cannot continue because the cluster no longer tracks logouts for it. Holds
+        /// the time of the import's last run.
         34 => ImportExpired(Timestamp),
         /// The CAs changed after the command was proposed.
         35 => CaChanged,

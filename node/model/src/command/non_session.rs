@@ -15,8 +15,8 @@ use serde::{Deserialize, Serialize};
 pub struct NonSessionWrite {
     /// The application that the caller's API key belongs to.
     pub application: String,
-    /// The version of the application's field settings that was used to classify the key. `apply`
-    /// returns `VersionConflict` if it is outdated.
+    /// The version of the application's settings when the key was classified as a non-session key.
+    /// `apply` returns `VersionConflict` if the settings have changed since.
     pub fields_version: LogIndex,
     /// The hash of the key.
     pub token: TokenHash,

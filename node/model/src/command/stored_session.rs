@@ -26,12 +26,14 @@ pub struct StoreSession {
     pub client_id: String,
     pub lifetime: RequestedLifetime,
     pub data: Blob,
-    /// May be omitted if the key's existing session already has it.
+    /// The encrypted session key. May be `None` when updating a session whose encrypted key is
+    /// already stored.
     pub encrypted_key: Option<SealedSecret>,
     pub condition: PutCondition,
     pub writer: SessionWriter,
-    /// The result of the connection's last read of this key: the session's start index, or the next
-    /// log index if the key was empty. 0 if the connection has not read the key.
+    /// Identifies the session that the connection last read under this key, by its start index. If
+    /// the read found no session, this is the next log index at that time. If there was no read,
+    /// this is 0.
     pub last_read: LogIndex,
     #[serde(with = "Since::<21>")]
     pub metadata: WriteMetadata,
@@ -41,14 +43,14 @@ pub struct StoreSession {
 #[derive(Clone, PartialEq, Eq, Default, Debug, Serialize, Deserialize)]
 pub struct WriteMetadata {
     pub database: u16,
-    /// Whether the user could not be determined from the value. If so, the value is attributed to
-    /// the key's last user.
+    /// Whether the value could not be parsed for a user ID. An unreadable value is attributed to
+    /// the user who last logged in under the key.
     pub is_unreadable: bool,
     /// The version of the application's field settings that was used to parse the value. `apply`
     /// returns `VersionConflict` if it is outdated.
     pub fields_version: LogIndex,
-    /// During a reindex, the start index of the key's current session, if the node has reindexed
-    /// it.
+    /// The start index of the session being overwritten, if a reindex is running and the proposer
+    /// has checked that the session's record matches its data. Otherwise 0.
     pub reindexed_rev: LogIndex,
     /// Whether the application uses a new key for every login. This overrides
     /// [`StoreSession::writer`].
@@ -57,11 +59,13 @@ pub struct WriteMetadata {
     /// it has none.
     pub device: Option<String>,
     pub origin: Option<ImportOrigin>,
-    /// For an import, revocations up to this index are ignored.
+    /// The log index after which an imported value was read from its source. Only later revocations
+    /// can block the import.
     pub read_after: LogIndex,
     /// The identity provider login, if the value contains an ID token.
     pub link: Option<Box<ProviderLink>>,
-    /// A keyed digest of the value, if it has no user and the application has a quarantine.
+    /// A keyed hash of the value, used to recognize a stale copy of an anonymous session. Set only
+    /// if the application quarantines the keys of ended sessions.
     #[serde(with = "Since::<23>")]
     pub value_digest: Option<u64>,
     /// Whether the application restored the login from a remember-me cookie.
@@ -73,16 +77,17 @@ tagged! {
     /// The precondition for writing a stored session.
     #[derive(Clone, Copy, PartialEq, Eq, Debug)]
     pub enum PutCondition {
-        /// Always, unless the write is a late save.
+        /// Write unless the request read the session before it ended, which would undo a logout.
         1 => Always,
         /// Only if the key has no session.
         2 => IfAbsent,
         /// Only if the key has a session.
         3 => IfPresent,
-        /// For imported data: only if the key has no ended session and no application has written
-        /// to it.
+        /// Write imported data, unless a session under this key has ended or an application has
+        /// written to the key.
         4 => Import,
-        /// Always. The session was moved from another key, so the write cannot be a late save.
+        /// Write unconditionally. Used when a session moves here from another key, which cannot
+        /// undo a logout.
         5 => Moved since 21,
     }
 }
@@ -200,7 +205,8 @@ pub struct SetKeyRules {
     pub quarantine_ms: Option<u64>,
 }
 
-/// A batch of reindex results.
+/// A command that updates a batch of stored sessions after the leader has reread their data to
+/// extract users and devices again (a reindex).
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Reread {
     /// The index of the entry that started the reindex. `apply` ignores results from an earlier
@@ -208,7 +214,7 @@ pub struct Reread {
     pub reindex: LogIndex,
     /// The sessions whose records no longer match their data, oldest first.
     pub sessions: Vec<ReindexedSession>,
-    /// The start index that the reindex has reached, if this batch advances it.
+    /// The session start index at which the reindex resumes. `None` leaves its progress unchanged.
     pub next: Option<LogIndex>,
 }
 

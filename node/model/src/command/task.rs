@@ -1,5 +1,5 @@
-//! Background tasks that write commands. An operator can disable a task by name, to stop it from
-//! rewriting an entry that crashed the nodes.
+//! Background tasks that propose commands. If a task's command crashes the nodes, an operator can
+//! disable the task by name so that the command is not proposed again.
 
 use serde::{Deserialize, Serialize};
 

@@ -26,7 +26,8 @@ tagged! {
         /// Drops the messages for this log entry if they are next in the queue. The receiver is
         /// notified of the gap.
         6 => Skip(LogIndex) since 22,
-        /// Drops the notification about the gap ending at this index, if it is next in the queue.
+        /// Skips the notification that messages up to this index were dropped, if that notification
+        /// is next in the queue.
         7 => SkipGap(LogIndex) since 22,
     }
 }
@@ -41,8 +42,8 @@ pub struct NewWebhook {
     pub created_by: String,
 }
 
-/// Records a webhook's delivery progress. A stale report from an earlier leader never undoes
-/// progress.
+/// A command that records which messages a webhook's receiver has accepted. Progress never moves
+/// backward, even if a former leader's report arrives late.
 #[derive(Clone, PartialEq, Eq, Default, Debug, Serialize, Deserialize)]
 pub struct NoteDelivery {
     /// The index of the entry that added the webhook.

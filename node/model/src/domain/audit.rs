@@ -77,8 +77,8 @@ pub const LOGIN_RETURNED: &str = "login_returned";
 pub const AUDIT_KIND_COUNT: usize = 4;
 
 impl AuditRecord {
-    /// Classifies the call. `apply` depends on the result, so it must never change for existing
-    /// records.
+    /// Returns the category of the audited API call. All nodes must prune the audit log
+    /// identically, so the category of an existing record must never change between releases.
     #[must_use]
     pub fn kind(&self) -> AuditKind {
         let is_bulk = self.target.as_deref().is_some_and(|target| {

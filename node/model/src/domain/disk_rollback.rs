@@ -16,7 +16,8 @@ pub struct StartHistory {
     pub count: u64,
     /// A random nonce for each of the last 64 startups, oldest first.
     pub recent: Vec<u64>,
-    /// The last startup after which the node caught up with its cluster, or 0 if it never did.
+    /// The number of the last startup in which the node caught up with the cluster, or 0 if it has
+    /// never caught up.
     pub served: u64,
 }
 
@@ -67,8 +68,8 @@ impl KnownDisk {
             || last_nonce.is_some_and(|nonce| !disk.starts.contains(self.starts.count, *nonce))
     }
 
-    /// Returns whether a cluster has run on `disk` since its rollback, meaning that its node served
-    /// requests after a startup that is missing from the known history.
+    /// Returns whether `disk` was used to serve requests after being rolled back. This is detected
+    /// by a startup on `disk` that is missing from the known history.
     fn has_diverged_from(&self, disk: &DiskState) -> bool {
         let served = disk.starts.served;
         disk.starts
@@ -90,7 +91,8 @@ pub enum DiskVerdict {
     /// The peer's disk was rolled back, and this node needs reports from the listed voters before
     /// it can decide.
     Undecided(Vec<NodeId>),
-    /// A majority of the disks were rolled back, and that cluster continued without this node.
+    /// A majority of the nodes had their disks rolled back and then resumed operation without this
+    /// node.
     LeftBehind,
 }
 
@@ -142,10 +144,9 @@ impl DiskTracker {
             has_diverged: known.is_some_and(|known| known.has_diverged_from(peer_disk)),
         };
         self.reports.insert(peer, report);
-        // Check whether the peer has evidence that this node's disk was rolled back. The evidence
-        // stands until this node catches up with a leader, even if the peer discards it after a
-        // cluster restore. It doesn't apply if a cluster has run on this disk since, because then
-        // the peer is the one that was left behind.
+        // Remember the peer if it has seen a newer state of the local disk, which indicates a local
+        // rollback. Only catching up with a leader clears this. However, if the cluster has already
+        // resumed from the rolled-back disk, the peer is the outdated node and is ignored.
         if peer_view.is_some_and(|known| {
             known.is_ahead_of(local_disk) && !known.has_diverged_from(local_disk)
         }) {

@@ -3,10 +3,12 @@
 use super::{ClusterId, LogIndex, Timestamp};
 use serde::{Deserialize, Serialize};
 
-/// The number of clock recoveries, and the cluster time. Unlike the time alone, it never decreases.
+/// A pair of the clock recovery count and the cluster time. The pair never decreases, even when a
+/// recovery sets the time back.
 pub type HistoryTime = (u16, Timestamp);
 
-/// Identifies a state. An index is not enough, because a rolled-back cluster reuses indexes.
+/// Identifies a point in a cluster's history. A log index alone is ambiguous, because a cluster
+/// reuses indexes after a rollback.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Default, Serialize, Deserialize)]
 pub struct HistoryPoint {
     pub index: LogIndex,
@@ -20,8 +22,9 @@ pub struct HistoryPoint {
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Fence {
-    /// A restore or a recovery has created this successor.
+    /// A restore or recovery has replaced this cluster. Holds the new cluster's ID.
     Replaced(ClusterId),
-    /// The archive contains this state, but the cluster's history doesn't.
+    /// The cluster was rolled back. Holds a point that is in the backup archive but missing from
+    /// the cluster's history.
     RolledBack(HistoryPoint),
 }

@@ -1,8 +1,8 @@
 //! Identity providers: an OpenID provider logs a user in and later reports the logout.
 //!
-//! A logout matches a [`ProviderLink`] by [`Subject`]. The two are ordered by the provider's own
-//! timestamps, so a replayed logout does not revoke a later login, and a logout does revoke an
-//! earlier login that reaches Curfew after it.
+//! Logouts are matched to logins ([`ProviderLink`]) by [`Subject`], and ordered by the provider's
+//! timestamps instead of by arrival. A replayed logout therefore cannot revoke a newer login, and a
+//! delayed login cannot escape a logout.
 
 use super::{LogIndex, Timestamp};
 use crate::codec::Since;
@@ -67,8 +67,8 @@ pub struct SignalStream {
     pub issuer: String,
     /// The expected `aud` claim of Security Event Tokens.
     pub audience: String,
-    /// Whether the provider also sends back-channel logout tokens. Receiving a signal doesn't prove
-    /// that those tokens are being delivered.
+    /// Whether the provider also sends back-channel logout tokens, which are delivered
+    /// independently of this stream.
     #[serde(with = "Since::<22>")]
     pub has_back_channel: bool,
 }
@@ -92,7 +92,8 @@ pub struct ProviderLink {
 }
 
 impl ProviderLink {
-    /// Returns the subjects whose logout revokes the session.
+    /// Returns the provider's user and session identifiers. A logout for either one revokes the
+    /// linked session.
     #[must_use]
     pub fn subjects(&self) -> [Subject; 2] {
         [self.user, self.session]
@@ -184,9 +185,9 @@ pub struct ProviderLogout {
     pub unlinked: Option<UnlinkedSessions>,
     /// The reason to store in the revoked sessions.
     pub reason: String,
-    /// The subject for the logout's `sid` claim. Some providers backdate logouts, so already linked
-    /// logins with this subject are also revoked if they are up to [`PROVIDER_LEEWAY_MS`] newer
-    /// than the logout.
+    /// The hashed `sid` claim, which identifies the session at the provider. Some providers
+    /// backdate their logouts, so [`PROVIDER_LEEWAY_MS`] is added to `issued_at` when matching
+    /// existing logins by `sid`.
     #[serde(with = "Since::<22>")]
     pub sid: Option<Subject>,
     /// Whether the logout came from a Shared Signals event rather than a logout token.

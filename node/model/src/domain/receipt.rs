@@ -1,4 +1,5 @@
-//! The receipt of a confirmed revocation: what it revoked, and when each node began rejecting it.
+//! Receipts for confirmed revocations. A receipt records which sessions were revoked and when each
+//! node began rejecting them.
 
 use super::{
     ClusterId, EndCause, LogIndex, NodeId, Position, RevocationDetails, Session, SessionEnd,

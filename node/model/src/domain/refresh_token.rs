@@ -9,14 +9,15 @@
 use super::{Timestamp, TokenHash};
 use serde::{Deserialize, Serialize};
 
-/// How old a token must be to become the anchor. By then, every concurrent response that contained
-/// one of its siblings has either arrived or been lost.
+/// The minimum age of a refresh token before using it invalidates its parent and siblings. The
+/// delay lets responses to concurrent refreshes reach the client first.
 pub const ROTATION_AGE_MIN_MS: u64 = 600_000;
 
 /// The rotation state of a session.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug, Serialize, Deserialize)]
 pub struct Rotation {
-    /// The hash of the anchor's nonce. `None` accepts any token that contains the session's secret.
+    /// The nonce hash of the oldest valid refresh token. Only that token and its children are
+    /// accepted. If `None`, any token with the session's secret is accepted.
     pub anchor: Option<TokenHash>,
 }
 
@@ -41,9 +42,9 @@ pub enum RefreshAction {
     IssueSuccessor,
     /// Return only a JWT. Echoing the token could overwrite a newer one in the client's storage.
     KeepToken,
-    /// Make the token the anchor, and then issue a successor.
+    /// Invalidate the token's parent and siblings, and then issue a new token.
     Rotate,
-    /// The token is retired, so revoke the session.
+    /// Revoke the session, because a token was reused after a rotation invalidated it.
     Revoke,
 }
 

@@ -45,7 +45,8 @@ pub struct Session {
     pub version: u64,
     /// How the session ended. `None` until a log entry marks this record as ended.
     pub ended: Option<SessionEnd>,
-    /// For a stored session, the information used to detect late saves to its key.
+    /// The state used to stop in-flight requests from saving this session again after it ends. Set
+    /// only for stored sessions.
     #[serde(with = "Since::<16>")]
     pub stored_key: Option<StoredSessionKey>,
     /// The log index of the last update that revoked the session's older JWTs, or 0 if there was
@@ -189,9 +190,9 @@ impl Session {
         }
     }
 
-    /// Returns the session's factors with `new_factor` appended. If there are already `max`
-    /// factors, the oldest one with the same method is removed, or `None` is returned if no factor
-    /// has that method.
+    /// Returns the session's factors with `new_factor` appended. If the list already has `max`
+    /// entries, the oldest factor with the same method is dropped. Returns `None` if the list is
+    /// full and has no factor to drop.
     #[must_use]
     pub fn factors_after_adding(&self, new_factor: Factor, max: usize) -> Option<Vec<Factor>> {
         let mut factors = self.factors.clone();

@@ -66,8 +66,7 @@ limits! {
     RetiredNodes = "retired_nodes_max",
     /// The number of times that cluster time has been set back.
     ClockRecoveries = "clock_recoveries_max",
-    /// A session cannot become a stored session while stored sessions are being revoked after a
-    /// compromise.
+    /// The write must wait until a compromise recovery has finished revoking stored sessions.
     PendingCompromise = "pending_theft",
 }
 

@@ -7,8 +7,8 @@ use crate::tagged;
 use serde::{Deserialize, Serialize};
 
 pub const SESSION_KEY_MAX_BYTES: usize = 1_024;
-/// The recommended quarantine period. It is longer than a typical request, but shorter than the
-/// time that a person needs to log in again.
+/// The recommended time to block new logins under the key of a revoked session. It outlasts a
+/// typical in-flight request, but ends before a person can log in again.
 pub const SUGGESTED_QUARANTINE_MS: u64 = 2_000;
 
 /// The state used to detect late saves. A save is late if its request read the session before the
@@ -44,21 +44,22 @@ pub struct KeyMetadata {
     /// Whether the session reuses the key of a revoked session of the same user.
     #[serde(with = "Since::<22>")]
     pub reuses_revoked_key: bool,
-    /// Whether Curfew observed the login, and the login used a different key from the browser's
-    /// previous one.
+    /// Whether the application was observed to switch to a new session key at login.
     #[serde(with = "Since::<22>")]
     pub has_new_key: bool,
-    /// Whether a renewal moved the expiry earlier, and the change has not yet been recorded for
-    /// backup restores.
+    /// Whether a renewal shortened the session's lifetime. If so, the expiry must be recorded so
+    /// that restoring a backup doesn't bring the session back.
     #[serde(with = "Since::<22>")]
     pub is_shortened: bool,
-    /// Whether the key has been read since this ended session's quarantine passed.
+    /// Whether the key was read after its quarantine period ended, which allows new logins under
+    /// it.
     #[serde(with = "Since::<23>")]
     pub was_reopened: bool,
     /// Why the most recent late save was dropped.
     #[serde(with = "Since::<23>")]
     pub drop_reason: Option<DropReason>,
-    /// A keyed digest of the last value, if the session is anonymous and has a quarantine.
+    /// A keyed hash of the last saved value, used to recognize a stale copy. Set only for anonymous
+    /// sessions in applications with a quarantine period.
     #[serde(with = "Since::<23>")]
     pub value_digest: Option<u64>,
     /// Whether the application restored this login from a remember-me cookie.
@@ -97,7 +98,7 @@ tagged! {
     pub enum SessionWriter {
         /// A connection serves one request at a time, and reads the key before it writes.
         1 => ReadsBeforeWrite,
-        /// If the key has no session, a login gets a new key.
+        /// The framework generates a new key at login unless the current key has a session.
         2 => NewKeyIfEmpty,
         3 => Unknown,
         4 => NewKeyAtLogin,
@@ -118,11 +119,13 @@ tagged! {
     pub enum DropReason {
         /// The connection last read the session before it ended.
         1 => StaleRead,
-        /// A real login would have used a new key.
+        /// The save used an ended session's key, but the framework would have generated a new key
+        /// for a new login.
         2 => OldKey,
-        /// The writer was not seen to read the key after the session ended.
+        /// No read of the key was recorded for this writer after the session ended.
         3 => NotRead,
-        /// The key has not been read since its quarantine passed.
+        /// The key's quarantine period is still running, or the key has not been read since the
+        /// period ended.
         4 => Quarantine,
     }
 }

@@ -57,7 +57,8 @@ tagged! {
     pub enum WebhookPause {
         /// The receiver responded with 410 Gone.
         1 => Gone,
-        /// The cluster was restored from a backup, so it may be a test copy.
+        /// The cluster was restored from a backup. Delivery is paused so that a test restore does
+        /// not send messages to production receivers.
         2 => Restored,
         /// The webhook's secrets were deleted after a compromise.
         3 => Compromised,

@@ -101,8 +101,9 @@ struct UnconfirmedPeriod {
 pub enum LeaderTime {
     /// Too few members have reported their clocks. The leader must wait.
     Unknown,
-    /// The cluster has had an [`Outage`]. The leader must ask the voters whether they know the time
-    /// or have synchronized clocks, and then call [`ClusterClock::resume`].
+    /// Cluster time is uncertain after an [`Outage`]. The leader must ask the voters for a
+    /// confirmed cluster time or synchronized clock readings, and then call
+    /// [`ClusterClock::resume`].
     Unconfirmed,
     /// The leader's time is more than 5 s ahead of cluster time. The leader must write an entry
     /// that carries the new time.

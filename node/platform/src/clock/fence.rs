@@ -46,13 +46,14 @@ pub(super) struct Fence {
 struct Median {
     wall_ms: u64,
     sampled_at: BootTime,
-    /// Whether the median may slow down the fenced wall clock. If not, it only blocks forward
-    /// steps.
+    /// Whether this sample is trusted enough to slow down a local clock that runs ahead. An
+    /// unreliable sample is only used to block forward jumps.
     is_reliable: bool,
 }
 
 impl Median {
-    /// Returns the upper bound on the fenced wall clock at boot time `at`.
+    /// Returns the latest acceptable wall clock time at `at`: the members' median, plus the time
+    /// elapsed since it was sampled, plus [`LEAD_MAX_MS`].
     fn upper_bound_ms(self, at: BootTime) -> u64 {
         (self.wall_ms).saturating_add(at.ms_since(self.sampled_at) + LEAD_MAX_MS)
     }
@@ -219,7 +220,8 @@ impl Fence {
         self.finish_update(was_stepped)
     }
 
-    /// Returns the fenced wall clock at the last reading, in Unix milliseconds.
+    /// Returns the most recent wall clock reading with sudden jumps filtered out, in Unix
+    /// milliseconds.
     pub(super) fn wall_ms(&self) -> u64 {
         self.wall_ms
     }

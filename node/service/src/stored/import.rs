@@ -203,7 +203,8 @@ fn source_hash(source: &str) -> u64 {
 }
 
 impl StoredSessions<'_> {
-    /// Tells the cluster to start recording logouts, if every member supports it.
+    /// Opens an import, during which the cluster records logouts so that imported sessions cannot
+    /// undo them. Does nothing unless every member supports this.
     async fn open_import(self, run: &ImportRun) -> Result<(), Problem> {
         let restart = run.start_over;
         let has_source = run.source.is_some();

@@ -73,7 +73,8 @@ impl StoredSessions<'_> {
         Ok(value)
     }
 
-    /// Records the read if a login has ended at this key, so that late saves can be detected.
+    /// Records that the key of an ended session was read. This distinguishes a new login from a
+    /// save by a request that began before the logout.
     async fn record_read(self, token: TokenHash) -> Result<(), Problem> {
         let command = {
             let now = self.call.now();

@@ -74,7 +74,7 @@ impl State {
         )
     }
 
-    /// Ignores a use within [`API_KEY_USAGE_INTERVAL_MS`] of the last recorded one.
+    /// Updates an API key's last-used time, at most once per [`API_KEY_USAGE_INTERVAL_MS`].
     fn record_api_key_use(&mut self, entry: Entry, id: ApiKeyId, used_at: Timestamp) -> bool {
         let Ok(old) = self.require_api_key(id) else {
             return false;

@@ -55,7 +55,7 @@ impl State {
         Ok(result)
     }
 
-    /// Fails if the application still has API keys, which depend on its audience and user group.
+    /// Removes an application. Fails if the application is still in use, for example by an API key.
     pub(super) fn remove_application(&mut self, name: &str) -> Result<CommandResult, Rejection> {
         let application = self.application(name);
         let index = application.ok_or(Rejection::UnknownApplication)?.index;

@@ -91,8 +91,8 @@ impl State {
         );
     }
 
-    /// Makes [`Self::prune_audit_log`] balance entries by kind. Older releases would prune
-    /// different entries, so all members must support this command.
+    /// Switches audit log pruning to drop entries of the most common kind first. All members must
+    /// support this mode, or they would prune different entries.
     pub(super) fn enable_fair_audit_pruning(&mut self) -> Outcome {
         if self.needs_audit_log_sharing() {
             let mut counts = AuditCounts::default();

@@ -44,7 +44,8 @@ impl ClockReset {
 }
 
 impl State {
-    /// Unlike for other commands, `entry.at` is the previous entry's time.
+    /// Sets cluster time back. This command never advances the time, so `entry.at` is the previous
+    /// entry's timestamp.
     pub(super) fn recover_clock(
         &mut self,
         entry: Entry,
@@ -137,8 +138,8 @@ impl State {
         );
     }
 
-    /// Rewrites every API key, which is cheap because there are few. Expired previous secrets stay
-    /// expired.
+    /// Corrects the timestamps of all API keys after a clock reset, without reviving rotated
+    /// secrets that have expired.
     fn correct_api_key_times(&mut self, reset: ClockReset) {
         let keys: Vec<Arc<ApiKey>> = self.tables.api_keys.values().cloned().collect();
         for key in keys {

@@ -74,12 +74,14 @@ impl State {
         Outcome::Done
     }
 
-    /// The format level never decreases, because rows may already use the newer format.
+    /// Raises the cluster's format level. A lower `level` is ignored, because rows may already use
+    /// the current format.
     pub(super) fn raise_format_level(&mut self, level: u32) -> Outcome {
         let current = self.tables.cluster.singleton().cloned();
         if let Some(cluster) = current.filter(|cluster| cluster.format_level < level) {
             if (cluster.format_level + 1..=level).contains(&APPLICATIONS_LEVEL) {
-                // Releases at this level can identify users that older ones missed.
+                // Parse the stored sessions again, because this level recognizes user IDs that
+                // older releases missed.
                 self.begin_reindex();
             }
             let cluster = ClusterMetadata {

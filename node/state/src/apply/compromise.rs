@@ -147,8 +147,8 @@ impl State {
         }
     }
 
-    /// If a compromise recovery is still marking stored sessions as revoked, returns the start
-    /// index to resume from and the recovery.
+    /// Returns the compromise recovery that is still marking stored sessions as revoked, if any,
+    /// along with the start index of the next session to process.
     pub(crate) fn pending_compromise_recovery(&self) -> Option<(LogIndex, &CompromiseRecovery)> {
         let recovery = self.last_compromise_recovery()?;
         Some((recovery.finalize_from?, recovery))
@@ -235,7 +235,8 @@ impl State {
                 self.finalize_session(entry, session.rev);
             }
         }
-        // Include sessions that a later write to the same key has already finalized.
+        // Reload the sessions to include any that a write to their key had already marked as
+        // revoked.
         let is_compromised = |session: &Session| {
             session.stored_key.is_some() && session.ended == Some(compromise_revocation(&recovery))
         };

@@ -22,8 +22,9 @@ pub(crate) struct CommandMeta {
     pub(super) should_store_outcome: bool,
 }
 
-/// Requests with a sequence ID need no stored outcome, with two exceptions: audit batches are
-/// retried as new writes, and exports use stored outcomes to find modified sessions.
+/// Returns whether a request's outcome must be stored. A sequence ID normally makes this
+/// unnecessary. The exceptions are audit batches, which are retried as new writes, and session
+/// updates, which exports find through their outcomes.
 pub(super) fn needs_stored_outcome(request: &Request) -> bool {
     request.sequence_id.is_none()
         || matches!(
@@ -39,7 +40,7 @@ pub(crate) struct CommandResult {
 }
 
 impl CommandResult {
-    /// The command was applied and must not be applied again.
+    /// Creates the result of a command that took effect and must not be applied again.
     pub(super) fn applied(outcome: StoredOutcome) -> Self {
         Self {
             outcome,
@@ -150,7 +151,7 @@ const EVICTIONS_PER_WRITE: usize = 2;
 /// A write with an `Idempotency-Key` is applied once, and retries on any node return the original
 /// result. Only successes are stored, so a rejected write may succeed on retry.
 impl State {
-    /// Applies a command unless a write with the same scope was already applied.
+    /// Applies a command, or returns the original result if its idempotency key was already used.
     pub(super) fn apply_idempotent(
         &mut self,
         entry: Entry,
@@ -222,8 +223,8 @@ impl State {
         self.tables.idempotent_writes.put(row, &mut self.ledger);
     }
 
-    /// Deletes any expired write with the same scope, then evicts the oldest eligible rows if the
-    /// table is still full.
+    /// Frees space to record an idempotent write. Deletes any expired record with the same
+    /// idempotency key, then evicts old records if the table is still full.
     fn ensure_idempotency_capacity(
         &mut self,
         entry: Entry,
@@ -296,7 +297,7 @@ fn to_stored_outcome(outcome: &Outcome) -> Option<StoredOutcome> {
     }
 }
 
-/// The result of an earlier write with the same scope.
+/// The result of matching a request to an earlier write with the same idempotency key.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum IdempotencyMatch {
     /// The earlier write had the same request body.
@@ -306,7 +307,7 @@ pub enum IdempotencyMatch {
 }
 
 impl State {
-    /// Returns the result of an earlier write with the same scope, if it is still retained.
+    /// Looks up an earlier write with the same idempotency key, if its record is still retained.
     #[must_use]
     pub fn check_idempotency(
         &self,

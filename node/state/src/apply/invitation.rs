@@ -93,8 +93,8 @@ impl State {
         pruned
     }
 
-    /// A clock recovery needs this because invitations created while the clock was ahead could stay
-    /// open for years.
+    /// Revokes all invitations. After a clock recovery, those created while the clock was ahead
+    /// could otherwise stay valid for years.
     pub(super) fn revoke_all_invitations(&mut self) {
         let indexes: Vec<_> = self
             .tables

@@ -93,9 +93,9 @@ impl State {
         self.last_applied = index;
     }
 
-    /// Determines the entry's cluster time. `RecoverClock` is stamped with the incorrect time that
-    /// it is meant to fix, so it never advances cluster time, whether or not it succeeds.
-    /// Neither does `BeginTimeline`, which records the time of the previous command.
+    /// Returns the entry's cluster time, advancing the time for all but two commands.
+    /// `RecoverClock` carries the incorrect timestamp that it is meant to fix, and `BeginTimeline`
+    /// must record the previous command's time.
     fn resolve_entry_time(&mut self, at: Timestamp, command: &Command) -> Timestamp {
         if matches!(
             command,

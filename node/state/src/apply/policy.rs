@@ -235,8 +235,8 @@ impl State {
         let mut keyring = Keyring::clone(self.keyring());
         let alg_changed = old.jwt_alg != new.jwt_alg;
         if alg_changed {
-            // The new key must be encrypted with the same cluster secret as the signing key.
-            // Otherwise, it was generated before a rewrap.
+            // Reject a key that was encrypted with a different cluster secret from the current
+            // signing key. This happens if the secret changed after the key was generated.
             let secret_id = keyring.signing().map(|signer| signer.wrapped.secret_id);
             let is_compatible = |key: &SigningKeyRecord| {
                 key.alg == new.jwt_alg && secret_id.is_none_or(|id| id == key.wrapped.secret_id)

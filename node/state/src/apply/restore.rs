@@ -36,7 +36,8 @@ pub struct NewCluster {
     pub sessions: SessionRestoreMode,
     /// The audit record for the restore.
     pub record: AuditRecord,
-    /// Whether this is a drill. A drill records no ancestors, so it can never fence them.
+    /// Whether this is a test restore. The resulting cluster is not recorded as a successor, so it
+    /// never causes the original to stop serving.
     pub is_drill: bool,
 }
 
@@ -167,7 +168,8 @@ impl State {
         }
         let after = discarded.map_or(fork, Self::last_applied);
         let Some(early_expiries) = other.early_expiries_after(after) else {
-            // Some logouts that only changed a value or a TTL are no longer on record.
+            // The record of early expiries is incomplete, so any stored session from before the
+            // fork may have been logged out. Revoke them all.
             return self.revoke_stored_sessions(fork.saturating_add(1), at);
         };
         for (id, expires_at) in early_expiries {
@@ -215,8 +217,8 @@ impl State {
         });
     }
 
-    /// Applies any revocation that a row of a later state implies, when the states in between are
-    /// lost. A `value` of `None` is a deletion.
+    /// Applies only the revocation, if any, implied by a changed row. Used when a gap in the
+    /// history prevents applying the row itself. `value` is `None` if the row was deleted.
     pub fn replay_row_revocation(
         &mut self,
         key: &[u8],
@@ -235,7 +237,8 @@ impl State {
                 }
                 _ => self.revoke_restored_session(index, at),
             },
-            // If the user is unknown, a new value may be a logout.
+            // A session without a user ID may be an unrecognized login. Apply its new data, in case
+            // the change was a logout.
             (SessionData::TAG, Some(value)) if self.indexes.live.contains(index) => {
                 if self
                     .session_by_rev(index)
@@ -336,8 +339,8 @@ impl State {
         }
     }
 
-    /// Applies an expiry from [`State::early_expiries_after`]. `until` is a time that the old
-    /// cluster is known to have reached.
+    /// Shortens a session's lifetime to `expires_at`, or ends the session if that is no later than
+    /// `until`, the old cluster's last known time.
     pub fn replay_early_expiry(&mut self, id: &SessionId, expires_at: Timestamp, until: Timestamp) {
         if expires_at <= until {
             return self.replay_session_end(id, until);
@@ -391,8 +394,7 @@ impl State {
         }
     }
 
-    /// Caps the lifetime and idle timeout of every session, as an extension under these limits
-    /// would.
+    /// Caps the remaining lifetime and the idle timeout of every session.
     pub fn limit_lifetimes(&mut self, ttl_max_ms: u64, idle_timeout_max_ms: Option<u64>) {
         let max_expiry = self.last_applied_at().plus_ms(ttl_max_ms);
         let revs: Vec<LogIndex> = self.indexes.live.range(0, LogIndex::MAX).collect();

@@ -9,9 +9,9 @@ use curfew_model::domain::{LogIndex, Session};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-/// Start indexes that differ only in this many low bits share one leaf.
+/// Each leaf of the bitmap covers `2^LEAF_BITS` consecutive log indexes.
 const LEAF_BITS: u32 = 8;
-/// Start indexes that differ only in this many low bits share one count.
+/// Each cached count covers `2^COUNT_BITS` consecutive log indexes.
 const COUNT_BITS: u32 = 16;
 
 /// A sparse bitmap of start indexes that can efficiently count the elements below a given index.
@@ -146,7 +146,7 @@ fn count_ones(bits: &[u64; 4]) -> u64 {
 pub(crate) struct UserHash([u64; 3]);
 
 impl UserHash {
-    /// All anonymous sessions share one hash.
+    /// Hashes a user ID. Anonymous sessions (`None`) all get the same hash.
     pub(crate) fn for_user(user_id: Option<&str>) -> Self {
         let hash = digest(&SHA256, user_id.unwrap_or_default().as_bytes());
         let mut words = hash
@@ -159,8 +159,8 @@ impl UserHash {
     }
 }
 
-/// A cutoff and the number of live sessions that it covers. It is removed when the count reaches
-/// zero.
+/// A bulk revocation and the number of its sessions that have yet to be marked as ended. It is
+/// removed when that number reaches zero.
 #[derive(Clone, PartialEq)]
 struct PendingCutoff {
     cutoff: Arc<Cutoff>,
@@ -183,7 +183,7 @@ impl UserIndex {
         self.ended.len() as u64
     }
 
-    /// Counts the user's live sessions that no per-user cutoff covers.
+    /// Counts the user's live sessions, excluding those revoked by a per-user bulk revocation.
     pub(crate) fn count_uncovered(&self, user: UserHash) -> u64 {
         let zero_or_one = || self.uncovered_revs(user, 0).take(1).count() as u64;
         self.uncovered_counts
@@ -245,7 +245,8 @@ impl UserIndex {
         })
     }
 
-    /// Returns the earliest per-user cutoff that covers a session, even if it has already ended.
+    /// Returns the earliest per-user bulk revocation that applies to a session. The session may
+    /// already have ended.
     pub(crate) fn earliest_cutoff(&self, session: &Session) -> Option<&Arc<Cutoff>> {
         // Avoid hashing the user ID in the common case of no cutoffs.
         if self.cutoffs.is_empty() {
@@ -287,8 +288,8 @@ impl UserIndex {
         self.live.insert((user, session.rev));
     }
 
-    /// Marks a session as ended. If it was a cutoff's last live session, returns the index of that
-    /// now obsolete cutoff.
+    /// Marks a session as ended. If this completes a bulk revocation, returns the log index of its
+    /// cutoff, which can now be deleted.
     pub(crate) fn mark_ended(&mut self, session: &Session) -> Option<LogIndex> {
         let user = UserHash::for_user(session.user_id.as_deref());
         let was_live = self.live.remove(&(user, session.rev));
@@ -436,7 +437,8 @@ impl UserIndex {
         ended: Vec<(UserHash, LogIndex)>,
     ) {
         [self.live, self.ended] = [live, ended].map(|mut entries| {
-            // Comparing one word is much faster, and leaves little for the full sort to do.
+            // For speed, sort by the first word of the hash, and use the full comparison only to
+            // break ties.
             entries.sort_unstable_by_key(|(user, _)| user.0[0]);
             let groups = entries.chunk_by_mut(|(a, _), (b, _)| a.0[0] == b.0[0]);
             groups.for_each(<[_]>::sort_unstable);

@@ -34,7 +34,7 @@ pub(crate) struct Indexes {
     /// Includes tombstones, so that a token's holder can learn why the session ended.
     pub(crate) by_token: PrefixIndex,
     pub(crate) by_command: RandomKeyMap<CommandId>,
-    /// Idempotent writes by scope.
+    /// Idempotent writes by the hash that identifies them.
     pub(crate) by_scope: RandomKeyMap<[u8; 32]>,
     pub(crate) bytes: SessionBytes,
     pub(crate) users: UserIndex,
@@ -284,7 +284,8 @@ impl Indexes {
         obsolete
     }
 
-    /// Returns the earliest cutoff that covers a session, even if it has already ended.
+    /// Returns the earliest bulk revocation that applies to a session. The session may already have
+    /// ended.
     pub(crate) fn earliest_cutoff(&self, session: &Session) -> Option<&Arc<Cutoff>> {
         let user_cutoff = self.users.earliest_cutoff(session);
         let global_cutoff = self.global_cutoffs.earliest_cutoff(session.rev);
@@ -304,7 +305,7 @@ impl Indexes {
             .uncovered_revs(user, from.max(self.global_cutoffs.floor()))
     }
 
-    /// Counts the user's live sessions that no cutoff covers.
+    /// Counts the user's live sessions, excluding those revoked in bulk.
     pub(crate) fn count_active_for_user(&self, user: UserHash) -> u64 {
         let floor = self.global_cutoffs.floor();
         let uncovered = self.users.count_uncovered(user);
@@ -316,7 +317,7 @@ impl Indexes {
         }
     }
 
-    /// Counts the live sessions that started before `rev` and that no cutoff covers.
+    /// Counts the live sessions that started before `rev`, excluding those revoked in bulk.
     pub(crate) fn count_active_below(&self, rev: LogIndex) -> u64 {
         let floor = self.global_cutoffs.floor();
         if rev <= floor {
@@ -329,7 +330,7 @@ impl Indexes {
         live.strict_sub(self.users.count_covered(floor, rev))
     }
 
-    /// Counts the live anonymous sessions that no cutoff covers.
+    /// Counts the live anonymous sessions, excluding those revoked in bulk.
     pub(crate) fn count_active_anonymous(&self) -> u64 {
         let covered = self.anonymous.count_below(self.global_cutoffs.floor());
         self.anonymous.len().strict_sub(covered)
@@ -512,7 +513,8 @@ impl GlobalCutoffs {
         self.cutoffs.insert(cutoff.index, (rev_below, cutoff));
     }
 
-    /// Returns the start index below which every session is covered.
+    /// Returns the log index before which all sessions are revoked, or 0 if there is no global
+    /// cutoff.
     pub(crate) fn floor(&self) -> LogIndex {
         self.cutoffs
             .values()

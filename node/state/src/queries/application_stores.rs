@@ -8,9 +8,10 @@ use curfew_model::domain::{
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-/// Maximum unfinalized sessions to scan for each cause (expiry, cutoff, or compromise).
+/// The maximum number of ended but unmarked sessions to scan for each cause: expiry, bulk
+/// revocation, and compromise.
 const PENDING_SCAN_MAX: usize = 1_000;
-/// How long an ended login remains evidence that the user fields are correct.
+/// How long after its last login ends an application is still assumed to have readable user IDs.
 const LOGIN_EVIDENCE_MS: u64 = 7 * 86_400_000;
 
 /// Counts of the stored sessions that are not marked as ended.

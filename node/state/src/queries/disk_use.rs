@@ -79,8 +79,8 @@ impl State {
             | Command::LogOut(_)
             | Command::ContinueLogout
             | Command::KeepReceipt(_)
-            // These update a tombstone at most twice. Without them, a logout could be dropped as a
-            // late save.
+            // Recording a read updates each tombstone at most twice. If reads were not recorded, a
+            // save that logs a user out could be mistaken for a stale write and dropped.
             | Command::NoteSessionRead(_)
             | Command::NoteApplicationRead(_)
             // Administration, which an operator may need to resolve the problem.
@@ -139,8 +139,8 @@ impl State {
         }
     }
 
-    /// Shortening a TTL schedules a deletion. It must be admitted, because the session service
-    /// reports a rejected renewal as a success.
+    /// Classifies a renewal. One that shortens the TTL counts as a deletion and is allowed on a
+    /// full disk, because the client would not be told if it were rejected.
     fn renewal_disk_use(&self, renew: &RenewStoredSession, now: Timestamp) -> DiskUse {
         DiskUse::minimal_if(self.session_by_rev(renew.rev).is_some_and(|session| {
             let lifetime = |ttl_ms| self.stored_lifetime(ttl_ms, session.user_id.is_some());
@@ -148,8 +148,9 @@ impl State {
             let new_ms = lifetime(renew.ttl_ms)
                 .requested_ms
                 .saturating_add(TTL_ROUNDING_MS);
-            // Repeating a fixed deadline trims only the renewal margin, so the margin counts only
-            // if it makes up most of the remaining time.
+            // Compare with the remaining TTL excluding the renewal margin, so that resending the
+            // same deadline doesn't count as shortening. Halving the actual remaining time always
+            // counts.
             new_ms < old.remaining_ms(session.expires_at, now)
                 || new_ms < session.expires_at.ms_since(now) / 2
         }))

@@ -178,7 +178,7 @@ impl State {
         }
     }
 
-    /// A framework may log a user out by saving a value with a different user or none.
+    /// Describes the logout caused by a save that removes or changes the session's user.
     fn describe_save(&self, put: &StoreSession) -> Vec<String> {
         let existing = self.session_by_token(&put.token);
         let is_logged_out = |session: &Arc<Session>| {
@@ -245,7 +245,7 @@ impl State {
     }
 }
 
-/// Deletions are reported because the value may have been a single-use token.
+/// Describes the write if it is a deletion, which may have invalidated a single-use token.
 fn describe_non_session_write(write: &NonSessionWrite) -> Vec<String> {
     let is_deletion = write.change == NonSessionChange::Delete;
     let text = || format!("deletion of a non-session key of {}", write.application);

@@ -25,7 +25,7 @@ impl State {
         current: Option<&Session>,
         put: &StoreSession,
     ) -> Option<(Arc<Session>, DropReason)> {
-        // Most keys have had only one session, and then no record needs to be decoded.
+        // Fast path: if no session under this key has ended, avoid decoding any records.
         let mut revs = self.indexes.by_token.candidates(&put.token.0);
         let has_no_tombstone = revs.all(|rev| self.indexes.live.contains(rev));
         if has_no_tombstone
@@ -47,7 +47,8 @@ impl State {
             })
     }
 
-    /// Applies the late-save rule for one tombstone that has the same user as the save.
+    /// Returns why the save must be dropped, or `None` if `tombstone` doesn't block it. The
+    /// tombstone and the save must have the same user.
     fn drop_reason(
         &self,
         tombstone: &Session,
@@ -75,19 +76,23 @@ impl State {
             return None;
         }
         let has_quarantine = self.quarantine_ms(&tombstone.client_id) > 0;
-        // Some PHP applications remove and restore the user within one request. A path with a condition
-        // states exactly when the user is logged in, so a removal is then a real logout.
+        // Some PHP applications remove the user ID and restore it within one request, which is not
+        // a logout. Don't allow for this if the user path has an `if` condition, because the
+        // condition identifies logouts exactly.
         let store = self.application_store(&tombstone.client_id);
         let may_restore = has_read && !store.is_some_and(|store| has_condition(&store.fields.user));
         if has_quarantine && !is_exempt_from_quarantine(tombstone, put, may_restore) {
             return (!key.metadata.was_reopened).then_some(DropReason::Quarantine);
         }
-        // Without a quarantine, only a PHP request's own read counts.
+        // The key must have been read after the session ended. A read on any connection is enough,
+        // except that PHP applications with no quarantine period must read and save on the same
+        // connection.
         let was_read = has_read || key.was_read && (has_quarantine || !is_php);
         (!was_read).then_some(DropReason::NotRead)
     }
 
-    /// Whether a write acquires a lock, which may reuse its key. A late save never has `NX`.
+    /// Returns whether the write looks like a lock acquisition (`SET NX` with an opaque value).
+    /// Locks are allowed to reuse the key of an ended session.
     pub(crate) fn acquires_lock(&self, put: &StoreSession) -> bool {
         put.condition == PutCondition::IfAbsent
             && put.metadata.is_unreadable
@@ -95,7 +100,8 @@ impl State {
             && self.has_level(NON_SESSION_KEYS_LEVEL)
     }
 
-    /// Whether a read of this key affects later saves, and so must be recorded before it returns.
+    /// Returns whether a read of this key must be recorded before responding, because the read
+    /// affects which later saves are accepted.
     #[must_use]
     pub fn must_record_read(&self, token: &TokenHash, client_id: &str, now: Timestamp) -> bool {
         let mut is_empty = true;
@@ -108,8 +114,8 @@ impl State {
         })
     }
 
-    /// Returns an ended session's key record after a read at `now`, or `None` if the read changes
-    /// nothing. `is_empty` means that the key has no active session.
+    /// Returns the tombstone's [`StoredSessionKey`] updated for a read at `now`, or `None` if no
+    /// update is needed. `is_empty` means that the key has no active session.
     pub(crate) fn key_after_read(
         &self,
         tombstone: &Session,
@@ -141,7 +147,8 @@ impl State {
         (is_relevant && new != old).then_some(new)
     }
 
-    /// Returns the key record of the tombstone that most recently blocked a save to this key.
+    /// Returns when and why a save to this key was last dropped, or `None` if no dropped save is
+    /// recorded.
     #[must_use]
     pub fn last_dropped_save(
         &self,
@@ -156,7 +163,8 @@ impl State {
     }
 }
 
-/// Whether any read after the session ended is enough to allow this save.
+/// Returns whether this save may reuse the ended session's key without waiting for the quarantine
+/// period to pass.
 fn is_exempt_from_quarantine(tombstone: &Session, put: &StoreSession, may_restore: bool) -> bool {
     let digest = put.metadata.value_digest;
     // The login form may be saving a new CSRF token.
@@ -168,7 +176,7 @@ fn is_exempt_from_quarantine(tombstone: &Session, put: &StoreSession, may_restor
         })
 }
 
-/// Whether a save ended the login, leaving its key in use.
+/// Returns whether the session ended because a save changed or removed its user.
 fn is_replacement(end: &SessionEnd) -> bool {
     matches!(&end.cause, EndCause::Revoked(details) if details.reason.as_deref() == Some(REASON_REPLACED))
 }
@@ -180,7 +188,7 @@ pub(crate) fn was_deleted(session: &Session) -> bool {
         .is_some_and(|key| key.metadata.was_deleted)
 }
 
-/// Returns a session's key record, or an empty one if the session was created through HTTP.
+/// Returns the session's [`StoredSessionKey`], or a default for sessions created through HTTP.
 pub(crate) fn key_record(session: &Session) -> StoredSessionKey {
     session.stored_key.unwrap_or(StoredSessionKey {
         writer: SessionWriter::Unknown,

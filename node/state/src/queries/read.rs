@@ -178,7 +178,6 @@ impl State {
     }
 }
 
-/// API keys.
 impl State {
     #[must_use]
     pub fn api_key(&self, id: ApiKeyId) -> Option<&Arc<ApiKey>> {
@@ -275,7 +274,6 @@ impl State {
     }
 }
 
-/// Sessions.
 impl State {
     /// Looks up an active or ended session by ID.
     #[must_use]
@@ -671,7 +669,6 @@ impl State {
     }
 }
 
-/// Revocations.
 impl State {
     /// Returns up to `max` retained revocation entries with `after < index <= up_to`, in order.
     #[must_use]

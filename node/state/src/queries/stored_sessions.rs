@@ -100,8 +100,8 @@ impl State {
         self.indexes.by_token.candidates(&token.0).take(2).count() == 1
     }
 
-    /// Whether the key is empty and this user's login under it has ended, which would make any
-    /// update a late save.
+    /// Returns whether this user's session under the key has ended and no active session has
+    /// replaced it.
     #[must_use]
     pub fn has_login_ended(
         &self,

@@ -28,7 +28,7 @@ pub struct ApplicationStore {
     /// Whether each login gets a new key. If `None`, the API key's setting applies.
     #[serde(with = "Since::<22>")]
     pub new_key_at_login: Option<bool>,
-    /// How long after a session ends before a read can reopen its key. 0 disables the quarantine.
+    /// How long a key is blocked from reuse after its session ends. 0 disables the quarantine.
     #[serde(with = "Since::<23>")]
     pub quarantine_ms: u64,
     #[serde(with = "Since::<23>")]
@@ -57,8 +57,8 @@ pub struct ObservedBehavior {
     pub logout_keeps_key: Option<bool>,
     /// The saves that were dropped under the current late-save settings.
     pub dropped: Option<DroppedSaves>,
-    /// The most recent delay between a revocation and the same user logging in again with the same
-    /// key, under the current late-save settings.
+    /// The time between a revocation and the same user's next login under the same key, as last
+    /// observed. Reset when the late-save settings change.
     pub relogin_delay_ms: Option<u64>,
 }
 
@@ -105,7 +105,7 @@ impl Record for ApplicationStore {
 /// A logout that also applies to sessions discovered later.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub(crate) struct Exclusion {
-    /// At worst, a hash collision excludes an extra session.
+    /// The hash of the logout's target. At worst, a collision excludes an extra session.
     pub(crate) hash: u64,
     /// The log index of the target's most recent logout.
     pub(crate) index: LogIndex,

@@ -31,8 +31,8 @@ pub struct ClusterMetadata {
     /// The most recent timelines, oldest first.
     #[serde(with = "Since::<24>")]
     pub(crate) timelines: Vec<Timeline>,
-    /// An operator chose to discard what related clusters did up to this time, so later restores
-    /// must not apply those revocations again.
+    /// Restores ignore revocations that related clusters made up to this time, because an operator
+    /// chose to discard that history.
     #[serde(with = "Since::<24>")]
     pub discarded_until: Option<Timestamp>,
 }

@@ -154,7 +154,7 @@ pub struct SessionData {
     /// The IDs of recent writes, used to deduplicate retried proposals.
     pub(crate) recent_write_ids: Vec<u64>,
     pub data: Blob,
-    /// The import source. Only set while `is_imported` is true.
+    /// The source store and the expiry there, if the session was imported.
     #[serde(with = "Since::<21>")]
     pub origin: Option<ImportOrigin>,
 }

@@ -54,7 +54,8 @@ pub(super) fn find(key: &[u8], value: &[u8], inventory: &FieldInventory) -> Vec<
         .filter_map(|(mut rank, names)| {
             let path = names.join(".");
             let id = extract_text(key, value, slice::from_ref(&path))?;
-            // FreshRSS sets this field for anonymous users too, but omits their logged-in flag.
+            // FreshRSS sets `currentUser` even for anonymous users, so a separate logged-in flag
+            // is needed. That flag is absent until the user logs in.
             rank.needs_flag |= path == "currentUser" && inventory.format == Format::Php;
             // Unless it is a row number, `id` usually identifies the session itself.
             if path == "id" && !matches!(id.parse(), Ok(-1..100_000_000)) {

@@ -14,7 +14,8 @@ const FIELDS_PER_VALUE_MAX: usize = 2000;
 #[derive(Default)]
 pub(super) struct FieldInfo {
     pub(super) is_leaf: bool,
-    /// Whether the name is a declared PHP property, and therefore not data.
+    /// Whether the field is a declared PHP class property. Its name then comes from source code, so
+    /// it is safe to show in reports.
     pub(super) is_declared: bool,
     pub(super) is_truthy: bool,
     pub(super) user_rank: Option<common_fields::UserRank>,

@@ -32,7 +32,8 @@ struct WordUsage<'k> {
 }
 
 impl<'k> PrefixWords<'k> {
-    /// Collects the words that start nearly all keys, or the keys of several users.
+    /// Finds common key prefix words. A word qualifies if it is in the prefix of at least 90% of
+    /// the keys, or at least 10% if those keys belong to several users.
     pub(super) fn learn(keys: impl Iterator<Item = (&'k [u8], Option<&'k str>)>) -> Self {
         let mut usages = BTreeMap::<_, WordUsage>::new();
         let mut total = 0;

@@ -72,8 +72,8 @@ impl ApiKey {
         self.scopes & OWN_SESSIONS != 0
     }
 
-    /// Returns whether the key was created for a registered application. Keys that predate the
-    /// application keep their permissions.
+    /// Returns whether the key is restricted to a registered application. Keys created before their
+    /// application was registered are not restricted.
     #[must_use]
     pub fn is_application_scoped(&self) -> bool {
         self.scopes & APPLICATION_SCOPED != 0

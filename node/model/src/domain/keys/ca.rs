@@ -32,7 +32,8 @@ pub struct Ca {
     pub expires_at: Timestamp,
     /// The private key, in PKCS #8 format.
     pub key: SealedSecret,
-    /// The ID of the cluster secret that first encrypted the key. A rewrap does not change it.
+    /// The ID of the cluster secret that originally encrypted the private key, even if the key has
+    /// since been re-encrypted.
     pub first_secret_id: [u8; 8],
 }
 

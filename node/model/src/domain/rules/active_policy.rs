@@ -1,17 +1,18 @@
-//! The active policy, plus any looser bounds from previous policies that nodes or verifiers may
-//! still be using.
+//! The active policy, plus the staleness and leeway limits of previous policies that nodes or
+//! verifiers may still be using.
 
 use crate::domain::{Policy, Timestamp};
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 
-/// The maximum number of bounds retained from previous policies. Beyond this, the two that expire
-/// first are merged by taking the maximum of each field.
+/// The maximum number of [`PreviousBound`]s to retain. If there are more, the two that expire first
+/// are merged.
 pub(crate) const PREVIOUS_BOUNDS_MAX: usize = 16;
 /// A safety margin added to each retention period, to cover entries and responses in transit.
 const SLACK_MS: u64 = 10_000;
 
-/// The current policy, with its version and the bounds from previous policies that still apply.
+/// The current policy and its version, plus the staleness and leeway limits of previous policies
+/// that are still in use.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct ActivePolicy {
     /// Starts at 1 and increases with each change.
@@ -22,11 +23,11 @@ pub struct ActivePolicy {
     pub previous_bounds: Vec<PreviousBound>,
 }
 
-/// A bound from a previous policy. It applies until all leases and JWTs issued under that policy
-/// have expired.
+/// The staleness and JWT leeway limits of a previous, more permissive policy. They stay in effect
+/// until all leases and JWTs issued under that policy have expired.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct PreviousBound {
-    /// When the bound expires, in cluster time.
+    /// When these limits stop applying, in cluster time.
     pub until: Timestamp,
     /// The leeway on `exp` that a verifier may still allow, or 0 if the leeway was not lowered.
     pub leeway_seconds: u64,

@@ -2,7 +2,7 @@
 
 use crate::domain::{Policy, Timestamp};
 
-/// Lifetimes below this threshold get no margin.
+/// Lifetimes shorter than this are stored exactly, without extra time to absorb renewals.
 const MARGIN_THRESHOLD_MS: u64 = 60_000;
 /// Long lifetimes are extended by a margin of one tenth, so that most renewals need no log entry.
 const MARGIN_DIVISOR: u64 = 10;
@@ -14,7 +14,7 @@ const CLOCK_TOLERANCE_MS: u64 = 1_000;
 pub struct StoredLifetime {
     /// The lifetime that the application requested, capped by the policy.
     pub requested_ms: u64,
-    /// The actual lifetime, including the margin.
+    /// The requested lifetime plus a margin, which lets most renewals skip the log.
     pub stored_ms: u64,
     /// Whether the application requested more than the policy allows.
     pub is_capped: bool,

@@ -28,10 +28,10 @@ tagged! {
     #[derive(Clone, Copy, PartialEq, Eq, Debug)]
     pub enum RefreshByExpiredJwt {
         1 => Off,
-        /// For this many milliseconds after it expires. If `None`, for the length of the session's
-        /// idle timeout, or for one hour if the session has none.
+        /// The JWT can be exchanged for this many milliseconds after it expires. `None` uses the
+        /// session's idle timeout, or one hour if there is no idle timeout.
         2 => Within(Option<u64>),
-        /// As long as the session is active.
+        /// The JWT can be exchanged as long as its session is active.
         3 => On,
     }
 }
@@ -91,8 +91,8 @@ pub struct Policy {
     /// The maximum lifetime of an anonymous session, in milliseconds.
     #[serde(with = "SinceOr::<16, ANONYMOUS_TTL_MS>")]
     pub visitor_ttl_ms: u64,
-    /// The maximum number of anonymous sessions. At the limit, a new one evicts the oldest that was
-    /// never modified.
+    /// The maximum number of anonymous sessions. At the limit, the oldest are evicted, starting
+    /// with those that were never modified.
     #[serde(with = "SinceOr::<16, ANONYMOUS_SESSIONS_MAX>")]
     pub visitors_max: u64,
     /// The maximum total size of the data attached to all sessions.

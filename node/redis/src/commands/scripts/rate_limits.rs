@@ -15,7 +15,8 @@ use curfew_service::stored::Lifetime;
 pub(super) struct ArgumentLayout {
     /// If `None`, the amount is 1.
     pub(super) amount_index: Option<usize>,
-    /// The index and unit of the window's duration.
+    /// The position of the script argument that holds the window length, and that argument's time
+    /// unit.
     pub(super) duration: (usize, TimeUnit),
     /// Whether the script discards a count that has no TTL, such as one left by a late `DECR`.
     pub(super) reset_if_no_ttl: bool,

@@ -20,8 +20,8 @@ const FILE: &str = "flags.toml";
 pub struct SavedFlags {
     pub tls: Option<bool>,
     pub redis: Option<bool>,
-    /// Determines where the `tls` and `redis` listeners bind. Saved only with one of those flags,
-    /// or after a restore.
+    /// The advertised address, which determines where the TLS and Redis listeners bind. Saved only
+    /// together with `tls` or `redis`, or after a restore.
     pub advertise: Option<String>,
 }
 

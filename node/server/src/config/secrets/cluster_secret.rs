@@ -272,7 +272,8 @@ mod tests {
         }
     }
 
-    /// Earlier releases use the legacy form, and signing keys may be encrypted with it.
+    /// Earlier releases did not strip quotes and other extra text from a secret. The unstripped
+    /// secret must stay available to decrypt existing signing keys.
     #[test]
     fn secret_with_extra_text_yields_cleaned_and_legacy_forms() {
         for text in [

@@ -55,7 +55,8 @@ pub(super) struct Maintenance {
     shared: Arc<ActorContext>,
     touches: TouchQueue,
     touches_in_flight: bool,
-    /// Whether a full disk has been logged since last-seen times were last written.
+    /// Suppresses repeated disk-full warnings. Reset after last-seen times are written
+    /// successfully.
     has_logged_full_disk: bool,
     key_usage_in_flight: bool,
     audit_in_flight: bool,

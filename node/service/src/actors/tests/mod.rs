@@ -406,7 +406,8 @@ async fn jwt_is_reused_for_half_its_lifetime() {
     let fixture = Fixture::new();
     let session = fixture.start_session();
     let first = fixture.jwt(&session).await.unwrap();
-    // The policy's leeway backdates `iat`, so the lifetime began five seconds ago.
+    // A JWT is cached for half of its 300 s lifetime. `iat` is backdated by 5 s, so the cache entry
+    // expires after 145 s.
     fixture.advance_clock(144_000);
     let second = fixture
         .jwt(&session)

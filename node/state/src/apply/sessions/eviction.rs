@@ -24,7 +24,8 @@ pub(crate) const EVICTION_PLAN_LEVEL: u32 = SEQUENCE_IDS_LEVEL;
 #[derive(Clone, Copy)]
 pub(crate) struct AddedData {
     pub(crate) bytes: usize,
-    /// The session that currently holds the data. Neither it nor its actor's session is evicted.
+    /// The session that currently holds the data. It is exempt from eviction, as is the
+    /// impersonator's session, if any.
     pub(crate) owner: Option<LogIndex>,
 }
 
@@ -44,8 +45,9 @@ impl EvictionPlan {
         self.sessions.len() as u64
     }
 
-    /// A write with a full plan is accepted even if too little space is freed. Otherwise, many
-    /// small sessions at the front of the eviction order could block all writes until they expire.
+    /// Returns whether the plan has reached the eviction limit for one write. The write is then
+    /// accepted even if too little space is freed, so that many small sessions cannot block all
+    /// writes.
     fn is_full(&self) -> bool {
         self.sessions.len() >= ANONYMOUS_EVICTIONS_MAX
     }
@@ -110,8 +112,8 @@ impl State {
         Ok(())
     }
 
-    /// If the limit was lowered below current usage, a write only needs to free as much as it adds.
-    /// Otherwise, all writes would be rejected until enough sessions expired.
+    /// Selects anonymous sessions to evict so that `data` fits within the total data limit. A write
+    /// never has to free more than it adds, so lowering the limit doesn't block all writes.
     fn plan_for_data_limit(&self, data: AddedData) -> Result<EvictionPlan, Rejection> {
         let mut plan = EvictionPlan::default();
         let added = data.bytes as u64;
@@ -147,8 +149,9 @@ impl State {
         Ok(())
     }
 
-    /// Old tombstones are deleted immediately, because that affects no active session. If the limit
-    /// was lowered below current usage, a new session may still replace an anonymous one.
+    /// Frees capacity for one session by deleting old tombstones and adding anonymous sessions to
+    /// `plan`. A new session can replace an anonymous one even if usage exceeds a recently lowered
+    /// limit.
     fn plan_for_session_limit(
         &mut self,
         entry: Entry,

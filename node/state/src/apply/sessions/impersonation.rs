@@ -1,5 +1,5 @@
-//! Impersonation sessions. Each one ends with the actor's own session, and the same entry publishes
-//! that to the feed. There are few of them, so a bulk revocation can check them all.
+//! Impersonation sessions. Each is revoked by the log entry that ends the impersonator's own
+//! session. Their number is limited, so a bulk revocation can scan them all.
 
 use super::session::{cap_idle_timeout, session_revocation};
 use crate::State;
@@ -90,8 +90,8 @@ impl State {
         self.revoke_impersonations(entry, revs);
     }
 
-    /// Revokes the impersonation sessions whose actors are covered by a cutoff. Bulk revocations
-    /// need this because they don't process sessions individually.
+    /// Revokes the impersonation sessions of users whose own sessions were revoked in bulk. This is
+    /// a separate step because bulk revocations don't visit individual sessions.
     pub(crate) fn revoke_orphaned_impersonations(&mut self, entry: Entry) {
         let is_covered = |actor: LogIndex| {
             self.session_by_rev(actor)

@@ -13,8 +13,9 @@ use std::sync::Arc;
 const REASON_TOKEN_REUSED: &str = "refresh token reused";
 
 impl State {
-    /// Repeats the proposing node's lookup and decision, because that node may have been behind. The
-    /// lookup uses the secret, so a token from before a step-up finds no session.
+    /// Rotates a refresh token, or revokes its session if the token was reused. The token is
+    /// checked again here because the proposer's state may have been stale. A token whose secret
+    /// was replaced at reauthentication matches no session.
     pub(crate) fn refresh(
         &mut self,
         entry: Entry,
@@ -34,8 +35,8 @@ impl State {
         Ok(CommandResult::applied(StoredOutcome::Session(session.rev)))
     }
 
-    /// Clears every refresh token anchor. A restored state lacks the latest rotations, so its
-    /// anchors would make current tokens look reused.
+    /// Resets refresh token reuse detection for all sessions. A backup lacks the latest rotations,
+    /// so valid tokens would otherwise appear to be reused after a restore.
     pub(crate) fn clear_refresh_anchors(&mut self) {
         let sessions = self.tables.sessions.range(..);
         let anchored: Vec<_> = sessions
@@ -62,7 +63,8 @@ impl State {
         );
     }
 
-    /// The audit record is part of the same entry, so it exists even if the proposing node crashes.
+    /// Revokes a session whose refresh token was reused. The audit record is written atomically
+    /// with the revocation, so a crash of the proposer cannot lose it.
     fn revoke_for_token_reuse(
         &mut self,
         entry: Entry,

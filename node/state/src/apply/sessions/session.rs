@@ -228,7 +228,8 @@ impl State {
                 })
         };
         let active = if self.has_applications() {
-            // The approximate count for large numbers would include other applications' sessions.
+            // Count by scanning, because the index's per-user count includes other applications'
+            // sessions.
             let scan_limit =
                 usize::try_from(max).map_or(usize::MAX, |max| max.saturating_add(EVICTIONS_MAX));
             limited_sessions().take(scan_limit).count() as u64
@@ -504,9 +505,8 @@ impl State {
         )
     }
 
-    /// Accepts any later timestamp, even if it is later by only a millisecond. The proposing node
-    /// has already promised the resulting idle deadline, possibly without knowing that another node
-    /// is proposing one too.
+    /// Advances a session's last-seen time. Even a one-millisecond advance is applied, because the
+    /// proposer has already reported the resulting idle deadline to a client.
     ///
     /// An ended session stays ended, even if it has merely passed its deadline, because other nodes
     /// may already have reported it as expired.
@@ -529,7 +529,7 @@ impl State {
     }
 }
 
-/// If the policy caps the idle timeout, a session without an idle timeout gets the cap.
+/// Limits an idle timeout to `cap_ms`. For both arguments, `None` means unlimited.
 pub(crate) fn cap_idle_timeout(idle_timeout_ms: Option<u64>, cap_ms: Option<u64>) -> Option<u64> {
     match (idle_timeout_ms, cap_ms) {
         (Some(timeout), Some(cap)) => Some(timeout.min(cap)),

@@ -18,7 +18,7 @@ impl State {
         )
     }
 
-    /// Skips the session if its deadline has changed since the proposer read it.
+    /// Marks a session as expired, unless its deadline has changed since the command was proposed.
     fn expire_one(&mut self, entry: Entry, rev: LogIndex, deadline: Timestamp) -> bool {
         let live = self
             .session_by_rev(rev)
@@ -107,8 +107,8 @@ impl State {
         }
     }
 
-    /// Deletes expired revocations strictly in order, so that a single floor index identifies all
-    /// deleted ones.
+    /// Deletes up to `max` expired revocations. They are deleted in log order, so one index is
+    /// enough to track which ones are gone.
     fn prune_revocations(&mut self, now: Timestamp, max: usize) -> u64 {
         let mut pruned = 0;
         let mut floor = self.revocations_floor();

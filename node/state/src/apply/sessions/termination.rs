@@ -170,9 +170,9 @@ impl State {
         }
     }
 
-    /// Runs `operation` with revocations buffered. An entry's revocations share one row, so
-    /// rewriting it for each would take quadratic time. The first is still written immediately
-    /// because the row counts toward limits, so batching never changes the resulting state (G9).
+    /// Runs `operation` and buffers its revocations, to avoid rewriting their shared row once per
+    /// revocation. The first revocation is written immediately, so that limit checks see the same
+    /// row count as without buffering (G9).
     pub(crate) fn batch_revocations<T>(
         &mut self,
         entry: Entry,

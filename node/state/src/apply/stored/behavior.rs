@@ -15,7 +15,8 @@ use curfew_model::domain::{DropReason, Session, SessionWriter, Timestamp};
 const GRANULARITY_MS: u64 = 3_600_000;
 
 impl State {
-    /// `replaced` is the session that had the key, and `revoked` is the login that `new` restores.
+    /// Records what a new session reveals about the application's reuse of keys. `replaced` is the
+    /// key's previous session, and `revoked` is the revoked login that `new` brings back, if any.
     pub(super) fn observe_start(
         &mut self,
         new: &Session,
@@ -41,13 +42,15 @@ impl State {
         });
     }
 
-    /// Passport logs a user out in two steps: it saves the session without the user, and then
+    /// Records that the application deletes the session key at logout. A deletion shortly after a
+    /// login ends also counts, because Passport first saves the session without its user and then
     /// deletes it.
     pub(super) fn observe_deletion(&mut self, entry: Entry, session: &Session) {
         let login = self.last_login(&session.token, &session.client_id);
         if login.is_some_and(|login| ms_since_end(&login, entry.at) <= SAME_REQUEST_MAX_MS) {
             self.update_behavior(&session.client_id, |behavior| {
-                // Deleting one login doesn't disprove an earlier logout that kept its key.
+                // If an earlier logout left its key in place, the deletion of a logged-in session
+                // doesn't override that observation.
                 if session.user_id.is_none() || behavior.logout_keeps_key.is_none() {
                     behavior.logout_keeps_key = Some(false);
                 }
@@ -59,7 +62,8 @@ impl State {
         let Some(key) = session.stored_key.filter(|_| session.user_id.is_some()) else {
             return;
         };
-        // A record that becomes a non-session key was never a login.
+        // Ignore sessions that end during a key migration, because they may be misclassified
+        // non-session data.
         if self
             .application_store(&session.client_id)
             .is_some_and(|store| store.is_migrating())

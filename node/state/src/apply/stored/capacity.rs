@@ -21,8 +21,8 @@ impl State {
         self.mark_ended(session, eviction_record(entry));
     }
 
-    /// Deletes the oldest anonymous session that was never modified, or the oldest overall if all
-    /// were.
+    /// Evicts the oldest anonymous session, preferring those that were never modified. Returns
+    /// `false` if there are no anonymous sessions.
     pub(crate) fn evict_oldest_anonymous_session(&mut self, entry: Entry) -> bool {
         let oldest = self.indexes.anonymous.revs().next();
         let Some(session) = oldest.and_then(|rev| self.session_by_rev(rev)) else {
@@ -58,9 +58,9 @@ impl State {
         Ok(())
     }
 
-    /// Returns the anonymous sessions that may be evicted for `data`, in eviction order. Excludes
-    /// the data's owner, and also its actor's session, because the two end together. An actor's
-    /// session can become anonymous when the application's fields change.
+    /// Returns the anonymous sessions that may be evicted to fit `data`, in eviction order. Skips
+    /// the session that owns the data. Also skips its impersonator's session (which a reindex can
+    /// make anonymous), because evicting that would end the owner too.
     pub(crate) fn eviction_candidates(&self, data: AddedData) -> impl Iterator<Item = LogIndex> {
         let owner = data.owner;
         let actor = owner.and_then(|rev| Some(self.session_by_rev(rev)?.actor.as_ref()?.rev));

@@ -103,8 +103,8 @@ impl State {
         }
     }
 
-    /// Returns the number of updated sessions. The reindex does not advance past a session that has
-    /// changed since it was read.
+    /// Applies a batch of reindex results and returns the number of updated sessions. Progress
+    /// stops at any session that changed after the leader read it.
     pub(crate) fn apply_reindex_batch(&mut self, entry: Entry, batch: Reread) -> Outcome {
         let Some(reindex) = self
             .reindex()
@@ -132,8 +132,8 @@ impl State {
         Outcome::Count(updated)
     }
 
-    /// Returns `false` if the session could not be updated, for example because it changed after it
-    /// was read.
+    /// Updates a session with the fields parsed from its data. Returns `false` on failure, for
+    /// example if the session has changed since it was parsed.
     fn reindex_session(&mut self, entry: Entry, parsed: ReindexedSession) -> bool {
         let session = self.session_by_rev(parsed.rev);
         let Some(old) =
@@ -180,7 +180,8 @@ impl State {
         self.update_session_user(old, &Session { changed_at, ..new });
     }
 
-    /// Returns the new [`Session::changed_at`].
+    /// Revokes the JWTs issued so far for a session, and returns the new value for
+    /// [`Session::changed_at`].
     fn revoke_existing_jwts(&mut self, entry: Entry, session: &Session) -> LogIndex {
         if session.user_id.is_none() {
             return session.changed_at;

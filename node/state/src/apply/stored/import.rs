@@ -98,7 +98,8 @@ impl State {
         u64::from(closed.is_some()) + hashes.len() as u64
     }
 
-    /// Closes all imports. Called when the record of logouts since they were opened is incomplete.
+    /// Closes all imports. Called when some logouts may be unrecorded, so that continuing an import
+    /// could restore revoked sessions.
     pub(crate) fn close_imports(&mut self) {
         let open: Vec<_> = self
             .open_imports()

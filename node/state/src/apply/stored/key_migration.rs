@@ -47,7 +47,8 @@ impl State {
         }
     }
 
-    /// Ignores the quota so that no value is lost.
+    /// Converts a stored session to a non-session key. The quota is not enforced, so that no value
+    /// is lost.
     fn convert_to_non_session(
         &mut self,
         entry: Entry,
@@ -100,8 +101,8 @@ impl State {
         Ok(1)
     }
 
-    /// Discards the value if its user has an ended login under the same key, because it may come
-    /// from a late save.
+    /// Converts a non-session key to a stored session. If the same user's session under this key
+    /// has ended, the value is discarded so that it cannot undo a logout.
     fn convert_to_session(
         &mut self,
         entry: Entry,

@@ -9,7 +9,8 @@ use curfew_model::command::{
 };
 use curfew_model::domain::{StateLimit, Timestamp, non_session_slot};
 
-/// How many expired values each write deletes. A write adds fewer, so they cannot accumulate.
+/// The maximum number of expired values deleted per write. This exceeds the number that a write can
+/// add, so expired values cannot accumulate.
 const PRUNED_PER_WRITE: usize = 4;
 /// How many expired values to delete when a write would exceed the quota.
 const PRUNED_WHEN_OVER_QUOTA: usize = 1_000;

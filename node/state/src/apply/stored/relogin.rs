@@ -1,5 +1,5 @@
-//! Reports a login that reappears after a revocation, either from a remember-me cookie or under the
-//! revoked key. The latter may be a late save that is indistinguishable from a real login.
+//! Detects users who are logged in again after a revocation, through a remember-me cookie or under
+//! the revoked session's key. A reused key can mean that an in-flight request undid the revocation.
 
 use super::session::REASON_LOGOUT;
 use crate::State;
@@ -21,8 +21,8 @@ const LOGIN_TTL_MIN_MS: u64 = 300_000;
 const USER_SESSION_SCAN_MAX: usize = 100;
 
 impl State {
-    /// Whether an unreadable value may be a login. This is assumed only if none of the
-    /// application's sessions has a visible user, which suggests encryption.
+    /// Returns whether an unparsable value may be an encrypted login. This requires a long TTL and
+    /// an application in whose sessions no user ID has recently been found.
     pub(super) fn may_be_encrypted_login(&self, application: &str, ttl_ms: Option<u64>) -> bool {
         ttl_ms.is_some_and(|ms| ms >= LOGIN_TTL_MIN_MS)
             && self.has_level(NON_SESSION_KEYS_LEVEL)
@@ -56,8 +56,8 @@ impl State {
             .find(|session| session.user_id == put.user_id && is_revoked(session))
     }
 
-    /// Finds a login of this user that was revoked by something other than its own application's
-    /// logout, which would have cleared the remember-me cookie.
+    /// Finds a session of this user that was revoked from outside its application. Unlike a normal
+    /// logout, such a revocation leaves the remember-me cookie in place.
     fn find_externally_revoked_login(
         &self,
         entry: Entry,

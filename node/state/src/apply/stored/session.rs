@@ -144,9 +144,10 @@ impl State {
         Ok(version)
     }
 
-    /// Returns the provider link that survives this write. The link is kept if the user is
-    /// unchanged or set for the first time. If the user is the ID token's `sub`, a value without a
-    /// user may have merely lost that token, but a different user never inherits the link.
+    /// Returns the provider link to carry over from `existing`. The link is kept if the write
+    /// leaves the user unchanged or sets the first user. If user IDs come from the ID token, it is
+    /// also kept for a value without a user, which may only have dropped the token. A different
+    /// user never inherits the link.
     fn inherited_link(&self, existing: &Session, put: &StoreSession) -> Option<ProviderLink> {
         let link = self.link(existing.rev)?;
         let providers = self.application_providers(&put.client_id);
@@ -242,7 +243,8 @@ impl State {
         put: &StoreSession,
     ) -> Result<bool, Rejection> {
         if put.condition == PutCondition::Import {
-            // Callers that specify no origin are responsible for tracking logouts themselves.
+            // Reject writes to a closed import only if they specify a source store. Other importers
+            // track logouts themselves.
             let closed = self
                 .find_import(&put.client_id)
                 .filter(|import| !import.is_open);
@@ -569,8 +571,8 @@ impl State {
         Ok(CommandResult::applied(StoredOutcome::Count(1)))
     }
 
-    /// Deletes an anonymous session. It may be a login whose user Curfew cannot identify, so leave
-    /// a tombstone if that can detect the framework's late saves.
+    /// Deletes an anonymous stored session. The session may be an unrecognized login, so a
+    /// tombstone is left where it can help stop in-flight requests from saving the session again.
     fn delete_anonymous_stored_session(
         &mut self,
         entry: Entry,
