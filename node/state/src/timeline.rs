@@ -3,7 +3,7 @@
 //!
 //! A process begins a *timeline* with a random ID before it proposes anything as the leader. After a
 //! rollback of the disks, the reused indexes therefore belong to a different timeline. A rollback
-//! that also restores memory continues the same timeline, but its entries have different times.
+//! that also restores memory may continue the same timeline, but its entries have different times.
 
 use crate::State;
 use crate::rows::ClusterMetadata;

@@ -143,9 +143,9 @@ names! {
     Gauge Seconds BACKUP_LAG_SECONDS = "curfew_backup_lag_seconds":
         "How far the archive in this node's backup destination lags behind the current time, or 0 if archiving is off.";
     Gauge Count BACKUP_GAP = "curfew_backup_gap":
-        "1 if this node has found that files are missing from the archive, otherwise 0.";
+        "1 if this node has found missing or damaged files in the archive, otherwise 0.";
     Gauge Count OTHER_CLUSTER_SEEN = "curfew_other_cluster_seen" {old}:
-        "1 if this node is fenced or has recently seen a second cluster with the same secret, otherwise 0; label `old`: which cluster was replaced (this, other, or unknown).";
+        "1 if this node's cluster was replaced or the node has recently seen a second cluster with the same secret, otherwise 0; label `old`: which cluster was replaced (this, other, or unknown).";
 
     Gauge Count FEED_SUBSCRIBERS = "curfew_feed_subscribers":
         "Revocation feed streams that are open on this node.";

@@ -42,6 +42,8 @@ const PROPOSE_THRESHOLD: usize = 96;
 /// Lower than [`PROPOSE_THRESHOLD`] because a forwarded batch passes through more stages, which
 /// overlap only if several batches are in flight.
 const FORWARD_THRESHOLD: usize = 32;
+/// A leader begins a new timeline this often, because a rollback can restore its memory too.
+const TIMELINE_MS: u64 = 3_600_000;
 
 /// An encoded request and its reply channel.
 pub(crate) struct QueuedWrite {
@@ -215,7 +217,8 @@ impl WriteQueues {
 
 /// Stamps queued writes with cluster time and submits them to openraft in batches.
 async fn run_propose_loop(local: Arc<LocalNode>, mut queue: WriteReceiver) {
-    let timeline = u64::from_be_bytes(random::bytes());
+    let first_timeline = u64::from_be_bytes(random::bytes());
+    let started_ms = local.clock.wall_ms();
     let mut batch = Vec::with_capacity(BATCH_MAX);
     while queue.receive(&mut batch).await {
         let Some(raft) = local.raft() else { continue };
@@ -249,6 +252,8 @@ async fn run_propose_loop(local: Arc<LocalNode>, mut queue: WriteReceiver) {
             reject_all(unreadable, code);
         }
         let stamp = local.time.entry_stamp();
+        let timeline =
+            first_timeline ^ (local.clock.wall_ms().saturating_sub(started_ms) / TIMELINE_MS);
         while !batch.is_empty() {
             let (bodies, replies) = queue.take_batch(&mut batch);
             let preamble = begin_timeline_request(&local, timeline, stamp.at);
