@@ -64,6 +64,7 @@ impl State {
             | Command::NoteApiKeys(_)
             | Command::CreateApiKey(_)
             | Command::AddApplication(_)
+            | Command::SetFields(_)
             | Command::OpenImport(_)
             | Command::AddProvider(_) => DiskUse::Rewrite,
 
@@ -90,7 +91,6 @@ impl State {
             | Command::RecoverClock(_)
             | Command::SetPolicy(_)
             | Command::SetSettings(_)
-            | Command::SetFields(_)
             | Command::SetIssuer(_)
             | Command::SetJwtTyp(_)
             | Command::SetAuditEntriesMax(_)
