@@ -28,6 +28,7 @@ use super::rows::{ClusterTime, StoredOutcome};
 use super::{ApplyResult, State};
 use curfew_model::command::{COMMAND_ID_TTL_MS, Command, Outcome, Rejection, Request};
 use curfew_model::domain::{LogIndex, Timestamp};
+use curfew_model::paging::page_size;
 use deduplication::{CommandMeta, CommandResult};
 
 /// The index and timestamp of a command in the log.
@@ -121,8 +122,8 @@ impl State {
             self.tables.time.put(time, &mut self.ledger);
         }
         self.advance_activity(at);
-        self.prune_outcomes(at, OUTCOMES_PRUNED_PER_ENTRY);
-        self.prune_idempotent_writes(at, IDEMPOTENT_WRITES_PRUNED_PER_ENTRY);
+        self.prune_outcomes(at, page_size(OUTCOMES_PRUNED_PER_ENTRY));
+        self.prune_idempotent_writes(at, page_size(IDEMPOTENT_WRITES_PRUNED_PER_ENTRY));
         at
     }
 

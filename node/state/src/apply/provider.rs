@@ -17,6 +17,7 @@ use curfew_model::domain::{
     AttemptHistory, EndCause, LogIndex, Provider, ProviderLink, ProviderLogout, Session,
     SessionEnd, StateLimit, StreamStatus, Timestamp,
 };
+use curfew_model::paging::page_size;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
@@ -226,10 +227,10 @@ impl State {
             .indexes
             .providers
             .covered_sessions(&record.logout, record.index);
-        let mut revs: BTreeSet<LogIndex> = linked.take(LISTED_SESSIONS_MAX).collect();
-        if revs.len() < LISTED_SESSIONS_MAX {
-            let (unlinked, next) =
-                self.find_unlinked_sessions(&record, LISTED_SESSIONS_MAX - revs.len());
+        let max = page_size(LISTED_SESSIONS_MAX);
+        let mut revs: BTreeSet<LogIndex> = linked.take(max).collect();
+        if revs.len() < max {
+            let (unlinked, next) = self.find_unlinked_sessions(&record, max - revs.len());
             revs.extend(unlinked);
             record.resume_from = next;
         }

@@ -14,6 +14,7 @@ use curfew_model::domain::{
     AttemptHistory, LogIndex, Revocation, RevocationEntry, RevocationScope, RevokedSession,
     Session, StateLimit, Timestamp, Webhook, WebhookHeaders, WebhookPause, WebhookSecret,
 };
+use curfew_model::paging::page_size;
 use std::collections::BTreeSet;
 use std::ops::RangeInclusive;
 
@@ -113,7 +114,7 @@ impl State {
         };
         let mut webhook = Webhook::clone(webhook);
         let before = (webhook.cursor, webhook.dropped_through);
-        for _ in 0..SWEEP_ENTRY_MAX {
+        for _ in 0..page_size(SWEEP_ENTRY_MAX as usize) {
             if !self.advance_cursor(&mut webhook, 0..=delivery.cursor) {
                 break;
             }

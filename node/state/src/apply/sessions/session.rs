@@ -16,6 +16,7 @@ use curfew_model::domain::{
     RevocationDetails, RevocationScope, Rotation, Session, SessionEnd, SessionScope, StateLimit,
     StoredSessionKey, Timestamp,
 };
+use curfew_model::paging::page_size;
 use std::sync::Arc;
 
 impl State {
@@ -230,8 +231,9 @@ impl State {
         let active = if self.has_applications() {
             // Count by scanning, because the index's per-user count includes other applications'
             // sessions.
-            let scan_limit =
-                usize::try_from(max).map_or(usize::MAX, |max| max.saturating_add(EVICTIONS_MAX));
+            let scan_limit = usize::try_from(max).map_or(usize::MAX, |max| {
+                max.saturating_add(page_size(EVICTIONS_MAX))
+            });
             limited_sessions().take(scan_limit).count() as u64
         } else {
             self.count_active_for_user(user, entry.at, is_limited)
@@ -244,7 +246,7 @@ impl State {
                 self.check_revocation_capacity()?;
                 let excess = usize::try_from(excess)
                     .unwrap_or(EVICTIONS_MAX)
-                    .min(EVICTIONS_MAX);
+                    .min(page_size(EVICTIONS_MAX));
                 Ok(limited_sessions().take(excess).collect())
             }
         }

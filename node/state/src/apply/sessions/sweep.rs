@@ -6,12 +6,13 @@ use crate::apply::Entry;
 use crate::rows::Watermarks;
 use curfew_model::command::{DeleteExpired, Expire, FinalizeEndings, Outcome, SWEEP_ENTRY_MAX};
 use curfew_model::domain::{LogIndex, Timestamp};
+use curfew_model::paging::page_size;
 
 const SWEEP_MAX: usize = SWEEP_ENTRY_MAX as usize;
 
 impl State {
     pub(crate) fn expire(&mut self, entry: Entry, expire: &Expire) -> Outcome {
-        let due = expire.due.iter().take(SWEEP_MAX);
+        let due = expire.due.iter().take(page_size(SWEEP_MAX));
         Outcome::Count(
             due.map(|(rev, deadline)| u64::from(self.expire_one(entry, *rev, *deadline)))
                 .sum(),
@@ -135,5 +136,7 @@ impl State {
 }
 
 fn clamp_batch_size(max: u64) -> usize {
-    usize::try_from(max).unwrap_or(SWEEP_MAX).min(SWEEP_MAX)
+    usize::try_from(max)
+        .unwrap_or(SWEEP_MAX)
+        .min(page_size(SWEEP_MAX))
 }

@@ -12,6 +12,7 @@ use curfew_model::domain::{
     RevocationScope, RevokedSession, Session, SessionDeadline, SessionEnd, SessionId,
     SessionStatus, SigningKeyRecord, SigningKeyScope, StateLimit, Timestamp,
 };
+use curfew_model::paging::page_size;
 use std::sync::Arc;
 
 /// Revocations buffered while the current entry is applied.
@@ -220,11 +221,11 @@ impl State {
             RevocationScope::User(scope) => self
                 .active_user_sessions(UserHash::for_user(Some(&scope.user_id)), 0, entry.at)
                 .filter(|session| Some(session.id) != scope.except_session_id)
-                .take(LISTED_SESSIONS_MAX + 1)
+                .take(page_size(LISTED_SESSIONS_MAX) + 1)
                 .collect(),
             RevocationScope::All(_) | RevocationScope::Key(_) => Vec::new(),
         };
-        if sessions.len() > LISTED_SESSIONS_MAX {
+        if sessions.len() > page_size(LISTED_SESSIONS_MAX) {
             return Vec::new();
         }
         let revoked = sessions.iter().map(|session| RevokedSession {

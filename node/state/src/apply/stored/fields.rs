@@ -17,6 +17,7 @@ use curfew_model::command::{
 use curfew_model::domain::{
     EndCause, LogIndex, RevocationDetails, Session, SessionEnd, SessionFields, StateLimit,
 };
+use curfew_model::paging::page_size;
 
 const REASON_USER_ALREADY_REVOKED: &str =
     "the user was revoked before Curfew found the user in this session";
@@ -116,7 +117,7 @@ impl State {
         let mut updated = 0;
         for (position, parsed) in batch.sessions.into_iter().enumerate() {
             let rev = parsed.rev;
-            if position < LISTED_SESSIONS_MAX && self.reindex_session(entry, parsed) {
+            if position < page_size(LISTED_SESSIONS_MAX) && self.reindex_session(entry, parsed) {
                 updated += 1;
             } else {
                 next = next.min(rev);

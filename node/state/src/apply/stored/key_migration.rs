@@ -13,6 +13,7 @@ use curfew_model::domain::{
     EndCause, LogIndex, NonSessionContent, RevocationDetails, Session, SessionStatus,
     SessionWriter, Timestamp, non_session_slot,
 };
+use curfew_model::paging::page_size;
 
 /// The revocation reason for a session that is converted to a non-session value.
 const REASON_CONVERTED: &str = "its key is a plain key now, and keeps the value";
@@ -31,7 +32,7 @@ impl State {
         };
         match command.step {
             MoveStep::ToNonSession(revs) => self.batch_revocations(entry, |state| {
-                let revs = revs.iter().take(LISTED_SESSIONS_MAX);
+                let revs = revs.iter().take(page_size(LISTED_SESSIONS_MAX));
                 revs.map(|rev| {
                     state.convert_to_non_session(entry, application, *rev, migration.revokes_logins)
                 })

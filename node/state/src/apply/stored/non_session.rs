@@ -8,6 +8,7 @@ use curfew_model::command::{
     ExclusionTarget, NonSessionChange, NonSessionWrite, Rejection, ValueError,
 };
 use curfew_model::domain::{StateLimit, Timestamp, non_session_slot};
+use curfew_model::paging::page_size;
 
 /// The maximum number of expired values deleted per write. This exceeds the number that a write can
 /// add, so expired values cannot accumulate.
@@ -29,7 +30,7 @@ impl State {
         {
             return Ok(0);
         }
-        self.prune_non_session_values(entry.at, PRUNED_PER_WRITE);
+        self.prune_non_session_values(entry.at, page_size(PRUNED_PER_WRITE));
         let slot = non_session_slot(application, &token);
         let old = self.non_session_value(&slot, entry.at).cloned();
         let changed = (write.change).apply_to(old.as_ref().map(|old| &old.content), entry.at);
@@ -83,7 +84,7 @@ impl State {
             added == 0 || state.non_session_counts(application).bytes + added <= quota
         };
         if !fits(self) {
-            self.prune_non_session_values(entry.at, PRUNED_WHEN_OVER_QUOTA);
+            self.prune_non_session_values(entry.at, page_size(PRUNED_WHEN_OVER_QUOTA));
         }
         let rejection = Rejection::Overloaded(StateLimit::NonSessionBytes);
         fits(self).then_some(()).ok_or(rejection)
