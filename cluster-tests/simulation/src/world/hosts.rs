@@ -1,8 +1,8 @@
 //! The simulated hosts, which are scheduled in a random order each millisecond.
 
 use super::faults::corruption;
-use super::invariants::check_lease;
 use super::invariants::durability::DurabilityChecker;
+use super::invariants::{check_history, check_lease};
 use super::machine::Machine;
 use super::node::{Node, NodeHost};
 use super::plan::Plan;
@@ -89,7 +89,7 @@ impl Hosts {
             corruption::check(node, &self.durability);
         }
         self.durability.check(&self.nodes)?;
-        recorder::with(|recorder| recorder.violation.take()).map_or(Ok(()), Err)
+        recorder::take_violation()
     }
 
     /// Advances the simulation until `condition` holds or the timeout expires.
@@ -125,9 +125,12 @@ impl Hosts {
         self.nodes.iter().all(|node| node.calls_in_flight() == 0)
     }
 
-    pub(super) fn assert_consistent(&self) {
+    pub(super) fn check_final_states(&self) -> Result<(), Violation> {
         for node in self.started_nodes() {
-            node.cluster.view().read().assert_consistent();
+            let state = node.cluster.view().read();
+            state.assert_consistent();
+            check_history(node.id, &state, usize::MAX);
         }
+        recorder::take_violation()
     }
 }

@@ -5,13 +5,14 @@ use super::node::Node;
 use super::writes::{
     OPERATOR_NAME, SHOP_APP, WEB_APP, generate_next_key, propose_opaque, provider,
 };
-use super::{non_session_keys, policy};
+use super::{non_session_keys, policy, recorder};
 use curfew_model::command::{
     AddApplication, ChangeWebhook, Command, CreateApiKey, DeleteExpired, Expire, FinalizeEndings,
-    NewWebhook, NoteDelivery, ReindexedSession, Reread, RetireSigningKeys, RotateSigningKey,
-    SetFields, SetKeyRules, Touch, WebhookChange,
+    LISTED_SESSIONS_MAX, NewWebhook, NoteDelivery, ReindexedSession, Reread, RetireSigningKeys,
+    RotateSigningKey, SWEEP_ENTRY_MAX, SetFields, SetKeyRules, Touch, WebhookChange,
 };
 use curfew_model::domain::{Owner, SecretHash, Timestamp};
+use curfew_model::paging::page_size;
 use curfew_platform::clock::wait::sleep;
 use curfew_platform::random;
 use curfew_state::State;
@@ -26,7 +27,8 @@ type MaintenanceTask = fn(&State, Timestamp, u64) -> Option<Command>;
 
 const TASKS: [MaintenanceTask; 8] = [
     |state, now, max| {
-        let due = state.overdue_sessions(now, max as usize);
+        let due =
+            state.overdue_sessions(now, page_size(SWEEP_ENTRY_MAX as usize).min(max as usize));
         (!due.is_empty()).then_some(Command::Expire(Expire { due }))
     },
     |state, _, max| {
@@ -59,14 +61,30 @@ pub(super) async fn run(node: Arc<Node>) {
                 propose_opaque(&node, command).await;
             }
         }
+        let now = node.cluster.now();
+        if node.cluster.is_leader() && node.cluster.view().read().is_rotation_due(now) {
+            let command = build_key_rotation(&node, &node.cluster.view().read());
+            if propose_opaque(&node, command).await {
+                recorder::count_event("scheduled key rotations");
+            }
+        }
     }
+}
+
+fn build_key_rotation(node: &Node, state: &State) -> Command {
+    Command::RotateSigningKey(RotateSigningKey {
+        generation: state.keyring().generation,
+        force: false,
+        next: generate_next_key(node, state.policy().jwt_alg),
+    })
 }
 
 /// Reindexes the next batch of stored sessions without changing their users.
 fn reindex(state: &State, now: Timestamp, max: u64) -> Option<Command> {
     let reindex = state.reindex()?;
+    let max = page_size(LISTED_SESSIONS_MAX).min(max as usize);
     let (revs, next) =
-        state.list_application_sessions(WEB_APP, now, reindex.next..reindex.index, max as usize);
+        state.list_application_sessions(WEB_APP, now, reindex.next..reindex.index, max);
     let sessions = revs.into_iter().filter_map(|rev| {
         let session = state.session_by_rev(rev)?;
         let data = state.session_data(rev)?;
@@ -128,11 +146,7 @@ fn random_command(node: &Node, state: &State) -> Command {
             name: WEBHOOK.to_owned(),
             change: random_webhook_change(node),
         }),
-        4 => Command::RotateSigningKey(RotateSigningKey {
-            generation: state.keyring().generation,
-            force: false,
-            next: generate_next_key(node, state.policy().jwt_alg),
-        }),
+        4 => build_key_rotation(node, state),
         5 => policy::build_command(node, state, node.plan.policies.random_policy()),
         8.. => non_session_keys::random_command(node, state),
         _ => {

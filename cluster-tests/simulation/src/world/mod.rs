@@ -109,7 +109,7 @@ fn simulate(plan: &Plan, hosts: &mut Hosts) -> Result<(), Violation> {
     )?;
     workload::read_all_sessions(plan, hosts);
     hosts.run_until("all calls complete", RECOVERY_MAX_MS, Hosts::are_idle)?;
-    hosts.assert_consistent();
+    hosts.check_final_states()?;
     if plan.faults.is_empty() && plan.scenario.is_none() {
         check_fault_free_writes(plan, start_ms)?;
     }

@@ -3,6 +3,7 @@
 
 use super::faults::corruption;
 use super::hosts::NODES;
+use super::invariants::check_history;
 use super::machine::Machine;
 use super::plan::{HEARTBEAT_MS, Plan};
 use super::shims::cast_io;
@@ -32,6 +33,8 @@ use tokio::sync::SetOnce;
 pub(super) const ISSUER: &str = "https://curfew.test";
 const PEER_PORT: u16 = 7402;
 const FEED_HEARTBEAT_MS: u64 = 250;
+/// How many earlier states to check after each batch. Checking all would take quadratic time.
+const RECENT_HISTORY_POINTS: usize = 16;
 
 pub(super) fn peer_address(id: Host) -> String {
     network::address(id, PEER_PORT).to_string()
@@ -178,6 +181,7 @@ impl Node {
         });
         listener.load_signing_keys();
         listener.record_digest();
+        check_history(id, &recovered.view.read(), usize::MAX);
         let policy = plan.initial_policy.clone();
         let init_secrets = secrets.clone();
         let params = ClusterParams {
@@ -366,12 +370,14 @@ impl Listener for EventListener {
         self.hub.publish(applied, events);
         self.record_entries();
         self.record_digest();
+        check_history(self.id, &self.view.read(), RECENT_HISTORY_POINTS);
     }
 
     fn on_snapshot_installed(&self, applied: LogIndex) {
         self.load_signing_keys();
         self.hub.publish_snapshot(applied);
         self.record_digest();
+        check_history(self.id, &self.view.read(), usize::MAX);
         recorder::count_event("snapshots installed");
     }
 }

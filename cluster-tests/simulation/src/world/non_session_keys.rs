@@ -5,13 +5,14 @@ use super::node::Node;
 use super::recorder;
 use crate::history::{CallNumber, Request};
 use curfew_model::command::{
-    Command, CounterIncrement, MoveKeys, MoveStep, NonSessionChange, NonSessionWrite,
-    RequestedLifetime, SessionConversion, SetFields, SetKeyRules, SetValue, StoredVersion,
-    StoredWrite, Transaction,
+    Command, CounterIncrement, LISTED_SESSIONS_MAX, MoveKeys, MoveStep, NonSessionChange,
+    NonSessionWrite, RequestedLifetime, SessionConversion, SetFields, SetKeyRules, SetValue,
+    StoredVersion, StoredWrite, Transaction,
 };
 use curfew_model::domain::{
     Blob, NonSessionPatterns, Owner, Timestamp, TokenHash, non_session_slot,
 };
+use curfew_model::paging::page_size;
 use curfew_platform::random;
 use curfew_state::State;
 use history_checker::probes::{KeyRead, TtlRead, TtlWrite};
@@ -102,8 +103,9 @@ pub(super) fn move_keys(state: &State, now: Timestamp, max: u64) -> Option<Comma
             })
         })
     } else {
+        let max = page_size(LISTED_SESSIONS_MAX).min(max as usize);
         let (sessions, _) =
-            state.stored_sessions_page(|session| session.client_id == CACHE, now, 0, max as usize);
+            state.stored_sessions_page(|session| session.client_id == CACHE, now, 0, max);
         (!sessions.is_empty()).then(|| {
             MoveStep::ToNonSession(sessions.iter().map(|(session, _)| session.rev).collect())
         })

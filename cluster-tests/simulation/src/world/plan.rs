@@ -60,9 +60,9 @@ impl Plan {
         // Favor the faults that stress consensus the most.
         let severe_faults = [
             Fault::Partition,
-            Fault::Members,
+            Fault::MembershipChange,
             Fault::PowerCut,
-            Fault::GivenUp,
+            Fault::AbandonedConnections,
         ];
         faults.extend(pick(&severe_faults).filter(|_| !one_in(4)));
         faults.retain(|_| !is_fault_free && scenario.is_none());

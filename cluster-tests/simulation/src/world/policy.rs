@@ -4,7 +4,9 @@
 use super::node::Node;
 use super::writes::{generate_next_key, propose_opaque};
 use curfew_model::command::{Command, SetPolicy};
-use curfew_model::domain::{Alg, LimitMode, Policy, RefreshByExpiredJwt, Session, SessionLimit};
+use curfew_model::domain::{
+    AcrTable, Alg, LimitMode, Policy, RefreshByExpiredJwt, Session, SessionLimit,
+};
 use curfew_state::State;
 use simulated_machine::rng::{below, log_uniform, one_in, pick, uniform};
 use std::ops::RangeInclusive;
@@ -49,7 +51,7 @@ impl PolicyRanges {
                 false => LimitMode::Reject,
             },
         };
-        let defaults = Policy::default();
+        let key_lead_ms = uniform(10_000..=20_000);
         Policy {
             session_ttl_ms,
             session_ttl_max_ms: long_ms().max(session_ttl_ms),
@@ -75,15 +77,27 @@ impl PolicyRanges {
             visitors_max: log_uniform(1..=16),
             session_data_max_bytes: log_uniform(64..=1 << 20),
             data_total_max_bytes: log_uniform(1 << 10..=1 << 30),
-            key_lead_ms: uniform(10_000..=20_000),
-            // RSA keys are slow to generate, and their encoded length doesn't depend on the seed.
+            key_lead_ms,
+            // RSA keys come from the system RNG and vary in length, so runs wouldn't repeat.
             jwt_alg: if one_in(4) { Alg::EdDsa } else { Alg::Es256 },
-            // Only the session service and the actors use these.
-            key_rotation_ms: defaults.key_rotation_ms,
-            rotate_on_reauthentication: defaults.rotate_on_reauthentication,
-            acr: defaults.acr,
+            key_rotation_ms: if one_in(3) {
+                uniform(key_lead_ms..=30_000)
+            } else {
+                long_ms()
+            },
+            rotate_on_reauthentication: one_in(2),
+            acr: AcrTable {
+                aal2: random_method_sets(),
+                aal3: random_method_sets(),
+            },
         }
     }
+}
+
+fn random_method_sets() -> Vec<Vec<String>> {
+    let method = |_| format!("method{}", below(8));
+    let set = |_| (0..uniform(1..=3)).map(method).collect();
+    (0..below(4)).map(set).collect()
 }
 
 pub(super) async fn propose_random(node: Arc<Node>) {

@@ -4,7 +4,7 @@ use super::faults::corruption::Corruption;
 use super::invariants::AppliedTimes;
 use super::plan::Plan;
 use crate::history::{CallNumber, Endpoint, History, JwtInfo, NewSession, Request, Response};
-use curfew_model::domain::SessionId;
+use curfew_model::domain::{HistoryPoint, SessionId};
 use history_checker::Violation;
 use history_checker::probes::Probes;
 use simulated_machine::network::{Host, now_ms};
@@ -38,6 +38,8 @@ pub(super) struct Recorder {
     pub(super) replacement: Option<(Host, Host)>,
     pub(super) corruption: Corruption,
     pub(super) applied: AppliedTimes,
+    /// Every state that any node has had.
+    pub(super) history_points: BTreeSet<HistoryPoint>,
     /// The violation that aborts the run, if any.
     pub(super) violation: Option<Violation>,
     coverage: Coverage,
@@ -81,6 +83,10 @@ pub(super) fn init(plan: &Plan) {
 pub(super) fn take() -> (History, Coverage) {
     let recorder = RECORDER.take();
     (recorder.history, recorder.coverage)
+}
+
+pub(super) fn take_violation() -> Result<(), Violation> {
+    with(|recorder| recorder.violation.take()).map_or(Ok(()), Err)
 }
 
 pub(super) fn count_event(event: &'static str) {

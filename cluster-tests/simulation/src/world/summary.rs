@@ -15,7 +15,7 @@ pub(crate) struct Summary {
     calls: u64,
     /// A hash of all packets and calls, including their timing. Summed across seeds.
     pub(crate) trace: u64,
-    reached: BTreeMap<String, u64>,
+    coverage: BTreeMap<String, u64>,
 }
 
 impl Summary {
@@ -55,7 +55,7 @@ impl Summary {
             simulated_ms: network::now_ms(),
             calls: history.calls.len() as u64,
             trace: hasher.finish(),
-            reached: coverage
+            coverage: coverage
                 .into_iter()
                 .map(|(event, count)| (event.to_owned(), count))
                 .collect(),
@@ -67,15 +67,15 @@ impl Summary {
         self.simulated_ms += other.simulated_ms;
         self.calls += other.calls;
         self.trace = self.trace.wrapping_add(other.trace);
-        for (event, count) in &other.reached {
-            *self.reached.entry(event.clone()).or_default() += count;
+        for (event, count) in &other.coverage {
+            *self.coverage.entry(event.clone()).or_default() += count;
         }
     }
 }
 
 impl fmt::Display for Summary {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        for (event, count) in &self.reached {
+        for (event, count) in &self.coverage {
             writeln!(f, "{count:>10} {event}")?;
         }
         writeln!(

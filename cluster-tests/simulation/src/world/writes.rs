@@ -108,7 +108,23 @@ pub(super) async fn write(node: Arc<Node>, request: Request) {
         .cluster
         .propose_idempotent(random::command_id(), command, idempotency);
     let result = proposal.await;
-    recorder::end_call(call, to_response(&result));
+    let response = to_response(&result);
+    if node.plan.has_small_pages
+        && matches!(request, Request::Revoke(RevokeScope::Linked(..)))
+        && let Response::Applied { index, .. } = response
+    {
+        // Confirming the first entry would not cover the later batches.
+        let is_finished = finish_logout(&node, index).await;
+        return recorder::end_call(
+            call,
+            if is_finished {
+                response
+            } else {
+                Response::Unknown
+            },
+        );
+    }
+    recorder::end_call(call, response);
     if matches!(result, Err(ProposeError::NotApplied(NotApplied::DiskFull))) {
         recorder::with_probes(|probes| probes.disk_rejections.insert(call));
     }
@@ -127,6 +143,18 @@ pub(super) async fn write(node: Arc<Node>, request: Request) {
         }
         _ => {}
     }
+}
+
+/// Revokes the remaining batches of a provider logout before responding, as the session service
+/// does. Returns whether the logout at `index` is known to be complete.
+async fn finish_logout(node: &Node, index: u64) -> bool {
+    while node.cluster.view().read().has_unfinished_logouts() {
+        if !propose_opaque(node, Command::ContinueLogout).await {
+            return false;
+        }
+        recorder::count_event("provider logouts continued");
+    }
+    node.cluster.view().read().last_applied() >= index
 }
 
 async fn confirm(node: &Node, write: CallNumber, committed: &CommittedWrite) -> Option<()> {

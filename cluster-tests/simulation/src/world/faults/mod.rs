@@ -50,7 +50,7 @@ faults! {
     Reset "faults: reset connections",
     /// A host abandons its connections while data is in flight, so a retry can overtake the
     /// original request.
-    GivenUp "faults: connections given up",
+    AbandonedConnections "faults: abandoned connections",
     /// All links to or from one node have limited bandwidth.
     SlowLink "faults: slow links",
     Pause "faults: pauses",
@@ -71,7 +71,7 @@ faults! {
     Transfer "operator: transfers requested",
     Snapshot "operator: snapshots requested",
     /// A node joins, replaces another one, or is removed.
-    Members "operator: membership changes requested",
+    MembershipChange "operator: membership changes requested",
 }
 
 type Repair = Box<dyn FnOnce(&mut Hosts)>;
@@ -157,7 +157,7 @@ impl<'a> FaultInjector<'a> {
             Fault::CutLink => self.cut_links(vec![(random_node, host)], ms),
             Fault::Partition => self.cut_links(partition_links(node, hosts.nodes.len()), ms),
             Fault::Delay | Fault::Blackhole | Fault::Reset => disrupt_connections(fault, host, ms),
-            Fault::GivenUp => abandon_connections(random_node, ms.min(3_000)),
+            Fault::AbandonedConnections => abandon_connections(random_node, ms.min(3_000)),
             Fault::Pause => {
                 hosts.machine(host).pauses += 1;
                 self.schedule(ms, move |hosts| hosts.machine(host).pauses -= 1);
@@ -211,7 +211,7 @@ impl<'a> FaultInjector<'a> {
             Fault::Snapshot => hosts.node(node).call(async |node| {
                 let _ = node.cluster.ensure_snapshot(Duration::from_secs(5)).await;
             }),
-            Fault::Members => self.change_members(hosts, node, random_node),
+            Fault::MembershipChange => self.change_members(hosts, node, random_node),
         }
     }
 

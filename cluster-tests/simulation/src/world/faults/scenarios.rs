@@ -74,7 +74,7 @@ impl Scenario {
 
 fn run_outvote(plan: &Plan, hosts: &mut Hosts) -> Result<(), Violation> {
     let id = pick_leader_or_follower(hosts)?;
-    if one_in(3) && corruption::inject_on_disk(hosts.node(id)) {
+    corrupt_row(hosts, id, one_in(3), |hosts| {
         // If all nodes restart, the corrupt node can win the election.
         let restarted = if one_in(2) {
             id..=id
@@ -85,11 +85,7 @@ fn run_outvote(plan: &Plan, hosts: &mut Hosts) -> Result<(), Violation> {
             hosts.node(id).kill();
             hosts.node(id).start_process();
         }
-        advance_time(hosts, 100)?;
-    } else {
-        corruption::inject_in_memory(hosts.node(id));
-    }
-    wait_for_detection(hosts)?;
+    })?;
     workload::write_on_all_nodes(hosts);
     hosts.run_until(
         "the majority disables the corrupt node and resumes",
@@ -112,16 +108,12 @@ fn run_dispute(plan: &Plan, hosts: &mut Hosts) -> Result<(), Violation> {
         purge_log(hosts, stopped[0])?;
     }
     let id = pick_leader_or_follower(hosts)?;
-    if one_in(2) && corruption::inject_on_disk(hosts.node(id)) {
+    corrupt_row(hosts, id, one_in(2), |hosts| {
         // Unresponsive voters delay the first comparison, and the node must not serve meanwhile.
         network::with(|network| stopped.iter().for_each(|id| network.power_off(*id)));
         hosts.node(id).kill();
         hosts.node(id).start_process();
-        advance_time(hosts, 100)?;
-    } else {
-        corruption::inject_in_memory(hosts.node(id));
-    }
-    wait_for_detection(hosts)?;
+    })?;
     advance_time(hosts, OBSERVATION_MS)?;
     for node in hosts.started_nodes() {
         let rule = "G9: a node was disabled although no majority agrees";
@@ -263,6 +255,23 @@ fn purge_log(hosts: &mut Hosts, stopped: Host) -> Result<(), Violation> {
         let mut running = hosts.nodes.iter().filter(|host| host.machine.has_process());
         running.all(|host| host.disk.log_bounds().last_purged > last)
     })
+}
+
+/// Corrupts a row and waits for its detection. If the row is on disk, `restart` must make the node
+/// load it.
+fn corrupt_row(
+    hosts: &mut Hosts,
+    id: Host,
+    prefers_disk: bool,
+    restart: impl FnOnce(&mut Hosts),
+) -> Result<(), Violation> {
+    if prefers_disk && corruption::inject_on_disk(hosts.node(id)) {
+        restart(hosts);
+        advance_time(hosts, 100)?;
+    } else {
+        corruption::inject_in_memory(hosts.node(id));
+    }
+    wait_for_detection(hosts)
 }
 
 /// Waits until the corrupt row is detected or deleted.

@@ -7,7 +7,8 @@ use super::machine::START_WALL_MS;
 use super::node::Node;
 use super::recorder::{self, IssuedJwt};
 use curfew_consensus::raft::BarrierError;
-use curfew_model::domain::Session;
+use curfew_model::domain::{HistoryPoint, Session};
+use curfew_state::State;
 use history_checker::{CLOCK_ERROR_MS, Violation};
 use simulated_machine::network::{self, Host, now_ms};
 
@@ -108,6 +109,30 @@ pub(super) fn check_retention(node: &Node, index: u64, jwt: &IssuedJwt) {
             format!("entry {index} expires {early_ms} ms too early")
         });
     }
+}
+
+/// Checks that a state's history contains the states that any node has had up to the same index,
+/// newest first. Simulated disks are never rolled back, so a miss would fence a healthy cluster.
+pub(super) fn check_history(id: Host, state: &State, points_max: usize) {
+    let current = state.history_point();
+    let end = HistoryPoint {
+        index: current.index + 1,
+        ..HistoryPoint::default()
+    };
+    recorder::with(|recorder| {
+        recorder.history_points.insert(current);
+        let mut points = recorder.history_points.range(..end).rev().take(points_max);
+        if let Some(point) = points.find(|point| !state.history_contains(**point)) {
+            let message = format!(
+                "at {} ms on node {id}: {current:?} lacks {point:?}",
+                now_ms()
+            );
+            recorder.violation.get_or_insert(Violation {
+                rule: "a node's history lacks an earlier state of the cluster",
+                evidence: vec![message],
+            });
+        }
+    });
 }
 
 /// Returns the round-trip time to the nearest peer, or 0 if there is only one voter.
