@@ -211,8 +211,9 @@ impl ClusterChecker<'_> {
         let effect = "The node can't reach a quorum, so it can't accept logins or validate \
                       sessions. Logins continue to work elsewhere only if a majority of the nodes \
                       can reach each other.";
+        let tense = lost_at.map_or("is", |_| "has been");
         Check::NoMajority
-            .finding(format!("Node {id} has been without a quorum{}: {unreachable} not responding", format_since(lost_at)), effect)
+            .finding(format!("Node {id} {tense} without a quorum{}: {unreachable} not responding", format_since(lost_at)), effect)
             .with_summary("No quorum")
             .steps(self.peer_rejection_step())
             .steps(self.restart_steps())
@@ -367,7 +368,7 @@ impl ClusterChecker<'_> {
 
     fn check_all_disks_full(&self) -> Option<Finding> {
         self.are_all_disks_full().then(|| {
-            let effect = "New logins fail. Existing sessions and logouts still work.";
+            let effect = "New logins fail. Existing sessions and logouts work until the disk reserve is used up.";
             Check::AllDisksFull
                 .finding("Every reachable voter has a full disk", effect)
                 .with_summary("Disk is full")
@@ -579,7 +580,7 @@ fn session_limit_finding(remaining: u64) -> Finding {
     let finding = match usize::try_from(remaining).unwrap_or(usize::MAX) {
         0 => Check::SessionsFull.finding(
             "The cluster has reached `sessions_max`",
-            "New logins fail. Existing sessions and logouts still work.",
+            "New logins fail. Existing sessions and logouts work until the disk reserve is used up.",
         ),
         remaining => Check::SessionsAlmostFull.finding(
             format!(

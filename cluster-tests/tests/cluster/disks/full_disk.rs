@@ -135,6 +135,14 @@ fn full_disk_rejects_growth_but_accepts_deletions() {
         is_rejected("DEL sess:big"),
         "an exhausted reserve must not crash the node"
     );
+    for command in [
+        "EXPIRE sess:viewed 1",
+        "EXPIRE sess:viewed 1 LT",
+        "GETEX sess:viewed EX 1",
+        "SET sess:viewed 1 EX 1",
+    ] {
+        assert!(is_rejected(command), "{command} was silently dropped");
+    }
 
     leave_free(2 << 20);
     let expiry = run("PEXPIRETIME sess:viewed");

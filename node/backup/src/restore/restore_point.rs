@@ -309,7 +309,7 @@ impl RestorePoint {
         self.state
             .merge_revocations(&related.state, fork, discarded);
         self.warnings.push(format!(
-            "the related cluster {id} ran separately until {}, and its revocations also apply. \
+            "the related cluster {id} has changes of its own up to {}, and its revocations also apply. \
              Sessions that are revoked only for that reason: {}.",
             related.until,
             active_before.saturating_sub(self.active_sessions())
@@ -337,7 +337,9 @@ impl RestorePoint {
         }
         self.state
             .retain_api_keys(|key| !is_shared(key) || related.state.api_key(key.id).is_some());
-        self.warnings.extend(related.warnings);
+        let warnings = related.warnings.iter();
+        self.warnings
+            .extend(warnings.map(|warning| format!("related cluster {id}: {warning}")));
         Ok(())
     }
 

@@ -87,11 +87,12 @@ impl ArchiveTask {
             if is_available && !was_available {
                 self.became_available.notify_one();
             }
-            if status.is_writer && !was_writer {
+            let is_writer = status.is_writer && self.archiver.missing_tips().is_empty();
+            if is_writer && !was_writer {
                 tracing::info!(target: LOG_TARGET, "this node is now the archive writer");
             }
             was_available = is_available;
-            was_writer = status.is_writer;
+            was_writer = is_writer;
             self.round_finished.notify_one();
             wait::sleep(Duration::from_millis(next_ms.saturating_sub(self.now_ms()))).await;
         }

@@ -4,8 +4,11 @@ use super::handle::{Lifetime, StoredSessions, hash_key};
 use super::transaction_draft::ActiveSession;
 use crate::error::{Kind, Problem};
 use crate::scope::ApiScope;
-use curfew_model::command::{Command, NonSessionChange, RenewStoredSession, RequestedLifetime};
+use curfew_model::command::{
+    Command, NonSessionChange, RenewStoredSession, RequestedLifetime, StoredWrite,
+};
 use curfew_model::domain::{RejectionKind, StoredLifetime};
+use curfew_state::DiskUse;
 use curfew_telemetry::names;
 use std::sync::PoisonError;
 
@@ -70,12 +73,27 @@ impl StoredSessions<'_> {
             return Ok(true);
         };
         match self.write(Command::RenewStoredSession(renew)).await {
-            Err(problem) if problem.kind() == Kind::DiskFull => {
+            Err(problem)
+                if problem.kind() == Kind::DiskFull
+                    && self.can_skip(&StoredWrite::Renew(renew)) =>
+            {
                 self.report_skipped_renewal();
                 Ok(true)
             }
             result => Ok(result? > 0),
         }
+    }
+
+    /// Whether a full disk may drop `write` without an error. A shorter TTL can be a logout, so only
+    /// other renewals qualify.
+    pub(super) fn can_skip(self, write: &StoredWrite) -> bool {
+        let is_renewal = match write {
+            StoredWrite::Renew(_) => true,
+            StoredWrite::NonSession(write) => matches!(write.change, NonSessionChange::Expire(_)),
+            StoredWrite::Store(_) | StoredWrite::End(_) => false,
+        };
+        let now = self.call.now();
+        is_renewal && self.call.state().write_disk_use(write, now) != DiskUse::Minimal
     }
 
     /// Lets the current transaction succeed on a full disk if it only renews keys. This is not the

@@ -13,8 +13,8 @@ use crate::write::partial_write_error;
 use curfew_consensus::propose::NotApplied;
 use curfew_model::codec::APPLICATIONS_LEVEL;
 use curfew_model::command::{
-    Command, NonSessionChange, PutCondition, RemoveCondition, RequestedLifetime, StoreSession,
-    StoredVersion, StoredWrite, Transaction,
+    Command, PutCondition, RemoveCondition, RequestedLifetime, StoreSession, StoredVersion,
+    StoredWrite, Transaction,
 };
 use curfew_model::domain::{ProviderLink, TokenHash};
 use curfew_telemetry::names;
@@ -220,8 +220,9 @@ impl StoredSessions<'_> {
             .filter_map(|key| key.original.as_ref());
         self.audit_revocations(removed.clone().map(|original| &original.session));
         let is_committed = if self.call.state().has_level(APPLICATIONS_LEVEL) {
-            let may_skip =
-                draft.may_skip_renewal && watched.is_empty() && writes.iter().all(is_renewal);
+            let may_skip = draft.may_skip_renewal
+                && watched.is_empty()
+                && writes.iter().all(|write| self.can_skip(write));
             let is_committed = match self
                 .write_transaction(Transaction { read_set, writes })
                 .await
@@ -370,14 +371,6 @@ impl StoredSessions<'_> {
             self.call.arrival.record_progress(started, clock.boot());
         }
         Ok(())
-    }
-}
-
-fn is_renewal(write: &StoredWrite) -> bool {
-    match write {
-        StoredWrite::Renew(_) => true,
-        StoredWrite::NonSession(write) => matches!(write.change, NonSessionChange::Expire(_)),
-        StoredWrite::Store(_) | StoredWrite::End(_) => false,
     }
 }
 

@@ -149,7 +149,14 @@ pub(super) fn node_findings(
     }
     let finding = match &admin_probe.error {
         None => not_checked("Run `curfew cluster status`. This node runs an earlier release."),
-        Some(ProbeError::Unreachable(reason) | ProbeError::NotReady(reason)) => Check::NoAddressWorks
+        Some(ProbeError::NotReady(reason)) => Check::NoAddressWorks
+            .finding(
+                format!("The node at {} is not ready: {reason}", admin_probe.address),
+                "Nothing was checked.",
+            )
+            .step("Run `curfew health` on the node's machine to see the cause.")
+            .step("Check CURFEW_API_KEY and the API key file. A node that is not ready can't look up a key that it doesn't know."),
+        Some(ProbeError::Unreachable(reason)) => Check::NoAddressWorks
             .finding(
                 format!("No node responds at {}: {reason}", admin_probe.address),
                 "Nothing was checked.",

@@ -120,13 +120,18 @@ impl State {
         }
     }
 
-    fn transaction_disk_use(&self, writes: &[StoredWrite], now: Timestamp) -> DiskUse {
-        let disk_use = |write: &StoredWrite| match write {
+    #[must_use]
+    pub fn write_disk_use(&self, write: &StoredWrite, now: Timestamp) -> DiskUse {
+        match write {
             StoredWrite::Store(store) => self.session_disk_use(store, now),
             StoredWrite::NonSession(write) => self.non_session_disk_use(write, now),
             StoredWrite::Renew(renew) => self.renewal_disk_use(renew, now),
             StoredWrite::End(_) => DiskUse::Minimal,
-        };
+        }
+    }
+
+    fn transaction_disk_use(&self, writes: &[StoredWrite], now: Timestamp) -> DiskUse {
+        let disk_use = |write| self.write_disk_use(write, now);
         let possible_logouts = writes
             .iter()
             .filter(|write| matches!(write, StoredWrite::End(_) | StoredWrite::Store(_)));
@@ -139,8 +144,7 @@ impl State {
         }
     }
 
-    /// Classifies a renewal. One that shortens the TTL counts as a deletion and is allowed on a
-    /// full disk, because the client would not be told if it were rejected.
+    /// A renewal that shortens the TTL counts as a deletion.
     fn renewal_disk_use(&self, renew: &RenewStoredSession, now: Timestamp) -> DiskUse {
         DiskUse::minimal_if(self.session_by_rev(renew.rev).is_some_and(|session| {
             let lifetime = |ttl_ms| self.stored_lifetime(ttl_ms, session.user_id.is_some());

@@ -74,6 +74,8 @@ fn undecryptable_tip_blocks_writes_without_stopping_the_cluster() {
 #[test]
 fn memory_rollback_is_detected_after_a_restart() {
     let mut cluster = cluster_with_lost_logout();
+    // The leader notices the jump of its clock.
+    cluster.begin_timeline();
     cluster.log_in("bob");
     cluster.log_in("bob");
     cluster.restart_all();

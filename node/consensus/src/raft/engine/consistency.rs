@@ -3,10 +3,10 @@
 //! digests.
 
 use crate::machine;
-use curfew_model::domain::{Fence, HistoryPoint, LogIndex};
+use curfew_model::domain::{Fence, HistoryPoint, LogIndex, NodeId};
 use curfew_state::View;
 use curfew_store::HistoryFile;
-use std::collections::VecDeque;
+use std::collections::{BTreeSet, VecDeque};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use tokio::sync::Notify;
 
@@ -26,6 +26,7 @@ struct Inner {
     fence: OnceLock<Fence>,
     /// An archived state that the next read round must find in the cluster's history.
     required: Mutex<Option<HistoryPoint>>,
+    rolled_back_peers: Mutex<BTreeSet<NodeId>>,
     stopped: Notify,
     digests: Mutex<VecDeque<(LogIndex, [u8; 32])>>,
 }
@@ -44,6 +45,7 @@ impl ConsistencyGuard {
             stop_reason,
             fence: fence.map_or_else(OnceLock::new, OnceLock::from),
             required: Mutex::default(),
+            rolled_back_peers: Mutex::default(),
             stopped: Notify::new(),
             digests: Mutex::default(),
         }))
@@ -107,6 +109,24 @@ impl ConsistencyGuard {
         *required = Some(point).max(*required);
     }
 
+    /// Records that `peer` stopped because it lacks `point`. It may be the only such node, so a read
+    /// round decides about this node, unless a majority has stopped and no round can succeed.
+    pub(crate) fn record_rolled_back_peer(
+        &self,
+        peer: NodeId,
+        point: HistoryPoint,
+        other_voters: &[NodeId],
+        view: &View,
+    ) {
+        self.require_history(point);
+        let mut peers = self.rolled_back_peers();
+        peers.insert(peer);
+        peers.retain(|id| other_voters.contains(id));
+        if peers.len() * 2 > other_voters.len() + 1 && !view.read().history_contains(point) {
+            self.fence(Fence::RolledBack(point));
+        }
+    }
+
     /// Runs a read round and then checks the required history. The point was committed before the
     /// round began, so a node that still lacks it afterward was rolled back, not merely behind.
     pub(crate) async fn check_history_after(
@@ -122,8 +142,16 @@ impl ConsistencyGuard {
                 return None;
             }
             self.required().take_if(|current| *current == point);
+            self.rolled_back_peers().clear();
         }
         Some(index)
+    }
+
+    fn rolled_back_peers(&self) -> MutexGuard<'_, BTreeSet<NodeId>> {
+        self.0
+            .rolled_back_peers
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
     }
 
     fn required(&self) -> MutexGuard<'_, Option<HistoryPoint>> {

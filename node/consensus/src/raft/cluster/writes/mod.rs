@@ -3,6 +3,7 @@
 //! its deadline passes (G7).
 
 pub(crate) mod lease_renewal;
+mod timeline;
 mod write_lease;
 pub(crate) mod write_queues;
 

@@ -1,6 +1,7 @@
 //! Queues of writes waiting to be proposed or forwarded. Each queue has a task that drains it in
 //! batches.
 
+use super::timeline::Timeline;
 use super::write_lease::wait_for_write_lease;
 use crate::raft::cluster::batching::{BatchGuard, DeliveryGuard, InFlightBatch};
 use crate::raft::engine::types::{BATCH_BYTES_MAX, Proposal, TypeConfig};
@@ -16,7 +17,6 @@ use curfew_model::codec;
 use curfew_model::command::{Command, Request};
 use curfew_model::domain::Timestamp;
 use curfew_model::paging::page_size;
-use curfew_platform::random;
 use curfew_state::DiskUse;
 use curfew_store::RESERVED_BYTES;
 use futures::{FutureExt as _, StreamExt};
@@ -42,8 +42,6 @@ const PROPOSE_THRESHOLD: usize = 96;
 /// Lower than [`PROPOSE_THRESHOLD`] because a forwarded batch passes through more stages, which
 /// overlap only if several batches are in flight.
 const FORWARD_THRESHOLD: usize = 32;
-/// A leader begins a new timeline this often, because a rollback can restore its memory too.
-const TIMELINE_MS: u64 = 3_600_000;
 
 /// An encoded request and its reply channel.
 pub(crate) struct QueuedWrite {
@@ -217,8 +215,7 @@ impl WriteQueues {
 
 /// Stamps queued writes with cluster time and submits them to openraft in batches.
 async fn run_propose_loop(local: Arc<LocalNode>, mut queue: WriteReceiver) {
-    let first_timeline = u64::from_be_bytes(random::bytes());
-    let started_ms = local.clock.wall_ms();
+    let timeline = Timeline::start(local.clock.clone());
     let mut batch = Vec::with_capacity(BATCH_MAX);
     while queue.receive(&mut batch).await {
         let Some(raft) = local.raft() else { continue };
@@ -252,11 +249,9 @@ async fn run_propose_loop(local: Arc<LocalNode>, mut queue: WriteReceiver) {
             reject_all(unreadable, code);
         }
         let stamp = local.time.entry_stamp();
-        let timeline =
-            first_timeline ^ (local.clock.wall_ms().saturating_sub(started_ms) / TIMELINE_MS);
         while !batch.is_empty() {
             let (bodies, replies) = queue.take_batch(&mut batch);
-            let preamble = begin_timeline_request(&local, timeline, stamp.at);
+            let preamble = timeline.begin_request(&local.view, stamp.at);
             let proposals: Vec<_> = preamble
                 .iter()
                 .chain(&bodies)
@@ -277,23 +272,6 @@ async fn run_propose_loop(local: Arc<LocalNode>, mut queue: WriteReceiver) {
             }
         }
     }
-}
-
-/// Returns the request that begins this process's timeline, unless that is already the current one.
-/// Every batch repeats the request until it is applied, so no write can be committed before it.
-fn begin_timeline_request(local: &LocalNode, timeline: u64, now: Timestamp) -> Option<Bytes> {
-    let state = local.view.read();
-    if !state.has_level(codec::TIMELINE_LEVEL) || state.history_point().timeline == Some(timeline) {
-        return None;
-    }
-    let request = Request {
-        id: random::command_id(),
-        created_at: now.max(state.last_applied_at()),
-        command: Command::BeginTimeline(timeline),
-        idempotency: None,
-        sequence_id: None,
-    };
-    Some(codec::encode(&request).into())
 }
 
 fn reject_all(writes: impl Iterator<Item = QueuedWrite>, code: u8) {

@@ -215,8 +215,12 @@ async fn initiate(
     if let HandshakeResult::Fenced((_, fence)) = result {
         match fence {
             Fence::Replaced(_) => local.consistency.fence(fence),
-            // The peer may be the only node that was rolled back.
-            Fence::RolledBack(point) => local.consistency.require_history(point),
+            Fence::RolledBack(point) => local.consistency.record_rolled_back_peer(
+                peer_hello.node_id,
+                point,
+                &local.other_voters(),
+                &local.view,
+            ),
         }
     }
     if let HandshakeResult::Rejected(reason) | HandshakeResult::Fenced((reason, _)) = result {
