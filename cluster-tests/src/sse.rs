@@ -51,7 +51,7 @@ impl EventStream {
         Ok((
             Self {
                 lines: BufReader::new(ChunkedBody {
-                    reader: reader,
+                    reader,
                     chunked,
                     remaining: 0,
                 }),

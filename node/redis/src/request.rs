@@ -160,7 +160,7 @@ impl RequestReader {
                 return Ok(false);
             };
             self.skip_bytes = start + length + 2;
-            self.skip_args = self.skip_args - 1;
+            self.skip_args -= 1;
         }
     }
 
@@ -246,7 +246,7 @@ impl RequestReader {
         }
         self.arg_ranges.push(to_u32_range(start..end));
         self.position = end + 2;
-        self.remaining_args = self.remaining_args - 1;
+        self.remaining_args -= 1;
         Ok(true)
     }
 

@@ -86,7 +86,7 @@ fn list(
     let path = path.or(config.backup.directory.as_deref()).ok_or_else(|| {
         CliError::Usage("backup.directory is not set: specify a directory or bucket".to_owned())
     })?;
-    let files = backup_files(&config);
+    let files = backup_files(config);
     let secrets = config.secrets()?;
     let source = BackupSource::read(console, &files, path, &secrets)?;
     let current = source
@@ -113,7 +113,7 @@ fn delete(
     id: ClusterId,
     is_confirmed: bool,
 ) -> Result<(), CliError> {
-    let files = backup_files(&config);
+    let files = backup_files(config);
     let secrets = config.secrets()?;
     let source = BackupSource::read(console, &files, path, &secrets)?;
     let cluster = source.select_cluster(Some(id))?;

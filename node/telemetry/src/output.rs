@@ -304,8 +304,8 @@ mod tests {
             let text = lines.next().unwrap();
             if let Some(missing) = text.strip_prefix("dropped ") {
                 let missing: u64 = missing.parse().unwrap();
-                next = next + missing;
-                reported = reported + missing;
+                next += missing;
+                reported += missing;
             } else {
                 assert_eq!(format!("{text}\n"), line(next), "lines keep their order");
                 next += 1;

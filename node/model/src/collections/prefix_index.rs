@@ -92,6 +92,10 @@ impl PrefixIndex {
         self.len
     }
 
+    pub fn is_empty(&self) -> bool {
+        self.len == 0
+    }
+
     /// Returns the sessions that may have this key, oldest first.
     pub fn candidates(&self, key: &[u8]) -> impl DoubleEndedIterator<Item = LogIndex> + use<'_> {
         let key = key_prefix(key);

@@ -620,7 +620,7 @@ impl CreateApiKey {
             rotated_at,
             expires_at,
             last_used_at,
-            created_by: created_by,
+            created_by,
         }
     }
 }

@@ -99,10 +99,10 @@ pub fn clean_value(text: &str) -> CleanedValue {
     loop {
         if let Some(rest) = strip_assignment(value) {
             value = rest;
-            _ = removed.push("the name of a variable");
+            removed.push("the name of a variable");
         } else if let Some(rest) = strip_quotes(value) {
             value = rest;
-            _ = removed.push("quotes");
+            removed.push("quotes");
         } else {
             return CleanedValue {
                 value: value.to_owned(),

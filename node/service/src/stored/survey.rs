@@ -116,8 +116,8 @@ impl ServiceCall<'_> {
                 for value in values {
                     let key = service.decrypt_non_session_key(&value).unwrap_or_default();
                     let user = inspect(&key, &value.content.value.0, &[]).user;
-                    scanned = scanned + 1;
-                    logins = logins + u64::from(user.is_some());
+                    scanned += 1;
+                    logins += u64::from(user.is_some());
                 }
             }
             logins
@@ -155,7 +155,7 @@ impl Service {
         let total = view.read().application_stored_counts(application).sessions;
         let stride = total.div_ceil(SAMPLE_MAX).max(1);
         let is_sampled = |session: &Session| {
-            session.client_id == application && seen.replace(seen.get() + 1) % stride == 0
+            session.client_id == application && seen.replace(seen.get() + 1).is_multiple_of(stride)
         };
         let mut next = Some(0);
         while let Some(from) = next {

@@ -45,7 +45,7 @@ impl State {
                 used_by: Vec::new(),
                 created_at,
                 expires_at,
-                created_by: created_by,
+                created_by,
             },
             &mut self.ledger,
         );

@@ -239,14 +239,14 @@ impl State {
             },
             // A session without a user ID may be an unrecognized login. Apply its new data, in case
             // the change was a logout.
-            (SessionData::TAG, Some(value)) if self.indexes.live.contains(index) => {
-                if self
-                    .session_by_rev(index)
-                    .is_some_and(|session| session.user_id.is_none())
-                {
-                    self.write_data(codec::decode(value)?);
-                    self.ledger.take();
-                }
+            (SessionData::TAG, Some(value))
+                if self.indexes.live.contains(index)
+                    && self
+                        .session_by_rev(index)
+                        .is_some_and(|session| session.user_id.is_none()) =>
+            {
+                self.write_data(codec::decode(value)?);
+                self.ledger.take();
             }
             (Cutoff::TAG, Some(value)) => {
                 let cutoff: Cutoff = codec::decode(value)?;

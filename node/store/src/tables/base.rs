@@ -40,8 +40,8 @@ pub(super) fn write(
             return Err(db.corruption_error("its rows are not in key order"));
         }
         key.clone_into(&mut last_key);
-        count = count + 1;
-        bytes = bytes + row::stored_size(key, value.len());
+        count += 1;
+        bytes += row::stored_size(key, value.len());
         if use_blocks && value.len() <= blocks::VALUE_BYTES_MAX {
             return block.add(&mut loader, key, value);
         }

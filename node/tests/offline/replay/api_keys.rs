@@ -54,7 +54,7 @@ impl ApiKeys {
         let rotated_at = None;
         let last_used_at = None;
         let created_at = now;
-        let created_by = created_by;
+
         self.keys.push(ApiKey {
             index,
             id,

@@ -35,7 +35,7 @@ impl Invitations {
             used_by: Vec::new(),
             created_at,
             expires_at,
-            created_by: created_by,
+            created_by,
         });
         Outcome::Done
     }

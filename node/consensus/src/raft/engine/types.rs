@@ -51,21 +51,16 @@ pub struct Member {
 
 tagged! {
     /// How a learner becomes a voter.
-    #[derive(Clone, Copy, PartialEq, Eq, Debug)]
+    #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
     pub enum Promotion {
         /// An operator promotes the node.
+        #[default]
         1 => Manual,
         /// The node joined by invitation. The leader promotes it when it has caught up.
         2 => WhenCaughtUp,
         /// The node has caught up but is waiting for a second learner, because two voters tolerate
         /// no more failures than one.
         3 => WithNextLearner,
-    }
-}
-
-impl Default for Promotion {
-    fn default() -> Self {
-        Self::Manual
     }
 }
 

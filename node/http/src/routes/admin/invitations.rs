@@ -226,7 +226,7 @@ fn build_invitation(
         used_by: Vec::new(),
         created_at: now,
         expires_at: now.plus_ms(ttl_ms),
-        created_by: created_by,
+        created_by,
     }
 }
 

@@ -19,7 +19,7 @@ pub fn matches_pattern(pattern: &[u8], key: &[u8]) -> bool {
         }
         if let Some(tail) = key.get(pos).and_then(|byte| match_byte(rest, *byte)) {
             rest = tail;
-            pos = pos + 1;
+            pos += 1;
             continue;
         }
         match &mut last_star {

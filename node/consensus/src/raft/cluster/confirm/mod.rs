@@ -294,7 +294,7 @@ impl ConfirmCoordinator {
         };
         counts.map(|VerifierCounts { bounded, unbounded }| AckReport {
             waiting: bounded,
-            unbounded: unbounded,
+            unbounded,
             ..AckReport::default()
         })
     }

@@ -104,7 +104,7 @@ impl WriteQueue {
         let capacity_kib = Arc::new(Semaphore::new(WRITES_WAITING_KIB_MAX));
         let flush = Arc::new(Notify::new());
         let receiver = WriteReceiver {
-            channel: channel,
+            channel,
             flush: flush.clone(),
             flush_threshold,
             in_flight: None,
