@@ -151,7 +151,7 @@ impl Service {
         mut visit: impl FnMut(&[u8], &SessionData) -> ControlFlow<()>,
     ) -> ControlFlow<()> {
         let view = self.cluster.view();
-        let seen = Cell::new(0);
+        let seen = Cell::new(0_u64);
         let total = view.read().application_stored_counts(application).sessions;
         let stride = total.div_ceil(SAMPLE_MAX).max(1);
         let is_sampled = |session: &Session| {
