@@ -18,7 +18,7 @@ use curfew_crypto::tokens::ProviderJwt;
 use curfew_model::codec::LOGOUT_MONITORING_LEVEL;
 use curfew_model::command::{Command, NoteProvider, PeriodicTask, Rejection};
 use curfew_model::domain::{
-    AttemptHistory, AuditRecord, ID_TOKEN_AGE_MAX_MS, PROVIDER_LEEWAY_MS, ProviderLogout,
+    AttemptHistory, AuditRecord, ID_TOKEN_AGE_MAX_MS, LogIndex, PROVIDER_LEEWAY_MS, ProviderLogout,
     RejectionKind, StreamStatus, Timestamp, UnlinkedSessions,
 };
 use curfew_platform::clock::wait::{self, Deadline};
@@ -194,23 +194,43 @@ impl Service {
         let permit = self.provider_limits.commit_permits.try_acquire();
         let _permit = permit.map_err(|_| NotApplied::Overloaded("provider_tokens_max"))?;
         let mut result = "repeated";
+        let mut index = 0;
         for reported in &logouts {
             let mut logout = build_logout(record, reported, now);
             logout.sid.take_if(|_| !self.supports_logout_monitoring());
             logout.is_signal = token.kind == TokenKind::Signal && self.supports_logout_monitoring();
             let is_new = !self.cluster.view().read().has_logout(&logout);
             if is_new {
-                self.commit_with_retry(Command::LogOut(logout.clone()))
+                index = self
+                    .commit_with_retry(Command::LogOut(logout.clone()))
                     .await?;
                 self.audit_logout(record, reported, logout.reason, &token.audit_record);
                 result = "accepted";
             }
         }
         unfinished.disarm();
-        while self.cluster.view().read().has_unfinished_logouts() {
-            self.commit_with_retry(Command::ContinueLogout).await?;
-        }
+        self.finish_logouts(index).await?;
         Ok(result)
+    }
+
+    /// Continues the logouts committed up to `index`. Until this node has applied an entry, it can't
+    /// tell whether sessions remain.
+    async fn finish_logouts(&self, mut index: LogIndex) -> Result<(), Problem> {
+        loop {
+            if self
+                .cluster
+                .wait_for_applied(index, COMMIT_TIMEOUT)
+                .await
+                .is_err()
+            {
+                let detail = "this node is lagging and can't confirm the logout. Send it again";
+                return Err(Problem::new(Kind::LogoutUnconfirmed, detail));
+            }
+            if !self.cluster.view().read().has_unfinished_logouts() {
+                return Ok(());
+            }
+            index = self.commit_with_retry(Command::ContinueLogout).await?;
+        }
     }
 
     /// Records a failed logout in memory if it matches a linked session. The signature is not
@@ -271,7 +291,7 @@ impl Service {
         };
         self.commit_with_retry(Command::NoteProvider(update))
             .await
-            .map(|()| None)
+            .map(|_| None)
     }
 
     /// If the keys cannot be fetched now, responds immediately but keeps trying, because the
@@ -312,14 +332,15 @@ impl Service {
 
     /// Retries `command` until it commits or times out. The commands are idempotent, so each
     /// attempt can use a new ID.
-    async fn commit_with_retry(&self, command: Command) -> Result<(), Problem> {
+    async fn commit_with_retry(&self, command: Command) -> Result<LogIndex, Problem> {
         let deadline = Deadline::after(COMMIT_TIMEOUT);
         loop {
             match propose_as_node(&self.cluster, command.clone()).await {
                 Ok(applied) => {
+                    let index = applied.index;
                     let revoked_count = AppliedWrite::from_applied(applied)?.count.unwrap_or(0);
                     metrics::counter!(names::SESSIONS_REVOKED_TOTAL).increment(revoked_count);
-                    return Ok(());
+                    return Ok(index);
                 }
                 // An earlier attempt may still reach the log.
                 Err(error) if deadline.has_passed() => {
