@@ -107,7 +107,7 @@ impl State {
         self.api_key(id).cloned().ok_or(Rejection::UnknownApiKey)
     }
 
-    /// Whether a key with this hash exists, including the root key.
+    /// Whether any API key, including the root key, has this hash.
     fn is_hash_in_use(&self, hash: &SecretHash) -> bool {
         self.root_key() == Some(hash) || self.api_key_by_hash(hash).is_some()
     }

@@ -108,8 +108,8 @@ impl State {
     /// Removes up to `max` of the oldest entries that exceed the size or age limit. The chain keeps
     /// the last removed hash, so the rest can still be verified.
     ///
-    /// To meet the size limit, only entries of the most common kind are dropped. Other entries are
-    /// re-appended, which keeps the chain free of gaps.
+    /// To meet the size limit, only entries of the most common kind are dropped. An entry of any
+    /// other kind moves to the end of the log, because skipping it would leave a gap in the chain.
     pub(super) fn prune_audit_log(&mut self, now: Timestamp, max: usize) -> u64 {
         if !self.has_prunable_audit_entries(now) || max == 0 {
             return 0;

@@ -46,8 +46,8 @@ impl State {
             ring.cloned()
         };
         let new_ring = match change {
-            // A compromise recovery or a rewrap may have replaced the secret since the proposer
-            // generated the CA.
+            // Check the secret that encrypts the CA's key. The cluster secret may have been
+            // replaced since the CA was generated, by a rotation or a compromise recovery.
             CaChange::Create(ca) => (self.ca_ring().is_none()
                 && self.common_secret_id() == Some(ca.key.secret_id))
             .then(|| Some(CaRing::new(ca))),

@@ -1,10 +1,10 @@
 //! Resets cluster time after it has run far ahead. This is the only way for time to move backward
 //! (G5).
 //!
-//! The work is bounded regardless of the size of the state. One cutoff revokes every session, and
-//! only the small tables are rewritten: the keyring, the policy, and the API keys. Other rows with
-//! incorrect timestamps would never expire, so the periodic tasks treat future timestamps as
-//! expired and delete those rows in batches.
+//! The work is bounded regardless of the state's size. A single row revokes every session. Only the
+//! small tables are rewritten: the keyring, the policy, and the API keys. Other rows keep their
+//! future timestamps and would never expire. Periodic tasks therefore treat such rows as expired
+//! and delete them in batches.
 
 use super::Entry;
 use super::deduplication::CommandMeta;
@@ -31,7 +31,7 @@ struct ClockReset {
 }
 
 impl ClockReset {
-    /// Clamps a past timestamp to the corrected time.
+    /// Caps the timestamp of a past event at the corrected time.
     fn clamp_past(self, time: Timestamp) -> Timestamp {
         time.min(self.to)
     }
@@ -138,8 +138,8 @@ impl State {
         );
     }
 
-    /// Corrects the timestamps of all API keys after a clock reset, without reviving rotated
-    /// secrets that have expired.
+    /// Corrects the timestamps of all API keys. If a rotated key's previous secret has expired, it
+    /// stays expired.
     fn correct_api_key_times(&mut self, reset: ClockReset) {
         let keys: Vec<Arc<ApiKey>> = self.tables.api_keys.values().cloned().collect();
         for key in keys {

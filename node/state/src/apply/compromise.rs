@@ -2,10 +2,10 @@
 //! compromised.
 //!
 //! The data contains only hashes of session tokens, API keys, and invitations, which are useless to
-//! an attacker. However, the cluster secret decrypts the values of every [`EncryptedKind`]. The
-//! state retains a response for an hour, but logs and backups keep it longer. The state therefore
-//! cannot determine which secrets from responses the attacker has, and revokes all that might be
-//! exposed.
+//! an attacker. However, the cluster secret decrypts every [`EncryptedKind`], including secrets in
+//! cached responses. The state deletes a cached response after an hour, but logs and backups keep
+//! it longer. The state cannot tell which of those secrets the attacker has, so it revokes all that
+//! might be exposed.
 
 use super::Entry;
 use super::deduplication::CommandResult;
@@ -75,7 +75,8 @@ impl State {
             finalize_from: self.pending_compromise_recovery().map(|(from, _)| from),
         };
         let until = entry.at.plus_ms(self.revocation_retention_ms(entry.at));
-        // Feed clients must receive the new keys first, as in a key withdrawal.
+        // Send the new keys before the revocations, or a feed client that reconnects between the
+        // two would miss the keys.
         self.ledger.emit_once(Event::SigningKeys);
         match exposed
             .as_ref()
@@ -95,8 +96,8 @@ impl State {
                         ..key
                     });
                 }
-                // The feed can omit these sessions, because withdrawing the signing keys
-                // invalidates their JWTs.
+                // Later entries mark the stored sessions as revoked. The feed need not list them,
+                // because withdrawing the signing keys already invalidates their JWTs.
                 EncryptedKind::SessionKey => {
                     recovery.finalize_from = exposed.as_ref().map(|_| 0).or(recovery.finalize_from);
                 }
@@ -126,7 +127,7 @@ impl State {
         Ok(CommandResult::applied(StoredOutcome::Done))
     }
 
-    /// Revokes the listed sessions and publishes them to the feed, so that exports include them.
+    /// Revokes the listed sessions and publishes them to the feed, which revocation exports read.
     fn revoke_exposed_sessions(
         &mut self,
         recovery: &CompromiseRecovery,
@@ -154,7 +155,8 @@ impl State {
         Some((recovery.finalize_from?, recovery))
     }
 
-    /// Returns the revocation that a pending compromise recovery has yet to write to this session.
+    /// A compromise recovery revokes stored sessions at once, but updates their rows in batches.
+    /// Returns this session's revocation if its batch has not run yet.
     pub(crate) fn pending_compromise_revocation(&self, session: &Session) -> Option<SessionEnd> {
         let recovery = session
             .stored_key
@@ -171,8 +173,8 @@ impl State {
         (from..recovery.index).contains(&rev).then_some(recovery)
     }
 
-    /// Records that a deleted idempotent write contained this session's token. Older releases do
-    /// not track this.
+    /// Records that this session's token was in a cached response that is now deleted. Logs and
+    /// backups may still expose the token. Older releases do not track this.
     pub(super) fn record_pruned_token(&mut self, rev: LogIndex) {
         if self.has_level(APPLICATIONS_LEVEL) && rev >= self.pruned_tokens_below() {
             let floor = Watermarks {
@@ -235,8 +237,8 @@ impl State {
                 self.finalize_session(entry, session.rev);
             }
         }
-        // Reload the sessions to include any that a write to their key had already marked as
-        // revoked.
+        // Reload the whole batch for the webhooks. A write to a session's key may have marked that
+        // session as revoked before the loop above reached it.
         let is_compromised = |session: &Session| {
             session.stored_key.is_some() && session.ended == Some(compromise_revocation(&recovery))
         };

@@ -22,9 +22,10 @@ pub(crate) struct CommandMeta {
     pub(super) should_store_outcome: bool,
 }
 
-/// Returns whether a request's outcome must be stored. A sequence ID normally makes this
-/// unnecessary. The exceptions are audit batches, which are retried as new writes, and session
-/// updates, which exports find through their outcomes.
+/// Returns whether a request's outcome must be stored. A sequence ID already detects retries, so
+/// requests with one normally store nothing. Audit batches are an exception because they are
+/// retried as new writes. Session updates are another, because revocation exports scan the stored
+/// outcomes to find changed sessions.
 pub(super) fn needs_stored_outcome(request: &Request) -> bool {
     request.sequence_id.is_none()
         || matches!(
@@ -84,7 +85,6 @@ impl State {
         (entry.index, outcome)
     }
 
-    /// Returns a command's stored outcome and log index.
     pub(super) fn find_outcome(&self, meta: CommandMeta) -> Option<(LogIndex, Outcome)> {
         let index = *self.indexes.by_command.get(&meta.id)?;
         let original = self.tables.outcomes.get(index);
@@ -98,8 +98,8 @@ impl State {
         meta: CommandMeta,
         outcome: StoredOutcome,
     ) {
-        // If the proposer's clock is ahead of the leader's, its command IDs stay valid longer. Cap
-        // the extra retention.
+        // Keep the outcome for as long as a retry would be accepted. That period is longer if the
+        // proposer's clock is ahead of the leader's, so cap the difference.
         let created_at = meta
             .created_at
             .min(entry.at.plus_ms(PROPOSER_CLOCK_SKEW_MAX_MS));

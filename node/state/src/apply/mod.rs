@@ -94,8 +94,8 @@ impl State {
         self.last_applied = index;
     }
 
-    /// Returns the entry's cluster time, advancing the time for all but two commands.
-    /// `RecoverClock` carries the incorrect timestamp that it is meant to fix, and `BeginTimeline`
+    /// Advances cluster time and returns it. Two commands leave the time unchanged. `RecoverClock`
+    /// does because its own timestamp comes from the faulty clock. `BeginTimeline` does because it
     /// must record the previous command's time.
     fn resolve_entry_time(&mut self, at: Timestamp, command: &Command) -> Timestamp {
         if matches!(

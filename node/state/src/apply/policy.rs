@@ -243,8 +243,8 @@ impl State {
             };
             let next = next.filter(|key| is_compatible(key) && keyring.get(&key.kid).is_none());
             let next = next.ok_or(Rejection::KeyringChanged(keyring.generation))?;
-            // The old next key has never signed, so it can be removed. The lead time restarts with
-            // the new key.
+            // The key that was due to sign next has never signed, so it can be removed. Its
+            // replacement must be published for the full `key_lead_ms` before it signs.
             keyring
                 .keys
                 .retain(|key| !matches!(key.state, SigningKeyState::Next));
@@ -260,8 +260,8 @@ impl State {
         if alg_changed {
             self.put_keyring(keyring);
         } else {
-            // The keys are unchanged, so keep the generation to avoid invalidating in-flight
-            // commands.
+            // No key was added or removed, so don't increment `generation`. In-flight commands that
+            // expect the current generation would be rejected.
             self.tables.keyring.put(keyring, &mut self.ledger);
         }
         Ok(())

@@ -22,8 +22,8 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 impl State {
-    /// Adds a provider. If one with the same name and client exists, it is updated in place so that
-    /// no logout is missed.
+    /// Adds a provider. One with the same name and OAuth client is updated in place, because
+    /// removing and re-adding it could miss a logout.
     pub(super) fn add_provider(
         &mut self,
         entry: Entry,
@@ -46,7 +46,8 @@ impl State {
             }
             None => None,
         };
-        // Existing sessions and in-flight writes may contain this provider's ID tokens.
+        // Existing sessions and in-flight writes may contain this provider's ID tokens, so both
+        // must be parsed again.
         self.update_store(entry, &provider.application, |store| {
             store.fields_version = entry.index;
         })?;
@@ -249,7 +250,8 @@ impl State {
         revoked_count
     }
 
-    /// Examines at most `max` of the user's sessions. Returns those to revoke, and where to resume.
+    /// Finds sessions that the logout covers but that have no recorded provider login. Scans at
+    /// most `max` of the user's sessions, and also returns where to resume.
     fn find_unlinked_sessions(
         &self,
         record: &LogoutRecord,
@@ -271,8 +273,8 @@ impl State {
         (matches.collect(), revs.next())
     }
 
-    /// Revokes the given sessions. Any that have already ended are finalized instead, which also
-    /// removes their links.
+    /// Revokes the active sessions in `revs` and returns their count. A session that is already
+    /// expired or revoked is only marked as ended, which detaches it from its provider login.
     fn revoke_for_provider(
         &mut self,
         entry: Entry,

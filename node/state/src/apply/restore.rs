@@ -1,7 +1,7 @@
 //! Converts a backup's state into the initial state of a new cluster.
 //!
 //! A single backup does not record what was revoked after it was taken, so by default every session
-//! and signing key of the old cluster is revoked (G5). If the later revocations are known, the other
+//! and signing key of the old cluster is revoked (G5). If later revocations are known, the other
 //! sessions stay active, and only the signing keys and the root API key are replaced.
 
 use super::Entry;
@@ -20,10 +20,10 @@ use curfew_model::domain::{
 };
 use std::sync::Arc;
 
-/// The gap between a backup's last log index and the new cluster's first. The old cluster kept
-/// running after the backup, and its sessions need lower start indexes so that bulk revocations in
-/// the new cluster cover them. The gap allows for a year at 30,000 writes per second, and JSON
-/// numbers stay exact for thousands of restores.
+/// The gap between a backup's last log index and the new cluster's first. A bulk revocation covers
+/// the sessions created at lower indexes. The gap ensures that this includes sessions that the old
+/// cluster created after the backup. It allows for a year at 30,000 writes per second. Indexes
+/// still fit exactly in a JSON number after thousands of restores.
 pub const INDEX_GAP: LogIndex = 1_000_000_000_000;
 const REASON_RESTORED: &str = "the cluster was restored from a backup";
 
@@ -117,7 +117,7 @@ impl State {
             SessionRestoreMode::Resurrect => {}
         }
         self.append_audit(vec![new.record]);
-        // The only member of the new cluster runs this release, so it can read the ancestors.
+        // Storing `ancestors` needs this level. The only member runs this release, so it is safe.
         self.raise_format_level(LINEAGE_LEVEL);
         // Subscribers must not resume from a position in the old cluster.
         self.put_revocations_floor(index);
@@ -168,8 +168,8 @@ impl State {
         }
         let after = discarded.map_or(fork, Self::last_applied);
         let Some(early_expiries) = other.early_expiries_after(after) else {
-            // The record of early expiries is incomplete, so any stored session from before the
-            // fork may have been logged out. Revoke them all.
+            // `other` no longer knows every session whose lifetime was cut short. Any stored
+            // session from before the fork may have been logged out that way, so revoke them all.
             return self.revoke_stored_sessions(fork.saturating_add(1), at);
         };
         for (id, expires_at) in early_expiries {
@@ -217,8 +217,8 @@ impl State {
         });
     }
 
-    /// Applies only the revocation, if any, implied by a changed row. Used when a gap in the
-    /// history prevents applying the row itself. `value` is `None` if the row was deleted.
+    /// Revokes whatever a later change to a row shows to be invalid. Used when earlier changes are
+    /// missing, so the row itself cannot be applied. `value` is `None` if the row was deleted.
     pub fn replay_row_revocation(
         &mut self,
         key: &[u8],
@@ -237,8 +237,8 @@ impl State {
                 }
                 _ => self.revoke_restored_session(index, at),
             },
-            // A session without a user ID may be an unrecognized login. Apply its new data, in case
-            // the change was a logout.
+            // A session that looks anonymous may be a login whose user ID Curfew could not find.
+            // Apply its new data, in case the change was a logout.
             (SessionData::TAG, Some(value))
                 if self.indexes.live.contains(index)
                     && self
@@ -301,7 +301,7 @@ impl State {
             .for_each(|rev| self.revoke_restored_session(rev, at));
     }
 
-    /// Revokes the stored sessions below a start index, replaying a compromise recovery.
+    /// Replays a compromise recovery: revokes the stored sessions created before index `rev_below`.
     pub fn revoke_stored_sessions(&mut self, rev_below: LogIndex, at: Timestamp) {
         let sessions = self.tables.sessions.range(..rev_below);
         let stored = sessions.filter(|session| session.stored_key.is_some());
@@ -310,8 +310,8 @@ impl State {
             .for_each(|rev| self.revoke_restored_session(rev, at));
     }
 
-    /// Revokes anonymous sessions that are linked to a provider, because exports omit their
-    /// logouts.
+    /// Revokes sessions that have a provider login but no user ID, because revocation exports omit
+    /// their logouts.
     pub fn revoke_linked_anonymous_sessions(&mut self, at: Timestamp) {
         let linked = self
             .tables
@@ -339,7 +339,7 @@ impl State {
         }
     }
 
-    /// Shortens a session's lifetime to `expires_at`, or ends the session if that is no later than
+    /// Shortens a session's lifetime to `expires_at`. Ends the session if it would have expired by
     /// `until`, the old cluster's last known time.
     pub fn replay_early_expiry(&mut self, id: &SessionId, expires_at: Timestamp, until: Timestamp) {
         if expires_at <= until {

@@ -96,7 +96,6 @@ impl State {
         Ok(CommandResult::applied(StoredOutcome::Done))
     }
 
-    /// Unpublishes and retires the keys that are due.
     pub(super) fn retire_keys(
         &mut self,
         entry: Entry,
@@ -162,9 +161,9 @@ impl State {
         self.tables.keyring.put(keyring, &mut self.ledger);
     }
 
-    /// Demotes the signing key so that it only verifies. The key remains published until the last
-    /// JWT that it may have signed has expired everywhere. It continues to verify after that, until
-    /// that JWT can no longer be exchanged for a new one.
+    /// Demotes the signing key so that it only verifies. The key stays published until every JWT
+    /// that it may have signed has expired everywhere. After that, the cluster still accepts the
+    /// key for as long as those expired JWTs can be exchanged for new ones.
     ///
     /// A node that has not applied this entry yet keeps signing with the key for up to
     /// `max_staleness`, and the deadlines assume that every node does so. Changing the policy's
@@ -211,7 +210,7 @@ pub(super) fn as_withdrawn(entry: Entry, key: &SigningKeyRecord) -> SigningKeyRe
     }
 }
 
-/// Returns the key as newly created by this entry, not yet signing.
+/// Resets the key to the `Next` state, with this entry's time as its creation time.
 pub(super) fn as_next_key(entry: Entry, key: SigningKeyRecord) -> SigningKeyRecord {
     let at: Timestamp = entry.at;
     SigningKeyRecord {
@@ -226,7 +225,6 @@ pub(super) fn as_next_key(entry: Entry, key: SigningKeyRecord) -> SigningKeyReco
     }
 }
 
-/// Returns the key as the signing key, starting with this entry.
 fn as_signer(entry: Entry, policy: &Policy, key: SigningKeyRecord) -> SigningKeyRecord {
     SigningKeyRecord {
         state: SigningKeyState::Signing,
@@ -320,8 +318,8 @@ impl State {
     }
 
     /// Returns when the next rotation is due: at the end of the rotation period, or immediately if
-    /// the algorithm has changed. Either way, the next key must first be published for the lead
-    /// time. Returns `None` if there are no keys.
+    /// the algorithm has changed. Either way, the next key must first be published for
+    /// `key_lead_ms`. Returns `None` if there are no keys.
     #[must_use]
     pub fn next_rotation_at(&self) -> Option<Timestamp> {
         let signer = self.keyring().signing()?;

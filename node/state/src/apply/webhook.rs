@@ -202,7 +202,7 @@ impl State {
         }
     }
 
-    /// Notifies webhooks of revoked sessions that the feed omits because they have no valid JWTs.
+    /// Notifies webhooks of revoked sessions that have no valid JWTs. The feed omits such sessions.
     pub(super) fn enqueue_ended_sessions(
         &mut self,
         entry: Entry,

@@ -24,8 +24,8 @@ pub(crate) const EVICTION_PLAN_LEVEL: u32 = SEQUENCE_IDS_LEVEL;
 #[derive(Clone, Copy)]
 pub(crate) struct AddedData {
     pub(crate) bytes: usize,
-    /// The session that currently holds the data. It is exempt from eviction, as is the
-    /// impersonator's session, if any.
+    /// The session that currently holds the data, which must not be evicted. If it is an
+    /// impersonation session, the impersonator's own session is protected too.
     pub(crate) owner: Option<LogIndex>,
 }
 
@@ -45,9 +45,9 @@ impl EvictionPlan {
         self.sessions.len() as u64
     }
 
-    /// Returns whether the plan has reached the eviction limit for one write. The write is then
-    /// accepted even if too little space is freed, so that many small sessions cannot block all
-    /// writes.
+    /// Whether the plan evicts the maximum number of sessions for one write. Such a write is
+    /// accepted even if it frees too little space. Otherwise, a state filled with small sessions
+    /// could block all writes.
     fn is_full(&self) -> bool {
         self.sessions.len() >= ANONYMOUS_EVICTIONS_MAX
     }

@@ -15,8 +15,8 @@ use std::sync::Arc;
 const REVOCATION_REASON: &str = "the session of the actor has ended";
 
 impl State {
-    /// Resolves the actor of a new impersonation session. Fails if the actor's session has ended or
-    /// may not impersonate.
+    /// Looks up the impersonator (the actor) for a new session. Fails if the actor's own session
+    /// has ended or is not allowed to impersonate.
     pub(crate) fn resolve_actor(
         &self,
         entry: Entry,
@@ -42,8 +42,8 @@ impl State {
         }))
     }
 
-    /// Adds the actor to a new session and caps its lifetime. The idle timeout is also capped at
-    /// that of the actor's own session, because it limits the lifetime of the JWTs.
+    /// Adds the impersonator to a new session and caps the session's lifetime. The idle timeout
+    /// limits how long JWTs last, so it is also capped at the impersonator's idle timeout.
     pub(crate) fn with_actor(&self, session: Session, actor: Option<Actor>) -> Session {
         let actor_session = actor
             .as_ref()

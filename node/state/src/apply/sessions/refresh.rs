@@ -14,8 +14,8 @@ const REASON_TOKEN_REUSED: &str = "refresh token reused";
 
 impl State {
     /// Rotates a refresh token, or revokes its session if the token was reused. The token is
-    /// checked again here because the proposer's state may have been stale. A token whose secret
-    /// was replaced at reauthentication matches no session.
+    /// checked again here because the proposer's state may have been stale. If reauthentication has
+    /// replaced the session's secret, older tokens get `SessionNotFound`.
     pub(crate) fn refresh(
         &mut self,
         entry: Entry,

@@ -1,5 +1,5 @@
 //! Applies the `Revoke` command. Sessions selected individually or by list are marked as ended
-//! immediately. Other bulk revocations store a cutoff that covers all matches.
+//! immediately. Other revocations store a cutoff: one row that revokes every matching session.
 
 use super::session::session_revocation;
 use crate::State;
@@ -125,8 +125,8 @@ impl State {
         )))
     }
 
-    /// Revokes a user's sessions without iterating over them. One cutoff covers them all, and a
-    /// periodic task marks them as ended later.
+    /// Revokes a user's sessions by writing a single `Cutoff` row, without iterating over them. A
+    /// periodic task marks each session as ended later.
     fn revoke_user(
         &mut self,
         entry: Entry,
@@ -179,8 +179,8 @@ impl State {
         Ok(CommandResult::applied(StoredOutcome::Count(count)))
     }
 
-    /// Revokes all sessions created before a timestamp with a single cutoff. Start indexes increase
-    /// with time, so the timestamp maps to an index below which every session is covered.
+    /// Revokes all sessions created before a timestamp by writing a single `Cutoff` row. Log
+    /// indexes increase with time, so the row stores the timestamp as a log index.
     fn revoke_issued_before(
         &mut self,
         entry: Entry,

@@ -45,8 +45,8 @@ impl State {
         if !self.has_level(EVICTION_PLAN_LEVEL) {
             self.ensure_data_capacity_legacy(entry, added)?;
         }
-        // The log contains the encrypted key of a stored anonymous session. If the login keeps that
-        // key, a compromise recovery must revoke the login too.
+        // A stored anonymous session's key is in the log, where a stolen cluster secret decrypts
+        // it. If the login keeps that key, a compromise recovery must revoke the login too.
         let stored_key = anonymous
             .as_ref()
             .filter(|anonymous| {
@@ -196,8 +196,8 @@ impl State {
     }
 
     /// Returns the oldest sessions to evict under the per-user limit, or rejects the login. The
-    /// limit ignores console, anonymous, and impersonation sessions, other user groups, and
-    /// `previous_login`.
+    /// limit ignores `previous_login` and console, anonymous, and impersonation sessions. It also
+    /// ignores applications that don't share users with this one.
     fn check_user_session_limit(
         &self,
         entry: Entry,
@@ -214,7 +214,7 @@ impl State {
         };
         let user = UserHash::for_user(start.user_id.as_deref());
         let max = limit.max.max(1);
-        // Fast path: this count is an upper bound.
+        // Fast path: this count is never lower than the user's number of active sessions.
         if self.indexes.users.count_uncovered(user) < max {
             return Ok(Vec::new());
         }
@@ -475,8 +475,8 @@ impl State {
         Ok(CommandResult::applied(StoredOutcome::Session(old.rev)))
     }
 
-    /// Computes the new expiry under the current policy and provider limits. These may shorten the
-    /// session, but it never expires before its JWTs.
+    /// Computes the new expiry under the current policy and provider limits. These limits may
+    /// shorten the session, but never so much that its JWTs outlive it.
     fn extended_expiry(&self, entry: Entry, old: &Session, extend: &Extend) -> Timestamp {
         let jwt_ttl_ms = self.longest_jwt_ttl_seconds().saturating_mul(1000);
         let policy_limit = entry.at.plus_ms(if old.user_id.is_some() {
@@ -531,7 +531,7 @@ impl State {
     }
 }
 
-/// Limits an idle timeout to `cap_ms`. For both arguments, `None` means unlimited.
+/// For both arguments, `None` means unlimited.
 pub(crate) fn cap_idle_timeout(idle_timeout_ms: Option<u64>, cap_ms: Option<u64>) -> Option<u64> {
     match (idle_timeout_ms, cap_ms) {
         (Some(timeout), Some(cap)) => Some(timeout.min(cap)),

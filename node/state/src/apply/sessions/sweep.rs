@@ -32,7 +32,7 @@ impl State {
         true
     }
 
-    /// Marks sessions covered by cutoffs as ended, starting with the oldest cutoff and session.
+    /// Marks bulk-revoked sessions as ended, starting with the oldest revocation and session.
     pub(crate) fn finalize_revocations(
         &mut self,
         entry: Entry,

@@ -53,7 +53,6 @@ impl State {
         }
     }
 
-    /// Replaces a session's record and updates the indexes.
     pub(crate) fn update_session(&mut self, old: &Session, new: Session) {
         let rev = old.rev;
         // This check re-encodes the record, which is too slow for release builds.
@@ -103,7 +102,7 @@ impl State {
     /// anonymous sessions need no tombstone and are deleted instead.
     pub(crate) fn mark_ended(&mut self, session: &Session, end: SessionEnd) {
         if !self.indexes.live.contains(session.rev) {
-            // This entry already evicted the session or ended it along with its actor's session.
+            // This entry already evicted the session, or ended it with its impersonator's session.
             return;
         }
         assert!(
@@ -116,7 +115,7 @@ impl State {
             index: end.index,
             at: end.at,
         };
-        // Sessions revoked by an earlier cutoff were already counted.
+        // Don't count a session again if an earlier bulk revocation already counted it.
         if end.index == self.last_applied {
             self.activity.record_end(session, &end);
         }
@@ -171,9 +170,9 @@ impl State {
         }
     }
 
-    /// Runs `operation` and buffers its revocations, to avoid rewriting their shared row once per
-    /// revocation. The first revocation is written immediately, so that limit checks see the same
-    /// row count as without buffering (G9).
+    /// Runs `operation` and buffers its revocations. An entry's revocations share one row, which
+    /// would otherwise be rewritten for each. The first revocation still creates the row at once,
+    /// so that limit checks see the same row count as without buffering (G9).
     pub(crate) fn batch_revocations<T>(
         &mut self,
         entry: Entry,
@@ -252,7 +251,6 @@ fn expiry_record(entry: Entry, deadline: SessionDeadline) -> SessionEnd {
 pub(crate) const OPERATOR: &str = "operator";
 
 impl State {
-    /// Calls [`Self::revoke_sessions_below`] for all existing sessions.
     pub(crate) fn revoke_all_sessions(&mut self, entry: Entry, reason: &str, until: Timestamp) {
         self.revoke_sessions_below(entry, entry.index, reason, until);
     }

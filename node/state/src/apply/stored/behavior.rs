@@ -10,8 +10,8 @@ use crate::rows::{DroppedSaves, ObservedBehavior};
 use curfew_model::codec::QUARANTINE_LEVEL;
 use curfew_model::domain::{DropReason, Session, SessionWriter, Timestamp};
 
-/// The granularity of [`ObservedBehavior::login_ended_at`], which limits how often its row is
-/// rewritten.
+/// [`ObservedBehavior::login_ended_at`] is rounded down to a multiple of this, so that its row is
+/// rarely rewritten.
 const GRANULARITY_MS: u64 = 3_600_000;
 
 impl State {
@@ -42,9 +42,9 @@ impl State {
         });
     }
 
-    /// Records that the application deletes the session key at logout. A deletion shortly after a
-    /// login ends also counts, because Passport first saves the session without its user and then
-    /// deletes it.
+    /// Records that the application deletes the session key at logout. Passport logs out in two
+    /// steps: it saves the session without its user, then deletes the key. A deletion therefore
+    /// also counts as a logout if the key's login ended just before.
     pub(super) fn observe_deletion(&mut self, entry: Entry, session: &Session) {
         let login = self.last_login(&session.token, &session.client_id);
         if login.is_some_and(|login| ms_since_end(&login, entry.at) <= SAME_REQUEST_MAX_MS) {
@@ -62,8 +62,8 @@ impl State {
         let Some(key) = session.stored_key.filter(|_| session.user_id.is_some()) else {
             return;
         };
-        // Ignore sessions that end during a key migration, because they may be misclassified
-        // non-session data.
+        // A migration ends sessions whose keys were reclassified as non-session data. Those may
+        // never have been logins, so they say nothing about how the application logs users out.
         if self
             .application_store(&session.client_id)
             .is_some_and(|store| store.is_migrating())
@@ -108,8 +108,9 @@ impl State {
             index: self.last_applied,
             at: self.last_applied_at(),
         };
-        // An entry can create only one row, and half of the table is reserved for settings. An
-        // application without a row is diagnosed from its active sessions alone.
+        // Rows are keyed by log index, so an entry can create only one. Half of the table is
+        // reserved for applications with settings. If no row can be created, `curfew doctor` relies
+        // on the application's active sessions alone.
         let stores = &self.tables.stores;
         if old.is_some() || stores.len() < APPLICATIONS_MAX / 2 && stores.get(entry.index).is_none()
         {

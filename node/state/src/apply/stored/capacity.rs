@@ -59,8 +59,8 @@ impl State {
     }
 
     /// Returns the anonymous sessions that may be evicted to fit `data`, in eviction order. Skips
-    /// the session that owns the data. Also skips its impersonator's session (which a reindex can
-    /// make anonymous), because evicting that would end the owner too.
+    /// the data's owner. Also skips the owner's impersonator, whose eviction would end the owner
+    /// too. An impersonator's session can become anonymous when its data is parsed again.
     pub(crate) fn eviction_candidates(&self, data: AddedData) -> impl Iterator<Item = LogIndex> {
         let owner = data.owner;
         let actor = owner.and_then(|rev| Some(self.session_by_rev(rev)?.actor.as_ref()?.rev));
@@ -97,7 +97,6 @@ impl State {
         }
     }
 
-    /// Writes a session's initial data.
     pub(crate) fn add_data(&mut self, rev: LogIndex, data: Blob) {
         self.write_data(SessionData {
             rev,

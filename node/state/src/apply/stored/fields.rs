@@ -1,5 +1,5 @@
-//! Configures which fields of an application's values identify the user, and applies the results of
-//! the subsequent reindex.
+//! Configures which fields of an application's session data identify the user. Also applies the
+//! results of the reindex that follows, in which the leader parses all stored sessions again.
 
 use crate::State;
 use crate::apply::Entry;
@@ -191,8 +191,8 @@ impl State {
         entry.index
     }
 
-    /// Revokes the session and records the user in its tombstone, so that late saves for that user
-    /// are dropped.
+    /// Revokes the session and records the user in its tombstone, so that an in-flight request
+    /// cannot save that user's login again.
     fn revoke_and_assign_user(&mut self, entry: Entry, session: &Session, user_id: Option<String>) {
         let reason = Some(REASON_USER_ALREADY_REVOKED.to_owned());
         self.publish_revocations(

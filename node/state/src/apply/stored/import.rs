@@ -53,7 +53,7 @@ impl State {
         }
     }
 
-    /// Records a logout if an import or reindex may still discover sessions that it covers.
+    /// Records a logout so that it also applies to sessions that an import or reindex finds later.
     pub(crate) fn add_exclusion(
         &mut self,
         application: Option<&str>,
@@ -79,7 +79,7 @@ impl State {
         }
     }
 
-    /// Closes one idle import and deletes exclusions that are no longer needed.
+    /// Closes one idle import. Deletes recorded logouts once no import or reindex needs them.
     pub(crate) fn prune_exclusions(&mut self, now: Timestamp, max: usize) -> u64 {
         let closed = self
             .find_idle_import(now)
@@ -98,8 +98,8 @@ impl State {
         u64::from(closed.is_some()) + hashes.len() as u64
     }
 
-    /// Closes all imports. Called when some logouts may be unrecorded, so that continuing an import
-    /// could restore revoked sessions.
+    /// Closes all imports. Called when some logouts may be unrecorded, because continuing an import
+    /// could then restore revoked sessions.
     pub(crate) fn close_imports(&mut self) {
         let open: Vec<_> = self
             .open_imports()

@@ -1,4 +1,4 @@
-//! Converts sessions to non-session keys and back after an application's patterns change.
+//! Converts sessions to non-session keys, or back, when an application's key patterns change.
 
 use crate::State;
 use crate::apply::Entry;
@@ -41,7 +41,7 @@ impl State {
             MoveStep::ToSession(moved) => self.convert_to_session(entry, application, moved),
             MoveStep::Done => {
                 self.update_store(entry, application, |store| store.migration = None)?;
-                // The reindex extracts the devices and ID tokens of the new sessions.
+                // Parse the converted sessions to extract their device details and ID tokens.
                 self.begin_reindex();
                 Ok(0)
             }

@@ -35,7 +35,7 @@ impl State {
         let old = self.non_session_value(&slot, entry.at).cloned();
         let changed = (write.change).apply_to(old.as_ref().map(|old| &old.content), entry.at);
         let (content, result) = changed.map_err(Rejection::BadValue)?;
-        // An import must not restore a single-use token that was already consumed.
+        // The key may be a single-use token that was just consumed. Stop imports from restoring it.
         if write.change == NonSessionChange::Delete && self.has_open_import(application) {
             self.add_exclusion(Some(application), &ExclusionTarget::Key(token), entry.index);
         }
@@ -52,8 +52,8 @@ impl State {
         };
         let old_bytes = old.as_ref().map_or(0, |old| old.bytes());
         let added = NonSessionValue::cost(&name, &content.value.0).saturating_sub(old_bytes);
-        // The proposer checks the size of other writes, but cannot predict the result of a hash
-        // update.
+        // The proposer checks the size of other writes. The size of an updated Redis hash is only
+        // known here.
         let bytes = content.value.0.len() as u64;
         let max = self.policy().session_data_max_bytes;
         if matches!(write.change, NonSessionChange::UpdateHash(_)) && added > 0 && bytes > max {

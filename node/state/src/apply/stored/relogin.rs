@@ -21,8 +21,8 @@ const LOGIN_TTL_MIN_MS: u64 = 300_000;
 const USER_SESSION_SCAN_MAX: usize = 100;
 
 impl State {
-    /// Returns whether an unparsable value may be an encrypted login. This requires a long TTL and
-    /// an application in whose sessions no user ID has recently been found.
+    /// Returns whether an unparsable value may be an encrypted login. The value must have a long
+    /// TTL. Also, none of the application's recent sessions may have had a readable user ID.
     pub(super) fn may_be_encrypted_login(&self, application: &str, ttl_ms: Option<u64>) -> bool {
         ttl_ms.is_some_and(|ms| ms >= LOGIN_TTL_MIN_MS)
             && self.has_level(NON_SESSION_KEYS_LEVEL)
@@ -74,7 +74,7 @@ impl State {
             })
     }
 
-    /// Whether a write is a login under a key that the browser did not have before. This is recorded
+    /// Whether a write is a login under a key that the browser did not have before. Recorded
     /// only for frameworks that may reuse keys.
     pub(super) fn is_login_with_new_key(&self, entry: Entry, put: &StoreSession) -> bool {
         let has_level = self.has_level(QUARANTINE_LEVEL);

@@ -30,9 +30,9 @@ pub(super) const REASON_LOGOUT: &str = "logout";
 impl State {
     /// Saves a session. The outcome is the new data version, or 0 if nothing was stored.
     ///
-    /// Without a sequence ID, retries are detected from the session's recent write IDs. Those are
-    /// lost if the session is deleted, so the outcome is also stored, provided that half of the
-    /// outcome table stays free for revocations.
+    /// Without a sequence ID, retries are detected from the session's recent write IDs. Deleting
+    /// the session loses those IDs, so the outcome is stored too. It is not stored once the outcome
+    /// table is half full, because the other half is reserved for revocations.
     pub(crate) fn save_session_once(
         &mut self,
         entry: Entry,
@@ -113,9 +113,9 @@ impl State {
             .as_ref()
             .and_then(|session| self.inherited_link(session, &put));
         let link = ProviderLink::merge_optional(old_link, put.metadata.link.as_deref().copied());
-        // If the provider has already logged this login out, create and revoke it in the same
-        // entry. That leaves a tombstone with the reason, and stops `SET NX` clients from retrying
-        // with new keys.
+        // If the provider has already reported this login's logout, still create the session, then
+        // revoke it in the same entry. Its tombstone records the reason. Failing the write instead
+        // would make `SET NX` clients retry with new keys.
         let is_logged_out = link.is_some_and(|link| self.find_logout(&link).is_some());
         if is_logged_out {
             let is_different_login = |session: &Session| {
@@ -144,10 +144,10 @@ impl State {
         Ok(version)
     }
 
-    /// Returns the provider link to carry over from `existing`. The link is kept if the write
-    /// leaves the user unchanged or sets the first user. If user IDs come from the ID token, it is
-    /// also kept for a value without a user, which may only have dropped the token. A different
-    /// user never inherits the link.
+    /// Returns the provider login of `existing` if it still applies after this write. It applies if
+    /// the write keeps the user or sets the first user, but never for a different user. If user IDs
+    /// come from the ID token, it also applies when the user disappears. In that case, the
+    /// application may have discarded the token without logging out.
     fn inherited_link(&self, existing: &Session, put: &StoreSession) -> Option<ProviderLink> {
         let link = self.link(existing.rev)?;
         let providers = self.application_providers(&put.client_id);
@@ -167,8 +167,8 @@ impl State {
         keeps_link.then_some(link)
     }
 
-    /// Rejects values parsed with outdated field settings, which could store a login that the
-    /// reindex would miss.
+    /// Rejects a value that was parsed with outdated field settings. Its user may have gone
+    /// undetected, and the reindex that follows a settings change would miss it.
     pub(crate) fn check_fields_version(
         &self,
         application: &str,
@@ -243,8 +243,8 @@ impl State {
         put: &StoreSession,
     ) -> Result<bool, Rejection> {
         if put.condition == PutCondition::Import {
-            // Reject writes to a closed import only if they specify a source store. Other importers
-            // track logouts themselves.
+            // A closed import no longer records logouts, so reject its writes. Importers that send
+            // no `origin` are exempt, because they track logouts themselves.
             let closed = self
                 .find_import(&put.client_id)
                 .filter(|import| !import.is_open);
@@ -276,7 +276,7 @@ impl State {
         Ok(true)
     }
 
-    /// Extends the retention of the key's newest tombstone, because late saves are still arriving.
+    /// Keeps the key's newest tombstone longer, because writes to the ended session still arrive.
     fn refresh_newest_tombstone(&mut self, entry: Entry, put: &StoreSession) {
         let newest = self
             .sessions_for_key(&put.token, &put.client_id)
@@ -404,8 +404,8 @@ impl State {
         existing: &Session,
         put: StoreSession,
     ) -> Result<u64, Rejection> {
-        // The session would become a stored session, so the pending compromise recovery would treat
-        // it as revoked.
+        // This write would turn the session into a stored session. A compromise recovery is still
+        // revoking stored sessions and would revoke this one too.
         if self.pending_recovery_for_session(existing.rev).is_some() {
             return Err(Rejection::Overloaded(StateLimit::PendingCompromise));
         }
@@ -416,7 +416,7 @@ impl State {
             owner: Some(existing.rev),
         };
         self.ensure_data_capacity(entry, added)?;
-        // Keep the origin, so that a logout in the source store still applies after this update.
+        // Keep `origin`, so that a logout in the store we imported from still ends this session.
         let origin = put
             .metadata
             .origin
@@ -571,8 +571,8 @@ impl State {
         Ok(CommandResult::applied(StoredOutcome::Count(1)))
     }
 
-    /// Deletes an anonymous stored session. The session may be an unrecognized login, so a
-    /// tombstone is left where it can help stop in-flight requests from saving the session again.
+    /// Deletes an anonymous stored session, which may be a login whose user ID was not found.
+    /// Leaves a tombstone if that can stop an in-flight request from saving the session again.
     fn delete_anonymous_stored_session(
         &mut self,
         entry: Entry,
@@ -605,8 +605,8 @@ impl State {
         self.mark_ended(&deleted, end);
     }
 
-    /// Returns the active session for `token`. If the newest session has ended but is not yet
-    /// marked as such, finalizes it so that the token can be reused.
+    /// Returns the active session for `token`. If the token's newest session is expired or revoked,
+    /// marks it as ended so that the token can be reused.
     pub(crate) fn find_active_or_finalize(
         &mut self,
         entry: Entry,
@@ -624,7 +624,6 @@ impl State {
         }
     }
 
-    /// Replaces the data attached to an active session.
     pub(crate) fn put_data(
         &mut self,
         entry: Entry,
@@ -669,8 +668,8 @@ impl State {
     }
 }
 
-/// Returns the session's version after a data write. The first write marks an anonymous session as
-/// modified, so that one with a shopping cart, for example, is evicted after unused ones.
+/// Returns the session's version after a data write. For an anonymous session, version 2 means
+/// "modified". Modified sessions, such as those with a shopping cart, are evicted last.
 fn version_after_data_write(session: &Session) -> u64 {
     if session.user_id.is_none() {
         session.version.max(2)

@@ -42,7 +42,7 @@ impl State {
         let mut applied = 0;
         for write in writes {
             let result = match write {
-                // Sessions are keyed by the entry's index, so only the last write may create one.
+                // An entry's index can identify just one new session. Only the last write gets it.
                 StoredWrite::Store(put) => self
                     .save_session(entry, put, applied + 1 == total)
                     .map(drop),
