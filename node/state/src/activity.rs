@@ -1,6 +1,5 @@
-//! Counts the logins and logouts of the last hour. Entries are counted as they are applied, by
-//! their own timestamps, so all nodes have the same counts and a replayed entry falls in the
-//! correct interval.
+//! Counts the logins and logouts of the last hour. Each log entry is counted in the interval that
+//! contains its timestamp. All nodes therefore have the same counts, even if they replay the log.
 //!
 //! The counts are not stored as rows, so a state loaded from disk or from a snapshot starts without
 //! them. Console sessions are never counted.
@@ -39,16 +38,14 @@ pub struct Logout {
     pub scope: LogoutScope,
     /// Set if all revoked sessions belong to one user.
     pub user_id: Option<String>,
-    /// The number of sessions revoked.
     pub sessions: u64,
     /// The time and cause of the revocation.
     pub end: SessionEnd,
 }
 
-/// The sessions affected by a [`Logout`].
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum LogoutScope {
-    /// The session with this start index.
+    /// The session that was created at this log index.
     Session(LogIndex),
     User,
     All,
@@ -60,7 +57,7 @@ pub(crate) struct Activity {
     since: Option<Timestamp>,
     /// The intervals in which at least one entry was applied, oldest first.
     buckets: VecDeque<ActivityBucket>,
-    /// Start indexes, newest first.
+    /// The `rev` of each recently created user session, newest first.
     logins: VecDeque<LogIndex>,
     /// Newest first.
     logouts: VecDeque<Logout>,
@@ -143,7 +140,7 @@ impl State {
         });
     }
 
-    /// Records a bulk revocation as a logout. Must be called before the cutoff is indexed.
+    /// Records a bulk revocation as a logout. Call this before adding `cutoff` to the indexes.
     pub(crate) fn record_bulk_logout(&mut self, cutoff: &Cutoff, sessions: u64) {
         let (scope, console_sessions) = match &cutoff.scope {
             CutoffScope::All(rev_below) => (
@@ -216,7 +213,7 @@ impl State {
         points
     }
 
-    /// Returns the start indexes of recent logins, newest first.
+    /// Returns the `rev` of each recently created user session, newest first.
     pub fn recent_logins(&self) -> impl Iterator<Item = LogIndex> {
         self.activity.logins.iter().copied()
     }

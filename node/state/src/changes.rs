@@ -6,7 +6,7 @@ use curfew_model::domain::{HistoryPoint, LogIndex};
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-/// A row key that needs no allocation: the tag, and the number if the table has several rows.
+/// A row key that needs no allocation: the table's tag, plus a row number for multi-row tables.
 type CompactKey = (u8, Option<u64>);
 
 #[derive(Clone)]
@@ -18,8 +18,8 @@ struct Change {
 
 /// The latest value or deletion of every row that changed in the index range `(after, index]`.
 ///
-/// Applying it to any state from `after` through `index` yields the state at `index`. For that
-/// reason, a row that was created and then deleted is kept as a deletion.
+/// Applying the set to any state from `after` through `index` yields the state at `index`. A row
+/// that was created and then deleted is kept as a deletion, because such a state may contain it.
 #[derive(Clone)]
 pub struct ChangeSet {
     /// The set contains every change after this index.
@@ -55,8 +55,8 @@ impl ChangeSet {
         self.rows.retain(|_, change| change.index > self.after);
     }
 
-    /// Merges a later change set into this one. If there is a gap between the sets or the result is
-    /// too large, `after` advances so that the remaining range is complete.
+    /// Merges a later change set into this one. If there is a gap between the sets, only the later
+    /// changes are kept. If the result is too large, none are kept. Either way, `after` advances.
     pub fn append(&mut self, mut later: Self) {
         let is_contiguous = later.after == self.index;
         self.rows.append(&mut later.rows);

@@ -65,8 +65,8 @@ impl State {
         Some(expiries)
     }
 
-    /// Drops an anonymous session that was deleted or replaced. It may actually be a login whose
-    /// user Curfew cannot identify.
+    /// Removes an anonymous session that was deleted or replaced. A restore must not bring a stored
+    /// session back, because it may be a login whose user Curfew cannot identify.
     pub(crate) fn remove_anonymous_session(&mut self, entry: Entry, session: &Session) {
         if session.stored_key.is_some() {
             self.record_early_expiry(session.id, entry.at);
@@ -79,7 +79,8 @@ impl State {
     pub(crate) fn track_session_end(&mut self, session: &Session, end: &SessionEnd) {
         let is_early = session.stored_key.is_some_and(|key| match end.cause {
             EndCause::Expired(_) => key.metadata.is_shortened,
-            // If an earlier entry ended the session, a global revocation already covers it.
+            // Skip sessions that an earlier log entry ended. That entry was a global revocation,
+            // which a restore already applies.
             _ => session.user_id.is_none() && end.index == self.last_applied,
         });
         if is_early {
@@ -87,8 +88,8 @@ impl State {
         }
     }
 
-    /// Tracks renewals that shorten a stored session's lifetime. Must be called whenever a TTL is
-    /// set. `old` and `new` are each paired with the requested TTL.
+    /// Records whether a renewal shortened a stored session's lifetime. Call this whenever a TTL is
+    /// set. `old_ttl_ms` and `new_ttl_ms` are the previous and new TTLs that the client requested.
     pub(crate) fn track_renewal(
         &mut self,
         entry: Entry,

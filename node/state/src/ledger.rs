@@ -6,7 +6,6 @@ use curfew_model::digest::Digest;
 use curfew_model::domain::RevocationEntry;
 use std::sync::Arc;
 
-/// One changed row.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Row {
     /// A tag byte identifying the table, followed by the big-endian row key.
@@ -55,7 +54,6 @@ impl Ledger {
         self.events.push(event);
     }
 
-    /// Emits an event unless the current entry has already emitted it.
     pub(crate) fn emit_once(&mut self, event: Event) {
         if !self.events.contains(&event) {
             self.emit(event);

@@ -103,7 +103,7 @@ struct Defaults {
 pub struct ApplyResult {
     /// The index of the entry that produced the outcome. For a retry, this is the original entry.
     pub index: LogIndex,
-    /// The outcome, for the proposer only.
+    /// The command's result, which only the node that proposed the command uses.
     pub outcome: Outcome,
     /// The changed rows in order. A later row replaces an earlier one with the same key.
     pub rows: Vec<Row>,
@@ -136,9 +136,9 @@ impl State {
             .map_or(0, |time| time.recoveries)
     }
 
-    /// Converts a leader's stamp into the timestamp to pass to [`State::apply`]. A stamp that
-    /// predates the latest clock recovery is wrong, so it maps to 0, which makes `apply` reuse the
-    /// previous entry's time.
+    /// Returns the timestamp to pass to [`State::apply`] for an entry that the leader stamped.
+    /// Returns 0 if cluster time has been reset since, because the stamp came from the wrong clock.
+    /// Given 0, `apply` reuses the previous entry's time.
     #[must_use]
     pub fn resolve_stamp(&self, stamp: Stamp) -> Timestamp {
         if stamp.recoveries < self.clock_recoveries() {

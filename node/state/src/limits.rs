@@ -34,12 +34,12 @@ pub const IDEMPOTENCY_RETENTION_MIN_MS: u64 = 600_000;
 pub const STAMP_AGE_MAX_MS: u64 = 15_000;
 /// Tombstones are retained for at least this long, even if the state is full.
 pub const TOMBSTONE_RETENTION_MIN_MS: u64 = 60_000;
-/// The minimum retention for a stored session's tombstone. It blocks late saves, so it must outlast
-/// slow requests that could restore the login.
+/// The minimum retention for a stored session's tombstone. The tombstone must outlast slow
+/// requests, because it stops them from saving their old copy of the session after a logout.
 pub(crate) const STORED_TOMBSTONE_RETENTION_MIN_MS: u64 = 3_600_000;
 pub(crate) const APPLICATIONS_MAX: usize = 1_000;
 pub(crate) const PROVIDERS_MAX: usize = 1_000;
-/// How long a provider logout is retained to block logins that arrive out of order.
+/// How long an identity provider's logout is retained, to block earlier logins that arrive late.
 pub(crate) const PROVIDER_LOGOUT_RETENTION_MS: u64 = ID_TOKEN_AGE_MAX_MS + 2 * PROVIDER_LEEWAY_MS;
 /// The maximum number of retained provider logouts. At the limit, a new one replaces the oldest.
 pub(crate) const PROVIDER_LOGOUTS_MAX: usize = if cfg!(test) { 20 } else { 1_000_000 };
@@ -65,8 +65,8 @@ pub const PUT_AGE_MAX_MS: u64 = 1_500;
 pub(crate) const RECENT_WRITE_IDS_MAX: usize = 4;
 /// How many anonymous sessions one write may evict to stay within the data limit.
 pub(crate) const ANONYMOUS_EVICTIONS_PER_ENTRY: usize = 64;
-/// The hard limit on evictions for one write. A write that reaches it is accepted even if too
-/// little space was freed.
+/// The maximum number of anonymous sessions evicted for one write. At this limit, the write is
+/// accepted even if too little space was freed.
 pub(crate) const ANONYMOUS_EVICTIONS_MAX: usize = 1_000;
 /// The maximum number of anonymous sessions evicted to admit a new one. Evicting more than one lets
 /// the total shrink after the limit is lowered.
@@ -131,10 +131,10 @@ pub(crate) const OUTCOMES_PRUNED_PER_ENTRY: usize = 4;
 pub(crate) const IDEMPOTENT_WRITES_PRUNED_PER_ENTRY: usize = 4;
 /// How many tombstones may be evicted to free capacity for a new session.
 pub(crate) const TOMBSTONE_EVICTIONS_PER_START: usize = 2;
-/// Limits how much a proposer's fast clock can extend the retention of a command's outcome.
+/// A command's outcome is retained at most this much longer if the proposing node's clock is fast.
 pub(crate) const PROPOSER_CLOCK_SKEW_MAX_MS: u64 = 60_000;
-/// The maximum retention of an outcome. An outcome with more time remaining must predate a clock
-/// recovery.
+/// The maximum retention of a command's outcome. If an outcome has more time remaining, it was
+/// stored before cluster time was set back.
 pub(crate) const OUTCOME_RETENTION_MAX_MS: u64 = PROPOSER_CLOCK_SKEW_MAX_MS + COMMAND_ID_TTL_MS;
 
 /// The size of the session records. It is derived from the rows, so all nodes agree on it.

@@ -5,8 +5,8 @@ use curfew_model::domain::{ClusterId, LogIndex};
 use serde::{Deserialize, Serialize};
 
 /// The clusters that a state has belonged to, oldest first, each with the last log index that it
-/// contributed. The last element is the current cluster. Releases before level 23 did not record
-/// ancestors, so the earliest ones may be missing.
+/// contributed. The last element is the current cluster. The earliest clusters may be missing,
+/// because ancestors were not recorded before format level 23.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub struct Lineage(pub Vec<(ClusterId, LogIndex)>);
 
@@ -27,9 +27,9 @@ impl Lineage {
         self.0.iter().any(|(id, _)| *id == cluster)
     }
 
-    /// Returns whether `cluster` is in this lineage or could be an unrecorded ancestor. Each
-    /// restore adds [`INDEX_GAP`] to the log index, so `index` shows whether `cluster` predates all
-    /// recorded ancestors.
+    /// Returns whether `cluster` is in this lineage or could be an unrecorded ancestor. `index` is
+    /// a log index from `cluster`. Each restore adds [`INDEX_GAP`] to the log index, so dividing by
+    /// the gap counts restores. An unrecorded ancestor has had fewer than any recorded cluster.
     #[must_use]
     pub fn may_descend_from(&self, cluster: ClusterId, index: LogIndex) -> bool {
         let oldest = self.0.first().map_or(0, |(_, index)| *index);

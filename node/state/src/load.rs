@@ -75,7 +75,8 @@ impl Loader {
     pub fn add_row(&mut self, key: &[u8], value: &[u8]) -> Result<(), LoadError> {
         self.tables.load(key, value)?;
         if key == [ClusterMetadata::TAG] {
-            // This row determines how rows are hashed. In key order, it is the first one.
+            // The cluster metadata determines how rows are hashed, so rehash the rows added so far.
+            // If rows arrive in key order, this row is the only one.
             self.digest = self.tables.compute_digest();
         } else {
             self.digest.add(key, value);

@@ -1,4 +1,4 @@
-//! Rows, indexes, and queries for non-session keys.
+//! Rows, indexes, and queries for Redis keys that are not sessions, such as locks and counters.
 
 use crate::State;
 use crate::rows::StateTables;
@@ -11,22 +11,21 @@ use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 
-/// The approximate memory overhead of a value, in addition to its key and content. It counts toward
-/// the quota, so it must not change (G9).
+/// The approximate memory overhead of a value, in addition to its key and content. It must not
+/// change, because nodes on different releases must compute the same quota usage (G9).
 const OVERHEAD_BYTES: u64 = 400;
 /// The maximum number of values scanned per query, which limits how long writers are blocked.
 const SCAN_MAX: usize = 2_000;
 
 // Key space 36: non-session values, keyed by an ID that is never reused.
 
-/// The value of a non-session key.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct NonSessionValue {
     pub(crate) id: u64,
     /// The index of the entry that last wrote this value.
     pub(crate) version: u64,
-    /// The value of the `non_session_era` counter at the last write. Incrementing that counter
-    /// expires all values that have a TTL.
+    /// A copy of the `non_session_era` counter at the last write. If this value has a TTL, it
+    /// expires as soon as that counter is incremented.
     pub(crate) era: u64,
     pub application: String,
     /// The hash of the key.
@@ -90,7 +89,7 @@ pub struct NonSessionCounts {
 #[derive(Clone, Default, PartialEq)]
 pub(crate) struct NonSessionIndex {
     by_slot: HashMap<TokenHash, u64>,
-    /// Values from earlier eras sort first, because they have all expired.
+    /// `(era, expiry, id)` tuples. Values with an outdated `era` have expired, so they sort first.
     by_expiry: BTreeSet<(u64, Timestamp, u64)>,
     counts: BTreeMap<String, NonSessionCounts>,
 }
@@ -137,7 +136,7 @@ impl NonSessionIndex {
 }
 
 impl State {
-    /// Returns the value in `slot`, unless it has expired by `now`.
+    /// Returns a value unless it has expired by `now`. `slot` is a hash of its application and key.
     #[must_use]
     pub fn non_session_value(
         &self,

@@ -1,4 +1,4 @@
-//! Rows, indexes, and queries for webhooks and their outbox.
+//! Rows, indexes, and queries for webhooks and the outbox, which queues revocations for delivery.
 
 use super::State;
 use super::limits::OUTBOX_RETENTION_MS;

@@ -1,7 +1,7 @@
 //! Divides the work of loading a large state. The caller supplies the threads, and the results never
 //! depend on how they are scheduled.
 
-/// With fewer rows, starting a thread costs about as much as it saves.
+/// The minimum row count for parallel loading. Below it, a thread costs about as much as it saves.
 pub(crate) const ROWS_MIN: usize = 2_000;
 
 /// Calls both tasks once, possibly concurrently, and returns when both have finished.

@@ -1,9 +1,9 @@
-//! Ensures that each write is decided at most once, no matter how many of its attempts reach the
-//! log (G7).
+//! Ensures that each write is applied or rejected at most once, no matter how many of its retries
+//! reach the log (G7).
 //!
-//! Each process numbers its writes, and one row records which numbers are closed (used or
-//! abandoned). The row does not store outcomes, because the process applies the log itself and so
-//! sees the outcome of the first attempt.
+//! A *proposer* is a process that numbers its writes. One row per proposer records which numbers
+//! are *closed* (used or abandoned). The row does not store outcomes, because the proposer applies
+//! the log itself and so sees the outcome of the first attempt.
 
 use super::State;
 use super::table::Record;
@@ -20,7 +20,7 @@ pub(crate) const PROPOSERS_MAX: usize = 1_024;
 /// range becomes unusable, and the proposer retries the affected writes with new numbers.
 pub(crate) const GAPS_MAX: usize = 64;
 
-// Key space 35: proposer windows, keyed by proposer ID.
+// Key space 35: each proposer's unused sequence numbers, keyed by proposer ID.
 
 /// The sequence numbers that a proposer can still use.
 #[derive(Clone, Default, Debug, Serialize, Deserialize)]
@@ -44,8 +44,8 @@ impl Record for ProposerWindow {
 }
 
 impl ProposerWindow {
-    /// Closes this sequence number and any that the proposer has abandoned. Returns `false` if it
-    /// was already closed.
+    /// Marks this sequence number as unusable, along with any that the proposer has abandoned.
+    /// Returns `false` if the number was already unusable.
     fn close(&mut self, sequence_id: WriteSequenceId) -> bool {
         let number = sequence_id.number;
         let after = sequence_id.number.saturating_add(1);
@@ -69,8 +69,8 @@ impl ProposerWindow {
 }
 
 impl State {
-    /// Marks a sequence ID as used by the entry at `index`. Returns `false` if it was already
-    /// closed.
+    /// Marks a sequence ID as used by the entry at `index`. Returns `false` if the ID was already
+    /// used or abandoned.
     pub(crate) fn consume_sequence_id(
         &mut self,
         index: LogIndex,

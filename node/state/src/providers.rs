@@ -13,7 +13,7 @@ use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-/// The maximum number of sessions to scan for unlinked logins.
+/// The maximum number of sessions to scan for logins that are not linked to an identity provider.
 const UNLINKED_SCAN_MAX: usize = 1_000;
 
 // Key space 30: providers, keyed by the log index of their creation. Updated on every logout.
@@ -56,7 +56,7 @@ impl ProviderRecord {
     /// can reach it.
     #[must_use]
     pub fn is_awaiting_first_logout(&self) -> bool {
-        // Rows written before level 22 only have `attempts`.
+        // Rows written before format level 22 lack the first two fields, so check `attempts` too.
         self.is_untested && self.unmatched_logout_at.is_none()
             || self.attempts.succeeded_at.is_none()
     }
@@ -77,7 +77,7 @@ impl Record for ProviderRecord {
     }
 }
 
-// Key space 31: links, keyed by the session's start index. Removed when the session ends.
+// Key space 31: each session's provider login, keyed by `rev`. Removed when the session ends.
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub(crate) struct LinkedSession {
@@ -96,16 +96,16 @@ impl Record for LinkedSession {
 
 // Key space 32: provider logouts, keyed by log index. Removed in order after an hour.
 
-/// A provider logout, retained so that it also applies to logins that arrive out of order.
+/// An identity provider's logout, retained to block earlier logins that reach Curfew late.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub(crate) struct LogoutRecord {
     pub(crate) index: LogIndex,
     pub(crate) at: Timestamp,
-    /// Recorded as the revoker, in place of an API key name.
+    /// The name recorded as the author of the revocation, in place of an API key name.
     pub(crate) by: String,
     pub(crate) logout: ProviderLogout,
-    /// The start index at which to resume scanning unlinked sessions. `None` once the logout is
-    /// complete.
+    /// The `rev` at which to resume scanning the sessions that are not linked to a provider login.
+    /// `None` once the logout is complete.
     pub(crate) resume_from: Option<LogIndex>,
 }
 
@@ -205,7 +205,8 @@ impl ProviderIndex {
         }
     }
 
-    /// Returns the start indexes of the linked sessions covered by the logout at log index `index`.
+    /// Returns the `rev` of each session whose provider login is ended by `logout`. `index` is the
+    /// logout's log index.
     pub(crate) fn covered_sessions(
         &self,
         logout: &ProviderLogout,
@@ -273,7 +274,7 @@ impl State {
         self.indexes.providers.links.range(range).next().is_some()
     }
 
-    /// Returns the provider link of the session that started at `rev`.
+    /// Returns the identity provider login of the session created at log index `rev`.
     #[must_use]
     pub fn link(&self, rev: LogIndex) -> Option<ProviderLink> {
         self.tables.links.get(rev).map(|row| row.link)
@@ -289,7 +290,7 @@ impl State {
                     .link(session.rev)
                     .filter(|link| link.client == provider.client_subject())?;
                 // Measure the lifetime from the provider login, because one login can span several
-                // sessions, for example if its key changes.
+                // sessions, for example if the application changes the session key.
                 let logged_in_at = session
                     .started_at
                     .min(link.issued_at.plus_ms(PROVIDER_LEEWAY_MS));
@@ -313,13 +314,12 @@ impl State {
         })
     }
 
-    /// Whether any provider logout still has sessions to revoke.
     #[must_use]
     pub fn has_unfinished_logouts(&self) -> bool {
         !self.indexes.providers.unfinished.is_empty()
     }
 
-    /// Finds a provider logout that covers this login.
+    /// Finds a recorded provider logout that ends this login.
     pub(crate) fn find_logout(&self, link: &ProviderLink) -> Option<&Arc<LogoutRecord>> {
         let index = &self.indexes.providers;
         let mut subjects = link.subjects().into_iter();
@@ -328,8 +328,8 @@ impl State {
         self.tables.logouts.get(logout_index)
     }
 
-    /// Returns the oldest logout if it is safe to delete. Logouts are retained during an import or
-    /// reindex, which could discover logins that they cover.
+    /// Returns the oldest logout if it is safe to delete. No logout is deleted during an import or
+    /// reindex, because either could discover more sessions that the logout must revoke.
     pub(crate) fn prunable_logout(&self, now: Timestamp) -> Option<LogIndex> {
         let oldest = self.tables.logouts.first()?;
         let is_expired = now.ms_since(oldest.at) > PROVIDER_LOGOUT_RETENTION_MS || oldest.at > now;

@@ -1,5 +1,6 @@
-//! Retains the most recent receipts of confirmed revocations. The `admin` and `api` listeners have
-//! separate quotas, so application logouts never evict an operator's receipt.
+//! Retains recent receipts, which show the nodes and verifiers that acknowledged a revocation. The
+//! `admin` and `api` listeners have separate quotas, so application logouts never evict an
+//! operator's receipt.
 
 use super::State;
 use super::limits::{RECEIPT_MAX_BYTES, RECEIPTS_PER_LISTENER_MAX};
@@ -34,7 +35,7 @@ pub(crate) struct ReceiptIndex {
 }
 
 impl ReceiptIndex {
-    /// Adds a receipt and returns all keys for its listener.
+    /// Adds a receipt and returns the keys of all receipts from the same listener (admin or API).
     pub(crate) fn add(&mut self, receipt: &Receipt) -> &mut BTreeSet<LogIndex> {
         let keys = if receipt.is_admin {
             &mut self.admin

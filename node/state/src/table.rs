@@ -157,8 +157,8 @@ pub(crate) struct PackedTable<R: Record> {
 
 /// A snapshot of a session's encoded row.
 ///
-/// A lookup among millions of rows incurs several CPU cache misses, so checking whether the
-/// snapshot is current compares a change counter first.
+/// A counter is incremented whenever the row changes. If the counter is unchanged, the snapshot is
+/// current. This avoids a lookup among millions of rows, which incurs several CPU cache misses.
 pub struct SessionRow {
     rev: LogIndex,
     row: Arc<[u8]>,
@@ -168,7 +168,6 @@ pub struct SessionRow {
 }
 
 impl SessionRow {
-    /// Returns the session's start index.
     pub(crate) fn rev(&self) -> LogIndex {
         self.rev
     }
@@ -211,7 +210,6 @@ impl<R: Record<Key = LogIndex>> PackedTable<R> {
         row.is_some_and(|row| matches_encoding(record, row))
     }
 
-    /// Returns the encoded row for `rev`.
     pub(crate) fn row(&self, rev: LogIndex) -> Option<SessionRow> {
         let row = self.rows.get(rev)?.clone();
         let last_count = change_counter(&self.changes, rev)

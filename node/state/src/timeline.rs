@@ -1,9 +1,9 @@
 //! Detects cluster rollbacks by checking whether a previously seen state is part of the current
 //! history.
 //!
-//! A process begins a *timeline* with a random ID before it proposes anything as the leader. After a
-//! rollback of the disks, the reused indexes therefore belong to a different timeline. A rollback
-//! that also restores memory may continue the same timeline, but its entries have different times.
+//! A *timeline* is a run of log entries with a random ID. Each process starts one before proposing
+//! anything as the leader. If disks are rolled back, reused log indexes thus get a new timeline ID.
+//! If memory is rolled back too, the ID may stay the same, but the entries' timestamps differ.
 
 use crate::State;
 use crate::rows::ClusterMetadata;

@@ -47,7 +47,7 @@ impl AnonymousSessions {
         self.0.iter().map(|group| group.count_below(rev)).sum()
     }
 
-    /// Returns all start indexes in eviction order.
+    /// Returns each session's `rev`, in eviction order.
     pub(crate) fn revs(&self) -> impl Iterator<Item = LogIndex> {
         self.iter_from(EvictionRank::default()).map(|rank| rank.rev)
     }

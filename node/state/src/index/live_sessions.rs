@@ -1,7 +1,8 @@
 //! Indexes live sessions (those not yet marked as ended), both globally and per user.
 //!
-//! A bulk revocation must not iterate over the sessions that it revokes, so these indexes keep
-//! counts of both the active sessions and the live sessions that each cutoff covers.
+//! A *cutoff* is one row that revokes (*covers*) many sessions, which are marked as ended later.
+//! Adding a cutoff must not iterate over its sessions. These indexes therefore keep counts of the
+//! active sessions, and of the live sessions that each cutoff covers.
 
 use crate::rows::{Cutoff, UserCutoff};
 use aws_lc_rs::digest::{SHA256, digest};
@@ -14,11 +15,12 @@ const LEAF_BITS: u32 = 8;
 /// Each cached count covers `2^COUNT_BITS` consecutive log indexes.
 const COUNT_BITS: u32 = 16;
 
-/// A sparse bitmap of start indexes that can efficiently count the elements below a given index.
+/// A sparse set of sessions, with a fast `count_below`. Each element is a session's `rev`: the
+/// index of the log entry that created it.
 #[derive(Clone, Default, PartialEq)]
 pub(crate) struct SessionBitmap {
     counts: BTreeMap<u64, u64>,
-    /// One bit per start index. Empty leaves are removed.
+    /// One bit per log index. Empty leaves are removed.
     leaves: BTreeMap<u64, [u64; 4]>,
     len: u64,
 }
@@ -63,7 +65,7 @@ impl SessionBitmap {
         leaf.is_some_and(|leaf| leaf[word] & bit != 0)
     }
 
-    /// Counts the elements below `rev`. Reads one count per 65,536 start indexes, and at most 256
+    /// Counts the elements below `rev`. Reads one count per 65,536 log indexes, and at most 256
     /// leaves.
     pub(crate) fn count_below(&self, rev: LogIndex) -> u64 {
         let leaf = rev >> LEAF_BITS;
@@ -127,7 +129,7 @@ fn bit_position(rev: LogIndex) -> (usize, u64) {
     )
 }
 
-/// Masks the leaf containing `rev` to the bits below `rev`.
+/// Returns a copy of the leaf that contains `rev`, keeping only the bits below `rev`.
 fn bits_below(bits: &[u64; 4], rev: LogIndex) -> [u64; 4] {
     let (last, bit) = bit_position(rev);
     std::array::from_fn(|word| match word.cmp(&last) {
@@ -167,13 +169,13 @@ struct PendingCutoff {
     sessions: u64,
 }
 
-/// Indexes sessions and cutoffs by user.
+/// Indexes sessions and bulk revocations (cutoffs) by user.
 #[derive(Clone, Default, PartialEq)]
 pub(crate) struct UserIndex {
     live: BTreeSet<(UserHash, LogIndex)>,
     ended: BTreeSet<(UserHash, LogIndex)>,
-    /// The number of live sessions per user that no cutoff covers. Only counts above one are
-    /// stored.
+    /// The number of live sessions per user, excluding those revoked by a per-user bulk revocation.
+    /// Only counts above one are stored.
     uncovered_counts: BTreeMap<UserHash, u64>,
     cutoffs: BTreeMap<(UserHash, LogIndex), PendingCutoff>,
 }
@@ -192,15 +194,15 @@ impl UserIndex {
             .unwrap_or_else(zero_or_one)
     }
 
-    /// Returns the user's live sessions that no per-user cutoff covers, oldest first, starting at
-    /// `from`.
+    /// Returns the `rev` of each of the user's live sessions, oldest first, starting at `from`.
+    /// Skips sessions revoked by a per-user bulk revocation.
     pub(crate) fn uncovered_revs(
         &self,
         user: UserHash,
         from: LogIndex,
     ) -> impl DoubleEndedIterator<Item = LogIndex> {
         let newest = self.newest_cutoff(user);
-        // The newest cutoff covers every older session except the one that it exempts.
+        // The newest bulk revocation revoked all earlier sessions, apart from its `except` session.
         let exempt = newest
             .and_then(|cutoff| cutoff.user()?.except)
             .filter(|rev| *rev >= from && self.live.contains(&(user, *rev)));
@@ -261,8 +263,8 @@ impl UserIndex {
         user: UserHash,
         rev: LogIndex,
     ) -> Option<(UserHash, LogIndex)> {
-        // Only active sessions can be exempted, so if the newest cutoff doesn't cover a session,
-        // none does.
+        // Check the newest bulk revocation first. A session that it spares was either created later
+        // or still active at the time. In both cases, no earlier one revoked the session.
         self.newest_cutoff(user)
             .filter(|newest| newest.covers_rev(rev))?;
         let later = self.cutoffs.range((user, rev)..=(user, LogIndex::MAX));
@@ -327,8 +329,8 @@ impl UserIndex {
         }
     }
 
-    /// Moves a session to a different user. A live session must not be covered by a cutoff for
-    /// either user.
+    /// Moves a session to a different user. Panics if the session is not yet marked as ended and a
+    /// bulk revocation of the old or new user applies to it.
     pub(crate) fn reassign_session(&mut self, old: &Session, new: &Session) {
         if old.ended.is_some() {
             let user = UserHash::for_user(new.user_id.as_deref());
@@ -355,8 +357,7 @@ impl UserIndex {
         );
     }
 
-    /// Adds a cutoff that revokes a user's active sessions. The exempt session, if any, must be
-    /// active.
+    /// Adds a bulk revocation of one user's sessions. Its `except` session, if any, must be active.
     pub(crate) fn add_cutoff(&mut self, cutoff: Arc<Cutoff>) {
         let Some(scope) = cutoff.user() else { return };
         let user = UserHash::for_user(Some(&scope.user_id));
@@ -368,7 +369,7 @@ impl UserIndex {
             .insert((user, cutoff.index), PendingCutoff { cutoff, sessions });
     }
 
-    /// Counts the live sessions in `from..to` that a per-user cutoff covers.
+    /// Counts the live sessions with a `rev` in `from..to` that a per-user bulk revocation revoked.
     pub(crate) fn count_covered(&self, from: LogIndex, to: LogIndex) -> u64 {
         let count_in_range = |((user, index), pending): (&(UserHash, LogIndex), &PendingCutoff)| {
             if from == 0 && *index <= to {
@@ -381,7 +382,7 @@ impl UserIndex {
                 .live
                 .range((*user, from)..(*user, to.min(*index)))
                 .map(|(_, rev)| *rev);
-            // Count each session only for the earliest cutoff that covers it.
+            // If several bulk revocations apply to a session, count it only for the earliest.
             let earlier = self
                 .cutoffs
                 .range((*user, 0)..(*user, *index))
@@ -396,7 +397,8 @@ impl UserIndex {
         self.cutoffs.iter().map(count_in_range).sum()
     }
 
-    /// Returns up to `max` live sessions covered by the cutoff at `index`, oldest first.
+    /// Returns the `rev` of up to `max` sessions, oldest first, that the bulk revocation at `index`
+    /// has yet to mark as ended.
     pub(crate) fn covered_revs(
         &self,
         index: LogIndex,
@@ -466,7 +468,7 @@ impl UserIndex {
             .collect();
     }
 
-    /// Whether every cutoff covers at least one live session.
+    /// Whether every bulk revocation still has at least one session to mark as ended.
     pub(crate) fn is_consistent(&self) -> bool {
         self.cutoffs.values().all(|pending| pending.sessions > 0)
     }

@@ -26,8 +26,8 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::hash::{BuildHasherDefault, Hasher};
 use std::sync::{Arc, Mutex};
 
-/// All indexes. A session is *live* until its record is marked as ended, even if it has expired or
-/// a cutoff covers it.
+/// All indexes. A session is *live* until its record is marked as ended, even if it has already
+/// expired or been revoked in bulk.
 #[derive(Clone, Default, PartialEq)]
 pub(crate) struct Indexes {
     pub(crate) by_id: PrefixIndex,
@@ -43,7 +43,7 @@ pub(crate) struct Indexes {
     pub(crate) api_keys: ApiKeyIndex,
     /// Applications by name.
     pub(crate) applications: HashMap<String, LogIndex>,
-    /// Application stores by application name.
+    /// Each application's stored-session settings, by application name.
     pub(crate) stores: HashMap<String, LogIndex>,
     pub(crate) stored: StoredIndex,
     /// Stale acceptance records by API key name.
@@ -52,11 +52,11 @@ pub(crate) struct Indexes {
     pub(crate) deadlines: BTreeSet<(Timestamp, LogIndex)>,
     /// Tombstones by end time.
     pub(crate) tombstones: BTreeSet<(Timestamp, LogIndex)>,
-    /// Tombstones of stored sessions, which are retained longer to detect late saves.
+    /// Tombstones of stored sessions, retained longer to stop slow requests from undoing a logout.
     pub(crate) stored_tombstones: BTreeSet<(Timestamp, LogIndex)>,
     pub(crate) anonymous: AnonymousSessions,
     pub(crate) records: TotalsByApplication,
-    /// Live impersonation sessions, as `(actor's start index, session's start index)`.
+    /// Live impersonation sessions, as `(rev of the staff member's own session, rev)`.
     pub(crate) impersonations: BTreeSet<(LogIndex, LogIndex)>,
     /// Live console sessions.
     console_sessions: BTreeSet<(UserHash, LogIndex)>,
@@ -68,8 +68,8 @@ pub(crate) struct Indexes {
     pub(crate) data_bytes: u64,
 }
 
-/// Returns the session's key if its tombstone must be retained even when the state is full. Deleted
-/// anonymous sessions don't qualify, because a crawler can create many of them.
+/// Returns the session's key if its tombstone is protected from early eviction when the state is
+/// full. Deleted anonymous sessions aren't protected, because a crawler can create many of them.
 fn protected_key(session: &Session) -> Option<&StoredSessionKey> {
     session
         .stored_key
@@ -256,7 +256,8 @@ impl Indexes {
         self.by_token.insert(&session.token.0, session.rev);
     }
 
-    /// Reindexes a modified session. Returns the cutoffs that became obsolete.
+    /// Updates the indexes for a modified session. Returns the log indexes of the bulk revocations
+    /// that now have no sessions left to mark as ended.
     pub(crate) fn update_session(&mut self, old: &Session, new: &Session) -> Vec<LogIndex> {
         self.remove_secondary_entries(old);
         self.add_secondary_entries(new);
@@ -295,7 +296,8 @@ impl Indexes {
             .min_by_key(|cutoff| cutoff.index)
     }
 
-    /// Returns the user's live sessions that no cutoff covers, oldest first, starting at `from`.
+    /// Returns the `rev` of each of the user's live sessions, oldest first, starting at `from`.
+    /// Skips sessions revoked in bulk.
     pub(crate) fn active_revs(
         &self,
         user: UserHash,
@@ -309,7 +311,7 @@ impl Indexes {
     pub(crate) fn count_active_for_user(&self, user: UserHash) -> u64 {
         let floor = self.global_cutoffs.floor();
         let uncovered = self.users.count_uncovered(user);
-        // Iterate only if a global cutoff is pending and the user has sessions.
+        // `uncovered` ignores global revocations, so recount if one is pending and could lower it.
         if floor == 0 || uncovered == 0 {
             uncovered
         } else {
@@ -336,8 +338,8 @@ impl Indexes {
         self.anonymous.len().strict_sub(covered)
     }
 
-    /// Counts the live console sessions that started before `rev` and that no cutoff covers,
-    /// optionally for a single user.
+    /// Counts the live console sessions that started before `rev`, excluding those revoked in bulk.
+    /// If `user` is set, only that user's sessions are counted.
     pub(crate) fn count_active_console_sessions(
         &self,
         user: Option<UserHash>,
@@ -354,7 +356,8 @@ impl Indexes {
         sessions.filter(is_active).count() as u64
     }
 
-    /// Returns up to `max` live sessions covered by `cutoff`, oldest first.
+    /// Returns the `rev` of up to `max` sessions, oldest first, that this bulk revocation has yet
+    /// to mark as ended.
     pub(crate) fn covered_revs(&self, cutoff: &Cutoff, max: usize) -> Vec<LogIndex> {
         match &cutoff.scope {
             CutoffScope::User(user) => self.users.covered_revs(cutoff.index, user, max),
@@ -500,21 +503,20 @@ impl Hasher for PrefixHasher {
     }
 }
 
-/// Cutoffs that apply to all users and still cover a live session. Each covers more sessions than
-/// the previous one.
+/// Bulk revocations that apply to all users and still have sessions to mark as ended. Each one
+/// revokes the sessions created before a log index, which is higher than the previous one's.
 #[derive(Clone, Default, PartialEq)]
 pub(crate) struct GlobalCutoffs {
     cutoffs: BTreeMap<LogIndex, (LogIndex, Arc<Cutoff>)>,
 }
 
 impl GlobalCutoffs {
-    /// Adds a cutoff. It must cover more sessions than the existing ones.
+    /// Adds a bulk revocation. `rev_below` must be higher than that of every existing one.
     pub(crate) fn insert(&mut self, rev_below: LogIndex, cutoff: Arc<Cutoff>) {
         self.cutoffs.insert(cutoff.index, (rev_below, cutoff));
     }
 
-    /// Returns the log index before which all sessions are revoked, or 0 if there is no global
-    /// cutoff.
+    /// Returns the log index before which all sessions are revoked, or 0 if `self` is empty.
     pub(crate) fn floor(&self) -> LogIndex {
         self.cutoffs
             .values()
@@ -522,7 +524,7 @@ impl GlobalCutoffs {
             .map_or(0, |(rev_below, _)| *rev_below)
     }
 
-    /// Returns the earliest cutoff that covers the session at `rev`.
+    /// Returns the earliest bulk revocation that applies to the session created at `rev`.
     pub(crate) fn earliest_cutoff(&self, rev: LogIndex) -> Option<&Arc<Cutoff>> {
         self.cutoffs
             .values()
@@ -530,8 +532,8 @@ impl GlobalCutoffs {
             .map(|(_, cutoff)| cutoff)
     }
 
-    /// Removes and returns the oldest cutoff if it covers no live session. `first_live` is the
-    /// lowest start index of a live session.
+    /// Removes the oldest bulk revocation if all its sessions are marked as ended, and returns its
+    /// log index. `first_live` is the `rev` of the oldest session not yet marked as ended.
     pub(crate) fn pop_obsolete(&mut self, first_live: Option<LogIndex>) -> Option<LogIndex> {
         let oldest = self.cutoffs.first_entry()?;
         let rev_below = oldest.get().0;
@@ -542,7 +544,7 @@ impl GlobalCutoffs {
         }
     }
 
-    /// Whether each cutoff covers more than the one before it, and the oldest covers a session.
+    /// Whether the `rev_below` bounds strictly increase, and the lowest is above `first_live`.
     pub(crate) fn is_consistent(&self, first_live: Option<LogIndex>) -> bool {
         let floors: Vec<LogIndex> = self
             .cutoffs

@@ -8,10 +8,10 @@ use curfew_model::domain::{
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-/// The maximum number of ended but unmarked sessions to scan for each cause: expiry, bulk
-/// revocation, and compromise.
+/// Limits the scan for sessions that have ended but whose records don't say so yet. The limit
+/// applies separately to each cause: expiry, bulk revocation, and compromise recovery.
 const PENDING_SCAN_MAX: usize = 1_000;
-/// How long after its last login ends an application is still assumed to have readable user IDs.
+/// Curfew assumes that it can read an application's user IDs for this long after a login ends.
 const LOGIN_EVIDENCE_MS: u64 = 7 * 86_400_000;
 
 /// Counts of the stored sessions that are not marked as ended.
@@ -29,7 +29,7 @@ pub struct StoredCounts {
     pub without_lifetime: u64,
     /// Logins that reuse the key of the same user's revoked login.
     pub with_revoked_key: u64,
-    /// The subset of `with_reusable_key` that was observed to get a new key at login.
+    /// The logins in `with_reusable_key` for which the application switched to a new key.
     pub with_new_key: u64,
     /// Logins from frameworks that may reuse the key of an ended session.
     pub with_reusable_key: u64,
@@ -117,7 +117,7 @@ impl State {
             .map_or(0, |store| store.fields_version)
     }
 
-    /// How long the keys of an application's ended sessions are quarantined.
+    /// How long after a session ends the same user is blocked from logging in under the same key.
     #[must_use]
     pub fn quarantine_ms(&self, application: &str) -> u64 {
         self.application_store(application)
@@ -144,7 +144,7 @@ impl State {
         configured.unwrap_or(NON_SESSION_QUOTA_DEFAULT_BYTES)
     }
 
-    /// Returns the applications whose keys are being migrated after a pattern change.
+    /// Returns the applications whose keys are being reclassified as sessions or non-session keys.
     pub fn migrating_stores(&self) -> impl Iterator<Item = &Arc<ApplicationStore>> {
         self.tables
             .stores
@@ -152,7 +152,7 @@ impl State {
             .filter(|store| store.is_migrating())
     }
 
-    /// The reindex that the leader is running, if any.
+    /// Returns the progress of the leader's scan for the users of stored sessions, if any.
     #[must_use]
     pub fn reindex(&self) -> Option<Reindex> {
         self.tables.reindex.singleton().map(|reindex| **reindex)

@@ -14,7 +14,7 @@ impl State {
         let max = self.policy().sessions_max;
         let threshold = max.div_ceil(10);
         let used = self.tables.sessions.len() as u64 - self.anonymous_session_count();
-        // Count only as many tombstones as the result needs: most clusters have none to count.
+        // Count evictable tombstones only until `threshold` is reached. Usually, none are needed.
         let needed = (used + threshold).saturating_sub(max);
         let evictable = revs_older_than(&self.indexes.tombstones, TOMBSTONE_RETENTION_MIN_MS, now)
             .chain(revs_older_than(
@@ -28,8 +28,8 @@ impl State {
         Some(capacity.max(self.anonymous_session_count())).filter(|capacity| *capacity < threshold)
     }
 
-    /// Finds a tombstone older than `age_ms`. Tombstones of stored sessions detect late saves, so
-    /// they are retained for at least [`STORED_TOMBSTONE_RETENTION_MIN_MS`].
+    /// Finds a tombstone older than `age_ms`. A stored session's tombstone stops slow requests from
+    /// undoing a logout, so it must also be older than [`STORED_TOMBSTONE_RETENTION_MIN_MS`].
     pub(crate) fn tombstone_older_than(&self, age_ms: u64, now: Timestamp) -> Option<LogIndex> {
         let stored_age_ms = age_ms.max(STORED_TOMBSTONE_RETENTION_MIN_MS);
         revs_older_than(&self.indexes.tombstones, age_ms, now)

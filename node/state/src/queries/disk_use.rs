@@ -19,10 +19,10 @@ const TTL_ROUNDING_MS: u64 = 1_000;
 pub enum DiskUse {
     /// Revokes, deletes, or maintains the cluster. These commands may use the whole disk reserve.
     Minimal,
-    /// Deletes part of a session whose user is unknown, which may be a logout. These commands may
-    /// use part of the reserve.
+    /// Shrinks the value of a session whose user is unknown. Such a write may be a logout, so it
+    /// may use part of the disk reserve.
     PossibleLogout,
-    /// Adds no application data, but must not use the reserve. Renewals are an example.
+    /// Adds no application data (a renewal, for example), but must not use the disk reserve.
     Rewrite,
     /// Adds application data.
     Growth,
@@ -152,9 +152,9 @@ impl State {
             let new_ms = lifetime(renew.ttl_ms)
                 .requested_ms
                 .saturating_add(TTL_ROUNDING_MS);
-            // Compare with the remaining TTL excluding the renewal margin, so that resending the
-            // same deadline doesn't count as shortening. Halving the actual remaining time always
-            // counts.
+            // `expires_at` includes a margin beyond the requested TTL. The first test excludes that
+            // margin, so that resending the same deadline doesn't count as shortening. The second
+            // test accepts any TTL below half of the time that actually remains.
             new_ms < old.remaining_ms(session.expires_at, now)
                 || new_ms < session.expires_at.ms_since(now) / 2
         }))

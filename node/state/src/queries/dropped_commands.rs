@@ -107,7 +107,7 @@ impl State {
                 | WebhookChange::Skip(_)
                 | WebhookChange::SkipGap(_) => Vec::new(),
             },
-            // A new cluster has no invitations and no other members.
+            // Dropping commands creates a new cluster, which has no invitations or other members.
             Command::RevokeInvitation(_) | Command::RetireNode(_) => Vec::new(),
             // These commands are derived from the state, so the new leader will propose them again.
             Command::Expire(_)

@@ -24,7 +24,7 @@ pub struct EncryptedValue {
     pub slot: u64,
     pub owner: Owner,
     pub sealed: SealedSecret,
-    /// If the value is a credential for an active session, that session's start index.
+    /// If the value is a credential for an active session, that session's `rev`.
     pub session: Option<LogIndex>,
 }
 
@@ -145,8 +145,8 @@ impl State {
         }
     }
 
-    /// Returns the start index below which session tokens may appear in pruned idempotency records.
-    /// Those records still exist in logs and backups.
+    /// Returns a bound on `rev`. Sessions below it may have had their token stored in an
+    /// idempotency record that has since been deleted. Such records remain in logs and backups.
     #[must_use]
     pub fn pruned_tokens_below(&self) -> LogIndex {
         self.watermarks().pruned_tokens_below

@@ -68,8 +68,9 @@ impl State {
         self.is_excluded_after(application, &ExclusionTarget::Key(token), 0)
     }
 
-    /// Whether an import must skip this empty key because its session has ended. An imported
-    /// session that merely expired doesn't count, because the source may have renewed it.
+    /// Whether an import must skip this key, which has no active session, because an earlier
+    /// session ended. An imported session that merely expired doesn't count: the source may have
+    /// renewed it.
     #[must_use]
     pub fn tombstone_blocks_import(&self, token: &TokenHash, application: &str) -> bool {
         self.sessions_for_key(token, application).any(|session| {
@@ -81,7 +82,7 @@ impl State {
         })
     }
 
-    /// Whether a recorded logout covers the session being imported.
+    /// Whether a recorded logout applies to the session being imported.
     pub(crate) fn is_import_excluded(&self, put: &StoreSession) -> bool {
         let mut targets = put
             .user_id

@@ -8,20 +8,21 @@ use std::collections::BTreeSet;
 use std::ops::Bound;
 use std::sync::Arc;
 
-/// How far back the stored outcomes are guaranteed to cover every change. The 10-second margin
-/// allows for clock skew between members.
+/// Every session change within this period is guaranteed to still have a stored command outcome.
+/// The 10-second margin allows for clock skew between members.
 const CHANGE_HISTORY_MS: u64 = COMMAND_ID_TTL_MS - 10_000;
 
 impl State {
     /// Returns the index of the last entry that changed a stored session's user, if it is later
-    /// than `after`. Replaying that user's revocations on the older state would miss the session.
+    /// than `after`. The state at `after` doesn't know the session's new user, so replaying that
+    /// user's revocations on it would miss the session.
     #[must_use]
     pub fn last_user_change_after(&self, after: LogIndex) -> Option<LogIndex> {
         Some(self.watermarks().last_user_change).filter(|index| *index > after)
     }
 
-    /// Returns the sessions modified after index `after`, whose timestamp is `since`. Returns
-    /// `None` if the stored outcomes may no longer reach back that far.
+    /// Returns the sessions modified after the log entry at `after`. `since` is that entry's time.
+    /// Changes are found through stored command outcomes. Returns `None` if any may be gone.
     #[must_use]
     pub fn sessions_changed_after(
         &self,

@@ -17,8 +17,8 @@ use std::sync::Arc;
 pub(crate) const REASON_REPLACED: &str = "the application has ended the login";
 
 impl State {
-    /// If the save is late, returns the tombstone that blocks it and the reason. `current` is the
-    /// key's active session.
+    /// If the save may be an old copy of an ended session, returns that session's tombstone and the
+    /// reason to drop the save. `current` is the key's active session.
     #[must_use]
     pub fn blocking_tombstone(
         &self,
@@ -76,9 +76,9 @@ impl State {
             return None;
         }
         let has_quarantine = self.quarantine_ms(&tombstone.client_id) > 0;
-        // Some PHP applications remove the user ID and restore it within one request, which is not
-        // a logout. Don't allow for this if the user path has an `if` condition, because the
-        // condition identifies logouts exactly.
+        // Some PHP applications remove the user ID and restore it within one request. That is not a
+        // logout, so the restoring save is allowed. The exception is a user ID path with an `if`
+        // condition, because the condition identifies logouts exactly.
         let store = self.application_store(&tombstone.client_id);
         let may_restore = has_read && !store.is_some_and(|store| has_condition(&store.fields.user));
         if has_quarantine && !is_exempt_from_quarantine(tombstone, put, may_restore) {
@@ -167,7 +167,7 @@ impl State {
 /// period to pass.
 fn is_exempt_from_quarantine(tombstone: &Session, put: &StoreSession, may_restore: bool) -> bool {
     let digest = put.metadata.value_digest;
-    // The login form may be saving a new CSRF token.
+    // Allow a changed anonymous value, because the login form may be saving a new CSRF token.
     let is_new_anonymous_value = tombstone.user_id.is_none()
         && (digest.is_none() || digest != key_record(tombstone).metadata.value_digest);
     is_new_anonymous_value

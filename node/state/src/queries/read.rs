@@ -302,7 +302,7 @@ impl State {
             .filter(move |session| session.token == *token)
     }
 
-    /// Looks up an active or ended session by its start index.
+    /// Looks up an active or ended session by the log index at which it was created.
     #[must_use]
     pub fn session_by_rev(&self, rev: LogIndex) -> Option<Arc<Session>> {
         self.tables.sessions.get(rev).map(Arc::new)
@@ -322,7 +322,7 @@ impl State {
         self.tables.sessions.has_record(session)
     }
 
-    /// Whether the row is still current and its session is not covered by a bulk revocation.
+    /// Whether the row is still current and its session has not been revoked in bulk.
     #[must_use]
     pub fn is_unchanged(&self, row: &SessionRow) -> bool {
         let is_revoked = || {
@@ -334,8 +334,8 @@ impl State {
         self.tables.sessions.is_current(row) && !(has_pending && is_revoked())
     }
 
-    /// Returns the earliest cutoff or compromise recovery that covers the session, ignoring the
-    /// status in its record.
+    /// Returns the earliest bulk revocation that applies to the session, including one made by a
+    /// compromise recovery. Ignores the status in the session's record.
     pub(crate) fn pending_revocation(&self, session: &Session) -> Option<SessionEnd> {
         let cutoff = self
             .indexes
@@ -409,7 +409,7 @@ impl State {
         sessions.rev().take(limit).collect()
     }
 
-    /// Returns the start indexes of an application's active sessions, oldest first, and the index
+    /// Returns the `rev` of each of an application's active sessions, oldest first, and the `rev`
     /// to resume from. Each call scans a limited number of sessions because it blocks writers.
     #[must_use]
     pub fn list_application_sessions(
@@ -528,8 +528,8 @@ impl State {
             .count() as u64
     }
 
-    /// Returns the lowest start index from which all sessions started at or after `time`. Start
-    /// indexes increase with time, which allows a binary search.
+    /// Returns the lowest log index such that all sessions created from there on started at or
+    /// after `time`. Sessions are stored in order of start time, which allows a binary search.
     pub(crate) fn first_rev_since(&self, time: Timestamp) -> LogIndex {
         // Skip sessions that predate a clock recovery: they have ended, and their times are wrong.
         let recovery_index = self
@@ -562,15 +562,14 @@ impl State {
         self.indexes.count_active_below(LogIndex::MAX)
     }
 
-    /// Counts the sessions that are marked as ended.
     #[must_use]
     pub fn tombstone_count(&self) -> u64 {
         self.indexes.users.tombstone_count()
     }
 }
 
-/// Queries for the maintenance tasks. Rows dated in the future predate a clock recovery. They are
-/// treated as expired, because nothing relies on them and they would otherwise never age out.
+/// Queries for the maintenance tasks. Setting cluster time back can leave rows dated in the future.
+/// These are treated as expired, because nothing relies on them and they would never age out.
 impl State {
     /// Returns the `rev` and deadline of up to `max` sessions that need to be marked as expired,
     /// earliest deadline first.
@@ -640,9 +639,9 @@ impl State {
     }
 
     /// Returns the oldest revocation that is no longer needed, allowing an extra `max_staleness`
-    /// for nodes that learned of it late. Clock recovery revocations are retained for years, so the
-    /// search skips them. This is safe because subscribers must resynchronize after a recovery
-    /// anyway.
+    /// for nodes that learned of it late. Each reset of cluster time leaves a revocation that is
+    /// retained for years, so the search skips those. Deleting out of order is safe here, because
+    /// feed subscribers must refetch all revocations after a reset anyway.
     pub(crate) fn prunable_revocation(&self, now: Timestamp) -> Option<LogIndex> {
         let margin_ms = self.active_policy().max_staleness_ms(now);
         let is_obsolete = |entry: &&Arc<RevocationEntry>| {

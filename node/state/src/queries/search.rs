@@ -14,7 +14,7 @@ const INDEX_SCAN_MAX: usize = 100_000;
 /// An encoded session row. Reading a single field is much faster than decoding the entire row.
 #[derive(Clone, Copy)]
 pub struct EncodedSession<'a> {
-    /// The start index of the session.
+    /// The log index at which the session was created.
     pub rev: LogIndex,
     row: &'a [u8],
 }
@@ -64,15 +64,14 @@ impl SessionCounts {
 }
 
 impl State {
-    /// Iterates over active and ended sessions below a start index, newest first. Callers should
-    /// take only a few hundred at a time while holding the lock.
+    /// Iterates over active and ended sessions created before log index `below`, newest first.
+    /// Callers should take only a few hundred at a time while holding the lock.
     pub fn encoded_sessions(&self, below: LogIndex) -> impl Iterator<Item = EncodedSession<'_>> {
         let rows = self.tables.sessions.encoded_rows_below(below);
         rows.map(|(rev, row)| EncodedSession { rev: *rev, row })
     }
 
-    /// Returns the start indexes of up to `limit` of a user's sessions before `below`, newest
-    /// first.
+    /// Returns the `rev` of up to `limit` of a user's sessions before `below`, newest first.
     #[must_use]
     pub fn newest_user_revs(
         &self,

@@ -118,8 +118,8 @@ impl State {
                 .any(|session| session.user_id.as_deref() == user_id)
     }
 
-    /// Returns up to `limit` active stored sessions that match `filter`, oldest first from start
-    /// index `from`, along with the index to resume from.
+    /// Returns up to `limit` active stored sessions that match `filter`, oldest first, and the
+    /// `rev` to resume from. The scan starts at the `rev` given by `from`.
     #[must_use]
     pub fn stored_sessions_page(
         &self,

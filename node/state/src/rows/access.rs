@@ -79,7 +79,7 @@ pub struct CompromiseRecovery {
     /// The exposed sessions that were revoked despite `keep_sessions`.
     #[serde(with = "Since::<21>")]
     pub exposed_sessions: ExposedSessionCounts,
-    /// Stored sessions from this start index up to `index` are revoked but not yet marked as ended.
+    /// Stored sessions with a `rev` from here to `index` are revoked but not yet marked as ended.
     #[serde(with = "Since::<21>")]
     pub(crate) finalize_from: Option<LogIndex>,
     #[serde(with = "Since::<21>")]
@@ -121,8 +121,9 @@ pub struct AuditChain {
 }
 
 impl AuditChain {
-    /// Whether the entry is outside the retention period in either direction. After a clock
-    /// recovery, a future-dated entry would otherwise block the deletion of all later entries.
+    /// Whether the entry is dated at least one retention period before or after `now`. Setting
+    /// cluster time back can leave entries dated in the future. Entries are deleted in order, so
+    /// keeping such an entry would block the deletion of all later ones.
     pub(crate) fn is_too_old(&self, entry: &AuditEntry, now: Timestamp) -> bool {
         let seconds = now.0.abs_diff(entry.record.at.0) / 1_000;
         self.retention_seconds.is_some_and(|max| seconds >= max)

@@ -36,14 +36,14 @@ pub struct ApplicationStore {
 }
 
 impl ApplicationStore {
-    /// Whether some keys may still be classified according to the previous patterns.
+    /// Whether keys are still being reclassified after a change to `non_session_patterns`.
     #[must_use]
     pub fn is_migrating(&self) -> bool {
         self.migration.is_some()
     }
 }
 
-/// How an application has treated its stored sessions since its user fields last changed.
+/// How an application has been seen to use its session keys. Reset when its user ID paths change.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug, Serialize, Deserialize)]
 pub struct ObservedBehavior {
     pub has_stored_session: bool,
@@ -55,10 +55,11 @@ pub struct ObservedBehavior {
     pub login_keeps_key: Option<bool>,
     /// Whether a logout has left its key available to a new login. `None` until the first logout.
     pub logout_keeps_key: Option<bool>,
-    /// The saves that were dropped under the current late-save settings.
+    /// The saves dropped because they could undo a logout, since the settings for that last
+    /// changed.
     pub dropped: Option<DroppedSaves>,
-    /// The time between a revocation and the same user's next login under the same key, as last
-    /// observed. Reset when the late-save settings change.
+    /// The last observed time between a revocation and the same user's next login under the same
+    /// key. Reset when the settings for dropping saves change.
     pub relogin_delay_ms: Option<u64>,
 }
 
@@ -82,11 +83,11 @@ pub(crate) struct KeyMigration {
 /// The state of a session import, which may span several runs.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub(crate) struct Import {
-    /// The log index at which the import was opened. Only later exclusions apply.
+    /// The log index at which the import was opened. The import ignores logouts recorded earlier.
     pub(crate) opened_index: LogIndex,
     /// Updated at most once per hour.
     pub(crate) last_run_at: Timestamp,
-    /// Whether exclusions are still being recorded for this import.
+    /// Whether logouts are still being recorded, so that the import can skip logged-out sessions.
     pub(crate) is_open: bool,
 }
 
@@ -102,14 +103,14 @@ impl Record for ApplicationStore {
 // Key space 27: exclusions, keyed by the hash of their target. Written during an import or a
 // reindex, and removed afterward.
 
-/// A logout that also applies to sessions discovered later.
+/// A record of a logout, kept to apply it to sessions that an import or reindex discovers later.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub(crate) struct Exclusion {
     /// The hash of the logout's target. At worst, a collision excludes an extra session.
     pub(crate) hash: u64,
     /// The log index of the target's most recent logout.
     pub(crate) index: LogIndex,
-    /// Sessions below this start index are covered.
+    /// The logout applies to sessions created before this log index.
     pub(crate) rev_below: LogIndex,
 }
 
@@ -124,12 +125,12 @@ impl Record for Exclusion {
 
 // Key space 28: reindex progress (a single row). Present only during a reindex.
 
-/// The range of stored sessions that the leader has yet to reindex.
+/// The range of stored sessions that the leader has yet to read again to identify their users.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Reindex {
     /// The log index at which the reindex started. Newer sessions don't need reindexing.
     pub index: LogIndex,
-    /// The start index at which the reindex resumes.
+    /// The session `rev` at which the reindex resumes.
     pub next: LogIndex,
 }
 

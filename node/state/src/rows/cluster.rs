@@ -28,7 +28,7 @@ pub struct ClusterMetadata {
     /// Whether this cluster is a restore drill, which replaces nothing and writes no backups.
     #[serde(with = "Since::<23>")]
     pub(crate) is_drill: bool,
-    /// The most recent timelines, oldest first.
+    /// The most recent runs of log entries, oldest first. Their random IDs reveal disk rollbacks.
     #[serde(with = "Since::<24>")]
     pub(crate) timelines: Vec<Timeline>,
     /// Restores ignore revocations that related clusters made up to this time, because an operator
@@ -116,8 +116,8 @@ impl Record for CaRing {
     fn key(&self) {}
 }
 
-// Key space 10: the cluster time of the last entry (a single row). The time is monotonic except
-// during a clock recovery.
+// Key space 10: the cluster time of the last entry (a single row). The time decreases only during a
+// clock recovery, in which an operator resets a cluster time that is too far ahead.
 
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub(crate) struct ClusterTime {

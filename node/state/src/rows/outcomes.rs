@@ -20,7 +20,7 @@ pub(crate) struct OutcomeRecord {
 }
 
 tagged! {
-    /// A compact form of an outcome, which refers to a session by its start index.
+    /// A compact form of a command's outcome, which stores a session's `rev` instead of its record.
     #[derive(Clone, Copy, PartialEq, Eq, Debug)]
     pub(crate) enum StoredOutcome {
         1 => Done,

@@ -9,8 +9,8 @@ use curfew_model::domain::{
 use curfew_model::tagged;
 use serde::{Deserialize, Serialize};
 
-// Key space 5: active sessions and tombstones, keyed by start index. Updated when the session
-// changes or ends, and removed after the tombstone retention period.
+// Key space 5: sessions and tombstones, keyed by `rev` (the log index of their creation). Updated
+// when the session changes or ends, and removed after the tombstone retention period.
 
 impl Record for Session {
     const TAG: u8 = 5;
@@ -40,7 +40,7 @@ impl Record for RevocationEntry {
 pub(crate) struct Watermarks {
     /// The highest index of any pruned revocation.
     pub(crate) revocations: LogIndex,
-    /// Sessions below this start index may have had their token in a pruned idempotency record.
+    /// Deleted idempotency records may have contained the tokens of sessions with a lower `rev`.
     #[serde(with = "Since::<21>")]
     pub(crate) pruned_tokens_below: LogIndex,
     /// The index of the last entry that changed a session's user.
@@ -49,7 +49,8 @@ pub(crate) struct Watermarks {
     /// The highest ID ever assigned to a non-session value.
     #[serde(with = "Since::<22>")]
     pub(crate) last_non_session_id: u64,
-    /// Incremented to expire all non-session values that have a TTL.
+    /// A generation number that each non-session value copies when it is written. A value with a
+    /// TTL expires once its copy is outdated, so incrementing this expires all such values at once.
     #[serde(with = "Since::<22>")]
     pub(crate) non_session_era: u64,
 }
@@ -76,7 +77,7 @@ pub(crate) struct Cutoff {
 }
 
 tagged! {
-    /// The sessions that a cutoff covers.
+    /// The sessions that a bulk revocation applies to.
     #[derive(Clone, PartialEq, Eq, Debug)]
     pub(crate) enum CutoffScope {
         /// One user's sessions that started before the cutoff.
@@ -95,8 +96,8 @@ pub(crate) struct UserCutoff {
 }
 
 impl Cutoff {
-    /// Whether the cutoff covers the session at `rev`. For a user cutoff, the caller must ensure
-    /// that the session belongs to that user.
+    /// Whether this revocation applies to the session created at `rev`. For a per-user revocation,
+    /// the caller must ensure that the session belongs to that user.
     pub(crate) fn covers_rev(&self, rev: LogIndex) -> bool {
         match &self.scope {
             CutoffScope::User(user) => rev < self.index && user.except != Some(rev),
@@ -141,7 +142,7 @@ impl Record for Cutoff {
 /// The data that an application attaches to a session.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct SessionData {
-    /// The start index of the session.
+    /// The log index at which the session was created.
     pub rev: LogIndex,
     /// Starts at 1 and is incremented on every change.
     pub version: u64,
@@ -154,7 +155,7 @@ pub struct SessionData {
     /// The IDs of recent writes, used to deduplicate retried proposals.
     pub(crate) recent_write_ids: Vec<u64>,
     pub data: Blob,
-    /// The source store and the expiry there, if the session was imported.
+    /// For an imported session, the store that it came from and its expiry in that store.
     #[serde(with = "Since::<21>")]
     pub origin: Option<ImportOrigin>,
 }

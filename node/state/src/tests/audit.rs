@@ -94,7 +94,6 @@ proptest! {
     }
 }
 
-/// Returns the request IDs of all admin changes in the audit log.
 fn change_request_ids(state: &State) -> Vec<String> {
     let ids = state
         .audit_entries_after(0)

@@ -62,7 +62,7 @@ fn digest_algorithm_switches_when_format_level_is_raised() {
     assert_eq!(env.state.digest_algorithm(), DigestAlgorithm::Sha256);
     assert_eq!(env.state.digest(), legacy_digest.to_bytes());
 
-    // One node restarts just before the switch, and another just after it.
+    // One node restarts just before the digest algorithm changes, and another just after.
     let mut before = load(env.state.rows(), env.index).expect("a valid state");
     let raise = env.request(Command::RaiseLevel(FAST_DIGEST_LEVEL));
     env.apply_request(raise.clone());

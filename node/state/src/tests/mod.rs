@@ -55,7 +55,6 @@ impl TestEnv {
         env
     }
 
-    /// Creates a cluster at the newest format level.
     fn at_newest_level() -> Self {
         let mut env = Self::new();
         env.run(Command::RaiseLevel(curfew_model::codec::NEWEST_LEVEL));
@@ -97,7 +96,6 @@ impl TestEnv {
         self.apply(command).outcome
     }
 
-    /// Starts session `n` of a user.
     fn start(&mut self, user: &str, n: u8) -> Arc<Session> {
         match self.run(Command::Start(start(user, n))) {
             Outcome::Session(session) => session,

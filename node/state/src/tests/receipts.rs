@@ -34,7 +34,6 @@ impl TestEnv {
         self.run(Command::KeepReceipt(Box::new(receipt)))
     }
 
-    /// Returns the index of the receipt for session `n`'s revocation.
     fn receipt_index(&self, n: u8) -> Option<LogIndex> {
         let SessionStatus::Ended(end) = self.status(n) else {
             panic!("session {n} has not ended");

@@ -63,7 +63,6 @@ impl TestEnv {
         }
     }
 
-    /// Returns the scopes of all revocations queued for a webhook.
     fn queued_scopes(&self, name: &str) -> Vec<RevocationScope> {
         let next = |after| self.state.next_message(&self.webhook(name), after);
         let messages = std::iter::successors(next(0), |message| next(message.index));

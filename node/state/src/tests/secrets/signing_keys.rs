@@ -310,7 +310,7 @@ fn withdrawing_key_twice_is_no_op() {
     env.withdraw("a", "c");
     let keyring = env.keyring().clone();
     let revocation_count = env.state.revocations_after(0, u64::MAX, 10).len();
-    // The stale generation is ignored because the key is already withdrawn.
+    // The outdated `generation` causes no error, because the key is already withdrawn.
     let command = Command::WithdrawSigningKey(WithdrawSigningKey {
         generation: 1,
         kid: "a".to_owned(),
@@ -466,7 +466,7 @@ fn number_of_keys_is_limited() {
     assert_eq!(env.keyring().keys.len(), 2 + INACTIVE_KEYS_MAX);
 }
 
-/// With a one-month exchange window, hourly rotation would otherwise need hundreds of keys.
+/// Expired JWTs can be exchanged for a month, so hourly rotation could accumulate hundreds of keys.
 #[test]
 fn rotation_continues_when_keyring_is_full() {
     let mut env = setup(|policy| policy.refresh_by_expired_jwt = RefreshByExpiredJwt::On);

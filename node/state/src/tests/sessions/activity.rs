@@ -99,7 +99,7 @@ fn anonymous_sessions_are_counted_separately() {
     let active = env.state.active_session_totals().to_string();
     assert_eq!(active, "3 (1 with a user, 2 anonymous)");
     env.advance(10 * SECOND);
-    // The totals must reflect a bulk revocation before it is finalized.
+    // The totals must reflect a bulk revocation before its sessions are marked as ended.
     env.run(revoke(Selector::IssuedBefore(env.now)));
     assert_eq!(env.state.active_session_totals().to_string(), "0");
     start_anonymous(&mut env, 4);

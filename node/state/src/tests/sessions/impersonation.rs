@@ -1,4 +1,4 @@
-//! Impersonation sessions. Session 1 always belongs to the actor.
+//! Sessions in which a staff member acts as a user. Session 1 is always the staff member's own.
 
 use crate::limits::IMPERSONATION_SESSIONS_MAX;
 use crate::tests::*;

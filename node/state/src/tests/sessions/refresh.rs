@@ -6,7 +6,7 @@ use curfew_model::command::Refresh;
 use curfew_model::domain::{Fingerprint, HashedRefreshToken, ROTATION_AGE_MIN_MS};
 
 impl TestEnv {
-    /// Starts a rotating session, and rotates it so that nonce 0 is the anchor.
+    /// Starts a session with refresh token rotation, whose oldest valid token has nonce 0.
     fn with_rotation() -> Self {
         let mut env = Self::at_newest_level();
         env.run(Command::Start(Start {

@@ -1,4 +1,5 @@
-//! Late saves whose user Curfew cannot identify: unreadable values, deleted keys, new connections.
+//! Saves that could undo a logout when Curfew cannot identify the user. The cases are unreadable
+//! values, deleted keys, and new connections.
 
 use super::sessions::{EXPRESS, GORILLA, LastRead, PHP, some_session};
 use crate::tests::*;

@@ -1,4 +1,5 @@
-//! Key quarantine after a session ends, and the tracking of application behavior.
+//! The quarantine, which briefly blocks a user from logging in under an ended session's key. Also
+//! tests what Curfew records about how an application reuses its session keys.
 
 use super::sessions::{EXPRESS, GORILLA, LastRead, PHP};
 use crate::ObservedBehavior;
