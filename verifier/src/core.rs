@@ -94,7 +94,7 @@ impl FeedTime {
 }
 
 impl Core {
-    /// Creates an empty core, which rejects every JWT until it has a lease and keys.
+    /// Creates a `Core` without keys or a lease. It rejects every JWT until it has both.
     #[must_use]
     #[doc(hidden)]
     pub fn new(settings: Settings, clock: Arc<dyn Clock>) -> Self {
@@ -188,8 +188,8 @@ impl Core {
         Ok(Verified(entry))
     }
 
-    /// Rejects the JWT as stale if the memory was swept or cleared during the lookup, because the
-    /// lookup may have missed a revocation.
+    /// Rejects the JWT as stale if stored revocations were deleted during the lookup, because the
+    /// lookup may have missed one.
     fn ensure_lookup_complete(&self, fresh: &Fresh, clear_count: u64) -> Result<(), Refused> {
         if self.memory.was_lookup_complete(fresh, clear_count) {
             Ok(())

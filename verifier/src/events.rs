@@ -144,9 +144,9 @@ pub enum TlsFault {
     NoSystemCa,
     /// The node's certificate does not match the host name in its address.
     OtherName {
-        /// The name in the address.
+        /// The host name that the verifier tried to connect to.
         asked: String,
-        /// Some of the names in the certificate.
+        /// Some of the host names that the certificate is valid for.
         names: Vec<String>,
     },
     /// The node's certificate has expired.

@@ -16,7 +16,7 @@ use std::sync::Arc;
 pub const DRIFT_PPM: u64 = 500;
 /// Dividing a duration by this gives the maximum drift between two clocks over that duration.
 pub(crate) const DRIFT_DIVISOR: u64 = 1_000_000 / (2 * DRIFT_PPM);
-/// The maximum age of an anchor. Older anchors need a larger allowance for drift.
+/// The maximum age of an anchor (a measurement of a node's clock). Its drift error grows with age.
 #[doc(hidden)]
 pub const ANCHOR_LIFE_US: u64 = 120_000_000;
 /// The maximum number of stored anchors.
@@ -378,7 +378,7 @@ mod tests {
         );
     }
 
-    /// The node was last up to date before it responded. Drift must still be subtracted.
+    /// The node was last up to date before it reported its clock. Drift must still be subtracted.
     #[test]
     fn lease_can_start_before_the_anchor() {
         let mut anchors = Anchors::default();

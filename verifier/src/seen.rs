@@ -27,10 +27,10 @@ pub trait Kept {
 }
 
 pub(crate) struct CachedJwt {
-    /// The epoch of the [`Core`](crate::core::Core) when the JWT was verified.
+    /// The version of the keys and issuer in [`Core`](crate::core::Core) when the JWT was verified.
     pub(crate) epoch: u64,
-    /// How many times the [`MemoryStorage`](crate::memory::Memory) had been cleared when the JWT
-    /// was verified.
+    /// How many times the [`Memory`](crate::memory::Memory) had been cleared when the JWT was
+    /// verified.
     pub(crate) clear_count: u64,
     /// The claims, which also hold the encoded JWT.
     pub(crate) claims: Claims,

@@ -10,7 +10,7 @@ pub const LEEWAY_MAX: Duration = Duration::from_secs(10);
 /// What a verifier does while it cannot prove that it is fresh.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub enum StaleMode {
-    /// Rejects every JWT with [`Refused::StartWithStaleStamp`](crate::Refused::Stale).
+    /// Rejects every JWT with [`Refused::Stale`](crate::Refused::Stale).
     #[default]
     FailClosed,
     /// Checks each JWT with a node, and rejects it if no node responds.

@@ -1,4 +1,4 @@
-//! The state that a verifier and its follower share.
+//! The state shared by a verifier and its follower, the task that reads the revocation feed.
 
 use crate::clock::Reading;
 use crate::core::Core;
@@ -33,8 +33,8 @@ pub(crate) struct VerifierState {
     check_requested: Notify,
 }
 
-/// The number of follower checks that verification waits for a missing key. This is long enough to
-/// fetch the key from a healthy node.
+/// Verification waits for a missing key for at most this many of the feed task's periodic checks.
+/// That is long enough to fetch the key from a healthy node.
 const KEY_WAIT_CHECKS_MAX: usize = 8;
 
 /// The minimum interval between reports triggered by incoming JWTs.

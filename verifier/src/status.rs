@@ -52,9 +52,9 @@ pub struct Status {
 pub struct Verdicts {
     /// Accepted by the verifier or by a node.
     pub accepted: u64,
-    /// Rejected for any reason other than [`Rejected::Stale`](crate::Refused::Stale).
+    /// Rejected for any reason other than [`Refused::Stale`](crate::Refused::Stale).
     pub refused: u64,
-    /// Rejected with [`Rejected::Stale`](crate::Refused::Stale).
+    /// Rejected with [`Refused::Stale`](crate::Refused::Stale).
     pub stale: u64,
     /// The number of JWTs that were checked with a node. The other counters also include them.
     pub asked: u64,

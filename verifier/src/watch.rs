@@ -25,9 +25,9 @@ pub const WATCHES_MAX: usize = 200_000;
 pub enum Reason {
     /// The session was revoked.
     Session,
-    /// A cutoff revoked the user's sessions, including this one.
+    /// The user's sessions were revoked in bulk, including this one.
     User,
-    /// A cutoff revoked the sessions of all users, including this one.
+    /// The sessions of all users were revoked in bulk, including this one.
     All,
     /// The key that signed the JWT was withdrawn. The session is still active, so the client can
     /// reconnect with a new JWT.

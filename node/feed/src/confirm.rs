@@ -42,7 +42,7 @@ impl Hub {
                 break;
             }
             let remaining = Duration::from_micros(wake_at.us_since(now).saturating_add(1));
-            // The result does not matter, because the loop reads the clock again.
+            // A timeout needs no handling here, because the loop checks the deadline again.
             let _ = wait::timeout(remaining, min_acked.changed()).await;
         }
         self.ack_report(required_index, requested_at, self.clock().boot())

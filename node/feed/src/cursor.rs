@@ -1,4 +1,4 @@
-//! Tracks a stream's position in the log and in the ring.
+//! Tracks a stream's position in the Raft log and in the ring buffer of recent frames.
 
 use super::ring::RingOffset;
 use curfew_model::domain::{ClusterId, LogIndex, Position};
@@ -8,7 +8,7 @@ pub(crate) struct StreamCursor {
     pub(crate) cluster: ClusterId,
     /// The client has received everything up to this index.
     pub(crate) position: LogIndex,
-    /// If set, read the state up to this index before reading the ring.
+    /// If set, the stream first sends revocations up to this index from the replicated state.
     pub(crate) backlog: Option<LogIndex>,
     /// The offset of the next ring item to read.
     pub(crate) ring_offset: RingOffset,
@@ -45,8 +45,8 @@ impl StreamCursor {
         }
     }
 
-    /// Returns whether the client has received everything published so far. Only then may `hello`
-    /// report the node as fresh.
+    /// Returns whether the client has received everything published so far. Only then may the
+    /// stream's first event, `hello`, report the node as fresh (up to date).
     pub(crate) fn is_caught_up(&self) -> bool {
         self.backlog.is_none() && !self.needs_resync
     }

@@ -119,7 +119,7 @@ pub(crate) struct RevocationFrames {
     cluster: ClusterId,
     entry: Arc<RevocationEntry>,
     unredacted: Frame,
-    /// Applications that the entry does not affect share the key `None`.
+    /// One frame per application. Those that the entry doesn't affect share the key `None`.
     redacted: Mutex<Vec<(Option<UserGroup>, Frame)>>,
 }
 

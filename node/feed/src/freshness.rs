@@ -1,4 +1,4 @@
-//! This node's freshness, as reported in heartbeats (G2).
+//! Reports in heartbeats whether this node is fresh: at most `max_staleness` out of date (G2).
 
 use curfew_model::domain::{LogIndex, Timestamp};
 use curfew_model::serde_string::AsText;
@@ -59,9 +59,9 @@ impl FreshnessSample {
         }
     }
 
-    /// Caps `max_staleness_ms` at the current policy's value. A sample taken before the cluster
-    /// formed has the default value, which could grant a longer lease than confirmations wait for
-    /// (G4).
+    /// Caps `max_staleness_ms` at the current policy's value. Before the cluster forms, samples
+    /// contain the default, which may be larger. A verifier that received the larger value could
+    /// still accept a session after its revocation was confirmed (G4).
     pub(crate) fn cap_max_staleness(self, max_staleness_ms: u64) -> Self {
         Self {
             max_staleness_ms: self.max_staleness_ms.min(max_staleness_ms),
@@ -91,7 +91,7 @@ impl FreshnessSample {
             ..
         } = *self;
         let t_ms = reading.boot.0 / 1000;
-        // Caps the staleness at `t_ms`, even if the node has never been fresh.
+        // A node that was never up to date has a `fresh_as_of_ms` of 0, so it reports `t_ms`.
         let staleness_ms = t_ms - self.fresh_as_of_ms();
         FreshnessFields {
             index,
@@ -104,9 +104,9 @@ impl FreshnessSample {
         }
     }
 
-    /// Extrapolates the fields to a later clock reading. `t_ms` is rounded up because the client
-    /// subtracts it to compute its clock anchor. The staleness grows by the same amount, so both
-    /// values remain conservative.
+    /// Returns the heartbeat fields as of a later `reading`. `boot` is this process's random ID.
+    /// The client subtracts `t_ms` from later heartbeat times, so rounding it up can only shorten a
+    /// lease. `staleness_ms` grows by as much as `t_ms`, so it also errs on the safe side.
     #[must_use]
     pub fn fields_at(
         &self,

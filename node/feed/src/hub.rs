@@ -31,7 +31,7 @@ pub struct FeedSettings {
     pub node_id: NodeId,
     /// The interval between calls to [`Hub::publish_heartbeat`], as reported to subscribers.
     pub heartbeat_ms: u64,
-    /// The ring's capacity in frames. A stream that falls further behind reads from the state.
+    /// The ring buffer's size in frames. A stream that lags further reads the replicated state.
     pub subscriber_queue_max: usize,
     /// Maximum number of streams on this node.
     pub subscribers_max: usize,
@@ -61,8 +61,8 @@ pub struct HubStats {
     pub resyncs_total: u64,
 }
 
-/// A cloneable handle to this node's revocation feed. The hub's lock and the view's lock are never
-/// held together, so callers must not hold a view guard.
+/// A cloneable handle to this node's revocation feed. Don't call it while holding a lock on the
+/// replicated state (`View`): that lock and the hub's must never be held together.
 #[derive(Clone)]
 pub struct Hub(Arc<HubShared>);
 
@@ -99,8 +99,8 @@ struct HubState {
     /// Whether `staleness_bounds` reflects the cluster's policy. Until the cluster forms, it
     /// contains only the default.
     has_policy: bool,
-    /// The policies inherited from before this process started or from a snapshot. This process did
-    /// not apply them itself, so only cluster time can tell when their leases expire.
+    /// The policies found at startup or in a snapshot. This process didn't see them take effect, so
+    /// it must use cluster time to tell when the leases granted under them expire.
     inherited_policy: Arc<ActivePolicy>,
     /// The last index that the streams were asked to acknowledge.
     requested_ack_index: LogIndex,
@@ -154,7 +154,7 @@ pub(crate) struct StreamStart {
 }
 
 impl Hub {
-    /// Creates a hub over a view. Everything already in the view is treated as published.
+    /// Creates a hub. Revocations already in `view`, the replicated state, count as published.
     #[must_use]
     pub fn new(view: View, clock: Clock, settings: FeedSettings) -> Self {
         let reading = clock.read();
@@ -225,7 +225,7 @@ impl Hub {
                 None
             }
         });
-        // The entry that forms the cluster installs both the first keys and the first policy.
+        // New keys may mean that the cluster has just formed, which also sets its first policy.
         let keys_changed = events
             .iter()
             .any(|event| matches!(event, Event::SigningKeys));
@@ -237,8 +237,8 @@ impl Hub {
             inner.has_policy = true;
         }
         for event in events {
-            // Record every change, because a lease may rely on any of them and the view contains
-            // only the latest.
+            // Record every `max_staleness` value, because leases granted under an earlier one may
+            // still be valid. The replicated state shows only the latest.
             if let Event::Policy { max_staleness_ms } = event {
                 inner
                     .staleness_bounds
@@ -300,10 +300,10 @@ impl Hub {
         }
     }
 
-    /// Announces that a snapshot has replaced all entries up to `applied`. Before any heartbeat
-    /// with the new index, each stream sends either the retained revocations that it has not sent
-    /// yet or `resync`. Must be called after the view contains the snapshot and before the node
-    /// treats it as applied.
+    /// Tells the streams that a snapshot has replaced the log up to `applied`. Call this after
+    /// loading the snapshot into the state, but before the node treats it as applied.
+    ///
+    /// Each stream sends its missed revocations, or `resync`, before a heartbeat with that index.
     pub fn publish_snapshot(&self, applied: LogIndex) {
         let policy = self.0.view.read().active_policy().clone();
         let mut inner = self.lock();
@@ -452,10 +452,10 @@ impl Hub {
         self.0.settings.heartbeat_ms
     }
 
-    /// Returns the index that must be published before the node may report itself as fresh to a
-    /// subscriber. A verifier that accepts JWTs while stale gets no lease until the replicated
-    /// state records that mode for its API key, so that every node can report it (G4). Returns
-    /// `None` if the mode is not recorded yet.
+    /// Returns the log index that this node must publish before it grants the subscriber a lease.
+    /// This is 0 unless the subscriber is a verifier that accepts JWTs while stale. That mode must
+    /// first be replicated for its API key, so that every node can report such verifiers (G4).
+    /// Until then, this returns `None`.
     pub(crate) fn min_fresh_index(
         &self,
         key_name: &str,
@@ -604,7 +604,7 @@ impl Hub {
         self.update_min_acked(&inner);
     }
 
-    /// Returns the largest `max_staleness` that a lease may rely on at `now`.
+    /// Returns the largest `max_staleness` whose leases may still be valid at `now`.
     #[must_use]
     pub fn lease_bound_ms(&self, now: BootTime) -> u64 {
         let previous_ms = {

@@ -15,8 +15,8 @@ use curfew_platform::clock::{BootTime, DRIFT_PPM};
 use std::collections::{BTreeMap, HashMap};
 use std::ops::Bound::{Excluded, Unbounded};
 
-/// The default limit on tracked closed streams. If it is exceeded, the lease table is temporarily
-/// incomplete and confirmations wait for the timer.
+/// The default limit on tracked closed streams. Beyond it, some leases are forgotten, so confirming
+/// a revocation has to wait until they must have expired.
 pub const CLOSED_STREAMS_MAX: usize = 16_384;
 /// The limit on tracked closed streams of unbounded verifiers, which accept JWTs while stale. If it
 /// is exceeded, the entry that expires first is evicted, and reports are incomplete until it would
@@ -41,7 +41,7 @@ pub struct Leases {
     open: HashMap<String, LeaseHolder>,
     /// The number of open streams per acknowledged index.
     acked: BTreeMap<LogIndex, usize>,
-    /// Closed streams of bounded verifiers, ordered by lease expiry.
+    /// Closed streams of verifiers that don't accept JWTs while stale, ordered by lease expiry.
     closed_bounded: BTreeMap<ExpiryKey, LeaseHolder>,
     /// Disconnected verifiers that keep accepting JWTs while stale, ordered by the end of their
     /// acceptance period.
@@ -107,7 +107,7 @@ pub struct UnackedVerifiers {
     pub verifiers: u64,
 }
 
-/// The progress of a confirmation. Each verifier is counted in only one of the four totals.
+/// Which verifiers have applied a revocation so far. Each is in only one of the four totals.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct AckReport {
     /// True if no verifiers remain to wait for.
@@ -337,8 +337,8 @@ impl Leases {
                 verifiers,
             }
         };
-        // List unbounded verifiers first, with a separate limit, because waiting does not stop them
-        // from accepting the session.
+        // Unbounded verifiers keep accepting the revoked session even after their lease expires.
+        // List them first, with a separate row limit, so that other rows cannot crowd them out.
         let (unbounded, bounded): (Vec<_>, Vec<_>) = rows
             .into_iter()
             .partition(|((_, _, accept_seconds), _)| accept_seconds.is_some());
@@ -408,8 +408,8 @@ fn evict_if_over_limit(
 // majority of clocks can change. Leases are measured on boot clocks, so each node separately tracks
 // when the leases granted under each previous bound expire.
 
-/// Maximum number of previous bounds to track. Beyond that, the two oldest are merged, keeping the
-/// larger bound and the later expiry.
+/// Maximum number of previous `max_staleness` values to track. Beyond that, the two oldest are
+/// merged, keeping the larger value and the later expiry.
 const PREVIOUS_BOUNDS_MAX: usize = 16;
 
 /// The current `max_staleness`, and previous values that a lease may still rely on.
@@ -444,7 +444,7 @@ impl StalenessBounds {
         }
     }
 
-    /// Returns the largest bound that a lease may rely on at `now`, in milliseconds.
+    /// Returns the largest `max_staleness` whose leases may be valid at `now`, in milliseconds.
     #[must_use]
     pub fn effective_bound(&self, now: BootTime) -> u64 {
         self.previous

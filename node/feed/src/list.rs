@@ -14,8 +14,8 @@ pub struct RevocationPage {
     pub revocations: Vec<ListedRevocation>,
     /// The position from which a stream can resume without a gap once the last page has been read.
     pub position: Position,
-    /// The node's freshness, sampled before reading the list. The client can use it as a clock
-    /// anchor if the response echoes a nonce.
+    /// The node's freshness, sampled before reading the list. If the response echoes the client's
+    /// nonce, the client can use these fields to relate the node's clock to its own.
     pub freshness_fields: FreshnessFields,
     /// The `after` parameter for the next page, if there is one.
     pub next_after: Option<LogIndex>,

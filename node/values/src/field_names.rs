@@ -1,6 +1,6 @@
 //! The names of the fields that can identify a session's user or the framework that wrote it.
 
-/// Field name prefixes that are followed by a guard, firewall, or scope name.
+/// Prefixes of login fields. A Laravel guard, Symfony firewall, or Warden scope name follows.
 const FRAMEWORK_PREFIXES: &[&[u8]] = &[b"login_", b"_security_", b"warden.user."];
 
 pub(crate) const SPRING_ATTRIBUTE_PREFIX: &str = "sessionAttr:";

@@ -10,8 +10,8 @@ use crate::work_counter;
 /// Beyond this limit, only top-level fields are retained.
 const FIELDS_MAX: usize = 1 << 18;
 
-/// Longer names are ignored, because some formats can repeat a string of any length with a two-byte
-/// reference.
+/// Longer field names are ignored to limit parsing time. Some formats can repeat a huge name many
+/// times at a cost of only two bytes each.
 pub(crate) const NAME_MAX_BYTES: usize = 255;
 
 /// A simplified field value.
@@ -237,7 +237,7 @@ impl<'a, 'n> Fields<'a, 'n> {
         }
     }
 
-    /// Whether a value satisfies a condition. Redis hashes store `0` and `false` as strings.
+    /// Whether a value counts as true. Redis hashes store `0` and `false` as strings.
     pub(crate) fn is_truthy(&self, value: Value) -> bool {
         let is_zero = matches!(value, Value::Integer(0) | Value::Unsigned(0));
         let is_false = matches!(value, Value::Text(b"0" | b"false" | b"False"));

@@ -58,7 +58,7 @@ pub enum ParseStatus {
     TooLarge,
 }
 
-/// How a framework uses session keys, which determines the late saves that are dropped.
+/// How a framework uses session keys. This decides which writes to an ended session are dropped.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Writer {
     /// PHP, Laravel, Symfony: one connection serves one request, and it reads the key before it
@@ -68,7 +68,7 @@ pub enum Writer {
     /// request that finds its key empty gets a new key. A login or a logout may keep the key.
     NewKeyIfEmpty,
     /// Gitea, Forgejo, Auth.js, Better Auth: an empty key may be reused, but every login gets a new
-    /// key. A login written to an ended session's key is therefore always a late save.
+    /// key. So a login written to an ended session's key always comes from an earlier request.
     NewKeyAtLogin,
     /// Any other framework, including gorilla and starsessions.
     Unknown,

@@ -82,7 +82,6 @@ impl<'a, 'n> Tree<'a, 'n> {
         self.push(GroupKind::Map, Some(remaining))
     }
 
-    /// Closes the innermost group.
     pub(crate) fn close(&mut self) -> Option<()> {
         self.open.pop()?;
         self.tracked.truncate(self.open.len());

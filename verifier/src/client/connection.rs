@@ -11,7 +11,7 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// The verifier requests a new anchor before its newest one exceeds this age.
+/// The verifier measures the node's clock against its own (an anchor) at least this often.
 const ANCHOR_REFRESH_INTERVAL: Duration = Duration::from_secs(30);
 /// The health check runs after every heartbeat, or at this interval if none arrives.
 const HEALTH_CHECK_INTERVAL: Duration = Duration::from_millis(400);

@@ -97,7 +97,6 @@ impl HttpClient {
         fetch_with_timeout(self.client.get(url), max_bytes, header_timeout).await
     }
 
-    /// Sends a POST request with a JSON body.
     pub(super) async fn post(
         &self,
         url: Url,

@@ -20,9 +20,9 @@ const PROBE_DELAY_MIN: Duration = Duration::from_millis(50);
 const PROBE_DELAY_MAX: Duration = Duration::from_secs(4);
 /// If a sleep overshoots by more than this, the process is starved of CPU.
 const OVERSLEEP_MAX: Duration = Duration::from_millis(100);
-/// How far ahead of the verifier a node must be to count as better, and how long the stream then
-/// has to recover. The margin is needed because nodes become fresh at different times after an
-/// election.
+/// A node counts as better if its data is this much newer than the verifier's. The current stream
+/// then gets this long to recover. Both margins are needed because nodes catch up at different
+/// times after an election.
 const MARGIN: Duration = Duration::from_millis(250);
 
 /// A node's reported freshness. It is used only to select a node, never to renew the lease.
@@ -67,8 +67,8 @@ pub(super) async fn find_better_node(
     }
 }
 
-/// Sleeps and returns whether it woke up on time. If not, this process is overloaded, and more
-/// requests or a new stream would only make it slower.
+/// Sleeps and returns whether it woke up on time. Waking late means that this process is
+/// overloaded. The caller then postpones probing and reconnecting, which would add more load.
 async fn sleep_is_on_time(context: &FollowerContext, delay: Duration) -> bool {
     let now = || Duration::from_micros(context.state.core.reading().boot_us);
     let deadline = now() + delay;
@@ -112,8 +112,8 @@ async fn fetch_freshness(
         .filter(|_| response.status == 200)
 }
 
-/// Returns whether the node is fresher than the verifier. They are compared at the time of the
-/// request, because a slow process receives the response as late as its heartbeats.
+/// Returns whether the node's data is newer than the verifier's was at `sent_at`. The arrival time
+/// isn't used, because an overloaded process reads both responses and heartbeats late.
 fn is_fresher(context: &FollowerContext, node: &NodeFreshness, sent_at: Reading) -> bool {
     let age = Duration::from_millis(node.staleness_ms);
     let is_older = |lease: Lease| Duration::from_micros(lease.age_us(sent_at)) > age + MARGIN;

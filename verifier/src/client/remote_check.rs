@@ -243,8 +243,8 @@ fn parse_response(status: u16, body: &[u8], verified: &Verified) -> CheckOutcome
     }
 }
 
-/// Returns the index of the last session change in a JWT returned by a node. The node has just
-/// issued the JWT, so its signature is not checked.
+/// Returns the JWT's `curfew_change` claim, the log index at which its session last changed. A node
+/// has just issued this JWT, so the signature is not checked.
 fn decode_last_change(jwt: &str) -> u64 {
     let payload = jwt.split('.').nth(1).unwrap_or_default();
     URL_SAFE_NO_PAD

@@ -109,7 +109,7 @@ struct Subscription {
 }
 
 impl Subscription {
-    /// Follows one node until the connection fails, and returns the reason.
+    /// Reads one node's feed until the connection is lost, and returns why it was lost.
     async fn follow_node(&mut self, node: &Arc<str>, nodes: &mut NodeSelector) -> Loss {
         let mut connection = match self.connect(node).await {
             Ok(connection) => connection,
@@ -410,7 +410,7 @@ impl Subscription {
         Ok(())
     }
 
-    /// Refreshes the anchor if it is too old, and checks that heartbeats still renew the lease.
+    /// Measures the node's clock again if that is due, and checks that heartbeats renew the lease.
     fn check_health(
         &mut self,
         connection: &mut Connection,
@@ -456,9 +456,9 @@ impl Subscription {
         Duration::from_micros(self.now_us().saturating_sub(renewed_us)) > timeout
     }
 
-    /// Returns whether the lease is older than five eighths of `max_staleness`. A partitioned node
-    /// reports no problem until it is stale, when the verifier is stale too, so failover must start
-    /// earlier.
+    /// Returns whether the lease is older than five eighths of `max_staleness`. Failover must start
+    /// this early because a partitioned node reports no problem until it is stale. By then, the
+    /// verifier is stale too.
     fn is_lease_near_expiry(&self, connection: &Connection) -> bool {
         let now = self.context.state.core.reading();
         self.context.state.core.lease().is_some_and(|lease| {

@@ -79,7 +79,7 @@ pub enum FeedError {
         /// The log index that it must reach.
         needed: u64,
     },
-    /// The memory is full.
+    /// The verifier cannot store any more revocations.
     #[error(transparent)]
     Full(#[from] Full),
     /// The key set cannot be used.
@@ -96,7 +96,7 @@ impl From<SseError> for FeedError {
     }
 }
 
-/// A change that the tracker reports immediately.
+/// A feed event that the tracker passes to its callback as soon as it happens.
 #[derive(Clone, Copy, Debug)]
 pub enum News<'a> {
     /// Revocations from the stream were stored.
@@ -108,8 +108,8 @@ pub enum News<'a> {
         /// The revocations.
         revocations: &'a [Revocation],
     },
-    /// Revocations from the list, or revocations that did not fit in the memory and that the list
-    /// will deliver again.
+    /// Revocations from the fetched list. Also used for streamed revocations that could not be
+    /// stored for lack of capacity, which the list will deliver again.
     Listed(&'a [Revocation]),
     /// The list is complete. Any missed revocation that it omits will never be delivered.
     Whole,
@@ -117,7 +117,7 @@ pub enum News<'a> {
     Resync,
     /// The messages now come from a different cluster, and the core has discarded its state.
     AnotherCluster,
-    /// The memory is full.
+    /// The verifier cannot store any more revocations.
     Full,
 }
 
@@ -129,7 +129,7 @@ pub enum AckDue {
     No,
     /// Acknowledge after a random delay of a few seconds, because no caller is waiting.
     Lazily,
-    /// Acknowledge immediately, because a confirmed revocation is waiting.
+    /// Acknowledge immediately, because a caller is waiting for a revocation to be confirmed.
     Now,
 }
 
@@ -199,7 +199,7 @@ struct OpenStream {
     cluster: String,
     heartbeat_ms: u64,
     boot: String,
-    /// When the request for this node's newest anchor was sent.
+    /// The send time of the latest request that measured this node's clock.
     anchored_at: Option<Reading>,
     /// When this stream last renewed the lease.
     renewed_at: Option<Reading>,
@@ -341,11 +341,8 @@ impl Tracker {
         })
     }
 
-    /// Processes the response to an acknowledgement, which is also a new anchor. Returns the
-    /// acknowledged log index.
-    ///
-    /// # Errors
-    /// See [`FeedError`]. The acknowledgement is treated as not sent.
+    /// Processes the response to an acknowledgement, and returns the acknowledged log index. The
+    /// response also serves as a new measurement of the node's clock.
     pub fn acknowledged(&mut self, body: &[u8]) -> Result<u64, FeedError> {
         self.state.handle_ack_response(body)
     }
@@ -398,7 +395,7 @@ impl Tracker {
         self.state.stream.as_ref()?.renewed_at
     }
 
-    /// Returns the age of the current node's newest anchor, or `None` if it has no valid anchor.
+    /// Returns how long ago the node's clock was measured, or `None` without a valid measurement.
     #[must_use]
     pub fn anchor_age_us(&self) -> Option<u64> {
         let now = self.state.core.reading();
@@ -710,8 +707,8 @@ impl TrackerState {
         }
     }
 
-    /// Consumes a pending nonce and stores the response as an anchor. Returns when the request was
-    /// sent.
+    /// Consumes a pending nonce, and records the node's clock reading from the response. Returns
+    /// when the request was sent.
     fn consume_nonce(
         &mut self,
         nonce: Option<&str>,

@@ -135,7 +135,7 @@ pub(crate) enum Invalidation {
 #[derive(Default)]
 pub(crate) struct CheckedGeneration(AtomicU64);
 
-/// The highest cutoff that applies to all sessions.
+/// Revokes all users' sessions created below the log index `rev_below`, the highest received.
 #[derive(Default)]
 struct GlobalCutoff {
     rev_below: AtomicU64,

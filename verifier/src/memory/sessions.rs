@@ -51,7 +51,6 @@ impl Entry for LastChange {
     }
 }
 
-/// A session ID used as a hash key.
 #[derive(PartialEq, Eq)]
 struct SessionKey([u8; 16]);
 

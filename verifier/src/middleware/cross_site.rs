@@ -57,7 +57,7 @@ impl CrossSite {
         }
     }
 
-    /// `authority` comes from the request URI, which replaces `Host` in HTTP/2.
+    /// Whether the request may be forged. `authority` is the URI's host, HTTP/2's form of `Host`.
     pub(super) fn is_forged<'a>(
         &self,
         method: &str,

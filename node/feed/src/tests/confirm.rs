@@ -245,7 +245,7 @@ fn heartbeats_use_max_staleness_of_initial_policy() {
         ..Policy::default()
     });
     let mut reader = node.subscribe(None);
-    // This heartbeat also carries the default bound, as if sampled before the cluster formed.
+    // `send_heartbeat` passes the default `max_staleness_ms`, which the hub must lower to 1,000.
     node.send_heartbeat();
     let frames = reader.drain();
     let bounds: Vec<_> = frames

@@ -114,7 +114,7 @@ fn read_definition<'a>(reader: &mut Reader<'a>) -> Option<TypeDefinition<'a>> {
             (STRUCT, 2) => {
                 for _ in 0..read_uint(reader)? {
                     definition.fields.push(read_name(reader)?);
-                    // Three fields are enough to rule out the scs struct.
+                    // The scs session struct has two fields, so a third already rules it out.
                     definition.fields.truncate(3);
                 }
             }
@@ -199,7 +199,7 @@ fn read_uint(reader: &mut Reader) -> Option<u64> {
     }
 }
 
-/// If the lowest bit is set, the remaining bits are complemented.
+/// Reads a signed integer. The lowest bit is the sign: if set, the other bits are complemented.
 fn read_int(reader: &mut Reader) -> Option<i64> {
     let bits = read_uint(reader)?;
     let number = (bits >> 1).cast_signed();

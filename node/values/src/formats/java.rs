@@ -234,7 +234,7 @@ impl<'a> JavaStream<'a, '_> {
         Some(object)
     }
 
-    /// Reads the data for one class in the hierarchy. Replaces `object` if it is a wrapper.
+    /// Reads one class's part of an object. For a wrapper like `Long`, sets `object` to its value.
     fn read_class_data(
         &mut self,
         class: usize,

@@ -37,9 +37,9 @@ struct MarshalParser<'a, 'n> {
     reader: Reader<'a>,
     tree: Tree<'a, 'n>,
     symbols: Vec<&'a [u8]>,
-    /// The object table that links refer to. Only strings are retained.
+    /// The objects read so far, which back references select by index. Non-strings are `None`.
     objects: Vec<Option<&'a [u8]>>,
-    /// The depths of objects that join the table only after their instance variables are read.
+    /// The nesting depths of objects to add to `objects` once their instance variables are read.
     deferred_objects: Vec<usize>,
 }
 

@@ -19,7 +19,7 @@ use crate::scan::Scan;
 
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(crate) enum Format {
-    /// A cached string, number, list, or object. It has no fields.
+    /// A cached value that is not a dictionary. No fields are extracted from it.
     CacheEntry,
     /// Go.
     Gob,

@@ -62,7 +62,7 @@ fn read_pickle<'a, 'n>(text: &'a [u8], scan: &'n Scan<'n>) -> Option<(Value<'a>,
     pickle::read(text, scan).filter(|(root, _)| *root == Value::Group(ROOT))
 }
 
-/// Jackson wraps a value that can't have a `@class` field, as in `["java.lang.Long", 7]`.
+/// Parses JSON from Jackson, and strips type wrappers: `["java.lang.Long", 7]` becomes `7`.
 fn read_jackson<'a, 'n>(text: &'a [u8], scan: &'n Scan<'n>) -> Option<(Value<'a>, Fields<'a, 'n>)> {
     let (root, mut fields) = json::read_with_root(text, scan)?;
     let root = match root {

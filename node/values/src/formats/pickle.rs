@@ -7,7 +7,7 @@ use crate::fields::{Fields, GroupId, ROOT, Value};
 use crate::reader::{Reader, sign_extend};
 use crate::scan::Scan;
 
-/// Returns the outermost value. The fields belong to it only if it is the group `ROOT`.
+/// Returns the outermost value and the fields found. They are its fields only if it is `ROOT`.
 pub(super) fn read<'a, 'n>(
     value: &'a [u8],
     scan: &'n Scan<'n>,

@@ -38,7 +38,7 @@ pub(super) enum Framework {
     Starlette,
     Symfony,
     Yii,
-    /// Beaker, CTFd, and non-Spring hashes, which require a configured path.
+    /// Beaker, CTFd, and non-Spring hashes. The operator must configure the user ID's field.
     NoBuiltInLogin,
     Other,
 }
@@ -192,7 +192,7 @@ fn detect_by_login(fields: &Fields) -> Framework {
 
 fn detect_php(format: Format, fields: &Fields) -> Framework {
     let has = |name| fields.has(ROOT, name);
-    // `flush()` removes the token. Each save writes `_flash` again, as an array.
+    // Laravel's `flush()` removes `_token`, but every save writes the `_flash` array again.
     let is_flushed =
         || fields.group(ROOT, "_flash").is_some() && php::laravel_user(fields) != Lookup::Absent;
     if has("_token") && has("_flash") || is_flushed() {

@@ -6,10 +6,10 @@ use crate::fields::{Fields, ROOT, Value};
 /// A field that is unique to Gitea, although some login methods omit it.
 const MARKER: &str = "userHasTwoFactorAuth";
 
-/// A session ID has 16 hex digits, but the key prefix may also end in hex digits.
+/// How many hex digits end a session key: 16 for the ID, plus any at the end of the key prefix.
 const ID_DIGITS: std::ops::Range<usize> = 16..24;
 
-/// Forgejo writes only `uid`, so the key format is needed to distinguish it from gorilla.
+/// Whether this is a Gitea or Forgejo login. Forgejo writes only `uid`, so check the key too.
 pub(super) fn is_login(fields: &Fields) -> bool {
     let key = fields.scan().key.iter().rev();
     let digits = key.take_while(|byte| matches!(byte, b'0'..=b'9' | b'a'..=b'f'));
@@ -17,7 +17,7 @@ pub(super) fn is_login(fields: &Fields) -> bool {
         && (fields.has(ROOT, MARKER) || ID_DIGITS.contains(&digits.count()))
 }
 
-/// Gogs keeps the same key at login, and its sessions look like those of older Gitea versions.
+/// Returns `Unknown` if Gogs may be the writer. It resembles old Gitea, but keeps its key at login.
 pub(super) fn classify_writer(fields: &Fields) -> Writer {
     let has = |name| fields.has(ROOT, name);
     if has("uname") && has("_old_uid") && !has(MARKER) {

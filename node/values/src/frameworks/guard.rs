@@ -4,8 +4,8 @@ use super::lookup::Lookup;
 use super::user_id::parse_user_id;
 use crate::fields::Value;
 
-/// Selects the login under the framework's default guard, or otherwise under the first guard by
-/// name.
+/// Selects one of a session's logins. Each belongs to a guard, a named login area such as `admin`.
+/// The framework's default guard is preferred, then the first guard by name.
 ///
 /// Each guard can have separate users: customer 7 and administrator 7 are different people, so the
 /// latter is identified as `admin:7`.

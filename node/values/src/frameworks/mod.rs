@@ -61,8 +61,8 @@ pub(crate) fn application_data(format: Format, fields: &mut Fields) -> GroupId {
     roots.last().copied().unwrap_or(fields.top())
 }
 
-/// Unwraps any envelope. Returns the framework and the groups where a path can start: the top level
-/// and the application data.
+/// Steps into the session if its store wrapped it in an outer object. Returns the framework and the
+/// maps where a field path can start: the top level and the application data.
 fn enter_session(format: Format, fields: &mut Fields) -> (Framework, Vec<GroupId>) {
     let outer = fields.top();
     let framework = match envelope::open(format, fields) {
@@ -87,9 +87,9 @@ fn enter_session(format: Format, fields: &mut Fields) -> (Framework, Vec<GroupId
     (framework, roots)
 }
 
-/// Returns the login, or `Unreadable` if another plausible framework yields a different one,
-/// because user input can imitate a framework's markers. A user found in a value with the
-/// framework's signature is always trusted.
+/// Returns the login. User input can imitate another framework's fields, so the result is
+/// `Unreadable` if the possible frameworks disagree on the user. That check is skipped if a user is
+/// found and the format or first field identifies the framework.
 fn find_unambiguous_login(framework: Framework, format: Format, fields: &Fields) -> Lookup {
     let primary = find_login(framework, fields);
     let is_found = matches!(primary, Lookup::Found(_));

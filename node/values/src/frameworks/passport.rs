@@ -54,8 +54,8 @@ fn find_in_json_string(
     Some(find(&json::read(&text, fields.scan())?))
 }
 
-/// Fastify always writes `sameSite` and `domain`. Express may too, but starts with
-/// `originalMaxAge`.
+/// Recognizes Fastify by its `cookie` object, which always has `sameSite` and `domain`. An Express
+/// cookie may have both too, but its first field is `originalMaxAge`.
 fn is_fastify(fields: &Fields) -> bool {
     fields.group(fields.top(), "cookie").is_some_and(|cookie| {
         fields.has(cookie, "sameSite")

@@ -58,7 +58,7 @@ impl<'f> PathResolver<'f> {
         }
     }
 
-    /// A dot may be a separator or part of a name. Shorter names are tried first.
+    /// Looks up `path`. Field names may contain dots, so every split is tried, shortest name first.
     fn find_in_group(&mut self, group: GroupId, path: &str) -> Lookup {
         let dots = path.match_indices('.');
         let splits = dots.map(|(index, _)| (&path[..index], Some(&path[index + 1..])));

@@ -64,7 +64,7 @@ fn context_user(fields: &Fields, context: Value) -> Lookup {
     }
 }
 
-/// Jackson omits `authenticated` for token types that are always authenticated.
+/// Returns the token's user. `authenticated` may be missing: Jackson omits it if it is always true.
 fn token_user(fields: &Fields, token: GroupId) -> Lookup {
     if fields.get(token, "authenticated") == Some(Value::Null)
         || has_class(fields, token, ".AnonymousAuthenticationToken")
@@ -88,7 +88,7 @@ fn principal_name<'a>(fields: &Fields<'a, '_>, principal: GroupId) -> Option<Val
     fields.get(principal, if is_saml { "name" } else { "username" })
 }
 
-/// Jackson omits an OIDC user's attributes, which Spring derives from the claims.
+/// Returns a user attribute. Jackson omits `attributes` for OIDC users, so fall back to the claims.
 fn attribute<'a>(fields: &Fields<'a, '_>, user: GroupId, name: &str) -> Option<Value<'a>> {
     if let Some(attributes) = fields.group(user, "attributes") {
         return fields.get(attributes, name);

@@ -6,8 +6,8 @@ use crate::work_counter;
 const MAX_BYTES: usize = 255;
 
 pub(crate) fn parse_user_id(value: Value) -> Option<String> {
-    // Some formats can repeat a string of any length with a two-byte reference. An escape sequence
-    // is at most ten bytes.
+    // Reject huge strings before unescaping, because some formats can repeat one for just two
+    // bytes. An escape sequence is at most ten bytes, so no valid ID is rejected.
     if value
         .raw_bytes()
         .is_some_and(|bytes| bytes.len() > 10 * MAX_BYTES)

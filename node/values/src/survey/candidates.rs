@@ -54,10 +54,10 @@ pub(super) fn find(key: &[u8], value: &[u8], inventory: &FieldInventory) -> Vec<
         .filter_map(|(mut rank, names)| {
             let path = names.join(".");
             let id = extract_text(key, value, slice::from_ref(&path))?;
-            // FreshRSS sets `currentUser` even for anonymous users, so a separate logged-in flag
-            // is needed. That flag is absent until the user logs in.
+            // FreshRSS sets `currentUser` even for anonymous users. Trust it only together with a
+            // field like `loginOk`, which is absent until the user logs in.
             rank.needs_flag |= path == "currentUser" && inventory.format == Format::Php;
-            // Unless it is a row number, `id` usually identifies the session itself.
+            // Treat `id` as a user ID only if it is a small integer. Others tend to be session IDs.
             if path == "id" && !matches!(id.parse(), Ok(-1..100_000_000)) {
                 return None;
             }

@@ -9,18 +9,18 @@ use super::vocabulary::{WordCategory, categorize};
 use crate::field_names::SPRING_ATTRIBUTE_PREFIX;
 use crate::fields::Value;
 
-/// Words that may precede a user path.
+/// Words that may precede a user field's name, like `current` in `currentUser`.
 const QUALIFIERS: &str = "admin auth authenticated current local logged loggedin login oidc \
     passport sess session signedin";
 
 /// The path of Spring Security's user object.
 const SPRING_PRINCIPAL: &str = "springsecuritycontextauthenticationprincipal";
 
-/// Complete paths, best first. Fields nested in forms or flash messages don't match.
+/// Whole paths that hold a user ID, best first. Fields inside forms or flash messages don't match.
 const USER_IDS: &str = "userid iduser useruserid uid useruid useruuid userpk usersub sub \
     accountid memberid customerid identityid authid loginid adminid staffid personid loggedinas \
     glpiid aiohttpsecurity user account member";
-/// Includes MediaWiki's `metadata.userName`, because its `userId` is 0 in anonymous sessions.
+/// Paths that hold a username. MediaWiki needs `metadata.userName`: its anonymous `userId` is 0.
 const USER_NAMES: &str = "userusername userlocalusername userlogin useremail username accountusername accountemail \
     metadatausername dollogin ipamusername";
 
@@ -178,7 +178,7 @@ pub(super) fn may_be_id_token(path: &[String], value: Value) -> bool {
         && !path.iter().any(names_other_token)
 }
 
-/// Whether a name is too common to be data.
+/// Whether this is a well-known field name, and therefore not user data.
 pub(super) fn is_common_name(name: &str) -> bool {
     let name = normalize(name);
     let lists = [USER_IDS, USER_NAMES, LOGIN_FLAGS, ADDRESSES, OTHERS];

@@ -49,8 +49,8 @@ pub(super) fn collect_fields(format: Format, mut fields: Fields) -> Option<Field
 }
 
 impl FieldInventory {
-    /// Visits the fields level by level, and serialized fields last, so that a large map does not
-    /// hide the outer fields.
+    /// Records the fields under `start` breadth-first, then those serialized inside strings. The
+    /// number of fields is limited, and this order keeps a large nested map from using it up first.
     fn add_layer(&mut self, fields: &Fields, start: GroupId, path: Vec<String>, layer: usize) {
         self.has_more |= fields.is_incomplete();
         let mut groups = VecDeque::from([(path, start)]);
@@ -64,7 +64,7 @@ impl FieldInventory {
                     break;
                 }
                 self.remaining_fields -= 1;
-                // Private PHP properties sort first, and are also kept under their short names.
+                // Private PHP properties (`\0Class\0id`) sort first, and appear again as `id`.
                 is_declared |= name.starts_with('\0');
                 if name.starts_with('\0') || name == java::CLASS_FIELD {
                     continue;

@@ -172,7 +172,7 @@ impl Survey {
         }
     }
 
-    /// Whether the path selects an anonymous placeholder ID, as a wildcard may do unintentionally.
+    /// Whether the path selects an ID like `guest` in any session, as a wildcard may by accident.
     fn matches_placeholder(&self, path: &String) -> bool {
         let mut ids = self
             .retained
@@ -240,7 +240,7 @@ impl Survey {
         names.collect::<Vec<&str>>().join(".")
     }
 
-    /// Considers only the paths that are valid settings and have no masked names.
+    /// Returns the path with the highest `count`, ignoring invalid paths and those containing `*`.
     fn most_frequent(&self, count: fn(&FieldCounts) -> u64) -> Option<String> {
         let paths = self.paths.iter().filter(|(_, counts)| count(counts) > 0);
         let paths =

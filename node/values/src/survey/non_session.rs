@@ -28,7 +28,8 @@ pub(super) struct NonSessionProposal {
     pub(super) exceptions: Vec<String>,
 }
 
-/// Proposes patterns and exceptions from the first `shown_count` groups.
+/// Proposes patterns for the non-session keys in the first `shown_count` groups. Session keys that
+/// would also match those patterns are listed as exceptions.
 pub(super) fn propose(groups: &[KeyGroup], shown_count: usize) -> NonSessionProposal {
     let shown = &groups[..shown_count];
     let bases: BTreeSet<_> = shown.iter().filter_map(auth_js_base_prefix).collect();
@@ -71,7 +72,7 @@ pub(super) fn propose(groups: &[KeyGroup], shown_count: usize) -> NonSessionProp
             exceptions.extend(required);
         }
     }
-    // The sample may contain no Auth.js sessions or login links.
+    // Always exempt Auth.js sessions and login links, even if the sample contained none.
     let sessions = bases.iter().flat_map(|base| {
         [AUTH_JS_SESSION_PREFIX, AUTH_JS_LINKS].map(|prefix| format!("{base}{prefix}*"))
     });
@@ -87,7 +88,7 @@ pub(super) fn propose(groups: &[KeyGroup], shown_count: usize) -> NonSessionProp
     });
     let mut patterns =
         remove_redundant(&proposed.iter().map(|group| group.pattern.clone()).collect());
-    // A more specific pattern overrides an exception.
+    // The exceptions also match the Auth.js session index. A narrower pattern overrides them.
     let [_, session_index] = AUTH_JS_INDEXES;
     let indexes = bases.iter().map(|base| format!("{base}{session_index}"));
     patterns.extend(indexes.filter(|pattern| {
@@ -116,8 +117,8 @@ fn covers(wide: &str, narrow: &str) -> bool {
     matches(wide, narrow.as_bytes())
 }
 
-/// Considers only the words after the last session word, because earlier ones may be the
-/// application's name.
+/// Whether the key name suggests a non-session record, such as a lock or a counter. Ignores
+/// everything before the last word like `session`, because that may be the application's name.
 fn has_non_session_name(group: &KeyGroup) -> bool {
     let mut words = group
         .categories

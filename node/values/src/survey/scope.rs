@@ -29,8 +29,8 @@ impl<'s> Scope<'s> {
                 .filter(|(_, is_non_session)| !is_non_session)
                 .map(|(group, _)| group)
         };
-        // Use the strongest evidence available. A heuristic applies only if it selects exactly one
-        // group.
+        // Guess which key groups are sessions, strongest evidence first. Each of these fallback
+        // heuristics is used only if it matches exactly one group.
         let heuristics: [fn(&KeyGroup) -> bool; 2] = [
             |group| has_users(group) && group.any(|sample| sample.writer != Writer::Unknown),
             |group| has_users(group) && !group.any(|sample| !sample.has_ttl),

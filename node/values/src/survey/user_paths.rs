@@ -73,7 +73,7 @@ fn evaluate<'s>(occurrences: &[(&'s KeySample, &'s UserCandidate)]) -> Option<Us
         None => !rank.needs_flag && field.id != "0",
     });
     let logins: Vec<_> = logins.collect();
-    // A field that accompanies the framework's login is either redundant or outlives a logout.
+    // If the framework already stores the user, this field is redundant or may survive a logout.
     let is_unsafe =
         (logins.iter()).any(|(session, field)| session.has_login || field.is_placeholder);
     (!is_unsafe && !logins.is_empty() && check_path(&setting).is_ok()).then(|| UserProposal {

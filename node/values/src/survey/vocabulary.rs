@@ -21,7 +21,7 @@ const RECORDS: &str = "account accounts article articles authenticator category 
     products profile profiles project projects record records role roles setting settings stats team \
     teams tenant user username users";
 
-/// Words that can follow a session word without changing its meaning.
+/// Words that add no meaning after a word like `session`, as in `session:data`.
 const FILLERS: &str = "cache cached data db id key keys storage store";
 
 const OTHERS: &str = "active api app application authjs basket beaker before better by cart carts code \

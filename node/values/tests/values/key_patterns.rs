@@ -1,4 +1,4 @@
-//! Key patterns reveal no data, and the proposed settings are safe for sessions and other records.
+//! Tests that surveyed key patterns hide user data and separate sessions from other records.
 
 use curfew_values::{KeyPatternStats, Survey, SurveyReport};
 

@@ -1,4 +1,4 @@
-//! A logout is never unreadable, and a login is never mistaken for an anonymous session.
+//! Tests that logged-out sessions parse as anonymous, and that logged-in sessions never do.
 
 use curfew_values::{ParseStatus, Writer};
 
