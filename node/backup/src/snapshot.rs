@@ -12,8 +12,8 @@ const LOG_TARGET: &str = "curfew_api::admin::backup";
 
 const SNAPSHOT_TIMEOUT: Duration = Duration::from_secs(600);
 
-/// Takes a snapshot for a backup. Returns a reader, the backup header, and whether the snapshot
-/// includes every acknowledged write. If it may not, the header has the time of its last write.
+/// Takes a snapshot for a backup. Returns a reader, the header, and whether a quorum confirmed that
+/// no acknowledged write is missing. Without a quorum, the header is dated at the last write.
 ///
 /// # Errors
 /// Returns an error message for the operator.

@@ -10,7 +10,6 @@ use std::sync::OnceLock;
 
 static FAULTS: OnceLock<Faults> = OnceLock::new();
 
-/// The faults injected into this process.
 #[derive(Debug)]
 pub struct Faults {
     /// The file that contains the offset of the wall clock.

@@ -118,7 +118,6 @@ mod rand {
         static STATE: Cell<u64> = const { Cell::new(0) };
     }
 
-    /// Seeds this thread's RNG.
     pub fn seed(seed: u64) {
         STATE.set(seed);
         STATE.set(next());

@@ -73,7 +73,7 @@ pub struct Head {
 #[derive(Serialize, Deserialize)]
 #[serde(tag = "kind", rename_all = "snake_case")]
 enum Manifest {
-    /// A base or segment. Its rows follow the manifest.
+    /// A full snapshot or a set of changes. The state's key-value rows follow this JSON line.
     Rows {
         #[serde(default)]
         algorithm: DigestAlgorithm,
@@ -86,12 +86,12 @@ enum Manifest {
     },
 }
 
-/// The state that a file at the end of the archive describes.
+/// The point in the cluster's history where the archive ends, according to one file.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Tip {
     pub point: HistoryPoint,
-    /// `false` if the file needs a secret that this node lacks. Such a file can prevent writes, but
-    /// anyone could have forged it, so it never stops a cluster.
+    /// `false` if this node lacks the secret to authenticate the file. The file could then be
+    /// forged, so it can block archiving but never makes the cluster stop serving.
     pub is_authentic: bool,
 }
 
@@ -168,8 +168,8 @@ impl Archive {
         Ok(files)
     }
 
-    /// Returns the unauthenticated header of `head` or, if that is missing or damaged, of the latest
-    /// intact file. Returns `None` if the archive is empty.
+    /// Reads the header of the `head` file without authenticating it. Falls back to the newest
+    /// intact file if `head` is missing or damaged. Returns `None` if the archive is empty.
     pub fn latest_header(&self) -> Result<Option<BackupHeader>, ArchiveError> {
         if let Some(head) = none_if_lost(self.read_header(HEAD_FILE))? {
             return Ok(Some(head));
@@ -194,8 +194,8 @@ impl Archive {
         Ok(None)
     }
 
-    /// Returns the states of `head` and of the newest intact file. Only a cluster whose history
-    /// contains both may change the archive.
+    /// Returns where the archive ends, according to `head` and to the newest intact data file. A
+    /// cluster may change the archive only if its history includes both points.
     pub fn tips(&self) -> Result<Vec<Tip>, ArchiveError> {
         let tips = [self.head_tip()?, self.newest_tip(&self.files()?)?];
         Ok(tips.into_iter().flatten().collect())
@@ -238,7 +238,6 @@ impl Archive {
         rows.try_for_each(|row| row.map(drop)).map(|()| rows.header)
     }
 
-    /// Reads `head`, if it exists.
     pub fn head(&self) -> Result<Option<(BackupHeader, Head)>, ArchiveError> {
         match none_if_not_found(self.open(HEAD_FILE))? {
             None => Ok(None),
@@ -247,8 +246,7 @@ impl Archive {
         }
     }
 
-    /// Returns the cluster that replaced this one, if the archive contains an authentic fence
-    /// marker.
+    /// Returns the cluster that replaced this one in a restore, from the authenticated marker file.
     pub fn replaced_by(&self) -> Result<Option<ClusterId>, ArchiveError> {
         match none_if_not_found(self.open(FENCE_MARKER_FILE))? {
             None => Ok(None),
@@ -262,8 +260,8 @@ impl Archive {
         self.directory.join(FENCE_MARKER_FILE)
     }
 
-    /// Writes the fence marker. `latest` is the header of the cluster's latest file. The marker uses
-    /// the same secret, so that the cluster's nodes can decrypt it.
+    /// Writes the marker file that makes a replaced cluster stop serving. The marker uses the same
+    /// secret as `latest`, that cluster's newest header, so that its nodes can decrypt it.
     pub fn mark_replaced(
         &self,
         successor: ClusterId,
@@ -281,8 +279,8 @@ impl Archive {
         )
     }
 
-    /// Deletes the archive, except for the fence marker. `head` is deleted last, so that a restore
-    /// can detect an interrupted deletion.
+    /// Deletes the archive, except for the `replaced` marker. `head` is deleted last, so that a
+    /// restore can detect an interrupted deletion.
     pub fn delete(&self) -> Result<(), ArchiveError> {
         let mut names: Vec<_> = self.list()?.into_iter().map(|(name, _)| name).collect();
         names.retain(|name| ArchiveFile::parse_including_temp(name).is_some());

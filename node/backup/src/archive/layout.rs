@@ -5,7 +5,7 @@ use curfew_model::domain::{LogIndex, NodeId};
 /// The directory in a backup destination that contains one archive per cluster.
 pub const ARCHIVE_DIRECTORY: &str = "changes";
 
-/// A base or a segment, as described by its name.
+/// The parsed name of a base (a full snapshot) or a segment (the changes in a range of the log).
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub struct ArchiveFile {
     /// The last log index that the file includes.

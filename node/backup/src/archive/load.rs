@@ -19,13 +19,14 @@ use std::sync::mpsc;
 const CONCURRENT_READS: usize = 16;
 /// Maximum number of unusable files to list in an error message.
 const LISTED_ERRORS_MAX: usize = 3;
-/// If this many starting points yield an invalid state, the last segment is suspected instead.
+/// If this many snapshots all lead to an invalid state, the last segment is assumed to be at fault.
 const INVALID_STARTS_MAX: usize = 3;
-/// How many final segments a node with a corrupt state may have written before it was stopped.
+/// How many segments a restore may drop from the end of the archive. A node with a corrupt state
+/// may have written them before it was stopped.
 const INVALID_SEGMENTS_MAX: usize = 3;
 
-/// How to handle missing or damaged files before the end of the archive. A file that is merely
-/// unreadable is always an error.
+/// How to handle missing or damaged files before the end of the archive. An I/O error or a missing
+/// secret is never treated as a gap, because the file may be intact.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum GapPolicy {
     /// Return an error.
@@ -45,7 +46,8 @@ pub struct ArchivedState {
     pub warnings: Vec<String>,
 }
 
-/// A complete state that segments can be applied to. At the same index, a base is preferred.
+/// A full snapshot that a restore starts from. At the same log index, the archive's own snapshot
+/// (`Base`) is preferred to a standalone backup.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum StartingPoint<'a> {
     Backup(&'a Path),
@@ -66,7 +68,7 @@ struct Search {
     files: Vec<ArchiveFile>,
     /// The index to reach.
     end: Option<LogIndex>,
-    /// The state at `end`. A newer full backup that lacks it comes from a rolled-back cluster.
+    /// Where the archive ends. A newer backup without this point is from a rolled-back cluster.
     tip: Option<HistoryPoint>,
     errors: Vec<ArchiveError>,
 }
@@ -93,8 +95,9 @@ impl Search {
 type Rows = Box<dyn Iterator<Item = Result<ChangedRow, ArchiveError>>>;
 
 impl Archive {
-    /// Applies the segments to the newest intact base, and verifies the digest of the result.
-    /// `backups` lists the cluster's full backups with their indexes, which can also serve as bases.
+    /// Rebuilds the latest state from the newest intact snapshot and the changes archived after it.
+    /// Verifies the digest of the result. The snapshot may come from the archive or from `backups`,
+    /// which lists the cluster's full backups by log index.
     pub fn load(
         &self,
         backups: &[(LogIndex, PathBuf)],
@@ -115,7 +118,7 @@ impl Archive {
                  This is normal for a copy of a destination that was in use. If you have a newer copy, use that instead",
                 loaded.until, head.at
             )),
-            // Ignore the timestamp of an older `head`, which may predate a clock recovery.
+            // Ignore an older `head`, because cluster time may have been set back since then.
             Ok(_) => {}
             Err(reason) => loaded.warnings.push(reason),
         }
@@ -166,7 +169,7 @@ impl Archive {
         let mut range = 0..files.len();
         while !range.is_empty() {
             let middle = range.start.midpoint(range.end);
-            // A damaged file takes the time of the next intact one.
+            // If a file is damaged, use the timestamp of the next intact one.
             let header = files[middle..]
                 .iter()
                 .find_map(|file| none_if_lost(self.read_header(&file.name())).transpose());
@@ -226,7 +229,7 @@ impl Archive {
         })
     }
 
-    /// Tries the starting points from newest to oldest.
+    /// Tries each snapshot, newest first, until applying the later changes yields a valid state.
     fn find_valid_state(
         &self,
         search: &mut Search,
@@ -243,7 +246,7 @@ impl Archive {
                 .map(|(index, path)| (*index, StartingPoint::Backup(path))),
         );
         starts.sort();
-        // The last index of each chain that has yielded an invalid state.
+        // The log index reached by each attempt that produced an invalid state.
         let mut invalid = Vec::new();
         while let Some(&(from, start)) = starts.last() {
             let (segments, last_index) = segment_chain(&search.files, from);
@@ -348,7 +351,7 @@ impl Archive {
         Ok(search.errors.len() == errors_before)
     }
 
-    /// Merges the base rows with the overlay in key order. Overlay rows take precedence.
+    /// Merges a snapshot's rows with the later changes in `overlay`, which take precedence.
     fn merge(
         &self,
         start: StartingPoint<'_>,
@@ -387,8 +390,7 @@ impl Archive {
         changes.try_for_each(add)?;
         let state = loader.finish(index).map_err(invalid_state)?;
 
-        // Entries are timestamped in log order, so every later write was acknowledged after this
-        // time.
+        // Timestamps follow log order, so every later write was acknowledged after this time.
         let mut until = state.last_applied_at();
         if let Some((archived_until, (algorithm, digest))) = overlay.last.or(base_metadata) {
             let actual = match algorithm {

@@ -1,4 +1,4 @@
-//! The continuous backup archive, which stores the rows that `apply` changes.
+//! The continuous backup archive, which stores full snapshots (bases) and later changes (segments).
 //!
 //! Each cluster has a directory `changes/CLUSTER/` in the backup destination:
 //!

@@ -1,4 +1,4 @@
-//! Decides when the archive needs a new base, and which older files it keeps.
+//! Decides when the archive needs a new base (full snapshot), and which older files it keeps.
 
 use super::layout::ArchiveFile;
 use curfew_model::domain::{LogIndex, Timestamp};
@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 const HOUR_MS: u64 = 3_600_000;
 /// How far back a restore can go.
 const WINDOW_MS: u64 = 24 * HOUR_MS;
-/// Beyond this size, the older part of the window keeps only one base per hour.
+/// The newest files are kept up to this total size. Older ones are thinned to hourly snapshots.
 const CONTINUOUS_BYTES_MAX: u64 = 16 << 30;
 /// A new base is due when the segments written since the last one exceed both this size and
 /// `SEGMENTS_PER_BASE_RATIO` times the base's size.
@@ -19,7 +19,7 @@ const SEGMENT_BYTES_MIN: u64 = 64 << 10;
 /// The files that the archive keeps.
 #[derive(PartialEq, Eq, Debug)]
 pub(super) struct Retention {
-    /// The base from which every later file is kept.
+    /// The log index of a snapshot. That snapshot and all later files are kept.
     continuous_from: LogIndex,
     /// Earlier bases, which are kept without their segments.
     hourly_bases: Vec<LogIndex>,
@@ -36,7 +36,7 @@ impl Retention {
         }
     }
 
-    /// Also keeps the window that ends at `now`.
+    /// Also keeps the files needed to restore to a time within the last `WINDOW_MS`.
     pub(super) fn extend_over_window(
         &mut self,
         bases: &BTreeMap<LogIndex, Timestamp>,
@@ -53,7 +53,7 @@ impl Retention {
             if later.map(|(_, bytes)| bytes).sum::<u64>() <= CONTINUOUS_BYTES_MAX {
                 self.continuous_from = index;
             } else {
-                // The earliest base of each hour replaces the later ones.
+                // The loop runs backward in time, so the earliest snapshot of each hour is kept.
                 hourly.insert(at.0 / HOUR_MS, index);
             }
             if !is_in_window(at) {

@@ -1,5 +1,4 @@
-//! The encoding of the rows in a base or segment. Rows are in key order, and numbers are
-//! big-endian.
+//! Encodes the key-value rows in archive files. Rows are in key order, and numbers are big-endian.
 //!
 //! ```text
 //! key length u8  key  value length u32 (all bits set for a deletion)  value

@@ -10,7 +10,7 @@ const FILE_BYTES_MIN: u64 = 64 << 10;
 #[derive(Default)]
 pub(super) struct Scrubber {
     last: Option<ArchiveFile>,
-    /// Bytes that were read ahead of the rate limit, which later checks make up for.
+    /// Bytes charged to the rate limit. Any excess over one check's budget carries over.
     spent_bytes: u64,
 }
 

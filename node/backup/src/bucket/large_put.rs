@@ -15,14 +15,15 @@ use tokio::sync::Notify;
 
 const CHUNK_BYTES: usize = 16 << 10;
 const STALL_MS: u64 = 3_000;
-/// No progress is visible while the socket's buffer drains, so the timeout allows for that. On Linux,
-/// `reqwest` also closes a connection whose data goes unacknowledged for 30 seconds.
+/// The assumed size of the socket's send buffer. The timeout includes time to drain it, because no
+/// progress is visible meanwhile. On Linux, `reqwest` also closes a connection whose data goes
+/// unacknowledged for 30 seconds.
 const BUFFERED_BYTES_MAX: usize = 4 << 20;
 const DRAINED_BYTES_PER_MS: u64 = 25;
 const DOUBLINGS_MAX: u32 = 6;
 
-/// How often the timeout has doubled to suit a slower link. This outlives the client, which a node
-/// replaces after each failure.
+/// How many times the timeout has doubled to suit a slow link. This is a static because a node
+/// replaces its client after each failure.
 static DOUBLINGS: AtomicU32 = AtomicU32::new(0);
 
 pub(super) async fn send(

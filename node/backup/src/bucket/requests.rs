@@ -71,8 +71,8 @@ struct SigningClient {
 }
 
 impl SigningClient {
-    /// Waits out temporary failures if there is a reporter. The retries of `object_store` alone end
-    /// within two seconds.
+    /// Retries temporary failures for `RETRY_TIMEOUT`, because `object_store` gives up within two
+    /// seconds. Only CLI commands, which set `reporter`, retry here. Nodes must fail quickly.
     async fn send_with_retries(&self, request: HttpRequest) -> Result<HttpResponse, HttpError> {
         let Some(reporter) = &self.signer.reporter else {
             return self.send(request).await;

@@ -25,8 +25,8 @@ pub struct S3Settings {
     pub allow_http: bool,
     /// A file in the format of `~/.aws/credentials`.
     pub credentials_file: Option<PathBuf>,
-    /// If set, requests wait out an overloaded provider, and report their progress here. A node
-    /// fails quickly instead, so that it can report the problem and a standby can take over.
+    /// If set, requests keep retrying temporary failures and report progress here. Nodes leave this
+    /// unset to fail quickly, so that the problem is reported and another node can take over.
     pub reporter: Option<Arc<ProgressReporter>>,
 }
 

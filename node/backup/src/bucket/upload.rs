@@ -68,8 +68,7 @@ impl Write for Upload {
 impl Drop for Upload {
     fn drop(&mut self) {
         if let Some(writer) = self.writer.take() {
-            // If the abort fails, the orphaned parts remain until a bucket lifecycle rule deletes
-            // them.
+            // If the abort fails, the parts remain until a bucket lifecycle rule deletes them.
             let _ = self.runtime.block_on(writer.abort());
         }
     }

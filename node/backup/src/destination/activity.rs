@@ -12,7 +12,8 @@ use std::time::Duration;
 const QUIET_PERIOD: Duration = Duration::from_secs(15);
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Changes with every write by a cluster. A rewritten header differs at least in its salt.
+/// A summary of a cluster's files, compared to detect writes. Even rewriting the same content
+/// changes the summary, because each header has a random salt.
 #[derive(PartialEq)]
 struct ClusterFiles {
     headers: Vec<BackupHeader>,

@@ -148,9 +148,9 @@ impl BackupDirectory {
         }))
     }
 
-    /// Initializes `last_backup` after a restart if the newest file's modification time is in the
-    /// future or precedes the time in its header. The header's time is used instead, unless it is
-    /// also in the future.
+    /// Detects a wrong storage clock after a restart: the newest backup's modification time is in
+    /// the future, or earlier than its header's time. In that case, sets `last_backup` from the
+    /// header's time, unless that is also in the future.
     pub(crate) fn init_last_backup(&mut self, now_seconds: u64) -> io::Result<()> {
         let mut backups = self.list_backups(SUFFIX)?;
         backups.retain(|backup| backup.node == self.node);
@@ -168,7 +168,7 @@ impl BackupDirectory {
     /// Deletes the incomplete files that nodes left behind when they were killed during a backup.
     pub(crate) fn remove_unfinished(&self, membership: &Membership<'_>) -> io::Result<()> {
         let mut candidates = self.candidates(UNFINISHED_SUFFIX, membership)?;
-        // A power failure can leave an empty file, which has neither an owner nor any data to lose.
+        // A power failure can leave an empty file. Deleting it is safe, whichever cluster wrote it.
         let is_empty = |path: &Path| {
             let result = self
                 .files
@@ -200,8 +200,8 @@ impl BackupDirectory {
         membership: &Membership<'_>,
     ) -> io::Result<()> {
         let backups = self.list_oldest_first(now_seconds, membership)?;
-        // An unreadable backup may belong to this cluster and need any of the files. It stops
-        // mattering once it is old enough that it would have been deleted.
+        // Keep all log files if one of the newest `keep` backups is unreadable. That backup may
+        // belong to this cluster and need any of them.
         let mut retained = backups.iter().rev().take(keep);
         if retained.any(|(_, header)| header.is_err()) {
             return Ok(());

@@ -1,5 +1,4 @@
-//! Backup locations: local files, or objects in S3-compatible storage if the path begins with
-//! `s3://`.
+//! Accesses backups as local files, or as S3 objects if the path begins with `s3://`.
 
 use crate::bucket::{Bucket, BucketObject, S3Address, S3Settings, Upload, is_s3};
 use crate::format::{Backup, BackupError, BackupHeader, PendingBackupFile};

@@ -48,7 +48,7 @@ pub struct StoredCluster {
     pub backups: Vec<(BackupHeader, PathBuf)>,
     /// The latest timestamp in the archive, if there is one.
     pub archived_at: Option<Timestamp>,
-    /// The archive's head, if it can be decrypted.
+    /// The contents of the archive's `head` file, if it can be decrypted.
     pub head: Option<Head>,
     /// The revocation log written by version 0.2.0, which ends at `log_index`.
     pub(crate) log_files: Vec<RevocationLogFile>,
@@ -86,7 +86,7 @@ impl StoredCluster {
 }
 
 impl Inventory {
-    /// Fails if an unreadable full backup may be newer than a state as of `time`.
+    /// Fails if an unreadable full backup was modified after `time`, as it may have newer changes.
     pub fn check_readable_after(&self, time: Timestamp) -> Result<(), RestoreError> {
         match &self.unreadable {
             Some((at, message)) if *at > time => Err(RestoreError(format!(
@@ -195,8 +195,8 @@ impl Destination {
         })
     }
 
-    /// Deletes a cluster's files, except for its fence marker. Full backups are deleted first, so
-    /// that an interruption can't leave a backup without its later revocations.
+    /// Deletes a cluster's files, except for its `replaced` marker. Full backups are deleted first,
+    /// so that an interruption can't leave a backup without its later revocations.
     ///
     /// # Errors
     /// A file cannot be deleted.

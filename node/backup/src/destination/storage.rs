@@ -15,9 +15,10 @@ use std::sync::atomic::{AtomicU32, Ordering};
 
 /// Larger objects use a multipart upload.
 const SINGLE_PUT_BYTES_MAX: usize = 8 << 20;
-/// Older restore points must not fill a directory, which may share its disk with a node's data.
+/// With less free space, old restore points are deleted, because a node's data may share the disk.
 const FREE_BYTES_MIN: u64 = 512 << 20;
-/// A brief shortage must not cost the older restore points. This many errors take about a minute.
+/// Old restore points are deleted after this many "storage full" errors. That takes about a minute,
+/// so a brief shortage deletes nothing.
 const FULL_ERRORS_MIN: u32 = 30;
 
 /// Opens a cluster's archive. `node` is 0 if the caller is not a node.

@@ -91,7 +91,7 @@ impl BackupHeader {
         }
     }
 
-    /// Returns the time of the last included write. For a file without `history`, this is an estimate.
+    /// Returns the time of the last included write, or an estimate if `history` is missing.
     #[must_use]
     pub fn last_write_at(&self) -> Timestamp {
         self.history_point().time.map_or(self.at, |(_, at)| at)

@@ -25,13 +25,12 @@ impl BackupKeySource {
     }
 }
 
-/// A backup's encryption key. Each backup has a unique key, so nonces can safely repeat across
-/// backups.
+/// A backup's encryption key. It is unique to the backup, so nonces can repeat across backups.
 pub struct BackupKey(LessSafeKey);
 
 impl BackupKey {
-    /// Derives the key from the cluster secret or the passphrase, as the header specifies. A
-    /// passphrase takes a few hundred milliseconds.
+    /// Derives the key from the cluster secret or the passphrase, as the header specifies. Deriving
+    /// it from a passphrase takes a few hundred milliseconds.
     pub fn derive(
         header: &BackupHeader,
         ring: Option<&SecretRing>,

@@ -1,5 +1,4 @@
-//! Reads a backup. Its chunks can be checked for integrity without a key, and then decrypted to get
-//! the snapshot.
+//! Verifies and decrypts backups. Verifying the checksum requires no key.
 
 use super::key::ChunkPosition;
 use super::{

@@ -46,8 +46,8 @@ impl LogFileContents {
         })
     }
 
-    /// Whether `key` was created and revoked by the end of this file. A key that existed only
-    /// between two records is never listed, but may still be in a backup.
+    /// Whether `key` was revoked by the end of this file. A key created and revoked between two
+    /// records leaves the key list unchanged, but a backup may still contain that key.
     pub(super) fn is_key_revoked(&self, key: &ApiKey) -> bool {
         let is_absent = match &self.api_keys {
             Some(existing) => !existing.contains_key(&key.id),

@@ -12,8 +12,7 @@ use curfew_model::domain::{ApiKey, Timestamp};
 use curfew_state::State;
 use std::collections::BTreeSet;
 
-/// Revokes the sessions listed in another cluster's revocation log. Returns warnings for the
-/// operator.
+/// Revokes the sessions in another cluster's revocation log. Returns warnings for the operator.
 pub(super) fn replay_other_cluster_log(
     state: &mut State,
     (files, log_files): (&BackupFiles, &[RevocationLogFile]),

@@ -11,7 +11,7 @@ use curfew_platform::clock::Clock;
 use curfew_state::State;
 use std::path::Path;
 
-/// A full backup that is this much newer than the archive shows that archiving stopped.
+/// Archiving is assumed to have stopped if it lags the newest full backup by more than this.
 const ARCHIVE_AGE_MAX_MS: u64 = 10_000;
 
 /// The revocations that returning to an earlier time would undo.
@@ -123,7 +123,7 @@ impl RestorePoint {
         };
         let mut last_write = latest.at;
         for cluster in &inventory.clusters {
-            // Segments can be newer than `head`.
+            // Check the newest data file too, because the `head` file can lag behind it.
             let tips = destination.archive(cluster.id).tips()?;
             let times = tips
                 .iter()
@@ -157,8 +157,8 @@ impl RestorePoint {
         Ok(())
     }
 
-    /// Applies all revocations in a destination that this state lacks, including those of related
-    /// clusters.
+    /// Applies all revocations in a destination that this state lacks. That includes revocations by
+    /// related clusters, which share history with this one through a restore or recovery.
     ///
     /// # Errors
     /// Some of this cluster's revocations are missing or cannot be read.
@@ -198,7 +198,7 @@ impl RestorePoint {
                     now,
                 ));
             }
-            // Without its head, the other cluster's lineage is unknown until its state is loaded.
+            // Without a readable `head` file, only loading the cluster shows whether it is related.
             if other.archived_at.is_some()
                 && (fork.is_some() || other.head.is_none())
                 && let Err(error) = self.apply_related_cluster(destination, other, until)
@@ -232,7 +232,7 @@ impl RestorePoint {
             replay_start = (latest.position, latest.at);
             self.retain_still_valid(latest);
         }
-        // During a rolling upgrade, the revocation log of an older node may reach further.
+        // During a rolling upgrade, an older node's revocation log may be ahead of the archive.
         if source.archived_at.is_none() || source.log_index > replay_start.0.index {
             let now = self.now();
             if let Some(summary) = replay_revocation_log(
@@ -266,8 +266,8 @@ impl RestorePoint {
         });
     }
 
-    /// Related clusters both accept the sessions and API keys from before their fork, so
-    /// revocations from either must be honored.
+    /// Applies the revocations of a cluster that shares history with this one. Both accept the
+    /// sessions and API keys from before they diverged, so a revocation in either must be honored.
     fn apply_related_cluster(
         &mut self,
         destination: &Destination,

@@ -17,7 +17,7 @@ use std::fs::File;
 use std::io::BufReader;
 use std::path::Path;
 
-/// If a backup is this much newer than the revocation log, logging had stopped.
+/// Revocation logging is assumed to have stopped if it lags the backup by more than this.
 const LOG_AGE_MAX_MS: u64 = 10_000;
 
 /// The changes since a backup, according to an export, a revocation log, or an archive.
@@ -286,8 +286,8 @@ impl<'a> Replay<'a> {
     }
 }
 
-/// The strictest limits of any policy since the backup. Extending a session under that policy may
-/// have shortened it to these limits.
+/// The lowest lifetime limits of any policy since the backup. A restore applies them because a
+/// session that was renewed under a stricter policy may have had its lifetime shortened.
 struct StrictestLimits {
     version: u64,
     session_ttl_max_ms: u64,

@@ -135,8 +135,8 @@ impl ArchiveTask {
         }
     }
 
-    /// Runs `step` on a blocking thread. Skips it if the node is fenced, or its data is disputed or
-    /// conflicts with the cluster's.
+    /// Runs `step` on a blocking thread. Skips it if this node's data is unsafe to back up, for
+    /// example because the cluster was replaced or other members have different data.
     async fn run_step(
         &self,
         step: impl FnOnce(&Archiver, u64) -> Result<(), ArchiveError> + Send + 'static,

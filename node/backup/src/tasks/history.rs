@@ -5,7 +5,8 @@ use crate::archive::{Archive, ArchiveError, Tip};
 use curfew_consensus::raft::Cluster;
 use std::io;
 
-/// Makes the node stop if its history still lacks an authentic tip after the next read barrier.
+/// Makes the node stop if it still lacks archived changes after the next read barrier, which
+/// indicates a rollback. Ignores unauthenticated `tips`, because they could be forged.
 pub(super) fn require_tips(cluster: &Cluster, tips: &[Tip]) {
     for tip in tips
         .iter()
@@ -15,7 +16,7 @@ pub(super) fn require_tips(cluster: &Cluster, tips: &[Tip]) {
     }
 }
 
-/// Reads the archive's tips and passes them to [`require_tips`].
+/// Reads the positions where the archive ends, and passes them to [`require_tips`].
 pub(super) async fn read_tips(cluster: &Cluster, archive: Archive) -> Result<Vec<Tip>, String> {
     let cluster = cluster.clone();
     let read = move || {
@@ -26,7 +27,7 @@ pub(super) async fn read_tips(cluster: &Cluster, archive: Archive) -> Result<Vec
     run_blocking(move || read().map_err(io::Error::other)).await
 }
 
-/// Fails unless this node may add a full backup to the destination, which deletes an older one.
+/// Fails if this node's state may have been rolled back, as its backup would evict a good one.
 pub(super) async fn check_may_back_up(cluster: &Cluster, archive: Archive) -> Result<(), String> {
     let tips = read_tips(cluster, archive).await?;
     let has_quorum = cluster.barrier().await.is_ok();

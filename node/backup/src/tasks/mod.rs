@@ -28,7 +28,7 @@ use watcher::Watcher;
 
 const LOG_TARGET: &str = "curfew_node::boot::backups";
 
-/// If more rows than this are waiting to be archived, the node drops them and writes a new base.
+/// If more rows than this are waiting to be archived, the node drops them and writes a snapshot.
 const PENDING_ROWS_MAX: usize = 1_000_000;
 /// How long an unresponsive destination can delay startup, or the first scheduled backup.
 const STARTUP_WAIT: Duration = Duration::from_secs(5);
@@ -50,7 +50,8 @@ pub fn change_tracker_factory(is_archiving: bool) -> fn(&State) -> Option<Change
 pub struct BackupTasks(Arc<OnceLock<ArchiveTask>>);
 
 impl BackupTasks {
-    /// Checks whether the cluster was replaced or rolled back, so call this before serving requests.
+    /// Starts the tasks. Call this before serving requests, because it also checks whether the
+    /// cluster was replaced or rolled back.
     pub async fn start(
         runtime: &Handle,
         cluster: &Cluster,
@@ -134,8 +135,7 @@ impl BackupTasks {
             .0
             .get_or_init(|| ArchiveTask::new(cluster.clone(), archiver, files.clone()));
         let backups = async {
-            // Wait for the archive, so that the first reported backup can be restored with its
-            // sessions.
+            // Wait for archiving to start, because restoring a backup's sessions needs the archive.
             let _ = wait::timeout(STARTUP_WAIT, archive_task.became_available.notified()).await;
             scheduler
                 .run(

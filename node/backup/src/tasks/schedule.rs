@@ -1,4 +1,4 @@
-//! Creates a full backup whenever the newest one is too old or outdated.
+//! Creates a full backup on schedule, and after the CA, secret, or data format changes.
 
 use super::blocking::{run_blocking, truncate_middle};
 use super::history::check_may_back_up;
@@ -50,7 +50,6 @@ pub(super) struct BackupScheduler {
     last_backup: Mutex<Option<(PathBuf, u64)>>,
 }
 
-/// The result of checking the destination.
 struct DestinationStatus {
     /// The time of this node's newest backup in Unix seconds, and its header.
     newest: Option<(u64, BackupHeader)>,
@@ -116,7 +115,7 @@ impl BackupScheduler {
     }
 
     /// Returns a value that changes when earlier backups become outdated: after the CA or secret is
-    /// replaced, or an upgrade finishes. A single remaining secret means that a rewrap is complete.
+    /// replaced, or an upgrade finishes. A secret rotation is complete once one secret remains.
     fn config_fingerprint(&self) -> String {
         let state = self.cluster.view().read();
         let ca = state
@@ -154,7 +153,7 @@ impl BackupScheduler {
         let is_outdated = status
             .newest
             .is_some_and(|(_, header)| header.config_fingerprint != config_fingerprint);
-        // An extra backup of a partitioned node would only displace a better one.
+        // A partitioned node skips unscheduled backups, which would evict a better backup.
         if !(is_due || is_outdated && self.cluster.freshness().fresh) {
             return Ok(false);
         }
@@ -213,7 +212,7 @@ impl BackupScheduler {
             backup::write(snapshot, &header, &key, &mut pending)?;
             pending.finish()?;
             if let Err(error) = verify_backup(&directory.files, &path, &ring) {
-                // Otherwise, the unreadable file would be treated as the newest backup.
+                // Delete the unreadable file so that it isn't treated as the newest backup.
                 directory.files.remove(&path)?;
                 return Err(io::Error::other(format!(
                     "the new backup cannot be read back: {error}"

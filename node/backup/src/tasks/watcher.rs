@@ -1,5 +1,5 @@
-//! Watches the backup destination for a fence marker and for the files of other clusters. A
-//! destination that cannot be read never stops a node.
+//! Watches the backup destination for other clusters' files, and for the marker showing that a
+//! restore has replaced this cluster. An unreadable destination never stops a node.
 
 use super::blocking::run_blocking;
 use super::history::read_tips;
@@ -22,7 +22,7 @@ const BUCKET_INVENTORY_INTERVAL: Duration = Duration::from_secs(600);
 /// How many foreign clusters a node reports.
 const FOREIGN_CLUSTERS_MAX: usize = 16;
 
-/// The archived time and the lineage of each other cluster whose `head` this node can decrypt.
+/// How far each other cluster has archived, and its ancestors. Omits undecryptable archives.
 type Heads = BTreeMap<ClusterId, (Timestamp, Lineage)>;
 
 #[derive(Clone)]
@@ -52,14 +52,15 @@ impl Watcher {
         if let Some(id) = self.cluster.cluster_id() {
             let tips = read_tips(&self.cluster, self.destination.archive(id));
             let _ = tokio::join!(self.clone().check_marker(), tips);
-            // The node may have obtained a lease while it was reading.
+            // The node may have become ready to serve while the archive was being read. A read
+            // barrier makes it check for a rollback now.
             if self.cluster.freshness().fresh {
                 let _ = self.cluster.barrier().await;
             }
         }
     }
 
-    /// Fences this node if its cluster's archive contains an authentic marker.
+    /// Stops this node from serving if an authenticated marker shows that its cluster was replaced.
     async fn check_marker(self) -> Result<(), String> {
         let Some(local_cluster) = self.cluster.cluster_id() else {
             return Ok(());
@@ -127,7 +128,8 @@ impl Watcher {
         .await
     }
 
-    /// A related cluster whose `head` advances has a quorum and accepts the same sessions.
+    /// Reports clusters that share history with this one and are still archiving. Archiving
+    /// progress requires a quorum, so such a cluster is running and accepts the same sessions.
     fn report_running_related_clusters(
         &self,
         local_cluster: ClusterId,

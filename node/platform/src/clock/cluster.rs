@@ -13,20 +13,19 @@ const LOG_TARGET: &str = "curfew_base::clock::cluster";
 
 /// How long a sample of the members' wall clocks stays valid.
 const SAMPLE_TTL_MS: u64 = 1_000;
-/// How long an outage report from the leader stays valid. The leader renews it in each round until
-/// it knows the time.
+/// How long this node remembers the leader's report of an outage. The leader keeps repeating the
+/// report until cluster time is known.
 const OUTAGE_TTL_MS: u64 = 2_000;
 
-/// This node's view of cluster time (G5). Clones share the same state.
+/// This node's view of cluster time. Clones share the same state.
 ///
-/// Cluster time is the latest time that this node learned from an applied entry or from the leader,
-/// plus the time elapsed since. The node's fenced wall clock can move it ahead of that by at most 5
-/// s. A larger jump, such as after an outage, takes effect only when a log entry replicates it to
-/// every node.
+/// Cluster time is the latest time from an applied entry or the leader, plus the time elapsed
+/// since. This node's wall clock, with jumps filtered out, can add at most 5 s. A larger advance,
+/// such as after an outage, takes effect only through a replicated log entry.
 ///
-/// While the process runs, cluster time never stops or goes backward, regardless of the wall clock.
-/// The only exception is a clock recovery, in which an operator sets it back on every node through
-/// a log entry.
+/// While the process runs, cluster time never stops or goes backward, so expired sessions stay
+/// expired (guarantee G5). The only exception is a clock recovery, in which an operator sets the
+/// time back on every node through a log entry.
 ///
 /// The wall clock may be wrong at startup, so a node first compares it with those of the other
 /// members. See [`Self::adopt_leader_time`] for followers and [`Self::check_leader_time`] for the
@@ -44,7 +43,7 @@ struct ClockState {
     known: KnownTime,
     /// The latest timestamp that `now` returned.
     last_returned: Timestamp,
-    /// The number of clock recoveries that this node has applied.
+    /// How many times an operator has set cluster time back, according to the applied log.
     recoveries: u16,
     /// The latest sample of the members' wall clocks.
     sample: Option<ClockSample>,
@@ -177,13 +176,12 @@ impl ClusterClock {
         }
     }
 
-    /// Returns the current cluster time.
     #[must_use]
     pub fn now(&self) -> Timestamp {
         self.current_stamp().at
     }
 
-    /// Returns cluster time and the recovery count, as the leader sends them to other nodes.
+    /// Returns cluster time and how often it was set back. The leader sends both to other nodes.
     #[must_use]
     pub fn current_stamp(&self) -> Stamp {
         let (mut state, ClockReading { boot, .. }) = self.read();
@@ -197,8 +195,8 @@ impl ClusterClock {
     /// with the other members. Otherwise sessions would start in the past, at the time of the last
     /// entry, and in a new cluster a single wall clock would set the time for all members.
     ///
-    /// After an [`Outage`], the comparison may require an operator. In the meantime, entries get
-    /// the old time so that the operator can make repairs. All other entries require
+    /// After an [`Outage`], an operator may have to confirm the clocks. Until then, the operator's
+    /// repair entries use a time counted from the last entry. All other entries must wait for
     /// [`Self::is_settled`].
     #[must_use]
     pub fn can_stamp(&self) -> bool {
@@ -206,8 +204,8 @@ impl ClusterClock {
         state.is_settled || state.outage(now).is_some() && !state.known.is_unset()
     }
 
-    /// Returns the stamp for a new log entry. It may be far ahead of cluster time, in which case
-    /// applying the entry advances cluster time.
+    /// Returns this node's own estimate of the time, for a new log entry. If the estimate is ahead
+    /// of cluster time, every node moves forward to it when applying the entry.
     #[must_use]
     pub fn entry_stamp(&self) -> Stamp {
         let (state, ClockReading { boot, .. }) = self.read();
@@ -217,15 +215,15 @@ impl ClusterClock {
         }
     }
 
-    /// Returns whether this node has compared its wall clock with the other members. Until then,
-    /// time continues from the last entry, which may be old.
+    /// Returns whether this node has compared its wall clock with the other members' clocks. Until
+    /// then, it counts time from the last log entry's timestamp, which may be long past.
     #[must_use]
     pub fn is_settled(&self) -> bool {
         self.read().0.is_settled
     }
 
-    /// Returns whether this node's clock is settled and matches cluster time. Only then may a
-    /// leader send its time to other nodes.
+    /// Returns whether `is_settled` holds and this node's time is at most 5 s ahead of cluster
+    /// time. Only then may a leader send its time to other nodes.
     #[must_use]
     pub fn is_in_sync(&self) -> bool {
         let (state, ClockReading { boot, .. }) = self.read();
@@ -247,9 +245,9 @@ impl ClusterClock {
         log_change(state.fence.record_committed_time(last_at.0), "committed");
     }
 
-    /// Adopts the leader's time from a read-index response. A time more than 5 s ahead of this
-    /// node's is ignored, because such a jump must go through the log. So is a time with a
-    /// different recovery count, because the two times are not comparable.
+    /// Adopts the leader's time from a read-index response. Ignores a time more than 5 s ahead,
+    /// because such a jump must go through the log. Also ignores it if `recoveries` differs,
+    /// because one node has then set its time back and the other hasn't yet.
     ///
     /// A node that has just started continues from the leader's time, and follows its own wall
     /// clock only if the two agree.
@@ -298,16 +296,15 @@ impl ClusterClock {
         LeaderTime::InSync
     }
 
-    /// Returns the outage that prevents the cluster from knowing the time. Returns `None` if the
-    /// time is known, or if only this node has yet to learn it.
+    /// Returns details of the outage while the cluster is waiting for its clocks to be confirmed. A
+    /// node that is merely waiting to receive the leader's time returns `None`.
     #[must_use]
     pub fn outage(&self) -> Option<Outage> {
         let (state, now) = self.read();
         state.outage(now)
     }
 
-    /// Records that the leader queried this node's clocks because it doesn't know the time after an
-    /// outage.
+    /// Records that the leader doesn't know the time after an outage and has queried this node.
     pub fn record_outage(&self) {
         let (mut state, now) = self.read();
         if !state.is_settled {
@@ -352,8 +349,8 @@ impl ClusterClock {
     /// of the local wall clock is accepted if both the lower median and at least one other member
     /// agree with the new time.
     ///
-    /// If the local wall clock has stepped since `sampled_at`, the offsets are adjusted so that
-    /// they cannot falsely confirm that step.
+    /// The offsets are corrected for any local clock jump since `sampled_at`. Otherwise, the
+    /// members would appear to agree with the time after the jump.
     pub fn record_member_offsets(&self, sampled_at: ClockReading, offsets_ms: &[i64]) {
         let (mut state, now) = self.read();
         let sample = ClockSample {
@@ -393,8 +390,7 @@ impl ClusterClock {
     }
 
     /// Accepts the raw wall clock as correct, at an operator's request. This also ends an outage.
-    /// Returns how many milliseconds the fenced wall clock moved, or `None` if it was already
-    /// following the raw wall clock.
+    /// Returns the adjustment in milliseconds, or `None` if the clock was already trusted.
     #[must_use]
     pub fn accept(&self) -> Option<i64> {
         let (mut state, now) = self.read();
@@ -408,24 +404,22 @@ impl ClusterClock {
         has_stepped.then_some(moved_ms)
     }
 
-    /// Returns the reason that the raw wall clock is being ignored (`clock_stepped`), if it differs
-    /// from the fenced clock by more than 5 s.
+    /// Returns why this node is ignoring its wall clock (reported as `clock_stepped`). Returns
+    /// `None` if the wall clock is within 5 s of the expected time.
     #[must_use]
     pub fn rejection(&self) -> Option<ClockRejection> {
         let (state, _) = self.read();
         state.fence.rejection()
     }
 
-    /// Returns how far the raw wall clock is ahead of cluster time. The result is negative if it is
-    /// behind.
+    /// Returns the raw wall clock minus cluster time.
     #[must_use]
     pub fn offset_ms(&self) -> i64 {
         let (mut state, ClockReading { boot, wall_ms, .. }) = self.read();
         signed_diff(wall_ms, state.now(boot).0)
     }
 
-    /// Reads the clock and passes the reading to the fence. Reads under the lock, so that readings
-    /// arrive in order.
+    /// Reads the clock and updates the jump filter. The lock keeps concurrent readings in order.
     fn read(&self) -> (MutexGuard<'_, ClockState>, ClockReading) {
         let mut state = self.state.lock().expect("clock state lock poisoned");
         let reading = self.clock.read();
@@ -510,8 +504,8 @@ impl ClockState {
     }
 
     /// Returns whether the length of the downtime is uncertain. `has_majority` means that most
-    /// voters agree on `median_time`. Without a majority, the clock that indicates a short outage
-    /// may be the wrong one, and with only two clocks it is also the lower median.
+    /// voters agree on `median_time`. Without a majority, the clock furthest ahead is checked,
+    /// because a slow clock could hide a long outage. With two clocks, the median is the slow one.
     fn is_outage(
         &self,
         now: ClockReading,
@@ -548,8 +542,7 @@ impl ClockState {
             .filter(|offset| offset.abs_diff(median) <= STEP_MS)
             .count();
         let has_majority = agreeing > voters / 2;
-        // A single node is a majority by itself, but cannot confirm that its own clock stepped
-        // correctly.
+        // A single node is a majority by itself, but confirming a clock jump takes a second clock.
         let is_confirmed = has_majority && agreeing >= 2;
         let median_time = Timestamp(now.wall_ms.saturating_add_signed(median));
         let behind_ms = median_time.ms_since(self.local_time(now.boot));

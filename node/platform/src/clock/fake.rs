@@ -11,8 +11,7 @@ const INITIAL_BOOT_TIME: BootTime = BootTime(1_000_000_000);
 /// 2026-01-01T10:00:00Z.
 const INITIAL_WALL_MS: i64 = 1_767_261_600_000;
 
-/// Controls a clock created by [`Clock::manual`](super::Clock::manual). Clones control the same
-/// clock.
+/// Controls a clock from [`Clock::manual`](super::Clock::manual). Clones control the same clock.
 #[derive(Clone, Debug)]
 pub struct ManualClock(Arc<ManualClockState>);
 
@@ -53,7 +52,6 @@ impl ManualClock {
             .store(i64::try_from(wall_ms).unwrap_or(i64::MAX), Ordering::SeqCst);
     }
 
-    /// Sets whether the kernel reports a synchronized clock.
     #[cfg(test)]
     pub(crate) fn set_synchronized(&self, is_synchronized: bool) {
         self.0
@@ -104,7 +102,7 @@ impl WallOffset {
         self.ms.load(Ordering::Relaxed)
     }
 
-    /// Returns the override for the kernel's synchronization status, if any.
+    /// Returns whether to report the clock as synchronized, or `None` to ask the kernel.
     pub(super) fn sync_override(&self, now: BootTime) -> Option<bool> {
         self.reload_if_stale(now);
         match self.sync_override.load(Ordering::Relaxed) {

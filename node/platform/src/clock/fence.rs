@@ -1,23 +1,21 @@
-//! The wall clock fence (G5). It turns wall clock readings into a fenced wall clock, which is the
-//! same time with steps filtered out. This code is pure and reads no clock itself.
+//! Filters sudden jumps ("steps") out of the wall clock, to protect session expiry (guarantee G5).
+//! The input is the "raw" clock and the output is the "fenced" clock. Callers supply all readings.
 
 use super::BootTime;
 
-/// The threshold for a step. The fence ignores a wall clock reading that differs from the expected
-/// time by more than this.
+/// A wall clock reading further than this from the expected time is a jump, and is ignored.
 pub const STEP_MS: u64 = 5_000;
 /// How far the fenced wall clock may run ahead of the members' lower median. Without this limit,
 /// one clock could move cluster time through many small steps.
 const LEAD_MAX_MS: u64 = 2_000;
-/// The number of clocks needed so that a single wrong clock cannot be the lower median.
+/// With at least this many clocks, the median is correct even if one clock is wrong.
 pub(super) const CLOCKS_MIN: usize = 3;
 /// At startup, the wall clock is distrusted if it is more than 30 days ahead of cluster time.
 pub(super) const OUTAGE_MAX_MS: u64 = 30 * 24 * 3_600_000;
 /// A single node accepts a step once the kernel has reported a synchronized clock for this many
 /// milliseconds of boot time.
 pub(crate) const SYNC_DURATION_MIN_MS: u64 = 60_000;
-/// The earliest plausible wall clock time (2026-01-01), because this release was built after that
-/// date.
+/// The earliest plausible wall clock time (2026-01-01). This release was built after that date.
 pub const WALL_FLOOR_MS: u64 = 1_767_225_600_000;
 /// The command that an operator runs to confirm that a wall clock is correct.
 pub const ACCEPT_COMMAND: &str = "curfew recover clock --accept";
@@ -26,7 +24,7 @@ pub const SET_BACK_COMMAND: &str = "curfew recover clock";
 /// The maximum gap between two kernel reports for synchronization to count as continuous.
 const SYNC_GAP_MAX_MS: u64 = 5_000;
 
-/// A wall clock that follows the raw wall clock but ignores steps.
+/// A filter that follows the machine's wall clock but ignores sudden jumps.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) struct Fence {
     at: BootTime,
@@ -35,8 +33,7 @@ pub(super) struct Fence {
     /// Whether the wall clock was too far ahead at startup. Only an operator or a committed entry
     /// can clear this flag; reports from members or the kernel cannot.
     is_distrusted: bool,
-    /// The period during which the kernel has reported a synchronized clock and the step has not
-    /// changed.
+    /// How long the kernel has been reporting a synchronized clock without another jump.
     sync_period: Option<SyncPeriod>,
     median: Option<Median>,
 }
@@ -66,7 +63,7 @@ struct SyncPeriod {
     step_ms: i64,
 }
 
-/// The reason that the fence is ignoring the raw wall clock.
+/// The reason that a node is ignoring its wall clock.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum ClockRejection {
     /// The clock stepped by more than 5 s.
@@ -75,18 +72,18 @@ pub enum ClockRejection {
     LongOutage,
 }
 
-/// A change in whether the fence follows the raw wall clock.
+/// Reports that the node has started or stopped ignoring its wall clock.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum FenceChange {
     None,
     /// The raw wall clock diverged by this many milliseconds. Positive values mean forward.
     Stepped(i64),
-    /// The fence is following the raw wall clock again.
+    /// The raw wall clock is trusted again.
     Rejoined,
 }
 
 impl Fence {
-    /// Creates a fence that trusts its first reading.
+    /// Starts at the wall clock reading `raw_ms`, which is assumed to be correct.
     pub(super) fn new(at: BootTime, raw_ms: u64) -> Self {
         Self {
             at,
@@ -98,9 +95,9 @@ impl Fence {
         }
     }
 
-    /// Updates the fence with a new reading. The reading is adopted if it matches the previous one
-    /// plus the elapsed time. Otherwise the fence advances only by the elapsed time. It stays
-    /// within [`LEAD_MAX_MS`] of the members' time.
+    /// Advances the filtered time to `raw_ms` if that is close to the expected time (the previous
+    /// value plus the elapsed time). Otherwise, uses the expected time. If the members' median is
+    /// reliable, the result is capped at [`LEAD_MAX_MS`] ahead of that median.
     pub(super) fn update(&mut self, at: BootTime, raw_ms: u64) -> FenceChange {
         let was_stepped = self.has_stepped();
         let at = at.max(self.at);
@@ -137,7 +134,8 @@ impl Fence {
         let median = lower_median(offsets_ms).filter(|_| offsets_ms.len() > 1);
         self.median = median.map(|offset| {
             let wall_ms = self.raw_ms.saturating_add_signed(offset);
-            // If the members are further behind, their clocks have stepped, or an operator has overruled them.
+            // Don't slow down for members that are more than `STEP_MS` behind. Either their clocks
+            // jumped, or an operator has declared this node's clock correct.
             let is_near = self.wall_ms.saturating_sub(wall_ms) <= STEP_MS;
             Median {
                 wall_ms,
@@ -148,9 +146,8 @@ impl Fence {
         change
     }
 
-    /// Processes the kernel's report on a single node. The fence follows the wall clock again once
-    /// the kernel has continuously reported a synchronized clock for [`SYNC_DURATION_MIN_MS`] and
-    /// the step has not changed in that time.
+    /// Records the kernel's clock status in a single-node cluster. A wall clock jump is accepted
+    /// once the clock has stayed synchronized for [`SYNC_DURATION_MIN_MS`] without jumping again.
     pub(super) fn record_kernel_status(&mut self, is_synchronized: bool) -> FenceChange {
         self.median = None;
         if !is_synchronized || !self.has_stepped() || self.is_distrusted {
@@ -175,8 +172,8 @@ impl Fence {
         self.accept_if(now.ms_since(period.since) >= SYNC_DURATION_MIN_MS)
     }
 
-    /// Records the time of a committed entry. A wall clock that was distrusted at startup is
-    /// accepted once cluster time catches up with it.
+    /// Trusts a wall clock that seemed too far ahead at startup, if the timestamp of a committed
+    /// log entry now agrees with that clock.
     pub(super) fn record_committed_time(&mut self, committed_ms: u64) -> FenceChange {
         self.accept_if(self.is_distrusted && committed_ms.abs_diff(self.raw_ms) <= STEP_MS)
     }
@@ -186,8 +183,7 @@ impl Fence {
         self.accept_if(true)
     }
 
-    /// Restarts from `wall_ms`, or from the raw wall clock if the two agree. Earlier readings are
-    /// discarded.
+    /// Discards earlier readings and restarts from `wall_ms`, or from the raw clock if they agree.
     pub(super) fn reset(&mut self, wall_ms: u64) -> FenceChange {
         let agrees = self.raw_ms.abs_diff(wall_ms) <= STEP_MS;
         // Without this check, a fast clock could gain 5 s on each restart.
@@ -206,8 +202,8 @@ impl Fence {
         self.finish_update(false)
     }
 
-    /// Handles a clock recovery to `to_ms`. Follows the raw wall clock if it agrees. Otherwise
-    /// continues from `to_ms` or the fenced wall clock, whichever is earlier.
+    /// Handles an operator setting cluster time back to `to_ms`. Uses the raw wall clock if it is
+    /// close to `to_ms`. Otherwise, caps the filtered time at `to_ms`.
     pub(super) fn set_back(&mut self, to_ms: u64) -> FenceChange {
         let was_stepped = self.has_stepped();
         self.is_distrusted = false;
@@ -220,8 +216,7 @@ impl Fence {
         self.finish_update(was_stepped)
     }
 
-    /// Returns the most recent wall clock reading with sudden jumps filtered out, in Unix
-    /// milliseconds.
+    /// Returns the latest wall clock reading with jumps filtered out, in Unix milliseconds.
     pub(super) fn wall_ms(&self) -> u64 {
         self.wall_ms
     }
@@ -231,7 +226,7 @@ impl Fence {
         self.raw_ms
     }
 
-    /// Returns whether the raw wall clock has diverged from the fenced one.
+    /// Returns whether the raw wall clock has jumped away from the filtered time.
     pub(super) fn has_stepped(&self) -> bool {
         self.wall_ms.abs_diff(self.raw_ms) > STEP_MS
     }
@@ -275,8 +270,7 @@ pub(super) fn signed_diff(a: u64, b: u64) -> i64 {
     if a >= b { magnitude } else { -magnitude }
 }
 
-/// Returns the median, using the lower middle value if the count is even. Returns `None` for an
-/// empty slice.
+/// Returns the median, using the lower middle value if the count is even.
 #[must_use]
 pub fn lower_median(values: &[i64]) -> Option<i64> {
     let mut sorted = values.to_vec();
@@ -356,8 +350,8 @@ mod tests {
         }
     }
 
-    /// Advances a fence that is an hour behind its wall clock by `ms`, with a kernel report every
-    /// second. Returns whether the fence accepted the step.
+    /// Simulates `ms` milliseconds after a one-hour wall clock jump, with a kernel report every
+    /// second. Returns whether the jump was accepted.
     fn run_kernel_checks(fence: &mut Fence, from_ms: u64, ms: u64, is_synchronized: bool) -> bool {
         let mut rejoined = false;
         for now in (from_ms..from_ms + ms).step_by(1_000) {

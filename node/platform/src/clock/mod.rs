@@ -2,8 +2,8 @@
 //!
 //! There are three kinds of time, and they are never mixed. [`BootTime`] measures elapsed time: it
 //! keeps counting during suspension and cannot be set. The wall clock is the machine's date and
-//! time, and may be wrong. Cluster time ([`ClusterClock`]) determines what has expired. See
-//! guarantee G5.
+//! time, and may be wrong. Cluster time ([`ClusterClock`]) determines what has expired, and ensures
+//! that expired sessions stay expired (guarantee G5).
 //!
 //! All sleeps and timeouts go through [`wait`]. This module does not depend on sessions, Raft, or
 //! HTTP.

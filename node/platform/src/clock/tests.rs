@@ -1,5 +1,4 @@
-//! Simulates a cluster with manual clocks. The leader, message order, and clock skew are
-//! randomized.
+//! Simulates a cluster with manual clocks and a random leader, message order, and clock skew.
 //!
 //! The simulation models the read-index and maintenance code in `consensus/src/raft/cluster/`.
 //! Members include their wall clocks in read-index requests. The leader compares the clocks in each
@@ -262,7 +261,7 @@ fn any_skew_ms() -> impl Strategy<Value = i64> {
 }
 
 proptest! {
-    /// Checks G5 for every initial leader and every order in which the others report to it.
+    /// One wrong clock must not set the initial time, whichever node leads or reports first.
     #[test]
     fn first_entry_uses_majority_time(
         size in prop_oneof![Just(3usize), Just(5)],
@@ -290,7 +289,7 @@ proptest! {
         prop_assert!(cluster.last_at.is_some(), "all peers have reported");
     }
 
-    /// Checks G5 under any sequence of leader changes, restarts, and NTP corrections.
+    /// Cluster time must survive any sequence of leader changes, restarts, and NTP corrections.
     #[test]
     fn one_skewed_clock_does_not_affect_cluster_time(
         size in prop_oneof![Just(3usize), Just(5)],

@@ -24,7 +24,6 @@ pub struct TimedOut;
 pub struct Deadline(Instant);
 
 impl Deadline {
-    /// Creates a deadline `duration` from now.
     #[must_use]
     pub fn after(duration: Duration) -> Self {
         Self(Instant::now() + duration)

@@ -1,4 +1,4 @@
-//! Finds missing and damaged files, writes bases, and deletes obsolete files.
+//! Finds missing and damaged files, writes bases (full snapshots), and deletes obsolete files.
 
 use super::progress::has_elapsed;
 use super::writer::Archiver;
@@ -14,7 +14,7 @@ const PRUNE_ERRORS_MAX: usize = 8;
 const FILES_PER_CHECK_INTERVAL: u64 = 10_000;
 
 impl Archiver {
-    /// On the writer, checks the files, writes a base if one is due, and deletes obsolete files.
+    /// Checks the files, writes a snapshot if due, and deletes obsolete files. Standbys skip this.
     pub fn maintain(&self, now_ms: u64) -> Result<(), ArchiveError> {
         let Some(until) = self.authorize_write().filter(|_| self.is_check_due(now_ms)) else {
             return Ok(());
@@ -30,16 +30,18 @@ impl Archiver {
             .newest_tip(&files)?
             .is_some_and(|tip| !self.contains(&tip))
         {
-            // The next read barrier shows whether this node is behind or was rolled back.
+            // The archive has changes that this node lacks. The next read barrier shows whether the
+            // node is merely lagging or was rolled back.
             self.progress().tips = None;
             return Ok(());
         }
-        // Any later file is damaged, and no base could make up for it.
+        // Files beyond `applied` must be damaged, or the check above would have returned. Ignore
+        // them, because a new snapshot would end at `applied` and couldn't replace them.
         let applied = self.view.read().last_applied();
         files.retain(|file| file.index <= applied);
         sizes.truncate(files.len());
         if self.progress().barrier_at.is_none() {
-            // No quorum has confirmed this node's state, so it must not displace anything.
+            // No quorum has confirmed this node's state, so add a snapshot but delete no old files.
             return self.write_base(&files, now_ms).map(drop);
         }
 
@@ -99,7 +101,7 @@ impl Archiver {
         needs_base || is_due && progress.barrier_at.is_some()
     }
 
-    /// Returns the index before which files contain exposed secrets.
+    /// Returns the first log index that is free of the secrets leaked in the last compromise.
     fn clean_from(&self) -> Option<LogIndex> {
         self.view.read().last_compromise_recovery()?.clean_from
     }
@@ -129,7 +131,7 @@ impl Archiver {
         Ok(false)
     }
 
-    /// Writes a base and reads it back. Returns `None` if this node must not write.
+    /// Writes a full snapshot and reads it back. Returns `None` if this node must not write.
     fn write_base(
         &self,
         existing: &[ArchiveFile],
@@ -156,8 +158,8 @@ impl Archiver {
                 self.archive.write_rows(base, point, until, digest, rows)?;
                 verify().map(drop)
             });
-            // Each retry has a new name, so unverified bases would pile up. If the deletion fails
-            // too, pruning removes the file later.
+            // Delete the failed snapshot, because retries use new names and the files would pile
+            // up. If the deletion fails too, pruning removes the file later.
             if result.is_err() && !existing.contains(&base) {
                 let _ = self.archive.remove(&base.name());
             }
@@ -173,7 +175,8 @@ impl Archiver {
         Ok(Some(base))
     }
 
-    /// Returns the time of each base that has an intact header and contains no exposed secret.
+    /// Maps the log index of each base (full snapshot) to its timestamp. Skips bases that have a
+    /// damaged header or contain secrets leaked in a compromise.
     fn retainable_bases(
         &self,
         files: &[ArchiveFile],

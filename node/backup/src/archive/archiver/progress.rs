@@ -12,7 +12,7 @@ use std::collections::BTreeMap;
 pub struct ArchiveStatus {
     /// Every write that was acknowledged before this time is archived.
     pub until: Option<Timestamp>,
-    /// Whether files are missing or damaged, so that a restore may fail until the next base.
+    /// Whether files are missing or damaged. If so, a restore may fail until the next snapshot.
     pub has_gap: bool,
     /// How many gaps this process has found, including those that it has repaired.
     pub gaps_found: u64,
@@ -24,15 +24,15 @@ pub struct ArchiveStatus {
 #[derive(Default)]
 pub(super) struct Progress {
     pub(super) status: ArchiveStatus,
-    /// The last state that can be restored, or `None` if the archive has no base.
+    /// The last state that can be restored, or `None` if the archive has no full snapshot.
     pub(super) archived: Option<HistoryPoint>,
-    /// The latest states that this node has read from the archive. `None` until it lists the files.
+    /// Where the archive ends, according to its newest files. `None` until the files are listed.
     pub(super) tips: Option<Vec<Tip>>,
     /// The time at which the latest successful read barrier began.
     pub(super) barrier_at: Option<Timestamp>,
     /// Whether the latest read barrier succeeded.
     pub(super) has_quorum: bool,
-    /// The latest readable `head`.
+    /// The header last read from the `head` file, which records how far the archive reaches.
     pub(super) head: Option<BackupHeader>,
     pub(super) head_changed_ms: Option<u64>,
     pub(super) head_written_ms: Option<u64>,
@@ -40,16 +40,15 @@ pub(super) struct Progress {
     pub(super) confirmations_needed: u8,
     pub(super) uploads_in_flight: usize,
     pub(super) has_upload_failed: bool,
-    /// Whether the pending changes no longer continue the archive.
+    /// Whether the archive ends before the buffered changes begin, so a full snapshot is needed.
     pub(super) needs_base: bool,
-    /// The latest base that this process has verified, and the time of verification. If this is
-    /// `None`, the writer creates a new base, so that it does not keep relying on files that might
-    /// use an old secret or come from a node with a corrupt state.
+    /// The latest snapshot that this process has verified, and when. `None` forces a new snapshot,
+    /// because existing files might use an old secret or come from a node with a corrupt state.
     pub(super) base: Option<(ArchiveFile, u64)>,
     pub(super) next_check_ms: u64,
     /// A cache of the bases' timestamps.
     pub(super) base_times: BTreeMap<LogIndex, Timestamp>,
-    /// These are separate so that reading a large base doesn't delay checking the segments.
+    /// Snapshots are checked separately, so that a large one doesn't delay checking the segments.
     pub(super) base_scrubber: Scrubber,
     pub(super) segment_scrubber: Scrubber,
 }

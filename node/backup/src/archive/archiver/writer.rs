@@ -1,4 +1,4 @@
-//! Elects the writer, and writes segments and `head`.
+//! Elects the node that writes the archive, and uploads that node's changes.
 
 use super::progress::{ArchiveStatus, Progress, has_elapsed};
 use crate::archive::files::{Archive, ArchiveError, Head, Tip, none_if_lost};
@@ -8,10 +8,9 @@ use curfew_model::domain::{HistoryPoint, NodeId, Timestamp};
 use curfew_state::{ChangeSet, ChangeTracker, View};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
-/// The minimum time between writes of `head`. In practice, it is written on every other call to
-/// `write_changes`.
+/// The minimum time between writes of the `head` file: about every other `write_changes` call.
 const HEAD_INTERVAL_MS: u64 = 3_000;
-/// If an upload delays `head` for this long, the writer rewrites it to show that it is still working.
+/// During a long upload, the writer rewrites the `head` file this often to show that it is alive.
 const HEAD_RENEWAL_MS: u64 = 4_500;
 /// A standby takes over if `head` hasn't changed for this long.
 const TAKEOVER_TIMEOUT_MS: u64 = 7_000;
@@ -21,7 +20,7 @@ const CONTESTED_BYTES_MAX: usize = 256 << 10;
 #[derive(Clone, Copy, Debug)]
 pub struct ArchiverSettings {
     pub node: NodeId,
-    /// The maximum time between bases.
+    /// The maximum time between full snapshots.
     pub base_interval_ms: u64,
     /// How often the writer lists the archive and reads part of it back.
     pub check_interval_ms: u64,
@@ -64,8 +63,8 @@ impl Archiver {
         self.progress().status
     }
 
-    /// Returns the archived states that this node's history lacks. An authentic one that is still
-    /// missing after a read barrier proves that the cluster was rolled back.
+    /// Returns the archive's end positions that this node hasn't applied. If an authenticated
+    /// position is still missing after a read barrier, the cluster was rolled back.
     pub fn missing_tips(&self) -> Vec<Tip> {
         let mut tips = self.progress().tips.clone().unwrap_or_default();
         tips.retain(|tip| !self.contains(tip));
@@ -76,8 +75,9 @@ impl Archiver {
         self.view.read().history_contains(tip.point)
     }
 
-    /// Returns the `until` timestamp for the next file, or `None` if this node must not change the
-    /// archive. A partitioned node still archives what it has applied, but keeps the old timestamp.
+    /// Returns `None` if this node must not change the archive. Otherwise, returns the time up to
+    /// which the next file will contain every acknowledged write. A partitioned node still archives
+    /// what it has applied, but this time stops advancing.
     pub(super) fn authorize_write(&self) -> Option<Timestamp> {
         let progress = self.progress();
         let until = progress
@@ -91,15 +91,16 @@ impl Archiver {
     pub fn read_head(&self, now_ms: u64) -> Result<(), ArchiveError> {
         let head = none_if_lost(self.archive.head())?;
         let known_tips = self.progress().tips.clone();
-        // If the machine was rolled back with its memory, this process has forgotten its own writes.
+        // Detects a `head` file that this node wrote but doesn't remember. That happens when a VM
+        // is rolled back together with its memory.
         let is_forgotten = |(header, head): &(BackupHeader, Head)| {
             head.writer == Some(self.settings.node) && Some(header.at) > self.status().until
         };
-        // Listing is expensive, and `head` is enough to follow an archive that was listed once.
+        // Listing is expensive. After the first listing, the `head` file shows any progress.
         let mut tips = match (&head, known_tips) {
             (Some(Some(head)), Some(mut tips)) if !is_forgotten(head) => {
                 tips.retain(|tip| !self.contains(tip));
-                // Don't collect every `head` while this node is partitioned.
+                // Cap the list, which would grow with every read while this node is partitioned.
                 tips.truncate(2);
                 tips
             }
@@ -147,8 +148,9 @@ impl Archiver {
         progress.head_changed_ms = Some(now_ms);
     }
 
-    /// Writes a segment and `head`, as needed. `barrier_at` is the cluster time just before a read
-    /// barrier that followed [`Self::read_head`], or `None` if the barrier failed.
+    /// Uploads pending changes and updates the `head` file, as needed. Call [`Self::read_head`]
+    /// first, and then wait for a read barrier. `barrier_at` is the cluster time just before that
+    /// barrier, or `None` if it failed.
     pub fn write_changes(
         &self,
         now_ms: u64,
@@ -172,15 +174,15 @@ impl Archiver {
         drop(progress);
 
         let archived = self.write_segment(is_writer.then_some(bytes_max))?;
-        // Without a barrier, leave `head` unchanged, so that a healthy node takes over.
+        // If the read barrier failed, leave `head` unchanged so that a healthy node takes over.
         if (archived.is_some() || is_contested) && barrier_at.is_some() && is_head_due {
             self.write_head(archived, Some(self.settings.node), now_ms)?;
         }
         Ok(())
     }
 
-    /// Keeps the standbys from taking over during a long upload. The storage fails an upload that
-    /// makes no progress, and after that, this node no longer holds on to its role.
+    /// Rewrites the `head` file during a long upload, so that standbys don't take over. A stalled
+    /// upload eventually fails, which stops these renewals.
     pub fn renew_head(&self, now_ms: u64) -> Result<(), ArchiveError> {
         let progress = self.progress();
         let is_due = progress.uploads_in_flight > 0
@@ -196,7 +198,7 @@ impl Archiver {
             if is_writer {
                 return self.write_head(None, Some(node), now_ms);
             }
-            // A node that is taking over has yet to replace the previous writer's `head`.
+            // `head` still names the previous writer during a takeover. Yield only if it changed.
             let mut progress = self.progress();
             progress.status.is_writer &= progress.head == Some(header);
         }
@@ -271,14 +273,15 @@ impl Archiver {
         let result = upload();
         let mut progress = self.progress();
         progress.uploads_in_flight -= 1;
-        // If `head` couldn't be written either, a standby would probably do no better.
+        // A failure counts against this node only if `head` was written during the upload.
+        // Otherwise the storage is probably down, and a standby would do no better.
         progress.has_upload_failed = result.is_err()
             && (progress.has_upload_failed || progress.head_written_ms != head_written_ms);
         result
     }
 
-    /// Writes `head`, unless this node has lost its role. Without `archived`, `head` repeats the
-    /// last known state.
+    /// Writes the `head` file if this node is still the writer. `archived` defaults to the last
+    /// known end of the archive.
     fn write_head(
         &self,
         archived: Option<(HistoryPoint, Timestamp)>,
