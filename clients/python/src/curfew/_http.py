@@ -82,7 +82,8 @@ class Sender:
 
     def __init__(self, context: Callable[[], ssl.SSLContext]) -> None:
         _preload_transport_modules()
-        self._transport = PerProcess(functools.partial(_make_transport, context))
+        # A running verifier keeps sending while a fake cluster is active, and `close` must find those connections.
+        self._transport = PerProcess(functools.partial(_make_transport, context), per_fake=False)
 
     def send(self, request: Request) -> Response:
         """Returns the response, or raises :class:`NodeError`."""

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import gc
 import os
+import ssl
 from concurrent.futures import ThreadPoolExecutor
 from typing import TYPE_CHECKING
 
@@ -14,6 +15,8 @@ from page import write_examples
 from servers import APPS, serve
 
 from curfew import AsyncClient
+from curfew._http import Request, Sender
+from curfew.testing import StandIn
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
@@ -91,6 +94,17 @@ def test_async_view_under_wsgi_leaks_no_socket(https: tuple[Cluster, Path]) -> N
     for _ in range(20):
         revoke(user_id="nobody")
     assert len(os.listdir("/dev/fd")) <= before
+
+
+def test_connection_opened_during_a_fake_is_closed(cluster: Cluster) -> None:
+    sender = Sender(ssl.create_default_context)
+    with StandIn():
+        response = sender.open(Request("GET", f"{cluster.urls[0]}/.well-known/jwks.json", {}))
+        response.read()
+    connection = response.extensions["network_stream"].get_extra_info("socket")
+    assert connection.fileno() >= 0
+    sender.close()
+    assert connection.fileno() == -1
 
 
 def test_forwarded_headers_from_trusted_proxy_are_used(cluster: Cluster, shop: Server) -> None:

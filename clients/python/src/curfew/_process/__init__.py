@@ -30,18 +30,19 @@ fake_cluster: FakeCluster | None = None
 
 
 class PerProcess(Generic[T]):
-    """A value that is created lazily, once per process and once per fake cluster.
+    """A value that is created lazily, once per process and, by default, once per fake cluster.
 
     It compares process IDs because uWSGI forks without running Python's fork hooks. It uses no lock, because a fork
-    could copy a held lock. As a result, ``make`` may run twice and must not start anything.
+    could copy a held lock. As a result, ``factory`` may run twice and must not start anything.
     """
 
-    def __init__(self, factory: Callable[[], T]) -> None:
+    def __init__(self, factory: Callable[[], T], *, per_fake: bool = True) -> None:
+        self._per_fake = per_fake
         self._factory = factory
         self._values: dict[object, T] = {}
 
     def get(self) -> T:
-        key = fake_cluster or os.getpid()
+        key = (self._per_fake and fake_cluster) or os.getpid()
         value = self._values.get(key)
         if value is None:
             value = self._values.setdefault(key, self._factory())
