@@ -87,7 +87,8 @@ impl ArchiveTask {
             if is_available && !was_available {
                 self.became_available.notify_one();
             }
-            let is_writer = status.is_writer && self.archiver.missing_tips().is_empty();
+            let is_writer =
+                status.is_writer && is_available && self.archiver.missing_tips().is_empty();
             if is_writer && !was_writer {
                 tracing::info!(target: LOG_TARGET, "this node is now the archive writer");
             }

@@ -178,6 +178,13 @@ impl ConsistencyGuard {
         }
     }
 
+    pub(crate) async fn wait_until_fenced(&self) {
+        self.wait_until_stopped().await;
+        if self.current_fence().is_none() {
+            std::future::pending().await
+        }
+    }
+
     /// Records the state digest after applying the entry at `index`.
     pub(crate) fn record_digest(&self, index: LogIndex, digest: [u8; 32]) {
         let mut digests = self.digests();

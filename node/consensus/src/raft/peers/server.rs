@@ -142,7 +142,12 @@ async fn accept_connection<H: Handler>(
     server.runtime.clone().spawn(async move {
         let open_connections = metrics::gauge!(names::CONNECTIONS, "listener" => "peer");
         open_connections.increment(1);
-        serve_connection(&server, peer).await;
+        tokio::select! {
+            biased;
+            () = serve_connection(&server, peer) => {}
+            // Make the peer reconnect, because the handshake tells it about the fence.
+            () = server.local.consistency.wait_until_fenced() => {}
+        }
         open_connections.decrement(1);
         drop(permit);
     });
