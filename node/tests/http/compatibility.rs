@@ -190,7 +190,7 @@ fn earlier_format_levels_open_without_data_loss() {
 
 #[test]
 fn session_data_survives_upgrade() {
-    let (node, root_key, stopper) = open_fixture("level-16");
+    let (node, root_key, stopper) = start_from_dir(copy_fixture("level-16", "session-data"));
     let read_data = |token: &str| {
         let body = json!({"session_token": token, "with_data": true});
         let response = node.request_as(&root_key, "POST", "/v1/sessions/authenticate", Some(&body));

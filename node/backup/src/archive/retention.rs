@@ -148,7 +148,8 @@ mod tests {
                 if index > 144 {
                     let age_ms = now.ms_since(*bases.values().next().unwrap());
                     assert!((WINDOW_MS..=WINDOW_MS + HOUR_MS).contains(&age_ms));
-                    assert_eq!(retention.hourly_bases.is_empty(), is_continuous);
+                    let segments = sizes.iter().filter(|(file, _)| !file.is_base()).count();
+                    assert_eq!(segments >= 144, is_continuous);
                 }
             }
         }

@@ -77,7 +77,15 @@ fn long_upload_prevents_a_takeover_unless_the_previous_one_failed() {
         let mut cluster = Cluster::new();
         cluster.log_in("ann");
         if has_failed {
-            cluster.storage.files().faults = vec![Some(Fault::Rejected)];
+            // The writer can still renew `head`, so the storage isn't simply down.
+            let writer = cluster.nodes[0].archiver.clone();
+            let storage = cluster.storage.clone();
+            cluster.now_ms += 10_000;
+            let now_ms = cluster.now_ms;
+            cluster.storage.files().during_write = Some(Box::new(move || {
+                writer.renew_head(now_ms).unwrap();
+                storage.files().faults = vec![Some(Fault::Rejected)];
+            }));
             assert!(cluster.write_changes(0, true).is_err());
         }
         let writer = cluster.nodes[0].archiver.clone();

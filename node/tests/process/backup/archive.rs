@@ -138,7 +138,9 @@ fn archive_gap_blocks_restore_until_node_repairs_it() {
     old.node
         .wait_for_stderr("files were missing from the archive");
     wait_until("the node has written a new base", || {
-        files_with_extension(&archive, "base").len() > 1
+        files_with_extension(&archive, "base")
+            .iter()
+            .any(|base| fs::read(base).is_ok_and(|bytes| bytes != b"CURF"))
     });
     old.wait_until_finding_clears("backup_gap");
     destination.wait_until_archived(&old, 0);
