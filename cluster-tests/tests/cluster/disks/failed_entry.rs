@@ -14,7 +14,7 @@
 //!    another revocation, so it applies all three in one batch.
 //! 2. The new cluster contains the first revocation. The command lists the remaining entries.
 //! 3. The old nodes are started by mistake with a fixed release. They stop serving, and both
-//!    clusters report it. They serve again only after restarting without the recovered node.
+//!    clusters report it. They serve again only after their fences are lifted.
 //!
 //! A single node that cannot decode the entry recovers the same way. Recovery is rejected on a
 //! leader that lost its followers before the commit, because another leader may have replaced its
@@ -395,6 +395,8 @@ fn recovery_rejects_uncommitted_entry() {
     scenario.disable_background_writes();
     let leader = scenario.start_cluster();
     let log_end = || cluster.metric(leader, "curfew_raft_last_log_index") as u64;
+    // A leader's first write also begins its timeline, which takes another entry.
+    scenario.create_key(leader);
     let index = log_end() + 1;
     (1..=3)
         .filter(|node| *node != leader)
