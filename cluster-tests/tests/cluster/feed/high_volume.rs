@@ -33,10 +33,11 @@ fn many_revocations_arrive_exactly_once() {
         .and_then(|value| value.parse().ok())
         .unwrap_or(REVOCATIONS);
     let cluster = TestCluster::launch("very_many_revocations", 3);
+    // The verifier forgets a revocation once its JWTs expire, so they must outlive the test.
     let start_position = crate::change_policy(
         &cluster,
         1,
-        &json!({"sessions_per_user_max": 1, "sessions_per_user_mode": "evict_oldest"}),
+        &json!({"sessions_per_user_max": 1, "sessions_per_user_mode": "evict_oldest", "jwt_ttl_seconds": 3600}),
     );
     let subscribers = [1, 2, 3].map(|node| cluster.subscribe(node, Some(&start_position), ""));
     let verifier = ProxiedVerifier::start(&cluster, 1);
