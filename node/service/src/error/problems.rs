@@ -174,10 +174,10 @@ impl From<RewrapError> for Problem {
         match error {
             RewrapError::MissingSecret { .. } | RewrapError::SecretNotFirst { .. } => Self::new(
                 Kind::ClusterSecretMissing,
-                format!("nothing was done: {error}"),
+                format!("no changes were made: {error}"),
             ),
             RewrapError::NoLeader => {
-                Self::new(Kind::NoLeader, format!("nothing was done: {error}"))
+                Self::new(Kind::NoLeader, format!("no changes were made: {error}"))
             }
             RewrapError::Barrier(cause) => cause.into(),
             RewrapError::Unwrap { .. } => Self::new(

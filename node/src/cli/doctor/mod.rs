@@ -71,7 +71,7 @@ pub(super) fn run(console: &mut Console<'_>, args: &DoctorArgs) -> Result<(), Cl
     findings::exit_result(console.print(&text), &results)
 }
 
-/// Probes an application's URLs, Redis address, and Sentinels, and the masters that the Sentinels
+/// Probes an application's HTTP, Redis, and Sentinel endpoints, and the masters that the Sentinels
 /// report.
 fn check_application(variables: &Variables) -> Vec<Finding> {
     let application = match ApplicationEnvironment::read(variables) {

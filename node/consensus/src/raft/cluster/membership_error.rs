@@ -9,12 +9,12 @@ use curfew_model::domain::{LogIndex, NodeId};
 /// The reason a membership change failed.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum MembershipError {
-    #[error("no leader could be reached; nothing was done. Retry, or ask another node")]
+    #[error("no leader could be reached; no changes were made. Retry, or ask another node")]
     NoLeader,
     /// Another change is in progress, so this one was not applied.
     #[error("another membership change is under way; try again when it is done")]
     InProgress,
-    #[error("the leader's disk is full; nothing was done. Free some space there, then retry")]
+    #[error("the leader's disk is full; no changes were made. Free some space there, then retry")]
     DiskFull,
     #[error("the membership may or may not have changed; look at the members before you try again")]
     Unknown,
@@ -61,7 +61,7 @@ impl MembershipError {
             NOT_A_MEMBER => Self::NotAMember(rejection.detail),
             REJECTED => Self::Rejected(rejection.detail),
             REJECTED_NOT_MEMBER => Self::LocalNodeRemoved(format!(
-                "{}; nothing was done. Send the request to a member",
+                "{}; no changes were made. Send the request to a member",
                 rejection.detail
             )),
             IS_LEADER => Self::IsLeader,

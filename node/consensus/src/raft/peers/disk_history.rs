@@ -108,7 +108,7 @@ impl DiskHistory {
             .tracker()
             .evaluate(peer, local_id, voters, legacy_voters);
         let problem = format!(
-            "node {peer} has an older disk than the cluster remembers, as if it was put back from a copy"
+            "node {peer} has an older disk than the cluster remembers, as if it was restored from a copy"
         );
         match verdict {
             DiskVerdict::Consistent => Ok(false),
@@ -125,7 +125,7 @@ impl DiskHistory {
             DiskVerdict::Undecided(missing) => {
                 let nodes: Vec<_> = missing.iter().map(NodeId::to_string).collect();
                 Err(format!(
-                    "{problem}. To find out whether all disks were put back, also start node {}",
+                    "{problem}. To find out whether all disks were restored, also start node {}",
                     nodes.join(" and node ")
                 ))
             }

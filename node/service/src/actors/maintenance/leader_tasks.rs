@@ -64,7 +64,7 @@ pub(crate) enum Backlog {
     Urgent,
 }
 
-/// The minimum and initial number of sessions per command. Smaller batches are no faster on a slow
+/// The minimum and initial number of sessions per command. Smaller batches don't help on a slow
 /// disk.
 const BATCH_SIZE_MIN: u64 = 250;
 /// Applying a command blocks other writes, so the batch size shrinks if one takes longer than this.

@@ -273,7 +273,7 @@ async fn scan_encrypted<T: Send + 'static>(
 }
 
 fn interrupted_error(problem: &Problem) -> Problem {
-    let cause = problems::extract_cause(problem).trim_start_matches("nothing was done: ");
+    let cause = problems::extract_cause(problem).trim_start_matches("no changes were made: ");
     Problem::new(
         Kind::OutcomeUnknown,
         format!("the rewrap was interrupted: {cause}. Keep all cluster secrets, and run it again"),
