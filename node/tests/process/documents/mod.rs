@@ -72,11 +72,6 @@ const NOT_RUN: &[(&str, &str, &str)] = &[
         "it is the output of those commands",
     ),
     (
-        "docs/run/disaster-recovery.md",
-        "kubectl ",
-        "it needs Kubernetes",
-    ),
-    (
         "docs/run/backup.md",
         "AWS_ACCESS_KEY_ID",
         "the environment of the next command",
