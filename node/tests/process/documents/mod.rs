@@ -4,9 +4,11 @@
 //! Each page runs from top to bottom in its own [`Sandbox`]. Every code block must be checked here,
 //! checked by another test, or listed in [`NOT_RUN`].
 
+mod curl_examples;
 mod markdown;
 mod rust;
 mod sandbox;
+mod tours;
 
 use markdown::{CodeBlock, Section};
 use sandbox::Sandbox;
@@ -26,11 +28,6 @@ const NOT_RUN: &[(&str, &str, &str)] = &[
         "cargo test --workspace",
         "scripts/verify runs it",
     ),
-    (
-        "README.md",
-        "export PATH=",
-        "the test puts `curfew` on the PATH itself",
-    ),
     ("README.md", "browser --", "it is a diagram"),
     (
         "docs/run/install.md",
@@ -43,14 +40,15 @@ const NOT_RUN: &[(&str, &str, &str)] = &[
         "it builds a release; scripts/check-package tests the package",
     ),
     (
-        "docs/run/install.md",
+        "docs/run/containers.md",
         "scripts/image",
         "it builds a release",
     ),
-    ("docs/run/install.md", "podman", "it needs containers"),
-    ("docs/run/install.md", "kubectl", "it needs Kubernetes"),
+    ("docs/run/containers.md", "docker ", "it needs containers"),
+    ("docs/run/containers.md", "podman", "it needs containers"),
+    ("docs/run/containers.md", "kubectl", "it needs Kubernetes"),
     (
-        "docs/run/install.md",
+        "docs/run/containers.md",
         "helm ",
         "scripts/lib/check-helm runs it",
     ),
@@ -130,11 +128,6 @@ const NOT_RUN: &[(&str, &str, &str)] = &[
         "docs/use/import.md",
         "curfew import",
         "it needs a Redis; node/tests/http/admin/import.rs imports sessions",
-    ),
-    (
-        "docs/use/keycloak.md",
-        "haproxy ",
-        "cluster-tests/interop/tried/keycloak.py runs it",
     ),
     (
         "docs/use/keycloak.md",
@@ -236,6 +229,10 @@ const OTHER_TESTS: &[(&str, &str)] = &[
         "clients/node/test/web/support/examples.ts",
     ),
     ("docs/use/python.md", "clients/python/tests/web/page.py"),
+    (
+        "docs/use/serverless.md",
+        "clients/node/test/serverless/function.ts",
+    ),
     (
         "docs/use/single-page-apps.md",
         "clients/node/test/web/support/single-page-app.ts",
@@ -369,6 +366,7 @@ const SETUP_COMMANDS: &[(&str, &str, &str)] = &[
 /// Returns a page's sections, without the blocks that are skipped or covered elsewhere.
 fn runnable_sections(page: &str) -> Vec<Section> {
     let mut sections = markdown::parse_sections(&root().join(page));
+    sections.retain(|section| !tours::covers(page, &section.heading));
     for section in &mut sections {
         section
             .blocks
@@ -443,6 +441,10 @@ fn format_failure(
 }
 
 fn check_page(page: &str) -> Result<(), String> {
+    // `curl_examples` runs the API's examples, and the CLI's unit tests parse those in its help.
+    if page.starts_with("docs/reference/api/") || page == "docs/reference/commands.md" {
+        return Ok(());
+    }
     let sections = runnable_sections(page);
     if sections.is_empty() {
         return Ok(());
