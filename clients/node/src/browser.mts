@@ -7,7 +7,7 @@
  */
 
 // These declarations keep the DOM's types out of the package's server code.
-declare const navigator: { readonly locks: { request<Result>(name: string, options: { signal: AbortSignal }, action: () => Promise<Result>): Promise<Result> } };
+declare const navigator: { readonly locks: { request<Result>(name: string, options: { signal: AbortSignal } | { steal: true }, action: () => Promise<Result>): Promise<Result> } };
 
 const SAFE_METHODS = ["GET", "HEAD", "OPTIONS"];
 const RETRY_DELAYS_MS = [250, 1000, 3000];
@@ -15,7 +15,12 @@ const RETRY_DELAYS_MS = [250, 1000, 3000];
 const USABLE_LIFETIME_FRACTION = 0.4;
 /** Must stay well below the 3 minutes after which a delayed response can look like a stolen token. */
 const REQUEST_TIMEOUT_MS = 30_000;
-const LOCK_TIMEOUT_MS = 60_000;
+/** How long a lock's holder may overrun the request timeout before it is considered frozen. */
+const TAKEOVER_MARGIN_MS = 3000;
+/** How long a request waits for a refresh that it can do without. */
+const OPTIONAL_REFRESH_WAIT_MS = 1000;
+/** How often a logged-out page's requests look for a login that bypassed the helper. */
+const LOGIN_CHECK_INTERVAL_MS = 60_000;
 
 export interface BrowserSessionOptions {
   /** Your backend's refresh route, which accepts a `POST` request and returns `{ "jwt": "..." }`. */
@@ -54,6 +59,7 @@ interface ActiveState {
   readonly userId: string;
   readonly sessionId: string;
   readonly refreshAtMs: number;
+  readonly expiresAtMs: number;
 }
 
 type State = ActiveState | { readonly kind: "ended"; readonly reason: string } | { readonly kind: "unknown" };
@@ -73,6 +79,9 @@ export class BrowserSession {
   #lastActive: ActiveState | null = null;
   #reportedSessionId: string | null = null;
   #refreshing: Promise<ActiveState | null> | null = null;
+  /** Shared by all requests, so that they are delayed only once per JWT while refreshes fail. */
+  #optionalRefresh: Promise<void> | null = null;
+  #nextLoginCheckMs = 0;
 
   constructor(options: BrowserSessionOptions) {
     if (!("isSecureContext" in globalThis) || !("locks" in navigator)) throw new TypeError("BrowserSession requires a browser with Web Locks; serve the page over HTTPS or from localhost");
@@ -86,7 +95,13 @@ export class BrowserSession {
   /** Like `fetch`, but adds the JWT. Requests to other origins or with their own `Authorization` header are sent unchanged. */
   readonly fetch = async (input: Input, init?: RequestInit): Promise<Response> => {
     const request = new Request(input, init);
-    return this.#authorize(request, (authorized) => (SAFE_METHODS.includes(request.method) ? retry(() => fetch(authorized), request.signal) : fetch(authorized)));
+    const send = (outgoing: Request): Promise<Response> => (SAFE_METHODS.includes(request.method) ? retry(() => fetch(outgoing), request.signal) : fetch(outgoing));
+    if (this.#caller !== null || !this.#needsJwt(request)) return this.#authorize(request, send);
+    if (Date.now() >= this.#nextLoginCheckMs) {
+      this.#nextLoginCheckMs = Date.now() + LOGIN_CHECK_INTERVAL_MS;
+      await abortable(request.signal, () => waitBriefly(this.#current()));
+    }
+    return send(request);
   };
 
   /** Returns the JWT, refreshing it if necessary, or `null` if no user is logged in. */
@@ -100,15 +115,15 @@ export class BrowserSession {
   /** Posts to your login route, which must return `{ "jwt": "..." }` on success. The request is never retried. */
   async login(input: Input, init?: RequestInit): Promise<Response> {
     const request = postWithCookies(input, init);
-    return this.#tabs.withLock(() => this.#changeCookie(request, (response) => readActiveState(response.clone())), request.signal);
+    return this.#tabs.withLock((lock) => this.#changeCookie(lock, request, (response) => readActiveState(response.clone())), request.signal);
   }
 
   /** Posts to a route that calls `addFactor`. Afterward, every tab uses a JWT that includes the new factor. */
   async stepUp(input: Input, init?: RequestInit): Promise<Response> {
     const caller = this.#caller;
-    return this.#authorize(postWithCookies(input, init), (request) => this.#tabs.withLock(() => {
+    return this.#authorize(postWithCookies(input, init), (request) => this.#tabs.withLock((lock) => {
       checkCaller(caller, this.#caller);
-      return this.#changeCookie(request, () => ({ kind: "unknown" }));
+      return this.#changeCookie(lock, request, () => ({ kind: "unknown" }));
     }, request.signal));
   }
 
@@ -116,18 +131,18 @@ export class BrowserSession {
   async logout(input: Input, init?: RequestInit): Promise<void> {
     const request = postWithCookies(input, init);
     const caller = this.#caller;
-    const send = (active: ActiveState | null): Promise<Response> => {
+    const send = (lock: AbortSignal, active: ActiveState | null): Promise<Response> => {
       // A page that appears logged out may still revoke its last session.
       checkCaller(caller, caller === null ? this.#caller : active?.userId);
       const copy = request.clone();
-      return this.#changeCookie(active !== null && this.#needsJwt(copy) ? withJwt(copy, active) : copy, () => ({ kind: "ended", reason: "logout" }));
+      return this.#changeCookie(lock, active !== null && this.#needsJwt(copy) ? withJwt(copy, active) : copy, () => ({ kind: "ended", reason: "logout" }));
     };
-    await retry(() => this.#tabs.withLock(async () => {
+    await retry(() => this.#tabs.withLock(async (lock) => {
       // Without a JWT, the backend can't tell that another origin has put a different user in the cookie.
-      if (caller !== undefined && (this.#lastActive === null || !this.#needsJwt(request))) await this.#refresh(this.#state);
+      if (caller !== undefined && (this.#lastActive === null || !this.#needsJwt(request))) await this.#refresh(lock, this.#state);
       // An outdated JWT can still revoke its session, so refresh only if the route requires a valid one.
-      let response = await send(this.#lastActive);
-      if (response.status === 401 && this.#needsJwt(request)) response = await send(await this.#refresh(this.#state));
+      let response = await send(lock, this.#lastActive);
+      if (response.status === 401 && this.#needsJwt(request)) response = await send(lock, await this.#refresh(lock, this.#state));
       if (!response.ok) throw new SessionRequestError(`the logout route returned status ${response.status}`, response.status);
     }, request.signal), request.signal);
   }
@@ -153,34 +168,41 @@ export class BrowserSession {
   async #current(): Promise<ActiveState | null> {
     const state = this.#state;
     if (state.kind === "active" && Date.now() < state.refreshAtMs) return state;
-    this.#refreshing ??= retry(() => this.#tabs.withLock(() => this.#refresh(state))).finally(() => (this.#refreshing = null));
-    return this.#refreshing;
+    this.#refreshing ??= retry(() => this.#tabs.withLock((lock) => this.#refresh(lock, state))).finally(() => (this.#refreshing = null));
+    const refreshing = this.#refreshing;
+    if (!isUnexpired(state)) return refreshing;
+    // The caller learns about a failed refresh only once the JWT is no longer usable.
+    refreshing.catch(() => undefined);
+    await (this.#optionalRefresh ??= waitBriefly(refreshing));
+    return isUnexpired(this.#state) ? this.#state : refreshing;
   }
 
   /** Refreshes the JWT, unless another tab replaced the outdated state while this one waited for the lock. */
-  async #refresh(outdated: State): Promise<ActiveState | null> {
+  async #refresh(lock: AbortSignal, outdated: State): Promise<ActiveState | null> {
     if (this.#state === outdated || this.#state.kind === "unknown") {
-      const response = await fetchWithTimeout(this.#refreshRequest);
-      await this.#tabs.publish(response.status === 401 ? { kind: "ended", reason: await readCode(response) } : await readActiveState(response));
+      const response = await fetchWithTimeout(this.#refreshRequest, lock);
+      await this.#tabs.publish(lock, response.status === 401 ? { kind: "ended", reason: await readCode(response) } : await readActiveState(response));
     }
     return this.#state.kind === "active" ? this.#state : null;
   }
 
   /** Requires the lock, so that a slow refresh response can't overwrite the cookie that this request sets. */
-  async #changeCookie(request: Request, onSuccess: (response: Response) => State | Promise<State>): Promise<Response> {
+  async #changeCookie(lock: AbortSignal, request: Request, onSuccess: (response: Response) => State | Promise<State>): Promise<Response> {
     // Even a failed request may have changed the session.
     let state: State = { kind: "unknown" };
     try {
-      const response = await fetchWithTimeout(request);
+      const response = await fetchWithTimeout(request, lock);
       if (response.ok) state = await onSuccess(response);
       return response;
     } finally {
-      await this.#tabs.publish(state);
+      await this.#tabs.publish(lock, state);
     }
   }
 
   #update(state: State): void {
     this.#state = state;
+    this.#optionalRefresh = null;
+    this.#nextLoginCheckMs = state.kind === "ended" ? Date.now() + LOGIN_CHECK_INTERVAL_MS : 0;
     if (state.kind === "active") {
       this.#caller = state.userId;
       this.#lastActive = state;
@@ -204,6 +226,7 @@ class Tabs {
   readonly #sender: InstanceType<typeof BroadcastChannel>;
   readonly #receiver: InstanceType<typeof BroadcastChannel>;
   readonly #pending = new Map<string, () => void>();
+  #lastMessageMs = performance.now();
 
   constructor(name: string, onState: (state: State) => void) {
     this.#name = name;
@@ -211,6 +234,7 @@ class Tabs {
     this.#receiver = new BroadcastChannel(name);
     this.#receiver.onmessage = (event: unknown) => {
       const { id, state } = (event as { data: { id: string; state: State | null } }).data;
+      this.#lastMessageMs = performance.now();
       this.#pending.get(id)?.();
       this.#pending.delete(id);
       if (state !== null) onState(state);
@@ -218,7 +242,14 @@ class Tabs {
   }
 
   /** Sends a state to every tab, and resolves when this tab has received it. */
-  publish(state: State | null): Promise<void> {
+  async publish(lock: AbortSignal, state: State): Promise<void> {
+    // A tab that has just thawed must first learn whether it lost the lock, or its state could undo a logout.
+    await this.#send(null);
+    lock.throwIfAborted();
+    await this.#send(state);
+  }
+
+  #send(state: State | null): Promise<void> {
     return new Promise((resolve) => {
       const id = crypto.randomUUID();
       this.#pending.set(id, resolve);
@@ -226,14 +257,46 @@ class Tabs {
     });
   }
 
-  withLock<Result>(action: () => Promise<Result>, signal?: AbortSignal): Promise<Result> {
-    const timeout = AbortSignal.timeout(LOCK_TIMEOUT_MS);
-    return navigator.locks.request(this.#name, { signal: signal ? AbortSignal.any([signal, timeout]) : timeout }, async () => {
+  /** Runs an action while no other tab does. The action's signal aborts if another tab takes over the lock. */
+  async withLock<Result>(action: (lock: AbortSignal) => Promise<Result>, signal = new AbortController().signal): Promise<Result> {
+    const lock = new AbortController();
+    const { frozen, stop } = this.#watchHolder();
+    const run = async (): Promise<Result> => {
+      stop();
       // The lock can arrive before its previous holder's message. A round trip through the channel flushes that message.
-      await this.publish(null);
-      return action();
-    });
+      await this.#send(null);
+      return action(lock.signal);
+    };
+    try {
+      return await navigator.locks.request(this.#name, { signal: AbortSignal.any([signal, frozen]) }, run);
+    } catch (error) {
+      if (!frozen.aborted) throw error;
+      return await navigator.locks.request(this.#name, { steal: true }, run);
+    } finally {
+      stop();
+      lock.abort();
+    }
   }
+
+  /** A holder sends a message before and after each request, so a longer silence means that its timers have stopped. */
+  #watchHolder(): { frozen: AbortSignal; stop: () => void } {
+    const frozen = new AbortController();
+    // The jitter keeps waiting tabs from taking the lock from each other.
+    const timer = setInterval(() => {
+      if (performance.now() - this.#lastMessageMs <= REQUEST_TIMEOUT_MS + TAKEOVER_MARGIN_MS) return;
+      this.#lastMessageMs = performance.now();
+      frozen.abort();
+    }, TAKEOVER_MARGIN_MS * (1 + Math.random() / 2));
+    return { frozen: frozen.signal, stop: () => { clearInterval(timer); } };
+  }
+}
+
+function isUnexpired(state: State): state is ActiveState {
+  return state.kind === "active" && Date.now() < state.expiresAtMs;
+}
+
+function waitBriefly(refresh: Promise<unknown>): Promise<void> {
+  return abortable(AbortSignal.timeout(OPTIONAL_REFRESH_WAIT_MS), () => refresh).then(() => undefined, () => undefined);
 }
 
 function checkCaller(caller: Caller, current: Caller): void {
@@ -269,9 +332,10 @@ async function readActiveState(response: Response): Promise<ActiveState> {
     const payload = atob((jwt.split(".")[1] ?? "").replaceAll("-", "+").replaceAll("_", "/"));
     const text = new TextDecoder().decode(Uint8Array.from(payload, (character) => character.charCodeAt(0)));
     const { sub, sid, iat, exp } = JSON.parse(text) as { sub: string; sid: string; iat: number; exp: number };
-    // The device's clock may be wrong, so use the JWT's lifetime instead of its expiration time.
+    // The device's clock may be wrong, so both deadlines are bounded by the JWT's lifetime.
     const lifetimeMs = (exp - iat) * 1000;
-    return { kind: "active", jwt, userId: sub, sessionId: sid, refreshAtMs: Date.now() + lifetimeMs * USABLE_LIFETIME_FRACTION };
+    const expiresAtMs = Math.min(Math.max(exp * 1000, Date.now() + lifetimeMs / 2), Date.now() + lifetimeMs);
+    return { kind: "active", jwt, userId: sub, sessionId: sid, refreshAtMs: Date.now() + lifetimeMs * USABLE_LIFETIME_FRACTION, expiresAtMs };
   } catch {
     throw new SessionRequestError('the response contains no JWT; the login and refresh routes must return { "jwt": "..." }', status);
   }
@@ -285,11 +349,11 @@ async function readCode(response: Response): Promise<string> {
 }
 
 /** Waits for the entire body, so that a stalled response can't hold the lock indefinitely. */
-async function fetchWithTimeout(request: Request): Promise<Response> {
+async function fetchWithTimeout(request: Request, lock: AbortSignal): Promise<Response> {
   const timeout = new AbortController();
   const timer = setTimeout(() => { timeout.abort(new DOMException("the request timed out", "TimeoutError")); }, REQUEST_TIMEOUT_MS);
   try {
-    const response = await fetch(request, { signal: AbortSignal.any([request.signal, timeout.signal]) });
+    const response = await fetch(request, { signal: AbortSignal.any([request.signal, timeout.signal, lock]) });
     await response.clone().arrayBuffer();
     return response;
   } finally {

@@ -142,6 +142,6 @@ function readForwarded(requestHeaders: Pick<Headers, "get">): Pick<WebRequest, "
 }
 
 function setNextCookie(store: Awaited<ReturnType<typeof cookies>>, cookie: Cookie): void {
-  const { name, value, maxAgeSeconds, secure, domain, sameSite = "lax" } = cookie;
-  store.set({ name, value, maxAge: maxAgeSeconds, secure, httpOnly: true, sameSite, path: "/", ...(domain === null ? {} : { domain }) });
+  const { name, value, maxAgeSeconds, secure, domain, sameSite = "lax", partitioned = false } = cookie;
+  store.set({ name, value, maxAge: maxAgeSeconds, secure, httpOnly: true, sameSite, partitioned, path: "/", ...(domain === null ? {} : { domain }) });
 }

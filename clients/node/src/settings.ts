@@ -24,6 +24,13 @@ export interface Settings {
   timeoutMs?: number | undefined;
   /** A private CA certificate (PEM) to trust in addition to the Node.js CAs. Default: the file in `CURFEW_CA_FILE`. */
   ca?: string | Uint8Array | undefined;
+  /**
+   * What a stale verifier does. With `accept`, it keeps accepting unexpired JWTs for `acceptSeconds`, and may therefore
+   * accept a revoked one. Default: `CURFEW_STALE`, or `fail_closed` if it is unset.
+   */
+  stale?: "fail_closed" | "accept" | undefined;
+  /** How long the `accept` mode lasts: 1 to 86,400 seconds. Default: `CURFEW_ACCEPT_SECONDS`. */
+  acceptSeconds?: number | undefined;
 }
 
 /** The settings after the defaults and the environment have been applied. */
@@ -36,15 +43,18 @@ export interface ResolvedSettings {
   readonly leewaySeconds: number;
   readonly timeoutMs: number;
   readonly ca: string | null;
+  /** 0 if the verifier fails closed. */
+  readonly acceptSeconds: number;
 }
 
 const DEFAULT_NODE = "http://127.0.0.1:7400";
 const NODES_MAX = 64;
+const ACCEPT_SECONDS_MAX = 86_400;
 
 /** Includes the web settings, so that one object can configure every class. */
 const SETTING_NAMES = [
-  ...["nodes", "apiKey", "issuer", "audience", "leewaySeconds", "timeoutMs", "ca"],
-  ...["cookie", "secure", "domain", "sameSite", "trustedOrigins", "crossSitePaths"],
+  ...["nodes", "apiKey", "issuer", "audience", "leewaySeconds", "timeoutMs", "ca", "stale", "acceptSeconds"],
+  ...["cookie", "secure", "domain", "sameSite", "trustedOrigins", "crossSitePaths", "feed", "onOutage"],
 ];
 const validatedSettings = new WeakSet<Settings>();
 
@@ -60,6 +70,7 @@ export function resolveSettings(settings: Settings = {}, env: NodeJS.ProcessEnv 
     leewaySeconds: readNumber("leewaySeconds", settings.leewaySeconds ?? 5, 0, 10),
     timeoutMs: readNumber("timeoutMs", settings.timeoutMs ?? 10_000, 1, 86_400_000),
     ca: usesRealCluster ? readCa(settings.ca, env) : null,
+    acceptSeconds: readAcceptSeconds(settings, env),
   };
   if (usesRealCluster) markRealClusterUsed();
   return resolved;
@@ -149,6 +160,18 @@ function readFile(variable: string, env: NodeJS.ProcessEnv): string | undefined 
 function readNumber(name: string, value: number, min: number, max: number): number {
   if (typeof value === "number" && value >= min && value <= max) return value;
   throw new SettingsError(`${name} must be a number from ${min} to ${max}`);
+}
+
+function readAcceptSeconds({ stale, acceptSeconds }: Settings, env: NodeJS.ProcessEnv): number {
+  const mode = stale ?? normalize(env.CURFEW_STALE) ?? "fail_closed";
+  if (mode === "fail_closed") {
+    if (acceptSeconds === undefined && (stale !== undefined || normalize(env.CURFEW_ACCEPT_SECONDS) === undefined)) return 0;
+    throw new SettingsError('acceptSeconds (CURFEW_ACCEPT_SECONDS) has no effect unless stale (CURFEW_STALE) is "accept"');
+  }
+  if (mode !== "accept") throw new SettingsError('stale (CURFEW_STALE) must be "fail_closed" or "accept"');
+  const seconds = acceptSeconds ?? Number(normalize(env.CURFEW_ACCEPT_SECONDS));
+  if (Number.isInteger(seconds) && seconds >= 1 && seconds <= ACCEPT_SECONDS_MAX) return seconds;
+  throw new SettingsError(`acceptSeconds (CURFEW_ACCEPT_SECONDS) must be a whole number from 1 to ${ACCEPT_SECONDS_MAX}`);
 }
 
 function readCa(ca: string | Uint8Array | undefined, env: NodeJS.ProcessEnv): string | null {

@@ -37,5 +37,5 @@ def shop(cluster: clusters.Cluster, tmp_path_factory: pytest.TempPathFactory) ->
 @pytest.fixture(autouse=True)
 def _clear_environment(monkeypatch: pytest.MonkeyPatch) -> None:
     """Isolates the tests from the developer's settings."""
-    for name in ("URL", "API_KEY", "KEY_FILE", "ISSUER", "AUDIENCE", "CA_FILE"):
+    for name in ("URL", "API_KEY", "KEY_FILE", "ISSUER", "AUDIENCE", "CA_FILE", "STALE", "ACCEPT_SECONDS"):
         monkeypatch.delenv(f"CURFEW_{name}", raising=False)

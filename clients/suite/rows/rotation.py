@@ -227,3 +227,15 @@ def stale_verifier_asks_a_node_about_the_jwt(shop: Shop) -> None:
     shop.ask("GET /me", bearer(device.jwt)).expect(401, "session_changed")
     device.rotate()
     assert shop.me(bearer(device.jwt))["role"] == "guest"
+
+
+@row("sessions", "rotation")
+def only_a_cross_site_login_gets_a_partitioned_cookie(shop: Shop) -> None:
+    for headers, name in (({}, COOKIE), (FROM_FRIEND, "__Host-session-partitioned-refresh")):
+        first = refresh_cookie(post(shop, "login", headers, mode="cookie"))
+        successor = refresh_cookie(post(shop, "refresh", {**FROM_FRIEND, "cookie": f"{name}={backdated(first.value)}"}))
+        deletion = refresh_cookie(post(shop, "logout", {**FROM_FRIEND, **successor.header}))
+        for each in (first, successor, deletion):
+            assert each.name == name and ("partitioned" in each.attributes) == (name != COOKIE), each
+            assert each.attributes["samesite"] == "none" and "secure" in each.attributes, each
+        expect_rejection(post(shop, "refresh", successor.header), "session_revoked")

@@ -9,6 +9,8 @@ export interface CallOptions {
   signal?: AbortSignal | undefined;
   /** The timeout for this call across all nodes, in milliseconds. Overrides the client's setting. */
   timeoutMs?: number | undefined;
+  /** @internal Tries each node only once. */
+  isProbe?: boolean;
 }
 
 export interface WriteOptions extends CallOptions {

@@ -29,6 +29,8 @@ export interface Call {
   readonly idempotencyKey?: string | undefined;
   readonly signal?: AbortSignal | undefined;
   readonly timeoutMs?: number | undefined;
+  /** Tries each node only once. */
+  readonly isProbe?: boolean;
 }
 
 export class FailoverTransport {
@@ -77,7 +79,7 @@ export class FailoverTransport {
       }
       const delayMs = retryDelayMs(errors, round);
       const lastError = errors.at(-1) ?? unavailable("the timeout expired");
-      if (performance.now() + delayMs >= deadline) throw withHttpProperties(lastError);
+      if (call.isProbe === true || performance.now() + delayMs >= deadline) throw withHttpProperties(lastError);
       await sleep(delayMs, undefined, { signal: call.signal }).catch(() => call.signal?.throwIfAborted());
     }
   }

@@ -27,6 +27,8 @@ export interface ValidationOptions {
   readonly issuers: readonly string[];
   readonly audience: string;
   readonly leewayMs: number;
+  /** How long to keep accepting JWTs after the lease has expired. */
+  readonly acceptSeconds?: number;
 }
 
 /** A JWT whose signature and claims were checked. */
@@ -48,6 +50,7 @@ export class Core {
   #keys: Keys = new Map();
   readonly #cache = new GenerationalCache<CachedJwt>();
   #lease: Lease | null = null;
+  #leaseAcquiredAt = { bootUs: 0, wallMs: 0 };
   /** The last cluster time that a node reported, and the monotonic time when it arrived. */
   #clusterTime = { nowMs: 0, bootUs: 0 };
   /** If set, the next reported cluster time is accepted even if it moves backward. */
@@ -69,7 +72,7 @@ export class Core {
     return this.#keys.size > 0;
   }
 
-  /** Whether the verifier can currently accept JWTs. */
+  /** Whether the verifier is fresh, and has the keys and the issuer. */
   get isReady(): boolean {
     return isLeaseValid(this.#lease, this.clock.read()) && this.hasKeys && this.#issuers.length > 0;
   }
@@ -77,7 +80,7 @@ export class Core {
   /** Returns the session of a JWT, or throws {@link Refused}. */
   verify(jwt: string): VerifiedSession {
     const now = this.clock.read();
-    if (!isLeaseValid(this.#lease, now)) throw this.#staleError("the verifier may have missed revocations", now);
+    if (!isLeaseValid(this.#lease, now) && !this.#acceptsWhileStale(now)) throw this.#staleError("the verifier may have missed revocations", now);
     if (this.#issuers.length === 0) throw this.#staleError("no node has reported the issuer yet", now);
     try {
       const cached = this.#cache.get(jwt);
@@ -116,6 +119,15 @@ export class Core {
   /** Returns `true` for every issuer until the real one is known. */
   mayBeIssuer(issuer: string): boolean {
     return this.#issuers.length === 0 || this.#issuers.includes(issuer);
+  }
+
+  /** After a clock jump, the monotonic clock may have missed some time, so the period starts when the lease was acquired. */
+  #acceptsWhileStale(now: ClockReading): boolean {
+    const { acceptSeconds = 0 } = this.#options;
+    if (this.#lease === null || acceptSeconds === 0) return false;
+    const { bootUs, wallMs } = this.#leaseAcquiredAt;
+    const staleUs = this.#lease.jumps === now.jumps ? now.bootUs - this.#lease.untilUs : Math.max(now.bootUs - bootUs, (now.wallMs - wallMs) * 1000);
+    return staleUs < acceptSeconds * 1_000_000;
   }
 
   /** Whether the cached JWT's signing key and issuer are still trusted. */
@@ -211,6 +223,7 @@ export class Core {
   /** Call this only after every revocation that the lease covers is stored. */
   renew(lease: Lease, now: ClockReading): void {
     this.#lease = longerLease(this.#lease, lease);
+    if (this.#lease === lease) this.#leaseAcquiredAt = now;
     this.sweep(now);
   }
 

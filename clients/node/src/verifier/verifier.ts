@@ -1,4 +1,4 @@
-import { ApiKeyRefused, Unavailable, type CurfewError } from "../errors.js";
+import { ApiKeyRefused, Refused, Unavailable, type CurfewError } from "../errors.js";
 import { resolveSettings, type Settings } from "../settings.js";
 import { activeFakeCluster } from "../fake-cluster-hook.js";
 import { FeedClient, ApiKeyRejected } from "./network/feed-client.js";
@@ -13,7 +13,7 @@ import { Watches, type WatchEndedCode } from "./watches.js";
 export type { VerifiedSession };
 
 export interface VerifierStatus {
-  /** Whether the verifier currently accepts JWTs. If not, it rejects them all as `verifier_stale`. */
+  /** Whether the verifier is up to date. If not, it rejects every JWT as `verifier_stale`, unless `stale` is `accept`. */
   readonly fresh: boolean;
   /** The node that the verifier follows, or `null` while it is looking for one. */
   readonly node: string | null;
@@ -35,6 +35,8 @@ export interface VerifierStatus {
  * ```
  */
 export class Verifier {
+  /** @internal Without the feed, the verifier is always stale, and the web integrations ask a node instead. */
+  readonly hasFeed: boolean;
   readonly #core: Core;
   readonly #watches: Watches;
   readonly #client: FeedClient;
@@ -47,13 +49,17 @@ export class Verifier {
   #hasWarned = false;
 
   /** Throws if a setting is invalid or the API key is missing. The key needs the `revocations:read` scope. */
-  constructor(settings: Settings = {}) {
+  constructor(settings?: Settings);
+  /** @internal */
+  constructor(settings: Settings, hasFeed: boolean); // eslint-disable-line @typescript-eslint/unified-signatures -- Only the first is public.
+  constructor(settings: Settings = {}, hasFeed = true) {
+    this.hasFeed = hasFeed;
     const resolved = resolveSettings(settings);
-    const { issuers, audience, leewaySeconds, timeoutMs, nodes } = resolved;
+    const { issuers, audience, leewaySeconds, timeoutMs, nodes, acceptSeconds } = resolved;
     const { signal } = this.#closing;
     const fakeCluster = activeFakeCluster();
     this.#timeoutMs = timeoutMs;
-    this.#core = new Core({ issuers, audience, leewayMs: leewaySeconds * 1000 }, fakeCluster?.clock ?? new SystemClock());
+    this.#core = new Core({ issuers, audience, leewayMs: leewaySeconds * 1000, acceptSeconds }, fakeCluster?.clock ?? new SystemClock());
     this.#watches = new Watches(this.#core);
     this.#client = new FeedClient(resolved, signal);
     const tracker = new Tracker(this.#core, this.#watches);
@@ -77,6 +83,7 @@ export class Verifier {
       fakeCluster.addVerifier({ core: this.#core, watches: this.#watches, issuers, audience, onChange }, signal);
       return;
     }
+    if (!hasFeed) return;
     void this.#follower.run();
     void this.#keyRefresher.run(signal);
   }
@@ -95,6 +102,7 @@ export class Verifier {
    * with `ApiKeyRefused` if no node accepts the API key, or with `Unavailable` otherwise.
    */
   async ready({ timeout = this.#timeoutMs }: { timeout?: number | undefined } = {}): Promise<void> {
+    if (!this.hasFeed) return;
     await new Promise<void>((resolve, reject) => {
       const settle = (error: CurfewError | null): void => {
         clearTimeout(timer);
@@ -116,6 +124,7 @@ export class Verifier {
 
   /** Returns the JWT's session, or throws `Refused`. It never waits. */
   verify(jwt: string): VerifiedSession {
+    if (!this.hasFeed) throw new Refused("verifier_stale", "verifying a JWT in memory requires the revocation feed; set `feed: true`", 1);
     try {
       return this.#core.verify(jwt);
     } finally {

@@ -19,7 +19,7 @@ export interface DevicesOptions {
  */
 export async function devicesPage(session: RequestSession, request: IncomingMessage | Request, options: DevicesOptions = {}): Promise<Answer> {
   const wantsJson = !/text\/html|^\*|^$/.test(headerOf(request, "accept"));
-  if (session.userId === null && options.loginPage !== undefined && !wantsJson) return redirect(options.loginPage);
+  if (session.userId === null && !session.isUnavailable && options.loginPage !== undefined && !wantsJson) return redirect(options.loginPage);
   session.require();
   if (request.method === "POST") {
     const target = new URL(request.url ?? "", "http://localhost").searchParams.get("end") ?? "";

@@ -21,7 +21,7 @@ export function makeGuard(options: GuardOptions): Guard {
   }
   return (session, accept) => {
     if (session == null) throw new SettingsError("the request has no session; add `curfew` to the application before the guard");
-    if (session.userId === null && loginPage !== undefined && accept?.includes("text/html") === true) return redirect(loginPage);
+    if (session.userId === null && !session.isUnavailable && loginPage !== undefined && accept?.includes("text/html") === true) return redirect(loginPage);
     try {
       session.require(stepUp);
       return null;

@@ -64,7 +64,7 @@ export class RequestSession {
   #login: Login | null;
   /** All of the request's credentials, including unused and rejected ones. */
   #presented: readonly PresentedCredential[];
-  /** Why the request's credential was rejected, if it was. */
+  /** Why the request's credential was rejected or couldn't be checked. */
   #rejection: CurfewError | null;
   /** The last error thrown to the handler, which may explain a 500 response. */
   #error: CurfewError | null = null;
@@ -129,6 +129,11 @@ export class RequestSession {
     return typeof act === "object" && act !== null && "sub" in act && typeof act.sub === "string" ? act.sub : null;
   }
 
+  /** Whether `userId` is `null` because no node could check the session. This requires `onOutage: "continue"`. */
+  get isUnavailable(): boolean {
+    return this.#readLogin() === null && this.#rejection instanceof Unavailable;
+  }
+
   /** A signal that aborts when the session ends. `userId` and `claims` keep their values. */
   get ended(): AbortSignal {
     this.#ended ??= new AbortController();
@@ -161,6 +166,7 @@ export class RequestSession {
       if (typeof options !== "object") throw new TypeError("login: the options must be an object, such as { claims }");
       if (crossSite.isForged(this.#request) && !crossSite.isExempt(this.#request)) throw new CrossSiteRequest();
       this.#cookies.assertWritable();
+      this.#requireCheckedCredentials();
       const { actor, factors = [], idToken, rotation, ...fields } = options;
       if (![undefined, "cookie", "body"].includes(rotation)) throw new TypeError('login: rotation must be "cookie" or "body"');
       const { refresh } = this.#cookies;
@@ -401,6 +407,7 @@ export class RequestSession {
   /** Applies `revocation`, if any, and then revokes the request's sessions. */
   async #logOut(revocation: RevokeRequest | null): Promise<void> {
     this.#cookies.assertWritable();
+    this.#requireCheckedCredentials();
     const { crossSite } = this.#services;
     const { found, retired, refresh } = this.#cookies;
     if (found.length + retired.length + refresh.revocable.length > 0 && (crossSite.isForged(this.#request) || crossSite.violatesLax(this.#request))) throw new CrossSiteRequest();
@@ -456,6 +463,11 @@ export class RequestSession {
     const code = this.#isLongLived && this.#watch === null ? this.#services.verifier.core.revocations.revocationReason(login.session.claims) : null;
     if (code !== null) throw new LoginRequired("the session has ended or changed; connect again", { code, status: 401 });
     return login;
+  }
+
+  /** A login or logout would otherwise succeed without revoking the request's sessions. */
+  #requireCheckedCredentials(): void {
+    if (this.#rejection instanceof Unavailable) throw this.#rejection;
   }
 
   #requireToken(): string {

@@ -2,8 +2,9 @@ import type { IncomingMessage, ServerResponse } from "node:http";
 import type { Duplex } from "node:stream";
 import { AsyncLocalStorage } from "../builtins.js";
 import { Client } from "../client/client.js";
-import { CurfewError } from "../errors.js";
+import { CurfewError, SettingsError, Unavailable } from "../errors.js";
 import { toUserError } from "../problem.js";
+import { isServerless } from "../runtime.js";
 import { resolveSettings, type Settings } from "../settings.js";
 import { activeFakeCluster } from "../fake-cluster-hook.js";
 import { Verifier } from "../verifier/verifier.js";
@@ -24,7 +25,18 @@ import { mustBeAwaited } from "./unawaited.js";
 const currentFetchSession = new AsyncLocalStorage<RequestSession>();
 
 /** Settings for the web integrations. All have defaults, and most can be set in the environment. */
-export interface WebSettings extends Settings, CookieSettings, CrossSiteSettings {}
+export interface WebSettings extends Settings, CookieSettings, CrossSiteSettings {
+  /**
+   * Whether to follow the revocation feed in the background. Without it, a node checks every request. Default: `true`,
+   * except on AWS Lambda and Cloudflare Workers.
+   */
+  feed?: boolean | undefined;
+  /**
+   * What happens to a request whose session can't be checked. With `continue`, its handler runs without a user, and
+   * only guards and session methods fail with 503. Default: `reject`, which returns 503 on every route.
+   */
+  onOutage?: "reject" | "continue" | undefined;
+}
 
 /**
  * Resolves the session of each HTTP request. The Express, Fastify, and Next.js integrations are thin layers over this
@@ -36,15 +48,21 @@ export class Sessions {
   /** The verifier that follows the cluster's revocation feed. */
   readonly verifier: Verifier;
   readonly #services: Services;
+  readonly #continuesOnOutage: boolean;
 
   constructor(settings: WebSettings = {}) {
     const resolved = resolveSettings(settings);
     const { audience } = resolved;
+    const { feed = !isServerless(), onOutage = "reject" } = settings;
+    if (typeof feed !== "boolean") throw new SettingsError("feed must be true or false");
+    if (!feed && resolved.acceptSeconds > 0) throw new SettingsError('stale: "accept" requires the revocation feed, which is off; remove the setting');
+    if (!["reject", "continue"].includes(onOutage)) throw new SettingsError('onOutage must be "reject" or "continue"');
+    this.#continuesOnOutage = onOutage === "continue";
     const crossSite = new CrossSitePolicy(settings);
     const cookie = new SessionCookie(settings, crossSite);
     const refreshCookie = new SessionCookie(settings, crossSite, "refresh");
     const client = new Client(settings);
-    const verifier = new Verifier(settings);
+    const verifier = new Verifier(settings, feed);
     const checker = new SessionChecker(client, verifier, resolved);
     this.client = client;
     this.verifier = verifier;
@@ -71,6 +89,9 @@ export class Sessions {
     try {
       return new RequestSession(this.#services, request, cookies, await identify(this.#services, request, cookies));
     } catch (error) {
+      if (error instanceof Unavailable && this.#continuesOnOutage && !this.#services.crossSite.isForged(request)) {
+        return new RequestSession(this.#services, request, cookies, { login: null, rejection: error, presented: [] });
+      }
       throw error instanceof CurfewError ? toUserError(error) : error;
     }
   }

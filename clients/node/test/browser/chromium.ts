@@ -5,6 +5,7 @@ import { delimiter, join } from "node:path";
 import { after, afterEach, before, beforeEach, describe, test } from "node:test";
 import { type Browser, type BrowserContext, chromium, type Page } from "playwright-core";
 import { readJwt } from "../../src/web/identity/jwt.js";
+import { Sessions } from "../../src/web/index.js";
 import { Cluster, waitUntil } from "../support/cluster.js";
 import { listen, type TestServer } from "../web/support/server.js";
 import { backdated, type Example, startExample } from "../web/support/single-page-app.js";
@@ -30,7 +31,7 @@ describe("curfew/browser", { timeout: 900_000 }, () => {
     cleanups.push(() => cluster.stop());
     example = await startExample("build/browser-example", cluster);
     cleanups.push(example.stop);
-    browser = await chromium.launch({ executablePath, args: ["--no-proxy-server", "--host-resolver-rules=MAP * ~NOTFOUND, EXCLUDE 127.0.0.1"] });
+    browser = await chromium.launch({ executablePath, args: ["--no-proxy-server", "--host-resolver-rules=MAP * ~NOTFOUND, EXCLUDE 127.0.0.1, EXCLUDE localhost"] });
     cleanups.push(() => browser.close());
   });
   after(async () => {
@@ -47,7 +48,7 @@ describe("curfew/browser", { timeout: 900_000 }, () => {
   });
 
   /** Opens an empty page with the globals `session` and `logouts`, and a clock that `skewMs` shifts. */
-  async function openTab(context = profile, origins: string[] = []): Promise<Page> {
+  async function openTab(context = profile, origins: string[] = [], refreshUrl = REFRESH): Promise<Page> {
     const tab = await context.newPage();
     network.inject("/empty", respond(200, { "content-type": "text/html" }));
     await tab.goto(`${site.url}/empty`, { timeout: 0 });
@@ -55,7 +56,7 @@ describe("curfew/browser", { timeout: 900_000 }, () => {
       const now = Date.now;
       Object.assign(window, { skewMs: 0, logouts: [] });
       Date.now = () => now() + skewMs;
-      window.session = new BrowserSession({ refreshUrl: "${REFRESH}", origins: ${JSON.stringify(origins)}, onLogout: (reason) => logouts.push(reason) });
+      window.session = new BrowserSession({ refreshUrl: "${refreshUrl}", origins: ${JSON.stringify(origins)}, onLogout: (reason) => logouts.push(reason) });
     })`);
     return tab;
   }
@@ -137,6 +138,62 @@ describe("curfew/browser", { timeout: 900_000 }, () => {
     const status = hello(other);
     await closing.close();
     assert.equal(await status, 200);
+  });
+
+  test("another tab takes over from a frozen tab, which can't undo a logout when it thaws", async () => {
+    const frozen = await login(await openTab());
+    const other = await openTab();
+    await advanceTenMinutes();
+    const held = network.hold(REFRESH);
+    await frozen.evaluate("void (window.pending = session.jwt())");
+    const release = await held;
+    // Playwright keeps pages visible, and Chromium freezes only hidden ones. The debugger also stops all of a page's tasks.
+    const devtools = await profile.newCDPSession(frozen);
+    await devtools.send("Debugger.enable");
+    await new Promise((resolve) => void devtools.once("Debugger.paused", resolve).send("Runtime.evaluate", { expression: "debugger" }));
+    release();
+    assert.equal(await hello(other), 200);
+    await other.evaluate('session.logout("/auth/logout")');
+    await devtools.send("Debugger.resume");
+    assert.equal(await frozen.evaluate("pending"), null);
+    assert.deepEqual([await other.evaluate("session.jwt()"), await logouts(other)], [null, "logout"]);
+    // A paused page can miss messages, in which case its own refresh reports the logout.
+    assert.match(await logouts(frozen), /^(logout|token_missing)$/);
+  });
+
+  test("a hanging refresh doesn't block requests while the JWT is valid", async () => {
+    const tab = await login(await openTab());
+    await tab.evaluate("skewMs = 125_000");
+    const held = network.hold(REFRESH);
+    assert.deepEqual([await hello(tab), await hello(tab)], [200, 200]);
+    await held;
+    assert.equal(network.bodies(REFRESH).length, 1);
+  });
+
+  test("a cross-site session survives while third-party cookies are blocked", async () => {
+    const sessions = new Sessions({ ...cluster.settings, secure: true, feed: false, trustedOrigins: [site.url] });
+    const backend = await listen((request, response) => void sessions.handle(request, response, async (session) => {
+      const route = request.method === "POST" ? request.url : null;
+      if (route === "/login") await session.login("ada", { rotation: "cookie" });
+      if (route === REFRESH) await session.refresh();
+      if (route === "/logout") await session.logout();
+      const headers = { "access-control-allow-headers": "authorization", "set-cookie": "control=1; Secure; SameSite=None" };
+      response.writeHead(200, { ...sessions.corsHeaders(site.url), ...headers }).end(JSON.stringify({ jwt: session.jwt }));
+    }));
+    cleanups.push(backend.close);
+    const api = backend.url.replace("127.0.0.1", "localhost");
+    const tab = await openTab(profile, [], api + REFRESH);
+    const devtools = await profile.newCDPSession(tab);
+    await devtools.send("Network.enable");
+    await devtools.send("Network.setCookieControls", { enableThirdPartyCookieRestriction: true });
+    await tab.evaluate(`session.login("${api}/login")`);
+    for (let round = 0; round < 3; round++) {
+      assert.deepEqual((await profile.cookies()).map(({ name }) => name), ["__Host-session-partitioned-refresh"]);
+      await advanceTenMinutes();
+      assert.equal((await claims(tab)).sub, "ada");
+    }
+    await tab.evaluate(`session.logout("${api}/logout")`);
+    assert.deepEqual(await profile.cookies(), []);
   });
 
   test("a copied cookie revokes the session, and every tab reports it", async () => {

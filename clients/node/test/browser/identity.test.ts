@@ -27,6 +27,8 @@ function installBrowserGlobals(): void {
 
 class Backend {
   now = 0;
+  refreshCount = 0;
+  isRefreshDown = false;
   /** The user in the refresh cookie. A page on another origin can change it without notifying the tabs. */
   cookie: string | null = "ada";
   /** The route and user of every request except logins and refreshes. */
@@ -34,6 +36,8 @@ class Backend {
 
   respond({ url, headers }: Request): Response {
     const [, route = "", user = null] = new URL(url).pathname.split("/");
+    if (route === "refresh") this.refreshCount++;
+    if (route === "refresh" && this.isRefreshDown) return new Response(null, { status: 429 });
     if (route === "login") this.cookie = user;
     if (route === "login" || route === "refresh") {
       const claims = { sub: this.cookie, sid: crypto.randomUUID(), iat: this.now, exp: this.now + LIFETIME_SECONDS };
@@ -136,3 +140,22 @@ test("a logout doesn't send the JWT to an unlisted origin", async (context) => {
   await tab.logout("https://other.example/logout");
   assert.deepEqual(backend.received, ["logout nobody"]);
 });
+
+test("a failed refresh blocks requests only after the JWT has expired", async (context) => {
+  const { backend, tab } = await openTabs(context);
+  await tab.jwt();
+  backend.isRefreshDown = true;
+  backend.now += LIFETIME_SECONDS - 1;
+  for (let round = 0; round < 2; round++) assert.equal((await tab.fetch(`${SITE}/order`)).status, 200);
+  backend.now += 1;
+  await assert.rejects(tab.fetch(`${SITE}/order`), { status: 429 });
+});
+
+for (const isRefreshDown of [false, true]) {
+  test(`anonymous requests share one ${isRefreshDown ? "failed" : "rejected"} refresh`, async (context) => {
+    const { backend, tab } = await openTabs(context, null);
+    Object.assign(backend, { isRefreshDown, refreshCount: 0 });
+    for (let round = 0; round < 5; round++) await tab.fetch(`${SITE}/catalog`);
+    assert.deepEqual([backend.refreshCount, backend.received.length], [1, 5]);
+  });
+}

@@ -14,7 +14,7 @@ function urls(nodes: Settings["nodes"], env: NodeJS.ProcessEnv = {}): string[] {
 
 test("missing settings fall back to the environment and defaults", () => {
   const { nodes, ...rest } = resolveSettings({}, { CURFEW_API_KEY: apiKey });
-  assert.deepEqual(rest, { apiKey, issuers: [], audience: "curfew", leewaySeconds: 5, timeoutMs: 10_000, ca: null });
+  assert.deepEqual(rest, { apiKey, issuers: [], audience: "curfew", leewaySeconds: 5, timeoutMs: 10_000, ca: null, acceptSeconds: 0 });
   assert.deepEqual(nodes.map(String), ["http://127.0.0.1:7400/"]);
   assert.deepEqual(urls(undefined, { CURFEW_URL: "http://a:1, https://b  http://[::1]:3/" }), ["http://a:1", "https://b", "http://[::1]:3"]);
   assert.deepEqual(urls(["http://a:1"], { CURFEW_URL: "http://b" }), ["http://a:1"]);

@@ -3,7 +3,7 @@ import { setTimeout as sleep } from "node:timers/promises";
 import { Client, SettingsError } from "curfew";
 
 export const TRUSTED_ORIGIN = "https://friend.example";
-export const SETTINGS = { trustedOrigins: [TRUSTED_ORIGIN], crossSitePaths: ["/callback"] };
+export const SETTINGS = { trustedOrigins: [TRUSTED_ORIGIN], crossSitePaths: ["/callback"], onOutage: "continue" };
 export const CORS = { origin: TRUSTED_ORIGIN, credentials: true };
 export const PORT = Number(process.env.PORT);
 

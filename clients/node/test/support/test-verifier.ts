@@ -22,10 +22,10 @@ export class TestVerifier {
   #index = 100;
 
   /** Starts with a valid lease and the signing key. */
-  constructor() {
+  constructor(acceptSeconds = 0) {
     const { clock } = this;
     const clocks = { bootUs: () => clock.bootMs * 1000, wallMs: () => clock.wallMs, suspendedMs: () => [clock.suspendedMs, clock.suspendedMs] as const };
-    this.core = new Core({ issuers: ["https://id.example.com"], audience: "curfew", leewayMs: 5_000 }, clocks);
+    this.core = new Core({ issuers: ["https://id.example.com"], audience: "curfew", leewayMs: 5_000, acceptSeconds }, clocks);
     this.watches = new Watches(this.core);
     this.tracker = new Tracker(this.core, this.watches);
     this.core.keyFetch.beginFetch();

@@ -2,6 +2,8 @@ import assert from "node:assert/strict";
 import { after, before, describe, test } from "node:test";
 import express from "express";
 import { curfew, requireLogin } from "../../src/express.js";
+import { makeGuard } from "../../src/web/guard.js";
+import { Sessions } from "../../src/web/index.js";
 import { Cluster, missingBinary, waitUntil } from "../support/cluster.js";
 import { Browser } from "./support/browser.js";
 import { listen, type TestServer } from "./support/server.js";
@@ -54,4 +56,31 @@ describe("outage", { skip: missingBinary, timeout: 60_000 }, () => {
     assert.equal((await browser.post("/logout")).status, 200);
     assert.equal(browser.cookies.size, 0);
   });
+});
+
+test("during a known outage, only one request at a time probes the nodes", async (context) => {
+  let status = 503;
+  let count = 0;
+  const node = await listen((_, response) => {
+    count++;
+    response.writeHead(status, count === 1 ? { "retry-after": "60" } : {}).end('{"code":"session_not_found"}');
+  });
+  context.after(node.close);
+  context.mock.method(performance, "now", () => 0);
+  const settings = { nodes: node.url, apiKey: "cfk_1", feed: false };
+  const sessions = new Sessions({ ...settings, onOutage: "continue" });
+  const request = (site = "same-origin"): Request => new Request("https://shop.example", { method: "POST", headers: { cookie: `__Host-session=cft_${"a".repeat(43)}`, "sec-fetch-site": site } });
+
+  const session = await sessions.open(request());
+  assert.deepEqual([session.userId, session.isUnavailable, makeGuard({ loginPage: "/login" })(session, "text/html")?.status], [null, true, 503]);
+  await assert.rejects(session.logout(), { status: 503 });
+  await assert.rejects(session.login("ada"), { status: 503 });
+  await Promise.all(Array.from({ length: 20 }, () => sessions.open(request())));
+  assert.equal(count, 2);
+  await assert.rejects(sessions.open(request("cross-site")), { status: 503 });
+
+  count = 0;
+  await assert.rejects(new Sessions(settings).open(request()), { status: 503 }, "the default fails closed");
+  status = 401;
+  assert.equal((await sessions.open(request())).isUnavailable, false);
 });

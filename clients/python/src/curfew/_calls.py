@@ -11,6 +11,7 @@ import random
 import re
 import time
 import uuid
+from contextvars import ContextVar
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Any
 from urllib.parse import quote, urlencode
@@ -31,6 +32,8 @@ PAUSE_MIN_SECONDS = 0.05
 PAUSE_MAX_SECONDS = 1.0
 RETRYABLE_STATUSES = frozenset({408, 502, 503, 504})
 API_KEY_ERROR_CODES = frozenset({"api_key_missing", "api_key_invalid", "insufficient_scope"})
+is_probing = ContextVar("is_probing", default=False)
+"""While this is set, a call tries each node only once."""
 
 
 @dataclass(frozen=True)
@@ -182,7 +185,7 @@ def attempts(
         retry_delays = [error.retry_after for error in errors if error.retry_after is not None]
         if retry_delays and len(retry_delays) == len(errors):
             pause = max(pause, min(retry_delays))
-        if not errors or time.monotonic() + pause >= deadline:
+        if not errors or is_probing.get() or time.monotonic() + pause >= deadline:
             raise errors[-1] if errors else _no_response_error(f"the timeout of {settings.timeout:g} s expired")
         yield Pause(pause)
         rounds += 1

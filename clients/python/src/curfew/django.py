@@ -12,6 +12,7 @@ import functools
 import itertools
 import logging
 import sys
+from http.cookies import Morsel
 from typing import TYPE_CHECKING, Any, NoReturn, TypeVar, cast, overload
 
 from asgiref.sync import iscoroutinefunction, markcoroutinefunction
@@ -27,6 +28,7 @@ from .errors import CurfewError
 from .settings import wrong_setting
 from .web import AsyncSession, LoginState, Session, Web, WebRequest, answer_to, django_cache
 from .web.connection import can_cut_asgi, can_cut_wsgi, reset_asgi, reset_wsgi
+from .web.cookie import PARTITIONED
 from .web.devices import devices as show_devices
 from .web.django_cache import MayBeCached as MayBeCached
 from .web.guard import Guard, callers, decorate, describe_guard_above_route, has_its_name
@@ -166,7 +168,7 @@ class CurfewMiddleware:
             if new_value is not None:
                 response[name] = new_value
         for cookie in cookies:
-            response.cookies.load(cookie)  # Django's test client reads only `response.cookies`.
+            _set_cookie(response, cookie)
         # Don't wrap files that are the same for all users, so that the server can use its fast path.
         needs_watch = isinstance(response, StreamingHttpResponse) and (
             state.was_read or "Content-Length" not in response
@@ -187,6 +189,19 @@ def login_required(
 ) -> Any:
     """Restricts a view or view class to logged-in users. Takes the same options as ``require``."""
     return decorate(functools.partial(_protect, Guard.of(acr, max_age_seconds, unknown)), view)
+
+
+class _PartitionedCookie(Morsel[str]):
+    """Adds an attribute that the standard library supports only from Python 3.14 on."""
+
+    def OutputString(self, attrs: Any = None) -> str:  # noqa: N802
+        return super().OutputString(attrs) + PARTITIONED
+
+
+def _set_cookie(response: HttpResponseBase, header: str) -> None:
+    response.cookies.load(header.removesuffix(PARTITIONED))  # Django's test client reads only `response.cookies`.
+    if header.endswith(PARTITIONED):
+        response.cookies[header.partition("=")[0]].__class__ = _PartitionedCookie
 
 
 def _protect(guard: Guard, view: Any) -> Any:

@@ -13,7 +13,7 @@ import sys
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, TypedDict
+from typing import TYPE_CHECKING, Any, Literal, TypedDict
 from urllib.parse import urlsplit
 
 from . import _process
@@ -24,6 +24,7 @@ if TYPE_CHECKING:
 
 DEFAULT_NODE = "http://127.0.0.1:7400"
 LEEWAY_MAX_SECONDS = 10
+ACCEPT_MAX_SECONDS = 86_400
 STAND_IN_KEY = "key-of-the-stand-in"
 """The placeholder API key used with the fake cluster. It is never sent to a node."""
 _CREATE_KEY_HINT = (
@@ -53,6 +54,12 @@ class SettingsOptions(TypedDict, total=False):
     """CA certificates (PEM) to trust for ``https`` nodes instead of the system's CAs.
     Default: the contents of the file in ``CURFEW_CA_FILE``.
     """
+    stale: Literal["fail_closed", "accept"] | None
+    """What a stale verifier does. With ``accept``, it keeps accepting unexpired JWTs for ``accept_seconds``, and may
+    therefore accept a revoked one. Default: ``CURFEW_STALE``, or ``fail_closed`` if it is unset.
+    """
+    accept_seconds: int | None
+    """How long the ``accept`` mode lasts: 1 to 86,400 seconds. Default: ``CURFEW_ACCEPT_SECONDS``."""
 
 
 @dataclass(frozen=True)
@@ -67,6 +74,8 @@ class Settings:
     timeout: float
     ca: str | None = field(repr=False)
     other_issuers: tuple[str, ...] = ()
+    accept_seconds: int = 0
+    """0 if the verifier fails closed."""
 
     @classmethod
     def load(cls, **options: Unpack[SettingsOptions]) -> Settings:
@@ -88,6 +97,7 @@ class Settings:
             leeway_seconds=options.get("leeway_seconds", 5),
             timeout=float(options.get("timeout", 10.0)),
             ca=options.get("ca") or (_read_file_from_env("CURFEW_CA_FILE") if is_real else None) or None,
+            accept_seconds=_accept_seconds(options.get("stale"), options.get("accept_seconds")),
         )
         settings.ssl_context()
         return settings
@@ -132,6 +142,21 @@ def _clean(value: str | None) -> str:
     text = (value or "").strip().removeprefix("\ufeff").strip()
     quoted = len(text) >= 2 and text[0] == text[-1] and text[0] in "\"'"
     return _clean(text[1:-1]) if quoted else text
+
+
+def _accept_seconds(stale: str | None, seconds: int | None) -> int:
+    mode = stale or _clean(os.environ.get("CURFEW_STALE")) or "fail_closed"
+    text = _clean(os.environ.get("CURFEW_ACCEPT_SECONDS")) if seconds is None else str(seconds)
+    name = "accept_seconds (CURFEW_ACCEPT_SECONDS)"
+    if mode == "fail_closed":
+        if seconds is None and (stale or not text):
+            return 0
+        raise wrong_setting(f'{name} has no effect unless stale (CURFEW_STALE) is "accept"')
+    if mode != "accept":
+        raise wrong_setting('stale (CURFEW_STALE) must be "fail_closed" or "accept"')
+    if not re.fullmatch("[0-9]{1,5}", text) or not 1 <= int(text) <= ACCEPT_MAX_SECONDS:
+        raise wrong_setting(f"{name} must be a whole number from 1 to {ACCEPT_MAX_SECONDS}")
+    return int(text)
 
 
 def _parse_issuers(setting: object) -> tuple[str, ...]:

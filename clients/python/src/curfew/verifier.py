@@ -34,7 +34,7 @@ class VerifierStatus:
     """A snapshot of a verifier's state."""
 
     fresh: bool
-    """Whether it accepts JWTs now."""
+    """Whether it is up to date. If not, it rejects every JWT, unless ``stale`` is ``accept``."""
     node: str | None
     """The URL of the node that it follows."""
     revocations: int
@@ -205,6 +205,16 @@ class LazyVerifier(Verifier):
         """Returns the later of the wall clock and cluster time in Unix seconds, so a slow clock can't delay expiry."""
         feed = self._feed
         return max(time.time(), feed.core.now_ms(feed.clocks.read()) / 1000)
+
+
+class FeedlessVerifier(LazyVerifier):
+    """A verifier that starts no threads. It is always stale, so the web integrations ask a node instead."""
+
+    def _ensure_subscription(self) -> Subscription:
+        return self._subscription.get()
+
+    def ready(self, timeout: float = 10.0) -> None:
+        """Returns immediately, because there is no feed to wait for."""
 
 
 _verifiers: weakref.WeakSet[Verifier] = weakref.WeakSet()

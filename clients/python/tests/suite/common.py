@@ -15,7 +15,13 @@ if TYPE_CHECKING:
     from collections.abc import AsyncIterator, Callable, Iterator, Mapping
 
 TRUSTED_ORIGIN = "https://friend.example"
-OPTIONS: Any = {"trusted_origins": [TRUSTED_ORIGIN], "cross_site_paths": ["/callback"]}
+OPTIONS: Any = {"trusted_origins": [TRUSTED_ORIGIN], "cross_site_paths": ["/callback"], "on_outage": "continue"}
+CORS: Any = {
+    "allow_origins": [TRUSTED_ORIGIN],
+    "allow_credentials": True,
+    "allow_methods": ["*"],
+    "allow_headers": ["*"],
+}
 STEP_UP_OPTIONS: Any = {"acr": "aal2", "max_age_seconds": 300}
 PUBLIC_HEADERS = {"Cache-Control": "public, max-age=60"}
 LOGIN_HEADERS = {**PUBLIC_HEADERS, "Set-Cookie": "theme=dark"}

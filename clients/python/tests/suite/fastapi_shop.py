@@ -11,7 +11,7 @@ from fastapi.responses import JSONResponse, StreamingResponse
 from curfew.fastapi import CurfewMiddleware, Session, SyncSession, UserId, devices, require
 
 app = FastAPI()
-app.add_middleware(CORSMiddleware, allow_origins=[common.TRUSTED_ORIGIN], allow_credentials=True)
+app.add_middleware(CORSMiddleware, **common.CORS)
 app.add_middleware(CurfewMiddleware, **common.OPTIONS)
 app.middleware("http")(lambda request, call_next: call_next(request))
 app.add_route("/devices", devices, ["GET", "POST"])

@@ -77,5 +77,5 @@ routes = [
     WebSocketRoute("/socket", handle_socket, middleware=GUARD),
     Route("/{other}", handle, methods=GET_AND_POST),
 ]
-cors = Middleware(CORSMiddleware, allow_origins=[common.TRUSTED_ORIGIN], allow_credentials=True)
+cors = Middleware(CORSMiddleware, **common.CORS)
 app = CurfewMiddleware(Starlette(routes=routes, middleware=[cors]), **common.OPTIONS)

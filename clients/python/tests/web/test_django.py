@@ -209,6 +209,8 @@ def test_rest_framework_distinguishes_401_from_503(curfew: StandIn) -> None:
     assert client.get("/api/strong").json()["code"] == "reauthentication_required"
     curfew.is_available = False
     assert client.get("/api").status_code == 503
+    with override_settings(CURFEW={"on_outage": "continue"}):
+        assert APIClient().get("/api", headers=ada.headers).status_code == 503
     curfew.is_available = True
     ada.revoke()
     assert client.get("/api")["WWW-Authenticate"] == 'Bearer error="invalid_token"'

@@ -20,11 +20,13 @@ export class FeedClient {
   readonly #http: HttpClient;
   readonly #apiKey: string;
   readonly #signal: AbortSignal;
+  readonly #staleMode: Readonly<Record<string, string>>;
 
   constructor(settings: ResolvedSettings, signal: AbortSignal) {
     this.#http = new HttpClient(settings, { isBackground: true });
     this.#apiKey = settings.apiKey;
     this.#signal = signal;
+    this.#staleMode = settings.acceptSeconds > 0 ? { stale: "accept", accept_seconds: String(settings.acceptSeconds) } : { stale: "fail_closed" };
   }
 
   close(): void {
@@ -45,7 +47,7 @@ export class FeedClient {
 
   /** Opens the revocation stream. */
   async stream(node: URL, query: Readonly<Record<string, string>>): Promise<IncomingMessage> {
-    const path = withQuery("/v1/revocations/stream", query);
+    const path = withQuery("/v1/revocations/stream", { ...query, ...this.#staleMode });
     const response = await this.#http.open({ node, path, headers: this.#headers(), timeoutMs: TIMEOUT_MS, signal: this.#signal });
     try {
       checkStatus({ status: response.statusCode ?? 0 });

@@ -71,7 +71,7 @@ export class Follower {
     const { tracker, client } = this.#feed;
     if (tracker.needsList) await this.#fetchList(node);
     const after = tracker.position === null ? {} : { after: formatPosition(tracker.position) };
-    const response = await client.stream(node, { ack: "1", stale: "fail_closed", nonce: this.#registerNonce(), ...after });
+    const response = await client.stream(node, { ack: "1", nonce: this.#registerNonce(), ...after });
     tracker.reset();
     return await new Subscription(this.#feed, this.nodes, node, response, this.#staleNodeCount).run(this.#signal);
   }

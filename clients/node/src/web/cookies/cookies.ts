@@ -8,6 +8,7 @@ export interface Cookie {
   readonly domain: string | null;
   /** Default: `lax`. */
   readonly sameSite?: "lax" | "none";
+  readonly partitioned?: boolean;
 }
 
 /** Returns the unquoted values of all cookies with this name, in header order. */
@@ -28,5 +29,6 @@ export function serializeCookie(cookie: Cookie): string {
   const domain = cookie.domain === null ? "" : `; Domain=${cookie.domain}`;
   const secure = cookie.secure ? "; Secure" : "";
   const sameSite = cookie.sameSite === "none" ? "None" : "Lax";
-  return `${cookie.name}=${cookie.value}; Path=/${domain}; Max-Age=${cookie.maxAgeSeconds}; HttpOnly${secure}; SameSite=${sameSite}`;
+  const partitioned = cookie.partitioned === true ? "; Partitioned" : "";
+  return `${cookie.name}=${cookie.value}; Path=/${domain}; Max-Age=${cookie.maxAgeSeconds}; HttpOnly${secure}; SameSite=${sameSite}${partitioned}`;
 }

@@ -26,6 +26,11 @@ const COOKIES_MAX = 4;
 
 /** Appended to the session cookie's name to form the refresh cookie's name. */
 export const REFRESH_SUFFIX = "-refresh";
+/**
+ * A partitioned cookie has a separate name because requests don't include cookie attributes. Under one name, a rotation
+ * could leave a retired token in the other cookie, which would later look like a stolen copy.
+ */
+const PARTITIONED_SUFFIX = `-partitioned${REFRESH_SUFFIX}`;
 
 /** Determines the name and attributes of the cookie that contains the session token or the refresh token. */
 export class SessionCookie {
@@ -62,24 +67,28 @@ export class SessionCookie {
 
   /** Returns the request's cookies that contain well-formed tokens. */
   find(request: WebRequest): FoundCookie[] {
-    const names = new Set([this.name, ...(this.#secure === null && isPlainLoopback(request) ? [this.#plainName] : [])]);
+    const names = new Set([this.name, this.#partitioned(this.name), ...(this.#secure === null && isPlainLoopback(request) ? [this.#plainName] : [])]);
     return findByNames([...names], request, this.#isToken);
   }
 
   /** Returns the cookies under the name that the cookie had before `domain` was set or removed. */
   findRetired(request: WebRequest): FoundCookie[] {
     if (this.#customName !== null || this.#secure === false) return [];
-    return findByNames([(this.#domain === null ? "__Secure-session" : "__Host-session") + this.#suffix], request, this.#isToken);
+    const name = (this.#domain === null ? "__Secure-session" : "__Host-session") + this.#suffix;
+    return findByNames([...new Set([name, this.#partitioned(name)])], request, this.#isToken);
   }
 
   /** Whether the joined `Set-Cookie` headers of a response set or delete the cookie. */
   isSetBy(header: string | null): boolean {
-    return header?.split(",").some((line) => [this.name, this.#plainName].some((name) => line.trimStart().startsWith(`${name}=`))) === true;
+    return header?.split(",").some((line) => [this.name, this.#partitioned(this.name), this.#plainName].some((name) => line.trimStart().startsWith(`${name}=`))) === true;
   }
 
   create(request: WebRequest, token: string, session: SessionShape): Cookie {
     const name = this.#environment(request) === "development" ? this.#plainName : this.name;
-    return this.#build(request, name, token, maxAgeOf(session));
+    const cookie = this.#build(request, name, token, maxAgeOf(session));
+    // Browsers that block third-party cookies accept only a partitioned cookie in response to another site's script.
+    const isThirdParty = cookie.sameSite === "none" && request.header("sec-fetch-site") === "cross-site" && request.header("sec-fetch-mode") === "cors";
+    return isThirdParty ? this.#build(request, this.#partitioned(name), token, cookie.maxAgeSeconds) : cookie;
   }
 
   extend(request: WebRequest, { name, token }: FoundCookie, maxAgeSeconds: number): Cookie {
@@ -95,7 +104,13 @@ export class SessionCookie {
     const environment = this.#environment(request);
     const secure = this.#secure ?? (environment !== "development" || name.startsWith("__"));
     const sameSite = secure && environment !== "development" && this.#crossSite.needsSameSiteNone(request) ? "none" : "lax";
-    return { name, value, maxAgeSeconds, secure, sameSite, domain: environment === "production" ? this.#domain : null };
+    const partitioned = name !== this.name && name === this.#partitioned(this.name);
+    return { name, value, maxAgeSeconds, secure, sameSite, domain: environment === "production" ? this.#domain : null, ...(partitioned && { partitioned }) };
+  }
+
+  /** Only the refresh cookie has a partitioned variant. */
+  #partitioned(name: string): string {
+    return this.#suffix === "" ? name : name.slice(0, -REFRESH_SUFFIX.length) + PARTITIONED_SUFFIX;
   }
 
   #environment(request: WebRequest): Environment {

@@ -4,6 +4,7 @@ import { LoginRequired, Refused, SettingsError, Unavailable } from "../../errors
 import { fromRefused } from "../../problem.js";
 import type { VerifiedSession, Verifier } from "../../verifier/verifier.js";
 import { CookieExpiryTracker } from "../cookies/cookie-expiry.js";
+import { CircuitBreaker } from "./circuit-breaker.js";
 import { JwtCache, cacheKey } from "./jwt-cache.js";
 import { peekClaims, readJwt } from "./jwt.js";
 import { NEW_LOGIN_REASON, RejectionCache } from "./rejection-cache.js";
@@ -46,7 +47,7 @@ export class SessionChecker {
   readonly #client: Client;
   readonly #verifier: Verifier;
   readonly #audience: string;
-  readonly #timeoutMs: number;
+  readonly #breaker: CircuitBreaker;
   readonly #jwts = new JwtCache();
   readonly #rejections = new RejectionCache();
   readonly #pending = new Map<string, Promise<ActiveSession | null>>();
@@ -55,7 +56,7 @@ export class SessionChecker {
     this.#client = client;
     this.#verifier = verifier;
     this.#audience = settings.audience;
-    this.#timeoutMs = Math.min(settings.timeoutMs, CHECK_TIMEOUT_MS);
+    this.#breaker = new CircuitBreaker(Math.min(settings.timeoutMs, CHECK_TIMEOUT_MS), () => verifier.core.isReady);
   }
 
   /**
@@ -119,7 +120,7 @@ export class SessionChecker {
   async canDeleteCookie(token: string): Promise<boolean> {
     const rejection = this.#rejections.get(cacheKey(token));
     if (rejection?.code !== "session_revoked") return rejection?.code === "session_expired";
-    rejection.isReplaced ??= this.#isReplaced(token);
+    rejection.isReplaced ??= this.#verifier.hasFeed ? this.#isReplaced(token) : await this.#isReplaced(token);
     return !(await rejection.isReplaced);
   }
 
@@ -233,12 +234,14 @@ export class SessionChecker {
   }
 
   async #authenticate(request: AuthenticateRequest): Promise<AuthenticatedSession> {
-    const response = await this.#client.authenticate(request, { timeoutMs: this.#timeoutMs });
+    const response = await this.#breaker.run((options) => this.#client.authenticate(request, options));
     if (request.session_token != null) this.cookieExpiries.observe(cacheKey(request.session_token), response.session);
     return response;
   }
 
   #coalesce(key: string, load: () => Promise<ActiveSession | null>): Promise<ActiveSession | null> {
+    // Without the feed, a shared response could predate a revocation. Workers also can't share I/O between requests.
+    if (!this.#verifier.hasFeed) return load();
     const pending = this.#pending.get(key);
     if (pending !== undefined) return pending;
     const promise = load().finally(() => this.#pending.delete(key));

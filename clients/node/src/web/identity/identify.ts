@@ -1,5 +1,5 @@
 /** Authenticates a request from its cookies and `Authorization` header. */
-import { LoginRequired } from "../../errors.js";
+import { LoginRequired, type Unavailable } from "../../errors.js";
 import { CrossSiteRequest } from "../../problem.js";
 import type { Credential, Login, SessionChecker } from "./checker.js";
 import type { CookieState } from "../cookies/cookie-state.js";
@@ -22,8 +22,8 @@ export interface PresentedCredential {
 
 export interface Identity {
   readonly login: Login | null;
-  /** Why the request's credential was rejected, if it was. */
-  readonly rejection: LoginRequired | null;
+  /** Why the request's credential was rejected or couldn't be checked. */
+  readonly rejection: LoginRequired | Unavailable | null;
   /** Cookies come before the bearer credential. */
   readonly presented: readonly PresentedCredential[];
 }

@@ -69,7 +69,8 @@ export class SessionWatch {
   async #poll(): Promise<void> {
     const { core } = this.#verifier;
     const isRenewalDue = core.nowMs() >= this.#renewAtMs;
-    const needsCheck = isRenewalDue || core.revocations.revocationReason(this.#session.claims) !== null || (!core.isReady && checksInFlight < MAX_CONCURRENT_CHECKS);
+    const mayPollNode = checksInFlight < MAX_CONCURRENT_CHECKS || !this.#verifier.hasFeed;
+    const needsCheck = isRenewalDue || core.revocations.revocationReason(this.#session.claims) !== null || (!core.isReady && mayPollNode);
     if (needsCheck) await this.#check(isRenewalDue);
     this.#schedulePoll(needsCheck ? REMOTE_CHECK_INTERVAL_MS : POLL_INTERVAL_MS);
   }

@@ -59,6 +59,11 @@ class PerProcess(Generic[T]):
         return list(self._values.values())
 
 
+def is_serverless() -> bool:
+    """Detects AWS Lambda, which freezes threads between requests, and Cloudflare Workers, which has no threads."""
+    return bool(os.environ.get("AWS_LAMBDA_FUNCTION_NAME")) or sys.platform == "emscripten"
+
+
 def _uwsgi() -> Any:
     module = sys.modules.get("uwsgi")
     return module if hasattr(module, "worker_id") else None

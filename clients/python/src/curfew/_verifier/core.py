@@ -69,6 +69,8 @@ class Core:
         self.issuers: tuple[str, ...] = () if issuer is None else (issuer, *other_issuers)
         self.audience = audience
         self.leeway_ms = leeway_seconds * 1000
+        self.accept_seconds = 0
+        """How long to keep accepting JWTs after the lease has expired."""
         self.lease: Lease = NO_LEASE
         self.keys = Keys({})
         self.revocations = Revocations()
@@ -84,8 +86,8 @@ class Core:
         self._previous_jwt_cache: dict[str, CachedJwt] = {}
 
     def is_fresh(self, now: Reading) -> bool:
-        jumps, until_us, _, _ = self.lease
-        return now.boot_us < until_us and now.jumps == jumps
+        lease = self.lease
+        return now.boot_us < lease.until_us and now.jumps == lease.jumps
 
     def now_ms(self, now: Reading) -> int:
         """Returns the time used to validate JWTs: the later of the wall clock and cluster time."""
@@ -98,7 +100,7 @@ class Core:
         time = self._time
         clear_count = revocations.clear_count
         lease = self.lease
-        if boot_us >= lease.until_us or jumps != lease.jumps:
+        if (boot_us >= lease.until_us or jumps != lease.jumps) and not self._accepts_while_stale(lease, now):
             raise self._stale_error(now)
         now_ms = max(wall_ms, time.lower_bound_ms(boot_us))
         cached = self._jwt_cache.get(jwt) or self._previous_jwt_cache.get(jwt)
@@ -125,6 +127,10 @@ class Core:
         """Returns the error code if an accepted JWT has since been revoked. Session changes are ignored."""
         code = self.revocations.code(claims)
         return None if code == "session_changed" else code
+
+    def _accepts_while_stale(self, lease: Lease, now: Reading) -> bool:
+        accept_us = self.accept_seconds * 1_000_000
+        return accept_us > 0 and lease is not NO_LEASE and lease.expired_for_us(now) < accept_us
 
     def _verify_uncached(self, jwt: str, now_ms: int, now: Reading) -> CachedJwt:
         keys = self.keys

@@ -42,6 +42,7 @@ class Feed:
     def __init__(self, settings: Settings, clocks: Clocks) -> None:
         self.clocks = clocks
         self.core = Core(settings.issuer, settings.audience, settings.leeway_seconds, clocks, settings.other_issuers)
+        self.core.accept_seconds = settings.accept_seconds
         self.watches = Watches(self.core)
         self.tracker = Tracker(self.core, self.watches)
         self.lock = threading.Lock()

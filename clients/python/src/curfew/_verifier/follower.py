@@ -130,6 +130,8 @@ class Follower:
             feed.read_list(self._sender, node, max(idle_timeout, 5.0))
         after = str(tracker.position) if tracker.position else None
         query = {"after": after, "ack": "1", "stale": "fail_closed", "nonce": feed.new_nonce()}
+        if feed.core.accept_seconds:
+            query.update(stale="accept", accept_seconds=str(feed.core.accept_seconds))
         request = feed.get(node, "/v1/revocations/stream", idle_timeout, **query)
         self.response = self._sender.open(request)
         try:

@@ -26,6 +26,13 @@ class Lease(NamedTuple):
     as_of_us: int
     """The verifier has every revocation that was acknowledged before this boot clock time."""
     max_staleness_ms: int
+    acquired_at: Reading = Reading(0, 0, 0)
+
+    def expired_for_us(self, now: Reading) -> int:
+        """After a jump, the boot clock may have missed some time, so the lease counts as expired from the start."""
+        if now.jumps == self.jumps:
+            return now.boot_us - self.until_us
+        return max(now.boot_us - self.acquired_at.boot_us, (now.wall_ms - self.acquired_at.wall_ms) * 1000)
 
 
 NO_LEASE = Lease(0, 0, 0, 0)
@@ -81,4 +88,4 @@ class Anchors:
             return None
         as_of_us = min(now.boot_us, max(candidates))
         duration_us = freshness.max_staleness_ms * (1000 - DRIFT_US_PER_MS)
-        return Lease(now.jumps, as_of_us + duration_us, as_of_us, freshness.max_staleness_ms)
+        return Lease(now.jumps, as_of_us + duration_us, as_of_us, freshness.max_staleness_ms, now)

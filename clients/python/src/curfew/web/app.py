@@ -12,10 +12,10 @@ import time
 from collections.abc import Iterable
 from typing import TYPE_CHECKING, Literal, cast
 
-from .._process import PerProcess
-from ..errors import LoginRequired, RequestRefused
+from .._process import PerProcess, is_serverless
+from ..errors import LoginRequired, RequestRefused, Unavailable
 from ..settings import Settings, SettingsOptions, check_options, wrong_setting
-from ..verifier import LazyVerifier
+from ..verifier import FeedlessVerifier, LazyVerifier
 from .connection import CutWarning
 from .cookie import SessionCookie, is_session_token
 from .identity import Identifier, TokenRefused, session_id_in
@@ -56,6 +56,14 @@ class WebOptions(SettingsOptions, total=False):
     """Where to redirect a browser when a page requires a login. By default, the response is 401."""
     check_caches: bool
     """Whether to verify at startup that the framework's cache stores no user-specific pages. Enabled by default."""
+    feed: bool | None
+    """Whether to follow the revocation feed in the background. Without it, a node checks every request.
+    Enabled by default, except on AWS Lambda and Cloudflare Workers.
+    """
+    on_outage: Literal["reject", "continue"]
+    """What happens to a request whose session can't be checked. With ``continue``, its handler runs without a user, and
+    only guards and session methods fail with 503. By default ``reject``, which returns 503 on every route.
+    """
 
 
 class WebSettings:
@@ -81,6 +89,13 @@ class WebSettings:
         self.check_caches = options.pop("check_caches", True)
         if not isinstance(self.check_caches, bool):
             raise wrong_setting("check_caches must be True or False")
+        feed = options.pop("feed", None)
+        self.has_feed = not is_serverless() if feed is None else feed
+        if not isinstance(self.has_feed, bool):
+            raise wrong_setting("feed must be True or False")
+        self.on_outage = options.pop("on_outage", "reject")
+        if self.on_outage not in ("reject", "continue"):
+            raise wrong_setting('on_outage must be "reject" or "continue"')
         check_options(options)
 
 
@@ -93,9 +108,11 @@ class Web(WebSettings):
         client_options = cast("SettingsOptions", options)
         settings = Settings.load(**client_options)
         self.audience = settings.audience
-        verifier = self.verifier = LazyVerifier(**client_options)
+        if settings.accept_seconds and not self.has_feed:
+            raise wrong_setting('stale="accept" requires the revocation feed, which is off; remove the setting')
+        verifier = self.verifier = (LazyVerifier if self.has_feed else FeedlessVerifier)(**client_options)
         self._identifier = PerProcess(lambda: Identifier(verifier, settings))
-        flights = Flights()
+        flights = Flights(is_enabled=self.has_feed)  # Without the feed, a shared response could predate a revocation.
         self.nodes = BlockingNodes(flights, client_options)
         self.async_nodes = AsyncNodes(flights, client_options)
         self._truncation_warning = CutWarning()
@@ -117,6 +134,14 @@ class Web(WebSettings):
             Unavailable: No node responded.
             RequestRefused: Another site sent the request (``cross_site_request``).
         """
+        try:
+            return await self._authenticate(request, nodes)
+        except Unavailable as error:
+            if self.on_outage == "reject" or self._is_forgeable(request):
+                raise
+            return LoginState(request, outage=error)
+
+    async def _authenticate(self, request: WebRequest, nodes: Nodes) -> LoginState:
         if nodes is self.nodes:
             self.verifier.wait_for_start()
         self._truncation_warning.check(request)

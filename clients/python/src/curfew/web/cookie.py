@@ -17,6 +17,11 @@ _DOMAIN = re.compile(r"\.?[0-9A-Za-z-]+(\.[0-9A-Za-z-]+)*")
 _TOKEN = re.compile(r"cft_[0-9A-Za-z_-]{43}")
 _REFRESH_TOKEN = re.compile(r"cft_[0-9A-Za-z_-]{96}")
 _PREFIXES = ("__Host-", "__Secure-")
+_PARTITIONED_SUFFIX = "-partitioned-refresh"
+"""A partitioned cookie has a separate name because requests don't include cookie attributes. Under one name, a rotation
+could leave a retired token in the other cookie, which would later look like a stolen copy.
+"""
+PARTITIONED = "; Partitioned"
 TOKENS_MAX = 4
 """The most tokens to try per request. Browsers send several if the cookies' paths or domains differ."""
 STAND_IN_COOKIE = "curfew_testing"
@@ -66,6 +71,12 @@ class SessionCookie:
         name = self.own_name or (self.local_name if self._is_development(request) else self._secure_name)
         return name + self._suffix
 
+    def name_for_new_token(self, request: WebRequest) -> str:
+        """Browsers that block third-party cookies accept only a partitioned one from another site's script."""
+        is_third_party = request.header("sec-fetch-site") == "cross-site" and request.header("sec-fetch-mode") == "cors"
+        name = self.name(request)
+        return self._partitioned(name) if is_third_party and self.crosses_sites(request) else name
+
     def found(self, request: WebRequest) -> dict[str, str]:
         """Maps each of the request's tokens to its cookie name."""
         names = [STAND_IN_COOKIE] if _process.fake_cluster else []
@@ -106,7 +117,8 @@ class SessionCookie:
     def set(self, request: WebRequest, token: str, max_age_seconds: int, name: str | None = None) -> str:
         """Returns the ``Set-Cookie`` value that stores a token."""
         name = name or self.name(request)
-        is_plain = self._is_development(request) or name != self.name(request)
+        is_partitioned = name != self.name(request) and name == self._partitioned(self.name(request))
+        is_plain = not is_partitioned and (self._is_development(request) or name != self.name(request))
         same_site = "None" if self.crosses_sites(request) and not is_plain else "Lax"
         header = f"{name}={token}; Path=/; Max-Age={max_age_seconds}; HttpOnly; SameSite={same_site}"
         allows_secure = self.secure is None and not request.names_its_origin and request.accepts_secure_at_localhost
@@ -115,7 +127,7 @@ class SessionCookie:
         is_production = name == self._secure_name + self._suffix or not self._is_local(request)
         if self.domain and name != STAND_IN_COOKIE and is_production:
             header += f"; Domain={self.domain}"
-        return header
+        return header + PARTITIONED if is_partitioned else header
 
     def delete(self, request: WebRequest, name: str | None = None) -> str:
         """Returns the ``Set-Cookie`` value that deletes the cookie."""
@@ -129,6 +141,10 @@ class SessionCookie:
     def _secure_name(self) -> str:
         return "__Secure-session" if self.domain else "__Host-session"
 
+    def _partitioned(self, name: str) -> str:
+        """Only the refresh cookie has a partitioned variant."""
+        return name.removesuffix(self._suffix) + _PARTITIONED_SUFFIX if self.is_refresh else name
+
     def _is_local(self, request: WebRequest) -> bool:
         return not self.secure and request.is_development
 
@@ -137,6 +153,7 @@ class SessionCookie:
 
     def _read_tokens(self, names: list[str], request: WebRequest) -> dict[str, str]:
         is_token = is_refresh_token if self.is_refresh else is_session_token
+        names = [*names, *map(self._partitioned, names)] if self.is_refresh else names
         parts = [part.partition("=") for part in (request.header("cookie") or "").split(";")]
         cookies = [(key.strip(), value.strip().strip('"')) for key, _, value in parts]
         tokens = {token: name for name in names for key, token in cookies if key == name and is_token(token)}

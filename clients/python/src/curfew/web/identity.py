@@ -3,12 +3,14 @@
 from __future__ import annotations
 
 import base64
+import functools
 import json
 import logging
 import time
 from dataclasses import dataclass
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, TypeVar
 
+from .._circuit_breaker import CircuitBreaker
 from .._verifier.jwt import InvalidJwtError, change_index, parse, read_claims
 from .._verifier.messages import SESSION_ID
 from ..errors import CurfewError, LoginRequired, Refused, Unavailable
@@ -17,12 +19,15 @@ from .cookie_ends import CookieEnds
 from .memory import JwtMemory, Refusal, key_of
 
 if TYPE_CHECKING:
+    from collections.abc import Awaitable, Callable
+
     from .._verifier.keys import Keys
     from ..settings import Settings
     from ..types import SessionAnswer
     from ..verifier import LazyVerifier
     from .nodes import Nodes
 
+T = TypeVar("T")
 REPLACED = "new login in the same browser"
 """The revocation reason when a login replaces the browser's previous session."""
 ISSUER_SECONDS = 300.0
@@ -58,6 +63,11 @@ class Identifier:
         self.cookie_ends = CookieEnds()
         self._issuer = ("", float("-inf"))
         self._has_warned_about_clock = False
+        self._breaker = CircuitBreaker(settings.timeout, lambda: verifier.status.fresh)
+
+    async def _ask(self, call: Callable[..., Awaitable[T]], *arguments: str, **fields: str) -> T:
+        with self._breaker.guard():
+            return await call(*arguments, **fields)
 
     async def is_ours(self, nodes: Nodes, jwt: str) -> bool:
         """Whether a JWT claims to be from this cluster and for this service. Others are left to the application."""
@@ -79,7 +89,7 @@ class Identifier:
     async def _fetch_issuer(self, nodes: Nodes) -> str:
         if time.monotonic() - self._issuer[1] > ISSUER_SECONDS:
             path = "/.well-known/openid-configuration"
-            metadata = await nodes.once(path.encode(), lambda: nodes.client.request("GET", path))
+            metadata = await nodes.once(path.encode(), lambda: self._ask(nodes.client.request, "GET", path))
             self._issuer = (metadata["issuer"], time.monotonic())
         return self._issuer[0]
 
@@ -115,7 +125,7 @@ class Identifier:
             if error.status != 503:
                 raise _credential_error(error.code) from None
         presented = self._check_while_stale(jwt)
-        response = await nodes.once(key_of(jwt), lambda: nodes.client.authenticate(session_jwt=jwt))
+        response = await nodes.once(key_of(jwt), lambda: self._ask(nodes.client.authenticate, session_jwt=jwt))
         session = response["session"]
         if (session["status"], session["session_id"], session["user_id"]) != (
             "active",
@@ -159,18 +169,17 @@ class Identifier:
         return identity, response
 
     async def _renew(self, nodes: Nodes, token: str, *, is_revoked: bool) -> Identity:
+        authenticate = functools.partial(self._ask, nodes.client.authenticate, session_token=token)
         previous = self.memory.find(key_of(token))
         try:
             if is_revoked:
                 raise _credential_error("session_revoked")
-            identity = self._accept(await nodes.client.authenticate(session_token=token), token)
+            identity = self._accept(await authenticate(), token)
             if identity is None:
                 # The verifier has received a revocation or change that this node hasn't applied yet.
-                identity = self._accept(
-                    await nodes.client.authenticate(session_token=token, consistency="strict"), token
-                )
+                identity = self._accept(await authenticate(consistency="strict"), token)
         except LoginRequired as error:
-            rejection = Refusal(error.code, await _should_delete_cookie(nodes, token, error.code))
+            rejection = Refusal(error.code, await _should_delete_cookie(nodes, self._breaker, token, error.code))
             self.memory.refuse(key_of(token), rejection)
             raise TokenRefused(rejection) from None
         if identity is None:
@@ -258,12 +267,13 @@ async def belongs_to_other_user(nodes: Nodes, token: str, jwt: str) -> bool:
     return bool(session["status"] == "active" and session["user_id"] != _decode_unverified(jwt).user_id)
 
 
-async def _should_delete_cookie(nodes: Nodes, token: str, code: str) -> bool:
+async def _should_delete_cookie(nodes: Nodes, breaker: CircuitBreaker, token: str, code: str) -> bool:
     """Unknown tokens are kept, because they may belong to another application or have been replaced by step-up."""
     if code != "session_revoked":
         return code == "session_expired"
     try:
-        explanation = await nodes.client.request("POST", "/v1/sessions/explain", {"session_token": token}, bearer=None)
+        with breaker.guard():
+            explanation = await nodes.client.request("POST", "/v1/sessions/explain", {"session_token": token})
         return bool(explanation["revoked"]["reason"] != REPLACED)
     except (CurfewError, KeyError, TypeError):
         return False

@@ -70,14 +70,15 @@ def run(steps: Coroutine[Any, Any, T]) -> T:
 class Flights:
     """Coalesces concurrent calls for the same session across threads and event loops."""
 
-    def __init__(self) -> None:
+    def __init__(self, *, is_enabled: bool = True) -> None:
+        self._is_enabled = is_enabled
         self._in_flight: PerProcess[dict[bytes, Future[Any]]] = PerProcess(dict)
 
     def join(self, key: bytes) -> tuple[Future[Any], bool]:
         """Returns the shared future, and whether the caller must do the work."""
         candidate: Future[Any] = Future()
         candidate.set_running_or_notify_cancel()
-        future = self._in_flight.get().setdefault(key, candidate)
+        future = self._in_flight.get().setdefault(key, candidate) if self._is_enabled else candidate
         return future, future is candidate
 
     def land(self, key: bytes, flying: Future[Any], result: Any, error: BaseException | None) -> None:

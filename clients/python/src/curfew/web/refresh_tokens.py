@@ -39,7 +39,7 @@ class RefreshTokens:
             self._state.refresh_token = token
         else:
             self.clear()
-            self.set_cookie(self._cookie.name(self._state.request), token, session)
+            self.set_cookie(self._cookie.name_for_new_token(self._state.request), token, session)
 
     def set_cookie(self, name: str, token: str, session: Session) -> None:
         """Stores a token in the named cookie."""

@@ -83,6 +83,7 @@ class AsyncSession(Visitor):
             raise TypeError("the user ID must be a non-empty string; pass str(user.id)")
         self.web.refuse_cross_site(self.state.request)
         self._require_unsent_headers()
+        self.state.require_checked_credentials()
         fields = self._login_fields(options)
         previous_token = None if "actor" in fields else self._previous_token()
         response = await self._start(user_id, fields, previous_token)
@@ -198,6 +199,7 @@ class AsyncSession(Visitor):
         In body mode, pass the client's ``refresh_token``.
         """
         state = self.state
+        state.require_checked_credentials()
         client = self._nodes.client
         identity = state.read()
         bearer = state.bearer

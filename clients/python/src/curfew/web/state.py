@@ -80,6 +80,13 @@ class LoginState:
     """The ``Set-Cookie`` headers for the refresh cookie, by cookie name."""
     has_issued_tokens: bool = False
     """Whether the response body may contain a rotating session's JWT or refresh token."""
+    outage: CurfewError | None = None
+    """Why the credentials couldn't be checked, if the request continued regardless."""
+
+    def require_checked_credentials(self) -> None:
+        """Raises during an outage, in which the request may have a session that is not recorded here."""
+        if self.outage is not None:
+            raise self.outage
 
     def read(self) -> Identity | None:
         """Returns the user and records that the response depends on the session."""
@@ -143,7 +150,7 @@ class LoginState:
         """Returns the user, or raises :class:`~curfew.LoginRequired`."""
         if (identity := self.read()) is not None:
             return identity
-        self.error = self.refused or LoginRequired("log in first", code="token_missing", status=401)
+        self.error = self.outage or self.refused or LoginRequired("log in first", code="token_missing", status=401)
         raise self.error
 
 
@@ -168,6 +175,11 @@ class Visitor:
         """The user ID."""
         identity = self.state.read()
         return identity.session.user_id if identity else None
+
+    @property
+    def is_unavailable(self) -> bool:
+        """Whether ``user_id`` is ``None`` because no node could check the session. See the ``on_outage`` setting."""
+        return self.state.read() is None and self.state.outage is not None
 
     @property
     def session_id(self) -> str | None:

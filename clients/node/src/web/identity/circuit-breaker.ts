@@ -1,0 +1,47 @@
+import { Unavailable } from "../../errors.js";
+
+/** An outage is forgotten if no check has failed for this long. */
+const OUTAGE_TTL_MS = 10_000;
+/** A probe that fails this slowly is followed by an equally long pause. */
+const SLOW_PROBE_MS = 1000;
+
+/**
+ * Keeps requests from piling up during an outage. After a check has failed on every node, one request at a time probes
+ * the nodes without retries, and the others fail immediately. It uses deadlines instead of timers or flags, because a
+ * serverless platform can freeze or cancel a request at any point.
+ */
+export class CircuitBreaker {
+  readonly #timeoutMs: number;
+  readonly #isClusterUp: () => boolean;
+  #outage: { readonly error: Unavailable; readonly untilMs: number; nextProbeMs: number } | null = null;
+
+  constructor(timeoutMs: number, isClusterUp: () => boolean) {
+    this.#timeoutMs = timeoutMs;
+    this.#isClusterUp = isClusterUp;
+  }
+
+  async run<Result>(check: (options: { timeoutMs: number; isProbe: boolean }) => Promise<Result>): Promise<Result> {
+    const startMs = performance.now();
+    const isProbe = this.#admit(startMs);
+    try {
+      const result = await check({ timeoutMs: this.#timeoutMs, isProbe });
+      this.#outage = null;
+      return result;
+    } catch (error) {
+      const nowMs = performance.now();
+      const pauseMs = isProbe && nowMs - startMs >= SLOW_PROBE_MS ? nowMs - startMs : 0;
+      this.#outage = error instanceof Unavailable && error.status !== 429 ? { error, untilMs: nowMs + OUTAGE_TTL_MS, nextProbeMs: nowMs + pauseMs } : null;
+      throw error;
+    }
+  }
+
+  /** Throws if the check must fail immediately. Otherwise, returns whether it is a probe. */
+  #admit(nowMs: number): boolean {
+    const outage = this.#outage;
+    if (outage === null || nowMs >= outage.untilMs || this.#isClusterUp()) return false;
+    // Copy the error, because frameworks add a request's CORS headers to it.
+    if (nowMs < outage.nextProbeMs) throw new Unavailable(outage.error.message, outage.error);
+    outage.nextProbeMs = nowMs + this.#timeoutMs;
+    return true;
+  }
+}

@@ -1,0 +1,32 @@
+import assert from "node:assert/strict";
+import { test } from "node:test";
+import { Sessions } from "../../src/web/index.js";
+import { Cluster, missingBinary } from "../support/cluster.js";
+import { startProxy } from "../web/support/proxy.js";
+import { checkFunction } from "./function.js";
+
+test("without the feed", { skip: missingBinary }, async (suite) => {
+  await using cluster = await Cluster.start();
+
+  await suite.test("a frozen Lambda function delays no confirmation and misses no revocation", (context) => checkFunction(context, cluster, {
+    name: "lambda",
+    command: process.execPath,
+    args: ["main.js"],
+    env: { ...cluster.nodes[0]?.environment, AWS_LAMBDA_FUNCTION_NAME: "shop" },
+    files: (port) => ({ "main.js": `import { serve } from "@hono/node-server"; import app from "./bundle.js"; serve({ ...app, port: ${port}, hostname: "127.0.0.1" });` }),
+  }));
+
+  await suite.test("every request asks a node, unless its JWT has expired", async (context) => {
+    const proxy = await startProxy(cluster.urls[0] ?? "");
+    context.after(proxy.close);
+    const sessions = new Sessions({ ...cluster.settings, nodes: proxy.url, feed: false });
+    await sessions.verifier.ready();
+    const open = (credential: string) => sessions.open(new Request("https://shop.example", { headers: { authorization: `Bearer ${credential}` } }));
+    const { session_jwt: jwt, session_token: token } = await cluster.client.start({ user_id: "ada" });
+    for (let round = 0; round < 2; round++) for (const session of await Promise.all([jwt, jwt, token, token].map(open))) session.require();
+    context.mock.method(sessions.verifier.core, "nowMs", () => Date.now() + 600_000);
+    const expired = await open(jwt);
+    assert.throws(() => { expired.require(); }, { code: "token_expired" });
+    assert.equal(proxy.authenticateCount(), 8);
+  });
+});
