@@ -2,16 +2,24 @@ package curfew
 
 import (
 	"bufio"
+	"context"
+	"io"
 	"net"
 	"net/http"
 	"strings"
+	"sync"
 )
 
 // cacheHeaderWriter keeps shared caches from serving one user's response to another. It sets its headers just before
 // they are sent, so that the handler can't overwrite them by accident.
+//
+// It implements the optional interfaces of net/http's writers, because frameworks find them with type assertions.
 type cacheHeaderWriter struct {
 	http.ResponseWriter
-	authenticated, done bool
+	request       *http.Request
+	private, done bool
+	notifyOnce    sync.Once
+	closed        chan bool
 }
 
 func (w *cacheHeaderWriter) WriteHeader(status int) {
@@ -39,6 +47,36 @@ func (w *cacheHeaderWriter) Hijack() (net.Conn, *bufio.ReadWriter, error) {
 	return http.NewResponseController(w.ResponseWriter).Hijack()
 }
 
+// CloseNotify implements [http.CloseNotifier], which Gin uses to end streams. It relies on the request's context,
+// because other middleware may have hidden the server's implementation.
+func (w *cacheHeaderWriter) CloseNotify() <-chan bool {
+	w.notifyOnce.Do(func() {
+		w.closed = make(chan bool, 1)
+		context.AfterFunc(w.request.Context(), func() { w.closed <- true })
+	})
+	return w.closed
+}
+
+// ReadFrom implements [io.ReaderFrom], which lets the server send files without copying them.
+func (w *cacheHeaderWriter) ReadFrom(source io.Reader) (int64, error) {
+	w.setHeaders()
+	return io.Copy(w.ResponseWriter, source)
+}
+
+// WriteString implements [io.StringWriter].
+func (w *cacheHeaderWriter) WriteString(text string) (int, error) {
+	w.setHeaders()
+	return io.WriteString(w.ResponseWriter, text)
+}
+
+// Push implements [http.Pusher].
+func (w *cacheHeaderWriter) Push(target string, options *http.PushOptions) error {
+	if pusher, ok := w.ResponseWriter.(http.Pusher); ok {
+		return pusher.Push(target, options)
+	}
+	return http.ErrNotSupported
+}
+
 // Unwrap supports [http.ResponseController].
 func (w *cacheHeaderWriter) Unwrap() http.ResponseWriter { return w.ResponseWriter }
 
@@ -48,7 +86,7 @@ func (w *cacheHeaderWriter) setHeaders() {
 	}
 	w.done = true
 	w.Header().Add("Vary", "Cookie, Authorization")
-	if w.authenticated {
+	if w.private {
 		makePrivate(w.Header())
 	}
 }

@@ -11,22 +11,37 @@ import (
 //
 // Responses get "Vary: Cookie, Authorization". They also get "Cache-Control: private", unless next sets s-maxage or
 // no-store.
-func (v *Verifier) Require(next http.Handler) http.Handler { return v.authenticate(next, false) }
+func (v *Verifier) Require(next http.Handler) http.Handler {
+	return v.authenticate(next, func(error) bool { return false })
+}
 
 // Optional is like [Verifier.Require], but also calls next, without a session, if the request has no bearer token.
-// An invalid token is still rejected.
-func (v *Verifier) Optional(next http.Handler) http.Handler { return v.authenticate(next, true) }
+// An invalid token is still rejected, as is every JWT while the verifier is stale.
+func (v *Verifier) Optional(next http.Handler) http.Handler {
+	return v.authenticate(next, func(err error) bool { return errors.Is(err, ErrTokenMissing) })
+}
 
-func (v *Verifier) authenticate(next http.Handler, optional bool) http.Handler {
+// Identify is like [Verifier.Optional], but never rejects a request, so it doesn't protect next. If the JWT is invalid
+// or the verifier is stale, it calls next without a session, and [ErrorFromContext] returns the reason.
+//
+// Use it for public pages that must work during an outage, or around a router that has its own kind of middleware.
+func (v *Verifier) Identify(next http.Handler) http.Handler {
+	return v.authenticate(next, func(error) bool { return true })
+}
+
+func (v *Verifier) authenticate(next http.Handler, tolerates func(error) bool) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		session, err := v.VerifyAuthorization(r.Header.Values("Authorization"))
-		if err == nil {
-			r = r.WithContext(NewContext(r.Context(), session))
-		} else if !optional || !errors.Is(err, ErrTokenMissing) {
+		if err != nil && !tolerates(err) {
 			WriteError(w, err)
 			return
 		}
-		writer := &cacheHeaderWriter{ResponseWriter: w, authenticated: err == nil}
+		if err == nil {
+			r = r.WithContext(NewContext(r.Context(), session))
+		} else if !errors.Is(err, ErrTokenMissing) {
+			r = r.WithContext(withRejection(r.Context(), err))
+		}
+		writer := &cacheHeaderWriter{ResponseWriter: w, request: r, private: !errors.Is(err, ErrTokenMissing)}
 		// The handler may return without writing anything.
 		defer writer.setHeaders()
 		next.ServeHTTP(writer, r)

@@ -4,9 +4,11 @@ import (
 	"context"
 	"encoding/json"
 	"fmt"
+	"io"
 	"net/http"
 	"net/http/httptest"
 	"slices"
+	"strings"
 	"testing"
 	"time"
 
@@ -62,6 +64,8 @@ func TestCacheHeaders(t *testing.T) {
 			"return": func(http.ResponseWriter) {},
 			"status": func(w http.ResponseWriter) { w.WriteHeader(http.StatusCreated) },
 			"write":  func(w http.ResponseWriter) { fmt.Fprint(w, "text") },
+			"string": func(w http.ResponseWriter) { w.(io.StringWriter).WriteString("text") },
+			"copy":   func(w http.ResponseWriter) { w.(io.ReaderFrom).ReadFrom(strings.NewReader("text")) },
 			"flush":  func(w http.ResponseWriter) { w.(http.Flusher).Flush() },
 		} {
 			header := get(fake.Verifier.Require(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
@@ -96,4 +100,42 @@ func TestWatchRejectsAnUnverifiedSession(t *testing.T) {
 	ctx, stop := curfewtest.New().Verifier.Watch(t.Context(), curfew.Session{UserID: "ada"})
 	defer stop()
 	testutil.WantError(t, context.Cause(ctx), curfew.ErrTokenInvalid)
+}
+
+func TestHandlerIsNotifiedOfADisconnect(t *testing.T) {
+	testutil.CheckStreamStops(t, "", func(stopped func()) http.Handler {
+		return curfewtest.New().Verifier.Optional(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+			closed := w.(interface{ CloseNotify() <-chan bool }).CloseNotify()
+			if len(closed) > 0 {
+				t.Error("the notification arrived before the disconnect")
+			}
+			w.(http.Flusher).Flush()
+			<-closed
+			stopped()
+		}))
+	})
+}
+
+func TestIdentifyReportsErrorsWithoutRejecting(t *testing.T) {
+	fake := curfewtest.New()
+	check := func(want error, authorization ...string) {
+		t.Helper()
+		response := get(fake.Verifier.Identify(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+			testutil.WantError(t, curfew.ErrorFromContext(r.Context()), want)
+			if _, ok := curfew.FromContext(r.Context()); ok == (want == nil) {
+				w.WriteHeader(http.StatusAccepted)
+			}
+		})), authorization...)
+		private := response.Header.Get("Cache-Control") == "private"
+		if response.StatusCode != http.StatusAccepted || private != (len(authorization) > 0) {
+			t.Errorf("got %d %v", response.StatusCode, response.Header)
+		}
+	}
+	bearer := "Bearer " + fake.Start("ada", nil).JWT
+	check(nil, bearer)
+	check(curfew.ErrTokenMissing)
+	fake.RevokeUser("ada")
+	check(curfew.ErrSessionRevoked, bearer)
+	fake.SetStale(true)
+	check(curfew.ErrStale, bearer)
 }

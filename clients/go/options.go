@@ -11,8 +11,8 @@ import (
 type Option func(*settings.Settings)
 
 // FromEnv reads the variables that "curfew applications add" prints: CURFEW_URL, CURFEW_API_KEY (or CURFEW_KEY_FILE),
-// CURFEW_AUDIENCE, CURFEW_ISSUER, and CURFEW_CA_FILE. CURFEW_URL and CURFEW_ISSUER are comma-separated lists. Other
-// options override the environment, regardless of their order.
+// CURFEW_AUDIENCE, CURFEW_ISSUER, and CURFEW_CA_FILE. CURFEW_URL and CURFEW_ISSUER are comma-separated lists. It also
+// reads CURFEW_STALE and CURFEW_ACCEPT_SECONDS. Other options override the environment, regardless of their order.
 func FromEnv() Option { return func(s *settings.Settings) { s.FromEnv = true } }
 
 // WithNodes sets the URLs of the nodes. The default is http://127.0.0.1:7400.
@@ -42,3 +42,19 @@ func WithLeeway(leeway time.Duration) Option { return func(s *settings.Settings)
 
 // WithLogger sets the logger for connection events. The default is [slog.Default].
 func WithLogger(logger *slog.Logger) Option { return func(s *settings.Settings) { s.Logger = logger } }
+
+// WithStale sets what the verifier does while it is stale. The default is [FailClosed].
+func WithStale(mode StaleMode) Option { return func(s *settings.Settings) { s.Stale = &mode.value } }
+
+// StaleMode specifies what a verifier does while it can't prove that it has received every revocation.
+type StaleMode struct{ value settings.StaleMode }
+
+// FailClosed rejects every JWT with [ErrStale].
+func FailClosed() StaleMode { return StaleMode{} }
+
+// AcceptUntil keeps accepting unexpired JWTs for this long after the lease expires, based on the revocations that are
+// already known. The verifier can then accept a revoked JWT, so confirmed revocations report it as unbounded. The
+// period must be from 1 second to 24 hours, and is rounded down to whole seconds.
+func AcceptUntil(period time.Duration) StaleMode {
+	return StaleMode{settings.StaleMode{Accept: true, Period: period}}
+}

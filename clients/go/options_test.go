@@ -78,6 +78,17 @@ func TestInvalidSettings(t *testing.T) {
 	check("whitespace", curfew.WithAPIKey("secret key"))
 	check("no PEM", curfew.WithCA(nil))
 	check("leeway", curfew.WithLeeway(11*time.Second))
+	check("1 to 86400", curfew.WithStale(curfew.AcceptUntil(0)))
+	t.Setenv("CURFEW_ACCEPT_SECONDS", "60")
+	check("requires CURFEW_STALE=accept")
+	t.Setenv("CURFEW_STALE", "ask")
+	check("fail_closed or accept")
+	t.Setenv("CURFEW_STALE", "'accept'\r")
+	for _, seconds := range []string{"", "0", "-1", "1m", "86401", "18446744075"} {
+		t.Setenv("CURFEW_ACCEPT_SECONDS", seconds)
+		check("1 to 86400")
+	}
+	newVerifier(t, curfew.WithStale(curfew.FailClosed()), curfew.FromEnv())
 	t.Setenv("CURFEW_KEY_FILE", "cfk_secret")
 	check("cannot read")
 	t.Setenv("CURFEW_KEY_FILE", "")

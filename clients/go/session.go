@@ -40,3 +40,20 @@ func FromContext(ctx context.Context) (Session, bool) {
 	session, ok := ctx.Value(sessionKey{}).(Session)
 	return session, ok
 }
+
+// ErrorFromContext returns nil if ctx carries a session. Otherwise, it returns the error that [Verifier.Identify]
+// stored, or [ErrTokenMissing]. Pass the error to [WriteError] to reject the request.
+func ErrorFromContext(ctx context.Context) error {
+	switch value := ctx.Value(sessionKey{}).(type) {
+	case Session:
+		return nil
+	case error:
+		return value
+	default:
+		return ErrTokenMissing
+	}
+}
+
+func withRejection(ctx context.Context, err error) context.Context {
+	return context.WithValue(ctx, sessionKey{}, err)
+}

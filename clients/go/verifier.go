@@ -70,7 +70,7 @@ func (v *Verifier) Ready(ctx context.Context) error {
 	}
 }
 
-// Fresh reports whether the verifier can accept JWTs now.
+// Fresh reports whether the verifier can accept JWTs now, which includes the period that [AcceptUntil] allows.
 func (v *Verifier) Fresh() bool { return v.core.Ready() == nil }
 
 // Verify returns the session of a valid JWT. It performs no I/O.

@@ -9,7 +9,7 @@ import signal
 import subprocess
 import sys
 from collections.abc import Iterator
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from pathlib import Path
 
 from curfew.testing.node import free_ports
@@ -18,7 +18,7 @@ from cluster import AUDIENCE, Cluster, own_environment
 from proxy import Fault, Proxy
 from wire import Exchange, until
 
-ABILITIES = {"websocket", "cors", "http-version", "reset", "sessions", "network", "streams", "rotation"}
+ABILITIES = {"websocket", "cors", "http-version", "reset", "sessions", "network", "streams", "rotation", "accept"}
 START_SECONDS = 120.0
 
 
@@ -93,9 +93,12 @@ class Application:
         until("GET /public answers 200", answers, START_SECONDS)
 
     @contextlib.contextmanager
-    def second_instance(self, cluster: Cluster, first_node: Fault = Fault.NONE) -> Iterator[Application]:
+    def second_instance(
+        self, cluster: Cluster, first_node: Fault = Fault.NONE, environment: dict[str, str] | None = None
+    ) -> Iterator[Application]:
         """Runs a second instance, which writes to the same log. The fault is in effect before it starts."""
-        instance = Application(self.entry, cluster, self.log, first_node)
+        entry = replace(self.entry, environment=self.entry.environment | (environment or {}))
+        instance = Application(entry, cluster, self.log, first_node)
         try:
             instance.wait_until_it_answers()
             yield instance

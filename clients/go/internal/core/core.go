@@ -20,6 +20,8 @@ type Policy struct {
 	Issuers  []string
 	Audience string
 	LeewayMs int64
+	// AcceptSeconds is how long JWTs are still accepted after the lease expires. Zero fails closed.
+	AcceptSeconds int64
 }
 
 // Core is the state of one verifier. It is safe for concurrent use.
@@ -164,7 +166,7 @@ func (c *Core) checkFresh(now clock.Reading) error {
 	if c.closed {
 		return ErrClosed
 	}
-	if !c.lease.ValidAt(now) || len(c.issuers) == 0 {
+	if !(c.lease.ValidAt(now) || c.acceptsWhileStale(now)) || len(c.issuers) == 0 {
 		return ErrStale
 	}
 	return nil

@@ -26,7 +26,7 @@ func newFixture(t *testing.T) *fixture {
 	f.Core = New(Policy{Issuers: []string{testsigner.Issuer}, Audience: testsigner.Audience}, &f.source)
 	f.SetKeys(f.KeyRequest(), KeySet{Keys: f.signer.Keys()})
 	f.ObserveTime(1e12, f.Clock.Read(), false)
-	f.Renew(Lease{UntilUs: 2e6})
+	f.Renew(Lease{UntilUs: 2e6, Acquired: f.Clock.Read()})
 	f.jwt = f.signer.Sign(testsigner.Claims("ada", time.UnixMilli(1e12)))
 	var err error
 	f.verified, err = f.Verify(f.jwt)

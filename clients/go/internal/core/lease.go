@@ -13,12 +13,14 @@ const (
 type Lease struct {
 	// AsOfUs is the time up to which all revocations are known.
 	AsOfUs, UntilUs int64
-	Jumps           int64
+	Acquired        clock.Reading
 	MaxStalenessMs  int64
 }
 
 // ValidAt reports whether the lease is valid at a reading.
-func (l Lease) ValidAt(now clock.Reading) bool { return l.Jumps == now.Jumps && now.BootUs < l.UntilUs }
+func (l Lease) ValidAt(now clock.Reading) bool {
+	return l.Acquired.Jumps == now.Jumps && now.BootUs < l.UntilUs
+}
 
 // Lease returns the latest lease, even if it has expired.
 func (c *Core) Lease() Lease {
@@ -31,9 +33,26 @@ func (c *Core) Lease() Lease {
 func (c *Core) Renew(lease Lease) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if lease.Jumps != c.lease.Jumps || lease.UntilUs > c.lease.UntilUs {
+	if lease.Acquired.Jumps != c.lease.Acquired.Jumps || lease.UntilUs > c.lease.UntilUs {
 		c.lease = lease
 	}
+}
+
+// AcceptSeconds returns the period that the verifier must declare to the cluster, or zero if it fails closed.
+func (c *Core) AcceptSeconds() int64 { return c.policy.AcceptSeconds }
+
+// acceptsWhileStale reports whether the lease expired recently enough. A lease that was dropped or never acquired
+// doesn't qualify, because the stored revocations may be incomplete.
+func (c *Core) acceptsWhileStale(now clock.Reading) bool {
+	if c.policy.AcceptSeconds == 0 || c.lease.UntilUs == 0 {
+		return false
+	}
+	staleUs := now.BootUs - c.lease.UntilUs
+	if acquired := c.lease.Acquired; acquired.Jumps != now.Jumps {
+		// The boot clock may have missed a pause, so assume that the lease expired as soon as it was acquired.
+		staleUs = max(staleUs, now.BootUs-acquired.BootUs, (now.WallMs-acquired.WallMs)*1000)
+	}
+	return staleUs < c.policy.AcceptSeconds*1_000_000
 }
 
 // DropLease makes the core stale until the next renewal.

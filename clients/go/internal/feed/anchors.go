@@ -84,5 +84,5 @@ func (s *anchorSet) lease(f freshness, now clock.Reading) (core.Lease, bool) {
 	}
 	asOfUs = min(asOfUs, now.BootUs)
 	untilUs := asOfUs + f.maxStalenessMs*1000 - clock.Drift(f.maxStalenessMs*1000)
-	return core.Lease{AsOfUs: asOfUs, UntilUs: untilUs, Jumps: now.Jumps, MaxStalenessMs: f.maxStalenessMs}, asOfUs >= 0
+	return core.Lease{AsOfUs: asOfUs, UntilUs: untilUs, Acquired: now, MaxStalenessMs: f.maxStalenessMs}, asOfUs >= 0
 }

@@ -55,6 +55,10 @@ func (s *subscription) run(ctx context.Context) error {
 	defer s.tasks.Wait()
 	defer cancel(nil)
 	query := url.Values{"after": {s.tracker.Position()}, "ack": {"1"}, "stale": {"fail_closed"}, "nonce": {s.newNonce()}}
+	if seconds := s.core.AcceptSeconds(); seconds > 0 {
+		query.Set("stale", "accept")
+		query.Set("accept_seconds", fmt.Sprint(seconds))
+	}
 	response, err := s.client.open(ctx, request{node: s.node, path: "/v1/revocations/stream", query: query})
 	if err != nil {
 		return err

@@ -25,6 +25,7 @@ type Settings struct {
 	CA               *string
 	Leeway           time.Duration
 	Logger           *slog.Logger
+	Stale            *StaleMode
 	// Fake is a core that curfewtest updates directly. If it is set, the verifier performs no I/O.
 	Fake *core.Core
 }
@@ -35,11 +36,13 @@ func (s *Settings) Policy() (core.Policy, error) {
 		return core.Policy{}, errors.New("the leeway must be from 0 to 10 seconds")
 	}
 	issuers, err := s.list(s.Issuers, "CURFEW_ISSUER")
+	acceptSeconds, staleErr := s.acceptSeconds()
 	return core.Policy{
-		Issuers:  issuers,
-		Audience: cmp.Or(clean(s.Audience), s.env("CURFEW_AUDIENCE"), "curfew"),
-		LeewayMs: s.Leeway.Milliseconds(),
-	}, err
+		Issuers:       issuers,
+		Audience:      cmp.Or(clean(s.Audience), s.env("CURFEW_AUDIENCE"), "curfew"),
+		LeewayMs:      s.Leeway.Milliseconds(),
+		AcceptSeconds: acceptSeconds,
+	}, errors.Join(err, staleErr)
 }
 
 // Connection returns the settings for reaching the cluster.

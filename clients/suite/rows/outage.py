@@ -1,0 +1,63 @@
+"""What keeps working while no node is reachable."""
+
+from __future__ import annotations
+
+from typing import Any
+
+from application import START_SECONDS
+from proxy import Fault
+from rows.trouble import fail
+from rows.verifiers import verdict
+from shop import Session, Shop, bearer, row
+from wire import Exchange, until
+
+ACCEPT_SECONDS = 600
+SUBSCRIBE = "GET /v1/revocations/stream?ack=1&stale=fail_closed"
+
+
+def confirm(shop: Shop, session: Session) -> Any:
+    """Revokes a session, and returns the confirmation."""
+    body = {"session_id": session.session_id, "confirm": "everywhere"}
+    return shop.call("POST", "/v1/sessions/revoke", body)["confirmed"]
+
+
+@row("network", alone=True)
+def public_route_keeps_working_for_logged_in_users(shop: Shop) -> None:
+    session = shop.start()
+    fail(shop, Fault.DOWN, Fault.DOWN)
+    until("GET /me returns 503", lambda: shop.ask("GET /me", bearer(session.jwt)).status == 503)
+    for headers in ({}, bearer(session.jwt), session.cookie):
+        assert shop.ask("GET /public", headers).expect(200).text == "public"
+
+
+@row("network", "accept", alone=True)
+def accept_mode_enforces_known_revocations_and_is_reported(shared: Shop) -> None:
+    settings = {"CURFEW_STALE": "accept", "CURFEW_ACCEPT_SECONDS": str(ACCEPT_SECONDS)}
+    with (
+        shared.application.cluster.dedicated() as cluster,
+        shared.application.second_instance(cluster, environment=settings) as application,
+    ):
+        shop = Shop(application)
+        known = shop.start()
+        shop.revoke()
+        missed = shop.start()
+
+        def accepts_without_a_node() -> bool:
+            # Some packages ask a node until they have a lease, so the outage may begin too early.
+            fail(shop, Fault.NONE)
+            until("the verifier acknowledges a revocation", lambda: confirm(shop, shop.start())["verifiers"]["acked"])
+            verdict(shop, missed).expect(200)
+            fail(shop, Fault.DOWN)
+            return shop.ask("GET /me", bearer(missed.jwt)).status == 200
+
+        until("the verifier has a lease", accepts_without_a_node, START_SECONDS)
+        # A subscriber that never acknowledges delays the confirmation by a full lease, so the verifier is then stale.
+        with Exchange(cluster.api_ports[0], SUBSCRIBE, {"host": "127.0.0.1", **bearer(cluster.key)}) as subscriber:
+            subscriber.head().expect(200)
+            confirmed = confirm(shop, missed)
+        assert not confirmed["early"], confirmed
+        assert {entry["accept_seconds"] for entry in confirmed["unbounded"]} == {ACCEPT_SECONDS}, confirmed
+        shop.me(bearer(missed.jwt))
+        shop.ask("GET /me", bearer(known.jwt)).expect(401, "session_revoked")
+        fail(shop, Fault.NONE)
+        until("the missed revocation arrives", lambda: verdict(shop, missed).status == 401)
