@@ -95,11 +95,38 @@ def untrusted_nodes_cause_503_and_a_hint(site: Site) -> None:
     service.kill()
 
 
+def filter_chain_is_stateless_and_ignores_logout(site: Site) -> None:
+    credential = site.log_in()
+    site.expect(200, credential)
+    site.service.send("POST /logout", credential).expect(404)
+    site.service.send("POST /actuator/health", {}).expect(404)
+    assert not site.service.send("GET /me", {}).expect(401).cookies
+
+
+def slice_tests_pass_on_boot_4(site: Site) -> None:
+    sources = site.folder / "slices/src/test/java"
+    sources.mkdir(parents=True)
+    for file in (ROOT / "clients/java/spring-boot-starter/src/test/java/example/curfew/slices").iterdir():
+        source = file.read_text().replace("test.autoconfigure.web.servlet", "webmvc.test.autoconfigure")
+        source = source.replace("test.autoconfigure.web.reactive", "webflux.test.autoconfigure")
+        (sources / file.name).write_text(source)
+    starters = "".join(
+        "<dependency><groupId>org.springframework.boot</groupId>"
+        f"<artifactId>spring-boot-starter-{name}-test</artifactId></dependency>"
+        for name in ("webmvc", "webflux", "security")
+    )
+    [pom] = blocks("```xml\n")
+    (site.folder / "slices/pom.xml").write_text(pom.replace("</dependencies>", starters + "</dependencies>"))
+    maven(site.folder, "--file=slices", "test", "-DfailIfNoTests", f"-DargLine={' '.join(JAVA_OPTIONS)}")
+
+
 CHECKS = [
+    filter_chain_is_stateless_and_ignores_logout,
     revocation_rejects_the_jwt_and_ends_its_stream,
     failed_node_never_causes_a_401,
     wrong_api_key_is_reported,
     untrusted_nodes_cause_503_and_a_hint,
+    slice_tests_pass_on_boot_4,
 ]
 
 
@@ -116,8 +143,12 @@ def build(folder: Path) -> None:
         file.write_text(source)
     [pom] = blocks("```xml\n")
     (project / "pom.xml").write_text(pom)
-    for arguments in (["--file=libraries", "install", "-Dmaven.test.skip"], ["--file=orders", "package"]):
-        run(["mvn", "--batch-mode", "--quiet", *arguments], folder, {"MAVEN_OPTS": " ".join(JAVA_OPTIONS)})
+    maven(folder, "--file=libraries", "install", "-Dmaven.test.skip")
+    maven(folder, "--file=orders", "package")
+
+
+def maven(folder: Path, *arguments: str) -> None:
+    run(["mvn", "--batch-mode", "--quiet", *arguments], folder, {"MAVEN_OPTS": " ".join(JAVA_OPTIONS)})
 
 
 if __name__ == "__main__":

@@ -1,17 +1,17 @@
 package shop;
 
-import example.curfew.spring.CurfewServerEntryPoint;
+import example.curfew.spring.CurfewServerSecurity;
 import java.time.Duration;
 import org.springframework.boot.SpringApplication;
 import org.springframework.boot.autoconfigure.SpringBootApplication;
 import org.springframework.context.annotation.Bean;
-import org.springframework.security.config.Customizer;
 import org.springframework.security.config.web.server.ServerHttpSecurity;
 import org.springframework.security.core.annotation.AuthenticationPrincipal;
 import org.springframework.security.oauth2.jwt.Jwt;
 import org.springframework.security.web.server.SecurityWebFilterChain;
 import org.springframework.web.bind.annotation.GetMapping;
 import org.springframework.web.bind.annotation.RestController;
+import org.springframework.web.cors.reactive.CorsConfigurationSource;
 import reactor.core.publisher.Flux;
 
 /** The WebFlux application for clients/suite. The starter alone ends its streams. */
@@ -23,12 +23,17 @@ public class ReactiveShop {
     }
 
     @Bean
-    SecurityWebFilterChain api(ServerHttpSecurity http, CurfewServerEntryPoint errors) {
-        return http.authorizeExchange(exchanges -> exchanges
-                        .pathMatchers("/public", "/hello").permitAll()
+    SecurityWebFilterChain api(ServerHttpSecurity http, CurfewServerSecurity curfew) {
+        return curfew.configure(http, "/public", "/login")
+                .authorizeExchange(exchanges -> exchanges
+                        .pathMatchers("/hello").permitAll()
                         .anyExchange().authenticated())
-                .oauth2ResourceServer(server -> server.jwt(Customizer.withDefaults()).authenticationEntryPoint(errors))
                 .build();
+    }
+
+    @Bean
+    CorsConfigurationSource corsConfigurationSource() {
+        return request -> Routes.corsRules();
     }
 
     @GetMapping(path = "/events", produces = "text/event-stream")

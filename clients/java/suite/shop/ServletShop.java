@@ -1,6 +1,6 @@
 package shop;
 
-import example.curfew.spring.CurfewEntryPoint;
+import example.curfew.spring.CurfewSecurity;
 import java.io.IOException;
 import java.io.UncheckedIOException;
 import java.util.concurrent.Executors;
@@ -9,13 +9,13 @@ import java.util.concurrent.TimeUnit;
 import org.springframework.boot.SpringApplication;
 import org.springframework.boot.autoconfigure.SpringBootApplication;
 import org.springframework.context.annotation.Bean;
-import org.springframework.security.config.Customizer;
 import org.springframework.security.config.annotation.web.builders.HttpSecurity;
 import org.springframework.security.core.annotation.AuthenticationPrincipal;
 import org.springframework.security.oauth2.jwt.Jwt;
 import org.springframework.security.web.SecurityFilterChain;
 import org.springframework.web.bind.annotation.GetMapping;
 import org.springframework.web.bind.annotation.RestController;
+import org.springframework.web.cors.CorsConfigurationSource;
 import org.springframework.web.servlet.mvc.method.annotation.SseEmitter;
 
 /** The Spring MVC application for clients/suite. The starter alone ends its streams. */
@@ -29,12 +29,17 @@ public class ServletShop {
     }
 
     @Bean
-    SecurityFilterChain api(HttpSecurity http, CurfewEntryPoint errors) throws Exception {
-        return http.authorizeHttpRequests(requests -> requests
-                        .requestMatchers("/public", "/hello").permitAll()
+    SecurityFilterChain api(HttpSecurity http, CurfewSecurity curfew) throws Exception {
+        return curfew.configure(http, "/public", "/login")
+                .authorizeHttpRequests(requests -> requests
+                        .requestMatchers("/hello").permitAll()
                         .anyRequest().authenticated())
-                .oauth2ResourceServer(server -> server.jwt(Customizer.withDefaults()).authenticationEntryPoint(errors))
                 .build();
+    }
+
+    @Bean
+    CorsConfigurationSource corsConfigurationSource() {
+        return request -> Routes.corsRules();
     }
 
     @GetMapping("/events")

@@ -33,8 +33,9 @@ public final class Settings {
     private String apiKey;
     private String audience = "curfew";
     private Duration leeway = Duration.ofSeconds(5);
+    private StaleMode stale = StaleMode.FAIL_CLOSED;
 
-    /** Reads the environment variables that {@code curfew applications add} prints. */
+    /** Reads the environment variables that {@code curfew applications add} prints, and the stale mode. */
     public static Settings fromEnvironment() {
         return from(System::getenv);
     }
@@ -51,7 +52,8 @@ public final class Settings {
         variable.apply("CURFEW_API_KEY")
                 .or(() -> variable.apply("CURFEW_KEY_FILE").map(path -> readFile("CURFEW_KEY_FILE", path)))
                 .ifPresent(settings::apiKey);
-        return settings;
+        return settings.stale(StaleMode.parse(
+                variable.apply("CURFEW_STALE").orElse(""), variable.apply("CURFEW_ACCEPT_SECONDS").orElse("")));
     }
 
     /** Sets the URLs of the nodes. */
@@ -90,6 +92,13 @@ public final class Settings {
         return this;
     }
 
+    /** Sets what the verifier does while it is stale. The default is {@link StaleMode#FAIL_CLOSED}. */
+    public Settings stale(StaleMode mode) {
+        require(mode != null, "the stale mode must not be null");
+        stale = mode;
+        return this;
+    }
+
     /** Trusts these PEM certificates in addition to the JVM's CAs. */
     public Settings ca(String pem) {
         String problem = "the CA (CURFEW_CA_FILE) is not a PEM certificate; get it with `curfew ca show --pem`";
@@ -106,7 +115,7 @@ public final class Settings {
     ResolvedSettings resolve() {
         require(apiKey != null, "no API key in CURFEW_API_KEY or CURFEW_KEY_FILE; run "
                 + "`curfew applications add NAME > NAME.env`, and start the application with those variables");
-        return new ResolvedSettings(nodes, apiKey, issuers, audience, leeway, authorities);
+        return new ResolvedSettings(nodes, apiKey, issuers, audience, leeway, authorities, stale.acceptSeconds);
     }
 
     /** Errors omit the URL, because it may contain a password. */
@@ -145,7 +154,7 @@ public final class Settings {
         return value.replace("\uFEFF", "").strip().replaceFirst("^([\"'])([^\"']*)\\1$", "$2").strip();
     }
 
-    private static void require(boolean condition, String problem) {
+    static void require(boolean condition, String problem) {
         if (!condition) {
             throw new IllegalArgumentException(problem);
         }

@@ -25,7 +25,7 @@ public interface Verifier extends AutoCloseable {
      */
     void awaitReady(Duration timeout) throws InterruptedException, TimeoutException;
 
-    /** Returns whether the verifier can accept JWTs right now. */
+    /** Returns whether the verifier can accept JWTs right now, including under {@link StaleMode#acceptUntil}. */
     boolean isReady();
 
     /**

@@ -35,6 +35,7 @@ final class MockNode implements Closeable {
     final Set<Socket> connections = ConcurrentHashMap.newKeySet();
     final AtomicLong acknowledged = new AtomicLong();
     final AtomicInteger streamsOpened = new AtomicInteger();
+    volatile String streamQuery;
     volatile Issuer issuer;
     volatile int status = 200;
 
@@ -118,6 +119,7 @@ final class MockNode implements Closeable {
         if (stallOnce.remove(url.getPath())) {
             writeChunk(socket, "{");
         } else if (url.getPath().endsWith("/stream")) {
+            streamQuery = url.getQuery();
             stream(socket, nonce);
         } else {
             writeChunk(socket, respond(url, nonce, body));

@@ -126,6 +126,23 @@ class NetworkTest implements TimeSource {
     }
 
     @Test
+    void acceptModeIsDeclaredAndEndsWithTheJwtOrThePeriod() throws Exception {
+        node.list("session", "session_id", Issuer.sessionId(2));
+        Settings settings = node.settings().stale(StaleMode.acceptUntil(Duration.ofHours(3)));
+        verifier = new ClusterVerifier(settings.resolve(), this);
+        verifier.awaitReady(TIMEOUT);
+        assertTrue(node.streamQuery.contains("&stale=accept&accept_seconds=10800&"), node.streamQuery);
+        node.close();
+        skippedMs = Duration.ofMinutes(30).toMillis();
+        assertNull(rejection(jwt));
+        assertEquals(Reason.SESSION_REVOKED, rejection(node.issuer.sign(2)));
+        skippedMs = Duration.ofHours(2).toMillis();
+        assertEquals(Reason.TOKEN_EXPIRED, rejection(jwt));
+        skippedMs = Duration.ofHours(4).toMillis();
+        assertEquals(Reason.VERIFIER_STALE, rejection(jwt));
+    }
+
+    @Test
     void noThreadAcceptsAJwtAfterItsRevocationIsAcknowledged() throws Exception {
         connect();
         ExecutorService pool = Executors.newCachedThreadPool();

@@ -34,6 +34,17 @@ class SettingsTest {
     }
 
     @Test
+    void acceptModeNeedsBothVariables() {
+        var variables = Map.of("CURFEW_STALE", "'accept'\r", "CURFEW_ACCEPT_SECONDS", "86400\r");
+        assertEquals(86_400, Settings.from(variables::get).apiKey("key").resolve().acceptSeconds());
+        for (String seconds : List.of("", "0", "-1", "1m", "86401", "9".repeat(20))) {
+            assertThrows(IllegalArgumentException.class, () -> StaleMode.parse("accept", seconds));
+        }
+        assertThrows(IllegalArgumentException.class, () -> StaleMode.parse("", "60"));
+        assertThrows(IllegalArgumentException.class, () -> StaleMode.parse("ask", ""));
+    }
+
+    @Test
     void rejectsInvalidValuesWithoutQuotingThem() {
         Map.of("CURFEW_URL", "https://user:secret@a", "CURFEW_API_KEY", "a secret", "CURFEW_KEY_FILE", "cfk_secret",
                 "CURFEW_CA_FILE", "pom.xml", "CURFEW_ISSUER", ",").forEach((name, value) -> {

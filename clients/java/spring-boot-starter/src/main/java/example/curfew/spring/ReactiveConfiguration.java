@@ -1,6 +1,7 @@
 package example.curfew.spring;
 
 import example.curfew.Verifier;
+import org.springframework.beans.factory.ObjectProvider;
 import org.springframework.beans.factory.annotation.Qualifier;
 import org.springframework.boot.autoconfigure.condition.ConditionalOnMissingBean;
 import org.springframework.boot.autoconfigure.condition.ConditionalOnWebApplication;
@@ -8,7 +9,7 @@ import org.springframework.context.annotation.Bean;
 import org.springframework.security.config.web.server.ServerHttpSecurity;
 import org.springframework.security.oauth2.jwt.ReactiveJwtDecoder;
 import org.springframework.security.web.server.SecurityWebFilterChain;
-import org.springframework.security.web.server.context.NoOpServerSecurityContextRepository;
+import org.springframework.web.cors.reactive.PreFlightRequestHandler;
 
 /** The beans for a reactive application. */
 @ConditionalOnWebApplication(type = ConditionalOnWebApplication.Type.REACTIVE)
@@ -28,18 +29,15 @@ class ReactiveConfiguration {
         return new ReactiveResponseFilter(verifier);
     }
 
-    /** Requires a JWT for every request. CSRF protection is unnecessary because no cookie is accepted. */
+    @Bean
+    CurfewServerSecurity curfewSecurityDefaults(@Qualifier("curfewJwtDecoder") ReactiveJwtDecoder decoder,
+            CurfewServerEntryPoint errors, ObjectProvider<PreFlightRequestHandler> dispatcher) {
+        return new CurfewServerSecurity(decoder, errors, exchange -> dispatcher.getObject().handlePreFlight(exchange));
+    }
+
     @Bean
     @ConditionalOnMissingBean
-    SecurityWebFilterChain curfewFilterChain(ServerHttpSecurity http,
-            @Qualifier("curfewJwtDecoder") ReactiveJwtDecoder decoder, CurfewServerEntryPoint errors) {
-        return http.authorizeExchange(exchanges -> exchanges.anyExchange().authenticated())
-                .securityContextRepository(NoOpServerSecurityContextRepository.getInstance())
-                .requestCache(cache -> cache.disable())
-                .csrf(csrf -> csrf.disable())
-                .logout(logout -> logout.disable())
-                .oauth2ResourceServer(
-                        server -> server.jwt(jwt -> jwt.jwtDecoder(decoder)).authenticationEntryPoint(errors))
-                .build();
+    SecurityWebFilterChain curfewFilterChain(ServerHttpSecurity http, CurfewServerSecurity curfew) {
+        return curfew.configure(http).authorizeExchange(exchanges -> exchanges.anyExchange().authenticated()).build();
     }
 }

@@ -1,13 +1,12 @@
 package example.curfew.spring;
 
 import example.curfew.Verifier;
-import jakarta.servlet.DispatcherType;
 import org.springframework.beans.factory.annotation.Qualifier;
 import org.springframework.boot.autoconfigure.condition.ConditionalOnMissingBean;
 import org.springframework.boot.autoconfigure.condition.ConditionalOnWebApplication;
+import org.springframework.context.ApplicationContext;
 import org.springframework.context.annotation.Bean;
 import org.springframework.security.config.annotation.web.builders.HttpSecurity;
-import org.springframework.security.config.http.SessionCreationPolicy;
 import org.springframework.security.oauth2.jwt.JwtDecoder;
 import org.springframework.security.web.SecurityFilterChain;
 
@@ -29,20 +28,15 @@ class ServletConfiguration {
         return new ServletResponseFilter(verifier);
     }
 
-    /** Requires a JWT for every request. CSRF protection is unnecessary because no cookie is accepted. */
+    @Bean
+    CurfewSecurity curfewSecurityDefaults(
+            ApplicationContext context, @Qualifier("curfewJwtDecoder") JwtDecoder decoder, CurfewEntryPoint errors) {
+        return new CurfewSecurity(context, decoder, errors);
+    }
+
     @Bean
     @ConditionalOnMissingBean
-    SecurityFilterChain curfewFilterChain(
-            HttpSecurity http, @Qualifier("curfewJwtDecoder") JwtDecoder decoder, CurfewEntryPoint errors)
-            throws Exception {
-        return http.authorizeHttpRequests(requests -> requests
-                        .dispatcherTypeMatchers(DispatcherType.ERROR).permitAll()
-                        .anyRequest().authenticated())
-                .sessionManagement(sessions -> sessions.sessionCreationPolicy(SessionCreationPolicy.STATELESS))
-                .csrf(csrf -> csrf.disable())
-                .logout(logout -> logout.disable())
-                .oauth2ResourceServer(
-                        server -> server.jwt(jwt -> jwt.decoder(decoder)).authenticationEntryPoint(errors))
-                .build();
+    SecurityFilterChain curfewFilterChain(HttpSecurity http, CurfewSecurity curfew) throws Exception {
+        return curfew.configure(http).authorizeHttpRequests(requests -> requests.anyRequest().authenticated()).build();
     }
 }

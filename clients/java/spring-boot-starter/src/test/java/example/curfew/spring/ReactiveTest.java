@@ -3,6 +3,7 @@ package example.curfew.spring;
 import org.junit.jupiter.api.Test;
 import org.springframework.boot.WebApplicationType;
 import org.springframework.context.annotation.Bean;
+import org.springframework.context.annotation.Import;
 import org.springframework.security.authentication.TestingAuthenticationToken;
 import org.springframework.security.config.web.server.ServerHttpSecurity;
 import org.springframework.security.oauth2.jwt.NimbusReactiveJwtDecoder;
@@ -17,6 +18,16 @@ class ReactiveTest extends StarterContract {
             return http.authorizeExchange(exchanges -> exchanges.anyExchange().authenticated())
                     .oauth2ResourceServer(server -> server.jwt(jwt -> jwt.jwtAuthenticationConverter(
                             token -> Mono.just(new TestingAuthenticationToken(token.getSubject(), "", "USER")))))
+                    .build();
+        }
+    }
+
+    @Import(Logout.class)
+    static class ChainWithDefaults {
+        @Bean
+        SecurityWebFilterChain api(ServerHttpSecurity http, CurfewServerSecurity curfew) {
+            return curfew.configure(http, "/open/**")
+                    .authorizeExchange(exchanges -> exchanges.pathMatchers("/me", "/logout").authenticated())
                     .build();
         }
     }
@@ -43,6 +54,11 @@ class ReactiveTest extends StarterContract {
     @Override
     Class<?> customChain() {
         return CustomChain.class;
+    }
+
+    @Override
+    Class<?> chainWithDefaults() {
+        return ChainWithDefaults.class;
     }
 
     @Test

@@ -3,11 +3,13 @@ package example.curfew.spring;
 import static org.junit.jupiter.api.Assertions.assertEquals;
 
 import example.curfew.testing.FakeVerifier;
+import jakarta.servlet.Filter;
 import jakarta.servlet.http.HttpServletResponse;
 import java.io.IOException;
 import org.junit.jupiter.api.Test;
 import org.springframework.boot.WebApplicationType;
 import org.springframework.context.annotation.Bean;
+import org.springframework.context.annotation.Import;
 import org.springframework.security.authentication.TestingAuthenticationToken;
 import org.springframework.security.config.annotation.web.builders.HttpSecurity;
 import org.springframework.security.core.annotation.AuthenticationPrincipal;
@@ -28,6 +30,23 @@ class ServletTest extends StarterContract {
                     .oauth2ResourceServer(server -> server.jwt(jwt -> jwt.jwtAuthenticationConverter(
                             token -> new TestingAuthenticationToken(token.getSubject(), "", "USER"))))
                     .build();
+        }
+    }
+
+    @Import(Logout.class)
+    static class ChainWithDefaults {
+        @Bean
+        SecurityFilterChain api(HttpSecurity http, CurfewSecurity curfew) throws Exception {
+            return curfew.configure(http, "/open/**")
+                    .authorizeHttpRequests(requests -> requests.requestMatchers("/me", "/logout").authenticated())
+                    .build();
+        }
+    }
+
+    static class CustomCorsFilter {
+        @Bean
+        Filter corsFilter() {
+            return (request, response, chain) -> chain.doFilter(request, response);
         }
     }
 
@@ -79,6 +98,17 @@ class ServletTest extends StarterContract {
     @Override
     Class<?> customChain() {
         return CustomChain.class;
+    }
+
+    @Override
+    Class<?> chainWithDefaults() {
+        return ChainWithDefaults.class;
+    }
+
+    @Test
+    void customCorsFilterDoesNotPreventStartup() throws Exception {
+        start(CustomCorsFilter.class);
+        expect(200, request("/me", verifier.login("ada")));
     }
 
     @Test

@@ -1,5 +1,6 @@
 package example.curfew.spring;
 
+import static java.net.http.HttpRequest.BodyPublishers.noBody;
 import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertThrows;
 import static org.junit.jupiter.api.Assertions.assertTrue;
@@ -10,6 +11,7 @@ import java.net.http.HttpClient;
 import java.net.http.HttpRequest;
 import java.net.http.HttpResponse;
 import java.time.Duration;
+import java.util.Arrays;
 import java.util.Iterator;
 import java.util.List;
 import java.util.Map;
@@ -31,7 +33,9 @@ import org.springframework.security.oauth2.core.OAuth2Error;
 import org.springframework.security.oauth2.core.OAuth2TokenValidator;
 import org.springframework.security.oauth2.core.OAuth2TokenValidatorResult;
 import org.springframework.security.oauth2.jwt.Jwt;
+import org.springframework.web.bind.annotation.CrossOrigin;
 import org.springframework.web.bind.annotation.GetMapping;
+import org.springframework.web.bind.annotation.PostMapping;
 import org.springframework.web.bind.annotation.RequestMapping;
 import org.springframework.web.bind.annotation.RestController;
 import reactor.core.publisher.Flux;
@@ -42,6 +46,8 @@ import reactor.core.publisher.Sinks;
 abstract class StarterContract {
     /** Never contacted, because the applications that use it must fail to start. */
     static final String UNUSED_URL = "https://issuer.invalid";
+
+    static final String ORIGIN = "https://friend.example";
 
     final FakeVerifier verifier = new FakeVerifier();
     private final HttpClient http = HttpClient.newBuilder().version(HttpClient.Version.HTTP_1_1).build();
@@ -60,6 +66,7 @@ abstract class StarterContract {
                     : OAuth2TokenValidatorResult.success();
         }
 
+        @CrossOrigin(ORIGIN)
         @RequestMapping("/me")
         String me(@AuthenticationPrincipal Jwt jwt, Authentication user) {
             boolean canRead = AuthorityUtils.authorityListToSet(user.getAuthorities()).contains("SCOPE_read");
@@ -80,10 +87,15 @@ abstract class StarterContract {
 
     @RestController
     record Logout(FakeVerifier verifier) {
-        @GetMapping("/logout")
+        @RequestMapping("/logout")
         Mono<String> logout(@AuthenticationPrincipal Jwt jwt) {
             verifier.revoke(jwt.getTokenValue());
             return Mono.just("goodbye").delayElement(Duration.ofMillis(50));
+        }
+
+        @PostMapping("/open/login")
+        String login(@AuthenticationPrincipal Jwt jwt) {
+            return jwt == null ? "anonymous" : jwt.getSubject();
         }
     }
 
@@ -91,6 +103,9 @@ abstract class StarterContract {
 
     /** Returns a filter chain configuration that omits Curfew's entry point and uses a custom principal. */
     abstract Class<?> customChain();
+
+    /** Returns a configuration that uses the starter's defaults, makes /open/** public, and omits /idle. */
+    abstract Class<?> chainWithDefaults();
 
     @AfterEach
     void stop() {
@@ -104,6 +119,11 @@ abstract class StarterContract {
         start(Logout.class);
         String jwt = verifier.login("ada", Map.of("scope", "read"));
         assertEquals("ada [test] true", expect(200, request("/me", jwt)).body());
+        HttpResponse<String> preflight = expect(200, request("/me", null).method("OPTIONS", noBody())
+                .headers("Origin", ORIGIN, "Access-Control-Request-Method", "POST"));
+        assertEquals(List.of(ORIGIN), preflight.headers().allValues("Access-Control-Allow-Origin"));
+        assertEquals("", preflight.body());
+        expectProblem(401, "token_missing", request("/me", null).method("OPTIONS", noBody()));
         expect(404, request("/unknown", jwt));
         expectProblem(401, "token_missing", request("/me", null).DELETE());
         expectProblem(401, "token_invalid", request("/me", "not a token"));
@@ -138,6 +158,24 @@ abstract class StarterContract {
         }
         verifier.setStale(true);
         expect(503, request("/me", verifier.login("ada")));
+    }
+
+    @Test
+    void defaultsLeavePostRoutesToTheApplicationAndKeepPublicPathsAvailable() throws Exception {
+        start(chainWithDefaults());
+        String jwt = verifier.login("ada");
+        expectProblem(401, "token_missing", request("/me", null).header("Accept", "text/html"));
+        expectProblem(401, "token_missing", request("/logout", null).POST(noBody()));
+        expect(403, request("/idle", jwt));
+        assertEquals("goodbye", expect(200, request("/logout", jwt).POST(noBody())).body());
+        for (boolean stale : List.of(false, true)) {
+            verifier.setStale(stale);
+            expect(stale ? 503 : 401, request("/me", jwt));
+            for (String token : Arrays.asList(null, jwt, verifier.login("bob"))) {
+                assertEquals("anonymous", expect(200, request("/open/login", token).POST(noBody())).body());
+                expect(404, request("/open/unknown", token));
+            }
+        }
     }
 
     @Test

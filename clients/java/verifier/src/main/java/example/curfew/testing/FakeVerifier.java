@@ -106,7 +106,7 @@ public final class FakeVerifier implements Verifier {
             core.dropLease();
         } else {
             Reading now = core.clock().read();
-            core.renew(new Lease(now.bootUs(), Long.MAX_VALUE, now.jumps(), 0), now);
+            core.renew(new Lease(now.bootUs(), Long.MAX_VALUE, now, 0), now);
         }
     }
 

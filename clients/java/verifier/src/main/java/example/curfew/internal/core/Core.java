@@ -45,12 +45,20 @@ public final class Core {
     private final MonitoredClock clock;
     private final String audience;
     private final long leewayMs;
+    /** How long JWTs are still accepted after the lease expires. */
+    private final long acceptUs;
     private final int capacity;
     private volatile List<String> issuers;
     private volatile ClusterState state;
     private volatile boolean closed;
 
     public Core(List<String> issuers, String audience, Duration leeway, TimeSource time, int capacity) {
+        this(issuers, audience, leeway, time, capacity, 0);
+    }
+
+    public Core(
+            List<String> issuers, String audience, Duration leeway, TimeSource time, int capacity, long acceptSeconds) {
+        this.acceptUs = acceptSeconds * 1_000_000;
         this.issuers = issuers;
         this.audience = audience;
         this.leewayMs = leeway.toMillis();
@@ -130,7 +138,7 @@ public final class Core {
     }
 
     public void renew(Lease lease, Reading now) {
-        if (lease.jumps() != state.lease.jumps() || lease.untilUs() > state.lease.untilUs()) {
+        if (lease.acquired().jumps() != state.lease.acquired().jumps() || lease.untilUs() > state.lease.untilUs()) {
             state.lease = lease;
         }
         sweep(now, SWEEP_BATCH);
@@ -201,7 +209,7 @@ public final class Core {
     }
 
     private boolean isFresh(ClusterState cluster, Reading now) {
-        return !closed && cluster.lease.isValid(now) && !issuers.isEmpty();
+        return !closed && cluster.lease.isValidWithin(now, acceptUs) && !issuers.isEmpty();
     }
 
     private boolean hasExpired(Session session, long nowMs) {

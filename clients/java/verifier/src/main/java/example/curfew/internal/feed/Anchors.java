@@ -74,7 +74,7 @@ final class Anchors {
                     return Math.min(now.bootUs(), anchor.sent.bootUs() + elapsedMs * 1000 - Math.abs(elapsedMs));
                 })
                 .max(Long::compare)
-                .map(asOfUs -> new Lease(asOfUs, asOfUs + maxMs * 1000 - maxMs, now.jumps(), maxMs));
+                .map(asOfUs -> new Lease(asOfUs, asOfUs + maxMs * 1000 - maxMs, now, maxMs));
     }
 
     private long gapAroundUs(int index) {

@@ -40,7 +40,8 @@ public final class ClusterVerifier implements Verifier {
 
     public ClusterVerifier(ResolvedSettings settings, TimeSource time) {
         callbacks.allowCoreThreadTimeOut(true);
-        core = new Core(settings.issuers(), settings.audience(), settings.leeway(), time, Core.REVOCATIONS_MAX);
+        core = new Core(settings.issuers(), settings.audience(), settings.leeway(), time, Core.REVOCATIONS_MAX,
+                settings.acceptSeconds());
         watches = new Watches(core, callbacks);
         client = new NodeClient(settings, workers);
         follower = new Follower(core, new Tracker(core, watches), client, settings.nodes(), feedFailures);

@@ -36,11 +36,14 @@ final class NodeClient {
     record Response(HttpHeaders headers, byte[] body) {}
 
     private final String apiKey;
+    private final String staleQuery;
     private final ExecutorService workers;
     private final AtomicReference<HttpClient> http;
 
     NodeClient(ResolvedSettings settings, ExecutorService workers) {
         this.apiKey = settings.apiKey();
+        this.staleQuery = settings.acceptSeconds() == 0
+                ? "stale=fail_closed" : "stale=accept&accept_seconds=" + settings.acceptSeconds();
         this.workers = workers;
         // With HTTP/2, a new stream could reuse the dead connection that it is meant to replace.
         this.http = new AtomicReference<>(HttpClient.newBuilder()
@@ -75,7 +78,7 @@ final class NodeClient {
     }
 
     Exchange stream(URI node, String nonce, Position after) throws IOException {
-        return open(feedRequest(node, "/stream?ack=1&stale=fail_closed&nonce=" + nonce + "&after=" + encode(after)));
+        return open(feedRequest(node, "/stream?ack=1&" + staleQuery + "&nonce=" + nonce + "&after=" + encode(after)));
     }
 
     byte[] acknowledge(URI node, String nonce, StreamState.Acknowledgment ack)

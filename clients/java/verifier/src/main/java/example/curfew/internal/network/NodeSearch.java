@@ -58,7 +58,7 @@ record NodeSearch(Core core, NodeClient client, List<URI> nodes, Position positi
         try {
             JsonObject page = Messages.parse(client.probe(node, position, timeoutMs));
             Lease lease = core.lease();
-            return page.bool("fresh") && (lease.jumps() != sent.jumps()
+            return page.bool("fresh") && (lease.acquired().jumps() != sent.jumps()
                     || (sent.bootUs() - lease.asOfUs()) / 1000 > page.integer("staleness_ms") + MARGIN_MS);
         } catch (IOException error) {
             LOG.log(System.Logger.Level.DEBUG, "cannot probe {0}: {1}", node, error.getMessage());

@@ -7,7 +7,7 @@ import java.util.List;
 
 /** A validated, immutable copy of the settings. An empty issuer list means that a node reports the issuer. */
 public record ResolvedSettings(List<URI> nodes, String apiKey, List<String> issuers, String audience, Duration leeway,
-        List<Certificate> authorities) {
+        List<Certificate> authorities, long acceptSeconds) {
     /** Omits the API key. */
     @Override
     public String toString() {
