@@ -60,7 +60,7 @@ impl Config {
             .chain(listen_addresses.map(NodeAddress::from));
         let hosts: BTreeSet<_> = addresses
             .filter(|address| !address.is_unspecified())
-            .map(|address| address.certificate_host())
+            .flat_map(|address| with_kubernetes_aliases(address.certificate_host()))
             .chain(["localhost", "127.0.0.1", "::1"].map(str::to_owned))
             .collect();
         hosts.into_iter().collect()
@@ -77,6 +77,23 @@ impl Config {
             None => (self.node.tls && needs_certificate).then_some(CertificateSource::Ca),
         }
     }
+}
+
+/// Expands `[POD.]SERVICE.NAMESPACE.svc` to all the names by which Kubernetes clients reach it.
+fn with_kubernetes_aliases(host: String) -> Vec<String> {
+    let short_host = host.strip_suffix(".cluster.local").unwrap_or(&host);
+    let qualified_name = short_host.strip_suffix(".svc");
+    let Some((name, namespace)) = qualified_name.and_then(|name| name.rsplit_once('.')) else {
+        return vec![host];
+    };
+    let service = name.split_once('.').map(|(_, service)| service);
+    let aliases = service.into_iter().chain([name]).flat_map(|name| {
+        ["", ".svc", ".svc.cluster.local"]
+            .map(|suffix| format!("{name}.{namespace}{suffix}"))
+            .into_iter()
+            .chain([name.to_owned()])
+    });
+    aliases.collect()
 }
 
 #[cfg(test)]
@@ -121,6 +138,17 @@ mod tests {
         assert!(config.api_certificate() == Some(Files) && !config.uses_ca());
         let config = tls_config(|config| config.api.behind_tls_proxy = true);
         assert!(config.api_certificate().is_none() && !config.uses_ca());
+    }
+
+    #[test]
+    fn only_kubernetes_names_have_aliases() {
+        let expand = |host: &str| with_kubernetes_aliases(host.to_owned()).join(" ");
+        for host in ["a.b.svc", "a.b.svc.cluster.local"] {
+            assert_eq!(expand(host), "a.b a.b.svc a.b.svc.cluster.local a");
+        }
+        for host in ["svc", "a.svc", "a.b.cluster.local", "a.b.svc.example"] {
+            assert_eq!(expand(host), host);
+        }
     }
 
     #[test]

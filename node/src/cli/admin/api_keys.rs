@@ -9,6 +9,7 @@ use crate::cli::args::{
     ApiKeysArgs, ApiKeysCommand, CreateKeyArgs, ListKeysArgs, RotateKeyArgs, ServeArgs, TargetArgs,
 };
 use crate::cli::client::http::{NodeClient, NodeResponse, encode_segment};
+use crate::cli::client::target::{ROOT_KEY_VARIABLE, read_variable};
 use crate::cli::error::CliError;
 use crate::cli::terminal::render::{self, format_value};
 use curfew_crypto::tokens;
@@ -325,12 +326,22 @@ const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// Replaces a lost root API key. Requires write access to a node's data directory.
 fn reset_root(console: &mut Console<'_>, serve: &ServeArgs) -> Result<(), CliError> {
     let config = serve.load_local_config()?;
-    reset_root_key(console, &config.node.data_dir, RESET_TIMEOUT)
+    let data_dir = &config.node.data_dir;
+    let configured_file = config.cluster.root_key_file;
+    let external_file = configured_file.filter(|file| *file != data_dir.join(ROOT_KEY_FILE));
+    let external_source = match read_variable(ROOT_KEY_VARIABLE) {
+        Ok(None) => external_file.map(|file| file.display().to_string()),
+        _ => Some(ROOT_KEY_VARIABLE.to_owned()),
+    };
+    reset_root_key(console, data_dir, external_source, RESET_TIMEOUT)
 }
 
+/// If commands read the key from `external_source`, the new key is also printed, because the
+/// operator must copy it there and a container has no tools for reading a file.
 fn reset_root_key(
     console: &mut Console<'_>,
     data_dir: &Path,
+    external_source: Option<String>,
     timeout: Duration,
 ) -> Result<(), CliError> {
     if !data_dir.is_dir() {
@@ -367,6 +378,13 @@ fn reset_root_key(
         "the new root API key is in {}",
         key_file.display()
     ))?;
+    if let Some(source) = external_source {
+        console.print(&format!(
+            "commands still read the old key from {source}. Pass --key-file {} until you have replaced it with this key:\n{}",
+            key_file.display(),
+            key.reveal()
+        ))?;
+    }
     let attempts = timeout.as_millis() / POLL_INTERVAL.as_millis();
     for _ in 0..attempts {
         if !request.is_pending() {
@@ -396,6 +414,7 @@ mod tests {
                 is_terminal: false,
             },
             data_dir,
+            None,
             timeout,
         );
         out.extend(err);

@@ -389,7 +389,7 @@ fn connection_error(server: &ListenerUrl, error: &reqwest::Error) -> CliError {
     };
     let message = format!("{} {reason}; {}", server.url, address_hint(server));
     if error.is_connect() {
-        CliError::NotSent(message)
+        CliError::NotSent(message + super::target::dev_cluster_hint())
     } else {
         CliError::Failed(format!(
             "{message}. The request was sent, so a change may have taken effect"

@@ -19,7 +19,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 const API_KEY_VARIABLE: &str = "CURFEW_API_KEY";
-const ROOT_KEY_VARIABLE: &str = "CURFEW_ROOT_KEY";
+pub(crate) const ROOT_KEY_VARIABLE: &str = "CURFEW_ROOT_KEY";
 /// Fallbacks for `--url`, `--admin-url`, and `--ca-file`.
 const URL_VARIABLE: &str = "CURFEW_URL";
 const ADMIN_URL_VARIABLE: &str = "CURFEW_ADMIN_URL";
@@ -380,7 +380,17 @@ fn first_readable(files: [PathBuf; 2]) -> Result<PathBuf, CliError> {
             node_key_file.display()
         ),
     };
-    Err(CliError::Usage(message))
+    Err(CliError::Usage(message + dev_cluster_hint()))
+}
+
+/// Returns a suffix for errors about a missing node, if `scripts/dev-cluster` has started nodes in
+/// this directory. They don't use the default ports.
+pub(super) fn dev_cluster_hint() -> &'static str {
+    if Path::new("dev-cluster/env").exists() && non_empty_variable("CURFEW_CONFIG").is_none() {
+        ". To use the development cluster, run `source dev-cluster/env`"
+    } else {
+        ""
+    }
 }
 
 /// Reads a session token or JWT from a file, or from standard input for `-`. Accepts the bare

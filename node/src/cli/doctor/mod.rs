@@ -22,7 +22,7 @@ use super::import::address::{Endpoint, RedisCredentials};
 use super::terminal::findings;
 use curfew_consensus::raft::is_loopback;
 use curfew_http::types::{Check, Finding, KEY_PLACEHOLDER, Level, NodeListeners};
-use curfew_server::config::decode_certificate_pem;
+use curfew_server::config::{Config, Flags, decode_certificate_pem};
 use curfew_service::scope::ApiScope;
 use environment::{ApplicationEnvironment, Variables};
 use probe::{ProbeError, ProbeTarget, RedisTarget};
@@ -126,7 +126,8 @@ fn check_node(args: &DoctorArgs) -> Result<Vec<Finding>, CliError> {
         let is_local = admin
             .url
             .split_once("://")
-            .is_some_and(|(_, address)| is_loopback(address));
+            .is_some_and(|(_, address)| is_loopback(address))
+            && !advertises_published_ports(args);
         let nodes = response.checkup.nodes.iter();
         let redis_key = key
             .as_deref()
@@ -152,6 +153,22 @@ fn check_node(args: &DoctorArgs) -> Result<Vec<Finding>, CliError> {
         ));
     }
     Ok(redact_secrets(results, key.as_slice()))
+}
+
+/// Whether the local node advertises ports that a container runtime publishes on its host's
+/// loopback interface. Those ports don't exist inside the container.
+fn advertises_published_ports(args: &DoctorArgs) -> bool {
+    let flags = Flags {
+        config: args.config.clone(),
+        ..Flags::default()
+    };
+    let config = flags
+        .for_local_node()
+        .and_then(|flags| Config::load(&flags));
+    config.is_ok_and(|config| {
+        let api = &config.api;
+        api.behind_tls_proxy && !api.listen.is_loopback() && config.api_address().is_loopback()
+    })
 }
 
 /// Returns the path of this binary if sudo wouldn't find `curfew` on its search path.
