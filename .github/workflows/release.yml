@@ -46,8 +46,57 @@ jobs:
           path: target/packages
           if-no-files-found: error
 
+  image:
+    strategy:
+      matrix:
+        include:
+          - { platform: linux-x64, runner: ubuntu-24.04 }
+          - { platform: linux-arm64, runner: ubuntu-24.04-arm }
+    runs-on: ${{ matrix.runner }}
+    timeout-minutes: 60
+    env:
+      PLATFORM: ${{ matrix.platform }}
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          persist-credentials: false
+      - run: |
+          sudo apt-get -qq update
+          sudo apt-get -qq install musl-tools podman
+          rustup toolchain install
+      - run: scripts/image
+      - name: Log in to a node that runs from the image
+        run: |
+          podman run --detach --name curfew --read-only --network none localhost/curfew
+          timeout 60 sh -c 'until podman exec curfew curfew health; do sleep 1; done'
+          podman exec curfew curfew session start ada > /dev/null
+      - run: podman save --output "curfew-image-${GITHUB_REF_NAME#v}-$PLATFORM.tar" localhost/curfew
+      - uses: actions/upload-artifact@v4
+        with:
+          name: deployment-${{ matrix.platform }}
+          path: curfew-image-*.tar
+          if-no-files-found: error
+
+  chart:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 10
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          persist-credentials: false
+      - uses: azure/setup-helm@v4
+      # The move fails if the chart's version differs from the tag.
+      - run: |
+          helm package configs/helm/curfew
+          mv "curfew-${GITHUB_REF_NAME#v}.tgz" "curfew-chart-${GITHUB_REF_NAME#v}.tgz"
+      - uses: actions/upload-artifact@v4
+        with:
+          name: deployment-chart
+          path: curfew-chart-*.tgz
+          if-no-files-found: error
+
   publish:
-    needs: [checks, pack]
+    needs: [checks, pack, image, chart]
     runs-on: ubuntu-24.04
     timeout-minutes: 20
     environment: release
@@ -72,5 +121,21 @@ jobs:
       - uses: actions/download-artifact@v5
         with: { name: linux-x64, path: target/packages }
       - run: scripts/publish target/packages
+        env:
+          GH_TOKEN: ${{ github.token }}
+
+  # A separate job, so that a failed upload can be retried after the release has been created.
+  attach:
+    needs: publish
+    runs-on: ubuntu-24.04
+    timeout-minutes: 10
+    permissions:
+      contents: write
+    steps:
+      - uses: actions/download-artifact@v5
+        with: { pattern: deployment-*, merge-multiple: true }
+      - run: |
+          for file in curfew-*; do sha256sum "$file" > "$file.sha256"; done
+          gh release upload --clobber --repo "$GITHUB_REPOSITORY" "$GITHUB_REF_NAME" curfew-*
         env:
           GH_TOKEN: ${{ github.token }}

@@ -1,11 +1,5 @@
-# Three nodes on one machine. Build the image with `scripts/image`. Before the first start, create the cluster secret,
-# which all nodes share, in this directory:
-#
-#   (umask 077; echo "CURFEW_CLUSTER_SECRET=$(podman run --rm localhost/curfew secret new)" > cluster.env)
-#
-# The nodes form a cluster automatically. node-1 holds the root API key, so run commands there:
-#
-#   podman-compose exec node-1 curfew cluster status
+# Three nodes on one machine. Before the first start, build the image and create cluster.env in this directory, as
+# described in docs/run/containers.md. The console is at http://127.0.0.1:7411/console, and on ports 7421 and 7431.
 #
 # Applications on this machine connect through the Sentinels at 127.0.0.1:7417, :7427, and :7437. If they run in the
 # same network as these containers, advertise node-N:7406 and node-N:7407 instead.
@@ -13,6 +7,7 @@
 name: curfew
 
 x-settings: &settings
+  CURFEW__NODE__SUPERVISED: "true"
   CURFEW__CLUSTER__PEERS: >-
     [{ id = 1, peer = "node-1:7402", api = "127.0.0.1:7410" },
     { id = 2, peer = "node-2:7402", api = "127.0.0.1:7420" },
@@ -22,7 +17,9 @@ x-settings: &settings
   # machines, add a TLS proxy and set its URL as the issuer before the first start.
   CURFEW__API__LISTEN: 0.0.0.0:7400
   CURFEW__API__BEHIND_TLS_PROXY: "true"
-  # The same applies to the Redis-compatible endpoint.
+  # The same applies to the admin API, the console, and the Redis-compatible endpoint.
+  CURFEW__ADMIN__LISTEN: 0.0.0.0:7401
+  CURFEW__ADMIN__BEHIND_TLS_PROXY: "true"
   CURFEW__REDIS__LISTEN: 0.0.0.0:7406
   CURFEW__REDIS__BEHIND_TLS_PROXY: "true"
   CURFEW__SENTINEL__LISTEN: 0.0.0.0:7407
@@ -44,7 +41,7 @@ services:
       CURFEW__NODE__ID: "1"
       CURFEW__REDIS__ADVERTISE: 127.0.0.1:7416
       CURFEW__SENTINEL__ADVERTISE: 127.0.0.1:7417
-    ports: ["127.0.0.1:7410:7400", "127.0.0.1:7416:7406", "127.0.0.1:7417:7407"]
+    ports: ["127.0.0.1:7410:7400", "127.0.0.1:7411:7401", "127.0.0.1:7416:7406", "127.0.0.1:7417:7407"]
     volumes: ["node-1:/data"]
   node-2:
     <<: *node
@@ -53,7 +50,7 @@ services:
       CURFEW__NODE__ID: "2"
       CURFEW__REDIS__ADVERTISE: 127.0.0.1:7426
       CURFEW__SENTINEL__ADVERTISE: 127.0.0.1:7427
-    ports: ["127.0.0.1:7420:7400", "127.0.0.1:7426:7406", "127.0.0.1:7427:7407"]
+    ports: ["127.0.0.1:7420:7400", "127.0.0.1:7421:7401", "127.0.0.1:7426:7406", "127.0.0.1:7427:7407"]
     volumes: ["node-2:/data"]
   node-3:
     <<: *node
@@ -62,7 +59,7 @@ services:
       CURFEW__NODE__ID: "3"
       CURFEW__REDIS__ADVERTISE: 127.0.0.1:7436
       CURFEW__SENTINEL__ADVERTISE: 127.0.0.1:7437
-    ports: ["127.0.0.1:7430:7400", "127.0.0.1:7436:7406", "127.0.0.1:7437:7407"]
+    ports: ["127.0.0.1:7430:7400", "127.0.0.1:7431:7401", "127.0.0.1:7436:7406", "127.0.0.1:7437:7407"]
     volumes: ["node-3:/data"]
 
 volumes:

@@ -1,32 +1,19 @@
+# Generated from the Helm chart by `scripts/check-deployments --update`.
+#
 # A three-node cluster in the `default` namespace, for Kubernetes 1.28 or later. Push the image to your registry and set
 # `image` below. Then create the secrets and apply this file:
 #
 #   curfew secret new --out cluster.secret
-#   kubectl create secret generic curfew-cluster --from-file=cluster.secret
+#   curfew secret new --out root.key
+#   kubectl create secret generic curfew-cluster --from-file=cluster.secret --from-file=root.key
 #   kubectl create secret tls curfew-tls --cert=server.pem --key=server.key
 #   kubectl apply -f kubernetes.yaml
 #
-# The nodes form a cluster automatically. curfew-1 holds the root API key, so run commands there:
+# The certificate must be valid for curfew.default.svc and *.curfew-nodes.default.svc.
+# Add curfew, curfew.default, and curfew.default.svc.cluster.local so that clients can use any name of the Service. For
+# a different namespace, replace `default` in these names, both in this file and in the certificate.
 #
-#   kubectl exec curfew-1 -- curfew cluster status
-#
-# Clients use https://curfew.default.svc. Redis clients connect with TLS through the Sentinels at
-# curfew-N.curfew-nodes.default.svc:7407. Clients that don't support Sentinel can use rediss://curfew.default.svc:7406.
-#
-# The certificate must be valid for curfew.default.svc and *.curfew-nodes.default.svc. If you use a different namespace,
-# change these names both here and in the certificate.
-#
-# If a pod loses its volume, it waits with an empty one until you admit it from another pod. For example, for curfew-3:
-#
-#   kubectl exec curfew-1 -- curfew cluster admit 3
-#
-# If that pod was curfew-1, the root API key is lost too. First create a new key on another pod, and then use that pod:
-#
-#   kubectl exec curfew-2 -- curfew api-keys reset-root --data-dir /data/curfew-data
-#
-# Prometheus scrapes each node at https://curfew-N.curfew-nodes.default.svc:7401/metrics and needs an API key:
-#
-#   kubectl exec curfew-1 -- curfew api-keys create prometheus --scope admin:read
+# Prometheus needs an API key with the admin:read scope, and this scrape configuration:
 #
 #   - job_name: curfew
 #     scrape_interval: 5s
@@ -34,6 +21,8 @@
 #     authorization: {credentials_file: /etc/prometheus/curfew.key}
 #     tls_config: {ca_file: /etc/prometheus/ca.pem, server_name: curfew.default.svc}
 #     dns_sd_configs: [{names: [_admin._tcp.curfew-nodes.default.svc.cluster.local]}]
+#
+# See docs/run/containers.md for the next steps.
 
 apiVersion: v1
 kind: ConfigMap
@@ -41,154 +30,235 @@ metadata:
   name: curfew
 data:
   curfew.toml: |
-    [cluster]
-    issuer = "https://curfew.default.svc"
-    secret_file = "/run/secrets/cluster/cluster.secret"
-    peers = [
-        { id = 1, peer = "curfew-1.curfew-nodes:7402", api = "curfew-1.curfew-nodes:7400" },
-        { id = 2, peer = "curfew-2.curfew-nodes:7402", api = "curfew-2.curfew-nodes:7400" },
-        { id = 3, peer = "curfew-3.curfew-nodes:7402", api = "curfew-3.curfew-nodes:7400" },
-    ]
-
-    # A stopping pod continues to serve requests until all clients have learned that it is not ready.
-    [node]
-    shutdown_delay_seconds = 10
+    [admin]
+    certificate_file = "/run/secrets/tls/tls.crt"
+    listen = "0.0.0.0:7401"
+    private_key_file = "/run/secrets/tls/tls.key"
 
     [api]
-    listen = "0.0.0.0:7400"
     certificate_file = "/run/secrets/tls/tls.crt"
+    listen = "0.0.0.0:7400"
     private_key_file = "/run/secrets/tls/tls.key"
 
-    # For Prometheus. Every request needs an API key.
-    [admin]
-    listen = "0.0.0.0:7401"
-    certificate_file = "/run/secrets/tls/tls.crt"
-    private_key_file = "/run/secrets/tls/tls.key"
+    [cluster]
+    issuer = "https://curfew.default.svc"
+    peers = [
+        { id = 1, peer = "curfew-1.curfew-nodes.default.svc:7402", api = "curfew-1.curfew-nodes.default.svc:7400" },
+        { id = 2, peer = "curfew-2.curfew-nodes.default.svc:7402", api = "curfew-2.curfew-nodes.default.svc:7400" },
+        { id = 3, peer = "curfew-3.curfew-nodes.default.svc:7402", api = "curfew-3.curfew-nodes.default.svc:7400" },
+    ]
+    secret_file = "/run/secrets/cluster/cluster.secret"
+
+    [node]
+    shutdown_delay_seconds = 10
+    supervised = true
+
+    [peer]
+    listen = "0.0.0.0:7402"
 
     [redis]
-    listen = "0.0.0.0:7406"
     certificate_file = "/run/secrets/tls/tls.crt"
+    listen = "0.0.0.0:7406"
     private_key_file = "/run/secrets/tls/tls.key"
 
-    # Uses the certificate from [redis].
     [sentinel]
     listen = "0.0.0.0:7407"
----
-# The Service for clients, which routes to the nodes that are ready.
-apiVersion: v1
-kind: Service
-metadata:
-  name: curfew
-spec:
-  selector: { app: curfew }
-  ports: [{ name: api, port: 443, targetPort: api }, { name: redis, port: 7406, targetPort: redis }]
----
-# A DNS name for each node, used by other nodes, Prometheus, and Sentinel clients. The nodes must be able to find each
-# other before they are ready.
-apiVersion: v1
-kind: Service
-metadata:
-  name: curfew-nodes
-spec:
-  clusterIP: None
-  publishNotReadyAddresses: true
-  selector: { app: curfew }
-  ports:
-    - { name: peer, port: 7402 }
-    - { name: admin, port: 7401 }
-    - { name: redis, port: 7406 }
-    - { name: sentinel, port: 7407 }
 ---
 apiVersion: policy/v1
 kind: PodDisruptionBudget
 metadata:
   name: curfew
+  labels:
+    app: curfew
 spec:
   maxUnavailable: 1
   selector:
-    matchLabels: { app: curfew }
+    matchLabels:
+      app: curfew
+---
+apiVersion: v1
+kind: Service
+metadata:
+  name: curfew
+  labels:
+    app: curfew
+spec:
+  type: ClusterIP
+  selector:
+    app: curfew
+  ports:
+  - name: api
+    port: 443
+    targetPort: api
+  - name: redis
+    port: 7406
+    targetPort: redis
+---
+apiVersion: v1
+kind: Service
+metadata:
+  name: curfew-nodes
+  labels:
+    app: curfew
+spec:
+  clusterIP: None
+  publishNotReadyAddresses: true
+  selector:
+    app: curfew
+  ports:
+  - name: api
+    port: 7400
+  - name: admin
+    port: 7401
+  - name: peer
+    port: 7402
+  - name: redis
+    port: 7406
+  - name: sentinel
+    port: 7407
 ---
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
   name: curfew
+  labels:
+    app: curfew
 spec:
   replicas: 3
   serviceName: curfew-nodes
-  # The first pod is curfew-1 because node IDs start at 1.
-  ordinals: { start: 1 }
-  # A node is ready only after all three have formed the cluster. Updates still replace one pod at a time.
+  ordinals:
+    start: 1
   podManagementPolicy: Parallel
   selector:
-    matchLabels: { app: curfew }
+    matchLabels:
+      app: curfew
   template:
     metadata:
-      labels: { app: curfew }
+      labels:
+        app: curfew
     spec:
       automountServiceAccountToken: false
-      # Covers shutdown_delay_seconds plus up to 10 seconds to stop.
+      enableServiceLinks: false
       terminationGracePeriodSeconds: 30
-      # With this fsGroup, the node can read the secrets, and no other user can.
       securityContext:
-        runAsNonRoot: true
-        runAsUser: 1000
-        runAsGroup: 1000
         fsGroup: 1000
         fsGroupChangePolicy: OnRootMismatch
-        seccompProfile: { type: RuntimeDefault }
+        runAsGroup: 1000
+        runAsNonRoot: true
+        runAsUser: 1000
+        seccompProfile:
+          type: RuntimeDefault
       topologySpreadConstraints:
-        - topologyKey: kubernetes.io/hostname
-          maxSkew: 1
-          whenUnsatisfiable: ScheduleAnyway
-          labelSelector:
-            matchLabels: { app: curfew }
+      - labelSelector:
+          matchLabels:
+            app: curfew
+        maxSkew: 1
+        nodeTaintsPolicy: Honor
+        topologyKey: kubernetes.io/hostname
+        whenUnsatisfiable: DoNotSchedule
+      - labelSelector:
+          matchLabels:
+            app: curfew
+        maxSkew: 1
+        topologyKey: topology.kubernetes.io/zone
+        whenUnsatisfiable: ScheduleAnyway
       containers:
-        - name: curfew
-          image: registry.example.org/curfew:0.4.0
-          args: [serve, --config, /etc/curfew/curfew.toml]
-          env:
-            - name: CURFEW__NODE__ID
-              valueFrom:
-                fieldRef: { fieldPath: "metadata.labels['apps.kubernetes.io/pod-index']" }
-            - name: POD
-              valueFrom:
-                fieldRef: { fieldPath: metadata.name }
-            - { name: CURFEW__REDIS__ADVERTISE, value: "$(POD).curfew-nodes.default.svc:7406" }
-            - { name: CURFEW__SENTINEL__ADVERTISE, value: "$(POD).curfew-nodes.default.svc:7407" }
-          ports:
-            - { name: api, containerPort: 7400 }
-            - { name: admin, containerPort: 7401 }
-            - { name: peer, containerPort: 7402 }
-            - { name: redis, containerPort: 7406 }
-            - { name: sentinel, containerPort: 7407 }
-          livenessProbe:
-            httpGet: { path: /livez, port: api, scheme: HTTPS }
-            timeoutSeconds: 5
-          readinessProbe:
-            httpGet: { path: /readyz, port: api, scheme: HTTPS }
-            periodSeconds: 2
-          resources:
-            requests: { cpu: 100m, memory: 256Mi }
-          securityContext:
-            allowPrivilegeEscalation: false
-            readOnlyRootFilesystem: true
-            capabilities: { drop: [ALL] }
-          volumeMounts:
-            - { name: data, mountPath: /data }
-            - { name: settings, mountPath: /etc/curfew }
-            - { name: cluster-secret, mountPath: /run/secrets/cluster }
-            - { name: tls, mountPath: /run/secrets/tls }
-      volumes:
-        - name: settings
-          configMap: { name: curfew }
-        - name: cluster-secret
-          secret: { secretName: curfew-cluster, defaultMode: 0400 }
-        - name: tls
-          secret: { secretName: curfew-tls, defaultMode: 0400 }
-  volumeClaimTemplates:
-    - metadata:
-        name: data
-      spec:
-        accessModes: [ReadWriteOnce]
+      - name: curfew
+        image: registry.example.org/curfew:0.4.0
+        args:
+        - serve
+        env:
+        - name: POD
+          valueFrom:
+            fieldRef:
+              fieldPath: metadata.name
+        - name: POD_INDEX
+          valueFrom:
+            fieldRef:
+              fieldPath: metadata.labels['apps.kubernetes.io/pod-index']
+        - name: CURFEW__NODE__ID
+          value: $(POD_INDEX)
+        - name: CURFEW__REDIS__ADVERTISE
+          value: $(POD).curfew-nodes.default.svc:7406
+        - name: CURFEW__SENTINEL__ADVERTISE
+          value: $(POD).curfew-nodes.default.svc:7407
+        - name: CURFEW_CONFIG
+          value: /etc/curfew/curfew.toml
+        - name: CURFEW_ROOT_KEY
+          valueFrom:
+            secretKeyRef:
+              name: curfew-cluster
+              key: root.key
+              optional: true
+        ports:
+        - name: api
+          containerPort: 7400
+        - name: admin
+          containerPort: 7401
+        - name: peer
+          containerPort: 7402
+        - name: redis
+          containerPort: 7406
+        - name: sentinel
+          containerPort: 7407
+        startupProbe:
+          httpGet:
+            path: /livez
+            port: api
+            scheme: HTTPS
+          periodSeconds: 2
+          failureThreshold: 1000000
+        livenessProbe:
+          httpGet:
+            path: /livez
+            port: api
+            scheme: HTTPS
+          timeoutSeconds: 5
+        readinessProbe:
+          httpGet:
+            path: /readyz
+            port: api
+            scheme: HTTPS
+          periodSeconds: 2
         resources:
-          requests: { storage: 10Gi }
+          requests:
+            cpu: 100m
+            memory: 1Gi
+        securityContext:
+          allowPrivilegeEscalation: false
+          capabilities:
+            drop:
+            - ALL
+          readOnlyRootFilesystem: true
+        volumeMounts:
+        - name: data
+          mountPath: /data
+        - name: keys
+          mountPath: /run/secrets/cluster
+        - name: tls
+          mountPath: /run/secrets/tls
+        - name: settings
+          mountPath: /etc/curfew
+      volumes:
+      - name: keys
+        secret:
+          secretName: curfew-cluster
+          defaultMode: 256
+      - name: tls
+        secret:
+          secretName: curfew-tls
+          defaultMode: 256
+      - name: settings
+        configMap:
+          name: curfew
+  volumeClaimTemplates:
+  - apiVersion: v1
+    kind: PersistentVolumeClaim
+    metadata:
+      name: data
+    spec:
+      accessModes:
+      - ReadWriteOnce
+      resources:
+        requests:
+          storage: 10Gi

@@ -5,6 +5,13 @@ image:
   tag: ""
   # The names of image pull Secrets.
   pullSecrets: []
+  # Always, IfNotPresent, or Never. Default: chosen by Kubernetes.
+  pullPolicy: ""
+
+# The resources are named RELEASE-curfew, or RELEASE if that contains "curfew". This file calls that name NAME.
+# nameOverride replaces "curfew", and fullnameOverride replaces the whole name. You can't change them in an upgrade.
+nameOverride: ""
+fullnameOverride: ""
 
 # The number of nodes: 1, 3, 5, 7, or 9. Three nodes tolerate one failure, and five tolerate two. You can't change this
 # value in an upgrade.
@@ -16,9 +23,25 @@ storage:
   # Default: your Kubernetes cluster's default storage class.
   className: ""
 
-# A node holds all sessions in memory.
+# A node holds all sessions in memory, and 1Gi is enough for 250,000 sessions of 1 kB each. See docs/run/hardware.md.
+# If you also set a memory limit, `curfew doctor` suggests a `sessions_max` that fits within it.
 resources:
-  requests: { cpu: 100m, memory: 256Mi }
+  requests: { cpu: 100m, memory: 1Gi }
+
+# The Service for clients. Clients outside Kubernetes need a certificate for the name that they use: see `tls`.
+service:
+  type: ClusterIP
+  # A port other than 443 becomes part of the default issuer. To change the port in an upgrade, also set `issuer`.
+  port: 443
+  annotations: {}
+  labels: {}
+
+# The nodes never call the Kubernetes API, so the account's token isn't mounted.
+serviceAccount:
+  create: false
+  # Default: NAME if `create` is true, and otherwise the namespace's default account.
+  name: ""
+  annotations: {}
 
 # The `iss` claim of the JWTs, which is the URL at which services find the public keys. Before you change it, run
 # `curfew policy set issuer=URL`, because a node won't start with an issuer that its cluster has never used.
@@ -36,15 +59,19 @@ existingSecret: ""
 
 tls:
   # A Secret that contains tls.crt and tls.key, such as one from cert-manager. The certificate must be valid for
-  # NAME.NAMESPACE.svc and *.NAME-nodes.NAMESPACE.svc. The nodes reload it when it is renewed.
-  # Default: the cluster's CA issues a certificate to each node.
+  # NAME.NAMESPACE.svc and *.NAME-nodes.NAMESPACE.svc, and for any other name that your clients use. The nodes reload it
+  # when it is renewed.
+  # Default: the cluster's CA issues a certificate to each node. It also covers the short forms of those names, such as
+  # NAME and NAME.NAMESPACE, and the forms that end in .cluster.local.
   existingSecret: ""
 
 # The Redis-compatible endpoint on port 7406 and a Sentinel on port 7407 of each node.
 redis:
   enabled: false
 
-# Each node writes a daily backup to a bucket or a volume. To change that, set `every` and `keep` in `settings.backup`.
+# With a bucket or a volume, the nodes continuously archive every change, so a restore loses only the last few seconds.
+# Each node also writes a daily full backup. To change that schedule, set `every` and `keep` in `settings.backup`.
+# Default: no backups.
 backup:
   # For example, s3://backups/curfew.
   bucket: ""
@@ -69,12 +96,31 @@ serviceMonitor:
   # The labels that your Prometheus uses to select the ServiceMonitor.
   labels: {}
 
+# Set a field to null to remove it. The node reads its secrets through fsGroup, so remove that field only on a platform
+# that assigns one, such as OpenShift.
+podSecurityContext:
+  runAsNonRoot: true
+  runAsUser: 1000
+  runAsGroup: 1000
+  fsGroup: 1000
+  fsGroupChangePolicy: OnRootMismatch
+  seccompProfile: { type: RuntimeDefault }
+securityContext:
+  allowPrivilegeEscalation: false
+  readOnlyRootFilesystem: true
+  capabilities: { drop: [ALL] }
+
 # These are passed to the pods unchanged, except that the pods' labelSelector is added to each constraint.
 nodeSelector: {}
 tolerations: []
 affinity: {}
 priorityClassName: ""
 podAnnotations: {}
+podLabels: {}
+extraEnv: []
+extraVolumes: []
+extraVolumeMounts: []
+# Two pods share a host only if there are fewer eligible hosts than pods.
 topologySpreadConstraints:
-  - { topologyKey: kubernetes.io/hostname, maxSkew: 1, whenUnsatisfiable: ScheduleAnyway }
+  - { topologyKey: kubernetes.io/hostname, maxSkew: 1, whenUnsatisfiable: DoNotSchedule, nodeTaintsPolicy: Honor }
   - { topologyKey: topology.kubernetes.io/zone, maxSkew: 1, whenUnsatisfiable: ScheduleAnyway }

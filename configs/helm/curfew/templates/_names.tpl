@@ -1,9 +1,10 @@
 {{/* The name of the StatefulSet, and of the Service for clients. */}}
 {{- define "curfew.name" -}}
-{{- $name := ternary .Release.Name (print .Release.Name "-curfew") (contains "curfew" .Release.Name) -}}
+{{- $base := .Values.nameOverride | default "curfew" -}}
+{{- $name := .Values.fullnameOverride | default (ternary .Release.Name (print .Release.Name "-" $base) (contains $base .Release.Name)) -}}
 {{- /* Kubernetes accepts a longer StatefulSet name, but then fails to create its pods. */ -}}
 {{- if not (regexMatch "^[a-z][-a-z0-9]{0,51}$" $name) -}}
-{{- fail (printf "%s must begin with a letter and contain at most 52 letters, digits, and hyphens: choose a different release name" $name) -}}
+{{- fail (printf "%s must begin with a letter and contain at most 52 letters, digits, and hyphens: choose a different release name, or set fullnameOverride" $name) -}}
 {{- end -}}
 {{- $name -}}
 {{- end -}}
@@ -11,6 +12,21 @@
 {{/* The host of the Service for clients. */}}
 {{- define "curfew.host" -}}
 {{ include "curfew.name" . }}.{{ .Release.Namespace }}.svc
+{{- end -}}
+
+{{- define "curfew.port" -}}
+{{ (.Values.service).port | default 443 }}
+{{- end -}}
+
+{{- define "curfew.url" -}}
+https://{{ print (include "curfew.host" .) ":" (include "curfew.port" .) | trimSuffix ":443" }}
+{{- end -}}
+
+{{/* Empty for the namespace's default account. */}}
+{{- define "curfew.serviceAccountName" -}}
+{{- with .Values.serviceAccount -}}
+{{ .name | default (ternary "" (include "curfew.name" $) (not .create)) }}
+{{- end -}}
 {{- end -}}
 
 {{/* The domain in which each pod has its name. */}}
@@ -24,11 +40,23 @@
 {{- end -}}
 
 {{- define "curfew.selector" -}}
-app.kubernetes.io/name: curfew
+app.kubernetes.io/name: {{ .Values.nameOverride | default "curfew" | quote }}
 app.kubernetes.io/instance: {{ .Release.Name | quote }}
 {{- end -}}
 
 {{- define "curfew.labels" -}}
 {{ include "curfew.selector" . }}
 app.kubernetes.io/managed-by: {{ .Release.Service }}
+{{- end -}}
+
+{{/* Joins a list of two items: the chart's labels as YAML, and the user's labels, which must not replace them. */}}
+{{- define "curfew.addLabels" -}}
+{{- $labels := first . | fromYaml -}}
+{{- range $name, $value := last . -}}
+  {{- if hasKey $labels $name -}}
+    {{- fail (printf "the chart sets the label %s itself: remove it from your values" $name) -}}
+  {{- end -}}
+  {{- $_ := set $labels $name $value -}}
+{{- end -}}
+{{- toYaml $labels -}}
 {{- end -}}

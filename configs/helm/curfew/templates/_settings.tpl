@@ -14,7 +14,7 @@ node.data_dir: /data/curfew-data
 {{- /* A stopping pod continues to serve requests until all clients have learned that it is not ready. */}}
 node.shutdown_delay_seconds: 10
 cluster.peers: {{ printf "[%s]" (join ", " $peers) | quote }}
-cluster.issuer: {{ .Values.issuer | default (print "https://" (include "curfew.host" .)) | quote }}
+cluster.issuer: {{ .Values.issuer | default (include "curfew.url" .) | quote }}
 cluster.secret_file: /run/secrets/keys/cluster.secret
 cluster.root_key_file: /run/secrets/keys/root.key
 api.listen: 0.0.0.0:7400
@@ -65,11 +65,20 @@ every node from starting again. The environment changes one pod at a time.
 {{- $_ := set $settings $setting $value -}}
 {{- end -}}
 {{- end -}}
+{{- if not (hasKey $settings "node.supervised") -}}
+{{- $_ := set $settings "node.supervised" true -}}
+{{- end -}}
 - { name: POD, valueFrom: { fieldRef: { fieldPath: metadata.name } } }
 - { name: POD_INDEX, valueFrom: { fieldRef: { fieldPath: "metadata.labels['apps.kubernetes.io/pod-index']" } } }
 {{- range $setting, $value := $settings }}
 - name: CURFEW__{{ $setting | replace "." "__" | upper }}
   {{- /* JSON has a large number without an exponent. */}}
   value: {{ ternary $value (toRawJson $value) (kindIs "string" $value) | quote }}
+{{- end }}
+{{- range .Values.extraEnv }}
+{{- if hasKey $settings (trimPrefix "CURFEW__" .name | replace "__" "." | lower) }}
+{{- fail (printf "%s is already set: remove it from extraEnv" .name) }}
+{{- end }}
+- {{ toJson . }}
 {{- end }}
 {{- end -}}

@@ -4,11 +4,15 @@ kind: Service
 metadata:
   name: {{ include "curfew.name" . }}
   namespace: {{ .Release.Namespace | quote }}
-  labels: {{- include "curfew.labels" . | nindent 4 }}
+  labels: {{- include "curfew.addLabels" (list (include "curfew.labels" .) (.Values.service).labels) | nindent 4 }}
+  {{- with (.Values.service).annotations }}
+  annotations: {{- toYaml . | nindent 4 }}
+  {{- end }}
 spec:
+  type: {{ (.Values.service).type | default "ClusterIP" }}
   selector: {{- include "curfew.selector" . | nindent 4 }}
   ports:
-    - { name: api, port: 443, targetPort: api }
+    - { name: api, port: {{ include "curfew.port" . }}, targetPort: api }
     {{- if .Values.redis.enabled }}
     - { name: redis, port: 7406, targetPort: redis }
     {{- end }}

@@ -1,4 +1,5 @@
 {{- include "curfew.checkReplicas" . -}}
+{{- include "curfew.checkName" . -}}
 {{- $selector := include "curfew.selector" . | fromYaml -}}
 {{- $repository := required "image.repository is missing: push the image of scripts/image to your registry, and name it here" .Values.image.repository -}}
 apiVersion: apps/v1
@@ -18,23 +19,27 @@ spec:
     matchLabels: {{- toYaml $selector | nindent 6 }}
   template:
     metadata:
-      labels: {{- toYaml $selector | nindent 8 }}
+      labels: {{- include "curfew.addLabels" (list (toYaml $selector) .Values.podLabels) | nindent 8 }}
       {{- with .Values.podAnnotations }}
       annotations: {{- toYaml . | nindent 8 }}
       {{- end }}
     spec:
+      {{- with include "curfew.serviceAccountName" . }}
+      serviceAccountName: {{ quote . }}
+      {{- end }}
       automountServiceAccountToken: false
       enableServiceLinks: false
       # Covers node.shutdown_delay_seconds plus up to 10 seconds to stop.
       terminationGracePeriodSeconds: 30
-      # With this fsGroup, the node can read the secrets, and no other user can.
-      securityContext:
+      {{- /* `helm upgrade --reuse-values` from 0.3.0 ignores values.yaml, so both security contexts need a fallback. */}}
+      securityContext: {{ with .Values.podSecurityContext }}{{ toJson . }}{{ else }}
         runAsNonRoot: true
         runAsUser: 1000
         runAsGroup: 1000
         fsGroup: 1000
         fsGroupChangePolicy: OnRootMismatch
         seccompProfile: { type: RuntimeDefault }
+      {{- end }}
       {{- with .Values.image.pullSecrets }}
       imagePullSecrets:
         {{- range . }}
@@ -55,6 +60,9 @@ spec:
       containers:
         - name: curfew
           image: {{ printf "%s:%s" $repository (.Values.image.tag | default .Chart.AppVersion) | quote }}
+          {{- with .Values.image.pullPolicy }}
+          imagePullPolicy: {{ . }}
+          {{- end }}
           args: [serve]
           env: {{- include "curfew.environment" . | nindent 12 }}
           {{- with .Values.backup.existingSecret }}
@@ -81,10 +89,11 @@ spec:
             httpGet: { path: /readyz, port: api, scheme: HTTPS }
             periodSeconds: 2
           resources: {{ .Values.resources | default dict | toJson }}
-          securityContext:
+          securityContext: {{ with .Values.securityContext }}{{ toJson . }}{{ else }}
             allowPrivilegeEscalation: false
             readOnlyRootFilesystem: true
             capabilities: { drop: [ALL] }
+          {{- end }}
           volumeMounts:
             - { name: data, mountPath: /data }
             - { name: keys, mountPath: /run/secrets/keys }
@@ -93,6 +102,9 @@ spec:
             {{- end }}
             {{- if .Values.backup.existingClaim }}
             - { name: backups, mountPath: /backups }
+            {{- end }}
+            {{- range .Values.extraVolumeMounts }}
+            - {{ toJson . }}
             {{- end }}
       volumes:
         # 256 is the mode 0400.
@@ -105,6 +117,9 @@ spec:
         {{- with .Values.backup.existingClaim }}
         - name: backups
           persistentVolumeClaim: { claimName: {{ quote . }} }
+        {{- end }}
+        {{- range .Values.extraVolumes }}
+        - {{ toJson . }}
         {{- end }}
   volumeClaimTemplates:
     - apiVersion: v1

@@ -1,0 +1,41 @@
+"""Starts the services of the Compose file."""
+
+import json
+import os
+import shutil
+
+from chart import Document
+from commands import REPOSITORY, run
+from container import Container
+from host import Host
+
+
+def start_services(host: Host, cluster_env: str) -> list[Container]:
+    file = shutil.copy(REPOSITORY / "configs/container/compose.yaml", host.directory)
+    (host.directory / "cluster.env").write_text(cluster_env)
+    services = json.loads(run("docker-compose", "--file", file, "config", "--format", "json"))["services"]
+    containers = [create_container(host, name, service) for name, service in services.items()]
+    for container in containers:
+        container.start()
+    return containers
+
+
+def create_container(host: Host, name: str, service: Document) -> Container:
+    container = Container(host, name)
+    host.add_names(container.address, [name])
+    container.environment |= service["environment"]
+    container.entrypoint = service.get("entrypoint") or container.entrypoint
+    container.arguments = service.get("command") or container.arguments
+    for volume in service["volumes"]:
+        directory = host.directory / f"volume-{volume['source']}"
+        directory.mkdir(0o700)
+        os.chown(directory, container.user, container.group)
+        container.mount(directory, volume["target"], is_writable=True)
+    for port in service["ports"]:
+        publish(host, container, port)
+    return container
+
+
+def publish(host: Host, container: Container, port: Document) -> None:
+    assert port["host_ip"] == "127.0.0.1", "the listeners don't use TLS"
+    host.forward((port["host_ip"], int(port["published"])), lambda: (container.address, port["target"]))

@@ -1,0 +1,81 @@
+"""Checks the chart's values and the generated manifest."""
+
+import shutil
+from pathlib import Path
+
+import pytest
+import yaml
+
+from chart import CHART, REQUIRED_VALUES, Document, find, render
+from commands import run
+from manifest import MANIFEST, generate
+
+
+def test_manifest_matches_chart() -> None:
+    assert MANIFEST.read_text() == generate(), "run scripts/check-deployments --update"
+
+
+def test_manifest_keeps_released_names_and_immutable_fields() -> None:
+    resources = list(yaml.safe_load_all(MANIFEST.read_text()))
+    names = " ".join(sorted(f"{resource['kind']}/{resource['metadata']['name']}" for resource in resources))
+    assert names == "ConfigMap/curfew PodDisruptionBudget/curfew Service/curfew Service/curfew-nodes StatefulSet/curfew"
+    spec = find(resources, "StatefulSet")["spec"]
+    assert spec["selector"] == {"matchLabels": {"app": "curfew"}}
+    (claim,) = spec["volumeClaimTemplates"]
+    assert claim["metadata"] == {"name": "data"}
+    assert claim["spec"] == {"accessModes": ["ReadWriteOnce"], "resources": {"requests": {"storage": "10Gi"}}}
+
+
+def test_packaged_subchart_applies_common_values(tmp_path: Path) -> None:
+    run("helm", "package", CHART, "--destination", tmp_path / "charts")
+    dependency = "{name: curfew, version: '*', alias: sessions, condition: sessions.enabled}"
+    (tmp_path / "Chart.yaml").write_text(
+        f"{{apiVersion: v2, name: shop, version: 1.0.0, dependencies: [{dependency}]}}"
+    )
+    values = yaml.safe_load("""
+        enabled: true
+        fullnameOverride: login
+        podLabels: {team: web}
+        podSecurityContext: {runAsGroup: null}
+        securityContext: {runAsUser: 2000}
+        service: {type: LoadBalancer, port: 8443, annotations: {team: web}}
+        serviceAccount: {create: true}
+        extraEnv: [{name: MIMALLOC_ALLOW_THP, value: "0"}]
+        extraVolumes: [{name: scratch, emptyDir: {}}]
+        extraVolumeMounts: [{name: scratch, mountPath: /scratch}]
+    """)
+    resources = render({"sessions": REQUIRED_VALUES | values, "global": {"team": "web"}}, "shop", chart=tmp_path)
+    template = find(resources, "StatefulSet")["spec"]["template"]
+    pod, service = template["spec"], find(resources, "Service")
+    (container,) = pod["containers"]
+    assert template["metadata"]["labels"]["team"] == service["metadata"]["annotations"]["team"] == "web"
+    assert (service["spec"]["type"], service["spec"]["ports"][0]["port"]) == ("LoadBalancer", 8443)
+    assert {"name": "CURFEW__CLUSTER__ISSUER", "value": "https://login.default.svc:8443"} in container["env"]
+    assert pod["serviceAccountName"] == find(resources, "ServiceAccount")["metadata"]["name"] == "login"
+    assert pod["securityContext"].get("runAsGroup") is None and pod["securityContext"]["runAsNonRoot"]
+    assert container["securityContext"]["runAsUser"] == 2000 and container["securityContext"]["readOnlyRootFilesystem"]
+    assert container["env"][-1:] == values["extraEnv"]
+    assert pod["volumes"][-1:] == values["extraVolumes"]
+    assert container["volumeMounts"][-1:] == values["extraVolumeMounts"]
+
+
+def test_reused_values_of_earlier_release_render_the_same_resources(tmp_path: Path) -> None:
+    shutil.copytree(CHART, tmp_path, dirs_exist_ok=True)
+    values = yaml.safe_load((CHART / "values.yaml").read_text())
+    for name in ("service", "serviceAccount", "securityContext", "podSecurityContext", "podLabels", "extraEnv"):
+        del values[name]
+    (tmp_path / "values.yaml").write_text(yaml.safe_dump(values))
+    assert render({}, chart=tmp_path) == render({})
+
+
+@pytest.mark.parametrize(
+    ("values", "message"),
+    [
+        ({"podLabels": {"app.kubernetes.io/name": "other"}}, "the chart sets the label"),
+        ({"extraEnv": [{"name": "CURFEW__NODE__DATA_DIR", "value": "/tmp"}]}, "is already set"),
+        ({"service": {"typ": "NodePort"}}, "specifications of the schema"),
+    ],
+)
+def test_rejects_invalid_values(values: Document, message: str) -> None:
+    with pytest.raises(AssertionError, match=message):
+        render(values)
