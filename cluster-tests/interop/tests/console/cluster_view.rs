@@ -151,17 +151,17 @@ fn revocation_receipt_updates_as_nodes_confirm() {
         "Node {paused} did not respond; its lease has expired"
     ));
     cluster.resume(paused);
-    browser.wait_for_text("Rejected everywhere after");
-    browser.wait_for_text("Rejected on 2 of 3 nodes after");
+    browser.wait_for_text("Revoked everywhere after");
+    browser.wait_for_text("Revoked on 2 of 3 nodes after");
     let receipt_log = browser.run("return window.receiptLog");
     let receipt_log = receipt_log.as_str().expect("a string");
     let in_progress = receipt_log
-        .split("Rejected everywhere")
+        .split("Revoked everywhere")
         .next()
         .expect("a string");
     for expected in [
         "has not responded yet",
-        "Rejected on 2 of 3 nodes after",
+        "Revoked on 2 of 3 nodes after",
         "Waiting for the rest",
     ] {
         assert!(in_progress.contains(expected), "{expected}: {receipt_log}");
@@ -180,7 +180,7 @@ fn revocation_receipt_updates_as_nodes_confirm() {
     type_confirmation_number(&browser);
     click_danger_button(&browser);
     browser.wait_for_text("Your console session has ended");
-    browser.wait_for_text("Rejected everywhere after");
+    browser.wait_for_text("Revoked everywhere after");
 }
 
 fn check_partition_and_recovery(browser: &Browser, cluster: &TestCluster) {

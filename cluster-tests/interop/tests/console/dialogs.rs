@@ -153,7 +153,7 @@ fn destructive_actions_require_explicit_confirmation() {
     let _ = browser.run("document.querySelector('[name=typed]').value = ''");
     type_confirmation_number(&browser);
     click_danger_button(&browser);
-    browser.wait_for_text("Rejected everywhere after");
+    browser.wait_for_text("Revoked everywhere after");
     browser.wait_for_text("Node 1 confirmed");
     assert!(!sessions.iter().any(|session| is_active(&session.id)));
     let errors: Vec<String> = browser

@@ -188,7 +188,7 @@ fn check_invisible_characters_are_escaped(
     close_dialog(browser);
     browser.click("Revoke all");
     browser.click("Revoke 1 session");
-    browser.wait_for_text("Rejected everywhere after");
+    browser.wait_for_text("Revoked everywhere after");
     assert_eq!(
         client.is_session_active(1, &evil.id, ReadLevel::Strict),
         Ok(false)

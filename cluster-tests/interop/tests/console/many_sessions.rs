@@ -111,7 +111,7 @@ fn read_only_key_can_browse_100000_users() {
     browser.click("Revoke all");
     browser.wait_for_text("This will revoke 10,000 sessions");
     browser.click("Revoke 10,000 sessions");
-    browser.wait_for_text("Rejected everywhere after");
+    browser.wait_for_text("Revoked everywhere after");
     browser.wait_for_text("Node 1 confirmed");
     close_dialog(&browser);
     browser.wait_for_text("This user has no active sessions.");

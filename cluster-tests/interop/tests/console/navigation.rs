@@ -306,7 +306,7 @@ fn check_application_management(browser: &Browser, cluster: &TestCluster) {
     browser.click("Revoke all");
     browser.wait_for_text("By application: 1 in shop");
     browser.click("Revoke 1 session");
-    browser.wait_for_text("Rejected everywhere after");
+    browser.wait_for_text("Revoked everywhere after");
     browser.wait_for_js(
         "document.querySelector('dialog .receipt').innerText.includes('By application: 1 in shop')",
     );

@@ -164,7 +164,7 @@ fn check_device_revocation(browser: &Browser, checker: &PageChecker, cluster: &T
     browser.send_keys("Laptop stolen");
     tab_to(browser, "Revoke 1 session");
     browser.send_keys(ENTER);
-    browser.wait_for_text("Rejected everywhere after");
+    browser.wait_for_text("Revoked everywhere after");
     browser.wait_for_text("3 nodes and 4 verifiers confirmed it.");
     browser.wait_for_text("Node 2 confirmed, along with 2 verifiers");
     drop(verifiers);
@@ -193,7 +193,7 @@ fn check_device_revocation(browser: &Browser, checker: &PageChecker, cluster: &T
     checker.check(browser, "a stored receipt");
     browser.click("View session");
     browser.wait_for_text("Session for ada");
-    browser.wait_for_text("Rejected everywhere after");
+    browser.wait_for_text("Revoked everywhere after");
     checker.check(browser, "a session");
     browser.click("Revoke all other sessions");
     browser.wait_for_text("This will revoke 2 sessions");

@@ -6,6 +6,7 @@ import { can } from '../requests/caller.js';
 import { h } from '../parts/dom.js';
 import { ago, number } from '../parts/format.js';
 import { badge, check, code, empty, field, heading, named, pager, table, userLink } from '../parts/parts.js';
+import { TOKEN_THEFT } from '../sessions/device.js';
 
 const PAGE = 50;
 /** The maximum number of entries that one filtered page scans, in batches of 1,000. */
@@ -31,8 +32,12 @@ const CALLS = [
   [/\/backup/, 'Create a backup'],
 ];
 
+/** Labels for events that the cluster detects itself, by code. */
+const EVENTS = { refresh_token_reused: TOKEN_THEFT, login_returned: 'Login after a revocation' };
+
 const callOf = ({ method, path }) => `${method} ${path}`;
-const meaning = (entry) => CALLS.find(([pattern]) => pattern.test(callOf(entry)))?.[1] ?? 'Other request';
+const meaning = (entry) =>
+  EVENTS[entry.code] ?? CALLS.find(([pattern]) => pattern.test(callOf(entry)))?.[1] ?? 'Other request';
 
 export const audit = {
   title: 'Audit log',
@@ -99,6 +104,8 @@ function withKeyId(text) {
 
 /** The target of a call, with a link if it is one session or one user. */
 function target(text) {
+  const [, session, user] = (can('sessions:read') && /^(session_id \S+) user_id (.+)$/s.exec(text)) || [];
+  if (user) return ['User ', userLink(user), h('small', {}, target(session))];
   const [, kind, id] = (can('sessions:read') && /^(session_id|user_id) (\S+)$/.exec(text)) || [];
   if (kind === 'session_id') return h('a', { href: href('session', id) }, h('code', {}, id));
   return kind === 'user_id' ? ['User ', userLink(id)] : withKeyId(text);

@@ -3,7 +3,7 @@
 import { get, isOutage } from '../requests/api.js';
 import { firstSteps, loadApplications } from '../access/applications.js';
 import { can } from '../requests/caller.js';
-import { deviceFacts, deviceIcon, deviceName, endedBy, line } from '../sessions/device.js';
+import { deviceFacts, deviceIcon, deviceName, endedBy, line, theftBadge } from '../sessions/device.js';
 import { h } from '../parts/dom.js';
 import { ago, clock, number } from '../parts/format.js';
 import { firstCheck, health } from '../requests/health.js';
@@ -143,6 +143,7 @@ function newestLogouts({ newest_logouts: logouts, since }) {
             { class: 'quiet' },
             device ? ['on ', named(deviceName(device))] : sessions !== null && `(${sessionCount(sessions)})`,
           ),
+          theftBadge(reason),
         ],
         [kept ? receiptLink(kept) : ['Revoked by ', endedBy({ by, reason })], reason && named(reason)],
         quiet(ago(at)),

@@ -3,7 +3,7 @@
 import { href } from '../frame/address.js';
 import { get } from '../requests/api.js';
 import { can } from '../requests/caller.js';
-import { deviceFacts, deviceName, members, moment } from './device.js';
+import { deviceFacts, deviceName, members, moment, theftBadge } from './device.js';
 import { h } from '../parts/dom.js';
 import { ago, prose, sentence, when } from '../parts/format.js';
 import { badge, dotted, facts, heading, named, opens, section, userLink } from '../parts/parts.js';
@@ -73,7 +73,7 @@ function details(whole, device) {
     status === 'active' && ['Expires', moment(whole.expires_at, when)],
     status === 'active' && ['Expires if idle', whole.idle_expires_at ? moment(whole.idle_expires_at, when) : 'No'],
     whole.ended_at && ['Ended', moment(whole.ended_at)],
-    revoked && ['Revoked by', named(revoked.by), revoked.reason && [': ', named(revoked.reason)]],
+    revoked && ['Revoked by', named(revoked.by), revoked.reason && [': ', named(revoked.reason), theftBadge(revoked.reason)]],
     factors.length > 0 && [
       'Logged in with',
       factors.map(({ method, at }) => h('div', {}, named(method), ', ', ago(at))),

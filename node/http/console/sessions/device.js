@@ -4,7 +4,7 @@ import { href } from '../frame/address.js';
 import { h } from '../parts/dom.js';
 import { ago, plain, utc } from '../parts/format.js';
 import { icon } from '../parts/icons.js';
-import { code, dotted, named, quiet } from '../parts/parts.js';
+import { badge, code, dotted, named, quiet } from '../parts/parts.js';
 
 const MACHINES = { macOS: 'Mac', Windows: 'Windows PC', Linux: 'Linux PC', ChromeOS: 'Chromebook' };
 
@@ -43,8 +43,15 @@ export const line = (picture, title, about, ...last) =>
     last.some(Boolean) && h('div', { class: 'actions' }, last),
   );
 
+const REASON_TOKEN_REUSED = 'refresh token reused';
+export const TOKEN_THEFT = 'Token theft detected';
+
+/** Distinguishes a revocation for a reused refresh token from an ordinary logout. */
+export const theftBadge = (reason) => reason === REASON_TOKEN_REUSED && [' ', badge('bad', TOKEN_THEFT)];
+
 /** Who revoked a session. The node reports a session ID if it was a newer login or another of the user's devices. */
 export function endedBy({ by, reason }) {
+  if (reason === REASON_TOKEN_REUSED) return 'Curfew';
   if (!by.startsWith('ses_')) return named(by);
   return reason === 'session limit' ? 'a newer login' : 'the user';
 }

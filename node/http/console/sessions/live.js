@@ -9,6 +9,7 @@ import { ago, elapsed, number } from '../parts/format.js';
 import { period } from '../cluster/overview.js';
 import { empty, heading, named, section, shortId, table, tile, userLink } from '../parts/parts.js';
 import { bar, counts } from '../parts/plot.js';
+import { theftBadge } from './device.js';
 
 const SHOWN_MAX = 50;
 
@@ -54,7 +55,7 @@ function revocations() {
   const row = (one, at) => [
     `${one.index} ${one.session_id ?? at}`,
     what(one),
-    one.reason && named(one.reason),
+    one.reason && [named(one.reason), theftBadge(one.reason)],
     ago(one.at),
   ];
   return table('Revocations, newest first', ['Target', 'Reason', 'Time'], heard.slice(0, SHOWN_MAX).map(row));

@@ -98,7 +98,7 @@ export function receipt(ended) {
   return element;
 }
 
-/** "Rejected everywhere after 13 ms", as a link to the receipt. */
+/** "Revoked everywhere after 13 ms", as a link to the receipt. */
 export function receiptLink(kept) {
   const { words, took } = summary(kept);
   return h('a', { href: href('receipt', kept.position) }, `${words} after ${elapsed(took)}`);
@@ -142,18 +142,18 @@ function summary({ nodes, confirmed, isRunning, elapsed_ms: ms }) {
   if (isRunning) {
     return done.length === 0
       ? { level: 'plain', words: 'Revoked', detail: 'Waiting for the nodes to confirm …' }
-      : { level: 'plain', words: `Rejected on ${share}`, took: quick, detail: 'Waiting for the rest …' };
+      : { level: 'plain', words: `Revoked on ${share}`, took: quick, detail: 'Waiting for the rest …' };
   }
   const took = confirmed.elapsed_us;
   if (confirmed.unbounded.length > 0 || confirmed.unbounded_more) {
-    return { level: 'warn', words: 'Rejected on all nodes', took, detail: 'Some verifiers may still accept it.' };
+    return { level: 'warn', words: 'Revoked on all nodes', took, detail: 'Some verifiers may still accept it.' };
   }
   if (confirmed.waited_for.length === 0 || done.length === 0) {
-    return { level: 'good', words: 'Rejected everywhere', took, detail: `${who} confirmed it.` };
+    return { level: 'good', words: 'Revoked everywhere', took, detail: `${who} confirmed it.` };
   }
   // The wait for an unresponsive node must not hide how quickly the others rejected the session.
-  const detail = `Rejected everywhere after ${elapsed(took)}, once no other node or verifier could accept it.`;
-  return { level: 'good', words: `Rejected on ${who}`, took: quick, detail };
+  const detail = `Revoked everywhere after ${elapsed(took)}, once no other node or verifier could accept it.`;
+  return { level: 'good', words: `Revoked on ${who}`, took: quick, detail };
 }
 
 /** One node's report, with a bar that shows how long it took. */

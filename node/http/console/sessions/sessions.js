@@ -3,7 +3,7 @@
 import { href, withQuery } from '../frame/address.js';
 import { SCAN, get } from '../requests/api.js';
 import { can } from '../requests/caller.js';
-import { deviceFacts, deviceIcon, deviceName, endedBy, hasName, line, members, moment } from './device.js';
+import { deviceFacts, deviceIcon, deviceName, endedBy, hasName, line, members, moment, theftBadge } from './device.js';
 import { h } from '../parts/dom.js';
 import { heard } from '../requests/feed.js';
 import { activeSessions, focusSearch, search } from '../frame/find.js';
@@ -191,6 +191,7 @@ function device(session, showsUser) {
     showsUser && [userLink(session.user_id), ' on '],
     named(name),
     actor && [' ', badge('warn', 'Impersonated'), ' by ', named(actor.user_id)],
+    theftBadge(revoked?.reason),
   ];
   return h(
     'li',

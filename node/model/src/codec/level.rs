@@ -58,6 +58,7 @@ pub(crate) const LEVELS: &[(u32, &str)] = &[
     (
         DIGEST_VOTE_LEVEL,
         "digest comparisons between voters, progress reports and conflict hints in replication, \
+         floating-point counters, Rust sessions, compressed fields, times of returned logins, \
          timelines, history that a restore discarded",
     ),
 ];
@@ -97,6 +98,18 @@ pub const TIMELINE_LEVEL: u32 = 24;
 pub const DIGEST_VOTE_LEVEL: u32 = 24;
 /// From this level on, replication uses progress reports and conflict hints.
 pub const PROGRESS_LEVEL: u32 = 24;
+/// From this level on, the audit record for a reused refresh token identifies the user.
+pub const REUSE_AUDIT_LEVEL: u32 = 24;
+/// From this level on, nodes find the user in the sessions of Rust frameworks and in compressed
+/// fields, and treat an opaque field on the user's path as unreadable.
+pub const NESTED_VALUES_LEVEL: u32 = 24;
+/// From this level on, non-session keys can be floating-point counters.
+pub const FLOAT_COUNTERS_LEVEL: u32 = 24;
+/// From this level on, the cluster remembers when a login last returned, and members report
+/// abandoned session locks and clients without a password.
+pub const STORE_EVIDENCE_LEVEL: u32 = 24;
+/// From this level on, each member reports the configured settings that have no effect.
+pub const IGNORED_SETTINGS_LEVEL: u32 = 24;
 /// The level of the oldest releases that a cluster may still contain.
 pub const OLDEST_LEVEL: u32 = 13;
 /// The newest level that this release supports.

@@ -150,7 +150,7 @@ fn copied_jwt_cannot_renew_itself_and_reuse_is_audited() {
     let audit = node.get("/admin/v1/audit").body.to_string();
     let id = login.json_string("/session/session_id");
     assert!(
-        audit.contains("refresh_token_reused") && audit.contains(&id),
+        audit.contains("refresh_token_reused") && audit.contains(&format!("{id} user_id ada")),
         "{audit}"
     );
 }

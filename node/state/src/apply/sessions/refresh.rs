@@ -4,6 +4,7 @@ use crate::State;
 use crate::apply::Entry;
 use crate::apply::deduplication::CommandResult;
 use crate::rows::StoredOutcome;
+use curfew_model::codec::REUSE_AUDIT_LEVEL;
 use curfew_model::command::{Refresh, Rejection};
 use curfew_model::domain::{
     AuditRecord, RefreshAction, RevocationDetails, Rotation, Session, TokenHash,
@@ -72,6 +73,9 @@ impl State {
         by: String,
     ) -> Result<CommandResult, Rejection> {
         let reason = Some(REASON_TOKEN_REUSED.to_owned());
+        let user = (session.user_id.as_deref())
+            .filter(|_| self.has_level(REUSE_AUDIT_LEVEL))
+            .map_or_else(String::new, |user| format!(" user_id {user}"));
         let record = AuditRecord {
             at: entry.at,
             key_name: by.clone(),
@@ -79,7 +83,7 @@ impl State {
             client: "-".to_owned(),
             method: "POST".to_owned(),
             path: "/v1/sessions/refresh".to_owned(),
-            target: Some(format!("session_id {}", session.id)),
+            target: Some(format!("session_id {}{user}", session.id)),
             reason: reason.clone(),
             request_id: "-".to_owned(),
             status: 401,
