@@ -1,6 +1,7 @@
 //! Test helpers shared by all crates.
 
 pub mod http;
+pub mod openapi;
 mod ports;
 mod process;
 pub mod redis;

@@ -1,4 +1,4 @@
-"""Prints the licenses of the Rust crates in this machine's build of the binary, without compiling anything."""
+"""Prints the licenses of the third-party code in this machine's build of the binary, without compiling anything."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ from workspace import ROOT
 def third_party_licences(rust_target: str | None = None) -> bytes:
     """Many crates have the same text, which is written once."""
     sources = Path(os.environ.get("CARGO_HOME") or Path.home() / ".cargo") / "registry/src"
-    crates_with: dict[bytes, set[str]] = {}
+    crates_with: dict[bytes, set[str]] = {(ROOT / "node/http/reference/vendor/LICENSE.txt").read_bytes(): {"rapidoc"}}
     for crate in _crates(rust_target):
         folders = sorted(sources.glob(f"*/{crate}"))
         if not folders:

@@ -96,7 +96,7 @@ mod tests {
             ("/v1/sessions/", "unknown"),
             ("/v1/sessions/ses_x/", "unknown"),
             ("/metrics", "unknown"),
-            ("/", "unknown"),
+            ("/", "/"),
             ("*", "unknown"),
         ];
         assert_routed(ListenerName::Api, &table).await;

@@ -7,6 +7,7 @@ use curfew_service::error::Kind;
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
 use test_support::http::HttpResponse;
+use test_support::openapi::inline_refs;
 
 const REFERENCE_DIR: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/reference");
 
@@ -14,9 +15,10 @@ fn read_reference_page() -> String {
     std::fs::read_to_string(format!("{REFERENCE_DIR}/http-api.md")).expect("http-api.md exists")
 }
 
+/// Returns the OpenAPI document with its shared parameters and responses inlined.
 fn fetch_openapi() -> Value {
     let response = crate::client::send(node().api, "GET", "/openapi.json", &[], b"");
-    response.expect(200, "").body
+    inline_refs(&response.expect(200, "").body)
 }
 
 fn operation<'a>(document: &'a Value, method: &str, pattern: &str) -> &'a Value {
@@ -30,14 +32,11 @@ fn parameters(operation: &Value) -> &[Value] {
 #[test]
 fn checked_in_openapi_document_is_up_to_date() {
     let path = format!("{REFERENCE_DIR}/openapi.json");
-    let served = format!("{:#}\n", fetch_openapi());
-    if std::env::var_os("UPDATE_OPENAPI").is_some() {
-        std::fs::write(&path, &served).expect("openapi.json is writable");
-    }
+    let served = format!("{:#}\n", node().get("/openapi.json").expect(200, "").body);
     assert!(
         std::fs::read_to_string(&path).is_ok_and(|copy| copy == served),
         "docs/reference/openapi.json differs from /openapi.json; regenerate it with \
-         `UPDATE_OPENAPI=1 cargo test --workspace --test http api_docs`"
+         `scripts/generate-docs`"
     );
 }
 
@@ -65,9 +64,10 @@ fn every_route_documents_its_scope_and_parameters() {
                 && operation["security"].to_string().contains(scope),
             "{name} does not mention {scope}"
         );
-        for parameter in route.parameters {
+        let path_parameters = route.pattern.split(['{', '}']).skip(1).step_by(2);
+        for parameter in path_parameters.chain(route.parameters.iter().copied()) {
             let describes =
-                |entry: &Value| entry["name"] == *parameter && entry["description"] != "";
+                |entry: &Value| entry["name"] == parameter && entry["description"] != "";
             assert!(
                 parameters(operation).iter().any(describes),
                 "{name} does not describe the parameter {parameter}"
@@ -78,7 +78,8 @@ fn every_route_documents_its_scope_and_parameters() {
 
 #[test]
 fn reference_page_mentions_only_existing_routes() {
-    let page = read_reference_page();
+    let index = std::fs::read_to_string(format!("{REFERENCE_DIR}/api/README.md")).unwrap();
+    let page = read_reference_page() + &index;
     let code_spans = page.split('`').skip(1).step_by(2);
     let mentioned_routes: Vec<_> = code_spans
         .filter_map(|text| text.split_once(" /"))
@@ -199,7 +200,32 @@ fn openapi_document_is_served() {
     );
 }
 
-/// The routes that have an example. Order matters, because later examples depend on earlier ones.
+#[test]
+fn root_of_each_listener_links_to_the_reference() {
+    for (address, listener) in [(node().api, "api"), (node().admin, "admin")] {
+        let request = |method, path: &str| {
+            crate::client::send(address, method, path, &[], b"").expect(200, "")
+        };
+        let info = request("GET", "/").body;
+        assert_eq!([&info["name"], &info["listener"]], ["Curfew", listener]);
+        let document = request("GET", info["openapi"].as_str().unwrap());
+        assert_eq!(document.body["info"]["title"], "Curfew");
+        let page = request("GET", info["docs"].as_str().unwrap());
+        assert_eq!(
+            page.header("content-type"),
+            Some("text/html; charset=utf-8")
+        );
+        let policy = page.header("content-security-policy").unwrap();
+        assert!(
+            policy.starts_with("default-src 'none';") && !policy.contains("http"),
+            "{policy}"
+        );
+        let script = request("HEAD", "/docs/rapidoc.js");
+        assert_eq!(script.header("content-encoding"), Some("gzip"));
+    }
+}
+
+/// The routes that have an example response. Later examples depend on earlier ones.
 const EXAMPLES: &[(&str, &str)] = &[
     ("POST", "/v1/sessions"),
     ("POST", "/v1/sessions/authenticate"),

@@ -239,7 +239,7 @@ fn every_policy_setting_is_documented_with_its_bounds() {
 #[test]
 fn every_periodic_task_is_documented() {
     let read = |path| std::fs::read_to_string(configs_dir().join(path)).unwrap();
-    let page = read("../docs/reference/command-line.md");
+    let page = read("../docs/reference/tasks.md");
     let settings = parse_entries(&read("reference.toml"));
     let setting = settings
         .iter()

@@ -8,5 +8,6 @@ mod key_rotation;
 mod links;
 mod log_targets;
 mod monitoring;
+mod reference;
 mod replay;
 mod tidy;

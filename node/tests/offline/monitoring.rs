@@ -1,4 +1,4 @@
-//! Checks that the alerts, dashboard, and reference docs match the node's metrics and findings.
+//! Checks that the alerts and the dashboard match the node's metrics.
 
 #![allow(clippy::unwrap_used, reason = "a test may panic")]
 
@@ -211,38 +211,4 @@ fn every_alert_has_runbook_and_test() {
             "{name} is not in alerts-test.yaml"
         );
     }
-}
-
-#[test]
-fn every_finding_is_documented_with_its_level() {
-    let page = read("docs/reference/findings.md");
-    let documented: Vec<_> = page
-        .lines()
-        .filter_map(|row| row.strip_prefix("| `")?.split_once("` | "))
-        .map(|(name, rest)| (name, rest.split(' ').next().unwrap().to_owned()))
-        .collect();
-    let checks = curfew_http::types::Check::ALL.iter();
-    let defined: Vec<_> = checks
-        .map(|check| (check.name(), format!("{:?}", check.level()).to_lowercase()))
-        .collect();
-    assert_eq!(documented, defined);
-}
-
-#[test]
-fn every_metric_is_documented_with_its_labels() {
-    let page = read("docs/reference/metrics.md");
-    let rows = page
-        .lines()
-        .filter_map(|row| row.strip_prefix("| `curfew_"));
-    let names = rows.filter_map(|row| row.split('`').next());
-    let documented: BTreeSet<String> = names.map(str::to_owned).collect();
-    let name = |metric: &Metric| match metric.labels {
-        [] => metric.name.replacen("curfew_", "", 1),
-        labels => format!(
-            "{}{{{}}}",
-            metric.name.replacen("curfew_", "", 1),
-            labels.join(",")
-        ),
-    };
-    assert_eq!(documented, names::ALL.iter().map(name).collect());
 }

@@ -31,7 +31,7 @@ use std::process::{Child, Stdio};
 use std::time::Duration;
 
 const RUNBOOK: &str = include_str!("../../../../docs/run/failed-entry.md");
-const CLI_REFERENCE: &str = include_str!("../../../../docs/reference/command-line.md");
+const TASK_REFERENCE: &str = include_str!("../../../../docs/reference/tasks.md");
 /// The log index used in the runbook's examples.
 const EXAMPLE_INDEX: &str = "4711";
 const PANIC_FAULT: &str = "CURFEW_FAULT_PANIC";
@@ -455,7 +455,7 @@ fn interrupted_recovery_loses_no_data() {
 
 #[test]
 fn disabled_tasks_write_nothing() {
-    let rows = CLI_REFERENCE
+    let rows = TASK_REFERENCE
         .lines()
         .skip_while(|line| !line.starts_with("| Task |"));
     let rows = rows.skip(2).map_while(|row| {

@@ -110,7 +110,7 @@ use RouteAccess::{AnyKey, Client, Metrics, Open, Provider, Proxy, Scope as Needs
 routes! {
     /// Create, validate, update, and revoke sessions.
     "Sessions" {
-        /// Creates a session.
+        /// Creates a session after a login.
         ///
         /// The session token is returned only in this response, so store it in the user's cookie.
         /// If the user has reached the policy's session limit, the node either evicts the oldest
@@ -122,6 +122,11 @@ routes! {
                 SessionNotFound SessionRevoked SessionExpired SessionChanged];
 
         /// Validates a credential and returns its session and a fresh JWT.
+        ///
+        /// Use it to check a session token, to verify a JWT, or to renew a JWT that has expired.
+        ///
+        /// An anonymous session also returns 200, but it has no user and no JWT, so check
+        /// `session.user_id` as well as the status.
         POST "/v1/sessions/authenticate" API Needs(SessionsRead), Read, []
             => sessions::authenticate,
             takes AuthenticateRequest, returns 200 SessionResponse<'static>,
@@ -130,6 +135,9 @@ routes! {
                 IdempotencyKeyReused FirstResponseGone TooManyIdempotentWrites];
 
         /// Exchanges a refresh token for a JWT.
+        ///
+        /// This route is only for sessions created with `"rotation": true`. For any other session,
+        /// use `POST /v1/sessions/authenticate`.
         ///
         /// If the response contains `refresh_token`, store it in place of the current token. A retired
         /// token revokes its session and returns 401 `refresh_token_reused`. The request is always safe
@@ -140,7 +148,7 @@ routes! {
             or [TokenInvalid RefreshTokenReused SessionNotFound SessionRevoked SessionExpired
                 SigningKeysUnavailable NoLeader OutcomeUnknown];
 
-        /// Revokes sessions.
+        /// Revokes sessions, such as for a logout.
         ///
         /// An unknown or ended session is not an error, and it is not counted in `revoked`. The
         /// `consistency` parameter is allowed only in a dry run, where it defaults to `strict`.
@@ -152,6 +160,14 @@ routes! {
         /// contains the regular response, or `problem`, which contains `status`, `code`, and
         /// `detail`. If neither event arrives, the connection has failed, and you should retry with
         /// the same `Idempotency-Key`.
+        ///
+        /// A node handles up to 256 requests with `"confirm": "everywhere"` at a time. Additional
+        /// requests wait for up to a second and then fail with 503 before anything is revoked. If
+        /// you are retrying a revocation that was already applied, the status is 504 instead.
+        ///
+        /// If `session_id` cannot be a session ID, for example because it is a user ID or a token,
+        /// the response explains the mistake in `warnings`. The same applies to `POST
+        /// /v1/devices/end`.
         POST "/v1/sessions/revoke" BOTH Needs(SessionsRevoke), Write, ["consistency"]
             => write::<sessions::RevokeSessions>, takes RevokeRequest, returns 200 RevokeResponse;
 
@@ -441,10 +457,20 @@ routes! {
             => write::<admin::webhooks::ResumeWebhook>, may take EmptyRequest, returns 200 WritePosition, or [UnknownWebhook];
     }
 
-    /// Probes, findings, metrics and this document.
+    /// Probes, findings, metrics, and this reference.
     "Health" {
+        /// Identifies the service and links to the API reference.
+        GET "/" BOTH Open, Immediate, []
+            => openapi::pages::service_info, returns 200 openapi::pages::ServiceInfo;
+
+        /// Returns the API reference as a web page.
+        GET "/docs" BOTH Open, Immediate, [] => openapi::pages::reference, returns 200;
+
+        /// Returns the script that renders the API reference.
+        GET "/docs/rapidoc.js" BOTH Open, Immediate, [] => openapi::pages::renderer, returns 200;
+
         /// Returns this API's OpenAPI 3.1 document, for tools that generate clients.
-        GET "/openapi.json" API Open, Immediate, []
+        GET "/openapi.json" BOTH Open, Immediate, []
             => get_openapi, returns 200 Map<String, Value>;
 
         /// Returns 200 while the process is running.
@@ -585,6 +611,8 @@ routes! {
             returns 200 WritePosition, or [UnknownInvitation];
 
         /// Transfers leadership to another voter.
+        ///
+        /// The transfer times out after 2 s, or later if the nodes are far apart.
         POST "/admin/v1/cluster/leader/transfer" ADMIN Needs(AdminWrite), ClusterChange, []
             => write::<admin::cluster::TransferLeadership>,
             may take TransferRequest, returns 200 MembershipChangeResponse, or [UnknownMember];
@@ -597,6 +625,10 @@ routes! {
     /// The settings that all nodes share. `docs/reference/policy.md` explains each of them.
     "Policy" {
         /// Returns the settings that all nodes share.
+        ///
+        /// If you lower `max_staleness_ms` or `leeway_seconds`, Curfew honors the previous value
+        /// until the leases and JWTs that rely on it expire. In the meantime, the response shows
+        /// that value under `lingering`.
         GET "/admin/v1/policy" ADMIN Needs(AdminRead), Read, ["consistency"]
             => read::<admin::policy::ShowPolicy>, returns 200 PolicyResponse<PolicyView<'static>>;
 
@@ -624,10 +656,16 @@ routes! {
     /// audit log.
     "Keys" {
         /// Lists the signing keys, without their private keys.
+        ///
+        /// The cluster retains up to 32 retired or withdrawn keys.
         GET "/admin/v1/keys" ADMIN Needs(AdminRead), Read, ["consistency"]
             => read::<admin::keys::keyring::ListSigningKeys>, returns 200 KeyringView;
 
         /// Rotates to the next signing key.
+        ///
+        /// At most 64 signing keys can be in use. At that limit, Curfew retires the oldest key
+        /// whose JWTs have all expired. If there is no such key, the rotation fails with 503. The
+        /// limit never prevents you from withdrawing a key.
         POST "/admin/v1/keys/rotate" ADMIN Needs(AdminKeys), StrictWrite, []
             => write::<admin::keys::keyring::RotateKey>,
             may take RotateRequest, returns 200 KeyringChangeResponse, or [NextKeyTooYoung];
@@ -853,6 +891,12 @@ routes! {
     }
 }
 
+/// Builds the OpenAPI document, from which the manual's API reference is generated.
+#[must_use]
+pub fn openapi_document() -> Value {
+    openapi::build_document(ROUTES, GROUPS)
+}
+
 /// `GET /openapi.json`
 async fn get_openapi(_: Call) -> HandlerResult {
     Ok(openapi::serve(ROUTES, GROUPS))
@@ -873,6 +917,9 @@ mod tests {
             "/livez",
             "/readyz",
             "/verdict",
+            "/",
+            "/docs",
+            "/docs/rapidoc.js",
             "/openapi.json",
             "/console",
             "/console/{file}",

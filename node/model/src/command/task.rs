@@ -4,15 +4,19 @@
 use serde::{Deserialize, Serialize};
 
 macro_rules! tasks {
-    ($( $(#[$meta:meta])* $variant:ident $name:literal, )+) => {
+    ($( $(#[doc = $doc:literal])+ $variant:ident $name:literal [$($command:ident)+], )+) => {
         /// A periodic task that writes to the log.
         #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
         pub enum PeriodicTask {
-            $( $(#[$meta])* #[serde(rename = $name)] $variant ),+
+            $( #[serde(rename = $name)] $variant ),+
         }
 
         impl PeriodicTask {
             pub const ALL: &[Self] = &[$( Self::$variant ),+];
+
+            /// Each task's name, the commands that it proposes, and the effect of disabling it.
+            pub const DESCRIPTIONS: &[(&str, &[&str], &str)] =
+                &[$( ($name, &[$( stringify!($command) ),+], concat!($($doc),+)) ),+];
 
             /// Returns the task's name in the `node.disabled_tasks` setting.
             #[must_use]
@@ -23,35 +27,51 @@ macro_rules! tasks {
     };
 }
 
+// Each entry lists the commands that the task proposes. docs/reference/tasks.md is generated from
+// the doc comments, which describe what happens while the task is disabled.
 tasks! {
-    /// Records when sessions were last seen.
-    Touch "touch",
-    RecordApiKeyUsage "note_api_keys",
-    RecordProviderStatus "note_providers",
-    Audit "audit",
-    /// Marks expired sessions as ended.
-    Expire "expire",
-    /// Marks the sessions covered by a bulk revocation as ended.
-    FinalizeEndings "finalize_endings",
-    DeleteExpired "delete_expired",
-    /// Finishes provider logouts that span several log entries.
-    ContinueLogouts "continue_logouts",
-    Reindex "walk",
-    SendWebhooks "send_webhooks",
-    /// Rotates the signing key on schedule.
-    RotateSigningKeys "rotate_signing_keys",
-    RetireSigningKeys "retire_signing_keys",
-    /// Deletes private keys that have stopped signing.
-    DeletePrivateKeys "delete_private_keys",
-    /// Raises the format level after an upgrade.
-    RaiseLevel "raise_level",
-    /// Enables the limit on the total size of all sessions.
-    BoundSessionBytes "bound_session_bytes",
-    /// Enables a separate audit log quota for each kind of API call.
-    ShareAuditLog "share_audit_log",
-    /// Writes the current time to the log of an idle cluster. Runs once a day, or more often if a
-    /// distant leader needs log entries.
-    RecordTime "record_time",
+    /// Session activity isn't recorded, so **sessions reach their idle timeout even while in use**.
+    Touch "touch" [Touch],
+    /// The last-used time of API keys isn't recorded.
+    RecordApiKeyUsage "note_api_keys" [NoteApiKeys],
+    /// Identity provider errors appear only in the node's log.
+    RecordProviderStatus "note_providers" [NoteProvider],
+    /// **Requests to this node are missing from the audit log.** They are counted in
+    /// `curfew_audit_dropped_total`.
+    Audit "audit" [Audit],
+    /// Expired sessions are still rejected, but their records accumulate and count toward
+    /// `sessions_max`.
+    Expire "expire" [Expire],
+    /// Sessions covered by a bulk revocation are still rejected, but their records accumulate and
+    /// count toward `sessions_max`.
+    FinalizeEndings "finalize_endings" [FinalizeEndings],
+    /// Old session records and revocations accumulate and count toward their limits.
+    DeleteExpired "delete_expired" [DeleteExpired],
+    /// **If an identity provider logout is interrupted, some of its sessions stay active** until
+    /// the next logout arrives.
+    ContinueLogouts "continue_logouts" [ContinueLogout],
+    /// If you change an application's session fields or key patterns, Curfew applies the change to
+    /// an existing Redis key only when that key is next used.
+    Reindex "walk" [Reread MoveKeys],
+    /// Webhook messages stay queued, for at most four days.
+    SendWebhooks "send_webhooks" [NoteDelivery],
+    /// The signing key isn't rotated on schedule.
+    RotateSigningKeys "rotate_signing_keys" [RotateSigningKey],
+    /// Old signing keys aren't retired on schedule.
+    RetireSigningKeys "retire_signing_keys" [RetireSigningKeys],
+    /// The private parts of old signing keys remain in the replicated state.
+    DeletePrivateKeys "delete_private_keys" [RewrapSigningKeys],
+    /// After an upgrade, features that require a newer data format remain disabled.
+    RaiseLevel "raise_level" [RaiseLevel],
+    /// The cluster doesn't start enforcing the `session_bytes_max` limit.
+    BoundSessionBytes "bound_session_bytes" [BoundSessionBytes],
+    /// The cluster doesn't start reserving a share of the audit log for each kind of entry.
+    ShareAuditLog "share_audit_log" [ShareAuditLog],
+    /// An idle cluster no longer records the time in its log. If you restart the cluster after 30
+    /// days without a write, it mistakes the idle period for a [long
+    /// outage](../run/troubleshooting.md#clock_unconfirmed). If the leader is [far from the other
+    /// voters](../run/regions.md#request-latency), a write may take two additional round trips.
+    RecordTime "record_time" [DeleteExpired],
 }
 
 /// The periodic tasks that a node does not run.

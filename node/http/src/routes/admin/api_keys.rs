@@ -414,11 +414,13 @@ impl ValidatedApiKey {
 #[derive(Clone, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct NewKeyRequest {
-    /// A unique name. It appears in records, such as the audit log.
+    /// A unique name of up to 64 bytes. It appears in records, such as the audit log.
     pub name: String,
     /// The `client_id` of the sessions that the key creates. Defaults to the name. A key for a
     /// registered application always has `own_sessions` and cannot have any `admin` scope.
     pub application: Option<String>,
+    /// One or more of `sessions:read`, `sessions:write`, `sessions:revoke`, `revocations:read`,
+    /// `admin:read`, `admin:write`, `admin:members`, and `admin:keys`.
     pub scopes: Vec<String>,
     /// If `true`, the key can access only sessions created by its own application, and all other
     /// sessions appear not to exist. The revocation feed still includes the revocations of all
@@ -431,6 +433,7 @@ pub struct NewKeyRequest {
     /// The time until the key expires. Send either this field or `expires_at`. By default, the key
     /// never expires.
     pub expires_in_seconds: Option<u64>,
+    /// When the key expires (RFC 3339), at most 10 years in the future.
     pub expires_at: Option<DateTime>,
 }
 
@@ -438,6 +441,7 @@ pub struct NewKeyRequest {
 #[derive(Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct RotateKeyRequest {
+    /// The time during which both the old and the new secret are accepted.
     pub overlap_seconds: Option<u64>,
 }
 

@@ -348,6 +348,7 @@ fn member_id(call: &Call) -> Result<NodeId, Problem> {
 #[derive(Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct NewMemberRequest {
+    /// The new node's `node.id` setting.
     pub node_id: NodeId,
     /// The host and port of the node's `peer` listener.
     pub peer: String,

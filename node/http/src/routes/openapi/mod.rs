@@ -1,6 +1,9 @@
 //! Generates the OpenAPI document from the route table, the request and response types, and their
 //! doc comments. `docs/reference/openapi.json` is a copy of the result.
 
+mod components;
+mod curl;
+pub(super) mod pages;
 mod parameters;
 mod responses;
 #[cfg(test)]
@@ -21,6 +24,14 @@ use schemars::{Schema, SchemaGenerator};
 use serde_json::{Map, Value, json};
 use std::collections::BTreeMap;
 use std::sync::OnceLock;
+
+const INTRODUCTION: &str = "Curfew is a session service with revocable JWTs. Any node can serve any \
+    request. Log a user in with `POST /v1/sessions`, renew the JWT with `POST /v1/sessions/authenticate`, \
+    and log the user out with `POST /v1/sessions/revoke`.\n\n\
+    The examples use the default addresses of the `api` listener (port 7400) and the `admin` listener \
+    (port 7401). Set `CURFEW_API_KEY` to an API key, such as the one in `curfew-data/root.key` on a new \
+    node, and `SESSION_TOKEN` to a user's session token. Replace the IDs and the shortened \
+    credentials, such as `cft_...`, with your own.";
 
 static DOCUMENT: OnceLock<String> = OnceLock::new();
 
@@ -66,19 +77,23 @@ impl Schemas {
     }
 }
 
-fn build_document(routes: &[Route], groups: &[(&str, &str)]) -> Value {
+pub(super) fn build_document(routes: &[Route], groups: &[(&str, &str)]) -> Value {
     let examples = load_examples();
     let mut schemas = Schemas::new();
     let mut paths: BTreeMap<&str, Map<String, Value>> = BTreeMap::new();
+    let mut components = json!({"securitySchemes": security_schemes()});
     for route in routes {
         let mut operation = build_operation(route, &mut schemas);
-        if let Some(example) = examples.get(format!("{} {}", route.method, route.pattern)) {
-            add_example(&mut operation, route.status, example);
-        }
+        let example = &examples[format!("{} {}", route.method, route.pattern)];
+        add_example(&mut operation, route.status, example);
+        let command = curl::command(route, &operation, &server(route), &example["curl"]);
+        operation["x-codeSamples"] = json!([{"lang": "shell", "label": "curl", "source": command}]);
+        components::extract(&mut operation, &mut components);
         let path = paths.entry(route.pattern).or_default();
         path.insert("servers".to_owned(), json!([server(route)]));
         path.insert(route.method.as_str().to_lowercase(), operation);
     }
+    components["schemas"] = schemas.into_definitions().into();
     let tags: Vec<Value> = groups
         .iter()
         .map(|(name, description)| json!({"name": name, "description": unwrap_paragraphs(description)}))
@@ -88,21 +103,22 @@ fn build_document(routes: &[Route], groups: &[(&str, &str)]) -> Value {
         "info": {
             "title": "Curfew",
             "version": env!("CARGO_PKG_VERSION"),
-            "description": "A distributed session store. Any node can serve any request, and revocations propagate to every node.",
+            "description": INTRODUCTION,
             "license": {"name": "Apache-2.0", "identifier": "Apache-2.0"},
         },
         "servers": [{"url": "http://127.0.0.1:7400"}],
         "tags": tags,
         "paths": paths,
-        "components": {
-            "schemas": schemas.into_definitions(),
-            "securitySchemes": {
-                "ApiKey": {"type": "http", "scheme": "bearer", "description": "An API key."},
-                "SessionToken": {"type": "http", "scheme": "bearer", "description": "The user's session token."},
-                "ClientSecret": {"type": "http", "scheme": "basic", "description": "The username is the API key's name or ID, and the password is the key."},
-                "ProxyKey": {"type": "apiKey", "in": "header", "name": "Curfew-Api-Key", "description": "The API key of a proxy."},
-            },
-        },
+        "components": components,
+    })
+}
+
+fn security_schemes() -> Value {
+    json!({
+        "ApiKey": {"type": "http", "scheme": "bearer", "description": "An API key."},
+        "SessionToken": {"type": "http", "scheme": "bearer", "description": "The user's session token."},
+        "ClientSecret": {"type": "http", "scheme": "basic", "description": "The username is the API key's name or ID, and the password is the key."},
+        "ProxyKey": {"type": "apiKey", "in": "header", "name": "Curfew-Api-Key", "description": "The API key of a proxy."},
     })
 }
 
@@ -124,8 +140,12 @@ fn build_operation(route: &Route, schemas: &mut Schemas) -> Value {
         "admin" => keeps_admin,
         _ => true,
     };
-    let words = route
-        .pattern
+    let path = if route.pattern == "/" {
+        "root"
+    } else {
+        route.pattern
+    };
+    let words = path
         .split(['/', '{', '}', '.', '-'])
         .filter(is_significant)
         .map(str::to_owned);
@@ -166,7 +186,10 @@ fn describe_access(route: &Route) -> String {
         .iter()
         .map(|listener| listener.name())
         .collect();
-    format!("{credential}. Served on `{}`.", listeners.join("` and `"))
+    format!(
+        "{credential}. Served on the `{}` listener.",
+        listeners.join("` listener and the `")
+    )
 }
 
 fn security(route: &Route) -> Value {
@@ -265,6 +288,8 @@ fn success_content(route: &Route, schemas: &mut Schemas) -> Value {
         (Some(schema), _) => {
             json!({"application/json": {"schema": schema(&mut schemas.responses)}})
         }
+        (None, "/docs") => json!({"text/html": {"schema": string_schema}}),
+        (None, "/docs/rapidoc.js") => json!({"text/javascript": {"schema": string_schema}}),
         (None, "/metrics") => json!({"text/plain": {"schema": string_schema}}),
         (None, "/v1/revocations/stream") => json!({"text/event-stream": {"schema": string_schema}}),
         (None, "/admin/v1/backup") => {
@@ -319,6 +344,8 @@ fn add_example(operation: &mut Value, status: u16, example: &Value) {
             media_type["example"] = body.clone();
         }
     }
-    let content = &mut operation["responses"][status.to_string()]["content"];
-    content["application/json"]["example"] = example["response"].clone();
+    if let Some(response) = example.get("response") {
+        let content = &mut operation["responses"][status.to_string()]["content"];
+        content["application/json"]["example"] = response.clone();
+    }
 }

@@ -16,7 +16,10 @@ pub(super) fn parameters(route: &Route) -> Vec<Value> {
             .split_once('}')
             .map(|(name, _)| name)
     });
-    let path_params = names.map(|name| json!({"name": name, "in": "path", "required": true, "schema": string_schema, "description": name.replace('_', " ")}));
+    let path_params = names.map(|name| {
+        let (description, example) = describe_path_param(name);
+        json!({"name": name, "in": "path", "required": true, "schema": string_schema, "description": description, "example": example})
+    });
     let query_params = route.parameters.iter().map(|name| {
         let (schema, description) = describe_query_param(route, name);
         let mut parameter =
@@ -99,6 +102,24 @@ pub(super) fn parameters(route: &Route) -> Vec<Value> {
         .chain(if_match)
         .chain(route_headers)
         .collect()
+}
+
+/// Returns a description and an example.
+fn describe_path_param(name: &str) -> (&'static str, &'static str) {
+    match name {
+        "application" => ("The application's name.", "forum"),
+        "file" => ("The file name.", "style.css"),
+        "id" => ("The node ID.", "3"),
+        "invitation_id" => ("The invitation's ID.", "INVITATION_ID"),
+        "key_id" => ("The API key's ID.", "KEY_ID"),
+        "kid" => ("The signing key's ID.", "KID"),
+        "position" => ("The position of the revocation.", "7f3ac210.4712"),
+        "provider" => ("The identity provider's name.", "sso"),
+        "session_id" => ("The session ID.", "ses_HsTA2AI3JSeru_YkMBu4qw"),
+        "user_id" => ("The user ID, percent-encoded.", "ada"),
+        "webhook" => ("The webhook's name.", "crm"),
+        _ => ("", ""),
+    }
 }
 
 fn describe_query_param(route: &Route, name: &str) -> (Value, &'static str) {

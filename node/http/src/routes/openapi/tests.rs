@@ -43,11 +43,12 @@ fn document_has_all_routes_and_no_dangling_refs() {
         .as_object()
         .expect("schemas");
     for reference in &refs {
-        let name = reference
-            .strip_prefix("#/components/schemas/")
-            .expect("schema reference");
-        assert!(schemas.contains_key(name), "{name} is missing");
+        assert!(
+            document.pointer(&reference[1..]).is_some(),
+            "{reference} is missing"
+        );
     }
+    refs.retain(|reference| reference.starts_with("#/components/schemas/"));
     assert!(
         refs.len() > 40 && schemas.len() >= refs.len(),
         "{} of {}",

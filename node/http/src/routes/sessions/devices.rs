@@ -130,7 +130,9 @@ pub(crate) struct RevokeDevices {
 #[derive(Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct EndDevicesRequest {
+    /// A session ID from `GET /v1/devices`.
     session_id: Option<String>,
+    /// If `true`, logs out every device except the caller's.
     others: Option<bool>,
 }
 

@@ -102,8 +102,11 @@ enum ExplainSubject {
 #[derive(Default, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct ExplainRequest {
+    /// The ID of the session to explain.
     pub session_id: Option<String>,
+    /// The session token to explain.
     pub session_token: Option<String>,
+    /// The JWT to explain.
     pub session_jwt: Option<String>,
     /// The audience to check. Allowed only with `session_jwt`.
     pub audience: Option<String>,

@@ -1,0 +1,32 @@
+//! The API reference at `/docs`. Skipped if `chromium` or `chromedriver` is not installed.
+
+use cluster_tests::browser::Browser;
+use cluster_tests::cluster::{ClusterPlan, TestCluster};
+use serde_json::json;
+
+/// Collects the page's text, including the text in the renderer's shadow trees.
+const PAGE_TEXT: &str = "(function text(node) {
+    return node.nodeValue ?? [node.shadowRoot ?? [], ...node.childNodes].flat().map(text).join('');
+})(document.body)";
+
+#[test]
+fn api_reference_renders_without_external_requests() {
+    let browser = match Browser::start() {
+        Ok(browser) => browser,
+        Err(reason) => return test_support::skip(&reason),
+    };
+    let cluster = TestCluster::launch_with(ClusterPlan::new("api_reference", 1));
+    for address in [cluster.api(1), cluster.admin(1)] {
+        browser.navigate(&format!("http://{address}/docs#post-/admin/v1/keys/rotate"));
+        for text in [
+            "admin:keys",
+            "curl -X POST",
+            "key_lead_seconds",
+            "Idempotency-Key",
+        ] {
+            browser.wait_for_js(&format!("{PAGE_TEXT}.includes('{text}')"));
+        }
+        assert_eq!(browser.cross_origin_requests(), json!([]));
+        assert_eq!(browser.console_errors(), Vec::<String>::new());
+    }
+}
